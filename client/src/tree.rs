@@ -54,7 +54,8 @@ impl Tree {
     /// ENOENT: there is no such volume. EACCES: this client may not use it. Or the cluster does not answer.
     pub async fn join(config: MetaConfig, volume: &str, command: &str) -> Result<Tree, ClientError> {
         let meta = Arc::new(MetaClient::connect(config).await?);
-        let known = meta.query_unbound(pb::VolumeQuery { name: volume.to_owned() }).await?.reply;
+        let known =
+            meta.query_unbound(pb::VolumeQuery { name: volume.to_owned(), without_sessions: true }).await?.reply;
         meta.open_session(volume, &host(), command).await?;
         Ok(Tree { meta, settings: known.settings.unwrap_or_default() })
     }

@@ -7,7 +7,7 @@ use holdfast::config::MetaConfig;
 use holdfast::data::{Data, DataConfig};
 use holdfast::error::ClientError;
 use holdfast::meta::{MetaApi, MetaClient};
-use holdfast::object::{self, cipher::Cipher, formats, keys::volume_prefix};
+use holdfast::object::{self, keys::volume_prefix};
 use holdfast::vfs::{AskedMode, Caller, Fh, Place, Spot, Vfs, VfsConfig, atimes, pushes};
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::{FsErrno, ROOT_INO};
@@ -64,16 +64,8 @@ impl Tree {
         let meta = Arc::new(MetaClient::connect(config).await?);
         let settings = meta.volume(volume).await?.settings.unwrap_or_default();
         let session = meta.open_session(volume, &holdfast::config::host(), shown).await?;
-        let storage = settings.storage.clone().unwrap_or_default();
-        let store = object::open(&storage, &volume_prefix(&settings))?;
-        let config = DataConfig {
-            block_bytes: settings.block_size,
-            inline_max: settings.inline_max,
-            has_frames: formats::has_frames(&storage),
-            cipher: Cipher::of(&storage)?,
-            ..DataConfig::default()
-        };
-        let data = Data::new(meta.clone(), store, config);
+        let store = object::open(&settings.storage.clone().unwrap_or_default(), &volume_prefix(&settings))?;
+        let data = Data::new(meta.clone(), store, DataConfig::of(&settings)?);
         let root = session.root;
         let vfs = Vfs::new(meta.clone(), data, VfsConfig { root, leases: true, ..VfsConfig::default() });
         tokio::spawn(pushes::run(vfs.clone()));

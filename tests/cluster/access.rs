@@ -218,8 +218,8 @@ fn credentials_are_nowhere_in_the_clear_and_a_renewed_certificate_needs_no_resta
         let dir = client.mutate(&pb::Creds::default(), make(ROOT_INO, "reports")).await.expect("makes").reply.attr;
         client.mutate(&pb::Creds::default(), make(dir.expect("attr").ino, "2026")).await.expect("makes");
         client.mutate(&pb::Creds::default(), make(ROOT_INO, "two\nlines")).await.expect("makes");
-        let read = client.query_unbound(pb::VolumeQuery { name: "x".into() }).await.expect("reads").reply;
-        assert_eq!(read.settings.expect("settings").storage.expect("storage").secrets, secrets());
+        let read = client.settings("x").await.expect("reads");
+        assert_eq!(read.storage.expect("storage").secrets, secrets());
     });
     holdfast(&dir, Some("admin"), &["cluster", "checkpoint", &meta]).ok("checkpoint");
     let logs = || cluster.ids().into_iter().map(|id| cluster.node(id).log()).collect::<String>();

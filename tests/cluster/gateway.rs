@@ -117,7 +117,7 @@ fn a_gateway_that_was_idle_for_a_week_takes_objects_again() {
     let bucket = meta.rsplit('/').next().expect("a volume").to_owned();
     let idle = Gateway::start(&meta, &bucket, &[]);
     let tmp = mount.path(".s3/tmp");
-    let mine = fs::read_dir(&tmp).expect("lists").next().expect("its directory").expect("an entry").path();
+    let mine = wait_for("its directory", || fs::read_dir(&tmp).ok()?.next()?.ok()).path();
     let then = std::time::SystemTime::now() - std::time::Duration::from_secs(8 * 86_400);
     fs::File::open(&mine).and_then(|dir| dir.set_modified(then)).expect("sets the time");
     let other = Gateway::start(&meta, &bucket, &[]);

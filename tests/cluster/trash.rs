@@ -148,4 +148,9 @@ fn untrash_brings_back_a_whole_tree() {
     assert_eq!(fs::read(to.join("deep")).unwrap(), vec![3; 200_000]);
     assert_eq!(fs::read_to_string(photos.join("a/b")).unwrap(), "mine");
     assert_eq!(untrash(&photos, &[]).code, Some(1));
+
+    // The mounted directory itself.
+    fs::remove_dir_all(&to).unwrap();
+    untrash(&mount.dir, &[]).ok("untrash");
+    assert_eq!(fs::read(to.join("deep")).unwrap(), vec![3; 200_000]);
 }

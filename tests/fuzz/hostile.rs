@@ -301,7 +301,7 @@ pub fn ask(random: &mut StdRng) -> Ask {
             after: number(random),
             unneeded_only: random.random(),
         }),
-        8 => Ask::Volume(pb::VolumeQuery { name: crate::records::text(random) }),
+        8 => Ask::Volume(pb::VolumeQuery { name: crate::records::text(random), without_sessions: random.random() }),
         9 => Ask::GetXattr(pb::GetXattrQuery { ino, name: xattr_name(random) }),
         10 => Ask::ListXattr(pb::ListXattrQuery { ino }),
         11 => Ask::Lseek(pb::LseekQuery { ino, offset: place(random), hole: random.random() }),

@@ -106,9 +106,6 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
             refuse_older_mounts(&status.sessions)?;
         }
         let mut current = status.settings.unwrap_or_default();
-        if let Some(bucket) = &args.bucket {
-            current.storage = Some(config_place::storage_at(&current, bucket, &args)?);
-        }
         let storage = if args.changes_storage() { Some(changed_storage(&current, &args).await?) } else { None };
         if args.capacity.is_none()
             && args.inodes.is_none()
@@ -171,7 +168,11 @@ fn refuse_older_mounts(sessions: &[pb::SessionInfo]) -> Result<(), ClientError> 
 async fn changed_storage(current: &pb::VolumeSettings, args: &Args) -> Result<pb::Storage, ClientError> {
     let mut settings = current.clone();
     let mut storage = settings.storage.take().unwrap_or_default();
-    if args.renews_credentials() {
+    let old_kind = storage.kind.clone();
+    if let Some(bucket) = &args.bucket {
+        storage = config_place::storage_at(storage, bucket, args.storage.as_deref());
+    }
+    if args.renews_credentials() || storage.kind != old_kind {
         storage.secrets.clear();
         gather(&mut storage, &args.store)?;
         warn_if_they_end(&storage);
@@ -179,6 +180,9 @@ async fn changed_storage(current: &pb::VolumeSettings, args: &Args) -> Result<pb
         let kept = storage.secrets.clone();
         gather(&mut storage, &args.store)?;
         storage.secrets = kept;
+    }
+    if args.bucket.is_some() {
+        storage.url = format::full_url(&storage)?;
     }
     let mut storage = format::compressed(storage, args.compress)?;
     if let Some(file) = &args.encrypt_key {

@@ -1,32 +1,27 @@
 //! `holdfast config --bucket`: the objects of a volume are somewhere else, because somebody has copied them or the
 //! store has another name. Nobody may use the volume meanwhile: a mount would go on in the old place.
 
-use super::config::Args;
-use super::objects_exist::Search;
+use super::objects_exist::{Found, Search};
 use super::volume::{Listing, Volume, object_error, spinner};
-use super::{ClusterFlags, format, same_objects};
+use super::{ClusterFlags, mount_rates, same_objects};
 use crate::error::ClientError;
 use crate::object::keys::{BLOCKS_PREFIX, PREFIX, volume_prefix};
 use crate::object::{self, formats};
 use holdfast_proto::pb;
 
-/// The storage of a volume, at another place.
-///
-/// # Errors
-/// Usage: there is no such place, or credentials are missing.
-pub fn storage_at(current: &pb::VolumeSettings, bucket: &str, args: &Args) -> Result<pb::Storage, ClientError> {
-    let old = current.storage.clone().unwrap_or_default();
-    let kind = args.storage.clone().unwrap_or_else(|| old.kind.clone());
-    if kind == old.kind {
-        let mut storage = pb::Storage { url: bucket.to_owned(), ..old };
-        storage.url = format::full_url(&storage)?;
-        return Ok(storage);
+/// The storage of a volume at another place. Its kind may be another one, with other credentials and options.
+pub fn storage_at(old: pb::Storage, url: &str, kind: Option<&str>) -> pb::Storage {
+    let url = url.to_owned();
+    match kind.filter(|kind| *kind != old.kind) {
+        None => pb::Storage { url, ..old },
+        Some(kind) => {
+            let kept = [PREFIX, mount_rates::UPLOAD, mount_rates::DOWNLOAD];
+            let kept = kept.into_iter().filter_map(|name| old.options.get_key_value(name));
+            let kept = kept.map(|(name, value)| (name.clone(), value.clone()));
+            let options = formats::options_of(&old).into_iter().chain(kept).collect();
+            pb::Storage { kind: kind.to_owned(), url, options, ..Default::default() }
+        }
     }
-    let place = format::Place { storage: kind, bucket: bucket.to_owned(), no_sync: false, store: args.store.clone() };
-    let mut storage = format::storage(&place)?;
-    let prefix = old.options.get(PREFIX).map(|prefix| (PREFIX.to_owned(), prefix.clone()));
-    storage.options.extend(formats::options_of(&old).into_iter().chain(prefix));
-    Ok(storage)
 }
 
 /// Looks for all objects at the new place.
@@ -53,7 +48,7 @@ pub async fn check(
     }
 }
 
-async fn look(volume: &Volume, settings: &pb::VolumeSettings) -> Result<super::objects_exist::Found, ClientError> {
+async fn look(volume: &Volume, settings: &pb::VolumeSettings) -> Result<Found, ClientError> {
     same_objects::refuse(&volume.meta, settings, "choose another bucket").await?;
     let waiting = spinner("looking for the objects");
     let store = object::open(&settings.storage.clone().unwrap_or_default(), &volume_prefix(settings))?;
@@ -87,4 +82,23 @@ pub fn in_use(sessions: &[pb::SessionInfo]) -> ClientError {
         "nothing was changed: the volume is in use{}: unmount it everywhere first; `holdfast status` shows where",
         example.unwrap_or_default()
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_kind_of_store_has_its_own_options_and_credentials() {
+        let pairs =
+            |pairs: &[(&str, &str)]| pairs.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
+        let options = pairs(&[("region", "eu"), (PREFIX, "p/"), ("compress", "lz4"), (mount_rates::UPLOAD, "5")]);
+        let (kind, secrets) = ("s3".to_owned(), pairs(&[("secret_access_key", "k")]));
+        let old = pb::Storage { kind, url: "s3://a".into(), options, secrets, ..Default::default() };
+        let same = storage_at(old.clone(), "s3://b", Some("s3"));
+        assert_eq!(same, pb::Storage { url: "s3://b".into(), ..old.clone() });
+        let other = storage_at(old, "/objects", Some("file"));
+        assert_eq!((other.kind.as_str(), other.url.as_str(), other.secrets.len()), ("file", "/objects", 0));
+        assert_eq!(other.options, pairs(&[(PREFIX, "p/"), ("compress", "lz4"), (mount_rates::UPLOAD, "5")]));
+    }
 }

@@ -36,8 +36,9 @@ const KINDS: [(FileKind, &str); 7] = [
 /// The first line.
 pub fn head(settings: &pb::VolumeSettings, frame: &pb::DumpFrame) -> Value {
     let formats = settings.storage.as_ref().map(formats::options_of).unwrap_or_default();
+    let format = if formats.is_empty() { PLAIN_FORMAT } else { FORMAT };
     let mut head = json!({
-        "format": if formats.is_empty() { PLAIN_FORMAT } else { FORMAT }, "volume": settings.name, "log_index": frame.index, "next_session": frame.next_session,
+        "format": format, "volume": settings.name, "log_index": frame.index, "next_session": frame.next_session,
         "prefix": volume_prefix(settings), "block_size": settings.block_size, "capacity": settings.capacity_bytes,
         "inodes": settings.inodes_max, "trash_days": settings.trash_days,
         "inline_max": settings.inline_max,

@@ -185,7 +185,7 @@ fn check_block_size(bytes: u64) -> Result<u32, ClientError> {
 /// # Errors
 /// There is a volume with this name, or the cluster does not answer.
 pub async fn refuse_existing(meta: &MetaClient, name: &str) -> Result<(), ClientError> {
-    match meta.query_unbound(pb::VolumeQuery { name: name.to_owned() }).await {
+    match meta.query_unbound(pb::VolumeQuery { name: name.to_owned(), without_sessions: true }).await {
         Ok(_) => Err(exists(name)),
         Err(ClientError::Refused(FsErrno::NoEnt)) => Ok(()),
         Err(error) => Err(error),

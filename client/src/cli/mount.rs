@@ -22,8 +22,8 @@ use crate::fuse::view::CacheTtl;
 use crate::meta::MetaApi;
 use crate::meta::url::MetaUrl;
 use crate::metrics;
-use crate::object::cipher::{self, Cipher, KEY_VARIABLE};
-use crate::object::{self, ObjectStore, formats};
+use crate::object::cipher::{self, KEY_VARIABLE};
+use crate::object::{self, ObjectStore};
 use crate::vfs::{Caller, Vfs, VfsConfig, atimes, pushes};
 use bytes::Bytes;
 use clap::ValueEnum;
@@ -205,60 +205,47 @@ impl Plan {
         Ok(Plan { meta, volume, dir, args, options, ttl, open_cache, connect_timeout })
     }
 
-    fn data_config(&self, settings: &pb::VolumeSettings) -> DataConfig {
+    fn data_config(&self, settings: &pb::VolumeSettings) -> Result<DataConfig, ClientError> {
         for (name, size) in [("cache-size", self.args.cache.cache_size), ("buffer-size", self.args.buffer_size)] {
             if let Some(bytes @ 1..=0xF_FFFF) = size {
                 tracing::warn!("{name}={bytes} is a number of bytes: write {bytes}MiB if you mean that");
             }
         }
-        let default = DataConfig::default();
-        DataConfig {
-            block_bytes: settings.block_size,
+        let default = DataConfig::of(settings)?;
+        Ok(DataConfig {
             buffer_bytes_max: self.args.buffer_size.map_or(default.buffer_bytes_max, |size| size as usize),
             cache_bytes_max: self.args.cache.memory().unwrap_or(default.cache_bytes_max),
             uploads_max: self.args.max_uploads.unwrap_or(default.uploads_max).max(1),
-            inline_max: settings.inline_max,
-            has_frames: settings.storage.as_ref().is_some_and(formats::has_frames),
-            cipher: None,
             settle_eagerly: self.args.settle_eagerly,
-        }
+            ..default
+        })
     }
 }
 
 /// Copies options that fstab can only pass with `-o` to `args`. Flags of the command line win.
 fn merge_own_options(args: &mut Args, options: &MountOptions) -> Result<(), ClientError> {
-    fn fill<T>(
-        slot: &mut Option<T>,
-        name: &str,
-        options: &MountOptions,
-        parse: impl Fn(&str) -> Result<T, String>,
-    ) -> Result<(), ClientError> {
-        let Some(text) = options.value(name).filter(|_| slot.is_none()) else { return Ok(()) };
-        *slot = Some(parse(text).map_err(|error| ClientError::Usage(format!("mount option {name}: {error}")))?);
-        Ok(())
-    }
     let path = |text: &str| Ok(PathBuf::from(text));
-    fill(&mut args.subdir, "subdir", options, |text| Ok(text.to_owned()))?;
+    options.fill(&mut args.subdir, "subdir", |text| Ok(text.to_owned()))?;
     args.cache.fill(options)?;
     args.rates.fill(options)?;
-    fill(&mut args.buffer_size, "buffer-size", options, size::parse)?;
-    fill(&mut args.max_uploads, "max-uploads", options, |text| {
+    options.fill(&mut args.buffer_size, "buffer-size", size::parse)?;
+    options.fill(&mut args.max_uploads, "max-uploads", |text| {
         text.parse().map_err(|_| format!("\"{text}\" is not a number"))
     })?;
-    fill(&mut args.attr_cache, "attr-cache", options, units::seconds)?;
-    fill(&mut args.entry_cache, "entry-cache", options, units::seconds)?;
-    fill(&mut args.open_cache, "open-cache", options, units::seconds)?;
-    fill(&mut args.read_from, "read-from", options, |text| {
+    options.fill(&mut args.attr_cache, "attr-cache", units::seconds)?;
+    options.fill(&mut args.entry_cache, "entry-cache", units::seconds)?;
+    options.fill(&mut args.open_cache, "open-cache", units::seconds)?;
+    options.fill(&mut args.read_from, "read-from", |text| {
         ReadFrom::from_str(text, false).map_err(|_| format!("\"{text}\" is neither leader nor any"))
     })?;
-    fill(&mut args.connect_timeout, "connect-timeout", options, |text| Ok(text.to_owned()))?;
-    fill(&mut args.log, "log", options, path)?;
-    fill(&mut args.access_log, "access-log", options, path)?;
-    fill(&mut args.metrics, "metrics", options, |text| Ok(text.to_owned()))?;
-    fill(&mut args.encrypt_key, "encrypt-key", options, path)?;
-    fill(&mut args.tls.ca, "tls-ca", options, path)?;
-    fill(&mut args.tls.cert, "tls-cert", options, path)?;
-    fill(&mut args.tls.key, "tls-key", options, path)
+    options.fill(&mut args.connect_timeout, "connect-timeout", |text| Ok(text.to_owned()))?;
+    options.fill(&mut args.log, "log", path)?;
+    options.fill(&mut args.access_log, "access-log", path)?;
+    options.fill(&mut args.metrics, "metrics", |text| Ok(text.to_owned()))?;
+    options.fill(&mut args.encrypt_key, "encrypt-key", path)?;
+    options.fill(&mut args.tls.ca, "tls-ca", path)?;
+    options.fill(&mut args.tls.cert, "tls-cert", path)?;
+    options.fill(&mut args.tls.key, "tls-key", path)
 }
 
 fn seconds(name: &str, given: Option<f64>) -> Result<Duration, ClientError> {
@@ -319,13 +306,12 @@ async fn serve_until_ended(
     let store = object::open(&settings.storage.clone().unwrap_or_default(), &prefix)?;
     plan.args.rates.apply(&settings);
     tokio::spawn(plan.args.rates.clone().watch(meta.clone(), plan.volume.clone()));
-    let cipher = Cipher::of(&settings.storage.clone().unwrap_or_default())?;
-    let config = DataConfig { cipher: cipher.clone(), ..plan.data_config(&settings) };
+    let config = plan.data_config(&settings)?;
     let store: Arc<dyn ObjectStore> = match meta.uploads() {
         Some(uploads) => Stage::new(store, uploads, config.uploads_max),
         None => store,
     };
-    let data = Data::new(meta.clone(), plan.args.cache.before(store, &settings, cipher), config);
+    let data = Data::new(meta.clone(), plan.args.cache.before(store, &settings, config.cipher.clone()), config);
     let root = match &plan.args.subdir {
         Some(path) => find_subdir(&*meta, &session, path).await?,
         None => session.root,

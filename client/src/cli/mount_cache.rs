@@ -46,16 +46,11 @@ impl CacheFlags {
 
     /// Takes what fstab passes with `-o`. Flags of the command line win.
     pub fn fill(&mut self, options: &MountOptions) -> Result<(), ClientError> {
-        let wrong = |name: &str, why: String| ClientError::Usage(format!("mount option {name}: {why}"));
-        if let Some(dirs) = options.value("cache-dir").filter(|_| self.cache_dir.is_empty()) {
-            self.cache_dir = dirs.split(':').map(PathBuf::from).collect();
-        }
-        if let Some(text) = options.value("cache-size").filter(|_| self.cache_size.is_none()) {
-            self.cache_size = Some(size::parse(text).map_err(|why| wrong("cache-size", why))?);
-        }
-        if let Some(text) = options.value("free-space-ratio").filter(|_| self.free_space_ratio.is_none()) {
-            self.free_space_ratio = Some(ratio(text).map_err(|why| wrong("free-space-ratio", why))?);
-        }
+        let mut dirs = Some(std::mem::take(&mut self.cache_dir)).filter(|dirs| !dirs.is_empty());
+        options.fill(&mut dirs, "cache-dir", |text| Ok(text.split(':').map(PathBuf::from).collect()))?;
+        self.cache_dir = dirs.unwrap_or_default();
+        options.fill(&mut self.cache_size, "cache-size", size::parse)?;
+        options.fill(&mut self.free_space_ratio, "free-space-ratio", ratio)?;
         self.cache_partial_only |= options.cache_partial_only;
         Ok(())
     }

@@ -36,13 +36,8 @@ impl RateFlags {
 
     /// Takes what fstab passes with `-o`. Flags of the command line win.
     pub fn fill(&mut self, options: &MountOptions) -> Result<(), ClientError> {
-        for (name, slot) in [("upload-limit", &mut self.upload_limit), ("download-limit", &mut self.download_limit)] {
-            if let Some(text) = options.value(name).filter(|_| slot.is_none()) {
-                let wrong = |why| ClientError::Usage(format!("mount option {name}: {why}"));
-                *slot = Some(size::parse_capacity(text).map_err(wrong)?);
-            }
-        }
-        Ok(())
+        options.fill(&mut self.upload_limit, "upload-limit", size::parse_capacity)?;
+        options.fill(&mut self.download_limit, "download-limit", size::parse_capacity)
     }
 
     pub fn apply(&self, settings: &pb::VolumeSettings) {
@@ -55,8 +50,8 @@ impl RateFlags {
     /// Looks for new settings of the volume.
     pub async fn refresh(&self, meta: &MetaClient, volume: &str) {
         // If the cluster does not answer, the old ones stay.
-        if let Ok(status) = meta.volume(volume).await {
-            self.apply(&status.settings.unwrap_or_default());
+        if let Ok(settings) = meta.settings(volume).await {
+            self.apply(&settings);
         }
     }
 

@@ -122,7 +122,7 @@ async fn refuse_existing(meta: &MetaClient, name: &str, beside: Option<&str>) ->
     if beside == Some(name) || !volume_name_ok(new_name) {
         return Err(ClientError::Usage(format!("--as {new_name}: choose another name, such as {name}-restored")));
     }
-    match meta.query_unbound(pb::VolumeQuery { name: new_name.to_owned() }).await {
+    match meta.query_unbound(pb::VolumeQuery { name: new_name.to_owned(), without_sessions: true }).await {
         Err(ClientError::Refused(FsErrno::NoEnt)) => Ok(()),
         Err(error) => Err(error),
         Ok(_) if beside.is_some() => {

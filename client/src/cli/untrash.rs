@@ -61,12 +61,9 @@ fn read(hour: &Path) -> io::Result<Hour> {
     let mut found = Hour::new();
     for entry in fs::read_dir(hour)? {
         let entry = entry?;
-        let Some((parent, ino, name)) =
-            parse(&entry.file_name()).map(|(parent, ino, name)| (parent, ino, name.to_owned()))
-        else {
-            continue;
-        };
-        let removed = Removed { name, ino, place: entry.path(), is_dir: entry.file_type()?.is_dir() };
+        let stored_name = entry.file_name();
+        let Some((parent, ino, name)) = parse(&stored_name) else { continue };
+        let removed = Removed { name: name.to_owned(), ino, place: entry.path(), is_dir: entry.file_type()?.is_dir() };
         found.entry(parent).or_default().push(removed);
     }
     Ok(found)
@@ -103,8 +100,11 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
 fn bring_back(args: &Args, tell: &mut impl FnMut(u64)) -> Result<u64, ClientError> {
     let (path, to) = (&args.path, args.to.as_ref().unwrap_or(&args.path));
     let refused = |why: &str| ClientError::Failed(format!("{}: {why}", path.display()));
-    let name = path.file_name().ok_or_else(|| refused("this has no name"))?;
+    let taken = || refused("something of that name is there: choose another one with --to");
+    let there = fs::symlink_metadata(to).ok();
+    let is_left = args.to.is_none() && there.as_ref().is_some_and(fs::Metadata::is_dir);
     let above = path.parent().filter(|above| !above.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let above = if is_left { path } else { above };
     let above = above.canonicalize().map_err(|error| match error.kind() {
         ErrorKind::NotFound => refused("its directory is not there either: bring that back"),
         _ => failed(above, &error),
@@ -112,22 +112,36 @@ fn bring_back(args: &Args, tell: &mut impl FnMut(u64)) -> Result<u64, ClientErro
     let parent = fs::metadata(&above).map_err(|error| failed(&above, &error))?;
     let hours = hours(&above, parent.dev())?;
 
-    let (mut first, mut count) = (0, 0);
-    let mut dirs = match fs::symlink_metadata(to) {
-        Ok(there) if there.is_dir() && args.to.is_none() => vec![(there.ino(), to.clone())],
-        Ok(_) => return Err(refused("something of that name is there: choose another one with --to")),
-        Err(_) => {
-            let (hour, top) = find(&hours, parent.ino(), name)?.ok_or_else(|| refused("it is not in the trash"))?;
-            put_back(&top, to).map_err(|error| failed(to, &error))?;
-            (first, count) = (hour, 1);
-            if top.is_dir { vec![(top.ino, to.clone())] } else { Vec::new() }
+    let (mut first, mut count, mut dirs) = (0, 0, Vec::new());
+    if is_left {
+        dirs.push((parent.ino(), to.clone()));
+    } else {
+        if there.is_some() {
+            return Err(taken());
         }
-    };
-    for (number, hour) in hours.iter().enumerate().skip(first) {
-        if dirs.is_empty() {
-            break;
+        let name = path.file_name().ok_or_else(|| refused("this has no name"))?;
+        let (hour, top) = find(&hours, parent.ino(), name)?.ok_or_else(|| refused("it is not in the trash"))?;
+        if !put_back(&top, to).map_err(|error| failed(to, &error))? {
+            return Err(taken());
         }
-        let before = count;
+        (first, count) = (hour, 1);
+        dirs.extend(top.is_dir.then(|| (top.ino, to.clone())));
+    }
+    if !dirs.is_empty() {
+        fill(&hours[first..], dirs, &mut count, tell)?;
+    }
+    if count == 0 { Err(refused("the trash has nothing from it whose name is free")) } else { Ok(count) }
+}
+
+/// Brings back what was in these directories, and in what comes back with them. Ends at an hour that has nothing of it.
+fn fill(
+    hours: &[PathBuf],
+    mut dirs: Vec<(u64, PathBuf)>,
+    count: &mut u64,
+    tell: &mut impl FnMut(u64),
+) -> Result<(), ClientError> {
+    for (number, hour) in hours.iter().enumerate() {
+        let before = *count;
         let mut found = read(hour).map_err(|error| failed(hour, &error))?;
         let mut at = 0;
         while let Some((ino, dir)) = dirs.get(at).cloned() {
@@ -137,17 +151,17 @@ fn bring_back(args: &Args, tell: &mut impl FnMut(u64)) -> Result<u64, ClientErro
             for one in removed {
                 let place = dir.join(&one.name);
                 if put_back(&one, &place).map_err(|error| failed(&place, &error))? {
-                    count += 1;
-                    tell(count);
+                    *count += 1;
+                    tell(*count);
                     dirs.extend(one.is_dir.then_some((one.ino, place)));
                 }
             }
         }
-        if count == before && count > 0 && number > first {
+        if *count == before && before > 0 && number > 0 {
             break;
         }
     }
-    if count == 0 { Err(refused("the trash has nothing from it whose name is free")) } else { Ok(count) }
+    Ok(())
 }
 
 /// The directories of the trash, newest first.

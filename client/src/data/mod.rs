@@ -12,6 +12,7 @@ use crate::error::ClientError;
 use crate::meta::MetaApi;
 use crate::object::ObjectStore;
 use crate::object::cipher::{Cipher, Kept};
+use crate::object::formats;
 use blocks::Blocks;
 use buffer_pool::BufferPool;
 use bytes::Bytes;
@@ -78,6 +79,23 @@ pub struct DataConfig {
     pub cipher: Option<Arc<Cipher>>,
     /// For tests: packs and compacts after each commit, and as much as possible.
     pub settle_eagerly: bool,
+}
+
+impl DataConfig {
+    /// For the files of a volume.
+    ///
+    /// # Errors
+    /// The volume is encrypted, and its key is missing.
+    pub fn of(settings: &pb::VolumeSettings) -> Result<DataConfig, ClientError> {
+        let storage = settings.storage.clone().unwrap_or_default();
+        Ok(DataConfig {
+            block_bytes: settings.block_size,
+            inline_max: settings.inline_max,
+            has_frames: formats::has_frames(&storage),
+            cipher: Cipher::of(&storage)?,
+            ..DataConfig::default()
+        })
+    }
 }
 
 impl Default for DataConfig {

@@ -14,7 +14,6 @@ use crate::fuse::space;
 use crate::fuse::view::{View, open_flags};
 use crate::fuse::xattr;
 use crate::meta::MetaApi;
-use crate::metrics;
 use crate::vfs::ops::statfs::STATFS_BLOCK_BYTES;
 use crate::vfs::{Access, AskedMode, DirItem, Fh, FsUsage, Opened, Place, SetattrRequest, Spot, Vfs};
 use bytes::Bytes;
@@ -417,11 +416,8 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     }
 
     fn getxattr(&self, req: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
-        if name.as_bytes() == control::DAEMON_XATTR.to_bytes() {
-            return xattr::reply(reply, size, std::process::id().to_string().as_bytes());
-        }
-        if name.as_bytes() == control::TOTALS_XATTR.to_bytes() {
-            return xattr::reply(reply, size, metrics::totals().as_bytes());
+        if let Some(value) = xattr::of_mount(name) {
+            return xattr::reply(reply, size, value.as_bytes());
         }
         let (caller, ino, name) = (self.caller(req), self.ino(ino), bytes(name));
         let asked = name.clone();

@@ -1,6 +1,7 @@
 //! Options: parses the `-o` options of mount(8) and of fstab.
 //! Pure: reads no files and no environment.
 
+use crate::error::ClientError;
 use crate::vfs::atimes::AtimePolicy;
 use crate::vfs::ids::{self, IdMap};
 use fuser::MountOption;
@@ -155,6 +156,21 @@ impl MountOptions {
 
     pub fn value(&self, name: &str) -> Option<&str> {
         self.own.iter().rev().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
+    }
+
+    /// Copies the value of an option to the flag of the same name, unless the command line has that.
+    ///
+    /// # Errors
+    /// Usage, if the value cannot be parsed.
+    pub fn fill<T>(
+        &self,
+        flag: &mut Option<T>,
+        name: &str,
+        parse: impl Fn(&str) -> Result<T, String>,
+    ) -> Result<(), ClientError> {
+        let Some(text) = self.value(name).filter(|_| flag.is_none()) else { return Ok(()) };
+        *flag = Some(parse(text).map_err(|error| ClientError::Usage(format!("mount option {name}: {error}")))?);
+        Ok(())
     }
 }
 

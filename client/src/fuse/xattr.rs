@@ -1,6 +1,8 @@
 //! Xattr: replies to getxattr(2) and listxattr(2), and maps the user and group ids in ACLs between machine and volume.
 
 use crate::error::ClientError;
+use crate::fuse::control;
+use crate::metrics;
 use crate::vfs::ids::IdMap;
 use bytes::Bytes;
 use fuser::{Errno, ReplyXattr};
@@ -17,6 +19,15 @@ pub fn reply(reply: ReplyXattr, size: u32, value: &[u8]) {
         0 => reply.size(value.len() as u32),
         room if room < value.len() => reply.error(Errno::ERANGE),
         _ => reply.data(value),
+    }
+}
+
+/// The value of an attribute that the mount itself has (control.rs).
+pub fn of_mount(name: &OsStr) -> Option<String> {
+    match name.as_bytes() {
+        name if name == control::DAEMON_XATTR.to_bytes() => Some(std::process::id().to_string()),
+        name if name == control::TOTALS_XATTR.to_bytes() => Some(metrics::totals()),
+        _ => None,
     }
 }
 

@@ -155,8 +155,14 @@ impl MetaClient {
     /// # Errors
     /// The volume does not exist, this client may not use it, or the cluster does not answer.
     pub async fn volume(&self, name: &str) -> Result<pb::VolumeStatusReply, ClientError> {
-        let asked = self.query_unbound(pb::VolumeQuery { name: name.to_owned() }).await;
+        let asked = self.query_unbound(pb::VolumeQuery { name: name.to_owned(), without_sessions: false }).await;
         asked.map(|answer| answer.reply).map_err(|error| explain_volume(error, name))
+    }
+
+    /// Only the settings, which costs the cluster little also if many mounts use the volume.
+    pub async fn settings(&self, name: &str) -> Result<pb::VolumeSettings, ClientError> {
+        let asked = self.query_unbound(pb::VolumeQuery { name: name.to_owned(), without_sessions: true }).await;
+        asked.map(|answer| answer.reply.settings.unwrap_or_default()).map_err(|error| explain_volume(error, name))
     }
 
     /// Uses other TLS files for new connections. The current connection goes on.

@@ -8,8 +8,8 @@
 //!   AES-256 in counter mode, at the place that the bytes have in their slice. A slice has the same bytes there for
 //!   ever.
 
-use super::formats;
 use super::keys::BlockName;
+use super::{base64, formats};
 use crate::error::ClientError;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::cipher::{AES_256, EncryptingKey, EncryptionContext, UnboundCipherKey};
@@ -65,15 +65,6 @@ impl fmt::Debug for ObjectKey {
     }
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-fn unhex(text: &str) -> Option<Vec<u8>> {
-    let digit = |pair: &[u8; 2]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-    text.as_bytes().as_chunks::<2>().0.iter().map(digit).collect()
-}
-
 /// Makes this process take the key of the users from this file.
 pub fn use_key(file: &Path) {
     KEY_FILE.get_or_init(|| file.to_path_buf());
@@ -93,7 +84,7 @@ pub fn begin(storage: &mut pb::Storage, keys: &KeyRing) -> Result<(), ClientErro
     let drawn = aws_lc_rs::rand::fill(&mut key).ok();
     let sealed = drawn.and_then(|()| keys.seal(CONTEXT, &key));
     let sealed = sealed.ok_or_else(|| ClientError::Usage("the file has no key".to_owned()))?;
-    storage.options.insert(DATA_KEY.to_owned(), hex(&sealed));
+    storage.options.insert(DATA_KEY.to_owned(), base64::encode(&sealed));
     formats::guard(storage);
     Ok(())
 }
@@ -103,7 +94,7 @@ pub fn begin(storage: &mut pb::Storage, keys: &KeyRing) -> Result<(), ClientErro
 /// # Errors
 /// The volume is not encrypted, or none of the keys is right.
 pub fn change_key(storage: &mut pb::Storage, keys: &KeyRing) -> Result<(), ClientError> {
-    let sealed = storage.options.get(DATA_KEY).and_then(|text| unhex(text));
+    let sealed = storage.options.get(DATA_KEY).and_then(|text| base64::decode(text));
     let sealed = sealed.ok_or_else(|| ClientError::Usage("the volume is not encrypted".to_owned()))?;
     let key = keys.open(CONTEXT, &sealed).ok_or_else(|| {
         ClientError::Usage(
@@ -111,7 +102,7 @@ pub fn change_key(storage: &mut pb::Storage, keys: &KeyRing) -> Result<(), Clien
         )
     })?;
     let sealed = keys.seal(CONTEXT, &key).unwrap_or(sealed);
-    storage.options.insert(DATA_KEY.to_owned(), hex(&sealed));
+    storage.options.insert(DATA_KEY.to_owned(), base64::encode(&sealed));
     Ok(())
 }
 
@@ -132,7 +123,7 @@ impl Cipher {
             ClientError::Usage(why)
         })?;
         let keys = KeyRing::load(&path).map_err(ClientError::Usage)?;
-        let key = unhex(text).and_then(|sealed| keys.open(CONTEXT, &sealed));
+        let key = base64::decode(text).and_then(|sealed| keys.open(CONTEXT, &sealed));
         let key =
             key.ok_or_else(|| ClientError::Usage(format!("{} does not have the key of this volume", path.display())))?;
         Ok(Some(Arc::new(Cipher::new(&key)?)))
@@ -217,7 +208,7 @@ mod tests {
         assert!(formats::is_guarded(&storage) && is_encrypted(&storage));
         assert!(change_key(&mut storage, &ring("2")).is_err(), "the old key is missing");
         change_key(&mut storage, &ring("21")).expect("changes");
-        let data_key = |text: &str, keys: &str| ring(keys).open(CONTEXT, &unhex(text).expect("hex"));
+        let data_key = |text: &str, keys: &str| ring(keys).open(CONTEXT, &base64::decode(text).expect("base64"));
         let new = storage.options[DATA_KEY].clone();
         assert!(data_key(&old, "1").is_some() && data_key(&new, "1").is_none());
         assert_eq!(data_key(&old, "1"), data_key(&new, "2"));

@@ -43,19 +43,6 @@ pub struct DiskConfig {
     pub only_parts: bool,
 }
 
-/// `<slice>_<index>_<length>`, as the last part of the object's name.
-fn file_name(name: BlockName) -> String {
-    let BlockName { slice_id, index, len } = name;
-    format!("{slice_id}_{index}_{len}")
-}
-
-fn parse_name(text: &str) -> Option<BlockName> {
-    let mut parts = text.split('_');
-    let (slice_id, index, len) = (parts.next()?, parts.next()?, parts.next()?);
-    let name = BlockName { slice_id: slice_id.parse().ok()?, index: index.parse().ok()?, len: len.parse().ok()? };
-    (file_name(name) == text).then_some(name)
-}
-
 enum Job {
     Whole(BlockName, Body),
     Some(BlockName, Slots, Bytes),
@@ -223,7 +210,7 @@ impl Writer {
         if !is_due || self.shelf.rests() {
             return;
         }
-        match self.shelf.tidy() {
+        match self.shelf.tidy(self.is_full) {
             Ok(bytes) => {
                 (self.bytes, self.fresh, self.is_full) = (Some((bytes, Instant::now())), 0, false);
                 let was_crowded =

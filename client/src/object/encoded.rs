@@ -47,8 +47,8 @@ async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> 
 
 /// The name that JuiceFS gives a block with `--hash-prefix`.
 fn hashed(name: BlockName) -> String {
-    let BlockName { slice_id: id, index, len } = name;
-    format!("{BLOCKS_PREFIX}/{:02X}/{}/{id}_{index}_{len}", id % 256, id / 1_000_000)
+    let id = name.slice_id;
+    format!("{BLOCKS_PREFIX}/{:02X}/{}/{}", id % 256, id / 1_000_000, name.last_part())
 }
 
 impl EncodedStore {
@@ -91,9 +91,7 @@ impl EncodedStore {
     /// The name of a listed object here.
     fn here(&self, key: String) -> String {
         let ours = || {
-            let last = key.rsplit('/').next()?;
-            let (id, index, len) = (last.split('_').next()?, last.split('_').nth(1)?, last.split('_').nth(2)?);
-            let name = BlockName { slice_id: id.parse().ok()?, index: index.parse().ok()?, len: len.parse().ok()? };
+            let name = BlockName::of_last_part(key.rsplit('/').next()?)?;
             (hashed(name) == key).then(|| name.key())
         };
         if self.formats.juicefs_hashed { ours().unwrap_or(key) } else { key }

@@ -13,7 +13,8 @@ pub const BLOCKS_PREFIX: &str = "chunks";
 pub fn block_key(slice_id: u64, index: u32, len: u32) -> String {
     let thousands = slice_id / 1000;
     let dir = if slice_id::is_foreign(slice_id) { thousands } else { thousands % 1000 };
-    format!("{BLOCKS_PREFIX}/{}/{dir}/{slice_id}_{index}_{len}", slice_id / 1_000_000)
+    let name = BlockName { slice_id, index, len };
+    format!("{BLOCKS_PREFIX}/{}/{dir}/{}", slice_id / 1_000_000, name.last_part())
 }
 
 /// Stored length of the block with this name, in bytes. 0 if it is not the name of a block.
@@ -33,11 +34,22 @@ pub struct BlockName {
 impl BlockName {
     /// None if the key is not exactly the name of a block.
     pub fn parse(key: &str) -> Option<BlockName> {
-        let mut parts = key.rsplit('/').next()?.split('_');
+        // Refuses other directories.
+        BlockName::of_last_part(key.rsplit('/').next()?).filter(|name| name.key() == key)
+    }
+
+    /// The same for a key without its directories.
+    pub fn of_last_part(text: &str) -> Option<BlockName> {
+        let mut parts = text.split('_');
         let (slice_id, index, len) = (parts.next()?, parts.next()?, parts.next()?);
         let name = BlockName { slice_id: slice_id.parse().ok()?, index: index.parse().ok()?, len: len.parse().ok()? };
-        // Refuses other directories, and leading zeros.
-        Some(name).filter(|name| name.key() == key)
+        // Refuses leading zeros.
+        Some(name).filter(|name| name.last_part() == text)
+    }
+
+    pub fn last_part(&self) -> String {
+        let BlockName { slice_id, index, len } = self;
+        format!("{slice_id}_{index}_{len}")
     }
 
     pub fn key(&self) -> String {

@@ -18,7 +18,8 @@
 //!   - options: no_sync
 //!
 //! Options for all kinds: `retry_deadline_ms` (30 000), `requests_max` (64), `verify_puts` (true for webdav),
-//! `compress` (lz4, zstd, zstd:LEVEL), `storage_class` (not for webdav and file) and `machine_credentials`. With an `http://` URL, nothing is encrypted.
+//! `storage_class` (not for webdav and file) and `machine_credentials`; those of formats.rs. With an `http://` URL,
+//! nothing is encrypted on its way.
 
 use super::cipher::Cipher;
 use super::encoded::EncodedStore;

@@ -13,7 +13,10 @@ pub fn answer(view: &View<'_>, identity: &str, query: &pb::VolumeQuery) -> Rulin
     }
     let volume = read::volume_named(view.kv, &query.name)?.ok_or(FsErrno::NoEnt)?;
     let usage = read::usage(view.kv, volume)?;
-    let sessions = background::sessions_of(view.kv, volume)?;
+    let sessions = match query.without_sessions {
+        true => Vec::new(),
+        false => background::sessions_of(view.kv, volume)?,
+    };
     let mut settings = read::settings(view.kv, volume)?;
     if let Some(storage) = &mut settings.storage {
         (view.unseal)(storage);

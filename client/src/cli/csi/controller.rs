@@ -12,7 +12,7 @@ use crate::data::{Data, DataConfig};
 use crate::error::ClientError;
 use crate::meta::client::explain_volume;
 use crate::meta::url::MetaUrl;
-use crate::object::{self, cipher::Cipher, formats, keys::volume_prefix};
+use crate::object::{self, keys::volume_prefix};
 use crate::tree::{Tree, answer_questions};
 use crate::vfs::pushes;
 use holdfast_proto::{FsErrno, pb, pb::push::Event};
@@ -50,14 +50,8 @@ fn status(error: ClientError) -> Status {
 fn worker(tree: &Tree) -> impl Fn(Event) + use<> {
     let storage = tree.settings.storage.clone().unwrap_or_default();
     let opened = object::open(&storage, &volume_prefix(&tree.settings));
-    let data = match opened.and_then(|store| Ok((store, Cipher::of(&storage)?))) {
-        Ok((store, cipher)) => {
-            let (block_bytes, inline_max) = (tree.settings.block_size, tree.settings.inline_max);
-            let has_frames = formats::has_frames(&storage);
-            let config =
-                DataConfig { block_bytes, inline_max, has_frames, cipher, cache_bytes_max: 0, ..DataConfig::default() };
-            Some(Data::new(tree.meta.clone(), store, config))
-        }
+    let data = match opened.and_then(|store| Ok((store, DataConfig::of(&tree.settings)?))) {
+        Ok((store, config)) => Some(Data::new(tree.meta.clone(), store, DataConfig { cache_bytes_max: 0, ..config })),
         Err(error) => {
             tracing::warn!(%error, "objects of deleted volumes wait for the next mount");
             None

@@ -1,5 +1,6 @@
 //! The cache on disk, with the faults that disks have.
 
+use super::shelf::{Limits, Shelf};
 use super::{DiskCache, DiskConfig};
 use crate::object::cached::CachedStore;
 use crate::object::fault::FaultStore;
@@ -183,4 +184,20 @@ async fn a_disk_that_hangs_is_gone_or_full_costs_no_read() {
     let key = setup.put(&full, 2).await;
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert!(full.get(&key).await.is_ok() && !full.is_near(&key, 0..u64::from(LEN)), "others need the disk");
+}
+
+#[tokio::test]
+async fn a_disk_that_is_full_before_the_cache_is_gets_some_room() {
+    let setup = setup().await;
+    let mount = setup.mount(&setup.config());
+    for number in 1..=20 {
+        let key = setup.put(&mount, number).await;
+        until("the write", || mount.is_near(&key, 0..u64::from(LEN))).await;
+    }
+    let limits = Limits { bytes_max: 20 << 20, free_ratio: 0.0 };
+    let shelf = Shelf::new(setup.dir.path().join("cache/volume"), limits);
+    let all = shelf.tidy(false).expect("looks");
+    assert_eq!(shelf.tidy(false).expect("looks"), all, "nothing is too much");
+    let left = shelf.tidy(true).expect("looks");
+    assert!((1..=all - (1 << 20)).contains(&left), "{left} of {all}");
 }

@@ -59,7 +59,7 @@ pub fn list(dir: &Path, now: i64) -> io::Result<Vec<Cached>> {
 
 fn cached(entry: &DirEntry, now: i64) -> Option<Cached> {
     let about = entry.metadata().ok()?;
-    let name = entry.file_name().to_str().and_then(super::parse_name);
+    let name = entry.file_name().to_str().and_then(BlockName::of_last_part);
     if name.is_none() && about.mtime() < now - UNFINISHED_MAX_S {
         // The next turn tries again.
         let _ = fs::remove_file(entry.path());

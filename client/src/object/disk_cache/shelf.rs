@@ -60,7 +60,7 @@ impl Shelf {
 
     fn path(&self, name: BlockName) -> PathBuf {
         let shelf = (name.slice_id + u64::from(name.index)) % SHELVES;
-        self.dir.join(format!("{shelf:02x}")).join(super::file_name(name))
+        self.dir.join(format!("{shelf:02x}")).join(name.last_part())
     }
 
     pub fn rests(&self) -> bool {
@@ -128,7 +128,7 @@ impl Shelf {
         let path = self.path(name);
         // Others must not see half of it, and may write the same.
         let number = self.unfinished.fetch_add(1, Relaxed);
-        let beside = path.with_file_name(format!("{}.{}-{number}", super::file_name(name), std::process::id()));
+        let beside = path.with_file_name(format!("{}.{}-{number}", name.last_part(), std::process::id()));
         let written = self.create(&beside).and_then(|mut file| {
             entry::write_whole(&mut file, layout, body)?;
             file.set_times(FileTimes::new().set_accessed(UNIX_EPOCH))?;
@@ -184,11 +184,12 @@ impl Shelf {
         tracing::warn!(%dir, "the cache takes nothing: its disk has less free space than free-space-ratio={share}");
     }
 
-    /// Looks through the cache, and removes what is too much. Returns the bytes that are left.
+    /// Looks through the cache, and removes what is too much. Returns the bytes that are left. `is_full`: the disk has
+    /// taken nothing since the last time.
     ///
     /// # Errors
     /// The disk has failed.
-    pub fn tidy(&self) -> io::Result<u64> {
+    pub fn tidy(&self, is_full: bool) -> io::Result<u64> {
         // One mount at a time. The others look again later.
         let turn = File::create(self.dir.join("turn"))?;
         let has_turn = turn.try_lock().is_ok();
@@ -196,11 +197,9 @@ impl Shelf {
         let files = eviction::list(&self.dir, now)?;
         let total: u64 = files.iter().map(|file| file.bytes).sum();
         let spare = self.limits.bytes_max / 100 * FREE_PERCENT;
-        let over = match total > self.limits.bytes_max {
-            true => total - self.limits.bytes_max + spare,
-            false => 0,
-        };
-        let wanted = over.max(self.lacks()?);
+        // With some room to spare. Otherwise the next object needs another look through everything.
+        let over = total.saturating_sub(self.limits.bytes_max).max(self.lacks()?);
+        let wanted = if over > 0 || is_full { over + spare } else { 0 };
         if wanted == 0 || !has_turn {
             return Ok(total);
         }

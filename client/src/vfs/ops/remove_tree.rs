@@ -12,7 +12,8 @@ use holdfast_proto::pb::{self, FileKind};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// One call takes about so long, and longer only until it has removed something. Then the caller can show how far it is, and can be stopped.
+/// One call takes about so long, and longer only until it has removed something. Then the caller can show how far it
+/// is, and can be stopped.
 const CALL_MAX: Duration = Duration::from_millis(500);
 /// Directories and, in each of them, names at the same time.
 const DIRS_MAX: usize = 8;
@@ -105,9 +106,10 @@ impl<M: MetaApi> Vfs<M> {
             dirs.extend(below.into_iter().map(|entry| Dir { parent: ino, name: entry.name, ino: entry.ino }));
             let removals = files.into_iter().map(|entry| async move {
                 match self.unlink(caller, ino, entry.name).await {
-                    Ok(()) | Err(ClientError::Refused(FsErrno::NoEnt)) => Ok(call.removed()),
-                    Err(error) => Err(error),
+                    Ok(()) | Err(ClientError::Refused(FsErrno::NoEnt)) => call.removed(),
+                    Err(error) => return Err(error),
                 }
+                Ok(())
             });
             stream::iter(removals).buffer_unordered(NAMES_MAX).try_collect::<()>().await?;
             if page.end || call.is_over() {
