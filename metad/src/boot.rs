@@ -76,7 +76,7 @@ impl Node {
     ) -> Result<Node, MetadError> {
         let cluster = ClusterCell::new(identity.cluster());
         let leases = Arc::<Leases>::default();
-        let raft = start_raft(config, (&mut identity, &cluster), host, &leases, fatal).await?;
+        let raft = start_raft(config, &mut identity, &cluster, host, &leases, fatal).await?;
         let standing = Standing::new(config.id, identity, cluster.clone(), !raft.node.blank);
         if standing.serves() && cluster.get().is_none() {
             // An earlier start founded the cluster alone, and ended before it recorded the cluster's id.
@@ -87,8 +87,7 @@ impl Node {
             path: config.data_dir.clone(),
             source,
         })?;
-        let around = (standing.clone(), room.clone(), host.dial());
-        let parts = Parts::new(config, raft.node.clone(), around, leases, fatal);
+        let parts = Parts::new(config, raft.node.clone(), standing.clone(), room.clone(), host.dial(), leases, fatal);
         Ok(Node { raft, standing, room, parts })
     }
 
@@ -120,7 +119,8 @@ impl Node {
 /// The node then moves its old data aside and joins again like a new one.
 async fn start_raft(
     config: &Config,
-    (identity, cluster): (&mut Identity, &ClusterCell),
+    identity: &mut Identity,
+    cluster: &ClusterCell,
     host: &dyn Host,
     leases: &Arc<Leases>,
     fatal: &Fatal,
@@ -136,7 +136,7 @@ async fn start_raft(
         let state = Arc::new(state.map_err(|source| MetadError::OpenState { path: image, source })?);
         host.opened(&state);
         let open = Arc::downgrade(&state);
-        match start::start(raft_options(config, (identity, cluster), host, leases, fatal), state).await {
+        match start::start(raft_options(config, identity, cluster, host, leases, fatal), state).await {
             Err(lost) if lost.is_loss() => {
                 let why = lost.one_line();
                 closed(&open).await;
@@ -163,7 +163,8 @@ async fn start_raft(
 
 fn raft_options(
     config: &Config,
-    (identity, cluster): (&Identity, &ClusterCell),
+    identity: &Identity,
+    cluster: &ClusterCell,
     host: &dyn Host,
     leases: &Arc<Leases>,
     fatal: &Fatal,

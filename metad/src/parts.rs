@@ -18,7 +18,7 @@ use crate::rpc::leader_index::LeaderIndex;
 use crate::rpc::leases::Leases;
 use crate::rpc::meta_service::{MetaServer, MetaService};
 use crate::rpc::owners::Owners;
-use crate::rpc::propose::Proposer;
+use crate::rpc::propose::{Clients, Proposer};
 use crate::rpc::push::Hub;
 use crate::rpc::read_gate::ReadGate;
 use crate::rpc::relay::Relay;
@@ -52,7 +52,9 @@ impl Parts {
     pub fn new(
         config: &Config,
         node: Arc<RaftNode>,
-        (standing, room, dial): (Arc<Standing>, Arc<DiskRoom>, Dial),
+        standing: Arc<Standing>,
+        room: Arc<DiskRoom>,
+        dial: Dial,
         leases: Arc<Leases>,
         fatal: &Fatal,
     ) -> Parts {
@@ -62,11 +64,11 @@ impl Parts {
         let (clock, fitness) = (Arc::new(ClusterClock::new(Arc::new(SystemClock))), Arc::new(Fitness::default()));
         let audit = FileAudit::new(config.audit_files);
         let owners = Owners::new(node.clone(), hub.clone());
-        let tables = (hub.clone(), leases.clone(), owners.clone());
-        let proposer = Proposer::new(node.clone(), tables, clock.clone(), room.clone(), audit.clone(), runtime);
+        let clients = Clients { hub: hub.clone(), leases: leases.clone(), owners: owners.clone() };
+        let proposer =
+            Proposer::new(node.clone(), clients.clone(), clock.clone(), room.clone(), audit.clone(), runtime);
         let leader = LeaderIndex::new(node.clone(), standing.clone(), dial.clone());
-        let tables = (leases.clone(), owners.clone());
-        let gate = ReadGate::new(node.clone(), fatal.clone(), sealing.clone(), tables, leader);
+        let gate = ReadGate::new(node.clone(), fatal.clone(), sealing.clone(), clients, leader);
         let meta = MetaService {
             node: node.clone(),
             cluster: cluster.clone(),
@@ -139,7 +141,7 @@ impl Parts {
             dial: dial.clone(),
             peers: config.peers.clone(),
             init: config.init,
-            hub,
+            hub: hub.clone(),
             upgrade_hold: config.upgrade_hold,
         };
         tasks.spawn(keeper.run());
@@ -147,7 +149,7 @@ impl Parts {
         let watch = ClockWatch { node: asked, peers, dial: dial.clone(), clock, fitness: fit, room };
         tasks.spawn(watch.run());
         let (node_asked, caller) = (node.clone(), standing.caller());
-        tasks.spawn(ReachWatch { node: node_asked, caller, dial: dial.clone(), fitness }.run());
+        tasks.spawn(ReachWatch { node: node_asked, hub, caller, dial: dial.clone(), fitness }.run());
         tasks.spawn(Join::new(node, standing, config, dial, fatal).run());
     }
 }

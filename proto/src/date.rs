@@ -1,27 +1,22 @@
 //! Pure: converts seconds and days since 1970 into dates for people.
 
-/// Year, month and day of a count of days since 1970-01-01, in the Gregorian calendar. Years are counted from March,
-/// so that the leap day is the last of its year.
+use chrono::{DateTime, Datelike, SecondsFormat, Utc};
+
+/// The calendar ends 262 000 years away. Times beyond that count as its end.
+fn moment(seconds: i64) -> DateTime<Utc> {
+    let end = if seconds < 0 { DateTime::<Utc>::MIN_UTC } else { DateTime::<Utc>::MAX_UTC };
+    DateTime::from_timestamp(seconds, 0).unwrap_or(end)
+}
+
+/// Year, month and day of a count of days since 1970-01-01.
 pub fn civil(days: i64) -> (i64, i64, i64) {
-    const DAYS_OF_400_YEARS: i64 = 146_097;
-    let since_march_of_0 = days + 719_468;
-    let (era, day_of_era) =
-        (since_march_of_0.div_euclid(DAYS_OF_400_YEARS), since_march_of_0.rem_euclid(DAYS_OF_400_YEARS));
-    let leap_days = day_of_era / 1_460 - day_of_era / 36_524 + day_of_era / (DAYS_OF_400_YEARS - 1);
-    let year_of_era = (day_of_era - leap_days) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
-    (era * 400 + year_of_era + i64::from(month <= 2), month, day)
+    let date = moment(days.saturating_mul(86_400));
+    (date.year().into(), date.month().into(), date.day().into())
 }
 
 /// A count of seconds since 1970 as RFC 3339 has it, UTC: 2026-12-18T01:11:36Z.
 pub fn rfc3339(seconds: i64) -> String {
-    let (year, month, day) = civil(seconds.div_euclid(86_400));
-    let second = seconds.rem_euclid(86_400);
-    let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
+    moment(seconds).to_rfc3339_opts(SecondsFormat::Secs, true)
 }
 
 #[cfg(test)]

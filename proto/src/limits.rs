@@ -61,8 +61,6 @@ pub const SCAN_BYTES_MAX: usize = 1 << 20;
 /// Largest message of the upkeep service, bytes, and most slices in one question about garbage.
 pub const UPKEEP_MESSAGE_BYTES_MAX: usize = 16 << 20;
 pub const GARBAGE_SLICES_MAX: usize = 1 << 20;
-/// Most chunks one read_slices may ask for.
-pub const READ_CHUNKS_MAX: u32 = 64;
 /// Most inodes or slices one background mutation names.
 pub const BACKGROUND_BATCH_MAX: usize = 512;
 /// Most grants that a cluster has.

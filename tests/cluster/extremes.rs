@@ -167,13 +167,7 @@ impl ExtremeClient {
                 self.client.query(creds, ask).await.map(|_| None)
             }
             3 => {
-                let ask = pb::ReadSlicesQuery {
-                    ino,
-                    from: 0,
-                    to: FILE_BYTES_MAX,
-                    ahead: FILE_BYTES_MAX,
-                    ..Default::default()
-                };
+                let ask = pb::ReadSlicesQuery { ino, from: 0, to: FILE_BYTES_MAX, ahead: FILE_BYTES_MAX };
                 self.client.query(creds, ask).await.map(|_| None)
             }
             _ => {

@@ -118,7 +118,7 @@ fn object_bytes(dir: &Path) -> u64 {
 }
 
 #[test]
-fn where_the_lease_is_not_sure_a_quorum_is_asked_before_a_read_is_answered() {
+fn where_the_tenure_is_not_sure_a_quorum_is_asked_before_a_read_is_answered() {
     let _turn = crate::take_turn();
     let cluster = Cluster::start();
     let meta = cluster.format("gate");

@@ -288,14 +288,7 @@ pub fn ask(random: &mut StdRng) -> Ask {
             with_attrs: random.random(),
         }),
         5 => Ask::Statfs(pb::StatfsQuery { ino }),
-        6 => Ask::ReadSlices(pb::ReadSlicesQuery {
-            ino,
-            first_chunk: small(random),
-            chunk_count: small(random),
-            from: place(random),
-            to: place(random),
-            ahead: place(random),
-        }),
+        6 => Ask::ReadSlices(pb::ReadSlicesQuery { ino, from: place(random), to: place(random), ahead: place(random) }),
         7 => Ask::DeletedSlices(pb::DeletedSlicesQuery {
             count_max: small(random),
             after: number(random),

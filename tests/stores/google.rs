@@ -3,7 +3,7 @@
 //! tests check the token with the service account's key.
 
 use crate::contract::{BLOCK_BYTES, MORE_THAN_A_PAGE, keeps_all, open};
-use base64url::decode;
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use bytes::Bytes;
 use holdfast_tests::faulty_http::{Fault, FaultyHttp};
 use holdfast_tests::process;
@@ -46,16 +46,8 @@ impl Google {
 }
 
 /// The base64 variant of tokens (RFC 4648, section 5, without padding).
-mod base64url {
-    pub fn decode(text: &str) -> Vec<u8> {
-        const DIGITS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-        let value = |digit| DIGITS.iter().position(|known| *known == digit).expect("a digit") as u32;
-        let groups = text.as_bytes().chunks(4).map(|group| {
-            let bits = (0..4).fold(0, |bits, at| (bits << 6) | group.get(at).map_or(0, |digit| value(*digit)));
-            bits.to_be_bytes()[1..group.len()].to_vec()
-        });
-        groups.collect::<Vec<_>>().concat()
-    }
+fn decode(text: &str) -> Vec<u8> {
+    BASE64_URL_SAFE_NO_PAD.decode(text).expect("base64")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

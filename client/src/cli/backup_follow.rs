@@ -1,7 +1,7 @@
 //! `holdfast backup --follow`: a backup every hour, and all changes in between within seconds, until a signal.
 //! Each backup follows the state by itself. The old one goes on until the new one is ready, so no change is missed.
 
-use super::backup::{self, PART_BYTES};
+use super::backup_make::{self, PART_BYTES};
 use super::backups::{Backup, Backups};
 use super::changes::{Arriving, Changes};
 use super::stop::Stop;
@@ -127,10 +127,10 @@ async fn follow(
     due: Arc<Notify>,
     stop: Arc<Notify>,
 ) -> Result<(), ClientError> {
-    let (backup, mut frames) = backup::make(&job.upkeep, &job.backups, &job.settings, true).await?;
+    let (backup, mut frames) = backup_make::make(&job.upkeep, &job.backups, &job.settings, true).await?;
     // A busy volume has more than one backup an hour. They must not push out those of the last day.
     let since = backup.made - (job.every.as_secs() * job.keep as u64) as i64;
-    backup::keep(&job.upkeep, &job.backups, &backup, (job.keep, since)).await?;
+    backup_make::keep(&job.upkeep, &job.backups, &backup, (job.keep, since)).await?;
     // The receiver is gone if a signal came.
     let _ = ready.send(backup.clone());
     let mut written = Written { job: &job, backup: &backup, count: 0, bytes: 0 };

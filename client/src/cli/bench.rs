@@ -1,35 +1,13 @@
 //! `holdfast bench`: measures a directory on any filesystem with plain system calls: one large file, small files, and
 //! operations on names, each by several workers at once. Leaves nothing behind. `bench_run` does the measuring.
 
-use crate::cli::bench_run::{Bench, Result as Row, Unit};
-use crate::cli::{print_json, print_line, size};
+use crate::cli::bench_run::{Args, Bench, Result as Row, Unit};
+use crate::cli::{print_json, print_line};
 use crate::error::ClientError;
 use comfy_table::{CellAlignment, Table, presets};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
-use std::path::PathBuf;
 use std::process::ExitCode;
-
-#[derive(Clone, Debug, clap::Args)]
-pub struct Args {
-    /// Directory to measure; the test files go to a new directory in it, which is removed afterwards
-    pub dir: PathBuf,
-    /// Print JSON
-    #[arg(long)]
-    pub json: bool,
-    /// Size of the large file; 0 skips its tests
-    #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = size::parse)]
-    pub size: u64,
-    /// Number of files in each test, for all workers together
-    #[arg(long, value_name = "COUNT", default_value_t = 4000)]
-    pub small_files: usize,
-    /// Numbers of parallel workers to measure
-    #[arg(long, value_name = "COUNTS", default_value = "1,4,16", value_delimiter = ',')]
-    pub procs: Vec<usize>,
-    /// Empty the kernel's caches before each test that reads (root only; slows down the whole machine)
-    #[arg(long)]
-    pub drop_caches: bool,
-}
 
 /// # Errors
 /// Usage, or Failed if an operation fails.

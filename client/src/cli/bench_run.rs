@@ -1,7 +1,7 @@
 //! The measuring for `holdfast bench`. Each worker is a thread with its own directory and its own histogram of
 //! latencies. The histograms are added up at the end.
 
-use crate::cli::bench::Args;
+use crate::cli::size;
 use crate::error::ClientError;
 use hdrhistogram::Histogram;
 use indicatif::ProgressBar;
@@ -15,6 +15,27 @@ use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct Args {
+    /// Directory to measure; the test files go to a new directory in it, which is removed afterwards
+    pub dir: PathBuf,
+    /// Print JSON
+    #[arg(long)]
+    pub json: bool,
+    /// Size of the large file; 0 skips its tests
+    #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = size::parse)]
+    pub size: u64,
+    /// Number of files in each test, for all workers together
+    #[arg(long, value_name = "COUNT", default_value_t = 4000)]
+    pub small_files: usize,
+    /// Numbers of parallel workers to measure
+    #[arg(long, value_name = "COUNTS", default_value = "1,4,16", value_delimiter = ',')]
+    pub procs: Vec<usize>,
+    /// Empty the kernel's caches before each test that reads (root only; slows down the whole machine)
+    #[arg(long)]
+    pub drop_caches: bool,
+}
 
 const REQUEST_BYTES: usize = 1 << 20;
 const SMALL_BYTES: usize = 4 << 10;

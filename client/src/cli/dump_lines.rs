@@ -1,7 +1,7 @@
 //! The lines of `holdfast dump`: one JSON object for each record of a volume. `holdfast load` reads them.
 
-use super::load::{Head, Sink};
 use super::load_pieces::{self, Pieces};
+use super::load_sink::{Head, Sink};
 use crate::error::ClientError;
 use crate::object::base64;
 use crate::object::formats;

@@ -2,7 +2,7 @@
 //! notes what becomes of things that Holdfast does not have. The tree is read as a stream: memory grows with its depth.
 
 use super::juicefs_tree::{Attr, Begun, Dir, DumpedAcl, Place, Quota, Slice, Tree};
-use super::load::{Head, Sink};
+use super::load_sink::{Head, Sink};
 use crate::error::ClientError;
 use crate::object::formats::{self, Formats};
 use holdfast_proto::limits::{INLINE_BYTES_MAX, TRASH_DAYS_MAX};
@@ -284,7 +284,7 @@ pub fn read(input: impl Read, sink: &mut Sink) -> Result<(), ClientError> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::load::Item;
+    use super::super::load_sink::Item;
     use super::*;
     use holdfast_proto::pb::{self, dump_record::Record};
 

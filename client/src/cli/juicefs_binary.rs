@@ -6,7 +6,7 @@ use super::juicefs_records::{
     self as records, Acl, Chunk, DIRECTORY, Edge, Footer, Format, Limits, Node, Sustained, Symlink, Xattr,
 };
 use super::juicefs_tree::{Attr, Dir, Place, Quota, Tree};
-use super::load::Sink;
+use super::load_sink::Sink;
 use crate::error::ClientError;
 use bytes::{Buf, Bytes};
 use holdfast_proto::limits::CHUNK_BYTES;
@@ -327,7 +327,7 @@ pub fn read(mut input: impl BufRead, sink: &mut Sink) -> Result<(), ClientError>
 
 #[cfg(test)]
 mod tests {
-    use super::super::load::Item;
+    use super::super::load_sink::Item;
     use super::*;
     use holdfast_proto::pb::dump_record::Record;
 

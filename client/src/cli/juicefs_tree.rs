@@ -1,14 +1,15 @@
 //! Turns the files of a dump of JuiceFS into records, whichever format the dump has. The readers bring the files in the
 //! order of the tree. Memory grows with the files that have several names.
 
-use super::load::{Head, Sink};
 use super::load_pieces::{self, Pieces};
+use super::load_sink::{Head, Sink};
 use crate::error::ClientError;
 use bytes::Bytes;
+use chrono::NaiveDateTime;
 use holdfast_proto::acl::{self, Acl};
 use holdfast_proto::pb::{self, FileKind, dump_record::Record};
 use holdfast_proto::xattr::ACL_ACCESS;
-use holdfast_proto::{TRASH_INO, date, slice_id};
+use holdfast_proto::{TRASH_INO, slice_id};
 use serde::Deserialize;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -113,17 +114,9 @@ impl DumpedAcl {
 /// The inode of a directory of the trash, by its name: 2026-11-22-02, UTC. Holdfast numbers them by the hour
 /// (rules/src/apply/trash.rs), and JuiceFS one after the other.
 fn hour_ino(name: &[u8]) -> Option<u64> {
-    let numbers: Vec<i64> = std::str::from_utf8(name).ok()?.split('-').map_while(|part| part.parse().ok()).collect();
-    let [year, month, day_of_month, hour] = numbers[..] else { return None };
-    let (mut day, mut step) = (0, 1 << 24);
-    while step > 0 {
-        if date::civil(day + step) <= (year, month, day_of_month) {
-            day += step;
-        }
-        step /= 2;
-    }
-    let is_hour = date::civil(day) == (year, month, day_of_month) && (0..24).contains(&hour);
-    is_hour.then(|| TRASH_INO + 1 + (day * 24 + hour) as u64)
+    let minute = format!("{}:00", std::str::from_utf8(name).ok()?);
+    let seconds = NaiveDateTime::parse_from_str(&minute, "%Y-%m-%d-%H:%M").ok()?.and_utc().timestamp();
+    Some(TRASH_INO + 1 + u64::try_from(seconds).ok()? / 3600)
 }
 
 fn wrong(why: String) -> ClientError {

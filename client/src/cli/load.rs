@@ -2,6 +2,7 @@
 
 use super::cluster_members::{self, confirmed};
 use super::format::{self, Place};
+use super::load_sink::{Head, Item, Sink};
 use super::objects_exist::Search;
 use super::volume::{Listing, object_error, spinner};
 use super::{ClusterFlags, TlsFlags, block_on, load_input, print_line, same_objects};
@@ -14,7 +15,6 @@ use bytes::Bytes;
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, dump_record::Record};
 use prost::Message;
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -67,72 +67,6 @@ pub struct Args {
     /// Do not ask whether the old volume is still in use
     #[arg(long)]
     yes: bool,
-}
-
-/// What a dump says about the volume itself.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Head {
-    /// Of the objects in the bucket.
-    pub prefix: String,
-    pub block_size: u32,
-    pub capacity_bytes: u64,
-    pub inodes_max: u64,
-    pub trash_days: u32,
-    pub inline_max: u32,
-    pub next_session: u64,
-    /// How the objects are stored, as options of the storage.
-    pub formats: BTreeMap<String, String>,
-}
-
-#[derive(Debug, PartialEq)]
-pub enum Item {
-    Head(Head),
-    Record(Record),
-    /// A sentence about what is different in the new volume.
-    Note(String),
-}
-
-impl Item {
-    #[cfg(test)]
-    pub fn record(self) -> Option<Record> {
-        match self {
-            Item::Record(record) => Some(record),
-            Item::Head(_) | Item::Note(_) => None,
-        }
-    }
-}
-
-/// Takes what a reader finds in a dump. Waits while the cluster is slower than the reader.
-pub struct Sink(mpsc::Sender<Item>);
-
-impl Sink {
-    /// Holds so many items until somebody receives them.
-    pub fn new(items: usize) -> (Sink, mpsc::Receiver<Item>) {
-        let (sender, receiver) = mpsc::channel(items);
-        (Sink(sender), receiver)
-    }
-
-    /// # Errors
-    /// The command is ending.
-    pub fn head(&mut self, head: Head) -> Result<(), ClientError> {
-        self.send(Item::Head(head))
-    }
-
-    /// # Errors
-    /// The command is ending.
-    pub fn records(&mut self, records: impl IntoIterator<Item = Record>) -> Result<(), ClientError> {
-        records.into_iter().try_for_each(|record| self.send(Item::Record(record)))
-    }
-
-    /// # Errors
-    /// The command is ending.
-    pub fn note(&mut self, note: String) -> Result<(), ClientError> {
-        self.send(Item::Note(note))
-    }
-
-    fn send(&mut self, item: Item) -> Result<(), ClientError> {
-        self.0.blocking_send(item).map_err(|_| ClientError::Failed("interrupted".to_owned()))
-    }
 }
 
 /// # Errors

@@ -1,6 +1,6 @@
 //! Opens a dump: of Holdfast or JuiceFS, plain or compressed. The first bytes say which it is.
 
-use super::load::Sink;
+use super::load_sink::Sink;
 use super::{dump_lines, juicefs, juicefs_binary};
 use crate::error::ClientError;
 use std::fs::File;

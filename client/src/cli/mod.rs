@@ -4,6 +4,7 @@
 pub mod access;
 pub mod backup;
 mod backup_follow;
+mod backup_make;
 mod backup_names;
 mod backup_time;
 mod backups;
@@ -42,6 +43,7 @@ mod juicefs_tree;
 pub mod load;
 pub mod load_input;
 mod load_pieces;
+pub mod load_sink;
 pub mod logging;
 mod machine;
 mod manual;
@@ -49,10 +51,13 @@ pub mod mount;
 mod mount_ask;
 mod mount_cache;
 mod mount_daemon;
+mod mount_flags;
 mod mount_guard;
 pub mod mount_helper;
 mod mount_join;
+mod mount_line;
 mod mount_metrics;
+mod mount_plan;
 mod mount_rates;
 mod mount_reload;
 mod mount_table;
@@ -117,7 +122,7 @@ enum Command {
     /// Show a volume's settings, usage and sessions as JSON
     Status(status::Args),
     /// Mount a volume on a directory
-    Mount(mount::Args),
+    Mount(mount_line::Line),
     /// Unmount a volume
     Umount(umount::Args),
     /// Show how a file is stored: inode, chunks, slices, objects
@@ -155,7 +160,7 @@ enum Command {
     /// Delete a volume with all its files
     Destroy(destroy::Args),
     /// Measure the speed of a directory on any filesystem
-    Bench(bench::Args),
+    Bench(bench_run::Args),
     /// Measure the speed of the metadata cluster, without a mount
     BenchMeta(bench_meta::Args),
     /// Show, check, add or remove metadata nodes, or move their leadership
@@ -183,7 +188,7 @@ impl Command {
         match self {
             Command::Format(args) => format::run(args),
             Command::Status(args) => status::run(args),
-            Command::Mount(args) => mount::run(args),
+            Command::Mount(line) => mount::run(line),
             Command::Umount(args) => umount::run(args),
             Command::Info(args) => info::run(args),
             Command::Compact(args) => compact::run(&args),

@@ -3,35 +3,30 @@
 
 use crate::access_log;
 use crate::cli::logging::LogFile;
-use crate::cli::mount_cache::CacheFlags;
 use crate::cli::mount_daemon::{self, Starter};
 use crate::cli::mount_guard::Guard;
 use crate::cli::mount_join::Joined;
-use crate::cli::mount_rates::RateFlags;
+use crate::cli::mount_line::Line;
+use crate::cli::mount_plan::Plan;
 use crate::cli::mount_reload::Reload;
 use crate::cli::stop::Stop;
-use crate::cli::{logging, mount_guard, mount_join, mount_metrics, mount_table, size};
-use crate::config::{ReadFrom, TlsFlags};
+use crate::cli::{logging, mount_guard, mount_join, mount_metrics, mount_table};
+use crate::data::Data;
 use crate::data::stage::Stage;
-use crate::data::{Data, DataConfig};
 use crate::error::ClientError;
 use crate::fuse::drive::Runtimes;
 use crate::fuse::mount::{self, MountConfig, Mounted};
 use crate::fuse::options::MountOptions;
-use crate::fuse::view::CacheTtl;
 use crate::meta::MetaApi;
-use crate::meta::url::MetaUrl;
 use crate::metrics;
-use crate::object::cipher::{self, KEY_VARIABLE};
+use crate::object::cipher;
 use crate::object::{self, ObjectStore};
 use crate::vfs::{Caller, Vfs, VfsConfig, atimes, pushes};
 use bytes::Bytes;
-use clap::ValueEnum;
-use holdfast_daemon::{core_dump, units};
+use holdfast_daemon::core_dump;
 use holdfast_proto::{FsErrno, pb};
-use std::ffi::OsString;
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,217 +35,19 @@ use tokio::runtime::Runtime;
 /// How long the kernel may take to end the mount after an unmount. After that, a busy mount is left behind.
 const END_DEADLINE: Duration = Duration::from_secs(10);
 
-#[derive(Clone, Debug, Default, clap::Args)]
-pub struct Args {
-    /// Volume (holdfast://host:port,.../volume) [default: $HOLDFAST_META], and the directory to mount it on
-    #[arg(required = true, num_args = 1..=2, value_names = ["META", "DIR"])]
-    pub places: Vec<PathBuf>,
-    /// Serve the mount in the background, and return when it is ready
-    #[arg(short = 'd', long)]
-    pub background: bool,
-    /// Mount options as in fstab, e.g. ro,noexec,allow_other,subdir=PATH; suid and dev are off unless given
-    #[arg(short = 'o', long = "options", value_name = "OPTS")]
-    pub options: Vec<String>,
-    /// Mount read-only
-    #[arg(long)]
-    pub read_only: bool,
-    /// Do not wait for the cluster in directories that only this mount uses; fsync does. The option writeback of fstab
-    #[arg(long, conflicts_with = "no_leases")]
-    pub writeback: bool,
-    /// Mount this directory of the volume as the root
-    #[arg(long, value_name = "PATH")]
-    pub subdir: Option<String>,
-    /// File with the key of an encrypted volume
-    #[arg(long, value_name = "FILE", env = KEY_VARIABLE)]
-    pub encrypt_key: Option<PathBuf>,
-    #[command(flatten)]
-    pub cache: CacheFlags,
-    #[command(flatten)]
-    pub rates: RateFlags,
-    /// Memory for written data that is not uploaded yet [default: 256MiB]
-    #[arg(long, value_name = "SIZE", value_parser = size::parse)]
-    pub buffer_size: Option<u64>,
-    /// Maximum number of parallel uploads [default: 16]
-    #[arg(long, value_name = "COUNT")]
-    pub max_uploads: Option<usize>,
-    /// How long the kernel may cache attributes; 0 shows changes by other clients at once [default: 0]
-    #[arg(long, value_name = "SECONDS", value_parser = units::seconds)]
-    pub attr_cache: Option<f64>,
-    /// How long the cluster need not be asked when a file is opened again; 0 keeps close-to-open [default: 0]
-    #[arg(long, value_name = "SECONDS", value_parser = units::seconds)]
-    pub open_cache: Option<f64>,
-    /// How long the kernel may cache names; 0 shows changes by other clients at once [default: 0]
-    #[arg(long, value_name = "SECONDS", value_parser = units::seconds)]
-    pub entry_cache: Option<f64>,
-    /// Which node answers what no lease covers; `any` takes load off the leader [default: leader]
-    #[arg(long, value_name = "NODE")]
-    pub read_from: Option<ReadFrom>,
-    /// How long to wait for a cluster that does not answer; `infinity` waits for ever [default: 10]
-    #[arg(long, value_name = "SECONDS")]
-    pub connect_timeout: Option<String>,
-    /// Log file [default with -d: /var/log/holdfast-VOLUME.log, if writable]
-    #[arg(long, value_name = "FILE")]
-    pub log: Option<PathBuf>,
-    /// Write a line for each request of an application to this file: operation, inode, caller, result, seconds
-    #[arg(long, value_name = "FILE")]
-    pub access_log: Option<PathBuf>,
-    /// Serve metrics for Prometheus at http://ADDR/metrics; ADDR must be local, e.g. 127.0.0.1:9567
-    #[arg(long, value_name = "ADDR")]
-    pub metrics: Option<String>,
-    /// Also write the mount to /etc/fstab
-    #[arg(long)]
-    pub update_fstab: bool,
-    #[command(flatten)]
-    pub tls: TlsFlags,
-    /// Ask the cluster each time, also for what nobody else can have changed
-    #[arg(long)]
-    pub no_leases: bool,
-    /// For tests: pack and compact after each commit
-    #[arg(long, hide = true)]
-    pub settle_eagerly: bool,
-    /// Set by -d for the process in the background
-    #[arg(long, hide = true)]
-    pub background_child: bool,
-}
-
-impl Args {
-    /// All options with a value, by name, for the background process and for fstab.
-    pub(crate) fn own(&self) -> Vec<(&'static str, Option<OsString>)> {
-        fn text<T: ToString>(value: &Option<T>) -> Option<OsString> {
-            value.as_ref().map(|value| value.to_string().into())
-        }
-        let file = |path: &Option<PathBuf>| path.as_deref().map(mount_daemon::absolute);
-        let mut own = vec![
-            ("subdir", text(&self.subdir)),
-            ("buffer-size", text(&self.buffer_size)),
-            ("max-uploads", text(&self.max_uploads)),
-            ("attr-cache", text(&self.attr_cache)),
-            ("entry-cache", text(&self.entry_cache)),
-            ("open-cache", text(&self.open_cache)),
-            ("read-from", self.read_from.and_then(|from| Some(from.to_possible_value()?.get_name().into()))),
-            ("connect-timeout", text(&self.connect_timeout)),
-            ("log", file(&self.log)),
-            ("access-log", file(&self.access_log)),
-            ("metrics", text(&self.metrics)),
-            ("encrypt-key", file(&self.encrypt_key)),
-            ("tls-ca", file(&self.tls.ca)),
-            ("tls-cert", file(&self.tls.cert)),
-            ("tls-key", file(&self.tls.key)),
-        ];
-        own.extend(self.cache.own());
-        own.extend(self.rates.own());
-        own
-    }
-}
-
-/// Checked arguments.
-#[derive(Clone, Debug)]
-pub(crate) struct Plan {
-    pub meta: MetaUrl,
-    pub volume: String,
-    pub dir: PathBuf,
-    pub args: Args,
-    pub options: MountOptions,
-    pub ttl: CacheTtl,
-    pub open_cache: Duration,
-    pub connect_timeout: Duration,
-}
-
 /// Returns after the unmount. With `-d`, returns when the mount is ready.
 ///
 /// # Errors
 /// Usage, or why the volume could not be mounted.
-pub fn run(args: Args) -> Result<ExitCode, ClientError> {
-    let child = args.background_child;
-    let done = Plan::new(args)
+pub fn run(line: Line) -> Result<ExitCode, ClientError> {
+    let child = line.has("background-child");
+    let done = Plan::new(line)
         .and_then(|plan| if plan.args.background && !child { mount_daemon::start(&plan) } else { serve(&plan) });
     if child && let Err(error) = &done {
         // The parent prints the error. Once the mount is ready, the parent is gone, but the log has the error.
         mount_daemon::tell_failure(error);
     }
     done.map(|()| ExitCode::SUCCESS)
-}
-
-impl Plan {
-    pub(crate) fn new(mut args: Args) -> Result<Plan, ClientError> {
-        let mut options = MountOptions::parse(&args.options).map_err(|error| ClientError::Usage(error.to_string()))?;
-        merge_own_options(&mut args, &options)?;
-        options.read_only |= args.read_only;
-        options.writeback |= args.writeback;
-        if options.writeback && args.no_leases {
-            return Err(ClientError::Usage("writeback needs leases: leave out --no-leases".into()));
-        }
-        if options.writeback && options.waits() {
-            return Err(ClientError::Usage("writeback contradicts the mount options sync and dirsync".into()));
-        }
-        let (meta, dir) = match &args.places[..] {
-            [dir] => (None, dir),
-            [meta, dir, ..] => (Some(meta.to_string_lossy().into_owned()), dir),
-            [] => return Err(ClientError::Usage("the directory to mount on is missing".into())),
-        };
-        let meta = MetaUrl::from_arg_or_env(meta.as_deref())?;
-        let volume = meta.volume()?.to_owned();
-        mount_table::check_fuse()?;
-        let dir = mount_table::check_mount_point(dir)?;
-        let ttl = CacheTtl {
-            attr: seconds("attr-cache", args.attr_cache)?,
-            entry: seconds("entry-cache", args.entry_cache)?,
-        };
-        if options.ids.squash.is_some() && ttl.any() {
-            let why = "root_squash cannot be combined with --attr-cache and --entry-cache: it checks each lookup";
-            return Err(ClientError::Usage(why.into()));
-        }
-        let open_cache = seconds("open-cache", args.open_cache)?;
-        let connect_timeout = mount_join::connect_timeout(args.connect_timeout.as_deref())?;
-        Ok(Plan { meta, volume, dir, args, options, ttl, open_cache, connect_timeout })
-    }
-
-    fn data_config(&self, settings: &pb::VolumeSettings) -> Result<DataConfig, ClientError> {
-        for (name, size) in [("cache-size", self.args.cache.cache_size), ("buffer-size", self.args.buffer_size)] {
-            if let Some(bytes @ 1..=0xF_FFFF) = size {
-                tracing::warn!("{name}={bytes} is a number of bytes: write {bytes}MiB if you mean that");
-            }
-        }
-        let default = DataConfig::of(settings)?;
-        Ok(DataConfig {
-            buffer_bytes_max: self.args.buffer_size.map_or(default.buffer_bytes_max, |size| size as usize),
-            cache_bytes_max: self.args.cache.memory().unwrap_or(default.cache_bytes_max),
-            uploads_max: self.args.max_uploads.unwrap_or(default.uploads_max).max(1),
-            settle_eagerly: self.args.settle_eagerly,
-            ..default
-        })
-    }
-}
-
-/// Copies options that fstab can only pass with `-o` to `args`. Flags of the command line win.
-fn merge_own_options(args: &mut Args, options: &MountOptions) -> Result<(), ClientError> {
-    let path = |text: &str| Ok(PathBuf::from(text));
-    options.fill(&mut args.subdir, "subdir", |text| Ok(text.to_owned()))?;
-    args.cache.fill(options)?;
-    args.rates.fill(options)?;
-    options.fill(&mut args.buffer_size, "buffer-size", size::parse)?;
-    options.fill(&mut args.max_uploads, "max-uploads", |text| {
-        text.parse().map_err(|_| format!("\"{text}\" is not a number"))
-    })?;
-    options.fill(&mut args.attr_cache, "attr-cache", units::seconds)?;
-    options.fill(&mut args.entry_cache, "entry-cache", units::seconds)?;
-    options.fill(&mut args.open_cache, "open-cache", units::seconds)?;
-    options.fill(&mut args.read_from, "read-from", |text| {
-        ReadFrom::from_str(text, false).map_err(|_| format!("\"{text}\" is neither leader nor any"))
-    })?;
-    options.fill(&mut args.connect_timeout, "connect-timeout", |text| Ok(text.to_owned()))?;
-    options.fill(&mut args.log, "log", path)?;
-    options.fill(&mut args.access_log, "access-log", path)?;
-    options.fill(&mut args.metrics, "metrics", |text| Ok(text.to_owned()))?;
-    options.fill(&mut args.encrypt_key, "encrypt-key", path)?;
-    options.fill(&mut args.tls.ca, "tls-ca", path)?;
-    options.fill(&mut args.tls.cert, "tls-cert", path)?;
-    options.fill(&mut args.tls.key, "tls-key", path)
-}
-
-fn seconds(name: &str, given: Option<f64>) -> Result<Duration, ClientError> {
-    Duration::try_from_secs_f64(given.unwrap_or_default())
-        .map_err(|_| ClientError::Usage(format!("--{name} must be a number of seconds, 0 or more")))
 }
 
 /// Serves the mount in this process.
@@ -429,33 +226,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn options_of_the_command_line_win_over_those_of_fstab() {
-        let mut args = Args { cache: CacheFlags { cache_size: Some(7), ..CacheFlags::default() }, ..Args::default() };
-        let options = MountOptions::parse(&["cache-size=1GiB,subdir=/a,attr-cache=0.5,entry-cache=500ms".into()])
-            .expect("parses");
-        merge_own_options(&mut args, &options).expect("merges");
-        assert_eq!((args.cache.cache_size, args.subdir.as_deref(), args.attr_cache), (Some(7), Some("/a"), Some(0.5)));
-        assert_eq!(args.entry_cache, Some(0.5));
-    }
-
-    #[test]
     fn a_path_is_known_below_a_directory_however_it_is_written() {
         assert_eq!(below("reports/./2026/", "/reports"), Some(vec!["2026"]));
         assert_eq!(below("/reports", "reports/"), Some(vec![]));
         assert_eq!([below("/reports-old", "/reports"), below("/", "/reports")], [None, None]);
-    }
-
-    #[test]
-    fn every_option_with_a_value_reaches_the_background_and_fstab() {
-        let names: Vec<_> = Args::default().own().into_iter().map(|(name, _)| name).collect();
-        assert_eq!(names, crate::fuse::options::OWN);
-    }
-
-    #[test]
-    fn a_value_that_does_not_parse_is_named_with_its_option() {
-        let options = MountOptions::parse(&["cache-size=much".into()]).expect("parses");
-        let error = merge_own_options(&mut Args::default(), &options).expect_err("much").to_string();
-        assert!(error.contains("cache-size") && error.contains("much"), "{error}");
-        assert!(seconds("attr-cache", Some(-1.0)).is_err());
     }
 }

@@ -1,7 +1,7 @@
 //! Starts a mount in the background, and reports its start to whoever waits: the parent process, systemd or a terminal.
 //! Also writes /etc/fstab.
 
-use crate::cli::mount::Plan;
+use crate::cli::mount_plan::Plan;
 use crate::cli::{logging, mount_table};
 use crate::error::ClientError;
 use sd_notify::NotifyState;
@@ -150,40 +150,13 @@ fn say_last(line: &str) {
 
 /// The arguments of `holdfast mount` for the child, even if mount(8) called us with its own syntax.
 fn child_args(plan: &Plan, log: Option<&Path>) -> Vec<OsString> {
-    let args = &plan.args;
     // An absolute path stays as it was given: people search for it in the list of processes.
-    let dir = args.places.last().filter(|dir| dir.is_absolute()).unwrap_or(&plan.dir);
-    let mut line: Vec<OsString> = vec!["mount".into(), plan.meta.to_string().into(), dir.into()];
-    line.push("--background-child".into());
-    let mut push = |name: &str, value: Option<OsString>| {
-        if let Some(value) = value {
-            line.extend([OsString::from(name), value]);
-        }
-    };
-    for options in &args.options {
-        push("-o", Some(options.into()));
+    let dir = plan.args.places.last().filter(|dir| dir.is_absolute()).unwrap_or(&plan.dir);
+    let mut line = plan.line.clone().or("background-child", None);
+    if let Some(log) = log {
+        line = line.or("log", Some(log.into()));
     }
-    for (name, value) in args.own() {
-        // The parent may have chosen where to log.
-        let value = if name == "log" { log.map(absolute) } else { value };
-        push(&format!("--{name}"), value);
-    }
-    let flags = [
-        ("--read-only", args.read_only),
-        ("--writeback", args.writeback),
-        ("--cache-partial-only", args.cache.cache_partial_only),
-        ("--no-leases", args.no_leases),
-        ("--settle-eagerly", args.settle_eagerly),
-    ];
-    line.extend(flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.into()));
-    if args.update_fstab {
-        line.push("--update-fstab".into());
-    }
-    line
-}
-
-pub(crate) fn absolute(path: &Path) -> OsString {
-    std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf()).into()
+    ["mount".into(), plan.meta.to_string().into(), dir.into()].into_iter().chain(line.arguments()).collect()
 }
 
 /// The log file of the background process: `--log`, else one in /var/log for root, else none.
@@ -222,31 +195,8 @@ pub(crate) fn update_fstab(plan: &Plan, fstab: &Path) -> Result<(), ClientError>
 const FOR_BOOT: [&str; 3] = ["_netdev", "nofail", "x-systemd.mount-timeout=infinity"];
 
 fn fstab_line(plan: &Plan) -> String {
-    let args = &plan.args;
     let mut options: Vec<String> = FOR_BOOT.map(str::to_owned).into();
-    options.extend(args.options.iter().cloned());
-    let mut push = |name: &str, value: Option<String>| {
-        if let Some(value) = value
-            && plan.options.value(name).is_none()
-        {
-            options.push(format!("{name}={value}"));
-        }
-    };
-    for (name, value) in args.own() {
-        push(name, value.map(|value| value.to_string_lossy().into_owned()));
-    }
-    if args.connect_timeout.is_none() {
-        options.push("connect-timeout=infinity".into());
-    }
-    if args.read_only {
-        options.push("ro".into());
-    }
-    if args.writeback {
-        options.push("writeback".into());
-    }
-    if args.cache.cache_partial_only {
-        options.push("cache-partial-only".into());
-    }
+    options.extend(plan.line.clone().or("connect-timeout", Some("infinity".into())).fstab_options());
     format!("{} {} holdfast {} 0 0", plan.meta, escape(&plan.dir.to_string_lossy()), escape(&options.join(",")))
 }
 

@@ -1,32 +1,16 @@
 //! How a mount joins the cluster: it finds the leader, reads the volume's settings and opens a session.
 //! If the cluster does not answer, it tries again until `--connect-timeout`.
 
-use crate::cli::mount::Plan;
 use crate::cli::mount_daemon::Starter;
+use crate::cli::mount_plan::Plan;
 use crate::config::{CALL_DEADLINE, MetaConfig};
 use crate::error::ClientError;
 use crate::fuse::drive::Runtimes;
 use crate::meta::MetaClient;
 use crate::meta::client::explain_volume;
-use holdfast_daemon::units;
 use holdfast_proto::{ROOT_INO, pb};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-
-/// Parses `--connect-timeout`.
-///
-/// # Errors
-/// Usage, if it is not a number of seconds.
-pub(crate) fn connect_timeout(given: Option<&str>) -> Result<Duration, ClientError> {
-    let Some(text) = given else { return Ok(CALL_DEADLINE) };
-    if text == "infinity" {
-        return Ok(Duration::MAX);
-    }
-    let seconds = units::seconds(text).ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-    seconds.ok_or_else(|| {
-        ClientError::Usage(format!("connect-timeout must be a time such as 30s, or \"infinity\", not \"{text}\""))
-    })
-}
 
 /// The result of joining.
 pub(crate) struct Joined {
@@ -55,7 +39,7 @@ async fn try_join(plan: &Plan, runtimes: &Runtimes, call_deadline: Duration) -> 
     let mut config = MetaConfig::new(&plan.meta, plan.args.tls.load()?);
     config.quiet = !plan.ttl.any() && plan.open_cache.is_zero();
     config.leases = !plan.args.no_leases;
-    config.writeback = plan.options.writeback && !plan.options.read_only;
+    config.writeback = plan.args.writeback && !plan.options.read_only;
     config.read_from = plan.args.read_from.unwrap_or_default();
     config.call_deadline = call_deadline;
     let joining = runtimes.meta.spawn(MetaClient::connect(config)).await;
@@ -77,20 +61,4 @@ async fn settings(meta: &MetaClient, volume: &str) -> Result<pb::VolumeSettings,
 async fn open_session(meta: &MetaClient, plan: &Plan) -> Result<pb::OpenSessionReply, ClientError> {
     let opened = meta.open_session(&plan.volume, &crate::cli::host(), &plan.dir.to_string_lossy()).await;
     opened.map_err(|error| explain_volume(error, &plan.volume))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_cluster_is_waited_for_as_long_as_somebody_says() {
-        assert_eq!(connect_timeout(None), Ok(CALL_DEADLINE));
-        assert_eq!(connect_timeout(Some("0.5")), Ok(Duration::from_millis(500)));
-        assert_eq!(connect_timeout(Some("5m")), Ok(Duration::from_secs(300)));
-        assert_eq!(connect_timeout(Some("infinity")), Ok(Duration::MAX));
-        for wrong in ["soon", "-1", "", "NaN"] {
-            assert!(matches!(connect_timeout(Some(wrong)), Err(ClientError::Usage(_))), "{wrong}");
-        }
-    }
 }

@@ -1,13 +1,10 @@
 //! How fast a mount transfers data: by its own options, or else by the settings of the volume, which may change.
 
 use crate::cli::size;
-use crate::error::ClientError;
-use crate::fuse::options::MountOptions;
 use crate::meta::MetaClient;
 use crate::object::rates::{DOWNLOADS, UPLOADS};
 use holdfast_proto::pb;
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,18 +25,6 @@ pub struct RateFlags {
 }
 
 impl RateFlags {
-    /// The options by name.
-    pub fn own(&self) -> [(&'static str, Option<OsString>); 2] {
-        let text = |limit: Option<u64>| limit.map(|limit| limit.to_string().into());
-        [("upload-limit", text(self.upload_limit)), ("download-limit", text(self.download_limit))]
-    }
-
-    /// Takes what fstab passes with `-o`. Flags of the command line win.
-    pub fn fill(&mut self, options: &MountOptions) -> Result<(), ClientError> {
-        options.fill(&mut self.upload_limit, "upload-limit", size::parse_capacity)?;
-        options.fill(&mut self.download_limit, "download-limit", size::parse_capacity)
-    }
-
     pub fn apply(&self, settings: &pb::VolumeSettings) {
         let options = settings.storage.as_ref().map(|storage| &storage.options);
         let of_volume = |name: &str| limit(options, name);

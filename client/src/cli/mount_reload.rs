@@ -3,7 +3,7 @@
 //! Warns when the certificate is about to end.
 
 use crate::cli::logging::LogFile;
-use crate::cli::mount::Plan;
+use crate::cli::mount_plan::Plan;
 use crate::cli::mount_rates::RateFlags;
 use crate::config::TlsFlags;
 use crate::error::ClientError;

@@ -83,7 +83,7 @@ impl<M: MetaApi> Data<M> {
             if reached.replace(from) >= Some(from) {
                 attempts += 1;
             }
-            let ask = pb::ReadSlicesQuery { ino: inode.ino, from, to, ahead: to + AHEAD_BYTES, ..Default::default() };
+            let ask = pb::ReadSlicesQuery { ino: inode.ino, from, to, ahead: to + AHEAD_BYTES };
             let mut reply = self.meta.query(&own_creds(), ask).await?.reply;
             self.veil(&mut reply.slices);
             if reply.end <= from {

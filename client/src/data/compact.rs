@@ -3,8 +3,9 @@
 //! Readers and writers go on meanwhile.
 
 use super::Data;
+use super::effort::{ASKED, AT_REST, EAGER, Effort, THRIFTY};
 use super::inode::Inode;
-use super::layout::{chunk_of, chunk_start, range_of};
+use super::layout::{chunk_of, chunk_start, len_of, range_of};
 use super::pack::Pack;
 use super::repack::Scope;
 use crate::error::ClientError;
@@ -25,34 +26,6 @@ const COMMITS_AT_REST: u32 = 64;
 const REST: Duration = Duration::from_secs(30);
 /// Objects that one request of a user rewrites, so that he sees progress.
 const REPACKS_A_CALL: usize = 8;
-
-/// How much must be wrong with a place before it is rewritten.
-#[derive(Clone, Copy, Debug)]
-pub struct Effort {
-    /// So many small pieces near each other, if at most a quarter of them is left.
-    small_min: usize,
-    /// A slice of which less is shown, percent.
-    pub(super) shown_min: u64,
-    /// Rests for as long as it works, so that users come first.
-    pauses: bool,
-}
-
-/// A user waits for it.
-const ASKED: Effort = Effort { small_min: 16, shown_min: 85, pauses: false };
-/// Nobody writes to the file.
-pub(super) const AT_REST: Effort = Effort { pauses: true, ..ASKED };
-/// While a file is written. With 64 random pages in a block of 4 MiB, 16 times their bytes are written again.
-const THRIFTY: Effort = Effort { small_min: 128, shown_min: 60, pauses: true };
-/// For tests.
-const EAGER: Effort = Effort { small_min: 2, shown_min: 100, pauses: false };
-
-impl Effort {
-    pub(super) async fn pause(self, begun: Instant) {
-        if self.pauses {
-            tokio::time::sleep(begun.elapsed()).await;
-        }
-    }
-}
 
 /// The first place in some pieces of a file that is worth a rewrite.
 struct Choice {
@@ -222,10 +195,6 @@ fn choose(reply: pb::ScanSlicesReply, ino: u64, effort: Effort, block_bytes: u32
         () if is_end => Choice { next: None, pieces: Vec::new() },
         () => Choice { next: settled.last().map(end_of), pieces: Vec::new() },
     }
-}
-
-pub(super) fn len_of(piece: &pb::FileSlice) -> u32 {
-    piece.slice.as_ref().map_or(0, |slice| slice.len)
 }
 
 /// Whether a piece can join the place: all of it becomes one block, and its pieces are near each other.

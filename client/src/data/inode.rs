@@ -3,7 +3,6 @@
 use super::chunk_writer::Dirty;
 use super::layout::{overlap, range_of};
 use super::read_plan::SliceMap;
-use super::times::Times;
 use super::write_time::WriteTime;
 use crate::error::ClientError;
 use holdfast_proto::pb;
@@ -12,6 +11,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
+
+/// Times that wait. None leaves a time as it is.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Times {
+    pub creds: pb::Creds,
+    pub atime: Option<pb::TimeSpec>,
+    pub mtime: Option<pb::TimeSpec>,
+}
 
 /// Lists of slices kept for one inode. Beyond that, all are dropped and fetched again.
 const MAPS_KEPT_MAX: usize = 1024;

@@ -51,6 +51,10 @@ pub fn overlap(a: &Range<u64>, b: &Range<u64>) -> Option<Range<u64>> {
     (both.start < both.end).then_some(both)
 }
 
+pub(super) fn len_of(piece: &pb::FileSlice) -> u32 {
+    piece.slice.as_ref().map_or(0, |slice| slice.len)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

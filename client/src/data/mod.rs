@@ -29,9 +29,9 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 
+pub use inode::Times;
 pub use near::Near;
 pub use shown::Shown;
-pub use times::Times;
 
 pub mod blocks;
 mod buffer_pool;
@@ -39,6 +39,7 @@ mod chunk_reader;
 mod chunk_writer;
 mod commit;
 pub mod compact;
+mod effort;
 mod inode;
 mod layout;
 pub mod memory_meta;

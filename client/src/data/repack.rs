@@ -3,7 +3,8 @@
 //! alone.
 
 use super::Data;
-use super::compact::{AT_REST, Effort, len_of};
+use super::effort::{AT_REST, Effort};
+use super::layout::len_of;
 use crate::error::ClientError;
 use crate::meta::{MetaApi, own_creds};
 use holdfast_proto::limits::PACK_PIECES_MAX;

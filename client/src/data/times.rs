@@ -2,19 +2,11 @@
 //! data, and both are committed in one round trip. Until then, other mounts see neither.
 
 use super::Data;
-use super::inode::Inode;
+use super::inode::{Inode, Times};
 use crate::error::ClientError;
 use crate::meta::MetaApi;
 use holdfast_proto::pb;
 use std::sync::Arc;
-
-/// Times that wait. None leaves a time as it is.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Times {
-    pub creds: pb::Creds,
-    pub atime: Option<pb::TimeSpec>,
-    pub mtime: Option<pb::TimeSpec>,
-}
 
 impl Times {
     fn into_op(self, ino: u64) -> pb::SetattrOp {

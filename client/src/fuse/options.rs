@@ -1,7 +1,6 @@
 //! Options: parses the `-o` options of mount(8) and of fstab.
 //! Pure: reads no files and no environment.
 
-use crate::error::ClientError;
 use crate::vfs::atimes::AtimePolicy;
 use crate::vfs::ids::{self, IdMap};
 use fuser::MountOption;
@@ -25,31 +24,8 @@ const FOR_OTHERS: [&str; 15] = [
     "default_permissions",
 ];
 const KNOWN: &str = "ro, rw, [no]exec, [no]suid, [no]dev, [no]atime, [no]relatime, strictatime, nodiratime, export, \
-                     sync, dirsync, writeback, allow_other, [no_]root_squash, anonuid=, anongid=, uidmap=LOCAL:VOLUME[:COUNT], \
-                     gidmap=, cache-partial-only, and NAME=VALUE of ";
-/// Options that `holdfast mount` also takes as `--NAME`.
-pub const OWN: [&str; 20] = [
-    "subdir",
-    "buffer-size",
-    "max-uploads",
-    "attr-cache",
-    "entry-cache",
-    "open-cache",
-    "read-from",
-    "connect-timeout",
-    "log",
-    "access-log",
-    "metrics",
-    "encrypt-key",
-    "tls-ca",
-    "tls-cert",
-    "tls-key",
-    "cache-dir",
-    "cache-size",
-    "free-space-ratio",
-    "upload-limit",
-    "download-limit",
-];
+                     sync, dirsync, allow_other, [no_]root_squash, anonuid=, anongid=, uidmap=LOCAL:VOLUME[:COUNT], \
+                     gidmap=";
 
 /// Options that map users and groups, named as in exports(5) and mount(8).
 const OF_IDS: [&str; 4] = ["uidmap", "gidmap", "anonuid", "anongid"];
@@ -62,21 +38,15 @@ pub struct MountOptions {
     pub flags: Vec<MountOption>,
     pub read_only: bool,
     pub allow_other: bool,
-    /// The mount works ahead of the cluster in directories that only it uses.
-    pub writeback: bool,
-    /// The disk cache keeps only what was read in parts.
-    pub cache_partial_only: bool,
     /// How a read changes atime. The kernel leaves that to a FUSE filesystem.
     pub atime: AtimePolicy,
     /// How users and groups are mapped, and whether root acts as nobody.
     pub ids: IdMap,
-    /// (name, value) of the options in `OWN`.
-    pub own: Vec<(String, String)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OptionError {
-    #[error("unknown mount option \"{0}\": known are {KNOWN}{own}", own = OWN.join(", "))]
+    #[error("unknown mount option \"{0}\": known are {KNOWN}")]
     Unknown(String),
     #[error("mount option \"{0}\" needs a value: {0}=VALUE")]
     NoValue(String),
@@ -107,24 +77,16 @@ impl MountOptions {
         {
             return Ok(());
         }
-        if let Some((name, value)) = option.split_once('=')
-            && OWN.contains(&name)
-        {
-            self.own.push((name.to_owned(), value.to_owned()));
-            return Ok(());
-        }
         if option.split_once('=').is_some_and(|(name, _)| OF_IDS.contains(&name)) || SQUASH.contains(&option) {
             return Ok(());
         }
-        if OWN.contains(&option) || OF_IDS.contains(&option) {
+        if OF_IDS.contains(&option) {
             return Err(OptionError::NoValue(option.to_owned()));
         }
         match option {
             "ro" => self.read_only = true,
             "rw" => self.read_only = false,
             "allow_other" => self.allow_other = true,
-            "writeback" => self.writeback = true,
-            "cache-partial-only" => self.cache_partial_only = true,
             "relatime" | "atime" | "diratime" => self.set_atime(AtimePolicy::Relatime),
             "strictatime" | "norelatime" => self.set_atime(AtimePolicy::Strictatime),
             "nodiratime" => self.set_atime(AtimePolicy::Nodiratime),
@@ -152,25 +114,6 @@ impl MountOptions {
     /// Whether programs expect that each change is durable when it returns.
     pub fn waits(&self) -> bool {
         self.flags.iter().any(|flag| matches!(flag, MountOption::Sync | MountOption::DirSync))
-    }
-
-    pub fn value(&self, name: &str) -> Option<&str> {
-        self.own.iter().rev().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
-    }
-
-    /// Copies the value of an option to the flag of the same name, unless the command line has that.
-    ///
-    /// # Errors
-    /// Usage, if the value cannot be parsed.
-    pub fn fill<T>(
-        &self,
-        flag: &mut Option<T>,
-        name: &str,
-        parse: impl Fn(&str) -> Result<T, String>,
-    ) -> Result<(), ClientError> {
-        let Some(text) = self.value(name).filter(|_| flag.is_none()) else { return Ok(()) };
-        *flag = Some(parse(text).map_err(|error| ClientError::Usage(format!("mount option {name}: {error}")))?);
-        Ok(())
     }
 }
 
@@ -264,15 +207,5 @@ mod tests {
     fn an_unknown_option_is_named_together_with_the_known_ones() {
         let error = parse("ro,compress").expect_err("unknown").to_string();
         assert!(error.contains("\"compress\"") && error.contains("[no]exec"), "{error}");
-        assert_eq!(parse("subdir"), Err(OptionError::NoValue("subdir".into())));
-    }
-
-    #[test]
-    fn options_of_the_command_may_be_given_with_o() {
-        let options = MountOptions::parse(&["subdir=/a".into(), "attr-cache=1,subdir=/b".into()]).expect("parses");
-        assert_eq!(
-            (options.value("subdir"), options.value("attr-cache"), options.value("log")),
-            (Some("/b"), Some("1"), None)
-        );
     }
 }

@@ -13,8 +13,8 @@ mod send;
 pub mod uploads;
 mod worth;
 
-use super::flight::{Answered, Outcome};
-use super::wire::{Limits, Wire};
+use super::flight::{Answered, Limits, Outcome};
+use super::wire::Wire;
 use crate::error::ClientError;
 use bytes::Bytes;
 use engine::{Asked, Engine, Tried};
@@ -231,7 +231,7 @@ impl Ahead {
     }
 
     /// Waits until the objects that an operation names are in the store.
-    pub async fn stored(&self, op: &mutation::Op, (began, wait): Limits) -> Result<(), ClientError> {
+    pub async fn stored(&self, op: &mutation::Op, Limits { began, wait }: Limits) -> Result<(), ClientError> {
         let reached = self.uploads.reached(self.uploads.named_by(op));
         let late = |_| ClientError::Object("the store has not taken an object in time".to_owned());
         tokio::time::timeout(wait.saturating_sub(began.elapsed()), reached).await.map_err(late)
@@ -283,7 +283,11 @@ impl Ahead {
     }
 
     /// Waits until this is true.
-    async fn until(&self, (began, wait): Limits, is_true: impl Fn(&mut State) -> bool) -> Result<(), ClientError> {
+    async fn until(
+        &self,
+        Limits { began, wait }: Limits,
+        is_true: impl Fn(&mut State) -> bool,
+    ) -> Result<(), ClientError> {
         let deadline = began.checked_add(wait).unwrap_or_else(|| began + Duration::from_secs(86_400));
         loop {
             let mut progress = pin!(self.progress.notified());

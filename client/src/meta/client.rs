@@ -3,13 +3,14 @@
 
 use super::ahead::Ahead;
 use super::ahead::uploads::Uploads;
-use super::flight::{Answered, Outcome};
+use super::core::{Effects, closed};
+use super::flight::{Answered, Limits, Outcome};
 use super::leases::{self, Known, LEFT_FOR_KERNEL, Leases};
-use super::link::{Effects, closed};
+use super::link::Link;
 use super::reader::Reader;
 use super::session::{Owner, State};
-use super::stream::{Link, drive};
-use super::wire::{Limits, Wire};
+use super::stream::drive;
+use super::wire::Wire;
 use super::{Answer, MetaApi, NameCache};
 use crate::config::{MetaConfig, TlsConfig};
 use crate::error::ClientError;
@@ -29,7 +30,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tracing::debug;
 
-/// How long an unmount waits until its session is closed. Otherwise the lease ends the session.
+/// How long an unmount waits until its session is closed. Otherwise the session times out.
 const CLOSE_DEADLINE: Duration = Duration::from_secs(2);
 /// Pause between two looks at operations whose callers gave up.
 const SETTLED_POLL: Duration = Duration::from_millis(50);
@@ -109,7 +110,7 @@ impl MetaClient {
         Ok(answer.reply)
     }
 
-    /// Closes the session, and stops the client. If the server does not get the request, the lease ends the session.
+    /// Closes the session, and stops the client. If the server does not get the request, the session times out.
     ///
     /// # Errors
     /// The server did not confirm it.
@@ -118,9 +119,9 @@ impl MetaClient {
             tracing::error!(%error, "operations before the unmount are lost");
         }
         self.link.core.lock().session.closing = true;
-        let (creds, limits) = (super::own_creds(), (Instant::now(), CLOSE_DEADLINE));
+        let (creds, limits) = (super::own_creds(), Limits { began: Instant::now(), wait: CLOSE_DEADLINE });
         let closed_now = self.wire.mutate(&creds, pb::CloseSessionOp {}.into_wire(), limits).await;
-        let ended = match finish::<pb::Empty>(pb::CloseSessionOp::NAME, limits.0, closed_now) {
+        let ended = match finish::<pb::Empty>(pb::CloseSessionOp::NAME, limits.began, closed_now) {
             // The session had ended already, or this call ended it and the answer was lost.
             Ok(_) | Err(ClientError::SessionLost) => Ok(()),
             Err(error) => Err(error),
@@ -136,9 +137,9 @@ impl MetaClient {
     /// Those of the operation; Unavailable after the call deadline.
     pub async fn mutate_unbound<O: Op>(&self, op: O) -> Result<Answer<O::Reply>, ClientError> {
         let mut op = Some(op.into_wire());
-        let limits = (Instant::now(), self.link.config.call_deadline);
+        let limits = Limits { began: Instant::now(), wait: self.link.config.call_deadline };
         let outcome = self.wire.launch(limits, |core, waiter| core.take_unbound(&mut op, waiter, limits)).await;
-        finish(O::NAME, limits.0, outcome)
+        finish(O::NAME, limits.began, outcome)
     }
 
     /// A query that needs no session, such as volume or list_volumes.
@@ -146,7 +147,7 @@ impl MetaClient {
     /// # Errors
     /// Those of the query; Unavailable after the call deadline.
     pub async fn query_unbound<Q: Ask>(&self, ask: Q) -> Result<Answer<Q::Reply>, ClientError> {
-        let limits = (Instant::now(), self.link.config.call_deadline);
+        let limits = Limits { began: Instant::now(), wait: self.link.config.call_deadline };
         self.query_within::<Q>(false, &pb::Creds::default(), ask.into_wire(), limits).await
     }
 
@@ -209,11 +210,11 @@ impl MetaClient {
         if let Some(reader) = self.reader.as_ref().filter(|_| bound) {
             let session = self.link.core.lock().session.for_query().unwrap_or_default();
             if let Some(answered) = reader.ask(session, creds, &ask, leased.is_some()).await {
-                return finish(Q::NAME, limits.0, Ok(answered));
+                return finish(Q::NAME, limits.began, Ok(answered));
             }
         }
         let outcome = self.ask_leader(bound, creds, ask, leased, limits).await;
-        finish(Q::NAME, limits.0, outcome)
+        finish(Q::NAME, limits.began, outcome)
     }
 
     /// What a lease answers. May learn all names of a directory for that.
@@ -225,7 +226,7 @@ impl MetaClient {
         limits: Limits,
     ) -> Option<Result<Answer<R>, ClientError>> {
         if let Some(answer) = self.known(leases, ask) {
-            metrics::record(metrics::META_SECONDS, "leased", limits.0.elapsed());
+            metrics::record(metrics::META_SECONDS, "leased", limits.began.elapsed());
             return Some(answer);
         }
         let pb::query::Ask::Lookup(lookup) = ask else { return None };
@@ -262,7 +263,7 @@ impl MetaClient {
         let mut sent = Some(ask.clone());
         let outcome =
             self.wire.launch(limits, |core, waiter| core.take_query(true, creds, &mut sent, waiter, limits)).await;
-        metrics::record(metrics::META_SECONDS, pb::ReaddirQuery::NAME, limits.0.elapsed());
+        metrics::record(metrics::META_SECONDS, pb::ReaddirQuery::NAME, limits.began.elapsed());
         if let Ok(answered) = outcome {
             leases.learn(&ask, &answered);
         }
@@ -300,7 +301,7 @@ impl MetaClient {
 
 impl MetaApi for MetaClient {
     async fn mutate<O: Op>(&self, creds: &pb::Creds, op: O) -> Result<Answer<O::Reply>, ClientError> {
-        let (op, limits) = (op.into_wire(), (Instant::now(), self.link.config.op_deadline));
+        let (op, limits) = (op.into_wire(), Limits { began: Instant::now(), wait: self.link.config.op_deadline });
         let outcome = match self.ahead() {
             Some(ahead) => ahead.mutate(&self.wire, creds, op, limits).await,
             None => {
@@ -310,15 +311,15 @@ impl MetaApi for MetaClient {
                 self.wire.mutate(creds, op, limits).await
             }
         };
-        finish(O::NAME, limits.0, outcome)
+        finish(O::NAME, limits.began, outcome)
     }
 
     async fn query<Q: Ask>(&self, creds: &pb::Creds, ask: Q) -> Result<Answer<Q::Reply>, ClientError> {
-        let (ask, limits) = (ask.into_wire(), (Instant::now(), self.link.config.op_deadline));
+        let (ask, limits) = (ask.into_wire(), Limits { began: Instant::now(), wait: self.link.config.op_deadline });
         let Some(ahead) = self.ahead() else { return self.query_within::<Q>(true, creds, ask, limits).await };
         loop {
             if let Some(answered) = ahead.answer(&self.wire, creds, &ask, limits).await? {
-                return finish(Q::NAME, limits.0, Ok(answered));
+                return finish(Q::NAME, limits.began, Ok(answered));
             }
             let mut answer = Box::pin(self.query_within::<Q>(true, creds, ask.clone(), limits)).await?;
             if ahead.correct(&mut answer.reply, limits).await? {
@@ -329,7 +330,7 @@ impl MetaApi for MetaClient {
 
     async fn barrier(&self) -> Result<(), ClientError> {
         match &self.ahead {
-            Some(ahead) => ahead.barrier((Instant::now(), self.link.config.op_deadline)).await,
+            Some(ahead) => ahead.barrier(Limits { began: Instant::now(), wait: self.link.config.op_deadline }).await,
             None => Ok(()),
         }
     }

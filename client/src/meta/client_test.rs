@@ -1,6 +1,6 @@
 //! Tests of MetaClient with the fake cluster: operations while the transport or the server misbehaves.
 
-use super::link::{Core, Effects};
+use super::core::{Core, Effects};
 use super::test_fake::{Fault, Node, Shared, start};
 use super::{MetaApi, MetaClient};
 use crate::config::MetaConfig;

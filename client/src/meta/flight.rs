@@ -6,8 +6,15 @@ use super::slots::Ticket;
 use crate::error::ClientError;
 use bytes::Bytes;
 use holdfast_proto::FsErrno;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
+
+/// When an operation began, and how long its caller waits.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    pub began: Instant,
+    pub wait: Duration,
+}
 
 /// Maximum number of requests in flight, queries and mutations together.
 pub const FLIGHTS_MAX: usize = 8192;

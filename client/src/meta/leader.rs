@@ -3,8 +3,8 @@
 //! reach the leader, a follower relays the stream until the leader can be reached again.
 
 use super::channel::{self, AttachError};
+use super::link::{Link, Outbound};
 use super::retry::probe_pause;
-use super::stream::{Link, Outbound};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use holdfast_proto::limits::SESSION_LEASE_MS;
@@ -37,7 +37,7 @@ pub struct Attached {
     /// The leader's address, if that node is a relay.
     pub relayed_to: Option<String>,
     /// How long a session may be silent before the node ends it.
-    pub lease: Duration,
+    pub session_timeout: Duration,
     pub inbound: Streaming<pb::ServerFrame>,
     /// Id of the outbound stream.
     pub stream: u64,
@@ -238,9 +238,10 @@ async fn ask(
     if welcome.is_leader {
         link.level.store(welcome.level, Ordering::Release);
     }
-    let lease = Duration::from_millis(if welcome.lease_ms == 0 { SESSION_LEASE_MS } else { welcome.lease_ms.into() });
+    let session_timeout =
+        Duration::from_millis(if welcome.lease_ms == 0 { SESSION_LEASE_MS } else { welcome.lease_ms.into() });
     let relayed_to = welcome.relayed.then(|| welcome.leader.clone());
-    Ok((channel, welcome, Attached { addr: addr.to_owned(), relayed_to, lease, inbound, stream, gate }))
+    Ok((channel, welcome, Attached { addr: addr.to_owned(), relayed_to, session_timeout, inbound, stream, gate }))
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ pub mod client;
 mod client_test;
 pub mod clock;
 pub mod codec;
+mod core;
 pub mod flight;
 pub mod leader;
 pub mod leases;

@@ -2,8 +2,9 @@
 //! leader's (metad/src/rpc/read_gate.rs), but nobody tells this client when they change. So the follower is asked only
 //! what no lease answers. If it fails, the caller asks the leader.
 
-use super::flight::Answered;
-use super::stream::{Link, drive};
+use super::flight::{Answered, Limits};
+use super::link::Link;
+use super::stream::drive;
 use crate::config::{MetaConfig, ReadFrom, TlsConfig};
 use holdfast_proto::pb::{self, query::Ask};
 use parking_lot::Mutex;
@@ -93,7 +94,7 @@ impl Reader {
         }
         let (waiter, outcome) = oneshot::channel();
         let mut ask = Some(ask.clone());
-        let limits = (now, ANSWER_DEADLINE);
+        let limits = Limits { began: now, wait: ANSWER_DEADLINE };
         self.link.submit(|core| core.take_read(session, creds, &mut ask, waiter, limits)).ok()?;
         let answered = outcome.await.ok().and_then(Result::ok);
         let mut pause = self.pause.lock();

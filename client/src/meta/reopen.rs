@@ -1,8 +1,8 @@
 //! The part of `Core` that replaces a lost session, and decides what happens to the requests that were in flight.
 
 use super::codec::encode;
-use super::flight::{Kind, Outcome};
-use super::link::{Core, Effects, FOREVER, closed};
+use super::core::{Core, Effects, FOREVER, closed};
+use super::flight::{Kind, Limits, Outcome};
 use super::retry::Trouble;
 use super::session::{Live, Owner, State};
 use super::slots::Slots;
@@ -92,7 +92,7 @@ impl Core {
             ..Default::default()
         };
         let request = encode(id, Body::Mutation(body));
-        self.launch(id, Kind::Reopen, request, None, (now, FOREVER), true);
+        self.launch(id, Kind::Reopen, request, None, Limits { began: now, wait: FOREVER }, true);
     }
 
     pub(super) fn on_reopened(&mut self, outcome: Outcome, now: Instant, effects: &mut Effects) {

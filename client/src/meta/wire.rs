@@ -1,19 +1,16 @@
 //! Queues requests in the link, and waits for their answers.
 
-use super::flight::{Outcome, Waiter};
+use super::core::{Core, NotTaken, closed};
+use super::flight::{Limits, Outcome, Waiter};
 use super::leases::{Changing, Leases, Unsent};
-use super::link::{Core, NotTaken, closed};
-use super::stream::Link;
+use super::link::Link;
 use crate::error::ClientError;
 use holdfast_proto::pb;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::oneshot;
-
-/// When a request began, and how long it may take.
-pub type Limits = (Instant, Duration);
 
 /// The way to the leader.
 #[derive(Clone, Debug)]
@@ -68,7 +65,7 @@ impl Wire {
     #[cold]
     async fn launch_when_room(
         &self,
-        (now, wait): Limits,
+        Limits { began: now, wait }: Limits,
         mut take: impl FnMut(&mut Core, Waiter) -> Result<(), NotTaken>,
     ) -> Outcome {
         let _waiting = Waiting::new(&self.link);

@@ -1,5 +1,5 @@
 //! Follows who leads: logs changes and updates the gauges. When this node stops leading, it closes the streams of
-//! sessions, so that idle clients renew their leases with the new leader too.
+//! sessions, so that idle clients renew their timeouts with the new leader too.
 
 use crate::background::gauges::Gauges;
 use crate::raft::changes::Leadership;

@@ -7,6 +7,7 @@ use crate::raft::channel::Caller;
 use crate::raft::dial::{Dial, PeerChannel};
 use crate::raft::node::RaftNode;
 use crate::raft::reach::CONNECT_DEADLINE;
+use crate::rpc::push::Hub;
 use futures::future::join_all;
 use holdfast_proto::pb::ReachRequest;
 use holdfast_proto::pb::raft_client::RaftClient;
@@ -47,6 +48,7 @@ fn judge(leader: u64, voters: &BTreeSet<u64>, unreached: &Unreached) -> Option<B
 type Clients = BTreeMap<u64, RaftClient<PeerChannel>>;
 
 pub struct ReachWatch {
+    pub hub: Arc<Hub>,
     pub node: Arc<RaftNode>,
     pub caller: Caller,
     pub dial: Dial,
@@ -59,7 +61,7 @@ impl ReachWatch {
         let (mut clients, mut turn) = (Clients::new(), 0);
         let mut asked = (0, Instant::now());
         loop {
-            let (count, now) = (self.node.asked_count.load(Ordering::Relaxed), Instant::now());
+            let (count, now) = (self.hub.asked_count.load(Ordering::Relaxed), Instant::now());
             if count != asked.0 {
                 asked = (count, now);
             }

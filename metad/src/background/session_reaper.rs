@@ -1,5 +1,5 @@
-//! On the leader, ends sessions whose lease has expired, and sessions that the current grants would no longer allow. A
-//! new leader has seen no renewals, so it first gives every session a full lease.
+//! On the leader, ends sessions whose timeout has expired, and sessions that the current grants would no longer allow. A
+//! new leader has seen no renewals, so it first gives every session a full timeout.
 
 use crate::raft::node::RaftNode;
 use crate::rpc::propose::Proposer;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// After a pause this long, this process was not running, so clients could not renew their leases.
+/// After a pause this long, this process was not running, so clients could not renew their timeouts.
 const PAUSE_MAX: Duration = Duration::from_secs(4);
 
 /// What is remembered from one tick to the next.
@@ -29,7 +29,7 @@ struct Reign {
 type Rules = (bool, Vec<pb::Grant>);
 
 impl Reign {
-    /// Whether the leases known here are still valid: the same term as at the last tick, and no long pause since.
+    /// Whether the timeouts known here are still valid: the same term as at the last tick, and no long pause since.
     fn continues(&mut self, term: u64, now: Instant) -> bool {
         let same = self.term.replace(term) == Some(term);
         let ticked = self.ticked.replace(now);
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn leases_mean_nothing_after_a_new_term_or_a_long_pause() {
+    fn timeouts_mean_nothing_after_a_new_term_or_a_long_pause() {
         let mut reign = Reign::default();
         let start = Instant::now();
         assert!(!reign.continues(3, start));

@@ -2,11 +2,11 @@
 //! win.
 //!
 //! openraft's own timer runs in its core, which stands still while the disk syncs a vote. With syncs of 200 ms, one
-//! disturbance cost dozens of elections. So this timer and the lease go by the time at which messages arrive, and a
+//! disturbance cost dozens of elections. So this timer and the tenure go by the time at which messages arrive, and a
 //! vote may take as long as a disk needs.
 //!
-//! The check of the lease and the hand-over of a vote to the core have no await between them, on Raft's only thread. So
-//! every heartbeat that was answered before the vote counts, and a leader can trust its lease.
+//! The check of the tenure and the hand-over of a vote to the core have no await between them, on Raft's only thread. So
+//! every heartbeat that was answered before the vote counts, and a leader can trust its tenure.
 
 use super::members::MemberView;
 use super::node::RaftNode;
@@ -36,8 +36,8 @@ fn random(range: &Range<Duration>) -> Duration {
 impl RaftNode {
     /// Allows this node to become the leader.
     pub async fn stand_for_election(&self) {
-        tokio::time::sleep_until(self.votes_from).await;
-        self.stands.store(true, Ordering::SeqCst);
+        tokio::time::sleep_until(self.voting.from).await;
+        self.voting.stands.store(true, Ordering::SeqCst);
         if self.voters() == [self.id] {
             self.elect().await;
         }
@@ -45,7 +45,7 @@ impl RaftNode {
 
     /// Stands for election after too long a silence. Runs until Raft has stopped.
     pub(super) async fn watch_leader(&self) {
-        let patience = &self.patience;
+        let patience = &self.voting.patience;
         let (mut since, mut wait, mut failed_count) = (Instant::now(), random(&patience.candidate), 0);
         let mut known = self.own_vote();
         while !self.fatal.raised() {
@@ -72,9 +72,9 @@ impl RaftNode {
     /// When this node last heard a leader. A node that must not stand for election always answers now.
     fn last_heard(&self) -> Option<Instant> {
         let leads = self.metrics(|metrics| metrics.state == ServerState::Leader);
-        match leads || !self.stands.load(Ordering::SeqCst) || !self.votes(self.id) {
+        match leads || !self.voting.stands.load(Ordering::SeqCst) || !self.votes(self.id) {
             true => Some(Instant::now()),
-            false => *self.heard.lock(),
+            false => *self.voting.heard.lock(),
         }
     }
 
@@ -105,7 +105,8 @@ impl RaftNode {
             let (question, mut network) = (&question, self.network.clone());
             answers.push(async move {
                 let peer = network.new_client(*id, &BasicNode::new(addr)).await;
-                let asked = tokio::time::timeout(self.patience.candidate.start, peer.ask_vote(question, true)).await;
+                let asked =
+                    tokio::time::timeout(self.voting.patience.candidate.start, peer.ask_vote(question, true)).await;
                 matches!(asked, Ok(Ok(answer)) if answer.vote_granted).then_some(*id)
             });
         }
@@ -128,9 +129,9 @@ impl RaftNode {
 
     /// Whether this node knows of a working leader. Then it votes for nobody else.
     fn has_leader(&self) -> bool {
-        let lease = self.patience.lease;
-        let hears = self.heard.lock().is_some_and(|heard| heard.elapsed() < lease);
-        hears || self.metrics(|metrics| metrics.state == ServerState::Leader && self.has_quorum(metrics, lease))
+        let tenure = self.voting.patience.tenure;
+        let hears = self.voting.heard.lock().is_some_and(|heard| heard.elapsed() < tenure);
+        hears || self.metrics(|metrics| metrics.state == ServerState::Leader && self.has_quorum(metrics, tenure))
     }
 
     /// Says how this node would vote, without a promise and without a write. The candidate's term does not matter here:
@@ -150,7 +151,7 @@ impl RaftNode {
         if !question.leadership_transfer && self.has_leader() {
             return Ok(VoteAnswer::new(self.own_vote(), self.log.last_log_id(), false));
         }
-        // The lease was checked above. The core must not check it again, because its lease is as long as the deadline
+        // The tenure was checked above. The core must not check it again, because its tenure is as long as the deadline
         // of a vote.
         let question = VoteQuestion { leadership_transfer: true, ..question };
         self.raft.vote(question).await.map_err(|error| MetadError::Raft(format!("vote: {error}")))

@@ -140,7 +140,7 @@ impl LogStore {
         while matches!(noted().await, Ok(Ok(()))) {}
     }
 
-    /// Whether this node has ever voted. Then a leader may still rely on a lease that it granted.
+    /// Whether this node has ever voted. Then a leader may still rely on a tenure that it granted.
     pub fn has_vote(&self) -> bool {
         self.vote().is_some()
     }

@@ -75,29 +75,37 @@ pub struct RaftNode {
     /// The cluster has been founded. Never becomes false again.
     pub(super) founded: AtomicBool,
     pub addresses: Arc<Addresses>,
-    pub(super) lease_trusted: Duration,
-    /// Before this moment the node does not vote, because a lease that it granted before a restart may still hold.
-    pub(super) votes_from: Instant,
-    /// Newest term in which this node began to hand over leadership. In that term its lease no longer counts.
-    pub(super) transferred_term: AtomicU64,
-    /// When a peer last sent this node entries or a heartbeat.
-    pub(super) heard: Mutex<Option<Instant>>,
-    pub(super) patience: Patience,
-    pub(super) heartbeat_interval: Duration,
-    /// Whether this node may stand for election.
-    pub(super) stands: AtomicBool,
+    pub(super) tenure: Tenure,
+    pub(super) voting: Voting,
     /// Whether most other voters can connect to this node (background/reach).
     pub reachable: AtomicBool,
-    /// Number of frames with requests of clients so far.
-    pub asked_count: AtomicU64,
     pub(super) checkpoints: Checkpointing,
     /// For backups that follow the changes of the state.
     pub history: Arc<History>,
-    /// Clients were promised that no other node leads before this moment.
-    pub(super) promised_until: Mutex<Instant>,
     /// Number of received checkpoints that are being installed.
     pub(super) rebuilds: Arc<AtomicU64>,
     pub(super) fatal: Fatal,
+}
+
+/// The time in which a leader is sure that no other node leads. Papers on Raft call it the leader's lease.
+pub(super) struct Tenure {
+    /// How long after the answers of a quorum the leader relies on it.
+    pub trusted: Duration,
+    /// Newest term in which this node began to hand over leadership. In that term it has no tenure.
+    pub transferred_term: AtomicU64,
+    /// Clients were promised that no other node leads before this moment.
+    pub promised_until: Mutex<Instant>,
+}
+
+/// When this node votes, and when it stands for election.
+pub(super) struct Voting {
+    /// Before this moment the node does not vote, because a tenure that it granted before a restart may still hold.
+    pub from: Instant,
+    /// When a peer last sent this node entries or a heartbeat.
+    pub heard: Mutex<Option<Instant>>,
+    pub patience: Patience,
+    pub heartbeat_interval: Duration,
+    pub stands: AtomicBool,
 }
 
 /// What this node remembers from one checkpoint to the next.
@@ -184,7 +192,7 @@ impl RaftNode {
     }
 
     pub fn may_vote(&self) -> bool {
-        Instant::now() >= self.votes_from
+        Instant::now() >= self.voting.from
     }
 
     pub fn leadership(&self) -> Leadership {
@@ -223,12 +231,12 @@ impl RaftNode {
 
     /// Notes that an admitted peer has sent an append or a heartbeat.
     pub fn hear_peer(&self) {
-        *self.heard.lock() = Some(Instant::now());
+        *self.voting.heard.lock() = Some(Instant::now());
     }
 
     /// Whether a leader has sent entries or a heartbeat lately.
     pub fn hears_leader(&self) -> bool {
-        self.heard.lock().is_some_and(|at| at.elapsed() < READY_SILENCE_MAX)
+        self.voting.heard.lock().is_some_and(|at| at.elapsed() < READY_SILENCE_MAX)
     }
 
     /// Why this node cannot serve now. A leader can serve if a quorum answered it lately, a follower if it heard its
@@ -284,26 +292,26 @@ impl RaftNode {
     }
 
     /// Whether this node certainly leads now and has applied all that earlier leaders acknowledged. Then its own state
-    /// can answer linearizable reads: while the lease holds, no other node acknowledges writes.
-    pub fn lease_is_sure(&self) -> bool {
+    /// can answer linearizable reads: while the tenure holds, no other node acknowledges writes.
+    pub fn tenure_is_sure(&self) -> bool {
         self.metrics(|metrics| {
             let leads = metrics.state == ServerState::Leader && metrics.current_leader == Some(self.id);
             let term = metrics.current_term;
-            let lease = self.has_quorum(metrics, self.lease_trusted);
-            let holds = leads && lease && self.transferred_term.load(Ordering::SeqCst) < term;
+            let tenure = self.has_quorum(metrics, self.tenure.trusted);
+            let holds = leads && tenure && self.tenure.transferred_term.load(Ordering::SeqCst) < term;
             holds && self.has_applied_own(metrics)
         })
     }
 
     /// For how long this node is sure to lead. A promise to clients may last as long.
-    pub fn promise_lease(&self) -> Duration {
+    pub fn promise_tenure(&self) -> Duration {
         // Locked first, so that a transfer of leadership sees the promise, or the promise sees the transfer.
-        let mut promised_until = self.promised_until.lock();
-        if !self.lease_is_sure() {
+        let mut promised_until = self.tenure.promised_until.lock();
+        if !self.tenure_is_sure() {
             return Duration::ZERO;
         }
         let silent = self.metrics(|metrics| self.quorum_silence(metrics));
-        let left = silent.map_or(Duration::ZERO, |silent| self.lease_trusted.saturating_sub(silent));
+        let left = silent.map_or(Duration::ZERO, |silent| self.tenure.trusted.saturating_sub(silent));
         *promised_until = (*promised_until).max(Instant::now() + left);
         left
     }

@@ -144,7 +144,7 @@ impl PeerCalls {
 
 impl RaftNode {
     /// Answers a leader's heartbeat as soon as Raft has noted it, without a statement about this node's log. openraft's
-    /// own answer waits until earlier appends are on the disk. A leader that waits so long loses its lease, and can no
+    /// own answer waits until earlier appends are on the disk. A leader that waits so long loses its tenure, and can no
     /// longer serve reads.
     async fn take_heartbeat(&self, heartbeat: AppendRequest) -> Result<AppendResult, MetadError> {
         let stopped = |error: &dyn Display| MetadError::Raft(format!("take a heartbeat: {error}"));

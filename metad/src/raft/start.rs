@@ -10,7 +10,7 @@ use super::history::History;
 use super::log_flush::FlushWatch;
 use super::log_store::{LogStore, LogStoreOptions};
 use super::network::PeerNetwork;
-use super::node::{Checkpointing, Raft, RaftNode};
+use super::node::{Checkpointing, Raft, RaftNode, Tenure, Voting};
 use super::replay;
 use super::state_machine::{FreshCheckpoint, NodeStore, StateMachine, Witness};
 use super::timing::{Patience, Timing, VOTE_DEADLINE};
@@ -26,8 +26,8 @@ use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-/// Share of the lease during which a leader serves reads alone. The rest allows for clocks that run at different rates.
-const LEASE_TRUST: f64 = 0.8;
+/// Share of the tenure during which a leader serves reads alone. The rest allows for clocks that run at different rates.
+const TENURE_TRUST: f64 = 0.8;
 /// A restarted voter does not vote for the largest election timeout and this much more.
 const VOTE_DRIFT: Duration = Duration::from_millis(100);
 
@@ -70,7 +70,7 @@ fn raft_config(timing: &Timing) -> Result<Config, MetadError> {
     let config = Config {
         cluster_name: "holdfast".to_owned(),
         heartbeat_interval: timing.heartbeat_ms,
-        // Deadline of a vote. raft/election decides who stands when, and how long a lease lasts.
+        // Deadline of a vote. raft/election decides who stands when, and how long a tenure lasts.
         election_timeout_min: VOTE_DEADLINE.as_millis() as u64 - 1,
         election_timeout_max: VOTE_DEADLINE.as_millis() as u64,
         install_snapshot_timeout: 600_000,
@@ -153,18 +153,21 @@ async fn build(options: &RaftOptions, store: Arc<NodeStore>) -> Result<(RaftNode
         network,
         store,
         addresses,
-        lease_trusted: election_max.mul_f64(LEASE_TRUST),
-        votes_from,
-        transferred_term: AtomicU64::new(0),
-        heard: Mutex::new(None),
-        patience: Patience::new(&options.timing),
-        heartbeat_interval: Duration::from_millis(options.timing.heartbeat_ms),
-        stands: AtomicBool::new(false),
+        tenure: Tenure {
+            trusted: election_max.mul_f64(TENURE_TRUST),
+            transferred_term: AtomicU64::new(0),
+            promised_until: Mutex::new(Instant::now()),
+        },
+        voting: Voting {
+            from: votes_from,
+            heard: Mutex::new(None),
+            patience: Patience::new(&options.timing),
+            heartbeat_interval: Duration::from_millis(options.timing.heartbeat_ms),
+            stands: AtomicBool::new(false),
+        },
         reachable: AtomicBool::new(true),
-        asked_count: AtomicU64::new(0),
         checkpoints: Checkpointing::new(fresh),
         history,
-        promised_until: Mutex::new(Instant::now()),
         rebuilds: Arc::default(),
         fatal: options.fatal.clone(),
     };
@@ -275,7 +278,7 @@ impl RaftNode {
     async fn send_heartbeats(&self) {
         let mut leader = self.leader.subscribe();
         while leader.wait_for(|known| known.is_self).await.is_ok() && self.raft.trigger().heartbeat().await.is_ok() {
-            tokio::time::sleep(self.heartbeat_interval).await;
+            tokio::time::sleep(self.voting.heartbeat_interval).await;
         }
     }
 }

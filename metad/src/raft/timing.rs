@@ -17,7 +17,7 @@ pub struct Timing {
 #[derive(Clone, Debug)]
 pub struct Patience {
     /// A node that hears a leader votes for nobody else for this long.
-    pub lease: Duration,
+    pub tenure: Duration,
     pub(super) follower: Range<Duration>,
     pub(super) candidate: Range<Duration>,
 }
@@ -25,8 +25,8 @@ pub struct Patience {
 impl Patience {
     pub fn new(timing: &Timing) -> Patience {
         let (min, max) = (Duration::from_millis(timing.election_min_ms), Duration::from_millis(timing.election_max_ms));
-        // Heartbeats reach the followers at different times. When the first one stands, the leases of the others must
+        // Heartbeats reach the followers at different times. When the first one stands, the tenures of the others must
         // be over.
-        Patience { lease: max, follower: max + min..max + max, candidate: min..max }
+        Patience { tenure: max, follower: max + min..max + max, candidate: min..max }
     }
 }

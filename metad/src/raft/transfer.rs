@@ -1,4 +1,4 @@
-//! Hands leadership to another voter. Once a transfer has begun, the old leader no longer trusts its lease.
+//! Hands leadership to another voter. Once a transfer has begun, the old leader no longer trusts its tenure.
 
 use super::changes::Leadership;
 use super::node::RaftNode;
@@ -30,8 +30,8 @@ impl RaftNode {
         }
         let to = to.or_else(|| self.best_successor()).filter(|to| *to != self.id);
         let to = to.filter(|to| self.votes(*to)).ok_or_else(|| MetadError::Raft("no such voter".to_owned()))?;
-        self.transferred_term.fetch_max(before.term, Ordering::SeqCst);
-        let promised_until = *self.promised_until.lock();
+        self.tenure.transferred_term.fetch_max(before.term, Ordering::SeqCst);
+        let promised_until = *self.tenure.promised_until.lock();
         tokio::time::sleep_until(promised_until).await;
         self.raft.trigger().transfer_leader(to).await.map_err(|error| MetadError::Raft(error.to_string()))?;
         let moved = async {

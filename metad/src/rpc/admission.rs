@@ -39,7 +39,7 @@ impl Admission {
     }
 
     async fn leads_for_certain(&self) -> Option<()> {
-        if self.node.lease_is_sure() { Some(()) } else { self.node.read_index().await.ok() }
+        if self.node.tenure_is_sure() { Some(()) } else { self.node.read_index().await.ok() }
     }
 
     /// Records the node's new store. If that fails, the node asks again.

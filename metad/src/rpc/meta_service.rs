@@ -126,7 +126,7 @@ impl MetaService {
             is_leader: leadership.is_self,
             leader: self.node.leader_addr(),
             cluster: self.cluster.get().map(|cluster| cluster.to_string()).unwrap_or_default(),
-            lease_ms: self.hub.lease.as_millis() as u32,
+            lease_ms: self.hub.timeout.as_millis() as u32,
             members: self.node.members().into_iter().filter(|(.., votes)| *votes).map(|(_, addr, _)| addr).collect(),
             relayed: false,
             reads: !leadership.is_self,
@@ -162,12 +162,12 @@ impl MetaService {
             false => self.renew_leases(&frame, signature, outbox),
         }
         if frame.moment_us != 0 {
-            self.leases.renew(outbox, &frame, self.node.promise_lease());
+            self.leases.renew(outbox, &frame, self.node.promise_tenure());
         }
         if frame.requests.is_empty() {
             return Ok(());
         }
-        self.node.asked_count.fetch_add(1, Ordering::Relaxed);
+        self.hub.asked_count.fetch_add(1, Ordering::Relaxed);
         outbox.take_in(frame.requests.len(), frame.encoded_len());
         let mut mutations = Vec::new();
         let mut asks = Vec::new();

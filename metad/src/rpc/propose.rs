@@ -99,6 +99,14 @@ struct State {
     batches: u64,
 }
 
+/// What a leader keeps in memory about its clients.
+#[derive(Clone)]
+pub struct Clients {
+    pub hub: Arc<Hub>,
+    pub leases: Arc<Leases>,
+    pub owners: Arc<Owners>,
+}
+
 pub struct Proposer {
     pub(super) node: Arc<RaftNode>,
     hub: Arc<Hub>,
@@ -115,7 +123,7 @@ impl Proposer {
     /// `runtime` runs retries and deadlines.
     pub fn new(
         node: Arc<RaftNode>,
-        (hub, leases, owners): (Arc<Hub>, Arc<Leases>, Arc<Owners>),
+        Clients { hub, leases, owners }: Clients,
         clock: Arc<ClusterClock>,
         room: Arc<DiskRoom>,
         audit: Arc<FileAudit>,

@@ -1,5 +1,5 @@
-//! Hub: the sessions attached to this node, their leases, and the messages pushed to them. Everything is in memory and
-//! may be lost: clients ask again on a new stream, and a new leader gives every session a full lease.
+//! Hub: the sessions attached to this node, their timeouts, and the messages pushed to them. Everything is in memory and
+//! may be lost: clients ask again on a new stream, and a new leader gives every session a full timeout.
 
 use super::outbox::Outbox;
 use holdfast_proto::ROOT_INO;
@@ -10,6 +10,7 @@ use holdfast_rules::store::records::Access;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
@@ -31,10 +32,12 @@ pub struct Attached {
 
 pub struct Hub {
     /// A session that is silent for longer expires.
-    pub lease: Duration,
+    pub timeout: Duration,
     members: Mutex<BTreeMap<u64, Member>>,
     /// Notified when there may be orphans to ask about or to reclaim.
     pub orphans: Notify,
+    /// Number of frames with requests of clients so far.
+    pub asked_count: AtomicU64,
 }
 
 fn push(event: push::Event) -> pb::Push {
@@ -42,8 +45,8 @@ fn push(event: push::Event) -> pb::Push {
 }
 
 impl Hub {
-    pub fn new(lease: Duration) -> Hub {
-        Hub { lease, members: Mutex::default(), orphans: Notify::default() }
+    pub fn new(timeout: Duration) -> Hub {
+        Hub { timeout, members: Mutex::default(), orphans: Notify::default(), asked_count: AtomicU64::new(0) }
     }
 
     /// Attaches a stream to a session. It replaces an earlier stream of that session.
@@ -53,13 +56,13 @@ impl Hub {
             // Notices of changes contain names that this session may not see.
             outbox.set_quiet();
         }
-        let expires = Instant::now() + self.lease;
+        let expires = Instant::now() + self.timeout;
         let member = Member { volume, expires, outbox: Some(outbox.clone()), asked_through: 0 };
         self.members.lock().insert(session, member);
         self.orphans.notify_one();
     }
 
-    /// Forgets a stream that has ended. The session keeps its lease.
+    /// Forgets a stream that has ended. The session keeps its timeout.
     pub fn detach(&self, outbox: &Arc<Outbox>) {
         if let Some(member) = self.members.lock().get_mut(&outbox.session())
             && member.outbox.as_ref().is_some_and(|current| Arc::ptr_eq(current, outbox))
@@ -68,14 +71,14 @@ impl Hub {
         }
     }
 
-    /// Renews the lease of a session.
+    /// Renews the timeout of a session.
     pub fn renew(&self, session: u64) {
         if let Some(member) = self.members.lock().get_mut(&session) {
-            member.expires = Instant::now() + self.lease;
+            member.expires = Instant::now() + self.timeout;
         }
     }
 
-    /// Updates the known sessions from the state. New ones get a full lease. Returns those whose lease has expired.
+    /// Updates the known sessions from the state. New ones get a full timeout. Returns those whose timeout has expired.
     pub fn reconcile(&self, state: &[SessionState]) -> Vec<u64> {
         let now = Instant::now();
         let known: BTreeMap<u64, u32> = state.iter().map(|known| (known.info.session, known.info.volume)).collect();
@@ -84,20 +87,20 @@ impl Hub {
         let mut members = self.members.lock();
         members.retain(|session, _| *session > newest || known.contains_key(session));
         for (session, volume) in &known {
-            let fresh = || Member { volume: *volume, expires: now + self.lease, outbox: None, asked_through: 0 };
+            let fresh = || Member { volume: *volume, expires: now + self.timeout, outbox: None, asked_through: 0 };
             members.entry(*session).or_insert_with(fresh);
         }
         let silent = members.iter().filter(|(session, member)| member.expires <= now && known.contains_key(session));
         silent.map(|(session, _)| *session).collect()
     }
 
-    /// Gives every session a full lease, after a change of leader or a pause of this process.
+    /// Gives every session a full timeout, after a change of leader or a pause of this process.
     pub fn renew_all(&self) {
-        let expires = Instant::now() + self.lease;
+        let expires = Instant::now() + self.timeout;
         self.members.lock().values_mut().for_each(|member| member.expires = expires);
     }
 
-    /// Ends all streams with a session, because another node leads now and keeps the leases.
+    /// Ends all streams with a session, because another node leads now and keeps the timeouts.
     pub fn close_all(&self, why: &str) {
         let members = std::mem::take(&mut *self.members.lock());
         for outbox in members.into_values().filter_map(|member| member.outbox) {

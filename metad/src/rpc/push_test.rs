@@ -1,4 +1,4 @@
-//! Tests of rpc/push: leases, replacement of streams, and who is told what.
+//! Tests of rpc/push: timeouts, replacement of streams, and who is told what.
 
 use super::*;
 use crate::rpc::outbox::Frames;
@@ -28,7 +28,7 @@ fn changed(volume: u32, ino: u64) -> Outcome {
 }
 
 #[test]
-fn sessions_of_the_state_get_a_full_lease_and_others_are_forgotten() {
+fn sessions_of_the_state_get_a_full_timeout_and_others_are_forgotten() {
     let hub = Hub::new(LEASE);
     hub.attach(1, (1, ALL), &Arc::new(Outbox::default()));
     assert_eq!(hub.reconcile(&[info(2), info(3)]), Vec::<u64>::new());

@@ -1,4 +1,4 @@
-//! ReadGate: answers queries from a state that is certainly new enough. If this node leads and its lease is valid, that
+//! ReadGate: answers queries from a state that is certainly new enough. If this node leads and its tenure is valid, that
 //! is at once. Otherwise one round serves all queries that wait: a leader asks a quorum whether it still leads, and a
 //! follower asks the leader for its log index.
 //!
@@ -9,6 +9,7 @@ use super::leader_index::LeaderIndex;
 use super::leases::Leases;
 use super::outbox::{Outbox, response_bytes};
 use super::owners::Owners;
+use super::propose::Clients;
 use super::status;
 use crate::error::Fatal;
 use crate::raft::node::{RaftNode, ReadError};
@@ -75,7 +76,7 @@ impl ReadGate {
         node: Arc<RaftNode>,
         fatal: Fatal,
         sealing: Arc<Sealing>,
-        (leases, owners): (Arc<Leases>, Arc<Owners>),
+        Clients { leases, owners, .. }: Clients,
         leader: LeaderIndex,
     ) -> Arc<ReadGate> {
         Arc::new(ReadGate { node, fatal, sealing, leases, owners, leader, state: Mutex::new(State::default()) })
@@ -86,7 +87,7 @@ impl ReadGate {
         if asks.is_empty() {
             return;
         }
-        if self.node.lease_is_sure() || faults::planted(Bug::StaleReads) {
+        if self.node.tenure_is_sure() || faults::planted(Bug::StaleReads) {
             return self.answer_all(asks, ALL).await;
         }
         if !self.node.leadership().is_self && !asks.iter().all(|ask| ask.outbox.only_reads()) {
@@ -100,7 +101,7 @@ impl ReadGate {
     /// # Errors
     /// This node does not lead, or no quorum answered in time.
     pub async fn settled(&self) -> Result<u64, ReadError> {
-        if !self.node.lease_is_sure() {
+        if !self.node.tenure_is_sure() {
             self.node.read_index().await?;
         }
         let applied = self.node.store().view(crate::raft::state_machine::applied_index);

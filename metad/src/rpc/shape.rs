@@ -2,8 +2,8 @@
 //! it. What an operation means is checked by `apply`.
 
 use holdfast_proto::limits::{
-    BACKGROUND_BATCH_MAX, COMMIT_SLICES_MAX, LOCK_OWNERS_MAX, NAME_BYTES_MAX, READ_CHUNKS_MAX, READDIR_BYTES_MAX,
-    REQUEST_BYTES_MAX, SESSION_SLOTS_MAX, STEPS_MAX,
+    BACKGROUND_BATCH_MAX, COMMIT_SLICES_MAX, LOCK_OWNERS_MAX, NAME_BYTES_MAX, READDIR_BYTES_MAX, REQUEST_BYTES_MAX,
+    SESSION_SLOTS_MAX, STEPS_MAX,
 };
 use holdfast_proto::op::{Sender, ask_sender, op_sender};
 use holdfast_proto::pb::{FailureCode, Mutation, Query, mutation, query};
@@ -97,7 +97,6 @@ pub fn check_query(query: &Query) -> Result<(), Misshapen> {
     match ask {
         query::Ask::Lookup(ask) if ask.name.len() > 16 * NAME_BYTES_MAX => too_large("name"),
         query::Ask::Readdir(ask) if ask.bytes_max > READDIR_BYTES_MAX => too_large("readdir bytes_max"),
-        query::Ask::ReadSlices(ask) if ask.chunk_count > READ_CHUNKS_MAX => too_large("read_slices chunk_count"),
         _ => Ok(()),
     }
 }

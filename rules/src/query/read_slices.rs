@@ -3,11 +3,10 @@
 
 use super::View;
 use crate::apply::chunk::{Chunk, Limit};
-use crate::apply::context::{Ruling, Stop};
+use crate::apply::context::Ruling;
 use crate::apply::slices;
 use crate::store::read;
-use holdfast_proto::checksums::index_of;
-use holdfast_proto::limits::{CHUNK_BYTES, FILE_BYTES_MAX, READ_CHUNKS_MAX};
+use holdfast_proto::limits::{CHUNK_BYTES, FILE_BYTES_MAX};
 use holdfast_proto::{FsErrno, pb};
 
 /// Bound of one answer. The last piece may exceed it.
@@ -22,10 +21,6 @@ pub fn answer(view: &View<'_>, query: &pb::ReadSlicesQuery) -> Ruling<pb::ReadSl
     }
     let block_bytes = read::usage(view.kv, view.volume)?.block_bytes;
     let attr = Some(inode.to_attr());
-    if query.to == 0 && query.chunk_count > 0 {
-        let slices = whole_chunks(view, query, block_bytes)?;
-        return Ok(pb::ReadSlicesReply { attr, slices, end: 0 });
-    }
     let [from, to, ahead] = [query.from, query.to, query.ahead].map(|offset| offset.min(FILE_BYTES_MAX));
     let to = to.max(from);
     let (slices, end) = look(view, (query.ino, block_bytes), from, (to, ahead.max(to)))?;
@@ -64,23 +59,6 @@ fn look(
     Ok((found, at))
 }
 
-/// For mounts from before 2027, which ask for whole chunks and expect the checksums of whole slices.
-fn whole_chunks(view: &View<'_>, query: &pb::ReadSlicesQuery, block_bytes: u32) -> Ruling<Vec<pb::Slice>> {
-    let [from, to] = [query.first_chunk, query.first_chunk.saturating_add(query.chunk_count)]
-        .map(|chunk| u64::from(chunk) * u64::from(CHUNK_BYTES));
-    let (mut slices, end) = look(view, (query.ino, block_bytes), from, (to, to))?;
-    if query.chunk_count > READ_CHUNKS_MAX || end < to {
-        return Err(Stop::Failed(pb::FailureCode::TooLarge));
-    }
-    for slice in &mut slices {
-        let known = std::mem::take(&mut slice.block_crc32c);
-        let of = (slice.slice_offset, slice.slice_len);
-        let checksum = |block| index_of(block, of, known.len(), block_bytes).map_or(0, |index| known[index]);
-        slice.block_crc32c = (0..slice.slice_len.div_ceil(block_bytes)).map(checksum).collect();
-    }
-    Ok(slices)
-}
-
 #[cfg(test)]
 mod tests {
     use super::{AHEAD, ASKED};
@@ -98,7 +76,7 @@ mod tests {
             fs.write(ino, offset, len).expect("writes");
         }
         let ask = |from, to, ahead| {
-            let reply = fs.ask(pb::ReadSlicesQuery { ino, from, to, ahead, ..Default::default() }).expect("reads");
+            let reply = fs.ask(pb::ReadSlicesQuery { ino, from, to, ahead }).expect("reads");
             let places = reply.slices.iter().map(|slice| (slice.chunk, slice.chunk_offset, slice.len));
             (places.collect::<Vec<_>>(), reply.end)
         };
@@ -106,8 +84,6 @@ mod tests {
         assert_eq!(ask(3, 4, 2 * CHUNK), (vec![(0, 3, 1), (0, 4, 6), (0, 10, 5), (1, 0, 10), (1, 10, 10)], 2 * CHUNK));
         assert_eq!(ask(2 * CHUNK + 4, u64::MAX, 0), (vec![(2, 4, 6)], FILE_BYTES_MAX));
         assert_eq!(ask(7, 7, 0), (vec![], 7));
-        let old = pb::ReadSlicesQuery { ino, first_chunk: 1, chunk_count: 64, ..Default::default() };
-        assert_eq!(fs.ask(old).expect("reads").slices.len(), 3);
     }
 
     #[test]
@@ -119,7 +95,7 @@ mod tests {
             fs.commit_all(ino, &slices);
         }
         let size = fs.attr(ino).size;
-        let ask = |from, to, ahead| fs.ask(pb::ReadSlicesQuery { ino, from, to, ahead, ..Default::default() });
+        let ask = |from, to, ahead| fs.ask(pb::ReadSlicesQuery { ino, from, to, ahead });
         let reply = ask(0, size, 0).expect("reads");
         assert_eq!((reply.slices.len(), reply.end), (ASKED.pieces, 2 * ASKED.pieces as u64));
         let reply = ask(reply.end, size, 0).expect("reads");

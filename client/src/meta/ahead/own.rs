@@ -2,8 +2,9 @@
 
 use super::{Ahead, decode};
 use crate::error::ClientError;
+use crate::meta::flight::Limits;
 use crate::meta::own_creds;
-use crate::meta::wire::{Limits, Wire};
+use crate::meta::wire::Wire;
 use holdfast_proto::{Ask, Op, pb};
 use std::sync::atomic::Ordering;
 use std::time::Instant;

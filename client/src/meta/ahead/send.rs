@@ -1,6 +1,7 @@
 //! Sends what was done ahead, and returns directories. Tells everybody concerned what is lost.
 
 use super::{Ahead, decode};
+use crate::meta::flight::Limits;
 use crate::meta::wire::Wire;
 use crate::metrics;
 use holdfast_proto::{Op, pb};
@@ -104,16 +105,16 @@ impl Ahead {
             state.wants_proof = false;
             (state.engine.batch(), state.engine.session())
         };
-        let limits = (Instant::now(), NO_DEADLINE);
+        let limits = Limits { began: Instant::now(), wait: NO_DEADLINE };
         let outcome = wire.send_ahead(session, batch.op.clone().into_wire(), &batch.dirs, limits).await;
-        metrics::record(metrics::META_SECONDS, "sent_ahead", limits.0.elapsed());
+        metrics::record(metrics::META_SECONDS, "sent_ahead", limits.began.elapsed());
         let reply = outcome.and_then(|answered| decode::<pb::AheadReply>(answered.reply?));
         match reply {
             Ok(reply) => {
                 let (done, later) = (reply.done, reply.later);
                 let is_same = {
                     let mut state = self.state.lock();
-                    (state.heard, state.is_doubtful) = (Some(limits.0), false);
+                    (state.heard, state.is_doubtful) = (Some(limits.began), false);
                     state.engine.confirmed(&batch.op, reply, Instant::now())
                 };
                 if !is_same {

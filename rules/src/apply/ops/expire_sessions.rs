@@ -1,4 +1,4 @@
-//! Expire sessions: ends sessions whose lease ran out. One step may not reach all of them; the leader then proposes the
+//! Expire sessions: ends sessions whose timeout ran out. One step may not reach all of them; the leader then proposes the
 //! rest again. Unknown sessions have ended already.
 
 use crate::apply::context::{Context, Ruling};

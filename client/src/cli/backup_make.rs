@@ -1,0 +1,120 @@
+//! Makes one complete backup, and deletes the old ones. The cluster keeps the objects that the remaining backups need.
+
+use super::backups::{Backup, Backups};
+use super::now;
+use super::volume::spinner;
+use crate::error::ClientError;
+use crate::meta::upkeep::Upkeep;
+use holdfast_proto::pb;
+use tonic::Streaming;
+
+/// Approximate size of a backup's objects.
+pub const PART_BYTES: usize = 8 << 20;
+
+/// Makes a complete backup. With `follow`, the returned stream has all later changes.
+///
+/// # Errors
+/// The cluster or the object store does not answer.
+pub async fn make(
+    upkeep: &Upkeep,
+    backups: &Backups,
+    settings: &pb::VolumeSettings,
+    follow: bool,
+) -> Result<(Backup, Streaming<pb::DumpFrame>), ClientError> {
+    let mut backup = Backup::of(settings, now());
+    let waiting = spinner("copying metadata");
+    let request = pb::DumpRequest { volume: settings.name.clone(), follow, ..Default::default() };
+    let mut frames = upkeep.dump(request).await?;
+    let (mut pairs, mut bytes, mut is_whole) = (Vec::new(), 0, false);
+    let broken =
+        |status: tonic::Status| ClientError::Unavailable(format!("the copy was interrupted: {}", status.message()));
+    while !is_whole && let Some(frame) = frames.message().await.map_err(broken)? {
+        bytes += frame.pairs.iter().map(|pair| pair.key.len() + pair.value.len()).sum::<usize>();
+        pairs.extend(frame.pairs);
+        is_whole = frame.is_end;
+        (backup.log_index, backup.next_session) = (frame.index, frame.next_session);
+        if bytes >= PART_BYTES || is_whole {
+            bytes = 0;
+            backups.add_part(&mut backup, std::mem::take(&mut pairs)).await?;
+        }
+    }
+    waiting.finish_and_clear();
+    if !is_whole {
+        return Err(ClientError::Unavailable("the copy was interrupted: run the command again".to_owned()));
+    }
+    backups.finish(&backup).await?;
+    Ok((backup, frames))
+}
+
+/// Keeps the newest backups of this volume, and all since some time; deletes the others. Tells the cluster first, so
+/// that it does not delete objects that the oldest kept backup needs.
+///
+/// # Errors
+/// The cluster or the object store does not answer.
+pub async fn keep(
+    upkeep: &Upkeep,
+    backups: &Backups,
+    made: &Backup,
+    newest: (usize, i64),
+) -> Result<Vec<Backup>, ClientError> {
+    let mut all = backups.list().await?;
+    all.retain(|backup| backup.uuid == made.uuid);
+    let kept = all.split_off(first_kept(&all, newest, now()));
+    let oldest = kept.first().unwrap_or(made);
+    let note = pb::NoteBackupOp {
+        name: made.volume.clone(),
+        oldest_index: kept.iter().map(|backup| needed_after(backup, made)).min().unwrap_or(0),
+        newest_index: made.log_index,
+    };
+    upkeep.note_backup(note).await?;
+    if !all.is_empty() {
+        backups.forget_before(oldest).await?;
+    }
+    Ok(kept)
+}
+
+/// The log index after which deleted objects may belong to the backup. 0, which keeps all objects, if the backup has
+/// the index of another log, because the volume was restored since.
+fn needed_after(backup: &Backup, made: &Backup) -> u64 {
+    let is_comparable = backup.log_index <= made.log_index && !backup.is_before_restore(made.next_session);
+    if is_comparable { backup.log_index } else { 0 }
+}
+
+/// Index of the first backup to keep. `all` begins with the oldest.
+fn first_kept(all: &[Backup], (count, since): (usize, i64), now: i64) -> usize {
+    let is_held = |backup: &Backup| backup.held_until.is_some_and(|until| until > now);
+    let first_held = all.iter().position(is_held).unwrap_or(all.len());
+    all.len().saturating_sub(count).min(all.partition_point(|backup| backup.made < since)).min(first_held)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_newest_backups_stay_and_all_of_the_time_that_counts() {
+        let all = [0, 10, 20, 30, 31, 32].map(|made| Backup::of(&pb::VolumeSettings::default(), made));
+        let kept = |all: &[Backup], newest| first_kept(all, newest, 100);
+        assert_eq!([(2, i64::MAX), (2, 15), (5, 31), (9, 31)].map(|newest| kept(&all, newest)), [4, 2, 1, 0]);
+        let mut held = all.clone();
+        (held[1].held_until, held[3].held_until) = (Some(99), Some(101));
+        assert_eq!(kept(&held, (1, i64::MAX)), 3);
+    }
+
+    #[test]
+    fn a_backup_from_before_a_restore_needs_all_objects() {
+        let backup = |log_index, next_session| Backup {
+            log_index,
+            next_session,
+            ..Backup::of(&pb::VolumeSettings::default(), 0)
+        };
+        let old = backup(500, 70);
+        let restored = old.session_after_restore();
+        assert_eq!(needed_after(&old, &backup(900, 80)), 500);
+        assert_eq!(needed_after(&old, &backup(900, restored + 9)), 0);
+        assert_eq!(needed_after(&old, &backup(300, 80)), 0);
+        // The volume was restored from an earlier backup than this one.
+        assert_eq!(needed_after(&backup(500, 90), &backup(900, restored)), 0);
+        assert_eq!(needed_after(&backup(600, restored), &backup(900, restored + 9)), 600);
+    }
+}

@@ -1,0 +1,72 @@
+//! What the readers of dumps give to `holdfast load`, whatever the format of the dump.
+
+use crate::error::ClientError;
+use holdfast_proto::pb::dump_record::Record;
+use std::collections::BTreeMap;
+use tokio::sync::mpsc;
+
+/// What a dump says about the volume itself.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Head {
+    /// Of the objects in the bucket.
+    pub prefix: String,
+    pub block_size: u32,
+    pub capacity_bytes: u64,
+    pub inodes_max: u64,
+    pub trash_days: u32,
+    pub inline_max: u32,
+    pub next_session: u64,
+    /// How the objects are stored, as options of the storage.
+    pub formats: BTreeMap<String, String>,
+}
+
+#[derive(Debug, PartialEq)]
+pub enum Item {
+    Head(Head),
+    Record(Record),
+    /// A sentence about what is different in the new volume.
+    Note(String),
+}
+
+impl Item {
+    #[cfg(test)]
+    pub fn record(self) -> Option<Record> {
+        match self {
+            Item::Record(record) => Some(record),
+            Item::Head(_) | Item::Note(_) => None,
+        }
+    }
+}
+
+/// Takes what a reader finds in a dump. Waits while the cluster is slower than the reader.
+pub struct Sink(mpsc::Sender<Item>);
+
+impl Sink {
+    /// Holds so many items until somebody receives them.
+    pub fn new(items: usize) -> (Sink, mpsc::Receiver<Item>) {
+        let (sender, receiver) = mpsc::channel(items);
+        (Sink(sender), receiver)
+    }
+
+    /// # Errors
+    /// The command is ending.
+    pub fn head(&mut self, head: Head) -> Result<(), ClientError> {
+        self.send(Item::Head(head))
+    }
+
+    /// # Errors
+    /// The command is ending.
+    pub fn records(&mut self, records: impl IntoIterator<Item = Record>) -> Result<(), ClientError> {
+        records.into_iter().try_for_each(|record| self.send(Item::Record(record)))
+    }
+
+    /// # Errors
+    /// The command is ending.
+    pub fn note(&mut self, note: String) -> Result<(), ClientError> {
+        self.send(Item::Note(note))
+    }
+
+    fn send(&mut self, item: Item) -> Result<(), ClientError> {
+        self.0.blocking_send(item).map_err(|_| ClientError::Failed("interrupted".to_owned()))
+    }
+}

@@ -1,0 +1,82 @@
+//! The flags of `holdfast mount`. A field here is also an option of `-o` and of fstab (mount_line.rs).
+
+use crate::cli::mount_cache::CacheFlags;
+use crate::cli::mount_rates::RateFlags;
+use crate::cli::size;
+use crate::config::{ReadFrom, TlsFlags};
+use crate::object::cipher::KEY_VARIABLE;
+use holdfast_daemon::units;
+use std::path::PathBuf;
+
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct Args {
+    /// Volume (holdfast://host:port,.../volume) [default: $HOLDFAST_META], and the directory to mount it on
+    #[arg(required = true, num_args = 1..=2, value_names = ["META", "DIR"])]
+    pub places: Vec<PathBuf>,
+    /// Serve the mount in the background, and return when it is ready
+    #[arg(short = 'd', long)]
+    pub background: bool,
+    /// Mount options as in fstab, e.g. ro,noexec,allow_other,subdir=PATH; suid and dev are off unless given
+    #[arg(short = 'o', long = "options", value_name = "OPTS")]
+    pub options: Vec<String>,
+    /// Mount read-only
+    #[arg(long)]
+    pub read_only: bool,
+    /// Do not wait for the cluster in directories that only this mount uses; fsync does
+    #[arg(long)]
+    pub writeback: bool,
+    /// Mount this directory of the volume as the root
+    #[arg(long, value_name = "PATH")]
+    pub subdir: Option<String>,
+    /// File with the key of an encrypted volume
+    #[arg(long, value_name = "FILE", env = KEY_VARIABLE)]
+    pub encrypt_key: Option<PathBuf>,
+    #[command(flatten)]
+    pub cache: CacheFlags,
+    #[command(flatten)]
+    pub rates: RateFlags,
+    /// Memory for written data that is not uploaded yet [default: 256MiB]
+    #[arg(long, value_name = "SIZE", value_parser = size::parse)]
+    pub buffer_size: Option<u64>,
+    /// Maximum number of parallel uploads [default: 16]
+    #[arg(long, value_name = "COUNT")]
+    pub max_uploads: Option<usize>,
+    /// How long the kernel may cache attributes; 0 shows changes by other clients at once [default: 0]
+    #[arg(long, value_name = "SECONDS", value_parser = units::seconds)]
+    pub attr_cache: Option<f64>,
+    /// How long the cluster need not be asked when a file is opened again; 0 keeps close-to-open [default: 0]
+    #[arg(long, value_name = "SECONDS", value_parser = units::seconds)]
+    pub open_cache: Option<f64>,
+    /// How long the kernel may cache names; 0 shows changes by other clients at once [default: 0]
+    #[arg(long, value_name = "SECONDS", value_parser = units::seconds)]
+    pub entry_cache: Option<f64>,
+    /// Which node answers what no lease covers; `any` takes load off the leader [default: leader]
+    #[arg(long, value_name = "NODE")]
+    pub read_from: Option<ReadFrom>,
+    /// How long to wait for a cluster that does not answer; `infinity` waits for ever [default: 10]
+    #[arg(long, value_name = "SECONDS")]
+    pub connect_timeout: Option<String>,
+    /// Log file [default with -d: /var/log/holdfast-VOLUME.log, if writable]
+    #[arg(long, value_name = "FILE")]
+    pub log: Option<PathBuf>,
+    /// Write a line for each request of an application to this file: operation, inode, caller, result, seconds
+    #[arg(long, value_name = "FILE")]
+    pub access_log: Option<PathBuf>,
+    /// Serve metrics for Prometheus at http://ADDR/metrics; ADDR must be local, e.g. 127.0.0.1:9567
+    #[arg(long, value_name = "ADDR")]
+    pub metrics: Option<String>,
+    /// Also write the mount to /etc/fstab
+    #[arg(long)]
+    pub update_fstab: bool,
+    #[command(flatten)]
+    pub tls: TlsFlags,
+    /// Ask the cluster each time, also for what nobody else can have changed
+    #[arg(long)]
+    pub no_leases: bool,
+    /// For tests: pack and compact after each commit
+    #[arg(long, hide = true)]
+    pub settle_eagerly: bool,
+    /// Set by -d for the process in the background
+    #[arg(long, hide = true)]
+    pub background_child: bool,
+}

@@ -1,0 +1,190 @@
+//! The command line of a mount. `--NAME VALUE` and `-o NAME=VALUE` mean the same, and the background process and fstab
+//! get what the user gave. All of that is derived from mount_flags.rs, so no other file lists the options.
+
+use crate::cli::mount_flags::Args;
+use crate::error::ClientError;
+use crate::fuse::options::{MountOptions, OptionError};
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Args as _, Command, FromArgMatches, ValueHint};
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+
+/// Flags that say how the command runs. They are no options of the mount, and neither are hidden ones.
+const OF_COMMAND: [&str; 3] = ["background", "options", "update-fstab"];
+
+#[derive(Clone, Debug, Default)]
+pub struct Line {
+    places: Vec<OsString>,
+    /// By their long names, also those that came with `-o`. Paths are absolute.
+    flags: BTreeMap<String, Option<OsString>>,
+    /// Words of `-o` that are no flags.
+    options: Vec<String>,
+}
+
+fn command() -> Command {
+    Args::augment_args(Command::new("mount").no_binary_name(true))
+}
+
+/// The flags that are also options, with their names.
+fn own_options(command: &Command) -> impl Iterator<Item = (&str, &Arg)> {
+    let named = command.get_arguments().filter_map(|flag| Some((flag.get_long()?, flag)));
+    named.filter(|(name, flag)| !flag.is_hide_set() && !OF_COMMAND.contains(name))
+}
+
+/// One text for the values of a flag. The background process and fstab have another working directory.
+fn joined<'a>(flag: &Arg, values: impl Iterator<Item = &'a OsStr>) -> OsString {
+    let is_path = flag.get_value_hint() == ValueHint::AnyPath;
+    let full = |value: &OsStr| match std::path::absolute(value) {
+        Ok(path) if is_path => path.into_os_string(),
+        _ => value.to_owned(),
+    };
+    let between = flag.get_value_delimiter().map(String::from).unwrap_or_default();
+    values.map(full).collect::<Vec<_>>().join(OsStr::new(&between))
+}
+
+fn word(prefix: &str, name: &str, value: Option<&OsString>) -> OsString {
+    let mut word = OsString::from(format!("{prefix}{name}"));
+    word.extend(value.into_iter().flat_map(|value| [OsStr::new("="), value]));
+    word
+}
+
+impl Line {
+    pub fn has(&self, flag: &str) -> bool {
+        self.flags.contains_key(flag)
+    }
+
+    /// Adds a flag, unless the user gave it.
+    #[must_use]
+    pub fn or(mut self, flag: &str, value: Option<OsString>) -> Line {
+        self.flags.entry(flag.to_owned()).or_insert(value);
+        self
+    }
+
+    /// As arguments of `holdfast mount`, without volume and directory.
+    pub fn arguments(&self) -> impl Iterator<Item = OsString> {
+        let flags = self.flags.iter().map(|(name, value)| word("--", name, value.as_ref()));
+        flags.chain(self.options.iter().map(|option| format!("--options={option}").into()))
+    }
+
+    /// As options of fstab.
+    pub fn fstab_options(&self) -> Vec<String> {
+        let command = command();
+        let own = own_options(&command).filter_map(|(name, _)| {
+            let value = self.flags.get(name)?.as_ref();
+            Some(word("", if name == "read-only" { "ro" } else { name }, value).to_string_lossy().into_owned())
+        });
+        self.options.iter().cloned().chain(own).collect()
+    }
+
+    /// # Errors
+    /// Usage: an option is unknown, or its value is missing or wrong.
+    pub fn parse(&self) -> Result<(Args, MountOptions), ClientError> {
+        let command = command();
+        let options = MountOptions::parse(&self.options).map_err(|error| {
+            let own: Vec<_> = own_options(&command).map(|(name, _)| name).collect();
+            ClientError::Usage(match &error {
+                OptionError::Unknown(name) if own.contains(&&**name) => OptionError::NoValue(name.clone()).to_string(),
+                OptionError::Unknown(_) => format!("{error}, {}", own.join(", ")),
+                _ => error.to_string(),
+            })
+        })?;
+        let words = self.arguments().chain(["--".into()]).chain(self.places.iter().cloned());
+        let args = command.try_get_matches_from(words).and_then(|matches| Args::from_arg_matches(&matches));
+        // The flags were parsed once before, so the error is in an option.
+        let args = args.map_err(|error| {
+            let text = error.to_string();
+            let what: Vec<_> = text.split("\n\n").take(1).flat_map(str::split_whitespace).skip(1).collect();
+            ClientError::Usage(format!("mount option: {}", what.join(" ").replace("'--", "'")))
+        })?;
+        Ok((args, options))
+    }
+
+    fn add_option(&mut self, command: &Command, option: &str) {
+        let (name, value) = option.split_once('=').map_or((option, None), |(name, value)| (name, Some(value)));
+        match own_options(command).find(|(own, _)| *own == name) {
+            Some((_, flag)) if value.is_some() || !flag.get_action().takes_values() => {
+                let parts = value.map(|value| value.split(|letter| Some(letter) == flag.get_value_delimiter()));
+                self.flags.insert(name.to_owned(), parts.map(|parts| joined(flag, parts.map(OsStr::new))));
+            }
+            _ if option.is_empty() => {}
+            _ => self.options.push(option.to_owned()),
+        }
+    }
+}
+
+impl FromArgMatches for Line {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Line, clap::Error> {
+        let (command, mut line) = (command(), Line::default());
+        for list in matches.get_many::<String>("options").into_iter().flatten() {
+            list.split(',').for_each(|option| line.add_option(&command, option.trim()));
+        }
+        // Flags win over options.
+        for flag in command.get_arguments() {
+            let id = flag.get_id().as_str();
+            let is_given = matches.value_source(id) != Some(ValueSource::DefaultValue);
+            match (flag.get_long(), matches.get_raw(id).filter(|_| is_given)) {
+                (Some("options"), _) | (_, None) => {}
+                (None, Some(places)) => line.places = places.map(OsStr::to_owned).collect(),
+                (Some(name), Some(values)) => {
+                    line.flags.insert(name.to_owned(), flag.get_action().takes_values().then(|| joined(flag, values)));
+                }
+            }
+        }
+        Ok(line)
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Line::from_arg_matches(matches).map(|line| *self = line)
+    }
+}
+
+impl clap::Args for Line {
+    fn augment_args(command: Command) -> Command {
+        Args::augment_args(command)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Args::augment_args_for_update(command)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn line(words: &str) -> Line {
+        Line::from_arg_matches(&command().get_matches_from(words.split(' '))).expect("a line")
+    }
+
+    #[test]
+    fn flags_win_over_options_and_a_later_option_over_an_earlier_one() {
+        let given = "/m --cache-size 7 -o cache-size=1GiB,subdir=/a,ro -o subdir=/b,entry-cache=500ms,writeback";
+        let (args, options) = line(given).parse().expect("parses");
+        assert_eq!((args.cache.cache_size, args.subdir.as_deref(), args.entry_cache), (Some(7), Some("/b"), Some(0.5)));
+        assert!(args.writeback && options.read_only && !args.no_leases);
+    }
+
+    #[test]
+    fn fstab_gets_all_options_with_absolute_paths_and_means_the_same() {
+        let given = line("/m -d --update-fstab --read-only --upload-limit 1M --subdir a -o noexec,cache-dir=/a:b");
+        let (options, here) = (given.fstab_options().join(","), std::env::current_dir().expect("a directory"));
+        assert_eq!(options, format!("noexec,ro,subdir=a,cache-dir=/a:{}/b,upload-limit=1M", here.display()));
+        let (args, _) = line(&format!("/m -o {options}")).parse().expect("parses");
+        assert_eq!(args.cache.cache_dir, ["/a".into(), here.join("b")]);
+    }
+
+    #[test]
+    fn a_wrong_option_is_named() {
+        for (option, words) in [
+            ("cache-size=much", ["cache-size", "much"]),
+            ("free-space-ratio=10", ["free-space-ratio", "0.1"]),
+            ("read-from=me", ["read-from", "leader, any"]),
+            ("writeback=no", ["writeback", "'no'"]),
+            ("subdir", ["subdir", "needs a value"]),
+            ("update-fstab", ["unknown", "attr-cache"]),
+        ] {
+            let error = line(&format!("/m -o {option}")).parse().expect_err(option).to_string();
+            assert!(words.iter().all(|word| error.contains(word)), "{error}");
+        }
+    }
+}

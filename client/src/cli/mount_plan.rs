@@ -1,0 +1,119 @@
+//! Checks the arguments of a mount, before anything is started.
+
+use crate::cli::mount_flags::Args;
+use crate::cli::mount_line::Line;
+use crate::cli::mount_table;
+use crate::config::CALL_DEADLINE;
+use crate::data::DataConfig;
+use crate::error::ClientError;
+use crate::fuse::options::MountOptions;
+use crate::fuse::view::CacheTtl;
+use crate::meta::url::MetaUrl;
+use holdfast_daemon::units;
+use holdfast_proto::pb;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Checked arguments.
+#[derive(Clone, Debug)]
+pub(crate) struct Plan {
+    pub meta: MetaUrl,
+    pub volume: String,
+    pub dir: PathBuf,
+    pub line: Line,
+    pub args: Args,
+    pub options: MountOptions,
+    pub ttl: CacheTtl,
+    pub open_cache: Duration,
+    pub connect_timeout: Duration,
+}
+
+impl Plan {
+    pub fn new(line: Line) -> Result<Plan, ClientError> {
+        let (args, mut options) = line.parse()?;
+        options.read_only |= args.read_only;
+        if args.writeback && args.no_leases {
+            return Err(ClientError::Usage("writeback needs leases: leave out --no-leases".into()));
+        }
+        if args.writeback && options.waits() {
+            return Err(ClientError::Usage("writeback contradicts the mount options sync and dirsync".into()));
+        }
+        let (meta, dir) = match &args.places[..] {
+            [dir] => (None, dir),
+            [meta, dir, ..] => (Some(meta.to_string_lossy().into_owned()), dir),
+            [] => return Err(ClientError::Usage("the directory to mount on is missing".into())),
+        };
+        let meta = MetaUrl::from_arg_or_env(meta.as_deref())?;
+        let volume = meta.volume()?.to_owned();
+        mount_table::check_fuse()?;
+        let dir = mount_table::check_mount_point(dir)?;
+        let ttl = CacheTtl {
+            attr: seconds("attr-cache", args.attr_cache)?,
+            entry: seconds("entry-cache", args.entry_cache)?,
+        };
+        if options.ids.squash.is_some() && ttl.any() {
+            let why = "root_squash cannot be combined with --attr-cache and --entry-cache: it checks each lookup";
+            return Err(ClientError::Usage(why.into()));
+        }
+        let open_cache = seconds("open-cache", args.open_cache)?;
+        let connect_timeout = connect_timeout(args.connect_timeout.as_deref())?;
+        Ok(Plan { meta, volume, dir, line, args, options, ttl, open_cache, connect_timeout })
+    }
+
+    pub fn data_config(&self, settings: &pb::VolumeSettings) -> Result<DataConfig, ClientError> {
+        for (name, size) in [("cache-size", self.args.cache.cache_size), ("buffer-size", self.args.buffer_size)] {
+            if let Some(bytes @ 1..=0xF_FFFF) = size {
+                tracing::warn!("{name}={bytes} is a number of bytes: write {bytes}MiB if you mean that");
+            }
+        }
+        let default = DataConfig::of(settings)?;
+        Ok(DataConfig {
+            buffer_bytes_max: self.args.buffer_size.map_or(default.buffer_bytes_max, |size| size as usize),
+            cache_bytes_max: self.args.cache.memory().unwrap_or(default.cache_bytes_max),
+            uploads_max: self.args.max_uploads.unwrap_or(default.uploads_max).max(1),
+            settle_eagerly: self.args.settle_eagerly,
+            ..default
+        })
+    }
+}
+
+fn seconds(name: &str, given: Option<f64>) -> Result<Duration, ClientError> {
+    Duration::try_from_secs_f64(given.unwrap_or_default())
+        .map_err(|_| ClientError::Usage(format!("--{name} must be a number of seconds, 0 or more")))
+}
+
+/// Parses `--connect-timeout`.
+///
+/// # Errors
+/// Usage, if it is not a number of seconds.
+fn connect_timeout(given: Option<&str>) -> Result<Duration, ClientError> {
+    let Some(text) = given else { return Ok(CALL_DEADLINE) };
+    if text == "infinity" {
+        return Ok(Duration::MAX);
+    }
+    let seconds = units::seconds(text).ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    seconds.ok_or_else(|| {
+        ClientError::Usage(format!("connect-timeout must be a time such as 30s, or \"infinity\", not \"{text}\""))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nothing_is_cached_for_a_negative_time() {
+        assert!(seconds("attr-cache", Some(-1.0)).is_err());
+    }
+
+    #[test]
+    fn the_cluster_is_waited_for_as_long_as_somebody_says() {
+        assert_eq!(connect_timeout(None), Ok(CALL_DEADLINE));
+        assert_eq!(connect_timeout(Some("0.5")), Ok(Duration::from_millis(500)));
+        assert_eq!(connect_timeout(Some("5m")), Ok(Duration::from_secs(300)));
+        assert_eq!(connect_timeout(Some("infinity")), Ok(Duration::MAX));
+        for wrong in ["soon", "-1", "", "NaN"] {
+            assert!(matches!(connect_timeout(Some(wrong)), Err(ClientError::Usage(_))), "{wrong}");
+        }
+    }
+}
