@@ -191,8 +191,9 @@ pub fn place(text: &str, scheme: &str) -> Result<Place, ClientError> {
     Ok(Place { endpoint: Some(endpoint), bucket: (*bucket).to_string(), path: rest.join("/") })
 }
 
-/// Puts the name of the bucket in front of the host, for stores that want it there: `https://endpoint/bucket/path` becomes
-/// `https://bucket.endpoint/bucket/path`. The option `virtual_hosted` then leaves it out of the paths of requests.
+/// Puts the name of the bucket in front of the host, for stores that want it there: `https://endpoint/bucket/path`
+/// becomes `https://bucket.endpoint/bucket/path`. The option `virtual_hosted` then leaves it out of the paths of
+/// requests.
 ///
 /// # Errors
 /// `Usage`, if this is not a bucket's URL.

@@ -1,5 +1,5 @@
-//! On the leader, ends sessions whose timeout has expired, and sessions that the current grants would no longer allow. A
-//! new leader has seen no renewals, so it first gives every session a full timeout.
+//! On the leader, ends sessions whose timeout has expired, and sessions that the current grants would no longer allow.
+//! A new leader has seen no renewals, so it first gives every session a full timeout.
 
 use crate::raft::node::RaftNode;
 use crate::rpc::propose::Proposer;

@@ -5,8 +5,8 @@
 //! disturbance cost dozens of elections. So this timer and the tenure go by the time at which messages arrive, and a
 //! vote may take as long as a disk needs.
 //!
-//! The check of the tenure and the hand-over of a vote to the core have no await between them, on Raft's only thread. So
-//! every heartbeat that was answered before the vote counts, and a leader can trust its tenure.
+//! The check of the tenure and the hand-over of a vote to the core have no await between them, on Raft's only thread.
+//! So every heartbeat that was answered before the vote counts, and a leader can trust its tenure.
 
 use super::members::MemberView;
 use super::node::RaftNode;

@@ -26,7 +26,8 @@ use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-/// Share of the tenure during which a leader serves reads alone. The rest allows for clocks that run at different rates.
+/// Share of the tenure during which a leader serves reads alone. The rest allows for clocks that run at different
+/// rates.
 const TENURE_TRUST: f64 = 0.8;
 /// A restarted voter does not vote for the largest election timeout and this much more.
 const VOTE_DRIFT: Duration = Duration::from_millis(100);

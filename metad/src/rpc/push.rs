@@ -1,5 +1,5 @@
-//! Hub: the sessions attached to this node, their timeouts, and the messages pushed to them. Everything is in memory and
-//! may be lost: clients ask again on a new stream, and a new leader gives every session a full timeout.
+//! Hub: the sessions attached to this node, their timeouts, and the messages pushed to them. Everything is in memory
+//! and may be lost: clients ask again on a new stream, and a new leader gives every session a full timeout.
 
 use super::outbox::Outbox;
 use holdfast_proto::ROOT_INO;

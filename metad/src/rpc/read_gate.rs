@@ -1,6 +1,6 @@
-//! ReadGate: answers queries from a state that is certainly new enough. If this node leads and its tenure is valid, that
-//! is at once. Otherwise one round serves all queries that wait: a leader asks a quorum whether it still leads, and a
-//! follower asks the leader for its log index.
+//! ReadGate: answers queries from a state that is certainly new enough. If this node leads and its tenure is valid,
+//! that is at once. Otherwise one round serves all queries that wait: a leader asks a quorum whether it still leads,
+//! and a follower asks the leader for its log index.
 //!
 //! A follower's state may be newer than that index, and a client may still contradict the newest changes (rpc/leases).
 //! Such an answer waits until the leader has named its index as well.

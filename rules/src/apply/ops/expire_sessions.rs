@@ -1,5 +1,5 @@
-//! Expire sessions: ends sessions whose timeout ran out. One step may not reach all of them; the leader then proposes the
-//! rest again. Unknown sessions have ended already.
+//! Expire sessions: ends sessions whose timeout ran out. One step may not reach all of them; the leader then proposes
+//! the rest again. Unknown sessions have ended already.
 
 use crate::apply::context::{Context, Ruling};
 use crate::apply::{lock, session};
