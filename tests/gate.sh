@@ -4,7 +4,7 @@
 # passed, N failed".
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-export CARGO_INCREMENTAL=0 PROFILE=debug
+export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_OPT_LEVEL=1 PROFILE=debug
 . tests/steps.sh
 
 # Measures how slow this machine is: the time for a shell loop, in percent of the 0.6 s on the machine for which the

@@ -20,7 +20,7 @@ git -C "$root/tree" fetch --quiet "$PWD" HEAD
 git -C "$root/tree" checkout --quiet --force --detach FETCH_HEAD
 [ -z "$(git status --porcelain)" ] || echo "soak: uncommitted changes are not tested"
 cd "$root/tree"
-export CARGO_INCREMENTAL=0 PROFILE=debug
+export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_OPT_LEVEL=1 PROFILE=debug
 . tests/steps.sh
 
 # Prints one part a line: NAME COMMAND. The commands work in any checkout that `make soak` or `make test` has built.
@@ -35,7 +35,13 @@ sim HOLDFAST_SIM_FROM=$((round * 5000 + 1)) HOLDFAST_SIM_SEEDS=5000 cargo test -
 fsx FSX_SEED=$((round * 100)) FSX_OPS=100000 tests/suites/fsx.sh
 pjdfstest tests/suites/pjdfstest.sh plain killed
 realwork tests/suites/realwork.sh
+power-loss POWER_LOSS=1 tests/suites/realwork.sh postgres sqlite
+writeback-power-loss MOUNT_OPTIONS=writeback POWER_LOSS=1 tests/suites/realwork.sh postgres sqlite
+writeback-fsx MOUNT_OPTIONS=writeback FSX_SEED=$((round * 100 + 70)) FSX_OPS=30000 tests/suites/fsx.sh
+writeback-model MOUNT_OPTIONS=writeback cargo test --workspace --test model
 machines tests/suites/machines.sh long
+pauses tests/suites/machines.sh pauses
+samba tests/suites/samba.sh
 upgrade tests/suites/upgrade.sh
 builders tests/suites/builders.sh 20
 container tests/suites/container.sh

@@ -42,6 +42,7 @@ def parse_arguments():
     parser.add_argument("--distance-us", type=int, default=0,
                         help="time that a packet takes between clients and metadata (default: 0)")
     parser.add_argument("--rounds", type=int, default=3, help="how often `everyday` does everything (default: 3)")
+    parser.add_argument("--package-rounds", type=int, default=5, help="most rounds with pip and npm (default: 5)")
     parser.add_argument("--systems", help="only those whose name contains one of these words, as in `local,writeback`")
     parser.add_argument("--files", type=int, default=100_000, help="number of small files in `far` (default: 100000)")
     parser.add_argument("--big-mib", type=int, default=4096, help="size of the big file in `far` (default: 4096)")
@@ -90,7 +91,11 @@ def measure(part, arguments):
         store = Store(BASE, 19000 + PARTS.index(part), arguments.delay_ms)
     works = {
         "operations": [partial(work.operations, count=3000, size="1GiB")],
-        "everyday": [partial(work.everyday, rounds=arguments.rounds), work.one_writer],
+        "everyday": [
+            work.one_creator,
+            partial(work.everyday, rounds=arguments.rounds, package_rounds=arguments.package_rounds),
+            work.one_writer,
+        ],
         "sqlite": [work.sqlite],
         "far": [
             work.synced_appends,

@@ -10,6 +10,7 @@ import subprocess
 import time
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
+from typing import Any
 
 from systems import ROOT, run
 
@@ -51,7 +52,7 @@ def operations(system, _, count, size):
 
 # ---- everyday work ---------------------------------------------------------------------------------------------------
 
-def everyday(system, _, rounds):
+def everyday(system, _, rounds, package_rounds):
     """Seconds for work on the 1 200 small files, for git, and for tools that write many files. Medians."""
     place = system.mount_point / "everyday"
     sources, archive = tree_of_files()
@@ -61,7 +62,7 @@ def everyday(system, _, rounds):
     def row(name, command):
         took.setdefault(f"{name}, s", []).append(timed(lambda: run("sh", "-c", command, cwd=place)))
 
-    for _ in range(rounds):
+    for number in range(rounds):
         place.mkdir()
         row("tar xf", f"tar xf {archive}")
         row("cp -r", "cp -r tree copy")
@@ -72,8 +73,9 @@ def everyday(system, _, rounds):
         row("git clone", f"git clone --quiet --no-local file://{ROOT} clone")
         run("git", "status", cwd=place / "clone")
         row("git status, warm", "git -C clone status")
-        row("pip install pandas", f"pip install --quiet --no-index --find-links {packages} --target site pandas")
-        if npm:
+        if number < package_rounds:
+            row("pip install pandas", f"pip install --quiet --no-index --find-links {packages} --target site pandas")
+        if npm and number < package_rounds:
             (place / "many").mkdir()
             for name in ("package.json", "package-lock.json"):
                 shutil.copy(npm / name, place / "many")
@@ -151,6 +153,14 @@ def one_writer(system, _):
     numbers = itertools.count()
     took = for_a_while(lambda: make_files(place, next(numbers), 1))
     return {"create + write 4 KiB + close by one process, a second": f"{1 / statistics.mean(took):.0f}"}
+
+
+def one_creator(system: Any, _: object) -> dict[str, str]:
+    place = system.mount_point / "empty"
+    place.mkdir()
+    numbers = itertools.count()
+    took = for_a_while(lambda: os.close(os.open(f"{place}/{next(numbers)}", os.O_CREAT | os.O_WRONLY)), seconds=2)
+    return {"create + close by one process, a second": f"{1 / statistics.mean(took):.0f}"}
 
 
 def many_files(system, store, count):

@@ -5,6 +5,7 @@ use holdfast_tests::{process, shared};
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -48,6 +49,24 @@ fn what_nobody_changes_is_asked_once_and_changes_are_seen_at_once() {
         fs::rename(reader.path("d/moved"), reader.path(&name)).expect("renames");
         assert!(fs::metadata(writer.path(&name)).is_ok() && fs::metadata(writer.path("d/moved")).is_err());
     }
+}
+
+/// Samba asks so for each file of a listing.
+#[test]
+fn empty_lists_of_extended_attributes_are_not_asked_for() {
+    let (writer, reader) = two_mounts_with_files();
+    let run = |mount: &Mount, line: &str| {
+        let done = Command::new("sh").args(["-c", line]).current_dir(&mount.dir).output().expect("runs");
+        assert!(done.status.success(), "{done:?}");
+        String::from_utf8(done.stdout).expect("text")
+    };
+    process::wait_for("a look at all files that asks little", || {
+        let before = reader.asked_count(&["list_xattr"]);
+        assert_eq!(run(&reader, "getfattr d/*"), "");
+        (reader.asked_count(&["list_xattr"]) < before + FILES as u64 / 2).then_some(())
+    });
+    run(&writer, "setfattr -n user.new d/f7");
+    assert_eq!(run(&reader, "getfattr d/*"), "# file: d/f7\nuser.new\n\n");
 }
 
 #[test]

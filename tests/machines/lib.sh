@@ -16,7 +16,7 @@ machines_tag=hf$(cksum <<<"$machines_root" | head -c 5)
 machines_net=10.213.79
 # The machines, with the last part of their addresses. Each sees $machines/shared as /root/shared.
 declare -A machines_known=([meta1]=1 [meta2]=2 [meta3]=3 [meta4]=4 [meta5]=5 [client1]=11 [client2]=12 [prometheus]=13
-  [minio]=100)
+  [newmeta2]=6 [minio]=100)
 machines_packages=systemd,systemd-sysv,dbus,iproute2,nftables,procps,iputils-ping,faketime
 machines_packages+=,fuse3,ca-certificates,openssl,e2fsprogs,logrotate,openssh-server,openssh-client,needrestart
 machines_image=${XDG_CACHE_HOME:-$HOME/.cache}/holdfast/bookworm-$(cksum <<<"$machines_packages" | cut -d ' ' -f 1)

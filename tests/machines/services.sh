@@ -149,3 +149,43 @@ run_hung() {
   check "files can be read again" reads client1 one 'by client1'
   inside client1 rm /run/go "$mount/read"
 }
+
+# ---- what an application notices -------------------------------------------------------------------------------------
+
+# noticed COMMAND...: runs it while a program on client1 appends and syncs ten lines a second. Prints the longest pause,
+# and sets `errors`.
+noticed() {
+  local status=0
+  inside client1 rm -f /run/beats
+  inside client1 systemd-run --quiet --unit beats bash -c "while sleep 0.1; do
+    if echo beat >>$mount/beats && sync $mount/beats; then date +%s.%N; else echo failed; fi >>/run/beats; done"
+  within 60 beats && "$@" && within 180 beats || status=1
+  inside client1 systemctl stop beats
+  errors=$(inside client1 grep -c failed /run/beats)
+  inside client1 grep -v failed /run/beats | awk -v errors="$errors" '
+    NR > 1 && $1 - last > most { most = $1 - last } { last = $1 }
+    END { printf "longest pause: %.2f s; errors: %d\n", most - 0.1, errors }'
+  return "$status"
+}
+beats() { inside client1 bash -c 'was=$(grep -vc failed /run/beats); sleep 0.5; [ $(grep -vc failed /run/beats) -gt $was ]'; }
+# as_leader ID COMMAND...: the application gets no error, although the command hits the leader.
+as_leader() { inside client1 holdfast cluster transfer-leader --to "$1" && noticed "${@:2}" && [ "$errors" = 0 ]; }
+
+all_upgraded() { local name; for name in "${nodes[@]}"; do node_upgraded "$name" || return 1; done; }
+purged_and_back() { node_purged && node_back; }
+replaced() { power_off meta2 && as_printed client1 'node=newmeta2' && has_voters 3; }
+lost_and_restored() {
+  lose_all && inside client1 holdfast cluster wait && restored && inside client1 systemctl restart holdfast@myvolume
+}
+
+# meta2 is gone afterwards, so this run is the last one.
+run_pauses() {
+  check "all nodes are upgraded under an application" as_leader 1 all_upgraded
+  check "the leader is purged and installed again" as_leader 3 purged_and_back
+  check "a backup that follows" backed_up
+  check "all nodes are lost, and the volume is restored" noticed lost_and_restored
+  check "a new machine boots" power_on newmeta2
+  check "client1 reaches it" reachable newmeta2
+  check "it replaces the leader's machine, under the same id" as_leader 2 replaced
+  check "what was written is there" reads client1 one 'by client1'
+}

@@ -31,7 +31,7 @@ at_exit() { [ -z "$postmaster" ] || kill -9 $(processes) 2>/dev/null || true; }
 kill_backend() { kill -9 "$(query "SELECT pid FROM pg_stat_activity WHERE application_name = 'pgbench' LIMIT 1")"; }
 kill_postmaster() { kill -9 "$postmaster"; }
 kill_all() { kill -9 $(processes); }
-kill_client() { kill_all && bash -c "$REMOUNT"; }
+kill_client() { kill -STOP $(processes) && bash -c "$REMOUNT" && kill_all; }
 # After the postmaster was killed, its children end by themselves. Other servers on this machine do not count.
 is_gone() { ! kill -0 $children; }
 wait_until() {

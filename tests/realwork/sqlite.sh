@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Real work: SQLite in rollback and in WAL mode. First, transactions, rollbacks and VACUUM by one process at a time.
 # Then two writers at the same time, which are killed several times: every acknowledged transaction must be there, and
-# the database must be intact. Usage: sqlite.sh DIR
+# the database must be intact. REMOUNT is a command that kills the mount and mounts it again: with it, the last round
+# ends like a power loss of the client. Usage: sqlite.sh DIR
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 need sqlite3 sqlite3
 kills=${SQLITE_KILLS:-4}
@@ -9,6 +10,14 @@ writers=()
 at_exit() { [ ${#writers[@]} = 0 ] || kill -9 "${writers[@]}" 2>/dev/null || true; }
 
 is_whole() { [ "$(sqlite3 "$1" 'PRAGMA integrity_check;')" = ok ]; }
+# The locks of a dead mount end with its session.
+unlocked() {
+  local end=$((SECONDS + 120))
+  until sqlite3 "$1" 'BEGIN EXCLUSIVE; COMMIT;' 2>/dev/null; do
+    [ -n "${REMOUNT:-}" ] && [ "$SECONDS" -lt "$end" ] || fail "$1 stays locked"
+    sleep 1
+  done
+}
 
 transactions() {
   local db=$dir/one.db i total
@@ -71,11 +80,17 @@ killed_writers() {
       done
     done
     sleep "0.$((RANDOM % 10))"
+    if [ "$round" = "$kills" ] && [ -n "${REMOUNT:-}" ]; then
+      # Stopped first: the end of a process would close its files, and so save their data.
+      kill -STOP "${writers[@]}"
+      bash -c "$REMOUNT"
+    fi
     for who in 1 2; do
       kill -9 "${writers[who - 1]}" || { cat "$tmp/errors-$who"; fail "writer $who ended before it was killed"; }
     done
     wait 2>/dev/null || true
     writers=()
+    unlocked "$db"
     is_whole "$db"
     for who in 1 2; do
       check_writer "$db" "$who"

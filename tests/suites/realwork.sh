@@ -4,12 +4,17 @@
 #
 #   tests/suites/realwork.sh [NAME...]      names: the scripts in tests/realwork (default: all)
 #
-# BIG_FILE_MIB, PG_SECONDS and SQLITE_KILLS make it shorter. Ends with "N passed, N failed".
+# BIG_FILE_MIB, PG_SECONDS and SQLITE_KILLS make it shorter. With POWER_LOSS=1, databases also lose their mount.
+# Ends with "N passed, N failed".
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 second=$work/second
 
 second_mount() (. "$DEMO_DIR/env" && mkdir -p "$second" && holdfast mount "$second" -d --log "$second.log")
 second_umount() (. "$DEMO_DIR/env" && holdfast umount "$second" && rmdir "$second")
+
+if [ -n "${POWER_LOSS:-}" ]; then
+  export REMOUNT="pkill -9 -f '[h]oldfast mount .* $mnt ' && sleep 2 && '$root/deploy/demo.sh' start"
+fi
 
 cluster_start
 check "the volume is mounted twice" second_mount

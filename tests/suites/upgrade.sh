@@ -107,6 +107,21 @@ old_is_refused() {
   done
 }
 
+# A mount of the release before knows nothing of owners. It sees and changes their work all the same.
+old_beside_writeback() {
+  local round ahead=$home/mnt-ahead
+  mkdir "$ahead" && "$bin/holdfast" mount "$meta" "$ahead" -d --writeback --log "$home/ahead.log" || return
+  for round in 1 2 3 4 5; do
+    cp -r "$root/proto" "$ahead/$round" && diff -r "$root/proto" "$home/mnt-old/$round" &&
+      cp -r "$root/proto" "$ahead/$round/more" && rm -r "${home:?}/mnt-old/$round" && [ ! -e "$ahead/$round" ] || return
+  done
+}
+
+old_refuses_new_formats() {
+  mkdir "$home/mnt-zstd" && "$bin/holdfast" format "${meta}z" --storage file --bucket "$home/objects" --compress zstd &&
+    ! "$old/holdfast" mount "${meta}z" "$home/mnt-zstd" -d --log "$home/zstd.log"
+}
+
 end_all() {
   touch "$home/end" 2>/dev/null
   for mount in "$home"/mnt-*; do "$bin/holdfast" umount "$mount" >/dev/null 2>&1; done
@@ -134,5 +149,7 @@ check "the release before refuses the data" old_is_refused
 touch "$home/end"
 check "the old mount has lost nothing" wait $writer_old
 check "the new mount has lost nothing" wait $writer_new
+check "the old mount works beside one with writeback" old_beside_writeback
+check "the old release refuses a compressed volume" old_refuses_new_formats
 cat "$home/writer-old" "$home/writer-new"
 finish

@@ -281,6 +281,7 @@ impl MetaClient {
         }
         let reply: Box<dyn Any> = match known {
             Known::Attr(attr) => Box::new(pb::EntryReply { attr: Some(attr), ..pb::EntryReply::default() }),
+            Known::NoXattrs => Box::new(pb::ListXattrReply::default()),
             Known::Page(page) => Box::new(page),
             Known::Refused(errno) => return Some(Err(ClientError::Refused(errno))),
         };

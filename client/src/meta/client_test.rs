@@ -261,8 +261,14 @@ fn time_in_which_the_client_itself_did_not_run_is_not_counted() {
     core.install(1, 0, began);
     let (waiter, mut outcome) = tokio::sync::oneshot::channel();
     let mut op = Some(pb::mutation::Op::Release(pb::ReleaseOp::default()));
-    core.take_mutation(1, &pb::Creds::default(), (&mut op, &mut None), waiter, (began, Duration::from_secs(60)))
-        .unwrap();
+    core.take_mutation(
+        1,
+        &pb::Creds::default(),
+        (&mut op, &mut None),
+        waiter,
+        super::flight::Limits { began: began, wait: Duration::from_secs(60) },
+    )
+    .unwrap();
     let stopped_for = Duration::from_secs(75);
     core.on_tick(began + stopped_for, String::new, &mut effects);
     assert!(effects.done.is_empty() && outcome.try_recv().is_err());

@@ -117,13 +117,18 @@ pub enum Known {
     Attr(pb::Attr),
     /// A part of a listing.
     Page(pb::ReaddirReply),
+    /// The list of extended attributes is empty.
+    NoXattrs,
     Refused(FsErrno),
 }
 
 /// Whether the answer to such a question may be remembered.
 pub fn can_answer(ask: &query::Ask) -> bool {
     use query::Ask;
-    matches!(ask, Ask::Lookup(_) | Ask::Getattr(_) | Ask::Open(_) | Ask::Readdir(_) | Ask::GetXattr(_))
+    matches!(
+        ask,
+        Ask::Lookup(_) | Ask::Getattr(_) | Ask::Open(_) | Ask::Readdir(_) | Ask::GetXattr(_) | Ask::ListXattr(_)
+    )
 }
 
 /// Whether this is a valid name of an extended attribute that anybody may ask for.
@@ -215,6 +220,7 @@ impl Leases {
                 let is_absent = xattr::is_absent(state.attr(*ino)?.xattrs, name);
                 is_absent.then_some(Known::Refused(FsErrno::NoData))?
             }
+            query::Ask::ListXattr(list) => (state.attr(list.ino)?.xattrs == 0).then_some(Known::NoXattrs)?,
             query::Ask::Readdir(listing) => Known::Page(state.page(listing.ino, listing.after)?),
             _ => return None,
         };
@@ -256,7 +262,7 @@ impl Leases {
                 let Ok(page) = pb::ReaddirReply::decode(reply.clone()) else { return };
                 state.learn_page((listing.ino, listing.after), page, index);
             }
-            (query::Ask::GetXattr(_), _) => {}
+            (query::Ask::GetXattr(_) | query::Ask::ListXattr(_), _) => {}
             (_, Ok(reply)) => {
                 let Ok(pb::EntryReply { attr: Some(attr), .. }) = pb::EntryReply::decode(reply.clone()) else { return };
                 if let query::Ask::Lookup(lookup) = ask {

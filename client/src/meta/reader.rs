@@ -58,6 +58,7 @@ fn subject(ask: &Ask) -> u64 {
         Ask::Getattr(pb::GetattrQuery { ino }) | Ask::Open(pb::OpenQuery { ino }) => *ino,
         Ask::Readdir(listing) => listing.ino,
         Ask::GetXattr(asked) => asked.ino,
+        Ask::ListXattr(asked) => asked.ino,
         _ => 0,
     }
 }

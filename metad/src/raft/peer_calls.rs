@@ -127,9 +127,9 @@ impl PeerCalls {
         // This node is not ready until the snapshot is installed.
         let _rebuilding = self.node.rebuilding();
         let snapshot = self.inbox.receive(&meta, body_bytes, &mut frames).await?;
-        let answer = self.node.raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await.map_err(fatal)?;
+        let vote = self.node.take_snapshot(vote, Snapshot { meta, snapshot }).await?;
         let mut data = BytesMut::new();
-        convert::put_vote(&mut data, &answer.vote);
+        convert::put_vote(&mut data, &vote);
         Ok(frame(data.freeze()))
     }
 
@@ -143,6 +143,14 @@ impl PeerCalls {
 }
 
 impl RaftNode {
+    /// Installs a snapshot, and returns this node's vote when all that the snapshot covers is on the disk.
+    async fn take_snapshot(&self, vote: Vote, snapshot: Snapshot) -> Result<Vote, Status> {
+        let answer = self.raft.install_full_snapshot(vote, snapshot).await.map_err(fatal)?;
+        // openraft ignores a snapshot of entries that it has. Before 0.10.2 it answers although they are not synced.
+        self.log.flush().await.map_err(fatal)?;
+        Ok(answer.vote)
+    }
+
     /// Answers a leader's heartbeat as soon as Raft has noted it, without a statement about this node's log. openraft's
     /// own answer waits until earlier appends are on the disk. A leader that waits so long loses its tenure, and can no
     /// longer serve reads.
@@ -166,3 +174,7 @@ impl RaftNode {
         }
     }
 }
+
+#[cfg(test)]
+#[path = "peer_calls_test.rs"]
+mod tests;
