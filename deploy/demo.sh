@@ -61,7 +61,7 @@ need() {
 
 build() {
   [ -z "${HOLDFAST_BIN_DIR:-}" ] || return 0
-  [ -x "$bin/metad" ] || say "cargo builds the programs: about seven minutes on two cores, and only this once."
+  [ -x "$bin/metad" ] || say "cargo builds the programs: about four minutes on two cores, and only this once."
   case $profile in
     release) (cd "$root" && cargo build --release -p holdfast-metad -p holdfast-client --bins --features jemalloc) ;;
     # The same command as in the tests, so that nothing is compiled twice.

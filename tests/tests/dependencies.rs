@@ -1,4 +1,4 @@
-//! Licences, sources and versions of all dependencies, held to deny.toml.
+//! Licences, sources and versions of all dependencies, held to deny.toml. And the size of the first build.
 
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -103,4 +103,38 @@ fn licence_expressions_are_understood() {
     let met = |expression| is_allowed(expression, &allowed);
     assert!(met("MIT") && met("GPL-3.0 OR MIT") && met("Apache-2.0/MIT") && met("(MIT OR X) AND ISC"));
     assert!(!met("GPL-3.0") && !met("MIT AND X") && !met("(MIT OR ISC) AND X") && !met(""));
+}
+
+/// Crates that `metad` and `holdfast` need, and MiB of the compiled library of each. The time of the first build
+/// follows them, and should stay under five minutes on two cores. Measure `make demo` before you raise one.
+const CRATES_MAX: usize = 350;
+const LIBRARY_MIB_MAX: u64 = 20;
+const LARGE_LIBRARIES: [(&str, u64); 3] = [("holdfast", 120), ("metad", 85), ("object_store", 30)];
+
+#[test]
+fn the_first_build_does_not_grow() {
+    let tree = "tree -p holdfast-metad -p holdfast-client -e normal,build --prefix none --locked --offline --format";
+    let mut cargo = Command::new(env!("CARGO"));
+    let output = cargo.args(tree.split(' ')).args(["{lib} {p}", "--target", TARGET]).output().expect("cargo runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let text = String::from_utf8(output.stdout).expect("text");
+    let crates: BTreeSet<_> = text.lines().filter_map(|line| line.trim_end_matches(" (*)").split_once(' ')).collect();
+    assert!(crates.len() <= CRATES_MAX, "{} crates, and {CRATES_MAX} are allowed", crates.len());
+
+    // The smallest build of each library counts: others may have debug information.
+    let mut sizes = BTreeMap::<&str, u64>::new();
+    let this = std::env::current_exe().expect("this program");
+    for file in std::fs::read_dir(this.parent().expect("deps")).expect("lists").flatten() {
+        let name = file.file_name().to_string_lossy().into_owned();
+        let library = name.strip_suffix(".rlib").and_then(|name| name.strip_prefix("lib")?.split('-').next());
+        if let (Some((library, _)), Ok(about)) = (crates.iter().find(|(own, _)| Some(*own) == library), file.metadata())
+        {
+            let mib = sizes.entry(library).or_insert(u64::MAX);
+            *mib = (about.len() >> 20).min(*mib);
+        }
+    }
+    assert!(sizes.len() > 100, "the libraries were found");
+    let large = BTreeMap::from(LARGE_LIBRARIES);
+    sizes.retain(|library, mib| *mib > *large.get(library).unwrap_or(&LIBRARY_MIB_MAX));
+    assert!(sizes.is_empty(), "too large, MiB: {sizes:?}; `cargo llvm-lines` shows what is generated");
 }

@@ -266,7 +266,7 @@ fn time_in_which_the_client_itself_did_not_run_is_not_counted() {
         &pb::Creds::default(),
         (&mut op, &mut None),
         waiter,
-        super::flight::Limits { began: began, wait: Duration::from_secs(60) },
+        super::flight::Limits { began, wait: Duration::from_secs(60) },
     )
     .unwrap();
     let stopped_for = Duration::from_secs(75);
