@@ -220,6 +220,7 @@ fn leadership_is_transferred_on_demand_without_an_error() {
         holdfast_tests::process::wait_for("the chosen leader", || {
             scene.cluster.leader_now().filter(|&leader| leader == next)
         });
+        scene.cluster.holdfast(&["cluster", "transfer-leader", &scene.meta, "--to", &next.to_string()]).ok("again");
         load.wait_progress(20);
     }
     scene.verify(load);

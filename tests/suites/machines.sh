@@ -308,7 +308,7 @@ has_backup() { inside client1 holdfast backup myvolume --list | grep -F "${1:-}"
 lose_all() {
   all_nodes systemctl stop metad && all_nodes bash -c 'rm -r /var/lib/holdfast/*' && all_nodes systemctl start metad
 }
-restored() { inside client1 bash -euc "$s3_key"$'\n'"$(printed 'holdfast restore') --yes"; }
+restored() { inside client1 bash -euc "$s3_key"$'\n'"$(printed 'restore myvolume --storage' | sed '1s/$/ --yes/')"; }
 
 run_lost() {
   check "a backup that follows" backed_up

@@ -19,7 +19,7 @@ impl RaftNode {
         })
     }
 
-    /// Hands leadership to `to`, or to the best successor. Waits until another node leads, and returns its id.
+    /// Hands leadership to `to`, or to the best successor. Returns the id of the node that leads then.
     ///
     /// # Errors
     /// This node does not lead, no other voter can, or the transfer took longer than `deadline`.
@@ -28,7 +28,10 @@ impl RaftNode {
         if !before.is_self {
             return Err(MetadError::Raft("this node does not lead".to_owned()));
         }
-        let to = to.or_else(|| self.best_successor()).filter(|to| *to != self.id);
+        if to == Some(self.id) {
+            return Ok(self.id);
+        }
+        let to = to.or_else(|| self.best_successor());
         let to = to.filter(|to| self.votes(*to)).ok_or_else(|| MetadError::Raft("no such voter".to_owned()))?;
         self.tenure.transferred_term.fetch_max(before.term, Ordering::SeqCst);
         let promised_until = *self.tenure.promised_until.lock();
