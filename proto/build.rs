@@ -1,7 +1,7 @@
 //! Compiles the .proto files with protox, so that no protoc is needed on the machine.
 use std::error::Error;
 
-const FILES: [&str; 17] = [
+const FILES: [&str; 18] = [
     "types.proto",
     "namespace.proto",
     "inode.proto",
@@ -15,6 +15,7 @@ const FILES: [&str; 17] = [
     "dump.proto",
     "volume.proto",
     "owner.proto",
+    "clone.proto",
     "meta.proto",
     "raft.proto",
     "admin.proto",

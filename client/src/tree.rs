@@ -6,15 +6,19 @@ use crate::meta::client::explain_volume;
 use crate::meta::{MetaApi, MetaClient, own_creds};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_proto::account::Account;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb::{self, FileKind, push::Event};
 use holdfast_proto::{FsErrno, ROOT_INO};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Names that are removed at the same time.
 const REMOVALS_MAX: usize = 64;
 /// Size of a page of a directory.
 const PAGE_BYTES: u32 = 64 << 10;
+/// Pause between two looks at a quota that still counts.
+const COUNTING_PAUSE: Duration = Duration::from_millis(100);
 
 /// A session in a volume.
 pub struct Tree {
@@ -161,7 +165,7 @@ impl Tree {
         self.do_it(pb::SetQuotaOp { ino, limits: Some(limits) }).await.map(drop)
     }
 
-    /// The quotas of all directories.
+    /// The quotas of all directories, users and groups.
     ///
     /// # Errors
     /// The cluster does not answer.
@@ -218,6 +222,27 @@ impl Tree {
         Ok(())
     }
 
+    /// Sets the quota of a user or group, or removes it. Then waits until the cluster has counted their files.
+    ///
+    /// # Errors
+    /// ENOSPC: too many have a quota. EOPNOTSUPP: the cluster's feature level has no such quotas.
+    pub async fn set_account(
+        &self,
+        account: Account,
+        limits: Option<pb::QuotaLimits>,
+        progress: impl Fn(u64),
+    ) -> Result<(), ClientError> {
+        if self.meta.level() < 1 {
+            return Err(FsErrno::OpNotSupp.into());
+        }
+        self.do_it(pb::SetQuotaOp { ino: account.number(), limits }).await?;
+        while let pb::Quota { is_counting: true, used_inodes, .. } = self.quota(account.number()).await? {
+            progress(used_inodes);
+            tokio::time::sleep(COUNTING_PAUSE).await;
+        }
+        Ok(())
+    }
+
     async fn page(&self, ino: u64, after: u64) -> Result<pb::ReaddirReply, ClientError> {
         let ask = pb::ReaddirQuery { ino, after, bytes_max: PAGE_BYTES, with_attrs: true };
         Ok(self.meta.query(&own_creds(), ask).await?.reply)
@@ -245,6 +270,12 @@ impl Tree {
                 Err(error) if is(&error, FsErrno::Stale) || is(&error, FsErrno::NoEnt) => pb::ReaddirReply::default(),
                 page => page?,
             };
+            let may_be_snapshot = page.entries.iter().any(|entry| entry.attr.is_some_and(|attr| attr.read_only));
+            if may_be_snapshot && self.lookup(parent, &name).await?.read_only {
+                unless(FsErrno::NoEnt, self.do_it(pb::RemoveSnapshotOp { parent, name }).await.map(drop))?;
+                open.pop();
+                continue;
+            }
             if page.entries.is_empty() {
                 match self.do_it(pb::RmdirOp { parent, name }).await.map(drop) {
                     // Somebody still adds files.

@@ -1,6 +1,7 @@
 //! The contract between client and metad: wire messages, and the pure rules that both share. Depends on no other crate
 //! of ours.
 
+pub mod account;
 pub mod acl;
 pub mod checksums;
 pub mod crash_points;

@@ -63,6 +63,12 @@ pub const UPKEEP_MESSAGE_BYTES_MAX: usize = 16 << 20;
 pub const GARBAGE_SLICES_MAX: usize = 1 << 20;
 /// Most inodes or slices one background mutation names.
 pub const BACKGROUND_BATCH_MAX: usize = 512;
+/// Most clones that are under way in one volume. Each of them notes what others change.
+pub const CLONES_MAX: usize = 8;
+/// Most users and groups with a quota in one volume.
+pub const ACCOUNTS_MAX: usize = 16_384;
+/// Most quotas that a session hears of with one answer to what it has done ahead.
+pub const QUOTAS_TOLD_MAX: usize = 48;
 /// Most grants that a cluster has.
 pub const GRANTS_MAX: usize = 4096;
 /// Last byte that a lock may cover: OFFSET_MAX of Linux, which stands for "to the end of the file".

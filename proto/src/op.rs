@@ -100,6 +100,13 @@ operations! {
     RemoveXattrOp => RemoveXattr, "remove_xattr", EntryReply, User, Changes;
     SetQuotaOp => SetQuota, "set_quota", Empty, User, Changes;
     JoinQuotaOp => JoinQuota, "join_quota", Empty, User, Changes;
+    CountQuotasOp => CountQuotas, "count_quotas", Empty, Leader, Changes;
+    BeginCloneOp => BeginClone, "begin_clone", CloneReply, User, Grows;
+    ContinueCloneOp => ContinueClone, "continue_clone", CloneReply, User, Grows;
+    FinishCloneOp => FinishClone, "finish_clone", EntryReply, User, Changes;
+    CancelCloneOp => CancelClone, "cancel_clone", Empty, User, Changes;
+    RemoveSnapshotOp => RemoveSnapshot, "remove_snapshot", RemovedReply, User, Changes;
+    SweepOp => Sweep, "sweep", Empty, Leader, Changes;
     TouchAtimesOp => TouchAtimes, "touch_atimes", Empty, Session, Changes;
     SetLockOp => SetLock, "set_lock", SetLockReply, Session, Keeps;
     CancelLockOp => CancelLock, "cancel_lock", CancelLockReply, Session, Keeps;

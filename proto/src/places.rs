@@ -28,6 +28,11 @@ pub fn places(op: &Op) -> Vec<Place<'_>> {
         Op::TouchAtimes(op) => op.reads.iter().map(|read| (read.ino, None)).collect(),
         Op::SetLock(op) => vec![(op.ino, None)],
         Op::Own(op) => vec![(op.ino, None)],
+        Op::BeginClone(op) => vec![(op.ino, None), (op.parent, Some(&op.name))],
+        Op::FinishClone(op) => vec![(op.parent, Some(&op.name))],
+        Op::RemoveSnapshot(op) => vec![(op.parent, Some(&op.name))],
+        // They change nothing that has a path.
+        Op::ContinueClone(_) | Op::CancelClone(_) | Op::Sweep(_) | Op::CountQuotas(_) => Vec::new(),
         // They only give up what a session has.
         Op::CancelLock(_) | Op::DropLocks(_) | Op::ReturnLocks(_) | Op::Hold(_) | Op::Release(_) => Vec::new(),
         // They change neither names nor attributes.

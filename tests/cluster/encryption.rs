@@ -83,6 +83,12 @@ fn nobody_without_the_key_reads_an_encrypted_volume() {
     let first = Mount::start_as(&sealed, &cached, with_key(&key));
     write_files(&first, "what nobody else may read. ");
     wait_for("the cache to have the file", || (size_of(&cache) > 2_000_000).then_some(()));
+    for name in ["small", "large", "steps"] {
+        // From here on, the files are clones.
+        let (file, clone) = (first.path(name), first.path("clone"));
+        cluster.holdfast(&["clone", &file.to_string_lossy(), &clone.to_string_lossy()]).ok("clone");
+        fs::rename(clone, file).expect("renames");
+    }
     first.umount_when_idle();
     cluster.holdfast(&["backup", &sealed]).ok("backup");
 

@@ -20,7 +20,7 @@ pub fn load_with(cluster: &Cluster, volume: &str, dump: &Path, bucket: &Path, mo
 }
 
 /// Names, attributes and contents of all files below a directory.
-fn seen(dir: &Path) -> String {
+pub fn seen(dir: &Path) -> String {
     let mut look = Command::new("bash");
     let facts = r"find . ! -name . -printf '%p %y %m %U %G %n %s %l %T@\n' | grep -v ' d ' | sort
         find . -type d -printf '%p %m %n\n' | sort; find . -type f -exec md5sum {} + | sort; getfattr -dR . | sort";

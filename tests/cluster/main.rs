@@ -51,6 +51,7 @@ mod slow_disk;
 mod systemd;
 mod tls;
 mod trash;
+mod tree_clones;
 mod trees;
 mod turns;
 mod two_mounts;

@@ -251,6 +251,8 @@ fn nothing_is_left_of_a_volume_that_nobody_claims() {
     let id = driver.create("pvc-1", 9 << 20).expect("creates").volume_id;
     let target = driver.publish(&id, "pod", false).expect("publishes");
     fs::write(target.join("f"), vec![1; 2 << 20]).expect("writes");
+    let dir = target.to_string_lossy();
+    shared::cluster().holdfast(&["clone", "--read-only", &dir, &format!("{dir}/snapshot")]).ok("a snapshot");
     driver.unpublish(&id, &target);
     wait_for("the mount to end", || driver.kept().is_empty().then_some(()));
     assert_eq!(driver.zombies(), 0, "the mount's process has ended, and nobody waits for it");

@@ -9,7 +9,7 @@ use std::io::Read;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 
-fn holdfast(args: &[&str], user: u32) -> Ended {
+pub fn holdfast(args: &[&str], user: u32) -> Ended {
     let mut command = process::command("holdfast");
     command.args(args);
     if user != 0 {

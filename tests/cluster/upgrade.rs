@@ -96,6 +96,10 @@ fn clusters_of_all_releases_open_whole() {
         cluster.wait_ready();
         let mount = Mount::start(&cluster.meta("data"));
         check_files(&mount, release.pages_count);
+        let [file, clone] = ["before", "clone"].map(|name| mount.path(name).display().to_string());
+        cluster.holdfast(&["clone", &file, &clone]).refused(1, "feature level 1");
+        let quota = ["quota", "set", &cluster.meta("data"), "--uid", "1", "--inodes", "1"];
+        cluster.holdfast(&quota).refused(1, "feature level 1");
         drop(mount);
         let _ = fs::remove_dir_all(release.home);
     }

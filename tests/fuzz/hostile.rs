@@ -2,9 +2,11 @@
 
 use crate::records::number;
 use bytes::Bytes;
+use holdfast_proto::account::Account;
 use holdfast_proto::pb::mutation::Op;
 use holdfast_proto::pb::query::Ask;
 use holdfast_proto::{ROOT_INO, TRASH_INO, pb};
+use holdfast_rules::apply::clone::workshop;
 use rand::Rng;
 use rand::rngs::StdRng;
 
@@ -100,6 +102,29 @@ pub fn op(random: &mut StdRng, session: u64) -> Op {
         0..2 => of_names(random),
         2 => of_files(random, session),
         _ => of_others(random),
+    }
+}
+
+/// Clones, snapshots and quotas of users. `ids`: clones that have begun.
+pub fn of_trees(random: &mut StdRng, ids: &[u64]) -> Op {
+    let id = if ids.is_empty() { number(random) } else { pick(random, ids) };
+    let (parent, name, user) = (ino(random), name(random), Account::User(creds(random).uid).number());
+    match random.random_range(0..14) {
+        0..2 => Op::BeginClone(pb::BeginCloneOp { ino: ino(random), parent, name, read_only: random.random() }),
+        2..5 => Op::ContinueClone(pb::ContinueCloneOp { id }),
+        5..8 => Op::FinishClone(pb::FinishCloneOp { id, parent, name }),
+        8 => Op::CancelClone(pb::CancelCloneOp { id }),
+        9 => Op::RemoveSnapshot(pb::RemoveSnapshotOp { parent, name }),
+        10 => Op::Sweep(pb::SweepOp { volume: random.random_range(0..3) }),
+        11 => Op::CountQuotas(pb::CountQuotasOp { volume: random.random_range(0..3), numbers: vec![user, parent] }),
+        12 => {
+            let (new_parent, new_name, name) = (parent, name, id.to_string().into());
+            Op::Rename(pb::RenameOp { parent: workshop::INO, name, new_parent, new_name, flags: 0 })
+        }
+        _ => {
+            let limits = pb::QuotaLimits { capacity_bytes: number(random), inodes_max: number(random) };
+            Op::SetQuota(pb::SetQuotaOp { ino: user, limits: Some(limits) })
+        }
     }
 }
 

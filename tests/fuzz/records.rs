@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use holdfast_proto::range_lock::{Held, Mode, Owner, Range, RangeLocks};
 use holdfast_proto::{FsErrno, pb};
+use holdfast_rules::store::clone_record::{Earlier, Job, Jobs, Linked, Task};
 use holdfast_rules::store::codec::Record;
 use holdfast_rules::store::inode_record::{Inode, SlicePiece};
 use holdfast_rules::store::keys;
@@ -80,17 +81,19 @@ fn inode(random: &mut StdRng) -> Inode {
         xattrs: small(random),
         quota: number(random),
         owner: number(random),
+        read_only: random.random(),
     }
 }
 
 #[test]
 fn inodes_and_what_they_name() {
     check("record-inode", Law::Normal, inode);
-    check("record-quota", Law::Canonical, |random| Quota {
+    check("record-quota", Law::Normal, |random| Quota {
         capacity_bytes: number(random),
         inodes_max: number(random),
         used_bytes: number(random),
         used_inodes: number(random),
+        uncounted: number(random),
     });
     check("record-dentry", Law::Canonical, |random| Dentry { ino: number(random), kind: inode(random).kind });
     check("record-slice", Law::Canonical, |random| SlicePiece {
@@ -118,6 +121,38 @@ fn inodes_and_what_they_name() {
     });
     check("record-owners", Law::Canonical, |random| Owners(small(random)));
     check("record-slice-refs", Law::Canonical, |random| SliceRefs(number(random)));
+}
+
+#[test]
+fn clones_and_their_notes() {
+    check("record-clones", Law::Canonical, |random| {
+        let [id, since, ino_end, session, source, parent, quota, count] = [(); 8].map(|()| number(random));
+        let (tasks, (stepped_sec, uid, read_only, surveys)) = (number(random)..number(random), random.random());
+        let job = Job {
+            id,
+            since,
+            ino_end,
+            session,
+            source,
+            parent,
+            quota,
+            tasks,
+            count,
+            stepped_sec,
+            uid,
+            read_only,
+            surveys,
+        };
+        Jobs(vec![job; random.random_range(0..3)])
+    });
+    check("record-earlier", Law::Canonical, |random| Earlier(random.random::<bool>().then(|| some_bytes(random))));
+    check("record-task", Law::Canonical, |random| Task {
+        source: number(random),
+        copy: number(random),
+        depth: small(random),
+        from: some_bytes(random),
+    });
+    check("record-linked", Law::Canonical, |random| Linked(number(random)));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use holdfast_proto::pb::mutation::Op;
 use holdfast_proto::{pb, session_key};
 use holdfast_rules::apply::{self, Verdict, invariants};
 use holdfast_rules::query;
-use holdfast_rules::store::StoreError;
+use holdfast_rules::store::{StoreError, read};
 use holdfast_tests::fuzz;
 use prost::Message;
 use rand::rngs::StdRng;
@@ -111,6 +111,30 @@ fn no_request_panics_or_leaves_a_state_that_is_not_sound() {
         assert!(problems.is_empty(), "seed {seed}: {problems:?}");
     }
     assert!(done > fuzz::rounds(ROUNDS) * OPS as u32 / 20, "only {done} requests succeeded: too few to test much");
+}
+
+#[test]
+fn no_request_about_trees_leaves_a_state_that_is_not_sound() {
+    let mut finished = 0;
+    for round in 0..u64::from(fuzz::rounds(ROUNDS / 4)) {
+        let seed = fuzz::seed() << 32 | round;
+        let random = &mut StdRng::seed_from_u64(seed);
+        let mut state = State::new(random);
+        state.send(0, pb::Creds::default(), Op::RaiseLevel(pb::RaiseLevelOp { level: 1 })).expect("a sound state");
+        for _ in 0..OPS {
+            state.anything(random).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+            let ids: Vec<u64> = read::clones(&state.pairs, 1).expect("reads").iter().map(|job| job.id).collect();
+            let op = hostile::of_trees(random, &ids);
+            let session = if matches!(op, Op::Sweep(_) | Op::CountQuotas(_)) { 0 } else { state.sessions[0] };
+            let sent = state.send(session, pb::Creds::default(), op.clone());
+            if let Verdict::Reply(_) = sent.unwrap_or_else(|error| panic!("seed {seed}: {error}")) {
+                finished += u32::from(matches!(op, Op::FinishClone(_)));
+                let problems = invariants::check(&state.pairs).expect("a sound state");
+                assert!(problems.is_empty(), "seed {seed}, after {op:?}: {problems:?}");
+            }
+        }
+    }
+    assert!(finished > 0, "no clone came to its end");
 }
 
 /// Damages, removes or renames one record.

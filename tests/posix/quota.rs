@@ -1,9 +1,11 @@
-//! Quotas of directories, as programs on a mount see them.
+//! Quotas of directories, users and groups, as programs on a mount see them.
 
+use holdfast_tests::mount::Mount;
 use holdfast_tests::shared;
 use nix::sys::statvfs::statvfs;
 use serde_json::Value;
 use std::fs;
+use std::os::unix::fs::chown;
 use std::path::Path;
 use std::process::Command;
 
@@ -13,6 +15,10 @@ fn quota(args: &[&str]) -> String {
 
 /// Writes until nothing fits any more. Returns the bytes that were accepted.
 fn fill(path: &Path) -> usize {
+    fill_until(path, libc::ENOSPC)
+}
+
+fn fill_until(path: &Path, errno: i32) -> usize {
     let mut file = fs::File::create(path).unwrap();
     let mut written = 0;
     let full = loop {
@@ -21,7 +27,7 @@ fn fill(path: &Path) -> usize {
             Err(error) => break error,
         }
     };
-    assert_eq!(full.raw_os_error(), Some(libc::ENOSPC));
+    assert_eq!(full.raw_os_error(), Some(errno));
     // Data that write(2) has accepted must not be refused later.
     file.sync_all().unwrap();
     written
@@ -79,4 +85,58 @@ fn mistakes_are_named() {
     refused(&["/none", "--capacity", "1G"], 1, "no such directory");
     refused(&["/", "--capacity", "1G"], 1, "holdfast config");
     refused(&["/none"], 2, "--capacity");
+}
+
+#[test]
+fn users_and_groups_are_filled_to_their_quotas_also_with_writeback() {
+    for (flag, options) in [("--uid", &[][..]), ("--gid", &["--writeback"])] {
+        let (meta, other) = shared::own_volume();
+        fs::write(other.path("old"), [7; 1001]).unwrap();
+        chown(other.path("old"), Some(5), Some(5)).unwrap();
+        let said = quota(&["set", &meta, flag, "5", "--capacity", "2MiB", "--inodes", "20"]);
+        assert!(said.contains("5: 1001 B of 2.0 MiB, 1 of 20 files"), "{said}");
+        let mount = Mount::start_with(&meta, options);
+        fs::create_dir(mount.path("d")).unwrap();
+        let give = |number: u32| {
+            let path = mount.path(&format!("d/{number}"));
+            fs::write(&path, b"").unwrap();
+            chown(&path, Some(5), Some(5)).map_err(|error| error.raw_os_error())
+        };
+        (1..20).for_each(|number| give(number).unwrap());
+        assert_eq!(give(20), Err(Some(libc::EDQUOT)));
+        assert_eq!(fill_until(&mount.path("d/1"), libc::EDQUOT), (2 << 20) - 1001);
+        fs::write(mount.path("d/20"), b"others have room").unwrap();
+        fs::remove_file(other.path("d/1")).unwrap();
+        let told: Value = serde_json::from_str(&quota(&["ls", &meta, "--json"])).unwrap();
+        assert_eq!([&told[0][&flag[2..]], &told[0]["used_bytes"], &told[0]["used_inodes"]], [5, 1001, 19]);
+        assert!(quota(&["delete", &meta, flag, "5"]).contains("no quota"));
+        fs::write(mount.path("d/2"), vec![1; 3 << 20]).unwrap();
+    }
+    shared::check_invariants();
+}
+
+#[test]
+fn a_mount_works_ahead_while_its_user_has_much_room() {
+    let (meta, other) = shared::own_volume();
+    quota(&["set", &meta, "--uid", "0", "--capacity", "10GiB"]);
+    let mount = Mount::start_with(&meta, &["--writeback"]);
+    fs::create_dir(mount.path("d")).unwrap();
+    (0..100).for_each(|number| fs::write(mount.path(&format!("d/{number}")), b"12345").unwrap());
+    assert!(mount.asked_count(&["create"]) < 100, "the cluster has decided about each file");
+    let grown = fs::File::create(mount.path("d/huge")).unwrap().set_len(10 << 30);
+    assert_eq!(grown.unwrap_err().raw_os_error(), Some(libc::EDQUOT));
+    assert_eq!(fs::read_dir(other.path("d")).unwrap().count(), 101);
+    assert!(quota(&["get", &meta, "--uid", "0"]).contains("user 0: 500 B of 10.0 GiB, 102 files"));
+}
+
+#[test]
+fn the_forms_of_juicefs_do_the_same() {
+    let (meta, mount) = shared::own_volume();
+    fs::create_dir(mount.path("d")).unwrap();
+    let set = quota(&["set", &meta, "--path", "/d", "--inodes", "4"]);
+    assert_eq!([quota(&["get", &meta, "--path", "/d"]), quota(&["get", &meta, "/d"])], [&*set; 2]);
+    assert!(set.contains("0 of 4") && quota(&["ls", &meta]).contains("/d"), "{set}");
+    shared::cluster().holdfast(&["quota", "get", &meta, "/d", "--uid", "1"]).refused(2, "only one");
+    quota(&["delete", &meta, "--path", "/d"]);
+    assert_eq!(quota(&["get", &meta, "/d", "--json"]).trim(), "null");
 }

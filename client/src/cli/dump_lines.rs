@@ -132,6 +132,9 @@ fn inode(attr: &pb::Attr) -> Value {
     if attr.quota != 0 {
         line["quota"] = attr.quota.into();
     }
+    if attr.read_only {
+        line["read_only"] = true.into();
+    }
     line
 }
 
@@ -169,6 +172,7 @@ struct Line {
     ctime: (i64, u32),
     btime: Option<(i64, u32)>,
     quota: u64,
+    read_only: bool,
     parent: Option<u64>,
     name: Option<String>,
     name_base64: Option<String>,
@@ -211,6 +215,7 @@ impl Line {
             ctime: time(self.ctime),
             btime: self.btime.and_then(time),
             quota: self.quota,
+            read_only: self.read_only,
             ..Default::default()
         })
     }

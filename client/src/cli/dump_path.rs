@@ -17,6 +17,8 @@ struct Place {
     parent: Option<u64>,
     name: Option<String>,
     quota: Option<u64>,
+    #[serde(default)]
+    read_only: bool,
 }
 
 /// The directories of a volume.
@@ -85,7 +87,9 @@ pub fn select(dump: &File, path: &str, output: &mut dyn Write) -> Result<(), Cli
     let missing = || ClientError::Failed(format!("the volume has no directory \"{path}\""));
     let top = tree.find(path).ok_or_else(missing)?;
     let mut wanted = HashSet::from([top]);
+    let mut is_in_snapshot = false;
     each(dump, |_, place| {
+        is_in_snapshot |= place.ino == Some(top) && place.read_only;
         if let (Some(ino), Some(parent)) = (place.ino, place.parent)
             && tree.is_below(parent, top)
         {
@@ -100,10 +104,12 @@ pub fn select(dump: &File, path: &str, output: &mut dyn Write) -> Result<(), Cli
             // About the dump itself, or about shared slices.
             (None, None) => true,
         };
+        // Nobody could ever change a volume whose root is a snapshot.
+        let line = if is_in_snapshot && place.read_only { &without("read_only", line)? } else { line };
         match is_wanted {
             // The quota above the new root, or of it, has nothing to count in the new dump.
             true if place.quota.is_some_and(|dir| dir == top || !tree.is_below(dir, top)) => match place.kind {
-                Some(_) => writeln!(output, "{}", at_root(&without_quota(line)?, top)?),
+                Some(_) => writeln!(output, "{}", at_root(&without("quota", line)?, top)?),
                 None => Ok(()),
             },
             true if place.ino == Some(top) || place.parent == Some(top) => writeln!(output, "{}", at_root(line, top)?),
@@ -113,9 +119,9 @@ pub fn select(dump: &File, path: &str, output: &mut dyn Write) -> Result<(), Cli
     })
 }
 
-fn without_quota(line: &str) -> io::Result<String> {
+fn without(field: &str, line: &str) -> io::Result<String> {
     let mut line: serde_json::Map<String, Value> = serde_json::from_str(line)?;
-    line.remove("quota");
+    line.remove(field);
     Ok(Value::Object(line).to_string())
 }
 
@@ -138,8 +144,8 @@ mod tests {
         let dump = r#"{"format":1}
 {"ino":1,"kind":"directory"}
 {"ino":2,"kind":"directory"}
-{"ino":3,"kind":"directory","quota":3}
-{"ino":4,"kind":"file","quota":3}
+{"ino":3,"kind":"directory","quota":3,"read_only":true}
+{"ino":4,"kind":"file","quota":3,"read_only":true}
 {"ino":5,"kind":"file"}
 {"ino":2,"parent":1,"name":"a"}
 {"ino":3,"parent":2,"name":"b"}

@@ -1,8 +1,9 @@
 //! Files below the paths that a command is given.
 
 use crate::error::ClientError;
-use std::fs::{self, Metadata};
+use std::fs::{self, File, Metadata};
 use std::io;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
@@ -17,6 +18,16 @@ pub fn failed(path: &Path, error: &io::Error) -> ClientError {
         _ => error.to_string(),
     };
     ClientError::Failed(format!("{}: {why}", path.display()))
+}
+
+/// Opens the directory that has the last name of a path, and returns that name too.
+///
+/// # Errors
+/// Those of open(2). A path that ends with ".." has no last name.
+pub fn open_above(path: &Path) -> io::Result<(File, &[u8])> {
+    let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
+    let above = path.parent().filter(|above| !above.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    Ok((File::open(above)?, name.as_bytes()))
 }
 
 /// Visits the regular files at a path, but not those on other filesystems.

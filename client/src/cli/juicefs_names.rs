@@ -22,7 +22,7 @@ const IDLE: [&str; 11] = [
 
 /// Commands, and what does the same.
 const COMMANDS: [(&str, &str); 7] = [
-    ("clone", "`cp -r` copies a tree without copying its data"),
+    ("check", "quotas are always exact, and `holdfast fsck` checks them"),
     ("sync", "rclone copies between buckets, directories and mounts"),
     ("webdav", "`rclone serve webdav DIR` serves a mounted directory"),
     ("profile", "`holdfast mount --access-log FILE` writes a line for each request"),
@@ -33,9 +33,9 @@ const COMMANDS: [(&str, &str); 7] = [
 
 /// Flags, and what does the same. The first ones are of one command.
 const FLAGS: [(&str, &str, &str); 47] = [
-    ("quota", "--path", "the path is an argument: `holdfast quota set META /dir --capacity 10GiB`"),
-    ("quota", "--uid", "quotas are those of directories"),
-    ("quota", "--gid", "quotas are those of directories"),
+    ("quota", "--repair", "quotas are always exact, and `holdfast fsck --repair` mends damage"),
+    ("quota", "--strict", "quotas are always exact"),
+    ("quota", "--create", "make the directory first"),
     ("fsck", "--path", "it checks the whole volume"),
     ("fsck", "--sync-dir-stat", "totals of directories are always exact"),
     ("gc", "--compact", "`holdfast compact DIR` does that"),

@@ -13,6 +13,7 @@ pub mod bench_meta;
 mod bench_run;
 pub mod cert;
 mod changes;
+mod clone;
 pub mod cluster;
 mod cluster_checkpoint;
 mod cluster_members;
@@ -129,6 +130,8 @@ enum Command {
     Info(info::Args),
     /// Rewrite files that random writes have left in many small pieces
     Compact(compact::Args),
+    /// Copy a tree as it is at one moment, without copying its data
+    Clone(clone::Args),
     /// Remove directories with all that is in them, much faster than rm -r
     Rmr(rmr::Args),
     /// Bring back from the trash what was removed
@@ -143,7 +146,7 @@ enum Command {
     Debug(debug::Args),
     /// Show or change a volume's settings
     Config(config::Args),
-    /// Limit what may be in a directory
+    /// Limit what a directory, user or group may have
     Quota(quota::Args),
     /// Check a volume's metadata and objects, and repair them
     Fsck(fsck::Args),
@@ -192,6 +195,7 @@ impl Command {
             Command::Umount(args) => umount::run(args),
             Command::Info(args) => info::run(args),
             Command::Compact(args) => compact::run(&args),
+            Command::Clone(args) => clone::run(&args),
             Command::Rmr(args) => rmr::run(&args),
             Command::Untrash(args) => untrash::run(&args),
             Command::Summary(args) => summary::run(&args),

@@ -1,4 +1,4 @@
-//! `holdfast quota`: limits what may be in a directory.
+//! `holdfast quota`: limits what a directory, user or group may have.
 
 use super::cluster_members::split;
 use super::volume::spinner;
@@ -8,6 +8,8 @@ use crate::error::ClientError;
 use crate::meta::upkeep::Upkeep;
 use crate::tree::Tree;
 use comfy_table::{ContentArrangement, Table, presets};
+use holdfast_proto::account::Account;
+use holdfast_proto::limits::ACCOUNTS_MAX;
 use holdfast_proto::{FsErrno, pb};
 use serde_json::{Value, json};
 use std::process::ExitCode;
@@ -16,14 +18,17 @@ use std::time::Duration;
 const EXAMPLES: &str = "\
 DIR is a directory of the volume, from its root. Its quota counts the sizes of all files below it, holes included, and
 the number of files and directories. A directory below it may have a quota of its own, and counts only there.
+The quota of a user or group counts the same for all that they own in the volume.
 
 Examples (with HOLDFAST_META):
   holdfast quota set /team --capacity 10T --inodes 1000000
+  holdfast quota set --uid 1000 --capacity 100G
+  holdfast quota get --gid 50
   holdfast quota list
   holdfast quota remove /team
 
 Programs get \"no space left on device\" at the limit, and df shows the quota. Directories with files cannot be renamed
-into or out of a quota; mv copies them.
+into or out of a quota; mv copies them. At the limit of a user or group, programs get \"disk quota exceeded\".
 
 Exit codes: 0 done, 1 failed, 2 wrong usage.";
 
@@ -38,8 +43,8 @@ pub struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum What {
-    /// Limit a directory, or change its limits
-    #[command(override_usage = "holdfast quota set [OPTIONS] [META] <DIR>")]
+    /// Limit a directory, user or group, or change its limits
+    #[command(override_usage = "holdfast quota set [OPTIONS] [META] <DIR|--uid UID|--gid GID>")]
     Set {
         #[command(flatten)]
         place: Place,
@@ -50,13 +55,24 @@ enum What {
         #[arg(long, value_name = "COUNT")]
         inodes: Option<u64>,
     },
-    /// Remove the limits of a directory
-    #[command(override_usage = "holdfast quota remove [OPTIONS] [META] <DIR>")]
+    /// Remove the limits of a directory, user or group
+    #[command(visible_alias = "delete", alias = "del")]
+    #[command(override_usage = "holdfast quota remove [OPTIONS] [META] <DIR|--uid UID|--gid GID>")]
     Remove {
         #[command(flatten)]
         place: Place,
     },
-    /// Show all directories with a quota, and what they use
+    /// Show one quota, and what it uses
+    #[command(override_usage = "holdfast quota get [OPTIONS] [META] <DIR|--uid UID|--gid GID>")]
+    Get {
+        #[command(flatten)]
+        place: Place,
+        /// Print JSON; null if there is no quota
+        #[arg(long)]
+        json: bool,
+    },
+    /// Show all quotas, and what they use
+    #[command(visible_alias = "ls")]
     List {
         #[command(flatten)]
         cluster: ClusterFlags,
@@ -69,10 +85,54 @@ enum What {
 #[derive(Debug, clap::Args)]
 struct Place {
     /// META [default: $HOLDFAST_META], and the directory
-    #[arg(value_name = "META> <DIR", num_args = 1..=2, required = true)]
+    #[arg(value_name = "META> <DIR", num_args = 1..=2, required_unless_present = "whose")]
     words: Vec<String>,
+    /// The directory, as a flag
+    #[arg(long, value_name = "DIR", group = "whose")]
+    path: Option<String>,
+    /// A user instead of a directory
+    #[arg(long, group = "whose")]
+    uid: Option<u32>,
+    /// A group instead of a directory
+    #[arg(long, group = "whose")]
+    gid: Option<u32>,
     #[command(flatten)]
     tls: TlsFlags,
+}
+
+/// Whose quota it is.
+enum Whose {
+    Dir(String),
+    Account(Account),
+}
+
+impl Whose {
+    fn name(&self) -> String {
+        match self {
+            Whose::Dir(path) => path.clone(),
+            Whose::Account(account) => account.to_string(),
+        }
+    }
+
+    /// The number of the quota.
+    async fn find(&self, tree: &Tree) -> Result<u64, ClientError> {
+        match self {
+            Whose::Dir(path) => tree.find(path).await,
+            Whose::Account(account) => Ok(account.number()),
+        }
+    }
+}
+
+impl Place {
+    /// META, and whose quota is meant.
+    fn parts(&self) -> Result<(Option<String>, Whose), ClientError> {
+        let account = self.uid.map(Account::User).or(self.gid.map(Account::Group));
+        match (account.map(Whose::Account).or_else(|| self.path.clone().map(Whose::Dir)), split(&self.words)) {
+            (None, (meta, path)) => Ok((meta, Whose::Dir(path.to_owned()))),
+            (Some(whose), (None, meta)) if !meta.starts_with('/') => Ok((self.words.first().cloned(), whose)),
+            (Some(_), _) => Err(ClientError::Usage("give only one of DIR, --path, --uid and --gid".to_owned())),
+        }
+    }
 }
 
 /// # Errors
@@ -90,6 +150,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
             })
         })?,
         What::Remove { place } => change(&place, |_| None)?,
+        What::Get { place, json } => show_after(&place, json, async |_, _, _| Ok(()))?,
         What::List { cluster, json } => list(&cluster, json)?,
     }
     Ok(ExitCode::SUCCESS)
@@ -97,27 +158,48 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
 
 /// Replaces a quota by what `wanted` makes of it.
 fn change(place: &Place, wanted: impl Fn(pb::Quota) -> Option<pb::QuotaLimits>) -> Result<(), ClientError> {
-    let (meta, path) = split(&place.words);
+    show_after(place, false, async |tree, whose, number| {
+        let limits = wanted(tree.quota(number).await?);
+        let waiting = spinner("counting files");
+        let progress = |count| waiting.set_message(format!("counting files: {count}"));
+        let changed = match whose {
+            Whose::Dir(_) => tree.set_quota(number, limits, progress).await,
+            Whose::Account(account) => tree.set_account(*account, limits, progress).await,
+        };
+        waiting.finish_and_clear();
+        changed
+    })
+}
+
+/// Calls `work` with the number of a quota, and then prints the quota.
+fn show_after(
+    place: &Place,
+    json: bool,
+    work: impl AsyncFn(&Tree, &Whose, u64) -> Result<(), ClientError>,
+) -> Result<(), ClientError> {
+    let (meta, whose) = place.parts()?;
     let (url, config) = ClusterFlags { meta, tls: place.tls.clone() }.load()?;
     let volume = url.volume()?.to_owned();
-    let done = block_on(async {
+    let found = block_on(async {
         let tree = Tree::open(config, &volume, "quota").await?;
-        let waiting = spinner("counting files");
-        let changed = async {
-            let ino = tree.find(path).await?;
-            let progress = |count| waiting.set_message(format!("counting files: {count}"));
-            let limits = wanted(tree.quota(ino).await?);
-            tree.set_quota(ino, limits, progress).await?;
-            Ok((limits, tree.quota(ino).await?))
+        let found = async {
+            let number = whose.find(&tree).await?;
+            work(&tree, &whose, number).await?;
+            let quota = tree.quota(number).await?;
+            let exists = match whose {
+                Whose::Dir(_) => tree.has_quota(number).await?,
+                Whose::Account(_) => quota.limits.unwrap_or_default() != pb::QuotaLimits::default(),
+            };
+            Ok(exists.then_some(quota))
         };
-        let changed = changed.await;
-        waiting.finish_and_clear();
+        let found = found.await;
         tree.close().await;
-        changed.map_err(|error| explain(error, path))
+        found.map_err(|error| explain(error, &whose.name()))
     })?;
-    match done {
-        (Some(_), quota) => print_line(&format!("{path}: {}", in_words(&quota))),
-        (None, _) => print_line(&format!("{path}: no quota")),
+    match found {
+        _ if json => print_json(&found.map_or(Value::Null, |quota| as_json(&quota, whose))),
+        Some(quota) => print_line(&format!("{}: {}", whose.name(), in_words(&quota))),
+        None => print_line(&format!("{}: no quota", whose.name())),
     }
     Ok(())
 }
@@ -126,6 +208,10 @@ fn explain(error: ClientError, path: &str) -> ClientError {
     let why = match error {
         ClientError::Refused(FsErrno::Inval) => "the limits of a whole volume are set by `holdfast config`".to_owned(),
         ClientError::Refused(FsErrno::NoEnt) => "there is no such directory in the volume".to_owned(),
+        ClientError::Refused(FsErrno::NoSpc) => format!("at most {ACCOUNTS_MAX} users and groups can have a quota"),
+        ClientError::Refused(FsErrno::OpNotSupp) => {
+            "this quota needs feature level 1: upgrade all nodes, and see `holdfast cluster status`".to_owned()
+        }
         ClientError::Refused(errno) => errno.to_string(),
         other => return other,
     };
@@ -136,7 +222,8 @@ fn in_words(quota: &pb::Quota) -> String {
     let pb::QuotaLimits { capacity_bytes, inodes_max } = quota.limits.unwrap_or_default();
     let of = |limit: u64, shown: String| if limit == 0 { String::new() } else { format!(" of {shown}") };
     let bytes = format!("{}{}", size::show(quota.used_bytes), of(capacity_bytes, size::show(capacity_bytes)));
-    format!("{bytes}, {}{} files and directories", quota.used_inodes, of(inodes_max, inodes_max.to_string()))
+    let note = if quota.is_counting { " (still counting)" } else { "" };
+    format!("{bytes}, {}{} files and directories{note}", quota.used_inodes, of(inodes_max, inodes_max.to_string()))
 }
 
 fn list(cluster: &ClusterFlags, json: bool) -> Result<(), ClientError> {
@@ -148,34 +235,42 @@ fn list(cluster: &ClusterFlags, json: bool) -> Result<(), ClientError> {
         tree.close().await;
         let quotas = quotas?;
         let upkeep = Upkeep { config, volume: tree.settings.id, patience: PATIENCE };
-        let paths = upkeep.paths(&quotas.iter().map(|quota| quota.ino).collect::<Vec<_>>()).await?;
+        let dirs = quotas.iter().map(|quota| quota.ino).filter(|number| Account::of(*number).is_none());
+        let paths = upkeep.paths(&dirs.collect::<Vec<_>>()).await?;
         Ok((quotas, paths))
     })?;
     let path = |ino| {
         let found = paths.iter().find(|found| found.ino == ino);
         found.map_or_else(|| format!("#{ino}"), |found| String::from_utf8_lossy(&found.path).into_owned())
     };
+    let whose = |number| Account::of(number).map_or_else(|| Whose::Dir(path(number)), Whose::Account);
     if json {
-        print_json(&quotas.iter().map(|quota| as_json(quota, path(quota.ino))).collect());
+        print_json(&quotas.iter().map(|quota| as_json(quota, whose(quota.ino))).collect());
         return Ok(());
     }
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
-    table.set_header(["DIRECTORY", "USES"]);
+    let has_accounts = quotas.iter().any(|quota| Account::of(quota.ino).is_some());
+    table.set_header([if has_accounts { "DIRECTORY, USER OR GROUP" } else { "DIRECTORY" }, "USES"]);
     for quota in &quotas {
-        table.add_row([path(quota.ino), in_words(quota)]);
+        table.add_row([whose(quota.ino).name(), in_words(quota)]);
     }
     match quotas.is_empty() {
-        true => print_line("no directory has a quota"),
+        true => print_line("no directory has a quota, and no user or group"),
         false => print_line(&table.trim_fmt()),
     }
     Ok(())
 }
 
-fn as_json(quota: &pb::Quota, path: String) -> Value {
+fn as_json(quota: &pb::Quota, whose: Whose) -> Value {
+    let (key, value) = match whose {
+        Whose::Dir(path) => ("path", json!(path)),
+        Whose::Account(Account::User(uid)) => ("uid", json!(uid)),
+        Whose::Account(Account::Group(gid)) => ("gid", json!(gid)),
+    };
     let limits = quota.limits.unwrap_or_default();
     json!({
-        "path": path, "capacity_bytes": limits.capacity_bytes, "inodes_max": limits.inodes_max,
+        key: value, "capacity_bytes": limits.capacity_bytes, "inodes_max": limits.inodes_max,
         "used_bytes": quota.used_bytes, "used_inodes": quota.used_inodes,
     })
 }
@@ -187,7 +282,8 @@ mod tests {
     #[test]
     fn a_quota_is_told_with_the_limits_that_it_has() {
         let limits = |capacity_bytes, inodes_max| Some(pb::QuotaLimits { capacity_bytes, inodes_max });
-        let quota = pb::Quota { ino: 2, limits: limits(10 << 30, 0), used_bytes: 5 << 20, used_inodes: 7 };
+        let quota =
+            pb::Quota { ino: 2, limits: limits(10 << 30, 0), used_bytes: 5 << 20, used_inodes: 7, is_counting: false };
         assert_eq!(in_words(&quota), "5.0 MiB of 10.0 GiB, 7 files and directories");
         let quota = pb::Quota { limits: limits(0, 9), ..quota };
         assert_eq!(in_words(&quota), "5.0 MiB, 7 of 9 files and directories");

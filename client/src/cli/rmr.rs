@@ -1,18 +1,17 @@
 //! `holdfast rmr`: removes directories with all that is in them. The mount does the work, with the caller's rights.
 
-use super::files::failed;
+use super::files::{failed, open_above};
 use super::print_line;
 use super::volume::spinner;
 use crate::error::ClientError;
 use crate::fuse::control;
-use std::fs::File;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
 Files go to the trash if the volume has one, as with rm. After Ctrl-C, what is gone stays gone.
+A snapshot goes as a whole, counts as one, and never goes to the trash.
 
 Examples:
   holdfast rmr /mnt/data/old-runs
@@ -45,12 +44,10 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
 }
 
 fn remove(path: &Path, removed: &mut impl FnMut(u64)) -> io::Result<()> {
-    // The name itself, also if it is a symbolic link. A path that ends with ".." has none.
-    let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
-    let above = path.parent().filter(|above| !above.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let dir = File::open(above)?;
+    // The name itself, also if it is a symbolic link.
+    let (dir, name) = open_above(path)?;
     loop {
-        let (count, is_done) = control::remove(&dir, name.as_bytes())?;
+        let (count, is_done) = control::remove(&dir, name)?;
         removed(count);
         if is_done {
             return Ok(());

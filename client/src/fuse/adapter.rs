@@ -33,6 +33,8 @@ pub struct Adapter<M: MetaApi> {
     pub(super) names: Arc<KernelNames>,
     pub(super) page_reads: Arc<PageReads>,
     pub(super) permits: Permits,
+    /// Sources of clones. Nobody may clone what he cannot open.
+    pub(super) sources: Permits,
     /// Fires when the kernel has ended the connection.
     pub(super) ended: Option<oneshot::Sender<()>>,
 }
@@ -59,6 +61,7 @@ impl<M: MetaApi> Adapter<M> {
             names,
             page_reads: Arc::default(),
             permits: Permits::default(),
+            sources: Permits::default(),
             ended: Some(ended),
         }
     }

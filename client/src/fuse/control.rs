@@ -2,6 +2,7 @@
 //! `info` asks by an ioctl on the open file. `umount` reads an extended attribute, because it must work while the
 //! cluster is unreachable, and an open would wait for the cluster.
 
+use holdfast_proto::pb::CloneReply;
 use std::ffi::{CStr, CString};
 use std::fs::File;
 use std::io;
@@ -31,6 +32,10 @@ pub const IOCTL_NEAR: u32 = ioctl_number(4);
 /// Removes a part of a tree. In, through the directory above it: length of the name, u64 LE; the number of a permit
 /// (PERMIT_XATTR), u64 LE; the name. Out: names that were removed, u64 LE; and 1 if nothing is left, or 0.
 pub const IOCTL_REMOVE: u32 = ioctl_number(5);
+/// Proves that the caller has the source of a clone open. In: a random number, u64 LE. Out: the inode.
+pub const IOCTL_SOURCE: u32 = ioctl_number(16);
+/// Does a part of a clone. In: as IOCTL_REMOVE, and then a `CloneOrder`. Out: the fields of `CloneReply`, u64 LE each.
+pub const IOCTL_CLONE: u32 = ioctl_number(17);
 /// Where the name begins.
 const NAME_AT: usize = 16;
 
@@ -40,8 +45,8 @@ pub const DAEMON_XATTR: &CStr = c"system.holdfast.daemon";
 
 /// Extended attribute of the mounted directory: the totals of the mount's metrics, as `metrics::totals` writes them.
 pub const TOTALS_XATTR: &CStr = c"system.holdfast.totals";
-/// Extended attribute of a directory. Setting it permits one IOCTL_REMOVE there (permits.rs). The value is a random
-/// number, u64 LE.
+/// Extended attribute of a directory. Setting it permits one IOCTL_REMOVE or IOCTL_CLONE there (permits.rs). The value
+/// is a random number, u64 LE.
 pub const PERMIT_XATTR: &CStr = c"system.holdfast.permit";
 /// Largest value of an extended attribute, bytes (XATTR_SIZE_MAX of linux/limits.h).
 const XATTR_BYTES_MAX: usize = 64 << 10;
@@ -115,6 +120,38 @@ pub fn remove(dir: &File, name: &[u8]) -> io::Result<(u64, bool)> {
     let permit = permit(dir)?;
     let [count, is_done, _] = order_about(dir, IOCTL_REMOVE, [name.len() as u64, permit], name)?;
     Ok((count, is_done == 1))
+}
+
+/// What follows the name in IOCTL_CLONE, u64 LE each.
+#[derive(Clone, Copy, Debug)]
+pub struct CloneOrder {
+    /// Answer and question of IOCTL_SOURCE.
+    pub source: u64,
+    pub proof: u64,
+    pub read_only: bool,
+    /// 0 begins a clone.
+    pub id: u64,
+}
+
+impl CloneOrder {
+    /// Missing numbers are 0.
+    pub fn of(question: &[u8]) -> CloneOrder {
+        let start = NAME_AT + name_in(question).map_or(0, <[u8]>::len);
+        let [source, proof, read_only, id] = [0, 8, 16, 24].map(|at| question.get(start + at..).map_or(0, offset_of));
+        CloneOrder { source, proof, read_only: read_only == 1, id }
+    }
+}
+
+/// Asks a mount for the next part of a clone. `id` is 0 at first, and then that of the last reply.
+///
+/// # Errors
+/// Those of `Vfs::clone_tree`. EXDEV: the source is on another mount.
+pub fn clone(source: &File, (dir, name): (&File, &[u8]), read_only: bool, id: u64) -> io::Result<CloneReply> {
+    let proof = rand::random();
+    let [source, ..] = order(source, IOCTL_SOURCE, [proof, 0])?;
+    let rest = [name, [source, proof, read_only.into(), id].map(u64::to_le_bytes).as_flattened()].concat();
+    let [id, count, is_whole] = order_about(dir, IOCTL_CLONE, [name.len() as u64, permit(dir)?], &rest)?;
+    Ok(CloneReply { id, count, is_whole: is_whole == 1 })
 }
 
 /// # Errors

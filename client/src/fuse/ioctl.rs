@@ -9,7 +9,7 @@ use crate::meta::MetaApi;
 use crate::vfs::{Fh, Vfs};
 use bytes::Bytes;
 use fuser::{Errno, ReplyIoctl, Request};
-use holdfast_proto::FsErrno;
+use holdfast_proto::{FsErrno, pb};
 use std::sync::Arc;
 
 /// Numbers of linux/fs.h.
@@ -34,9 +34,14 @@ impl<M: MetaApi> Adapter<M> {
             // Both structures are all zeros where no flag is set. The kernel wants exactly `out_size` bytes.
             FS_IOC_GETFLAGS | FS_IOC_FSGETXATTR => return reply.ioctl(0, &vec![0; out_size as usize]),
             FS_IOC_SETFLAGS | FS_IOC_FSSETXATTR => return reply.error(Errno::EOPNOTSUPP),
-            control::IOCTL_REMOVE if !self.permits.take(ino, control::second_in(question)) => {
+            control::IOCTL_REMOVE | control::IOCTL_CLONE if !self.permits.take(ino, control::second_in(question)) => {
                 return reply.error(Errno::EPERM);
             }
+            control::IOCTL_SOURCE => {
+                self.sources.give(ino, control::offset_of(question));
+                return reply.ioctl(0, &ino.to_le_bytes());
+            }
+            control::IOCTL_CLONE => return self.answer_clone((request, ino), question, reply),
             _ => {}
         }
         let (caller, offset) = (self.caller(request), control::offset_of(question));
@@ -67,5 +72,19 @@ impl<M: MetaApi> Adapter<M> {
         };
         let done = |_: View, reply: ReplyIoctl, answer: Vec<u8>| reply.ioctl(0, &answer);
         self.run(Needs::Data, (request, "ioctl", ino), reply, work, done);
+    }
+
+    fn answer_clone(&self, (request, parent): (&Request, u64), question: &[u8], reply: ReplyIoctl) {
+        let (caller, order) = (self.caller(request), control::CloneOrder::of(question));
+        if !self.sources.take(order.source, order.proof) {
+            return reply.error(Errno::EXDEV);
+        }
+        let name = Bytes::copy_from_slice(control::name_in(question).unwrap_or_default());
+        let op = pb::BeginCloneOp { ino: order.source, parent, name, read_only: order.read_only };
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.clone_tree(caller, op, order.id).await };
+        let done = |_: View, reply: ReplyIoctl, said: pb::CloneReply| {
+            reply.ioctl(0, [said.id, said.count, said.is_whole.into()].map(u64::to_le_bytes).as_flattened());
+        };
+        self.run(Needs::Data, (request, "ioctl", parent), reply, work, done);
     }
 }

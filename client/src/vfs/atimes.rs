@@ -31,6 +31,7 @@ impl AtimePolicy {
         let key = |time: Option<pb::TimeSpec>| time.map(|time| (time.sec, time.nsec)).unwrap_or_default();
         let atime = key(attr.atime);
         match self {
+            _ if attr.read_only => false,
             AtimePolicy::Noatime => false,
             AtimePolicy::Strictatime => true,
             AtimePolicy::Nodiratime if attr.kind() == pb::FileKind::Directory => false,

@@ -47,6 +47,8 @@ impl Access {
 pub struct FileHandle {
     pub ino: u64,
     pub file: Arc<OpenFile>,
+    /// User and group of the file when it was opened.
+    pub owners: (u32, u32),
     pub writable: bool,
     pub appends: bool,
     /// `Opened::bypasses_pages`
@@ -64,10 +66,18 @@ pub struct FileHandle {
 }
 
 impl FileHandle {
-    pub fn new(file: Arc<OpenFile>, access: Access, is_new: bool, atime_due: bool, new_pages: NewPages) -> FileHandle {
+    pub fn new(
+        file: Arc<OpenFile>,
+        owners: (u32, u32),
+        access: Access,
+        is_new: bool,
+        atime_due: bool,
+        new_pages: NewPages,
+    ) -> FileHandle {
         FileHandle {
             ino: file.ino,
             file,
+            owners,
             writable: access.writes,
             appends: access.appends,
             bypasses_pages: access.bypasses_pages(is_new),

@@ -102,6 +102,8 @@ pub struct Vfs<M: MetaApi> {
     pub(crate) locks: Arc<Locks>,
     pub(crate) under_way: UnderWay,
     pub(crate) room: Room,
+    /// The same for the quotas of users and groups, by `uid << 32 | gid`.
+    pub(crate) owners_room: Room,
     pub(crate) shared_memory: SharedMemory,
     pub(crate) config: VfsConfig,
     kernel: OnceLock<Box<dyn KernelCache>>,
@@ -122,6 +124,7 @@ impl<M: MetaApi> Vfs<M> {
             inodes,
             under_way: UnderWay::default(),
             room: Room::default(),
+            owners_room: Room::default(),
             shared_memory: SharedMemory::default(),
             config,
             kernel: OnceLock::new(),

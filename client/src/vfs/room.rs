@@ -48,7 +48,10 @@ impl Room {
     /// The server has answered. It does not know of the `uncommitted` bytes that were written here.
     fn renew(&self, quota: u64, said: &pb::StatfsReply, uncommitted: u64, now: Instant) {
         let used = said.used_bytes.saturating_add(uncommitted);
-        let free_bytes = (said.capacity_bytes != 0).then(|| said.capacity_bytes.saturating_sub(used));
+        self.set(quota, (said.capacity_bytes != 0).then(|| said.capacity_bytes.saturating_sub(used)), now);
+    }
+
+    fn set(&self, quota: u64, free_bytes: Option<u64>, now: Instant) {
         let mut known = self.0.lock();
         known.retain(|_, known| known.is_fresh(now));
         known.insert(quota, Known { at: now, free_bytes });
@@ -73,12 +76,13 @@ impl<M: MetaApi> Vfs<M> {
     /// fills it to the last byte.
     ///
     /// # Errors
-    /// ENOSPC: nothing fits.
+    /// ENOSPC: nothing fits. EDQUOT: nothing fits into the quota of its user or group.
     pub(crate) async fn room_for(&self, handle: &FileHandle, offset: u64, len: u64) -> Result<u64, ClientError> {
         let size = self.data.size(&handle.file);
         let wanted = offset.saturating_add(len).saturating_sub(size);
         let quota = self.data.quota(&handle.file);
-        if wanted == 0 || self.room.take(quota, wanted, Instant::now()).is_some() {
+        let (owners, now) = (u64::from(handle.owners.0) << 32 | u64::from(handle.owners.1), Instant::now());
+        if wanted == 0 || self.room.take(quota, wanted, now).and(self.owners_room.take(owners, wanted, now)).is_some() {
             return Ok(len);
         }
         let said = match self.meta.query(&own_creds(), pb::StatfsQuery { ino: handle.ino }).await {
@@ -90,9 +94,12 @@ impl<M: MetaApi> Vfs<M> {
             }
         };
         self.room.renew(quota, &said, self.data.uncommitted_growth(quota), Instant::now());
-        let missing = wanted - self.room.take_some(quota, wanted);
+        self.owners_room.set(owners, said.size_max.map(|max| max.saturating_sub(size)), Instant::now());
+        let allowed = self.owners_room.take_some(owners, wanted);
+        let missing = wanted - self.room.take_some(quota, allowed);
         match len.checked_sub(missing) {
             Some(fits) if fits > 0 => Ok(fits),
+            _ if allowed < wanted => Err(FsErrno::DQuot.into()),
             _ => Err(FsErrno::NoSpc.into()),
         }
     }

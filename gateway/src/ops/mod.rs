@@ -22,7 +22,7 @@ pub fn failure(error: ClientError) -> S3Error {
         ClientError::Refused(FsErrno::NotDir | FsErrno::IsDir | FsErrno::NotEmpty) => {
             s3_error!(InvalidArgument, "a part of the key is a file, or the key is that of a directory")
         }
-        ClientError::Refused(FsErrno::NoSpc | FsErrno::FBig) => {
+        ClientError::Refused(FsErrno::NoSpc | FsErrno::DQuot | FsErrno::FBig) => {
             let mut full = S3Error::new(S3ErrorCode::Custom("InsufficientStorage".into()));
             full.set_message(error.to_string());
             full

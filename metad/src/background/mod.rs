@@ -2,6 +2,7 @@
 //! apply checks each change again. Joining the cluster, checkpoints and the watch of clocks run on every node.
 
 pub mod checkpointer;
+pub mod chores;
 pub mod clock_watch;
 pub mod gauges;
 pub mod hand_over;

@@ -136,7 +136,8 @@ fn changed_settings(op: &pb::ConfigVolumeOp) -> String {
 
 /// Where an operation changes something that users see. None: nowhere.
 fn places_of(op: &Op) -> Option<Vec<(u64, Option<Bytes>)>> {
-    let is_seen = op_sender(op) == Sender::User && !matches!(op, Op::JoinQuota(_));
+    let is_seen =
+        op_sender(op) == Sender::User && !matches!(op, Op::JoinQuota(_) | Op::ContinueClone(_) | Op::CancelClone(_));
     is_seen.then(|| places(op).into_iter().map(|(ino, name)| (ino, name.cloned())).collect())
 }
 

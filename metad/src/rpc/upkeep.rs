@@ -15,7 +15,7 @@ use holdfast_proto::{FsErrno, pb};
 use holdfast_rules::apply::repair::{By, Told};
 use holdfast_rules::apply::{Verdict, lasting};
 use holdfast_rules::query::upkeep;
-use holdfast_rules::store::{KvRead, StoreError};
+use holdfast_rules::store::{KvCommit, KvRead, StoreError, read};
 use prost::Message;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
@@ -157,6 +157,11 @@ impl Upkeep for UpkeepServer {
         request: Request<pb::RestoreVolumeOp>,
     ) -> Result<Response<pb::RestoreVolumeReply>, Status> {
         let (who, mut op) = (Principal::of(&request).identity(), request.into_inner());
+        // Level 1: older versions cannot read these records.
+        if self.0.node.store().view(read::level).unwrap_or_default() < 1 && lasting::needs_level_1(&op) {
+            let why = "snapshots, clones and quotas of users and groups need feature level 1: upgrade all nodes first";
+            return Err(Status::invalid_argument(why));
+        }
         let pieces = lasting::pieces_with_objects(&op.pairs);
         let settings = op.settings.get_or_insert_default();
         let (name, is_end) = (settings.name.clone(), op.is_end);

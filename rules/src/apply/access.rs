@@ -180,6 +180,11 @@ pub fn check_op(view: &dyn KvRead, session: (u64, &Session), op: &Op) -> Ruling<
         Op::CancelLock(_) | Op::DropLocks(_) | Op::ReturnLocks(_) => Ok(()),
         Op::Hold(_) | Op::Release(_) | Op::CloseSession(_) => Ok(()),
         Op::Own(op) => check(&[op.ino]),
+        Op::BeginClone(op) => check(&[op.ino, op.parent]),
+        Op::FinishClone(op) => check(&[op.parent]),
+        Op::RemoveSnapshot(op) => check(&[op.parent]),
+        // Only for a clone that the session has begun.
+        Op::ContinueClone(_) | Op::CancelClone(_) => Ok(()),
         // Only in directories that the session owns.
         Op::Ahead(_) => Ok(()),
         // The pieces of a file follow each other.
@@ -194,7 +199,7 @@ pub fn check_op(view: &dyn KvRead, session: (u64, &Session), op: &Op) -> Ruling<
         Op::OpenSession(_) | Op::ExpireSessions(_) | Op::Reclaim(_) | Op::EmptyTrash(_) | Op::Repair(_) => denied(),
         Op::FormatVolume(_) | Op::ConfigVolume(_) | Op::RestoreVolume(_) | Op::RemoveVolume(_) => denied(),
         Op::Found(_) | Op::AddNode(_) | Op::RemoveNode(_) | Op::JoinNode(_) | Op::AdmitNode(_) => denied(),
-        Op::RaiseLevel(_) | Op::Seize(_) => denied(),
+        Op::RaiseLevel(_) | Op::Seize(_) | Op::Sweep(_) | Op::CountQuotas(_) => denied(),
         Op::GrantAccess(_) | Op::RevokeAccess(_) | Op::EnforceAccess(_) | Op::NoteBackup(_) => denied(),
     }
 }

@@ -1,5 +1,6 @@
 //! Directory entries. Each change of an entry also updates the directory's link count, entry count and times.
 
+use super::clone::workshop;
 use super::context::{Context, Ruling, Stop};
 use super::inode::{self, S_ISVTX};
 use super::{acl, quota, trash};
@@ -21,7 +22,7 @@ pub fn load(view: &dyn KvRead, cx: &Context<'_>, ino: u64) -> Ruling<Inode> {
     if !dir.is_dir() {
         return Err(FsErrno::NotDir.into());
     }
-    if dir.is_orphan() || trash::holds(&dir) {
+    if dir.is_orphan() || trash::holds(&dir) || ino == workshop::INO {
         return Err(FsErrno::NoEnt.into());
     }
     Ok(dir)

@@ -16,13 +16,23 @@ pub const S_IXGRP: u32 = 0o0010;
 pub const MODE_BITS: u32 = 0o7777;
 
 /// Loads the inode that a client names by number. ESTALE if it is gone.
-pub fn load(view: &dyn KvRead, cx: &Context<'_>, ino: u64) -> Ruling<Inode> {
+pub fn load_to_read(view: &dyn KvRead, cx: &Context<'_>, ino: u64) -> Ruling<Inode> {
     Ok(read::inode(view, cx.volume, ino)?.ok_or(FsErrno::Stale)?)
 }
 
-/// Loads a regular file. EISDIR for a directory, EINVAL for anything else.
+/// The same for an inode that is to change. EROFS in a snapshot.
+pub fn load(view: &dyn KvRead, cx: &Context<'_>, ino: u64) -> Ruling<Inode> {
+    let inode = load_to_read(view, cx, ino)?;
+    if inode.read_only { Err(FsErrno::ROFs.into()) } else { Ok(inode) }
+}
+
+/// Loads a regular file that is to change.
 pub fn load_file(view: &dyn KvRead, cx: &Context<'_>, ino: u64) -> Ruling<Inode> {
-    let inode = load(view, cx, ino)?;
+    regular(load(view, cx, ino)?)
+}
+
+/// EISDIR for a directory, EINVAL for anything else that is no regular file.
+pub fn regular(inode: Inode) -> Ruling<Inode> {
     if inode.is_dir() {
         return Err(FsErrno::IsDir.into());
     }
@@ -94,6 +104,7 @@ pub fn blank(cx: &Context<'_>, ino: u64, (kind, mode): (FileKind, u32), (uid, gi
         xattrs: 0,
         quota: 0,
         owner: 0,
+        read_only: false,
     }
 }
 

@@ -1,15 +1,15 @@
 //! The invariants of the whole state, checked from scratch. The check reads everything, and holds the inodes and names
 //! of one volume in memory. A damaged state gives problems or an error, never a panic.
 
+use super::clone::workshop;
 use super::home_invariants::Homes;
 use super::lock_invariants;
 use super::problem::{Problem, SliceAt, What};
-use super::quota;
+use super::quota_invariants;
 use super::trash;
 use crate::store::codec::Record;
 use crate::store::inode_record::{Inode, SlicePiece};
 use crate::store::keys::DentryKey;
-use crate::store::quota_record::Quota;
 use crate::store::records::{Dentry, SliceRefs, Usage, VolumeRef, Xattr};
 use crate::store::{KvRead, StoreError, keys, read};
 use bytes::Bytes;
@@ -44,7 +44,7 @@ pub fn check(view: &dyn KvRead) -> Result<Vec<Problem>, StoreError> {
         state.problems.extend(locks);
         // Last, because every other repair changes the usage.
         state.check_usage();
-        state.check_quotas(view)?;
+        state.problems.extend(quota_invariants::check(view, volume, &state.inodes)?);
         last_session = last_session.max(state.last_slice_id >> 32);
         found.extend(state.problems.into_iter().map(|what| Problem { volume, what }));
     }
@@ -218,7 +218,8 @@ impl VolumeState {
     fn check_counts(&mut self, names: &BTreeMap<u64, u32>, subdirs: &BTreeMap<u64, u32>, entries: &BTreeMap<u64, u64>) {
         for inode in self.inodes.values() {
             let ino = inode.ino;
-            let named = names.get(&ino).copied().unwrap_or(0) + u32::from(ino == ROOT_INO || ino == TRASH_INO);
+            let named =
+                names.get(&ino).copied().unwrap_or(0) + u32::from([ROOT_INO, TRASH_INO, workshop::INO].contains(&ino));
             let nlink = match inode.is_dir() {
                 true if named == 0 => 0,
                 true => 2 + subdirs.get(&ino).copied().unwrap_or(0),
@@ -321,25 +322,6 @@ impl VolumeState {
         let found = (usage.used_bytes, usage.used_inodes, usage.orphans, usage.deleted_slices, usage.inline_bytes);
         let wanted = (bytes, count, orphans, deleted, self.inline_bytes);
         self.expect(found == wanted, || What::Usage { found, wanted });
-    }
-
-    /// Each quota counts the inodes that name it.
-    fn check_quotas(&mut self, view: &dyn KvRead) -> Result<(), StoreError> {
-        let mut wanted: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
-        for inode in self.inodes.values().filter(|inode| inode.quota != 0 && !quota::has_own(inode)) {
-            let (bytes, inodes) = wanted.entry(inode.quota).or_default();
-            *bytes = bytes.saturating_add(inode.charge_bytes());
-            *inodes += 1;
-        }
-        each(view, &keys::quotas(self.volume), |key, value| {
-            let (ino, Quota { used_bytes, used_inodes, .. }) = (keys::parse_number(key)?, Quota::decode(value)?);
-            let (found, wanted) = ((used_bytes, used_inodes), wanted.remove(&ino).unwrap_or_default());
-            self.expect(found == wanted, || What::Quota { ino, found, wanted });
-            Ok(())
-        })?;
-        let uncounted = wanted.into_iter().map(|(ino, wanted)| What::Quota { ino, found: (0, 0), wanted });
-        self.problems.extend(uncounted);
-        Ok(())
     }
 }
 

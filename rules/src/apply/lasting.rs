@@ -1,12 +1,14 @@
 //! Pure: the part of a volume's state that a backup contains. It belongs to the files, and not to the cluster or its
 //! sessions, so another cluster can restore it.
 
+use super::clone::workshop;
 use crate::store::codec::Record;
 use crate::store::inode_record::{Inode, SlicePiece};
 use crate::store::keys::{self, DentryKey, SETTLED, SliceKey, kind};
 use crate::store::quota_record::Quota;
 use crate::store::records::{Deleted, Dentry, HomeNames, SliceRefs, Symlink, Usage, Xattr};
 use bytes::Bytes;
+use holdfast_proto::account::Account;
 use holdfast_proto::pb;
 
 /// Replaces log indexes of the old cluster, which mean nothing in another one. It is older than everything that happens
@@ -78,6 +80,25 @@ pub fn adopt(volume: u32, pair: &pb::StatePair) -> Option<Adopted> {
         _ => return None,
     };
     (wanted[..] == key[..]).then(|| Adopted::Pair(wanted.to_bytes(), value))
+}
+
+/// Whether a step of a restoration has a part of a snapshot, an unfinished clone, or the quota of a user or group.
+pub fn needs_level_1(op: &pb::RestoreVolumeOp) -> bool {
+    let in_pair = |pair: &pb::StatePair| {
+        let key = keys::in_volume(0, &pair.key);
+        match (keys::volume_and_kind(&key), keys::parse_number(&key)) {
+            (Some((_, kind::INODE)), Ok(workshop::INO)) => true,
+            (Some((_, kind::INODE)), _) => Inode::decode(&pair.value).is_ok_and(|inode| inode.read_only),
+            (Some((_, kind::QUOTA)), Ok(number)) => Account::of(number).is_some(),
+            _ => false,
+        }
+    };
+    let in_record = |record: &pb::DumpRecord| match &record.record {
+        Some(pb::dump_record::Record::Inode(attr)) => attr.read_only || attr.ino == workshop::INO,
+        Some(pb::dump_record::Record::Quota(quota)) => Account::of(quota.ino).is_some(),
+        _ => false,
+    };
+    op.pairs.iter().any(in_pair) || op.records.iter().any(in_record)
 }
 
 /// The pieces of files that need objects, among the pairs of a backup. They come without checksums.

@@ -2,12 +2,13 @@
 //! dump cannot make them wrong.
 
 use super::chunk::{Chunk, Limit};
+use super::clone::workshop;
 use super::context::{Context, Ruling};
-use super::{home, pieces, quota, slices, trash, volume, xattr};
+use super::{account, home, pieces, quota, slices, trash, volume, xattr};
 use crate::store::inode_record::{Inode, SlicePiece};
-use crate::store::keys::Key;
 use crate::store::records::{Dentry, SliceRefs, Stamp, Symlink, Usage};
 use crate::store::{KvRead, keys, read, txn::Txn};
+use holdfast_proto::account::Account;
 use holdfast_proto::acl::Acl;
 use holdfast_proto::limits::{FILE_BYTES_MAX, SYMLINK_BYTES_MAX, XATTR_VALUE_BYTES_MAX};
 use holdfast_proto::pb::{self, FileKind, dump_record::Record};
@@ -33,13 +34,8 @@ pub fn take_in_all(
         take_in(&mut step, cx, &mut usage, record)?;
     }
     step.put(&key, &usage);
-    let changes = step.into_batch().0;
-    for (key, value) in changes {
-        match value {
-            Some(value) => txn.put_bytes(&Key::from_stored(&key), value),
-            None => txn.delete(&Key::from_stored(&key)),
-        }
-    }
+    let changes = step.into_batch();
+    txn.take_over(changes);
     Ok(())
 }
 
@@ -81,11 +77,12 @@ fn put_inode(txn: &mut Txn<'_>, cx: &Context<'_>, usage: &mut Usage, attr: &pb::
     let is_new = read::inode(txn, cx.volume, ino)?.is_none();
     sound(is_numbered && is_new && kind != FileKind::Unspecified && attr.mode <= 0o7777)?;
     sound(attr.size <= FILE_BYTES_MAX && (ino != ROOT_INO || is_dir))?;
+    sound(if cx.level >= 1 { Account::of(attr.quota).is_none() } else { ino != workshop::INO })?;
     if !trash::is_own(ino) {
         usage.next_ino = usage.next_ino.max(ino + 1);
     }
-    // The root and the trash have no names.
-    let parent = if ino == ROOT_INO || ino == TRASH_INO { ROOT_INO } else { 0 };
+    // The root, the trash and the workshop have no names.
+    let parent = if [ROOT_INO, TRASH_INO, workshop::INO].contains(&ino) { ROOT_INO } else { 0 };
     let inode = Inode {
         ino,
         kind,
@@ -107,6 +104,7 @@ fn put_inode(txn: &mut Txn<'_>, cx: &Context<'_>, usage: &mut Usage, attr: &pb::
         xattrs: 0,
         quota: attr.quota,
         owner: 0,
+        read_only: attr.read_only && cx.level >= 1,
     };
     txn.put(&keys::inode(cx.volume, ino), &inode);
     Ok(())
@@ -157,6 +155,9 @@ fn put_piece(txn: &mut Txn<'_>, cx: &Context<'_>, usage: &mut Usage, found: &pb:
 }
 
 fn put_limits(txn: &mut Txn<'_>, cx: &Context<'_>, found: &pb::Quota) -> Ruling<()> {
+    if cx.level >= 1 && Account::of(found.ino).is_some() {
+        return Ok(account::set_limits(txn, cx.volume, found.ino, found.limits.unwrap_or_default())?);
+    }
     let (dir, limits) = (inode(txn, cx, found.ino)?, found.limits.unwrap_or_default());
     sound(quota::has_own(&dir) && dir.is_dir() && dir.ino != ROOT_INO)?;
     Ok(quota::set_limits(txn, cx.volume, dir.ino, (limits.capacity_bytes, limits.inodes_max))?)

@@ -11,11 +11,14 @@ use holdfast_proto::pb::FailureCode;
 use holdfast_proto::pb::mutation::Op;
 use holdfast_proto::{FsErrno, limits, pb};
 use rules::Rules;
+use watch::Watch;
 
 pub mod access;
+pub mod account;
 mod acl;
 pub mod ahead;
 pub(crate) mod chunk;
+pub mod clone;
 pub mod context;
 mod dedup;
 mod dir;
@@ -34,6 +37,7 @@ pub mod owner;
 mod pieces;
 pub mod problem;
 mod quota;
+mod quota_invariants;
 mod removal;
 pub mod repair;
 pub mod rules;
@@ -44,6 +48,7 @@ pub(crate) mod test_fs;
 pub mod trash;
 mod truncate;
 mod volume;
+mod watch;
 pub(crate) mod xattr;
 
 pub use outcome::{Applied, EVERY_DIR, Effects, Outcome, Verdict};
@@ -94,6 +99,7 @@ fn apply_within(
     let owns = |mutation: &pb::Mutation| matches!(mutation.op, Some(Op::Own(_)));
     let guards = level >= 1 && (entry.mutations.iter().any(owns) || read::owners_count(&txn)? > 0);
     let nobody = pb::Creds::default();
+    let mut watch = Watch::default();
     for mutation in &entry.mutations {
         let creds = mutation.creds.as_ref().unwrap_or(&nobody);
         let effects = Effects::default();
@@ -114,13 +120,14 @@ fn apply_within(
             guards,
             ahead,
         };
-        let verdict = apply_mutation(&mut txn, &mut cx, mutation)?;
+        let verdict = apply_mutation(&mut txn, &mut cx, &mut watch, mutation)?;
         let effects = match verdict {
             Verdict::Reply(_) => Effects { volume: cx.volume, ..cx.effects },
             _ => Effects { volume: cx.volume, owned: cx.effects.owned, ..Effects::default() },
         };
         outcomes.push(Outcome { verdict, effects });
     }
+    watch.end(&mut txn)?;
     Ok(Applied { batch: txn.into_batch(), outcomes })
 }
 
@@ -130,11 +137,16 @@ fn session_of(view: &dyn KvRead, mutation: &pb::Mutation) -> Result<Option<Sessi
         .filter(|session| rules::is_keyless(mutation) || session.key == mutation.key))
 }
 
-fn apply_mutation(txn: &mut Txn<'_>, cx: &mut Context<'_>, mutation: &pb::Mutation) -> Result<Verdict, StoreError> {
+fn apply_mutation(
+    txn: &mut Txn<'_>,
+    cx: &mut Context<'_>,
+    watch: &mut Watch,
+    mutation: &pb::Mutation,
+) -> Result<Verdict, StoreError> {
     let malformed = Ok(Verdict::Failed(pb::FailureCode::Malformed));
-    let Some(op) = &mutation.op else { return malformed };
+    let Some(op) = mutation.op.as_ref().filter(|op| cx.level >= 1 || !needs_level_1(op)) else { return malformed };
     match op_sender(op) {
-        Sender::Anyone | Sender::Admin | Sender::Leader if mutation.session == 0 => return run(txn, cx, op),
+        Sender::Anyone | Sender::Admin | Sender::Leader if mutation.session == 0 => return run(txn, cx, watch, op),
         Sender::Anyone | Sender::Admin | Sender::Leader => return malformed,
         Sender::User if mutation.creds.is_none() => return malformed,
         Sender::User | Sender::Session => {}
@@ -152,7 +164,7 @@ fn apply_mutation(txn: &mut Txn<'_>, cx: &mut Context<'_>, mutation: &pb::Mutati
     }
     cx.volume = session.volume;
     let verdict = match access::check_op(txn, (mutation.session, &session), op) {
-        Ok(()) => run(txn, cx, op)?,
+        Ok(()) => run(txn, cx, watch, op)?,
         Err(Stop::Refused(errno)) => Verdict::Refused(errno),
         Err(Stop::Failed(code)) => return Ok(Verdict::Failed(code)),
         Err(Stop::Store(error)) => return Err(error),
@@ -164,7 +176,13 @@ fn apply_mutation(txn: &mut Txn<'_>, cx: &mut Context<'_>, mutation: &pb::Mutati
     Ok(verdict)
 }
 
-fn run(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op) -> Result<Verdict, StoreError> {
+/// Version 0.1 cannot decode these, and finds a mutation without an operation.
+fn needs_level_1(op: &Op) -> bool {
+    let of_clones = matches!(op, Op::BeginClone(_) | Op::ContinueClone(_) | Op::FinishClone(_) | Op::CancelClone(_));
+    of_clones || matches!(op, Op::RemoveSnapshot(_) | Op::Sweep(_) | Op::CountQuotas(_))
+}
+
+fn run(txn: &mut Txn<'_>, cx: &mut Context<'_>, watch: &mut Watch, op: &Op) -> Result<Verdict, StoreError> {
     if cx.tight && op_impact(op) == Impact::Grows {
         return Ok(Verdict::Refused(FsErrno::NoSpc));
     }
@@ -174,7 +192,7 @@ fn run(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op) -> Result<Verdict, Stor
     if guards {
         txn.begin();
     }
-    let ruling = dispatch(txn, cx, op);
+    let ruling = watch.dispatch(txn, cx, op);
     if guards && matches!(ruling, Ok(_) | Err(Stop::Refused(_))) {
         let owned = owner::in_the_way(txn, cx, op)?;
         if !owned.is_empty() {
@@ -212,6 +230,13 @@ fn dispatch(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op) -> Ruling<Bytes> {
         Op::RemoveXattr(op) => reply(ops::remove_xattr::apply(txn, cx, op)),
         Op::SetQuota(op) => reply(ops::set_quota::apply(txn, cx, op)),
         Op::JoinQuota(op) => reply(ops::join_quota::apply(txn, cx, op)),
+        Op::BeginClone(op) => reply(ops::begin_clone::apply(txn, cx, op)),
+        Op::ContinueClone(op) => reply(ops::continue_clone::apply(txn, cx, op)),
+        Op::FinishClone(op) => reply(ops::finish_clone::apply(txn, cx, op)),
+        Op::CancelClone(op) => reply(ops::cancel_clone::apply(txn, cx, op)),
+        Op::RemoveSnapshot(op) => reply(ops::remove_snapshot::apply(txn, cx, op)),
+        Op::Sweep(op) => reply(ops::sweep::apply(txn, cx, op)),
+        Op::CountQuotas(op) => reply(ops::count_quotas::apply(txn, cx, op)),
         Op::TouchAtimes(op) => reply(ops::touch_atimes::apply(txn, cx, op)),
         Op::SetLock(op) => reply(ops::set_lock::apply(txn, cx, op)),
         Op::CancelLock(op) => reply(ops::cancel_lock::apply(txn, cx, op)),

@@ -10,20 +10,19 @@
 
 use super::context::{Context, Ruling, Stop};
 use super::outcome::{EVERY_DIR, Effects};
-use super::trash;
+use super::{account, trash};
 use crate::store::inode_record::Inode;
 use crate::store::owner_record::{InoRange, Owner, Owners};
 use crate::store::{KvRead, StoreError, keys, read, txn::Txn};
 use bytes::Bytes;
 use holdfast_proto::FsErrno;
 use holdfast_proto::faults::{Bug, planted};
+use holdfast_proto::limits::QUOTAS_TOLD_MAX;
 use holdfast_proto::pb::{self, mutation::Op};
 use holdfast_proto::places::places;
 
 /// Inode numbers that are reserved at once. More than a mount can use while one request is under way.
 const INOS_RESERVED: u64 = 8192;
-/// A mount mostly works in one.
-const QUOTAS_TOLD_MAX: usize = 8;
 
 /// The session that owns a directory.
 pub fn of(view: &dyn KvRead, volume: u32, dir: u64) -> Result<Option<u64>, StoreError> {
@@ -99,7 +98,9 @@ pub(super) fn save(txn: &mut Txn<'_>, cx: &Context<'_>, mut owner: Owner, quotas
     }
     txn.put(&keys::owner(cx.session), &owner);
     let usage = txn.get(&keys::usage(cx.volume))?.unwrap_or_default();
-    let mut allowance = pb::Allowance { inos: owner.reserved(), usage, tight: cx.tight, quotas: Vec::new() };
+    let has_accounts = account::has_quotas(txn, cx.volume, 1)?;
+    let mut allowance =
+        pb::Allowance { inos: owner.reserved(), usage, tight: cx.tight, quotas: Vec::new(), has_accounts };
     for quota in quotas.iter().filter(|quota| **quota != 0).take(QUOTAS_TOLD_MAX) {
         let key = keys::quota(cx.volume, *quota);
         let value = txn.get(&key)?.unwrap_or_default();
@@ -132,14 +133,19 @@ pub(super) fn seize(txn: &mut Txn<'_>, effects: &mut Effects, id: u64) -> Result
     Ok(())
 }
 
+/// The sessions that may own directories of a volume.
+pub(super) fn in_volume(view: &dyn KvRead, volume: u32) -> Result<Vec<u64>, StoreError> {
+    let mut found = Vec::new();
+    for id in read::last_numbers(view, &keys::all_owners())? {
+        found.extend(read::session(view, id)?.filter(|session| session.volume == volume).map(|_| id));
+    }
+    Ok(found)
+}
+
 /// A repair may change any directory, so nobody can go on ahead of the cluster.
 pub(super) fn seize_all(txn: &mut Txn<'_>, effects: &mut Effects, volume: u32) -> Result<(), StoreError> {
-    if read::owners_count(txn)? == 0 {
-        return Ok(());
-    }
-    for session in read::last_numbers(txn, &keys::all_owners())? {
-        let is_here = read::session(txn, session)?.is_some_and(|session| session.volume == volume);
-        if let Some(owner) = read::owner(txn, session)?.filter(|_| is_here) {
+    for session in in_volume(txn, volume)? {
+        if let Some(owner) = read::owner(txn, session)? {
             seize(txn, effects, owner.id)?;
         }
     }

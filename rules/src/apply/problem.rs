@@ -3,6 +3,7 @@
 use crate::store::inode_record::SlicePiece;
 use crate::store::lock_record::Wait;
 use bytes::Bytes;
+use holdfast_proto::account::Account;
 use holdfast_proto::range_lock::Held;
 use std::fmt;
 
@@ -104,7 +105,8 @@ impl fmt::Display for What {
                 write!(f, "usage (bytes, inodes, orphans, deleted, inline) {found:?} and not {wanted:?}")
             }
             What::Quota { ino, found, wanted } => {
-                write!(f, "quota of {ino} counts (bytes, inodes) {found:?} and not {wanted:?}")
+                let whose = Account::of(*ino).map_or_else(|| ino.to_string(), |account| account.to_string());
+                write!(f, "quota of {whose} counts (bytes, inodes) {found:?} and not {wanted:?}")
             }
             What::Target { ino } => write!(f, "a target without its symlink {ino}"),
             What::NoTarget { ino } => write!(f, "symlink {ino} without its target"),

@@ -86,18 +86,39 @@ impl TestFs {
 
     /// One mutation as one log entry, exactly as given.
     pub fn send(&mut self, session: u64, seq: u64, op: Op) -> Verdict {
+        self.apply(session, vec![(0, seq, op)]).pop().expect("one outcome")
+    }
+
+    /// Several mutations as one log entry.
+    pub fn send_all(&mut self, ops: Vec<Op>) -> Vec<Verdict> {
+        let last = |slot| self.store.view(|view| read::slot(view, self.session, slot)).expect("reads");
+        let ops = (1..).zip(ops).map(|(slot, op)| (slot, last(slot).map_or(1, |last| last.seq + 1), op)).collect();
+        self.apply(self.session, ops)
+    }
+
+    /// Does the next step of the leader's chores. False: there is none.
+    pub fn chore(&mut self) -> bool {
+        let due = self.store.view(|view| query::background::chores(view, self.now().into())).expect("reads");
+        !due.is_empty() && !self.apply(0, due.into_iter().map(|op| (0, 0, op)).collect()).is_empty()
+    }
+
+    fn now(&self) -> pb::TimeSpec {
+        pb::TimeSpec { sec: 1_000 + self.later_sec + self.log_index as i64, nsec: 0 }
+    }
+
+    /// Each operation comes with its slot and seq.
+    fn apply(&mut self, session: u64, ops: Vec<(u32, u64, Op)>) -> Vec<Verdict> {
         self.log_index += 1;
         let (creds, key) = (Some(self.creds.clone()), self.key);
-        let mutation = pb::Mutation { session, slot: 0, seq, creds, key, op: Some(op) };
-        let time = Some(pb::TimeSpec { sec: 1_000 + self.later_sec + self.log_index as i64, nsec: 0 });
-        let entry = pb::LogEntry { time, mutations: vec![mutation], tight: self.tight, sets_clock: true };
+        let mutation = |(slot, seq, op)| pb::Mutation { session, slot, seq, creds: creds.clone(), key, op: Some(op) };
+        let mutations = ops.into_iter().map(mutation).collect();
+        let entry = pb::LogEntry { time: Some(self.now()), mutations, tight: self.tight, sets_clock: true };
         let work = Work::of(self.work.0, self.work.1);
-        let mut applied =
+        let applied =
             self.store.view(|view| apply_within(view, self.log_index, &entry, (Rules::TODAY, work))).expect("applies");
         self.store.commit(self.log_index, applied.batch).expect("commits");
-        let outcome = applied.outcomes.pop().expect("one outcome");
-        self.effects = outcome.effects;
-        outcome.verdict
+        self.effects = applied.outcomes.last().expect("an outcome").effects.clone();
+        applied.outcomes.into_iter().map(|outcome| outcome.verdict).collect()
     }
 
     pub fn mutate<O: OpMessage>(&mut self, op: O) -> Answer<O::Reply> {

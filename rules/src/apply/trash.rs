@@ -34,11 +34,16 @@ const HOUR_SEC: i64 = 3600;
 const DAY_SEC: i64 = 24 * HOUR_SEC;
 /// Inode of hour 0, which began with 1970. There are 2^32 hours.
 const HOUR_0_INO: u64 = TRASH_INO + 1;
-const INO_END: u64 = HOUR_0_INO + (1 << 32);
+pub(super) const INO_END: u64 = HOUR_0_INO + (1 << 32);
 
-/// Whether this is the inode of the trash or of one of its hour directories.
+/// Whether this is the inode of the trash, of one of its hour directories, or of the workshop of clones. Users
+/// cannot change these directories, and nothing counts them.
 pub fn is_own(ino: u64) -> bool {
-    (TRASH_INO..INO_END).contains(&ino)
+    (TRASH_INO..=INO_END).contains(&ino)
+}
+
+pub fn is_hour(ino: u64) -> bool {
+    (HOUR_0_INO..INO_END).contains(&ino)
 }
 
 /// Whether this directory was removed by a user and is in the trash.
@@ -79,7 +84,7 @@ pub fn hour_ino(sec: i64) -> u64 {
 
 /// Name of an hour directory. None for any other inode.
 pub fn hour_name(ino: u64) -> Option<String> {
-    let hour = ino.checked_sub(HOUR_0_INO).filter(|_| is_own(ino))?;
+    let hour = ino.checked_sub(HOUR_0_INO).filter(|_| is_hour(ino))?;
     let (year, month, day) = date::civil((hour / 24) as i64);
     Some(format!("{year:04}-{month:02}-{day:02}-{:02}", hour % 24))
 }

@@ -14,7 +14,7 @@ use std::ops::ControlFlow;
 
 /// Only root may see and change these.
 const TRUSTED: &[u8] = b"trusted.";
-const USER: &[u8] = b"user.";
+pub const USER: &[u8] = b"user.";
 const NAMESPACES: [&[u8]; 3] = [USER, TRUSTED, b"security."];
 
 /// ERANGE for a name that is too short or too long. EOPNOTSUPP for an unknown namespace, or for a namespace without a

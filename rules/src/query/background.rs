@@ -1,12 +1,13 @@
 //! What the leader's background tasks ask before they propose or push: live sessions, orphans that a session has not
 //! answered for, and what can be reclaimed.
 
-use crate::apply::{access, orphan};
+use crate::apply::clone::workshop;
+use crate::apply::{access, account, orphan};
 use crate::store::codec::Record;
-use crate::store::records::{Access, Session, VolumeRef};
+use crate::store::records::{Access, Session, Stamp, VolumeRef};
 use crate::store::{KvRead, StoreError, keys, read};
 use holdfast_proto::limits;
-use holdfast_proto::pb::{self, push};
+use holdfast_proto::pb::{self, mutation, push};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
@@ -198,6 +199,27 @@ pub fn pending_work(view: &dyn KvRead, volume: u32) -> Result<Vec<push::Event>, 
     let reclaim = (usage.deleted_slices > 0).then(|| push::Event::Reclaim(pb::ReclaimWork {}));
     let pack = (usage.inline_bytes > limits::INLINE_KEPT_BYTES).then(|| push::Event::Pack(pb::PackWork {}));
     Ok(reclaim.into_iter().chain(pack).collect())
+}
+
+/// The next steps of sweeping and counting, for all volumes.
+///
+/// # Errors
+/// Storage or stored data is damaged: the node must stop.
+pub fn chores(view: &dyn KvRead, now: Stamp) -> Result<Vec<mutation::Op>, StoreError> {
+    let mut due = Vec::new();
+    if read::level(view)? < 1 {
+        return Ok(due);
+    }
+    for volume in volumes(view)?.into_iter().map(|settings| settings.id) {
+        if workshop::needs_sweeping(view, volume, now)? {
+            due.push(mutation::Op::Sweep(pb::SweepOp { volume }));
+        }
+        let numbers = account::counting(view, volume)?;
+        if !numbers.is_empty() {
+            due.push(mutation::Op::CountQuotas(pb::CountQuotasOp { volume, numbers }));
+        }
+    }
+    Ok(due)
 }
 
 fn orphans_in(

@@ -1,6 +1,7 @@
 //! Deleted slices: slices whose objects may be deleted from the object store.
 
 use super::View;
+use crate::apply::clone;
 use crate::apply::context::Ruling;
 use crate::store::codec::Record;
 use crate::store::records::Deleted;
@@ -42,12 +43,12 @@ pub fn answer(view: &View<'_>, query: &pb::DeletedSlicesQuery) -> Ruling<pb::Del
     Ok(reply)
 }
 
-/// The log index of the oldest backup: it needs slices that were deleted after it. u64::MAX if no backup needs any.
+/// The log index of the oldest backup or clone: it needs slices that were deleted after it. u64::MAX if there is none.
 fn needed_after(view: &View<'_>) -> Result<u64, StoreError> {
     let now = read::clock(view.kv)?.sec;
     let backups = read::backups(view.kv, view.volume)?;
     let fresh = backups.filter(|backups| now.saturating_sub(backups.noted.sec) < STALE_S);
-    Ok(fresh.map_or(u64::MAX, |backups| backups.oldest))
+    Ok(fresh.map_or(u64::MAX, |backups| backups.oldest).min(clone::needs_deleted_after(view.kv, view.volume)?))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Quotas: limits and usage of directories with a quota, by inode.
+//! Quotas: limits and usage of directories, users and groups with a quota, by number.
 
 use super::View;
 use crate::apply::context::Ruling;

@@ -46,6 +46,8 @@ pub struct Inode {
     pub quota: u64,
     /// For a directory, the owner that it was given to (apply/owner.rs). 0: none.
     pub owner: u64,
+    /// It is part of a snapshot, and never changes.
+    pub read_only: bool,
 }
 
 impl Inode {
@@ -85,6 +87,7 @@ impl Inode {
             parent: self.parent,
             xattrs: self.xattrs,
             quota: self.quota,
+            read_only: self.read_only,
             // query/holes.rs counts them.
             holes: 0,
         }
@@ -114,6 +117,7 @@ impl Inode {
             xattrs: attr.xattrs,
             quota: attr.quota,
             owner: 0,
+            read_only: attr.read_only,
         })
     }
 
@@ -150,14 +154,17 @@ impl Record for Inode {
             out.u64(field);
         }
         // Written only if they are not 0, so that the record of a plain inode stays as in older versions.
-        if (self.xattrs, self.quota, self.owner) != (0, 0, 0) {
+        if (self.xattrs, self.quota, self.owner) != (0, 0, 0) || self.read_only {
             out.u32(self.xattrs);
         }
-        if (self.quota, self.owner) != (0, 0) {
+        if (self.quota, self.owner) != (0, 0) || self.read_only {
             out.u64(self.quota);
         }
-        if self.owner != 0 {
+        if self.owner != 0 || self.read_only {
             out.u64(self.owner);
+        }
+        if self.read_only {
+            out.u8(1);
         }
     }
 
@@ -183,6 +190,7 @@ impl Record for Inode {
             xattrs: if input.is_empty() { 0 } else { input.u32()? },
             quota: if input.is_empty() { 0 } else { input.u64()? },
             owner: if input.is_empty() { 0 } else { input.u64()? },
+            read_only: !input.is_empty() && input.bool()?,
         })
     }
 }
@@ -355,6 +363,7 @@ mod tests {
             xattrs: 3,
             quota: 0,
             owner: 0,
+            read_only: false,
         }
     }
 
@@ -403,7 +412,7 @@ mod tests {
         round_trip(&SliceRefs(3));
         round_trip(&Repaired(4));
         round_trip(&HomeNames(5));
-        round_trip(&Quota { capacity_bytes: 1, inodes_max: 2, used_bytes: 3, used_inodes: 4 });
+        round_trip(&Quota { capacity_bytes: 1, inodes_max: 2, used_bytes: 3, used_inodes: 4, uncounted: 5 });
         round_trip(&Grant(pb::Grant { client: "c".into(), volume: "v".into(), read_only: true, ..Default::default() }));
         let piece = SlicePiece {
             slice_id: 1,

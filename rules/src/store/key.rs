@@ -5,7 +5,7 @@ use std::ops::Deref;
 
 /// Longest key without a heap allocation. Only keys with long names are longer.
 const SHORT_BYTES: usize = 56;
-/// Longest key: volume, kind, parent, hash and a name of 255 bytes.
+/// Longest key, except for notes of clones: volume, kind, parent, hash and a name of 255 bytes.
 const KEY_BYTES_MAX: usize = 4 + 1 + 8 + 8 + 255;
 
 /// A key, to be built or looked up.

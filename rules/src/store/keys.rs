@@ -43,7 +43,9 @@
 //!   vvvvvvvv 2f | ino u64 | directory u64         HOME          a file's names there, if it has others elsewhere
 //!   vvvvvvvv 30                                   BACKUPS       log indexes with backups, whose objects are kept
 //!   vvvvvvvv 31 | ino u64 | chunk u32 | order u64 INLINE        the SLICE with these numbers has its bytes with it
-//!   vvvvvvvv 32 | ino u64                         QUOTA         limits of a directory, and what is below it
+//!   vvvvvvvv 32 | ino u64                         QUOTA         limits and usage of a directory, user or group
+//!   vvvvvvvv 33                                   CLONES        the clones that are under way
+//!   vvvvvvvv 34 | id u64 | since u64 | note       CLONE_NOTE    note: 00 | key, 01 | task u64, or 02 | ino u64
 //!   vvvvvvvv 54                                   REPAIRED      log index of the last repair; older findings are void
 //! volume ffffffff belongs to the store itself (see sled_image) and is no part of the state.
 //! ```
@@ -52,6 +54,7 @@ pub use super::{key::Key, kind};
 pub use holdfast_proto::SETTLED;
 
 use super::StoreError;
+use super::clone_record::{Job, Note};
 use bytes::Bytes;
 use holdfast_proto::name::cookie;
 
@@ -218,6 +221,31 @@ pub fn quota(volume: u32, ino: u64) -> Key {
 pub fn quotas(volume: u32) -> Key {
     Key::new(volume, kind::QUOTA)
 }
+pub fn clones(volume: u32) -> Key {
+    Key::new(volume, kind::CLONES)
+}
+
+pub fn clone_note(volume: u32, job: &Job, note: Note<'_>) -> Key {
+    match note {
+        Note::Earlier(key) => clone_notes(volume, job).with(&[0]).with(key),
+        Note::Task(number) => clone_notes(volume, job).with(&[1]).with_u64(number),
+        Note::Linked(ino) => clone_notes(volume, job).with(&[2]).with_u64(ino),
+    }
+}
+
+pub fn clone_notes(volume: u32, job: &Job) -> Key {
+    all_clone_notes(volume).with_u64(job.id).with_u64(job.since)
+}
+
+pub fn all_clone_notes(volume: u32) -> Key {
+    Key::new(volume, kind::CLONE_NOTE)
+}
+
+/// All keys of a kind whose first field is this number.
+pub fn numbered(volume: u32, kind: u8, number: u64) -> Key {
+    Key::new(volume, kind).with_u64(number)
+}
+
 pub fn overhang(volume: u32, ino: u64) -> Key {
     overhangs(volume).with_u64(ino)
 }

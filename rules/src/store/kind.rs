@@ -49,6 +49,8 @@ kinds! {
     BACKUPS = 0x30,
     INLINE = 0x31,
     QUOTA = 0x32,
+    CLONES = 0x33,
+    CLONE_NOTE = 0x34,
     REPAIRED = 0x54,
     NODE = 0x50,
     FOUNDING = 0x51,

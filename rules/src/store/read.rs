@@ -1,5 +1,6 @@
 //! Typed reads: one function for each kind of record.
 
+use super::clone_record::{Job, Jobs};
 use super::codec::Record;
 use super::inode_record::{Inode, SlicePiece};
 use super::keys::{self, Key};
@@ -124,6 +125,11 @@ pub fn homes(view: &dyn KvRead, volume: u32, ino: u64, max: usize) -> Result<Vec
 /// The quota of a directory. Without limits and without anything in it if there is none.
 pub fn quota(view: &dyn KvRead, volume: u32, ino: u64) -> Result<Quota, StoreError> {
     Ok(record(view, &keys::quota(volume, ino))?.unwrap_or_default())
+}
+
+/// The clones that are under way, by id.
+pub fn clones(view: &dyn KvRead, volume: u32) -> Result<Vec<Job>, StoreError> {
+    Ok(record::<Jobs>(view, &keys::clones(volume))?.unwrap_or_default().0)
 }
 
 pub fn grant(view: &dyn KvRead, identity: &str, volume: &str) -> Result<Option<pb::Grant>, StoreError> {

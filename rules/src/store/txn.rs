@@ -6,9 +6,11 @@ use super::keys::Key;
 use super::memtable::{Changes, Layered};
 use super::{Batch, KvRead, StoreError, Visit};
 use bytes::Bytes;
+use std::ops::Bound;
 
 pub struct Txn<'a> {
     view: &'a dyn KvRead,
+    base: &'a dyn KvRead,
     changes: Changes,
     writes_count: usize,
     /// None: nothing is noted for a `rollback`.
@@ -25,12 +27,32 @@ struct Undo {
 
 impl<'a> Txn<'a> {
     pub fn new(view: &'a dyn KvRead) -> Txn<'a> {
-        Txn { view, changes: Changes::new(), writes_count: 0, undo: None }
+        Txn { view, base: view, changes: Changes::new(), writes_count: 0, undo: None }
     }
 
     /// A state with these changes on top.
     pub fn of(view: &'a dyn KvRead, changes: Batch) -> Txn<'a> {
         Txn { changes: changes.0, ..Txn::new(view) }
+    }
+
+    /// For writes that may be dropped. `take_over` keeps them.
+    pub fn nested(&self) -> Txn<'_> {
+        Txn { base: self.base, ..Txn::new(self) }
+    }
+
+    pub fn take_over(&mut self, changes: Batch) {
+        changes.0.into_iter().for_each(|(key, value)| self.write(&Key::from_stored(&key), value));
+    }
+
+    /// The state before the log entry.
+    pub fn base(&self) -> &'a dyn KvRead {
+        self.base
+    }
+
+    /// The keys of [start, end) that were written.
+    pub fn changed(&self, start: &[u8], end: &[u8]) -> Vec<Bytes> {
+        let range = (Bound::Included(start), Bound::Excluded(end));
+        self.changes.range::<[u8], _>(range).map(|(key, _)| key.clone()).collect()
     }
 
     pub fn put(&mut self, key: &Key, record: &impl Record) {

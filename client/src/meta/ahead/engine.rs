@@ -11,6 +11,7 @@ use super::queue::Queue;
 use super::room::Room;
 use super::worth::Worth;
 use bytes::Bytes;
+use holdfast_proto::account::Account;
 use holdfast_proto::faults::{Bug, planted};
 use holdfast_proto::lease::covering;
 use holdfast_proto::limits::{REQUEST_BYTES_MAX, STEPS_MAX};
@@ -19,7 +20,7 @@ use holdfast_proto::pb::{self, mutation::Op, query::Ask};
 use holdfast_proto::places::places;
 use holdfast_proto::{FsErrno, ROOT_INO};
 use holdfast_rules::apply::ahead::{self, Rehearsal, Rehearsed};
-use holdfast_rules::apply::{Verdict, trash};
+use holdfast_rules::apply::{Verdict, account, trash};
 use holdfast_rules::query;
 use holdfast_rules::store::codec::Record;
 use holdfast_rules::store::known::Known;
@@ -177,6 +178,7 @@ impl Engine {
         if bytes > STEP_BYTES_MAX
             || !self.is_whole(op, &reply)
             || !matches!(ahead::is_covered(&self.known, self.volume, &done), Ok(true))
+            || !self.charge(&done, now)
         {
             return Tried::Unsure;
         }
@@ -186,6 +188,21 @@ impl Engine {
             self.commit(step, bytes, done, now);
         }
         Tried::Done(reply)
+    }
+
+    /// Counts an operation in the quotas of users and groups. False: one of them may have little room.
+    fn charge(&mut self, done: &Rehearsed, now: Instant) -> bool {
+        if !self.room.has_accounts {
+            return true;
+        }
+        let Ok(all) = account::growth(&done.batch, |ino| Ok(self.known.inode(ino)), |_, _| Ok(true)) else {
+            return false;
+        };
+        let mut is_ample = true;
+        for (number, growth) in all.into_iter().filter(|(_, growth)| growth.needs_room()) {
+            is_ample &= self.room.charge(number, growth, now);
+        }
+        is_ample
     }
 
     /// Whether an operation on a range has done all of it. The cluster decides how a long one is parted.
@@ -367,10 +384,16 @@ impl Engine {
         let Some(rehearsal) = &mut self.rehearsal else { return };
         rehearsal.owner.learn(&allowance.inos);
         self.room.told(allowance.tight, &allowance.usage, now);
+        self.room.has_accounts = allowance.has_accounts;
         self.known.put(&keys::usage(self.volume), allowance.usage);
         for pb::StatePair { key, value } in allowance.quotas {
             let key = keys::in_volume(self.volume, &key);
-            self.room.told_quota(keys::parse_number(&key).unwrap_or_default(), &value);
+            let number = keys::parse_number(&key).unwrap_or_default();
+            if Account::of(number).is_some() {
+                self.room.told_account(number, &value);
+                continue;
+            }
+            self.room.told_quota(number, &value);
             self.known.put(&key, value);
         }
         while let Some(quota) = self.room.forget_one_of_many() {

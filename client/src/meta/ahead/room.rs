@@ -2,10 +2,12 @@
 //! grows. What it has answered is never refused. So close to a limit the cluster decides, and while its last word is
 //! old.
 
+use holdfast_proto::limits::QUOTAS_TOLD_MAX;
+use holdfast_rules::apply::account::Growth;
 use holdfast_rules::store::codec::Record;
 use holdfast_rules::store::quota_record::Quota;
 use holdfast_rules::store::records::Usage;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
 /// So much must be left: more than all mounts can use until they hear of each other, and a tenth of the limit.
@@ -14,6 +16,8 @@ const INODES_MIN: u64 = 16_384;
 const LEFT_PARTS: u64 = 10;
 /// Quotas in which a mount works ahead at the same time.
 const QUOTAS_MAX: usize = 8;
+/// The same for users and groups.
+const ACCOUNTS_MAX: usize = QUOTAS_TOLD_MAX - QUOTAS_MAX;
 /// What the cluster has told is used for so long, where there are limits.
 const FRESH: Duration = Duration::from_secs(1);
 
@@ -30,6 +34,10 @@ enum Left {
 pub struct Room {
     /// By quota. 0 is the volume.
     left: HashMap<u64, Left>,
+    /// Some user or group has a quota.
+    pub has_accounts: bool,
+    /// Quotas of users and groups, with what this mount has added since. None: the cluster is asked for it.
+    accounts: BTreeMap<u64, Option<Quota>>,
     is_tight: bool,
     told: Option<Instant>,
 }
@@ -60,9 +68,30 @@ impl Room {
         self.left.insert(number, left(bytes, inodes));
     }
 
+    /// The record is empty if the user or group has no quota.
+    pub fn told_account(&mut self, number: u64, quota: &[u8]) {
+        self.accounts.entry(number).and_modify(|known| *known = Some(Quota::decode(quota).unwrap_or_default()));
+    }
+
+    /// Counts what an operation adds for a user or group. False: the cluster must decide.
+    pub fn charge(&mut self, number: u64, growth: Growth, now: Instant) -> bool {
+        if self.accounts.len() >= ACCOUNTS_MAX && !self.accounts.contains_key(&number) {
+            self.accounts.clear();
+        }
+        let is_old = self.is_old(now);
+        let Some(quota) = self.accounts.entry(number).or_default() else {
+            // So the cluster is asked at once.
+            self.told = None;
+            return false;
+        };
+        *quota = growth.added_to(*quota);
+        let left = left((quota.used_bytes, quota.capacity_bytes), (quota.used_inodes, quota.inodes_max));
+        !is_old && quota.uncounted == 0 && left != Left::Little
+    }
+
     /// The quotas that count what this mount does.
     pub fn quotas(&self) -> Vec<u64> {
-        self.left.keys().copied().filter(|quota| *quota != 0).collect()
+        self.left.keys().copied().filter(|quota| *quota != 0).chain(self.accounts.keys().copied()).collect()
     }
 
     /// The cluster tells few quotas at once. Forgets one if there are more.
@@ -73,7 +102,7 @@ impl Room {
     }
 
     fn has_limits(&self) -> bool {
-        self.left.values().any(|left| *left != Left::All)
+        self.has_accounts || self.left.values().any(|left| *left != Left::All)
     }
 
     /// Whether the cluster should be asked again how much is left.

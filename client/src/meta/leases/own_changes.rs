@@ -193,12 +193,15 @@ impl State {
             Op::Create(pb::CreateOp { parent, name, .. })
             | Op::Mkdir(pb::MkdirOp { parent, name, .. })
             | Op::Mknod(pb::MknodOp { parent, name, .. })
+            | Op::FinishClone(pb::FinishCloneOp { parent, name, .. })
             | Op::Symlink(pb::SymlinkOp { parent, name, .. }) => {
                 self.forget_name(*parent, name);
                 names.push((*parent, name.clone(), To::Made));
                 vec![*parent]
             }
-            Op::Unlink(pb::UnlinkOp { parent, name }) | Op::Rmdir(pb::RmdirOp { parent, name }) => {
+            Op::Unlink(pb::UnlinkOp { parent, name })
+            | Op::Rmdir(pb::RmdirOp { parent, name })
+            | Op::RemoveSnapshot(pb::RemoveSnapshotOp { parent, name }) => {
                 removes = true;
                 names.push((*parent, name.clone(), To::Ino(0)));
                 self.removed(&[(*parent, name)])
@@ -229,7 +232,9 @@ impl State {
             Op::SetLock(_) | Op::CancelLock(_) | Op::DropLocks(_) | Op::ReturnLocks(_) => return None,
             Op::Hold(_) | Op::Release(_) | Op::PurgeSlices(_) | Op::Pack(_) => return None,
             Op::OpenSession(_) | Op::CloseSession(_) | Op::FormatVolume(_) | Op::ConfigVolume(_) => return None,
+            Op::BeginClone(_) | Op::ContinueClone(_) | Op::CancelClone(_) => return None,
             // A mount does not send these.
+            Op::Sweep(_) | Op::CountQuotas(_) => return None,
             Op::Reclaim(_) | Op::ExpireSessions(_) | Op::Repair(_) | Op::EmptyTrash(_) => return None,
             Op::Found(_) | Op::AddNode(_) | Op::RemoveNode(_) | Op::JoinNode(_) | Op::AdmitNode(_) => return None,
             Op::RaiseLevel(_) | Op::GrantAccess(_) | Op::RevokeAccess(_) | Op::EnforceAccess(_) => return None,

@@ -2,6 +2,7 @@
 //! `ClientError`. Types of the kernel and of fuser stay in `fuse`.
 
 pub mod access;
+mod clone;
 pub mod copy_file_range;
 mod create;
 mod fallocate;

@@ -48,6 +48,9 @@ impl<M: MetaApi> Vfs<M> {
                 Err(error) => return Err(error),
             },
         };
+        if access.writes && attr.read_only {
+            return Err(FsErrno::ROFs.into());
+        }
         let opened = self.opened(&attr, access, false);
         opening.keep();
         Ok(opened)
@@ -63,7 +66,7 @@ impl<M: MetaApi> Vfs<M> {
         // The kernel does not ask for pages that it has, so the open counts as the read.
         let is_read = due && keep_cache && !access.keeps_atime && self.note_read(&shown);
         let new_pages = self.inodes.new_pages((!keep_cache).then_some(attr.data_version));
-        let handle = FileHandle::new(file, access, is_new, due, new_pages);
+        let handle = FileHandle::new(file, (attr.uid, attr.gid), access, is_new, due, new_pages);
         let bypasses_pages = handle.bypasses_pages;
         Opened { fh: self.handles.insert_file(handle), keep_cache, bypasses_pages, is_read }
     }

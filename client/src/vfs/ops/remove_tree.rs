@@ -60,7 +60,7 @@ impl<M: MetaApi> Vfs<M> {
     /// ENOENT. EACCES, EPERM: something in it is not the caller's.
     pub async fn remove_tree(&self, caller: Caller, parent: u64, name: Bytes) -> Result<Removed, ClientError> {
         let call = &Call { began: Instant::now(), count: AtomicU64::new(0) };
-        self.check(&caller, parent, W_OK | X_OK).await?;
+        self.check(&caller, &self.fresh_attr(&caller, parent).await?, W_OK | X_OK).await?;
         let top = self.lookup(caller, parent, name.clone()).await?;
         if top.kind() != FileKind::Directory {
             self.unlink(caller, parent, name).await?;
@@ -68,7 +68,7 @@ impl<M: MetaApi> Vfs<M> {
         }
         let mut levels = vec![vec![Dir { parent, name: name.clone(), ino: top.ino }]];
         while let Some(level) = levels.last().filter(|level| !level.is_empty()).cloned() {
-            let emptied = stream::iter(level).map(|dir| self.remove_files(caller, dir.ino, call));
+            let emptied = stream::iter(level).map(|dir| self.remove_files(caller, dir, call));
             let below: Vec<Vec<Dir>> = emptied.buffer_unordered(DIRS_MAX).try_collect().await?;
             let below = below.into_iter().flatten();
             levels.push(below.take(FOUND_MAX.saturating_sub(levels.iter().map(Vec::len).sum())).collect());
@@ -79,20 +79,24 @@ impl<M: MetaApi> Vfs<M> {
             let removed: Vec<bool> = removals.buffer_unordered(NAMES_MAX).try_collect().await?;
             is_done = removed.iter().all(|is_gone| *is_gone);
         }
-        if is_done && let Some(kernel) = self.kernel() {
-            // It did not hear of the removals.
-            kernel.drop_name(parent, &name);
+        if is_done {
+            self.tell_kernel_of(parent, &name).await;
         }
         Ok(Removed { count: call.count.load(Relaxed), is_done })
     }
 
-    /// Removes what is in a directory, without its directories, and returns those.
-    async fn remove_files(&self, caller: Caller, ino: u64, call: &Call) -> Result<Vec<Dir>, ClientError> {
-        let (mut after, mut dirs) = (0, Vec::new());
+    /// Removes what is in a directory, without its directories, and returns those. A snapshot goes as a whole.
+    async fn remove_files(&self, caller: Caller, dir: Dir, call: &Call) -> Result<Vec<Dir>, ClientError> {
+        let (Dir { parent, name, ino }, mut after, mut dirs) = (dir, 0, Vec::new());
         if call.is_over() {
             return Ok(dirs);
         }
-        self.check(&caller, ino, R_OK | W_OK | X_OK).await?;
+        let attr = self.fresh_attr(&caller, ino).await?;
+        if attr.read_only {
+            self.writable()?;
+            return self.remove_name(&caller, pb::RemoveSnapshotOp { parent, name }).await.map(|()| dirs);
+        }
+        self.check(&caller, &attr, R_OK | W_OK | X_OK).await?;
         loop {
             let ask = pb::ReaddirQuery { ino, after, bytes_max: PAGE_BYTES, with_attrs: false };
             let page = match self.meta.query(&caller.creds(), ask).await {
@@ -131,9 +135,8 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// The kernel does not see these operations, so it has checked nothing.
-    async fn check(&self, caller: &Caller, ino: u64, wanted: u32) -> Result<(), ClientError> {
-        let attr = self.fresh_attr(caller, ino).await?;
-        if self.allows(caller, &attr, wanted).await? { Ok(()) } else { Err(FsErrno::Access.into()) }
+    async fn check(&self, caller: &Caller, attr: &pb::Attr, wanted: u32) -> Result<(), ClientError> {
+        if self.allows(caller, attr, wanted).await? { Ok(()) } else { Err(FsErrno::Access.into()) }
     }
 }
 

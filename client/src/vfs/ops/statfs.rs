@@ -45,7 +45,8 @@ mod tests {
 
     #[test]
     fn usage_is_counted_against_the_limit() {
-        let reply = StatfsReply { capacity_bytes: 40960, used_bytes: 4096, inodes_max: 10, used_inodes: 3 };
+        let reply =
+            StatfsReply { capacity_bytes: 40960, used_bytes: 4096, inodes_max: 10, used_inodes: 3, size_max: None };
         assert_eq!(usage(&reply), FsUsage { blocks: 10, blocks_free: 9, inodes: 10, inodes_free: 7 });
     }
 

@@ -1,15 +1,22 @@
 //! Purge slices: forgets deleted slices whose objects are gone from the object store.
+//! Slices that a clone may need stay on the list.
 
+use crate::apply::clone;
 use crate::apply::context::{Context, Ruling};
+use crate::store::codec::Record;
+use crate::store::records::Deleted;
 use crate::store::{KvRead, keys, read, txn::Txn};
 use holdfast_proto::pb;
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::PurgeSlicesOp) -> Ruling<pb::Empty> {
     let mut usage = read::usage(txn, cx.volume)?;
     let before = usage.deleted_slices;
+    let needed_after = clone::needs_deleted_after(txn, cx.volume)?;
     for &slice_id in &op.slice_ids {
         let key = keys::deleted(cx.volume, slice_id);
-        if txn.get(&key)?.is_some() {
+        if let Some(deleted) = txn.get(&key)?
+            && Deleted::decode(&deleted)?.index <= needed_after
+        {
             txn.delete(&key);
             usage.deleted_slices = usage.deleted_slices.saturating_sub(1);
         }

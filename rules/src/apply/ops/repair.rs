@@ -2,7 +2,7 @@
 //! changed since.
 
 use crate::apply::context::{Context, Ruling, Stop};
-use crate::apply::{EVERY_DIR, owner, quota};
+use crate::apply::{EVERY_DIR, clone, owner, quota};
 use crate::store::keys::{self, DentryKey, Key, kind};
 use crate::store::records::{Repaired, Usage};
 use crate::store::{KvRead, StoreError, read, txn::Txn};
@@ -38,6 +38,8 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RepairOp) -> Ruli
     }
     if reply.done.contains(&true) || reply.usage_done {
         owner::seize_all(txn, &mut cx.effects, op.volume)?;
+        // Their moments have the damage.
+        clone::end(txn, op.volume, |_| true)?;
     }
     txn.put(&keys::repaired(op.volume), &Repaired(cx.log_index));
     Ok(reply)

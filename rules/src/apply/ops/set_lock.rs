@@ -26,7 +26,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::SetLockOp) -> Rul
         LockKind::Flock => Range::ALL,
         LockKind::Range => lock::range(op.range.as_ref())?,
     };
-    let inode = inode::load(txn, cx, op.ino)?;
+    let inode = inode::load_to_read(txn, cx, op.ino)?;
     if !inode.is_regular() {
         return Err(FsErrno::Inval.into());
     }

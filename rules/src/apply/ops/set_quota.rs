@@ -1,13 +1,19 @@
 //! Set quota: limits what may be below a directory. What is there already joins the quota later (join_quota).
+//! The quota of a user or group begins to count here, and the leader goes on (count_quotas).
 
 use crate::apply::context::{Context, Ruling};
-use crate::apply::{dir, inode, quota, trash};
+use crate::apply::{account, dir, inode, quota, trash};
 use crate::store::{read, txn::Txn};
+use holdfast_proto::account::Account;
+use holdfast_proto::limits::ACCOUNTS_MAX;
 use holdfast_proto::{FsErrno, ROOT_INO, pb};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::SetQuotaOp) -> Ruling<pb::Empty> {
     if !cx.is_root() {
         return Err(FsErrno::Perm.into());
+    }
+    if cx.level >= 1 && Account::of(op.ino).is_some() {
+        return of_account(txn, cx, op);
     }
     let mut dir = dir::load(txn, cx, op.ino)?;
     if dir.ino == ROOT_INO || trash::is_own(dir.ino) {
@@ -29,5 +35,16 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::SetQuotaOp) -> Ru
         None => {}
     }
     inode::save(txn, cx, &dir);
+    Ok(pb::Empty {})
+}
+
+/// ENOSPC if too many accounts have a quota.
+fn of_account(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::SetQuotaOp) -> Ruling<pb::Empty> {
+    let is_new = op.limits.is_some() && account::quota(txn, cx.volume, op.ino)?.is_none();
+    if is_new && account::has_quotas(txn, cx.volume, ACCOUNTS_MAX)? {
+        return Err(FsErrno::NoSpc.into());
+    }
+    account::set_limits(txn, cx.volume, op.ino, op.limits.unwrap_or_default())?;
+    account::count_more(txn, cx, &[op.ino])?;
     Ok(pb::Empty {})
 }

@@ -19,7 +19,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::TouchAtimesOp) ->
         // A ctime in the future comes from a clock that was wrong. It does not prove that the change came after the
         // read.
         let changed_later = inode.ctime > read_at && inode.ctime <= cx.now;
-        if inode.atime < read_at && !changed_later {
+        if inode.atime < read_at && !changed_later && !inode.read_only {
             inode.atime = read_at;
             inode::save(txn, cx, &inode);
         }

@@ -217,6 +217,7 @@ fn fresh(txn: &Txn<'_>, scope: &Scope, ino: u64, kind: FileKind) -> Result<Inode
         xattrs: marks.iter().fold(0, |marks, name| marks | holdfast_proto::xattr::marks_of(name)),
         quota: 0,
         owner: 0,
+        read_only: false,
     })
 }
 
