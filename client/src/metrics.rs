@@ -23,6 +23,9 @@ pub const SETTLED_BYTES: &str = "holdfast_mount_settled_bytes_total";
 pub const UNSENT_COUNT: &str = "holdfast_mount_unsent_operations";
 pub const UNSENT_SECONDS: &str = "holdfast_mount_unsent_seconds";
 pub const LOSSES: &str = "holdfast_mount_losses_total";
+/// With `--stage-size`: what the store does not have yet.
+pub const STAGED_BLOCKS: &str = "holdfast_mount_staged_blocks";
+pub const STAGED_BYTES: &str = "holdfast_mount_staged_bytes";
 pub const BUILD_INFO: &str = "holdfast_mount_build_info";
 
 static RECORDER: OnceLock<PrometheusHandle> = OnceLock::new();
@@ -49,6 +52,8 @@ fn describe() {
     describe_gauge!(BUILD_INFO, "Always 1; the labels have the version, the volume and the directory of this mount");
     describe_gauge!(UNSENT_COUNT, "With writeback: operations that the metadata cluster does not have yet");
     describe_gauge!(UNSENT_SECONDS, Unit::Seconds, "With writeback: age of the oldest of these operations");
+    describe_gauge!(STAGED_BLOCKS, "Blocks that wait on this machine's disk for their upload");
+    describe_gauge!(STAGED_BYTES, Unit::Bytes, "Size of these blocks");
     describe_counter!(LOSSES, "With writeback: how often operations were lost that programs took for done");
     describe_histogram!(
         REQUEST_SECONDS,
@@ -71,7 +76,7 @@ fn describe() {
         SETTLED_BYTES,
         "Bytes that this mount has packed or compacted: small data in new, larger objects"
     );
-    describe_counter!(CACHE_MISSES, "Blocks read from the object store");
+    describe_counter!(CACHE_MISSES, "Blocks read from the cache on disk or from the object store");
 }
 
 /// Records how long one operation took.
@@ -88,6 +93,12 @@ pub fn moved(op: &'static str, bytes: usize) {
 pub fn unsent(count: usize, age: Duration) {
     metrics::gauge!(UNSENT_COUNT).set(count as f64);
     metrics::gauge!(UNSENT_SECONDS).set(age.as_secs_f64());
+}
+
+/// How many blocks and bytes wait on the disk for their upload.
+pub fn staged((blocks, bytes): (usize, u64)) {
+    metrics::gauge!(STAGED_BLOCKS).set(blocks as f64);
+    metrics::gauge!(STAGED_BYTES).set(bytes as f64);
 }
 
 /// Counts one failure: FAILURES, OBJECT_FAILURES or LOSSES.

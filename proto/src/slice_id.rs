@@ -14,6 +14,14 @@ pub fn is_encoded(slice_id: u64) -> bool {
     session(slice_id) != 0 && slice_id & ENCODED != 0
 }
 
+/// In the counter of a slice whose blocks may reach the store after its commit (client/src/object/disk_stage.rs).
+pub const STAGED: u64 = 1 << 30;
+
+/// Whether a missing block of a slice may still be on the disk of its writer.
+pub fn may_be_staged(slice_id: u64) -> bool {
+    session(slice_id) != 0 && slice_id & STAGED != 0
+}
+
 pub fn session(slice_id: u64) -> u64 {
     slice_id >> 32
 }

@@ -63,7 +63,7 @@ fn files_of_the_cache_on_disk() {
     let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a directory of its own");
     let (path, layout) = (dir.path().join("entry"), Layout::of(NAME).expect("it exists"));
     let encode = |body: &Body| {
-        entry::write_whole(&mut File::create(&path).expect("makes"), layout, body).expect("writes");
+        entry::write_whole(&File::create(&path).expect("makes"), layout, body, false).expect("writes");
         fs::read(&path).expect("reads")
     };
     let valid = |random: &mut StdRng| encode(&sums::seal(block(random)).0);

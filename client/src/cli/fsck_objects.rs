@@ -12,6 +12,7 @@
 //! fsck.
 
 use super::volume::{Listing, REQUESTS_MAX, Volume, bar, object_error};
+use crate::data::blocks::why_missing;
 use crate::error::ClientError;
 use crate::meta::{MetaApi, own_creds};
 use crate::object::keys::{BlockName, slice_blocks};
@@ -156,7 +157,7 @@ impl<'a> ObjectCheck<'a> {
     async fn head(&self, block: BlockName) -> Result<Option<String>, ClientError> {
         match self.volume.store.head(&block.key()).await {
             Ok(size) => Ok(wrong_size(block, size)),
-            Err(ObjectError::NotFound(_)) => Ok(Some(MISSING.to_owned())),
+            Err(ObjectError::NotFound(_)) => Ok(Some(why_missing(block.slice_id).to_owned())),
             Err(error) => Err(object_error(error)),
         }
     }
@@ -172,7 +173,7 @@ impl<'a> ObjectCheck<'a> {
     async fn read_once(&self, job: &Job) -> Result<Option<String>, ClientError> {
         let bytes = match self.volume.store.get(&job.block.key()).await {
             Ok(bytes) => bytes,
-            Err(ObjectError::NotFound(_)) => return Ok(Some(MISSING.to_owned())),
+            Err(ObjectError::NotFound(_)) => return Ok(Some(why_missing(job.block.slice_id).to_owned())),
             Err(error) => return Err(object_error(error)),
         };
         let garbled = || {
@@ -195,8 +196,6 @@ impl<'a> ObjectCheck<'a> {
         }
     }
 }
-
-const MISSING: &str = "it is missing";
 
 fn wrong_size(block: BlockName, size: u64) -> Option<String> {
     (!sums::is_size(block.len, size)).then(|| format!("it has {size} bytes instead of {}", block.len))

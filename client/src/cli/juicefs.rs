@@ -4,6 +4,7 @@
 use super::juicefs_tree::{Attr, Begun, Dir, DumpedAcl, Place, Quota, Slice, Tree};
 use super::load_sink::{Head, Sink};
 use crate::error::ClientError;
+use crate::object::{cipher, juicefs_key};
 use crate::object::formats::{self, Formats};
 use holdfast_proto::limits::{INLINE_BYTES_MAX, TRASH_DAYS_MAX};
 use holdfast_proto::xattr::{ACL_ACCESS, ACL_DEFAULT};
@@ -26,6 +27,7 @@ pub struct Setting {
     shards: u32,
     hash_prefix: bool,
     encrypt_key: String,
+    encrypt_algo: String,
     capacity: u64,
     inodes: u64,
     trash_days: u32,
@@ -75,14 +77,18 @@ impl Setting {
                 Err(_) => return cannot(&format!("compressed ({})", self.compression)),
             },
         };
-        if !self.encrypt_key.is_empty() {
-            return cannot("encrypted");
+        let (mut storage, juicefs_sealed) = (pb::Storage::default(), !self.encrypt_key.is_empty());
+        if juicefs_sealed {
+            let name = if self.encrypt_algo.is_empty() { juicefs_key::DEFAULT_ALGORITHM } else { &self.encrypt_algo };
+            if juicefs_key::algorithm(name).is_none() {
+                return cannot(&format!("encrypted ({name})"));
+            }
+            storage.options.insert(cipher::JUICEFS_CIPHER.to_owned(), name.to_owned());
         }
         if self.shards > 1 {
             return cannot("spread over several buckets (--shards)");
         }
-        let mut storage = pb::Storage::default();
-        Formats { codec: None, juicefs_codec, juicefs_hashed: self.hash_prefix }.set(&mut storage);
+        Formats { codec: None, juicefs_codec, juicefs_hashed: self.hash_prefix, juicefs_sealed }.set(&mut storage);
         Ok(Head {
             prefix: format!("{}/", self.name),
             block_size: self.block_size.saturating_mul(1024),
@@ -333,7 +339,7 @@ mod tests {
         let tree = r#"{"attr": {"inode": 1, "type": "directory"}}"#;
         let refused = |setting: &str| read_all(setting, tree).expect_err("refused");
         assert!(refused(r#"{"Name": "j", "Compression": "brotli"}"#).contains("compressed (brotli)"));
-        assert!(refused(r#"{"Name": "j", "EncryptKey": "x"}"#).contains("encrypted"));
+        assert!(refused(r#"{"Name": "j", "EncryptKey": "x", "EncryptAlgo": "sm4gcm"}"#).contains("(sm4gcm)"));
         assert!(refused(r#"{"Name": "j", "Shards": 2}"#).contains("--shards"));
         assert!(read_all("[]", tree).is_err() && read_all(SETTING, r#"{"entries": {}}"#).is_err());
     }

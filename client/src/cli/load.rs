@@ -3,6 +3,7 @@
 use super::cluster_members::{self, confirmed};
 use super::format::{self, Place};
 use super::load_sink::{Head, Item, Sink};
+use super::load_keys::KeyFlags;
 use super::objects_exist::Search;
 use super::volume::{Listing, object_error, spinner};
 use super::{ClusterFlags, TlsFlags, block_on, load_input, print_line, same_objects};
@@ -31,6 +32,10 @@ To move a volume of JuiceFS, unmount it everywhere with `juicefs umount --flush`
 The bucket is that of the dumped volume. No data is copied: the new volume reads the old objects, and deletes them when
 their files are removed. So do not use the old volume any more. `holdfast gc` finds objects that no file needs. Notes
 say what is different in the new volume.
+
+If JuiceFS has encrypted the volume, the new one is encrypted too, and its mounts need only the new key:
+  holdfast cert sealing-key >myjfs.key
+  JFS_RSA_PASSPHRASE=... holdfast load myjfs myjfs.json ... --encrypt-rsa-key private.pem --encrypt-key myjfs.key
 
 To undo this before anything was written, run `holdfast destroy myjfs --keep-objects`.
 
@@ -61,6 +66,8 @@ pub struct Args {
     tls: TlsFlags,
     #[command(flatten)]
     place: Place,
+    #[command(flatten)]
+    keys: KeyFlags,
     /// Load the volume even if files lack objects; `holdfast fsck` names them
     #[arg(long)]
     incomplete: bool,
@@ -85,7 +92,8 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         let meta = MetaClient::connect(config.clone()).await?;
         format::refuse_existing(&meta, name).await?;
         let Some(Item::Head(head)) = items.recv().await else { return Err(ended(reader)) };
-        let settings = settings(name, storage, &head);
+        let mut settings = settings(name, storage, &head);
+        args.keys.add_to(settings.storage.get_or_insert_default())?;
         format::prove(&settings).await?;
         same_objects::refuse(&meta, &settings, OTHER_VOLUME).await?;
         if !args.yes && !confirmed("is the dumped volume out of use, on all machines?")? {
@@ -93,7 +101,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         }
         let mut upkeep = Upkeep { config, volume: 0, patience: PATIENCE };
         upkeep.remove_volume(name, &Bytes::new()).await?;
-        let mut loading = Loading::start(&upkeep, &settings, head.next_session, args.incomplete).await?;
+        let mut loading = Loading::start(&upkeep, &settings, head.next_session, args).await?;
         loading.take(&mut items).await?;
         if loading.search.found.incomplete > 0 && !args.incomplete {
             upkeep.remove_volume(name, &Bytes::new()).await?;
@@ -133,15 +141,17 @@ impl Loading<'_> {
         upkeep: &'a Upkeep,
         settings: &pb::VolumeSettings,
         next_session: u64,
-        incomplete: bool,
+        args: &Args,
     ) -> Result<Loading<'a>, ClientError> {
         let store = object::open(&settings.storage.clone().unwrap_or_default(), &volume_prefix(settings))?;
         let waiting = spinner("listing objects");
-        let listing = Listing::new(store.list(BLOCKS_PREFIX).await.map_err(object_error)?);
+        let listed = store.list(BLOCKS_PREFIX).await.map_err(object_error)?;
         waiting.finish_and_clear();
+        args.keys.prove(&*store, &listed).await?;
+        let listing = Listing::new(listed);
         let mut op = pb::RestoreVolumeOp { settings: Some(settings.clone().into()), ..Default::default() };
         op.next_session = (next_session + LATER_SESSIONS).min(u32::MAX.into());
-        let is_empty = listing.blocks.is_empty() && !incomplete;
+        let is_empty = listing.blocks.is_empty() && !args.incomplete;
         let search = Search::new(listing, settings.block_size);
         Ok(Loading { upkeep, op, search, is_empty, notes: Vec::new() })
     }

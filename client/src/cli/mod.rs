@@ -42,6 +42,7 @@ mod juicefs_records;
 mod juicefs_tree;
 pub mod load;
 pub mod load_input;
+mod load_keys;
 mod load_pieces;
 pub mod load_sink;
 pub mod logging;

@@ -11,16 +11,15 @@ use crate::cli::mount_plan::Plan;
 use crate::cli::mount_reload::Reload;
 use crate::cli::stop::Stop;
 use crate::cli::{logging, mount_guard, mount_join, mount_metrics, mount_table};
-use crate::data::Data;
-use crate::data::stage::Stage;
+use crate::data::{Data, DataConfig};
+use crate::cli::mount_cache::Disks;
 use crate::error::ClientError;
 use crate::fuse::drive::Runtimes;
 use crate::fuse::mount::{self, MountConfig, Mounted};
 use crate::fuse::options::MountOptions;
-use crate::meta::MetaApi;
+use crate::meta::{MetaApi, MetaClient};
 use crate::metrics;
-use crate::object::cipher;
-use crate::object::{self, ObjectStore};
+use crate::object::{self, cipher};
 use crate::vfs::{Caller, Vfs, VfsConfig, atimes, pushes};
 use bytes::Bytes;
 use holdfast_daemon::core_dump;
@@ -69,7 +68,7 @@ fn serve(plan: &Plan) -> Result<(), ClientError> {
     // Requests of processes that are gone may still wait. They must not delay the end.
     data.shutdown_background();
     meta.shutdown_background();
-    if clean { Ok(()) } else { Err(ClientError::Failed("data was lost at the unmount: see the log".into())) }
+    if clean { Ok(()) } else { Err(ClientError::Failed("data was lost at the unmount, or is still staged: see the log".into())) }
 }
 
 fn runtime(name: &'static str, threads_count: usize) -> Result<Runtime, ClientError> {
@@ -98,22 +97,14 @@ async fn serve_until_ended(
         // Nothing is mounted yet.
         _ = stop.told() => return Ok(true),
     };
-    let prefix = object::keys::volume_prefix(&settings);
-    plan.args.encrypt_key.iter().for_each(|file| cipher::use_key(file));
-    let store = object::open(&settings.storage.clone().unwrap_or_default(), &prefix)?;
     plan.args.rates.apply(&settings);
     tokio::spawn(plan.args.rates.clone().watch(meta.clone(), plan.volume.clone()));
-    let config = plan.data_config(&settings)?;
-    let store: Arc<dyn ObjectStore> = match meta.uploads() {
-        Some(uploads) => Stage::new(store, uploads, config.uploads_max),
-        None => store,
-    };
-    let data = Data::new(meta.clone(), plan.args.cache.before(store, &settings, config.cipher.clone()), config);
+    let read_only = plan.options.read_only || session.read_only;
+    let (data, disks) = start_data(plan, &meta, &settings, read_only).await?;
     let root = match &plan.args.subdir {
         Some(path) => find_subdir(&*meta, &session, path).await?,
         None => session.root,
     };
-    let read_only = plan.options.read_only || session.read_only;
     let config = VfsConfig {
         root,
         read_only,
@@ -137,12 +128,23 @@ async fn serve_until_ended(
     wait_for_end(&mut mounted, &mut stop).await;
     atimes.abort();
     let clean = vfs.shutdown().await;
+    // The session lives on, so that `holdfast status` shows this machine for as long as it has staged data.
+    let clean = disks.finish().await && clean;
     pushes.abort();
     if let Err(error) = meta.close_session().await {
         tracing::warn!(%error, "cannot close the session: it ends when its lease expires");
     }
     tracing::info!(dir = %plan.dir.display(), clean, "unmounted");
     Ok(clean)
+}
+
+async fn start_data(plan: &Plan, meta: &Arc<MetaClient>, settings: &pb::VolumeSettings, read_only: bool) -> Result<(Arc<Data<MetaClient>>, Disks), ClientError> {
+    plan.args.encrypt_key.iter().for_each(|file| cipher::use_key(file));
+    let store = object::open(&settings.storage.clone().unwrap_or_default(), &object::keys::volume_prefix(settings))?;
+    let config = plan.data_config(settings)?;
+    let disks = plan.args.cache.start(&store, settings, &config, read_only).await;
+    let store = disks.before(store, meta.uploads(), &config);
+    Ok((Data::new(meta.clone(), store, DataConfig { stage: disks.stage.clone(), ..config }), disks))
 }
 
 fn mount_config(plan: &Plan, read_only: bool) -> MountConfig {

@@ -1,10 +1,14 @@
-//! The cache of a mount: its options, and the object store behind it.
+//! The disks of a mount: the options of its cache and its stage, and the object store behind them.
 
 use crate::cli::{show, size};
+use crate::data::DataConfig;
+use crate::data::stage::Stage;
+use crate::meta::ahead::uploads::Uploads;
 use crate::object::ObjectStore;
 use crate::object::cached::CachedStore;
-use crate::object::cipher::Cipher;
 use crate::object::disk_cache::{DiskCache, DiskConfig};
+use crate::object::disk_stage::{DiskStage, StageConfig};
+use holdfast_daemon::units;
 use holdfast_proto::pb;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -25,9 +29,52 @@ pub struct CacheFlags {
     /// Share of the cache's disk that stays free [default: 0.1]
     #[arg(long, value_name = "RATIO", value_parser = ratio)]
     pub free_space_ratio: Option<f64>,
-    /// Keep only what was read in parts in the cache on disk, for a disk that is slower than the network
+    /// Keep only small blocks and what was read in parts on disk, for a disk that is slower than the network
     #[arg(long)]
     pub cache_partial_only: bool,
+    /// With --writeback: so much new data may wait in --cache-dir for its upload. Until then only this disk has it
+    #[arg(long, value_name = "SIZE", value_parser = size::parse)]
+    pub stage_size: Option<u64>,
+    /// How long a read waits for data that another mount has staged [default: 10m]
+    #[arg(long, value_name = "SECONDS", value_parser = units::seconds)]
+    pub stage_wait: Option<f64>,
+}
+
+/// What a mount keeps on local disks.
+#[derive(Default)]
+pub struct Disks {
+    cache: Option<Arc<DiskCache>>,
+    pub stage: Option<Arc<DiskStage>>,
+}
+
+impl Disks {
+    /// The store as the data path sees it: cache on disk, stage in memory, stage on disk, store.
+    pub fn before(&self, mut store: Arc<dyn ObjectStore>, uploads: Option<Uploads>, config: &DataConfig) -> Arc<dyn ObjectStore> {
+        if let Some(stage) = &self.stage {
+            store = stage.clone();
+        }
+        if let Some(uploads) = uploads {
+            store = Stage::new(store, uploads, config.uploads_max);
+        }
+        match &self.cache {
+            Some(cache) => CachedStore::new(store, cache.clone(), config.cipher.clone()),
+            None => store,
+        }
+    }
+
+    /// Finishes their work at the unmount. False: the store lacks staged blocks.
+    pub async fn finish(&self) -> bool {
+        if let Some(stage) = &self.stage
+            && let Err(error) = stage.drain(None).await
+        {
+            tracing::error!(%error, "the stage is not uploaded: mount the volume again with the same --cache-dir");
+            return false;
+        }
+        if let Some(cache) = &self.cache {
+            cache.settle().await;
+        }
+        true
+    }
 }
 
 impl CacheFlags {
@@ -36,15 +83,10 @@ impl CacheFlags {
         self.cache_size.filter(|_| self.cache_dir.is_empty())
     }
 
-    /// The store behind a cache on disk, if there is one.
-    pub fn before(
-        &self,
-        store: Arc<dyn ObjectStore>,
-        settings: &pb::VolumeSettings,
-        cipher: Option<Arc<Cipher>>,
-    ) -> Arc<dyn ObjectStore> {
+    /// Also a mount without a stage uploads what earlier mounts have staged, unless it is read-only.
+    pub async fn start(&self, store: &Arc<dyn ObjectStore>, settings: &pb::VolumeSettings, data: &DataConfig, read_only: bool) -> Disks {
         if self.cache_dir.is_empty() {
-            return store;
+            return Disks::default();
         }
         let config = DiskConfig {
             dirs: self.cache_dir.clone(),
@@ -53,7 +95,20 @@ impl CacheFlags {
             only_parts: self.cache_partial_only,
         };
         // The directory of another volume cannot be taken for that of this one.
-        CachedStore::new(store, DiskCache::start(&config, &show::hex(&settings.uuid)), cipher)
+        let volume = show::hex(&settings.uuid);
+        let (cache, bytes_max) = (DiskCache::start(&config, &volume), self.stage_size.unwrap_or_default());
+        let dirs = self.cache_dir.iter().map(|dir| dir.join(format!("{volume}.stage")));
+        let stage = StageConfig {
+            dirs: dirs.filter(|dir| !read_only && (bytes_max > 0 || dir.exists())).collect(),
+            bytes_max,
+            // Less than the cache leaves, so the cache makes room for the stage.
+            free_ratio: config.free_ratio / 2.0,
+            uploads_max: data.uploads_max,
+            cipher: data.cipher.clone(),
+            cache: cache.clone(),
+        };
+        let stage = if stage.dirs.is_empty() { None } else { Some(DiskStage::start(store.clone(), stage).await) };
+        Disks { cache: Some(cache), stage }
     }
 }
 

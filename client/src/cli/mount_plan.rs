@@ -38,6 +38,9 @@ impl Plan {
         if args.writeback && options.waits() {
             return Err(ClientError::Usage("writeback contradicts the mount options sync and dirsync".into()));
         }
+        if args.cache.stage_size > Some(0) && (!args.writeback || args.cache.cache_dir.is_empty()) {
+            return Err(ClientError::Usage("--stage-size needs --writeback and --cache-dir".into()));
+        }
         let (meta, dir) = match &args.places[..] {
             [dir] => (None, dir),
             [meta, dir, ..] => (Some(meta.to_string_lossy().into_owned()), dir),
@@ -61,7 +64,8 @@ impl Plan {
     }
 
     pub fn data_config(&self, settings: &pb::VolumeSettings) -> Result<DataConfig, ClientError> {
-        for (name, size) in [("cache-size", self.args.cache.cache_size), ("buffer-size", self.args.buffer_size)] {
+        let Args { cache, buffer_size, .. } = &self.args;
+        for (name, size) in [("cache-size", cache.cache_size), ("stage-size", cache.stage_size), ("buffer-size", *buffer_size)] {
             if let Some(bytes @ 1..=0xF_FFFF) = size {
                 tracing::warn!("{name}={bytes} is a number of bytes: write {bytes}MiB if you mean that");
             }
@@ -71,6 +75,7 @@ impl Plan {
             buffer_bytes_max: self.args.buffer_size.map_or(default.buffer_bytes_max, |size| size as usize),
             cache_bytes_max: self.args.cache.memory().unwrap_or(default.cache_bytes_max),
             uploads_max: self.args.max_uploads.unwrap_or(default.uploads_max).max(1),
+            stage_wait: seconds("stage-wait", cache.stage_wait.or(Some(default.stage_wait.as_secs_f64())))?,
             settle_eagerly: self.args.settle_eagerly,
             ..default
         })

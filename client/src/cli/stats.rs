@@ -5,7 +5,7 @@ use crate::error::ClientError;
 use crate::fuse::control;
 use crate::metrics::{
     CACHE_HITS, CACHE_MISSES, DISK_HITS, DISK_MISSES, FAILURES, LOSSES, META_SECONDS, OBJECT_BYTES, OBJECT_FAILURES,
-    OBJECT_SECONDS, REQUEST_SECONDS, UNSENT_COUNT, UNSENT_SECONDS,
+    OBJECT_SECONDS, REQUEST_SECONDS, STAGED_BLOCKS, STAGED_BYTES, UNSENT_COUNT, UNSENT_SECONDS,
 };
 use holdfast_daemon::units;
 use serde_json::{Map, Value, json};
@@ -41,6 +41,8 @@ pub struct Args {
 /// Metrics with a latency, and their names in the output.
 const TIMED: [(&str, &str); 3] =
     [("requests", REQUEST_SECONDS), ("metadata", META_SECONDS), ("objects", OBJECT_SECONDS)];
+
+const GAUGES: [&str; 4] = [UNSENT_COUNT, UNSENT_SECONDS, STAGED_BLOCKS, STAGED_BYTES];
 
 /// # Errors
 /// The directory is not on a mount, or the interval is invalid.
@@ -97,7 +99,7 @@ impl Totals {
         let grown = |((name, op), value): (&(String, String), &f64)| {
             // What waits is told as it is now.
             let earlier =
-                if [UNSENT_COUNT, UNSENT_SECONDS].contains(&&name[..]) { 0.0 } else { before.value(name, op) };
+                if GAUGES.contains(&&name[..]) { 0.0 } else { before.value(name, op) };
             ((name.clone(), op.clone()), value - earlier)
         };
         Totals(self.0.iter().map(grown).collect())
@@ -137,6 +139,7 @@ impl Totals {
             "losses": plain(LOSSES),
         });
         report.insert("unsent".into(), unsent);
+        report.insert("staged".into(), json!({"blocks": plain(STAGED_BLOCKS), "bytes": plain(STAGED_BYTES)}));
         Value::Object(report)
     }
 
@@ -165,6 +168,10 @@ impl Totals {
         let (unsent, age) = (self.value(UNSENT_COUNT, ""), self.value(UNSENT_SECONDS, ""));
         if unsent > 0.0 {
             report += &format!("{unsent:.0} operations are not sent to the cluster yet, the oldest for {age:.1} s\n");
+        }
+        let (blocks, bytes) = (self.value(STAGED_BLOCKS, ""), size::show(self.value(STAGED_BYTES, "") as u64));
+        if blocks > 0.0 {
+            report += &format!("{bytes} in {blocks:.0} blocks wait on this machine's disk for their upload\n");
         }
         report
     }

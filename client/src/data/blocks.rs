@@ -14,6 +14,14 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+/// What is wrong with a block that may still come.
+pub const NOT_UPLOADED: &str = "it is missing, and may still be on the disk of the mount that wrote it (--stage-size)";
+
+/// What is wrong with a block of this slice that the store does not have.
+pub fn why_missing(slice_id: u64) -> &'static str {
+    if holdfast_proto::slice_id::may_be_staged(slice_id) { NOT_UPLOADED } else { "it is missing" }
+}
+
 type Fetch = Shared<BoxFuture<'static, Result<Bytes, ClientError>>>;
 
 pub struct Blocks {
@@ -76,6 +84,7 @@ impl Blocks {
         let key = keys::block_key(block.id.slice_id, block.id.index, block.len);
         let mut wrong = match self.check(block, self.store.get(&key).await)? {
             Ok(bytes) => return Ok(bytes),
+            Err(wrong) if wrong == NOT_UPLOADED => return Err(ClientError::Damaged(format!("block {key}: {wrong}"))),
             Err(wrong) => wrong,
         };
         tracing::warn!(key, wrong, "a block came damaged from the object store, reading it again");
@@ -90,7 +99,7 @@ impl Blocks {
     fn check(&self, block: Block, read: Result<Bytes, ObjectError>) -> Result<Result<Bytes, String>, ClientError> {
         let bytes = match read {
             Ok(bytes) => bytes,
-            Err(ObjectError::NotFound(_)) => return Ok(Err("it is missing".into())),
+            Err(ObjectError::NotFound(_)) => return Ok(Err(why_missing(block.id.slice_id).into())),
             Err(error) => return Err(ClientError::Object(error.to_string())),
         };
         if !sums::is_size(block.len, bytes.len() as u64) {

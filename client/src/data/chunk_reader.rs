@@ -1,5 +1,6 @@
 //! Reads a range of a file: committed slices, with the dirty data of this mount over them.
 
+use super::blocks::NOT_UPLOADED;
 use super::inode::{Inode, State};
 use super::layout::range_of;
 use super::read_plan::{Piece, SliceMap, Source, overlay};
@@ -12,11 +13,15 @@ use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::pb;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 /// The server may add the slices of this many further bytes, if they are few.
 const AHEAD_BYTES: u64 = 4 * CHUNK_BYTES as u64;
 /// Attempts to get a list of slices that no commit of this mount overtakes.
 const LIST_ATTEMPTS_MAX: u32 = 100;
+/// Pauses between two looks for a block that another mount has staged.
+const STAGE_PAUSE_MIN: Duration = Duration::from_millis(20);
+const STAGE_PAUSE_MAX: Duration = Duration::from_secs(2);
 
 static ZEROS: [u8; 1 << 20] = [0; 1 << 20];
 
@@ -39,7 +44,7 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// Others may have overwritten a range and deleted its blocks since the list of slices was fetched. So a missing
-    /// block is damage only if the newest list names it.
+    /// block is damage only if the newest list names it, and its writer has had the time to upload it.
     async fn read_again(
         &self,
         inode: &Arc<Inode>,
@@ -47,15 +52,21 @@ impl<M: MetaApi> Data<M> {
         len: u32,
         reason: String,
     ) -> Result<Vec<Bytes>, ClientError> {
-        tracing::warn!(
-            ino = inode.ino,
-            offset,
-            reason,
-            "a block is damaged or gone, asking metadata for the newest list"
-        );
-        inode.state.lock().forget_slices();
-        let (plan, _) = self.plan(inode, offset, u64::from(len)).await?;
-        let result = self.gather(plan, false).await;
+        if !reason.ends_with(NOT_UPLOADED) {
+            let ino = inode.ino;
+            tracing::warn!(ino, offset, reason, "a block is damaged or gone, asking metadata for the newest list");
+        }
+        let began = Instant::now();
+        let result = loop {
+            inode.state.lock().forget_slices();
+            let (plan, _) = self.plan(inode, offset, u64::from(len)).await?;
+            match self.gather(plan, false).await {
+                Err(ClientError::Damaged(why)) if why.ends_with(NOT_UPLOADED) && began.elapsed() < self.config.stage_wait => {
+                    tokio::time::sleep((began.elapsed() / 4).clamp(STAGE_PAUSE_MIN, STAGE_PAUSE_MAX)).await;
+                }
+                result => break result,
+            }
+        };
         if let Err(error) = &result {
             tracing::error!(ino = inode.ino, offset, %error, "cannot read");
         }

@@ -399,6 +399,11 @@ impl Dirty {
         self.slices.iter_mut().skip(first).take_while(move |slice| slice.place().slice_id == id.slice_id)
     }
 
+    /// The first byte in the file of the slices in an upload. None: they were dropped.
+    pub fn start_of(&mut self, job: &UploadJob) -> Option<u64> {
+        self.owners(job.seq, job.id).map(|slice| slice.start()).min()
+    }
+
     /// A block is durable. False: its slices were dropped meanwhile.
     pub fn stored(&mut self, seq: u64, id: BlockId, len: u32, crc32c: u32) -> bool {
         let mut is_wanted = false;

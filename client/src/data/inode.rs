@@ -72,6 +72,8 @@ pub struct State {
     /// The next compaction of a file in use waits for so many.
     pub compact_after: u32,
     pub compacting: bool,
+    /// Blocks went to the stage on disk.
+    pub has_staged: bool,
 }
 
 /// Data that was dropped before its commit. Each handle gets the error once, as with Linux's errseq_t.
@@ -131,6 +133,7 @@ impl State {
             committed_at: None,
             compact_after: 0,
             compacting: false,
+has_staged: false,
         }
     }
 

@@ -2,7 +2,8 @@
 //! them. docs/data_path.md explains the whole path.
 //!
 //! Invariants:
-//! - A slice is committed only after all its blocks are durable, or together with its bytes.
+//! - A slice is committed only after all its blocks are durable, or together with its bytes. They are durable in the
+//!   store, or with `--stage-size` on a local disk (staged.rs).
 //! - Slices of one inode are committed in the order in which they were begun.
 //! - A block leaves this module only with the checksum that metadata has.
 //! - Dirty data is dropped only with an error to every handle of the file.
@@ -11,8 +12,7 @@ use crate::cache::mem::MemCache;
 use crate::error::ClientError;
 use crate::meta::MetaApi;
 use crate::object::ObjectStore;
-use crate::object::cipher::{Cipher, Kept};
-use crate::object::formats;
+use crate::object::cipher::Kept;
 use blocks::Blocks;
 use buffer_pool::BufferPool;
 use bytes::Bytes;
@@ -26,10 +26,11 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tokio::sync::Semaphore;
 
 pub use inode::Times;
+pub use config::{DataConfig, Tuning};
 pub use near::Near;
 pub use shown::Shown;
 
@@ -39,6 +40,7 @@ mod chunk_reader;
 mod chunk_writer;
 mod commit;
 pub mod compact;
+mod config;
 mod effort;
 mod inode;
 mod layout;
@@ -52,6 +54,7 @@ mod reclaim;
 mod repack;
 mod shown;
 pub mod stage;
+mod staged;
 mod times;
 mod upload;
 mod write_time;
@@ -60,76 +63,6 @@ mod write_time;
 mod fault_test;
 #[cfg(test)]
 mod model_test;
-
-/// Bounds of the data path.
-#[derive(Clone, Debug)]
-pub struct DataConfig {
-    /// The volume's block size, bytes.
-    pub block_bytes: u32,
-    /// Bound for written data that is not uploaded yet, bytes.
-    pub buffer_bytes_max: usize,
-    /// Bound for the block cache, bytes.
-    pub cache_bytes_max: u64,
-    /// Parallel uploads.
-    pub uploads_max: usize,
-    /// A flush of up to so many bytes is committed inline, without an object. 0: none.
-    pub inline_max: u32,
-    /// New objects have a header (object/frames.rs).
-    pub has_frames: bool,
-    /// Encrypts inline data.
-    pub cipher: Option<Arc<Cipher>>,
-    /// For tests: packs and compacts after each commit, and as much as possible.
-    pub settle_eagerly: bool,
-}
-
-impl DataConfig {
-    /// For the files of a volume.
-    ///
-    /// # Errors
-    /// The volume is encrypted, and its key is missing.
-    pub fn of(settings: &pb::VolumeSettings) -> Result<DataConfig, ClientError> {
-        let storage = settings.storage.clone().unwrap_or_default();
-        Ok(DataConfig {
-            block_bytes: settings.block_size,
-            inline_max: settings.inline_max,
-            has_frames: formats::has_frames(&storage),
-            cipher: Cipher::of(&storage)?,
-            ..DataConfig::default()
-        })
-    }
-}
-
-impl Default for DataConfig {
-    fn default() -> Self {
-        DataConfig {
-            block_bytes: holdfast_proto::limits::BLOCK_BYTES_DEFAULT,
-            buffer_bytes_max: 256 << 20,
-            cache_bytes_max: 512 << 20,
-            uploads_max: 16,
-            inline_max: 0,
-            has_frames: false,
-            cipher: None,
-            settle_eagerly: false,
-        }
-    }
-}
-
-/// Bounds that users do not set.
-#[derive(Clone, Debug)]
-pub struct Tuning {
-    /// Uncommitted slices of one inode. A write beyond it flushes first. Background commits begin at a quarter of it.
-    pub slices_max: usize,
-    /// How long a write waits for memory while the store accepts nothing.
-    pub memory_wait_max: Duration,
-    /// Age at which dirty data is flushed in the background.
-    pub dirty_max: Duration,
-}
-
-impl Default for Tuning {
-    fn default() -> Self {
-        Tuning { slices_max: 1024, memory_wait_max: Duration::from_secs(60), dirty_max: Duration::from_secs(5) }
-    }
-}
 
 /// What ends with `Data::settle`. Whatever an end has reported, the next fsync reports it again: the end may be that of
 /// another process after a fork(2), and few programs check what an unlock returns.

@@ -31,7 +31,8 @@ impl<M: MetaApi> Data<M> {
             let key = keys::block_key(block.id.slice_id, block.id.index, block.len);
             let end = offset + len as u32;
             let parts = offset / PART_BYTES * PART_BYTES..end.next_multiple_of(PART_BYTES).min(block.len);
-            let on_disk = self.blocks.store.is_near(&key, u64::from(parts.start)..u64::from(parts.end));
+            let (store, asked, range) = (self.blocks.store.clone(), key.clone(), parts.start.into()..parts.end.into());
+            let on_disk = tokio::task::spawn_blocking(move || store.is_near(&asked, range)).await.unwrap_or_default();
             found.total += len;
             found.near += if on_disk || self.parts.has(block, &parts) { len } else { 0 };
             if evicts {

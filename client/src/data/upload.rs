@@ -18,8 +18,8 @@ use std::time::{Duration, Instant};
 
 /// How often a writer that waits for memory checks that an upload is running.
 const RELIEF_PAUSE: Duration = Duration::from_millis(100);
-/// Slice ids of one mount. Some are left for writes that are running when this is reached.
-const SLICE_COUNTER_MAX: u64 = slice_id::ENCODED - (1 << 20);
+/// Slice ids that are left for writes that are running when a mount has used up the others.
+const SLICE_IDS_SPARE: u64 = 1 << 20;
 
 /// Delay of `Bug::LateUpload`.
 const LATE: Duration = Duration::from_millis(300);
@@ -49,7 +49,8 @@ impl<M: MetaApi> Data<M> {
     ) -> Result<(), ClientError> {
         let end = offset.checked_add(data.len() as u64).filter(|end| *end <= FILE_BYTES_MAX);
         end.ok_or(ClientError::Refused(FsErrno::FBig))?;
-        if self.slice_next.load(Relaxed) > SLICE_COUNTER_MAX {
+        let ids = if self.open_stage().is_some() { slice_id::STAGED } else { slice_id::ENCODED };
+        if self.slice_next.load(Relaxed) > ids - SLICE_IDS_SPARE {
             return Err(ClientError::Unavailable("this mount has used up its slice ids: mount again".into()));
         }
         for part in layout::split(offset, data.len(), self.part_max) {
@@ -71,7 +72,8 @@ impl<M: MetaApi> Data<M> {
     /// A new slice id. It contains the session, so it is unique in the cluster.
     pub(super) fn slice_id(&self, session: u64) -> u64 {
         let format = if self.config.has_frames { slice_id::ENCODED } else { 0 };
-        slice_id::new(session, self.slice_next.fetch_add(1, Relaxed) | format)
+        let staged = if self.open_stage().is_some() { slice_id::STAGED } else { 0 };
+        slice_id::new(session, self.slice_next.fetch_add(1, Relaxed) | format | staged)
     }
 
     /// Commits the many small slices of random writes before they become too many.
@@ -153,7 +155,9 @@ impl<M: MetaApi> Data<M> {
             tokio::time::sleep(LATE).await;
         }
         crash_point(Point::UploadBegin);
-        match self.blocks.store.put_body(&key, body).await {
+        let is_staged = self.stage(inode, &job, &body).await;
+        let stored = if is_staged { Ok(()) } else { self.blocks.store.put_body(&key, body).await };
+        match stored {
             Ok(()) => {
                 crash_point(Point::UploadDone);
                 self.blocks.cache.insert(job.id, job.bytes.clone());

@@ -1,6 +1,6 @@
 //! CachedStore: an object store behind a cache on local disks.
 
-use super::cipher::{Cipher, Kept};
+use super::cipher::{self, Cipher, Kept};
 use super::disk_cache::DiskCache;
 use crate::object::keys::BlockName;
 use crate::object::{Body, ObjectError, ObjectStore};
@@ -37,11 +37,7 @@ impl CachedStore {
     }
 
     fn keep(&self, name: BlockName, body: Body) {
-        let body = match &self.cipher {
-            Some(_) => self.veil(name, 0, [&body.bytes[..], &body.tail].concat().into()).into(),
-            None => body,
-        };
-        self.disk.put(name, body);
+        self.disk.put(name, cipher::for_disk(&self.cipher, name, body));
     }
 }
 

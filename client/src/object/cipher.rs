@@ -8,8 +8,10 @@
 //!   AES-256 in counter mode, at the place that the bytes have in their slice. A slice has the same bytes there for
 //!   ever.
 
+use super::aligned::AlignedBuf;
+use super::juicefs_key::JuicefsKey;
 use super::keys::BlockName;
-use super::{base64, formats};
+use super::{Body, base64, formats};
 use crate::error::ClientError;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::cipher::{AES_256, EncryptingKey, EncryptionContext, UnboundCipherKey};
@@ -28,6 +30,11 @@ pub const KEY_VARIABLE: &str = "HOLDFAST_ENCRYPT_KEY";
 pub const DATA_KEY: &str = "data_key";
 /// Context in which it is encrypted. Copies of a volume have the same.
 const CONTEXT: &str = "data key of a holdfast volume";
+/// Options of a volume that JuiceFS has encrypted: the name of its algorithm, and its RSA key under the data key.
+pub const JUICEFS_CIPHER: &str = "juicefs_cipher";
+pub const JUICEFS_KEY: &str = "juicefs_key";
+/// The RSA key is encrypted like an object with this name, which no block has.
+const NO_BLOCK: BlockName = BlockName { slice_id: 0, index: 0, len: 0 };
 /// What the command line names instead.
 static KEY_FILE: OnceLock<PathBuf> = OnceLock::new();
 const KEY_BYTES: usize = 32;
@@ -46,6 +53,7 @@ pub struct Cipher {
     objects: Prk,
     inline: EncryptingKey,
     cache: EncryptingKey,
+    juicefs: Option<JuicefsKey>,
 }
 
 // Written by hand, so that no key is ever logged.
@@ -110,6 +118,31 @@ pub fn is_encrypted(storage: &pb::Storage) -> bool {
     storage.options.contains_key(DATA_KEY)
 }
 
+pub fn lacks_juicefs_key(storage: &pb::Storage) -> bool {
+    storage.options.contains_key(JUICEFS_CIPHER) && !storage.options.contains_key(JUICEFS_KEY)
+}
+
+/// Adds the RSA key of JuiceFS to an encrypted storage.
+///
+/// # Errors
+/// The key of the users is missing, or the RSA key is unusable.
+pub fn keep_juicefs_key(storage: &mut pb::Storage, pkcs8: &[u8]) -> Result<(), ClientError> {
+    let salt = fresh_salt();
+    let mut sealed = [&salt, pkcs8].concat();
+    let key = Cipher::of(storage)?.and_then(|cipher| cipher.object_key(&salt, NO_BLOCK));
+    let done = key.and_then(|key| key.seal(0, &mut sealed, SALT_BYTES));
+    done.ok_or_else(|| ClientError::Failed("cannot encrypt the RSA key".to_owned()))?;
+    storage.options.insert(JUICEFS_KEY.to_owned(), base64::encode(&sealed));
+    Cipher::of(storage).map(drop)
+}
+
+/// A whole object as local disks have it, or the other way round.
+pub fn for_disk(cipher: &Option<Arc<Cipher>>, name: BlockName, body: Body) -> Body {
+    let Some(cipher) = cipher else { return body };
+    let veil = |offset: usize, bytes| cipher.veil(Kept::Cache, (name.slice_id, name.index), offset as u64, bytes);
+    Body { bytes: veil(0, &body.bytes), tail: veil(body.bytes.len(), &body.tail) }
+}
+
 impl Cipher {
     /// That of a volume, with the key of the users. None: the volume is not encrypted.
     ///
@@ -126,7 +159,23 @@ impl Cipher {
         let key = base64::decode(text).and_then(|sealed| keys.open(CONTEXT, &sealed));
         let key =
             key.ok_or_else(|| ClientError::Usage(format!("{} does not have the key of this volume", path.display())))?;
-        Ok(Some(Arc::new(Cipher::new(&key)?)))
+        let mut cipher = Cipher::new(&key)?;
+        if let Some((text, algorithm)) = storage.options.get(JUICEFS_KEY).zip(storage.options.get(JUICEFS_CIPHER)) {
+            let unusable = || ClientError::Usage("the key of JuiceFS is no RSA key of 2048 to 8192 bits".to_owned());
+            cipher.juicefs = Some(cipher.juicefs_key(text, algorithm).ok_or_else(unusable)?);
+        }
+        Ok(Some(Arc::new(cipher)))
+    }
+
+    fn juicefs_key(&self, text: &str, algorithm: &str) -> Option<JuicefsKey> {
+        let kept = base64::decode(text)?;
+        let (salt, sealed) = kept.split_first_chunk()?;
+        JuicefsKey::new(&self.object_key(salt, NO_BLOCK)?.open(0, sealed)?, algorithm)
+    }
+
+    /// None: the object is damaged.
+    pub fn open_juicefs(&self, object: &[u8]) -> Option<Vec<u8>> {
+        self.juicefs.as_ref()?.open(object)
     }
 
     pub fn new(key: &[u8]) -> Result<Cipher, ClientError> {
@@ -138,7 +187,7 @@ impl Cipher {
             EncryptingKey::ctr(UnboundCipherKey::new(&AES_256, &key)?)
         };
         let (inline, cache) = (stream(b"inline").map_err(failed)?, stream(b"cache").map_err(failed)?);
-        Ok(Cipher { objects: root, inline, cache })
+        Ok(Cipher { objects: root, inline, cache, juicefs: None })
     }
 
     pub fn object_key(&self, salt: &[u8; SALT_BYTES], name: BlockName) -> Option<ObjectKey> {
@@ -156,16 +205,12 @@ impl Cipher {
         place[..8].copy_from_slice(&slice_id.to_be_bytes());
         place[8..12].copy_from_slice(&index.to_be_bytes());
         place[12..].copy_from_slice(&(first as u32).to_be_bytes());
-        let mut veiled = Vec::with_capacity(skip + bytes.len());
-        veiled.resize(skip, 0);
-        veiled.extend_from_slice(bytes);
+        let mut veiled = AlignedBuf::with_capacity(skip + bytes.len());
+        veiled.extend(&[0; AES_BLOCK][..skip], 0);
+        veiled.extend(bytes, 0);
         // Counter mode takes every length. What could not be encrypted would not decrypt to itself, and is noticed.
-        let done = key.less_safe_encrypt(&mut veiled, EncryptionContext::Iv128(FixedLength::from(place)));
-        if done.is_err() {
-            veiled.clear();
-        }
-        let skip = skip.min(veiled.len());
-        Bytes::from(veiled).slice(skip..)
+        let done = key.less_safe_encrypt(veiled.as_mut_slice(), EncryptionContext::Iv128(FixedLength::from(place)));
+        if done.is_ok() { veiled.freeze().slice(skip..) } else { Bytes::new() }
     }
 }
 
@@ -176,10 +221,11 @@ impl ObjectKey {
         Nonce::assume_unique_for_key(nonce)
     }
 
-    /// Encrypts a part of the object. Each number is used once.
-    pub fn seal(&self, number: u32, mut bytes: Vec<u8>) -> Option<Vec<u8>> {
-        self.0.seal_in_place_append_tag(ObjectKey::nonce(number), Aad::empty(), &mut bytes).ok()?;
-        Some(bytes)
+    /// Encrypts the end of a buffer, from this offset on, and appends the tag. Each number is used once.
+    pub fn seal(&self, number: u32, bytes: &mut Vec<u8>, from: usize) -> Option<()> {
+        let tag = self.0.seal_in_place_separate_tag(ObjectKey::nonce(number), Aad::empty(), &mut bytes[from..]).ok()?;
+        bytes.extend_from_slice(tag.as_ref());
+        Some(())
     }
 
     /// None: it was changed.
@@ -233,7 +279,8 @@ mod tests {
     fn an_object_opens_with_its_own_key_only() {
         let (cipher, name) = (Cipher::new(&[7; 32]).expect("a cipher"), BlockName { slice_id: 5, index: 0, len: 9 });
         let key = cipher.object_key(&[1; SALT_BYTES], name).expect("a key");
-        let sealed = key.seal(3, b"secret".to_vec()).expect("seals");
+        let mut sealed = b"secret".to_vec();
+        key.seal(3, &mut sealed, 0).expect("seals");
         assert_eq!(sealed.len(), 6 + TAG_BYTES);
         assert_eq!(key.open(3, &sealed).as_deref(), Some(&b"secret"[..]));
         assert_eq!(key.open(4, &sealed), None);

@@ -7,9 +7,10 @@
 pub mod entry;
 mod eviction;
 mod shelf;
+pub mod space;
 
 use crate::metrics::{DISK_HITS, DISK_MISSES};
-use crate::object::Body;
+use crate::object::{Body, sums};
 use crate::object::keys::BlockName;
 use bytes::Bytes;
 use entry::{Layout, Slots};
@@ -29,6 +30,8 @@ const QUEUE_BYTES_MAX: usize = 64 << 20;
 const QUEUE_JOBS_MAX: usize = 4096;
 /// The cache is not looked through more often than this.
 const PAUSE: Duration = Duration::from_secs(1);
+/// How long an unmount waits for the disks.
+const SETTLES_WITHIN: Duration = Duration::from_secs(2);
 /// How often it is counted. Other mounts write as well.
 const COUNTS_EVERY: Duration = Duration::from_secs(600);
 
@@ -39,7 +42,7 @@ pub struct DiskConfig {
     pub bytes_max: u64,
     /// Share of each disk that stays free.
     pub free_ratio: f64,
-    /// Keeps only what was read in parts.
+    /// Keeps only small blocks, and what was read in parts.
     pub only_parts: bool,
 }
 
@@ -90,7 +93,8 @@ impl DiskCache {
     }
 
     pub fn put(&self, name: BlockName, body: Body) {
-        if !self.only_parts {
+        // Small blocks are never read in parts.
+        if !self.only_parts || name.len < sums::BLOCK_BYTES_MIN {
             self.disk(name).inspect(|disk| disk.push(body.len(), Job::Whole(name, body)));
         }
     }
@@ -104,6 +108,14 @@ impl DiskCache {
 
     pub fn remove(&self, name: BlockName) {
         self.disk(name).inspect(|disk| disk.push(0, Job::Remove(name)));
+    }
+
+    /// Waits for the writes that are queued, unless a disk is slow.
+    pub async fn settle(&self) {
+        let began = Instant::now();
+        while self.disks.iter().any(|disk| disk.queued_bytes.load(Relaxed) > 0) && began.elapsed() < SETTLES_WITHIN {
+            tokio::time::sleep(SETTLES_WITHIN / 200).await;
+        }
     }
 
     pub fn has(&self, name: BlockName, range: &Range<u64>) -> bool {
@@ -204,7 +216,7 @@ impl Writer {
             Some((_, counted)) if counted.elapsed() < PAUSE => false,
             Some((bytes, counted)) => {
                 let is_old = self.fresh > 0 && counted.elapsed() > COUNTS_EVERY;
-                self.is_full || is_old || self.shelf.is_too_much(bytes + self.fresh)
+                self.is_full || is_old || self.shelf.may_be_too_much(bytes, self.fresh)
             }
         };
         if !is_due || self.shelf.rests() {

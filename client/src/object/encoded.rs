@@ -1,13 +1,13 @@
 //! EncodedStore: hides from everybody above how blocks are stored. Those of some slices are compressed, and have a
-//! header (frames.rs): the id of the slice says so. JuiceFS has compressed whole blocks, and may have named them
-//! differently.
+//! header (frames.rs): the id of the slice says so. JuiceFS has compressed and encrypted whole blocks, and may
+//! have named them differently.
 
 use super::cipher::{Cipher, fresh_salt};
 use super::formats::Formats;
 use super::frames::{self, Header};
 use super::keys::{BLOCKS_PREFIX, BlockName};
 use super::sums::PART_BYTES;
-use super::{Body, ObjectError, ObjectStore};
+use super::{Body, ObjectError, ObjectStore, aside, cut};
 use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_proto::slice_id;
@@ -35,14 +35,8 @@ pub struct EncodedStore {
 enum Kind {
     Plain,
     Framed(BlockName),
-    /// JuiceFS has compressed it.
+    /// JuiceFS has compressed or encrypted it.
     Juicefs(BlockName),
-}
-
-/// Compression takes milliseconds, in which a thread of the runtime would do nothing else.
-async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ObjectError> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|error| ObjectError::Unavailable(format!("a thread failed: {error}")))
 }
 
 /// The name that JuiceFS gives a block with `--hash-prefix`.
@@ -74,7 +68,7 @@ impl EncodedStore {
     fn kind(&self, key: &str) -> Kind {
         match BlockName::parse(key) {
             Some(name) if slice_id::is_encoded(name.slice_id) => Kind::Framed(name),
-            Some(name) if slice_id::is_foreign(name.slice_id) && self.formats.juicefs_codec.is_some() => {
+            Some(name) if slice_id::is_foreign(name.slice_id) && self.formats.juicefs_encodes() => {
                 Kind::Juicefs(name)
             }
             _ => Kind::Plain,
@@ -123,7 +117,7 @@ impl EncodedStore {
     }
 
     async fn get_frames(&self, key: &str, name: BlockName, range: Range<u64>) -> Result<Bytes, ObjectError> {
-        let Some(header) = self.header(key, name).await? else { return self.store.get_range(key, range).await };
+        let Some(header) = self.header(key, name).await? else { return Ok(Bytes::new()) };
         let (start, end, len) = (range.start as usize, range.end as usize, name.len as usize);
         if end > len {
             // What is behind the block, with its last byte.
@@ -137,15 +131,8 @@ impl EncodedStore {
         let stored = self.store.get_range(key, header.place(frames.clone())).await?;
         let skip = frames.start * part;
         let decoded = header.decode(frames, &stored).map(Bytes::from);
-        // The reader's checksums tell that it is damaged.
-        Ok(decoded.map_or(stored, |found| cut(&found, start - skip..end - skip)))
+        Ok(cut(&decoded.unwrap_or_default(), start - skip..end - skip))
     }
-}
-
-/// What there is of a range.
-fn cut(bytes: &Bytes, range: Range<usize>) -> Bytes {
-    let end = range.end.min(bytes.len());
-    bytes.slice(range.start.min(end)..end)
 }
 
 #[async_trait]
@@ -163,26 +150,37 @@ impl ObjectStore for EncodedStore {
                 })
                 .await?
             }
+            Kind::Juicefs(_) if formats.juicefs_sealed => Err(format!("only JuiceFS can encrypt {key}")),
             Kind::Juicefs(_) => aside(move || frames::pack_whole(formats.juicefs_codec, &body.bytes)).await?,
         };
         self.store.put(&self.there(key), object.map_err(ObjectError::Refused)?.into()).await
     }
 
-    /// What does not decode is returned as it is. Its length and checksum tell the reader that it is damaged.
+    /// An object that does not decode is returned empty, so its length tells the reader that it is damaged. Its own bytes
+    /// must not pass: a checksum is no protection against a forger.
     async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {
         let (kind, formats, object) = (self.kind(key), self.formats, self.store.get(&self.there(key)).await?);
         match kind {
             Kind::Plain => Ok(object),
             Kind::Framed(name) => {
+                frames::check_version(&object).map_err(|why| ObjectError::Refused(format!("{key}: {why}")))?;
                 let cipher = self.cipher()?;
                 aside(move || {
                     let seal = cipher.as_deref().map(|cipher| (cipher, name));
-                    frames::decode(&object, name.len, seal).unwrap_or(object)
+                    frames::decode(&object, name.len, seal).unwrap_or_default()
                 })
                 .await
             }
             Kind::Juicefs(name) => {
-                aside(move || frames::unpack_whole(formats.juicefs_codec, &object, name.len).unwrap_or(object)).await
+                let cipher = self.cipher()?;
+                let decode = move || {
+                    let packed = if formats.juicefs_sealed { cipher?.open_juicefs(&object)?.into() } else { object };
+                    match formats.juicefs_codec {
+                        None => Some(packed),
+                        codec => frames::unpack_whole(codec, &packed, name.len),
+                    }
+                };
+                Ok(aside(decode).await?.unwrap_or_default())
             }
         }
     }
@@ -298,7 +296,7 @@ mod tests {
         let stored = inner.get(&key).await.expect("is there");
         assert!(!stored.windows(6).any(|part| part == b"secret"));
         let wrong = EncodedStore::new(inner.clone(), Formats::default(), cipher(2));
-        assert!(wrong.get(&key).await.expect("reads") == stored, "its length tells that it is damaged");
+        assert!(wrong.get(&key).await.expect("reads").is_empty(), "its length tells that it is damaged");
         let none = EncodedStore::new(inner.clone(), Formats::default(), Err("no key".to_owned()));
         assert_eq!(none.get(&key).await, Err(ObjectError::Refused("no key".to_owned())));
         none.delete(&key).await.expect("deletes");
@@ -311,7 +309,7 @@ mod tests {
         let inner = inner(&dir).await;
         for (juicefs_codec, juicefs_hashed) in [(Some(Codec::Lz4), true), (Some(Codec::Zstd(1)), false), (None, true)] {
             let store =
-                EncodedStore::new(inner.clone(), Formats { juicefs_codec, juicefs_hashed, codec: None }, Ok(None));
+                EncodedStore::new(inner.clone(), Formats { juicefs_codec, juicefs_hashed, ..Formats::default() }, Ok(None));
             let bytes: Bytes = (0..LEN).map(|at| (at / 100) as u8).collect();
             let key = keys::block_key(1_234_567, 0, LEN);
             store.put(&key, bytes.clone()).await.expect("stores");

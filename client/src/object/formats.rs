@@ -38,6 +38,8 @@ pub struct Formats {
     pub codec: Option<Codec>,
     pub juicefs_codec: Option<Codec>,
     pub juicefs_hashed: bool,
+    /// JuiceFS has encrypted its blocks. cipher.rs keeps the options for that.
+    pub juicefs_sealed: bool,
 }
 
 impl Formats {
@@ -49,7 +51,13 @@ impl Formats {
             storage.options.get(name).map(|text| text.parse::<Codec>().map_err(wrong)).transpose()
         };
         let juicefs_hashed = storage.options.contains_key(JUICEFS_HASHED);
-        Ok(Formats { codec: codec(COMPRESS)?, juicefs_codec: codec(JUICEFS_COMPRESS)?, juicefs_hashed })
+        let juicefs_sealed = storage.options.contains_key(cipher::JUICEFS_CIPHER);
+        Ok(Formats { codec: codec(COMPRESS)?, juicefs_codec: codec(JUICEFS_COMPRESS)?, juicefs_hashed, juicefs_sealed })
+    }
+
+    /// Whether the objects of JuiceFS differ from their blocks.
+    pub fn juicefs_encodes(self) -> bool {
+        self.juicefs_codec.is_some() || self.juicefs_sealed
     }
 
     /// Adds them to a storage.
@@ -97,7 +105,7 @@ pub fn is_guarded(storage: &pb::Storage) -> bool {
 
 /// The options that belong to the objects, and go with them into backups and dumps.
 pub fn options_of(storage: &pb::Storage) -> BTreeMap<String, String> {
-    let names = [COMPRESS, JUICEFS_COMPRESS, JUICEFS_HASHED, cipher::DATA_KEY];
+    let names = [COMPRESS, JUICEFS_COMPRESS, JUICEFS_HASHED, cipher::DATA_KEY, cipher::JUICEFS_CIPHER, cipher::JUICEFS_KEY];
     let named = names.into_iter().chain(is_guarded(storage).then_some(VERIFY));
     named.filter_map(|name| Some((name.to_owned(), storage.options.get(name)?.clone()))).collect()
 }

@@ -96,35 +96,50 @@ pub fn header_len(len: u32, is_sealed: bool) -> usize {
 pub fn encode(body: &Body, codec: Option<Codec>, seal: Seal<'_>, salt: [u8; SALT_BYTES]) -> Result<Vec<u8>, String> {
     let len = body.bytes.len() as u32;
     let last = body.bytes.last().ok_or("an empty block")?;
-    let key = seal.and_then(|(cipher, name)| cipher.object_key(&salt, name));
-    let sealed = |number: u32, bytes: Vec<u8>| match &key {
-        Some(key) => key.seal(number, bytes).ok_or("cannot encrypt"),
-        None => Ok(bytes),
+    let key = seal.map(|(cipher, name)| cipher.object_key(&salt, name).ok_or("cannot make a key")).transpose()?;
+    let seal_from = |number: u32, bytes: &mut Vec<u8>, from: usize| match &key {
+        Some(key) => key.seal(number, bytes, from).ok_or("cannot encrypt"),
+        None => Ok(()),
     };
     let mut packer = Packer::new(codec)?;
-    let (mut index, mut frames) = (Vec::new(), Vec::with_capacity(body.bytes.len() / 2));
+    let mut header = MAGIC.to_vec();
+    header.extend([if key.is_some() { SEALED } else { PLAIN }, packer.number(), 0, 0, 0]);
+    header.extend(len.to_le_bytes());
+    if key.is_some() {
+        header.extend(salt);
+    }
+    let (index_at, frames_at) = (header.len(), header_len(len, key.is_some()));
+    let mut object = Vec::with_capacity(frames_at + body.bytes.len() + frame_count(len) * TAG_BYTES);
+    object.resize(frames_at, 0);
     for (number, frame) in body.bytes.chunks(PART_BYTES as usize).enumerate() {
         let packed = packer.pack(frame)?.filter(|packed| packed.len() < frame.len());
-        let flag = if packed.is_some() { 0 } else { IS_RAW };
-        let stored = sealed(number as u32, packed.unwrap_or_else(|| frame.to_vec()))?;
-        index.extend((stored.len() as u32 | flag).to_le_bytes());
-        frames.extend(stored);
+        let (from, flag) = (object.len(), if packed.is_some() { 0 } else { IS_RAW });
+        object.extend_from_slice(packed.as_deref().unwrap_or(frame));
+        seal_from(number as u32, &mut object, from)?;
+        header.extend(((object.len() - from) as u32 | flag).to_le_bytes());
     }
-    index.push(*last);
-    index.extend_from_slice(&body.tail);
-    let mut object = Vec::with_capacity(header_len(len, key.is_some()) + frames.len());
-    object.extend(MAGIC);
-    object.extend([if key.is_some() { SEALED } else { PLAIN }, packer.number(), 0, 0, 0]);
-    object.extend(len.to_le_bytes());
-    if key.is_some() {
-        object.extend(salt);
-    }
-    object.extend(sealed(INDEX, index)?);
+    header.push(*last);
+    header.extend_from_slice(&body.tail);
+    seal_from(INDEX, &mut header, index_at)?;
     if key.is_none() {
-        object.extend(crc32c(&object).to_le_bytes());
+        header.extend(crc32c(&header).to_le_bytes());
     }
-    object.extend(frames);
+    if header.len() != frames_at {
+        return Err("a block without its checksums".to_owned());
+    }
+    object[..frames_at].copy_from_slice(&header);
     Ok(object)
+}
+
+/// # Errors
+/// A later version of Holdfast has written the object.
+pub fn check_version(object: &[u8]) -> Result<(), String> {
+    match object.strip_prefix(&MAGIC) {
+        Some([version, ..]) if *version > SEALED => {
+            Err(format!("it has format {version}, and this client reads formats up to {SEALED}: upgrade it"))
+        }
+        _ => Ok(()),
+    }
 }
 
 impl Header {
@@ -167,7 +182,9 @@ impl Header {
 
     /// The content of some frames that follow each other. None: they are damaged.
     pub fn decode(&self, frames: Range<usize>, mut stored: &[u8]) -> Option<Vec<u8>> {
-        let mut found = Vec::with_capacity(frames.len() * PART_BYTES as usize);
+        // Caches count the length of a block, so it must not hold more memory than that.
+        let bytes = (frames.len() * PART_BYTES as usize).min(self.len as usize);
+        let mut found = Vec::with_capacity(bytes + self.end.len());
         for number in frames {
             let frame = self.frames[number];
             let (packed, rest) = stored.split_at_checked((frame & !IS_RAW) as usize)?;
@@ -327,7 +344,8 @@ mod tests {
                 let Some(header) = Header::parse(&damaged, 300_000, seal) else { continue };
                 assert!(at >= header_len(300_000, seal.is_some()), "the header has a checksum");
                 let all = 0..header.frame_count();
-                header.decode(all.clone(), &damaged[header.place(all).start as usize..]);
+                let found = header.decode(all.clone(), &damaged[header.place(all).start as usize..]);
+                assert!(seal.is_none() || found.is_none(), "each encrypted frame has a tag");
             }
         }
     }

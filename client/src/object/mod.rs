@@ -13,12 +13,14 @@ pub mod base64;
 pub mod cached;
 pub mod cipher;
 pub mod disk_cache;
+pub mod disk_stage;
 mod encoded;
 #[cfg(test)]
 pub mod fault;
 pub mod formats;
 pub mod frames;
 mod habits;
+pub mod juicefs_key;
 pub mod keys;
 mod kinds;
 mod local;
@@ -81,6 +83,18 @@ impl Body {
     }
 }
 
+/// For work that takes milliseconds, in which a thread of the runtime would do nothing else.
+async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ObjectError> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| ObjectError::Unavailable(format!("a thread failed: {error}")))
+}
+
+/// What there is of a range.
+fn cut(bytes: &Bytes, range: Range<usize>) -> Bytes {
+    let end = range.end.min(bytes.len());
+    bytes.slice(range.start.min(end)..end)
+}
+
 async fn one_by_one(store: &(impl ObjectStore + ?Sized), keys: &[String]) -> Result<(), ObjectError> {
     for some in keys.chunks(DELETES_MAX) {
         try_join_all(some.iter().map(|key| store.delete(key))).await?;
@@ -101,7 +115,7 @@ pub trait ObjectStore: Debug + Send + Sync + 'static {
     async fn get_again(&self, key: &str) -> Result<Bytes, ObjectError> {
         self.get(key).await
     }
-    /// Whether this range, as `get_range` takes it, is in a cache on a disk of this machine.
+    /// Whether this range, as `get_range` takes it, is in a cache on a disk of this machine. Waits for that disk.
     fn is_near(&self, _key: &str, _range: Range<u64>) -> bool {
         false
     }

@@ -199,5 +199,5 @@ async fn a_disk_that_is_full_before_the_cache_is_gets_some_room() {
     let all = shelf.tidy(false).expect("looks");
     assert_eq!(shelf.tidy(false).expect("looks"), all, "nothing is too much");
     let left = shelf.tidy(true).expect("looks");
-    assert!((1..=all - (1 << 20)).contains(&left), "{left} of {all}");
+    assert!((all * 8 / 10..all).contains(&left), "{left} of {all}");
 }

@@ -6,17 +6,21 @@
 //! Nothing is synced. After a power loss, a part that does not have its checksum is not here either.
 
 use crate::object::Body;
+use crate::object::aligned::AlignedBuf;
 use crate::object::keys::BlockName;
 use crate::object::sums::{PART_BYTES, crc32c, tail_len};
 use bytes::Bytes;
+use holdfast_proto::limits::BLOCK_BYTES_MAX;
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
 const MAGIC: [u8; 8] = *b"HFCACHE1";
 const SLOT_BYTES: usize = 8;
 const PAGE_BYTES: usize = 4096;
+const DIRECT_BYTES_MIN: u32 = 1 << 20;
 
 /// What a store is asked for, as numbers of slots.
 pub type Slots = Range<usize>;
@@ -31,7 +35,7 @@ pub struct Layout {
 impl Layout {
     /// None: such a block does not exist.
     pub fn of(name: BlockName) -> Option<Layout> {
-        (name.len > 0).then_some(Layout { len: name.len, parts: name.len.div_ceil(PART_BYTES) as usize })
+        (1..=BLOCK_BYTES_MAX).contains(&name.len).then_some(Layout { len: name.len, parts: name.len.div_ceil(PART_BYTES) as usize })
     }
 
     fn header_len(self) -> usize {
@@ -82,12 +86,28 @@ fn slot(piece: &[u8]) -> [u8; SLOT_BYTES] {
     slot
 }
 
-/// Writes a whole object into an empty file.
-pub fn write_whole(file: &mut File, layout: Layout, body: &Body) -> io::Result<()> {
+/// Writes a whole object into an empty file. `is_direct`: past the page cache, for a file that is synced at once.
+pub fn write_whole(file: &File, layout: Layout, body: &Body, is_direct: bool) -> io::Result<()> {
     let header = layout.header(body).ok_or_else(|| io::Error::from(io::ErrorKind::InvalidData))?;
-    file.write_all(&header)?;
-    file.write_all(&body.bytes)?;
-    file.write_all(&body.tail)
+    let pages = &body.bytes[..body.bytes.len() / PAGE_BYTES * PAGE_BYTES];
+    let write_pages = || file.write_all_at(pages, header.len() as u64);
+    if is_direct { directly(file, layout, write_pages) } else { write_pages() }?;
+    file.write_all_at(&[&body.bytes[pages.len()..], &body.tail].concat(), (header.len() + pages.len()) as u64)?;
+    file.write_all_at(&header, 0)
+}
+
+/// Moves a large block past the page cache, if the filesystem and the buffer allow it. The copy costs more than a fast
+/// disk, and the kernel keeps the pages of the mount's files anyway.
+fn directly<T>(file: &File, layout: Layout, mut work: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    if layout.len >= DIRECT_BYTES_MIN {
+        let flags = OFlag::from_bits_retain(fcntl(file, FcntlArg::F_GETFL)?);
+        let done = fcntl(file, FcntlArg::F_SETFL(flags | OFlag::O_DIRECT)).map_err(io::Error::from).and_then(|_| work());
+        fcntl(file, FcntlArg::F_SETFL(flags))?;
+        if !done.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput) {
+            return done;
+        }
+    }
+    work()
 }
 
 /// Adds pieces to a file, which may be empty. Others may do the same.
@@ -115,18 +135,22 @@ pub fn has(file: &File, layout: Layout, slots: Slots) -> io::Result<bool> {
     Ok(read_up_to(file, &mut header, 0)? == header.len() && has_slots(&header, slots))
 }
 
-/// The whole object, from the beginning of the file. None: something is missing or damaged.
+/// The whole object. None: something is missing or damaged.
 pub fn read_whole(file: &File, layout: Layout) -> io::Result<Option<Bytes>> {
     let (start, end) = (layout.header_len(), layout.place(layout.parts).end);
-    let mut bytes = Vec::with_capacity(start + end);
-    file.take(start as u64).read_to_end(&mut bytes)?;
-    if bytes.len() < start || !has_slots(&bytes, 0..layout.parts + 1) {
-        return Ok(None);
-    }
-    file.take(end as u64).read_to_end(&mut bytes)?;
-    let (header, object) = bytes.split_at(start);
-    let Some(found) = check(header, layout, 0..layout.parts + 1, object, 0) else { return Ok(None) };
-    Ok(Some(Bytes::from(bytes).slice(start..start + found)))
+    let mut buffer = AlignedBuf::zeroed((start + end).next_multiple_of(PAGE_BYTES));
+    let size = file.metadata()?.len();
+    // Direct IO may refuse a second read at the end of the file.
+    let len = directly(file, layout, || match file.read_at(buffer.as_mut_slice(), 0)? {
+        len if len as u64 == size => Ok(len),
+        _ => read_up_to(file, buffer.as_mut_slice(), 0),
+    })?;
+    let Some((header, object)) = buffer.as_slice()[..len].split_at_checked(start) else { return Ok(None) };
+    Ok(match check(header, layout, 0..layout.parts + 1, object, 0) {
+        // The cache in memory counts only the length of a small object.
+        Some(found) if layout.parts == 1 => Some(Bytes::copy_from_slice(&object[..found])),
+        found => found.map(|found| buffer.freeze().slice(start..start + found)),
+    })
 }
 
 /// Some pieces of the object, which follow each other.
@@ -182,7 +206,7 @@ mod tests {
     use crate::object::sums;
     use rand::rngs::SmallRng;
     use rand::{Rng, SeedableRng};
-    use std::io::Seek;
+    use std::io::{Read, Seek, Write};
 
     fn object(len: u32) -> (Layout, Body, Bytes) {
         let bytes: Bytes = (0..len).map(|at| ((at / 5) ^ (at >> 11)) as u8).collect();
@@ -205,7 +229,7 @@ mod tests {
         for len in [1, 1000, PART_BYTES, 300_000, 1 << 20, (1 << 20) + 1] {
             let (layout, body, bytes) = object(len);
             let mut file = file();
-            write_whole(&mut file, layout, &body).expect("writes");
+            write_whole(&file, layout, &body, true).expect("writes");
             assert!(whole(&mut file, layout).as_ref() == Some(&bytes), "{len}");
             let tail = u64::from(len) - 1..u64::from(len) + u64::from(tail_len(len)) + 3;
             let first = 0..u64::from(len.min(PART_BYTES));
@@ -238,7 +262,7 @@ mod tests {
     fn damage_is_never_read() {
         let (layout, body, bytes) = object(300_000);
         let mut good = file();
-        write_whole(&mut good, layout, &body).expect("writes");
+        write_whole(&good, layout, &body, false).expect("writes");
         let mut stored = Vec::new();
         good.rewind().and_then(|()| good.read_to_end(&mut stored)).expect("reads");
         let mut dice = SmallRng::seed_from_u64(7);

@@ -3,7 +3,7 @@
 //! while.
 
 use super::entry::{self, Layout, Slots};
-use super::eviction;
+use super::{eviction, space};
 use crate::object::Body;
 use crate::object::keys::BlockName;
 use bytes::Bytes;
@@ -29,6 +29,8 @@ const NOTED_EVERY: Duration = Duration::from_secs(60);
 const SHELVES: u64 = 256;
 /// After an eviction, so much of the size is free, percent.
 const FREE_PERCENT: u64 = 5;
+/// So many mounts can fill one cache together without exceeding its size by much.
+const WRITERS: u64 = 4;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -44,12 +46,14 @@ pub struct Shelf {
     rests_until: Mutex<Option<Instant>>,
     places: Arc<Semaphore>,
     unfinished: AtomicU64,
+    /// Reads that have found their bytes.
+    hits: AtomicU64,
 }
 
 impl Shelf {
     pub fn new(dir: PathBuf, limits: Limits) -> Arc<Shelf> {
         let (places, unfinished) = (Arc::new(Semaphore::new(READS_MAX)), AtomicU64::new(0));
-        Arc::new(Shelf { dir, limits, rests_until: Mutex::default(), places, unfinished })
+        Arc::new(Shelf { dir, limits, rests_until: Mutex::default(), places, unfinished, hits: AtomicU64::new(0) })
     }
 
     /// # Errors
@@ -80,7 +84,7 @@ impl Shelf {
     /// The whole object, or some pieces of it. None: they are not here, or not in time.
     pub async fn read(self: &Arc<Self>, name: BlockName, slots: Option<Slots>) -> Option<Bytes> {
         let layout = Layout::of(name).filter(|_| !self.rests())?;
-        let this = self.clone();
+        let (this, hits) = (self.clone(), self.hits.load(Relaxed));
         let read = async {
             let place = self.places.clone().acquire_owned().await.ok()?;
             let work = tokio::task::spawn_blocking(move || {
@@ -93,13 +97,15 @@ impl Shelf {
             Ok(Some(Ok(found))) => return found,
             Ok(Some(Err(error))) => self.rest(&error.to_string()),
             Ok(None) => {}
+            // A disk that is only busy shares the reads with the store.
+            Err(_) if self.hits.load(Relaxed) != hits => {}
             Err(_) => self.rest("it does not answer"),
         }
         None
     }
 
     fn read_now(&self, path: &Path, layout: Layout, slots: Option<Slots>) -> io::Result<Option<Bytes>> {
-        let file = match OpenOptions::new().read(true).custom_flags(libc::O_NOATIME).open(path) {
+        let file = match open_unnoted(path) {
             Ok(file) => file,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error),
@@ -109,14 +115,16 @@ impl Shelf {
             Some(slots) => entry::read_some(&file, layout, slots)?,
         };
         if found.is_some() {
-            note_use(&file)?;
+            self.hits.fetch_add(1, Relaxed);
+            // A read-only disk still has its blocks.
+            let _ = note_use(&file);
         }
         Ok(found)
     }
 
     pub fn has(&self, name: BlockName, layout: Layout, slots: Slots) -> bool {
         !self.rests()
-            && File::open(self.path(name)).and_then(|file| entry::has(&file, layout, slots)).unwrap_or_default()
+            && open_unnoted(&self.path(name)).and_then(|file| entry::has(&file, layout, slots)).unwrap_or_default()
     }
 
     // ---- writing, on the thread of the disk --------------------------------------------------------------------
@@ -129,8 +137,8 @@ impl Shelf {
         // Others must not see half of it, and may write the same.
         let number = self.unfinished.fetch_add(1, Relaxed);
         let beside = path.with_file_name(format!("{}.{}-{number}", name.last_part(), std::process::id()));
-        let written = self.create(&beside).and_then(|mut file| {
-            entry::write_whole(&mut file, layout, body)?;
+        let written = self.create(&beside).and_then(|file| {
+            entry::write_whole(&file, layout, body, false)?;
             file.set_times(FileTimes::new().set_accessed(UNIX_EPOCH))?;
             fs::rename(&beside, &path)
         });
@@ -167,16 +175,20 @@ impl Shelf {
         fs::remove_file(self.path(name)).or_else(unless_gone)
     }
 
-    pub fn is_too_much(&self, bytes: u64) -> bool {
-        bytes > self.limits.bytes_max
+    /// Whether the cache may be too large. It had `counted` bytes, and this mount has added `fresh` ones since. Other
+    /// mounts add theirs unseen, so each takes only a part of the room before it counts again.
+    pub fn may_be_too_much(&self, counted: u64, fresh: u64) -> bool {
+        let Some(room) = self.limits.bytes_max.checked_sub(counted) else { return true };
+        fresh > (room / WRITERS).max(room.min(self.limits.bytes_max / 100 * FREE_PERCENT))
     }
 
     /// Bytes that must go, so that others have their share of the disk.
     pub fn lacks(&self) -> io::Result<u64> {
-        let about = nix::sys::statvfs::statvfs(&self.dir)?;
-        let unit = about.fragment_size();
-        let wanted = (about.blocks() * unit) as f64 * self.limits.free_ratio;
-        Ok((wanted as u64).saturating_sub(about.blocks_available() * unit))
+        match space::lacking(&self.dir, self.limits.free_ratio) {
+            // Somebody has emptied the cache. Its parents are not made: without them, the disk is not mounted.
+            Err(error) if error.kind() == ErrorKind::NotFound => fs::create_dir(&self.dir).map(|()| 0),
+            lacking => lacking,
+        }
     }
 
     pub fn tell_crowded(&self) {
@@ -191,12 +203,12 @@ impl Shelf {
     /// The disk has failed.
     pub fn tidy(&self, is_full: bool) -> io::Result<u64> {
         // One mount at a time. The others look again later.
-        let turn = File::create(self.dir.join("turn"))?;
+        let turn = File::open(&self.dir)?;
         let has_turn = turn.try_lock().is_ok();
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64);
         let files = eviction::list(&self.dir, now)?;
         let total: u64 = files.iter().map(|file| file.bytes).sum();
-        let spare = self.limits.bytes_max / 100 * FREE_PERCENT;
+        let spare = self.limits.bytes_max.min(total) / 100 * FREE_PERCENT;
         // With some room to spare. Otherwise the next object needs another look through everything.
         let over = total.saturating_sub(self.limits.bytes_max).max(self.lacks()?);
         let wanted = if over > 0 || is_full { over + spare } else { 0 };
@@ -209,6 +221,11 @@ impl Shelf {
         tracing::debug!(dir = %self.dir.display(), files = gone.len(), freed, "made room in the disk cache");
         Ok(total - freed)
     }
+}
+
+/// Only `note_use` moves the time of the last read.
+fn open_unnoted(path: &Path) -> io::Result<File> {
+    OpenOptions::new().read(true).custom_flags(libc::O_NOATIME).open(path)
 }
 
 /// The time of the last read decides what stays (eviction.rs).

@@ -43,7 +43,8 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(());
         }
         let settled = self.data.settle(&handle.file, end, has_lock).await;
-        self.flushed(handle, settled)
+        self.flushed(handle, settled)?;
+        if end == End::Descriptor { self.data.secure_staged(&handle.file).await } else { Ok(()) }
     }
 
     fn flushed(&self, handle: &FileHandle, flushed: Result<Option<pb::Attr>, ClientError>) -> Result<(), ClientError> {

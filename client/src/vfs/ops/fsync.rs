@@ -12,6 +12,7 @@ impl<M: MetaApi> Vfs<M> {
     pub async fn fsync(&self, fh: Fh) -> Result<(), ClientError> {
         self.flush(fh).await?;
         self.meta.barrier().await?;
+        self.data.drain_stage(Some(self.file(fh)?.ino)).await?;
         Ok(self.file(fh)?.check_locks(self.meta.session())?)
     }
 
@@ -19,7 +20,7 @@ impl<M: MetaApi> Vfs<M> {
     /// EIO: operations that the mount had answered are lost. Each descriptor hears of it once.
     pub async fn fsync_dir(&self, fh: Fh) -> Result<(), ClientError> {
         let dir = self.handles.dir(fh)?;
-        let ended = self.meta.barrier().await;
+        let ended = self.meta.barrier().await.and(self.data.drain_stage(Some(dir.ino)).await);
         let losses = self.meta.losses();
         if dir.losses.swap(losses, Ordering::AcqRel) == losses { ended } else { Err(crate::meta::ahead::lost()) }
     }

@@ -32,6 +32,7 @@ impl<M: MetaApi> Vfs<M> {
         if two_steps::are_planted() && !exchanges {
             return self.rename_in_two_steps(caller, from, to).await;
         }
+        self.store_replacement(caller, &from, &to).await?;
         let op = pb::RenameOp {
             parent: from.parent,
             name: wire_name(from.name)?,
@@ -40,5 +41,21 @@ impl<M: MetaApi> Vfs<M> {
             flags,
         };
         self.remove_name(&caller, op).await
+    }
+
+    /// A file that only this machine's disk has must not replace another one: that disk could take both with it.
+    async fn store_replacement(&self, caller: Caller, from: &Place, to: &Place) -> Result<(), ClientError> {
+        let Some(stage) = self.data.busy_stage() else { return Ok(()) };
+        let find = async |place: &Place| match self.lookup(caller, place.parent, place.name.clone()).await {
+            // The rename gives the right refusal.
+            Err(ClientError::Refused(_)) => Ok(None),
+            found => found.map(|attr| Some(attr.ino)),
+        };
+        if find(to).await?.is_some()
+            && let Some(ino) = find(from).await?.filter(|ino| stage.has_blocks_of(*ino))
+        {
+            self.data.drain_stage(Some(ino)).await?;
+        }
+        Ok(())
     }
 }
