@@ -117,3 +117,28 @@ pub fn totals() -> String {
     let totals = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#') && !line.contains("_bucket{"));
     totals.flat_map(|line| [line, "\n"]).collect()
 }
+
+/// Names of JuiceFS's `.stats`, and how the lines of `flat` begin whose sum means the same.
+const OF_JUICEFS: [(&str, &str, &str); 9] = [
+    ("fuse_ops_durations_histogram_seconds_total", REQUEST_SECONDS, "_count"),
+    ("fuse_ops_durations_histogram_seconds_sum", REQUEST_SECONDS, "_sum"),
+    ("object_request_data_bytes_GET", OBJECT_BYTES, "_get"),
+    ("object_request_data_bytes_PUT", OBJECT_BYTES, "_put"),
+    ("object_request_errors", OBJECT_FAILURES, ""),
+    ("blockcache_hits", DISK_HITS, ""),
+    ("blockcache_miss", DISK_MISSES, ""),
+    ("staging_blocks", STAGED_BLOCKS, ""),
+    ("staging_block_bytes", STAGED_BYTES, ""),
+];
+
+/// The totals for `.stats`: a name and a number in each line. The operation is a part of the name.
+pub fn flat() -> String {
+    let totals = totals().replace("{op=\"", "_").replace("\"} ", " ");
+    let lines = || totals.lines().filter(|line| !line.contains('{'));
+    let theirs = OF_JUICEFS.map(|(theirs, name, rest)| {
+        let same = lines().filter(|line| line.strip_prefix(name).is_some_and(|line| line.starts_with(rest)));
+        let values = same.filter_map(|line| line.rsplit_once(' ')?.1.parse::<f64>().ok());
+        format!("juicefs_{theirs} {}", values.fold(0.0, |sum, value| sum + value))
+    });
+    lines().chain(theirs.iter().map(String::as_str)).flat_map(|line| [line, "\n"]).collect()
+}

@@ -64,6 +64,7 @@ mod mount_reload;
 mod mount_table;
 mod objects_exist;
 mod owner;
+mod profile;
 mod quota;
 pub mod restore;
 mod restore_copies;
@@ -140,6 +141,8 @@ enum Command {
     Warmup(warmup::Args),
     /// Show the current load of a mount
     Stats(stats::Args),
+    /// Show which process asks a mount for what, and how long that takes
+    Profile(profile::Args),
     /// Collect logs, metrics and settings of a mount in one archive, to report a problem
     Debug(debug::Args),
     /// Show or change a volume's settings
@@ -198,6 +201,7 @@ impl Command {
             Command::Summary(args) => summary::run(&args),
             Command::Warmup(args) => warmup::run(&args),
             Command::Stats(args) => stats::run(&args),
+            Command::Profile(args) => profile::run(&args),
             Command::Debug(args) => debug::run(&args),
             Command::Config(args) => config::run(args),
             Command::Quota(args) => quota::run(args),

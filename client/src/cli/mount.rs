@@ -114,6 +114,9 @@ async fn serve_until_ended(
         open_cache: plan.open_cache,
     };
     let vfs = Vfs::new(meta.clone(), data, config);
+    if !plan.args.no_internal_files {
+ vfs.internal.turn_on(plan.describe(&settings, read_only));
+}
     let pushes = tokio::spawn(pushes::run(vfs.clone()));
     let atimes = tokio::spawn(atimes::run(vfs.clone()));
     let mut mounted = mount::mount(&vfs, runtimes, &mount_config(plan, read_only))?;

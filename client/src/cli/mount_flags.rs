@@ -73,6 +73,9 @@ pub struct Args {
     /// Ask the cluster each time, also for what nobody else can have changed
     #[arg(long)]
     pub no_leases: bool,
+    /// Leave out .stats, .accesslog and .config, for programs that must not find these names in the root
+    #[arg(long)]
+    pub no_internal_files: bool,
     /// For tests: pack and compact after each commit
     #[arg(long, hide = true)]
     pub settle_eagerly: bool,

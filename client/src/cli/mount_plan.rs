@@ -2,7 +2,7 @@
 
 use crate::cli::mount_flags::Args;
 use crate::cli::mount_line::Line;
-use crate::cli::mount_table;
+use crate::cli::{mount_table, show};
 use crate::config::CALL_DEADLINE;
 use crate::data::DataConfig;
 use crate::error::ClientError;
@@ -61,6 +61,34 @@ impl Plan {
         let open_cache = seconds("open-cache", args.open_cache)?;
         let connect_timeout = connect_timeout(args.connect_timeout.as_deref())?;
         Ok(Plan { meta, volume, dir, line, args, options, ttl, open_cache, connect_timeout })
+    }
+
+    /// The text of `.config`, without secrets. The keys are those of JuiceFS.
+    pub fn describe(&self, settings: &pb::VolumeSettings, read_only: bool) -> String {
+        let (storage, args) = (settings.storage.clone().unwrap_or_default(), &self.args);
+        let cache_dirs: Vec<_> = args.cache.cache_dir.iter().map(|dir| dir.to_string_lossy()).collect();
+        let config = serde_json::json!({
+            "Version": holdfast_proto::version::BUILD,
+            "Pid": std::process::id(),
+            "Meta": {
+                "Url": self.meta.to_string(),
+                "MountPoint": self.dir.to_string_lossy(),
+                "Subdir": args.subdir.as_deref().unwrap_or_default(),
+                "ReadOnly": read_only,
+            },
+            "Format": {
+                "Name": settings.name,
+                "UUID": show::hex(&settings.uuid),
+                "Storage": storage.kind,
+                "Bucket": storage.url,
+                "BlockSize": settings.block_size >> 10,
+                "Capacity": settings.capacity_bytes,
+                "Inodes": settings.inodes_max,
+                "TrashDays": settings.trash_days,
+            },
+            "Chunk": {"CacheDir": cache_dirs.join(":"), "Writeback": args.writeback},
+        });
+        format!("{config:#}\n")
     }
 
     pub fn data_config(&self, settings: &pb::VolumeSettings) -> Result<DataConfig, ClientError> {

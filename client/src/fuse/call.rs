@@ -2,6 +2,7 @@
 
 use crate::access_log::{self, Entry};
 use crate::metrics;
+use crate::vfs::internal;
 use fuser::{Errno, Request};
 use std::time::Instant;
 use tracing::Span;
@@ -15,6 +16,7 @@ pub(super) struct Call {
     pub span: Span,
     ino: u64,
     uid: u32,
+    gid: u32,
     pid: u32,
     began: Instant,
 }
@@ -22,14 +24,18 @@ pub(super) struct Call {
 impl Call {
     pub fn begin((request, op, ino): Asked<'_>) -> Call {
         let span = tracing::debug_span!("request", op, ino, unique = request.unique().0);
-        Call { op, span, ino, uid: request.uid(), pid: request.pid(), began: Instant::now() }
+        Call { op, span, ino, uid: request.uid(), gid: request.gid(), pid: request.pid(), began: Instant::now() }
     }
 
     /// Call it before the reply: afterwards the application goes on.
     pub fn end(&self, errno: Option<Errno>) {
+        // Otherwise each read of the access log would add a line to it.
+        if internal::Kind::of_ino(self.ino).is_some() {
+            return;
+        }
         let took = self.began.elapsed();
         metrics::record(metrics::REQUEST_SECONDS, self.op, took);
-        let Call { op, ino, uid, pid, .. } = *self;
-        access_log::write(|| Entry { op, ino, uid, pid, errno: errno.map_or(0, i32::from), took });
+        let Call { op, ino, uid, gid, pid, .. } = *self;
+        access_log::write(|| Entry { op, ino, uid, gid, pid, errno: errno.map_or(0, i32::from), took });
     }
 }

@@ -1,7 +1,6 @@
 //! Callbacks: fuser::Filesystem over Vfs. A callback decodes, runs and replies, without logic. Requests that this
 //! filesystem does not serve (poll, bmap) get ENOSYS. The kernel remembers that, and does not ask again.
 
-use crate::error::ClientError;
 use crate::fuse::adapter::{Adapter, bytes};
 use crate::fuse::capabilities;
 use crate::fuse::control;
@@ -25,7 +24,7 @@ use fuser::{
 use fuser::{ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr};
 use holdfast_proto::lease::covering;
 use holdfast_proto::limits::NAME_BYTES_MAX;
-use holdfast_proto::{FsErrno, pb};
+use holdfast_proto::pb;
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -48,10 +47,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let (caller, parent, name) = (self.caller(req), self.ino(parent), bytes(name));
         let (names, thread, place) = (self.names.clone(), req.pid(), Place { parent, name: name.clone() });
         let work = move |vfs: Arc<Vfs<M>>| async move {
-            match vfs.lookup(caller, parent, name).await {
-                Err(ClientError::Refused(FsErrno::NoEnt)) => Ok((vfs, None)),
-                found => found.map(|attr| (vfs, Some(attr))),
-            }
+            vfs.lookup_for_kernel(caller, parent, name).await.map(|attr| (vfs, attr))
         };
         let done = move |view: View, reply: ReplyEntry, (vfs, attr): (Arc<Vfs<M>>, Option<pb::Attr>)| match attr {
             Some(dir) if dir.kind() == pb::FileKind::Directory => {

@@ -3,7 +3,7 @@
 use crate::fuse::names;
 use crate::fuse::reply::{self, InoMap};
 use crate::vfs::ids::IdMap;
-use crate::vfs::{DirItem, Opened};
+use crate::vfs::{DirItem, Opened, internal};
 use bytes::Bytes;
 use fuser::{Errno, FileAttr, FileHandle, FopenFlags, Generation, INodeNo, StatxAttr};
 use fuser::{ReplyAttr, ReplyCreate, ReplyData, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyStatx};
@@ -73,6 +73,8 @@ impl View {
     /// The kernel may cache that a name does not exist: as an entry without an inode.
     pub fn entry_or_none(self, reply: ReplyEntry, attr: Option<pb::Attr>) {
         match attr {
+            // The next caller may want to create this name.
+            Some(attr) if internal::Kind::of_ino(attr.ino).is_some() => View { ttl: CacheTtl::default(), ..self }.entry(reply, attr),
             Some(attr) => self.entry(reply, attr),
             None if self.ttl.entry.is_zero() => reply.error(Errno::ENOENT),
             None => {

@@ -198,6 +198,8 @@ impl Writer {
         self.fresh += bytes as u64;
         match done {
             Ok(()) => {}
+            // The store has sent a damaged object, which is no fault of the disk.
+            Err(error) if error.kind() == ErrorKind::InvalidData => {}
             Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
                 self.is_full = true
             }

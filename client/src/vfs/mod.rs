@@ -12,6 +12,7 @@ pub(crate) mod generations;
 pub mod handles;
 pub mod ids;
 pub mod inodes;
+pub mod internal;
 mod interrupt;
 #[cfg(test)]
 mod lock_test;
@@ -101,6 +102,7 @@ pub struct Vfs<M: MetaApi> {
     pub(crate) inodes: Arc<Inodes>,
     pub(crate) locks: Arc<Locks>,
     pub(crate) under_way: UnderWay,
+    pub(crate) internal: internal::Internal,
     pub(crate) room: Room,
     pub(crate) shared_memory: SharedMemory,
     pub(crate) config: VfsConfig,
@@ -121,6 +123,7 @@ impl<M: MetaApi> Vfs<M> {
             locks: Arc::new(Locks::new(inodes.clone())),
             inodes,
             under_way: UnderWay::default(),
+            internal: internal::Internal::default(),
             room: Room::default(),
             shared_memory: SharedMemory::default(),
             config,

@@ -4,6 +4,8 @@
 
 use std::fs;
 use std::io;
+use std::os::unix::fs::FileExt;
+use std::time::{Duration, Instant};
 
 /// /proc/N/status of a thread.
 #[derive(Debug)]
@@ -16,7 +18,7 @@ impl Status {
         fs::read_to_string(format!("/proc/{thread}/status")).map(Status)
     }
 
-    fn field(&self, name: &str) -> Option<&str> {
+    pub fn field(&self, name: &str) -> Option<&str> {
         self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim)
     }
 
@@ -63,6 +65,38 @@ pub fn ran_ns(thread: u32) -> Option<u64> {
 /// this mount: its process cannot be in execve(2), which would hold this file back.
 pub fn locks_by_description(waiting_thread: u32) -> bool {
     fs::read_to_string(format!("/proc/{waiting_thread}/syscall")).is_ok_and(|call| is_ofd_wait(&call))
+}
+
+/// The path that a thread opens only to read it. None: it does something else, or /proc does not tell. Call it only for
+/// a thread that waits for this mount, and with a deadline: the memory of its process may be busy.
+pub fn path_opened_to_read(waiting_thread: u32, patience: Duration) -> Option<Vec<u8>> {
+    let began = Instant::now();
+    let address = loop {
+        let call = fs::read_to_string(format!("/proc/{waiting_thread}/syscall")).ok()?;
+        // The thread has sent its request, and does not sleep yet.
+        if !call.starts_with("running") || began.elapsed() > patience {
+            break address_opened_to_read(&call)?;
+        }
+        std::thread::sleep(Duration::from_millis(1));
+    };
+    let mut path = vec![0; libc::PATH_MAX as usize];
+    fs::File::open(format!("/proc/{waiting_thread}/mem")).ok()?.read_at(&mut path, address).ok()?;
+    path.truncate(path.iter().position(|byte| *byte == 0)?);
+    Some(path)
+}
+
+/// Where the path is, if a line of /proc/N/syscall opens a file only to read it.
+fn address_opened_to_read(syscall: &str) -> Option<u64> {
+    let mut words = syscall.split_ascii_whitespace();
+    let before_path = match words.next()?.parse().ok()? {
+        libc::SYS_openat => 1,
+        #[cfg(target_arch = "x86_64")]
+        libc::SYS_open => 0,
+        _ => return None,
+    };
+    let mut numbers = words.skip(before_path).map(|word| u64::from_str_radix(word.trim_start_matches("0x"), 16).ok());
+    let (address, flags) = (numbers.next()??, numbers.next()?? as i32);
+    (flags & (libc::O_ACCMODE | libc::O_CREAT | libc::O_DIRECTORY | libc::O_PATH) == 0).then_some(address)
 }
 
 /// fcntl(2)'s F_OFD_SETLKW.

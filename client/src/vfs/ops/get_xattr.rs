@@ -4,7 +4,7 @@
 use crate::error::ClientError;
 use crate::meta::MetaApi;
 use crate::vfs::ops::access::R_OK;
-use crate::vfs::{Caller, Vfs};
+use crate::vfs::{Caller, Vfs, internal};
 use bytes::Bytes;
 use holdfast_proto::{FsErrno, pb};
 use std::time::Instant;
@@ -13,6 +13,7 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// ENODATA, EOPNOTSUPP, ERANGE.
     pub async fn get_xattr(&self, caller: Caller, ino: u64, name: Bytes) -> Result<Bytes, ClientError> {
+        if internal::Kind::of_ino(ino).is_some() { return Err(FsErrno::NoData.into()); }
         self.admit(&caller, ino, R_OK).await?;
         if self.inodes.lacks_xattr(ino, &name, Instant::now()) {
             return Err(FsErrno::NoData.into());

@@ -2,13 +2,13 @@
 
 use crate::error::ClientError;
 use crate::meta::MetaApi;
-use crate::vfs::{Caller, Vfs};
+use crate::vfs::{Caller, Vfs, internal};
 use holdfast_proto::pb;
 
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// ENOENT or ESTALE: the inode is gone.
     pub async fn getattr(&self, caller: Caller, ino: u64) -> Result<pb::Attr, ClientError> {
-        self.fresh_attr(&caller, ino).await
+        match internal::Kind::of_ino(ino) { Some(kind) => Ok(kind.attr()), None => self.fresh_attr(&caller, ino).await }
     }
 }

@@ -3,11 +3,23 @@
 use crate::error::ClientError;
 use crate::meta::MetaApi;
 use crate::vfs::ops::access::X_OK;
-use crate::vfs::{Caller, Vfs, attr_of, wire_name};
+use crate::vfs::{Caller, Vfs, attr_of, internal, wire_name};
 use bytes::Bytes;
 use holdfast_proto::{FsErrno, pb};
 
 impl<M: MetaApi> Vfs<M> {
+    /// `lookup`, with the internal files of a mount. None: the name does not exist, and the kernel may remember that.
+    pub async fn lookup_for_kernel(&self, caller: Caller, parent: u64, name: Bytes) -> Result<Option<pb::Attr>, ClientError> {
+        let internal = (parent == self.root() && internal::Kind::of_name(&name).is_some()).then(|| name.clone());
+        match (self.lookup(caller, parent, name).await, internal) {
+            (Err(error @ ClientError::Refused(FsErrno::NoEnt)), Some(name)) => {
+                self.internal.lookup(&caller, name).await.map(Some).ok_or(error)
+            }
+            (Err(ClientError::Refused(FsErrno::NoEnt)), None) => Ok(None),
+            (found, _) => found.map(Some),
+        }
+    }
+
     /// # Errors
     /// ENOENT, ENOTDIR, ENAMETOOLONG.
     pub async fn lookup(&self, caller: Caller, parent: u64, name: Bytes) -> Result<pb::Attr, ClientError> {

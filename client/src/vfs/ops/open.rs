@@ -5,7 +5,7 @@ use crate::error::ClientError;
 use crate::meta::MetaApi;
 use crate::vfs::atimes::clock;
 use crate::vfs::ops::access::{R_OK, W_OK};
-use crate::vfs::{Access, Caller, Fh, FileHandle, Vfs, attr_of};
+use crate::vfs::{Access, Caller, Fh, FileHandle, Vfs, attr_of, internal};
 use holdfast_proto::{FsErrno, pb};
 use std::time::Instant;
 
@@ -27,6 +27,7 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// ENOENT, ESTALE (the inode is gone), EROFS.
     pub async fn open(&self, caller: Caller, ino: u64, access: Access) -> Result<Opened, ClientError> {
+        if let Some(kind) = internal::Kind::of_ino(ino) { return Ok(self.internal.open(&caller, kind, access)?); }
         if access.writes {
             self.writable()?;
         }

@@ -1,0 +1,174 @@
+//! `holdfast profile`: shows which process asks a mount for what, and how long that takes. It reads the mount's
+//! `.accesslog`, or a copy of it.
+
+use super::files::failed;
+use super::{print_json, print_line};
+use crate::access_log::Request;
+use crate::error::ClientError;
+use crate::vfs::process::Status;
+use holdfast_daemon::units;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read};
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Instant;
+
+const EXAMPLES: &str = "\
+Only root and the user who has mounted the volume may watch it.
+
+Examples:
+  holdfast profile /mnt/data                    # every two seconds, until Ctrl-C
+  holdfast profile /mnt/data --uid 1000 -n 1
+  cat /mnt/data/.accesslog >requests.log        # record now, until Ctrl-C
+  holdfast profile requests.log                 # one report on all of it";
+
+/// Rows that are counted apart. Further processes count as process 0.
+const ROWS_MAX: usize = 10_000;
+const ROWS_SHOWN: usize = 30;
+const LINE_BYTES_MAX: u64 = 16 << 10;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Args {
+    /// Directory on which the volume is mounted, or a copy of its .accesslog
+    pub path: PathBuf,
+    /// Only these users, with commas in between
+    #[arg(short, long, value_delimiter = ',')]
+    pub uid: Vec<u32>,
+    /// Only these groups
+    #[arg(short, long, value_delimiter = ',')]
+    pub gid: Vec<u32>,
+    /// Only these processes or threads
+    #[arg(short, long, value_delimiter = ',')]
+    pub pid: Vec<u32>,
+    /// Seconds between two reports
+    #[arg(short, long, value_name = "SECONDS", value_parser = units::seconds, default_value = "2")]
+    pub interval: f64,
+    /// Number of reports [default: until Ctrl-C]
+    #[arg(short = 'n', long, value_name = "COUNT")]
+    pub count: Option<u64>,
+    /// Print each report as JSON
+    #[arg(long)]
+    pub json: bool,
+}
+
+#[derive(Default)]
+struct Row {
+    program: String,
+    count: u64,
+    errors: u64,
+    seconds: f64,
+    longest: f64,
+}
+
+#[derive(Default)]
+struct Report {
+    /// By process and operation.
+    rows: BTreeMap<(u32, String), Row>,
+    /// The process and the program of each thread.
+    threads: BTreeMap<u32, (u32, String)>,
+    /// Requests that came faster than this command could read.
+    missed: u64,
+}
+
+/// # Errors
+/// The path is neither the root of a mount nor a readable file.
+pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
+    let is_live = args.path.is_dir();
+    let opened = File::open(if is_live { args.path.join(".jfs.accesslog") } else { args.path.clone() });
+    let log = opened.map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound if is_live => ClientError::Failed(format!(
+            "{} has no access log: name the root of a mount, as root or as the user who has mounted it",
+            args.path.display()
+        )),
+        _ => failed(&args.path, &error),
+    })?;
+    let mut log = BufReader::with_capacity(128 << 10, log);
+    for _ in 0..args.count.unwrap_or(u64::MAX) {
+        let mut report = Report::default();
+        let goes_on = report.gather(&mut log, args, is_live).map_err(|error| failed(&args.path, &error))?;
+        if args.json { print_json(&report.json()) } else { print_line(&report.table()) }
+        if !goes_on {
+            break;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+impl Report {
+    /// Reads a mount for one interval, or a whole file. False: the log has ended.
+    fn gather(&mut self, log: &mut impl BufRead, args: &Args, is_live: bool) -> io::Result<bool> {
+        let (began, mut line) = (Instant::now(), Vec::new());
+        while log.take(LINE_BYTES_MAX).read_until(b'\n', &mut line)? > 0 {
+            let text = String::from_utf8_lossy(&line);
+            match Request::parse(&text) {
+                Some(request) => self.add(&request, args, is_live),
+                None => self.missed = self.missed.saturating_add(crate::access_log::missed(&text)),
+            }
+            if is_live && began.elapsed().as_secs_f64() >= args.interval {
+                return Ok(true);
+            }
+            line.clear();
+        }
+        Ok(false)
+    }
+
+    fn add(&mut self, request: &Request<'_>, args: &Args, is_live: bool) {
+        if self.threads.len() >= ROWS_MAX {
+            self.threads.clear();
+        }
+        let find = || is_live.then(|| process_of(request.pid)).flatten().unwrap_or((request.pid, String::new()));
+        let (process, program) = &*self.threads.entry(request.pid).or_insert_with(find);
+        let wants = |ids: &[u32], id| ids.is_empty() || ids.contains(&id);
+        let is_of_process = wants(&args.pid, *process) || wants(&args.pid, request.pid);
+        if !(is_of_process && wants(&args.uid, request.uid) && wants(&args.gid, request.gid)) {
+            return;
+        }
+        let key = (*process, request.op.to_owned());
+        let row = match self.rows.len() < ROWS_MAX || self.rows.contains_key(&key) {
+            true => self.rows.entry(key).or_insert_with(|| Row { program: program.clone(), ..Row::default() }),
+            false => self.rows.entry((0, "others".to_owned())).or_default(),
+        };
+        row.count += 1;
+        row.errors += u64::from(request.result != "OK");
+        row.seconds += request.seconds;
+        row.longest = row.longest.max(request.seconds);
+    }
+
+    /// The row with the most time comes first.
+    fn sorted(&self) -> Vec<(&(u32, String), &Row)> {
+        let mut rows: Vec<_> = self.rows.iter().collect();
+        rows.sort_by(|(_, one), (_, other)| other.seconds.total_cmp(&one.seconds));
+        rows
+    }
+
+    fn json(&self) -> Value {
+        let rows = self.sorted().into_iter().map(|((pid, op), Row { program, count, errors, seconds, longest })| {
+            json!({"pid": pid, "program": program, "op": op, "count": count, "errors": errors, "seconds": seconds,
+                "longest_seconds": longest})
+        });
+        json!({"requests": rows.collect::<Vec<_>>(), "missed": self.missed})
+    }
+
+    fn table(&self) -> String {
+        let mut table = "     pid program         operation          count  errors   mean ms    max ms  total ms\n".to_owned();
+        for ((pid, op), Row { program, count, errors, seconds, longest }) in self.sorted().into_iter().take(ROWS_SHOWN) {
+            let [mean, max, total] = [seconds / *count as f64, *longest, *seconds].map(|seconds| seconds * 1000.0);
+            // Programs choose their names, and a terminal obeys control characters.
+            let [program, op] = [program, op].map(|text| text.escape_debug().to_string());
+            table += &format!("{pid:>8} {program:<16}{op:<16}{count:>8}{errors:>8}{mean:>10.3}{max:>10.3}{total:>10.1}\n");
+        }
+        if self.missed > 0 {
+            table += &format!("{} requests came too fast, and are not counted\n", self.missed);
+        }
+        table
+    }
+}
+
+/// Number and name. None: the thread has ended.
+fn process_of(thread: u32) -> Option<(u32, String)> {
+    let process = Status::read(thread).ok()?.field("Tgid")?.parse().ok()?;
+    Some((process, Status::read(process).ok()?.field("Name")?.to_owned()))
+}
