@@ -1,13 +1,17 @@
 //! A cache on disk outlives its mount, and is never wrong.
 
+use crate::encryption::size_of;
+use holdfast_tests::disk::Disk;
+use holdfast_tests::files::files_below;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, wait_for};
 use holdfast_tests::shared;
 use serde_json::Value;
 use std::fs;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
-fn json(args: &[&str], path: &Path) -> Value {
+pub fn json(args: &[&str], path: &Path) -> Value {
     let mut command = process::command("holdfast");
     command.args(args).arg(path);
     serde_json::from_str(&process::run(command).ok(args[0]).stdout).expect("JSON")
@@ -24,7 +28,7 @@ fn cached(path: &Path, how: &str) -> (u64, u64) {
     (told["cached_bytes"].as_u64().expect("a number"), told["bytes"].as_u64().expect("a number"))
 }
 
-fn bytes(len: usize, seed: usize) -> Vec<u8> {
+pub fn bytes(len: usize, seed: usize) -> Vec<u8> {
     (0..len).map(|at| (at / 3 + at / 70_000 + seed) as u8).collect()
 }
 
@@ -64,10 +68,116 @@ fn a_new_mount_reads_from_disk_what_an_earlier_one_has_written_or_read() {
     assert!(fs::read(second.path("d/f1")).expect("reads") == bytes(100_000, 77));
     fs::write(other.path("d/f1"), bytes(100_000, 1)).expect("writes");
     second.umount_when_idle();
-    for file in holdfast_tests::files::files_below(dir.path()) {
+    for file in files_below(dir.path()) {
         let mut stored = fs::read(&file).expect("reads");
         stored.iter_mut().skip(5_000).step_by(30_000).for_each(|byte| *byte ^= 1);
         fs::write(&file, stored).expect("writes");
     }
     check(&Mount::start_with(&meta, &["-o", &option]));
+}
+
+fn mount_with(meta: &str, cache: &Path, more: &[&str]) -> Mount {
+    Mount::start_with(meta, &[&["--cache-dir", &cache.to_string_lossy(), "--free-space-ratio", "0"], more].concat())
+}
+
+/// A volume with the files that `check` reads.
+fn filled() -> String {
+    let (meta, mount) = shared::own_volume();
+    fs::create_dir(mount.path("d")).expect("makes");
+    fs::write(mount.path("d/large"), bytes(9_000_000, 0)).expect("writes");
+    (0..5).for_each(|number| fs::write(mount.path(&format!("d/f{number}")), bytes(100_000, number)).expect("writes"));
+    mount.umount_when_idle();
+    meta
+}
+
+fn check_parts(mount: &Mount) {
+    let (file, wanted, mut page) = (fs::File::open(mount.path("d/large")).expect("opens"), bytes(9_000_000, 0), [0; 4096]);
+    for at in [7_000_000, 2_000_000, 5_000_000] {
+        file.read_exact_at(&mut page, at as u64).expect("reads");
+        assert!(page == wanted[at..at + 4096], "at {at}");
+    }
+}
+
+#[test]
+fn no_read_fails_on_a_disk_that_loses_power_returns_errors_or_is_full() {
+    let (meta, cache) = (filled(), process::scratch_dir("cache").join("disk"));
+    let disk = Disk::that_tears(&cache, 64);
+    let first = mount_with(&meta, &cache, &[]);
+    check_parts(&first);
+    check(&first);
+    wait_for("the cache to write", || (size_of(&cache) > 4_000_000).then_some(()));
+    // The names are durable, and the bytes are not.
+    fs::File::create(cache.join("other")).and_then(|file| file.sync_all()).expect("syncs");
+    disk.cut();
+    disk.power_off();
+    let second = mount_with(&meta, &cache, &[]);
+    check(&second);
+    wait_for("a line in the log", || second.log_text().contains("the disk cache fails").then_some(()));
+    [first, second].iter().for_each(crate::stage::kill);
+    disk.power_on(7);
+    assert!(files_below(&cache).len() > 1, "files of the cache are left");
+    disk.fill(0);
+    let third = mount_with(&meta, &cache, &[]);
+    check_parts(&third);
+    check(&third);
+    third.umount_when_idle();
+}
+
+#[test]
+fn damaged_parts_and_files_of_another_volume_are_never_read() {
+    let (meta, cache) = (filled(), process::scratch_dir("cache"));
+    // In the magic, in the slots, and in each part.
+    for (first, step) in [(0, usize::MAX), (12, 8), (5_000, 30_000)] {
+        let mount = mount_with(&meta, &cache, &[]);
+        check_parts(&mount);
+        wait_for("cached parts", || (size_of(&cache) > 0).then_some(()));
+        mount.umount_when_idle();
+        for file in files_below(&cache) {
+            let mut stored = fs::read(&file).expect("reads");
+            stored.iter_mut().skip(first).step_by(step).take(200).for_each(|byte| *byte ^= 1);
+            fs::write(&file, stored).expect("writes");
+        }
+    }
+    let mount = mount_with(&meta, &cache, &[]);
+    check_parts(&mount);
+    check(&mount);
+    let small = || files_below(&cache).into_iter().filter(|file| file.to_string_lossy().ends_with("_100000"));
+    let own: Vec<_> = wait_for("small files", || (small().count() > 0).then(|| small().collect()));
+    mount.umount_when_idle();
+    let before: Vec<_> = small().collect();
+    let stranger = mount_with(&shared::own_volume().0, &cache, &[]);
+    fs::write(stranger.path("f"), bytes(100_000, 99)).expect("writes");
+    let foreign = wait_for("the other volume's file", || small().find(|file| !before.contains(file)));
+    assert_ne!(foreign.ancestors().nth(2), own[0].ancestors().nth(2), "each volume has its directory");
+    own.iter().for_each(|file| assert!(fs::copy(&foreign, file).is_ok()));
+    check(&mount_with(&meta, &cache, &[]));
+}
+
+#[test]
+fn two_mounts_that_fill_one_cache_keep_its_size_together() {
+    let (meta, cache) = (shared::own_volume().0, process::scratch_dir("cache"));
+    let mounts = [(); 2].map(|()| mount_with(&meta, &cache, &["--cache-size", "4MiB"]));
+    // Each alone stays below the size.
+    for number in 0..24 {
+        fs::write(mounts[number % 2].path(&number.to_string()), bytes(300_000, number)).expect("writes");
+    }
+    wait_for("an eviction", || (1..5 << 20).contains(&size_of(&cache)).then_some(()));
+    for number in 0..24 {
+        assert!(fs::read(mounts[1 - number % 2].path(&number.to_string())).expect("reads") == bytes(300_000, number));
+    }
+}
+
+#[test]
+fn a_cache_that_somebody_has_emptied_fills_again_and_a_check_is_no_use_of_it() {
+    let (meta, cache) = (shared::own_volume().0, process::scratch_dir("cache"));
+    let mount = mount_with(&meta, &cache, &[]);
+    let cache_one = |name: &str| {
+        fs::write(mount.path(name), bytes(100_000, 0)).expect("writes");
+        let is_block = |file: &std::path::PathBuf| file.to_string_lossy().ends_with("_100000");
+        wait_for("a cached block", || files_below(&cache).into_iter().find(is_block))
+    };
+    fs::remove_dir_all(cache_one("first").ancestors().nth(2).expect("the volume's directory")).expect("removes");
+    let file = cache_one("second");
+    assert_eq!(cached(&mount.path("second"), "--check"), (100_000, 100_000));
+    assert_eq!(fs::metadata(file).expect("is there").atime(), 0);
 }

@@ -4,6 +4,7 @@ use holdfast_tests::cluster::Cluster;
 use holdfast_tests::files::files_below;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, wait_for};
+use holdfast_tests::shared;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -11,7 +12,7 @@ use std::process::Command;
 
 const VARIABLE: &str = "HOLDFAST_ENCRYPT_KEY";
 
-fn contains(dir: &Path, marker: &str) -> bool {
+pub fn contains(dir: &Path, marker: &str) -> bool {
     let has = |file: &PathBuf| {
         let bytes = fs::read(file).unwrap_or_default();
         bytes.windows(marker.len()).any(|part| part == marker.as_bytes())
@@ -19,7 +20,7 @@ fn contains(dir: &Path, marker: &str) -> bool {
     files_below(dir).iter().any(has)
 }
 
-fn size_of(dir: &Path) -> u64 {
+pub fn size_of(dir: &Path) -> u64 {
     files_below(dir).iter().map(|file| fs::metadata(file).map_or(0, |about| about.len())).sum()
 }
 
@@ -31,7 +32,7 @@ fn with_key(key: &Path) -> impl FnOnce(Command) -> Command + use<'_> {
 }
 
 /// A key as an operator makes it.
-fn new_key(path: &Path, below: &str) -> String {
+pub fn new_key(path: &Path, below: &str) -> String {
     let mut command = process::command("holdfast");
     command.args(["cert", "sealing-key"]);
     let key = process::run(command).ok("cert sealing-key").stdout;
@@ -39,7 +40,7 @@ fn new_key(path: &Path, below: &str) -> String {
     key
 }
 
-fn format(cluster: &Cluster, volume: &str, more: &[&str]) -> String {
+pub fn format(cluster: &Cluster, volume: &str, more: &[&str]) -> String {
     let (meta, bucket) = (cluster.meta(volume), cluster.bucket(volume));
     let args = ["format", &meta, "--storage", "file", "--no-sync", "--inline-max", "64KiB"];
     let place = ["--bucket", &bucket.to_string_lossy()];
@@ -122,4 +123,21 @@ fn nobody_without_the_key_reads_an_encrypted_volume() {
     // A restored volume has the same key.
     cluster.holdfast(&["restore", &sealed, "--as", "copy", "--yes"]).ok("restore");
     check_files(&Mount::start_as(&cluster.meta("copy"), &[], with_key(&other)), "a second secret. ");
+}
+
+#[test]
+fn an_object_without_encryption_or_of_a_later_format_is_not_read() {
+    let key = process::scratch_dir("key").join("key");
+    new_key(&key, "");
+    let meta = format(shared::cluster(), "sealed-only", &["--encrypt-key", &key.to_string_lossy()]);
+    let [writer, reader] = [(); 2].map(|()| Mount::start_as(&meta, &[], with_key(&key)));
+    fs::write(writer.path("f"), [7; 100_000]).expect("writes");
+    writer.umount_when_idle();
+    let objects = files_below(&shared::cluster().bucket("sealed-only"));
+    let object = objects.iter().find(|file| file.to_string_lossy().ends_with("_100000")).expect("an object");
+    // These bytes have the right length and checksum, and no tag.
+    fs::write(object, [7; 100_000]).expect("writes");
+    assert!(fs::read(reader.path("f")).is_err());
+    fs::write(object, b"HFBLOCK\x03").expect("writes");
+    assert!(fs::read(reader.path("f")).is_err() && reader.log_text().contains("it has format 3"));
 }

@@ -84,6 +84,45 @@ fn objects_that_juicefs_has_compressed_are_read_in_place() {
 }
 
 #[test]
+fn objects_that_juicefs_has_encrypted_are_read_in_place_with_one_new_key() {
+    let _turn = take_turn();
+    let dir = process::scratch_dir("juicefs-sealed");
+    run("tar", &["-xzf", &fixture("juicefs-sealed.tar.gz").to_string_lossy(), "-C", &dir.to_string_lossy()]);
+    let cluster = Cluster::start_as(Shape { node_count: 1, ..Shape::without_sync() });
+    let numbers: String = (1..=14_000).map(|number| format!("{number}\n")).collect();
+    let key = dir.join("key");
+    crate::encryption::new_key(&key, "");
+    let with_key = ["--encrypt-key", &key.to_string_lossy()];
+    for (name, other) in [("aes", "chacha"), ("chacha", "aes")] {
+        let (meta, dump, bucket) = (cluster.meta(name), dir.join(format!("{name}.json")), dir.join("bucket"));
+        let load_by = |rsa: &str, passphrase: &str| {
+            let mut command = process::command("holdfast");
+            command.args(["load", &meta]).arg(&dump).args(["--yes", "--storage", "file", "--bucket"]).arg(&bucket);
+            command.args(with_key).arg("--encrypt-rsa-key").arg(dir.join(format!("{rsa}.pem")));
+            command.env("JFS_RSA_PASSPHRASE", passphrase);
+            process::run(command)
+        };
+        load(&cluster, name, &dump, &bucket).refused(2, "--encrypt-rsa-key");
+        load_by(name, "").refused(2, "JFS_RSA_PASSPHRASE");
+        load_by(other, "fixture").refused(1, "does not open");
+        load_by(name, "fixture").ok("load");
+        let mount = Mount::start_with(&meta, &with_key);
+        assert!(text(&mount.path("numbers")) == numbers && text(&mount.path("hello")) == "hello\n", "{name}");
+        fs::write(mount.path("new"), &numbers).expect("writes");
+        mount.umount_when_idle();
+        assert!(!crate::encryption::contains(&bucket, "13998\n13999"));
+        mount.try_again(&meta, &[]).refused(1, "the volume is encrypted");
+        cluster.holdfast(&["fsck", &meta]).ok("fsck");
+
+        let copy = format!("{name}-copy");
+        cluster.holdfast(&["backup", &meta]).ok("backup");
+        cluster.holdfast(&["restore", &meta, "--as", &copy, "--yes"]).ok("restore");
+        let copy = Mount::start_with(&cluster.meta(&copy), &with_key);
+        assert!(text(&copy.path("numbers")) == numbers && text(&copy.path("new")) == numbers, "{name}");
+    }
+}
+
+#[test]
 fn a_binary_dump_makes_the_same_volume() {
     let _turn = take_turn();
     let dir = unpacked();

@@ -174,3 +174,14 @@ fn a_block_with_one_other_bit_has_another_checksum() {
     };
     Decoder { name: "block", law: Law::Guarded, cases: 3000, valid: &make, read: &read }.run();
 }
+
+#[test]
+fn lines_of_the_access_log() {
+    use holdfast::access_log::Request;
+    let valid = |random: &mut StdRng| {
+        let (uid, gid, pid, ino, seconds) = random.random();
+        Request { uid, gid, pid, op: "read", ino, result: "OK", seconds }.to_string().into_bytes()
+    };
+    let read = |bytes: &[u8]| Ok(Request::parse(&String::from_utf8_lossy(bytes)).ok_or("no request")?.to_string().into());
+    Decoder { name: "access-line", law: Law::Normal, cases: 500, valid: &valid, read: &read }.run();
+}

@@ -4,11 +4,13 @@ use bytes::Bytes;
 use holdfast::object::Body;
 use holdfast::object::cipher::{Cipher, SALT_BYTES};
 use holdfast::object::disk_cache::entry::{self, Layout};
+use holdfast::object::disk_stage::Staged;
+use holdfast::object::juicefs_key::{DEFAULT_ALGORITHM, JuicefsKey};
 use holdfast::object::frames::{self, Codec, Seal};
 use holdfast::object::keys::BlockName;
 use holdfast::object::sums;
 use holdfast_tests::fuzz::{Decoder, Law};
-use rand::Rng;
+use rand::{Rng, SeedableRng};
 use rand::rngs::StdRng;
 use std::fs::{self, File};
 
@@ -70,8 +72,56 @@ fn files_of_the_cache_on_disk() {
     let read = |bytes: &[u8]| {
         fs::write(&path, bytes).expect("writes");
         let file = File::open(&path).expect("opens");
+        for slot in 0..3 {
+            let part = entry::read_some(&file, layout, slot..slot + 1).expect("reads");
+            assert!(part.is_none() || entry::has(&file, layout, slot..slot + 1).expect("reads"));
+        }
         let whole = entry::read_whole(&file, layout).map_err(|error| error.to_string())?.ok_or("damaged")?;
         Ok(encode(&body(&whole)))
     };
     Decoder { name: "cache-entry", law: Law::Normal, cases: 200, valid: &valid, read: &read }.run();
+}
+
+#[test]
+fn names_of_staged_files() {
+    let valid = |random: &mut StdRng| Staged { ino: random.random(), name: BlockName { slice_id: random.random(), ..NAME } }.file_name().into();
+    let read = |bytes: &[u8]| Ok(Staged::parse(&String::from_utf8_lossy(bytes)).ok_or("no block")?.file_name().into());
+    Decoder { name: "staged-name", law: Law::Canonical, cases: 500, valid: &valid, read: &read }.run();
+}
+
+#[test]
+fn objects_that_juicefs_has_encrypted() {
+    let unpacked = |what: &str| {
+        let script = format!("tar -xzOf fixtures/juicefs-sealed.tar.gz --wildcards {what}");
+        let mut shell = std::process::Command::new("sh");
+        shell.args(["-c", &script]).current_dir(env!("CARGO_MANIFEST_DIR")).output().expect("runs").stdout
+    };
+    let key = unpacked("aes.pem | openssl pkcs8 -topk8 -nocrypt -outform DER -passin pass:fixture");
+    let (key, object) = (JuicefsKey::new(&key, DEFAULT_ALGORITHM).expect("a key"), unpacked("'bucket/aes/*_0_6'"));
+    let read = |bytes: &[u8]| {
+        assert_eq!(key.open(bytes).ok_or("damaged")?, b"hello\n");
+        Ok(object.clone())
+    };
+    Decoder { name: "juicefs-sealed", law: Law::Guarded, cases: 200, valid: &|_| object.clone(), read: &read }.run();
+}
+
+#[test]
+fn any_run_of_frames_of_any_block_comes_back_in_every_format() {
+    let seed = holdfast_tests::process::env_number("HOLDFAST_FUZZ_SEED", 1);
+    let (mut random, cipher) = (StdRng::seed_from_u64(seed), Cipher::new(&[7; 32]).expect("a cipher"));
+    let part = sums::PART_BYTES as usize;
+    for _ in 0..100 {
+        let len = random.random_range(0..6) * part + [1, part - 1, part, random.random_range(1..part)][random.random_range(0..4)];
+        let (mut bytes, noise) = (vec![random.random::<u8>(); len], random.random_range(0..=len));
+        random.fill(&mut bytes[noise..len.min(noise + 2 * part)]);
+        let codec = [None, Some(Codec::Lz4), Some(Codec::Zstd(random.random_range(1..6)))][random.random_range(0..3)];
+        let seal = random.random::<bool>().then_some((&cipher, BlockName { len: len as u32, ..NAME }));
+        let object = frames::encode(&sums::seal(bytes.clone().into()).0, codec, seal, random.random()).expect("encodes");
+        let header = frames::Header::parse(&object, len as u32, seal).expect("has a header");
+        let first = random.random_range(0..header.frame_count());
+        let end = random.random_range(first..header.frame_count()) + 1;
+        let place = header.place(first..end);
+        let found = header.decode(first..end, &object[place.start as usize..place.end as usize]);
+        assert!(found.as_deref() == Some(&bytes[first * part..len.min(end * part)]), "{len} {codec:?} {first}..{end}");
+    }
 }
