@@ -94,7 +94,7 @@ class Holdfast:
     share_of_files = 1
     options = []
 
-    def __init__(self, base, store, volume):
+    def __init__(self, base, store, volume, formats=()):
         self.mount_point = base / f"holdfast-{volume}"
         self.mount_point.mkdir()
         self.meta = f"{self.cluster(base)}/{volume}-{os.getpid()}"
@@ -105,7 +105,7 @@ class Holdfast:
             objects.mkdir()
             where = ["--storage", "file", "--bucket", objects]
         keys = {"HOLDFAST_ACCESS_KEY": ACCESS_KEY, "HOLDFAST_SECRET_KEY": SECRET_KEY}
-        run("holdfast", "format", self.meta, *where, env={**os.environ, **keys})
+        run("holdfast", "format", self.meta, *where, *formats, env={**os.environ, **keys})
         self.log = base / f"holdfast-{volume}.log"
         self.mount()
 
@@ -168,6 +168,7 @@ class JuiceFS:
     name = "JuiceFS, 1 Redis"
     # It takes a request to the store for each small file, so a fiftieth of the files takes long enough.
     share_of_files = 1 / 50
+    options = []
     databases = iter(range(1, 16))
 
     def __init__(self, base, store, volume):
@@ -185,7 +186,7 @@ class JuiceFS:
         self.mount()
 
     def mount(self):
-        options = ["-d", "--no-usage-report", "--cache-dir", self.cache]
+        options = ["-d", "--no-usage-report", "--cache-dir", self.cache, *self.options]
         run(*away, self.program, "mount", *options, self.meta, self.mount_point)
 
     def unmount(self):

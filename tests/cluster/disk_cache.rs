@@ -91,7 +91,8 @@ fn filled() -> String {
 }
 
 fn check_parts(mount: &Mount) {
-    let (file, wanted, mut page) = (fs::File::open(mount.path("d/large")).expect("opens"), bytes(9_000_000, 0), [0; 4096]);
+    let (file, wanted, mut page) =
+        (fs::File::open(mount.path("d/large")).expect("opens"), bytes(9_000_000, 0), [0; 4096]);
     for at in [7_000_000, 2_000_000, 5_000_000] {
         file.read_exact_at(&mut page, at as u64).expect("reads");
         assert!(page == wanted[at..at + 4096], "at {at}");

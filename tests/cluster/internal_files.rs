@@ -40,7 +40,10 @@ fn scripts_read_them_and_users_have_the_same_names_for_themselves() {
         let stats = shell(&mount, 1000, "! cat .config && ! cat .jfs.config && ! test -e .jfs.accesslog && cat .stats");
         let stats = stats.ok("another user").stdout;
         assert!(stats.lines().all(|line| line.split_once(' ').is_some_and(|(_, value)| value.parse::<f64>().is_ok())));
-        assert!(stats.contains("request_seconds_count_symlink 3\n") && stats.contains("juicefs_staging_blocks 0\n"), "{stats}");
+        assert!(
+            stats.contains("request_seconds_count_symlink 3\n") && stats.contains("juicefs_staging_blocks 0\n"),
+            "{stats}"
+        );
     }
     assert!(File::open(Mount::start_with(&meta, &["--no-internal-files"]).path(".config")).is_err());
 }
@@ -51,7 +54,8 @@ fn profile_names_the_process_and_its_requests() {
     let log = BufReader::new(File::open(mount.path(".accesslog")).expect("opens"));
     (0..3).for_each(|number| fs::create_dir(mount.path(&number.to_string())).expect("makes"));
     fs::remove_dir(mount.path("0")).expect("removes");
-    let lines = log.lines().map(|line| line.expect("reads") + "\n").take_while(|line| !line.contains("] rmdir (1): OK <"));
+    let lines =
+        log.lines().map(|line| line.expect("reads") + "\n").take_while(|line| !line.contains("] rmdir (1): OK <"));
     let copy = process::scratch_dir("profile").join("log");
     fs::write(&copy, lines.collect::<String>()).expect("writes");
     let row = |report: Value, op: &str| report["requests"].as_array()?.iter().find(|row| row["op"] == op).cloned();

@@ -142,8 +142,10 @@ fn overwrites_and_data_beyond_the_size_or_the_disk_go_to_the_store() {
     let overwrite = move || File::options().write(true).open(path)?.write_all(&bytes(1 << 20, 2));
     let refused = |count| {
         let log = fs::read_to_string(&log).expect("reads");
-        let keys = log.lines().filter(|line| line.contains("upload failed")).filter_map(|line| line.split("key=").nth(1));
-        (keys.filter_map(|rest| rest.split(' ').next()).collect::<std::collections::BTreeSet<_>>().len() >= count).then_some(())
+        let keys =
+            log.lines().filter(|line| line.contains("upload failed")).filter_map(|line| line.split("key=").nth(1));
+        (keys.filter_map(|rest| rest.split(' ').next()).collect::<std::collections::BTreeSet<_>>().len() >= count)
+            .then_some(())
     };
     let overwriter = setup.without_store(|| {
         let overwriter = process::spawn_with_own_fds(overwrite);
@@ -172,6 +174,18 @@ fn overwrites_and_data_beyond_the_size_or_the_disk_go_to_the_store() {
         assert!(fs::read(other.path(name)).expect("reads") == bytes(len, seed), "{name}");
     }
     writer.try_again(&setup.meta, &["--stage-size", "1G"]).refused(2, "needs --writeback and --cache-dir");
+}
+
+#[test]
+fn a_file_that_is_removed_leaves_the_stage_without_an_upload() {
+    let setup = Setup::new("staged-removed", &["--block-size", "1MiB"]);
+    let writer = setup.mount("stage-size=1G,max-uploads=1");
+    setup.without_store(|| {
+        write(writer.path("f"), bytes(4 << 20, 1));
+        fs::remove_file(writer.path("f")).expect("removes");
+        wait_for("all blocks to go but the one in upload", || (setup.staged_files().len() == 1).then_some(()));
+    });
+    wait_for("that one to go too", || (staged_bytes(&writer) == 0 && object_count(&setup.bucket) == 0).then_some(()));
 }
 
 #[test]

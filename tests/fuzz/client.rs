@@ -182,6 +182,7 @@ fn lines_of_the_access_log() {
         let (uid, gid, pid, ino, seconds) = random.random();
         Request { uid, gid, pid, op: "read", ino, result: "OK", seconds }.to_string().into_bytes()
     };
-    let read = |bytes: &[u8]| Ok(Request::parse(&String::from_utf8_lossy(bytes)).ok_or("no request")?.to_string().into());
+    let read =
+        |bytes: &[u8]| Ok(Request::parse(&String::from_utf8_lossy(bytes)).ok_or("no request")?.to_string().into());
     Decoder { name: "access-line", law: Law::Normal, cases: 500, valid: &valid, read: &read }.run();
 }

@@ -5,13 +5,13 @@ use holdfast::object::Body;
 use holdfast::object::cipher::{Cipher, SALT_BYTES};
 use holdfast::object::disk_cache::entry::{self, Layout};
 use holdfast::object::disk_stage::Staged;
-use holdfast::object::juicefs_key::{DEFAULT_ALGORITHM, JuicefsKey};
 use holdfast::object::frames::{self, Codec, Seal};
+use holdfast::object::juicefs_key::{DEFAULT_ALGORITHM, JuicefsKey};
 use holdfast::object::keys::BlockName;
 use holdfast::object::sums;
 use holdfast_tests::fuzz::{Decoder, Law};
-use rand::{Rng, SeedableRng};
 use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 use std::fs::{self, File};
 
 /// Two frames.
@@ -84,7 +84,9 @@ fn files_of_the_cache_on_disk() {
 
 #[test]
 fn names_of_staged_files() {
-    let valid = |random: &mut StdRng| Staged { ino: random.random(), name: BlockName { slice_id: random.random(), ..NAME } }.file_name().into();
+    let valid = |random: &mut StdRng| {
+        Staged { ino: random.random(), name: BlockName { slice_id: random.random(), ..NAME } }.file_name().into()
+    };
     let read = |bytes: &[u8]| Ok(Staged::parse(&String::from_utf8_lossy(bytes)).ok_or("no block")?.file_name().into());
     Decoder { name: "staged-name", law: Law::Canonical, cases: 500, valid: &valid, read: &read }.run();
 }
@@ -111,12 +113,14 @@ fn any_run_of_frames_of_any_block_comes_back_in_every_format() {
     let (mut random, cipher) = (StdRng::seed_from_u64(seed), Cipher::new(&[7; 32]).expect("a cipher"));
     let part = sums::PART_BYTES as usize;
     for _ in 0..100 {
-        let len = random.random_range(0..6) * part + [1, part - 1, part, random.random_range(1..part)][random.random_range(0..4)];
+        let len = random.random_range(0..6) * part
+            + [1, part - 1, part, random.random_range(1..part)][random.random_range(0..4)];
         let (mut bytes, noise) = (vec![random.random::<u8>(); len], random.random_range(0..=len));
         random.fill(&mut bytes[noise..len.min(noise + 2 * part)]);
         let codec = [None, Some(Codec::Lz4), Some(Codec::Zstd(random.random_range(1..6)))][random.random_range(0..3)];
         let seal = random.random::<bool>().then_some((&cipher, BlockName { len: len as u32, ..NAME }));
-        let object = frames::encode(&sums::seal(bytes.clone().into()).0, codec, seal, random.random()).expect("encodes");
+        let object =
+            frames::encode(&sums::seal(bytes.clone().into()).0, codec, seal, random.random()).expect("encodes");
         let header = frames::Header::parse(&object, len as u32, seal).expect("has a header");
         let first = random.random_range(0..header.frame_count());
         let end = random.random_range(first..header.frame_count()) + 1;

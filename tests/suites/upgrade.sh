@@ -129,6 +129,14 @@ end_all() {
   wait
 }
 
+old_client_names_the_version() {
+  local packed=${meta%/*}/packed said
+  "$bin/holdfast" format "$packed" --storage file --bucket "$home/objects" --compress zstd >/dev/null || return 1
+  mkdir -p "$home/mnt-packed"
+  said=$("$old/holdfast" mount "$packed" "$home/mnt-packed" -d --log "$home/packed.log" 2>&1) && return 1
+  [[ $said == *"from version 0.2 on"* ]]
+}
+
 cluster_verified() { "$bin/holdfast" cluster verify "$meta"; }
 
 [ -n "${RELEASED:-}" ] || released
@@ -146,6 +154,7 @@ writer "$home/mnt-new/b" >"$home/writer-new" 2>&1 & writer_new=$!
 check "the nodes are replaced one by one" rolling
 check "the feature level rises" within $((hold_s + 30)) level_rises
 check "the release before refuses the data" old_is_refused
+check "its client refuses a compressed volume" old_client_names_the_version
 touch "$home/end"
 check "the old mount has lost nothing" wait $writer_old
 check "the new mount has lost nothing" wait $writer_new

@@ -4,8 +4,8 @@
 use super::juicefs_tree::{Attr, Begun, Dir, DumpedAcl, Place, Quota, Slice, Tree};
 use super::load_sink::{Head, Sink};
 use crate::error::ClientError;
-use crate::object::{cipher, juicefs_key};
 use crate::object::formats::{self, Formats};
+use crate::object::{cipher, juicefs_key};
 use holdfast_proto::limits::{INLINE_BYTES_MAX, TRASH_DAYS_MAX};
 use holdfast_proto::xattr::{ACL_ACCESS, ACL_DEFAULT};
 use holdfast_proto::{ROOT_INO, TRASH_INO, pb};

@@ -2,8 +2,8 @@
 
 use super::cluster_members::{self, confirmed};
 use super::format::{self, Place};
-use super::load_sink::{Head, Item, Sink};
 use super::load_keys::KeyFlags;
+use super::load_sink::{Head, Item, Sink};
 use super::objects_exist::Search;
 use super::volume::{Listing, object_error, spinner};
 use super::{ClusterFlags, TlsFlags, block_on, load_input, print_line, same_objects};

@@ -3,9 +3,9 @@
 
 use super::volume::object_error;
 use crate::error::ClientError;
+use crate::object::ObjectStore;
 use crate::object::cipher::{self, KEY_VARIABLE};
 use crate::object::keys::BlockName;
-use crate::object::ObjectStore;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_proto::{pb, slice_id};
 use std::path::{Path, PathBuf};

@@ -3,6 +3,7 @@
 
 use crate::access_log;
 use crate::cli::logging::LogFile;
+use crate::cli::mount_cache::Disks;
 use crate::cli::mount_daemon::{self, Starter};
 use crate::cli::mount_guard::Guard;
 use crate::cli::mount_join::Joined;
@@ -12,7 +13,6 @@ use crate::cli::mount_reload::Reload;
 use crate::cli::stop::Stop;
 use crate::cli::{logging, mount_guard, mount_join, mount_metrics, mount_table};
 use crate::data::{Data, DataConfig};
-use crate::cli::mount_cache::Disks;
 use crate::error::ClientError;
 use crate::fuse::drive::Runtimes;
 use crate::fuse::mount::{self, MountConfig, Mounted};
@@ -68,7 +68,11 @@ fn serve(plan: &Plan) -> Result<(), ClientError> {
     // Requests of processes that are gone may still wait. They must not delay the end.
     data.shutdown_background();
     meta.shutdown_background();
-    if clean { Ok(()) } else { Err(ClientError::Failed("data was lost at the unmount, or is still staged: see the log".into())) }
+    if clean {
+        Ok(())
+    } else {
+        Err(ClientError::Failed("data was lost at the unmount, or is still staged: see the log".into()))
+    }
 }
 
 fn runtime(name: &'static str, threads_count: usize) -> Result<Runtime, ClientError> {
@@ -115,8 +119,8 @@ async fn serve_until_ended(
     };
     let vfs = Vfs::new(meta.clone(), data, config);
     if !plan.args.no_internal_files {
- vfs.internal.turn_on(plan.describe(&settings, read_only));
-}
+        vfs.internal.turn_on(plan.describe(&settings, read_only));
+    }
     let pushes = tokio::spawn(pushes::run(vfs.clone()));
     let atimes = tokio::spawn(atimes::run(vfs.clone()));
     let mut mounted = mount::mount(&vfs, runtimes, &mount_config(plan, read_only))?;
@@ -141,7 +145,12 @@ async fn serve_until_ended(
     Ok(clean)
 }
 
-async fn start_data(plan: &Plan, meta: &Arc<MetaClient>, settings: &pb::VolumeSettings, read_only: bool) -> Result<(Arc<Data<MetaClient>>, Disks), ClientError> {
+async fn start_data(
+    plan: &Plan,
+    meta: &Arc<MetaClient>,
+    settings: &pb::VolumeSettings,
+    read_only: bool,
+) -> Result<(Arc<Data<MetaClient>>, Disks), ClientError> {
     plan.args.encrypt_key.iter().for_each(|file| cipher::use_key(file));
     let store = object::open(&settings.storage.clone().unwrap_or_default(), &object::keys::volume_prefix(settings))?;
     let config = plan.data_config(settings)?;

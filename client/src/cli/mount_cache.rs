@@ -49,7 +49,12 @@ pub struct Disks {
 
 impl Disks {
     /// The store as the data path sees it: cache on disk, stage in memory, stage on disk, store.
-    pub fn before(&self, mut store: Arc<dyn ObjectStore>, uploads: Option<Uploads>, config: &DataConfig) -> Arc<dyn ObjectStore> {
+    pub fn before(
+        &self,
+        mut store: Arc<dyn ObjectStore>,
+        uploads: Option<Uploads>,
+        config: &DataConfig,
+    ) -> Arc<dyn ObjectStore> {
         if let Some(stage) = &self.stage {
             store = stage.clone();
         }
@@ -84,7 +89,13 @@ impl CacheFlags {
     }
 
     /// Also a mount without a stage uploads what earlier mounts have staged, unless it is read-only.
-    pub async fn start(&self, store: &Arc<dyn ObjectStore>, settings: &pb::VolumeSettings, data: &DataConfig, read_only: bool) -> Disks {
+    pub async fn start(
+        &self,
+        store: &Arc<dyn ObjectStore>,
+        settings: &pb::VolumeSettings,
+        data: &DataConfig,
+        read_only: bool,
+    ) -> Disks {
         if self.cache_dir.is_empty() {
             return Disks::default();
         }

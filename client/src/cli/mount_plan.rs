@@ -93,7 +93,9 @@ impl Plan {
 
     pub fn data_config(&self, settings: &pb::VolumeSettings) -> Result<DataConfig, ClientError> {
         let Args { cache, buffer_size, .. } = &self.args;
-        for (name, size) in [("cache-size", cache.cache_size), ("stage-size", cache.stage_size), ("buffer-size", *buffer_size)] {
+        for (name, size) in
+            [("cache-size", cache.cache_size), ("stage-size", cache.stage_size), ("buffer-size", *buffer_size)]
+        {
             if let Some(bytes @ 1..=0xF_FFFF) = size {
                 tracing::warn!("{name}={bytes} is a number of bytes: write {bytes}MiB if you mean that");
             }

@@ -89,7 +89,11 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     for _ in 0..args.count.unwrap_or(u64::MAX) {
         let mut report = Report::default();
         let goes_on = report.gather(&mut log, args, is_live).map_err(|error| failed(&args.path, &error))?;
-        if args.json { print_json(&report.json()) } else { print_line(&report.table()) }
+        if args.json {
+            print_json(&report.json())
+        } else {
+            print_line(&report.table())
+        }
         if !goes_on {
             break;
         }
@@ -153,12 +157,15 @@ impl Report {
     }
 
     fn table(&self) -> String {
-        let mut table = "     pid program         operation          count  errors   mean ms    max ms  total ms\n".to_owned();
-        for ((pid, op), Row { program, count, errors, seconds, longest }) in self.sorted().into_iter().take(ROWS_SHOWN) {
+        let mut table =
+            "     pid program         operation          count  errors   mean ms    max ms  total ms\n".to_owned();
+        for ((pid, op), Row { program, count, errors, seconds, longest }) in self.sorted().into_iter().take(ROWS_SHOWN)
+        {
             let [mean, max, total] = [seconds / *count as f64, *longest, *seconds].map(|seconds| seconds * 1000.0);
             // Programs choose their names, and a terminal obeys control characters.
             let [program, op] = [program, op].map(|text| text.escape_debug().to_string());
-            table += &format!("{pid:>8} {program:<16}{op:<16}{count:>8}{errors:>8}{mean:>10.3}{max:>10.3}{total:>10.1}\n");
+            table +=
+                &format!("{pid:>8} {program:<16}{op:<16}{count:>8}{errors:>8}{mean:>10.3}{max:>10.3}{total:>10.1}\n");
         }
         if self.missed > 0 {
             table += &format!("{} requests came too fast, and are not counted\n", self.missed);

@@ -2,6 +2,7 @@
 
 use super::volume::{bar, object_error};
 use crate::error::ClientError;
+use crate::object::formats::Formats;
 use crate::object::keys::{slice_blocks, volume_prefix};
 use crate::object::{self, DELETE_ALL_MAX, ObjectError, ObjectStore};
 use futures::{StreamExt, TryStreamExt};
@@ -21,6 +22,7 @@ pub struct Copies {
     /// Prefixes in the bucket.
     places: (String, String),
     block_bytes: u32,
+    formats: Formats,
 }
 
 impl Copies {
@@ -35,6 +37,7 @@ impl Copies {
             old: object::open(&storage, &places.0)?,
             new: object::open(&storage, &places.1)?,
             places,
+            formats: Formats::of(&storage).map_err(ClientError::Usage)?,
             block_bytes: old.block_size.max(1),
         })
     }
@@ -47,7 +50,7 @@ impl Copies {
         let progress = bar("copying objects", slices.len() as u64);
         let copies = futures::stream::iter(slices).map(async |(id, len)| {
             for block in slice_blocks(*id, *len, self.block_bytes) {
-                self.copy(&block.key(), incomplete).await?;
+                self.copy(&self.formats.key_in_store(block), incomplete).await?;
             }
             progress.inc(1);
             Ok(())

@@ -98,8 +98,7 @@ impl Totals {
     fn since(&self, before: &Totals) -> Totals {
         let grown = |((name, op), value): (&(String, String), &f64)| {
             // What waits is told as it is now.
-            let earlier =
-                if GAUGES.contains(&&name[..]) { 0.0 } else { before.value(name, op) };
+            let earlier = if GAUGES.contains(&&name[..]) { 0.0 } else { before.value(name, op) };
             ((name.clone(), op.clone()), value - earlier)
         };
         Totals(self.0.iter().map(grown).collect())

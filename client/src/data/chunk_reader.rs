@@ -61,7 +61,9 @@ impl<M: MetaApi> Data<M> {
             inode.state.lock().forget_slices();
             let (plan, _) = self.plan(inode, offset, u64::from(len)).await?;
             match self.gather(plan, false).await {
-                Err(ClientError::Damaged(why)) if why.ends_with(NOT_UPLOADED) && began.elapsed() < self.config.stage_wait => {
+                Err(ClientError::Damaged(why))
+                    if why.ends_with(NOT_UPLOADED) && began.elapsed() < self.config.stage_wait =>
+                {
                     tokio::time::sleep((began.elapsed() / 4).clamp(STAGE_PAUSE_MIN, STAGE_PAUSE_MAX)).await;
                 }
                 result => break result,

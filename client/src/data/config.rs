@@ -83,4 +83,3 @@ impl Default for Tuning {
         Tuning { slices_max: 1024, memory_wait_max: Duration::from_secs(60), dirty_max: Duration::from_secs(5) }
     }
 }
-

@@ -133,7 +133,7 @@ impl State {
             committed_at: None,
             compact_after: 0,
             compacting: false,
-has_staged: false,
+            has_staged: false,
         }
     }
 

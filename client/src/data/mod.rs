@@ -29,8 +29,8 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 use tokio::sync::Semaphore;
 
-pub use inode::Times;
 pub use config::{DataConfig, Tuning};
+pub use inode::Times;
 pub use near::Near;
 pub use shown::Shown;
 

@@ -74,7 +74,9 @@ impl View {
     pub fn entry_or_none(self, reply: ReplyEntry, attr: Option<pb::Attr>) {
         match attr {
             // The next caller may want to create this name.
-            Some(attr) if internal::Kind::of_ino(attr.ino).is_some() => View { ttl: CacheTtl::default(), ..self }.entry(reply, attr),
+            Some(attr) if internal::Kind::of_ino(attr.ino).is_some() => {
+                View { ttl: CacheTtl::default(), ..self }.entry(reply, attr)
+            }
             Some(attr) => self.entry(reply, attr),
             None if self.ttl.entry.is_zero() => reply.error(Errno::ENOENT),
             None => {

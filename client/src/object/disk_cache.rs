@@ -10,8 +10,8 @@ mod shelf;
 pub mod space;
 
 use crate::metrics::{DISK_HITS, DISK_MISSES};
-use crate::object::{Body, sums};
 use crate::object::keys::BlockName;
+use crate::object::{Body, sums};
 use bytes::Bytes;
 use entry::{Layout, Slots};
 pub use shelf::Limits;

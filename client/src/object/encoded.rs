@@ -5,7 +5,7 @@
 use super::cipher::{Cipher, fresh_salt};
 use super::formats::Formats;
 use super::frames::{self, Header};
-use super::keys::{BLOCKS_PREFIX, BlockName};
+use super::keys::BlockName;
 use super::sums::PART_BYTES;
 use super::{Body, ObjectError, ObjectStore, aside, cut};
 use async_trait::async_trait;
@@ -39,12 +39,6 @@ enum Kind {
     Juicefs(BlockName),
 }
 
-/// The name that JuiceFS gives a block with `--hash-prefix`.
-fn hashed(name: BlockName) -> String {
-    let id = name.slice_id;
-    format!("{BLOCKS_PREFIX}/{:02X}/{}/{}", id % 256, id / 1_000_000, name.last_part())
-}
-
 impl EncodedStore {
     pub fn new(
         store: Arc<dyn ObjectStore>,
@@ -68,25 +62,22 @@ impl EncodedStore {
     fn kind(&self, key: &str) -> Kind {
         match BlockName::parse(key) {
             Some(name) if slice_id::is_encoded(name.slice_id) => Kind::Framed(name),
-            Some(name) if slice_id::is_foreign(name.slice_id) && self.formats.juicefs_encodes() => {
-                Kind::Juicefs(name)
-            }
+            Some(name) if slice_id::is_foreign(name.slice_id) && self.formats.juicefs_encodes() => Kind::Juicefs(name),
             _ => Kind::Plain,
         }
     }
 
     /// The name of an object in the store.
     fn there<'a>(&self, key: &'a str) -> Cow<'a, str> {
-        let name =
-            BlockName::parse(key).filter(|name| self.formats.juicefs_hashed && slice_id::is_foreign(name.slice_id));
-        name.map_or(Cow::Borrowed(key), |name| hashed(name).into())
+        let name = BlockName::parse(key).filter(|_| self.formats.juicefs_hashed);
+        name.map_or(Cow::Borrowed(key), |name| self.formats.key_in_store(name).into())
     }
 
     /// The name of a listed object here.
     fn here(&self, key: String) -> String {
         let ours = || {
             let name = BlockName::of_last_part(key.rsplit('/').next()?)?;
-            (hashed(name) == key).then(|| name.key())
+            (self.formats.key_in_store(name) == key).then(|| name.key())
         };
         if self.formats.juicefs_hashed { ours().unwrap_or(key) } else { key }
     }
@@ -308,8 +299,11 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let inner = inner(&dir).await;
         for (juicefs_codec, juicefs_hashed) in [(Some(Codec::Lz4), true), (Some(Codec::Zstd(1)), false), (None, true)] {
-            let store =
-                EncodedStore::new(inner.clone(), Formats { juicefs_codec, juicefs_hashed, ..Formats::default() }, Ok(None));
+            let store = EncodedStore::new(
+                inner.clone(),
+                Formats { juicefs_codec, juicefs_hashed, ..Formats::default() },
+                Ok(None),
+            );
             let bytes: Bytes = (0..LEN).map(|at| (at / 100) as u8).collect();
             let key = keys::block_key(1_234_567, 0, LEN);
             store.put(&key, bytes.clone()).await.expect("stores");

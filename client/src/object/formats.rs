@@ -2,7 +2,8 @@
 
 use super::cipher;
 use super::frames::Codec;
-use holdfast_proto::pb;
+use super::keys::{BLOCKS_PREFIX, BlockName};
+use holdfast_proto::{pb, slice_id};
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
@@ -60,6 +61,15 @@ impl Formats {
         self.juicefs_codec.is_some() || self.juicefs_sealed
     }
 
+    /// The name of a block in the store. JuiceFS gives other names with `--hash-prefix`.
+    pub fn key_in_store(self, name: BlockName) -> String {
+        let id = name.slice_id;
+        match self.juicefs_hashed && slice_id::is_foreign(id) {
+            true => format!("{BLOCKS_PREFIX}/{:02X}/{}/{}", id % 256, id / 1_000_000, name.last_part()),
+            false => name.key(),
+        }
+    }
+
     /// Adds them to a storage.
     pub fn set(self, storage: &mut pb::Storage) {
         let options = [
@@ -105,7 +115,8 @@ pub fn is_guarded(storage: &pb::Storage) -> bool {
 
 /// The options that belong to the objects, and go with them into backups and dumps.
 pub fn options_of(storage: &pb::Storage) -> BTreeMap<String, String> {
-    let names = [COMPRESS, JUICEFS_COMPRESS, JUICEFS_HASHED, cipher::DATA_KEY, cipher::JUICEFS_CIPHER, cipher::JUICEFS_KEY];
+    let names =
+        [COMPRESS, JUICEFS_COMPRESS, JUICEFS_HASHED, cipher::DATA_KEY, cipher::JUICEFS_CIPHER, cipher::JUICEFS_KEY];
     let named = names.into_iter().chain(is_guarded(storage).then_some(VERIFY));
     named.filter_map(|name| Some((name.to_owned(), storage.options.get(name)?.clone()))).collect()
 }

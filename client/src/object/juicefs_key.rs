@@ -39,7 +39,8 @@ impl JuicefsKey {
         let key = self.rsa.decrypt(&OAEP_SHA256_MGF1SHA256, wrapped, &mut key, Some(LABEL)).ok()?;
         let key = LessSafeKey::new(UnboundKey::new(self.algorithm, key).ok()?);
         let mut content = sealed.to_vec();
-        let len = key.open_in_place(Nonce::try_assume_unique_for_key(nonce).ok()?, Aad::empty(), &mut content).ok()?.len();
+        let len =
+            key.open_in_place(Nonce::try_assume_unique_for_key(nonce).ok()?, Aad::empty(), &mut content).ok()?.len();
         content.truncate(len);
         Some(content)
     }

@@ -35,7 +35,9 @@ pub struct Layout {
 impl Layout {
     /// None: such a block does not exist.
     pub fn of(name: BlockName) -> Option<Layout> {
-        (1..=BLOCK_BYTES_MAX).contains(&name.len).then_some(Layout { len: name.len, parts: name.len.div_ceil(PART_BYTES) as usize })
+        (1..=BLOCK_BYTES_MAX)
+            .contains(&name.len)
+            .then_some(Layout { len: name.len, parts: name.len.div_ceil(PART_BYTES) as usize })
     }
 
     fn header_len(self) -> usize {
@@ -101,7 +103,8 @@ pub fn write_whole(file: &File, layout: Layout, body: &Body, is_direct: bool) ->
 fn directly<T>(file: &File, layout: Layout, mut work: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     if layout.len >= DIRECT_BYTES_MIN {
         let flags = OFlag::from_bits_retain(fcntl(file, FcntlArg::F_GETFL)?);
-        let done = fcntl(file, FcntlArg::F_SETFL(flags | OFlag::O_DIRECT)).map_err(io::Error::from).and_then(|_| work());
+        let done =
+            fcntl(file, FcntlArg::F_SETFL(flags | OFlag::O_DIRECT)).map_err(io::Error::from).and_then(|_| work());
         fcntl(file, FcntlArg::F_SETFL(flags))?;
         if !done.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput) {
             return done;

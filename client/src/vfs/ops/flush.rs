@@ -24,7 +24,9 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// As flush.
     pub async fn close(&self, fh: Fh, owner: u64) -> Result<(), ClientError> {
-        if self.internal.has(fh) { return Ok(()); }
+        if self.internal.has(fh) {
+            return Ok(());
+        }
         let handle = self.file(fh)?;
         let dropping = self.locks.close_of(handle.ino, owner);
         let flushed = self.settle_handle(&handle, End::Descriptor, dropping.is_some()).await;

@@ -13,7 +13,9 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// ENODATA, EOPNOTSUPP, ERANGE.
     pub async fn get_xattr(&self, caller: Caller, ino: u64, name: Bytes) -> Result<Bytes, ClientError> {
-        if internal::Kind::of_ino(ino).is_some() { return Err(FsErrno::NoData.into()); }
+        if internal::Kind::of_ino(ino).is_some() {
+            return Err(FsErrno::NoData.into());
+        }
         self.admit(&caller, ino, R_OK).await?;
         if self.inodes.lacks_xattr(ino, &name, Instant::now()) {
             return Err(FsErrno::NoData.into());

@@ -9,6 +9,9 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// ENOENT or ESTALE: the inode is gone.
     pub async fn getattr(&self, caller: Caller, ino: u64) -> Result<pb::Attr, ClientError> {
-        match internal::Kind::of_ino(ino) { Some(kind) => Ok(kind.attr()), None => self.fresh_attr(&caller, ino).await }
+        match internal::Kind::of_ino(ino) {
+            Some(kind) => Ok(kind.attr()),
+            None => self.fresh_attr(&caller, ino).await,
+        }
     }
 }

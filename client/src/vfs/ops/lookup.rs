@@ -9,7 +9,12 @@ use holdfast_proto::{FsErrno, pb};
 
 impl<M: MetaApi> Vfs<M> {
     /// `lookup`, with the internal files of a mount. None: the name does not exist, and the kernel may remember that.
-    pub async fn lookup_for_kernel(&self, caller: Caller, parent: u64, name: Bytes) -> Result<Option<pb::Attr>, ClientError> {
+    pub async fn lookup_for_kernel(
+        &self,
+        caller: Caller,
+        parent: u64,
+        name: Bytes,
+    ) -> Result<Option<pb::Attr>, ClientError> {
         let internal = (parent == self.root() && internal::Kind::of_name(&name).is_some()).then(|| name.clone());
         match (self.lookup(caller, parent, name).await, internal) {
             (Err(error @ ClientError::Refused(FsErrno::NoEnt)), Some(name)) => {

@@ -27,7 +27,9 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// ENOENT, ESTALE (the inode is gone), EROFS.
     pub async fn open(&self, caller: Caller, ino: u64, access: Access) -> Result<Opened, ClientError> {
-        if let Some(kind) = internal::Kind::of_ino(ino) { return Ok(self.internal.open(&caller, kind, access)?); }
+        if let Some(kind) = internal::Kind::of_ino(ino) {
+            return Ok(self.internal.open(&caller, kind, access)?);
+        }
         if access.writes {
             self.writable()?;
         }

@@ -15,7 +15,9 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EBADF. EIO: a block is missing or damaged, or the object store does not answer.
     pub async fn read(&self, fh: Fh, offset: u64, len: u32, keeps_atime: bool) -> Result<Vec<Bytes>, ClientError> {
-        if self.internal.has(fh) { return Ok(vec![self.internal.read(fh, offset, len).await?]); }
+        if self.internal.has(fh) {
+            return Ok(vec![self.internal.read(fh, offset, len).await?]);
+        }
         let handle = self.file(fh)?;
         let counts = match self.config.atime {
             _ if keeps_atime => false,

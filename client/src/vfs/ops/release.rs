@@ -10,7 +10,10 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EBADF.
     pub async fn release(&self, fh: Fh) -> Result<(), ClientError> {
-        if self.internal.has(fh) { self.internal.release(fh); return Ok(()); }
+        if self.internal.has(fh) {
+            self.internal.release(fh);
+            return Ok(());
+        }
         let handle = self.file(fh)?;
         let dropping = self.locks.release_of(handle.ino, fh);
         // A mapping may have written after the close. The handle stays in the table until then, so that an unmount
