@@ -50,7 +50,9 @@ struct Args {
 
 fn main() -> ExitCode {
     holdfast::cli::prepare();
-    let args = Args::parse();
+    let words: Vec<_> = std::env::args_os().collect();
+    let command = if words.iter().any(|word| word == "--webdav") { "webdav" } else { "gateway" };
+    let args: Args = holdfast::cli::parse(words, command);
     logging::init(None);
     let runtime = match tokio::runtime::Runtime::new() {
         Ok(runtime) => runtime,

@@ -30,6 +30,7 @@ mod healing;
 mod inline;
 mod internal_files;
 mod juicefs;
+mod juicefs_names;
 mod large_directory;
 mod leases;
 mod load;

@@ -37,7 +37,7 @@ pub mod gc;
 pub mod info;
 mod juicefs;
 mod juicefs_binary;
-mod juicefs_names;
+pub mod juicefs_names;
 mod juicefs_records;
 mod juicefs_tree;
 pub mod load;
@@ -261,10 +261,8 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
         Ok(None) => return ExitCode::SUCCESS,
         Err(error) => return fail(&error),
     };
-    let cli = match Cli::try_parse_from(juicefs_names::without_idle(args)) {
-        Ok(cli) => cli,
-        Err(error) => return refuse_usage(&error),
-    };
+    let command = args.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned()).find(|arg| !arg.starts_with('-'));
+    let cli: Cli = parse(args, &command.unwrap_or_default());
     // A mount may log to a file, so it starts logging itself.
     if !matches!(cli.command, Command::Mount(_)) {
         logging::init(None);
@@ -272,21 +270,25 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     cli.command.run().unwrap_or_else(|error| fail(&error))
 }
 
+/// The arguments of a command. Help, version and wrong usage end the process.
+pub fn parse<P: Parser>(args: Vec<OsString>, command: &str) -> P {
+    juicefs_names::parse(args, command).unwrap_or_else(|(error, advice)| refuse_usage(&error, advice))
+}
+
 /// Prints help and version as clap does. Prints wrong usage as one line.
-fn refuse_usage(error: &clap::Error) -> ExitCode {
+fn refuse_usage(error: &clap::Error, advice: Option<&str>) -> ! {
     let text = error.to_string();
     let what = text.split("\n\n").next().unwrap_or_default();
     match what.strip_prefix("error: ") {
         Some(what) if error.use_stderr() => {
             let words: Vec<_> = what.split_whitespace().collect();
-            let command = std::env::args().nth(1).unwrap_or_default();
-            let advice = juicefs_names::counterpart(error, &command).unwrap_or("see holdfast --help");
+            let advice = advice.unwrap_or("see holdfast --help");
             journal::print_error(&format!("holdfast: {} ({advice})", words.join(" ")));
         }
         // Without a subcommand, clap prints the whole help.
         _ => error.exit(),
     }
-    ExitCode::from(2)
+    std::process::exit(2)
 }
 
 fn fail(error: &ClientError) -> ExitCode {

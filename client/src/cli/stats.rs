@@ -31,7 +31,7 @@ pub struct Args {
     #[arg(short, long, value_name = "SECONDS", value_parser = units::seconds, default_value = "1")]
     pub interval: f64,
     /// Number of reports [default: until Ctrl-C]
-    #[arg(short = 'n', long, value_name = "COUNT")]
+    #[arg(short = 'n', short_alias = 'c', long, value_name = "COUNT")]
     pub count: Option<u64>,
     /// Print the totals since the mount began as JSON, once
     #[arg(long)]
