@@ -217,7 +217,9 @@ class Bench:
         system.mount()
         remount(system, "--stage-wait", "0")
         self.ours["all of it in the store after kill -9 and a new mount"] = "yes" if is_whole(path, mib) else "NO"
-        system.end()
+        # The session of the killed mount would keep `destroy` waiting.
+        system.unmount()
+        shutil.rmtree(next((self.store.directory / "holdfast").glob("stage-*")))
         other = JuiceFS(self.base, self.store, "stage")
         remount(other, "--writeback", "--upload-limit", "400")
         self.theirs[row] = f"{write(other.mount_point / 'burst', mib):.0f}"

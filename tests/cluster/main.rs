@@ -44,6 +44,7 @@ mod pid_namespace;
 mod pods;
 mod poison;
 mod random_reads;
+mod rates;
 mod readers;
 mod recovery;
 mod restart;

@@ -50,10 +50,10 @@ pub struct Args {
     #[arg(long, value_name = "FILE")]
     pub encrypt_key: Option<PathBuf>,
     /// Most bytes a second that each mount sends to the object store; 0: no limit. Mounts follow within a minute
-    #[arg(long, value_name = "SIZE", value_parser = size::parse_capacity)]
+    #[arg(long, value_name = "SIZE", value_parser = size::parse_rate)]
     pub upload_limit: Option<u64>,
     /// The same for what it reads
-    #[arg(long, value_name = "SIZE", value_parser = size::parse_capacity)]
+    #[arg(long, value_name = "SIZE", value_parser = size::parse_rate)]
     pub download_limit: Option<u64>,
     /// Where all objects of the volume are from now on. Copy them first, and unmount the volume everywhere
     #[arg(long, value_name = "URL")]

@@ -9,6 +9,7 @@ use crate::cli::mount_guard::Guard;
 use crate::cli::mount_join::Joined;
 use crate::cli::mount_line::Line;
 use crate::cli::mount_plan::Plan;
+use crate::cli::mount_rates::Rates;
 use crate::cli::mount_reload::Reload;
 use crate::cli::stop::Stop;
 use crate::cli::{logging, mount_guard, mount_join, mount_metrics, mount_table};
@@ -101,8 +102,7 @@ async fn serve_until_ended(
         // Nothing is mounted yet.
         _ = stop.told() => return Ok(true),
     };
-    plan.args.rates.apply(&settings);
-    tokio::spawn(plan.args.rates.clone().watch(meta.clone(), plan.volume.clone()));
+    let rates = Rates::start(&plan.args.rates, &settings, meta.clone());
     let read_only = plan.options.read_only || session.read_only;
     let (data, disks) = start_data(plan, &meta, &settings, read_only).await?;
     let root = match &plan.args.subdir {
@@ -131,7 +131,7 @@ async fn serve_until_ended(
             return Err(error);
         }
     };
-    tokio::spawn(reload.run(meta.clone()));
+    tokio::spawn(reload.run(meta.clone(), rates));
     wait_for_end(&mut mounted, &mut stop).await;
     atimes.abort();
     let clean = vfs.shutdown().await;

@@ -4,7 +4,7 @@
 
 use crate::cli::logging::LogFile;
 use crate::cli::mount_plan::Plan;
-use crate::cli::mount_rates::RateFlags;
+use crate::cli::mount_rates::Rates;
 use crate::config::TlsFlags;
 use crate::error::ClientError;
 use crate::meta::MetaClient;
@@ -23,8 +23,6 @@ pub(crate) struct Reload {
     /// In the background, stderr goes to the log file too.
     prints_to_log: bool,
     tls: TlsFlags,
-    rates: RateFlags,
-    volume: String,
 }
 
 impl Reload {
@@ -38,24 +36,24 @@ impl Reload {
         let [log, access_log] = logs;
         let logs = [unless_covered(plan, &plan.args.log, log), unless_covered(plan, &plan.args.access_log, access_log)];
         let (prints_to_log, tls) = (plan.args.background_child, plan.args.tls.clone());
-        Ok(Reload { asked, logs, prints_to_log, tls, rates: plan.args.rates.clone(), volume: plan.volume.clone() })
+        Ok(Reload { asked, logs, prints_to_log, tls })
     }
 
     /// Runs as long as the mount.
-    pub async fn run(mut self, meta: Arc<MetaClient>) {
+    pub async fn run(mut self, meta: Arc<MetaClient>, rates: Arc<Rates>) {
         let mut days = tokio::time::interval(DAY);
         loop {
             tokio::select! {
                 _ = days.tick() => warn_of_end(&meta),
                 asked = self.asked.recv() => match asked {
-                    Some(()) => self.reload(&meta).await,
+                    Some(()) => self.reload(&meta, &rates).await,
                     None => return,
                 },
             }
         }
     }
 
-    async fn reload(&self, meta: &MetaClient) {
+    async fn reload(&self, meta: &MetaClient, rates: &Rates) {
         let files = self.tls.clone();
         // They may be on this mount, whose threads must not wait for them.
         let tls = tokio::task::spawn_blocking(move || files.load()).await;
@@ -64,7 +62,7 @@ impl Reload {
             Ok(()) => tracing::info!("SIGHUP: opened the log files and the TLS files again"),
             Err(error) => tracing::error!(%error, "SIGHUP: cannot open the files again, keeping the old ones"),
         }
-        self.rates.refresh(meta, &self.volume).await;
+        rates.refresh(meta).await;
         warn_of_end(meta);
     }
 

@@ -20,6 +20,17 @@ pub fn parse_capacity(text: &str) -> Result<u64, String> {
     Ok(bytes)
 }
 
+/// Parses bytes a second. JuiceFS takes a bare number for megabits.
+///
+/// # Errors
+/// As `parse_capacity`.
+pub fn parse_rate(text: &str) -> Result<u64, String> {
+    let bytes = parse(text)?;
+    let advice =
+        |_| format!("{bytes} would be bytes a second; write {bytes}MiB, or {}MiB for megabits", bytes.div_ceil(8));
+    parse_capacity(text).map_err(advice)
+}
+
 /// For tables: `12.3 GiB`.
 pub fn show(bytes: u64) -> String {
     let power = (63 - bytes.max(1).leading_zeros()) / 10;

@@ -1,0 +1,33 @@
+//! Limits of the bandwidth, on a running mount.
+
+use holdfast_tests::mount::Mount;
+use holdfast_tests::process::{self, wait_for};
+use holdfast_tests::shared;
+use std::fs;
+use std::time::{Duration, Instant};
+
+#[test]
+fn a_limit_holds_transfers_back_until_the_volume_gets_another_one() {
+    let (meta, other) = shared::own_volume();
+    let mount = Mount::start_with(&meta, &["--upload-limit", "100K", "--download-limit", "100K"]);
+    let write = |dir: &std::path::Path, name: &str, len| {
+        fs::write(dir.join(name), vec![7; len])
+            .and_then(|()| fs::File::open(dir.join(name))?.sync_all())
+            .expect("writes");
+    };
+    ["a", "b"].iter().for_each(|name| write(&other.dir, name, 100 << 10));
+    let began = Instant::now();
+    assert!(["a", "b"].iter().all(|name| fs::read(mount.path(name)).is_ok()));
+    ["c", "d"].iter().for_each(|name| write(&mount.dir, name, 100 << 10));
+    // A busy machine only takes longer.
+    assert!(began.elapsed() >= Duration::from_secs(2), "the second object in each direction waits for a second");
+
+    shared::cluster().holdfast(&["config", &meta, "--upload-limit", "800"]).refused(2, "100MiB for megabits");
+    shared::cluster().holdfast(&["config", &meta, "--upload-limit", "0"]).ok("config");
+    process::signal(mount.pid().expect("it is served"), libc::SIGHUP);
+    wait_for("the mount to follow", || mount.log_text().contains("a new upload_limit").then_some(()));
+    let dir = mount.dir.clone();
+    let writer = process::spawn_with_own_fds(move || write(&dir, "large", 24 << 20));
+    wait_for("a write that the old limit would hold for minutes", || writer.is_finished().then_some(()));
+    writer.join().expect("has written");
+}
