@@ -38,6 +38,7 @@ pub fn small() -> DataConfig {
         has_frames: false,
         cipher: None,
         settle_eagerly: false,
+        ..DataConfig::default()
     }
 }
 

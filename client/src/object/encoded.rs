@@ -147,8 +147,8 @@ impl ObjectStore for EncodedStore {
         self.store.put(&self.there(key), object.map_err(ObjectError::Refused)?.into()).await
     }
 
-    /// An object that does not decode is returned empty, so its length tells the reader that it is damaged. Its own bytes
-    /// must not pass: a checksum is no protection against a forger.
+    /// An object that does not decode is returned empty, so its length tells the reader that it is damaged. Its own
+    /// bytes must not pass: a checksum is no protection against a forger.
     async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {
         let (kind, formats, object) = (self.kind(key), self.formats, self.store.get(&self.there(key)).await?);
         match kind {

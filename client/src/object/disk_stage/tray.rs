@@ -1,7 +1,7 @@
 //! Tray: the staged blocks of one mount on one disk, as `<volume>.stage/<number>/<inode>-<block>`. The files have the
 //! format of the cache (disk_cache/entry.rs).
 //!
-//! A mount locks its numbered directory for as long as it lives. So a directory without a lock is that of an ended mount.
+//! A mount locks its numbered directory while it lives. So a directory without a lock is that of an ended mount.
 
 use crate::object::Body;
 use crate::object::disk_cache::entry::{self, Layout};
