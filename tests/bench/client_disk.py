@@ -281,7 +281,8 @@ class Bench:
         system.options = []
         remount(system)
         stored = size_of(next((self.store.directory / "holdfast").glob("zstd-*")))
-        self.ours[f"{written >> 20} MiB of sources with zstd: % in the bucket"] = f"{100 * stored / (written - inline()):.0f}"
+        share = stored / (written - inline())
+        self.ours[f"{written >> 20} MiB of sources with zstd: % in the bucket"] = f"{100 * share:.0f}"
 
     def formats(self) -> None:
         self.format_of("plain")
