@@ -24,6 +24,9 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// As flush.
     pub async fn close(&self, fh: Fh, owner: u64) -> Result<(), ClientError> {
+        if self.internal.has(fh) {
+            return Ok(());
+        }
         let handle = self.file(fh)?;
         let dropping = self.locks.close_of(handle.ino, owner);
         let flushed = self.settle_handle(&handle, End::Descriptor, dropping.is_some()).await;
@@ -43,7 +46,8 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(());
         }
         let settled = self.data.settle(&handle.file, end, has_lock).await;
-        self.flushed(handle, settled)
+        self.flushed(handle, settled)?;
+        if end == End::Descriptor { self.data.secure_staged(&handle.file).await } else { Ok(()) }
     }
 
     fn flushed(&self, handle: &FileHandle, flushed: Result<Option<pb::Attr>, ClientError>) -> Result<(), ClientError> {
