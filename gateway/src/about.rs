@@ -1,14 +1,21 @@
-//! What S3 knows of an object and a file does not have: its ETag, its headers and the metadata of users. One extended
-//! attribute has all of it.
+//! What S3 knows of an object and a file does not have: its ETag, its headers and the metadata of users. Extended
+//! attributes have all of it.
 
 use holdfast_proto::pb;
 use s3s::dto::{ETag, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Name of the attribute.
 pub const XATTR: &[u8] = b"user.s3";
+/// The header x-amz-meta-NAME is the attribute with this prefix and NAME.
+pub const METADATA_PREFIX: &str = "user.s3.";
+/// Names and values of an object's metadata together.
+pub const METADATA_BYTES_MAX: usize = 8 << 10;
+const MD5_OF_NOTHING: &str = "d41d8cd98f00b204e9800998ecf8427e";
+/// The end of the year 9999. HTTP has no later dates.
+const SECONDS_MAX: i64 = 253_402_300_799;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -28,11 +35,15 @@ pub struct About {
     pub content_language: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cache_control: Option<String>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    /// Each entry has an attribute of its own. Older objects have them here.
+    #[serde(skip_serializing)]
     pub metadata: BTreeMap<String, String>,
     /// Of an upload in parts: the key that it will have.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
+    /// Of an upload in parts: the inode of its account's directory. 0: the root.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub root: u64,
     /// The upload in parts that made an object.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upload: Option<String>,
@@ -62,7 +73,8 @@ impl About {
     /// upload in parts, so nobody takes it for an MD5.
     pub fn etag_of(&self, attr: &pb::Attr) -> ETag {
         let is_known = !self.etag.is_empty() && self.version == attr.data_version;
-        ETag::Strong(if is_known {
+        ETag::Strong(if attr.kind() == pb::FileKind::Directory {
+ MD5_OF_NOTHING.to_owned() } else if is_known {
             self.etag.clone()
         } else {
             format!("{:016x}{:016x}-1", attr.ino, attr.data_version)
@@ -70,10 +82,24 @@ impl About {
     }
 }
 
+/// The nearest time that HTTP can name.
+pub fn time(time: Option<pb::TimeSpec>) -> SystemTime {
+    UNIX_EPOCH + Duration::from_secs(time.unwrap_or_default().sec.clamp(0, SECONDS_MAX).unsigned_abs())
+}
+
 pub fn modified(attr: &pb::Attr) -> Timestamp {
-    let time = attr.mtime.unwrap_or_default();
-    let since = Duration::from_secs(u64::try_from(time.sec).unwrap_or(0));
-    (UNIX_EPOCH + since).into()
+    time(attr.mtime).into()
+}
+
+/// The metadata among extended attributes, as far as headers can carry it.
+pub fn metadata(xattrs: &[(bytes::Bytes, bytes::Bytes)]) -> impl Iterator<Item = (String, String)> {
+    let mut room = METADATA_BYTES_MAX;
+    xattrs.iter().filter_map(move |(name, value)| {
+        let name = hyper::header::HeaderName::from_bytes(name.strip_prefix(METADATA_PREFIX.as_bytes())?).ok()?;
+        let value = std::str::from_utf8(value).ok()?;
+        room = room.checked_sub(name.as_str().len() + value.len())?;
+        Some((name.to_string(), value.to_owned()))
+    })
 }
 
 #[cfg(test)]

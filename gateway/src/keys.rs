@@ -8,6 +8,10 @@ use s3s::{S3Result, s3_error};
 pub const OWN: &str = ".s3";
 /// Directories of the root that no request shows.
 const HIDDEN: [&str; 2] = [OWN, ".trash"];
+/// As in S3. Files with longer paths are not listed.
+pub const KEY_BYTES_MAX: usize = 1024;
+/// As deep as the longest key.
+const DEPTH_MAX: usize = KEY_BYTES_MAX / 2;
 
 /// A key, taken apart. A directory's ends with a slash.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,15 +27,13 @@ impl Key {
     pub fn parse(key: &str) -> S3Result<Key> {
         let (path, is_dir) = key.strip_suffix('/').map_or((key, false), |path| (path, true));
         let names: Vec<&str> = path.split('/').collect();
-        let is_name =
-            |name: &&str| !matches!(*name, "" | "." | "..") && name.len() <= NAME_BYTES_MAX && !name.contains('\0');
-        if !names.iter().all(is_name) {
+        if !names.iter().all(|name| is_name(name.as_bytes())) {
             return Err(s3_error!(
                 InvalidArgument,
                 "keys are paths here: no empty names, \".\" or \"..\", and 255 bytes each"
             ));
         }
-        if is_hidden(names[0]) {
+        if is_hidden(names[0].as_bytes()) {
             return Err(s3_error!(AccessDenied, "this name is reserved"));
         }
         let mut names: Vec<Bytes> = names.into_iter().map(|name| Bytes::copy_from_slice(name.as_bytes())).collect();
@@ -40,8 +42,22 @@ impl Key {
     }
 }
 
-pub fn is_hidden(name: &str) -> bool {
-    HIDDEN.contains(&name)
+fn is_name(name: &[u8]) -> bool {
+    !matches!(name, b"" | b"." | b"..") && name.len() <= NAME_BYTES_MAX && !name.contains(&0)
+}
+
+pub fn is_hidden(name: &[u8]) -> bool {
+    HIDDEN.iter().any(|hidden| hidden.as_bytes() == name)
+}
+
+/// The names of a path. Surplus slashes do not count.
+pub fn names(path: &[u8]) -> Vec<Bytes> {
+    path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()).map(Bytes::copy_from_slice).collect()
+}
+
+/// Whether a path stays below its root, and outside the hidden directories.
+pub fn is_served(names: &[Bytes]) -> bool {
+    names.len() <= DEPTH_MAX && names.iter().all(|name| is_name(name)) && names.first().is_none_or(|top| !is_hidden(top))
 }
 
 #[cfg(test)]

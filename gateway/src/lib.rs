@@ -1,12 +1,21 @@
-//! The gateway: serves a volume to programs that speak S3. It is a client like a mount, without FUSE, so a file and an
-//! object are the same thing, and each side sees the other's changes at once.
+//! The gateway: serves a volume to programs that speak S3 or WebDAV. It is a client like a mount, without FUSE, so a
+//! file and an object are the same thing, and each side sees the other's changes at once.
 //!
-//! main -> service -> ops -> tree -> holdfast::vfs
+//! main -> server -> {service -> ops, dav} -> {tree, file} -> holdfast::vfs
 
 pub mod about;
+pub mod accounts;
+pub mod body;
+pub mod dav;
 pub mod digest;
+pub mod file;
 pub mod keys;
 pub mod listing;
+pub mod metrics;
+pub mod names;
 pub mod ops;
+pub mod secrets;
+pub mod server;
 pub mod service;
+pub mod token;
 pub mod tree;

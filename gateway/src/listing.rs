@@ -1,201 +1,144 @@
-//! Listing: the keys below a prefix in the order of S3, a page at a time.
+//! Listing: the keys below a prefix in the order of S3, a page at a time. A key that exists during the whole listing
+//! is listed exactly once.
 
-use crate::keys;
-use crate::tree::{CALLER, Tree};
+use crate::keys::{self, KEY_BYTES_MAX};
+use crate::names::{Names, SMALL_MAX};
+use crate::token::Token;
+use crate::tree::Tree;
 use bytes::Bytes;
-use futures::future::{BoxFuture, join_all};
+use futures::future::{BoxFuture, try_join_all};
 use holdfast::error::ClientError;
 use holdfast_proto::pb::{self, FileKind};
-use parking_lot::Mutex;
-use std::collections::HashMap;
-use std::sync::Arc;
 
-/// Names of directories that are remembered in their order. With more, it starts again from none.
-const NAMES_MAX: usize = 2_000_000;
 /// Files whose attributes are asked for at the same time.
-const LOOKUPS_MAX: usize = 64;
+const LOOKUPS_MAX: usize = 256;
 
 /// What a client asks for.
 #[derive(Clone, Debug, Default)]
 pub struct Ask {
     pub prefix: String,
-    /// Mostly a slash, or none.
+    /// Mostly a slash, or none. Never empty.
     pub delimiter: Option<String>,
-    /// Only what comes after this.
-    pub after: String,
+    pub from: Token,
     pub max: usize,
 }
 
-#[derive(Clone, Debug, PartialEq)]
-pub enum Item {
-    Object(String, pb::Attr),
-    Prefix(String),
-}
-
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default)]
 pub struct Page {
-    pub items: Vec<Item>,
-    /// The last key or prefix, if more follow.
-    pub next: Option<String>,
+    /// Keys with their files, and common prefixes without one.
+    pub items: Vec<(String, Option<pb::Attr>)>,
+    /// The page is full, and more follows.
+    pub next: Option<Token>,
 }
 
-/// A name in a directory. That of a directory ends with a slash, which decides its place.
-type Name = (String, bool);
-
-/// The names of a directory in order, as of its last change.
-type Sorted = (pb::TimeSpec, Arc<Vec<Name>>);
-
-/// The names of directories.
-#[derive(Debug, Default)]
-pub struct Names(Mutex<HashMap<u64, Sorted>>);
-
-impl Names {
-    async fn of(&self, tree: &Tree, dir: u64) -> Result<Arc<Vec<Name>>, ClientError> {
-        // Each change of a directory moves its ctime.
-        let changed = tree.vfs.getattr(CALLER, dir).await?.ctime.unwrap_or_default();
-        if let Some((at, names)) = self.0.lock().get(&dir)
-            && *at == changed
-        {
-            return Ok(names.clone());
-        }
-        let mut names: Vec<Name> = tree.entries(dir).await?.iter().filter_map(name_of).collect();
-        names.sort_unstable();
-        let names = Arc::new(names);
-        // Names that came while they were read belong to the next change.
-        let is_same = tree.vfs.getattr(CALLER, dir).await?.ctime.unwrap_or_default() == changed;
-        let mut known = self.0.lock();
-        if known.values().map(|(_, names)| names.len()).sum::<usize>() + names.len() > NAMES_MAX {
-            known.clear();
-        }
-        if is_same {
-            known.insert(dir, (changed, names.clone()));
-        }
-        Ok(names)
-    }
-}
-
-/// None: no key can have it.
-fn name_of(entry: &pb::DirEntry) -> Option<Name> {
-    let name = std::str::from_utf8(&entry.name).ok()?;
-    match entry.kind() {
-        FileKind::Directory => Some((format!("{name}/"), true)),
-        FileKind::Regular => Some((name.to_owned(), false)),
-        _ => None,
-    }
-}
-
-/// One search.
 struct Search<'a> {
     tree: &'a Tree,
     names: &'a Names,
     ask: &'a Ask,
-    /// The bucket is the root of the volume, where some names are hidden.
-    is_root: bool,
     page: Page,
 }
 
-/// Lists a bucket.
+/// Lists a bucket. Directories above the prefix are not read.
 pub async fn list(tree: &Tree, names: &Names, bucket: u64, ask: &Ask) -> Result<Page, ClientError> {
-    let mut search = Search { tree, names, ask, is_root: bucket == tree.root(), page: Page::default() };
-    if ask.max > 0 {
-        search.dir(bucket, String::new()).await?;
+    let mut search = Search { tree, names, ask, page: Page::default() };
+    let path = &ask.prefix[..ask.prefix.rfind('/').map_or(0, |at| at + 1)];
+    if ask.max > 0
+        && (path.is_empty() || keys::Key::parse(path).is_ok())
+        && let Some(dir) = tree.walk(bucket, &keys::names(path.as_bytes())).await?
+        && let Some(dir) = tree.attr(dir).await?
+    {
+        search.dir(dir, path.to_owned()).await?;
     }
     Ok(search.page)
 }
 
-impl Search<'_> {
-    /// Whether keys that begin like this can be wanted.
-    fn may_have(&self, path: &str) -> bool {
-        let Ask { prefix, after, .. } = self.ask;
-        let fits = path.starts_with(prefix.as_str()) || prefix.starts_with(path);
-        fits && (path > after.as_str() || after.starts_with(path))
-    }
-
-    /// Returns false when the page is full.
-    fn dir(&mut self, dir: u64, path: String) -> BoxFuture<'_, Result<bool, ClientError>> {
-        Box::pin(async move {
-            let names = self.names.of(self.tree, dir).await?;
-            // What comes before is not looked at, also in a directory with a million names.
-            let first = names.partition_point(|(name, _)| {
-                let key = format!("{path}{name}");
-                key < self.ask.after && !self.ask.after.starts_with(&key)
-            });
-            for names in names[first..].chunks(LOOKUPS_MAX) {
-                let keys = names.iter().map(|(name, is_dir)| (format!("{path}{name}"), name, *is_dir));
-                let is_past = |key: &str| *key > *self.ask.prefix && !key.starts_with(&self.ask.prefix);
-                let wanted: Vec<_> = keys.take_while(|(key, ..)| !is_past(key)).collect();
-                let is_end = wanted.len() < names.len();
-                let is_hidden =
-                    |name: &str| self.is_root && path.is_empty() && keys::is_hidden(name.trim_end_matches('/'));
-                let wanted = wanted.into_iter().filter(|(key, name, _)| self.may_have(key) && !is_hidden(name));
-                let looked_up = join_all(wanted.map(|(key, name, is_dir)| self.look_up(dir, key, name, is_dir))).await;
-                for found in looked_up {
-                    let (key, is_dir, attr) = found?;
-                    if !self.entry(is_dir, key, attr).await? {
-                        return Ok(false);
-                    }
-                }
-                if is_end {
-                    break;
-                }
-            }
-            Ok(true)
-        })
-    }
-
-    /// The attributes behind a name, unless only the beginning of its key is wanted.
-    async fn look_up(
-        &self,
-        dir: u64,
-        key: String,
-        name: &str,
-        is_dir: bool,
-    ) -> Result<(String, bool, Option<pb::Attr>), ClientError> {
-        if self.common(&key).is_some() {
-            return Ok((key, is_dir, None));
-        }
-        let bare = Bytes::copy_from_slice(name.trim_end_matches('/').as_bytes());
-        Ok((key, is_dir, self.tree.lookup(dir, &bare).await?))
-    }
-
-    async fn entry(&mut self, is_dir: bool, key: String, attr: Option<pb::Attr>) -> Result<bool, ClientError> {
-        if let Some(prefix) = self.common(&key) {
-            return Ok(self.add(Item::Prefix(prefix)));
-        }
-        let Some(attr) = attr else { return Ok(true) };
-        if !is_dir {
-            return Ok(self.add(Item::Object(key, attr)));
-        }
-        // An empty directory is an object of its own, so that clients see it and can remove it.
-        let is_object = self.names.of(self.tree, attr.ino).await?.is_empty() || self.tree.about(&attr).await?.is_object;
-        if is_object && key.starts_with(&self.ask.prefix) && !self.add(Item::Object(key.clone(), attr)) {
-            return Ok(false);
-        }
-        self.dir(attr.ino, key).await
+impl Ask {
+    /// The smallest name in the directory `path` that can lead to a wanted key. None: all its keys were listed.
+    fn first_name(&self, path: &str) -> Option<&str> {
+        let after = match self.from.after.strip_prefix(path) {
+            Some(rest) => rest.split_inclusive('/').next().unwrap_or_default(),
+            None if *self.from.after < *path => "",
+            None => return None,
+        };
+        Some(after.max(self.prefix.strip_prefix(path).unwrap_or_default()))
     }
 
     /// The key up to the delimiter, if there is one behind the prefix.
-    fn common(&self, key: &str) -> Option<String> {
-        let (delimiter, rest) = (self.ask.delimiter.as_deref()?, key.strip_prefix(&self.ask.prefix)?);
-        let at = rest.find(delimiter).filter(|_| !delimiter.is_empty())?;
-        Some(key[..self.ask.prefix.len() + at + delimiter.len()].to_owned())
+    fn common<'a>(&self, key: &'a str) -> Option<&'a str> {
+        let (delimiter, rest) = (self.delimiter.as_deref()?, key.strip_prefix(&self.prefix)?);
+        Some(&key[..self.prefix.len() + rest.find(delimiter)? + delimiter.len()])
+    }
+}
+
+impl Search<'_> {
+    fn dir(&mut self, dir: pb::Attr, path: String) -> BoxFuture<'_, Result<(), ClientError>> {
+        Box::pin(async move {
+            let ask = self.ask;
+            let seen = ask.from.seen.iter().find(|(ino, _)| *ino == dir.ino).map(|(_, stamp)| *stamp);
+            let begins = ask.prefix.strip_prefix(&path).unwrap_or_default();
+            let mut next: Option<Box<str>> = ask.first_name(&path).map(Box::from);
+            while let Some(from) = next {
+                let window = self.names.of(self.tree, &dir, &from, seen).await?;
+                // An empty directory is an object of its own, so that clients see it and can remove it.
+                let may_be_object = from.is_empty() && !path.is_empty();
+                if may_be_object && (window.names.is_empty() || self.tree.about(&dir).await?.is_object) {
+                    self.add(&path, Some(dir));
+                }
+                let names = &window.names[window.names.partition_point(|name| *name < from)..];
+                self.entries(dir.ino, &path, &names[..names.partition_point(|name| name.starts_with(begins))]).await?;
+                if let Some(token) = &mut self.page.next {
+                    token.seen.extend((window.names.len() > SMALL_MAX).then_some((dir.ino, seen.unwrap_or(window.stamp))));
+                    break;
+                }
+                next = window.until.clone().filter(|name| name.starts_with(begins));
+            }
+            Ok(())
+        })
     }
 
-    /// Returns false when the page is full.
-    fn add(&mut self, item: Item) -> bool {
-        let key = match &item {
-            Item::Object(key, _) | Item::Prefix(key) => key,
-        };
-        if *key <= self.ask.after || self.page.items.last() == Some(&item) {
-            return true;
+    async fn entries(&mut self, dir: u64, path: &str, names: &[Box<str>]) -> Result<(), ClientError> {
+        let is_hidden = |name: &str| path.is_empty() && keys::is_hidden(name.trim_end_matches('/').as_bytes());
+        // The key before the page and the one after it are looked at too.
+        for names in names.chunks(LOOKUPS_MAX.min(self.ask.max + 2)) {
+            let mut lookups = Vec::new();
+            for name in names {
+                if path.len() + name.len() <= KEY_BYTES_MAX && !is_hidden(name) {
+                    lookups.push(self.look_up(dir, format!("{path}{name}"), name));
+                }
+            }
+            for (key, attr) in try_join_all(lookups).await? {
+                match (self.ask.common(&key), attr) {
+                    (Some(prefix), _) => self.add(prefix, None),
+                    (None, Some(attr)) if key.ends_with('/') => self.dir(attr, key).await?,
+                    (None, Some(attr)) => self.add(&key, Some(attr)),
+                    (None, None) => {}
+                }
+                if self.page.next.is_some() {
+                    return Ok(());
+                }
+            }
         }
-        if self.page.items.len() == self.ask.max {
-            self.page.next = self.page.items.last().map(|last| match last {
-                Item::Object(key, _) | Item::Prefix(key) => key.clone(),
-            });
-            return false;
+        Ok(())
+    }
+
+    /// The attributes behind a name, unless only the beginning of its key is wanted.
+    async fn look_up(&self, dir: u64, key: String, name: &str) -> Result<(String, Option<pb::Attr>), ClientError> {
+        if self.ask.common(&key).is_some() {
+            return Ok((key, None));
         }
-        self.page.items.push(item);
-        true
+        let (name, kind) = name.strip_suffix('/').map_or((name, FileKind::Regular), |name| (name, FileKind::Directory));
+        let found = self.tree.lookup(dir, &Bytes::copy_from_slice(name.as_bytes())).await?;
+        Ok((key, found.filter(|attr| attr.kind() == kind)))
+    }
+
+    fn add(&mut self, key: &str, attr: Option<pb::Attr>) {
+        let last = self.page.items.last().map_or(&self.ask.from.after, |(last, _)| last);
+        if key <= last.as_str() {
+            return;
+        }
+        match self.page.items.len() < self.ask.max {
+            true => self.page.items.push((key.to_owned(), attr)),
+            false => self.page.next = Some(Token::behind(Some(last.clone()))),
+        }
     }
 }

@@ -1,142 +1,160 @@
-//! `holdfast-gateway`, which `holdfast gateway` starts: serves a volume to programs that speak S3.
+//! `holdfast-gateway`, which `holdfast gateway` and `holdfast webdav` start: serves a volume without a mount.
 
 use clap::Parser;
-use holdfast::cli::ClusterFlags;
-use holdfast::cli::logging;
+use holdfast::cli::{ClusterFlags, logging};
+use holdfast::config::TlsFlags;
 use holdfast::error::ClientError;
-use holdfast_gateway::listing::Names;
-use holdfast_gateway::service::Gateway;
+use holdfast_gateway::dav::Dav;
+use holdfast_gateway::metrics;
+use holdfast_gateway::secrets::{SecretFlags, Secrets};
+use holdfast_gateway::server::{Protocol, Server};
+use holdfast_gateway::service::Service;
 use holdfast_gateway::tree::Tree;
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use hyper_util::server::conn::auto::Builder;
-use hyper_util::server::graceful::GracefulShutdown;
-use s3s::auth::SimpleAuth;
-use s3s::service::{S3Service, S3ServiceBuilder};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
 const EXAMPLES: &str = "\
-The volume is one bucket, which has its name. Each file is an object, and mounts see objects as files.
+For S3, the volume is one bucket, which has its name. Each file is an object, and mounts see objects as files.
 
-The keys of clients come from the environment: HOLDFAST_GATEWAY_ACCESS_KEY and HOLDFAST_GATEWAY_SECRET_KEY, or
-MINIO_ROOT_USER and MINIO_ROOT_PASSWORD.
+One account without limits may come from the environment: HOLDFAST_GATEWAY_ACCESS_KEY and HOLDFAST_GATEWAY_SECRET_KEY,
+or MINIO_ROOT_USER and MINIO_ROOT_PASSWORD (S3), or WEBDAV_USER and WEBDAV_PASSWORD (WebDAV). --accounts names others:
+
+  [red]
+  secret = \"a-long-secret\"
+  path = \"/teams/red\"
+  read-only = true
+
+Accounts and certificates are read again every 10 seconds, and on SIGHUP.
 
 Examples:
   holdfast gateway data 127.0.0.1:9000
-  holdfast gateway data 0.0.0.0:9000 --multi-buckets      # each directory in the root is a bucket
+  holdfast gateway data 127.0.0.1:9000 --multi-buckets      # each directory in the root is a bucket
+  holdfast webdav data 0.0.0.0:9007 --accounts accounts.toml --cert-file chain.pem --key-file key.pem
 
 Exit codes: 0 ended by a signal; 1 failed; 2 wrong usage.";
 
-/// How long requests may take after the signal to end.
-const END_DEADLINE: Duration = Duration::from_secs(30);
 const TIDY_EVERY: Duration = Duration::from_secs(3600);
+const RELOAD_EVERY: Duration = Duration::from_secs(10);
+/// Walks of trees and of XML are recursive. The limits of paths and of tags bound their depth.
+const STACK_BYTES: usize = 64 << 20;
 
-/// Serves a volume to programs that speak S3, without a mount.
+/// Serves a volume to programs that speak S3 or WebDAV, without a mount.
 #[derive(Debug, Parser)]
 #[command(name = "holdfast gateway", version, after_help = EXAMPLES)]
 struct Args {
     #[command(flatten)]
     cluster: ClusterFlags,
-    /// Where to listen. Without TLS: let a proxy add it for others than this machine
-    #[arg(value_name = "ADDRESS", default_value = "127.0.0.1:9000")]
-    address: String,
+    /// Where to listen [default: 127.0.0.1:9000, for WebDAV 127.0.0.1:9007]
+    #[arg(value_name = "ADDRESS")]
+    address: Option<String>,
+    /// Speak WebDAV instead of S3, as `holdfast webdav` does
+    #[arg(long, conflicts_with = "multi_buckets")]
+    webdav: bool,
     /// Each directory in the root of the volume is a bucket
-    #[arg(long)]
+    #[arg(long, env = "HOLDFAST_GATEWAY_MULTI_BUCKETS")]
     multi_buckets: bool,
+    #[command(flatten)]
+    secrets: SecretFlags,
+    /// Refuse all changes
+    #[arg(long, env = "HOLDFAST_GATEWAY_READ_ONLY")]
+    read_only: bool,
+    /// Serve /metrics for Prometheus here, without authentication
+    #[arg(long, value_name = "ADDRESS", env = "HOLDFAST_GATEWAY_METRICS")]
+    metrics: Option<String>,
+    /// Key of an encrypted volume
+    #[arg(long, value_name = "FILE")]
+    encrypt_key: Option<PathBuf>,
 }
 
 fn main() -> ExitCode {
     holdfast::cli::prepare();
     let args = Args::parse();
     logging::init(None);
-    let runtime = match tokio::runtime::Runtime::new() {
-        Ok(runtime) => runtime,
-        Err(error) => return fail(&ClientError::Failed(format!("cannot start threads: {error}"))),
-    };
-    match runtime.block_on(run(args)) {
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_stack_size(STACK_BYTES).build();
+    match runtime.map_err(cannot("start threads")).and_then(|runtime| runtime.block_on(run(args))) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => fail(&error),
+        Err(error) => {
+            holdfast_daemon::journal::print_error(&format!("holdfast gateway: {error}"));
+            ExitCode::from(error.exit_code())
+        }
     }
 }
 
-fn fail(error: &ClientError) -> ExitCode {
-    holdfast_daemon::journal::print_error(&format!("holdfast gateway: {error}"));
-    ExitCode::from(error.exit_code())
+fn cannot(what: &str) -> impl Fn(std::io::Error) -> ClientError {
+    move |error| ClientError::Failed(format!("cannot {what}: {error}"))
 }
 
-/// The keys of clients.
-fn credentials() -> Result<SimpleAuth, ClientError> {
-    let find =
-        |names: [&str; 2]| names.iter().find_map(|name| std::env::var(name).ok().filter(|value| !value.is_empty()));
-    let access = find(["HOLDFAST_GATEWAY_ACCESS_KEY", "MINIO_ROOT_USER"]);
-    let secret = find(["HOLDFAST_GATEWAY_SECRET_KEY", "MINIO_ROOT_PASSWORD"]);
-    match (access, secret) {
-        (Some(access), Some(secret)) => Ok(SimpleAuth::from_single(access, secret)),
-        _ => Err(ClientError::Usage(
-            "set the environment variables HOLDFAST_GATEWAY_ACCESS_KEY and HOLDFAST_GATEWAY_SECRET_KEY: \
-             clients need them to sign their requests"
-                .to_owned(),
-        )),
-    }
+/// ":9000" means all addresses, as with JuiceFS.
+async fn listen(address: &str) -> Result<TcpListener, ClientError> {
+    let host = if address.starts_with(':') { "0.0.0.0" } else { "" };
+    TcpListener::bind(format!("{host}{address}")).await.map_err(cannot(&format!("listen on {address}")))
 }
 
 async fn run(args: Args) -> Result<(), ClientError> {
-    let auth = credentials()?;
+    let (kind, usual, aliases) = match args.webdav {
+        true => ("webdav", "127.0.0.1:9007", ["WEBDAV_USER", "WEBDAV_PASSWORD"]),
+        false => ("s3", "127.0.0.1:9000", ["MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"]),
+    };
+    let hangup = signal(SignalKind::hangup()).map_err(cannot("listen for signals"))?;
+    let secrets = Arc::new(Secrets::open(args.secrets, aliases)?);
     let (url, config) = args.cluster.load()?;
-    let name = url.volume()?.to_owned();
-    let cannot = |error: std::io::Error| ClientError::Failed(format!("cannot listen on {}: {error}", args.address));
-    let listener = TcpListener::bind(&args.address).await.map_err(cannot)?;
-    let tree = Arc::new(Tree::open(config, &name, &format!("s3 gateway {}", args.address)).await?);
-    let gateway = Gateway { tree: tree.clone(), names: Arc::new(Names::default()), name, has_many: args.multi_buckets };
-    let mut builder = S3ServiceBuilder::new(gateway.clone());
-    let tidy = tokio::spawn(async move {
-        loop {
-            gateway.tidy().await;
-            tokio::time::sleep(TIDY_EVERY).await;
+    let (name, address) = (url.volume()?.to_owned(), args.address.as_deref().unwrap_or(usual));
+    let shown = format!("{kind} gateway {address}");
+    args.encrypt_key.iter().for_each(|file| holdfast::object::cipher::use_key(file));
+    if let Some(address) = &args.metrics {
+        metrics::install(&name, &shown)?;
+        tokio::spawn(metrics::serve(listen(address).await?));
+    }
+    let tree = Arc::new(Tree::open(config, &name, &shown, args.read_only).await?);
+    let protocol = match args.webdav {
+        true => Protocol::Dav(Dav::new(tree.clone(), secrets.clone())),
+        false => {
+            let (tree, secrets) = (tree.clone(), secrets.clone());
+            Protocol::S3(Service { tree, secrets, names: Arc::default(), name, has_many: args.multi_buckets }.build())
         }
-    });
-    builder.set_auth(auth);
-    tracing::info!(address = args.address, "serving");
-    serve(&listener, builder.build()).await.map_err(cannot)?;
-    tidy.abort();
+    };
+    let server = Arc::new(Server { tree: tree.clone(), secrets: secrets.clone(), protocol });
+    let served = tokio::select! {
+        served = serve(server, address) => served,
+        never = tidy(&tree) => never,
+        never = reload(hangup, &secrets, &args.cluster.tls, &tree) => never,
+    };
     tree.close().await;
-    Ok(())
+    served
 }
 
-/// Serves until a signal comes. Then requests that have begun are ended.
-async fn serve(listener: &TcpListener, service: S3Service) -> std::io::Result<()> {
-    let (mut terminated, mut interrupted) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-    let connections = GracefulShutdown::new();
-    let server = Builder::new(TokioExecutor::new());
+/// The port opens last, so an open port means that the gateway is ready.
+async fn serve(server: Arc<Server>, address: &str) -> Result<(), ClientError> {
+    let listener = listen(address).await?;
+    if server.secrets.tls().is_none() && listener.local_addr().is_ok_and(|local| !local.ip().is_loopback()) {
+        tracing::warn!("without --cert-file, others on the network can read files, and the passwords of WebDAV");
+    }
+    tracing::info!(address, "serving");
+    server.run(listener).await.map_err(cannot("listen for signals"))
+}
+
+async fn tidy(tree: &Tree) -> ! {
     loop {
-        let socket = tokio::select! {
-            _ = terminated.recv() => break,
-            _ = interrupted.recv() => break,
-            accepted = listener.accept() => accepted,
-        };
-        let socket = match socket {
-            Ok((socket, _)) => socket,
-            Err(error) => {
-                // Mostly too many open files. Some connections will end.
-                tracing::warn!(%error, "cannot accept a connection");
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                continue;
-            }
-        };
-        // Only speed is lost without it.
-        let _ = socket.set_nodelay(true);
-        let connection = connections.watch(server.serve_connection(TokioIo::new(socket), service.clone()).into_owned());
-        tokio::spawn(async move {
-            if let Err(error) = connection.await {
-                tracing::debug!(error, "a connection ended early");
-            }
-        });
+        if let Err(error) = tree.tidy().await {
+            tracing::warn!(%error, "cannot remove what old uploads have left: trying again in an hour");
+        }
+        tokio::time::sleep(TIDY_EVERY).await;
     }
-    if tokio::time::timeout(END_DEADLINE, connections.shutdown()).await.is_err() {
-        tracing::warn!("some requests were not ended in time");
+}
+
+async fn reload(mut hangup: Signal, secrets: &Secrets, tls: &TlsFlags, tree: &Tree) -> ! {
+    let mut last = Ok(());
+    loop {
+        // Kubernetes changes the files of a Secret without a signal.
+        let _ = tokio::time::timeout(RELOAD_EVERY, hangup.recv()).await;
+        let loaded = secrets.reload().and(tls.load().and_then(|tls| tree.meta.renew_tls(tls)));
+        if let Some(error) = loaded.as_ref().err().filter(|_| loaded != last) {
+            tracing::error!(%error, "keeping the earlier contents of a file");
+        }
+        last = loaded;
     }
-    Ok(())
 }

@@ -1,21 +1,29 @@
-//! Service: the requests of S3, each passed on to its operation.
+//! Service: the requests of S3. Each is held to the grant of its account, and passed on to its operation.
 
-use crate::keys::{Key, OWN};
-use crate::listing::Names;
-use crate::ops::failure;
-use crate::tree::{CALLER, Tree};
-use holdfast_proto::pb::FileKind;
+use crate::keys::Key;
+use crate::names::Names;
+use crate::ops::{Conditions, failure};
+use crate::secrets::Secrets;
+use crate::server::only_reads;
+use crate::tree::Tree;
+use holdfast::vfs::Caller;
+use s3s::auth::{S3Auth, SecretKey};
+use s3s::config::{S3Config, StaticConfigProvider};
 use s3s::dto::*;
-use s3s::{S3, S3Request, S3Response, S3Result, s3_error};
+use s3s::service::{S3Service, S3ServiceBuilder};
+use s3s::{S3, S3Request, S3Response, S3Result, TrailingHeaders, s3_error};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Uploads that nobody ended, and files of gateways that were killed, are removed after so long.
-const LEFT_MAX: Duration = Duration::from_secs(7 * 86_400);
+/// s3s keeps the file of an HTML form in memory.
+const FORM_BYTES_MAX: u64 = 64 << 20;
+/// Beginnings of headers that ask for a promise which the gateway does not keep.
+const UNKEPT: [&str; 4] =
+    ["x-amz-server-side-encryption", "x-amz-object-lock", "x-amz-write-offset", "x-amz-copy-source-server-side"];
 
 #[derive(Clone)]
-pub struct Gateway {
+pub struct Service {
     pub tree: Arc<Tree>,
+    pub secrets: Arc<Secrets>,
     pub names: Arc<Names>,
     /// Name of the volume, which is the only bucket.
     pub name: String,
@@ -23,168 +31,109 @@ pub struct Gateway {
     pub has_many: bool,
 }
 
-impl Gateway {
+/// The volume as one request sees it.
+pub struct Gateway<'a> {
+    pub service: &'a Service,
+    pub tree: &'a Tree,
+    /// The directory of the account's grant.
+    pub root: u64,
+    pub owner: Caller,
+    /// If-Match and If-None-Match of a write. s3s does not read them for a copy.
+    pub conditions: Conditions,
+    /// Headers behind the body.
+    pub trailers: Option<TrailingHeaders>,
+}
+
+impl Service {
+    pub fn build(self) -> S3Service {
+        let mut config = S3Config::default();
+        config.post_object_max_file_size = FORM_BYTES_MAX;
+        let mut builder = S3ServiceBuilder::new(self.clone());
+        builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config))));
+        builder.set_auth(self);
+        builder.build()
+    }
+
+    /// s3s has checked the signature.
+    async fn admit<T>(&self, request: S3Request<T>) -> S3Result<(Gateway<'_>, T)> {
+        let account = request.credentials.and_then(|signed| self.secrets.account(&signed.access_key));
+        let account = account.ok_or_else(|| s3_error!(AccessDenied))?;
+        if (account.read_only || self.tree.read_only) && !only_reads(&request.method) {
+            return Err(s3_error!(AccessDenied, "this account may only read"));
+        }
+        if let Some(name) = request.headers.keys().find(|name| UNKEPT.iter().any(|one| name.as_str().starts_with(one))) {
+            return Err(s3_error!(NotImplemented, "this gateway does not support {name}"));
+        }
+        let root = self.tree.walk(self.tree.root(), &account.dirs()).await.map_err(failure)?;
+        let root = root.ok_or_else(|| s3_error!(AccessDenied, "the directory of this account does not exist"))?;
+        let condition = |name: &str| {
+            let parsed = request.headers.get(name).map(|value| ETagCondition::parse_http_header(value.as_bytes()));
+            parsed.transpose().map_err(|_| s3_error!(InvalidArgument, "{name} is no ETag"))
+        };
+        let (if_match, if_none_match) = (condition("if-match")?, condition("if-none-match")?);
+        let conditions = Conditions { if_match, if_none_match, ..Conditions::default() };
+        let (owner, trailers) = (account.owner(), request.trailing_headers);
+        Ok((Gateway { service: self, tree: &self.tree, root, owner, conditions, trailers }, request.input))
+    }
+}
+
+impl Gateway<'_> {
     /// The directory of a bucket.
     ///
     /// # Errors
     /// NoSuchBucket.
     pub async fn bucket(&self, name: &str) -> S3Result<u64> {
-        if !self.has_many {
-            return if name == self.name { Ok(self.tree.root()) } else { Err(s3_error!(NoSuchBucket)) };
-        }
-        let key = Key::parse(name).map_err(|_| s3_error!(NoSuchBucket))?;
-        let found = self.tree.lookup(self.tree.root(), &key.name).await.map_err(failure)?;
-        let dir = found.filter(|found| found.kind() == FileKind::Directory);
-        dir.map(|dir| dir.ino).ok_or_else(|| s3_error!(NoSuchBucket))
+        let found = match (self.service.has_many, Key::parse(name)) {
+            (false, _) => (name == self.service.name).then_some(self.root),
+            (true, Ok(key)) => self.tree.walk(self.root, &[key.name]).await.map_err(failure)?,
+            (true, Err(_)) => None,
+        };
+        found.ok_or_else(|| s3_error!(NoSuchBucket))
     }
-
-    /// Removes what others have left behind.
-    pub async fn tidy(&self) {
-        let Ok(Some(own)) = self.tree.lookup(self.tree.root(), &OWN.into()).await else { return };
-        let Ok(Some(all)) = self.tree.lookup(own.ino, &"tmp".into()).await else { return };
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64);
-        for dir in [all.ino, self.tree.uploads] {
-            for entry in self.tree.entries(dir).await.unwrap_or_default() {
-                let Ok(Some(attr)) = self.tree.lookup(dir, &entry.name).await else { continue };
-                if attr.mtime.unwrap_or_default().sec < now - LEFT_MAX.as_secs() as i64 {
-                    // The next turn goes on.
-                    if let Err(error) = self.tree.vfs.remove_tree(CALLER, dir, entry.name).await {
-                        tracing::warn!(%error, "cannot remove what an upload has left");
-                    }
-                }
-            }
-        }
-    }
-}
-
-fn answer<T>(output: T) -> S3Result<S3Response<T>> {
-    Ok(S3Response::new(output))
 }
 
 #[async_trait::async_trait]
-impl S3 for Gateway {
-    async fn list_buckets(&self, _: S3Request<ListBucketsInput>) -> S3Result<S3Response<ListBucketsOutput>> {
-        answer(ListBucketsOutput { buckets: Some(self.buckets().await?), ..ListBucketsOutput::default() })
+impl S3Auth for Service {
+    async fn get_secret_key(&self, access_key: &str) -> S3Result<SecretKey> {
+        self.secrets.account(access_key).map(|account| account.secret).ok_or_else(|| s3_error!(InvalidAccessKeyId))
     }
+}
 
-    async fn head_bucket(&self, request: S3Request<HeadBucketInput>) -> S3Result<S3Response<HeadBucketOutput>> {
-        self.bucket(&request.input.bucket).await?;
-        answer(HeadBucketOutput::default())
-    }
+/// No operation can be added that does not pass `admit`.
+macro_rules! operations {
+    ($($name:ident($input:ty) -> $output:ty = $op:ident;)*) => {
+        #[async_trait::async_trait]
+        impl S3 for Service {
+            $(async fn $name(&self, request: S3Request<$input>) -> S3Result<S3Response<$output>> {
+                let (gateway, input) = self.admit(request).await?;
+                gateway.$op(input).await.map(S3Response::new)
+            })*
+        }
+    };
+}
 
-    async fn get_bucket_location(
-        &self,
-        request: S3Request<GetBucketLocationInput>,
-    ) -> S3Result<S3Response<GetBucketLocationOutput>> {
-        self.bucket(&request.input.bucket).await?;
-        answer(GetBucketLocationOutput::default())
-    }
-
-    async fn create_bucket(&self, request: S3Request<CreateBucketInput>) -> S3Result<S3Response<CreateBucketOutput>> {
-        self.make_bucket(&request.input.bucket).await?;
-        answer(CreateBucketOutput { location: Some(format!("/{}", request.input.bucket)) })
-    }
-
-    async fn delete_bucket(&self, request: S3Request<DeleteBucketInput>) -> S3Result<S3Response<DeleteBucketOutput>> {
-        self.remove_bucket(&request.input.bucket).await?;
-        answer(DeleteBucketOutput::default())
-    }
-
-    async fn get_object(&self, request: S3Request<GetObjectInput>) -> S3Result<S3Response<GetObjectOutput>> {
-        answer(self.get(request.input).await?)
-    }
-
-    async fn head_object(&self, request: S3Request<HeadObjectInput>) -> S3Result<S3Response<HeadObjectOutput>> {
-        answer(self.head(request.input).await?)
-    }
-
-    async fn put_object(&self, request: S3Request<PutObjectInput>) -> S3Result<S3Response<PutObjectOutput>> {
-        answer(self.put(request.input, request.trailing_headers.as_ref()).await?)
-    }
-
-    async fn copy_object(&self, request: S3Request<CopyObjectInput>) -> S3Result<S3Response<CopyObjectOutput>> {
-        answer(self.copy(request.input).await?)
-    }
-
-    async fn delete_object(&self, request: S3Request<DeleteObjectInput>) -> S3Result<S3Response<DeleteObjectOutput>> {
-        self.delete(request.input).await?;
-        answer(DeleteObjectOutput::default())
-    }
-
-    async fn delete_objects(
-        &self,
-        request: S3Request<DeleteObjectsInput>,
-    ) -> S3Result<S3Response<DeleteObjectsOutput>> {
-        answer(self.delete_all(request.input).await?)
-    }
-
-    async fn list_objects(&self, request: S3Request<ListObjectsInput>) -> S3Result<S3Response<ListObjectsOutput>> {
-        answer(self.list_v1(request.input).await?)
-    }
-
-    async fn list_objects_v2(
-        &self,
-        request: S3Request<ListObjectsV2Input>,
-    ) -> S3Result<S3Response<ListObjectsV2Output>> {
-        answer(self.list_v2(request.input).await?)
-    }
-
-    async fn list_object_versions(
-        &self,
-        request: S3Request<ListObjectVersionsInput>,
-    ) -> S3Result<S3Response<ListObjectVersionsOutput>> {
-        answer(self.list_versions(request.input).await?)
-    }
-
-    async fn get_bucket_versioning(
-        &self,
-        request: S3Request<GetBucketVersioningInput>,
-    ) -> S3Result<S3Response<GetBucketVersioningOutput>> {
-        self.bucket(&request.input.bucket).await?;
-        answer(GetBucketVersioningOutput::default())
-    }
-
-    async fn create_multipart_upload(
-        &self,
-        request: S3Request<CreateMultipartUploadInput>,
-    ) -> S3Result<S3Response<CreateMultipartUploadOutput>> {
-        answer(self.begin_upload(request.input).await?)
-    }
-
-    async fn upload_part(&self, request: S3Request<UploadPartInput>) -> S3Result<S3Response<UploadPartOutput>> {
-        answer(self.put_part(request.input, request.trailing_headers.as_ref()).await?)
-    }
-
-    async fn upload_part_copy(
-        &self,
-        request: S3Request<UploadPartCopyInput>,
-    ) -> S3Result<S3Response<UploadPartCopyOutput>> {
-        answer(self.copy_part(request.input).await?)
-    }
-
-    async fn list_parts(&self, request: S3Request<ListPartsInput>) -> S3Result<S3Response<ListPartsOutput>> {
-        answer(Gateway::list_parts(self, request.input).await?)
-    }
-
-    async fn complete_multipart_upload(
-        &self,
-        request: S3Request<CompleteMultipartUploadInput>,
-    ) -> S3Result<S3Response<CompleteMultipartUploadOutput>> {
-        answer(self.end_upload(request.input).await?)
-    }
-
-    async fn abort_multipart_upload(
-        &self,
-        request: S3Request<AbortMultipartUploadInput>,
-    ) -> S3Result<S3Response<AbortMultipartUploadOutput>> {
-        self.abort_upload(request.input).await?;
-        answer(AbortMultipartUploadOutput::default())
-    }
-
-    async fn list_multipart_uploads(
-        &self,
-        request: S3Request<ListMultipartUploadsInput>,
-    ) -> S3Result<S3Response<ListMultipartUploadsOutput>> {
-        answer(self.list_uploads(request.input).await?)
-    }
+operations! {
+    list_buckets(ListBucketsInput) -> ListBucketsOutput = buckets;
+    head_bucket(HeadBucketInput) -> HeadBucketOutput = head_bucket;
+    get_bucket_location(GetBucketLocationInput) -> GetBucketLocationOutput = location;
+    get_bucket_versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput = versioning;
+    create_bucket(CreateBucketInput) -> CreateBucketOutput = make_bucket;
+    delete_bucket(DeleteBucketInput) -> DeleteBucketOutput = remove_bucket;
+    get_object(GetObjectInput) -> GetObjectOutput = get;
+    head_object(HeadObjectInput) -> HeadObjectOutput = head;
+    put_object(PutObjectInput) -> PutObjectOutput = put;
+    copy_object(CopyObjectInput) -> CopyObjectOutput = copy;
+    delete_object(DeleteObjectInput) -> DeleteObjectOutput = delete;
+    delete_objects(DeleteObjectsInput) -> DeleteObjectsOutput = delete_all;
+    get_object_tagging(GetObjectTaggingInput) -> GetObjectTaggingOutput = tags;
+    list_objects(ListObjectsInput) -> ListObjectsOutput = list_v1;
+    list_objects_v2(ListObjectsV2Input) -> ListObjectsV2Output = list_v2;
+    list_object_versions(ListObjectVersionsInput) -> ListObjectVersionsOutput = list_versions;
+    create_multipart_upload(CreateMultipartUploadInput) -> CreateMultipartUploadOutput = begin_upload;
+    upload_part(UploadPartInput) -> UploadPartOutput = put_part;
+    upload_part_copy(UploadPartCopyInput) -> UploadPartCopyOutput = copy_part;
+    list_parts(ListPartsInput) -> ListPartsOutput = list_parts;
+    complete_multipart_upload(CompleteMultipartUploadInput) -> CompleteMultipartUploadOutput = end_upload;
+    abort_multipart_upload(AbortMultipartUploadInput) -> AbortMultipartUploadOutput = abort_upload;
+    list_multipart_uploads(ListMultipartUploadsInput) -> ListMultipartUploadsOutput = list_uploads;
 }

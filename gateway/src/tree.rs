@@ -1,6 +1,10 @@
 //! Tree: the files of a volume by path. Everything is done through the same layers as on a mount.
 
-use crate::about::{About, XATTR};
+use crate::about::{self, About, METADATA_PREFIX, XATTR};
+use crate::file::File;
+use futures::{Stream, TryStreamExt, stream};
+use std::pin::pin;
+use std::time::Duration;
 use crate::keys::{Key, OWN};
 use bytes::Bytes;
 use holdfast::config::MetaConfig;
@@ -8,7 +12,7 @@ use holdfast::data::{Data, DataConfig};
 use holdfast::error::ClientError;
 use holdfast::meta::{MetaApi, MetaClient};
 use holdfast::object::{self, keys::volume_prefix};
-use holdfast::vfs::{AskedMode, Caller, Fh, Place, Spot, Vfs, VfsConfig, atimes, pushes};
+use holdfast::vfs::{Caller, Place, Vfs, VfsConfig, atimes, pushes};
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::{FsErrno, ROOT_INO};
 use std::sync::Arc;
@@ -16,36 +20,31 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// The gateway decides who may do what, by keys of its own.
 pub const CALLER: Caller = Caller::ROOT;
-const DIR_MODE: u32 = 0o755;
-const FILE_MODE: u32 = 0o644;
+pub const DIR_MODE: u32 = 0o755;
+/// Users of mounts must not see the uploads of others.
+const OWN_MODE: u32 = 0o700;
+/// Uploads that nobody ended, and files of gateways that were killed, are removed after so long.
+const LEFT_MAX: Duration = Duration::from_secs(7 * 86_400);
 
 pub struct Tree {
     pub vfs: Arc<Vfs<MetaClient>>,
     pub meta: Arc<MetaClient>,
     /// Where this process makes files, before they get their names. After a week without one, others have removed it.
     temporary: AtomicU64,
-    /// Directory of uploads in parts.
-    pub uploads: u64,
-}
-
-/// A file that nobody sees yet. It is removed unless it gets a name.
-pub struct NewFile<'a> {
-    tree: &'a Tree,
-    dir: u64,
+    /// The name of that directory.
     name: Bytes,
-    pub ino: u64,
-    pub fh: Fh,
+    pub read_only: bool,
 }
 
 /// Takes "there is no such thing" for an answer.
-fn or_none<T>(found: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+pub fn or_none<T>(found: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     match found {
-        Err(ClientError::Refused(FsErrno::NoEnt | FsErrno::NotDir | FsErrno::NoData | FsErrno::Stale)) => Ok(None),
+        Err(ClientError::Refused(FsErrno::NoEnt | FsErrno::Stale)) => Ok(None),
         found => found.map(Some),
     }
 }
 
-fn place(parent: u64, name: &Bytes) -> Place {
+pub fn place(parent: u64, name: &Bytes) -> Place {
     Place { parent, name: name.clone() }
 }
 
@@ -59,32 +58,75 @@ impl Tree {
     ///
     /// # Errors
     /// The cluster does not answer, has no such volume, or does not admit this client.
-    pub async fn open(mut config: MetaConfig, volume: &str, shown: &str) -> Result<Tree, ClientError> {
+    pub async fn open(mut config: MetaConfig, volume: &str, shown: &str, read_only: bool) -> Result<Tree, ClientError> {
         (config.leases, config.writeback) = (true, true);
         let meta = Arc::new(MetaClient::connect(config).await?);
         let settings = meta.volume(volume).await?.settings.unwrap_or_default();
         let session = meta.open_session(volume, &holdfast::config::host(), shown).await?;
         let store = object::open(&settings.storage.clone().unwrap_or_default(), &volume_prefix(&settings))?;
         let data = Data::new(meta.clone(), store, DataConfig::of(&settings)?);
-        let root = session.root;
-        let vfs = Vfs::new(meta.clone(), data, VfsConfig { root, leases: true, ..VfsConfig::default() });
+        let (root, read_only) = (session.root, read_only || session.read_only);
+        let vfs = Vfs::new(meta.clone(), data, VfsConfig { root, read_only, leases: true, ..VfsConfig::default() });
         tokio::spawn(pushes::run(vfs.clone()));
         tokio::spawn(atimes::run(vfs.clone()));
-        let mut tree = Tree { vfs, meta, temporary: AtomicU64::new(0), uploads: 0 };
-        if !session.read_only {
-            let own = tree.make_dir(tree.root(), &OWN.into()).await?;
-            tree.uploads = tree.make_dir(own, &"uploads".into()).await?;
-            tree.make_temporary().await?;
+        let tree = Tree { vfs, meta, temporary: AtomicU64::new(0), name: fresh_name().into(), read_only };
+        // A full volume must still be served, or nobody could make room.
+        if !read_only && let Err(error) = tree.make_temporary().await {
+            tracing::warn!(%error, "cannot make a directory in /{OWN}: the next put tries again");
         }
         Ok(tree)
     }
 
-    async fn make_temporary(&self) -> Result<u64, ClientError> {
-        let own = self.make_dir(self.root(), &OWN.into()).await?;
-        let all = self.make_dir(own, &"tmp".into()).await?;
-        let made = self.make_dir(all, &fresh_name().into()).await?;
+    /// A directory of the gateways.
+    pub async fn own(&self, name: &'static str) -> Result<Option<u64>, ClientError> {
+        self.walk(self.root(), &[OWN.into(), name.into()]).await
+    }
+
+    /// The same, which is made if it is missing.
+    pub async fn make_own(&self, name: &'static str) -> Result<u64, ClientError> {
+        let (own, _) = self.make_dir(CALLER, place(self.root(), &OWN.into()), OWN_MODE).await?;
+        Ok(self.make_dir(CALLER, place(own, &name.into()), OWN_MODE).await?.0)
+    }
+
+    pub fn temporary(&self) -> u64 {
+        self.temporary.load(Relaxed)
+    }
+
+    pub async fn make_temporary(&self) -> Result<u64, ClientError> {
+        let (made, _) = self.make_dir(CALLER, place(self.make_own("tmp").await?, &self.name), OWN_MODE).await?;
         self.temporary.store(made, Relaxed);
         Ok(made)
+    }
+
+    /// Waits until no other request, on any gateway, has the turn for this name. The turn ends with the file.
+    pub async fn turn(&self, name: &[u8]) -> Result<File, ClientError> {
+        let at = place(self.make_own("locks").await?, &"names".into());
+        let file = match self.lookup(at.parent, &at.name).await? {
+            Some(found) => File::open(self, found.ino, libc::O_WRONLY).await?,
+            None => File::create(self, CALLER, at).await?,
+        };
+        // All versions must choose the same byte.
+        file.lock(crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, name)).await?;
+        Ok(file)
+    }
+
+    /// Removes what others have left behind.
+    pub async fn tidy(&self) -> Result<(), ClientError> {
+        for name in ["tmp", "uploads"] {
+            let Some(dir) = self.own(name).await?.filter(|_| !self.read_only) else { continue };
+            let mut entries = pin!(self.entries(dir, true));
+            while let Some(entry) = entries.try_next().await? {
+                if entry.attr.is_some_and(|attr| about::time(attr.mtime).elapsed().is_ok_and(|age| age > LEFT_MAX)) {
+                    self.remove_all(dir, &entry.name).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub async fn remove_all(&self, dir: u64, name: &Bytes) -> Result<(), ClientError> {
+        while or_none(self.vfs.remove_tree(CALLER, dir, name.clone()).await)?.is_some_and(|removed| !removed.is_done) {}
+        Ok(())
     }
 
     pub fn root(&self) -> u64 {
@@ -93,14 +135,9 @@ impl Tree {
 
     /// Ends the session. What was answered is durable already.
     pub async fn close(&self) {
-        if let Ok(Some(own)) = self.lookup(self.root(), &OWN.into()).await
-            && let Ok(Some(all)) = self.lookup(own.ino, &"tmp".into()).await
-            && let Ok(mine) = self.entries(all.ino).await
-        {
-            for entry in mine.into_iter().filter(|entry| entry.ino == self.temporary.load(Relaxed)) {
-                // What is left there is found by the next gateway.
-                let _ = self.vfs.rmdir(CALLER, all.ino, entry.name).await;
-            }
+        if let Ok(Some(all)) = self.own("tmp").await {
+            // What is left there is found by another gateway.
+            let _ = self.remove_all(all, &self.name).await;
         }
         self.vfs.shutdown().await;
         if let Err(error) = self.meta.close_session().await {
@@ -112,15 +149,24 @@ impl Tree {
         or_none(self.vfs.lookup(CALLER, parent, name.clone()).await)
     }
 
-    /// The file or directory of a key, below a bucket.
-    pub async fn find(&self, bucket: u64, key: &Key) -> Result<Option<pb::Attr>, ClientError> {
-        let mut dir = bucket;
-        for name in &key.dirs {
+    pub async fn attr(&self, ino: u64) -> Result<Option<pb::Attr>, ClientError> {
+        or_none(self.vfs.getattr(CALLER, ino).await)
+    }
+
+    /// The directory at a path. Symbolic links are not followed.
+    pub async fn walk(&self, mut dir: u64, names: &[Bytes]) -> Result<Option<u64>, ClientError> {
+        for name in names {
             match self.lookup(dir, name).await? {
                 Some(found) if found.kind() == FileKind::Directory => dir = found.ino,
                 _ => return Ok(None),
             }
         }
+        Ok(Some(dir))
+    }
+
+    /// The file or directory of a key, below a bucket.
+    pub async fn find(&self, bucket: u64, key: &Key) -> Result<Option<pb::Attr>, ClientError> {
+        let Some(dir) = self.walk(bucket, &key.dirs).await? else { return Ok(None) };
         let is_wanted = |attr: &pb::Attr| match attr.kind() {
             FileKind::Directory => key.is_dir,
             FileKind::Regular => !key.is_dir,
@@ -129,15 +175,18 @@ impl Tree {
         Ok(self.lookup(dir, &key.name).await?.filter(is_wanted))
     }
 
-    async fn make_dir(&self, parent: u64, name: &Bytes) -> Result<u64, ClientError> {
-        let mode = AskedMode { mode: DIR_MODE, umask: 0 };
-        match self.vfs.mkdir(CALLER, parent, name.clone(), mode).await {
-            Ok(made) => Ok(made.ino),
-            Err(ClientError::Refused(FsErrno::Exist)) => match self.lookup(parent, name).await? {
-                Some(found) if found.kind() == FileKind::Directory => Ok(found.ino),
-                _ => Err(FsErrno::NotDir.into()),
-            },
-            Err(error) => Err(error),
+    /// Returns the directory, and whether this call has made it.
+    async fn make_dir(&self, owner: Caller, at: Place, mode: u32) -> Result<(u64, bool), ClientError> {
+        loop {
+            match self.lookup(at.parent, &at.name).await? {
+                Some(found) if found.kind() == FileKind::Directory => return Ok((found.ino, false)),
+                Some(_) => return Err(FsErrno::NotDir.into()),
+                None => {}
+            }
+            match self.vfs.mkdir(owner, at.parent, at.name.clone(), mode.into()).await {
+                Err(ClientError::Refused(FsErrno::Exist)) => {}
+                made => return Ok((made?.ino, true)),
+            }
         }
     }
 
@@ -145,61 +194,75 @@ impl Tree {
     ///
     /// # Errors
     /// ENOTDIR: one of them is a file.
-    pub async fn make_dirs(&self, bucket: u64, key: &Key) -> Result<u64, ClientError> {
-        let mut dir = bucket;
-        for name in &key.dirs {
-            dir = match self.lookup(dir, name).await? {
-                Some(found) if found.kind() == FileKind::Directory => found.ino,
-                Some(_) => return Err(FsErrno::NotDir.into()),
-                None => {
-                    let made = self.make_dir(dir, name).await?;
-                    self.tell(made, &About { is_implied: true, ..About::default() }).await?;
-                    made
+    pub async fn make_dirs(&self, owner: Caller, mut dir: u64, names: &[Bytes]) -> Result<u64, ClientError> {
+        for name in names {
+            let is_new;
+            (dir, is_new) = self.make_dir(owner, place(dir, name), DIR_MODE).await?;
+            if is_new {
+                let implied = About { is_implied: true, ..About::default() }.encode().into();
+                match self.vfs.set_xattr(CALLER, dir, XATTR.into(), implied, libc::XATTR_CREATE as u32).await {
+                    // Meanwhile a client has put the directory itself.
+                    Err(ClientError::Refused(FsErrno::Exist)) => {}
+                    marked => marked?,
                 }
-            };
+            }
         }
         Ok(dir)
     }
 
-    pub async fn about(&self, attr: &pb::Attr) -> Result<About, ClientError> {
+    pub async fn xattr(&self, attr: &pb::Attr, name: Bytes) -> Result<Option<Bytes>, ClientError> {
         if attr.xattrs == 0 {
-            return Ok(About::default());
+            return Ok(None);
         }
-        let value = or_none(self.vfs.get_xattr(CALLER, attr.ino, Bytes::from_static(XATTR)).await)?;
-        Ok(value.map(|value| About::parse(&value)).unwrap_or_default())
+        match self.vfs.get_xattr(CALLER, attr.ino, name).await {
+            Err(ClientError::Refused(FsErrno::NoData)) => Ok(None),
+            value => value.map(Some),
+        }
+    }
+
+    /// Names and values of the extended attributes whose names begin with `prefix`.
+    pub async fn xattrs(&self, attr: &pb::Attr, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>, ClientError> {
+        let list = if attr.xattrs == 0 { Vec::new() } else { self.vfs.list_xattr(CALLER, attr.ino).await? };
+        let names = list.split(|byte| *byte == 0).filter(|name| name.starts_with(prefix));
+        let names: Vec<Bytes> = names.map(Bytes::copy_from_slice).collect();
+        let values = futures::future::try_join_all(names.clone().into_iter().map(|name| self.xattr(attr, name))).await?;
+        Ok(names.into_iter().zip(values).filter_map(|(name, value)| Some((name, value?))).collect())
+    }
+
+    /// What S3 knows of a file, without the metadata of users.
+    pub async fn about(&self, attr: &pb::Attr) -> Result<About, ClientError> {
+        Ok(About::parse(&or_none(self.xattr(attr, XATTR.into()).await)?.flatten().unwrap_or_default()))
+    }
+
+    /// The same with that metadata.
+    ///
+    /// # Errors
+    /// ESTALE: the file is gone.
+    pub async fn all_about(&self, attr: &pb::Attr) -> Result<About, ClientError> {
+        let (value, xattrs) =
+            futures::try_join!(self.xattr(attr, XATTR.into()), self.xattrs(attr, METADATA_PREFIX.as_bytes()))?;
+        let mut about = About::parse(&value.unwrap_or_default());
+        about.metadata.extend(about::metadata(&xattrs));
+        Ok(about)
     }
 
     pub async fn tell(&self, ino: u64, about: &About) -> Result<(), ClientError> {
-        self.vfs.set_xattr(CALLER, ino, Bytes::from_static(XATTR), about.encode().into(), 0).await
-    }
-
-    /// All entries of a directory, without attributes.
-    pub async fn entries(&self, ino: u64) -> Result<Vec<pb::DirEntry>, ClientError> {
-        let (mut entries, mut after) = (Vec::new(), 0);
-        loop {
-            let ask = pb::ReaddirQuery { ino, after, bytes_max: 256 << 10, with_attrs: false };
-            let Some(page) = or_none(self.meta.query(&CALLER.creds(), ask).await)? else { return Ok(entries) };
-            after = page.reply.entries.last().map_or(after, |entry| entry.cookie);
-            entries.extend(page.reply.entries);
-            if page.reply.end {
-                return Ok(entries);
-            }
+        for (name, value) in &about.metadata {
+            self.vfs.set_xattr(CALLER, ino, format!("{METADATA_PREFIX}{name}").into(), value.clone().into(), 0).await?;
         }
+        self.vfs.set_xattr(CALLER, ino, XATTR.into(), about.encode().into(), 0).await
     }
 
-    pub async fn new_file(&self) -> Result<NewFile<'_>, ClientError> {
-        match self.new_file_in(self.temporary.load(Relaxed)).await {
-            Err(ClientError::Refused(FsErrno::NoEnt | FsErrno::Stale)) => {
-                self.new_file_in(self.make_temporary().await?).await
-            }
-            made => made,
-        }
-    }
-
-    async fn new_file_in(&self, dir: u64) -> Result<NewFile<'_>, ClientError> {
-        let (name, mode) = (Bytes::from(fresh_name()), AskedMode { mode: FILE_MODE, umask: 0 });
-        let (attr, opened) = self.vfs.create(CALLER, dir, name.clone(), mode, libc::O_WRONLY | libc::O_CREAT).await?;
-        Ok(NewFile { tree: self, dir, name, ino: attr.ino, fh: opened.fh })
+    /// The entries of a directory, in no useful order. A directory that is gone has none.
+    pub fn entries(&self, ino: u64, with_attrs: bool) -> impl Stream<Item = Result<pb::DirEntry, ClientError>> + use<> {
+        let pages = stream::try_unfold((self.meta.clone(), Some(0)), move |(meta, after)| async move {
+            let Some(after) = after else { return Ok::<_, ClientError>(None) };
+            let ask = pb::ReaddirQuery { ino, after, bytes_max: 256 << 10, with_attrs };
+            let Some(page) = or_none(meta.query(&CALLER.creds(), ask).await)? else { return Ok(None) };
+            let next = page.reply.entries.last().map(|entry| entry.cookie).filter(|_| !page.reply.end);
+            Ok(Some((stream::iter(page.reply.entries.into_iter().map(Ok)), (meta, next))))
+        });
+        pages.try_flatten()
     }
 
     /// Removes an object, and directories that were there only for it.
@@ -226,79 +289,17 @@ impl Tree {
                     false => Ok(()),
                 };
             }
-            Err(ClientError::Refused(FsErrno::IsDir)) => return Ok(()),
+            Err(ClientError::Refused(FsErrno::IsDir | FsErrno::NotDir)) => return Ok(()),
             removed => or_none(removed)?,
         };
         while let Some((ino, name)) = above.pop()
             && let Some((parent, _)) = above.last()
         {
-            let Some(attr) = or_none(self.vfs.getattr(CALLER, ino).await)? else { continue };
+            let Some(attr) = self.attr(ino).await? else { continue };
             if !self.about(&attr).await?.is_implied || self.vfs.rmdir(CALLER, *parent, name).await.is_err() {
                 break;
             }
         }
         Ok(())
-    }
-
-    /// Waits until everything that was done before is on the disks of a quorum.
-    pub async fn settle(&self) -> Result<(), ClientError> {
-        self.meta.barrier().await
-    }
-
-    /// Copies a part of a file behind what `to` has, without copying its data.
-    pub async fn copy(&self, from: (u64, u64), to: (Fh, u64), len: u64) -> Result<(), ClientError> {
-        let access = holdfast::vfs::Access::of_flags(libc::O_RDONLY | libc::O_NOATIME);
-        let source = self.vfs.open(CALLER, from.0, access).await?;
-        let mut done = 0;
-        let copied = loop {
-            if done == len {
-                break Ok(());
-            }
-            let (there, here) = (Spot { fh: source.fh, offset: from.1 + done }, Spot { fh: to.0, offset: to.1 + done });
-            match self.vfs.copy_file_range(CALLER, there, here, len - done).await {
-                Ok(0) => break Err(ClientError::Failed("the source has become shorter".to_owned())),
-                Ok(more) => done += more,
-                Err(error) => break Err(error),
-            }
-        };
-        self.vfs.release(source.fh).await?;
-        copied
-    }
-}
-
-impl NewFile<'_> {
-    /// Ends the writing. Returns the attributes.
-    pub async fn written(&self) -> Result<pb::Attr, ClientError> {
-        self.tree.vfs.close(self.fh, 0).await?;
-        self.tree.vfs.getattr(CALLER, self.ino).await
-    }
-
-    /// Goes on with the file if that was done. Otherwise it is gone.
-    pub async fn after<T, E>(self, done: Result<T, E>) -> Result<(Self, T), E> {
-        match done {
-            Ok(done) => Ok((self, done)),
-            Err(error) => {
-                self.give_up().await;
-                Err(error)
-            }
-        }
-    }
-
-    /// Gives the file its name, in place of what has it. With `is_new`, nothing may have it.
-    ///
-    /// # Errors
-    /// EEXIST. EISDIR: a directory has the name.
-    pub async fn publish(self, parent: u64, name: &Bytes, is_new: bool) -> Result<(), ClientError> {
-        let flags = if is_new { libc::RENAME_NOREPLACE } else { 0 };
-        let named = self.tree.vfs.rename(CALLER, place(self.dir, &self.name), place(parent, name), flags).await;
-        let (file, ()) = self.after(named).await?;
-        file.tree.vfs.release(file.fh).await
-    }
-
-    async fn give_up(self) {
-        let removed = self.tree.vfs.unlink(CALLER, self.dir, self.name.clone()).await;
-        if let Err(error) = removed.and(self.tree.vfs.release(self.fh).await) {
-            tracing::warn!(%error, "cannot remove a file that nobody needs");
-        }
     }
 }

@@ -1,5 +1,5 @@
-//! `holdfast gateway`: starts the program holdfast-gateway, which is beside this one. Few machines need it, and it is
-//! large.
+//! `holdfast gateway` and `holdfast webdav`: start the program holdfast-gateway, which is beside this one. Few machines
+//! need it, and it is large.
 
 use crate::error::ClientError;
 use std::ffi::OsString;
@@ -19,10 +19,10 @@ pub struct Args {
 
 /// # Errors
 /// Failed: the program is not installed.
-pub fn run(args: Args) -> Result<ExitCode, ClientError> {
+pub fn run(flags: &[&str], args: Args) -> Result<ExitCode, ClientError> {
     let beside = std::env::current_exe().ok().map(|program| program.with_file_name(NAME)).filter(|path| path.exists());
     let program = beside.unwrap_or_else(|| PathBuf::from(NAME));
     // Returns only if it fails.
-    let error = Command::new(&program).args(args.args).exec();
+    let error = Command::new(&program).args(flags).args(args.args).exec();
     Err(ClientError::Failed(format!("cannot start {}: {error}", program.display())))
 }

@@ -21,10 +21,9 @@ const IDLE: [&str; 11] = [
 ];
 
 /// Commands, and what does the same.
-const COMMANDS: [(&str, &str); 7] = [
+const COMMANDS: [(&str, &str); 6] = [
     ("clone", "`cp -r` copies a tree without copying its data"),
     ("sync", "rclone copies between buckets, directories and mounts"),
-    ("webdav", "`rclone serve webdav DIR` serves a mounted directory"),
     ("profile", "`holdfast mount --access-log FILE` writes a line for each request"),
     ("objbench", "`holdfast bench DIR` measures a mount with its store"),
     ("mdtest", "`holdfast bench-meta` measures the metadata"),

@@ -171,6 +171,8 @@ enum Command {
     Cert(cert::Args),
     /// Serve a volume to programs that speak S3, without a mount
     Gateway(gateway::Args),
+    /// Serve a volume to desktops by WebDAV, without a mount
+    Webdav(gateway::Args),
     /// Give pods of Kubernetes volumes
     Csi(csi::Args),
     /// Create certificates and configurations for the machines of a new cluster
@@ -212,7 +214,8 @@ impl Command {
             Command::Cluster(args) => cluster::run(args),
             Command::Access(args) => access::run(args),
             Command::Cert(args) => cert::run(args),
-            Command::Gateway(args) => gateway::run(args),
+            Command::Gateway(args) => gateway::run(&[], args),
+            Command::Webdav(args) => gateway::run(&["--webdav"], args),
             Command::Csi(args) => csi::run(args),
             Command::Setup(args) => setup::run(&args),
             Command::Manual(args) => manual::run(&args),

@@ -1,16 +1,16 @@
 //! Copy: the new object shares the data of the old one.
 
-use super::{Conditions, failure};
+use super::{Conditions, about_of, failure};
 use crate::about::About;
 use crate::keys::Key;
 use crate::ops::get::Found;
 use crate::service::Gateway;
-use crate::tree::NewFile;
+use crate::file::File;
 use s3s::dto::*;
 use s3s::{S3ErrorCode, S3Result, s3_error};
 use std::ops::Range;
 
-impl Gateway {
+impl Gateway<'_> {
     /// The object that a copy names.
     ///
     /// # Errors
@@ -23,20 +23,13 @@ impl Gateway {
         })
     }
 
-    /// A new file of these parts of others.
-    pub(super) async fn copy_of(&self, parts: &[(u64, Range<u64>)]) -> S3Result<NewFile<'_>> {
-        let file = self.tree.new_file().await.map_err(failure)?;
-        let mut at = 0;
-        let mut copied = Ok(());
-        for (ino, part) in parts {
-            let len = part.end - part.start;
-            copied = self.tree.copy((*ino, part.start), (file.fh, at), len).await.map_err(failure);
-            if copied.is_err() {
-                break;
-            }
-            at += len;
+    /// A new file with a range of an object.
+    pub(super) async fn copy_of(&self, source: Option<File>, range: Range<u64>) -> S3Result<File> {
+        let file = File::hidden(self.tree, self.owner).await.map_err(failure)?;
+        if let Some(source) = source {
+            file.copy(0, &source, range).await.map_err(failure)?;
         }
-        Ok(file.after(copied).await?.0)
+        Ok(file)
     }
 
     pub async fn copy(&self, input: CopyObjectInput) -> S3Result<CopyObjectOutput> {
@@ -48,28 +41,16 @@ impl Gateway {
             if_modified_since: input.copy_source_if_modified_since,
             if_unmodified_since: input.copy_source_if_unmodified_since,
         };
-        let Found { attr, about } = self.source(&input.copy_source, &conditions).await?;
+        let Found { attr, about, file } = self.source(&input.copy_source, &conditions).await?;
         let replaces = input.metadata_directive.is_some_and(|how| how.as_str() == MetadataDirective::REPLACE);
         let there = self.tree.find(bucket, &key).await.map_err(failure)?;
         if !replaces && there.is_some_and(|there| there.ino == attr.ino) {
             return Err(s3_error!(InvalidRequest, "a copy of an object to itself must change its metadata"));
         }
         let etag = about.etag_of(&attr).value().to_owned();
-        let about = match replaces {
-            false => About { etag, ..about },
-            true => About {
-                etag,
-                content_type: input.content_type,
-                content_encoding: input.content_encoding,
-                content_disposition: input.content_disposition,
-                content_language: input.content_language,
-                cache_control: input.cache_control,
-                metadata: input.metadata.unwrap_or_default().into_iter().collect(),
-                ..About::default()
-            },
-        };
-        let file = self.copy_of(&[(attr.ino, 0..attr.size)]).await?;
-        let etag = self.publish(file, (bucket, &key), about, &Conditions::default()).await?;
+        let about = About { etag, upload: None, ..if replaces { about_of!(input)? } else { about } };
+        let file = self.copy_of(file, 0..attr.size).await?;
+        let etag = self.publish(file, (bucket, &key), about).await?;
         let last_modified = Some(std::time::SystemTime::now().into());
         let result = CopyObjectResult { e_tag: Some(etag), last_modified, ..CopyObjectResult::default() };
         Ok(CopyObjectOutput { copy_object_result: Some(result), ..CopyObjectOutput::default() })

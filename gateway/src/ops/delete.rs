@@ -5,10 +5,7 @@ use crate::about;
 use crate::keys::Key;
 use crate::ops::get::Found;
 use crate::service::Gateway;
-use crate::tree::CALLER;
 use futures::{StreamExt, stream};
-use holdfast::error::ClientError;
-use holdfast_proto::FsErrno;
 use s3s::dto::*;
 use s3s::{S3Result, s3_error};
 
@@ -25,12 +22,14 @@ struct Only {
     modified: Option<Timestamp>,
 }
 
-impl Gateway {
+impl Gateway<'_> {
     async fn remove(&self, bucket: u64, key: &str, only: Only) -> S3Result<()> {
         // No object has such a key.
         let Ok(parsed) = Key::parse(key) else { return Ok(()) };
+        let _turn;
         if only != Only::default() {
-            let Ok(Found { attr, about }) = self.found(bucket, key).await else { return Ok(()) };
+            _turn = self.tree.turn(&parsed.name).await.map_err(failure)?;
+            let Some(Found { attr, about, .. }) = self.found(bucket, &parsed).await? else { return Ok(()) };
             let is_etag = only.etag.is_none_or(|etag| etag.is_any() || etag.as_etag() == Some(&about.etag_of(&attr)));
             let is_size = only.size.is_none_or(|size| u64::try_from(size) == Ok(attr.size));
             let is_time = only.modified.is_none_or(|time| time == about::modified(&attr));
@@ -41,12 +40,11 @@ impl Gateway {
         self.tree.remove(bucket, &parsed).await.map_err(failure)
     }
 
-    pub async fn delete(&self, input: DeleteObjectInput) -> S3Result<()> {
+    pub async fn delete(&self, input: DeleteObjectInput) -> S3Result<DeleteObjectOutput> {
         let bucket = self.bucket(&input.bucket).await?;
         let only =
             Only { etag: input.if_match, size: input.if_match_size, modified: input.if_match_last_modified_time };
-        self.remove(bucket, &input.key, only).await?;
-        self.tree.settle().await.map_err(failure)
+        self.remove(bucket, &input.key, only).await.map(|()| DeleteObjectOutput::default())
     }
 
     pub async fn delete_all(&self, input: DeleteObjectsInput) -> S3Result<DeleteObjectsOutput> {
@@ -73,21 +71,8 @@ impl Gateway {
                 }),
             }
         }
-        self.tree.settle().await.map_err(failure)?;
         let is_quiet = input.delete.quiet.unwrap_or_default();
         let deleted = (!is_quiet).then_some(deleted);
         Ok(DeleteObjectsOutput { deleted, errors: Some(errors), ..DeleteObjectsOutput::default() })
-    }
-
-    pub async fn remove_bucket(&self, name: &str) -> S3Result<()> {
-        self.bucket(name).await?;
-        if !self.has_many {
-            return Err(s3_error!(AccessDenied, "the bucket is the volume"));
-        }
-        let removed = self.tree.vfs.rmdir(CALLER, self.tree.root(), Key::parse(name)?.name).await;
-        match removed {
-            Err(ClientError::Refused(FsErrno::NotEmpty)) => Err(s3_error!(BucketNotEmpty)),
-            removed => removed.and(self.tree.settle().await).map_err(failure),
-        }
     }
 }

@@ -1,11 +1,10 @@
-//! List: objects in both versions of the request, and buckets.
+//! List: objects in both versions of the request.
 
 use super::failure;
 use crate::about;
-use crate::keys;
-use crate::listing::{self, Ask, Item};
+use crate::listing::{self, Ask};
 use crate::service::Gateway;
-use crate::tree::CALLER;
+use crate::token::Token;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_proto::pb::{self, FileKind};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -17,13 +16,13 @@ const KEYS_MAX: i32 = 1000;
 /// Its name in S3, if a bucket keeps no versions.
 const ONLY_VERSION: &str = "null";
 /// ETags that are asked for at the same time.
-const ETAGS_MAX: usize = 64;
+const ETAGS_MAX: usize = 256;
 
 /// A page as both versions show it.
 struct Listed {
     objects: Vec<Object>,
     prefixes: Vec<CommonPrefix>,
-    next: Option<String>,
+    next: Option<Token>,
 }
 
 /// Checks and bounds what a client wants at once.
@@ -42,17 +41,17 @@ fn encoded(text: String, encoding: Option<&EncodingType>) -> String {
     if is_asked { utf8_percent_encode(&text, PLAIN).to_string() } else { text }
 }
 
-impl Gateway {
+impl Gateway<'_> {
     /// `encoding`: what a client asks for. XML cannot have all characters.
     async fn list(&self, bucket: &str, ask: Ask, encoding: Option<&EncodingType>) -> S3Result<Listed> {
         let bucket = self.bucket(bucket).await?;
-        let page = listing::list(&self.tree, &self.names, bucket, &ask).await.map_err(failure)?;
+        let page = listing::list(self.tree, &self.service.names, bucket, &ask).await.map_err(failure)?;
         let mut listed = Listed { objects: Vec::new(), prefixes: Vec::new(), next: page.next };
         let mut found = Vec::new();
         for item in page.items {
             match item {
-                Item::Prefix(prefix) => listed.prefixes.push(CommonPrefix { prefix: Some(encoded(prefix, encoding)) }),
-                Item::Object(key, attr) => found.push((key, attr)),
+                (prefix, None) => listed.prefixes.push(CommonPrefix { prefix: Some(encoded(prefix, encoding)) }),
+                (key, Some(attr)) => found.push((key, attr)),
             }
         }
         let objects = found.into_iter().map(|(key, attr)| self.object(encoded(key, encoding), attr));
@@ -75,21 +74,24 @@ impl Gateway {
 
     pub async fn list_v2(&self, input: ListObjectsV2Input) -> S3Result<ListObjectsV2Output> {
         let (max, delimiter) = (max_keys(input.max_keys)?, input.delimiter.filter(|text| !text.is_empty()));
-        let after = input.continuation_token.clone().or_else(|| input.start_after.clone()).unwrap_or_default();
+        let from = match input.continuation_token.as_deref() {
+            None | Some("") => Token::behind(input.start_after.clone()),
+            Some(text) => Token::parse(text).ok_or_else(|| s3_error!(InvalidArgument, "the token is not from a listing"))?,
+        };
         let prefix = input.prefix.clone().unwrap_or_default();
-        let ask = Ask { prefix, delimiter: delimiter.clone(), after, max: max as usize };
+        let ask = Ask { prefix, delimiter: delimiter.clone(), from, max: max as usize };
         let listed = self.list(&input.bucket, ask, input.encoding_type.as_ref()).await?;
         Ok(ListObjectsV2Output {
             key_count: i32::try_from(listed.objects.len() + listed.prefixes.len()).ok(),
             max_keys: Some(max),
             is_truncated: Some(listed.next.is_some()),
-            next_continuation_token: listed.next,
+            next_continuation_token: listed.next.as_ref().map(Token::encode),
             contents: Some(listed.objects),
             common_prefixes: Some(listed.prefixes),
             continuation_token: input.continuation_token,
             delimiter: delimiter.map(|text| encoded(text, input.encoding_type.as_ref())),
             name: Some(input.bucket),
-            prefix: input.prefix.map(|text| encoded(text, input.encoding_type.as_ref())),
+            prefix: Some(encoded(input.prefix.unwrap_or_default(), input.encoding_type.as_ref())),
             start_after: input.start_after.map(|text| encoded(text, input.encoding_type.as_ref())),
             encoding_type: input.encoding_type,
             ..ListObjectsV2Output::default()
@@ -98,18 +100,18 @@ impl Gateway {
 
     pub async fn list_v1(&self, input: ListObjectsInput) -> S3Result<ListObjectsOutput> {
         let (max, delimiter) = (max_keys(input.max_keys)?, input.delimiter.filter(|text| !text.is_empty()));
-        let (prefix, after) = (input.prefix.clone().unwrap_or_default(), input.marker.clone().unwrap_or_default());
-        let ask = Ask { prefix, delimiter: delimiter.clone(), after, max: max as usize };
+        let (prefix, from) = (input.prefix.clone().unwrap_or_default(), Token::behind(input.marker.clone()));
+        let ask = Ask { prefix, delimiter: delimiter.clone(), from, max: max as usize };
         let listed = self.list(&input.bucket, ask, input.encoding_type.as_ref()).await?;
         Ok(ListObjectsOutput {
             max_keys: Some(max),
             is_truncated: Some(listed.next.is_some()),
-            next_marker: listed.next.map(|text| encoded(text, input.encoding_type.as_ref())),
+            next_marker: listed.next.map(|next| encoded(next.after, input.encoding_type.as_ref())),
             contents: Some(listed.objects),
             common_prefixes: Some(listed.prefixes),
             delimiter: delimiter.map(|text| encoded(text, input.encoding_type.as_ref())),
             name: Some(input.bucket),
-            prefix: input.prefix.map(|text| encoded(text, input.encoding_type.as_ref())),
+            prefix: Some(encoded(input.prefix.unwrap_or_default(), input.encoding_type.as_ref())),
             marker: Some(encoded(input.marker.unwrap_or_default(), input.encoding_type.as_ref())),
             encoding_type: input.encoding_type,
             ..ListObjectsOutput::default()
@@ -119,8 +121,8 @@ impl Gateway {
     /// Objects have one version.
     pub async fn list_versions(&self, input: ListObjectVersionsInput) -> S3Result<ListObjectVersionsOutput> {
         let (max, delimiter) = (max_keys(input.max_keys)?, input.delimiter.filter(|text| !text.is_empty()));
-        let (prefix, after) = (input.prefix.clone().unwrap_or_default(), input.key_marker.clone().unwrap_or_default());
-        let ask = Ask { prefix, delimiter: delimiter.clone(), after, max: max as usize };
+        let (prefix, from) = (input.prefix.clone().unwrap_or_default(), Token::behind(input.key_marker.clone()));
+        let ask = Ask { prefix, delimiter: delimiter.clone(), from, max: max as usize };
         let listed = self.list(&input.bucket, ask, input.encoding_type.as_ref()).await?;
         let versions = listed.objects.into_iter().map(|object| ObjectVersion {
             e_tag: object.e_tag,
@@ -136,36 +138,14 @@ impl Gateway {
             common_prefixes: Some(listed.prefixes),
             is_truncated: Some(listed.next.is_some()),
             next_version_id_marker: listed.next.is_some().then(|| ONLY_VERSION.to_owned()),
-            next_key_marker: listed.next.map(|text| encoded(text, input.encoding_type.as_ref())),
+            next_key_marker: listed.next.map(|next| encoded(next.after, input.encoding_type.as_ref())),
             max_keys: Some(max),
             name: Some(input.bucket),
-            prefix: input.prefix.map(|text| encoded(text, input.encoding_type.as_ref())),
+            prefix: Some(encoded(input.prefix.unwrap_or_default(), input.encoding_type.as_ref())),
             delimiter: delimiter.map(|text| encoded(text, input.encoding_type.as_ref())),
             key_marker: input.key_marker,
             encoding_type: input.encoding_type,
             ..ListObjectVersionsOutput::default()
         })
-    }
-
-    pub async fn buckets(&self) -> S3Result<Vec<Bucket>> {
-        let root = self.tree.vfs.getattr(CALLER, self.tree.root()).await.map_err(failure)?;
-        if !self.has_many {
-            let name = Some(self.name.clone());
-            return Ok(vec![Bucket { creation_date: Some(about::modified(&root)), name, ..Bucket::default() }]);
-        }
-        let mut buckets = Vec::new();
-        for entry in self.tree.entries(root.ino).await.map_err(failure)? {
-            let Ok(name) = String::from_utf8(entry.name.to_vec()) else { continue };
-            if entry.kind() == FileKind::Directory && !keys::is_hidden(&name) {
-                let attr = self.tree.lookup(root.ino, &entry.name).await.map_err(failure)?.unwrap_or_default();
-                buckets.push(Bucket {
-                    creation_date: Some(about::modified(&attr)),
-                    name: Some(name),
-                    ..Bucket::default()
-                });
-            }
-        }
-        buckets.sort_by(|one, other| one.name.cmp(&other.name));
-        Ok(buckets)
     }
 }

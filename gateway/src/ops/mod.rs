@@ -1,5 +1,6 @@
 //! The operations of S3, each on the files that it is about.
 
+pub mod bucket;
 pub mod copy;
 pub mod delete;
 pub mod get;
@@ -7,11 +8,65 @@ pub mod list;
 pub mod multipart;
 pub mod put;
 
-use crate::about::About;
+use crate::about::{About, METADATA_BYTES_MAX, METADATA_PREFIX};
+use holdfast_proto::limits::XATTR_NAME_BYTES_MAX;
+use hyper::{StatusCode, header};
 use holdfast::error::ClientError;
 use holdfast_proto::{FsErrno, pb};
 use s3s::dto::{ETag, ETagCondition, Timestamp};
 use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
+
+/// How often a request begins again because others have removed a file or directory under it.
+pub const ATTEMPTS_MAX: usize = 32;
+
+/// The headers of a request that are stored with its object. s3s has several types with these fields.
+macro_rules! about_of {
+    ($input:ident) => {
+        super::to_store(About {
+            content_type: $input.content_type,
+            content_encoding: $input.content_encoding,
+            content_disposition: $input.content_disposition,
+            content_language: $input.content_language,
+            cache_control: $input.cache_control,
+            metadata: $input.metadata.unwrap_or_default().into_iter().collect(),
+            ..About::default()
+        })
+    };
+}
+
+/// A value of this type with the checksums of another value.
+macro_rules! with_sums {
+    ($type:ident, $from:expr) => {
+        $type {
+            checksum_crc32: $from.checksum_crc32,
+            checksum_crc32c: $from.checksum_crc32c,
+            checksum_sha1: $from.checksum_sha1,
+            checksum_sha256: $from.checksum_sha256,
+            checksum_crc64nvme: $from.checksum_crc64nvme,
+            ..$type::default()
+        }
+    };
+}
+
+use {about_of, with_sums};
+
+/// Checks the size of the metadata, and drops the encoding that only says how a body is sent.
+fn to_store(about: About) -> S3Result<About> {
+    let bytes: usize = about.metadata.iter().map(|(name, value)| name.len() + value.len()).sum();
+    let is_long = |name: &String| METADATA_PREFIX.len() + name.len() > XATTR_NAME_BYTES_MAX;
+    if bytes > METADATA_BYTES_MAX || about.metadata.keys().any(is_long) {
+        return Err(s3_error!(MetadataTooLarge));
+    }
+    let said = about.content_encoding.iter().flat_map(|said| said.split(','));
+    let stored: Vec<&str> = said.map(str::trim).filter(|one| *one != "aws-chunked").collect();
+    Ok(About { content_encoding: (!stored.is_empty()).then(|| stored.join(", ")), ..about })
+}
+
+fn not_modified(etag: &ETag) -> S3Error {
+    let mut error = s3_error!(NotModified);
+    error.set_headers(etag.to_http_header().into_iter().map(|etag| (header::ETAG, etag)).collect());
+    error
+}
 
 /// What a client hears of a failure.
 pub fn failure(error: ClientError) -> S3Error {
@@ -22,12 +77,14 @@ pub fn failure(error: ClientError) -> S3Error {
         ClientError::Refused(FsErrno::NotDir | FsErrno::IsDir | FsErrno::NotEmpty) => {
             s3_error!(InvalidArgument, "a part of the key is a file, or the key is that of a directory")
         }
-        ClientError::Refused(FsErrno::NoSpc | FsErrno::FBig) => {
+        ClientError::Refused(FsErrno::TooBig) => s3_error!(MetadataTooLarge),
+ ClientError::Refused(FsErrno::NoSpc | FsErrno::DQuot | FsErrno::FBig) => {
             let mut full = S3Error::new(S3ErrorCode::Custom("InsufficientStorage".into()));
             full.set_message(error.to_string());
+            full.set_status_code(StatusCode::INSUFFICIENT_STORAGE);
             full
         }
-        ClientError::Unavailable(_) | ClientError::Object(_) => s3_error!(ServiceUnavailable, "{error}"),
+        ClientError::Unavailable(_) | ClientError::SessionLost | ClientError::Object(_) => s3_error!(ServiceUnavailable, "{error}"),
         _ => {
             tracing::error!(%error, "a request failed");
             s3_error!(InternalError, "{error}")
@@ -59,8 +116,8 @@ impl Conditions {
             _ => {}
         }
         match (&self.if_none_match, &self.if_modified_since) {
-            (Some(known), _) if is_same(known) => Err(s3_error!(NotModified)),
-            (None, Some(since)) if modified <= since => Err(s3_error!(NotModified)),
+            (Some(known), _) if is_same(known) => Err(not_modified(etag)),
+            (None, Some(since)) if modified <= since => Err(not_modified(etag)),
             _ => Ok(()),
         }
     }

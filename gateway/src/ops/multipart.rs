@@ -1,15 +1,18 @@
 //! Uploads in parts. Each has a directory, and each part is a file there. The whole object shares their data.
 
-use super::{Conditions, failure};
+use super::{Conditions, about_of, failure, with_sums};
 use crate::about::{self, About};
 use crate::digest::{Said, hex};
 use crate::keys::Key;
 use crate::ops::get::Found;
 use crate::service::Gateway;
-use crate::tree::{CALLER, NewFile, fresh_name};
+use crate::tree::{CALLER, fresh_name, place};
+use crate::file::File;
+use futures::TryStreamExt;
+use std::collections::BTreeMap;
+use std::pin::pin;
 use bytes::Bytes;
 use holdfast_proto::pb;
-use s3s::TrailingHeaders;
 use s3s::crypto::{Checksum as _, Md5};
 use s3s::dto::*;
 use s3s::{S3Result, s3_error};
@@ -17,7 +20,9 @@ use s3s::{S3Result, s3_error};
 /// All parts but the last one have so many bytes.
 const PART_BYTES_MIN: u64 = 5 << 20;
 const PARTS_MAX: i32 = 10_000;
-const PARTS_LISTED_MAX: i32 = 1000;
+const LISTED_MAX: i32 = 1000;
+/// Parts whose ETags are asked for at the same time.
+const ETAGS_MAX: usize = 64;
 
 /// Name of a part's file, in the order of the parts.
 fn part_name(number: i32) -> S3Result<Bytes> {
@@ -33,25 +38,19 @@ struct Part {
     about: About,
 }
 
-impl Gateway {
+impl Gateway<'_> {
+    /// Accounts with different directories have the same keys, and must not see each other's uploads.
+    fn scope(&self) -> u64 {
+        if self.root == self.tree.root() { 0 } else { self.root }
+    }
+
     pub async fn begin_upload(&self, input: CreateMultipartUploadInput) -> S3Result<CreateMultipartUploadOutput> {
         self.bucket(&input.bucket).await?;
         Key::parse(&input.key)?;
-        let id = fresh_name();
-        let dir =
-            self.tree.vfs.mkdir(CALLER, self.tree.uploads, id.clone().into(), 0o700.into()).await.map_err(failure)?;
-        let about = About {
-            key: Some(format!("{}/{}", input.bucket, input.key)),
-            content_type: input.content_type,
-            content_encoding: input.content_encoding,
-            content_disposition: input.content_disposition,
-            content_language: input.content_language,
-            cache_control: input.cache_control,
-            metadata: input.metadata.unwrap_or_default().into_iter().collect(),
-            ..About::default()
-        };
+        let about = About { key: Some(format!("{}/{}", input.bucket, input.key)), root: self.scope(), ..about_of!(input)? };
+        let (all, id) = (self.tree.make_own("uploads").await.map_err(failure)?, fresh_name());
+        let dir = self.tree.vfs.mkdir(CALLER, all, id.clone().into(), 0o700.into()).await.map_err(failure)?;
         self.tree.tell(dir.ino, &about).await.map_err(failure)?;
-        self.tree.settle().await.map_err(failure)?;
         Ok(CreateMultipartUploadOutput {
             bucket: Some(input.bucket),
             key: Some(input.key),
@@ -63,43 +62,30 @@ impl Gateway {
     /// The directory of an upload, and what was said at its beginning.
     async fn upload(&self, id: &str, bucket: &str, key: &str) -> S3Result<(u64, About)> {
         let is_id = id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let found = match is_id {
-            true => self.tree.lookup(self.tree.uploads, &id.to_owned().into()).await.map_err(failure)?,
-            false => None,
+        let found = match self.tree.own("uploads").await.map_err(failure)? {
+            Some(all) if is_id => self.tree.lookup(all, &id.to_owned().into()).await.map_err(failure)?,
+            _ => None,
         };
         let attr = found.ok_or_else(|| s3_error!(NoSuchUpload))?;
-        let about = self.tree.about(&attr).await.map_err(failure)?;
-        let is_same = about.key.as_deref() == Some(&format!("{bucket}/{key}"));
+        let about = self.tree.all_about(&attr).await.map_err(failure)?;
+        let is_same = about.root == self.scope() && about.key.as_deref() == Some(&format!("{bucket}/{key}"));
         if is_same { Ok((attr.ino, about)) } else { Err(s3_error!(NoSuchUpload)) }
     }
 
     pub async fn put_part(
         &self,
         input: UploadPartInput,
-        trailers: Option<&TrailingHeaders>,
     ) -> S3Result<UploadPartOutput> {
         let (dir, _) = self.upload(&input.upload_id, &input.bucket, &input.key).await?;
         let name = part_name(input.part_number)?;
-        let sums = Checksum {
-            checksum_crc32: input.checksum_crc32,
-            checksum_crc32c: input.checksum_crc32c,
-            checksum_sha1: input.checksum_sha1,
-            checksum_sha256: input.checksum_sha256,
-            checksum_crc64nvme: input.checksum_crc64nvme,
-            ..Checksum::default()
-        };
+        let sums = with_sums!(Checksum, input);
         let said = Said { md5: input.content_md5, sums, algorithm: input.checksum_algorithm };
-        let (file, (digested, _)) = self.receive(input.body, said, trailers).await?;
+        let (file, digested) = self.receive(input.body, input.content_length, said).await?;
         let etag = digested.etag();
         self.keep_part(file, (dir, &name), &etag).await?;
         Ok(UploadPartOutput {
             e_tag: Some(ETag::Strong(etag)),
-            checksum_crc32: digested.sums.checksum_crc32,
-            checksum_crc32c: digested.sums.checksum_crc32c,
-            checksum_sha1: digested.sums.checksum_sha1,
-            checksum_sha256: digested.sums.checksum_sha256,
-            checksum_crc64nvme: digested.sums.checksum_crc64nvme,
-            ..UploadPartOutput::default()
+..with_sums!(UploadPartOutput, digested.sums)
         })
     }
 
@@ -113,7 +99,7 @@ impl Gateway {
             if_modified_since: input.copy_source_if_modified_since,
             if_unmodified_since: input.copy_source_if_unmodified_since,
         };
-        let Found { attr, .. } = self.source(&input.copy_source, &conditions).await?;
+        let Found { attr, file, .. } = self.source(&input.copy_source, &conditions).await?;
         let range = match &input.copy_source_range {
             None => 0..attr.size,
             Some(text) => match Range::parse(text).map_err(|_| s3_error!(InvalidArgument))? {
@@ -123,7 +109,7 @@ impl Gateway {
         };
         // Its data is not read, so this is no MD5.
         let etag = format!("{:016x}{:016x}", attr.ino ^ range.start, attr.data_version ^ range.end);
-        let file = self.copy_of(&[(attr.ino, range)]).await?;
+        let file = self.copy_of(file, range).await?;
         self.keep_part(file, (dir, &name), &etag).await?;
         let last_modified = Some(std::time::SystemTime::now().into());
         let result = CopyPartResult { e_tag: Some(ETag::Strong(etag)), last_modified, ..CopyPartResult::default() };
@@ -131,36 +117,28 @@ impl Gateway {
     }
 
     /// Gives a part its place in the upload.
-    async fn keep_part(&self, file: NewFile<'_>, (dir, name): (u64, &Bytes), etag: &str) -> S3Result<()> {
+    async fn keep_part(&self, mut file: File, (dir, name): (u64, &Bytes), etag: &str) -> S3Result<()> {
         let about = About { etag: etag.to_owned(), ..About::default() };
-        let written: S3Result<()> = async {
-            file.written().await.map_err(failure)?;
-            self.tree.tell(file.ino, &about).await.map_err(failure)
-        }
-        .await;
-        let (file, ()) = file.after(written).await?;
-        file.publish(dir, name, false).await.map_err(failure)?;
-        self.tree.settle().await.map_err(failure)
+        file.written().await.map_err(failure)?;
+        self.tree.tell(file.ino, &about).await.map_err(failure)?;
+        file.publish(place(dir, name), false).await.map_err(failure)
     }
 
     async fn parts(&self, dir: u64) -> S3Result<Vec<Part>> {
-        let mut parts = Vec::new();
-        for entry in self.tree.entries(dir).await.map_err(failure)? {
-            let number = std::str::from_utf8(&entry.name).ok().and_then(|name| name.parse().ok());
-            let attr = self.tree.lookup(dir, &entry.name).await.map_err(failure)?;
-            if let (Some(number), Some(attr)) = (number, attr) {
-                let about = self.tree.about(&attr).await.map_err(failure)?;
-                parts.push(Part { number, attr, about });
-            }
-        }
+        let parts = self.tree.entries(dir, true).map_ok(|entry| async move {
+            let number = std::str::from_utf8(&entry.name).ok().and_then(|name| name.parse().ok()).unwrap_or(0);
+            let attr = entry.attr.unwrap_or_default();
+            Ok(Part { number, attr, about: self.tree.about(&attr).await? })
+        });
+        let mut parts: Vec<Part> = parts.try_buffered(ETAGS_MAX).try_collect().await.map_err(failure)?;
         parts.sort_by_key(|part| part.number);
         Ok(parts)
     }
 
     pub async fn list_parts(&self, input: ListPartsInput) -> S3Result<ListPartsOutput> {
         let (dir, _) = self.upload(&input.upload_id, &input.bucket, &input.key).await?;
-        let (after, max) = (input.part_number_marker.unwrap_or(0), input.max_parts.unwrap_or(PARTS_LISTED_MAX));
-        let max = max.clamp(0, PARTS_LISTED_MAX) as usize;
+        let (after, max) = (input.part_number_marker.unwrap_or(0), input.max_parts.unwrap_or(LISTED_MAX));
+        let max = max.clamp(0, LISTED_MAX) as usize;
         let mut parts = self.parts(dir).await?;
         parts.retain(|part| part.number > after);
         let is_truncated = parts.len() > max;
@@ -196,8 +174,8 @@ impl Gateway {
         let (dir, about) = match self.upload(&input.upload_id, &input.bucket, &input.key).await {
             Ok(upload) => upload,
             // The first answer was lost.
-            Err(error) => match self.found(bucket, &input.key).await {
-                Ok(Found { attr, about }) if about.upload.as_ref() == Some(&input.upload_id) => {
+            Err(error) => match self.found(bucket, &key).await? {
+ Some(Found { attr, about, .. }) if about.upload.as_ref() == Some(&input.upload_id) => {
                     return Ok(done(about.etag_of(&attr)));
                 }
                 _ => return Err(error),
@@ -213,69 +191,75 @@ impl Gateway {
             if chosen.last().is_some_and(|last: &&Part| last.number >= number) {
                 return Err(s3_error!(InvalidPartOrder));
             }
-            let is_it = |found: &&Part| {
-                let etag = part.e_tag.as_ref().map(ETag::value);
-                found.number == number && etag.is_none_or(|etag| etag == found.about.etag)
-            };
-            chosen.push(parts.iter().find(is_it).ok_or_else(|| s3_error!(InvalidPart))?);
+            let found = parts.binary_search_by_key(&number, |found| found.number).ok().map(|at| &parts[at]);
+            let is_it = |found: &&Part| part.e_tag.as_ref().is_none_or(|etag| etag.value() == found.about.etag);
+            chosen.push(found.filter(is_it).ok_or_else(|| s3_error!(InvalidPart))?);
         }
         if chosen.iter().rev().skip(1).any(|part| part.attr.size < PART_BYTES_MIN) {
             return Err(s3_error!(EntityTooSmall));
         }
         let mut md5 = Md5::new();
         chosen.iter().for_each(|part| md5.update(&unhex(&part.about.etag)));
-        let ranges: Vec<_> = chosen.iter().map(|part| (part.attr.ino, 0..part.attr.size)).collect();
-        let file = self.copy_of(&ranges).await?;
+        let (file, mut at) = (File::hidden(self.tree, self.owner).await.map_err(failure)?, 0);
+        for part in &chosen {
+            let source = File::open(self.tree, part.attr.ino, libc::O_RDONLY).await.map_err(failure)?;
+            at = file.copy(at, &source, 0..part.attr.size).await.map_err(failure)?;
+        }
         let etag = format!("{}-{}", hex(&md5.finalize()), chosen.len());
-        let about = About { etag, key: None, upload: Some(input.upload_id.clone()), ..about };
-        let conditions =
-            Conditions { if_match: input.if_match, if_none_match: input.if_none_match, ..Conditions::default() };
-        let etag = self.publish(file, (bucket, &key), about, &conditions).await?;
-        self.drop_upload(&input.upload_id).await;
+        let about = About { etag, key: None, root: 0, upload: Some(input.upload_id.clone()), ..about };
+        let etag = self.publish(file, (bucket, &key), about).await?;
+        if let Err(error) = self.drop_upload(&input.upload_id).await {
+            tracing::warn!(%error, "cannot remove the parts of an upload: they stay for a week");
+        }
         Ok(done(etag))
     }
 
-    /// What is left is found later (`Gateway::tidy`).
-    async fn drop_upload(&self, id: &str) {
-        let id: Bytes = id.to_owned().into();
-        loop {
-            match self.tree.vfs.remove_tree(CALLER, self.tree.uploads, id.clone()).await {
-                Ok(removed) if !removed.is_done => {}
-                Ok(_) => return,
-                Err(error) => return tracing::warn!(%error, "cannot remove the parts of an upload"),
-            }
-        }
+    async fn drop_upload(&self, id: &str) -> S3Result<()> {
+        let all = self.tree.make_own("uploads").await.map_err(failure)?;
+        self.tree.remove_all(all, &id.to_owned().into()).await.map_err(failure)
     }
 
-    pub async fn abort_upload(&self, input: AbortMultipartUploadInput) -> S3Result<()> {
+    pub async fn abort_upload(&self, input: AbortMultipartUploadInput) -> S3Result<AbortMultipartUploadOutput> {
         self.upload(&input.upload_id, &input.bucket, &input.key).await?;
-        self.drop_upload(&input.upload_id).await;
-        self.tree.settle().await.map_err(failure)
+        self.drop_upload(&input.upload_id).await.map(|()| AbortMultipartUploadOutput::default())
     }
 
     pub async fn list_uploads(&self, input: ListMultipartUploadsInput) -> S3Result<ListMultipartUploadsOutput> {
         self.bucket(&input.bucket).await?;
-        let begins = format!("{}/{}", input.bucket, input.prefix.as_deref().unwrap_or_default());
-        let mut uploads = Vec::new();
-        for entry in self.tree.entries(self.tree.uploads).await.map_err(failure)? {
-            let Some(attr) = self.tree.lookup(self.tree.uploads, &entry.name).await.map_err(failure)? else { continue };
-            let about = self.tree.about(&attr).await.map_err(failure)?;
-            let key = about.key.filter(|key| key.starts_with(&begins));
-            if let Some(key) = key.and_then(|key| Some(key.split_once('/')?.1.to_owned())) {
-                uploads.push(MultipartUpload {
-                    initiated: Some(about::modified(&attr)),
-                    key: Some(key),
-                    upload_id: String::from_utf8(entry.name.to_vec()).ok(),
-                    ..MultipartUpload::default()
-                });
+        let max = input.max_uploads.unwrap_or(LISTED_MAX).clamp(1, LISTED_MAX);
+        // Without an id, all uploads of the key were listed. Each id comes before a tilde.
+        let after = (input.key_marker.as_deref().unwrap_or_default(), input.upload_id_marker.as_deref().unwrap_or("~"));
+        let (mut found, mut is_truncated) = (BTreeMap::new(), false);
+        if let Some(all) = self.tree.own("uploads").await.map_err(failure)? {
+            let mut entries = pin!(self.tree.entries(all, true));
+            while let Some(entry) = entries.try_next().await.map_err(failure)? {
+                let (attr, id) = (entry.attr.unwrap_or_default(), String::from_utf8_lossy(&entry.name).into_owned());
+                let about = self.tree.about(&attr).await.map_err(failure)?;
+                let Some((bucket, key)) = about.key.as_ref().and_then(|key| key.split_once('/')) else { continue };
+                let is_asked = bucket == input.bucket && key.starts_with(input.prefix.as_deref().unwrap_or_default());
+                if is_asked && about.root == self.scope() && (key, id.as_str()) > after {
+                    found.insert((key.to_owned(), id), about::time(attr.btime));
+                }
+                if found.len() > max as usize {
+                    is_truncated = found.pop_last().is_some();
+                }
             }
         }
-        uploads.sort_by(|one, other| (&one.key, &one.upload_id).cmp(&(&other.key, &other.upload_id)));
+        let (next_key_marker, next_upload_id_marker) = found.keys().next_back().cloned().unzip();
+        let uploads = found.into_iter().map(|((key, id), began)| MultipartUpload {
+            initiated: Some(began.into()),
+            key: Some(key),
+            upload_id: Some(id),
+            ..MultipartUpload::default()
+        });
         Ok(ListMultipartUploadsOutput {
             bucket: Some(input.bucket),
             prefix: input.prefix,
-            is_truncated: Some(false),
-            uploads: Some(uploads),
+            is_truncated: Some(is_truncated),
+            max_uploads: Some(max),
+            next_key_marker,
+            next_upload_id_marker,
+            uploads: Some(uploads.collect()),
             ..ListMultipartUploadsOutput::default()
         })
     }

@@ -1,0 +1,95 @@
+//! Pure: who may use a gateway. Each account has a secret, and a grant like that of a client: a directory, and whether
+//! it may write there.
+
+use crate::keys;
+use bytes::Bytes;
+use holdfast::object::base64;
+use holdfast::vfs::Caller;
+use s3s::auth::SecretKey;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use subtle::ConstantTimeEq;
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct Account {
+    pub secret: SecretKey,
+    /// The account sees this directory as the root.
+    #[serde(default)]
+    pub path: String,
+    #[serde(default)]
+    pub read_only: bool,
+    /// Owner of new files and directories.
+    #[serde(default)]
+    pub uid: u32,
+    #[serde(default)]
+    pub gid: u32,
+}
+
+/// By access key, which is the user name of WebDAV.
+pub type Accounts = BTreeMap<String, Account>;
+
+impl Account {
+    pub fn unlimited(secret: &str) -> Account {
+        Account { secret: secret.into(), path: String::new(), read_only: false, uid: 0, gid: 0 }
+    }
+
+    pub fn dirs(&self) -> Vec<Bytes> {
+        keys::names(self.path.as_bytes())
+    }
+
+    pub fn owner(&self) -> Caller {
+        Caller { uid: self.uid, gid: self.gid, ..Caller::ROOT }
+    }
+
+    /// Takes the same time wherever a wrong secret differs.
+    pub fn has_secret(&self, secret: &str) -> bool {
+        self.secret.ct_eq(&secret.into()).into()
+    }
+}
+
+/// Reads a file of accounts.
+///
+/// # Errors
+/// One line, without any secret.
+pub fn parse(text: &str) -> Result<Accounts, String> {
+    let accounts: Accounts = toml::from_str(text).map_err(|error| {
+        // The parser's own message may quote a secret.
+        let before = text.bytes().take(error.span().map_or(0, |span| span.start));
+        let line = before.filter(|byte| *byte == b'\n').count() + 1;
+        format!("line {line} is wrong: write [NAME] and secret = \"TEXT\"; path, read-only, uid and gid may follow")
+    })?;
+    for (name, account) in &accounts {
+        if name.is_empty() || !name.chars().all(|one| one.is_ascii_alphanumeric() || "-_.@".contains(one)) {
+            return Err(format!("the name {name:?} is wrong: use letters, digits and -_.@"));
+        }
+        if account.secret.expose().is_empty() {
+            return Err(format!("the secret of {name} is empty"));
+        }
+        if !keys::is_served(&account.dirs()) {
+            return Err(format!("the path {:?} of {name} is wrong: write it like \"/teams/red\"", account.path));
+        }
+    }
+    Ok(accounts)
+}
+
+/// The name and the secret in an Authorization header (RFC 7617).
+pub fn parse_basic(header: &str) -> Option<(String, String)> {
+    let (_, encoded) = header.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))?;
+    let both = String::from_utf8(base64::decode(encoded.trim())?).ok()?;
+    both.split_once(':').map(|(name, secret)| (name.to_owned(), secret.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mistake_is_refused_and_shows_no_secret() {
+        let mistakes = ["secret = 4711", "secret = '4711'\nreadonly = true", "secret = '4711'\npath = 'a/..'"];
+        for mistake in mistakes.into_iter().chain(["secret = ''", "path = '/a'"]) {
+            let said = parse(&format!("[red]\n{mistake}")).expect_err(mistake);
+            assert!(!said.contains("4711"), "{said}");
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! WebDAV: dav-server speaks the protocol. This module admits requests, and gives each a view of its account's files.
+
+mod fs;
+mod locks;
+mod open;
+mod props;
+
+use crate::accounts::{self, Account};
+use crate::body::Watched;
+use crate::keys;
+use crate::secrets::Secrets;
+use crate::server::{only_reads, plain};
+use crate::tree::Tree;
+use bytes::Bytes;
+use dav_server::DavHandler;
+use dav_server::davpath::DavPath;
+use fs::View;
+use futures::{StreamExt, TryStreamExt, stream};
+use http_body_util::{BodyExt, Full, Limited, StreamBody};
+use hyper::body::Frame;
+use hyper::header::{self, HeaderValue};
+use hyper::http::request::Parts;
+use hyper::{Request, Response, StatusCode, Uri};
+use locks::Locks;
+use s3s::Body;
+use std::sync::Arc;
+
+/// Limits of XML in a request. The parser is recursive.
+const XML_BYTES_MAX: usize = 64 << 10;
+const XML_TAGS_MAX: usize = 1000;
+const READ_BYTES: usize = 1 << 20;
+
+/// Why a request is not passed on to dav-server.
+type Refusal = (StatusCode, &'static str);
+
+const UNAVAILABLE: Refusal = (StatusCode::SERVICE_UNAVAILABLE, "the cluster or the object store has failed: try again");
+
+pub struct Dav {
+    tree: Arc<Tree>,
+    secrets: Arc<Secrets>,
+    locks: Locks,
+}
+
+/// Whether XML is safe to parse. Entities could expand to any number of tags, and UTF-16 would hide them.
+fn is_plain_xml(xml: &[u8]) -> bool {
+    let tags = xml.iter().filter(|byte| **byte == b'<').count();
+    tags <= XML_TAGS_MAX && !xml.contains(&0) && !xml.windows(8).any(|word| word == b"<!ENTITY")
+}
+
+/// The names in the path of a URL.
+fn names_in(uri: &Uri) -> Result<Vec<Bytes>, Refusal> {
+    let path = DavPath::new(uri.path()).map_err(|_| (StatusCode::BAD_REQUEST, "the path is not valid"))?;
+    Ok(keys::names(path.as_bytes()))
+}
+
+/// The destination of a copy or a move. dav-server removes it first, so it must not contain the source.
+fn destination(head: &Parts) -> Result<Vec<Bytes>, Refusal> {
+    let uri = head.headers.get("destination").and_then(|value| Uri::try_from(value.as_bytes()).ok());
+    let to = names_in(&uri.ok_or((StatusCode::BAD_REQUEST, "the header Destination is no URL"))?)?;
+    let from = names_in(&head.uri)?;
+    match from.starts_with(&to) || to.starts_with(&from) {
+        true => Err((StatusCode::FORBIDDEN, "one of source and destination contains the other")),
+        false => Ok(to),
+    }
+}
+
+impl Dav {
+    pub fn new(tree: Arc<Tree>, secrets: Arc<Secrets>) -> Dav {
+        Dav { tree, secrets, locks: Locks::default() }
+    }
+
+    pub async fn answer(&self, request: Request<Watched>) -> Response<Body> {
+        let (head, body) = request.into_parts();
+        let Some((name, account)) = self.account(&head) else {
+            let mut response = plain(StatusCode::UNAUTHORIZED, "the user name or the password is wrong");
+            let basic = HeaderValue::from_static("Basic realm=\"Holdfast\", charset=\"UTF-8\"");
+            response.headers_mut().insert(header::WWW_AUTHENTICATE, basic);
+            return response;
+        };
+        self.pass_on(name, &account, head, body).await.unwrap_or_else(|(status, why)| plain(status, why))
+    }
+
+    fn account(&self, head: &Parts) -> Option<(String, Account)> {
+        let (name, secret) = accounts::parse_basic(head.headers.get(header::AUTHORIZATION)?.to_str().ok()?)?;
+        self.secrets.account(&name).filter(|account| account.has_secret(&secret)).map(|account| (name, account))
+    }
+
+    async fn admit(&self, account: &Account, head: &Parts) -> Result<View, Refusal> {
+        if (account.read_only || self.tree.read_only) && !only_reads(&head.method) {
+            return Err((StatusCode::FORBIDDEN, "this account may only read"));
+        }
+        let root = self.tree.walk(self.tree.root(), &account.dirs()).await.map_err(|_| UNAVAILABLE)?;
+        let mut view = View {
+            tree: self.tree.clone(),
+            root: root.ok_or((StatusCode::FORBIDDEN, "the directory of this account does not exist"))?,
+            owner: account.owner(),
+            deletes: head.method == "DELETE",
+            if_match: head.headers.get(header::IF_MATCH).and_then(|value| value.to_str().ok()).map(str::to_owned),
+            overwrites: head.headers.get("overwrite").is_none_or(|value| value != "F"),
+            replaced: None,
+            failure: Arc::default(),
+        };
+        if view.deletes && names_in(&head.uri)?.is_empty() {
+            return Err((StatusCode::FORBIDDEN, "the root cannot be removed"));
+        }
+        if matches!(head.method.as_str(), "COPY" | "MOVE") {
+            let (to, from) = (destination(head)?, view.find(names_in(&head.uri)?).await);
+            view.replaced = from.is_ok_and(|from| !fs::is_dir(&from)).then_some(to);
+        }
+        Ok(view)
+    }
+
+    async fn pass_on(&self, name: String, account: &Account, head: Parts, body: Watched) -> Result<Response<Body>, Refusal> {
+        let view = self.admit(account, &head).await?;
+        let (failure, changes) = (view.failure.clone(), !only_reads(&head.method));
+        let handler = DavHandler::builder().filesystem(Box::new(view)).principal(name).read_buf_size(READ_BYTES);
+        let handler = handler.locksystem(Box::new(self.locks.below(account.dirs()))).build_handler();
+        let mut response = if matches!(head.method.as_str(), "PUT" | "PATCH") {
+            handler.handle(Request::from_parts(head, body)).await
+        } else {
+            let xml = Limited::new(body, XML_BYTES_MAX).collect().await.ok().map(|all| all.to_bytes());
+            let refusal = (StatusCode::BAD_REQUEST, "send up to 64 KiB and 1000 tags, in UTF-8, and declare no entities");
+            let xml = xml.filter(|xml| is_plain_xml(xml)).ok_or(refusal)?;
+            handler.handle(Request::from_parts(head, Full::new(xml))).await
+        };
+        match failure.get() {
+            Some(&StatusCode::PRECONDITION_FAILED) => return Err((StatusCode::PRECONDITION_FAILED, "the file has changed")),
+            Some(_) => return Err(UNAVAILABLE),
+            None => {}
+        }
+        if !changes {
+            // A browser must not run a user's file with the rights of its reader.
+            response.headers_mut().insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
+        }
+        // dav-server lists an unreadable directory as an empty one. A client that syncs would delete its copies.
+        let end = stream::once(async move {
+            failure.get().map_or(Ok(Bytes::new()), |_| Err(std::io::Error::other(UNAVAILABLE.1)))
+        });
+        Ok(response.map(|body| Body::http_body_unsync(StreamBody::new(body.chain(end).map_ok(Frame::data)))))
+    }
+}

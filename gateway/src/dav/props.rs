@@ -1,0 +1,62 @@
+//! The properties that clients of WebDAV give a file. One extended attribute has them all, so a patch is one step.
+
+use super::fs::{View, names};
+use crate::about;
+use crate::tree::CALLER;
+use bytes::Bytes;
+use dav_server::davpath::DavPath;
+use dav_server::fs::DavProp;
+use holdfast::error::ClientError;
+use holdfast_proto::{FsErrno, pb};
+use hyper::StatusCode;
+
+const XATTR: &str = "user.webdav";
+
+/// Namespace, prefix, name and XML.
+type Stored = (Option<String>, Option<String>, String, String);
+
+fn is_same(one: &DavProp, other: &DavProp) -> bool {
+    (&one.namespace, &one.name) == (&other.namespace, &other.name)
+}
+
+impl View {
+    pub async fn props(&self, attr: &pb::Attr) -> Result<Vec<DavProp>, ClientError> {
+        let value = self.tree.xattr(attr, XATTR.into()).await?.unwrap_or_default();
+        // A user of a mount may have written anything there.
+        let mut stored: Vec<Stored> = serde_json::from_slice(&value).unwrap_or_default();
+        stored.retain(|(.., xml)| super::is_plain_xml(xml.as_bytes()) && xmltree::Element::parse(xml.as_bytes()).is_ok());
+        let prop = |(namespace, prefix, name, xml): Stored| DavProp { name, prefix, namespace, xml: Some(xml.into()) };
+        Ok(stored.into_iter().map(prop).collect())
+    }
+
+    pub async fn prop(&self, path: &DavPath, wanted: DavProp) -> Result<Vec<u8>, ClientError> {
+        let props = self.props(&self.find(names(path)).await?).await?;
+        Ok(props.into_iter().find(|prop| is_same(prop, &wanted)).and_then(|prop| prop.xml).ok_or(FsErrno::NoData)?)
+    }
+
+    /// Sets the properties that come with `true`, and removes the others.
+    pub async fn patch(&self, path: &DavPath, patch: Vec<(bool, DavProp)>) -> Result<Vec<(StatusCode, DavProp)>, ClientError> {
+        let _turn = self.tree.turn(&names(path).pop().unwrap_or_default()).await?;
+        let attr = self.find(names(path)).await?;
+        let (mut props, mut done) = (self.props(&attr).await?, Vec::new());
+        for (sets, prop) in patch {
+            props.retain(|old| !is_same(old, &prop));
+            props.extend(sets.then(|| prop.clone()));
+            done.push((StatusCode::OK, DavProp { xml: None, ..prop }));
+        }
+        let text = |xml: Option<Vec<u8>>| String::from_utf8_lossy(&xml.unwrap_or_default()).into_owned();
+        let stored: Vec<Stored> = props.into_iter().map(|one| (one.namespace, one.prefix, one.name, text(one.xml))).collect();
+        self.tree.vfs.set_xattr(CALLER, attr.ino, XATTR.into(), serde_json::to_vec(&stored).unwrap_or_default().into(), 0).await?;
+        Ok(done)
+    }
+
+    /// Copies the extended attributes whose names begin with `prefix`, without the ETag and headers of S3.
+    pub async fn copy_xattrs(&self, from: &pb::Attr, to: u64, prefix: &[u8]) -> Result<(), ClientError> {
+        for (name, value) in self.tree.xattrs(from, prefix).await? {
+            if name != about::XATTR {
+                self.tree.vfs.set_xattr(CALLER, to, name, value, 0).await?;
+            }
+        }
+        Ok(())
+    }
+}

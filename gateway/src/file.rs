@@ -1,0 +1,133 @@
+//! An open file. Dropping it closes it, ends its lock, and removes it if it was never published.
+
+use crate::metrics::{RECEIVED_BYTES, SENT_BYTES};
+use crate::tree::{CALLER, Tree, fresh_name, place};
+use bytes::{Buf, Bytes};
+use holdfast::error::ClientError;
+use holdfast::meta::MetaClient;
+use holdfast::vfs::locks::LockKind;
+use holdfast::vfs::ops::set_lock::LockRequest;
+use holdfast::vfs::{Access, Caller, Fh, Place, Spot, Vfs};
+use holdfast_proto::{FsErrno, pb};
+use std::ops::Range;
+use std::sync::Arc;
+
+const FILE_MODE: u32 = 0o644;
+/// Bytes of one read.
+const READ_BYTES: u64 = 1 << 20;
+
+pub struct File {
+    vfs: Arc<Vfs<MetaClient>>,
+    pub ino: u64,
+    fh: Fh,
+    /// Its name while no client sees it.
+    hidden: Option<Place>,
+}
+
+impl File {
+    /// `flags`: O_RDONLY or O_WRONLY.
+    pub async fn open(tree: &Tree, ino: u64, flags: i32) -> Result<File, ClientError> {
+        let opened = tree.vfs.open(CALLER, ino, Access::of_flags(flags | libc::O_NOATIME)).await?;
+        Ok(File { vfs: tree.vfs.clone(), ino, fh: opened.fh, hidden: None })
+    }
+
+    /// Opens a name for writing, and makes the file if there is none.
+    pub async fn create(tree: &Tree, owner: Caller, at: Place) -> Result<File, ClientError> {
+        let flags = libc::O_WRONLY | libc::O_CREAT;
+        let (attr, opened) = tree.vfs.create(owner, at.parent, at.name, FILE_MODE.into(), flags).await?;
+        Ok(File { vfs: tree.vfs.clone(), ino: attr.ino, fh: opened.fh, hidden: None })
+    }
+
+    /// A new file that no client sees before `publish`.
+    pub async fn hidden(tree: &Tree, owner: Caller) -> Result<File, ClientError> {
+        let mut at = place(tree.temporary(), &fresh_name().into());
+        let mut file = match File::create(tree, owner, at.clone()).await {
+            Err(ClientError::Refused(FsErrno::NoEnt | FsErrno::Stale)) => {
+                at.parent = tree.make_temporary().await?;
+                File::create(tree, owner, at.clone()).await?
+            }
+            made => made?,
+        };
+        file.hidden = Some(at);
+        Ok(file)
+    }
+
+    /// Reads the beginning of a range that is not empty.
+    ///
+    /// # Errors
+    /// Also if the file has become shorter.
+    pub async fn read(&self, range: Range<u64>) -> Result<Vec<Bytes>, ClientError> {
+        let len = (range.end - range.start).min(READ_BYTES) as u32;
+        let pieces = self.vfs.read(self.fh, range.start, len, true).await?;
+        let len: usize = pieces.iter().map(Bytes::len).sum();
+        metrics::counter!(SENT_BYTES).increment(len as u64);
+        if len == 0 { Err(shorter()) } else { Ok(pieces) }
+    }
+
+    /// Writes all of `data`. Returns the offset behind it.
+    pub async fn write(&self, mut at: u64, mut data: Bytes) -> Result<u64, ClientError> {
+        metrics::counter!(RECEIVED_BYTES).increment(data.len() as u64);
+        while !data.is_empty() {
+            let taken = self.vfs.write(self.fh, (at, false), data.clone(), None).await?;
+            data.advance(taken as usize);
+            at += u64::from(taken);
+        }
+        Ok(at)
+    }
+
+    /// Shares a range of another file's data. Returns the offset behind it.
+    pub async fn copy(&self, mut at: u64, source: &File, mut range: Range<u64>) -> Result<u64, ClientError> {
+        while !range.is_empty() {
+            let (from, to) = (Spot { fh: source.fh, offset: range.start }, Spot { fh: self.fh, offset: at });
+            match self.vfs.copy_file_range(CALLER, from, to, range.end - range.start).await? {
+                0 => return Err(shorter()),
+                done => (range.start, at) = (range.start + done, at + done),
+            }
+        }
+        Ok(at)
+    }
+
+    /// Ends the writing. Returns the attributes.
+    pub async fn written(&self) -> Result<pb::Attr, ClientError> {
+        self.vfs.close(self.fh, self.fh.0).await?;
+        self.vfs.getattr(CALLER, self.ino).await
+    }
+
+    /// Gives a hidden file its name, and replaces the file that has this name. With `is_new`, none may have it.
+    ///
+    /// # Errors
+    /// EEXIST. EISDIR: a directory has the name.
+    pub async fn publish(&mut self, to: Place, is_new: bool) -> Result<(), ClientError> {
+        let Some(from) = self.hidden.clone() else { return Ok(()) };
+        self.vfs.rename(CALLER, from, to, if is_new { libc::RENAME_NOREPLACE } else { 0 }).await?;
+        self.hidden = None;
+        Ok(())
+    }
+
+    /// Waits until this file alone has locked a byte, in the whole cluster.
+    pub async fn lock(&self, byte: u64) -> Result<(), ClientError> {
+        let (kind, mode) = (LockKind::Range, pb::LockMode::Exclusive);
+        let request = LockRequest { fh: self.fh, owner: self.fh.0, kind, mode, first: byte, last: byte, pid: 0 };
+        self.vfs.set_lock(CALLER, request, true).await
+    }
+}
+
+fn shorter() -> ClientError {
+    ClientError::Failed("the file became shorter while it was read".to_owned())
+}
+
+impl Drop for File {
+    fn drop(&mut self) {
+        let (vfs, fh, hidden) = (self.vfs.clone(), self.fh, self.hidden.take());
+        tokio::spawn(async move {
+            let mut ended = vfs.close(fh, fh.0).await.and(vfs.release(fh).await);
+            if let Some(at) = hidden {
+                ended = vfs.unlink(CALLER, at.parent, at.name).await;
+            }
+            // `Tree::tidy` removes what stays.
+            if let Err(error) = ended {
+                tracing::debug!(%error, "cannot close or remove a file");
+            }
+        });
+    }
+}

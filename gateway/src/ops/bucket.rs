@@ -1,0 +1,82 @@
+//! Buckets: the directory of an account, or each directory in it.
+
+use super::failure;
+use crate::about;
+use crate::keys::Key;
+use crate::listing::{self, Ask};
+use crate::service::Gateway;
+use crate::token::Token;
+use crate::tree::{CALLER, DIR_MODE};
+use holdfast::error::ClientError;
+use holdfast_proto::{FsErrno, pb};
+use s3s::dto::*;
+use s3s::{S3Result, s3_error};
+
+/// As many as S3 gives at once.
+const BUCKETS_MAX: i32 = 10_000;
+
+fn shown(name: &str, attr: &pb::Attr) -> Bucket {
+    Bucket { creation_date: Some(about::time(attr.btime).into()), name: Some(name.to_owned()), ..Bucket::default() }
+}
+
+impl Gateway<'_> {
+    pub async fn buckets(&self, input: ListBucketsInput) -> S3Result<ListBucketsOutput> {
+        if !self.service.has_many {
+            let root = self.tree.vfs.getattr(CALLER, self.root).await.map_err(failure)?;
+            return Ok(ListBucketsOutput { buckets: Some(vec![shown(&self.service.name, &root)]), ..Default::default() });
+        }
+        let ask = Ask {
+            prefix: input.prefix.unwrap_or_default(),
+            delimiter: Some("/".to_owned()),
+            from: Token::behind(input.continuation_token),
+            max: input.max_buckets.unwrap_or(BUCKETS_MAX).clamp(1, BUCKETS_MAX) as usize,
+        };
+        let page = listing::list(self.tree, &self.service.names, self.root, &ask).await.map_err(failure)?;
+        let mut buckets = Vec::new();
+        for (key, _) in page.items {
+            let Some((name, "")) = key.split_once('/') else { continue };
+            let attr = self.tree.lookup(self.root, &name.to_owned().into()).await.map_err(failure)?;
+            buckets.extend(attr.map(|attr| shown(name, &attr)));
+        }
+        let continuation_token = page.next.map(|next| next.after);
+        Ok(ListBucketsOutput { buckets: Some(buckets), continuation_token, ..Default::default() })
+    }
+
+    pub async fn head_bucket(&self, input: HeadBucketInput) -> S3Result<HeadBucketOutput> {
+        self.bucket(&input.bucket).await.map(|_| Default::default())
+    }
+
+    pub async fn location(&self, input: GetBucketLocationInput) -> S3Result<GetBucketLocationOutput> {
+        self.bucket(&input.bucket).await.map(|_| Default::default())
+    }
+
+    pub async fn versioning(&self, input: GetBucketVersioningInput) -> S3Result<GetBucketVersioningOutput> {
+        self.bucket(&input.bucket).await.map(|_| Default::default())
+    }
+
+    pub async fn make_bucket(&self, input: CreateBucketInput) -> S3Result<CreateBucketOutput> {
+        if !self.service.has_many {
+            return Err(match input.bucket == self.service.name {
+                true => s3_error!(BucketAlreadyOwnedByYou),
+                false => s3_error!(AccessDenied, "the only bucket is {}", self.service.name),
+            });
+        }
+        match self.tree.vfs.mkdir(self.owner, self.root, Key::parse(&input.bucket)?.name, DIR_MODE.into()).await {
+            Ok(_) => Ok(CreateBucketOutput { location: Some(format!("/{}", input.bucket)) }),
+            Err(ClientError::Refused(FsErrno::Exist)) => Err(s3_error!(BucketAlreadyOwnedByYou)),
+            Err(error) => Err(failure(error)),
+        }
+    }
+
+    pub async fn remove_bucket(&self, input: DeleteBucketInput) -> S3Result<DeleteBucketOutput> {
+        self.bucket(&input.bucket).await?;
+        if !self.service.has_many {
+            return Err(s3_error!(AccessDenied, "the bucket is the volume"));
+        }
+        match self.tree.vfs.rmdir(CALLER, self.root, Key::parse(&input.bucket)?.name).await {
+            Ok(()) => Ok(DeleteBucketOutput::default()),
+            Err(ClientError::Refused(FsErrno::NotEmpty)) => Err(s3_error!(BucketNotEmpty)),
+            Err(error) => Err(failure(error)),
+        }
+    }
+}

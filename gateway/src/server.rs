@@ -1,0 +1,128 @@
+//! HTTP and HTTPS for both protocols. A change is durable before its client gets the answer.
+
+use crate::body::{SILENCE_MAX, Watched};
+use crate::dav::Dav;
+use crate::metrics::CONNECTIONS;
+use crate::secrets::Secrets;
+use crate::tree::Tree;
+use holdfast::meta::MetaApi;
+use hyper::server::conn::http1;
+use hyper::{Method, Request, Response, StatusCode};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::server::graceful::{GracefulShutdown, Watcher};
+use s3s::Body;
+use s3s::service::S3Service;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::Semaphore;
+
+/// More connections wait in the queue of the kernel.
+const CONNECTIONS_MAX: usize = 4096;
+const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(20);
+/// How long requests may take after the signal to end.
+const END_DEADLINE: Duration = Duration::from_secs(30);
+
+pub enum Protocol {
+    S3(S3Service),
+    Dav(Dav),
+}
+
+pub struct Server {
+    pub tree: Arc<Tree>,
+    pub secrets: Arc<Secrets>,
+    pub protocol: Protocol,
+}
+
+/// Whether requests with this method change nothing.
+pub fn only_reads(method: &Method) -> bool {
+    matches!(method.as_str(), "GET" | "HEAD" | "OPTIONS" | "PROPFIND")
+}
+
+/// A response with one line of text.
+pub fn plain(status: StatusCode, text: &str) -> Response<Body> {
+    let mut response = Response::new(Body::from(format!("{text}\n")));
+    *response.status_mut() = status;
+    response
+}
+
+impl Server {
+    /// Serves until a signal comes. Then it finishes the requests that have begun.
+    pub async fn run(self: Arc<Self>, listener: TcpListener) -> io::Result<()> {
+        let (mut terminated, mut interrupted) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+        let connections = GracefulShutdown::new();
+        tokio::select! {
+            _ = terminated.recv() => {}
+            _ = interrupted.recv() => {}
+            () = self.accept(listener, &connections) => {}
+        }
+        if tokio::time::timeout(END_DEADLINE, connections.shutdown()).await.is_err() {
+            tracing::warn!("some requests were not ended in time");
+        }
+        Ok(())
+    }
+
+    async fn accept(self: Arc<Self>, listener: TcpListener, connections: &GracefulShutdown) {
+        let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        while let Ok(place) = places.clone().acquire_owned().await {
+            let connection = match listener.accept().await {
+                Ok((socket, _)) => self.clone().greet(socket, connections.watcher()),
+                Err(error) => {
+                    // Mostly too many open files. Some connections will end.
+                    tracing::warn!(%error, "cannot accept a connection");
+                    tokio::time::sleep(Duration::from_millis(100)).await;
+                    continue;
+                }
+            };
+            tokio::spawn(async move {
+                metrics::gauge!(CONNECTIONS).increment(1);
+                if let Err(error) = connection.await {
+                    tracing::debug!(%error, "a connection ended early");
+                }
+                metrics::gauge!(CONNECTIONS).decrement(1);
+                drop(place);
+            });
+        }
+    }
+
+    async fn greet(self: Arc<Self>, socket: TcpStream, watcher: Watcher) -> io::Result<()> {
+        socket.set_nodelay(true)?;
+        match self.secrets.tls() {
+            Some(tls) => self.talk(tokio::time::timeout(HANDSHAKE_DEADLINE, tls.accept(socket)).await??, watcher).await,
+            None => self.talk(socket, watcher).await,
+        }
+    }
+
+    async fn talk<S>(self: Arc<Self>, socket: S, watcher: Watcher) -> io::Result<()>
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        // In a task of its own, a request is not dropped half-way when its client hangs up.
+        let answer = move |request: Request<_>| tokio::spawn(self.clone().answer(request.map(Watched::new)));
+        let mut builder = http1::Builder::new();
+        builder.timer(TokioTimer::new()).header_read_timeout(SILENCE_MAX);
+        let connection = builder.serve_connection(TokioIo::new(socket), hyper::service::service_fn(answer));
+        watcher.watch(connection).await.map_err(io::Error::other)
+    }
+
+    async fn answer(self: Arc<Self>, request: Request<Watched>) -> Response<Body> {
+        let (began, method, losses) = (Instant::now(), request.method().clone(), self.tree.meta.losses());
+        let mut response = match &self.protocol {
+            Protocol::Dav(dav) => Box::pin(dav.answer(request)).await,
+            Protocol::S3(s3) => s3.call(request.map(Body::http_body)).await.unwrap_or_else(|error| {
+                tracing::error!(?error, "cannot make a response");
+                plain(StatusCode::INTERNAL_SERVER_ERROR, "cannot make a response")
+            }),
+        };
+        // The gateway works ahead of the cluster. A step of this request may have been lost before the barrier.
+        let has_changed = !only_reads(&method) && response.status().is_success();
+        if has_changed && (self.tree.meta.barrier().await.is_err() || self.tree.meta.losses() != losses) {
+            response = plain(StatusCode::SERVICE_UNAVAILABLE, "the cluster has not confirmed the change: try again");
+        }
+        crate::metrics::answered(&method, response.status(), began.elapsed());
+        response
+    }
+}
