@@ -1,6 +1,5 @@
 //! What the programs metad and holdfast share: log lines, metrics, TLS errors in plain words, certificates, keys,
-//! man pages, units.
-//! Knows no metadata.
+//! man pages, units, and the status of nodes and volumes as JSON. Knows no rules of metadata.
 
 pub mod certificate;
 pub mod core_dump;
@@ -8,5 +7,7 @@ pub mod journal;
 pub mod key_ring;
 pub mod manual;
 pub mod metrics;
+pub mod nodes;
+pub mod show;
 pub mod tls;
 pub mod units;

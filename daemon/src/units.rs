@@ -117,6 +117,16 @@ fn factor_of(unit: &str) -> Option<u64> {
     }
 }
 
+/// For tables: `12.3 GiB`.
+pub fn show_size(bytes: u64) -> String {
+    const UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+    let power = (63 - bytes.max(1).leading_zeros()) / 10;
+    if power == 0 {
+        return format!("{bytes} B");
+    }
+    format!("{:.1} {}", bytes as f64 / (1u64 << (10 * power)) as f64, UNITS[power as usize])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -79,6 +79,7 @@ impl Parts {
             owners: owners.clone(),
             relay: Relay::new(node.clone(), dial.clone()),
             sealing: sealing.clone(),
+            activity: Arc::default(),
             session_rate: SessionRate::default(),
             audit: audit.clone(),
         };

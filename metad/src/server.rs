@@ -8,6 +8,7 @@ use crate::certificates::Certificates;
 use crate::config::Config;
 use crate::error::{Fatal, MetadError};
 use crate::identity::Identity;
+use crate::page;
 use crate::parts::Parts;
 use crate::raft::channel::{CONNECTION_WINDOW_BYTES, PEER_MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES};
 use crate::raft::dial::Dial;
@@ -97,7 +98,7 @@ pub async fn run(config: Config) -> Result<(), MetadError> {
         tasks.spawn(certificates.watch());
     }
     if let Some(admin) = admin {
-        tasks.spawn(admin_http::serve(admin, http));
+        tasks.spawn(admin_http::serve(admin, http.merge(page::routes(parts.clone()))));
     }
     tasks.spawn(node.room.clone().watch(parts.fitness.clone()));
     tasks.spawn(checkpointer::run(raft.clone(), node.room.clone(), config.checkpoint_log_bytes));
@@ -123,6 +124,7 @@ async fn serve_clients(
     certificates: Option<Arc<Certificates>>,
     http: axum::Router,
 ) {
+    let http = http.merge(page::for_peers(&parts));
     let (health, health_service) = tonic_health::server::health_reporter();
     health.set_serving::<MetaRpc<MetaServer>>().await;
     let meta =

@@ -70,7 +70,6 @@ mod restore_steps;
 mod rmr;
 mod same_objects;
 pub mod setup;
-pub mod show;
 pub mod size;
 pub mod stats;
 pub mod status;
@@ -82,6 +81,8 @@ mod volume;
 mod warmup;
 
 pub use crate::config::host;
+pub use holdfast_daemon::show;
+
 use crate::config::{MetaConfig, TlsFlags};
 use crate::error::ClientError;
 use crate::meta::url::MetaUrl;

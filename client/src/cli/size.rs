@@ -1,8 +1,6 @@
 //! Pure: shows sizes, and parses those of volumes and directories.
 
-pub use holdfast_daemon::units::size as parse;
-
-const UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+pub use holdfast_daemon::units::{show_size as show, size as parse};
 
 /// Less cannot be the capacity of a volume or directory, in bytes.
 const CAPACITY_MIN: u64 = 1 << 20;
@@ -18,15 +16,6 @@ pub fn parse_capacity(text: &str) -> Result<u64, String> {
         return Err(format!("{bytes} would be bytes; write {bytes}GiB, or {bytes}B if it is meant"));
     }
     Ok(bytes)
-}
-
-/// For tables: `12.3 GiB`.
-pub fn show(bytes: u64) -> String {
-    let power = (63 - bytes.max(1).leading_zeros()) / 10;
-    if power == 0 {
-        return format!("{bytes} B");
-    }
-    format!("{:.1} {}", bytes as f64 / (1u64 << (10 * power)) as f64, UNITS[power as usize])
 }
 
 #[cfg(test)]

@@ -18,13 +18,7 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 const CHANGE_PAUSE: Duration = Duration::from_millis(200);
 
-/// A node, and its answer.
-#[derive(Clone, Debug)]
-pub struct NodeView {
-    pub addr: String,
-    /// Err: why it did not answer.
-    pub status: Result<pb::NodeStatus, String>,
-}
+pub use holdfast_daemon::nodes::{NodeView, leader_of};
 
 pub type Admin = AdminClient<Channel>;
 
@@ -83,12 +77,6 @@ fn tidy(mut views: Vec<NodeView>) -> Vec<NodeView> {
     views.retain(|view| view.status.as_ref().map_or(true, |status| seen.insert(status.id)));
     views.sort_by_key(|view| (view.status.as_ref().map_or(u64::MAX, |status| status.id), view.addr.clone()));
     views
-}
-
-/// The leader. If two nodes claim to lead, the higher term is right.
-pub fn leader_of(views: &[NodeView]) -> Option<&pb::NodeStatus> {
-    let leads = |status: &&pb::NodeStatus| status.role == "leader";
-    views.iter().filter_map(|view| view.status.as_ref().ok()).filter(leads).max_by_key(|status| status.term)
 }
 
 /// Moves leadership to node `to` (0: the one with the longest log). Returns the new leader's id.

@@ -134,7 +134,7 @@ impl Service<Uri> for Connector {
 
 /// A new connection to a node, opened on first use and again when it is lost. `as_peer`: to its Raft service instead of
 /// the one for clients.
-pub(super) fn connect_lazy(
+pub(crate) fn connect_lazy(
     addr: &str,
     certificates: Option<Arc<Certificates>>,
     as_peer: bool,

@@ -11,6 +11,7 @@ use axum::response::IntoResponse;
 use axum::routing::get;
 use holdfast_rules::store::KvCommit;
 use metrics_exporter_prometheus::PrometheusHandle;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -53,7 +54,7 @@ pub fn for_monitors(node: Arc<RaftNode>, routes: Router) -> Router {
 
 /// Serves until the future is dropped.
 pub async fn serve(listener: TcpListener, routes: Router) {
-    if let Err(error) = axum::serve(listener, routes).await {
+    if let Err(error) = axum::serve(listener, routes.into_make_service_with_connect_info::<SocketAddr>()).await {
         tracing::warn!(%error, "admin port ended");
     }
 }

@@ -53,7 +53,7 @@ pub struct AdminService {
 pub struct AdminServer(pub Arc<AdminService>);
 
 impl AdminService {
-    fn status(&self) -> NodeStatus {
+    pub fn status(&self) -> NodeStatus {
         let facts = self.node.facts();
         let mut status = NodeStatus {
             id: self.node.id,

@@ -1,6 +1,7 @@
 //! The stream of a client. Splits each frame into mutations (rpc/propose) and queries (rpc/read_gate), and refuses
 //! malformed requests. It knows no single operation.
 
+use super::activity::Activity;
 use super::file_audit::FileAudit;
 use super::leases::Leases;
 use super::outbox::{Frames, Outbox};
@@ -41,6 +42,7 @@ pub struct MetaService {
     pub owners: Arc<Owners>,
     pub relay: Relay,
     pub sealing: Arc<Sealing>,
+    pub activity: Arc<Activity>,
     pub session_rate: SessionRate,
     pub audit: Arc<FileAudit>,
 }
@@ -55,7 +57,7 @@ impl Meta for MetaServer {
     async fn attach(&self, request: Request<Streaming<ClientFrame>>) -> Result<Response<Frames>, Status> {
         let principal = Principal::of(&request);
         principal.check_named()?;
-        let outbox = Arc::new(Outbox::default());
+        let outbox = Arc::new(Outbox::watched_by(self.0.activity.clone()));
         outbox.set_clock(self.0.proposer.clock());
         let frames = Frames(outbox.clone());
         let service = self.0.clone();
@@ -168,6 +170,7 @@ impl MetaService {
             return Ok(());
         }
         self.hub.asked_count.fetch_add(1, Ordering::Relaxed);
+        outbox.note(&frame.requests);
         outbox.take_in(frame.requests.len(), frame.encoded_len());
         let mut mutations = Vec::new();
         let mut asks = Vec::new();

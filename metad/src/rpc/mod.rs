@@ -1,6 +1,7 @@
 //! The network services for clients, operators and peers. They know frames, streams and batches, but of single
 //! operations only the bounds.
 
+pub mod activity;
 pub mod admin_http;
 pub mod admin_service;
 pub mod admission;

@@ -2,11 +2,12 @@
 //! sends all that waits in one frame. It is bounded: the stream reads no more requests while too much is unanswered or
 //! unsent.
 
+use super::activity::{Activity, Watch};
 use crate::cluster_clock::ClusterClock;
 use futures::Stream;
 use futures::task::AtomicWaker;
 use holdfast_proto::limits::FRAME_BYTES_MAX;
-use holdfast_proto::pb::{Promise, Push, Response, ServerFrame, Welcome, response};
+use holdfast_proto::pb::{Promise, Push, Request, Response, ServerFrame, Welcome, response};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -14,6 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use tonic::Status;
 
 /// Most unanswered requests of one stream, and most bytes of them. So one client cannot fill the queue of proposals.
@@ -51,6 +53,7 @@ pub struct Outbox {
     /// Each frame says what it shows.
     clock: OnceLock<Arc<ClusterClock>>,
     state: Mutex<State>,
+    watch: Option<Arc<Mutex<Watch>>>,
     waker: AtomicWaker,
     room: Notify,
     session: AtomicU64,
@@ -70,6 +73,17 @@ pub fn response_bytes(response: &Response) -> usize {
 static STREAMS: AtomicU64 = AtomicU64::new(1);
 
 impl Outbox {
+    pub fn watched_by(activity: Arc<Activity>) -> Outbox {
+        Outbox { watch: Some(activity.watch()), ..Outbox::default() }
+    }
+
+    /// Notes requests for the page.
+    pub fn note(&self, requests: &[Request]) {
+        if let Some(watch) = &self.watch {
+            watch.lock().asked(requests, Instant::now());
+        }
+    }
+
     pub fn number(&self) -> u64 {
         *self.number.get_or_init(|| STREAMS.fetch_add(1, Ordering::Relaxed))
     }
@@ -258,6 +272,9 @@ impl Stream for Frames {
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         self.0.waker.register(cx.waker());
         if let Some(frame) = self.0.take_frame() {
+            if let Some(watch) = &self.0.watch {
+                watch.lock().answered(&frame.responses, Instant::now());
+            }
             return Poll::Ready(Some(Ok(frame)));
         }
         let mut state = self.0.state.lock();

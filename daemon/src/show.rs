@@ -34,6 +34,7 @@ pub fn status(status: &pb::VolumeStatusReply) -> Value {
     value["orphans"] = status.orphans.into();
     value["deleted_slices"] = status.deleted_slices.into();
     value["inline_bytes"] = status.inline_bytes.into();
+    value["backed_up"] = status.backed_up.as_ref().map(time).into();
     value["sessions"] = status.sessions.iter().map(session).collect();
     value
 }
@@ -43,6 +44,7 @@ fn session(session: &pb::SessionInfo) -> Value {
         "session": session.session,
         "host": session.host,
         "mountpoint": session.mountpoint,
+        "identity": session.identity,
         "pid": session.pid,
         "version": session.version,
         "opened": session.opened.as_ref().map(time),

@@ -1,0 +1,119 @@
+//! Pure: what the nodes say of themselves, as JSON and as warnings. The command line and the page show the same.
+
+use crate::tls;
+use crate::units::show_size;
+use holdfast_proto::pb;
+use serde_json::{Value, json};
+
+/// A node, and its answer.
+#[derive(Clone, Debug)]
+pub struct NodeView {
+    pub addr: String,
+    /// Err: why it did not answer.
+    pub status: Result<pb::NodeStatus, String>,
+}
+
+/// The leader. If two nodes claim to lead, the higher term is right.
+pub fn leader_of(views: &[NodeView]) -> Option<&pb::NodeStatus> {
+    let leads = |status: &&pb::NodeStatus| status.role == "leader";
+    views.iter().filter_map(|view| view.status.as_ref().ok()).filter(leads).max_by_key(|status| status.term)
+}
+
+/// How many of the leader's log entries the node has not applied yet.
+pub fn lag(node: &pb::NodeStatus, leader: Option<&pb::NodeStatus>) -> Option<u64> {
+    leader.map(|leader| leader.last_log.saturating_sub(node.applied))
+}
+
+/// The node's state by the leader's word: voter, learner, joining, returning or leaving. None if no leader knows it.
+pub fn membership(id: Option<u64>, leader: Option<&pb::NodeStatus>) -> Option<&str> {
+    let member = leader?.members.iter().find(|member| Some(member.id) == id)?;
+    Some(member.state.as_str())
+}
+
+/// The id that the members have for an address.
+pub fn id_of(addr: &str, views: &[NodeView]) -> Option<u64> {
+    let statuses = views.iter().filter_map(|view| view.status.as_ref().ok());
+    statuses.flat_map(|status| &status.members).find(|member| member.addr == addr).map(|member| member.id)
+}
+
+pub fn as_json(views: &[NodeView]) -> Value {
+    let leader = leader_of(views);
+    let node = |view: &NodeView| match &view.status {
+        Ok(node) => json!({
+            "id": node.id,
+            "addr": node.addr,
+            "role": node.role,
+            "member": membership(Some(node.id), leader),
+            "term": node.term,
+            "last_log": node.last_log,
+            "committed": node.committed,
+            "applied": node.applied,
+            "image": node.image,
+            "checkpoint": node.checkpoint,
+            "checkpoint_bytes": node.checkpoint_bytes,
+            "log_bytes": node.log_bytes,
+            "purged": node.purged,
+            "free_bytes": node.free_bytes,
+            "tight": node.tight,
+            "lag": lag(node, leader),
+            "sessions": node.sessions,
+            "ready": node.ready,
+            "unfit": Some(&node.unfit).filter(|reason| !reason.is_empty()),
+            "clock_ahead_ms": node.clock_ahead_ms,
+            "certificate_ends": Some(node.certificate_ends).filter(|ends| *ends != 0).map(tls::day),
+            "reachable": true,
+            "version": node.version,
+            "level": node.level,
+        }),
+        Err(error) => json!({
+            "id": id_of(&view.addr, views),
+            "addr": view.addr,
+            "role": "unreachable",
+            "member": membership(id_of(&view.addr, views), leader),
+            "ready": false,
+            "reachable": false,
+            "error": error,
+        }),
+    };
+    json!({
+        "cluster": leader.map(|leader| leader.cluster.clone()),
+        "leader": leader.map(|leader| leader.id),
+        "term": leader.map(|leader| leader.term),
+        "access_enforced": leader.map(|leader| leader.enforced),
+        "nodes": views.iter().map(node).collect::<Vec<_>>(),
+    })
+}
+
+/// Says why applications get ENOSPC although the volumes have room: the voters with free space are no majority.
+pub fn no_room(views: &[NodeView]) -> Option<String> {
+    let voters: Vec<_> =
+        leader_of(views)?.members.iter().filter(|member| member.voter).map(|member| member.id).collect();
+    let statuses = views.iter().filter_map(|view| view.status.as_ref().ok());
+    let (tight, roomy): (Vec<_>, Vec<_>) =
+        statuses.filter(|node| voters.contains(&node.id)).partition(|node| node.tight);
+    if tight.is_empty() || roomy.len() > voters.len() / 2 {
+        return None;
+    }
+    let free = tight.iter().map(|node| format!("node {} has {} left", node.id, show_size(node.free_bytes)));
+    Some(format!(
+        "nothing can be written (ENOSPC), whatever df shows for a volume: most metadata nodes have nearly full disks, \
+         or are down ({}): make room there; files can still be removed",
+        free.collect::<Vec<_>>().join(", ")
+    ))
+}
+
+/// Warnings for the operator, one per line.
+pub fn notes(views: &[NodeView], now: u64) -> Vec<String> {
+    let nodes = || views.iter().filter_map(|view| view.status.as_ref().ok());
+    let unfit = nodes().filter(|node| !node.unfit.is_empty());
+    let mut notes: Vec<_> = unfit.map(|n| format!("node {} should not lead: {}", n.id, n.unfit)).collect();
+    notes.extend(no_room(views));
+    notes.extend(nodes().filter_map(|node| {
+        let ending = tls::ending(node.certificate_ends, now)?;
+        Some(format!("the certificate of node {} {ending}: renew it with `holdfast cert node`", node.id))
+    }));
+    if leader_of(views).is_some_and(|leader| leader.certificate_ends != 0 && !leader.enforced) {
+        notes.push("every certificate of the authority may do everything; see `holdfast access`".to_owned());
+    }
+    notes
+}

@@ -1,0 +1,102 @@
+//! Gathers what the page shows. Nodes speak for themselves. Volumes come from this node's own state, so the page needs
+//! no leader.
+
+use super::{ACTIVITY_PATH, problems};
+use crate::parts::Parts;
+use crate::raft::channel::connect_lazy;
+use crate::raft::dial;
+use crate::rpc::activity::Report;
+use futures::future::{join_all, poll_fn};
+use holdfast_daemon::nodes::{self, NodeView};
+use holdfast_daemon::show;
+use holdfast_proto::date::rfc3339;
+use holdfast_proto::pb::{self, admin_client::AdminClient};
+use holdfast_rules::query::background;
+use holdfast_rules::store::{KvCommit, KvRead, StoreError, read};
+use serde_json::{Value, json};
+use std::time::{Duration, UNIX_EPOCH};
+use tokio::time::timeout;
+use tonic::codegen::{Service, StdError, http};
+use tonic::transport::Channel;
+
+const PEER_DEADLINE: Duration = Duration::from_secs(2);
+const REPORT_BYTES_MAX: usize = 16 << 20;
+
+pub async fn gather(parts: &Parts) -> Result<Value, StdError> {
+    let own = parts.admin.0.status();
+    let mut answers =
+        join_all(own.members.iter().filter(|peer| peer.id != own.id).map(|peer| ask(parts, &peer.addr))).await;
+    let at = own.members.partition_point(|peer| peer.id < own.id);
+    answers.insert(
+        at,
+        (NodeView { addr: own.addr.clone(), status: Ok(parts.admin.0.status()) }, parts.meta.0.activity.report()),
+    );
+    let (views, reports): (Vec<_>, Vec<_>) = answers.into_iter().unzip();
+    let mut report = Report::default();
+    reports.into_iter().for_each(|other| report.merge(other));
+    let node = parts.node.clone();
+    let volumes = crate::blocking::spawn(move || node.store().view(volumes)).await??;
+    let now = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
+
+    let mut facts = nodes::as_json(&views);
+    facts["node"] = own.id.into();
+    facts["time"] = rfc3339(now as i64).into();
+    facts["problems"] = problems::all(&views, &volumes, now).into();
+    facts["volumes"] = volumes.iter().map(|volume| shown(volume, &report)).collect();
+    facts["slow"] = json!(report.slow);
+    Ok(facts)
+}
+
+async fn ask(parts: &Parts, addr: &str) -> (NodeView, Report) {
+    let view = |status| NodeView { addr: addr.to_owned(), status };
+    let channel = match connect_lazy(addr, parts.admin.0.dial.certificates.clone(), false) {
+        Ok(channel) => channel,
+        Err(error) => return (view(Err(format!("has a wrong address: {error}"))), Report::default()),
+    };
+    let mut admin = AdminClient::new(channel.clone());
+    let (status, report) = tokio::join!(
+        timeout(PEER_DEADLINE, admin.status(pb::NodeStatusQuery {})),
+        timeout(PEER_DEADLINE, activity(channel))
+    );
+    let status = match status {
+        Ok(Ok(status)) => Ok(status.into_inner()),
+        Ok(Err(refusal)) => Err(dial::refusal(&refusal).unwrap_or_else(|| "is not reachable".to_owned())),
+        Err(_) => Err("does not answer".to_owned()),
+    };
+    // A node of an older version has no report.
+    (view(status), report.ok().and_then(Result::ok).unwrap_or_default())
+}
+
+async fn activity(mut channel: Channel) -> Result<Report, StdError> {
+    poll_fn(|cx| channel.poll_ready(cx)).await?;
+    let request = http::Request::get(ACTIVITY_PATH).body(tonic::body::Body::empty())?;
+    let body = axum::body::Body::new(channel.call(request).await?.into_body());
+    Ok(serde_json::from_slice(&axum::body::to_bytes(body, REPORT_BYTES_MAX).await?)?)
+}
+
+fn volumes(view: &dyn KvRead) -> Result<Vec<pb::VolumeStatusReply>, StoreError> {
+    let status = |settings: pb::VolumeSettings| {
+        let usage = read::usage(view, settings.id)?;
+        Ok(pb::VolumeStatusReply {
+            used_bytes: usage.used_bytes,
+            used_inodes: usage.used_inodes,
+            orphans: usage.orphans,
+            deleted_slices: usage.deleted_slices,
+            inline_bytes: usage.inline_bytes,
+            sessions: background::sessions_of(view, settings.id)?.into_iter().map(|session| session.info).collect(),
+            backed_up: read::backups(view, settings.id)?.map(|backups| backups.noted.into()),
+            settings: Some(settings),
+        })
+    };
+    background::volumes(view)?.into_iter().map(status).collect()
+}
+
+/// As `holdfast status`, with the requests of each session, and without the way to the bucket.
+fn shown(volume: &pb::VolumeStatusReply, report: &Report) -> Value {
+    let mut shown = show::status(volume);
+    shown["storage"] = json!({ "kind": shown["storage"]["kind"] });
+    for (at, session) in volume.sessions.iter().enumerate() {
+        shown["sessions"][at]["requests"] = json!(report.requests.get(&session.session));
+    }
+    shown
+}

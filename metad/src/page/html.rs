@@ -1,0 +1,187 @@
+//! Pure: the facts as HTML, without scripts. Every value passes `text`, which escapes it.
+
+use crate::rpc::activity::SLOW;
+use holdfast_daemon::units::show_size;
+use serde_json::Value;
+use std::cmp::Reverse;
+
+const STYLE: &str = include_str!("style.css");
+/// The JSON has all.
+const ROWS_MAX: usize = 500;
+const OPS_MAX: usize = 4;
+const NOTHING: &str = "–";
+
+fn text(value: &Value) -> String {
+    let plain = match value {
+        Value::Null => NOTHING.to_owned(),
+        Value::String(text) if text.is_empty() => NOTHING.to_owned(),
+        Value::String(text) => text.replace(char::is_control, "\u{fffd}"),
+        other => other.to_string(),
+    };
+    plain.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+}
+
+fn size(value: &Value) -> String {
+    value.as_u64().map_or_else(|| NOTHING.to_owned(), show_size)
+}
+
+fn time(value: &Value) -> String {
+    text(value).replace('T', " ").replace('Z', " UTC")
+}
+
+fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// A head that begins with # is that of a column of numbers. Cells are HTML.
+fn table<const N: usize>(title: &str, heads: [&str; N], rows: Vec<[String; N]>, if_empty: &str) -> String {
+    if rows.is_empty() {
+        return format!("<h2>{title}</h2>\n<p class=quiet>{if_empty}</p>\n");
+    }
+    let row = |tag: &str, cells: &[String; N]| {
+        let class = |head: &str| if head.starts_with('#') { " class=number" } else { "" };
+        let cells: Vec<_> =
+            heads.iter().zip(cells).map(|(head, cell)| format!("<{tag}{}>{cell}</{tag}>", class(head))).collect();
+        format!("<tr>{}</tr>\n", cells.concat())
+    };
+    let head = row("th", &heads.map(|head| head.trim_start_matches('#').to_owned()));
+    let body: String = rows.iter().take(ROWS_MAX).map(|cells| row("td", cells)).collect();
+    let more = match rows.len().saturating_sub(ROWS_MAX) {
+        0 => String::new(),
+        more => format!("<p class=quiet>The JSON has {more} more.</p>\n"),
+    };
+    format!(
+        "<h2>{title}</h2>\n<div class=table><table><thead>{head}</thead><tbody>\n{body}</tbody></table></div>\n{more}"
+    )
+}
+
+pub fn page(facts: &Value) -> String {
+    let state = match items(&facts["problems"]).len() {
+        0 => "healthy".to_owned(),
+        1 => "1 problem".to_owned(),
+        count => format!("{count} problems"),
+    };
+    let leader = match &facts["leader"] {
+        Value::Null => "No node leads.".to_owned(),
+        leader => format!("Node {} leads, in term {}.", text(leader), text(&facts["term"])),
+    };
+    let (node, time) = (text(&facts["node"]), time(&facts["time"]));
+    let parts = [problems(facts), nodes(facts), volumes(facts), mounts(facts), slow(facts)].concat();
+    format!(
+        "<!doctype html>\n<html lang=en>\n<meta charset=utf-8>\n\
+         <meta name=viewport content=\"width=device-width, initial-scale=1\">\n\
+         <title>Holdfast: {state}</title>\n<style>\n{STYLE}</style>\n<main>\n<h1>Holdfast</h1>\n\
+         <p>{leader} <span class=quiet>As node {node} saw it at {time}.</span> \
+         <a href=\"\">Reload</a> · <a href=status.json>JSON</a></p>\n{parts}</main>\n</html>\n"
+    )
+}
+
+fn problems(facts: &Value) -> String {
+    let item = |problem: &Value| {
+        let mut all = text(problem);
+        if let Some(first) = all.get_mut(..1) {
+            first.make_ascii_uppercase();
+        }
+        let (what, remedy) = all.split_at(all.find(": ").unwrap_or(0));
+        let code =
+            |(at, piece): (usize, &str)| if at % 2 == 1 { format!("<code>{piece}</code>") } else { piece.to_owned() };
+        format!("<li><strong>{what}</strong>{}.</li>\n", remedy.split('`').enumerate().map(code).collect::<String>())
+    };
+    match items(&facts["problems"]) {
+        [] => "<p class=\"box good\">Nothing is wrong.</p>\n".to_owned(),
+        all => format!(
+            "<h2>What is wrong</h2>\n<ul class=\"box bad\">\n{}</ul>\n",
+            all.iter().map(item).collect::<String>()
+        ),
+    }
+}
+
+fn nodes(facts: &Value) -> String {
+    let row = |node: &Value| {
+        let [id, addr, role, member, last, lag, checkpoint, version] =
+            ["id", "addr", "role", "member", "last_log", "lag", "checkpoint", "version"].map(|key| text(&node[key]));
+        let role = match (node["ready"] == true, node["reachable"] == true) {
+            (true, _) if node["id"] == facts["leader"] => format!("<strong class=good>{role}</strong>"),
+            (true, _) => role,
+            (false, true) => format!("<strong class=bad>{role}, not ready</strong>"),
+            (false, false) => format!("<strong class=bad>{role}</strong>"),
+        };
+        [id, addr, role, member, last, lag, checkpoint, size(&node["log_bytes"]), size(&node["free_bytes"]), version]
+    };
+    let heads =
+        ["Node", "Address", "Role", "Member", "#Last entry", "#Lag", "#Checkpoint", "#Log", "#Disk free", "Version"];
+    table("Nodes", heads, items(&facts["nodes"]).iter().map(row).collect(), "None.")
+}
+
+fn usage(used: &Value, limit: &Value, show: fn(&Value) -> String) -> String {
+    let (Some(value), Some(max @ 1..)) = (used.as_u64(), limit.as_u64()) else { return show(used) };
+    format!("<meter value={value} max={max} high={}></meter> {} of {}", max - max / 10, show(used), show(limit))
+}
+
+fn volumes(facts: &Value) -> String {
+    let row = |volume: &Value| {
+        [
+            text(&volume["name"]),
+            text(&volume["storage"]["kind"]),
+            usage(&volume["used_bytes"], &volume["capacity_bytes"], size),
+            usage(&volume["used_inodes"], &volume["inodes_max"], text),
+            items(&volume["sessions"]).len().to_string(),
+            time(&volume["backed_up"]),
+        ]
+    };
+    let heads = ["Volume", "Store", "#Used", "#Files", "#Mounts", "Last backup"];
+    table(
+        "Volumes",
+        heads,
+        items(&facts["volumes"]).iter().map(row).collect(),
+        "None. <code>holdfast format</code> makes one.",
+    )
+}
+
+/// Each session with its volume.
+fn sessions(facts: &Value) -> impl Iterator<Item = (&Value, &Value)> {
+    items(&facts["volumes"]).iter().flat_map(|volume| items(&volume["sessions"]).iter().map(move |one| (volume, one)))
+}
+
+fn place(session: &Value) -> String {
+    format!("<span class=name>{}:{}</span>", text(&session["host"]), text(&session["mountpoint"]))
+}
+
+/// The number of a session's requests, and the most frequent ones in words.
+fn doing(session: &Value) -> (u64, String) {
+    let counts = session["requests"].as_object().into_iter().flatten();
+    let mut counts: Vec<_> = counts.map(|(op, count)| (count.as_u64().unwrap_or(0), op.as_str())).collect();
+    counts.sort_by_key(|(count, _)| Reverse(*count));
+    let words: Vec<_> =
+        counts.iter().take(OPS_MAX).map(|(count, op)| format!("{}&nbsp;{count}", text(&(*op).into()))).collect();
+    let words = if words.is_empty() { "<span class=quiet>none</span>".to_owned() } else { words.join(", ") };
+    (counts.iter().map(|(count, _)| count).sum(), words)
+}
+
+fn mounts(facts: &Value) -> String {
+    let mut all: Vec<_> = sessions(facts).map(|(volume, session)| (volume, session, doing(session))).collect();
+    all.sort_by_key(|(.., (count, _))| Reverse(*count));
+    let rows = all.into_iter().map(|(volume, one, (_, words))| {
+        let words = format!("<span class=name>{words}</span>");
+        [text(&one["session"]), text(&volume["name"]), place(one), text(&one["identity"]), time(&one["opened"]), words]
+    });
+    let heads = ["Session", "Volume", "Where", "Certificate", "Since", "Requests in the last minute"];
+    table("Mounts and gateways", heads, rows.collect(), "None.")
+}
+
+fn slow(facts: &Value) -> String {
+    let row = |slow: &Value| {
+        let session = sessions(facts).find(|(_, session)| session["session"] == slow["session"]);
+        let answered = match slow["ago_s"].as_u64() {
+            None => "<strong class=bad>still waits</strong>".to_owned(),
+            Some(seconds @ ..120) => format!("{seconds} s ago"),
+            Some(seconds @ ..7200) => format!("{} min ago", seconds / 60),
+            Some(seconds) => format!("{} h ago", seconds / 3600),
+        };
+        let place = session.map_or_else(|| NOTHING.to_owned(), |(_, session)| place(session));
+        [text(&slow["op"]), format!("{} ms", text(&slow["took_ms"])), answered, text(&slow["session"]), place]
+    };
+    let (heads, none) =
+        (["Operation", "#Took", "Answered", "Session", "Where"], format!("None took {} ms or more.", SLOW.as_millis()));
+    table("Slow operations", heads, items(&facts["slow"]).iter().map(row).collect(), &none)
+}
