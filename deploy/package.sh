@@ -38,7 +38,7 @@ for program in metad holdfast; do
 done
 rm -r "$stage/made"
 
-for unit in metad.service holdfast@.service holdfast-backup@.service holdfast-gateway@.service; do
+for unit in metad.service holdfast@.service holdfast-backup@.service holdfast-gateway@.service holdfast-webdav@.service; do
   put 644 "deploy/systemd/$unit" "lib/systemd/system/$unit"
 done
 put 644 deploy/config/holdfast.logrotate etc/logrotate.d/holdfast

@@ -45,6 +45,7 @@ samba tests/suites/samba.sh
 upgrade tests/suites/upgrade.sh
 builders tests/suites/builders.sh 20
 container tests/suites/container.sh
+gateway tests/suites/gateway.sh
 csi tests/suites/csi.sh
 kubernetes tests/suites/kubernetes.sh
 planted target/debug/jepsen plant --seed $((round * 10 + 1))
@@ -60,6 +61,7 @@ model for i in \$(seq 10); do cargo test --workspace --test model || exit; done
 fuzz HOLDFAST_FUZZ=30 HOLDFAST_FUZZ_SEED=$((round + 2)) cargo test --workspace --test fuzz
 release cargo build --workspace --release --bins
 state HOLDFAST_BIN_DIR=\$PWD/target/release target/debug/examples/large_state 1000000
+listing HOLDFAST_BIN_DIR=\$PWD/target/release HOLDFAST_ENTRIES=1000000 cargo test --workspace --test cluster gateway::a_large -- --nocapture
 lost HOLDFAST_BIN_DIR=\$PWD/target/release target/debug/examples/lost_state 1000000
 load HOLDFAST_BIN_DIR=\$PWD/target/release target/debug/examples/long_load 20
 END

@@ -1,4 +1,4 @@
-# An image with both programs, built from the Debian package. In the repository:
+# An image with all programs, built from the Debian package. In the repository:
 #
 #   make package && podman build --tag holdfast --file deploy/container/Dockerfile target      # or docker build
 #
@@ -11,5 +11,5 @@ RUN apt-get update \
  && rm -rf /tmp/holdfast_*.deb /var/lib/apt/lists/* \
  && install -d -o holdfast -g holdfast -m 700 /var/lib/holdfast
 VOLUME /var/lib/holdfast
-EXPOSE 9460
+EXPOSE 9460 9000 9007
 CMD ["holdfast", "--help"]

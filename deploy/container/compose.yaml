@@ -1,8 +1,9 @@
-# Three metadata nodes and a mount, to try Holdfast on one machine. They have no TLS and share one disk: do not use this
-# for data that matters.
+# Three metadata nodes, a mount and both gateways, to try Holdfast on one machine. They have no TLS and share one disk:
+# do not use this for data that matters.
 #
 #   podman-compose --file deploy/container/compose.yaml up --detach          # or docker compose
 #   podman exec -it holdfast-client sh -c 'echo hello >/mnt/trial/hello; ls -l /mnt/trial'
+#   curl --user trial:trial-secret http://127.0.0.1:9007/hello               # WebDAV; S3 is on port 9000
 #   podman-compose --file deploy/container/compose.yaml down --volumes
 #
 # deploy/container/Dockerfile builds the image.
@@ -46,4 +47,22 @@ services:
         holdfast status trial >/dev/null 2>&1 || holdfast format trial --storage file --bucket /objects
         mkdir -p /mnt/trial
         exec holdfast mount trial /mnt/trial
+  gateway: &gateway
+    image: holdfast
+    container_name: holdfast-gateway
+    environment:
+      HOLDFAST_CLUSTER: meta1:9460,meta2:9460,meta3:9460
+      HOLDFAST_GATEWAY_ACCESS_KEY: trial
+      HOLDFAST_GATEWAY_SECRET_KEY: trial-secret
+      HOLDFAST_GATEWAY_METRICS: 0.0.0.0:9568
+    volumes: [objects:/objects]
+    # It fails until the client has made the volume.
+    restart: on-failure
+    command: holdfast gateway trial 0.0.0.0:9000
+    ports: ["127.0.0.1:9000:9000"]
+  webdav:
+    <<: *gateway
+    container_name: holdfast-webdav
+    command: holdfast webdav trial 0.0.0.0:9007
+    ports: ["127.0.0.1:9007:9007"]
 volumes: {meta1: , meta2: , meta3: , objects: }

@@ -23,3 +23,8 @@ scrape_configs:
   - job_name: holdfast-mount
     static_configs:
       - targets: [127.0.0.1:9567]
+
+  # Gateways with `--metrics 127.0.0.1:9568`.
+  - job_name: holdfast-gateway
+    static_configs:
+      - targets: [127.0.0.1:9568]

@@ -74,7 +74,8 @@ impl About {
     pub fn etag_of(&self, attr: &pb::Attr) -> ETag {
         let is_known = !self.etag.is_empty() && self.version == attr.data_version;
         ETag::Strong(if attr.kind() == pb::FileKind::Directory {
- MD5_OF_NOTHING.to_owned() } else if is_known {
+            MD5_OF_NOTHING.to_owned()
+        } else if is_known {
             self.etag.clone()
         } else {
             format!("{:016x}{:016x}-1", attr.ino, attr.data_version)

@@ -57,7 +57,9 @@ pub fn names(path: &[u8]) -> Vec<Bytes> {
 
 /// Whether a path stays below its root, and outside the hidden directories.
 pub fn is_served(names: &[Bytes]) -> bool {
-    names.len() <= DEPTH_MAX && names.iter().all(|name| is_name(name)) && names.first().is_none_or(|top| !is_hidden(top))
+    names.len() <= DEPTH_MAX
+        && names.iter().all(|name| is_name(name))
+        && names.first().is_none_or(|top| !is_hidden(top))
 }
 
 #[cfg(test)]

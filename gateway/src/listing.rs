@@ -87,7 +87,9 @@ impl Search<'_> {
                 let names = &window.names[window.names.partition_point(|name| *name < from)..];
                 self.entries(dir.ino, &path, &names[..names.partition_point(|name| name.starts_with(begins))]).await?;
                 if let Some(token) = &mut self.page.next {
-                    token.seen.extend((window.names.len() > SMALL_MAX).then_some((dir.ino, seen.unwrap_or(window.stamp))));
+                    token
+                        .seen
+                        .extend((window.names.len() > SMALL_MAX).then_some((dir.ino, seen.unwrap_or(window.stamp))));
                     break;
                 }
                 next = window.until.clone().filter(|name| name.starts_with(begins));

@@ -61,7 +61,8 @@ impl Service {
         if (account.read_only || self.tree.read_only) && !only_reads(&request.method) {
             return Err(s3_error!(AccessDenied, "this account may only read"));
         }
-        if let Some(name) = request.headers.keys().find(|name| UNKEPT.iter().any(|one| name.as_str().starts_with(one))) {
+        if let Some(name) = request.headers.keys().find(|name| UNKEPT.iter().any(|one| name.as_str().starts_with(one)))
+        {
             return Err(s3_error!(NotImplemented, "this gateway does not support {name}"));
         }
         let root = self.tree.walk(self.tree.root(), &account.dirs()).await.map_err(failure)?;

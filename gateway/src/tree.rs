@@ -2,11 +2,9 @@
 
 use crate::about::{self, About, METADATA_PREFIX, XATTR};
 use crate::file::File;
-use futures::{Stream, TryStreamExt, stream};
-use std::pin::pin;
-use std::time::Duration;
 use crate::keys::{Key, OWN};
 use bytes::Bytes;
+use futures::{Stream, TryStreamExt, stream};
 use holdfast::config::MetaConfig;
 use holdfast::data::{Data, DataConfig};
 use holdfast::error::ClientError;
@@ -15,8 +13,10 @@ use holdfast::object::{self, keys::volume_prefix};
 use holdfast::vfs::{Caller, Place, Vfs, VfsConfig, atimes, pushes};
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::{FsErrno, ROOT_INO};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
 /// The gateway decides who may do what, by keys of its own.
 pub const CALLER: Caller = Caller::ROOT;
@@ -225,7 +225,8 @@ impl Tree {
         let list = if attr.xattrs == 0 { Vec::new() } else { self.vfs.list_xattr(CALLER, attr.ino).await? };
         let names = list.split(|byte| *byte == 0).filter(|name| name.starts_with(prefix));
         let names: Vec<Bytes> = names.map(Bytes::copy_from_slice).collect();
-        let values = futures::future::try_join_all(names.clone().into_iter().map(|name| self.xattr(attr, name))).await?;
+        let values =
+            futures::future::try_join_all(names.clone().into_iter().map(|name| self.xattr(attr, name))).await?;
         Ok(names.into_iter().zip(values).filter_map(|(name, value)| Some((name, value?))).collect())
     }
 

@@ -9,6 +9,8 @@ Parts:
   everyday     tar, cp, ls, diff, git, pip, cargo: medians of --rounds; also on the local disk; objects in a local
                directory
   sqlite       committed updates; also on the local disk; objects in a local directory
+  gateway      large and small objects by 16 clients, through S3 and through a mount; objects in a local directory
+  rclone       from a bucket into a volume and back, both ways; objects in a local directory
   far          small files, synced writes and random reads; the object store answers after --delay-ms
   pgbench      PostgreSQL, with the same store
 
@@ -25,6 +27,7 @@ import sys
 from functools import partial
 from pathlib import Path
 
+import gateway
 import work
 from systems import (
     ROOT, Ext4, Holdfast, HoldfastCached, HoldfastOne, HoldfastWriteback, JuiceFS, Store, find_juicefs, run, say,
@@ -33,6 +36,7 @@ from systems import (
 
 BASE = ROOT / "target/peers"
 PARTS = ["operations", "everyday", "sqlite", "far", "pgbench"]
+PARTS += ["gateway", "rclone"]
 
 
 def parse_arguments():
@@ -44,6 +48,8 @@ def parse_arguments():
     parser.add_argument("--rounds", type=int, default=3, help="how often `everyday` does everything (default: 3)")
     parser.add_argument("--package-rounds", type=int, default=5, help="most rounds with pip and npm (default: 5)")
     parser.add_argument("--systems", help="only those whose name contains one of these words, as in `local,writeback`")
+    parser.add_argument("--object-mib", type=int, default=1024, help="in `gateway` and `rclone` (default: 1024)")
+    parser.add_argument("--objects", type=int, default=4000, help="small ones there (default: 4000)")
     parser.add_argument("--files", type=int, default=100_000, help="number of small files in `far` (default: 100000)")
     parser.add_argument("--big-mib", type=int, default=4096, help="size of the big file in `far` (default: 4096)")
     parser.add_argument("--pgbench-s", type=int, default=300, help="seconds of pgbench (default: 300)")
@@ -97,6 +103,8 @@ def measure(part, arguments):
             work.one_writer,
         ],
         "sqlite": [work.sqlite],
+        "gateway": [partial(gateway.objects, size_mib=arguments.object_mib, count=arguments.objects)],
+        "rclone": [partial(gateway.rclone, size_mib=arguments.object_mib, count=arguments.objects)],
         "far": [
             work.synced_appends,
             work.one_writer,

@@ -1,39 +1,22 @@
 //! The S3 gateway: a real client of S3 and a mount see the same files.
 
 use futures::{StreamExt, TryStreamExt};
+use holdfast_tests::gateway::{ACCOUNT, Gateway};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, wait_for};
-use holdfast_tests::{ports, shared};
+use holdfast_tests::shared;
 use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::path::Path;
 use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt, PutMode, PutOptions};
 use std::fs;
-use std::process::Child;
+use std::process::Command;
+use std::time::{Duration, UNIX_EPOCH};
 
-struct Gateway {
-    child: Child,
-    client: AmazonS3,
-}
-
-impl Gateway {
-    fn start(meta: &str, bucket: &str, args: &[&str]) -> Gateway {
-        let address = format!("127.0.0.1:{}", ports::free_port());
-        let mut command = process::command("holdfast");
-        command.args(["gateway", meta, &address]).args(args);
-        command.env("MINIO_ROOT_USER", "access").env("MINIO_ROOT_PASSWORD", "secret");
-        let child = process::spawn(command).expect("starts");
-        wait_for("the gateway to listen", || std::net::TcpStream::connect(&address).ok());
-        let builder = AmazonS3Builder::new().with_endpoint(format!("http://{address}")).with_allow_http(true);
-        let keys = builder.with_access_key_id("access").with_secret_access_key("secret").with_bucket_name(bucket);
-        Gateway { child, client: keys.build().expect("a client") }
-    }
-
-    /// Ends it as systemd does.
-    fn stop(mut self) {
-        process::signal(self.child.id(), libc::SIGTERM);
-        let ended = wait_for("the gateway to end", || self.child.try_wait().expect("a child"));
-        assert!(ended.success());
-    }
+/// `bucket`: its name, or the URL of its volume.
+fn client(gateway: &Gateway, bucket: &str) -> AmazonS3 {
+    let builder = AmazonS3Builder::new().with_endpoint(format!("http://{}", gateway.address)).with_allow_http(true);
+    let keys = builder.with_access_key_id(ACCOUNT.0).with_secret_access_key(ACCOUNT.1);
+    keys.with_bucket_name(bucket.rsplit('/').next().expect("a name")).build().expect("a client")
 }
 
 fn block_on<T>(work: impl Future<Output = T>) -> T {
@@ -43,9 +26,8 @@ fn block_on<T>(work: impl Future<Output = T>) -> T {
 #[test]
 fn objects_are_files_and_files_are_objects() {
     let (meta, mount) = shared::own_volume();
-    let bucket = meta.rsplit('/').next().expect("a volume").to_owned();
-    let gateway = Gateway::start(&meta, &bucket, &[]);
-    block_on(use_it(&gateway.client, &mount));
+    let gateway = Gateway::s3(&meta, &[]);
+    block_on(use_it(&client(&gateway, &meta), &mount));
     gateway.stop();
     shared::check_invariants();
 }
@@ -99,9 +81,10 @@ fn each_directory_can_be_a_bucket_and_a_wrong_key_opens_none() {
     let (meta, _) = shared::own_volume();
     let mount = Mount::start(&meta);
     fs::create_dir(mount.path("photos")).expect("makes");
-    let gateway = Gateway::start(&meta, "photos", &["--multi-buckets"]);
-    block_on(gateway.client.put(&Path::from("cat"), "meow".into())).expect("puts");
+    let gateway = Gateway::s3(&meta, &["--multi-buckets"]);
+    block_on(client(&gateway, "photos").put(&Path::from("cat"), "meow".into())).expect("puts");
     assert_eq!(fs::read(mount.path("photos/cat")).expect("reads"), b"meow");
+    gateway.ask("GET /cat", &["-u", "access:wrong"]).is(403);
     gateway.stop();
 
     let mut command = process::command("holdfast");
@@ -114,16 +97,133 @@ fn each_directory_can_be_a_bucket_and_a_wrong_key_opens_none() {
 #[test]
 fn a_gateway_that_was_idle_for_a_week_takes_objects_again() {
     let (meta, mount) = shared::own_volume();
-    let bucket = meta.rsplit('/').next().expect("a volume").to_owned();
-    let idle = Gateway::start(&meta, &bucket, &[]);
+    let idle = Gateway::s3(&meta, &[]);
     let tmp = mount.path(".s3/tmp");
     let mine = wait_for("its directory", || fs::read_dir(&tmp).ok()?.next()?.ok()).path();
-    let then = std::time::SystemTime::now() - std::time::Duration::from_secs(8 * 86_400);
+    let then = std::time::SystemTime::now() - Duration::from_secs(8 * 86_400);
     fs::File::open(&mine).and_then(|dir| dir.set_modified(then)).expect("sets the time");
-    let other = Gateway::start(&meta, &bucket, &[]);
+    let other = Gateway::s3(&meta, &[]);
     wait_for("the other one to tidy up", || (!mine.exists()).then_some(()));
-    block_on(idle.client.put(&Path::from("again"), "here".into())).expect("puts");
+    block_on(client(&idle, &meta).put(&Path::from("again"), "here".into())).expect("puts");
     assert_eq!(fs::read(mount.path("again")).expect("reads"), b"here");
     other.stop();
     idle.stop();
+}
+
+/// Keys and common prefixes of one page, and the beginning of the query for the next one.
+fn page(gateway: &Gateway, query: &str) -> (Vec<String>, Option<String>) {
+    let answer = gateway.ask(&format!("GET ?{}", query.replace('/', "%2F")), &[]).is(200);
+    let mut listed = [answer.all("Key"), answer.all("CommonPrefixes><Prefix")].concat();
+    listed.sort();
+    let token = answer.all("NextContinuationToken").pop();
+    (listed, token.map(|token| format!("continuation-token={}&", token.replace('+', "%2B").replace('=', "%3D"))))
+}
+
+#[test]
+fn listings_are_those_of_a_sorted_set_of_keys() {
+    let (meta, _mount) = shared::own_volume();
+    let gateway = Gateway::s3(&meta, &[]);
+    let keys = ["a-b", "a.c/d", "a/", "a/b-c/d", "a/b/c", "a/b0", "a/e/", "a0", "f", "foo", "g-h/i"];
+    gateway.ask(&format!("PUT /{{{}}}", keys.join(",")), &["-d", ""]).is(200);
+    for prefix in ["fo", "", "a", "a/", "a/b", "a/e/", "a//", "f/", ".s3/"] {
+        for delimiter in ["", "/", "-"] {
+            let shown = |key: &&str| {
+                let at = key.strip_prefix(prefix)?.find(delimiter).filter(|_| !delimiter.is_empty());
+                Some(key[..at.map_or(key.len(), |at| prefix.len() + at + 1)].to_owned())
+            };
+            let mut wanted: Vec<_> = keys.iter().filter_map(shown).collect();
+            wanted.dedup();
+            let (mut listed, mut next) = (Vec::new(), Some(String::new()));
+            while let Some(token) = next {
+                let more;
+                (more, next) =
+                    page(&gateway, &format!("{token}delimiter={delimiter}&list-type=2&max-keys=1&prefix={prefix}"));
+                listed.extend(more);
+            }
+            assert_eq!(listed, wanted, "prefix {prefix}, delimiter {delimiter}");
+        }
+    }
+}
+
+/// As `aws s3 rm --recursive` does it. The soak has a million names.
+#[test]
+fn a_large_directory_that_changes_is_read_once_for_a_listing() {
+    let (count, (meta, _mount)) = (process::env_number("HOLDFAST_ENTRIES", 2500), shared::own_volume());
+    let (mount, name) = (Mount::start_with(&meta, &["--writeback"]), |number: u64| format!("large/{number:07}"));
+    fs::create_dir(mount.path("large")).expect("makes");
+    (0..count).for_each(|number| fs::write(mount.path(&name(number)), "").expect("writes"));
+    mount.umount_when_idle();
+    let (gateway, began) = (Gateway::s3(&meta, &[]), std::time::Instant::now());
+    let last_ten = name(count - 1);
+    assert_eq!(page(&gateway, &format!("list-type=2&prefix={}", &last_ten[..last_ten.len() - 1])).0.len(), 10);
+    let (mut listed, mut next, first) = (0, Some(String::new()), began.elapsed());
+    while let Some(token) = next {
+        let keys;
+        (keys, next) = page(&gateway, &format!("{token}list-type=2&prefix=large/"));
+        assert_eq!(keys, (listed..count.min(listed + 1000)).map(name).collect::<Vec<_>>());
+        listed += keys.len() as u64;
+        gateway.ask(&format!("DELETE /{}", keys[0]), &[]).is(204);
+    }
+    process::report(&format!("{count} names: the first page after {first:?}, all after {:?}", began.elapsed()));
+    assert_eq!((listed, gateway.metric("sorted_names_total")), (count, count));
+    gateway.ask("PUT /large/new", &["-d", ""]).is(200);
+    assert_eq!(page(&gateway, "list-type=2&prefix=large/n").0, ["large/new"], "a new listing sees every change");
+}
+
+#[test]
+fn metadata_of_users_is_extended_attributes() {
+    let (meta, mount) = shared::own_volume();
+    let gateway = Gateway::s3(&meta, &[]);
+    let run = |program: &str, args: &[&str]| {
+        let mut command = Command::new(program);
+        command.args(args).arg(mount.path("file"));
+        process::run(command).ok(program).stdout
+    };
+    gateway.ask("PUT /file", &["-H", "x-amz-meta-colour: red", "-d", "x"]).is(200);
+    assert_eq!(run("getfattr", &["--only-values", "-n", "user.s3.colour"]), "red");
+    let old = r#"{"metadata":{"age":"old"}}"#;
+    for (name, value) in
+        [("user.s3.size", "L"), ("user.s3.no header", "x"), ("user.s3.lines", "a\nb"), ("user.s3", old)]
+    {
+        run("setfattr", &["-n", name, "-v", value]);
+    }
+    let answer = gateway.ask("GET /file", &[]).is(200);
+    assert_eq!(["colour", "size", "age"].map(|name| answer.header(&format!("x-amz-meta-{name}"))), ["red", "L", "old"]);
+}
+
+#[test]
+fn a_file_from_the_far_future_is_listed() {
+    let (meta, mount) = shared::own_volume();
+    let then = UNIX_EPOCH + Duration::from_secs(1 << 40);
+    fs::File::create(mount.path("file")).and_then(|file| file.set_modified(then)).expect("sets the time");
+    assert_eq!(page(&Gateway::s3(&meta, &[]), "list-type=2").0, ["file"]);
+    Gateway::webdav(&meta, &[]).ask("GET /file", &[]).is(200);
+}
+
+#[test]
+fn what_cannot_be_kept_is_refused() {
+    let gateway = Gateway::s3(&shared::own_volume().0, &[]);
+    gateway.ask("PUT /dir/", &["-d", "data"]).is(400);
+    gateway.ask("PUT /file", &["-d", "data", "-H", "x-amz-server-side-encryption: AES256"]).is(501);
+    gateway.ask("PUT /dir/", &["-d", ""]).is(200);
+    assert_eq!(gateway.ask("GET /dir/", &[]).is(200).header("content-length"), "0");
+}
+
+#[test]
+fn requests_succeed_while_others_replace_files_and_empty_directories() {
+    let (meta, _mount) = shared::own_volume();
+    let gateways = [Gateway::s3(&meta, &[]), Gateway::s3(&meta, &[])];
+    let work = async |number: usize| {
+        let client = client(&gateways[number % 2], &meta);
+        let (own, common) = (Path::from(format!("a/b/{number}")), Path::from("common"));
+        for _ in 0..30 {
+            client.put(&own, "x".into()).await.expect("puts");
+            client.delete(&own).await.expect("deletes");
+            let etag = client.put(&common, "x".into()).await.expect("puts").e_tag;
+            let found = client.get(&common).await.expect("is always there");
+            assert_eq!(found.meta.e_tag, etag);
+            assert_eq!(found.bytes().await.expect("reads"), "x");
+        }
+    };
+    block_on(futures::future::join_all((0..4).map(work)));
 }

@@ -6,6 +6,7 @@ mod config;
 mod dumps;
 mod files;
 mod frames;
+mod gateway;
 mod hostile;
 mod objects;
 mod raft;

@@ -62,6 +62,22 @@ has 1 'mode: "0770"' "a class has text only"
 has 1 'uid: "1000"' "a class has text only"
 has 1 'gid: "2000000"' "a class has text only"
 
+made=$(make --show-only templates/gateway.yaml <<'END'
+gateway: {enabled: true, replicas: 3, httpsSecret: s3-https, tlsSecret: s3-client, flags: [--multi-buckets]}
+webdav: {enabled: true, volume: desks}
+END
+)
+has 2 'kind: Service' "each gateway has an address"
+has 1 'holdfast, gateway, "data"' "S3 serves the chart's volume"
+has 1 'holdfast, webdav, "desks"' "WebDAV serves its own"
+has 1 'replicas: 3' "only S3 has several pods"
+has 1 '--cert-file' "HTTPS where there is a certificate"
+has 1 'secretName: s3-client' "a gateway's own certificate"
+has 1 '--multi-buckets' "flags"
+has 2 'prometheus.io/port: "9568"' "metrics of gateways"
+has 0 'privileged' "gateways need no FUSE"
+
+refuses replicas <<<'webdav: {replicas: 2}'
 refuses kubletDir <<<'driver: {kubletDir: /var/lib/kubelet}'
 refuses '0770' <<<'storageClass: {parameters: {mode: 0770}}'
 made=$(make --kube-version 1.28.0 </dev/null) && wrong "Kubernetes 1.28 cannot register the driver, and is taken"

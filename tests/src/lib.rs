@@ -10,6 +10,7 @@ pub mod faulty_http;
 pub mod files;
 pub mod fs;
 pub mod fuzz;
+pub mod gateway;
 pub mod gen_ops;
 pub mod grpc_raw;
 pub mod locker;

@@ -33,7 +33,8 @@ build() {
 }
 in_client() { podman exec holdfast-client sh -c "$1"; }
 is_mounted() { in_client 'grep -q " /mnt/trial fuse.holdfast " /proc/mounts'; }
-down() { compose down --volumes || true; podman rm -f meta1 meta2 meta3 holdfast-client; }
+down() { compose down --volumes || true; podman rm -f meta1 meta2 meta3 holdfast-{client,gateway,webdav}; }
+says_hello() { [ "$(curl --silent --noproxy '*' --user trial:trial-secret "$@")" = hello ]; }
 
 trap 'down >/dev/null 2>&1' EXIT
 check "podman" tools
@@ -44,6 +45,9 @@ check "the image" build
 check "three nodes and a client" compose up --detach
 check "the volume is mounted" within 60 is_mounted
 check "files are kept" in_client 'echo hello >/mnt/trial/hello && grep -q hello /mnt/trial/hello'
+check "WebDAV has them" within 60 says_hello http://127.0.0.1:9007/hello
+check "S3 has them" within 60 says_hello http://127.0.0.1:9000/trial/hello --aws-sigv4 aws:amz:us-east-1:s3 \
+  -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD'
 check "one node is stopped" podman kill meta1
 check "the others go on" in_client 'echo more >/mnt/trial/more && cat /mnt/trial/*'
 check "it comes back" podman start meta1

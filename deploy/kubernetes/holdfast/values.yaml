@@ -48,6 +48,40 @@ controller:
   nodeSelector: {}
   tolerations: []
 
+# S3 at holdfast-gateway:9000, with metrics on port 9568 of its pods; see client/docs/gateway.md.
+gateway:
+  enabled: false
+  replicas: 2
+  # Empty: the volume above.
+  volume: ""
+  # Secret with the file accounts.toml.
+  accountsSecret: holdfast-accounts
+  # Secret with tls.crt and tls.key, for clients. Empty: plain HTTP.
+  httpsSecret: ""
+  # Secret with a certificate of its own for the metadata cluster. Empty: that of the driver.
+  tlsSecret: ""
+  # For instance [--multi-buckets, --read-only].
+  flags: []
+  serviceType: ClusterIP
+  nodeSelector: {}
+  tolerations: []
+  resources:
+    requests: {cpu: 250m, memory: 1Gi}
+
+# WebDAV at holdfast-webdav:9007, in one pod. The values mean the same.
+webdav:
+  enabled: false
+  volume: ""
+  accountsSecret: holdfast-accounts
+  httpsSecret: ""
+  tlsSecret: ""
+  flags: []
+  serviceType: ClusterIP
+  nodeSelector: {}
+  tolerations: []
+  resources:
+    requests: {cpu: 100m, memory: 1Gi}
+
 storageClass:
   create: true
   name: holdfast

@@ -51,7 +51,11 @@ impl Locks {
     }
 
     /// Calls `work` with the live locks and the whole path.
-    fn with<T: Send + 'static>(&self, path: &DavPath, work: impl FnOnce(&mut Vec<Held>, Vec<Bytes>) -> T) -> LsFuture<'_, T> {
+    fn with<T: Send + 'static>(
+        &self,
+        path: &DavPath,
+        work: impl FnOnce(&mut Vec<Held>, Vec<Bytes>) -> T,
+    ) -> LsFuture<'_, T> {
         let (mut table, now) = (self.table.lock(), Instant::now());
         table.retain(|held| held.ends > now);
         ready(work(&mut table, [self.root.clone(), names(path)].concat())).boxed()
@@ -72,7 +76,8 @@ impl DavLockSystem for Locks {
     ) -> LsFuture<'_, Result<DavLock, DavLock>> {
         let (token, principal) = (uuid::Uuid::new_v4().urn().to_string(), principal.map(str::to_owned));
         let owner = owner.cloned().map(Box::new);
-        let lock = DavLock { token, path: Box::new(path.clone()), principal, owner, timeout_at: None, timeout, shared, deep };
+        let lock =
+            DavLock { token, path: Box::new(path.clone()), principal, owner, timeout_at: None, timeout, shared, deep };
         self.with(path, |table, path| {
             let conflict = table.iter().find(|held| held.touches(&path, deep) && !(shared && held.lock.shared));
             let mut own = table.iter().filter(|held| held.lock.principal == lock.principal);
@@ -110,9 +115,11 @@ impl DavLockSystem for Locks {
         tokens: &[String],
     ) -> LsFuture<'_, Result<(), DavLock>> {
         self.with(path, |table, path| {
-            let (own, others): (Vec<&Held>, Vec<&Held>) = table.iter().filter(|held| held.touches(&path, deep)).partition(|held| {
-                tokens.contains(&held.lock.token) && (ignore_principal || held.lock.principal.as_deref() == principal)
-            });
+            let (own, others): (Vec<&Held>, Vec<&Held>) =
+                table.iter().filter(|held| held.touches(&path, deep)).partition(|held| {
+                    tokens.contains(&held.lock.token)
+                        && (ignore_principal || held.lock.principal.as_deref() == principal)
+                });
             // Only shared locks overlap, and one of them is enough.
             let foreign = others.iter().find(|other| !own.iter().any(|own| own.touches(&other.path, other.lock.deep)));
             foreign.map_or(Ok(()), |held| Err(held.lock.clone()))

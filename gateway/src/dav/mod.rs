@@ -110,7 +110,13 @@ impl Dav {
         Ok(view)
     }
 
-    async fn pass_on(&self, name: String, account: &Account, head: Parts, body: Watched) -> Result<Response<Body>, Refusal> {
+    async fn pass_on(
+        &self,
+        name: String,
+        account: &Account,
+        head: Parts,
+        body: Watched,
+    ) -> Result<Response<Body>, Refusal> {
         let view = self.admit(account, &head).await?;
         let (failure, changes) = (view.failure.clone(), !only_reads(&head.method));
         let handler = DavHandler::builder().filesystem(Box::new(view)).principal(name).read_buf_size(READ_BYTES);
@@ -119,12 +125,15 @@ impl Dav {
             handler.handle(Request::from_parts(head, body)).await
         } else {
             let xml = Limited::new(body, XML_BYTES_MAX).collect().await.ok().map(|all| all.to_bytes());
-            let refusal = (StatusCode::BAD_REQUEST, "send up to 64 KiB and 1000 tags, in UTF-8, and declare no entities");
+            let refusal =
+                (StatusCode::BAD_REQUEST, "send up to 64 KiB and 1000 tags, in UTF-8, and declare no entities");
             let xml = xml.filter(|xml| is_plain_xml(xml)).ok_or(refusal)?;
             handler.handle(Request::from_parts(head, Full::new(xml))).await
         };
         match failure.get() {
-            Some(&StatusCode::PRECONDITION_FAILED) => return Err((StatusCode::PRECONDITION_FAILED, "the file has changed")),
+            Some(&StatusCode::PRECONDITION_FAILED) => {
+                return Err((StatusCode::PRECONDITION_FAILED, "the file has changed"));
+            }
             Some(_) => return Err(UNAVAILABLE),
             None => {}
         }

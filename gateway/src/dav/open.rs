@@ -74,7 +74,11 @@ impl Open {
     /// Saving a file keeps its owner, rights and properties.
     async fn inherit(&self, old: &pb::Attr) -> Result<(), ClientError> {
         let (mode, uid, gid) = (Some(old.mode & 0o777), Some(old.uid), Some(old.gid));
-        self.view.tree.vfs.setattr(CALLER, self.file.ino, SetattrRequest { mode, uid, gid, ..Default::default() }).await?;
+        self.view
+            .tree
+            .vfs
+            .setattr(CALLER, self.file.ino, SetattrRequest { mode, uid, gid, ..Default::default() })
+            .await?;
         self.view.copy_xattrs(old, self.file.ino, b"user.").await?;
         self.view.copy_xattrs(old, self.file.ino, holdfast_proto::xattr::ACL_ACCESS).await
     }

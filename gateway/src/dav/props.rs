@@ -3,7 +3,6 @@
 use super::fs::{View, names};
 use crate::about;
 use crate::tree::CALLER;
-use bytes::Bytes;
 use dav_server::davpath::DavPath;
 use dav_server::fs::DavProp;
 use holdfast::error::ClientError;
@@ -24,7 +23,8 @@ impl View {
         let value = self.tree.xattr(attr, XATTR.into()).await?.unwrap_or_default();
         // A user of a mount may have written anything there.
         let mut stored: Vec<Stored> = serde_json::from_slice(&value).unwrap_or_default();
-        stored.retain(|(.., xml)| super::is_plain_xml(xml.as_bytes()) && xmltree::Element::parse(xml.as_bytes()).is_ok());
+        stored
+            .retain(|(.., xml)| super::is_plain_xml(xml.as_bytes()) && xmltree::Element::parse(xml.as_bytes()).is_ok());
         let prop = |(namespace, prefix, name, xml): Stored| DavProp { name, prefix, namespace, xml: Some(xml.into()) };
         Ok(stored.into_iter().map(prop).collect())
     }
@@ -35,7 +35,11 @@ impl View {
     }
 
     /// Sets the properties that come with `true`, and removes the others.
-    pub async fn patch(&self, path: &DavPath, patch: Vec<(bool, DavProp)>) -> Result<Vec<(StatusCode, DavProp)>, ClientError> {
+    pub async fn patch(
+        &self,
+        path: &DavPath,
+        patch: Vec<(bool, DavProp)>,
+    ) -> Result<Vec<(StatusCode, DavProp)>, ClientError> {
         let _turn = self.tree.turn(&names(path).pop().unwrap_or_default()).await?;
         let attr = self.find(names(path)).await?;
         let (mut props, mut done) = (self.props(&attr).await?, Vec::new());
@@ -45,8 +49,12 @@ impl View {
             done.push((StatusCode::OK, DavProp { xml: None, ..prop }));
         }
         let text = |xml: Option<Vec<u8>>| String::from_utf8_lossy(&xml.unwrap_or_default()).into_owned();
-        let stored: Vec<Stored> = props.into_iter().map(|one| (one.namespace, one.prefix, one.name, text(one.xml))).collect();
-        self.tree.vfs.set_xattr(CALLER, attr.ino, XATTR.into(), serde_json::to_vec(&stored).unwrap_or_default().into(), 0).await?;
+        let stored: Vec<Stored> =
+            props.into_iter().map(|one| (one.namespace, one.prefix, one.name, text(one.xml))).collect();
+        self.tree
+            .vfs
+            .set_xattr(CALLER, attr.ino, XATTR.into(), serde_json::to_vec(&stored).unwrap_or_default().into(), 0)
+            .await?;
         Ok(done)
     }
 

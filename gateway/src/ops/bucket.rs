@@ -23,7 +23,10 @@ impl Gateway<'_> {
     pub async fn buckets(&self, input: ListBucketsInput) -> S3Result<ListBucketsOutput> {
         if !self.service.has_many {
             let root = self.tree.vfs.getattr(CALLER, self.root).await.map_err(failure)?;
-            return Ok(ListBucketsOutput { buckets: Some(vec![shown(&self.service.name, &root)]), ..Default::default() });
+            return Ok(ListBucketsOutput {
+                buckets: Some(vec![shown(&self.service.name, &root)]),
+                ..Default::default()
+            });
         }
         let ask = Ask {
             prefix: input.prefix.unwrap_or_default(),

@@ -2,10 +2,10 @@
 
 use super::{Conditions, about_of, failure};
 use crate::about::About;
+use crate::file::File;
 use crate::keys::Key;
 use crate::ops::get::Found;
 use crate::service::Gateway;
-use crate::file::File;
 use s3s::dto::*;
 use s3s::{S3ErrorCode, S3Result, s3_error};
 use std::ops::Range;

@@ -59,7 +59,8 @@ macro_rules! headers {
 
 /// The content type of an object for which no client has named one.
 fn type_of(key: &str) -> String {
-    let known = if key.ends_with('/') { Some("application/x-directory") } else { mime_guess::from_path(key).first_raw() };
+    let known =
+        if key.ends_with('/') { Some("application/x-directory") } else { mime_guess::from_path(key).first_raw() };
     known.unwrap_or("application/octet-stream").to_owned()
 }
 

@@ -76,7 +76,9 @@ impl Gateway<'_> {
         let (max, delimiter) = (max_keys(input.max_keys)?, input.delimiter.filter(|text| !text.is_empty()));
         let from = match input.continuation_token.as_deref() {
             None | Some("") => Token::behind(input.start_after.clone()),
-            Some(text) => Token::parse(text).ok_or_else(|| s3_error!(InvalidArgument, "the token is not from a listing"))?,
+            Some(text) => {
+                Token::parse(text).ok_or_else(|| s3_error!(InvalidArgument, "the token is not from a listing"))?
+            }
         };
         let prefix = input.prefix.clone().unwrap_or_default();
         let ask = Ask { prefix, delimiter: delimiter.clone(), from, max: max as usize };

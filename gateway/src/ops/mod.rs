@@ -9,10 +9,10 @@ pub mod multipart;
 pub mod put;
 
 use crate::about::{About, METADATA_BYTES_MAX, METADATA_PREFIX};
-use holdfast_proto::limits::XATTR_NAME_BYTES_MAX;
-use hyper::{StatusCode, header};
 use holdfast::error::ClientError;
+use holdfast_proto::limits::XATTR_NAME_BYTES_MAX;
 use holdfast_proto::{FsErrno, pb};
+use hyper::{StatusCode, header};
 use s3s::dto::{ETag, ETagCondition, Timestamp};
 use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 
@@ -78,13 +78,15 @@ pub fn failure(error: ClientError) -> S3Error {
             s3_error!(InvalidArgument, "a part of the key is a file, or the key is that of a directory")
         }
         ClientError::Refused(FsErrno::TooBig) => s3_error!(MetadataTooLarge),
- ClientError::Refused(FsErrno::NoSpc | FsErrno::DQuot | FsErrno::FBig) => {
+        ClientError::Refused(FsErrno::NoSpc | FsErrno::DQuot | FsErrno::FBig) => {
             let mut full = S3Error::new(S3ErrorCode::Custom("InsufficientStorage".into()));
             full.set_message(error.to_string());
             full.set_status_code(StatusCode::INSUFFICIENT_STORAGE);
             full
         }
-        ClientError::Unavailable(_) | ClientError::SessionLost | ClientError::Object(_) => s3_error!(ServiceUnavailable, "{error}"),
+        ClientError::Unavailable(_) | ClientError::SessionLost | ClientError::Object(_) => {
+            s3_error!(ServiceUnavailable, "{error}")
+        }
         _ => {
             tracing::error!(%error, "a request failed");
             s3_error!(InternalError, "{error}")

@@ -3,19 +3,19 @@
 use super::{Conditions, about_of, failure, with_sums};
 use crate::about::{self, About};
 use crate::digest::{Said, hex};
+use crate::file::File;
 use crate::keys::Key;
 use crate::ops::get::Found;
 use crate::service::Gateway;
 use crate::tree::{CALLER, fresh_name, place};
-use crate::file::File;
-use futures::TryStreamExt;
-use std::collections::BTreeMap;
-use std::pin::pin;
 use bytes::Bytes;
+use futures::TryStreamExt;
 use holdfast_proto::pb;
 use s3s::crypto::{Checksum as _, Md5};
 use s3s::dto::*;
 use s3s::{S3Result, s3_error};
+use std::collections::BTreeMap;
+use std::pin::pin;
 
 /// All parts but the last one have so many bytes.
 const PART_BYTES_MIN: u64 = 5 << 20;
@@ -47,7 +47,8 @@ impl Gateway<'_> {
     pub async fn begin_upload(&self, input: CreateMultipartUploadInput) -> S3Result<CreateMultipartUploadOutput> {
         self.bucket(&input.bucket).await?;
         Key::parse(&input.key)?;
-        let about = About { key: Some(format!("{}/{}", input.bucket, input.key)), root: self.scope(), ..about_of!(input)? };
+        let about =
+            About { key: Some(format!("{}/{}", input.bucket, input.key)), root: self.scope(), ..about_of!(input)? };
         let (all, id) = (self.tree.make_own("uploads").await.map_err(failure)?, fresh_name());
         let dir = self.tree.vfs.mkdir(CALLER, all, id.clone().into(), 0o700.into()).await.map_err(failure)?;
         self.tree.tell(dir.ino, &about).await.map_err(failure)?;
@@ -72,10 +73,7 @@ impl Gateway<'_> {
         if is_same { Ok((attr.ino, about)) } else { Err(s3_error!(NoSuchUpload)) }
     }
 
-    pub async fn put_part(
-        &self,
-        input: UploadPartInput,
-    ) -> S3Result<UploadPartOutput> {
+    pub async fn put_part(&self, input: UploadPartInput) -> S3Result<UploadPartOutput> {
         let (dir, _) = self.upload(&input.upload_id, &input.bucket, &input.key).await?;
         let name = part_name(input.part_number)?;
         let sums = with_sums!(Checksum, input);
@@ -83,10 +81,7 @@ impl Gateway<'_> {
         let (file, digested) = self.receive(input.body, input.content_length, said).await?;
         let etag = digested.etag();
         self.keep_part(file, (dir, &name), &etag).await?;
-        Ok(UploadPartOutput {
-            e_tag: Some(ETag::Strong(etag)),
-..with_sums!(UploadPartOutput, digested.sums)
-        })
+        Ok(UploadPartOutput { e_tag: Some(ETag::Strong(etag)), ..with_sums!(UploadPartOutput, digested.sums) })
     }
 
     /// A part that shares the data of an object.
@@ -175,7 +170,7 @@ impl Gateway<'_> {
             Ok(upload) => upload,
             // The first answer was lost.
             Err(error) => match self.found(bucket, &key).await? {
- Some(Found { attr, about, .. }) if about.upload.as_ref() == Some(&input.upload_id) => {
+                Some(Found { attr, about, .. }) if about.upload.as_ref() == Some(&input.upload_id) => {
                     return Ok(done(about.etag_of(&attr)));
                 }
                 _ => return Err(error),

@@ -14,7 +14,7 @@ use s3s::{S3Result, s3_error};
 impl Gateway<'_> {
     /// Returns whether the object must be new.
     async fn check(&self, bucket: u64, key: &Key) -> S3Result<bool> {
-let conditions = &self.conditions;
+        let conditions = &self.conditions;
         if conditions.if_match.is_none() && conditions.if_none_match.is_none() {
             return Ok(false);
         }
@@ -22,12 +22,7 @@ let conditions = &self.conditions;
     }
 
     /// Gives a written file its name and headers.
-    pub(super) async fn publish(
-        &self,
-        mut file: File,
-        (bucket, key): (u64, &Key),
-        about: About,
-    ) -> S3Result<ETag> {
+    pub(super) async fn publish(&self, mut file: File, (bucket, key): (u64, &Key), about: About) -> S3Result<ETag> {
         let attr = file.written().await.map_err(failure)?;
         if key.is_dir && attr.size > 0 {
             return Err(s3_error!(InvalidArgument, "a key that ends with a slash is a directory, which has no data"));
@@ -80,7 +75,8 @@ let conditions = &self.conditions;
 
     pub async fn put(&self, input: PutObjectInput) -> S3Result<PutObjectOutput> {
         let (bucket, key, about) = (self.bucket(&input.bucket).await?, Key::parse(&input.key)?, about_of!(input)?);
-        let said = Said { md5: input.content_md5, sums: with_sums!(Checksum, input), algorithm: input.checksum_algorithm };
+        let said =
+            Said { md5: input.content_md5, sums: with_sums!(Checksum, input), algorithm: input.checksum_algorithm };
         let (file, digested) = self.receive(input.body, input.content_length, said).await?;
         let etag = self.publish(file, (bucket, &key), About { etag: digested.etag(), ..about }).await?;
         Ok(PutObjectOutput { e_tag: Some(etag), ..with_sums!(PutObjectOutput, digested.sums) })

@@ -1,0 +1,71 @@
+{{- range $name, $port := dict "gateway" 9000 "webdav" 9007 }}
+{{- $own := get $.Values $name }}
+{{- if $own.enabled }}
+---
+# Serves a volume without a mount, so it needs no privileges.
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: holdfast-{{ $name }}}
+spec:
+  {{- if eq $name "webdav" }}
+  # The locks of WebDAV are in the memory of one process.
+  replicas: 1
+  strategy: {type: Recreate}
+  {{- else }}
+  replicas: {{ $own.replicas }}
+  {{- end }}
+  selector: {matchLabels: {app: holdfast-{{ $name }}}}
+  template:
+    metadata:
+      labels: {app: holdfast-{{ $name }}}
+      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "9568"}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 60
+      securityContext: {runAsNonRoot: true, runAsUser: 65534, runAsGroup: 65534, fsGroup: 65534}
+      {{- include "holdfast.pod" (dict "root" $ "on" $own) | nindent 6 }}
+      containers:
+        - name: {{ $name }}
+          image: {{ $.Values.image }}
+          imagePullPolicy: {{ $.Values.imagePullPolicy }}
+          command: [holdfast, {{ $name }}, {{ $own.volume | default $.Values.volume | quote }}, "0.0.0.0:{{ $port }}"]
+          args:
+            - --accounts=/etc/gateway/accounts/accounts.toml
+            - --metrics=0.0.0.0:9568
+            {{- if $own.httpsSecret }}
+            - --cert-file=/etc/gateway/https/tls.crt
+            - --key-file=/etc/gateway/https/tls.key
+            {{- end }}
+            {{- range $own.flags }}
+            - {{ quote . }}
+            {{- end }}
+          env: {{- include "holdfast.env" $ | nindent 12 }}
+          ports: [{name: clients, containerPort: {{ $port }}}, {name: metrics, containerPort: 9568}]
+          readinessProbe: {tcpSocket: {port: clients}}
+          resources: {{- toYaml $own.resources | nindent 12 }}
+          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+          volumeMounts:
+            - {name: accounts, mountPath: /etc/gateway/accounts, readOnly: true}
+            {{- if $own.httpsSecret }}
+            - {name: https, mountPath: /etc/gateway/https, readOnly: true}
+            {{- end }}
+            {{- include "holdfast.tlsMount" $ | nindent 12 }}
+      volumes:
+        - {name: accounts, secret: {secretName: {{ $own.accountsSecret }}, defaultMode: 0440}}
+        {{- if $own.httpsSecret }}
+        - {name: https, secret: {secretName: {{ $own.httpsSecret }}, defaultMode: 0440}}
+        {{- end }}
+        {{- if $.Values.tlsSecret }}
+        - {name: tls, secret: {secretName: {{ $own.tlsSecret | default $.Values.tlsSecret }}, defaultMode: 0440}}
+        {{- end }}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: holdfast-{{ $name }}}
+spec:
+  type: {{ $own.serviceType }}
+  selector: {app: holdfast-{{ $name }}}
+  ports: [{name: clients, port: {{ $port }}}]
+{{- end }}
+{{- end }}

@@ -1,0 +1,98 @@
+//! The WebDAV gateway: litmus passes, and desktops and mounts see the same files.
+
+use holdfast_tests::gateway::{ACCOUNT, Gateway};
+use holdfast_tests::process::{self, wait_for};
+use holdfast_tests::shared;
+use std::fs;
+use std::os::unix::fs::{MetadataExt, chown, symlink};
+use std::process::Command;
+
+#[test]
+fn litmus_passes() {
+    let gateway = Gateway::webdav(&shared::own_volume().0, &[]);
+    let mut litmus = Command::new("litmus");
+    litmus.args(["--keep-going", &gateway.url, ACCOUNT.0, ACCOUNT.1]).current_dir(process::scratch_dir("litmus"));
+    let said = String::from_utf8_lossy(&litmus.output().expect("Debian's package litmus").stdout).into_owned();
+    assert!(said.matches(" 0 failed. 100.0%").count() == 5 && !said.contains("SKIPPED"), "{said}");
+    gateway.stop();
+    shared::check_invariants();
+}
+
+#[test]
+fn a_desktop_and_a_mount_work_on_the_same_files() {
+    let (meta, mount) = shared::own_volume();
+    let (gateway, read) = (Gateway::webdav(&meta, &[]), |name| fs::read_to_string(mount.path(name)).expect("reads"));
+    gateway.ask("MKCOL /dir", &[]).is(201);
+    fs::write(mount.path("dir/a <b>"), "by a mount").expect("writes");
+    chown(mount.path("dir/a <b>"), Some(1000), None).expect("gives it away");
+    mount.set_mode("dir/a <b>", 0o600);
+    symlink("/", mount.path("dir/link")).expect("links");
+    let (file, depth) = ("/dir/a%20%3Cb%3E", ["-H", "Depth: 1"]);
+    assert_eq!(gateway.ask("PROPFIND /", &depth).is(207).all("D:href"), ["/", "/dir/"]);
+    assert_eq!(gateway.ask("PROPFIND /dir/", &depth).all("D:href"), ["/dir/", file]);
+    assert_eq!(gateway.ask(&format!("GET {file}"), &["-r", "5-"]).is(206).body, "mount");
+
+    gateway.ask(&format!("PUT {file}"), &["-d", "saved"]).is(204);
+    let saved = fs::metadata(mount.path("dir/a <b>")).expect("is there");
+    assert_eq!((saved.uid(), saved.mode() & 0o777), (1000, 0o600));
+    gateway.ask(&format!("COPY {file}"), &["-H", "Destination: /copy"]).is(201);
+    gateway.ask("PUT /copy", &["-H", "Content-Range: bytes 0-0/*", "-d", "w"]).is(204);
+    gateway.ask(&format!("MOVE {file}"), &["-H", "Destination: /dir"]).is(403);
+    gateway.ask("DELETE /", &[]).is(403);
+    assert_eq!([read("dir/a <b>"), read("copy")], ["saved", "waved"]);
+    gateway.ask("DELETE /dir/", &[]).is(204);
+    assert!(!mount.path("dir").exists());
+    gateway.stop();
+}
+
+#[test]
+fn a_lock_that_nobody_refreshes_ends() {
+    let gateway = Gateway::webdav(&shared::own_volume().0, &[]);
+    let lock = "<lockinfo xmlns='DAV:'><lockscope><exclusive/></lockscope><locktype><write/></locktype></lockinfo>";
+    let held = gateway.ask("LOCK /letter", &["-d", lock]).is(201);
+    gateway.ask("PUT /letter", &["-d", "x"]).is(423);
+    gateway
+        .ask("LOCK /letter", &["-H", &format!("If: ({})", held.header("lock-token")), "-H", "Timeout: Second-1"])
+        .is(200);
+    wait_for("the lock to end", || (gateway.ask("PUT /letter", &["-d", "x"]).status == 204).then_some(()));
+}
+
+/// In a release build, a panic ends the gateway. `stop` looks for one.
+#[test]
+fn wrong_requests_are_answered() {
+    let gateway = Gateway::webdav(&shared::own_volume().0, &[]);
+    gateway.ask("PUT /{file,empty}", &["-d", ""]).is(201);
+    gateway.ask("PUT /file", &["-d", "text"]).is(204);
+    for xml in
+        ["<a>".repeat(20_000), "<a>".repeat(999), "<!-- -->".into(), "<?xml version='1.0'?>".into(), "</a>".into()]
+    {
+        for method in ["PROPFIND", "PROPPATCH", "LOCK"] {
+            gateway.ask(&format!("{method} /file"), &["-d", &xml]).is(400);
+        }
+    }
+    let headers = [
+        "Range: bytes=-0",
+        "Range: bytes=-9",
+        "Range: bytes=0-",
+        "Range: bytes=3-1,9-18446744073709551615",
+        "If: (",
+        "If: ([\"])",
+        "If: <x:y> (<a>)",
+        "If: <",
+        "If-Match: \"",
+        "If-Match: W/",
+        "If-Range: \"",
+        "Timeout: Second-",
+        "Lock-Token: <",
+        "Destination: *",
+        "Destination: /%",
+        "Depth: é",
+    ];
+    for header in headers {
+        for method in ["GET", "PROPFIND", "LOCK", "UNLOCK", "COPY"] {
+            let answer = gateway.ask(&format!("{method} /{{file,empty,,%,%ff}}"), &["-H", header]);
+            assert!((200..500).contains(&answer.status), "{method} {header}: {answer:?} {}", gateway.log());
+        }
+    }
+    gateway.stop();
+}

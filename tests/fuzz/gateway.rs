@@ -1,0 +1,55 @@
+//! What a gateway reads from its clients, from users of mounts, and from its file of accounts.
+
+use crate::records::number;
+use holdfast::object::base64;
+use holdfast_gateway::about::About;
+use holdfast_gateway::token::Token;
+use holdfast_gateway::{accounts, keys};
+use holdfast_tests::fuzz::{Decoder, Law};
+use rand::rngs::StdRng;
+
+fn texts(name: &'static str, valid: impl Fn(u64) -> String, read: impl Fn(&str) -> Option<String>) {
+    let valid = |random: &mut StdRng| valid(number(random)).into_bytes();
+    let read =
+        |bytes: &[u8]| std::str::from_utf8(bytes).ok().and_then(&read).map(Vec::from).ok_or("refused".to_owned());
+    Decoder { name, law: Law::Normal, cases: 1000, valid: &valid, read: &read }.run();
+}
+
+#[test]
+fn keys_stay_below_their_bucket() {
+    let read = |text: &str| {
+        let key = keys::Key::parse(text).ok()?;
+        assert!(key.dirs.iter().chain([&key.name]).all(|name| name != ".." && !name.is_empty()));
+        Some(text.to_owned())
+    };
+    texts("gateway_key", |number| format!("a/..b/{number}/.c"), read);
+}
+
+#[test]
+fn tokens_of_listings() {
+    let valid = |number| Token { after: format!("a/{number}"), seen: vec![(number, (1, 2))] }.encode();
+    texts("gateway_token", valid, |text| Some(Token::parse(text)?.encode()));
+}
+
+#[test]
+fn attributes_of_objects() {
+    let valid = |number: u64| format!(r#"{{"etag":"abc","version":{}}}"#, number.max(1));
+    texts("gateway_about", valid, |text| String::from_utf8(About::parse(text.as_bytes()).encode()).ok());
+}
+
+#[test]
+fn passwords() {
+    let header = |both: String| format!("Basic {}", base64::encode(both.as_bytes()));
+    let read = |text: &str| accounts::parse_basic(text).map(|(name, secret)| header(format!("{name}:{secret}")));
+    texts("gateway_password", |number| header(format!("red:a:{number}")), read);
+}
+
+#[test]
+fn files_of_accounts() {
+    let read = |text: &str| {
+        let all = accounts::parse(text).inspect_err(|why| assert!(!why.contains('\n'), "{why}")).ok()?;
+        assert!(all.values().all(|account| !account.has_secret("") && !account.dirs().contains(&"..".into())));
+        Some(text.to_owned())
+    };
+    texts("gateway_accounts", |number| format!("[red]\nsecret = '{number}'\npath = '/a/..b'\nuid = 7\n"), read);
+}
