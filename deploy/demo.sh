@@ -249,7 +249,7 @@ The filesystem is up at $shown/mnt. Try next:
   cp -r client/src $shown/mnt/       # it is a directory like any other
   holdfast info $shown/mnt/hello     # inode, chunks, slices, objects
   holdfast status                         # the volume: settings, sessions, usage
-  holdfast cluster status                 # the nodes
+  holdfast cluster status                 # the nodes; as a page: http://$(admin 1)/
   kill -9 \$(cat $shown/metad-1/metad.pid); make demo   # starts what is missing
   tests/realwork/run.sh $shown/mnt   # builds, git, SQLite, rsync, a big file
   make demo-stop                          # leaves nothing behind

@@ -10,7 +10,7 @@ use holdfast::data::{Data, DataConfig};
 use holdfast::error::ClientError;
 use holdfast::meta::{MetaApi, MetaClient};
 use holdfast::object::{self, keys::volume_prefix};
-use holdfast::vfs::{Caller, Place, Vfs, VfsConfig, atimes, pushes};
+use holdfast::vfs::{Caller, Place, Vfs, VfsConfig, pushes};
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::{FsErrno, ROOT_INO};
 use std::pin::pin;
@@ -33,6 +33,7 @@ pub struct Tree {
     temporary: AtomicU64,
     /// The name of that directory.
     name: Bytes,
+    pushes: tokio::task::AbortHandle,
     pub read_only: bool,
 }
 
@@ -67,9 +68,8 @@ impl Tree {
         let data = Data::new(meta.clone(), store, DataConfig::of(&settings)?);
         let (root, read_only) = (session.root, read_only || session.read_only);
         let vfs = Vfs::new(meta.clone(), data, VfsConfig { root, read_only, leases: true, ..VfsConfig::default() });
-        tokio::spawn(pushes::run(vfs.clone()));
-        tokio::spawn(atimes::run(vfs.clone()));
-        let tree = Tree { vfs, meta, temporary: AtomicU64::new(0), name: fresh_name().into(), read_only };
+        let pushes = tokio::spawn(pushes::run(vfs.clone())).abort_handle();
+        let tree = Tree { vfs, meta, pushes, temporary: AtomicU64::new(0), name: fresh_name().into(), read_only };
         // A full volume must still be served, or nobody could make room.
         if !read_only && let Err(error) = tree.make_temporary().await {
             tracing::warn!(%error, "cannot make a directory in /{OWN}: the next put tries again");
@@ -140,6 +140,7 @@ impl Tree {
             let _ = self.remove_all(all, &self.name).await;
         }
         self.vfs.shutdown().await;
+        self.pushes.abort();
         if let Err(error) = self.meta.close_session().await {
             tracing::warn!(%error, "cannot close the session: it ends when its lease expires");
         }

@@ -3,6 +3,7 @@
 use crate::{take_turn, tls};
 use holdfast_tests::admin::http_get;
 use holdfast_tests::cluster::Cluster;
+use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, Leftover, wait_for};
 use holdfast_tests::tls::make_certificates;
 use serde_json::Value;
@@ -83,17 +84,16 @@ fn a_follower_shows_the_cluster_with_its_mounts_and_problems() {
 fn a_slow_operation_is_shown_in_light_and_dark() {
     let (_turn, cluster) = (take_turn(), Cluster::start());
     let (meta, page) = (cluster.format("slow"), url(&cluster, 1));
-    let (holder, writer) = (holdfast_tests::mount::Mount::start(&meta), holdfast_tests::mount::Mount::start(&meta));
+    let (owner, other) = (Mount::start_with(&meta, &["--writeback"]), Mount::start(&meta));
     facts_when(&page, "health", |facts| facts["problems"] == serde_json::json!([]));
-    fs::write(writer.path("file"), "").expect("writes");
-    facts_when(&page, "a slow setattr", |facts| {
-        let is_shown = facts["slow"].to_string().contains("setattr");
+    facts_when(&page, "a slow lookup", |facts| {
+        let is_shown = facts["slow"].to_string().contains("lookup");
         if !is_shown {
-            // A change waits for a mount that holds a lease and does not answer.
-            holder.wait_for_lease("file", writer.mode("file"));
-            let pid = holder.pid().expect("runs");
+            // Others wait for a mount that owns a directory and does not answer.
+            let (dir, pid) = (format!("{}/inner", rand::random::<u64>()), owner.pid().expect("runs"));
+            fs::create_dir_all(owner.path(&dir)).expect("makes");
             process::signal(pid, libc::SIGSTOP);
-            writer.set_mode("file", writer.mode("file") ^ 1);
+            fs::exists(other.path(&dir)).expect("is answered");
             process::signal(pid, libc::SIGCONT);
         }
         is_shown
@@ -102,6 +102,6 @@ fn a_slow_operation_is_shown_in_light_and_dark() {
     let saved = process::scratch_dir("page").join("page.html");
     fs::write(&saved, get(&page)).expect("writes");
     let [light, dark] = [true, false].map(|is_light| browse(&format!("file://{}", saved.display()), is_light));
-    assert!(light.0 == dark.0 && light.0.contains("<td>setattr</td>"), "{}", light.0);
+    assert!(light.0 == dark.0 && light.0.contains("<td>lookup</td>"), "{}", light.0);
     assert!(light.1 != dark.1, "the colours do not follow the browser");
 }

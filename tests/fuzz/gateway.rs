@@ -1,12 +1,16 @@
 //! What a gateway reads from its clients, from users of mounts, and from its file of accounts.
 
 use crate::records::number;
+use dav_server::fs::{self, FsFuture};
+use dav_server::{DavHandler, body::Body, davpath::DavPath, fakels::FakeLs};
 use holdfast::object::base64;
 use holdfast_gateway::about::About;
+use holdfast_gateway::dav::guard;
 use holdfast_gateway::token::Token;
 use holdfast_gateway::{accounts, keys};
 use holdfast_tests::fuzz::{Decoder, Law};
 use rand::rngs::StdRng;
+use tonic::codegen::http;
 
 fn texts(name: &'static str, valid: impl Fn(u64) -> String, read: impl Fn(&str) -> Option<String>) {
     let valid = |random: &mut StdRng| valid(number(random)).into_bytes();
@@ -52,4 +56,43 @@ fn files_of_accounts() {
         Some(text.to_owned())
     };
     texts("gateway_accounts", |number| format!("[red]\nsecret = '{number}'\npath = '/a/..b'\nuid = 7\n"), read);
+}
+
+/// dav-server reads conditions and the XML of a lock also where no file exists.
+#[derive(Clone)]
+struct NoFiles;
+
+impl fs::DavFileSystem for NoFiles {
+    fn open(&self, _: &DavPath, _: fs::OpenOptions) -> FsFuture<'_, Box<dyn fs::DavFile>> {
+        Box::pin(async { Err(fs::FsError::NotFound) })
+    }
+
+    fn read_dir(&self, _: &DavPath, _: fs::ReadDirMeta) -> FsFuture<'_, fs::FsStream<Box<dyn fs::DavDirEntry>>> {
+        Box::pin(async { Err(fs::FsError::NotFound) })
+    }
+
+    fn metadata(&self, _: &DavPath) -> FsFuture<'_, Box<dyn fs::DavMetaData>> {
+        Box::pin(async { Err(fs::FsError::NotFound) })
+    }
+}
+
+#[test]
+fn what_passes_the_guard_does_not_stop_dav_server() {
+    let handler = DavHandler::builder().filesystem(Box::new(NoFiles)).locksystem(FakeLs::new()).build_handler();
+    let valid = |number: u64| {
+        let headers = [r#"if <http://a/b> (Not <urn:x> ["e"]) ([W/""])"#, r#"if-match "", W/"b""#, "timeout Second-5"];
+        let lock = "<lockscope><shared/></lockscope><locktype><write/></locktype><owner>a&amp;</owner>";
+        format!("{}\n<lockinfo xmlns='DAV:'>{lock}</lockinfo>", headers[number as usize % headers.len()])
+    };
+    let read = |text: &str| {
+        let (header, xml) = text.split_once('\n').filter(|(_, xml)| guard::is_plain_xml(xml.as_bytes()))?;
+        let (name, value) = header.split_once(' ')?;
+        let request =
+            http::Request::builder().method("LOCK").uri("/b").header(name, value).body(Body::from(xml)).ok()?;
+        guard::is_plain_header(&name.to_lowercase(), value.as_bytes()).then(|| {
+            futures::executor::block_on(handler.handle(request));
+            text.to_owned()
+        })
+    };
+    texts("gateway_webdav", valid, read);
 }

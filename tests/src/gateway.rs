@@ -55,7 +55,7 @@ impl Gateway {
     pub fn curl(&self, request: &str, args: &[&str]) -> Command {
         let (method, path) = request.split_once(' ').expect("a method and a path");
         let mut curl = Command::new("curl");
-        curl.args(["--silent", "--include", "--noproxy", "*", "--path-as-is", "-H", "Expect:", "-X", method]);
+        curl.args(["--silent", "--include", "--noproxy", "*", "--path-as-is", "-X", method]);
         if self.is_s3 {
             curl.args(["--aws-sigv4", "aws:amz:us-east-1:s3", "-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]);
         }
@@ -65,7 +65,8 @@ impl Gateway {
 
     pub fn ask(&self, request: &str, args: &[&str]) -> Answer {
         let said = process::run(self.curl(request, args)).stdout;
-        let (head, body) = said.split_once("\r\n\r\n").unwrap_or_default();
+        let (head, body) =
+            said.trim_start_matches("HTTP/1.1 100 Continue\r\n\r\n").split_once("\r\n\r\n").unwrap_or_default();
         let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or(0);
         Answer { status, head: head.to_owned(), body: body.to_owned() }
     }

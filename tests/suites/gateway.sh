@@ -31,7 +31,7 @@ serve() {
 # packages NAME PACKAGE...: a Python of its own with these packages.
 packages() {
   [ -e "$tools/$1/ready" ] ||
-    { python3 -m venv "$tools/$1" && "$tools/$1/bin/pip" install --quiet "${@:2}" && touch "$tools/$1/ready"; }
+    { python3 -m venv "$tools/$1" && "$tools/$1/bin/pip" install --quiet --no-compile "${@:2}" && touch "$tools/$1/ready"; }
 }
 
 make_photos() {
@@ -71,7 +71,8 @@ use_rclone() {
 }
 
 use_python() {
-  packages s3fs s3fs boto3 && AWS_CA_BUNDLE=$PWD/ca.pem "$tools/s3fs/bin/python" "$here/clients.py" "https://$secure" "$mnt"
+  packages s3fs s3fs==2026.9.0 aiobotocore==3.10.0 boto3==1.43.115 botocore==1.43.115 &&
+    AWS_CA_BUNDLE=$PWD/ca.pem "$tools/s3fs/bin/python" "$here/clients.py" "https://$secure" "$mnt"
 }
 
 hadoop_fs() {

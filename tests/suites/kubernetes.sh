@@ -23,6 +23,7 @@ make_image() {
   local libraries
   mapfile -t libraries < <(ldd "$bin/holdfast" "$bin/metad" /bin/bash | grep -oE '/[^ ]+\.so[^ ]*' | sort -u | sed 's|^/\(.*\)|&=\1|')
   node image localhost/holdfast:1 "$bin/holdfast=bin/holdfast" "$bin/metad=bin/metad" /bin/bash=bin/bash \
+    "$bin/holdfast-gateway=bin/holdfast-gateway" \
     /etc/ssl/certs/ca-certificates.crt=etc/ssl/certs/ca-certificates.crt "${libraries[@]}" -- holdfast
 }
 
@@ -177,6 +178,14 @@ at_end() {
   for i in node mounts; do kubectl -n holdfast logs "daemonset/holdfast-$i" --tail=1000; done >"$work/driver.log" 2>&1
   node down
 }
+gateways() {
+  kubectl -n holdfast create secret generic holdfast-accounts --from-literal=accounts.toml='red = {secret = "long"}' &&
+    helm upgrade holdfast "$root/deploy/kubernetes/holdfast" -n holdfast --reset-then-reuse-values \
+      --set gateway.enabled=true,gateway.replicas=1,webdav.enabled=true \
+      --set gateway.resources.requests.cpu=10m,webdav.resources.requests.cpu=10m &&
+    kubectl -n holdfast wait --for=condition=Available deploy/holdfast-gateway deploy/holdfast-webdav --timeout=120s
+}
+
 cluster_verified() { in_cluster cluster verify data; }
 
 mkdir -p "$work"
@@ -216,4 +225,5 @@ check "it runs" running after
 check "it has the files" in_pod after 'grep -q : /v/log && [ -s /v/big ]'
 [ "${1:-}" = short ] || check "100 claims and 50 pods" many
 check "nothing is left" nothing_is_left
+[ "${1:-}" = short ] || check "both gateways join the volume, without privileges" gateways
 finish

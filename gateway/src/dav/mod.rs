@@ -1,6 +1,7 @@
 //! WebDAV: dav-server speaks the protocol. This module admits requests, and gives each a view of its account's files.
 
 mod fs;
+pub mod guard;
 mod locks;
 mod open;
 mod props;
@@ -25,9 +26,7 @@ use locks::Locks;
 use s3s::Body;
 use std::sync::Arc;
 
-/// Limits of XML in a request. The parser is recursive.
 const XML_BYTES_MAX: usize = 64 << 10;
-const XML_TAGS_MAX: usize = 1000;
 const READ_BYTES: usize = 1 << 20;
 
 /// Why a request is not passed on to dav-server.
@@ -39,12 +38,6 @@ pub struct Dav {
     tree: Arc<Tree>,
     secrets: Arc<Secrets>,
     locks: Locks,
-}
-
-/// Whether XML is safe to parse. Entities could expand to any number of tags, and UTF-16 would hide them.
-fn is_plain_xml(xml: &[u8]) -> bool {
-    let tags = xml.iter().filter(|byte| **byte == b'<').count();
-    tags <= XML_TAGS_MAX && !xml.contains(&0) && !xml.windows(8).any(|word| word == b"<!ENTITY")
 }
 
 /// The names in the path of a URL.
@@ -89,6 +82,9 @@ impl Dav {
         if (account.read_only || self.tree.read_only) && !only_reads(&head.method) {
             return Err((StatusCode::FORBIDDEN, "this account may only read"));
         }
+        if !head.headers.iter().all(|(name, value)| guard::is_plain_header(name.as_str(), value.as_bytes())) {
+            return Err((StatusCode::BAD_REQUEST, "a condition has a bracket or a quote without its partner"));
+        }
         let root = self.tree.walk(self.tree.root(), &account.dirs()).await.map_err(|_| UNAVAILABLE)?;
         let mut view = View {
             tree: self.tree.clone(),
@@ -127,7 +123,7 @@ impl Dav {
             let xml = Limited::new(body, XML_BYTES_MAX).collect().await.ok().map(|all| all.to_bytes());
             let refusal =
                 (StatusCode::BAD_REQUEST, "send up to 64 KiB and 1000 tags, in UTF-8, and declare no entities");
-            let xml = xml.filter(|xml| is_plain_xml(xml)).ok_or(refusal)?;
+            let xml = xml.filter(|xml| guard::is_plain_xml(xml)).ok_or(refusal)?;
             handler.handle(Request::from_parts(head, Full::new(xml))).await
         };
         match failure.get() {

@@ -23,8 +23,9 @@ impl View {
         let value = self.tree.xattr(attr, XATTR.into()).await?.unwrap_or_default();
         // A user of a mount may have written anything there.
         let mut stored: Vec<Stored> = serde_json::from_slice(&value).unwrap_or_default();
-        stored
-            .retain(|(.., xml)| super::is_plain_xml(xml.as_bytes()) && xmltree::Element::parse(xml.as_bytes()).is_ok());
+        stored.retain(|(.., xml)| {
+            super::guard::is_plain_xml(xml.as_bytes()) && xmltree::Element::parse(xml.as_bytes()).is_ok()
+        });
         let prop = |(namespace, prefix, name, xml): Stored| DavProp { name, prefix, namespace, xml: Some(xml.into()) };
         Ok(stored.into_iter().map(prop).collect())
     }

@@ -10,7 +10,7 @@ use s3s::dto::*;
 use s3s::{S3Result, s3_error};
 
 /// Objects that one request deletes at the same time.
-const DELETES_MAX: usize = 32;
+const DELETES_MAX: usize = 128;
 /// Objects of one request, as in S3.
 const OBJECTS_MAX: usize = 1000;
 

@@ -82,7 +82,7 @@ fn problems(facts: &Value) -> String {
         if let Some(first) = all.get_mut(..1) {
             first.make_ascii_uppercase();
         }
-        let (what, remedy) = all.split_at(all.find(": ").unwrap_or(0));
+        let (what, remedy) = all.split_at(all.find(": ").or(all.find("; ")).unwrap_or(0));
         let code =
             |(at, piece): (usize, &str)| if at % 2 == 1 { format!("<code>{piece}</code>") } else { piece.to_owned() };
         format!("<li><strong>{what}</strong>{}.</li>\n", remedy.split('`').enumerate().map(code).collect::<String>())

@@ -14,6 +14,7 @@ pub const SLOW: Duration = Duration::from_millis(250);
 pub const SLOW_MAX: usize = 20;
 /// Requests are counted for the current period and the one before.
 const PERIOD_S: u64 = 30;
+const ENDED_MAX: usize = 256;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Slow {
@@ -24,10 +25,10 @@ pub struct Slow {
     pub ago_s: Option<u64>,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
-    /// Counts of each connected session, by operation.
+    /// Counts of each session, by operation.
     pub requests: BTreeMap<u64, BTreeMap<String, u64>>,
     pub slow: Vec<Slow>,
 }
@@ -48,6 +49,8 @@ impl Report {
 #[derive(Default)]
 pub struct Activity {
     streams: Mutex<Vec<Weak<Mutex<Watch>>>>,
+    /// The counts of streams that have ended stay for a period, because clients reconnect.
+    ended: Mutex<VecDeque<(Instant, Report)>>,
     /// With the time of the answer. The newest is first.
     slow: Mutex<VecDeque<(Instant, Slow)>>,
 }
@@ -77,6 +80,9 @@ impl Activity {
         let mut report = Report { slow: self.slow.lock().iter().map(aged).collect(), ..Report::default() };
         let streams: Vec<_> = self.streams.lock().iter().filter_map(Weak::upgrade).collect();
         streams.iter().for_each(|stream| report.merge(stream.lock().report(Instant::now())));
+        for (_, ended) in self.ended.lock().iter().filter(|(at, _)| at.elapsed().as_secs() < PERIOD_S) {
+            report.merge(ended.clone());
+        }
         report
     }
 }
@@ -130,6 +136,16 @@ impl Watch {
     }
 }
 
+impl Drop for Watch {
+    fn drop(&mut self) {
+        self.waiting.clear();
+        let now = Instant::now();
+        let (report, mut ended) = (self.report(now), self.activity.ended.lock());
+        ended.push_front((now, report));
+        ended.truncate(ENDED_MAX);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -149,5 +165,8 @@ mod tests {
         assert_eq!((activity.slow.lock().len(), watch.waiting.len()), (SLOW_MAX, 0));
         assert_eq!(watch.report(now + Duration::from_secs(PERIOD_S)).requests[&7]["getattr"], 50);
         assert!(watch.report(now + Duration::from_secs(2 * PERIOD_S)).requests[&7].is_empty());
+        drop(watch);
+        activity.clone().watch().lock().asked(&[pb::Request { id: 0, body: Some(request::Body::Query(query)) }], now);
+        assert_eq!(activity.report().requests[&7]["getattr"], 1, "of a stream that has ended");
     }
 }
