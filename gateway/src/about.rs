@@ -35,6 +35,8 @@ pub struct About {
     pub content_language: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cache_control: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires: Option<Timestamp>,
     /// Each entry has an attribute of its own. Older objects have them here.
     #[serde(skip_serializing)]
     pub metadata: BTreeMap<String, String>,

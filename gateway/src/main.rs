@@ -1,6 +1,6 @@
 //! `holdfast-gateway`, which `holdfast gateway` and `holdfast webdav` start: serves a volume without a mount.
 
-use clap::Parser;
+use clap::{ArgAction, Parser};
 use holdfast::cli::{ClusterFlags, logging};
 use holdfast::config::TlsFlags;
 use holdfast::error::ClientError;
@@ -68,6 +68,9 @@ struct Args {
     /// Key of an encrypted volume
     #[arg(long, value_name = "FILE")]
     encrypt_key: Option<PathBuf>,
+    /// Flags of JuiceFS for what this gateway always does.
+    #[arg(long = "keep-etag", aliases = ["object-meta", "head-dir", "no-banner"], hide = true, action = ArgAction::Count)]
+    _idle: u8,
 }
 
 fn main() -> ExitCode {

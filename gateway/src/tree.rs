@@ -177,7 +177,7 @@ impl Tree {
     }
 
     /// Returns the directory, and whether this call has made it.
-    async fn make_dir(&self, owner: Caller, at: Place, mode: u32) -> Result<(u64, bool), ClientError> {
+    pub async fn make_dir(&self, owner: Caller, at: Place, mode: u32) -> Result<(u64, bool), ClientError> {
         loop {
             match self.lookup(at.parent, &at.name).await? {
                 Some(found) if found.kind() == FileKind::Directory => return Ok((found.ino, false)),

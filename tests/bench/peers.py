@@ -48,7 +48,7 @@ def parse_arguments():
     parser.add_argument("--rounds", type=int, default=3, help="how often `everyday` does everything (default: 3)")
     parser.add_argument("--package-rounds", type=int, default=5, help="most rounds with pip and npm (default: 5)")
     parser.add_argument("--systems", help="only those whose name contains one of these words, as in `local,writeback`")
-    parser.add_argument("--object-mib", type=int, default=1024, help="in `gateway` and `rclone` (default: 1024)")
+    parser.add_argument("--object-mib", type=int, default=1024, help="`gateway`, `rclone`; from 80 (default: 1024)")
     parser.add_argument("--objects", type=int, default=4000, help="small ones there (default: 4000)")
     parser.add_argument("--files", type=int, default=100_000, help="number of small files in `far` (default: 100000)")
     parser.add_argument("--big-mib", type=int, default=4096, help="size of the big file in `far` (default: 4096)")

@@ -83,7 +83,7 @@ fn each_directory_can_be_a_bucket_and_a_wrong_key_opens_none() {
     let (meta, _) = shared::own_volume();
     let mount = Mount::start(&meta);
     fs::create_dir(mount.path("photos")).expect("makes");
-    let gateway = Gateway::s3(&meta, &["--multi-buckets"]);
+    let gateway = Gateway::s3(&meta, &["--multi-buckets", "--keep-etag", "--no-banner"]);
     block_on(client(&gateway, "photos").put(&Path::from("cat"), "meow".into())).expect("puts");
     assert_eq!(fs::read(mount.path("photos/cat")).expect("reads"), b"meow");
     gateway.ask("GET /cat", &["-u", "access:wrong"]).is(403);
@@ -209,6 +209,8 @@ fn what_cannot_be_kept_is_refused() {
     gateway.ask("PUT /file", &["-d", "data", "-H", "x-amz-server-side-encryption: AES256"]).is(501);
     gateway.ask("PUT /dir/", &["-d", ""]).is(200);
     assert_eq!(gateway.ask("GET /dir/", &[]).is(200).header("content-length"), "0");
+    gateway.ask("GET /missing", &[]).is(404);
+    assert!(!gateway.log().contains("ERROR"), "a refusal is an answer: {}", gateway.log());
 }
 
 #[test]
@@ -228,4 +230,24 @@ fn requests_succeed_while_others_replace_files_and_empty_directories() {
         }
     };
     block_on(futures::future::join_all((0..4).map(work)));
+}
+
+#[test]
+fn puts_go_on_when_the_leader_dies() {
+    let (_turn, cluster) = (crate::take_turn(), holdfast_tests::cluster::Cluster::start());
+    let meta = cluster.format("served");
+    let gateway = Gateway::s3(&meta, &[]);
+    let client = client(&gateway, &meta);
+    let put = async |number: u32| {
+        if number == 20 {
+            cluster.kill(std::thread::scope(|scope| scope.spawn(|| cluster.leader()).join()).expect("a leader"));
+        }
+        client.put(&Path::from(format!("dir/{number}")), number.to_string().into()).await.expect("puts");
+    };
+    block_on(futures::stream::iter(0..40).for_each_concurrent(8, put));
+    drop(gateway);
+    let mount = Mount::start(&meta);
+    for number in 0..40 {
+        assert_eq!(fs::read_to_string(mount.path(&format!("dir/{number}"))).expect("reads"), number.to_string());
+    }
 }

@@ -68,6 +68,7 @@ use_rclone() {
       rclone sync --transfers 16 "$way" old:my-bucket && diff -r photos "$mnt/my-bucket" &&
       rclone purge "$way" && [ ! -e "$mnt/photos" ] || return
   done
+  rm -r "$mnt/my-bucket"
 }
 
 use_python() {
@@ -95,7 +96,7 @@ use_hadoop() {
   touch "$tools/hadoop/ready" && mkdir "$mnt/jobs" && hadoop_fs -mkdir -p s3a://jobs/out/_temporary/0 &&
     hadoop_fs -put photos s3a://jobs/out/_temporary/0 && hadoop_fs -mv s3a://jobs/out/_temporary/0/photos s3a://jobs/out &&
     diff -r photos "$mnt/jobs/out/photos" && hadoop_fs -get s3a://jobs/out/photos hadoop-back &&
-    diff -r photos hadoop-back && hadoop_fs -rm -r s3a://jobs/out && [ ! -e "$mnt/jobs/out" ]
+    diff -r photos hadoop-back && hadoop_fs -rm -r s3a://jobs/out && rmdir "$mnt/jobs"
 }
 
 use_s3tests() { "${S3_TESTS_PYTHON:-python3}" "$here/s3_tests.py" "${S3_TESTS:?name a checkout of ceph/s3-tests}" "$plain"; }

@@ -73,6 +73,8 @@ pub fn open(path: &Path) -> Result<File, ClientError> {
 pub fn init(file: Option<Arc<LogFile>>) {
     let default_level = if file.is_some() { "info" } else { "warn" };
     let filter = EnvFilter::try_from_env(LOG_ENV).unwrap_or_else(|_| EnvFilter::new(default_level));
+    // In a gateway, s3s would log each "no such key" as an error. `s3s::ops=debug` is more specific, and wins.
+    let filter = "s3s=off".parse().into_iter().fold(filter, EnvFilter::add_directive);
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
     let started = match file {
         Some(file) => builder.with_writer(file).try_init(),

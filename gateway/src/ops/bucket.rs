@@ -6,7 +6,7 @@ use crate::keys::Key;
 use crate::listing::{self, Ask};
 use crate::service::Gateway;
 use crate::token::Token;
-use crate::tree::{CALLER, DIR_MODE};
+use crate::tree::{CALLER, DIR_MODE, place};
 use holdfast::error::ClientError;
 use holdfast_proto::{FsErrno, pb};
 use s3s::dto::*;
@@ -58,17 +58,17 @@ impl Gateway<'_> {
     }
 
     pub async fn make_bucket(&self, input: CreateBucketInput) -> S3Result<CreateBucketOutput> {
+        // As in S3's first region, it is no error if the bucket exists.
+        let made = CreateBucketOutput { location: Some(format!("/{}", input.bucket)) };
         if !self.service.has_many {
-            return Err(match input.bucket == self.service.name {
-                true => s3_error!(BucketAlreadyOwnedByYou),
-                false => s3_error!(AccessDenied, "the only bucket is {}", self.service.name),
-            });
+            let name = &self.service.name;
+            return if input.bucket == *name { Ok(made) } else { Err(s3_error!(AccessDenied, "the bucket is {name}")) };
         }
-        match self.tree.vfs.mkdir(self.owner, self.root, Key::parse(&input.bucket)?.name, DIR_MODE.into()).await {
-            Ok(_) => Ok(CreateBucketOutput { location: Some(format!("/{}", input.bucket)) }),
-            Err(ClientError::Refused(FsErrno::Exist)) => Err(s3_error!(BucketAlreadyOwnedByYou)),
-            Err(error) => Err(failure(error)),
+        if input.bucket.contains(".-") || input.bucket.contains("-.") {
+            return Err(s3_error!(InvalidBucketName));
         }
+        let at = place(self.root, &Key::parse(&input.bucket)?.name);
+        self.tree.make_dir(self.owner, at, DIR_MODE).await.map(|_| made).map_err(failure)
     }
 
     pub async fn remove_bucket(&self, input: DeleteBucketInput) -> S3Result<DeleteBucketOutput> {

@@ -50,6 +50,7 @@ macro_rules! headers {
             content_disposition: $input.response_content_disposition.or(about.content_disposition),
             content_language: $input.response_content_language.or(about.content_language),
             cache_control: $input.response_cache_control.or(about.cache_control),
+            expires: $input.response_expires.or(about.expires),
             metadata: Some(about.metadata.into_iter().collect()),
             ..$output::default()
         };

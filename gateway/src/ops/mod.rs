@@ -28,6 +28,7 @@ macro_rules! about_of {
             content_disposition: $input.content_disposition,
             content_language: $input.content_language,
             cache_control: $input.cache_control,
+            expires: $input.expires,
             metadata: $input.metadata.unwrap_or_default().into_iter().collect(),
             ..About::default()
         })
@@ -85,6 +86,7 @@ pub fn failure(error: ClientError) -> S3Error {
             full
         }
         ClientError::Unavailable(_) | ClientError::SessionLost | ClientError::Object(_) => {
+            tracing::warn!(%error, "a request failed");
             s3_error!(ServiceUnavailable, "{error}")
         }
         _ => {
