@@ -164,7 +164,7 @@ def objects(system: Holdfast | JuiceFS, _: None, size_mib: int, count: int) -> d
     rows = [(f"{verb} {what}: gateway / mount", amount) for verb in ("write", "read") for what, amount in sizes]
     return {
         row: f"{amount / by_s3:.0f} / {amount / by_mount:.0f} = {by_mount / by_s3:.0%}"
-        for (row, amount), by_s3, by_mount in zip(rows, served, mounted)
+        for (row, amount), by_s3, by_mount in zip(rows, served, mounted, strict=True)
     }
 
 

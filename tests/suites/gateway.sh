@@ -77,7 +77,7 @@ use_python() {
 }
 
 hadoop_fs() {
-  java -cp "$tools/hadoop/*" org.apache.hadoop.fs.FsShell -D "fs.s3a.endpoint=http://$plain" \
+  java -cp "$tools/hadoop/*:." -XX:TieredStopAtLevel=1 org.apache.hadoop.fs.FsShell -D "fs.s3a.endpoint=http://$plain" \
     -D fs.s3a.endpoint.region=us-east-1 -D fs.s3a.path.style.access=true -D fs.s3a.multipart.size=8M \
     -D fs.s3a.aws.credentials.provider=org.apache.hadoop.fs.s3a.SimpleAWSCredentialsProvider \
     -D fs.s3a.access.key=team -D fs.s3a.secret.key=a-long-secret -D "hadoop.tmp.dir=$PWD/hadoop" "$@" \
@@ -88,10 +88,11 @@ hadoop_fs() {
 use_hadoop() {
   local jar LC_ALL=C.UTF-8
   export LC_ALL
+  echo "<configuration/>" >core-site.xml
   [ -e "$tools/hadoop/ready" ] ||
     for jar in org.apache.hadoop:hadoop-{client-api,client-runtime,aws}:3.4.1 software.amazon.awssdk:bundle:2.24.6 \
       org.slf4j:slf4j-api:1.7.36 commons-logging:commons-logging:1.2; do
-      mvn --quiet dependency:copy "-Dartifact=$jar" "-DoutputDirectory=$tools/hadoop" || return
+      mvn --quiet --batch-mode dependency:copy "-Dartifact=$jar" "-DoutputDirectory=$tools/hadoop" || return
     done
   touch "$tools/hadoop/ready" && mkdir "$mnt/jobs" && hadoop_fs -mkdir -p s3a://jobs/out/_temporary/0 &&
     hadoop_fs -put photos s3a://jobs/out/_temporary/0 && hadoop_fs -mv s3a://jobs/out/_temporary/0/photos s3a://jobs/out &&
