@@ -91,7 +91,7 @@ use_hadoop() {
   echo "<configuration/>" >core-site.xml
   [ -e "$tools/hadoop/ready" ] ||
     for jar in org.apache.hadoop:hadoop-{client-api,client-runtime,aws}:3.4.1 software.amazon.awssdk:bundle:2.24.6 \
-      org.slf4j:slf4j-api:1.7.36 commons-logging:commons-logging:1.2; do
+      org.slf4j:slf4j-api:1.7.36 commons-logging:commons-logging:1.2 org.apache.commons:commons-lang3:3.12.0; do
       mvn --quiet --batch-mode dependency:copy "-Dartifact=$jar" "-DoutputDirectory=$tools/hadoop" || return
     done
   touch "$tools/hadoop/ready" && mkdir "$mnt/jobs" && hadoop_fs -mkdir -p s3a://jobs/out/_temporary/0 &&
