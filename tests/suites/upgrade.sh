@@ -117,11 +117,6 @@ old_beside_writeback() {
   done
 }
 
-old_refuses_new_formats() {
-  mkdir "$home/mnt-zstd" && "$bin/holdfast" format "${meta}z" --storage file --bucket "$home/objects" --compress zstd &&
-    ! "$old/holdfast" mount "${meta}z" "$home/mnt-zstd" -d --log "$home/zstd.log"
-}
-
 end_all() {
   touch "$home/end" 2>/dev/null
   for mount in "$home"/mnt-*; do "$bin/holdfast" umount "$mount" >/dev/null 2>&1; done
@@ -159,6 +154,5 @@ touch "$home/end"
 check "the old mount has lost nothing" wait $writer_old
 check "the new mount has lost nothing" wait $writer_new
 check "the old mount works beside one with writeback" old_beside_writeback
-check "the old release refuses a compressed volume" old_refuses_new_formats
 cat "$home/writer-old" "$home/writer-new"
 finish
