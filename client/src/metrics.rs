@@ -18,7 +18,7 @@ pub const CACHE_MISSES: &str = "holdfast_mount_cache_misses_total";
 /// With `--cache-dir`.
 pub const DISK_HITS: &str = "holdfast_mount_disk_cache_hits_total";
 pub const DISK_MISSES: &str = "holdfast_mount_disk_cache_misses_total";
-pub const SETTLED_BYTES: &str = "holdfast_mount_settled_bytes_total";
+pub const PACKED_BYTES: &str = "holdfast_mount_settled_bytes_total";
 /// With `--writeback`: what the cluster does not have yet.
 pub const UNSENT_COUNT: &str = "holdfast_mount_unsent_operations";
 pub const UNSENT_SECONDS: &str = "holdfast_mount_unsent_seconds";
@@ -40,7 +40,7 @@ pub fn install(volume: &str, dir: &str) -> Result<(), ClientError> {
     let labels = [("version", holdfast_proto::version::BUILD), ("volume", volume), ("dir", dir)];
     metrics::gauge!(BUILD_INFO, &labels.map(|(name, value)| (name, value.to_owned()))).set(1.0);
     // Start at 0: Prometheus sees no increase if a counter first appears with the value 1.
-    for name in [FAILURES, OBJECT_FAILURES, SETTLED_BYTES, LOSSES] {
+    for name in [FAILURES, OBJECT_FAILURES, PACKED_BYTES, LOSSES] {
         metrics::counter!(name).absolute(0);
     }
     RECORDER.get_or_init(|| handle);
@@ -72,10 +72,7 @@ fn describe() {
     describe_counter!(CACHE_HITS, "Blocks read from the memory cache");
     describe_counter!(DISK_HITS, "Objects, or parts of them, read from the cache on disk");
     describe_counter!(DISK_MISSES, "The same that the cache on disk did not have");
-    describe_counter!(
-        SETTLED_BYTES,
-        "Bytes that this mount has packed or compacted: small data in new, larger objects"
-    );
+    describe_counter!(PACKED_BYTES, "Bytes that this mount has packed or compacted: small data in new, larger objects");
     describe_counter!(CACHE_MISSES, "Blocks read from the cache on disk or from the object store");
 }
 

@@ -141,7 +141,7 @@ fn bench(name: &str, store: &impl KvCommit, count: u64) -> Result<(), Box<dyn Er
     load.run("create, 1 an entry", half, 1, create)?;
     load.run("create, 64 an entry", half, 64, |n| create(n + half))?;
     load.run("commit_write, 64 an entry", half, 64, |n| {
-        let slice = pb::Slice {
+        let slice = pb::Piece {
             len: 4096,
             slice_id: 1 << 32 | (n + 1),
             slice_len: 4096,

@@ -17,7 +17,7 @@ pub fn index_of(block: u32, (slice_offset, slice_len): (u32, u32), count: usize,
     block.checked_sub(first).map(|index| index as usize).filter(|index| *index < count)
 }
 
-impl pb::Slice {
+impl pb::Piece {
     /// None if the piece does not show the block.
     pub fn checksum(&self, block: u32, block_bytes: u32) -> Option<u32> {
         let list = &self.block_crc32c;
@@ -46,14 +46,14 @@ mod tests {
 
     #[test]
     fn a_piece_knows_all_blocks_or_those_that_it_shows() {
-        let piece = |slice_offset, len, block_crc32c: &[u32]| pb::Slice {
+        let piece = |slice_offset, len, block_crc32c: &[u32]| pb::Piece {
             slice_offset,
             len,
             slice_len: 45,
             block_crc32c: block_crc32c.to_vec(),
             ..Default::default()
         };
-        let known = |piece: pb::Slice| [0, 1, 2, 3, 4, 5].map(|block| piece.checksum(block, 10));
+        let known = |piece: pb::Piece| [0, 1, 2, 3, 4, 5].map(|block| piece.checksum(block, 10));
         let all = [Some(7), Some(8), Some(9), Some(10), Some(11), None];
         assert_eq!(known(piece(12, 5, &[7, 8, 9, 10, 11])), all);
         assert_eq!(known(piece(12, 20, &[8, 9, 10])), [None, Some(8), Some(9), Some(10), None, None]);

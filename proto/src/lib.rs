@@ -34,7 +34,7 @@ pub use op::{Ask, Op};
 
 /// Inode of a volume's root directory.
 pub const ROOT_INO: u64 = 1;
-/// Set in the order of a settled piece (`pb::SliceKey`). The rest says where in its chunk the piece ends.
+/// Set in the order of a settled piece (`pb::PieceKey`). The rest says where in its chunk the piece ends.
 pub const SETTLED: u64 = 1 << 63;
 /// Inode of a volume's trash. The trash's own directories have the numbers after it. Other inodes count up from the
 /// root and never get this far.

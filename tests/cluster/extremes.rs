@@ -82,8 +82,8 @@ impl ExtremeClient {
             let chunk_offset = (at * 7 % spread) * BLOCK;
             let slice_id = session << 32 | self.slices;
             let block_crc32c = vec![at];
-            let of = pb::Slice { chunk, chunk_offset, len, slice_id, ..Default::default() };
-            pb::Slice { slice_len: len, block_crc32c, ..of }
+            let of = pb::Piece { chunk, chunk_offset, len, slice_id, ..Default::default() };
+            pb::Piece { slice_len: len, block_crc32c, ..of }
         });
         pb::CommitWriteOp { ino, slices: slices.collect(), ..Default::default() }
     }

@@ -68,15 +68,15 @@ fn time(random: &mut StdRng) -> pb::SetTime {
     pb::SetTime { now: random.random(), time }
 }
 
-fn slice(random: &mut StdRng, session: u64) -> pb::Slice {
+fn slice(random: &mut StdRng, session: u64) -> pb::Piece {
     let len = pick(random, &[1, 4096, 65_536, 100_000, 0, u32::MAX]);
     let own = session << 32 | random.random_range(1..1000);
     let usual = random.random_range(0..3) > 0;
     if random.random_range(0..4) == 0 {
         let (data, chunk_offset) = (vec![7; len.min(70_000) as usize].into(), random.random_range(0..200_000));
-        return pb::Slice { chunk_offset, len, slice_id: own, data, ..Default::default() };
+        return pb::Piece { chunk_offset, len, slice_id: own, data, ..Default::default() };
     }
-    pb::Slice {
+    pb::Piece {
         chunk: if usual { random.random_range(0..2) } else { small(random) },
         chunk_offset: if usual { random.random_range(0..200_000) } else { small(random) },
         len,
@@ -189,8 +189,8 @@ fn of_files(random: &mut StdRng, session: u64) -> Op {
         5 => {
             let piece = |random: &mut StdRng| {
                 let order = 1 << 63 | random.random_range(0..200_000);
-                let key = pb::SliceKey { ino, chunk: random.random_range(0..2), order };
-                pb::FileSlice { key: Some(key), slice: maybe(random, |random| slice(random, session)) }
+                let key = pb::PieceKey { ino, chunk: random.random_range(0..2), order };
+                pb::FilePiece { key: Some(key), slice: maybe(random, |random| slice(random, session)) }
             };
             let pieces = (0..random.random_range(0..3)).map(|_| piece(random)).collect();
             Op::Pack(pb::PackOp { slice: maybe(random, |random| slice(random, session)), pieces })
@@ -332,7 +332,7 @@ pub fn ask(random: &mut StdRng) -> Ask {
         14 => Ask::Quotas(pb::QuotasQuery { after: number(random), ino: maybe(random, number).unwrap_or_default() }),
         13 => Ask::LockWait(pb::LockWaitQuery { session: number(random), ino, wait: number(random) }),
         _ => Ask::ScanSlices(pb::ScanSlicesQuery {
-            after: maybe(random, |random| pb::SliceKey { ino, chunk: small(random), order: number(random) }),
+            after: maybe(random, |random| pb::PieceKey { ino, chunk: small(random), order: number(random) }),
             count_max: small(random),
             count_pieces: random.random(),
             ino: if random.random() { ino } else { 0 },

@@ -298,7 +298,7 @@ impl World {
             let known = |(id, node): (&u64, &NodeRecord)| {
                 node.newcomer.is_none() && node.store.is_some() && Some(node.store) == self.lives.get(id).copied()
             };
-            view.settled
+            view.is_committed
                 && !view.joint
                 && view.learners.is_empty()
                 && view.voters == self.members

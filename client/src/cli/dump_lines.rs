@@ -75,7 +75,7 @@ impl Lines {
                 vec![line]
             }
             Record::Shared(shared) => vec![json!({"slice": shared.slice_id, "pieces": shared.pieces})],
-            Record::Slice(slice) => self.pieces(slice),
+            Record::Piece(slice) => self.pieces(slice),
             Record::Quota(pb::Quota { ino, limits, .. }) => {
                 let limits = limits.unwrap_or_default();
                 vec![json!({"ino": ino, "quota": ino, "capacity": limits.capacity_bytes, "inodes": limits.inodes_max})]
@@ -84,7 +84,7 @@ impl Lines {
     }
 
     /// One line for each object that has a part of the slice. A hole is one line without an object.
-    fn pieces(&self, file_slice: pb::FileSlice) -> Vec<Value> {
+    fn pieces(&self, file_slice: pb::FilePiece) -> Vec<Value> {
         let (key, slice) = (file_slice.key.unwrap_or_default(), file_slice.slice.unwrap_or_default());
         let offset = u64::from(key.chunk) * u64::from(CHUNK_BYTES) + u64::from(slice.chunk_offset);
         let line = |at: u32, len: u32| json!({"ino": key.ino, "order": key.order, "offset": offset + u64::from(at), "len": len, "object": null});
@@ -220,17 +220,17 @@ impl Line {
         })
     }
 
-    fn piece(&self, head: &Head) -> Option<pb::Slice> {
+    fn piece(&self, head: &Head) -> Option<pb::Piece> {
         let chunk = u32::try_from(self.offset / u64::from(CHUNK_BYTES)).ok()?;
         let chunk_offset = (self.offset % u64::from(CHUNK_BYTES)) as u32;
-        let hole = pb::Slice { chunk, chunk_offset, len: self.len, ..Default::default() };
+        let hole = pb::Piece { chunk, chunk_offset, len: self.len, ..Default::default() };
         if let Some(slice_id) = self.inline {
             let data = Bytes::from(base64::decode(self.data_base64.as_ref()?)?);
-            return Some(pb::Slice { slice_id, slice_offset: self.from, data, ..hole });
+            return Some(pb::Piece { slice_id, slice_offset: self.from, data, ..hole });
         }
         let Some(object) = &self.object else { return Some(hole) };
         let block = BlockName::parse(object.strip_prefix(&head.prefix)?)?;
-        Some(pb::Slice {
+        Some(pb::Piece {
             slice_id: block.slice_id,
             slice_offset: block.index.checked_mul(head.block_size)?.checked_add(self.from)?,
             slice_len: self.slice_len,
@@ -337,16 +337,16 @@ mod tests {
     fn a_piece_names_each_object_that_has_a_part_of_it() {
         let lines = Lines { prefix: "v-01/".into(), block_bytes: 64 };
         let slice =
-            pb::Slice { chunk_offset: 5, len: 60, slice_id: 7, slice_offset: 30, slice_len: 100, ..Default::default() };
-        let key = pb::SliceKey { ino: 2, chunk: 1, order: 9 };
-        let pieces = lines.pieces(pb::FileSlice { key: Some(key), slice: Some(slice) });
+            pb::Piece { chunk_offset: 5, len: 60, slice_id: 7, slice_offset: 30, slice_len: 100, ..Default::default() };
+        let key = pb::PieceKey { ino: 2, chunk: 1, order: 9 };
+        let pieces = lines.pieces(pb::FilePiece { key: Some(key), slice: Some(slice) });
         let told = |piece: &Value| (piece["offset"].as_u64(), piece["len"].as_u64(), piece["from"].as_u64());
         let begin = u64::from(CHUNK_BYTES) + 5;
         assert_eq!(told(&pieces[0]), (Some(begin), Some(34), Some(30)));
         assert_eq!(told(&pieces[1]), (Some(begin + 34), Some(26), Some(0)));
         assert_eq!(pieces[1]["object"], "v-01/chunks/0/0/7_1_36");
-        let hole = pb::Slice { len: 60, ..Default::default() };
-        assert!(lines.pieces(pb::FileSlice { key: None, slice: Some(hole) })[0]["object"].is_null());
+        let hole = pb::Piece { len: 60, ..Default::default() };
+        assert!(lines.pieces(pb::FilePiece { key: None, slice: Some(hole) })[0]["object"].is_null());
     }
 
     #[test]
@@ -376,7 +376,7 @@ mod tests {
             ..Default::default()
         };
         let slice_id = 5 << 32;
-        let slice = pb::Slice {
+        let slice = pb::Piece {
             len: 60,
             slice_id,
             slice_offset: 30,
@@ -384,9 +384,9 @@ mod tests {
             block_crc32c: vec![8, 9],
             ..Default::default()
         };
-        let key = Some(pb::SliceKey { ino: 7, chunk: 0, order: 0 });
+        let key = Some(pb::PieceKey { ino: 7, chunk: 0, order: 0 });
         let (data, chunk_offset) = (Bytes::from_static(b"inline"), 60);
-        let inline = pb::Slice { chunk_offset, len: 6, slice_id, slice_offset: 2, data, ..Default::default() };
+        let inline = pb::Piece { chunk_offset, len: 6, slice_id, slice_offset: 2, data, ..Default::default() };
         let limits = Some(pb::QuotaLimits { capacity_bytes: 5, inodes_max: 0 });
         let records = vec![
             Record::Inode(attr),
@@ -394,8 +394,8 @@ mod tests {
             Record::Xattr(pb::DumpXattr { ino: 7, name: "user.x".into(), value: Bytes::from_static(b"\0") }),
             Record::Symlink(pb::DumpSymlink { ino: 7, target: "../x".into() }),
             Record::Quota(pb::Quota { ino: 6, limits, ..Default::default() }),
-            Record::Slice(pb::FileSlice { key, slice: Some(slice) }),
-            Record::Slice(pb::FileSlice { key, slice: Some(inline) }),
+            Record::Piece(pb::FilePiece { key, slice: Some(slice) }),
+            Record::Piece(pb::FilePiece { key, slice: Some(inline) }),
         ];
         let mut text = format!("{}\n", head(&settings, &pb::DumpFrame { next_session: 9, ..Default::default() }));
         let removed = Record::Inode(pb::Attr { ino: 8, nlink: 0, ..attr });

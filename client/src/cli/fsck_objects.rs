@@ -57,7 +57,7 @@ pub struct ObjectCheck<'a> {
 
 /// One block to check, and the pieces of files that need it.
 struct Job {
-    slices: Vec<pb::FileSlice>,
+    slices: Vec<pb::FilePiece>,
     block: BlockName,
     /// None for a block of JuiceFS, which has no checksum.
     crc32c: Option<u32>,
@@ -87,7 +87,7 @@ impl<'a> ObjectCheck<'a> {
         done
     }
 
-    async fn check_page(&mut self, page: Vec<pb::FileSlice>) -> Result<(), ClientError> {
+    async fn check_page(&mut self, page: Vec<pb::FilePiece>) -> Result<(), ClientError> {
         let mut jobs: BTreeMap<BlockName, Job> = BTreeMap::new();
         for found in page {
             let Some(slice) = found.slice.as_ref().filter(|slice| slice.slice_id != 0) else { continue };
@@ -184,7 +184,7 @@ impl<'a> ObjectCheck<'a> {
     }
 
     /// Whether the file still has the slice in the same place.
-    async fn is_needed(&self, found: &pb::FileSlice, slice_id: u64) -> Result<bool, ClientError> {
+    async fn is_needed(&self, found: &pb::FilePiece, slice_id: u64) -> Result<bool, ClientError> {
         let key = found.key.unwrap_or_default();
         let slice = found.slice.as_ref().map_or((0, 0), |slice| (slice.chunk_offset, slice.len));
         let from = u64::from(key.chunk) * u64::from(CHUNK_BYTES) + u64::from(slice.0);
@@ -202,7 +202,7 @@ fn wrong_size(block: BlockName, size: u64) -> Option<String> {
 }
 
 /// Which bytes of the file are in the block.
-fn shown(found: &pb::FileSlice, block: BlockName, block_bytes: u32) -> (u64, Option<RangeInclusive<u64>>) {
+fn shown(found: &pb::FilePiece, block: BlockName, block_bytes: u32) -> (u64, Option<RangeInclusive<u64>>) {
     let (key, slice) = (found.key.unwrap_or_default(), found.slice.clone().unwrap_or_default());
     let block_start = u64::from(block.index) * u64::from(block_bytes);
     let (start, end) = (u64::from(slice.slice_offset), u64::from(slice.slice_offset) + u64::from(slice.len));
@@ -218,10 +218,10 @@ mod tests {
     #[test]
     fn the_bytes_of_a_file_that_a_block_has_are_those_that_the_piece_shows() {
         let shown_of = |index, len| {
-            let key = pb::SliceKey { ino: 3, chunk: 1, order: 9 };
+            let key = pb::PieceKey { ino: 3, chunk: 1, order: 9 };
             let slice =
-                pb::Slice { chunk_offset: 1000, len: 100, slice_offset: 50, slice_len: 250, ..Default::default() };
-            let slice = pb::FileSlice { key: Some(key), slice: Some(slice) };
+                pb::Piece { chunk_offset: 1000, len: 100, slice_offset: 50, slice_len: 250, ..Default::default() };
+            let slice = pb::FilePiece { key: Some(key), slice: Some(slice) };
             let block = BlockName { slice_id: 7, index, len };
             shown(&slice, block, 100).1
         };

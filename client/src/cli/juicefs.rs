@@ -325,7 +325,7 @@ mod tests {
         let names = names.collect::<Vec<_>>();
         assert_eq!(names, [(7, b"a\xff".to_vec()), (7, b"b".to_vec()), (8, b"l".to_vec())]);
         let pieces = records.iter().filter_map(|record| match record {
-            Record::Slice(piece) => piece.slice.as_ref().map(|slice| (slice.slice_id, slice.chunk_offset, slice.len)),
+            Record::Piece(piece) => piece.slice.as_ref().map(|slice| (slice.slice_id, slice.chunk_offset, slice.len)),
             _ => None,
         });
         assert_eq!(pieces.collect::<Vec<_>>(), [(3, 0, 1), (4, 1, 2), (3, 3, 6)]);

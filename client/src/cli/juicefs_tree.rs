@@ -236,7 +236,7 @@ impl<'a> Tree<'a> {
             let (slice_offset, slice_len) = if id == 0 { (0, 0) } else { (slice.off, slice.size) };
             let (chunk_offset, len) = (slice.pos, slice.len);
             let piece =
-                pb::Slice { chunk, chunk_offset, len, slice_id: id, slice_offset, slice_len, ..Default::default() };
+                pb::Piece { chunk, chunk_offset, len, slice_id: id, slice_offset, slice_len, ..Default::default() };
             if !load_pieces::is_sound(&piece) {
                 return Err(wrong(format!("inode {ino} has a piece beyond the end of slice {id} or chunk {chunk}")));
             }

@@ -163,7 +163,7 @@ impl Loading<'_> {
                 Item::Head(_) => {}
                 Item::Note(note) => self.notes.push(note),
                 Item::Record(record) => {
-                    if let Record::Slice(piece) = &record {
+                    if let Record::Piece(piece) = &record {
                         self.search.look(piece);
                     }
                     self.op.records.push(pb::DumpRecord { record: Some(record) });

@@ -16,7 +16,7 @@ pub struct Pieces {
     /// Inode and chunk of `layers`.
     at: (u64, u32),
     /// Pieces with their order. Slice 0 is a hole.
-    layers: Vec<(u64, pb::Slice)>,
+    layers: Vec<(u64, pb::Piece)>,
     shares: Shares,
 }
 
@@ -49,7 +49,7 @@ impl Shares {
 }
 
 /// Whether a piece is within its chunk and its slice. metad refuses others.
-pub fn is_sound(piece: &pb::Slice) -> bool {
+pub fn is_sound(piece: &pb::Piece) -> bool {
     let within = |offset: u32, end: u32| offset.checked_add(piece.len).is_some_and(|last| last <= end);
     let within_slice = match (piece.slice_id, piece.data.is_empty()) {
         (0, _) => true,
@@ -70,7 +70,7 @@ impl Pieces {
     }
 
     /// Takes a piece of an inode. Pieces of one chunk must follow each other. Returns the records of the chunk before.
-    pub fn add(&mut self, ino: u64, order: u64, slice: pb::Slice) -> Vec<Record> {
+    pub fn add(&mut self, ino: u64, order: u64, slice: pb::Piece) -> Vec<Record> {
         let done = if self.at == (ino, slice.chunk) { Vec::new() } else { self.flush() };
         self.at = (ino, slice.chunk);
         self.layers.push((order, slice));
@@ -86,7 +86,7 @@ impl Pieces {
             let start = u64::from(slice.chunk_offset);
             overlay.paint(start..start + u64::from(slice.len), index);
         }
-        let mut visible: Vec<pb::Slice> = Vec::new();
+        let mut visible: Vec<pb::Piece> = Vec::new();
         for span in overlay.into_spans() {
             let of = &layers[span.of].1;
             if of.slice_id == 0 {
@@ -96,7 +96,7 @@ impl Pieces {
             let (chunk_offset, len) = (span.range.start as u32, (span.range.end - span.range.start) as u32);
             let skip = span.skip as usize;
             let data = if of.is_inline() { of.data.slice(skip..skip + len as usize) } else { Bytes::new() };
-            let piece = pb::Slice { chunk_offset, len, slice_offset, data, ..of.clone() };
+            let piece = pb::Piece { chunk_offset, len, slice_offset, data, ..of.clone() };
             match visible.last_mut().filter(|last| self.continues(last, &piece)) {
                 Some(last) => {
                     last.len += piece.len;
@@ -106,13 +106,13 @@ impl Pieces {
             }
         }
         self.count(&visible);
-        let key = pb::SliceKey { ino: self.at.0, chunk: self.at.1, order: 0 };
-        let record = |slice| Record::Slice(pb::FileSlice { key: Some(key), slice: Some(slice) });
+        let key = pb::PieceKey { ino: self.at.0, chunk: self.at.1, order: 0 };
+        let record = |slice| Record::Piece(pb::FilePiece { key: Some(key), slice: Some(slice) });
         visible.into_iter().map(record).collect()
     }
 
     /// Whether `next` is the following block of the same slice.
-    fn continues(&self, last: &pb::Slice, next: &pb::Slice) -> bool {
+    fn continues(&self, last: &pb::Piece, next: &pb::Piece) -> bool {
         !last.is_inline()
             && last.slice_id == next.slice_id
             && last.chunk_offset + last.len == next.chunk_offset
@@ -120,7 +120,7 @@ impl Pieces {
             && next.slice_offset.is_multiple_of(self.block_bytes)
     }
 
-    fn count(&mut self, visible: &[pb::Slice]) {
+    fn count(&mut self, visible: &[pb::Piece]) {
         let mut here: BTreeMap<u64, u64> = BTreeMap::new();
         visible
             .iter()
@@ -147,9 +147,9 @@ mod tests {
 
     const OWN: u64 = 5 << 32;
 
-    fn slice(slice_id: u64, chunk_offset: u32, len: u32, slice_offset: u32) -> pb::Slice {
+    fn slice(slice_id: u64, chunk_offset: u32, len: u32, slice_offset: u32) -> pb::Piece {
         let block_crc32c = if slice_id < OWN { Vec::new() } else { vec![slice_offset / 10] };
-        pb::Slice {
+        pb::Piece {
             chunk: 0,
             chunk_offset,
             len,
@@ -163,7 +163,7 @@ mod tests {
 
     fn told(records: Vec<Record>) -> Vec<(u64, u32, u32, usize)> {
         let piece = |record| match record {
-            Record::Slice(piece) => piece.slice.expect("a slice"),
+            Record::Piece(piece) => piece.slice.expect("a slice"),
             other => unreachable!("{other:?}"),
         };
         let pieces = records.into_iter().map(piece);

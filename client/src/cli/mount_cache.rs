@@ -76,7 +76,7 @@ impl Disks {
             return false;
         }
         if let Some(cache) = &self.cache {
-            cache.settle().await;
+            cache.written().await;
         }
         true
     }

@@ -77,8 +77,8 @@ pub struct Args {
     #[arg(long)]
     pub no_internal_files: bool,
     /// For tests: pack and compact after each commit
-    #[arg(long, hide = true)]
-    pub settle_eagerly: bool,
+    #[arg(long = "settle-eagerly", hide = true)]
+    pub pack_eagerly: bool,
     /// Set by -d for the process in the background
     #[arg(long, hide = true)]
     pub background_child: bool,

@@ -106,7 +106,7 @@ impl Plan {
             cache_bytes_max: self.args.cache.memory().unwrap_or(default.cache_bytes_max),
             uploads_max: self.args.max_uploads.unwrap_or(default.uploads_max).max(1),
             stage_wait: seconds("stage-wait", cache.stage_wait.or(Some(default.stage_wait.as_secs_f64())))?,
-            settle_eagerly: self.args.settle_eagerly,
+            pack_eagerly: self.args.pack_eagerly,
             ..default
         })
     }

@@ -41,8 +41,8 @@ impl Search {
     }
 
     /// Looks for the objects that a piece of a file shows.
-    pub fn look(&mut self, piece: &pb::FileSlice) {
-        let has_objects = |slice: &&pb::Slice| slice.slice_id != 0 && !slice.is_inline() && slice.len > 0;
+    pub fn look(&mut self, piece: &pb::FilePiece) {
+        let has_objects = |slice: &&pb::Piece| slice.slice_id != 0 && !slice.is_inline() && slice.len > 0;
         let Some(slice) = piece.slice.as_ref().filter(has_objects) else { return };
         let ino = piece.key.unwrap_or_default().ino;
         if ino != self.file.0 {
@@ -72,9 +72,9 @@ mod tests {
         let there = |id, index, len: u32, size: u64| (block_key(id, index, len), size);
         let listing = vec![there(7, 0, 10, 10), there(7, 2, 5, 5), there(8, 0, 10, 3), there(9, 0, 4, 4)];
         let mut search = Search::new(Listing::new(listing), 10);
-        let piece = |ino, slice_id, slice_len, range: std::ops::Range<u32>| pb::FileSlice {
-            key: Some(pb::SliceKey { ino, chunk: 0, order: 0 }),
-            slice: Some(pb::Slice {
+        let piece = |ino, slice_id, slice_len, range: std::ops::Range<u32>| pb::FilePiece {
+            key: Some(pb::PieceKey { ino, chunk: 0, order: 0 }),
+            slice: Some(pb::Piece {
                 slice_id,
                 slice_len,
                 slice_offset: range.start,

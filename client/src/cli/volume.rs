@@ -64,7 +64,7 @@ impl Volume {
     /// The cluster does not answer, or `visit` fails.
     pub async fn each_page(
         &self,
-        mut visit: impl AsyncFnMut(Vec<pb::FileSlice>) -> Result<(), ClientError>,
+        mut visit: impl AsyncFnMut(Vec<pb::FilePiece>) -> Result<(), ClientError>,
     ) -> Result<(), ClientError> {
         let mut after = None;
         loop {

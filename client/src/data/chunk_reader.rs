@@ -3,7 +3,7 @@
 use super::blocks::NOT_UPLOADED;
 use super::inode::{Inode, State};
 use super::layout::range_of;
-use super::read_plan::{Piece, SliceMap, Source, overlay};
+use super::read_plan::{SliceMap, Source, Span, overlay};
 use super::{Data, OpenFile};
 use crate::error::ClientError;
 use crate::meta::{MetaApi, own_creds};
@@ -81,7 +81,7 @@ impl<M: MetaApi> Data<M> {
         inode: &Arc<Inode>,
         offset: u64,
         len: u64,
-    ) -> Result<(Vec<Piece>, u64), ClientError> {
+    ) -> Result<(Vec<Span>, u64), ClientError> {
         self.find_place(inode).await;
         let (mut reached, mut attempts) = (None, 0);
         while attempts < LIST_ATTEMPTS_MAX {
@@ -113,7 +113,7 @@ impl<M: MetaApi> Data<M> {
     ///
     /// # Errors
     /// The first offset whose slices are unknown.
-    fn plan_now(&self, state: &State, offset: u64, len: u64) -> Result<(Vec<Piece>, u64), u64> {
+    fn plan_now(&self, state: &State, offset: u64, len: u64) -> Result<(Vec<Span>, u64), u64> {
         let size = state.size_now();
         let end = offset.saturating_add(len).min(size);
         if offset >= end {
@@ -129,14 +129,14 @@ impl<M: MetaApi> Data<M> {
             at = to;
         }
         if end > known_to {
-            base.push(Piece { range: known_to..end, source: Source::Hole });
+            base.push(Span { range: known_to..end, source: Source::Hole });
         }
         let range = offset..end;
         Ok((overlay(&range, base, state.dirty.pieces(&range)), size))
     }
 
     /// Whether the file has the bytes of a slice in their place, going by the metadata's answer about that place.
-    pub(super) async fn has_bytes(&self, reply: &pb::ReadSlicesReply, slice: &pb::Slice) -> bool {
+    pub(super) async fn has_bytes(&self, reply: &pb::ReadSlicesReply, slice: &pb::Piece) -> bool {
         let range = range_of(slice);
         let size = reply.attr.as_ref().map_or(0, |attr| attr.size);
         if reply.end < range.end || size < range.end {
@@ -149,7 +149,7 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// What these slices show in a range.
-    pub(super) fn plan_of(&self, range: Range<u64>, slices: Vec<pb::Slice>) -> Result<Vec<Piece>, ClientError> {
+    pub(super) fn plan_of(&self, range: Range<u64>, slices: Vec<pb::Piece>) -> Result<Vec<Span>, ClientError> {
         let (mut plan, block_bytes) = (Vec::new(), self.config.block_bytes);
         let map = SliceMap::new(range.clone(), slices, block_bytes).map_err(ClientError::Protocol)?;
         map.pieces(range, block_bytes, &mut plan);
@@ -158,7 +158,7 @@ impl<M: MetaApi> Data<M> {
 
     /// Fetches all blocks of a plan at once, and returns the wanted parts without copying them. A random read fetches
     /// no more than it needs.
-    pub(super) async fn gather(&self, plan: Vec<Piece>, is_random: bool) -> Result<Vec<Bytes>, ClientError> {
+    pub(super) async fn gather(&self, plan: Vec<Span>, is_random: bool) -> Result<Vec<Bytes>, ClientError> {
         let fetches = plan.iter().map(|piece| {
             let len = (piece.range.end - piece.range.start) as usize;
             async move {

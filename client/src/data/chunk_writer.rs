@@ -6,7 +6,7 @@
 
 use super::buffer_pool::Memory;
 use super::layout::{ChunkPart, chunk_start};
-use super::read_plan::{Block, Piece, Source};
+use super::read_plan::{Block, Source, Span};
 use crate::cache::BlockId;
 use crate::error::ClientError;
 use crate::object::aligned::AlignedBuf;
@@ -153,13 +153,13 @@ impl DirtySlice {
         matches!(self.blocks.as_slice(), [DirtyBlock::Open { .. } | DirtyBlock::Failed { .. }])
     }
 
-    fn to_wire(&self) -> pb::Slice {
+    fn to_wire(&self) -> pb::Piece {
         let block_crc32c = self.blocks.iter().filter_map(|block| match block {
             DirtyBlock::Stored { crc32c, .. } => Some(*crc32c),
             _ => None,
         });
         let place = self.place();
-        pb::Slice {
+        pb::Piece {
             chunk: self.chunk,
             chunk_offset: self.chunk_offset,
             len: self.len,
@@ -244,7 +244,7 @@ impl DirtySlice {
     }
 
     /// Adds the pieces of this slice that are in `range` of the file.
-    fn pieces(&self, range: &Range<u64>, block_bytes: u32, out: &mut Vec<Piece>) {
+    fn pieces(&self, range: &Range<u64>, block_bytes: u32, out: &mut Vec<Span>) {
         let base = self.start();
         let Some(seen) = super::layout::overlap(range, &(base..base + u64::from(self.len))) else { return };
         let first = ((seen.start - base) / u64::from(block_bytes)) as usize;
@@ -265,7 +265,7 @@ impl DirtySlice {
                     Source::Block(Block { id, len: *len, crc32c: Some(*crc32c) }, place.offset + from as u32)
                 }
             };
-            out.push(Piece { range: part, source });
+            out.push(Span { range: part, source });
         }
     }
 }
@@ -483,7 +483,7 @@ impl Dirty {
     }
 
     /// The dirty pieces in `range` of the file, oldest first.
-    pub fn pieces(&self, range: &Range<u64>) -> Vec<Piece> {
+    pub fn pieces(&self, range: &Range<u64>) -> Vec<Span> {
         let mut out = Vec::new();
         for slice in &self.slices {
             slice.pieces(range, self.block_bytes, &mut out);

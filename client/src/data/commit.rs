@@ -82,7 +82,7 @@ impl<M: MetaApi> Data<M> {
     ///
     /// # Errors
     /// The data is lost.
-    pub(super) async fn settle_inode(&self, inode: &Arc<Inode>) -> Result<Option<pb::Attr>, ClientError> {
+    pub(super) async fn last_flush_inode(&self, inode: &Arc<Inode>) -> Result<Option<pb::Attr>, ClientError> {
         let through = inode.state.lock().dirty.last_seq();
         let flushed = self.flush_inode(inode).await;
         let Err(error) = &flushed else { return flushed };
@@ -90,7 +90,7 @@ impl<M: MetaApi> Data<M> {
         let _turn = inode.commits.lock().await;
         let (bytes, unnamed) = inode.state.lock().lose_through(through, error.clone());
         if bytes > 0 {
-            inode.settled.notify_waiters();
+            inode.progress.notify_waiters();
             tracing::error!(ino = inode.ino, bytes, %error, "closed or unlocked: data that could not be saved is lost");
         }
         if matches!(error, ClientError::Refused(_)) {
@@ -101,7 +101,7 @@ impl<M: MetaApi> Data<M> {
 
     async fn wait_uploaded(&self, inode: &Inode, through: u64) -> Result<(), ClientError> {
         loop {
-            let mut notified = std::pin::pin!(inode.settled.notified());
+            let mut notified = std::pin::pin!(inode.progress.notified());
             // Registered first, so that no end of an upload is missed.
             notified.as_mut().enable();
             match inode.state.lock().dirty.uploads(through) {
@@ -125,7 +125,7 @@ impl<M: MetaApi> Data<M> {
                     let bytes = state.dirty.drop_foreign(session);
                     state.loss.record(ClientError::SessionLost);
                     drop(state);
-                    inode.settled.notify_waiters();
+                    inode.progress.notify_waiters();
                     tracing::error!(ino = inode.ino, bytes, "the session was lost: data written under it is lost");
                     return Err(ClientError::SessionLost);
                 }
@@ -213,7 +213,7 @@ impl<M: MetaApi> Data<M> {
         // It may still be on its way. Then the file looks as before, the data would be committed once more, and the
         // objects of the first commit would be deleted.
         let session = self.meta.session();
-        self.meta.settled().await?;
+        self.meta.outcomes_known().await?;
         if self.meta.session() != session {
             return Ok(None);
         }
@@ -245,7 +245,7 @@ impl<M: MetaApi> Data<M> {
         }
         let error = ClientError::Unavailable("a commit had no answer, and the file was changed by others since".into());
         let (bytes, _) = inode.state.lock().lose_all(error.clone());
-        inode.settled.notify_waiters();
+        inode.progress.notify_waiters();
         tracing::error!(ino = inode.ino, bytes, "{error}: written data may be lost");
         Err(error)
     }
@@ -294,7 +294,7 @@ impl<M: MetaApi> Data<M> {
         match &error {
             ClientError::Refused(FsErrno::Stale | FsErrno::NoEnt) | ClientError::SessionLost => {
                 let (bytes, unnamed) = inode.state.lock().lose_all(error.clone());
-                inode.settled.notify_waiters();
+                inode.progress.notify_waiters();
                 tracing::error!(ino = inode.ino, bytes, %error, "written data can no longer be committed: it is lost");
                 if error != ClientError::SessionLost {
                     self.delete_unnamed(&unnamed).await;

@@ -30,7 +30,7 @@ const REPACKS_A_CALL: usize = 8;
 /// The first place in some pieces of a file that is worth a rewrite.
 struct Choice {
     /// Empty if there is none.
-    pieces: Vec<pb::FileSlice>,
+    pieces: Vec<pb::FilePiece>,
     /// Where to go on. None: nothing follows.
     next: Option<u64>,
 }
@@ -61,7 +61,7 @@ impl<M: MetaApi> Data<M> {
         // Two at a time would each write the same pieces, and waste half of that.
         let _turn = self.compacting.lock().await;
         let order = SETTLED | (from % u64::from(CHUNK_BYTES));
-        let after = Some(pb::SliceKey { ino, chunk: chunk_of(from), order });
+        let after = Some(pb::PieceKey { ino, chunk: chunk_of(from), order });
         let ask = pb::ScanSlicesQuery { after, count_max: PAGE_PIECES, ino, ..Default::default() };
         let reply = self.meta.query(&own_creds(), ask).await?.reply;
         let Choice { pieces, next } = choose(reply, ino, effort, self.config.block_bytes);
@@ -72,7 +72,7 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// Writes the bytes of some pieces into a new slice.
-    pub(super) async fn rewrite(&self, mut pieces: Vec<pb::FileSlice>) -> Result<(), ClientError> {
+    pub(super) async fn rewrite(&self, mut pieces: Vec<pb::FilePiece>) -> Result<(), ClientError> {
         self.veil(pieces.iter_mut().filter_map(|piece| piece.slice.as_mut()));
         let mut plan = Vec::new();
         for slice in pieces.iter().filter_map(|piece| piece.slice.clone()) {
@@ -100,7 +100,7 @@ impl<M: MetaApi> Data<M> {
             let due_after = if is_last { COMMITS_MAX / 4 } else { COMMITS_MAX.max(state.compact_after) };
             match () {
                 () if state.compacting || state.commits_since == 0 => return,
-                () if self.config.settle_eagerly => EAGER,
+                () if self.config.pack_eagerly => EAGER,
                 () if state.commits_since < due_after => return,
                 () if is_last => AT_REST,
                 () => THRIFTY,
@@ -150,8 +150,8 @@ impl<M: MetaApi> Data<M> {
             from = self.join_place(ino, at, effort).await?;
             effort.pause(begun).await;
         }
-        let scope = if self.config.settle_eagerly { Scope::Volume } else { Scope::File(ino) };
-        if self.config.settle_eagerly {
+        let scope = if self.config.pack_eagerly { Scope::Volume } else { Scope::File(ino) };
+        if self.config.pack_eagerly {
             self.pack().await?;
         }
         Ok(self.repack(scope, effort, usize::MAX).await?.looked_at)
@@ -159,11 +159,11 @@ impl<M: MetaApi> Data<M> {
 }
 
 /// Where a piece begins in the file.
-fn start_of(piece: &pb::FileSlice) -> u64 {
+fn start_of(piece: &pb::FilePiece) -> u64 {
     piece.slice.as_ref().map_or(0, |slice| chunk_start(slice.chunk) + u64::from(slice.chunk_offset))
 }
 
-fn end_of(piece: &pb::FileSlice) -> u64 {
+fn end_of(piece: &pb::FilePiece) -> u64 {
     piece.slice.as_ref().map_or(0, |slice| range_of(slice).end)
 }
 
@@ -171,12 +171,12 @@ fn end_of(piece: &pb::FileSlice) -> u64 {
 fn choose(reply: pb::ScanSlicesReply, ino: u64, effort: Effort, block_bytes: u32) -> Choice {
     let count = reply.slices.len();
     // Until it is upgraded, a leader also sends the files behind this one.
-    let is_own = |piece: &pb::FileSlice| piece.key.is_some_and(|key| key.ino == ino);
+    let is_own = |piece: &pb::FilePiece| piece.key.is_some_and(|key| key.ino == ino);
     let own: Vec<_> = reply.slices.into_iter().take_while(is_own).collect();
     let is_end = reply.is_end || own.len() < count;
-    let is_settled = |piece: &pb::FileSlice| piece.key.is_some_and(|key| key.order & SETTLED != 0);
+    let is_settled = |piece: &pb::FilePiece| piece.key.is_some_and(|key| key.order & SETTLED != 0);
     let settled: Vec<_> = own.into_iter().filter(is_settled).collect();
-    let mut place: Vec<pb::FileSlice> = Vec::new();
+    let mut place: Vec<pb::FilePiece> = Vec::new();
     for piece in settled.iter().filter(|piece| (1..SMALL_BYTES.min(block_bytes)).contains(&len_of(piece))) {
         if !fits(&place, piece, block_bytes) {
             if is_fragmented(&place, effort) {
@@ -198,13 +198,13 @@ fn choose(reply: pb::ScanSlicesReply, ino: u64, effort: Effort, block_bytes: u32
 }
 
 /// Whether a piece can join the place: all of it becomes one block, and its pieces are near each other.
-fn fits(place: &[pb::FileSlice], piece: &pb::FileSlice, block_bytes: u32) -> bool {
+fn fits(place: &[pb::FilePiece], piece: &pb::FilePiece, block_bytes: u32) -> bool {
     let bytes = place.iter().map(len_of).sum::<u32>() + len_of(piece);
     let range = end_of(piece) - place.first().map_or(start_of(piece), start_of);
     bytes <= block_bytes && range <= 2 * u64::from(block_bytes) && place.len() < PACK_PIECES_MAX
 }
 
-fn is_fragmented(place: &[pb::FileSlice], effort: Effort) -> bool {
+fn is_fragmented(place: &[pb::FilePiece], effort: Effort) -> bool {
     let runs = place.chunk_by(|a, b| end_of(a) == start_of(b)).count();
     place.len() >= effort.small_min && runs <= place.len() / 4
 }
@@ -218,10 +218,10 @@ mod tests {
     /// Pieces of (start, length) of file 3.
     fn page(pieces: &[(u32, u32)], is_end: bool) -> pb::ScanSlicesReply {
         let piece = |&(chunk_offset, len): &(u32, u32)| {
-            let key = pb::SliceKey { ino: 3, chunk: 0, order: SETTLED | u64::from(chunk_offset + len) };
+            let key = pb::PieceKey { ino: 3, chunk: 0, order: SETTLED | u64::from(chunk_offset + len) };
             let slice_id = 1 << 32 | u64::from(chunk_offset + 1);
-            let slice = pb::Slice { chunk_offset, len, slice_id, slice_len: len, ..Default::default() };
-            pb::FileSlice { key: Some(key), slice: Some(slice) }
+            let slice = pb::Piece { chunk_offset, len, slice_id, slice_len: len, ..Default::default() };
+            pb::FilePiece { key: Some(key), slice: Some(slice) }
         };
         pb::ScanSlicesReply { slices: pieces.iter().map(piece).collect(), is_end, piece_counts: Vec::new() }
     }

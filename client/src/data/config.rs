@@ -30,7 +30,7 @@ pub struct DataConfig {
     /// How long a read waits for a block that may be on the stage of another mount.
     pub stage_wait: Duration,
     /// For tests: packs and compacts after each commit, and as much as possible.
-    pub settle_eagerly: bool,
+    pub pack_eagerly: bool,
 }
 
 impl DataConfig {
@@ -62,7 +62,7 @@ impl Default for DataConfig {
             cipher: None,
             stage: None,
             stage_wait: Duration::from_secs(600),
-            settle_eagerly: false,
+            pack_eagerly: false,
         }
     }
 }

@@ -138,9 +138,9 @@ async fn what_a_close_cannot_save_is_lost_and_told_to_those_that_have_the_file_o
     f.fault.set_puts_fail(true);
     f.data.write(&first, 0, fill(9, 10)).await.expect("taken");
     // The second one wrote nothing, so the data is not its to give up.
-    assert!(f.data.settle(&second, End::Descriptor, false).await.is_err());
+    assert!(f.data.last_flush(&second, End::Descriptor, false).await.is_err());
     assert_eq!(f.data.dirty_size(INO), Some(10));
-    assert!(f.data.settle(&first, End::Descriptor, false).await.is_err());
+    assert!(f.data.last_flush(&first, End::Descriptor, false).await.is_err());
     f.fault.set_puts_fail(false);
     assert!(f.data.flush(&second).await.is_err(), "it is told");
     assert_eq!(f.data.flush(&second).await, Ok(None));
@@ -148,7 +148,7 @@ async fn what_a_close_cannot_save_is_lost_and_told_to_those_that_have_the_file_o
     // With a lock it is given up whoever wrote it.
     f.fault.set_puts_fail(true);
     f.data.write(&first, 0, fill(9, 10)).await.expect("taken");
-    assert!(f.data.settle(&second, End::Descriptor, true).await.is_err());
+    assert!(f.data.last_flush(&second, End::Descriptor, true).await.is_err());
     assert_eq!(f.data.dirty_size(INO), None);
 }
 
@@ -158,15 +158,15 @@ async fn a_loss_is_told_to_the_next_fsync_although_a_close_has_told_it() {
     let file = f.data.open(&f.meta.create(INO));
     f.fault.set_puts_fail(true);
     f.data.write(&file, 0, fill(9, 10)).await.expect("taken");
-    assert!(f.data.settle(&file, End::Descriptor, false).await.is_err(), "a child closes its copy");
-    assert!(f.data.settle(&file, End::Descriptor, false).await.is_err(), "so does another one");
-    assert_eq!(f.data.settle(&file, End::Lock, true).await, Ok(None), "it was told");
+    assert!(f.data.last_flush(&file, End::Descriptor, false).await.is_err(), "a child closes its copy");
+    assert!(f.data.last_flush(&file, End::Descriptor, false).await.is_err(), "so does another one");
+    assert_eq!(f.data.last_flush(&file, End::Lock, true).await, Ok(None), "it was told");
     assert!(f.data.flush(&file).await.is_err(), "the parent syncs");
     assert_eq!(f.data.flush(&file).await, Ok(None));
-    assert_eq!(f.data.settle(&file, End::File, false).await, Ok(None));
+    assert_eq!(f.data.last_flush(&file, End::File, false).await, Ok(None));
     // Few programs check what an unlock returns.
     f.data.write(&file, 0, fill(9, 10)).await.expect("taken");
-    assert!(f.data.settle(&file, End::Lock, true).await.is_err());
+    assert!(f.data.last_flush(&file, End::Lock, true).await.is_err());
     assert!(f.data.flush(&file).await.is_err());
 }
 

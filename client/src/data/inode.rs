@@ -29,7 +29,7 @@ pub struct Inode {
     pub ino: u64,
     pub state: Mutex<State>,
     /// Notified when an upload ends or dirty data is dropped.
-    pub settled: Notify,
+    pub progress: Notify,
     /// Held during a commit, so that slices are committed in order.
     pub commits: Arc<tokio::sync::Mutex<()>>,
     /// Held during a write with O_APPEND, so that its parts follow each other.
@@ -175,14 +175,14 @@ impl State {
 
     /// This mount has committed these slices. `found`: the data version that the cluster had before. `moved`: the
     /// slices are not where they say, because the end of the file was elsewhere.
-    pub fn commit(&mut self, attr: &pb::Attr, (found, moved): (u64, bool), slices: &[pb::Slice]) {
+    pub fn commit(&mut self, attr: &pb::Attr, (found, moved): (u64, bool), slices: &[pb::Piece]) {
         if found != self.version || attr.data_version < found || moved {
             // Somebody else has changed the file as well.
             return self.observe(attr);
         }
         self.version = attr.data_version;
         let old_size = std::mem::replace(&mut self.size, attr.size);
-        let bytes_of = |slice: &pb::Slice| size_of::<pb::Slice>() + 4 * slice.block_crc32c.len() + slice.data.len();
+        let bytes_of = |slice: &pb::Piece| size_of::<pb::Piece>() + 4 * slice.block_crc32c.len() + slice.data.len();
         self.added_bytes += slices.iter().map(bytes_of).sum::<usize>();
         if self.added_bytes > ADDED_BYTES_MAX {
             return self.forget_slices();
@@ -253,7 +253,7 @@ impl Inode {
         Inode {
             ino,
             state: Mutex::new(State::new(block_bytes)),
-            settled: Notify::new(),
+            progress: Notify::new(),
             commits: Arc::default(),
             appends: tokio::sync::Mutex::default(),
             times_turn: tokio::sync::Mutex::default(),
@@ -277,8 +277,8 @@ mod tests {
         pb::Attr { size, data_version, ..Default::default() }
     }
 
-    fn slice(chunk_offset: u32, len: u32) -> pb::Slice {
-        pb::Slice { chunk_offset, len, data: vec![1; len as usize].into(), slice_id: 1, ..Default::default() }
+    fn slice(chunk_offset: u32, len: u32) -> pb::Piece {
+        pb::Piece { chunk_offset, len, data: vec![1; len as usize].into(), slice_id: 1, ..Default::default() }
     }
 
     #[test]

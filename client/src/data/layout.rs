@@ -40,7 +40,7 @@ pub fn chunk_of(position: u64) -> u32 {
 }
 
 /// The bytes of the file that a piece of a slice shows.
-pub fn range_of(slice: &pb::Slice) -> Range<u64> {
+pub fn range_of(slice: &pb::Piece) -> Range<u64> {
     let start = chunk_start(slice.chunk) + u64::from(slice.chunk_offset);
     start..start + u64::from(slice.len)
 }
@@ -51,7 +51,7 @@ pub fn overlap(a: &Range<u64>, b: &Range<u64>) -> Option<Range<u64>> {
     (both.start < both.end).then_some(both)
 }
 
-pub(super) fn len_of(piece: &pb::FileSlice) -> u32 {
+pub(super) fn len_of(piece: &pb::FilePiece) -> u32 {
     piece.slice.as_ref().map_or(0, |slice| slice.len)
 }
 

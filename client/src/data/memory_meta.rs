@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 struct File {
     size: u64,
     version: u64,
-    slices: Vec<pb::Slice>,
+    slices: Vec<pb::Piece>,
 }
 
 #[derive(Default)]
@@ -87,7 +87,7 @@ impl MemoryMeta {
             let chunk_offset = (size % u64::from(CHUNK_BYTES)) as u32;
             if chunk_offset > 0 {
                 let chunk = (size / u64::from(CHUNK_BYTES)) as u32;
-                file.slices.push(pb::Slice {
+                file.slices.push(pb::Piece {
                     chunk,
                     chunk_offset,
                     len: CHUNK_BYTES - chunk_offset,
@@ -186,7 +186,7 @@ impl State {
 
     fn read_slices(&self, ask: &pb::ReadSlicesQuery) -> Result<Vec<u8>, ClientError> {
         let file = self.files.get(&ask.ino).ok_or(FsErrno::Stale)?;
-        let is_in = |slice: &&pb::Slice| overlap(&range_of(slice), &(ask.from..ask.to)).is_some();
+        let is_in = |slice: &&pb::Piece| overlap(&range_of(slice), &(ask.from..ask.to)).is_some();
         let slices = file.slices.iter().filter(is_in).cloned().collect();
         Ok(pb::ReadSlicesReply { attr: Some(attr(ask.ino, file)), slices, end: ask.to }.encode_to_vec())
     }
@@ -226,7 +226,7 @@ impl MetaApi for MemoryMeta {
         decode(&bytes, state.log_index)
     }
 
-    async fn settled(&self) -> Result<(), ClientError> {
+    async fn outcomes_known(&self) -> Result<(), ClientError> {
         self.state.lock().arrive();
         Ok(())
     }

@@ -64,8 +64,8 @@ mod fault_test;
 #[cfg(test)]
 mod model_test;
 
-/// What ends with `Data::settle`. Whatever an end has reported, the next fsync reports it again: the end may be that of
-/// another process after a fork(2), and few programs check what an unlock returns.
+/// What ends with `Data::last_flush`. Whatever an end has reported, the next fsync reports it again: the end may be
+/// that of another process after a fork(2), and few programs check what an unlock returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
     /// One descriptor. Each close reports a loss until an fsync has reported it.
@@ -242,14 +242,14 @@ impl<M: MetaApi> Data<M> {
 
     /// The flush at an end. Others may write afterwards, so data that it cannot save is dropped: it must not arrive
     /// later. If this handle wrote nothing and `has_lock` is not set, failed data stays for its writers.
-    pub async fn settle(&self, file: &OpenFile, end: End, has_lock: bool) -> Result<Option<pb::Attr>, ClientError> {
+    pub async fn last_flush(&self, file: &OpenFile, end: End, has_lock: bool) -> Result<Option<pb::Attr>, ClientError> {
         let wrote = file.wrote.swap(false, Relaxed);
-        let settled = match has_lock || wrote {
-            true => self.settle_inode(&file.inode).await,
+        let flushed = match has_lock || wrote {
+            true => self.last_flush_inode(&file.inode).await,
             false => self.flush_inode(&file.inode).await,
         };
         let loss = file.loss(Some(end));
-        loss.map_or(settled, Err)
+        loss.map_or(flushed, Err)
     }
 
     /// `flush` by inode, for operations that need the server to know all data.
@@ -260,16 +260,16 @@ impl<M: MetaApi> Data<M> {
         }
     }
 
-    /// `settle` by inode, for a caller with a lock.
-    pub async fn settle_ino(&self, ino: u64) -> Result<(), ClientError> {
+    /// `last_flush` by inode, for a caller with a lock.
+    pub async fn last_flush_ino(&self, ino: u64) -> Result<(), ClientError> {
         match self.inode(ino) {
-            Some(inode) => self.settle_inode(&inode).await.map(drop),
+            Some(inode) => self.last_flush_inode(&inode).await.map(drop),
             None => Ok(()),
         }
     }
 
     /// Inline data as the cluster has it, or the other way round.
-    pub(super) fn veil<'a>(&self, slices: impl IntoIterator<Item = &'a mut pb::Slice>) {
+    pub(super) fn veil<'a>(&self, slices: impl IntoIterator<Item = &'a mut pb::Piece>) {
         let Some(cipher) = &self.config.cipher else { return };
         for slice in slices.into_iter().filter(|slice| slice.is_inline()) {
             slice.data = cipher.veil(Kept::Inline, (slice.slice_id, 0), slice.slice_offset.into(), &slice.data);
@@ -317,7 +317,7 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// Names of the objects of a slice, below the volume's prefix. A hole has none.
-    pub fn object_keys(&self, slice: &pb::Slice) -> Vec<String> {
+    pub fn object_keys(&self, slice: &pb::Piece) -> Vec<String> {
         if slice.slice_id == 0 {
             return Vec::new();
         }
@@ -369,7 +369,7 @@ impl<M: MetaApi> Data<M> {
                 state.forget_slices();
                 state.lose_all(ClientError::SessionLost)
             };
-            inode.settled.notify_waiters();
+            inode.progress.notify_waiters();
             if bytes > 0 {
                 tracing::error!(ino = inode.ino, bytes, "the session was lost: data written under it is lost");
             }

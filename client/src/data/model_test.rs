@@ -37,7 +37,7 @@ pub fn small() -> DataConfig {
         inline_max: 0,
         has_frames: false,
         cipher: None,
-        settle_eagerly: false,
+        pack_eagerly: false,
         ..DataConfig::default()
     }
 }

@@ -5,7 +5,7 @@
 use super::Data;
 use crate::error::ClientError;
 use crate::meta::{MetaApi, own_creds};
-use crate::metrics::SETTLED_BYTES;
+use crate::metrics::PACKED_BYTES;
 use crate::object::{keys, sums};
 use bytes::Bytes;
 use holdfast_proto::crash_points::{Point, crash_point};
@@ -15,12 +15,12 @@ use holdfast_proto::pb;
 /// Pieces without their data, and their bytes one after the other.
 #[derive(Default)]
 pub(super) struct Pack {
-    pub pieces: Vec<pb::FileSlice>,
+    pub pieces: Vec<pb::FilePiece>,
     pub bytes: Vec<u8>,
 }
 
 impl<M: MetaApi> Data<M> {
-    /// Works until half of what may stay is left (nothing, with `settle_eagerly`). Returns the number of pieces. If
+    /// Works until half of what may stay is left (nothing, with `pack_eagerly`). Returns the number of pieces. If
     /// another call is at work, returns 0 at once.
     ///
     /// # Errors
@@ -36,7 +36,7 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// Gathers the next pieces, at most one block. None if enough is done.
-    async fn next_pack(&self, after: &mut Option<pb::SliceKey>) -> Result<Option<Pack>, ClientError> {
+    async fn next_pack(&self, after: &mut Option<pb::PieceKey>) -> Result<Option<Pack>, ClientError> {
         let mut pack = Pack::default();
         loop {
             let room = self.config.block_bytes - pack.bytes.len() as u32;
@@ -45,7 +45,7 @@ impl<M: MetaApi> Data<M> {
             }
             let ask = pb::InlineQuery { after: *after, bytes_max: room };
             let reply = self.meta.query(&own_creds(), ask).await?.reply;
-            let kept_bytes = if self.config.settle_eagerly { 0 } else { INLINE_KEPT_BYTES / 2 };
+            let kept_bytes = if self.config.pack_eagerly { 0 } else { INLINE_KEPT_BYTES / 2 };
             if pack.pieces.is_empty() && reply.inline_bytes <= kept_bytes {
                 return Ok(None);
             }
@@ -75,8 +75,8 @@ impl<M: MetaApi> Data<M> {
             block_crc32c.push(crc32c);
         }
         crash_point(Point::UploadDone);
-        metrics::counter!(SETTLED_BYTES).increment(u64::from(slice_len));
-        let slice = pb::Slice { slice_id, slice_len, block_crc32c, ..Default::default() };
+        metrics::counter!(PACKED_BYTES).increment(u64::from(slice_len));
+        let slice = pb::Piece { slice_id, slice_len, block_crc32c, ..Default::default() };
         let op = pb::PackOp { slice: Some(slice), pieces: pack.pieces };
         self.meta.mutate(&own_creds(), op).await.map(drop)
     }

@@ -1,4 +1,4 @@
-//! Pure: lays slices over each other, oldest first, and cuts a range of a file into pieces of blocks, memory and holes.
+//! Pure: lays slices over each other, oldest first, and cuts a range of a file into spans of blocks, memory and holes.
 
 use super::layout::{overlap, range_of};
 use crate::cache::BlockId;
@@ -45,7 +45,7 @@ impl Source {
 
 /// A range of the file, and the source of its bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Piece {
+pub struct Span {
     pub range: Range<u64>,
     pub source: Source,
 }
@@ -64,7 +64,7 @@ struct Extent {
 #[derive(Clone, Debug)]
 pub struct SliceMap {
     range: Range<u64>,
-    slices: Vec<pb::Slice>,
+    slices: Vec<pb::Piece>,
     extents: Vec<Extent>,
 }
 
@@ -73,7 +73,7 @@ impl SliceMap {
     ///
     /// # Errors
     /// The list, which came over the network, is impossible.
-    pub fn new(range: Range<u64>, mut slices: Vec<pb::Slice>, block_bytes: u32) -> Result<Self, String> {
+    pub fn new(range: Range<u64>, mut slices: Vec<pb::Piece>, block_bytes: u32) -> Result<Self, String> {
         let mut overlay = Overlay::default();
         // A copy, because the bytes are a part of the whole answer, which would stay in memory.
         for slice in slices.iter_mut().filter(|slice| slice.is_inline()) {
@@ -107,7 +107,7 @@ impl SliceMap {
     }
 
     /// Lays a slice of this mount over the others.
-    pub fn add(&mut self, slice: &pb::Slice) {
+    pub fn add(&mut self, slice: &pb::Piece) {
         let Range { start, end } = range_of(slice);
         let first = self.extents.partition_point(|extent| extent.end <= start);
         let behind = self.extents.partition_point(|extent| extent.start < end);
@@ -122,7 +122,7 @@ impl SliceMap {
         let new = Extent { start, end, slice: self.slices.len(), skip: 0 };
         self.extents.splice(first..behind, before.into_iter().chain([new]).chain(after));
         // A copy, because the bytes are a part of the memory for written data.
-        self.slices.push(pb::Slice { data: Bytes::copy_from_slice(&slice.data), ..slice.clone() });
+        self.slices.push(pb::Piece { data: Bytes::copy_from_slice(&slice.data), ..slice.clone() });
     }
 
     /// The known range.
@@ -131,7 +131,7 @@ impl SliceMap {
     }
 
     /// Appends the pieces of a part of the known range, without gaps.
-    pub fn pieces(&self, range: Range<u64>, block_bytes: u32, out: &mut Vec<Piece>) {
+    pub fn pieces(&self, range: Range<u64>, block_bytes: u32, out: &mut Vec<Span>) {
         let mut at = range.start;
         let first = self.extents.partition_point(|extent| extent.end <= range.start);
         for extent in &self.extents[first..] {
@@ -141,26 +141,26 @@ impl SliceMap {
             let from = extent.start.max(at);
             let to = extent.end.min(range.end);
             if from > at {
-                out.push(Piece { range: at..from, source: Source::Hole });
+                out.push(Span { range: at..from, source: Source::Hole });
             }
             self.blocks(extent, from..to, block_bytes, out);
             at = to;
         }
         if at < range.end {
-            out.push(Piece { range: at..range.end, source: Source::Hole });
+            out.push(Span { range: at..range.end, source: Source::Hole });
         }
     }
 
-    fn blocks(&self, extent: &Extent, range: Range<u64>, block_bytes: u32, out: &mut Vec<Piece>) {
+    fn blocks(&self, extent: &Extent, range: Range<u64>, block_bytes: u32, out: &mut Vec<Span>) {
         let slice = &self.slices[extent.slice];
         if slice.slice_id == 0 {
-            out.push(Piece { range, source: Source::Hole });
+            out.push(Span { range, source: Source::Hole });
             return;
         }
         if slice.is_inline() {
             let from = extent.skip as usize + (range.start - extent.start) as usize;
             let bytes = slice.data.slice(from..from + (range.end - range.start) as usize);
-            out.push(Piece { range, source: Source::Memory(bytes) });
+            out.push(Span { range, source: Source::Memory(bytes) });
             return;
         }
         let shift = slice.slice_offset + extent.skip;
@@ -175,13 +175,13 @@ impl SliceMap {
             let block = Block { id: BlockId { slice_id: slice.slice_id, index }, len, crc32c };
             let is_part = slice.len <= len / PART_SHARE;
             let source = if is_part { Source::Part(block, offset) } else { Source::Block(block, offset) };
-            out.push(Piece { range: at..end, source });
+            out.push(Span { range: at..end, source });
             at = end;
         }
     }
 }
 
-fn check(slice: &pb::Slice, block_bytes: u32) -> Result<(), String> {
+fn check(slice: &pb::Piece, block_bytes: u32) -> Result<(), String> {
     let in_chunk = u64::from(slice.chunk_offset) + u64::from(slice.len) <= u64::from(CHUNK_BYTES);
     let in_slice = slice.slice_id == 0
         || (slice.is_inline() && slice.data.len() == slice.len as usize)
@@ -195,7 +195,7 @@ fn check(slice: &pb::Slice, block_bytes: u32) -> Result<(), String> {
 }
 
 /// Lays the pieces `over`, oldest first, on `base`, which covers `range` without gaps.
-pub fn overlay(range: &Range<u64>, base: Vec<Piece>, over: Vec<Piece>) -> Vec<Piece> {
+pub fn overlay(range: &Range<u64>, base: Vec<Span>, over: Vec<Span>) -> Vec<Span> {
     if over.is_empty() {
         return base;
     }
@@ -210,7 +210,7 @@ pub fn overlay(range: &Range<u64>, base: Vec<Piece>, over: Vec<Piece>) -> Vec<Pi
         .into_spans()
         .map(|span| {
             let source = span.of.part(span.skip, span.range.end - span.range.start);
-            Piece { range: span.range, source }
+            Span { range: span.range, source }
         })
         .collect()
 }
@@ -223,10 +223,10 @@ mod tests {
 
     const BLOCK: u32 = 16;
 
-    fn slice(id: u64, chunk_offset: u32, len: u32, slice_offset: u32, slice_len: u32) -> pb::Slice {
+    fn slice(id: u64, chunk_offset: u32, len: u32, slice_offset: u32, slice_len: u32) -> pb::Piece {
         let count = if id == 0 { 0 } else { slice_len.div_ceil(BLOCK) };
         let block_crc32c = (0..count).collect();
-        pb::Slice {
+        pb::Piece {
             chunk: 0,
             chunk_offset,
             len,
@@ -243,7 +243,7 @@ mod tests {
         if id == 0 { 0 } else { (id as u32 * 31 + at * 7 + 1) as u8 | 1 }
     }
 
-    fn bytes_of(pieces: &[Piece]) -> Vec<u8> {
+    fn bytes_of(pieces: &[Span]) -> Vec<u8> {
         let mut out = Vec::new();
         for piece in pieces {
             for n in 0..(piece.range.end - piece.range.start) as u32 {
@@ -293,7 +293,7 @@ mod tests {
         }
     }
 
-    fn check_overlay(rng: &mut StdRng, range: Range<u64>, base: Vec<Piece>, model: &[u8], seed: u64) {
+    fn check_overlay(rng: &mut StdRng, range: Range<u64>, base: Vec<Span>, model: &[u8], seed: u64) {
         let mut model = model.to_vec();
         let mut over = Vec::new();
         for _ in 0..rng.random_range(0..6) {
@@ -301,7 +301,7 @@ mod tests {
             let end = rng.random_range(start + 1..=400);
             let fill: Vec<u8> = (start..end).map(|_| rng.random()).collect();
             model[start as usize..end as usize].copy_from_slice(&fill);
-            over.push(Piece { range: start..end, source: Source::Memory(fill.into()) });
+            over.push(Span { range: start..end, source: Source::Memory(fill.into()) });
         }
         let pieces = overlay(&range, base, over);
         assert_eq!(pieces.first().map(|piece| piece.range.start), Some(range.start));

@@ -48,7 +48,7 @@ impl Shown {
     }
 }
 
-type PageOfPieces = Vec<(pb::SliceKey, pb::FileSlice, u64)>;
+type PageOfPieces = Vec<(pb::PieceKey, pb::FilePiece, u64)>;
 
 impl Scope {
     /// 0 stands for all files.
@@ -74,7 +74,7 @@ impl<M: MetaApi> Data<M> {
     /// Writes at most `packs_max` new slices.
     pub(super) async fn repack(&self, scope: Scope, effort: Effort, packs_max: usize) -> Result<Repacked, ClientError> {
         let mut done = Repacked::default();
-        let mut next = Some(pb::SliceKey::default());
+        let mut next = Some(pb::PieceKey::default());
         while let Some(begin) = next
             && done.packs < packs_max
         {
@@ -93,9 +93,9 @@ impl<M: MetaApi> Data<M> {
     async fn look(
         &self,
         scope: Scope,
-        begin: pb::SliceKey,
+        begin: pb::PieceKey,
         effort: Effort,
-    ) -> Result<(HashMap<u64, Shown>, Option<pb::SliceKey>, usize), ClientError> {
+    ) -> Result<(HashMap<u64, Shown>, Option<pb::PieceKey>, usize), ClientError> {
         let (mut shown, mut at, mut looked_at) = (HashMap::<u64, Shown>::new(), Some(begin), 0);
         while let Some(after) = at
             && shown.len() < LOOKED_MAX
@@ -119,19 +119,19 @@ impl<M: MetaApi> Data<M> {
     async fn rewrite_slices(
         &self,
         scope: Scope,
-        (begin, end): (pb::SliceKey, Option<pb::SliceKey>),
+        (begin, end): (pb::PieceKey, Option<pb::PieceKey>),
         sparse: &HashMap<u64, Shown>,
         effort: Effort,
         packs_max: usize,
     ) -> Result<usize, ClientError> {
-        let order = |key: &pb::SliceKey| (key.ino, key.chunk, key.order);
+        let order = |key: &pb::PieceKey| (key.ino, key.chunk, key.order);
         let (mut pieces, mut bytes, mut packs, mut at) = (Vec::new(), 0, 0, Some(begin));
         while let Some(after) = at {
             let mut page = self.pieces_after(scope, after).await?;
             page.retain(|(key, ..)| end.is_none_or(|end| order(key) <= order(&end)));
             at = page.last().map(|(key, ..)| *key);
             let is_wanted =
-                |piece: &pb::FileSlice| piece.slice.as_ref().is_some_and(|s| sparse.contains_key(&s.slice_id));
+                |piece: &pb::FilePiece| piece.slice.as_ref().is_some_and(|s| sparse.contains_key(&s.slice_id));
             for (_, piece, _) in page.into_iter().filter(|(_, piece, _)| is_wanted(piece)) {
                 let is_full = bytes + len_of(&piece) > self.config.block_bytes || pieces.len() == PACK_PIECES_MAX;
                 if is_full && !pieces.is_empty() {
@@ -152,7 +152,7 @@ impl<M: MetaApi> Data<M> {
         Ok(packs)
     }
 
-    async fn rewrite_in_turn(&self, pieces: Vec<pb::FileSlice>, effort: Effort) -> Result<(), ClientError> {
+    async fn rewrite_in_turn(&self, pieces: Vec<pb::FilePiece>, effort: Effort) -> Result<(), ClientError> {
         let begun = Instant::now();
         {
             let _turn = self.compacting.lock().await;
@@ -164,7 +164,7 @@ impl<M: MetaApi> Data<M> {
 
     /// The next pieces of the scope, each with the number of pieces of its slice (0: it is the whole slice). Empty at
     /// the end.
-    async fn pieces_after(&self, scope: Scope, after: pb::SliceKey) -> Result<PageOfPieces, ClientError> {
+    async fn pieces_after(&self, scope: Scope, after: pb::PieceKey) -> Result<PageOfPieces, ClientError> {
         let ask =
             pb::ScanSlicesQuery { after: Some(after), count_max: PAGE_PIECES, count_pieces: true, ino: scope.ino() };
         let reply = self.meta.query(&own_creds(), ask).await?.reply;

@@ -107,7 +107,7 @@ impl Stage {
     }
 
     /// Waits until an object is not on its way any more.
-    async fn settled(&self, key: &str) {
+    async fn uploaded(&self, key: &str) {
         loop {
             let mut stored = std::pin::pin!(self.stored.notified());
             // Registered first, so that no end of an upload is missed.
@@ -150,23 +150,23 @@ impl ObjectStore for Stage {
     }
 
     async fn copy(&self, from: &str, to: &str) -> Result<(), ObjectError> {
-        self.settled(from).await;
+        self.uploaded(from).await;
         self.store.copy(from, to).await
     }
 
     async fn head(&self, key: &str) -> Result<u64, ObjectError> {
-        self.settled(key).await;
+        self.uploaded(key).await;
         self.store.head(key).await
     }
 
     async fn delete(&self, key: &str) -> Result<(), ObjectError> {
-        self.settled(key).await;
+        self.uploaded(key).await;
         self.store.delete(key).await
     }
 
     async fn delete_all(&self, keys: &[String]) -> Result<(), ObjectError> {
         for key in keys {
-            self.settled(key).await;
+            self.uploaded(key).await;
         }
         self.store.delete_all(keys).await
     }

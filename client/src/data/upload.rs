@@ -136,7 +136,7 @@ impl<M: MetaApi> Data<M> {
             tokio::spawn(async move {
                 data.upload(&inode, job).await;
                 data.uploading.fetch_sub(1, Relaxed);
-                inode.settled.notify_waiters();
+                inode.progress.notify_waiters();
                 data.commit_in_background(&inode);
             });
         }
@@ -151,7 +151,7 @@ impl<M: MetaApi> Data<M> {
         if faults::planted(Bug::LateUpload) {
             inode.state.lock().dirty.stored(job.seq, job.id, len, crc32c);
             self.blocks.cache.insert(job.id, job.bytes.clone());
-            inode.settled.notify_waiters();
+            inode.progress.notify_waiters();
             tokio::time::sleep(LATE).await;
         }
         crash_point(Point::UploadBegin);

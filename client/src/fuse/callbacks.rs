@@ -7,6 +7,7 @@ use crate::fuse::control;
 use crate::fuse::direct::WriteAt;
 use crate::fuse::drive::Needs;
 use crate::fuse::entries::{self, Page};
+use crate::fuse::ioctl::Ioctl;
 use crate::fuse::lock::RawLock;
 use crate::fuse::reply;
 use crate::fuse::space;
@@ -383,12 +384,12 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         ino: INodeNo,
         fh: FileHandle,
         _flags: fuser::IoctlFlags,
-        cmd: u32,
-        in_data: &[u8],
+        command: u32,
+        question: &[u8],
         out_size: u32,
         reply: ReplyIoctl,
     ) {
-        self.answer_ioctl((req, self.ino(ino)), Fh(fh.0), cmd, in_data, out_size, reply);
+        self.answer_ioctl(req, Ioctl { ino: self.ino(ino), fh: Fh(fh.0), command, question, out_size }, reply);
     }
 
     fn setxattr(

@@ -40,7 +40,7 @@ pub async fn open<M: MetaApi>(
 ) -> Result<Opened, ClientError> {
     let opened = vfs.open(caller, ino, access).await?;
     if opened.is_read && names.has_listings() {
-        vfs.drop_kernel_attr(ino).await;
+        vfs.drop_kernel_attr(ino);
     }
     Ok(opened)
 }

@@ -19,15 +19,20 @@ const FS_IOC_SETFLAGS: u32 = libc::FS_IOC_SETFLAGS as u32;
 const FS_IOC_FSGETXATTR: u32 = 0x801c_581f;
 const FS_IOC_FSSETXATTR: u32 = 0x401c_5820;
 
+pub(super) struct Ioctl<'a> {
+    pub ino: u64,
+    pub fh: Fh,
+    pub command: u32,
+    pub question: &'a [u8],
+    /// What the caller has room for, bytes.
+    pub out_size: u32,
+}
+
 impl<M: MetaApi> Adapter<M> {
-    /// `out_size` is what the caller has room for, bytes.
     pub(super) fn answer_ioctl(
         &self,
-        (request, ino): (&Request, u64),
-        fh: Fh,
-        command: u32,
-        question: &[u8],
-        out_size: u32,
+        request: &Request,
+        Ioctl { ino, fh, command, question, out_size }: Ioctl<'_>,
         reply: ReplyIoctl,
     ) {
         match command {

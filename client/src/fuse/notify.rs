@@ -22,6 +22,8 @@ enum Notice {
 /// Queues messages for the thread, which ends when this is dropped.
 pub struct KernelNotifier {
     queue: mpsc::Sender<Notice>,
+    notifier: Notifier,
+    map: InoMap,
 }
 
 impl KernelNotifier {
@@ -29,8 +31,9 @@ impl KernelNotifier {
     /// When no thread can be started.
     pub fn start(notifier: Notifier, map: InoMap) -> std::io::Result<KernelNotifier> {
         let (queue, notices) = mpsc::channel();
-        std::thread::Builder::new().name("notify".into()).spawn(move || serve(&notifier, map, &notices))?;
-        Ok(KernelNotifier { queue })
+        let of_thread = notifier.clone();
+        std::thread::Builder::new().name("notify".into()).spawn(move || serve(&of_thread, map, &notices))?;
+        Ok(KernelNotifier { queue, notifier, map })
     }
 
     fn send(&self, notice: Notice) {
@@ -42,6 +45,13 @@ impl KernelNotifier {
 impl KernelCache for KernelNotifier {
     fn drop_inode(&self, ino: u64) {
         self.send(Notice::DropInode(ino));
+    }
+
+    // The kernel locks neither a directory nor pages for this, so it needs no other thread.
+    fn drop_attr(&self, ino: u64) {
+        if let Err(error) = self.notifier.inval_attr(self.map.to_kernel(ino)) {
+            tracing::debug!(%error, "the kernel refused an invalidation");
+        }
     }
 
     fn refresh(&self, ino: u64, drop_pages: bool, last: Option<LastByte>, done: oneshot::Sender<()>) {

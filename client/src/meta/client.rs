@@ -33,7 +33,7 @@ use tracing::debug;
 /// How long an unmount waits until its session is closed. Otherwise the session times out.
 const CLOSE_DEADLINE: Duration = Duration::from_secs(2);
 /// Pause between two looks at operations whose callers gave up.
-const SETTLED_POLL: Duration = Duration::from_millis(50);
+const OUTCOME_POLL: Duration = Duration::from_millis(50);
 /// Directories of which all names are asked for at once: about 200 entries.
 const NAMES_BYTES_MAX: u32 = 32 << 10;
 
@@ -344,14 +344,14 @@ impl MetaApi for MetaClient {
         self.losses.lock().take()
     }
 
-    async fn settled(&self) -> Result<(), ClientError> {
+    async fn outcomes_known(&self) -> Result<(), ClientError> {
         let begun = Instant::now();
         while self.link.core.lock().flights.has_abandoned() {
             if begun.elapsed() >= self.link.config.op_deadline {
                 let why = self.link.nodes.trouble();
                 return Err(ClientError::Unavailable(format!("{why}, and it is unknown what it did before")));
             }
-            tokio::time::sleep(SETTLED_POLL).await;
+            tokio::time::sleep(OUTCOME_POLL).await;
         }
         Ok(())
     }

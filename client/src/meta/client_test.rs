@@ -242,13 +242,13 @@ async fn an_operation_past_its_deadline_fails_and_its_slot_is_resolved_behind_it
 async fn what_became_of_an_operation_past_its_deadline_is_known_in_the_end() {
     let (world, _nodes) = start(1).await;
     let meta = connected(MetaConfig { op_deadline: Duration::from_millis(150), ..config(&world) }).await;
-    assert_eq!(meta.settled().await, Ok(()));
+    assert_eq!(meta.outcomes_known().await, Ok(()));
     world.lock().stalled.push(0);
     assert!(mkdir(&meta, "a").await.is_err());
-    assert!(matches!(meta.settled().await, Err(ClientError::Unavailable(_))));
+    assert!(matches!(meta.outcomes_known().await, Err(ClientError::Unavailable(_))));
     assert!(world.lock().applied.is_empty());
     world.lock().stalled.clear();
-    while meta.settled().await.is_err() {}
+    while meta.outcomes_known().await.is_err() {}
     assert_eq!(world.lock().applied.len(), 1);
 }
 

@@ -316,7 +316,7 @@ impl Core {
             leases.promised(&promise);
             self.ahead.iter().for_each(|ahead| ahead.heard(leases.moment_of(&promise)));
         }
-        self.settle(effects);
+        self.note_wakeups(effects);
     }
 
     /// No cache has entries for the directories of one recall. The last one that is done confirms all.
@@ -406,7 +406,7 @@ impl Core {
             flight.due = Some(now + self.resend_after);
         } else if let Some(flight) = self.flights.remove(id) {
             effects.room = true;
-            self.settle_slot(&flight, trouble, now, effects);
+            self.decide_slot(&flight, trouble, now, effects);
             if flight.kind == Kind::Reopen {
                 self.on_reopened(Err(error.clone()), now, effects);
             }
@@ -416,7 +416,7 @@ impl Core {
         }
     }
 
-    fn settle_slot(&mut self, flight: &Flight, trouble: &Trouble, now: Instant, effects: &mut Effects) {
+    fn decide_slot(&mut self, flight: &Flight, trouble: &Trouble, now: Instant, effects: &mut Effects) {
         let (Kind::Bound { session, ticket }, State::Live(live)) = (flight.kind, &mut self.session.state) else {
             return;
         };
@@ -476,11 +476,11 @@ impl Core {
                 self.outbox.push_back(request);
             }
         }
-        self.settle(effects);
+        self.note_wakeups(effects);
     }
 
     /// Notes who must be woken after the lock is released.
-    fn settle(&mut self, effects: &mut Effects) {
+    fn note_wakeups(&mut self, effects: &mut Effects) {
         effects.room &= self.waiting_count > 0;
         if !self.outbox.is_empty() || self.keep_alive != 0 || self.owes_frame {
             effects.waker = self.waker.take();

@@ -64,7 +64,7 @@ pub trait MetaApi: Send + Sync + 'static {
 
     /// Waits until it is known of each operation whose caller was told `Unavailable` whether it has happened. Until
     /// then, a query may say that it has not, and it happens afterwards.
-    fn settled(&self) -> impl Future<Output = Result<(), ClientError>> + Send;
+    fn outcomes_known(&self) -> impl Future<Output = Result<(), ClientError>> + Send;
 
     /// Number of the live session, below 2^32. It changes when a new session replaces a lost one. Operations that began
     /// under the old session must fail (promise 5).

@@ -31,7 +31,7 @@ const QUEUE_JOBS_MAX: usize = 4096;
 /// The cache is not looked through more often than this.
 const PAUSE: Duration = Duration::from_secs(1);
 /// How long an unmount waits for the disks.
-const SETTLES_WITHIN: Duration = Duration::from_secs(2);
+const WRITTEN_WITHIN: Duration = Duration::from_secs(2);
 /// How often it is counted. Other mounts write as well.
 const COUNTS_EVERY: Duration = Duration::from_secs(600);
 
@@ -111,10 +111,10 @@ impl DiskCache {
     }
 
     /// Waits for the writes that are queued, unless a disk is slow.
-    pub async fn settle(&self) {
+    pub async fn written(&self) {
         let began = Instant::now();
-        while self.disks.iter().any(|disk| disk.queued_bytes.load(Relaxed) > 0) && began.elapsed() < SETTLES_WITHIN {
-            tokio::time::sleep(SETTLES_WITHIN / 200).await;
+        while self.disks.iter().any(|disk| disk.queued_bytes.load(Relaxed) > 0) && began.elapsed() < WRITTEN_WITHIN {
+            tokio::time::sleep(WRITTEN_WITHIN / 200).await;
         }
     }
 

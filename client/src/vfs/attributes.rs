@@ -8,7 +8,6 @@ use crate::meta::MetaApi;
 use crate::vfs::{Caller, DirItem, Vfs, attr_of};
 use holdfast_proto::pb::{self, FileKind};
 use std::time::Instant;
-use tokio::sync::oneshot;
 
 impl<M: MetaApi> Vfs<M> {
     /// Asks the server for the attributes of an inode.
@@ -25,7 +24,7 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Attributes that came with another answer. Asks again only if they are stale.
-    pub(crate) async fn settle_attr(&self, caller: &Caller, attr: pb::Attr) -> Result<pb::Attr, ClientError> {
+    pub(crate) async fn checked_attr(&self, caller: &Caller, attr: pb::Attr) -> Result<pb::Attr, ClientError> {
         let ino = attr.ino;
         match self.received(attr, false) {
             Some(attr) => Ok(attr),
@@ -43,12 +42,8 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Makes the kernel ask for the attributes of a file again.
-    pub async fn drop_kernel_attr(&self, ino: u64) {
-        let Some(kernel) = self.kernel() else { return };
-        let (done, dropped) = oneshot::channel();
-        kernel.refresh(ino, false, None, done);
-        // There is no answer after an unmount.
-        let _ = dropped.await;
+    pub fn drop_kernel_attr(&self, ino: u64) {
+        self.kernel().into_iter().for_each(|kernel| kernel.drop_attr(ino));
     }
 
     /// None if the server read these attributes before a change by this mount, or if a commit is about to change them.

@@ -193,7 +193,7 @@ impl Locks {
 
     /// Waits until no close releases locks of the file. Returns how many ever did, so that a refusal can be told from
     /// one that a close has overtaken.
-    pub async fn settled(&self, ino: u64) -> u64 {
+    pub async fn drops_ended(&self, ino: u64) -> u64 {
         loop {
             let mut changed = std::pin::pin!(self.changed.notified());
             changed.as_mut().enable();
@@ -354,13 +354,13 @@ mod tests {
         let locks = locks();
         take(&locks, OWNER, LockKind::Flock, 1, Took::Yes(pb::LockMode::Exclusive));
         take(&locks, 78, LockKind::Flock, 2, Took::Yes(pb::LockMode::Exclusive));
-        let begun = locks.settled(FILE).await;
+        let begun = locks.drops_ended(FILE).await;
         let drops = locks.release_of(FILE, Fh(1)).expect("held");
         assert!(locks.dropped_since(FILE, begun));
-        let mut settled = std::pin::pin!(locks.settled(FILE));
-        assert!(futures::poll!(settled.as_mut()).is_pending());
+        let mut ended = std::pin::pin!(locks.drops_ended(FILE));
+        assert!(futures::poll!(ended.as_mut()).is_pending());
         drop(drops);
-        assert_eq!(settled.await, begun + 1);
+        assert_eq!(ended.await, begun + 1);
     }
 
     #[tokio::test(start_paused = true)]
@@ -368,7 +368,7 @@ mod tests {
         let locks = locks();
         take(&locks, OWNER, LockKind::Flock, 1, Took::Yes(pb::LockMode::Exclusive));
         locks.begin(FILE, 78, LockKind::Flock, Fh(2));
-        let begun = locks.settled(FILE).await;
+        let begun = locks.drops_ended(FILE).await;
         assert!(!locks.overtaken(FILE, 78, begun).await, "nobody has closed anything");
         locks.closed(FILE, Fh(1));
         assert!(!locks.overtaken(FILE, OWNER, begun).await, "its own");
@@ -382,7 +382,7 @@ mod tests {
     async fn a_refusal_stands_where_another_descriptor_is_left() {
         let locks = locks();
         take(&locks, OWNER, LockKind::Flock, 1, Took::Yes(pb::LockMode::Exclusive));
-        let begun = locks.settled(FILE).await;
+        let begun = locks.drops_ended(FILE).await;
         locks.closed(FILE, Fh(1));
         let start = Instant::now();
         assert!(!locks.overtaken(FILE, 78, begun).await);

@@ -54,7 +54,7 @@ impl<M: MetaApi> Keeper<M> {
             return;
         }
         question.inos.iter().for_each(|ino| self.vfs.inodes.changed_elsewhere(*ino));
-        self.vfs.under_way.settled().await;
+        self.vfs.under_way.earlier_ended().await;
         self.ask_kernel_of_new(&question.inos).await;
         let mut inos = question.inos;
         let open: HashSet<u64> = self.vfs.inodes.hold(&inos).into_iter().collect();
@@ -206,6 +206,7 @@ mod tests {
 
     impl KernelCache for Kernel {
         fn drop_inode(&self, _ino: u64) {}
+        fn drop_attr(&self, _ino: u64) {}
         fn refresh(&self, _ino: u64, _drop_pages: bool, _last: Option<LastByte>, _done: oneshot::Sender<()>) {}
         fn drop_pages(&self, _ino: u64, _offset: u64, _len: u32, _done: oneshot::Sender<()>) {}
         fn drop_name(&self, _parent: u64, _name: &[u8]) {}

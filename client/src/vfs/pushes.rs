@@ -17,6 +17,8 @@ use tokio::time::MissedTickBehavior;
 pub trait KernelCache: Send + Sync + 'static {
     /// Attributes and pages of an inode are stale.
     fn drop_inode(&self, ino: u64);
+    /// Drops the attributes of a file that the caller has open, before it returns.
+    fn drop_attr(&self, ino: u64);
     /// Drops attributes, also pages if `drop_pages` says so, and moves the end of the file behind `last`. Then reports
     /// to `done`.
     fn refresh(&self, ino: u64, drop_pages: bool, last: Option<LastByte>, done: oneshot::Sender<()>);

@@ -75,7 +75,7 @@ impl MetaApi for FakeMeta {
         self.call(Call::Ask(ask.into_wire())).await
     }
 
-    async fn settled(&self) -> Result<(), ClientError> {
+    async fn outcomes_known(&self) -> Result<(), ClientError> {
         Ok(())
     }
 

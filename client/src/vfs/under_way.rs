@@ -35,7 +35,7 @@ impl UnderWay {
     }
 
     /// Waits until all operations that are under way now have ended.
-    pub async fn settled(&self) {
+    pub async fn earlier_ended(&self) {
         let until = self.tickets.lock().next;
         loop {
             let mut ended = std::pin::pin!(self.ended.notified());
@@ -55,17 +55,17 @@ mod tests {
     use std::sync::Arc;
 
     #[tokio::test]
-    async fn settling_waits_for_what_began_before_and_for_nothing_else() {
+    async fn a_question_waits_for_what_began_before_and_for_nothing_else() {
         let operations = Arc::new(UnderWay::default());
         let before = operations.begin();
-        let settled = tokio::spawn({
+        let ended = tokio::spawn({
             let operations = operations.clone();
-            async move { operations.settled().await }
+            async move { operations.earlier_ended().await }
         });
         tokio::task::yield_now().await;
-        assert!(!settled.is_finished());
+        assert!(!ended.is_finished());
         let _after = operations.begin();
         operations.end(before);
-        assert!(settled.await.is_ok());
+        assert!(ended.await.is_ok());
     }
 }

@@ -193,11 +193,11 @@ async fn an_orphan_question_is_answered_with_what_is_open_and_the_last_close_rel
     };
     meta.push.send(ask(10, vec![6, 7])).expect("pushes");
     meta.push.send(ask(11, vec![8])).expect("pushes");
-    settle(&meta, 2).await;
+    wait_for_calls(&meta, 2).await;
     let hold = pb::HoldOp { through_index: 11, inos: vec![7] };
     assert_eq!(meta.take_calls()[1..], [Call::Op(WireOp::Hold(hold))], "two questions, one answer");
     vfs.release(opened.fh).await.expect("releases");
-    settle(&meta, 1).await;
+    wait_for_calls(&meta, 1).await;
     assert_eq!(meta.take_calls(), [Call::Op(WireOp::Release(pb::ReleaseOp { inos: vec![7] }))]);
     pushes.abort();
 }
@@ -216,13 +216,13 @@ async fn an_orphan_question_waits_for_creates_under_way() {
     // The question arrives while the reply of the create, which made inode 9, is on its way.
     let (created, ()) = tokio::join!(create, async { meta.push.send(question).expect("pushes") });
     created.expect("creates");
-    settle(&meta, 2).await;
+    wait_for_calls(&meta, 2).await;
     assert_eq!(meta.take_calls()[1], Call::Op(WireOp::Hold(pb::HoldOp { through_index: 5, inos: vec![9] })));
     pushes.abort();
 }
 
 /// Lets other tasks run until `count` calls were made.
-async fn settle(meta: &FakeMeta, count: usize) {
+async fn wait_for_calls(meta: &FakeMeta, count: usize) {
     for _ in 0..1000 {
         if meta.call_count() >= count {
             return;

@@ -53,7 +53,7 @@ pub enum Step {
     /// A change is under way: look again soon.
     Wait,
     Record,
-    Settle,
+    LeaveJoint,
     Founded,
     /// This node is to be removed, so another one must lead first.
     HandOver,
@@ -74,11 +74,11 @@ pub fn next_step(look: &Look) -> Step {
         return Step::Record;
     }
     // Without a quorum that answers, nothing can be committed. Raft would refuse each attempt, and log it.
-    if !raft.settled || !raft.is_quorum(&raft.voters) {
+    if !raft.is_committed || !raft.is_quorum(&raft.voters) {
         return Step::Wait;
     }
     if raft.joint {
-        return Step::Settle;
+        return Step::LeaveJoint;
     }
     if look.is_founding && raft.voters.len() * 2 > nodes.len() {
         return Step::Founded;
@@ -127,8 +127,8 @@ fn add_learner(look: &Look) -> Option<Step> {
 
 fn still(look: &Look) -> Step {
     let known = |id: &u64| look.nodes.get(id).is_some_and(|node| node.newcomer.is_none());
-    let settled = look.raft.learners.is_empty() && look.raft.voters.iter().all(known);
-    match settled && !look.is_founding {
+    let is_complete = look.raft.learners.is_empty() && look.raft.voters.iter().all(known);
+    match is_complete && !look.is_founding {
         true if look.level < look.level_known => Step::RaiseLevel(look.level_known),
         true => Step::Done,
         false => Step::Wait,
@@ -229,7 +229,7 @@ impl Keeper {
                 self.propose(mutation::Op::Found(pb::FoundOp { done: true, ..Default::default() })).await?;
                 tracing::info!(voters = ?look.raft.voters, "the cluster is founded");
             }
-            Step::Settle => self.node.settle().await.map_err(failed)?,
+            Step::LeaveJoint => self.node.leave_joint().await.map_err(failed)?,
             Step::HandOver => {
                 let leader = self.node.transfer_leader(None, HANDOVER_DEADLINE).await.map_err(failed)?;
                 tracing::info!(leader, "handed over leadership, because this node is being removed");

@@ -16,7 +16,7 @@ fn look(voters: &[u64]) -> Look {
         voters: voters.iter().copied().collect(),
         answering: voters.iter().copied().collect(),
         matched: voters.iter().map(|id| (*id, 1000)).collect(),
-        settled: true,
+        is_committed: true,
         last_log: 1000,
         ..MemberView::default()
     };
@@ -53,7 +53,7 @@ fn with_all_in_place_there_is_nothing_to_do() {
 fn members_are_recorded_first_and_nothing_is_begun_while_a_change_is_under_way() {
     assert_eq!(next_step(&Look { nodes: BTreeMap::new(), ..look(&[1]) }), Step::Record);
     let mut open = learner(look(&[1]), 2, 1000);
-    open.raft.settled = false;
+    open.raft.is_committed = false;
     assert_eq!(next_step(&open), Step::Wait);
 }
 
@@ -68,7 +68,7 @@ fn without_a_quorum_that_answers_nothing_is_begun() {
 fn a_change_that_a_leader_left_half_done_is_finished_first() {
     let mut half = learner(look(&[1, 2]), 3, 1000);
     half.raft.joint = true;
-    assert_eq!(next_step(&half), Step::Settle);
+    assert_eq!(next_step(&half), Step::LeaveJoint);
 }
 
 #[test]

@@ -21,7 +21,7 @@ pub struct MemberView {
     pub voters: BTreeSet<u64>,
     pub learners: BTreeSet<u64>,
     /// The newest membership is committed. No other may be proposed before that.
-    pub settled: bool,
+    pub is_committed: bool,
     /// A change in two steps has stopped after the first one, because its leader is gone.
     pub joint: bool,
     pub last_log: u64,
@@ -62,7 +62,7 @@ impl RaftNode {
             Some(MemberView {
                 voters: membership.voter_ids().collect(),
                 learners: membership.learner_ids().collect(),
-                settled: effective.log_id() == committed.log_id(),
+                is_committed: effective.log_id() == committed.log_id(),
                 joint: membership.get_joint_config().len() > 1,
                 last_log: metrics.last_log_index.unwrap_or(0),
                 matched: replication.filter_map(|(id, at)| Some((*id, at.as_ref()?.index))).collect(),
@@ -149,7 +149,7 @@ impl RaftNode {
     ///
     /// # Errors
     /// As `add_learner`.
-    pub async fn settle(&self) -> Result<(), MetadError> {
+    pub async fn leave_joint(&self) -> Result<(), MetadError> {
         self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), false).await
     }
 

@@ -188,7 +188,7 @@ impl Leases {
     }
 
     /// Up to this log index, no client contradicts the state any more. All answers that were sent are older.
-    pub fn settled(&self, applied: u64) -> u64 {
+    pub fn undisputed(&self, applied: u64) -> u64 {
         applied.min(self.contradicted_from.load(Ordering::SeqCst) - 1)
     }
 

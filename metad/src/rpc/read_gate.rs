@@ -100,12 +100,12 @@ impl ReadGate {
     ///
     /// # Errors
     /// This node does not lead, or no quorum answered in time.
-    pub async fn settled(&self) -> Result<u64, ReadError> {
+    pub async fn undisputed(&self) -> Result<u64, ReadError> {
         if !self.node.tenure_is_sure() {
             self.node.read_index().await?;
         }
         let applied = self.node.store().view(crate::raft::state_machine::applied_index);
-        applied.map(|applied| self.leases.settled(applied)).map_err(|error| {
+        applied.map(|applied| self.leases.undisputed(applied)).map_err(|error| {
             self.fatal.raise(format!("read the applied log index: {error}"));
             ReadError::NoQuorum
         })
@@ -143,10 +143,10 @@ impl ReadGate {
             }
             metrics::counter!(crate::metrics::READ_INDEX_ROUNDS).increment(1);
             match self.round().await {
-                Ok(settled) => {
-                    let is_stuck = asks.is_empty() && early.iter().all(|(_, answer)| answer.log_index > settled);
-                    early.into_iter().for_each(|(outbox, response)| self.send(&outbox, vec![response], settled));
-                    self.answer_by_stream(asks, settled);
+                Ok(undisputed) => {
+                    let is_stuck = asks.is_empty() && early.iter().all(|(_, answer)| answer.log_index > undisputed);
+                    early.into_iter().for_each(|(outbox, response)| self.send(&outbox, vec![response], undisputed));
+                    self.answer_by_stream(asks, undisputed);
                     if is_stuck {
                         tokio::time::sleep(SILENCE_PAUSE).await;
                     }
@@ -170,7 +170,7 @@ impl ReadGate {
     }
 
     /// Starts one task for each stream, so that a client that reads no answers does not hold up the others.
-    fn answer_by_stream(self: &Arc<Self>, asks: Vec<Ask>, settled: u64) {
+    fn answer_by_stream(self: &Arc<Self>, asks: Vec<Ask>, undisputed: u64) {
         let mut asks = asks.into_iter().peekable();
         while let Some(first) = asks.next() {
             let outbox = first.outbox.clone();
@@ -179,11 +179,11 @@ impl ReadGate {
                 run.push(next);
             }
             let this = self.clone();
-            tokio::spawn(async move { this.answer_all(run, settled).await });
+            tokio::spawn(async move { this.answer_all(run, undisputed).await });
         }
     }
 
-    async fn answer_all(self: &Arc<Self>, asks: Vec<Ask>, settled: u64) {
+    async fn answer_all(self: &Arc<Self>, asks: Vec<Ask>, undisputed: u64) {
         metrics::counter!(crate::metrics::READS).increment(asks.len() as u64);
         let mut started = Instant::now();
         let mut last = started;
@@ -211,18 +211,18 @@ impl ReadGate {
             match &mut answered {
                 Some((outbox, responses)) if Arc::ptr_eq(outbox, &ask.outbox) => responses.push(response),
                 _ => {
-                    self.flush(answered.replace((ask.outbox.clone(), vec![response])), settled);
+                    self.flush(answered.replace((ask.outbox.clone(), vec![response])), undisputed);
                 }
             }
             if started.elapsed() > ANSWER_BUDGET {
-                self.flush(answered.take(), settled);
+                self.flush(answered.take(), undisputed);
                 ask.outbox.wait_for_sending().await;
                 tokio::task::yield_now().await;
                 started = Instant::now();
                 last = started;
             }
         }
-        self.flush(answered, settled);
+        self.flush(answered, undisputed);
     }
 
     /// An answer that another session's work may change waits for that work. A follower leaves it to the leader.
@@ -258,15 +258,16 @@ impl ReadGate {
         self.leases.grant(&ask.outbox, &dirs, index)
     }
 
-    fn flush(self: &Arc<Self>, answered: Option<(Arc<Outbox>, Vec<pb::Response>)>, settled: u64) {
+    fn flush(self: &Arc<Self>, answered: Option<(Arc<Outbox>, Vec<pb::Response>)>, undisputed: u64) {
         if let Some((outbox, responses)) = answered {
-            self.send(&outbox, responses, settled);
+            self.send(&outbox, responses, undisputed);
         }
     }
 
-    /// Sends answers up to the log index `settled`. The others wait for a further round.
-    fn send(self: &Arc<Self>, outbox: &Arc<Outbox>, responses: Vec<pb::Response>, settled: u64) {
-        let (go, early): (Vec<_>, Vec<_>) = responses.into_iter().partition(|response| response.log_index <= settled);
+    /// Sends answers up to the log index `undisputed`. The others wait for a further round.
+    fn send(self: &Arc<Self>, outbox: &Arc<Outbox>, responses: Vec<pb::Response>, undisputed: u64) {
+        let (go, early): (Vec<_>, Vec<_>) =
+            responses.into_iter().partition(|response| response.log_index <= undisputed);
         self.leases.answer(outbox, go);
         if !early.is_empty() {
             let mut state = self.state.lock();

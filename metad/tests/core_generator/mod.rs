@@ -259,8 +259,8 @@ impl Generator {
         if let Some(last) = slices.pop_if(|last| last.slice_len > 1 && last.slice_len == last.len) {
             // Two pieces share the object.
             let (half, chunk_offset) = (last.len / 2, last.chunk_offset + 12_000);
-            slices.push(pb::Slice { len: half, ..last.clone() });
-            slices.push(pb::Slice { len: last.len - half, slice_offset: half, chunk_offset, ..last });
+            slices.push(pb::Piece { len: half, ..last.clone() });
+            slices.push(pb::Piece { len: last.len - half, slice_offset: half, chunk_offset, ..last });
         }
         // Mostly the last change, and a time that may be too late.
         let (found_version, sec) = (self.log_index, self.rng.random_range(0..4_000));
@@ -270,12 +270,12 @@ impl Generator {
         pb::CommitWriteOp { ino: self.ino(), slices, kill_priv, written, found_version, appended_at }
     }
 
-    fn slice(&mut self, session: u64) -> pb::Slice {
+    fn slice(&mut self, session: u64) -> pb::Piece {
         self.next_slice += 1;
         // Sometimes an empty slice, which is refused.
         let len = if self.rng.random_bool(0.02) { 0 } else { self.rng.random_range(1..10_000) };
         let is_inline = self.rng.random_bool(0.3);
-        pb::Slice {
+        pb::Piece {
             chunk: self.rng.random_range(0..3),
             chunk_offset: self.id() * 4_000,
             len,
@@ -337,6 +337,6 @@ fn open_session(n: u8) -> pb::OpenSessionOp {
     pb::OpenSessionOp { uuid, volume: "vol".into(), host: "h".into(), ..Default::default() }
 }
 
-fn start_of(slice: &pb::Slice) -> u64 {
+fn start_of(slice: &pb::Piece) -> u64 {
     u64::from(slice.chunk) * u64::from(limits::CHUNK_BYTES) + u64::from(slice.chunk_offset)
 }

@@ -149,7 +149,7 @@ fn while_the_disk_is_nearly_full_files_can_be_removed_and_nothing_grows() {
     let (session, key) = (fs.session(), fs.key());
     let of = |slot, seq, op| pb::Mutation { session, slot, seq, creds: creds.clone(), key, op: Some(op) };
     let named = |name: &'static str| pb::CreateOp { parent: ROOT_INO, name: name.into(), ..Default::default() };
-    let slice = pb::Slice {
+    let slice = pb::Piece {
         len: 1,
         slice_id: fs.session() << 32 | 9,
         slice_len: 1,

@@ -354,7 +354,7 @@ fn check_slices(view: &dyn KvRead, state: &mut VolumeState) -> Result<(), StoreE
 /// The INLINE keys list exactly the inline pieces.
 fn check_inline(view: &dyn KvRead, state: &mut VolumeState) -> Result<(), StoreError> {
     each(view, &keys::all_inline(state.volume), |key, _| {
-        let keys::SliceKey { ino, chunk, order } = keys::parse_slice(key)?;
+        let keys::PieceKey { ino, chunk, order } = keys::parse_slice(key)?;
         let is_inline = state.inline.remove(&(ino, chunk, order));
         state.expect(is_inline, || What::Inline { at: SliceAt { ino, chunk, order } });
         Ok(())

@@ -4,7 +4,7 @@
 use super::clone::workshop;
 use crate::store::codec::Record;
 use crate::store::inode_record::{Inode, SlicePiece};
-use crate::store::keys::{self, DentryKey, SETTLED, SliceKey, kind};
+use crate::store::keys::{self, DentryKey, PieceKey, SETTLED, kind};
 use crate::store::quota_record::Quota;
 use crate::store::records::{Deleted, Dentry, HomeNames, SliceRefs, Symlink, Usage, Xattr};
 use bytes::Bytes;
@@ -102,14 +102,14 @@ pub fn needs_level_1(op: &pb::RestoreVolumeOp) -> bool {
 }
 
 /// The pieces of files that need objects, among the pairs of a backup. They come without checksums.
-pub fn pieces_with_objects(pairs: &[pb::StatePair]) -> Vec<pb::FileSlice> {
+pub fn pieces_with_objects(pairs: &[pb::StatePair]) -> Vec<pb::FilePiece> {
     let piece = |pair: &pb::StatePair| {
         let key = keys::in_volume(0, &pair.key);
         keys::volume_and_kind(&key).filter(|(_, kind)| *kind == kind::SLICE)?;
-        let SliceKey { ino, chunk, order } = keys::parse_slice(&key).ok()?;
+        let PieceKey { ino, chunk, order } = keys::parse_slice(&key).ok()?;
         let piece = SlicePiece::decode(&pair.value).ok().filter(SlicePiece::has_objects)?;
         let slice = SlicePiece { block_crc32c: Vec::new(), ..piece }.into_wire(chunk);
-        Some(pb::FileSlice { key: Some(pb::SliceKey { ino, chunk, order }), slice: Some(slice) })
+        Some(pb::FilePiece { key: Some(pb::PieceKey { ino, chunk, order }), slice: Some(slice) })
     };
     pairs.iter().filter_map(piece).collect()
 }
@@ -125,7 +125,7 @@ fn adopt_inode(inode: Inode) -> Inode {
 }
 
 fn adopt_piece(volume: u32, key: &[u8], piece: SlicePiece) -> Option<Adopted> {
-    let SliceKey { ino, chunk, order } = keys::parse_slice(key).ok()?;
+    let PieceKey { ino, chunk, order } = keys::parse_slice(key).ok()?;
     let wanted = keys::slice(volume, ino, chunk, order);
     if wanted[..] != key[..] {
         return None;
@@ -179,7 +179,7 @@ mod tests {
             pieces.map(|piece| pair(&keys::settled(1, 2, 3, piece.chunk_offset + 10), piece.encode())).to_vec();
         pairs.push(pair(&keys::symlink(1, 2), Bytes::from_static(b"target")));
         let found = pieces_with_objects(&pairs);
-        let [pb::FileSlice { key: Some(key), slice: Some(slice) }] = &found[..] else { panic!("{found:?}") };
+        let [pb::FilePiece { key: Some(key), slice: Some(slice) }] = &found[..] else { panic!("{found:?}") };
         assert_eq!((key.ino, slice.chunk, slice.slice_id, slice.slice_len, slice.len), (2, 3, 7 << 32, 50, 10));
         assert!(slice.block_crc32c.is_empty());
     }

@@ -43,7 +43,7 @@ fn take_in(txn: &mut Txn<'_>, cx: &Context<'_>, usage: &mut Usage, record: &pb::
     match record.record.as_ref().ok_or(FsErrno::Inval)? {
         Record::Inode(attr) => put_inode(txn, cx, usage, attr),
         Record::Name(name) => put_name(txn, cx, usage, name),
-        Record::Slice(slice) => put_piece(txn, cx, usage, slice),
+        Record::Piece(slice) => put_piece(txn, cx, usage, slice),
         Record::Symlink(link) => put_target(txn, cx, link),
         Record::Xattr(attribute) => put_xattr(txn, cx, attribute),
         Record::Shared(shared) if shared.slice_id != 0 && shared.pieces > 1 => {
@@ -137,7 +137,7 @@ fn put_name(txn: &mut Txn<'_>, cx: &Context<'_>, usage: &mut Usage, entry: &pb::
 
 /// Pieces of a loaded file never overlap, so each is settled (apply/chunk). Data beyond the size of the file goes: its
 /// truncation had not ended.
-fn put_piece(txn: &mut Txn<'_>, cx: &Context<'_>, usage: &mut Usage, found: &pb::FileSlice) -> Ruling<()> {
+fn put_piece(txn: &mut Txn<'_>, cx: &Context<'_>, usage: &mut Usage, found: &pb::FilePiece) -> Ruling<()> {
     let (ino, slice) = (found.key.unwrap_or_default().ino, found.slice.as_ref().ok_or(FsErrno::Inval)?);
     let (file, block_bytes) = (inode(txn, cx, ino)?, usage.block_bytes);
     let has_data = slice.slice_id != 0 && slices::is_within_bounds(slice) && slice.is_checked(block_bytes);

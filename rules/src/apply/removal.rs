@@ -10,7 +10,7 @@ use bytes::Bytes;
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::{FsErrno, Name, TRASH_INO, limits};
 
-/// unlink(2) and rmdir(2): removes the entry, then settles what its inode becomes. `check` refuses inodes of the wrong
+/// unlink(2) and rmdir(2): removes the entry, then decides what its inode becomes. `check` refuses inodes of the wrong
 /// kind.
 pub fn remove(
     txn: &mut Txn<'_>,
@@ -29,7 +29,7 @@ pub fn remove(
     Ok(pb::RemovedReply { ino: victim.ino, orphaned, attrs: vec![dir.to_attr()] })
 }
 
-/// Settles what an inode becomes whose entry `name` in `parent` is gone already. True where it became an orphan.
+/// Decides what an inode becomes whose entry `name` in `parent` is gone already. True where it became an orphan.
 pub fn lose_name(
     txn: &mut Txn<'_>,
     cx: &mut Context<'_>,

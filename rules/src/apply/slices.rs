@@ -19,12 +19,12 @@ pub fn locate(offset: u64) -> (u32, u32) {
 }
 
 /// First byte of the file after a piece.
-pub fn end_of(slice: &pb::Slice) -> u64 {
+pub fn end_of(slice: &pb::Piece) -> u64 {
     u64::from(slice.chunk) * u64::from(CHUNK_BYTES) + u64::from(slice.chunk_offset) + u64::from(slice.len)
 }
 
 /// Whether a piece lies within its chunk and within its slice. A hole has no slice, and an inline piece has its bytes.
-pub fn is_within_bounds(slice: &pb::Slice) -> bool {
+pub fn is_within_bounds(slice: &pb::Piece) -> bool {
     let within = |offset: u32, end: u32| u64::from(offset) + u64::from(slice.len) <= u64::from(end);
     let within_slice = match (slice.slice_id == 0, slice.is_inline()) {
         (true, _) => slice.data.is_empty(),

@@ -224,7 +224,7 @@ impl TestFs {
     pub fn readlink(&self, ino: u64) -> Answer<Bytes> {
         self.ask(pb::ReadlinkQuery { ino }).map(|reply| reply.target)
     }
-    pub fn slices(&self, ino: u64) -> Vec<pb::Slice> {
+    pub fn slices(&self, ino: u64) -> Vec<pb::Piece> {
         let (mut slices, mut from, to) = (Vec::new(), 0, self.attr(ino).size);
         while from < to {
             let reply = self.ask(pb::ReadSlicesQuery { ino, from, to, ..Default::default() }).expect("reads");
@@ -312,10 +312,10 @@ impl TestFs {
     }
 
     /// A fresh slice of one block for this range of a file.
-    pub fn slice(&mut self, offset: u64, len: u32) -> pb::Slice {
+    pub fn slice(&mut self, offset: u64, len: u32) -> pb::Piece {
         self.next_slice += 1;
         let chunk_bytes = u64::from(holdfast_proto::limits::CHUNK_BYTES);
-        pb::Slice {
+        pb::Piece {
             chunk: (offset / chunk_bytes) as u32,
             chunk_offset: (offset % chunk_bytes) as u32,
             len,
@@ -326,11 +326,11 @@ impl TestFs {
             data: Bytes::new(),
         }
     }
-    pub fn commit(&mut self, ino: u64, slices: Vec<pb::Slice>) -> Answer<Stat> {
+    pub fn commit(&mut self, ino: u64, slices: Vec<pb::Piece>) -> Answer<Stat> {
         entry(self.mutate(pb::CommitWriteOp { ino, slices, kill_priv: self.creds.uid != 0, ..Default::default() }))
     }
     /// Like `commit`, for any number of slices.
-    pub fn commit_all(&mut self, ino: u64, slices: &[pb::Slice]) {
+    pub fn commit_all(&mut self, ino: u64, slices: &[pb::Piece]) {
         for part in slices.chunks(COMMIT_SLICES_MAX) {
             self.commit(ino, part.to_vec()).expect("commits");
         }

@@ -30,8 +30,8 @@ pub fn answer(view: &View<'_>, query: &pb::InlineQuery) -> Ruling<pb::InlineRepl
             reply.is_end = false;
             break;
         }
-        let key = pb::SliceKey { ino: at.ino, chunk: at.chunk, order: at.order };
-        reply.pieces.push(pb::FileSlice { key: Some(key), slice: Some(piece) });
+        let key = pb::PieceKey { ino: at.ino, chunk: at.chunk, order: at.order };
+        reply.pieces.push(pb::FilePiece { key: Some(key), slice: Some(piece) });
     }
     // So that a damaged list ends, too.
     reply.is_end |= reply.pieces.is_empty();
@@ -39,7 +39,7 @@ pub fn answer(view: &View<'_>, query: &pb::InlineQuery) -> Ruling<pb::InlineRepl
     Ok(reply)
 }
 
-fn piece(view: &View<'_>, at: &keys::SliceKey) -> Result<Option<pb::Slice>, StoreError> {
+fn piece(view: &View<'_>, at: &keys::PieceKey) -> Result<Option<pb::Piece>, StoreError> {
     let found = read::slice(view.kv, &keys::slice(view.volume, at.ino, at.chunk, at.order))?;
     Ok(found.filter(|piece| piece.is_inline()).map(|piece| piece.into_wire(at.chunk)))
 }

@@ -33,7 +33,7 @@ fn look(
     (ino, block_bytes): (u64, u32),
     from: u64,
     (to, ahead): (u64, u64),
-) -> Ruling<(Vec<pb::Slice>, u64)> {
+) -> Ruling<(Vec<pb::Piece>, u64)> {
     let (mut found, mut at, mut inline_bytes) = (Vec::new(), from, 0);
     while at < ahead {
         let most = if at < to { ASKED } else { AHEAD };

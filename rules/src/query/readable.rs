@@ -4,7 +4,7 @@
 use crate::store::StoreError;
 use crate::store::codec::Record;
 use crate::store::inode_record::{Inode, SlicePiece};
-use crate::store::keys::{self, DentryKey, SETTLED, SliceKey, kind};
+use crate::store::keys::{self, DentryKey, PieceKey, SETTLED, kind};
 use crate::store::quota_record::Quota;
 use crate::store::records::{Dentry, SliceRefs, Symlink, Xattr};
 use bytes::Bytes;
@@ -25,12 +25,12 @@ pub fn record(key: &[u8], value: &[u8]) -> Result<Option<pb::DumpRecord>, StoreE
             dump_record::Record::Name(pb::DumpName { parent, name, ino, kind: kind.into() })
         }
         kind::SLICE => {
-            let SliceKey { ino, chunk, order } = keys::parse_slice(key)?;
+            let PieceKey { ino, chunk, order } = keys::parse_slice(key)?;
             // Settled pieces lie below all waiting ones.
             let order = if order & SETTLED == 0 { order } else { 0 };
             let slice = Some(SlicePiece::decode(value)?.into_wire(chunk));
-            let key = Some(pb::SliceKey { ino, chunk, order });
-            dump_record::Record::Slice(pb::FileSlice { key, slice })
+            let key = Some(pb::PieceKey { ino, chunk, order });
+            dump_record::Record::Piece(pb::FilePiece { key, slice })
         }
         kind::SYMLINK => {
             let target = Symlink::decode(value)?.0;
@@ -62,7 +62,7 @@ mod tests {
         assert_eq!(told, Some(dump_record::Record::Name(name)));
         let piece = SlicePiece::hole(3, 10).encode();
         let order = |key: keys::Key| match record(&key, &piece).expect("reads").and_then(|told| told.record) {
-            Some(dump_record::Record::Slice(slice)) => slice.key.map(|key| key.order),
+            Some(dump_record::Record::Piece(slice)) => slice.key.map(|key| key.order),
             _ => None,
         };
         assert_eq!((order(keys::settled(1, 2, 0, 13)), order(keys::slice(1, 2, 0, 77))), (Some(0), Some(77)));

@@ -29,15 +29,15 @@ pub fn answer(view: &View<'_>, query: &pb::ScanSlicesQuery) -> Ruling<pb::ScanSl
             reply.is_end = false;
             return Ok(ControlFlow::Break(()));
         }
-        let keys::SliceKey { ino, chunk, order } = keys::parse_slice(key)?;
-        let at = pb::SliceKey { ino, chunk, order };
+        let keys::PieceKey { ino, chunk, order } = keys::parse_slice(key)?;
+        let at = pb::PieceKey { ino, chunk, order };
         let slice = SlicePiece::decode(value)?.into_wire(at.chunk);
         bytes += slice.encoded_len();
-        reply.slices.push(pb::FileSlice { key: Some(at), slice: Some(slice) });
+        reply.slices.push(pb::FilePiece { key: Some(at), slice: Some(slice) });
         Ok(ControlFlow::Continue(()))
     })?;
     if query.count_pieces {
-        let count = |slice: &pb::Slice| match slice.len < slice.slice_len {
+        let count = |slice: &pb::Piece| match slice.len < slice.slice_len {
             true => read::slice_refs(view.kv, view.volume, slice.slice_id),
             false => Ok(0),
         };

@@ -220,7 +220,7 @@ impl SlicePiece {
         self.slice_len != 0
     }
 
-    pub fn from_wire(slice: &pb::Slice) -> SlicePiece {
+    pub fn from_wire(slice: &pb::Piece) -> SlicePiece {
         SlicePiece {
             slice_id: slice.slice_id,
             chunk_offset: slice.chunk_offset,
@@ -232,8 +232,8 @@ impl SlicePiece {
         }
     }
 
-    pub fn into_wire(self, chunk: u32) -> pb::Slice {
-        pb::Slice {
+    pub fn into_wire(self, chunk: u32) -> pb::Piece {
+        pb::Piece {
             chunk,
             chunk_offset: self.chunk_offset,
             len: self.len,

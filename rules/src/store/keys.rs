@@ -414,16 +414,16 @@ pub fn parse_dentry(key: &[u8]) -> Result<DentryKey<'_>, StoreError> {
 }
 
 /// The fields of a SLICE key.
-pub struct SliceKey {
+pub struct PieceKey {
     pub ino: u64,
     pub chunk: u32,
     pub order: u64,
 }
 
 /// Also for INLINE keys.
-pub fn parse_slice(key: &[u8]) -> Result<SliceKey, StoreError> {
+pub fn parse_slice(key: &[u8]) -> Result<PieceKey, StoreError> {
     let mut fields = Fields::of(key);
-    Ok(SliceKey { ino: fields.u64()?, chunk: fields.u32()?, order: fields.u64()? })
+    Ok(PieceKey { ino: fields.u64()?, chunk: fields.u32()?, order: fields.u64()? })
 }
 
 /// Inode and name of an XATTR key.

@@ -218,7 +218,7 @@ pub fn slices(
     mut visit: impl FnMut(StoredSlice) -> ControlFlow<()>,
 ) -> Result<(), StoreError> {
     scan(view, start, end, |key, value| {
-        let keys::SliceKey { ino, chunk, order } = keys::parse_slice(key)?;
+        let keys::PieceKey { ino, chunk, order } = keys::parse_slice(key)?;
         Ok(visit(StoredSlice { ino, chunk, order, piece: SlicePiece::decode(value)? }))
     })
 }

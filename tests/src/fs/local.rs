@@ -131,7 +131,7 @@ impl MetaApi for LocalMeta {
         reply((verdict, state.log_index))
     }
 
-    async fn settled(&self) -> Result<(), ClientError> {
+    async fn outcomes_known(&self) -> Result<(), ClientError> {
         Ok(())
     }
 

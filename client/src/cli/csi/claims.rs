@@ -29,7 +29,7 @@ const DELETIONS_MAX: usize = 8;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(120);
 /// Time for the cluster to tell of what a job has changed.
-const SETTLES: Duration = Duration::from_secs(2);
+const SHOWS_WITHIN: Duration = Duration::from_secs(2);
 
 struct Provisioner {
     kube: Arc<Kube>,
@@ -76,7 +76,7 @@ pub async fn run(kube: Arc<Kube>, volumes: Arc<Volumes>) {
                 deletions -= usize::from(deletes);
                 if let Some(last) = tried.get_mut(&id) {
                     last.pause = if done { Duration::ZERO } else { (last.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX) };
-                    last.next = Some(Instant::now() + last.pause.max(SETTLES));
+                    last.next = Some(Instant::now() + last.pause.max(SHOWS_WITHIN));
                 }
             }
         }

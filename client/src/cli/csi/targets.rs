@@ -160,7 +160,7 @@ fn open_source(mounts: &Mounts, target: &Target) -> io::Result<OwnedFd> {
 /// see the new mount too, if they ask for mountPropagation HostToContainer.
 ///
 /// The new mount is no peer of the one that it shows. Otherwise the next one on top of it would also appear there, and
-/// at all other places of the same directory. That must be settled before it gets its place, because containers follow
+/// at all other places of the same directory. That must be done before it gets its place, because containers follow
 /// the mount as it was then. mount(2) cannot do that, but these calls can (Linux 5.12).
 fn bind(source: &OwnedFd, target: &Target) -> io::Result<()> {
     let place = CString::new(target.path.as_os_str().as_bytes())?;

@@ -9,7 +9,7 @@ use holdfast_proto::pb;
 #[derive(Debug, Default)]
 pub struct Batch {
     pub seqs: Vec<u64>,
-    pub slices: Vec<pb::Slice>,
+    pub slices: Vec<pb::Piece>,
     /// `CommitWriteOp::appended_at`
     pub appended_at: Option<u64>,
     /// A commit of exactly these slices had no answer, see `DirtySlice::doubt`.

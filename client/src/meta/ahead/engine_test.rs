@@ -345,7 +345,7 @@ impl Deed {
                 let (ino, len) = (file(fs)?, 1 + (number % 30) as u32);
                 let data = Bytes::from(vec![number as u8; len as usize]);
                 let (slice_id, chunk_offset) = (fs.session() << 32 | (number + 1), (number % 40) as u32);
-                let slice = pb::Slice { chunk_offset, len, slice_id, data, ..Default::default() };
+                let slice = pb::Piece { chunk_offset, len, slice_id, data, ..Default::default() };
                 pb::CommitWriteOp { ino, slices: vec![slice], ..Default::default() }.into_wire()
             }
         };

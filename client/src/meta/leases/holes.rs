@@ -32,8 +32,8 @@ pub struct Written {
 }
 
 /// The last part of a commit that has no gap.
-pub fn last_range(slices: &[pb::Slice]) -> Range<u64> {
-    let start = |slice: &pb::Slice| u64::from(slice.chunk) * u64::from(CHUNK_BYTES) + u64::from(slice.chunk_offset);
+pub fn last_range(slices: &[pb::Piece]) -> Range<u64> {
+    let start = |slice: &pb::Piece| u64::from(slice.chunk) * u64::from(CHUNK_BYTES) + u64::from(slice.chunk_offset);
     let mut ranges: Vec<_> = slices.iter().map(|slice| start(slice)..start(slice) + u64::from(slice.len)).collect();
     ranges.sort_unstable_by_key(|range| range.start);
     let join = |last: Range<u64>, next: Range<u64>| match next.start <= last.end {
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn the_last_range_begins_behind_the_last_gap() {
-        let slice = |chunk, chunk_offset, len| pb::Slice { chunk, chunk_offset, len, ..Default::default() };
+        let slice = |chunk, chunk_offset, len| pb::Piece { chunk, chunk_offset, len, ..Default::default() };
         let chunk = u64::from(CHUNK_BYTES);
         assert_eq!(last_range(&[]), 0..0);
         assert_eq!(last_range(&[slice(0, 50, 50), slice(0, 0, 70)]), 0..100);

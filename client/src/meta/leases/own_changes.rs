@@ -99,7 +99,7 @@ impl Leases {
     /// The operation was done, or refused. Remembers what it made, if the directory is leased.
     pub fn changed(&self, changing: Changing, answered: &Answered) {
         let (mut state, index) = (self.state.lock(), answered.log_index);
-        if !state.settle(&changing, index) {
+        if !state.end_change(&changing, index) {
             return;
         }
         let reply = answered.reply.as_ref().ok().filter(|_| !changing.is_repeated);
@@ -132,7 +132,7 @@ impl Leases {
     /// The operation was never done.
     pub fn unchanged(&self, changing: &Changing) {
         let mut state = self.state.lock();
-        if state.settle(changing, 0) {
+        if state.end_change(changing, 0) {
             changing.names.iter().for_each(|(parent, ..)| state.names_are_unknown(*parent));
         }
     }
@@ -149,7 +149,7 @@ impl Leases {
 
 impl State {
     /// The outcome is known. False: it belongs to an earlier session.
-    fn settle(&mut self, changing: &Changing, log_index: u64) -> bool {
+    fn end_change(&mut self, changing: &Changing, log_index: u64) -> bool {
         let counts = changing.epoch == self.epoch;
         for ino in changing.touched.iter().filter(|_| counts) {
             self.note_change(*ino, |change| {

@@ -75,7 +75,7 @@ impl<M: MetaApi> Vfs<M> {
             return Err(FsErrno::Access.into());
         }
         if flags & libc::O_TRUNC == 0 {
-            return self.settle_attr(&caller, attr).await;
+            return self.checked_attr(&caller, attr).await;
         }
         let lacks_fsetid = caller.uid != 0;
         let truncate = SetattrRequest { size: Some(0), by_handle: true, lacks_fsetid, ..SetattrRequest::default() };

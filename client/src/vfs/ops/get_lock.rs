@@ -16,7 +16,7 @@ impl<M: MetaApi> Vfs<M> {
     /// EBADF, EINVAL. EIO: the cluster does not answer.
     pub async fn get_lock(&self, request: LockRequest) -> Result<Option<pb::LockHeld>, ClientError> {
         let handle = self.file(request.fh)?;
-        self.locks.settled(handle.ino).await;
+        self.locks.drops_ended(handle.ino).await;
         let range = pb::LockRange { first: request.first, last: request.last };
         let ask =
             pb::GetLockQuery { ino: handle.ino, owner: request.owner, mode: request.mode.into(), range: Some(range) };

@@ -65,7 +65,7 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Counts the slices of the file, and returns the first ones. The file of a database has tens of thousands.
-    async fn slices(&self, caller: &Caller, attr: &pb::Attr) -> Result<(usize, Vec<pb::Slice>), ClientError> {
+    async fn slices(&self, caller: &Caller, attr: &pb::Attr) -> Result<(usize, Vec<pb::Piece>), ClientError> {
         let (mut count, mut told, mut from) = (0, Vec::new(), 0);
         while from < attr.size {
             let ask = pb::ReadSlicesQuery { ino: attr.ino, from, to: attr.size, ..Default::default() };
@@ -93,7 +93,7 @@ fn report(attr: &pb::Attr, slice_count: usize, slices: &[serde_json::Value]) -> 
     })
 }
 
-fn slice_report(slice: &pb::Slice, objects: &[String]) -> serde_json::Value {
+fn slice_report(slice: &pb::Piece, objects: &[String]) -> serde_json::Value {
     json!({
         "chunk": slice.chunk,
         "chunk_offset": slice.chunk_offset,

@@ -21,6 +21,6 @@ impl<M: MetaApi> Vfs<M> {
         self.admit(&caller, new_parent, W_OK | X_OK).await?;
         let op = pb::LinkOp { ino, new_parent, new_name: wire_name(new_name)? };
         let attr = attr_of(self.meta.mutate(&caller.creds(), op).await?.reply)?;
-        self.settle_attr(&caller, attr).await
+        self.checked_attr(&caller, attr).await
     }
 }

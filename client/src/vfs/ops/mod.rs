@@ -3,10 +3,10 @@
 
 pub mod access;
 mod clone;
+mod close;
 pub mod copy_file_range;
 mod create;
 mod fallocate;
-mod flush;
 mod fsync;
 mod get_lock;
 mod get_xattr;

@@ -98,9 +98,9 @@ impl<M: MetaApi> Vfs<M> {
     /// gone.
     async fn prepare_attr(&self, caller: &Caller, item: &mut DirItem, fresh: bool) -> Result<bool, ClientError> {
         let Some(attr) = item.attr.take() else { return Ok(true) };
-        let settled =
-            if fresh { self.settle_attr(caller, attr).await } else { self.fresh_attr(caller, attr.ino).await };
-        match settled {
+        let checked =
+            if fresh { self.checked_attr(caller, attr).await } else { self.fresh_attr(caller, attr.ino).await };
+        match checked {
             Ok(attr) => item.attr = Some(attr),
             Err(ClientError::Refused(_)) => return Ok(false),
             Err(error) => return Err(error),

@@ -18,7 +18,7 @@ impl<M: MetaApi> Vfs<M> {
         let dropping = self.locks.release_of(handle.ino, fh);
         // A mapping may have written after the close. The handle stays in the table until then, so that an unmount
         // finds it.
-        if let Err(error) = self.settle_handle(&handle, End::File, dropping.is_some()).await {
+        if let Err(error) = self.last_flush(&handle, End::File, dropping.is_some()).await {
             tracing::error!(ino = handle.ino, %error, "data written through a mapping was lost");
         }
         if let Some(dropping) = dropping {

@@ -145,9 +145,9 @@ impl<M: MetaApi> Vfs<M> {
         }
         let Some(newest) = self.locks.begin_unlock(handle.ino, owner, kind) else { return Ok(()) };
         let saved = match handle.writable {
-            true => self.settle_handle(handle, End::Lock, true).await,
+            true => self.last_flush(handle, End::Lock, true).await,
             // Another descriptor of the file may have written.
-            false => self.data.settle_ino(handle.ino).await,
+            false => self.data.last_flush_ino(handle.ino).await,
         };
         for wait in self.locks.abandoned(handle.ino, owner) {
             self.meta.mutate(&own_creds(), pb::CancelLockOp { ino: handle.ino, wait }).await?;
@@ -175,7 +175,7 @@ impl<M: MetaApi> Vfs<M> {
     ) -> Result<Attempt, ClientError> {
         let (mut op, mut patience) = (request.op(handle.ino), Patience::new());
         loop {
-            let drops = self.locks.settled(handle.ino).await;
+            let drops = self.locks.drops_ended(handle.ino).await;
             let attempt = match self.locks.way(handle.ino, self.config.leases).await? {
                 Way::Here(()) => self.lock_here(&op, waits).await,
                 Way::Cluster(asking) if waits => self.wait_for_lock(caller, &op, asking).await,
@@ -326,7 +326,7 @@ impl<M: MetaApi> Vfs<M> {
     ) -> Result<(), ClientError> {
         handle.lock_session.store(session, Ordering::Relaxed);
         let seen = match attr {
-            Some(attr) => self.settle_attr(&caller, attr).await,
+            Some(attr) => self.checked_attr(&caller, attr).await,
             None => self.fresh_attr(&caller, handle.ino).await,
         };
         let attr = match seen {

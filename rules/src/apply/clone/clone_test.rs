@@ -19,7 +19,7 @@ pub fn finish(id: u64, name: &str) -> pb::FinishCloneOp {
 }
 
 /// All that a clone keeps, by path: attributes with the first path of the same inode, and the data.
-pub fn picture(fs: &TestFs, top: u64) -> BTreeMap<String, (String, Vec<pb::Slice>)> {
+pub fn picture(fs: &TestFs, top: u64) -> BTreeMap<String, (String, Vec<pb::Piece>)> {
     let (mut seen, mut first_paths, mut open) = (BTreeMap::new(), BTreeMap::new(), vec![(String::new(), top)]);
     while let Some((path, ino)) = open.pop() {
         let attr = fs.attr(ino);

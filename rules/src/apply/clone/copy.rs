@@ -9,7 +9,7 @@ use crate::apply::{home, pieces, quota, slices, xattr};
 use crate::store::clone_record::{Job, Linked, Note, Task};
 use crate::store::codec::Record;
 use crate::store::inode_record::{Inode, SlicePiece};
-use crate::store::keys::{self, SETTLED, SliceKey, kind};
+use crate::store::keys::{self, PieceKey, SETTLED, kind};
 use crate::store::records::{Dentry, Usage, Xattr};
 use crate::store::{KvRead, read, txn::Txn};
 use bytes::Bytes;
@@ -187,7 +187,7 @@ impl Copier<'_, '_, '_> {
     }
 
     /// Copies a piece, without what an unfinished truncation has left beyond the size.
-    fn piece(&mut self, file: &Inode, at: SliceKey, mut piece: SlicePiece) -> Ruling<()> {
+    fn piece(&mut self, file: &Inode, at: PieceKey, mut piece: SlicePiece) -> Ruling<()> {
         let volume = self.cx.volume;
         let end = file.size.saturating_sub(u64::from(at.chunk) * u64::from(CHUNK_BYTES)).min(piece.chunk_end());
         if end <= u64::from(piece.chunk_offset) {

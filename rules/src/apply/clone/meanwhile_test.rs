@@ -33,12 +33,12 @@ impl World {
         (self.inode(pb::FileKind::Directory), self.random.random_range(0..5).to_string().into())
     }
 
-    fn slice(&mut self) -> pb::Slice {
+    fn slice(&mut self) -> pb::Piece {
         let offset = self.random.random_range(0..400) + u64::from(CHUNK_BYTES) * self.random.random_range(0..2);
         let len = if self.random.random_ratio(1, 6) { 300 } else { self.random.random_range(1..20) };
         let slice = self.fs.slice(offset, len);
         let data = vec![self.random.random::<u8>(); len as usize].into();
-        if self.random.random() { slice } else { pb::Slice { slice_len: 0, block_crc32c: Vec::new(), data, ..slice } }
+        if self.random.random() { slice } else { pb::Piece { slice_len: 0, block_crc32c: Vec::new(), data, ..slice } }
     }
 
     fn operation(&mut self) -> Op {

@@ -77,7 +77,7 @@ fn placed<'a>(
     inode: &Inode,
     op: &'a pb::CommitWriteOp,
     block_bytes: u32,
-) -> Ruling<Cow<'a, [pb::Slice]>> {
+) -> Ruling<Cow<'a, [pb::Piece]>> {
     // Level 1: older versions do not know this field, and leave slices where they are.
     let Some(end) = op.appended_at.filter(|end| cx.level >= 1 && *end != inode.size) else {
         return Ok(Cow::Borrowed(&op.slices));
@@ -115,8 +115,8 @@ fn written_at(cx: &Context<'_>, found_version: u64, op: &pb::CommitWriteOp) -> O
 /// EINVAL for invalid slices: outside of their chunk or of their own data, without their checksums, named twice, only a
 /// part of their object, or numbered by another session (the upper half of a slice id). So nobody can commit what an
 /// ended session left behind.
-fn check_slices(usage: &Usage, session: u64, slices: &[pb::Slice]) -> Ruling<()> {
-    let is_sound = |slice: &pb::Slice| {
+fn check_slices(usage: &Usage, session: u64, slices: &[pb::Piece]) -> Ruling<()> {
+    let is_sound = |slice: &pb::Piece| {
         let hole = slice.slice_id == 0;
         let blocks_count = slice.slice_len.div_ceil(usage.block_bytes.max(1)) as usize;
         slices::is_within_bounds(slice)
@@ -126,8 +126,8 @@ fn check_slices(usage: &Usage, session: u64, slices: &[pb::Slice]) -> Ruling<()>
             && (slice.slice_offset == 0 || blocks_count == 1)
     };
     let mut ids = BTreeSet::new();
-    let mut is_whole_and_new = |group: &[pb::Slice]| {
-        let pb::Slice { slice_id, slice_len, .. } = group[0];
+    let mut is_whole_and_new = |group: &[pb::Piece]| {
+        let pb::Piece { slice_id, slice_len, .. } = group[0];
         let bytes: u64 = group.iter().map(|slice| u64::from(slice.len)).sum();
         slice_id == 0 || ((slice_len == 0 || bytes == u64::from(slice_len)) && ids.insert(slice_id))
     };
@@ -136,7 +136,7 @@ fn check_slices(usage: &Usage, session: u64, slices: &[pb::Slice]) -> Ruling<()>
 }
 
 /// Whether `next` is a later part of the same object.
-fn share_object(slice: &pb::Slice, next: &pb::Slice) -> bool {
+fn share_object(slice: &pb::Piece, next: &pb::Piece) -> bool {
     slice.slice_len > 0
         && (slice.slice_id, slice.slice_len) == (next.slice_id, next.slice_len)
         && slice.block_crc32c == next.block_crc32c
@@ -144,12 +144,12 @@ fn share_object(slice: &pb::Slice, next: &pb::Slice) -> bool {
 }
 
 /// The same for slices that were checked, and perhaps parted since.
-fn are_of_one_object(slice: &pb::Slice, next: &pb::Slice) -> bool {
+fn are_of_one_object(slice: &pb::Piece, next: &pb::Piece) -> bool {
     slice.slice_len > 0 && slice.slice_id == next.slice_id
 }
 
 /// ENOBUFS where the volume has no room for these inline slices.
-fn check_inline(cx: &Context<'_>, usage: &Usage, slices: &[pb::Slice]) -> Ruling<()> {
+fn check_inline(cx: &Context<'_>, usage: &Usage, slices: &[pb::Piece]) -> Ruling<()> {
     let bytes: u64 = slices.iter().map(|slice| slice.data.len() as u64).sum();
     let has_room = bytes <= u64::from(usage.inline_max) && usage.inline_bytes + bytes <= INLINE_VOLUME_BYTES_MAX;
     if bytes == 0 || has_room || cx.is_answered() { Ok(()) } else { Err(FsErrno::NoBufs.into()) }
@@ -214,18 +214,18 @@ mod tests {
         let ino = fs.create("f", 0o600).expect("creates").ino;
         let good = fs.slice(0, 10);
         let bad = [
-            pb::Slice { len: 0, ..good.clone() },
-            pb::Slice { chunk_offset: CHUNK_BYTES - 5, ..good.clone() },
-            pb::Slice { slice_offset: 1, ..good.clone() },
-            pb::Slice { block_crc32c: vec![], ..good.clone() },
-            pb::Slice { slice_id: 0, ..good.clone() },
-            pb::Slice { slice_id: good.slice_id + (1 << 32), ..good.clone() },
+            pb::Piece { len: 0, ..good.clone() },
+            pb::Piece { chunk_offset: CHUNK_BYTES - 5, ..good.clone() },
+            pb::Piece { slice_offset: 1, ..good.clone() },
+            pb::Piece { block_crc32c: vec![], ..good.clone() },
+            pb::Piece { slice_id: 0, ..good.clone() },
+            pb::Piece { slice_id: good.slice_id + (1 << 32), ..good.clone() },
         ];
         for slice in bad {
             assert_eq!(fs.commit(ino, vec![slice]).map(|a| a.size), Err(FsErrno::Inval));
         }
         assert_eq!(fs.commit(ino, vec![good.clone(), good.clone()]).map(|a| a.size), Err(FsErrno::Inval));
-        let far = pb::Slice { chunk: u32::MAX, ..good.clone() };
+        let far = pb::Piece { chunk: u32::MAX, ..good.clone() };
         assert_eq!(fs.commit(ino, vec![far]).map(|a| a.size), Err(FsErrno::FBig));
         assert_eq!(fs.commit(ROOT_INO, vec![good.clone()]).map(|a| a.size), Err(FsErrno::IsDir));
         assert_eq!(fs.commit(999, vec![good]).map(|a| a.size), Err(FsErrno::Stale));
@@ -237,7 +237,7 @@ mod tests {
         let mut fs = TestFs::new();
         let ino = fs.create("f", 0o600).expect("creates").ino;
         let object = fs.slice(0, 30);
-        let part = |slice_offset, chunk_offset| pb::Slice { slice_offset, chunk_offset, len: 10, ..object.clone() };
+        let part = |slice_offset, chunk_offset| pb::Piece { slice_offset, chunk_offset, len: 10, ..object.clone() };
         // The third one hides the second.
         fs.commit(ino, vec![part(0, 500), part(10, 100), part(20, 100)]).expect("commits");
         fs.check();

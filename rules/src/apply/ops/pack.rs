@@ -23,7 +23,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::PackOp) -> Ruling
     let moves: Option<Vec<_>> = op.pieces.iter().map(|moved| Some((moved.key?, moved.slice.as_ref()?))).collect();
     let moves = moves.filter(|moves| is_sound(cx, &usage, &new, moves)).ok_or(FsErrno::Inval)?;
 
-    let (mut slice_offset, mut names, mut last) = (0, 0, None::<(pb::SliceKey, SlicePiece)>);
+    let (mut slice_offset, mut names, mut last) = (0, 0, None::<(pb::PieceKey, SlicePiece)>);
     for (at, seen) in moves {
         let key = keys::slice(cx.volume, at.ino, at.chunk, at.order);
         if let Some(found) = read::slice(txn, &key)?.filter(|found| is_same(found, seen)) {
@@ -58,7 +58,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::PackOp) -> Ruling
 }
 
 /// Whether the new slice is one of this session, and has exactly the bytes of these pieces.
-fn is_sound(cx: &Context<'_>, usage: &Usage, new: &SlicePiece, moves: &[(pb::SliceKey, &pb::Slice)]) -> bool {
+fn is_sound(cx: &Context<'_>, usage: &Usage, new: &SlicePiece, moves: &[(pb::PieceKey, &pb::Piece)]) -> bool {
     let bytes: u64 = moves.iter().map(|(_, seen)| u64::from(seen.len)).sum();
     slice_id::session(new.slice_id) == cx.session
         && (1..=CHUNK_BYTES).contains(&new.slice_len)
@@ -69,11 +69,11 @@ fn is_sound(cx: &Context<'_>, usage: &Usage, new: &SlicePiece, moves: &[(pb::Sli
 }
 
 /// Settled pieces of one chunk. Only those are stored by where they end.
-fn are_neighbours(a: &pb::SliceKey, b: &pb::SliceKey) -> bool {
+fn are_neighbours(a: &pb::PieceKey, b: &pb::PieceKey) -> bool {
     (a.ino, a.chunk) == (b.ino, b.chunk) && a.order & b.order & SETTLED != 0
 }
 
-fn is_same(found: &SlicePiece, seen: &pb::Slice) -> bool {
+fn is_same(found: &SlicePiece, seen: &pb::Piece) -> bool {
     if faults::planted(Bug::BlindPack) {
         return (found.chunk_offset, found.len) == (seen.chunk_offset, seen.len);
     }

@@ -13,9 +13,9 @@ fn volume_with_inline_data() -> TestFs {
     fs
 }
 
-fn inline(fs: &mut TestFs, offset: u64, bytes: &[u8]) -> pb::Slice {
+fn inline(fs: &mut TestFs, offset: u64, bytes: &[u8]) -> pb::Piece {
     let data = bytes.to_vec().into();
-    pb::Slice { slice_len: 0, block_crc32c: Vec::new(), data, ..fs.slice(offset, bytes.len() as u32) }
+    pb::Piece { slice_len: 0, block_crc32c: Vec::new(), data, ..fs.slice(offset, bytes.len() as u32) }
 }
 
 /// A mount's question, and the operation that it would send.
@@ -82,7 +82,7 @@ fn without_room_inline_data_is_refused() {
     let slice = inline(&mut fs, 0, b"x");
     assert_eq!(fs.commit(ino, vec![slice]).map(|attr| attr.size), Err(FsErrno::NoBufs));
     fs.config_inline(INLINE_BYTES_MAX);
-    let wrong = pb::Slice { len: 2, ..inline(&mut fs, 0, b"x") };
+    let wrong = pb::Piece { len: 2, ..inline(&mut fs, 0, b"x") };
     assert_eq!(fs.commit(ino, vec![wrong]).map(|attr| attr.size), Err(FsErrno::Inval));
     let bytes = vec![7; INLINE_BYTES_MAX as usize];
     for n in 0..INLINE_VOLUME_BYTES_MAX / u64::from(INLINE_BYTES_MAX) {
@@ -114,7 +114,7 @@ fn neighbours_become_one_piece_and_what_they_showed_goes() {
 }
 
 /// What a mount sends that has written all pieces of a file anew.
-fn compaction(fs: &TestFs, ino: u64, slice: pb::Slice) -> pb::PackOp {
+fn compaction(fs: &TestFs, ino: u64, slice: pb::Piece) -> pb::PackOp {
     let ask = pb::ScanSlicesQuery { count_max: 1000, ino, ..Default::default() };
     let mut pieces = fs.ask(ask).expect("scans").slices;
     pieces.retain(|piece| piece.slice.as_ref().is_some_and(|slice| slice.slice_id != 0));
@@ -158,8 +158,8 @@ impl World {
             let model = &mut self.files[of].1;
             model.resize(model.len().max(at + len), 0);
             model[at..at + len].copy_from_slice(&bytes[slice_offset..slice_offset + len]);
-            let place = pb::Slice { chunk_offset: at as u32, len: len as u32, ..object.clone() };
-            slices.push(pb::Slice { slice_offset: slice_offset as u32, ..place });
+            let place = pb::Piece { chunk_offset: at as u32, len: len as u32, ..object.clone() };
+            slices.push(pb::Piece { slice_offset: slice_offset as u32, ..place });
             slice_offset += len;
         }
         self.stored.insert(object.slice_id, bytes);
@@ -222,7 +222,7 @@ impl World {
         }
     }
 
-    fn bytes_of<'a>(&'a self, slice: &'a pb::Slice) -> &'a [u8] {
+    fn bytes_of<'a>(&'a self, slice: &'a pb::Piece) -> &'a [u8] {
         let (from, len) = (slice.slice_offset as usize, slice.len as usize);
         if slice.is_inline() { &slice.data } else { &self.stored[&slice.slice_id][from..from + len] }
     }

@@ -135,7 +135,7 @@ fn move_entry(
         Some(target) => dir::replace_entry(txn, cx, &mut to.dir, &to.name, (target, &moved)),
         None => dir::add_entry(txn, cx, &mut to.dir, &to.name, &moved),
     }
-    let moved = settle(txn, cx, moved, (from_ino, &to.dir))?;
+    let moved = arrive(txn, cx, moved, (from_ino, &to.dir))?;
     if leaves_whiteout {
         let dir = if to.dir.ino == from.dir.ino { &mut to.dir } else { &mut from.dir };
         // Character device 0:0: "there is nothing of this name", for union filesystems (renameat2(2)).
@@ -163,13 +163,13 @@ fn exchange(
         to.dir = from.dir;
     }
     dir::replace_entry(txn, cx, &mut to.dir, &to.name, (&target, &moved));
-    settle(txn, cx, moved, (from_ino, &to.dir))?;
-    settle(txn, cx, target, (to.dir.ino, &from.dir))?;
+    arrive(txn, cx, moved, (from_ino, &to.dir))?;
+    arrive(txn, cx, target, (to.dir.ino, &from.dir))?;
     Ok(())
 }
 
 /// Updates the home, quota and ctime of an inode that was moved.
-fn settle(
+fn arrive(
     txn: &mut Txn<'_>,
     cx: &mut Context<'_>,
     mut moved: Inode,

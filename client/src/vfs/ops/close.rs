@@ -29,7 +29,7 @@ impl<M: MetaApi> Vfs<M> {
         }
         let handle = self.file(fh)?;
         let dropping = self.locks.close_of(handle.ino, owner);
-        let flushed = self.settle_handle(&handle, End::Descriptor, dropping.is_some()).await;
+        let flushed = self.last_flush(&handle, End::Descriptor, dropping.is_some()).await;
         if let Some(dropping) = dropping {
             self.drop_locks(dropping).await;
         }
@@ -40,13 +40,13 @@ impl<M: MetaApi> Vfs<M> {
         flushed
     }
 
-    /// `Data::settle`.
-    pub(crate) async fn settle_handle(&self, handle: &FileHandle, end: End, has_lock: bool) -> Result<(), ClientError> {
+    /// `Data::last_flush`.
+    pub(crate) async fn last_flush(&self, handle: &FileHandle, end: End, has_lock: bool) -> Result<(), ClientError> {
         if !handle.writable {
             return Ok(());
         }
-        let settled = self.data.settle(&handle.file, end, has_lock).await;
-        self.flushed(handle, settled)?;
+        let flushed = self.data.last_flush(&handle.file, end, has_lock).await;
+        self.flushed(handle, flushed)?;
         if end == End::Descriptor { self.data.secure_staged(&handle.file).await } else { Ok(()) }
     }
 
