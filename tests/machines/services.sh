@@ -66,6 +66,29 @@ run_services() {
   check "client2 has it" is_mounted client2
 }
 
+# ---- gateways --------------------------------------------------------------------------------------------------------
+
+# gateway_starts KIND PORT
+gateway_starts() {
+  printf 'HOLDFAST_GATEWAY_%s\n' "ADDRESS=0.0.0.0:$2" ACCESS_KEY=team SECRET_KEY=a-long-secret |
+    inside client2 tee "/etc/holdfast/myvolume-$1.env" >/dev/null
+  inside client2 systemctl enable --now "holdfast-$1@myvolume"
+}
+# gateway_has_one PORT/PATH [ARGUMENT OF CURL...]
+gateway_has_one() {
+  [ "$(nsenter --net="/run/netns/$machines_tag-switch" curl --silent --noproxy '*' --user team:a-long-secret "${@:2}" \
+    "http://$machines_net.${machines_known[client2]}:$1")" = 'by client1' ]
+}
+
+run_gateways() {
+  check "the unit of S3" gateway_starts gateway 9000
+  check "the unit of WebDAV" gateway_starts webdav 9007
+  check "S3 has what a mount wrote" within 60 gateway_has_one 9000/myvolume/one --aws-sigv4 aws:amz:us-east-1:s3 \
+    -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD'
+  check "WebDAV has it" within 60 gateway_has_one 9007/one
+  check "both stop" inside client2 systemctl disable --now holdfast-{gateway,webdav}@myvolume
+}
+
 # ---- uninstall -------------------------------------------------------------------------------------------------------
 
 is_gone() { ! inside "$1" test -e /usr/bin/holdfast; }

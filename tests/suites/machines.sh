@@ -14,7 +14,8 @@
 mount=/mnt/myvolume
 nodes=(meta1 meta2 meta3)
 clients=(client1 client2)
-long=(reboot absent late killed hung reload full away copied upgrade services purge grown access watched recovered lost)
+long=(reboot absent late killed hung reload full away copied upgrade services gateways purge grown access watched
+  recovered lost)
 runs=("$@")
 [ ${#runs[@]} != 0 ] || runs=(short)
 
