@@ -225,11 +225,5 @@ fn unmount(entry: &Entry, known: &mut Known, by_force: bool) -> Result<(), Clien
 fn remove(entry: &Entry, known: &mut Known) -> Result<(), ClientError> {
     unmount(entry, known, false)?;
     reap(known);
-    // Fails if it is mounted nevertheless, and so deletes no data.
-    let _ = fs::remove_dir(entry.mount_point());
-    let is_left = entry.mount_point().exists();
-    if !is_left && entry.wanted().is_err() {
-        fs::remove_dir_all(&entry.dir).map_err(|error| ClientError::Failed(error.to_string()))?;
-    }
-    Ok(())
+    entry.discard().map_err(|error| ClientError::Failed(error.to_string()))
 }

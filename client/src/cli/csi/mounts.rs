@@ -11,6 +11,7 @@
 use crate::cli::mount_table::{self, MountEntry};
 use crate::cli::show::hex;
 use crate::error::ClientError;
+use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -132,6 +133,23 @@ impl Entry {
     pub fn give_up(&self) -> io::Result<()> {
         remove(&self.dir.join(WANTED))
     }
+
+    /// Removes the directory, unless it is wanted again or still mounted.
+    pub fn discard(&self) -> io::Result<()> {
+        let _turn = self.turn()?;
+        if self.wanted().is_ok() {
+            return Ok(());
+        }
+        // Fails if it is mounted, and so deletes no data.
+        let _ = fs::remove_dir(self.mount_point());
+        if self.mount_point().exists() { Ok(()) } else { fs::remove_dir_all(&self.dir) }
+    }
+
+    /// An entry that the driver is still making looks like one that it has given up. So the two processes take turns.
+    fn turn(&self) -> io::Result<Flock<fs::File>> {
+        let all = fs::File::open(self.dir.parent().unwrap_or(&self.dir))?;
+        Flock::lock(all, FlockArg::LockExclusive).map_err(|(_, errno)| errno.into())
+    }
 }
 
 impl Mounts {
@@ -158,6 +176,7 @@ impl Mounts {
         if entry.wanted().is_ok_and(|known| known == *wanted) {
             return Ok(entry);
         }
+        let _turn = entry.turn()?;
         fs::create_dir_all(entry.mount_point())?;
         for (name, text) in TLS_FILES.iter().filter_map(|name| Some((name, secrets.get(*name)?))) {
             write(&entry.dir.join(name), text)?;
@@ -173,6 +192,27 @@ mod tests {
 
     fn secrets(names: &[&str]) -> BTreeMap<String, String> {
         names.iter().map(|name| (name.to_string(), format!("text of {name}"))).collect()
+    }
+
+    #[test]
+    fn an_entry_that_is_being_made_is_not_discarded() {
+        let dir = tempfile::tempdir().expect("directory");
+        let (mounts, secrets) = (Mounts(dir.path().to_owned()), secrets(&TLS_FILES));
+        let wanted = Wanted::new("holdfast://a:1/v".into(), Vec::new(), &secrets).expect("is sound");
+        let entry = mounts.entry(&wanted.key());
+        std::thread::scope(|scope| {
+            let driver = scope.spawn(|| {
+                for _ in 0..100 {
+                    mounts.want(&wanted, &secrets).expect("writes");
+                    assert!(entry.mount_point().is_dir() && entry.dir.join("tls.key").exists());
+                    entry.give_up().expect("removes");
+                }
+            });
+            while !driver.is_finished() {
+                let _ = entry.discard();
+                std::thread::yield_now();
+            }
+        });
     }
 
     #[test]
