@@ -56,7 +56,7 @@ def everyday(system, _, rounds, package_rounds):
     """Seconds for work on the 1 200 small files, for git, and for tools that write many files. Medians."""
     place = system.mount_point / "everyday"
     sources, archive = tree_of_files()
-    packages, npm = packages_of_pandas(), packages_of_npm()
+    packages, npm = (packages_of_pandas(), packages_of_npm()) if package_rounds else (None, None)
     took = {}
 
     def row(name, command):
