@@ -63,6 +63,8 @@ pub const UPKEEP_MESSAGE_BYTES_MAX: usize = 16 << 20;
 pub const GARBAGE_SLICES_MAX: usize = 1 << 20;
 /// Most inodes or slices one background mutation names.
 pub const BACKGROUND_BATCH_MAX: usize = 512;
+/// Most names that one operation unlinks.
+pub const UNLINKS_MAX: usize = 128;
 /// Most clones that are under way in one volume. Each of them notes what others change.
 pub const CLONES_MAX: usize = 8;
 /// Most users and groups with a quota in one volume.

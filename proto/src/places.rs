@@ -14,6 +14,7 @@ pub fn places(op: &Op) -> Vec<Place<'_>> {
         Op::Mknod(op) => vec![(op.parent, Some(&op.name))],
         Op::Symlink(op) => vec![(op.parent, Some(&op.name))],
         Op::Unlink(op) => vec![(op.parent, Some(&op.name))],
+        Op::UnlinkMany(op) => op.names.iter().map(|name| (op.parent, Some(name))).collect(),
         Op::Rmdir(op) => vec![(op.parent, Some(&op.name))],
         Op::Link(op) => vec![(op.ino, None), (op.new_parent, Some(&op.new_name))],
         Op::Rename(op) => vec![(op.parent, Some(&op.name)), (op.new_parent, Some(&op.new_name))],

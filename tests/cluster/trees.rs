@@ -1,12 +1,14 @@
 //! Commands that take a whole tree: what `rmr` removes, and what `summary` counts.
 
+use crate::take_turn;
+use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, Ended, with_own_fds};
 use holdfast_tests::shared;
 use serde_json::Value;
 use std::fs::{self, File};
 use std::io::Read;
-use std::os::unix::fs::{PermissionsExt, chown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 
 pub fn holdfast(args: &[&str], user: u32) -> Ended {
@@ -94,4 +96,36 @@ fn rmr_removes_nothing_through_a_read_only_bind_mount() {
     run("umount", &[&to]);
     said.refused(1, "Read-only file system");
     assert_eq!(fs::read_dir(mount.path("t")).expect("lists").count(), 3);
+}
+
+#[test]
+fn space_is_freed_after_an_rmr_that_has_failed_half_way() {
+    let (meta, _) = shared::own_volume();
+    let mount = Mount::start_with(&meta, &["-o", "allow_other"]);
+    grow(&mount, "t");
+    let mut chmod = std::process::Command::new("chmod");
+    chmod.args(["-R", "1777"]).arg(&mount.dir);
+    process::run(chmod).ok("chmod");
+    let path = mount.path("t").to_string_lossy().into_owned();
+    // The first refusal comes while other removals are under way.
+    holdfast(&["rmr", &path], 1000).refused(1, "not permitted");
+    assert!(holdfast(&["rmr", &path], 0).ok("rmr").stdout.contains("634 files and directories"));
+    let status = || shared::cluster().holdfast(&["status", &meta]).ok("status").stdout;
+    process::wait_for("removed files to be freed", || status().contains("\"orphans\": 0").then_some(()));
+}
+
+#[test]
+fn rmr_takes_a_large_directory_that_was_made_ahead_and_each_name_is_audited() {
+    let _turn = take_turn();
+    let env = vec![("HOLDFAST_METAD_AUDIT_FILES".to_owned(), "true".to_owned())];
+    let cluster = Cluster::start_as(Shape { node_count: 1, env, ..Shape::without_sync() });
+    let mount = Mount::start_with(&cluster.format("v"), &["--writeback"]);
+    fs::create_dir(mount.path("t")).expect("makes");
+    (0..300).for_each(|number| fs::write(mount.path(&format!("t/{number}")), "text").expect("writes"));
+    fs::hard_link(mount.path("t/7"), mount.path("kept")).expect("links");
+    let said = holdfast(&["rmr", &mount.path("t").to_string_lossy()], 0).ok("rmr").stdout;
+    assert!(said.contains("301 files and directories"), "{said}");
+    assert_eq!(fs::metadata(mount.path("kept")).expect("is there").nlink(), 1);
+    let lines = || cluster.node(1).log().matches("did=\"unlink ").count();
+    process::wait_for("a line for each name", || (lines() == 300).then_some(()));
 }

@@ -105,11 +105,11 @@ pub fn op(random: &mut StdRng, session: u64) -> Op {
     }
 }
 
-/// Clones, snapshots and quotas of users. `ids`: clones that have begun.
+/// Clones, snapshots, rmr and quotas of users. `ids`: clones that have begun.
 pub fn of_trees(random: &mut StdRng, ids: &[u64]) -> Op {
     let id = if ids.is_empty() { number(random) } else { pick(random, ids) };
     let (parent, name, user) = (ino(random), name(random), Account::User(creds(random).uid).number());
-    match random.random_range(0..14) {
+    match random.random_range(0..15) {
         0..2 => Op::BeginClone(pb::BeginCloneOp { ino: ino(random), parent, name, read_only: random.random() }),
         2..5 => Op::ContinueClone(pb::ContinueCloneOp { id }),
         5..8 => Op::FinishClone(pb::FinishCloneOp { id, parent, name }),
@@ -120,6 +120,10 @@ pub fn of_trees(random: &mut StdRng, ids: &[u64]) -> Op {
         12 => {
             let (new_parent, new_name, name) = (parent, name, id.to_string().into());
             Op::Rename(pb::RenameOp { parent: workshop::INO, name, new_parent, new_name, flags: 0 })
+        }
+        13 => {
+            let names = (0..random.random_range(0..6)).map(|_| self::name(random)).collect();
+            Op::UnlinkMany(pb::UnlinkManyOp { parent, names })
         }
         _ => {
             let limits = pb::QuotaLimits { capacity_bytes: number(random), inodes_max: number(random) };

@@ -163,15 +163,20 @@ impl<M: MetaApi> Vfs<M> {
     where
         O: Op<Reply = pb::RemovedReply>,
     {
-        let ticket = self.under_way.begin();
-        let answer = self.meta.mutate(&caller.creds(), op).await;
-        if let Ok(answer) = &answer
-            && answer.reply.orphaned
-        {
-            self.inodes.removed_here(answer.reply.ino);
-        }
-        self.under_way.end(ticket);
-        answer.map(drop)
+        self.remove_names(caller, op, |reply| reply.orphaned.then_some(reply.ino)).await.map(drop)
+    }
+
+    /// The same for any operation. `orphans` finds them in its reply.
+    pub(crate) async fn remove_names<O: Op, Inos: IntoIterator<Item = u64>>(
+        &self,
+        caller: &Caller,
+        op: O,
+        orphans: fn(&O::Reply) -> Inos,
+    ) -> Result<O::Reply, ClientError> {
+        let _ticket = self.under_way.begin();
+        let reply = self.meta.mutate(&caller.creds(), op).await.map(|answer| answer.reply);
+        reply.iter().flat_map(orphans).for_each(|ino| self.inodes.removed_here(ino));
+        reply
     }
 
     /// Attributes of an orphan that is opened again, for instance through /proc/self/fd. The caller has counted the

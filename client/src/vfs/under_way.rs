@@ -18,20 +18,28 @@ pub struct UnderWay {
     ended: Notify,
 }
 
+/// It also ends if its caller gives up. Otherwise no question would be answered again, and no space be freed.
+#[must_use]
+pub struct Ticket<'a> {
+    of: &'a UnderWay,
+    number: u64,
+}
+
+impl Drop for Ticket<'_> {
+    fn drop(&mut self) {
+        self.of.tickets.lock().under_way.remove(&self.number);
+        self.of.ended.notify_waiters();
+    }
+}
+
 impl UnderWay {
-    /// An operation is about to be sent. Give the ticket back with `end`.
-    pub fn begin(&self) -> u64 {
+    /// An operation is about to be sent. Drop the ticket when the reply is here, and its inode is noted.
+    pub fn begin(&self) -> Ticket<'_> {
         let mut tickets = self.tickets.lock();
         let ticket = tickets.next;
         tickets.next += 1;
         tickets.under_way.insert(ticket);
-        ticket
-    }
-
-    /// The reply is here, and its inode is noted.
-    pub fn end(&self, ticket: u64) {
-        self.tickets.lock().under_way.remove(&ticket);
-        self.ended.notify_waiters();
+        Ticket { of: self, number: ticket }
     }
 
     /// Waits until all operations that are under way now have ended.
@@ -65,7 +73,7 @@ mod tests {
         tokio::task::yield_now().await;
         assert!(!ended.is_finished());
         let _after = operations.begin();
-        operations.end(before);
+        drop(before);
         assert!(ended.await.is_ok());
     }
 }

@@ -34,6 +34,8 @@ enum Did {
     Files(&'static str, Vec<(u64, Option<Bytes>)>),
     /// What the mount has done ahead.
     Steps(Vec<Did>),
+    /// Each name gets the line of a single unlink.
+    Unlinks(pb::UnlinkManyOp),
 }
 
 struct Line {
@@ -86,6 +88,7 @@ impl FileAudit {
                 let ops = op.steps.iter().filter_map(|step| step.mutation.as_ref()?.op.as_ref());
                 Did::Steps(ops.map(|op| Did::Files(op_name(op), places_of(op).unwrap_or_default())).collect())
             }
+            Op::UnlinkMany(op) if self.lines.is_some() => Did::Unlinks(op.clone()),
             op if self.lines.is_some() => Did::Files(op_name(op), places_of(op)?),
             _ => return None,
         };
@@ -93,23 +96,26 @@ impl FileAudit {
     }
 
     pub fn ended(&self, asked: Asked, verdict: &Verdict) {
-        let refused = match verdict {
-            Verdict::Reply(_) => None,
-            Verdict::Refused(errno) => Some(*errno),
+        let (reply, refused) = match verdict {
+            Verdict::Reply(reply) => (&reply[..], None),
+            Verdict::Refused(errno) => (&[][..], Some(*errno)),
             // The request broke the protocol and changed nothing.
             Verdict::Failed(_) => return,
         };
-        match asked.did {
-            Did::Volume(did) => audit::note(&asked.who, did, &refused.map_or(Ok(()), Err)),
-            Did::Files(..) => self.send(Line { asked, refused }),
+        let Asked { who, session, did } = asked;
+        let send = |did| self.send(Line { asked: Asked { who: who.clone(), session, did }, refused });
+        match did {
+            Did::Volume(did) => audit::note(&who, did, &refused.map_or(Ok(()), Err)),
+            Did::Files(..) => send(did),
             Did::Steps(steps) => {
-                let done = match verdict {
-                    Verdict::Reply(reply) => pb::AheadReply::decode(reply.clone()).unwrap_or_default().done,
-                    _ => 0,
-                };
-                for did in steps.into_iter().take(done as usize) {
-                    let asked = Asked { who: asked.who.clone(), session: asked.session, did };
-                    self.send(Line { asked, refused });
+                let done = pb::AheadReply::decode(reply).unwrap_or_default().done;
+                steps.into_iter().take(done as usize).for_each(send);
+            }
+            Did::Unlinks(op) => {
+                // A refusal is that of the first name.
+                let count = pb::UnlinkManyReply::decode(reply).unwrap_or_default().done.max(1);
+                for name in op.names.into_iter().take(count as usize) {
+                    send(Did::Files("unlink", vec![(op.parent, Some(name))]));
                 }
             }
         }

@@ -3,7 +3,7 @@
 
 use holdfast_proto::limits::{
     BACKGROUND_BATCH_MAX, COMMIT_SLICES_MAX, LOCK_OWNERS_MAX, NAME_BYTES_MAX, READDIR_BYTES_MAX, REQUEST_BYTES_MAX,
-    SESSION_SLOTS_MAX, STEPS_MAX,
+    SESSION_SLOTS_MAX, STEPS_MAX, UNLINKS_MAX,
 };
 use holdfast_proto::op::{Sender, ask_sender, op_sender};
 use holdfast_proto::pb::{FailureCode, Mutation, Query, mutation, query};
@@ -59,6 +59,7 @@ fn check_lists(op: &mutation::Op) -> Result<(), Misshapen> {
         mutation::Op::DropLocks(op) if op.owners.len() > LOCK_OWNERS_MAX => too_large("too many owners"),
         mutation::Op::Hold(op) if op.inos.len() > BACKGROUND_BATCH_MAX => too_large("too many inodes"),
         mutation::Op::Release(op) if op.inos.len() > BACKGROUND_BATCH_MAX => too_large("too many inodes"),
+        mutation::Op::UnlinkMany(op) if op.names.len() > UNLINKS_MAX => too_large("too many names"),
         mutation::Op::JoinQuota(op) if op.inos.len() > BACKGROUND_BATCH_MAX => too_large("too many inodes"),
         mutation::Op::PurgeSlices(op) if op.slice_ids.len() > BACKGROUND_BATCH_MAX => too_large("too many slices"),
         mutation::Op::Ahead(op) if op.steps.len() > STEPS_MAX => too_large("too many steps"),

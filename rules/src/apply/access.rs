@@ -164,6 +164,7 @@ pub fn check_op(view: &dyn KvRead, session: (u64, &Session), op: &Op) -> Ruling<
         Op::Mknod(op) => check(&[op.parent]),
         Op::Symlink(op) => check(&[op.parent]),
         Op::Unlink(op) => check(&[op.parent]),
+        Op::UnlinkMany(op) => check(&[op.parent]),
         Op::Rmdir(op) => check(&[op.parent]),
         Op::Link(op) => check(&[op.ino, op.new_parent]),
         Op::Rename(op) => check(&[op.parent, op.new_parent]),

@@ -179,7 +179,7 @@ fn apply_mutation(
 /// Version 0.1 cannot decode these, and finds a mutation without an operation.
 fn needs_level_1(op: &Op) -> bool {
     let of_clones = matches!(op, Op::BeginClone(_) | Op::ContinueClone(_) | Op::FinishClone(_) | Op::CancelClone(_));
-    of_clones || matches!(op, Op::RemoveSnapshot(_) | Op::Sweep(_) | Op::CountQuotas(_))
+    of_clones || matches!(op, Op::RemoveSnapshot(_) | Op::Sweep(_) | Op::CountQuotas(_) | Op::UnlinkMany(_))
 }
 
 fn run(txn: &mut Txn<'_>, cx: &mut Context<'_>, watch: &mut Watch, op: &Op) -> Result<Verdict, StoreError> {
@@ -220,6 +220,7 @@ fn dispatch(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op) -> Ruling<Bytes> {
         Op::Symlink(op) => reply(ops::symlink::apply(txn, cx, op)),
         Op::Link(op) => reply(ops::link::apply(txn, cx, op)),
         Op::Unlink(op) => reply(ops::unlink::apply(txn, cx, op)),
+        Op::UnlinkMany(op) => reply(ops::unlink_many::apply(txn, cx, op)),
         Op::Rmdir(op) => reply(ops::rmdir::apply(txn, cx, op)),
         Op::Rename(op) => reply(ops::rename::apply(txn, cx, op)),
         Op::Setattr(op) => reply(ops::setattr::apply(txn, cx, op)),

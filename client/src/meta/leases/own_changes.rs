@@ -29,13 +29,13 @@ pub struct Changing {
     removes: bool,
     /// What a commit has written.
     written: Range<u64>,
-    /// It was sent more than once. So the answer may tell what was true when it was done, long ago.
-    is_repeated: bool,
+    /// Nothing is learnt from the answer. That of a repeated operation may tell what was true long ago.
+    ignores_answer: bool,
 }
 
 impl Changing {
     pub fn repeat(&mut self) {
-        self.is_repeated = true;
+        self.ignores_answer = true;
     }
 
     /// The answer, with the attributes of what was made or changed, and others as `dirs`.
@@ -93,7 +93,7 @@ impl Leases {
             state.note_change(*dir, |change| change.under_way += 1);
         }
         let (epoch, touched, names) = (state.epoch, dirs.to_vec(), Vec::new());
-        Changing { epoch, touched, names, removes: false, written: 0..0, is_repeated: true }
+        Changing { epoch, touched, names, removes: false, written: 0..0, ignores_answer: true }
     }
 
     /// The operation was done, or refused. Remembers what it made, if the directory is leased.
@@ -102,7 +102,7 @@ impl Leases {
         if !state.end_change(&changing, index) {
             return;
         }
-        let reply = answered.reply.as_ref().ok().filter(|_| !changing.is_repeated);
+        let reply = answered.reply.as_ref().ok().filter(|_| !changing.ignores_answer);
         let pb::EntryReply { attr, dirs: others, found_version, .. } =
             reply.map(|reply| changing.decode(reply)).unwrap_or_default();
         for (parent, name, to) in &changing.names {
@@ -206,6 +206,7 @@ impl State {
                 names.push((*parent, name.clone(), To::Ino(0)));
                 self.removed(&[(*parent, name)])
             }
+            Op::UnlinkMany(op) => return Some(self.forget_unlinked(op)),
             Op::Rename(op) => {
                 removes = true;
                 names.extend(self.moved(op));
@@ -242,7 +243,16 @@ impl State {
             // `changing_dirs` notes what its steps change.
             Op::Ahead(_) | Op::Own(_) => return None,
         };
-        Some(Changing { epoch: self.epoch, touched, names, removes, written, is_repeated: false })
+        Some(Changing { epoch: self.epoch, touched, names, removes, written, ignores_answer: false })
+    }
+
+    /// The operation may leave some of its names.
+    fn forget_unlinked(&mut self, op: &pb::UnlinkManyOp) -> Changing {
+        let mut touched = self.removed(&op.names.iter().map(|name| (op.parent, name)).collect::<Vec<_>>());
+        touched.sort_unstable();
+        touched.dedup();
+        let names = op.names.iter().map(|name| (op.parent, name.clone(), To::Unknown)).collect();
+        Changing { epoch: self.epoch, touched, names, removes: true, written: 0..0, ignores_answer: true }
     }
 
     fn forget_attrs(&mut self, inos: &[u64]) -> Vec<u64> {

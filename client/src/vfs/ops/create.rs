@@ -46,14 +46,13 @@ impl<M: MetaApi> Vfs<M> {
     /// Sends the operation. Counts the open before the create counts as ended, so that no question about orphans misses
     /// it.
     async fn create_counted(&self, caller: &Caller, op: pb::CreateOp) -> Result<pb::EntryReply, ClientError> {
-        let ticket = self.under_way.begin();
+        let _ticket = self.under_way.begin();
         let answer = self.meta.mutate(&caller.creds_for_mode(op.mode), op).await;
         if let Ok(answer) = &answer
             && let Some(attr) = &answer.reply.attr
         {
             self.inodes.opening(attr.ino);
         }
-        self.under_way.end(ticket);
         Ok(answer?.reply)
     }
 

@@ -8,6 +8,7 @@ use crate::vfs::{Caller, Vfs};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_proto::FsErrno;
+use holdfast_proto::limits::UNLINKS_MAX;
 use holdfast_proto::pb::{self, FileKind};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -36,8 +37,8 @@ struct Call {
 }
 
 impl Call {
-    fn removed(&self) {
-        self.count.fetch_add(1, Relaxed);
+    fn removed(&self, count: usize) {
+        self.count.fetch_add(count as u64, Relaxed);
     }
 
     /// Never before there is progress. Otherwise no call would get to the end of a deep tree.
@@ -57,8 +58,9 @@ impl<M: MetaApi> Vfs<M> {
     /// Removes as much of a tree as can be done in one call.
     ///
     /// # Errors
-    /// ENOENT. EACCES, EPERM: something in it is not the caller's.
+    /// ENOENT. EACCES, EPERM: something in it is not the caller's. EROFS.
     pub async fn remove_tree(&self, caller: Caller, parent: u64, name: Bytes) -> Result<Removed, ClientError> {
+        self.writable()?;
         let call = &Call { began: Instant::now(), count: AtomicU64::new(0) };
         self.check(&caller, &self.fresh_attr(&caller, parent).await?, W_OK | X_OK).await?;
         let top = self.lookup(caller, parent, name.clone()).await?;
@@ -93,7 +95,6 @@ impl<M: MetaApi> Vfs<M> {
         }
         let attr = self.fresh_attr(&caller, ino).await?;
         if attr.read_only {
-            self.writable()?;
             return self.remove_name(&caller, pb::RemoveSnapshotOp { parent, name }).await.map(|()| dirs);
         }
         self.check(&caller, &attr, R_OK | W_OK | X_OK).await?;
@@ -108,25 +109,47 @@ impl<M: MetaApi> Vfs<M> {
             let (below, files): (Vec<_>, Vec<_>) =
                 page.entries.into_iter().partition(|entry| entry.kind() == FileKind::Directory);
             dirs.extend(below.into_iter().map(|entry| Dir { parent: ino, name: entry.name, ino: entry.ino }));
-            let removals = files.into_iter().map(|entry| async move {
-                match self.unlink(caller, ino, entry.name).await {
-                    Ok(()) | Err(ClientError::Refused(FsErrno::NoEnt)) => call.removed(),
-                    Err(error) => return Err(error),
-                }
-                Ok(())
-            });
-            stream::iter(removals).buffer_unordered(NAMES_MAX).try_collect::<()>().await?;
+            // Level 1: older nodes take one name at a time.
+            let (names_max, requests_max) = if self.meta.level() >= 1 { (UNLINKS_MAX, 2) } else { (1, NAMES_MAX) };
+            let removals: Vec<_> =
+                files.chunks(names_max).map(|some| self.unlink_all(caller, ino, some, call)).collect();
+            stream::iter(removals).buffer_unordered(requests_max).try_collect::<()>().await?;
             if page.end || call.is_over() {
                 return Ok(dirs);
             }
         }
     }
 
+    /// Others may remove the same names meanwhile.
+    async fn unlink_all(
+        &self,
+        caller: Caller,
+        parent: u64,
+        mut files: &[pb::DirEntry],
+        call: &Call,
+    ) -> Result<(), ClientError> {
+        while !files.is_empty() {
+            let done = if let [file] = files {
+                self.unlink(caller, parent, file.name.clone()).await.map(|()| 1)
+            } else {
+                let op = pb::UnlinkManyOp { parent, names: files.iter().map(|file| file.name.clone()).collect() };
+                self.remove_names(&caller, op, |reply| reply.orphans.clone()).await.map(|reply| reply.done as usize)
+            };
+            let done = match done {
+                Err(ClientError::Refused(FsErrno::NoEnt)) => 1,
+                done => done?.clamp(1, files.len()),
+            };
+            call.removed(done);
+            files = &files[done..];
+        }
+        Ok(())
+    }
+
     /// False: something is in it. The next call finds it.
     async fn remove_empty(&self, caller: Caller, dir: Dir, call: &Call) -> Result<bool, ClientError> {
         match self.rmdir(caller, dir.parent, dir.name).await {
             Ok(()) | Err(ClientError::Refused(FsErrno::NoEnt)) => {
-                call.removed();
+                call.removed(1);
                 Ok(true)
             }
             Err(ClientError::Refused(FsErrno::NotEmpty)) => Ok(false),

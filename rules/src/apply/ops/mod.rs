@@ -56,3 +56,4 @@ pub mod sweep;
 pub mod symlink;
 pub mod touch_atimes;
 pub mod unlink;
+pub mod unlink_many;
