@@ -92,6 +92,11 @@ points! {
     ObjectCreated,
     ObjectFilled,
     UploadDone,
+    /// Client: a block that waits on the local disk.
+    StageWritten,
+    StageNamed,
+    StageUpload,
+    StageUploaded,
     /// Client: slices become part of a file.
     CommitBegin,
     CommitDone,

@@ -3,9 +3,9 @@
 use crate::disk_cache::{bytes, json};
 use crate::encryption::{contains, new_key};
 use holdfast_tests::disk::Disk;
-use holdfast_tests::files::{files_below, object_count};
+use holdfast_tests::files::{files_below, object_count, write_alone};
 use holdfast_tests::mount::{self, Mount};
-use holdfast_tests::process::{self, wait_for, with_own_fds};
+use holdfast_tests::process::{self, wait_for};
 use holdfast_tests::shared;
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -53,15 +53,6 @@ fn staged_bytes(mount: &Mount) -> usize {
     json(&["stats", "--json"], &mount.dir)["staged"]["bytes"].as_u64().expect("a number") as usize
 }
 
-/// As `fs::write`, with the result of the close.
-fn write(path: PathBuf, bytes: Vec<u8>) {
-    with_own_fds(move || {
-        let mut file = File::create(path).expect("makes");
-        file.write_all(&bytes).expect("writes");
-        nix::unistd::close(file).expect("closes");
-    });
-}
-
 fn sync(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
@@ -84,14 +75,14 @@ fn closed_files_survive_a_power_loss_and_their_late_upload_overwrites_nobody() {
     setup.without_store(|| {
         fs::create_dir(writer.path("d")).expect("makes");
         for name in ["d/kept", "d/patched", "d/replaced"] {
-            write(writer.path(name), bytes(LEN, 1));
+            write_alone(writer.path(name), bytes(LEN, 1));
         }
         disk.power_off();
         kill(&writer);
     });
     disk.power_on(1);
     assert_eq!((object_count(&setup.bucket), setup.staged_files().len()), (0, 6));
-    write(other.path("d/replaced"), bytes(100_000, 2));
+    write_alone(other.path("d/replaced"), bytes(100_000, 2));
     let patched = File::options().write(true).open(other.path("d/patched"));
     patched.and_then(|mut file| file.write_all(&[7; 8192])).expect("writes");
     let impatient = Mount::start_with(&setup.meta, &["--stage-wait", "0"]);
@@ -114,9 +105,9 @@ fn closed_files_survive_a_power_loss_and_their_late_upload_overwrites_nobody() {
 fn a_sync_and_a_rename_over_another_file_wait_for_the_store() {
     let setup = Setup::new("staged-sync", &[]);
     let writer = setup.mount("stage-size=1G");
-    write(writer.path("old"), b"old".to_vec());
+    write_alone(writer.path("old"), b"old".to_vec());
     setup.without_store(|| {
-        write(writer.path("first"), bytes(LEN, 1));
+        write_alone(writer.path("first"), bytes(LEN, 1));
         fs::rename(writer.path("first"), writer.path("new")).expect("replaces nothing");
         assert_eq!(staged_bytes(&writer), LEN);
         json(&["warmup", "--json", "--evict"], &writer.path("new"));
@@ -135,7 +126,7 @@ fn overwrites_and_data_beyond_the_size_or_the_disk_go_to_the_store() {
     let setup = Setup::new("staged-bounds", &["--block-size", "1MiB"]);
     let disk = Disk::new(&setup.cache, 64);
     let writer = setup.mount("stage-size=2MiB,cache-partial-only");
-    write(writer.path("f"), bytes(1 << 20, 1));
+    write_alone(writer.path("f"), bytes(1 << 20, 1));
     sync(&writer.path("f")).expect("syncs");
     let (path, log) = (writer.path("f"), writer.log.clone());
     // Its close waits for the store.
@@ -157,7 +148,7 @@ fn overwrites_and_data_beyond_the_size_or_the_disk_go_to_the_store() {
     sync(&writer.path("f")).expect("syncs");
     let path = writer.path("g");
     let large = setup.without_store(|| {
-        let large = std::thread::spawn(move || write(path, bytes(3 << 20, 3)));
+        let large = std::thread::spawn(move || write_alone(path, bytes(3 << 20, 3)));
         wait_for("another upload past the stage", || refused(2));
         wait_for("a full stage", || (staged_bytes(&writer) == 2 << 20).then_some(()));
         large
@@ -166,7 +157,7 @@ fn overwrites_and_data_beyond_the_size_or_the_disk_go_to_the_store() {
     wait_for("a sync", || sync(&writer.dir).ok());
     disk.sync();
     disk.fill(0);
-    write(writer.path("h"), bytes(LEN, 4));
+    write_alone(writer.path("h"), bytes(LEN, 4));
     writer.umount_when_idle();
     assert!(writer.log_text().contains("the stage cannot use this disk"));
     let other = Mount::start(&setup.meta);
@@ -181,7 +172,7 @@ fn a_file_that_is_removed_leaves_the_stage_without_an_upload() {
     let setup = Setup::new("staged-removed", &["--block-size", "1MiB"]);
     let writer = setup.mount("stage-size=1G,max-uploads=1");
     setup.without_store(|| {
-        write(writer.path("f"), bytes(4 << 20, 1));
+        write_alone(writer.path("f"), bytes(4 << 20, 1));
         fs::remove_file(writer.path("f")).expect("removes");
         wait_for("all blocks to go but the one in upload", || (setup.staged_files().len() == 1).then_some(()));
     });
@@ -196,13 +187,13 @@ fn the_stage_is_encrypted_and_a_flipped_bit_is_a_loss_that_everybody_hears_of() 
     let options = format!("stage-size=1G,stage-wait=0,encrypt-key={}", key.display());
     let (first, second, text) = (setup.mount(&options), setup.mount(&options), "a secret. ".repeat(30_001));
     setup.without_store(|| {
-        write(first.path("damaged"), text.clone().into());
+        write_alone(first.path("damaged"), text.clone().into());
         kill(&first);
         let [file] = &setup.staged_files()[..] else { panic!("one block") };
         let mut stored = fs::read(file).expect("reads");
         stored[100_000] ^= 1;
         fs::write(file, stored).expect("writes");
-        write(second.path("whole"), text.clone().into());
+        write_alone(second.path("whole"), text.clone().into());
         kill(&second);
     });
     assert!(setup.staged_files().len() == 2 && !contains(&setup.cache, "a secret"));

@@ -5,8 +5,9 @@ use crate::ways::Way;
 use holdfast_proto::crash_points::{CRASH, Point};
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::damage::objects;
+use holdfast_tests::files::files_below;
 use holdfast_tests::mount::Mount;
-use holdfast_tests::process::{self, spawn_with_own_fds};
+use holdfast_tests::process::{self, spawn_with_own_fds, with_own_fds};
 use holdfast_tests::trap;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -55,14 +56,20 @@ impl World {
 
     fn save(&mut self, mount: &Mount, name: &str) {
         self.version += 1;
-        save(&mount.path(name), self.version).expect("saves");
+        let (path, version) = (mount.path(name), self.version);
+        with_own_fds(move || save(&path, version)).expect("saves");
         self.files.insert(name.to_owned(), self.version);
     }
 
     /// Makes the mount die at `point` while it does `work`. Then ends its session.
     fn crash(&self, mount: Mount, point: Point, work: impl FnOnce(&Path) + Send + 'static) {
+        self.crash_at(mount, (point, 1), work);
+    }
+
+    /// The same when it gets there for the `nth` time.
+    fn crash_at(&self, mount: Mount, (point, nth): (Point, u64), work: impl FnOnce(&Path) + Send + 'static) {
         let (pid, trap) = (mount.pid().expect("the mount runs"), mount.trap());
-        trap::set(&trap, point, 1);
+        trap::set(&trap, point, nth);
         let dir = mount.dir.clone();
         let worker = spawn_with_own_fds(move || work(&dir));
         let start = Instant::now();
@@ -141,6 +148,29 @@ impl World {
         mount.umount_when_idle();
     }
 
+    /// Dies at the last block of a new file. The next mount uploads what is left, so whatever the cluster has of the
+    /// file can be read.
+    fn crash_staging(&mut self, point: Point) {
+        let cache = process::scratch_dir("stage");
+        let options = format!("writeback,cache-dir={},free-space-ratio=0,stage-size=1GiB", cache.display());
+        let start = || Mount::start_with(&self.meta, &["-o", &options]);
+        let staged = || files_below(&cache).iter().filter(|file| file.to_string_lossy().contains(".stage/")).count();
+        let mount = start();
+        File::create(mount.path("staged")).and_then(|file| file.sync_all()).expect("makes");
+        self.crash_at(mount, (point, BLOCKS as u64), |dir| drop(save(&dir.join("staged"), 0)));
+        assert!(staged() > 0);
+        let next = start();
+        process::wait_for("the stage to be empty", || (staged() == 0).then_some(()));
+        next.umount_when_idle();
+        self.gc(&["--delete"]);
+        self.cluster.holdfast(&["fsck", &self.meta, "--deep"]).ok("fsck");
+        let mount = Mount::start(&self.meta);
+        assert!(content(0).starts_with(&fs::read(mount.path("staged")).expect("reads")));
+        fs::remove_file(mount.path("staged")).expect("removes");
+        self.wait_nothing_else();
+        mount.umount_when_idle();
+    }
+
     fn crash_reclaiming(&mut self, point: Point) {
         let mount = self.check();
         self.save(&mount, "removed");
@@ -181,6 +211,7 @@ fn a_client_that_dies_at_any_step_of_its_data_loses_nothing_and_leaves_nothing()
         let started = Instant::now();
         match Way::to(point) {
             Way::Write => world.crash_writing(point),
+            Way::Stage => world.crash_staging(point),
             Way::Reclaim => world.crash_reclaiming(point),
             _ => world.crash_gc(point),
         }

@@ -30,6 +30,8 @@ pub enum Way {
     Wiped,
     /// A mount reaches it when it writes and syncs.
     Write,
+    /// A mount with a stage reaches it when it writes a new file.
+    Stage,
     /// A mount reaches it when it deletes the objects of removed files.
     Reclaim,
     /// `holdfast gc --delete` reaches it.
@@ -59,6 +61,7 @@ impl Way {
             IdentitySynced | IdentityNamed | IdentityWritten => Way::Wiped,
             UploadBegin | ObjectCreated | ObjectFilled | UploadDone => Way::Write,
             CommitBegin | CommitDone | FlushDone => Way::Write,
+            StageWritten | StageNamed | StageUpload | StageUploaded => Way::Stage,
             ReclaimBegin | ReclaimDeleted | ReclaimDone => Way::Reclaim,
             GcDelete | GcDeleted => Way::Gc,
         }
@@ -66,7 +69,7 @@ impl Way {
 
     /// Whether nodes reach the point, and not clients.
     pub fn is_of_nodes(self) -> bool {
-        !matches!(self, Way::Write | Way::Reclaim | Way::Gc)
+        !matches!(self, Way::Write | Way::Stage | Way::Reclaim | Way::Gc)
     }
 
     /// The times at which the process shall die when it gets to a point repeatedly.

@@ -26,6 +26,16 @@ pub fn object_count(dir: &Path) -> usize {
     files_below(dir).iter().filter(is_object).count()
 }
 
+/// As `fs::write`, with the result of the close, for tests that count objects. A program that another test starts would
+/// close its copy of the descriptor, and so end an object in the middle of the write.
+pub fn write_alone(path: PathBuf, bytes: Vec<u8>) {
+    crate::process::with_own_fds(move || {
+        let mut file = File::create(path).expect("makes");
+        io::Write::write_all(&mut file, &bytes).expect("writes");
+        nix::unistd::close(file).expect("closes");
+    });
+}
+
 /// Copies a directory with everything in it.
 pub fn copy_dir(from: &Path, to: &Path) {
     let copied = Command::new("cp").arg("-a").arg(from).arg(to).status().expect("cp");

@@ -3,7 +3,7 @@
 
 use crate::contract::open_bare;
 use crate::google::Google;
-use holdfast_tests::files::files_below;
+use holdfast_tests::files::{files_below, write_alone};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::s3::{ACCESS_KEY, S3Server, SECRET_KEY};
 use holdfast_tests::stores::{StoreConfig, StoreServer};
@@ -58,7 +58,7 @@ fn serves_files(config: &StoreConfig, volume: &str, options: &[&str]) {
     let (here, there) = (Mount::start(&meta), Mount::start(&meta));
     shows_no_secret(config, &shown_by(&here));
     let mut content: Vec<u8> = (0..9_000_000_u32).map(|n| ((n * 13) >> 4) as u8).collect();
-    fs::write(here.path("large"), &content).unwrap();
+    write_alone(here.path("large"), content.clone());
     fs::write(here.path("small"), b"small").unwrap();
     fs::write(here.path("empty"), b"").unwrap();
     assert_eq!(objects(config).len(), 3, "those of the large file");

@@ -16,6 +16,7 @@ use crate::metrics;
 use async_trait::async_trait;
 use backlog::{Backlog, Waiting};
 use bytes::Bytes;
+use holdfast_proto::crash_points::{Point, crash_point};
 use parking_lot::Mutex;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -198,7 +199,9 @@ impl DiskStage {
             };
         };
         let body = Body { bytes: plain.slice(..name.len as usize), tail: plain.slice(name.len as usize..) };
+        crash_point(Point::StageUpload);
         self.store.put_body(&name.key(), body).await?;
+        crash_point(Point::StageUploaded);
         self.config.cache.put(name, on_disk.into());
         Ok(())
     }

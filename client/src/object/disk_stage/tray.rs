@@ -8,6 +8,7 @@ use crate::object::disk_cache::entry::{self, Layout};
 use crate::object::disk_cache::space::lacking;
 use crate::object::keys::BlockName;
 use bytes::Bytes;
+use holdfast_proto::crash_points::{Point, crash_point};
 use parking_lot::Mutex;
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, ErrorKind};
@@ -151,8 +152,10 @@ impl Tray {
         let unfinished = path.with_extension(UNFINISHED);
         let written = File::create(&unfinished).and_then(|file| {
             entry::write_whole(&file, layout, body, true)?;
+            crash_point(Point::StageWritten);
             file.sync_data()?;
             fs::rename(&unfinished, &path)?;
+            crash_point(Point::StageNamed);
             own.dir.sync_all()
         });
         written.inspect_err(|_| drop(fs::remove_file(&unfinished)))?;
