@@ -33,6 +33,11 @@ fn text(path: &Path) -> String {
     String::from_utf8_lossy(&fs::read(path).expect("reads")).into_owned()
 }
 
+fn has_the_quota_of_a_user(cluster: &Cluster) {
+    let said = cluster.holdfast(&["quota", "get", &cluster.meta("myjfs"), "--uid", "1000"]).ok("quota").stdout;
+    assert!(said.contains("of 2.0 GiB"), "{said}");
+}
+
 #[test]
 fn all_that_juicefs_showed_is_here_and_what_is_different_is_said() {
     let _turn = take_turn();
@@ -42,7 +47,7 @@ fn all_that_juicefs_showed_is_here_and_what_is_different_is_said() {
     let cluster = Cluster::start_as(Shape { node_count: 1, ..Shape::without_sync() });
     let meta = cluster.meta("myjfs");
     let said = load(&cluster, "myjfs", &dir.join("myjfs.json.gz"), &bucket).ok("load").stdout;
-    assert!(said.contains("quotas of users and groups are not taken over (1)"), "{said}");
+    has_the_quota_of_a_user(&cluster);
     assert!(said.contains("a quota inside of another one counts alone (1)"), "{said}");
 
     let mount = Mount::start(&meta);
@@ -128,8 +133,8 @@ fn a_binary_dump_makes_the_same_volume() {
     let dir = unpacked();
     run("gzip", &[&dir.join("myjfs.bin").to_string_lossy()]);
     let cluster = Cluster::start_as(Shape { node_count: 1, ..Shape::without_sync() });
-    let said = load(&cluster, "myjfs", &dir.join("myjfs.bin.gz"), &dir.join("bucket")).ok("load").stdout;
-    assert!(said.contains("quotas of users and groups are not taken over (1)"), "{said}");
+    load(&cluster, "myjfs", &dir.join("myjfs.bin.gz"), &dir.join("bucket")).ok("load");
+    has_the_quota_of_a_user(&cluster);
     let mount = Mount::start(&cluster.meta("myjfs"));
     let seen = run(&fixture("seen.sh").to_string_lossy(), &[&mount.dir.to_string_lossy()]);
     assert_eq!(seen, text(&dir.join("seen")));

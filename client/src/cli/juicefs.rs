@@ -6,6 +6,7 @@ use super::load_sink::{Head, Sink};
 use crate::error::ClientError;
 use crate::object::formats::{self, Formats};
 use crate::object::{cipher, juicefs_key};
+use holdfast_proto::account::Account;
 use holdfast_proto::limits::{INLINE_BYTES_MAX, TRASH_DAYS_MAX};
 use holdfast_proto::xattr::{ACL_ACCESS, ACL_DEFAULT};
 use holdfast_proto::{ROOT_INO, TRASH_INO, pb};
@@ -119,7 +120,6 @@ impl Setting {
     }
 }
 
-pub const OTHER_QUOTAS: &str = "quotas of users and groups are not taken over";
 pub const REMOVED: &str = "removed files that JuiceFS had not deleted yet are not taken over; `holdfast gc --delete` \
                        deletes their objects";
 
@@ -152,8 +152,9 @@ impl<'de> Visitor<'de> for Dump<'_> {
                 }
                 ("Quotas", _) => quotas = map.next_value::<Option<_>>()?.unwrap_or_default(),
                 ("UserQuotas" | "GroupQuotas", _) => {
-                    let all = map.next_value::<Option<HashMap<u64, IgnoredAny>>>()?;
-                    tree.note(all.map_or(0, |all| all.len()), OTHER_QUOTAS);
+                    let account = if key == "UserQuotas" { Account::User } else { Account::Group };
+                    let all = map.next_value::<Option<HashMap<u32, Quota>>>()?.unwrap_or_default();
+                    all.into_iter().for_each(|(id, quota)| tree.limit(account(id), quota));
                 }
                 ("FSTree", Some(setting)) if !has_files => {
                     setting.start(std::mem::take(&mut quotas), &mut tree).map_err(A::Error::custom)?;
@@ -358,27 +359,29 @@ mod tests {
             r#"{{"Setting": {{"Name": "j", "BlockSize": 64, "Capacity": 100, "TrashDays": 9999, "UploadLimit": 5}},
             "Sustained": [{{"sid": 1, "inodes": [7, 8]}}], "DelFiles": [{{"inode": 6}}], "GroupQuotas": null,
             "UserQuotas": {{"5": {{"maxSpace": 1, "maxInodes": 1}}}},
+            "GroupQuotas": {{"5": {{"maxSpace": -1, "maxInodes": 2}}, "6": {{"maxSpace": -1, "maxInodes": -1}}}},
             "Quotas": {{"1": {{"maxSpace": 50, "maxInodes": -1}}, "2": {{"maxSpace": 7, "maxInodes": -1}},
                 "3": {{"maxSpace": 0, "maxInodes": 5}}}},
             "FSTree": {tree}, "Trash": {trash}}}"#
         );
-        let (mut quotas, mut names, mut notes) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut quotas, mut accounts, mut names, mut notes) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for item in read_items(&text).expect("reads") {
             match item {
                 Item::Head(head) => assert_eq!((head.capacity_bytes, head.trash_days), (50, TRASH_DAYS_MAX)),
                 Item::Record(Record::Inode(attr)) => quotas.push((attr.ino, attr.quota)),
                 Item::Record(Record::Name(name)) => names.push((name.parent, name.ino)),
+                Item::Record(Record::Quota(quota)) => accounts.extend(Account::of(quota.ino)),
                 Item::Record(Record::Xattr(xattr)) => unreachable!("a mode says the same: {xattr:?}"),
                 Item::Record(_) => {}
                 Item::Note(note) => notes.push(note),
             }
         }
+        assert_eq!(accounts, [Account::User(5), Account::Group(5)]);
         // 2026-12-22 21:00 UTC is hour 499 437 since 1970.
         let hour = TRASH_INO + 1 + 499_437;
         assert_eq!(quotas, [(1, 0), (2, 2), (3, 3), (4, 2), (TRASH_INO, 0), (hour, 0), (9, 0)]);
         assert_eq!(names, [(1, 2), (2, 3), (2, 4), (TRASH_INO, hour), (hour, 9)]);
-        for part in ["3650 days", "bandwidth", "users and groups", "s3-etag", "chattr", "not deleted yet", "alone (1)"]
-        {
+        for part in ["3650 days", "bandwidth", "s3-etag", "chattr", "not deleted yet", "alone (1)"] {
             assert!(notes.iter().any(|note| note.contains(part)), "{part}: {notes:?}");
         }
         assert!(notes.iter().any(|note| note.ends_with("(3)")), "{notes:?}");

@@ -1,7 +1,7 @@
 //! Reads `juicefs dump --binary`: segments of records in any order, and a footer. The records of files stay in memory
 //! as they are in the dump, each with 16 bytes of index. Then they come in the order of the tree, as in the JSON.
 
-use super::juicefs::{OTHER_QUOTAS, REMOVED, Setting};
+use super::juicefs::{REMOVED, Setting};
 use super::juicefs_records::{
     self as records, Acl, Chunk, DIRECTORY, Edge, Footer, Format, Limits, Node, Sustained, Symlink, Xattr,
 };
@@ -9,6 +9,7 @@ use super::juicefs_tree::{Attr, Dir, Place, Quota, Tree};
 use super::load_sink::Sink;
 use crate::error::ClientError;
 use bytes::{Buf, Bytes};
+use holdfast_proto::account::Account;
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::xattr::{ACL_ACCESS, ACL_DEFAULT};
 use holdfast_proto::{ROOT_INO, TRASH_INO};
@@ -73,7 +74,7 @@ struct Records {
     acls: HashMap<u32, Bytes>,
     quotas: HashMap<u64, Quota>,
     removed: usize,
-    other_quotas: usize,
+    accounts: Vec<(Account, Quota)>,
 }
 
 impl Records {
@@ -168,8 +169,9 @@ impl Records {
                 self.acls.insert(id, data);
             }
             15 | 16 => {
-                let limits = Limits::decode(record).ok()?;
-                self.other_quotas += usize::from((limits.max_space, limits.max_inodes) != (-1, -1));
+                let Limits { key, max_space, max_inodes } = Limits::decode(record).ok()?;
+                let account = if list == 15 { Account::User } else { Account::Group };
+                self.accounts.push((account(key.try_into().ok()?), Quota { max_space, max_inodes }));
             }
             _ => {}
         }
@@ -317,7 +319,7 @@ pub fn read(mut input: impl BufRead, sink: &mut Sink) -> Result<(), ClientError>
     }
     let mut tree = Tree::new(sink);
     tree.note(records.removed, REMOVED);
-    tree.note(records.other_quotas, OTHER_QUOTAS);
+    records.accounts.iter().for_each(|(account, quota)| tree.limit(*account, *quota));
     setting.start(std::mem::take(&mut records.quotas), &mut tree)?;
     let mut walk = Walk { records: &records, tree: &mut tree, levels: Vec::new(), dirs: HashSet::new() };
     walk.run(ROOT_INO, ROOT_INO)?;

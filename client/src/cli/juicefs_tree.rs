@@ -6,7 +6,9 @@ use super::load_sink::{Head, Sink};
 use crate::error::ClientError;
 use bytes::Bytes;
 use chrono::NaiveDateTime;
+use holdfast_proto::account::Account;
 use holdfast_proto::acl::{self, Acl};
+use holdfast_proto::limits::ACCOUNTS_MAX;
 use holdfast_proto::pb::{self, FileKind, dump_record::Record};
 use holdfast_proto::xattr::ACL_ACCESS;
 use holdfast_proto::{TRASH_INO, slice_id};
@@ -52,7 +54,7 @@ pub struct Slice {
     pub len: u32,
 }
 
-/// Limits of a directory. 0 and less: none.
+/// Limits of a directory, a user or a group. 0 and less: none.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Quota {
@@ -131,6 +133,8 @@ pub struct Tree<'a> {
     linked: HashSet<u64>,
     /// Of directories that have not come yet.
     quotas: HashMap<u64, Quota>,
+    /// Of users and groups, by `Account::number`.
+    accounts: BTreeMap<u64, pb::QuotaLimits>,
     /// The top of the trash, until the trash is known to contain something.
     trash: Option<Record>,
     /// What becomes of things that Holdfast does not have, and how many came.
@@ -140,7 +144,7 @@ pub struct Tree<'a> {
 impl<'a> Tree<'a> {
     pub fn new(sink: &'a mut Sink) -> Tree<'a> {
         let (pieces, linked, quotas, notes) = (Pieces::new(1), HashSet::new(), HashMap::new(), BTreeMap::new());
-        Tree { sink, pieces, linked, quotas, trash: None, notes }
+        Tree { sink, pieces, linked, quotas, accounts: BTreeMap::new(), trash: None, notes }
     }
 
     /// Sends the settings of the volume. The quotas are those of directories, by inode.
@@ -156,7 +160,20 @@ impl<'a> Tree<'a> {
     /// The command is ending.
     pub fn end(self) -> Result<(), ClientError> {
         self.sink.records(self.pieces.shared())?;
+        let record = |(ino, limits)| Record::Quota(pb::Quota { ino, limits: Some(limits), ..Default::default() });
+        self.sink.records(self.accounts.into_iter().map(record))?;
         self.notes.into_iter().try_for_each(|(note, count)| self.sink.note(format!("{note} ({count})")))
+    }
+
+    /// The quota is sent after the files. The cluster counts what they use of it.
+    pub fn limit(&mut self, account: Account, quota: Quota) {
+        match quota.limits() {
+            none if none == pb::QuotaLimits::default() => {}
+            _ if self.accounts.len() >= ACCOUNTS_MAX => {
+                self.note(1, "too many users and groups have quotas: some are not taken over")
+            }
+            limits => drop(self.accounts.insert(account.number(), limits)),
+        }
     }
 
     pub fn note(&mut self, count: usize, note: &'static str) {

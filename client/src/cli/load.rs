@@ -8,12 +8,13 @@ use super::objects_exist::Search;
 use super::volume::{Listing, object_error, spinner};
 use super::{ClusterFlags, TlsFlags, block_on, load_input, print_line, same_objects};
 use crate::error::ClientError;
-use crate::meta::MetaClient;
 use crate::meta::upkeep::Upkeep;
+use crate::meta::{MetaApi, MetaClient};
 use crate::object;
 use crate::object::keys::{BLOCKS_PREFIX, PREFIX, volume_prefix};
 use bytes::Bytes;
 use holdfast_proto::FsErrno;
+use holdfast_proto::account::Account;
 use holdfast_proto::pb::{self, dump_record::Record};
 use prost::Message;
 use std::path::PathBuf;
@@ -102,7 +103,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         let mut upkeep = Upkeep { config, volume: 0, patience: PATIENCE };
         upkeep.remove_volume(name, &Bytes::new()).await?;
         let mut loading = Loading::start(&upkeep, &settings, head.next_session, args).await?;
-        loading.take(&mut items).await?;
+        loading.take(&mut items, meta.level()).await?;
         if loading.search.found.incomplete > 0 && !args.incomplete {
             upkeep.remove_volume(name, &Bytes::new()).await?;
             return Err(ClientError::Failed(format!("nothing was loaded: {}; {MISSING}", loading.search.found)));
@@ -156,12 +157,17 @@ impl Loading<'_> {
         Ok(Loading { upkeep, op, search, is_empty, notes: Vec::new() })
     }
 
-    async fn take(&mut self, items: &mut mpsc::Receiver<Item>) -> Result<(), ClientError> {
+    async fn take(&mut self, items: &mut mpsc::Receiver<Item>, level: u32) -> Result<(), ClientError> {
         let waiting = spinner("loading");
         while let Some(item) = items.recv().await {
             match item {
                 Item::Head(_) => {}
                 Item::Note(note) => self.notes.push(note),
+                // Level 1: older nodes have only quotas of directories.
+                Item::Record(Record::Quota(quota)) if level < 1 && Account::of(quota.ino).is_some() => {
+                    let note = |account| format!("the quota of {account} is not taken over: it needs feature level 1");
+                    self.notes.extend(Account::of(quota.ino).map(note));
+                }
                 Item::Record(record) => {
                     if let Record::Piece(piece) = &record {
                         self.search.look(piece);
