@@ -182,3 +182,21 @@ fn a_cache_that_somebody_has_emptied_fills_again_and_a_check_is_no_use_of_it() {
     assert_eq!(cached(&mount.path("second"), "--check"), (100_000, 100_000));
     assert_eq!(fs::metadata(file).expect("is there").atime(), 0);
 }
+
+#[test]
+fn a_frozen_disk_still_serves_what_it_has() {
+    let (meta, cache) = (shared::own_volume().0, process::scratch_dir("cache").join("disk"));
+    let _disk = Disk::new(&cache, 64);
+    let first = mount_with(&meta, &cache, &[]);
+    (0..5).for_each(|number| fs::write(first.path(&format!("f{number}")), bytes(100_000, number)).expect("writes"));
+    wait_for("the cache to write", || (size_of(&cache) > 500_000).then_some(()));
+    first.umount_when_idle();
+    let second = mount_with(&meta, &cache, &[]);
+    let script = r#"fsfreeze -f "$0" && trap 'fsfreeze -u "$0"' EXIT && timeout 20 cat "$1"/f? >/dev/null"#;
+    let mut frozen = std::process::Command::new("bash");
+    frozen.args(["-c", script]).arg(&cache).arg(&second.dir);
+    process::run(frozen).ok("reads");
+    // A busy machine may take a disk for dead.
+    assert!(gets(&second) < 5 || second.log_text().contains("it does not answer"), "each read has waited in vain");
+    second.umount_when_idle();
+}

@@ -159,7 +159,7 @@ fn open(path: &Path, flags: i32) -> io::Result<File> {
 }
 
 fn read(file: &File) -> io::Result<()> {
-    let (mut buffer, mut at) = (AlignedBuf::zeroed(READ_BYTES), 0);
+    let (mut buffer, mut at) = (AlignedBuf::for_reading(READ_BYTES), 0);
     loop {
         match file.read_at(buffer.as_mut_slice(), at)? {
             0 => return Ok(()),

@@ -13,9 +13,12 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Once this share of a block was read in parts, the rest comes as a whole: the readers seem to need it.
 const WHOLE_FROM: u32 = 4;
+/// A disk that needs longer to say whether it has a block is not near.
+const NEAR_WITHIN: Duration = Duration::from_millis(20);
 /// Blocks whose checksums are remembered. Each takes about 300 bytes.
 const KNOWN_MAX: usize = 1 << 14;
 
@@ -55,14 +58,33 @@ impl Parts {
     }
 
     /// The checksums, if they are known. None if the whole block should be read now.
-    fn begin(&self, block: &Block, count: u32) -> Option<Option<Arc<Sums>>> {
+    async fn begin(&self, block: &Block, count: u32) -> Option<Option<Arc<Sums>>> {
+        let Known { sums, fetched } = self.count(block.id, |fetched| fetched.saturating_add(count));
+        if fetched > block.len.div_ceil(PART_BYTES) / WHOLE_FROM {
+            // A local disk has no price for each request, so the whole block would only make this reader wait.
+            if sums.is_none() || !self.is_near(block).await {
+                return None;
+            }
+            self.count(block.id, |_| 0);
+        }
+        Some(sums)
+    }
+
+    fn count(&self, id: BlockId, change: impl FnOnce(u32) -> u32) -> Known {
         let mut known = self.known.lock();
-        if known.len() >= KNOWN_MAX && !known.contains_key(&block.id) {
+        if known.len() >= KNOWN_MAX && !known.contains_key(&id) {
             known.clear();
         }
-        let known = known.entry(block.id).or_default();
-        known.fetched = known.fetched.saturating_add(count);
-        (known.fetched <= block.len.div_ceil(PART_BYTES) / WHOLE_FROM).then(|| known.sums.clone())
+        let known = known.entry(id).or_default();
+        known.fetched = change(known.fetched);
+        known.clone()
+    }
+
+    async fn is_near(&self, block: &Block) -> bool {
+        let key = keys::block_key(block.id.slice_id, block.id.index, block.len);
+        let (store, whole) = (self.blocks.store.clone(), 0..u64::from(block.len));
+        let asked = tokio::task::spawn_blocking(move || store.is_near(&key, whole));
+        matches!(tokio::time::timeout(NEAR_WITHIN, asked).await, Ok(Ok(true)))
     }
 
     fn learn(&self, id: BlockId, sums: Option<Arc<Sums>>) {
@@ -87,7 +109,7 @@ impl Parts {
                 metrics::counter!(CACHE_HITS).increment(1);
                 return Ok(cut(cached, parts.start, range));
             }
-            if let Some(sums) = self.begin(&block, parts.len() as u32)
+            if let Some(sums) = self.begin(&block, parts.len() as u32).await
                 && let Some(found) = self.read_parts(block, crc32c, parts.clone(), sums).await?
             {
                 metrics::counter!(CACHE_MISSES).increment(1);
@@ -157,6 +179,8 @@ fn cut(parts: Vec<Bytes>, first: u32, range: Range<u32>) -> Vec<Bytes> {
 mod tests {
     use super::*;
     use crate::cache::mem::MemCache;
+    use crate::object::cached::CachedStore;
+    use crate::object::disk_cache::{DiskCache, DiskConfig};
     use crate::object::fault::FaultStore;
     use crate::object::{LocalStore, ObjectStore, sums};
 
@@ -167,7 +191,7 @@ mod tests {
         store: Arc<FaultStore>,
         bytes: Bytes,
         block: Block,
-        _dir: tempfile::TempDir,
+        dir: tempfile::TempDir,
     }
 
     fn parts_of(store: &Arc<FaultStore>) -> Parts {
@@ -185,7 +209,7 @@ mod tests {
         let body = if with_sums { body } else { bytes.clone().into() };
         let block = Block { id: BlockId { slice_id: 5 << 32, index: 3 }, len: LEN, crc32c: Some(crc32c) };
         store.put_body(&keys::block_key(5 << 32, 3, LEN), body).await.expect("put");
-        Setup { parts: parts_of(&store), store, bytes, block, _dir: dir }
+        Setup { parts: parts_of(&store), store, bytes, block, dir }
     }
 
     impl Setup {
@@ -220,6 +244,24 @@ mod tests {
         }
         assert!(setup.parts.blocks.has(setup.block));
         assert_eq!(setup.gets(), 1 + 16 + 1);
+    }
+
+    /// The clock stands still while a thread asks the disk.
+    #[tokio::test(start_paused = true)]
+    async fn a_block_on_the_local_disk_is_always_read_in_parts() {
+        let mut setup = setup(true).await;
+        let dirs = vec![setup.dir.path().join("cache")];
+        let disk = DiskCache::start(&DiskConfig { dirs, bytes_max: 1 << 30, free_ratio: 0.0, only_parts: false }, "v");
+        let (cached, key) = (CachedStore::new(setup.store.clone(), disk, None), keys::block_key(5 << 32, 3, LEN));
+        cached.get(&key).await.expect("reads");
+        let mut looks = (0..6000).map(|_| std::thread::sleep(Duration::from_millis(10)));
+        assert!(looks.any(|()| cached.is_near(&key, 0..LEN.into())));
+        setup.parts = Parts::new(Arc::new(Blocks::new(cached, Box::new(MemCache::new(64 << 20)))));
+        for part in 0..64 {
+            setup.check(part * PART_BYTES + 7..part * PART_BYTES + 9).await;
+        }
+        assert!(!setup.parts.blocks.has(setup.block));
+        assert_eq!(setup.gets(), 1);
     }
 
     #[tokio::test]

@@ -1,6 +1,7 @@
-//! Pure: buffers that start at a page boundary, so that a directory store can read and write them without the page
+//! Buffers that start at a page boundary, so that a directory store can read and write them without the page
 //! cache (O_DIRECT).
 
+use super::pages::Pages;
 use bytes::Bytes;
 
 /// Direct IO needs addresses, offsets and lengths that are multiples of this: the largest logical block of common
@@ -9,37 +10,61 @@ pub const ALIGN: usize = 4096;
 /// Smaller buffers are not aligned: they are not worth the padding.
 const ALIGNED_MIN: usize = 64 << 10;
 
-/// A buffer that begins `pad` bytes into its allocation. The allocation never grows, so it never moves.
+/// Memory that never grows, so it never moves.
+#[derive(Debug)]
+enum Room {
+    /// The buffer begins `pad` bytes into it.
+    Heap {
+        bytes: Vec<u8>,
+        pad: usize,
+    },
+    Pages {
+        pages: Pages,
+        len: usize,
+    },
+}
+
 #[derive(Debug)]
 pub struct AlignedBuf {
-    room: Vec<u8>,
-    pad: usize,
+    room: Room,
     capacity: usize,
+}
+
+/// For bytes, `align_offset` is always exact. If it were not, the buffer would only be unaligned.
+fn pad_of(bytes: &[u8]) -> usize {
+    bytes.as_ptr().align_offset(ALIGN).min(ALIGN)
 }
 
 impl AlignedBuf {
     pub fn with_capacity(capacity: usize) -> Self {
-        if capacity < ALIGNED_MIN {
-            return AlignedBuf { room: Vec::with_capacity(capacity), pad: 0, capacity };
-        }
-        let mut room: Vec<u8> = Vec::with_capacity(capacity + ALIGN);
-        // For bytes, `align_offset` is always exact. If it were not, the buffer would only be unaligned.
-        let pad = room.as_ptr().align_offset(ALIGN).min(ALIGN);
-        room.resize(pad, 0);
-        AlignedBuf { room, pad, capacity }
+        let room = match Pages::take(capacity) {
+            Some(pages) => Room::Pages { pages, len: 0 },
+            None if capacity < ALIGNED_MIN => Room::Heap { bytes: Vec::with_capacity(capacity), pad: 0 },
+            None => {
+                let mut bytes = Vec::with_capacity(capacity + ALIGN);
+                bytes.resize(pad_of(&bytes), 0);
+                Room::Heap { pad: bytes.len(), bytes }
+            }
+        };
+        AlignedBuf { room, capacity }
     }
 
-    /// A buffer of `len` zeros, to read into.
-    pub fn zeroed(len: usize) -> Self {
-        let room = vec![0_u8; len + ALIGN];
-        let pad = room.as_ptr().align_offset(ALIGN).min(ALIGN);
-        let mut buffer = AlignedBuf { room, pad, capacity: len };
-        buffer.room.truncate(pad + len);
-        buffer
+    /// A buffer of `len` bytes, to read into. It may have data of other files: pass on only what was read.
+    pub fn for_reading(len: usize) -> Self {
+        let room = match Pages::take(len) {
+            Some(pages) => Room::Pages { pages, len },
+            None => {
+                let mut bytes = vec![0; len + ALIGN];
+                let pad = pad_of(&bytes);
+                bytes.truncate(pad + len);
+                Room::Heap { bytes, pad }
+            }
+        };
+        AlignedBuf { room, capacity: len }
     }
 
     pub fn len(&self) -> usize {
-        self.room.len() - self.pad
+        self.as_slice().len()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -47,31 +72,46 @@ impl AlignedBuf {
     }
 
     /// Appends bytes. If the buffer is too small, moves everything to one of `grown` bytes.
-    pub fn extend(&mut self, bytes: &[u8], grown: usize) {
-        if self.len() + bytes.len() > self.capacity {
-            let mut larger = AlignedBuf::with_capacity(grown.max(self.len() + bytes.len()));
-            larger.room.extend_from_slice(self.as_slice());
-            *self = larger;
+    pub fn extend(&mut self, more: &[u8], grown: usize) {
+        if self.len() + more.len() > self.capacity {
+            *self = self.copy(grown.max(self.len() + more.len()));
         }
-        self.room.extend_from_slice(bytes);
+        match &mut self.room {
+            Room::Heap { bytes, .. } => bytes.extend_from_slice(more),
+            Room::Pages { pages, len } => {
+                pages.as_mut()[*len..][..more.len()].copy_from_slice(more);
+                *len += more.len();
+            }
+        }
+    }
+
+    fn copy(&self, capacity: usize) -> AlignedBuf {
+        let mut copy = AlignedBuf::with_capacity(capacity);
+        copy.extend(self.as_slice(), 0);
+        copy
     }
 
     pub fn as_slice(&self) -> &[u8] {
-        &self.room[self.pad..]
+        match &self.room {
+            Room::Heap { bytes, pad } => &bytes[*pad..],
+            Room::Pages { pages, len } => &pages.as_ref()[..*len],
+        }
     }
 
     pub fn as_mut_slice(&mut self) -> &mut [u8] {
-        &mut self.room[self.pad..]
+        match &mut self.room {
+            Room::Heap { bytes, pad } => &mut bytes[*pad..],
+            Room::Pages { pages, len } => &mut pages.as_mut()[..*len],
+        }
     }
 
     /// Copies a buffer that is at most half full, because its unused memory would be kept as long as the bytes.
     pub fn freeze(self) -> Bytes {
-        if self.len() * 2 > self.capacity {
-            return Bytes::from(self.room).slice(self.pad..);
+        let tight = if self.len() * 2 > self.capacity { self } else { self.copy(self.len()) };
+        match tight.room {
+            Room::Heap { bytes, pad } => Bytes::from(bytes).slice(pad..),
+            Room::Pages { pages, len } => Bytes::from_owner(pages).slice(..len),
         }
-        let mut exact = AlignedBuf::with_capacity(self.len());
-        exact.room.extend_from_slice(self.as_slice());
-        Bytes::from(exact.room).slice(exact.pad..)
     }
 }
 
@@ -93,7 +133,17 @@ mod tests {
         let bytes = buffer.freeze();
         assert!(is_aligned(&bytes));
         assert!((0..200).all(|n| bytes[n * 1000..][..1000] == [n as u8; 1000]));
-        assert!(is_aligned(AlignedBuf::zeroed(123_456).as_slice()));
+        assert!(is_aligned(AlignedBuf::for_reading(123_456).as_slice()));
+    }
+
+    #[test]
+    fn a_block_shows_nothing_of_the_one_that_had_its_memory() {
+        for (fill, len) in [(1, 4 << 20), (2, 3 << 20), (3, 5)] {
+            let mut buffer = AlignedBuf::with_capacity(4 << 20);
+            buffer.extend(&vec![fill; len], 0);
+            assert!(is_aligned(buffer.as_slice()));
+            assert!(buffer.freeze() == vec![fill; len]);
+        }
     }
 
     #[test]

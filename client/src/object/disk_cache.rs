@@ -50,6 +50,7 @@ enum Job {
     Whole(BlockName, Body),
     Some(BlockName, Slots, Bytes),
     Remove(BlockName),
+    NoteUse(BlockName),
 }
 
 /// One disk. Its thread writes.
@@ -84,12 +85,12 @@ impl DiskCache {
     }
 
     pub async fn get(&self, name: BlockName) -> Option<Bytes> {
-        count(self.disk(name)?.shelf.read(name, None).await)
+        self.disk(name)?.read(name, None).await
     }
 
     pub async fn get_range(&self, name: BlockName, range: &Range<u64>) -> Option<Bytes> {
         let slots = Layout::of(name)?.slots(range)?;
-        count(self.disk(name)?.shelf.read(name, Some(slots)).await)
+        self.disk(name)?.read(name, Some(slots)).await
     }
 
     pub fn put(&self, name: BlockName, body: Body) {
@@ -125,11 +126,6 @@ impl DiskCache {
     }
 }
 
-fn count(found: Option<Bytes>) -> Option<Bytes> {
-    metrics::counter!(if found.is_some() { DISK_HITS } else { DISK_MISSES }).increment(1);
-    found
-}
-
 impl Disk {
     fn start(shelf: Arc<Shelf>) -> Disk {
         let (jobs, queue) = mpsc::sync_channel(QUEUE_JOBS_MAX);
@@ -142,6 +138,16 @@ impl Disk {
             tracing::warn!(%error, "nothing is added to the disk cache: cannot start a thread");
         }
         Disk { shelf, jobs, queued_bytes }
+    }
+
+    async fn read(&self, name: BlockName, slots: Option<Slots>) -> Option<Bytes> {
+        let hit = self.shelf.read(name, slots).await;
+        metrics::counter!(if hit.is_some() { DISK_HITS } else { DISK_MISSES }).increment(1);
+        let hit = hit?;
+        if !hit.is_noted {
+            self.push(0, Job::NoteUse(name));
+        }
+        Some(hit.bytes)
     }
 
     /// Leaves the job out if the disk does not keep up.
@@ -193,6 +199,7 @@ impl Writer {
                 (bytes.len(), self.unless_full(|shelf| shelf.write_some(name, slots, &bytes)))
             }
             Job::Remove(name) => (0, self.shelf.remove(name)),
+            Job::NoteUse(name) => return self.shelf.note_use(name),
         };
         self.queued_bytes.fetch_sub(bytes, Relaxed);
         self.fresh += bytes as u64;

@@ -287,7 +287,7 @@ fn write_direct(path: &Path, body: &[u8]) -> io::Result<usize> {
 /// Reads the first `len` bytes with direct IO. None if that fails.
 fn read_direct(path: &Path, len: usize) -> Option<Bytes> {
     let file = open_direct(path, OpenOptions::new().read(true)).ok()?;
-    let mut body = AlignedBuf::zeroed(len.next_multiple_of(ALIGN));
+    let mut body = AlignedBuf::for_reading(len.next_multiple_of(ALIGN));
     let mut at = 0;
     while at < len {
         // Only the last read of a file may end between two boundaries.
@@ -395,7 +395,7 @@ mod tests {
             .into_iter()
             .enumerate()
         {
-            let mut body = AlignedBuf::zeroed(len + 1);
+            let mut body = AlignedBuf::for_reading(len + 1);
             body.as_mut_slice().iter_mut().enumerate().for_each(|(at, byte)| *byte = ((at * 7) >> 3) as u8);
             let body = body.freeze();
             for (kind, body) in [("aligned", body.slice(..len)), ("not aligned", body.slice(1..))] {

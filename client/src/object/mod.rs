@@ -26,6 +26,7 @@ mod kinds;
 mod local;
 mod machine;
 mod open;
+mod pages;
 mod progress;
 mod prove;
 pub mod rates;

@@ -11,7 +11,7 @@ use crate::object::keys::BlockName;
 use crate::object::sums::{PART_BYTES, crc32c, tail_len};
 use bytes::Bytes;
 use holdfast_proto::limits::BLOCK_BYTES_MAX;
-use nix::fcntl::{FcntlArg, OFlag, fcntl};
+use nix::fcntl::{FcntlArg, OFlag, PosixFadviseAdvice, fcntl, posix_fadvise};
 use std::fs::File;
 use std::io;
 use std::ops::Range;
@@ -141,7 +141,7 @@ pub fn has(file: &File, layout: Layout, slots: Slots) -> io::Result<bool> {
 /// The whole object. None: something is missing or damaged.
 pub fn read_whole(file: &File, layout: Layout) -> io::Result<Option<Bytes>> {
     let (start, end) = (layout.header_len(), layout.place(layout.parts).end);
-    let mut buffer = AlignedBuf::zeroed((start + end).next_multiple_of(PAGE_BYTES));
+    let mut buffer = AlignedBuf::for_reading((start + end).next_multiple_of(PAGE_BYTES));
     let size = file.metadata()?.len();
     // Direct IO may refuse a second read at the end of the file.
     let len = directly(file, layout, || match file.read_at(buffer.as_mut_slice(), 0)? {
@@ -161,6 +161,8 @@ pub fn read_some(file: &File, layout: Layout, slots: Slots) -> io::Result<Option
     let mut header = vec![0; MAGIC.len() + (layout.parts + 1) * SLOT_BYTES];
     let (start, end) = (layout.place(slots.start).start, layout.place(slots.end - 1).end);
     let mut bytes = vec![0; end - start];
+    // Otherwise the kernel reads ahead behind the header. It is only advice.
+    let _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_RANDOM);
     if read_up_to(file, &mut header, 0)? < header.len() {
         return Ok(None);
     }

@@ -39,6 +39,12 @@ pub struct Limits {
     pub free_ratio: f64,
 }
 
+pub struct Hit {
+    pub bytes: Bytes,
+    /// False: call `note_use`. That is a write, for which no reader must wait.
+    pub is_noted: bool,
+}
+
 #[derive(Debug)]
 pub struct Shelf {
     dir: PathBuf,
@@ -82,7 +88,7 @@ impl Shelf {
     // ---- reading -----------------------------------------------------------------------------------------------
 
     /// The whole object, or some pieces of it. None: they are not here, or not in time.
-    pub async fn read(self: &Arc<Self>, name: BlockName, slots: Option<Slots>) -> Option<Bytes> {
+    pub async fn read(self: &Arc<Self>, name: BlockName, slots: Option<Slots>) -> Option<Hit> {
         let layout = Layout::of(name).filter(|_| !self.rests())?;
         let (this, hits) = (self.clone(), self.hits.load(Relaxed));
         let read = async {
@@ -104,7 +110,7 @@ impl Shelf {
         None
     }
 
-    fn read_now(&self, path: &Path, layout: Layout, slots: Option<Slots>) -> io::Result<Option<Bytes>> {
+    fn read_now(&self, path: &Path, layout: Layout, slots: Option<Slots>) -> io::Result<Option<Hit>> {
         let file = match open_unnoted(path) {
             Ok(file) => file,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -114,12 +120,10 @@ impl Shelf {
             None => entry::read_whole(&file, layout)?,
             Some(slots) => entry::read_some(&file, layout, slots)?,
         };
-        if found.is_some() {
-            self.hits.fetch_add(1, Relaxed);
-            // A read-only disk still has its blocks.
-            let _ = note_use(&file);
-        }
-        Ok(found)
+        let Some(bytes) = found else { return Ok(None) };
+        let is_noted = file.metadata()?.accessed()?.elapsed().is_ok_and(|ago| ago < NOTED_EVERY);
+        self.hits.fetch_add(1, Relaxed);
+        Ok(Some(Hit { bytes, is_noted }))
     }
 
     pub fn has(&self, name: BlockName, layout: Layout, slots: Slots) -> bool {
@@ -169,6 +173,13 @@ impl Shelf {
             }
             opened => opened,
         }
+    }
+
+    /// The time of the last read decides what stays (eviction.rs).
+    pub fn note_use(&self, name: BlockName) {
+        let now = FileTimes::new().set_accessed(SystemTime::now());
+        // A read-only disk still has its blocks.
+        let _ = open_unnoted(&self.path(name)).and_then(|file| file.set_times(now));
     }
 
     pub fn remove(&self, name: BlockName) -> io::Result<()> {
@@ -226,15 +237,6 @@ impl Shelf {
 /// Only `note_use` moves the time of the last read.
 fn open_unnoted(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).custom_flags(libc::O_NOATIME).open(path)
-}
-
-/// The time of the last read decides what stays (eviction.rs).
-fn note_use(file: &File) -> io::Result<()> {
-    let (now, last) = (SystemTime::now(), file.metadata()?.accessed()?);
-    if now.duration_since(last).is_ok_and(|ago| ago < NOTED_EVERY) {
-        return Ok(());
-    }
-    file.set_times(FileTimes::new().set_accessed(now))
 }
 
 fn unless_gone(error: io::Error) -> io::Result<()> {
