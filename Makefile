@@ -12,12 +12,13 @@ HOURS ?=
 SEEDS ?= 1000
 FROM ?= 1
 
-.PHONY: help package demo demo-stop jepsen test soak verify fix bench bench-peers sim clean-test
+.PHONY: help package demo demo-stop jepsen unit test soak verify fix bench bench-peers sim clean-test
 
 help:
 	@echo 'make demo        three nodes, a volume and a mount under target/demo, and a short tour'
 	@echo 'make demo-stop   leaves nothing of it behind'
 	@echo 'make package     a Debian package of the programs, with their units'
+	@echo 'make unit        the unit tests of metad and holdfast; needs neither root nor a mount'
 	@echo 'make test        the gate: everything that .ci/run runs, half an hour (root)'
 	@echo 'make soak [HOURS=N]  everything at full size, beside your work (root)'
 	@echo 'make verify      formatting, clippy, tidy; writes nothing'
@@ -36,6 +37,10 @@ demo:
 
 demo-stop:
 	@deploy/demo.sh stop
+
+# The other crates would make cargo compile metad and the client twice: with their tests, and as libraries.
+unit:
+	cargo test --workspace --lib --exclude holdfast-gateway --exclude holdfast-tests --exclude holdfast-jepsen
 
 test:
 	@tests/gate.sh
@@ -59,7 +64,7 @@ bench: demo
 	. target/demo/env && holdfast bench-meta && holdfast bench $(BENCH_DIR)
 
 bench-peers: demo
-	cargo build --release --workspace --example s3_server --example distance
+	cargo build --release --workspace --features jemalloc --bin holdfast-gateway --example s3_server --example distance
 	tests/bench/peers.py $(PARTS)
 
 # Needs root. Histories and reports are in target/jepsen.

@@ -63,7 +63,7 @@ build() {
   [ -z "${HOLDFAST_BIN_DIR:-}" ] || return 0
   [ -x "$bin/metad" ] || say "cargo builds the programs: about four minutes on two cores, and only this once."
   case $profile in
-    release) (cd "$root" && cargo build --release -p holdfast-metad -p holdfast-client --bins --features jemalloc) ;;
+    release) (cd "$root" && cargo build --release --workspace --bin metad --bin holdfast --features jemalloc) ;;
     # The same command as in the tests, so that nothing is compiled twice.
     debug) (cd "$root" && cargo build --workspace --bin metad --bin holdfast) ;;
     *) fail "PROFILE is $profile: it must be release or debug" ;;

@@ -7,6 +7,7 @@ import random
 import shutil
 import signal
 import statistics
+import subprocess
 import sysconfig
 import threading
 import time
@@ -51,10 +52,10 @@ def write(path: Path, mib: int, flags: int = 0) -> float:
     return mib / (time.monotonic() - begun)
 
 
-def read(path: Path) -> list[float]:
+def read(path: Path, flags: int = 0) -> list[float]:
     """How long each MiB took."""
-    block = bytearray(MIB)
-    with open(path, "rb", buffering=0) as file:
+    block = mmap.mmap(-1, MIB, mmap.MAP_PRIVATE)
+    with open(os.open(path, os.O_RDONLY | flags), "rb", buffering=0) as file:
         return [timed(lambda: file.readinto(block)) for _ in range(path.stat().st_size // MIB)]
 
 
@@ -91,6 +92,14 @@ def remount(system: Holdfast | JuiceFS, *options: str) -> None:
     system.mount()
 
 
+def bind(directory: Path, place: Path) -> int:
+    """Shows a directory through FUSE. Returns the process that serves it."""
+    place.mkdir()
+    process = subprocess.Popen(["bindfs", "-f", directory, place])
+    wait_until("bindfs", place.is_mount)
+    return process.pid
+
+
 class Bench:
     """Each step adds rows to the columns."""
 
@@ -99,6 +108,7 @@ class Bench:
         self.ours: Rows = {}
         self.theirs: Rows = {}
         self.local: Rows = {}
+        self.bound: Rows = {}
 
     def median(self, measure: Callable[[], float]) -> str:
         return f"{statistics.median(measure() for _ in range(self.sizes.rounds)):.0f}"
@@ -112,12 +122,13 @@ class Bench:
         return int(self.store.counts().get(what, 0))
 
     def read_again(self, rows: Rows, path: Path, forget: Callable[[], None]) -> None:
-        def once() -> float:
+        def once(flags: int = 0) -> float:
             forget()
-            return rate(read(path))
+            return rate(read(path, flags))
 
         before = self.gets()
         rows[f"{self.sizes.big_mib} MiB read again after a remount, MiB/s"] = self.median(once)
+        rows["the same with O_DIRECT"] = self.median(lambda: once(os.O_DIRECT))
         forget()
         rows["10000 random reads of 4 KiB of it, ms, p50 / p99"] = read_at_random(path, 10_000)
         rows["GETs for all these reads"] = str(self.gets() - before)
@@ -139,12 +150,9 @@ class Bench:
         plain.mkdir()
         write(plain / "big", self.sizes.big_mib, os.O_DIRECT)
         self.read_again(self.local, plain / "big", drop_caches)
-        if shutil.which("bindfs"):
-            bound.mkdir()
-            run("bindfs", plain, bound)
-            drop_caches()
-            self.local["the same random reads through FUSE (bindfs)"] = read_at_random(bound / "big", 10_000)
-            run("umount", bound)
+        bind(plain, bound)
+        self.read_again(self.bound, bound / "big", drop_caches)
+        run("umount", bound)
         shutil.rmtree(plain)
 
     def small_of(self, rows: Rows, system: Holdfast | JuiceFS) -> None:
@@ -167,9 +175,11 @@ class Bench:
         self.small_of(self.theirs, JuiceFS(self.base, self.store, "small"))
 
     def faults(self) -> None:
-        """The cache is on a loop device. A read that fails ends the run."""
+        """The cache is on a loop device, which stops with the process that serves its image. A read that fails ends the run."""
         system = Holdfast(self.base, self.store, "faults")
-        path, disk, image = system.mount_point / "file", self.base / "faulty", self.base / "faulty.img"
+        path, disk, image = system.mount_point / "file", self.base / "faulty", self.base / "device/image"
+        (self.base / "images").mkdir()
+        device = bind(self.base / "images", image.parent)
         write(path, self.sizes.format_mib)
 
         def row(name: str) -> None:
@@ -188,9 +198,8 @@ class Bench:
         remount(system)
         read(path)
         remount(system)
-        # Each first hit notes its time, so reads stop as well as writes.
-        run("fsfreeze", "--freeze", disk)
-        thaw = threading.Timer(5, run, ["fsfreeze", "--unfreeze", disk])
+        os.kill(device, signal.SIGSTOP)
+        thaw = threading.Timer(5, os.kill, [device, signal.SIGCONT])
         thaw.start()
         row("cache disk stops for 5 s")
         thaw.join()
@@ -200,6 +209,7 @@ class Bench:
         row("cache disk returns errors")
         system.end()
         run("umount", disk)
+        run("umount", "--lazy", image.parent)
 
     def stage(self) -> None:
         mib = self.sizes.stage_mib
@@ -301,5 +311,4 @@ def measure(base: Path, arguments: argparse.Namespace) -> dict[str, Rows]:
     for step in arguments.disk_steps.split(","):
         say(f"disk: {step} took {timed(getattr(bench, step)):.0f} s")
     store.stop()
-    ours = {row: bench.ours.get(row, "-") for row in [*bench.ours, *bench.local]}
-    return {Holdfast.name: ours, JuiceFS.name: bench.theirs, "local disk": bench.local}
+    return {Holdfast.name: bench.ours, JuiceFS.name: bench.theirs, "local disk": bench.local, "through bindfs": bench.bound}
