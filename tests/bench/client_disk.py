@@ -175,25 +175,29 @@ class Bench:
         self.small_of(self.theirs, JuiceFS(self.base, self.store, "small"))
 
     def faults(self) -> None:
-        """The cache is on a loop device, which stops with the process that serves its image. A read that fails ends the run."""
+        """The cache is on a loop device, which stops with the process that serves its image. No read may fail."""
         system = Holdfast(self.base, self.store, "faults")
-        path, disk, image = system.mount_point / "file", self.base / "faulty", self.base / "device/image"
+        write(system.mount_point / "file", self.sizes.format_mib)
         (self.base / "images").mkdir()
-        device = bind(self.base / "images", image.parent)
-        write(path, self.sizes.format_mib)
+        device = bind(self.base / "images", self.base / "device")
+        rounds = [self.read_with_faults(system, device, number) for number in range(self.sizes.rounds)]
+        for name in rounds[0]:
+            speed = statistics.median(rate(took[name]) for took in rounds)
+            slowest = statistics.median(max(took[name]) for took in rounds)
+            self.ours[f"read, {name}: MiB/s / slowest, ms"] = f"{speed:.0f} / {slowest * 1e3:.0f}"
+        system.end()
+        run("umount", "--lazy", self.base / "device")
 
-        def row(name: str) -> None:
-            took = read(path)
-            self.ours[f"read, {name}: MiB/s / slowest, ms"] = f"{rate(took):.0f} / {max(took) * 1e3:.0f}"
-
+    def read_with_faults(self, system: Holdfast, device: int, number: int) -> dict[str, list[float]]:
+        path, disk, image = system.mount_point / "file", self.base / f"faulty{number}", self.base / f"device/{number}"
         remount(system)
-        row("no cache")
+        took = {"no cache": read(path)}
         disk.mkdir()
         run("mkfs.ext4", "-q", "-m", "0", image, "256M")
         run("mount", "-o", "loop", image, disk)
         run("fallocate", "-l", shutil.disk_usage(disk).free - MIB, disk / "filler")
         remount(system, "--cache-dir", str(disk))
-        row("cache disk full")
+        took["cache disk full"] = read(path)
         (disk / "filler").unlink()
         remount(system)
         read(path)
@@ -201,15 +205,16 @@ class Bench:
         os.kill(device, signal.SIGSTOP)
         thaw = threading.Timer(5, os.kill, [device, signal.SIGCONT])
         thaw.start()
-        row("cache disk stops for 5 s")
+        took["cache disk stops for 5 s"] = read(path)
         thaw.join()
         remount(system)
         os.truncate(image, 0)
         run("losetup", "--set-capacity", run("findmnt", "-no", "SOURCE", disk).strip())
-        row("cache disk returns errors")
-        system.end()
+        took["cache disk returns errors"] = read(path)
+        system.options = []
+        remount(system)
         run("umount", disk)
-        run("umount", "--lazy", image.parent)
+        return took
 
     def stage(self) -> None:
         mib = self.sizes.stage_mib
