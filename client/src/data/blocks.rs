@@ -12,6 +12,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// What is wrong with a block that may still come.
@@ -38,6 +39,13 @@ impl Blocks {
     /// Whether the whole block is here, or on its way.
     pub(super) fn has(&self, block: Block) -> bool {
         self.cache.get(block.id).is_some() || self.fetches.lock().contains_key(&block.id)
+    }
+
+    /// Whether the cache on disk has these whole parts of a block. Waits for that disk.
+    pub(super) async fn is_near(&self, block: Block, parts: &Range<u32>) -> bool {
+        let key = keys::block_key(block.id.slice_id, block.id.index, block.len);
+        let (store, range) = (self.store.clone(), parts.start.into()..parts.end.into());
+        tokio::task::spawn_blocking(move || store.is_near(&key, range)).await.unwrap_or_default()
     }
 
     /// A whole block, verified.

@@ -28,16 +28,14 @@ impl<M: MetaApi> Data<M> {
         for piece in plan {
             let (Source::Block(block, offset) | Source::Part(block, offset)) = piece.source else { continue };
             let len = piece.range.end - piece.range.start;
-            let key = keys::block_key(block.id.slice_id, block.id.index, block.len);
             let end = offset + len as u32;
             let parts = offset / PART_BYTES * PART_BYTES..end.next_multiple_of(PART_BYTES).min(block.len);
-            let (store, asked, range) = (self.blocks.store.clone(), key.clone(), parts.start.into()..parts.end.into());
-            let on_disk = tokio::task::spawn_blocking(move || store.is_near(&asked, range)).await.unwrap_or_default();
+            let on_disk = self.blocks.is_near(block, &parts).await;
             found.total += len;
             found.near += if on_disk || self.parts.has(block, &parts) { len } else { 0 };
             if evicts {
                 self.parts.forget(block);
-                self.blocks.store.forget(&key);
+                self.blocks.store.forget(&keys::block_key(block.id.slice_id, block.id.index, block.len));
             }
         }
         Ok(found)

@@ -81,10 +81,7 @@ impl Parts {
     }
 
     async fn is_near(&self, block: &Block) -> bool {
-        let key = keys::block_key(block.id.slice_id, block.id.index, block.len);
-        let (store, whole) = (self.blocks.store.clone(), 0..u64::from(block.len));
-        let asked = tokio::task::spawn_blocking(move || store.is_near(&key, whole));
-        matches!(tokio::time::timeout(NEAR_WITHIN, asked).await, Ok(Ok(true)))
+        tokio::time::timeout(NEAR_WITHIN, self.blocks.is_near(*block, &(0..block.len))).await.unwrap_or_default()
     }
 
     fn learn(&self, id: BlockId, sums: Option<Arc<Sums>>) {
