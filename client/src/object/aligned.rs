@@ -3,12 +3,18 @@
 
 use super::pages::Pages;
 use bytes::Bytes;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Direct IO needs addresses, offsets and lengths that are multiples of this: the largest logical block of common
 /// disks.
 pub const ALIGN: usize = 4096;
 /// Smaller buffers are not aligned: they are not worth the padding.
 const ALIGNED_MIN: usize = 64 << 10;
+/// Buffers in huge pages that are still being filled. Each takes megabytes from its first byte on, and the bound of
+/// written data counts only its bytes.
+const FILLING_MAX: usize = 32;
+
+static FILLING: Semaphore = Semaphore::const_new(FILLING_MAX);
 
 /// Memory that never grows, so it never moves.
 #[derive(Debug)]
@@ -28,6 +34,7 @@ enum Room {
 pub struct AlignedBuf {
     room: Room,
     capacity: usize,
+    _filling: Option<SemaphorePermit<'static>>,
 }
 
 /// For bytes, `align_offset` is always exact. If it were not, the buffer would only be unaligned.
@@ -37,16 +44,18 @@ fn pad_of(bytes: &[u8]) -> usize {
 
 impl AlignedBuf {
     pub fn with_capacity(capacity: usize) -> Self {
-        let room = match Pages::take(capacity) {
-            Some(pages) => Room::Pages { pages, len: 0 },
-            None if capacity < ALIGNED_MIN => Room::Heap { bytes: Vec::with_capacity(capacity), pad: 0 },
-            None => {
-                let mut bytes = Vec::with_capacity(capacity + ALIGN);
-                bytes.resize(pad_of(&bytes), 0);
-                Room::Heap { pad: bytes.len(), bytes }
-            }
-        };
-        AlignedBuf { room, capacity }
+        if capacity < ALIGNED_MIN {
+            let room = Room::Heap { bytes: Vec::with_capacity(capacity), pad: 0 };
+            return AlignedBuf { room, capacity, _filling: None };
+        }
+        if let Ok(place) = FILLING.try_acquire()
+            && let Some(pages) = Pages::take(capacity)
+        {
+            return AlignedBuf { room: Room::Pages { pages, len: 0 }, capacity, _filling: Some(place) };
+        }
+        let mut bytes = Vec::with_capacity(capacity + ALIGN);
+        bytes.resize(pad_of(&bytes), 0);
+        AlignedBuf { room: Room::Heap { pad: bytes.len(), bytes }, capacity, _filling: None }
     }
 
     /// A buffer of `len` bytes, to read into. It may have data of other files: pass on only what was read.
@@ -60,7 +69,7 @@ impl AlignedBuf {
                 Room::Heap { bytes, pad }
             }
         };
-        AlignedBuf { room, capacity: len }
+        AlignedBuf { room, capacity: len, _filling: None }
     }
 
     pub fn len(&self) -> usize {
@@ -144,6 +153,12 @@ mod tests {
             assert!(is_aligned(buffer.as_slice()));
             assert!(buffer.freeze() == vec![fill; len]);
         }
+    }
+
+    #[test]
+    fn few_unfilled_buffers_are_in_huge_pages() {
+        let buffers: Vec<_> = (0..200).map(|_| AlignedBuf::with_capacity(4 << 20)).collect();
+        assert!(buffers.iter().filter(|buffer| matches!(buffer.room, Room::Pages { .. })).count() <= FILLING_MAX);
     }
 
     #[test]
