@@ -19,7 +19,10 @@ fn fill(path: &Path) -> usize {
 }
 
 fn fill_until(path: &Path, errno: i32) -> usize {
-    let mut file = fs::File::create(path).unwrap();
+    fill_file(&fs::File::create(path).unwrap(), errno)
+}
+
+fn fill_file(mut file: &fs::File, errno: i32) -> usize {
     let mut written = 0;
     let full = loop {
         match std::io::Write::write(&mut file, &[8; 100_000]) {
@@ -51,6 +54,24 @@ fn a_directory_is_filled_to_its_quota_and_df_shows_it() {
     fs::remove_file(mount.path("team/first")).unwrap();
     quota(&["set", &meta, "/team", "--capacity", "5MiB"]);
     fs::write(mount.path("team/again"), vec![1; 2 << 20]).expect("there is room again");
+}
+
+#[test]
+fn a_quota_is_exact_while_commits_are_under_way() {
+    let (meta, mount) = shared::own_volume();
+    fs::create_dir(mount.path("team")).unwrap();
+    quota(&["set", &meta, "/team", "--capacity", "512KiB"]);
+    for round in 0..30 {
+        let file = fs::File::create(mount.path("team/file")).unwrap();
+        std::thread::scope(|scope| {
+            let writer = scope.spawn(|| fill_file(&file, libc::ENOSPC));
+            // Each close of a copy commits, as in a program that starts others.
+            while !writer.is_finished() {
+                drop(file.try_clone().unwrap());
+            }
+            assert_eq!(writer.join().unwrap(), 512 << 10, "round {round}");
+        });
+    }
 }
 
 #[test]

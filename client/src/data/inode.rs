@@ -267,6 +267,12 @@ impl Inode {
         let has_only_times = state.dirty.is_empty() && state.times.is_some();
         state.flushes == 0 && (is_old || has_only_times) && self.times_turn.try_lock().is_ok()
     }
+
+    /// Bytes that its next commits add to a quota. 0: to the volume.
+    pub fn growth_in(&self, quota: u64) -> u64 {
+        let state = self.state.lock();
+        if quota == 0 || state.quota == quota { state.size_now() - state.size } else { 0 }
+    }
 }
 
 #[cfg(test)]

@@ -295,12 +295,14 @@ impl<M: MetaApi> Data<M> {
 
     /// Uncommitted growth of the open files that count in a quota, bytes. 0: of all.
     pub fn uncommitted_growth(&self, quota: u64) -> u64 {
-        let inodes: Vec<_> = self.inodes.lock().values().cloned().collect();
-        let growth = |inode: &Arc<Inode>| {
-            let state = inode.state.lock();
-            if quota == 0 || state.quota == quota { state.size_now() - state.size } else { 0 }
-        };
-        inodes.iter().map(growth).sum()
+        self.all_inodes().iter().map(|inode| inode.growth_in(quota)).sum()
+    }
+
+    /// Commits that growth, as far as possible. Its writers hear of a failure at their own flush.
+    pub async fn commit_growth(&self, quota: u64) {
+        let inodes = self.all_inodes();
+        let grown = inodes.iter().filter(|inode| inode.growth_in(quota) > 0);
+        futures::future::join_all(grown.map(|inode| self.flush_inode(inode))).await;
     }
 
     /// Data versions of an open inode, of which the newest is known. Between them, nobody but this mount has changed

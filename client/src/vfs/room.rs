@@ -30,6 +30,12 @@ impl Known {
     }
 }
 
+/// None: no limit.
+fn free(said: &pb::StatfsReply, uncommitted: u64) -> Option<u64> {
+    let used = said.used_bytes.saturating_add(uncommitted);
+    (said.capacity_bytes != 0).then(|| said.capacity_bytes.saturating_sub(used))
+}
+
 impl Room {
     /// Takes `wanted` free bytes. None: ask the server first.
     fn take(&self, quota: u64, wanted: u64, now: Instant) -> Option<()> {
@@ -47,8 +53,7 @@ impl Room {
 
     /// The server has answered. It does not know of the `uncommitted` bytes that were written here.
     fn renew(&self, quota: u64, said: &pb::StatfsReply, uncommitted: u64, now: Instant) {
-        let used = said.used_bytes.saturating_add(uncommitted);
-        self.set(quota, (said.capacity_bytes != 0).then(|| said.capacity_bytes.saturating_sub(used)), now);
+        self.set(quota, free(said, uncommitted), now);
     }
 
     fn set(&self, quota: u64, free_bytes: Option<u64>, now: Instant) {
@@ -85,15 +90,21 @@ impl<M: MetaApi> Vfs<M> {
         if wanted == 0 || self.room.take(quota, wanted, now).and(self.owners_room.take(owners, wanted, now)).is_some() {
             return Ok(len);
         }
-        let said = match self.meta.query(&own_creds(), pb::StatfsQuery { ino: handle.ino }).await {
-            Ok(answer) => answer.reply,
+        let mut usage = self.usage(handle.ino, quota).await;
+        // A commit that is under way counts twice, here and in the cluster. No write is refused because of that.
+        if usage.as_ref().is_ok_and(|(said, more)| *more > 0 && free(said, *more).is_some_and(|free| free < wanted)) {
+            self.data.commit_growth(quota).await;
+            usage = self.usage(handle.ino, quota).await;
+        }
+        let (said, uncommitted) = match usage {
+            Ok(usage) => usage,
             // The data is buffered, and its commit will tell.
             Err(error) => {
                 tracing::debug!(%error, "the cluster does not say how much space is free");
                 return Ok(len);
             }
         };
-        self.room.renew(quota, &said, self.data.uncommitted_growth(quota), Instant::now());
+        self.room.renew(quota, &said, uncommitted, Instant::now());
         self.owners_room.set(owners, said.size_max.map(|max| max.saturating_sub(size)), Instant::now());
         let allowed = self.owners_room.take_some(owners, wanted);
         let missing = wanted - self.room.take_some(quota, allowed);
@@ -102,6 +113,13 @@ impl<M: MetaApi> Vfs<M> {
             _ if allowed < wanted => Err(FsErrno::DQuot.into()),
             _ => Err(FsErrno::NoSpc.into()),
         }
+    }
+
+    /// The cluster's answer, and the bytes of this mount that it may lack. A commit can end while it is on its way.
+    async fn usage(&self, ino: u64, quota: u64) -> Result<(pb::StatfsReply, u64), ClientError> {
+        let before = self.data.uncommitted_growth(quota);
+        let answer = self.meta.query(&own_creds(), pb::StatfsQuery { ino }).await?;
+        Ok((answer.reply, before.max(self.data.uncommitted_growth(quota))))
     }
 }
 
