@@ -115,6 +115,20 @@ fn space_is_freed_after_an_rmr_that_has_failed_half_way() {
 }
 
 #[test]
+fn two_mounts_remove_one_tree_at_once() {
+    let (meta, one) = shared::own_volume();
+    let other = Mount::start(&meta);
+    grow(&one, "t");
+    let paths = [&one, &other].map(|mount| mount.path("t").to_string_lossy().into_owned());
+    for rmr in paths.map(|path| std::thread::spawn(move || holdfast(&["rmr", &path], 0))) {
+        let ended = rmr.join().expect("ends");
+        // One may begin when the other has ended.
+        assert!(ended.code == Some(0) || ended.stderr.contains("No such file"), "{ended:?}");
+    }
+    assert!(!one.path("t").exists() && !other.path("t").exists());
+}
+
+#[test]
 fn rmr_takes_a_large_directory_that_was_made_ahead_and_each_name_is_audited() {
     let _turn = take_turn();
     let env = vec![("HOLDFAST_METAD_AUDIT_FILES".to_owned(), "true".to_owned())];

@@ -46,8 +46,14 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
 fn remove(path: &Path, removed: &mut impl FnMut(u64)) -> io::Result<()> {
     // The name itself, also if it is a symbolic link.
     let (dir, name) = open_above(path)?;
+    let mut was_there = false;
     loop {
-        let (count, is_done) = control::remove(&dir, name)?;
+        let (count, is_done) = match control::remove(&dir, name) {
+            // Somebody else has removed the rest.
+            Err(error) if was_there && error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            step => step?,
+        };
+        was_there = true;
         removed(count);
         if is_done {
             return Ok(());

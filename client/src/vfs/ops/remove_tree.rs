@@ -54,6 +54,14 @@ struct Dir {
     ino: u64,
 }
 
+/// None: somebody else has removed the name, or its directory.
+fn unless_gone<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    match result {
+        Err(ClientError::Refused(FsErrno::Stale | FsErrno::NoEnt)) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 impl<M: MetaApi> Vfs<M> {
     /// Removes as much of a tree as can be done in one call.
     ///
@@ -93,18 +101,15 @@ impl<M: MetaApi> Vfs<M> {
         if call.is_over() {
             return Ok(dirs);
         }
-        let attr = self.fresh_attr(&caller, ino).await?;
+        let Some(attr) = unless_gone(self.fresh_attr(&caller, ino).await)? else { return Ok(dirs) };
         if attr.read_only {
-            return self.remove_name(&caller, pb::RemoveSnapshotOp { parent, name }).await.map(|()| dirs);
+            return unless_gone(self.remove_name(&caller, pb::RemoveSnapshotOp { parent, name }).await).map(|_| dirs);
         }
         self.check(&caller, &attr, R_OK | W_OK | X_OK).await?;
         loop {
             let ask = pb::ReaddirQuery { ino, after, bytes_max: PAGE_BYTES, with_attrs: false };
-            let page = match self.meta.query(&caller.creds(), ask).await {
-                // Somebody else has removed it.
-                Err(ClientError::Refused(FsErrno::Stale | FsErrno::NoEnt)) => return Ok(dirs),
-                page => page?.reply,
-            };
+            let Some(answer) = unless_gone(self.meta.query(&caller.creds(), ask).await)? else { return Ok(dirs) };
+            let page = answer.reply;
             after = page.entries.last().map_or(after, |entry| entry.cookie);
             let (below, files): (Vec<_>, Vec<_>) =
                 page.entries.into_iter().partition(|entry| entry.kind() == FileKind::Directory);
@@ -135,10 +140,7 @@ impl<M: MetaApi> Vfs<M> {
                 let op = pb::UnlinkManyOp { parent, names: files.iter().map(|file| file.name.clone()).collect() };
                 self.remove_names(&caller, op, |reply| reply.orphans.clone()).await.map(|reply| reply.done as usize)
             };
-            let done = match done {
-                Err(ClientError::Refused(FsErrno::NoEnt)) => 1,
-                done => done?.clamp(1, files.len()),
-            };
+            let done = unless_gone(done)?.unwrap_or(1).clamp(1, files.len());
             call.removed(done);
             files = &files[done..];
         }
@@ -147,8 +149,8 @@ impl<M: MetaApi> Vfs<M> {
 
     /// False: something is in it. The next call finds it.
     async fn remove_empty(&self, caller: Caller, dir: Dir, call: &Call) -> Result<bool, ClientError> {
-        match self.rmdir(caller, dir.parent, dir.name).await {
-            Ok(()) | Err(ClientError::Refused(FsErrno::NoEnt)) => {
+        match unless_gone(self.rmdir(caller, dir.parent, dir.name).await) {
+            Ok(_) => {
                 call.removed(1);
                 Ok(true)
             }
@@ -173,6 +175,30 @@ mod tests {
     /// Above the directory `t`, whose number is one higher, and so on down.
     const ABOVE: u64 = 100;
     const DEPTH: u64 = 12;
+
+    #[tokio::test]
+    async fn a_tree_that_another_client_removes_meanwhile_is_no_error() {
+        for (level, gone_at) in [0, 1].into_iter().flat_map(|level| (0..4).map(move |at| (level, at))) {
+            let calls = AtomicU64::new(0);
+            let attr = |ino| say_attr(pb::Attr { ino, kind: FileKind::Directory as i32, ..pb::Attr::default() });
+            let meta = FakeMeta::new(move |call| match call {
+                Call::Ask(WireAsk::Getattr(ask)) if ask.ino == ABOVE => attr(ABOVE),
+                Call::Ask(WireAsk::Lookup(_)) => attr(ABOVE + 1),
+                _ if calls.fetch_add(1, Relaxed) >= gone_at => Err(FsErrno::Stale.into()),
+                Call::Ask(WireAsk::Getattr(ask)) => attr(ask.ino),
+                Call::Ask(WireAsk::Readdir(_)) => {
+                    let entries = ["a", "b", "c"].map(|name| pb::DirEntry { name: name.into(), ..Default::default() });
+                    say(&pb::ReaddirReply { entries: entries.into(), end: true })
+                }
+                Call::Op(WireOp::Unlink(_)) if level == 0 => say(&pb::RemovedReply::default()),
+                Call::Op(WireOp::UnlinkMany(_)) if level == 1 => say(&pb::UnlinkManyReply { done: 1, orphans: vec![] }),
+                other => unreachable!("{other:?} at level {level}"),
+            });
+            meta.level.store(level, Relaxed);
+            let removed = vfs(&meta, VfsConfig::default()).remove_tree(Caller::ROOT, ABOVE, "t".into()).await;
+            assert_eq!(removed.map(|removed| removed.is_done), Ok(true), "level {level}, request {gone_at}");
+        }
+    }
 
     #[tokio::test]
     async fn a_tree_too_deep_for_the_time_of_a_call_is_removed_all_the_same() {
