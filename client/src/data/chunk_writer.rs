@@ -24,6 +24,8 @@ use sharing::Shared;
 
 /// First capacity of a buffer, bytes. A small file must not take the memory of a whole block.
 const BUFFER_BYTES_MIN: usize = 4096;
+/// A longer slice is likely to fill its block.
+const GROWS_FROM_BYTES: u32 = 1 << 20;
 
 /// A full or sealed block to upload.
 #[derive(Debug)]
@@ -216,8 +218,7 @@ impl DirtySlice {
             let n = data.len().min(block_bytes as usize - in_block);
             let (now, rest) = data.split_at(n);
             if index == self.blocks.len() {
-                let buffer = AlignedBuf::with_capacity(capacity(n, index, block_bytes));
-                self.blocks.push(DirtyBlock::Open { buffer, memory: None });
+                self.blocks.push(DirtyBlock::Open { buffer: AlignedBuf::with_capacity(0), memory: None });
             }
             if let Some(DirtyBlock::Open { buffer, memory: held }) = self.blocks.last_mut() {
                 let over = (buffer.len() - in_block).min(n);
@@ -228,8 +229,12 @@ impl DirtySlice {
                     (None, more) => *held = more,
                     (Some(_), None) => {}
                 }
-                buffer.extend(fresh, capacity(buffer.len() + fresh.len(), index, block_bytes));
                 self.len += fresh.len() as u32;
+                if index > 0 || self.len > GROWS_FROM_BYTES {
+                    buffer.prepare_for(block_bytes as usize);
+                }
+                let grown = (buffer.len() + fresh.len()).next_power_of_two();
+                buffer.extend(fresh, grown.clamp(BUFFER_BYTES_MIN, block_bytes as usize));
                 if buffer.len() == block_bytes as usize {
                     jobs.extend(self.close_block());
                 }
@@ -267,15 +272,6 @@ impl DirtySlice {
             };
             out.push(Span { range: part, source });
         }
-    }
-}
-
-/// Capacity for `len` bytes in block `index`: small at first, and a whole block for a slice that grows.
-fn capacity(len: usize, index: usize, block_bytes: u32) -> usize {
-    let block_bytes = block_bytes as usize;
-    match index > 0 || len > 1 << 20 {
-        true => block_bytes,
-        false => len.next_power_of_two().clamp(BUFFER_BYTES_MIN, block_bytes),
     }
 }
 

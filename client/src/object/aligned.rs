@@ -10,11 +10,10 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 pub const ALIGN: usize = 4096;
 /// Smaller buffers are not aligned: they are not worth the padding.
 const ALIGNED_MIN: usize = 64 << 10;
-/// Buffers in huge pages that are still being filled. Each takes megabytes from its first byte on, and the bound of
-/// written data counts only its bytes.
-const FILLING_MAX: usize = 32;
+/// Buffers that have a whole block before they need it. The bound of written data counts only their bytes.
+const ROOMY_MAX: usize = 16;
 
-static FILLING: Semaphore = Semaphore::const_new(FILLING_MAX);
+static ROOMY: Semaphore = Semaphore::const_new(ROOMY_MAX);
 
 /// Memory that never grows, so it never moves.
 #[derive(Debug)]
@@ -34,7 +33,7 @@ enum Room {
 pub struct AlignedBuf {
     room: Room,
     capacity: usize,
-    _filling: Option<SemaphorePermit<'static>>,
+    _roomy: Option<SemaphorePermit<'static>>,
 }
 
 /// For bytes, `align_offset` is always exact. If it were not, the buffer would only be unaligned.
@@ -46,16 +45,23 @@ impl AlignedBuf {
     pub fn with_capacity(capacity: usize) -> Self {
         if capacity < ALIGNED_MIN {
             let room = Room::Heap { bytes: Vec::with_capacity(capacity), pad: 0 };
-            return AlignedBuf { room, capacity, _filling: None };
+            return AlignedBuf { room, capacity, _roomy: None };
         }
-        if let Ok(place) = FILLING.try_acquire()
-            && let Some(pages) = Pages::take(capacity)
-        {
-            return AlignedBuf { room: Room::Pages { pages, len: 0 }, capacity, _filling: Some(place) };
+        if let Some(pages) = Pages::take(capacity) {
+            return AlignedBuf { room: Room::Pages { pages, len: 0 }, capacity, _roomy: None };
         }
         let mut bytes = Vec::with_capacity(capacity + ALIGN);
         bytes.resize(pad_of(&bytes), 0);
-        AlignedBuf { room: Room::Heap { pad: bytes.len(), bytes }, capacity, _filling: None }
+        AlignedBuf { room: Room::Heap { pad: bytes.len(), bytes }, capacity, _roomy: None }
+    }
+
+    /// Makes room for a whole block, which spares the copies of growing. Only a few buffers at a time get it.
+    pub fn prepare_for(&mut self, block_bytes: usize) {
+        if self.capacity < block_bytes
+            && let Ok(place) = ROOMY.try_acquire()
+        {
+            *self = AlignedBuf { _roomy: Some(place), ..self.copy(block_bytes) };
+        }
     }
 
     /// A buffer of `len` bytes, to read into. It may have data of other files: pass on only what was read.
@@ -69,7 +75,7 @@ impl AlignedBuf {
                 Room::Heap { bytes, pad }
             }
         };
-        AlignedBuf { room, capacity: len, _filling: None }
+        AlignedBuf { room, capacity: len, _roomy: None }
     }
 
     pub fn len(&self) -> usize {
@@ -156,9 +162,13 @@ mod tests {
     }
 
     #[test]
-    fn few_unfilled_buffers_are_in_huge_pages() {
-        let buffers: Vec<_> = (0..200).map(|_| AlignedBuf::with_capacity(4 << 20)).collect();
-        assert!(buffers.iter().filter(|buffer| matches!(buffer.room, Room::Pages { .. })).count() <= FILLING_MAX);
+    fn few_unfilled_buffers_have_a_whole_block() {
+        let mut buffers: Vec<_> = (0..200).map(|_| AlignedBuf::with_capacity(0)).collect();
+        for buffer in &mut buffers {
+            buffer.prepare_for(4 << 20);
+            buffer.extend(&[1], ALIGN);
+        }
+        assert!(buffers.iter().filter(|buffer| buffer.capacity > ALIGN).count() <= ROOMY_MAX);
     }
 
     #[test]
