@@ -155,6 +155,28 @@ fn damaged_parts_and_files_of_another_volume_are_never_read() {
 }
 
 #[test]
+fn random_reads_need_only_their_own_pages_of_the_cache_to_be_sound() {
+    let (meta, cache) = (filled(), process::scratch_dir("cache"));
+    let mount = mount_with(&meta, &cache, &[]);
+    check(&mount);
+    let blocks = || files_below(&cache).into_iter().filter(|file| file.to_string_lossy().ends_with("_4194304"));
+    wait_for("cached blocks", || (blocks().count() == 2).then_some(()));
+    mount.umount_when_idle();
+    // The first page of each part, which `check_parts` does not read. Then each page.
+    for (first, step, needs_store) in [(4096, 64 << 10, false), (4097, 4096, true)] {
+        for file in blocks() {
+            let mut stored = fs::read(&file).expect("reads");
+            stored[first..4 << 20].iter_mut().step_by(step).for_each(|byte| *byte ^= 1);
+            fs::write(&file, stored).expect("writes");
+        }
+        let mount = mount_with(&meta, &cache, &[]);
+        check_parts(&mount);
+        assert_eq!(gets(&mount) > 0, needs_store);
+        mount.umount_when_idle();
+    }
+}
+
+#[test]
 fn two_mounts_that_fill_one_cache_keep_its_size_together() {
     let (meta, cache) = (shared::own_volume().0, process::scratch_dir("cache"));
     let mounts = [(); 2].map(|()| mount_with(&meta, &cache, &["--cache-size", "4MiB"]));

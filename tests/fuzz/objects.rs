@@ -65,7 +65,9 @@ fn files_of_the_cache_on_disk() {
     let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a directory of its own");
     let (path, layout) = (dir.path().join("entry"), Layout::of(NAME).expect("it exists"));
     let encode = |body: &Body| {
-        entry::write_whole(&File::create(&path).expect("makes"), layout, body, false).expect("writes");
+        let file = File::create(&path).expect("makes");
+        entry::write_whole(&file, layout, body, false).expect("writes");
+        entry::write_page_sums(&file, layout, body).expect("writes");
         fs::read(&path).expect("reads")
     };
     let valid = |random: &mut StdRng| encode(&sums::seal(block(random)).0);
@@ -76,7 +78,11 @@ fn files_of_the_cache_on_disk() {
             let part = entry::read_some(&file, layout, slot..slot + 1).expect("reads");
             assert!(part.is_none() || entry::has(&file, layout, slot..slot + 1).expect("reads"));
         }
+        entry::read_pages(&file, layout, 1..LEN, 0).expect("reads");
         let whole = entry::read_whole(&file, layout).map_err(|error| error.to_string())?.ok_or("damaged")?;
+        let block = &whole[..LEN as usize];
+        let pages = entry::read_pages(&file, layout, 1..LEN, sums::crc32c(block)).expect("reads");
+        assert!(pages.is_none_or(|found| found == block[1..]));
         Ok(encode(&body(&whole)))
     };
     Decoder { name: "cache-entry", law: Law::Normal, cases: 200, valid: &valid, read: &read }.run();

@@ -15,8 +15,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The server may add the slices of this many further bytes, if they are few.
-const AHEAD_BYTES: u64 = 4 * CHUNK_BYTES as u64;
+/// The server may add the slices of this many further bytes, if they are few. So random reads of a large file rarely ask.
+const AHEAD_BYTES: u64 = 64 * CHUNK_BYTES as u64;
 /// Attempts to get a list of slices that no commit of this mount overtakes.
 const LIST_ATTEMPTS_MAX: u32 = 100;
 /// Pauses between two looks for a block that another mount has staged.
@@ -165,8 +165,10 @@ impl<M: MetaApi> Data<M> {
                 Ok::<Vec<Bytes>, ClientError>(match &piece.source {
                     Source::Hole => zeros(len),
                     Source::Memory(bytes) => vec![bytes.clone()],
+                    Source::Part(block, from) | Source::Block(block, from) if is_random => {
+                        self.parts.get_alone(*block, *from..from + len as u32).await?
+                    }
                     Source::Part(block, from) => self.parts.get(*block, *from..from + len as u32).await?,
-                    Source::Block(block, from) if is_random => self.parts.get(*block, *from..from + len as u32).await?,
                     Source::Block(block, offset) => {
                         let bytes = self.blocks.get(*block).await?;
                         vec![bytes.slice(*offset as usize..*offset as usize + len)]

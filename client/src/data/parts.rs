@@ -116,6 +116,24 @@ impl Parts {
         Ok(vec![self.blocks.get(block).await?.slice(range.start as usize..range.end as usize)])
     }
 
+    /// The same for a reader that does not need the bytes around them. A local disk gives it single pages.
+    ///
+    /// # Errors
+    /// Those of `Blocks::get`.
+    pub async fn get_alone(&self, block: Block, range: Range<u32>) -> Result<Vec<Bytes>, ClientError> {
+        let key = || keys::block_key(block.id.slice_id, block.id.index, block.len);
+        if range.len() < PART_BYTES as usize
+            && tail_len(block.len) > 0
+            && !self.has(block, &range)
+            && let Some(crc32c) = block.crc32c
+            && let Some(bytes) = self.blocks.store.get_near(&key(), range.clone(), crc32c).await
+        {
+            metrics::counter!(CACHE_MISSES).increment(1);
+            return Ok(vec![bytes]);
+        }
+        self.get(block, range).await
+    }
+
     /// None if the parts cannot be verified.
     async fn read_parts(
         &self,
@@ -254,6 +272,8 @@ mod tests {
         let mut looks = (0..6000).map(|_| std::thread::sleep(Duration::from_millis(10)));
         assert!(looks.any(|()| cached.is_near(&key, 0..LEN.into())));
         setup.parts = Parts::new(Arc::new(Blocks::new(cached, Box::new(MemCache::new(64 << 20)))));
+        let found = setup.parts.get_alone(setup.block, 70_000..75_000).await.expect("reads").concat();
+        assert!(found == setup.bytes[70_000..75_000] && !setup.parts.has(setup.block, &(70_000..75_000)));
         for part in 0..64 {
             setup.check(part * PART_BYTES + 7..part * PART_BYTES + 9).await;
         }

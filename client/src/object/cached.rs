@@ -74,6 +74,12 @@ impl ObjectStore for CachedStore {
         BlockName::parse(key).is_some_and(|name| self.disk.has(name, &range))
     }
 
+    async fn get_near(&self, key: &str, range: Range<u32>, block_crc32c: u32) -> Option<Bytes> {
+        // Encrypted bytes have another checksum.
+        let name = BlockName::parse(key).filter(|_| self.cipher.is_none())?;
+        self.disk.get_pages(name, range, block_crc32c).await
+    }
+
     fn forget(&self, key: &str) {
         BlockName::parse(key).into_iter().for_each(|name| self.disk.remove(name));
     }

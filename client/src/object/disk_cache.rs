@@ -15,7 +15,7 @@ use crate::object::{Body, sums};
 use bytes::Bytes;
 use entry::{Layout, Slots};
 pub use shelf::Limits;
-use shelf::Shelf;
+use shelf::{Shelf, Wanted};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
@@ -85,12 +85,16 @@ impl DiskCache {
     }
 
     pub async fn get(&self, name: BlockName) -> Option<Bytes> {
-        self.disk(name)?.read(name, None).await
+        self.disk(name)?.read(name, Wanted::Whole).await
     }
 
     pub async fn get_range(&self, name: BlockName, range: &Range<u64>) -> Option<Bytes> {
         let slots = Layout::of(name)?.slots(range)?;
-        self.disk(name)?.read(name, Some(slots)).await
+        self.disk(name)?.read(name, Wanted::Slots(slots)).await
+    }
+
+    pub async fn get_pages(&self, name: BlockName, range: Range<u32>, block_crc32c: u32) -> Option<Bytes> {
+        self.disk(name)?.read(name, Wanted::Pages { range, block_crc32c }).await
     }
 
     pub fn put(&self, name: BlockName, body: Body) {
@@ -140,10 +144,14 @@ impl Disk {
         Disk { shelf, jobs, queued_bytes }
     }
 
-    async fn read(&self, name: BlockName, slots: Option<Slots>) -> Option<Bytes> {
-        let hit = self.shelf.read(name, slots).await;
-        metrics::counter!(if hit.is_some() { DISK_HITS } else { DISK_MISSES }).increment(1);
-        let hit = hit?;
+    async fn read(&self, name: BlockName, wanted: Wanted) -> Option<Bytes> {
+        // Who misses pages asks for their part next.
+        let misses = u64::from(!matches!(wanted, Wanted::Pages { .. }));
+        let Some(hit) = self.shelf.read(name, wanted).await else {
+            metrics::counter!(DISK_MISSES).increment(misses);
+            return None;
+        };
+        metrics::counter!(DISK_HITS).increment(1);
         if !hit.is_noted {
             self.push(0, Job::NoteUse(name));
         }

@@ -120,6 +120,10 @@ pub trait ObjectStore: Debug + Send + Sync + 'static {
     fn is_near(&self, _key: &str, _range: Range<u64>) -> bool {
         false
     }
+    /// A range of a block from such a cache, if that can verify it alone by the checksum of the block.
+    async fn get_near(&self, _key: &str, _range: Range<u32>, _block_crc32c: u32) -> Option<Bytes> {
+        None
+    }
     /// Drops an object from such a cache.
     fn forget(&self, _key: &str) {}
     /// `range` begins inside the object. What is behind the object's end is left out, as HTTP does.

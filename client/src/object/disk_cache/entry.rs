@@ -3,6 +3,9 @@
 //! `MAGIC | slots | zeros up to a whole page | the object, each byte at its offset`. A slot is `length u32 | CRC32C
 //! u32`, little-endian: one for each part of 64 KiB, and one for what is behind the block. Length 0: it is not here.
 //!
+//! A large block that came whole has one more u32 for each of its pages, from the next whole page of the file on: the
+//! CRC32C of the page XOR that of the block. So one page can be read alone, and checked against the metadata.
+//!
 //! Nothing is synced. After a power loss, a part that does not have its checksum is not here either.
 
 use crate::object::Body;
@@ -19,6 +22,7 @@ use std::os::unix::fs::FileExt;
 
 const MAGIC: [u8; 8] = *b"HFCACHE1";
 const SLOT_BYTES: usize = 8;
+const SUM_BYTES: usize = 4;
 const PAGE_BYTES: usize = 4096;
 const DIRECT_BYTES_MIN: u32 = 1 << 20;
 
@@ -42,6 +46,11 @@ impl Layout {
 
     fn header_len(self) -> usize {
         (MAGIC.len() + (self.parts + 1) * SLOT_BYTES).next_multiple_of(PAGE_BYTES)
+    }
+
+    /// Where the checksums of the pages begin.
+    fn page_sums_at(self) -> usize {
+        (self.header_len() + self.place(self.parts).end).next_multiple_of(PAGE_BYTES)
     }
 
     /// The bytes of the object in a slot. The last one begins with the last byte of the block, because a store refuses
@@ -98,6 +107,16 @@ pub fn write_whole(file: &File, layout: Layout, body: &Body, is_direct: bool) ->
     file.write_all_at(&header, 0)
 }
 
+/// Adds what `read_pages` needs to the file of a whole object.
+pub fn write_page_sums(file: &File, layout: Layout, body: &Body) -> io::Result<()> {
+    let block = body.bytes.get(..layout.len as usize).ok_or(io::ErrorKind::InvalidData)?;
+    file.write_all_at(&page_sums(block, crc32c(block)), layout.page_sums_at() as u64)
+}
+
+fn page_sums(pages: &[u8], block_crc32c: u32) -> Vec<u8> {
+    pages.chunks(PAGE_BYTES).flat_map(|page| (crc32c(page) ^ block_crc32c).to_le_bytes()).collect()
+}
+
 /// Moves a large block past the page cache, if the filesystem and the buffer allow it. The copy costs more than a fast
 /// disk, and the kernel keeps the pages of the mount's files anyway.
 fn directly<T>(file: &File, layout: Layout, mut work: impl FnMut() -> io::Result<T>) -> io::Result<T> {
@@ -140,9 +159,9 @@ pub fn has(file: &File, layout: Layout, slots: Slots) -> io::Result<bool> {
 
 /// The whole object. None: something is missing or damaged.
 pub fn read_whole(file: &File, layout: Layout) -> io::Result<Option<Bytes>> {
-    let (start, end) = (layout.header_len(), layout.place(layout.parts).end);
-    let mut buffer = AlignedBuf::for_reading((start + end).next_multiple_of(PAGE_BYTES));
-    let size = file.metadata()?.len();
+    let start = layout.header_len();
+    let mut buffer = AlignedBuf::for_reading(layout.page_sums_at());
+    let size = file.metadata()?.len().min(buffer.len() as u64);
     // Direct IO may refuse a second read at the end of the file.
     let len = directly(file, layout, || match file.read_at(buffer.as_mut_slice(), 0)? {
         len if len as u64 == size => Ok(len),
@@ -169,6 +188,24 @@ pub fn read_some(file: &File, layout: Layout, slots: Slots) -> io::Result<Option
     let len = read_up_to(file, &mut bytes, (layout.header_len() + start) as u64)?;
     let found = check(&header, layout, slots, &bytes[..len], start);
     Ok(found.map(|found| Bytes::from(bytes).slice(..found)))
+}
+
+/// Any range of the block that has this checksum. None: its pages are damaged, or have no checksums.
+pub fn read_pages(file: &File, layout: Layout, range: Range<u32>, block_crc32c: u32) -> io::Result<Option<Bytes>> {
+    if range.is_empty() || range.end > layout.len {
+        return Ok(None);
+    }
+    let (from, to) = (range.start as usize, range.end as usize);
+    let pages = from / PAGE_BYTES..to.div_ceil(PAGE_BYTES);
+    let (start, end) = (pages.start * PAGE_BYTES, (pages.end * PAGE_BYTES).min(layout.len as usize));
+    let (mut sums, mut bytes) = (vec![0; pages.len() * SUM_BYTES], vec![0; end - start]);
+    let (sums_at, bytes_at) = (layout.page_sums_at() + pages.start * SUM_BYTES, layout.header_len() + start);
+    // So the disk works on both at once, and reads nothing ahead. It is only advice.
+    let _ = posix_fadvise(file, bytes_at as i64, bytes.len() as i64, PosixFadviseAdvice::POSIX_FADV_WILLNEED);
+    let is_right = read_up_to(file, &mut sums, sums_at as u64)? == sums.len()
+        && read_up_to(file, &mut bytes, bytes_at as u64)? == bytes.len()
+        && page_sums(&bytes, block_crc32c) == sums;
+    Ok(is_right.then(|| Bytes::from(bytes).slice(from - start..to - start)))
 }
 
 /// Checks pieces that begin at `start` of the object. Returns their length together.
@@ -264,10 +301,29 @@ mod tests {
     }
 
     #[test]
+    fn any_range_comes_alone_but_only_from_the_block_that_is_meant() {
+        for len in [300_000, 1 << 20, (1 << 20) + 1] {
+            let ((layout, body, bytes), mut file) = (object(len), file());
+            let sum = crc32c(&body.bytes);
+            write_whole(&file, layout, &body, false).expect("writes");
+            assert_eq!(read_pages(&file, layout, 0..1, sum).expect("reads"), None);
+            write_page_sums(&file, layout, &body).expect("writes");
+            assert!(whole(&mut file, layout).as_ref() == Some(&bytes));
+            for range in [0..1, 4095..4097, 8192..12_288, 60_000..70_000, len - 2..len] {
+                let found = read_pages(&file, layout, range.clone(), sum).expect("reads").expect("is there");
+                assert!(found == bytes[range.start as usize..range.end as usize], "{len} {range:?}");
+                assert_eq!(read_pages(&file, layout, range, sum ^ 1).expect("reads"), None);
+            }
+            assert_eq!(read_pages(&file, layout, len - 1..len + 1, sum).expect("reads"), None);
+        }
+    }
+
+    #[test]
     fn damage_is_never_read() {
         let (layout, body, bytes) = object(300_000);
         let mut good = file();
         write_whole(&good, layout, &body, false).expect("writes");
+        write_page_sums(&good, layout, &body).expect("writes");
         let mut stored = Vec::new();
         good.rewind().and_then(|()| good.read_to_end(&mut stored)).expect("reads");
         let mut dice = SmallRng::seed_from_u64(7);
@@ -284,6 +340,8 @@ mod tests {
             let mut file = file();
             file.write_all(&damaged).expect("writes");
             assert!(whole(&mut file, layout).is_none_or(|found| found == bytes));
+            let pages = read_pages(&file, layout, 0..layout.len, crc32c(&body.bytes)).expect("reads");
+            assert!(pages.is_none_or(|found| found == body.bytes));
             for slot in 0..=layout.parts {
                 let found = read_some(&file, layout, slot..slot + 1).expect("reads");
                 assert!(found.is_none_or(|found| found == bytes[layout.place(slot)]));

@@ -4,12 +4,13 @@
 
 use super::entry::{self, Layout, Slots};
 use super::{eviction, space};
-use crate::object::Body;
 use crate::object::keys::BlockName;
+use crate::object::{Body, sums};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::fs::{self, File, FileTimes, OpenOptions};
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -37,6 +38,13 @@ pub struct Limits {
     pub bytes_max: u64,
     /// Share of the disk that stays free for others.
     pub free_ratio: f64,
+}
+
+/// What is read of an object.
+pub enum Wanted {
+    Whole,
+    Slots(Slots),
+    Pages { range: Range<u32>, block_crc32c: u32 },
 }
 
 pub struct Hit {
@@ -88,14 +96,14 @@ impl Shelf {
     // ---- reading -----------------------------------------------------------------------------------------------
 
     /// The whole object, or some pieces of it. None: they are not here, or not in time.
-    pub async fn read(self: &Arc<Self>, name: BlockName, slots: Option<Slots>) -> Option<Hit> {
+    pub async fn read(self: &Arc<Self>, name: BlockName, wanted: Wanted) -> Option<Hit> {
         let layout = Layout::of(name).filter(|_| !self.rests())?;
         let (this, hits) = (self.clone(), self.hits.load(Relaxed));
         let read = async {
             let place = self.places.clone().acquire_owned().await.ok()?;
             let work = tokio::task::spawn_blocking(move || {
                 let _place = place;
-                this.read_now(&this.path(name), layout, slots)
+                this.read_now(&this.path(name), layout, wanted)
             });
             work.await.ok()
         };
@@ -110,15 +118,16 @@ impl Shelf {
         None
     }
 
-    fn read_now(&self, path: &Path, layout: Layout, slots: Option<Slots>) -> io::Result<Option<Hit>> {
+    fn read_now(&self, path: &Path, layout: Layout, wanted: Wanted) -> io::Result<Option<Hit>> {
         let file = match open_unnoted(path) {
             Ok(file) => file,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error),
         };
-        let found = match slots {
-            None => entry::read_whole(&file, layout)?,
-            Some(slots) => entry::read_some(&file, layout, slots)?,
+        let found = match wanted {
+            Wanted::Whole => entry::read_whole(&file, layout)?,
+            Wanted::Slots(slots) => entry::read_some(&file, layout, slots)?,
+            Wanted::Pages { range, block_crc32c } => entry::read_pages(&file, layout, range, block_crc32c)?,
         };
         let Some(bytes) = found else { return Ok(None) };
         let is_noted = file.metadata()?.accessed()?.elapsed().is_ok_and(|ago| ago < NOTED_EVERY);
@@ -143,6 +152,10 @@ impl Shelf {
         let beside = path.with_file_name(format!("{}.{}-{number}", name.last_part(), std::process::id()));
         let written = self.create(&beside).and_then(|file| {
             entry::write_whole(&file, layout, body, false)?;
+            // Small blocks are always read whole.
+            if name.len >= sums::BLOCK_BYTES_MIN {
+                entry::write_page_sums(&file, layout, body)?;
+            }
             file.set_times(FileTimes::new().set_accessed(UNIX_EPOCH))?;
             fs::rename(&beside, &path)
         });
