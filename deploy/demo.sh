@@ -79,7 +79,8 @@ choose_ports() {
   local chosen=" " port
   while [ "$(wc -w <<<"$chosen")" -lt 6 ]; do
     # Below the ephemeral range, so that no outgoing connection takes the port of a node that is down.
-    port=$((10240 + (RANDOM * 32768 + RANDOM) % 21000))
+    # The tests have lower ones.
+    port=$((25000 + RANDOM % 7000))
     case $chosen in *" $port "*) continue ;; esac
     if port_is_free "$port"; then chosen="$chosen$port "; fi
   done

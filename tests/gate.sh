@@ -27,15 +27,19 @@ width=4
 # on another that runs at the same time.
 declare -A needs=([crash]=faults [stores]=stores)
 
-# rust TARGET [ARGUMENT...]: queues the tests of one target, without those in soak-only.txt.
-rust() {
-  local target=$1 skips=()
-  shift
-  mapfile -t skips < <(sed -n "s/^$target /--skip=/p" tests/soak-only.txt)
+# queue_target TARGET COMMAND...: queues the tests of one target, without those in soak-only.txt.
+queue_target() {
+  local skips=()
+  mapfile -t skips < <(sed -n "s/^$1 /--skip=/p" tests/soak-only.txt)
   # shellcheck disable=SC2086
-  later "$target" tests/build.sh ${needs[$target]:-} -- \
-    cargo test --workspace --test "$target" --no-fail-fast -- "${skips[@]}" "$@"
+  later "$1" tests/build.sh ${needs[$1]:-} -- "${@:2}" "${skips[@]}"
 }
+
+# rust TARGET [ARGUMENT...]: all tests in one process.
+rust() { queue_target "$1" cargo test --workspace --test "$1" --no-fail-fast -- "${@:2}"; }
+
+# apart TARGET WIDTH: for tests that have files open on mounts while others start programs.
+apart() { queue_target "$1" tests/apart.sh "$@"; }
 
 tests/deps.sh take
 step fmt cargo fmt --all --check
@@ -54,14 +58,15 @@ if [ -x "${XDG_CACHE_HOME:-$HOME/.cache}/holdfast/tools/kubernetes/bin/kubelet" 
   later kubernetes tests/suites/kubernetes.sh short
 fi
 later demo tests/demo-test.sh
-rust cluster --test-threads=6
+apart cluster 6
 rust sim
 rust crash
 rust model
-rust stores
-rust posix --test-threads=4
+apart stores 2
+# These are too short for a cluster each.
+rust posix --test-threads=1
 later posix-writeback env MOUNT_OPTIONS=writeback tests/build.sh -- \
-  cargo test --workspace --test posix --no-fail-fast -- mount:: --test-threads=4
+  cargo test --workspace --test posix --no-fail-fast -- mount:: --test-threads=1
 later clippy cargo clippy --workspace --all-targets -- -D warnings
 later unit cargo test --workspace --lib --bins --no-fail-fast
 rust fuzz

@@ -51,7 +51,7 @@ kubernetes tests/suites/kubernetes.sh
 planted target/debug/jepsen plant --seed $((round * 10 + 1))
 sound target/debug/jepsen plant --sound --seed $((round * 10 + 1))
 jepsen target/debug/jepsen matrix --hours 0.5 --seed $((round * 1000 + 1))
-inline-posix HOLDFAST_INLINE_MAX=64KiB cargo test --workspace --test posix
+inline-posix HOLDFAST_INLINE_MAX=64KiB cargo test --workspace --test posix -- --test-threads=1
 inline-fsx HOLDFAST_INLINE_MAX=64KiB FSX_SEED=$((round * 100 + 50)) FSX_OPS=30000 tests/suites/fsx.sh
 inline-jepsen HOLDFAST_INLINE_MAX=64KiB target/debug/jepsen matrix --hours 0.5 --seed $((round * 1000 + 501))
 failover HOLDFAST_ROUNDS=20 cargo test --workspace --test cluster failover -- --nocapture

@@ -67,31 +67,33 @@ mod verify;
 mod webdav;
 mod writeback;
 
-use std::sync::{Condvar, Mutex, MutexGuard};
+use std::fs::{self, File};
+use std::path::Path;
+use std::time::Duration;
 
 /// Number of heavy tests that run at the same time. They mostly wait: for elections, leases, restarts. More of them
 /// would disturb elections on a machine with two cores.
 const TURNS_MAX: usize = 3;
 
-static TURNS: Mutex<usize> = Mutex::new(0);
-static TURN_ENDED: Condvar = Condvar::new();
-
-struct Turn;
-
-fn turns() -> MutexGuard<'static, usize> {
-    TURNS.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
-}
+/// A locked file, because the tests may run in many processes.
+struct Turn(File);
 
 /// Waits for a free place. Call it in each test that kills nodes or loads the machine.
 fn take_turn() -> Turn {
-    let free = TURN_ENDED.wait_while(turns(), |taken| *taken == TURNS_MAX);
-    *free.unwrap_or_else(|poisoned| poisoned.into_inner()) += 1;
-    Turn
+    let dir = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    fs::create_dir_all(dir).expect("a directory for turns");
+    let open = |number| File::create(dir.join(format!("turn{number}"))).expect("a file for a turn");
+    loop {
+        match (0..TURNS_MAX).map(open).find(|file| file.try_lock().is_ok()) {
+            Some(file) => return Turn(file),
+            None => std::thread::sleep(Duration::from_millis(50)),
+        }
+    }
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        *turns() -= 1;
-        TURN_ENDED.notify_one();
+        // A copy of the descriptor would keep the lock.
+        let _ = self.0.unlock();
     }
 }

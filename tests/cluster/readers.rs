@@ -65,6 +65,13 @@ fn a_reader_with_a_layer_of_its_own_sees_each_insert_and_changes_nothing() {
         assert_eq!(fs::read(layer.path(&format!("db/segment{round}"))).unwrap(), vec![round as u8; 50_000]);
         assert_eq!(fs::read_dir(layer.path("db")).unwrap().count(), round + 3);
     }
+    // overlayfs keeps a listing while anybody has that directory open.
+    let mut open = fs::read_dir(layer.path("db")).unwrap();
+    let before = open.by_ref().count();
+    fs::write(writer.path("db/late"), b"").unwrap();
+    assert_eq!(fs::read_dir(layer.path("db")).unwrap().count(), before);
+    drop(open);
+    assert_eq!(fs::read_dir(layer.path("db")).unwrap().count(), before + 1);
     // overlayfs holds on to a file that was replaced, until the layer is mounted again.
     assert_eq!(fs::read(layer.path("db/CURRENT")).unwrap(), b"0");
     fs::write(writer.path("db/next"), b"1").unwrap();

@@ -386,9 +386,7 @@ fn every_test_target_runs_in_the_gate_and_every_exception_is_a_test() {
             _ => None,
         }
     };
-    let is_run = |name: &str| {
-        gate.lines().any(|line| line.starts_with(&format!("rust {name}")) || line.contains(&format!("--test {name}")))
-    };
+    let is_run = |name: &str| ["\nrust", "\napart", "--test"].iter().any(|way| gate.contains(&format!("{way} {name}")));
     let forgotten = sources.iter().filter_map(target).filter(|name| !is_run(name));
     let mut complaints: Vec<_> = forgotten.map(|name| format!("tests/gate.sh does not run {name}")).collect();
     let is_test = |name: &str| sources.iter().any(|source| source.text.contains(&format!("fn {name}()")));
