@@ -214,6 +214,7 @@ class Bench:
         system.options = []
         remount(system)
         run("umount", disk)
+        took["no cache, once more"] = read(path)
         return took
 
     def stage(self) -> None:

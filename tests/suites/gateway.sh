@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Other people's clients on the gateways of a three-node cluster, beside a mount. They talk to this machine only.
 #
-#   tests/suites/gateway.sh [aws|rclone|python|hadoop|s3tests]...      default: all
+#   tests/suites/gateway.sh [aws|rclone|python|hadoop|spark|s3tests]...      default: all
 #
-# hadoop needs Java and Maven. s3tests needs your own checkout of ceph/s3-tests: S3_TESTS is its directory, and
+# hadoop and spark need Java and Maven. s3tests needs your own checkout of ceph/s3-tests: S3_TESTS is its directory, and
 # S3_TESTS_PYTHON a Python that can run it. Ends with "N passed, N failed".
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 here=$root/tests/gateway
@@ -84,20 +84,31 @@ hadoop_fs() {
     2> >(grep -v ^SLF4J >&2)
 }
 
-# A job writes into a temporary directory, and commits by a rename.
-use_hadoop() {
-  local jar LC_ALL=C.UTF-8
-  export LC_ALL
-  echo "<configuration/>" >core-site.xml
+hadoop_jars() {
+  local jar
   [ -e "$tools/hadoop/ready" ] ||
     for jar in org.apache.hadoop:hadoop-{client-api,client-runtime,aws}:3.4.1 software.amazon.awssdk:bundle:2.24.6 \
       org.slf4j:slf4j-api:1.7.36 commons-logging:commons-logging:1.2 org.apache.commons:commons-lang3:3.12.0; do
       mvn --quiet --batch-mode dependency:copy "-Dartifact=$jar" "-DoutputDirectory=$tools/hadoop" || return
     done
-  touch "$tools/hadoop/ready" && mkdir "$mnt/jobs" && hadoop_fs -mkdir -p s3a://jobs/out/_temporary/0 &&
+  touch "$tools/hadoop/ready"
+}
+
+# A job writes into a temporary directory, and commits by a rename.
+use_hadoop() {
+  local -x LC_ALL=C.UTF-8
+  echo "<configuration/>" >core-site.xml
+  hadoop_jars && mkdir "$mnt/jobs" && hadoop_fs -mkdir -p s3a://jobs/out/_temporary/0 &&
     hadoop_fs -put photos s3a://jobs/out/_temporary/0 && hadoop_fs -mv s3a://jobs/out/_temporary/0/photos s3a://jobs/out &&
     diff -r photos "$mnt/jobs/out/photos" && hadoop_fs -get s3a://jobs/out/photos hadoop-back &&
     diff -r photos hadoop-back && hadoop_fs -rm -r s3a://jobs/out && rmdir "$mnt/jobs"
+}
+
+# This Spark has the same version of Hadoop.
+use_spark() {
+  hadoop_jars && packages spark pyspark==4.0.1 &&
+    PATH=$tools/spark/bin:$PATH SPARK_LOCAL_IP=127.0.0.1 LC_ALL=C.UTF-8 \
+      python "$here/spark.py" "http://$plain" "$mnt" "$tools"/hadoop/{hadoop-aws,bundle}-*.jar
 }
 
 use_s3tests() { "${S3_TESTS_PYTHON:-python3}" "$here/s3_tests.py" "${S3_TESTS:?name a checkout of ceph/s3-tests}" "$plain"; }
@@ -106,7 +117,7 @@ no_errors() { ! grep -E 'panicked|ERROR' "$work"/{plain,secure,single,dav}.log; 
 
 if [ $# = 0 ]; then
   set -- aws rclone python
-  if command -v mvn >/dev/null; then set -- "$@" hadoop; else say "without Maven, Hadoop is not tested"; fi
+  if command -v mvn >/dev/null; then set -- "$@" hadoop spark; else say "without Maven, Hadoop and Spark are not tested"; fi
   if [ -n "${S3_TESTS:-}" ]; then set -- "$@" s3tests; else say "without S3_TESTS, ceph/s3-tests is not run"; fi
 fi
 cluster_start
