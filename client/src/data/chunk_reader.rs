@@ -15,7 +15,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The server may add the slices of this many further bytes, if they are few. So random reads of a large file rarely ask.
+/// The server may add the slices of this many further bytes, if they are few. So random reads rarely ask.
 const AHEAD_BYTES: u64 = 64 * CHUNK_BYTES as u64;
 /// Attempts to get a list of slices that no commit of this mount overtakes.
 const LIST_ATTEMPTS_MAX: u32 = 100;
