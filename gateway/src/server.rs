@@ -49,6 +49,12 @@ pub fn plain(status: StatusCode, text: &str) -> Response<Body> {
     response
 }
 
+/// A client that takes nothing of a response for so long loses its connection, and the file that is open for it.
+fn set_up(socket: &TcpStream, silence_max: Duration) -> io::Result<()> {
+    socket.set_nodelay(true)?;
+    socket2::SockRef::from(socket).set_tcp_user_timeout(Some(silence_max))
+}
+
 impl Server {
     /// Serves until a signal comes. Then it finishes the requests that have begun.
     pub async fn run(self: Arc<Self>, listener: TcpListener) -> io::Result<()> {
@@ -89,7 +95,7 @@ impl Server {
     }
 
     async fn greet(self: Arc<Self>, socket: TcpStream, watcher: Watcher) -> io::Result<()> {
-        socket.set_nodelay(true)?;
+        set_up(&socket, SILENCE_MAX)?;
         match self.secrets.tls() {
             Some(tls) => self.talk(tokio::time::timeout(HANDSHAKE_DEADLINE, tls.accept(socket)).await??, watcher).await,
             None => self.talk(socket, watcher).await,
@@ -124,5 +130,20 @@ impl Server {
         }
         crate::metrics::answered(&method, response.status(), began.elapsed());
         response
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_client_that_stops_reading_loses_its_connection() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("listens");
+        let _client = TcpStream::connect(listener.local_addr().expect("has one")).await.expect("connects");
+        let ((mut socket, _), mut endless) = (listener.accept().await.expect("accepts"), tokio::io::repeat(0));
+        set_up(&socket, Duration::from_millis(300)).expect("sets its options");
+        let sent = tokio::time::timeout(Duration::from_secs(60), tokio::io::copy(&mut endless, &mut socket)).await;
+        assert_eq!(sent.expect("ends").map_err(|error| error.kind()), Err(io::ErrorKind::TimedOut));
     }
 }
