@@ -4,11 +4,12 @@ use futures::{StreamExt, TryStreamExt};
 use holdfast_tests::gateway::{ACCOUNT, Gateway};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, wait_for};
-use holdfast_tests::shared;
+use holdfast_tests::{crowd, shared};
 use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::path::Path;
 use object_store::{ClientOptions, MultipartUpload, ObjectStore, ObjectStoreExt, PutMode, PutOptions};
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -150,11 +151,10 @@ fn listings_are_those_of_a_sorted_set_of_keys() {
 /// As `aws s3 rm --recursive` does it. The soak has a million names.
 #[test]
 fn a_large_directory_that_changes_is_read_once_for_a_listing() {
-    let (count, (meta, _mount)) = (process::env_number("HOLDFAST_ENTRIES", 1200), shared::own_volume());
-    let (mount, name) = (Mount::start_with(&meta, &["--writeback"]), |number: u64| format!("large/{number:07}"));
+    let (count, (meta, mount)) = (process::env_number("HOLDFAST_ENTRIES", 1200), shared::own_volume());
+    let name = |number: u64| format!("large/{}", crowd::name(number as usize));
     fs::create_dir(mount.path("large")).expect("makes");
-    (0..count).for_each(|number| fs::write(mount.path(&name(number)), "").expect("writes"));
-    mount.umount_when_idle();
+    crowd::make(&meta, fs::metadata(mount.path("large")).expect("is there").ino(), 0..count as usize);
     let (gateway, began) = (Gateway::s3(&meta, &[]), std::time::Instant::now());
     let last_ten = name(count - 1);
     assert_eq!(page(&gateway, &format!("list-type=2&prefix={}", &last_ten[..last_ten.len() - 1])).0.len(), 10);
