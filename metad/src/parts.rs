@@ -85,6 +85,7 @@ impl Parts {
         };
         let (addr, verifier) = (config.advertise.clone(), Arc::new(Verifier::new(node.clone())));
         let upkeep = UpkeepService {
+            owners: owners.clone(),
             node: node.clone(),
             proposer: proposer.clone(),
             verifier: verifier.clone(),

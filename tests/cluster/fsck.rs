@@ -188,6 +188,34 @@ fn each_damage_of_metadata_is_named_and_repaired_or_left_with_advice() {
 }
 
 #[test]
+fn a_repair_takes_nothing_from_a_mount_that_works_ahead() {
+    let cluster = Cluster::start_as(Shape { node_count: 1, ..Shape::without_sync() });
+    let meta = cluster.format("v");
+    let first = Mount::start(&meta);
+    fs::create_dir(first.path("d")).unwrap();
+    let ino = fs::metadata(first.path("d")).unwrap().ino();
+    first.umount_when_idle();
+    damage(&cluster, |txn| edit(txn, ino, |inode| inode.nlink = 7));
+
+    let (writer, other) = (Mount::start_with(&meta, &["--writeback"]), Mount::start(&meta));
+    let write = |number: usize| fs::write(writer.path(&format!("d/{number}")), b"closed").unwrap();
+    (0..10).for_each(write);
+    File::open(writer.path("d")).and_then(|dir| dir.sync_all()).unwrap();
+    cluster.holdfast(&["fsck", &meta, "--repair"]).ok("a repair");
+    write(10);
+    assert_eq!(fs::read_dir(other.path("d")).unwrap().count(), 11);
+    assert_eq!(fs::metadata(writer.path("d")).unwrap().nlink(), 2);
+    let before = writer.asked_count(&["ahead"]);
+    process::wait_for("the mount to work ahead again", || {
+        write(11);
+        fs::remove_file(writer.path("d/11")).unwrap();
+        (writer.asked_count(&["ahead"]) > before).then_some(())
+    });
+    assert_eq!(fs::read_dir(other.path("d")).unwrap().count(), 11);
+    assert!(!writer.log_text().contains("is lost") && !cluster.node(1).log().contains("did not return"));
+}
+
+#[test]
 fn missing_and_damaged_objects_are_named_with_their_files_and_left_to_the_operator() {
     let cluster = Cluster::start_as(Shape { node_count: 1, ..Shape::without_sync() });
     let meta = cluster.format("v");

@@ -1,15 +1,16 @@
 //! With `writeback`, a mount works ahead of the cluster. Others see everything that it has done, a barrier keeps it,
 //! and what a crash takes away is the newest part.
 
-use holdfast_tests::cluster::Cluster;
+use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::faulty_http::{Fault, FaultyHttp};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, wait_for, with_own_fds};
 use holdfast_tests::s3::S3Server;
-use holdfast_tests::shared;
 use holdfast_tests::stores::StoreConfig;
+use holdfast_tests::{crowd, shared};
 use std::fs::{self, File};
 use std::io::Write;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -155,6 +156,19 @@ fn a_close_does_not_wait_for_the_store_and_others_wait_as_long_as_it_takes() {
     assert!(fs::read(other.path("d/f")).expect("reads") == bytes);
     File::open(writer.path("d/f")).and_then(|file| file.sync_all()).expect("syncs");
     assert!(!writer.log_text().contains(LOST), "{}", writer.log_text());
+}
+
+#[test]
+fn a_directory_that_is_too_large_to_load_is_returned() {
+    let _turn = crate::take_turn();
+    let cluster = Cluster::start_as(Shape::without_sync());
+    let meta = cluster.format("large");
+    let (writer, other) = (Mount::start_with(&meta, &WRITEBACK), Mount::start(&meta));
+    fs::create_dir(other.path("d")).expect("makes");
+    crowd::make(&meta, fs::metadata(other.path("d")).expect("is there").ino(), 0..30_000);
+    (0..10).for_each(|number| fs::write(writer.path(&format!("d/{number}")), b"").expect("writes"));
+    assert!(other.path("d/9").exists());
+    assert!(cluster.ids().into_iter().all(|id| !cluster.node(id).log().contains("did not return a directory")));
 }
 
 #[test]

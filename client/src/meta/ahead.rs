@@ -89,10 +89,16 @@ impl Ahead {
         }
     }
 
-    /// Others ask for these directories. Call `forgotten` when the kernel has no names of them.
-    pub fn recalled(&self, dirs: &[u64]) {
-        self.state.lock().engine.recalled(dirs, Instant::now());
+    /// Others ask for directories. Returns which: call `forgotten` when the kernel has no names of them.
+    pub fn recalled(&self, dirs: &[u64]) -> Vec<u64> {
+        let mut state = self.state.lock();
+        let leaving = state.engine.recalled(dirs, Instant::now());
+        // Only an owner has something to prove.
+        state.is_doubtful &= state.engine.is_owner();
+        drop(state);
+        self.progress.notify_waiters();
         self.hurry();
+        leaving
     }
 
     pub fn forgotten(&self, dirs: &[u64]) {

@@ -305,8 +305,7 @@ impl Core {
                     effects.recalls.push(recall.dirs.clone());
                 }
                 Some(Event::RecallOwned(recall)) => {
-                    self.ahead.iter().for_each(|ahead| ahead.recalled(&recall.dirs));
-                    effects.owned_recalls.push(recall.dirs.clone());
+                    effects.owned_recalls.extend(self.ahead.iter().map(|ahead| ahead.recalled(&recall.dirs)));
                 }
                 Some(_) => effects.pushes.push(push),
                 None => debug!("a push without an event"),

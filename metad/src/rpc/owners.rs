@@ -7,7 +7,7 @@ use super::push::Hub;
 use crate::raft::node::RaftNode;
 use holdfast_proto::pb::{self, push::Event};
 use holdfast_proto::{Op, limits};
-use holdfast_rules::apply::{Outcome, owner};
+use holdfast_rules::apply::{EVERY_DIR, Outcome, owner};
 use holdfast_rules::store::{KvCommit, read};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -21,12 +21,20 @@ const ANSWER_DEADLINE: Duration = Duration::from_millis(limits::OWNER_ANSWER_MS)
 /// The owner is asked again, because it may have a new stream.
 const ASKS_EVERY: Duration = Duration::from_millis(250);
 const LOOKS_EVERY: Duration = Duration::from_millis(50);
+/// An owner waits for its object store for 30 s at most.
+const RECALL_ALL_MAX: Duration = Duration::from_secs(35);
 
 /// A directory for which others wait.
 struct Wanted {
     /// When the owner was first asked for it, or has sent something since.
     heard: Instant,
     asked: Instant,
+}
+
+impl Wanted {
+    fn is_late(&self) -> bool {
+        self.heard.elapsed() >= ANSWER_DEADLINE
+    }
 }
 
 pub struct Owners {
@@ -76,6 +84,24 @@ impl Owners {
                 // After the timeout it is asked for again.
                 let _ = tokio::time::timeout(ASKS_EVERY, returned).await;
             }
+        }
+    }
+
+    /// Asks the mounts of a volume for all their directories, and waits until none has sent anything for so long that
+    /// it has returned them, or is cut off and has stopped. For some seconds they take no new ones.
+    pub async fn recall_all(&self, volume: u32) {
+        let began = Instant::now();
+        while self.node.leadership().is_self && began.elapsed() < RECALL_ALL_MAX {
+            let owners = self.node.store().view(|view| owner::in_volume(view, volume)).unwrap_or_default();
+            // The others may be about to become owners.
+            let attached = self.hub.attached().into_iter().filter(|stream| stream.volume == volume);
+            let sessions = attached.map(|stream| stream.session).chain(owners.iter().copied());
+            self.ask_for(&sessions.map(|session| (session, EVERY_DIR)).collect::<Vec<_>>());
+            if owners.iter().all(|session| self.wanted.lock().get(&(*session, EVERY_DIR)).is_some_and(Wanted::is_late))
+            {
+                return;
+            }
+            tokio::time::sleep(LOOKS_EVERY).await;
         }
     }
 
@@ -134,8 +160,11 @@ impl Owners {
             })
         };
         let mut wanted = self.wanted.lock();
-        wanted.retain(|(session, dir), _| leads && is_owner(*session, *dir).unwrap_or_default());
-        let late = wanted.iter().filter(|(_, wanted)| wanted.heard.elapsed() >= ANSWER_DEADLINE);
+        wanted.retain(|(session, dir), wanted| match *dir {
+            EVERY_DIR => leads && wanted.asked.elapsed() < ANSWER_DEADLINE,
+            dir => leads && is_owner(*session, dir).unwrap_or_default(),
+        });
+        let late = wanted.iter().filter(|((_, dir), wanted)| *dir != EVERY_DIR && wanted.is_late());
         let mut sessions: Vec<u64> = late.map(|((session, _), _)| *session).collect();
         sessions.dedup();
         sessions

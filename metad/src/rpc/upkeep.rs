@@ -3,6 +3,7 @@
 
 use super::audit;
 use super::dump::{self, Dump};
+use super::owners::Owners;
 use super::principal::Principal;
 use super::propose::Proposer;
 use super::verify::{Turn, Verifier};
@@ -23,6 +24,7 @@ use tonic::{Request, Response, Status};
 pub struct UpkeepService {
     pub node: Arc<RaftNode>,
     pub proposer: Arc<Proposer>,
+    pub owners: Arc<Owners>,
     pub verifier: Arc<Verifier>,
     pub sealing: Arc<Sealing>,
 }
@@ -66,6 +68,8 @@ impl UpkeepService {
         if fixes_count == 0 && !has_usage {
             return Ok(reply);
         }
+        // The repair takes all directories from their owners.
+        self.owners.recall_all(volume).await;
         let outcome = self.proposer.propose_local(pb::mutation::Op::Repair(plan.op)).await;
         let outcome = outcome.map_err(|failure| {
             Status::unavailable(format!("whether the repair was done is not known: {}; run it again", failure.message))

@@ -134,7 +134,7 @@ pub(super) fn seize(txn: &mut Txn<'_>, effects: &mut Effects, id: u64) -> Result
 }
 
 /// The sessions that may own directories of a volume.
-pub(super) fn in_volume(view: &dyn KvRead, volume: u32) -> Result<Vec<u64>, StoreError> {
+pub fn in_volume(view: &dyn KvRead, volume: u32) -> Result<Vec<u64>, StoreError> {
     let mut found = Vec::new();
     for id in read::last_numbers(view, &keys::all_owners())? {
         found.extend(read::session(view, id)?.filter(|session| session.volume == volume).map(|_| id));

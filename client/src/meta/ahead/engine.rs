@@ -5,6 +5,7 @@
 //! - What is answered here depends only on records that nobody else can change.
 //! - What the cluster changes at the request of this mount is forgotten here before the request is sent.
 
+mod loading;
 mod returning;
 
 use super::queue::Queue;
@@ -24,9 +25,9 @@ use holdfast_rules::apply::{Verdict, account, trash};
 use holdfast_rules::query;
 use holdfast_rules::store::codec::Record;
 use holdfast_rules::store::known::Known;
-use holdfast_rules::store::owner_record::Owner;
 use holdfast_rules::store::records::{Access, Session, Stamp};
 use holdfast_rules::store::{StoreError, keys};
+use loading::Loading;
 use prost::Message;
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::time::Instant;
@@ -60,14 +61,6 @@ pub enum Asked {
     Ask,
 }
 
-/// A directory whose records are on their way.
-#[derive(Debug, Default)]
-struct Loading {
-    /// Files that the cluster has changed meanwhile.
-    changed: HashSet<u64>,
-    is_recalled: bool,
-}
-
 /// The next request.
 #[derive(Debug, Default)]
 pub struct Batch {
@@ -89,6 +82,9 @@ pub struct Engine {
     /// Directories to return, after so many steps.
     returns: BTreeMap<u64, u64>,
     loading: HashMap<u64, Loading>,
+    /// The last recall that ends with the leader taking everything: before a repair, or because this session does not
+    /// know the id with which it could answer.
+    warned: Option<Instant>,
     /// Requests to the cluster about a directory or file.
     under_way: HashMap<u64, u32>,
     worth: Worth,
@@ -335,43 +331,8 @@ impl Engine {
         }
     }
 
-    /// Begins to load a directory. False: it is owned already, or somebody else loads it.
-    pub fn starts_loading(&mut self, dir: u64) -> bool {
-        if self.known.has_names(dir) || self.loading.contains_key(&dir) {
-            return false;
-        }
-        self.loading.insert(dir, Loading::default());
-        true
-    }
-
-    pub fn is_loading(&self, dir: u64) -> bool {
-        self.loading.contains_key(&dir)
-    }
-
     pub fn is_busy(&self, ino: u64) -> bool {
         self.under_way.contains_key(&ino)
-    }
-
-    /// The directory is loaded, or could not be owned.
-    pub fn loaded(&mut self, dir: u64, owned: Option<(pb::OwnReply, Vec<pb::StatePair>)>, level: u32, now: Instant) {
-        let loading = self.loading.remove(&dir).unwrap_or_default();
-        let Some((reply, pairs)) = owned else { return self.worth.pause(dir, now) };
-        let id = reply.owner;
-        if self.rehearsal.is_none_or(|rehearsal| rehearsal.owner.id != id) {
-            let owner = Owner { id, since: reply.since, inos: <_>::default() };
-            let (volume, session, order) = (self.volume, self.session, reply.since);
-            self.rehearsal = Some(Rehearsal { volume, session, level, owner, order });
-        }
-        self.allow(reply.allowance.unwrap_or_default(), now);
-        let under_way = &self.under_way;
-        let is_unsure = |ino| loading.changed.contains(&ino) || under_way.contains_key(&ino);
-        if loading.is_recalled || self.known.load(dir, pairs, is_unsure).is_err() {
-            self.known.forget_dir(dir);
-            self.worth.pause(dir, now);
-            self.returns.insert(dir, self.queue.count());
-            return;
-        }
-        self.used.insert(dir, now);
     }
 
     /// Whether the cluster should say again how much room there is.
@@ -426,6 +387,10 @@ impl Engine {
 
     /// The cluster has done a batch. False: it has come to another result.
     pub fn confirmed(&mut self, batch: &pb::AheadOp, reply: pb::AheadReply, now: Instant) -> bool {
+        // That owner has ended meanwhile, and its steps are given up.
+        if self.rehearsal.is_none_or(|rehearsal| rehearsal.owner.id != batch.owner) {
+            return true;
+        }
         let done = (reply.done as usize).min(batch.steps.len());
         self.queue.confirm(done, now);
         self.allow(reply.allowance.unwrap_or_default(), now);
@@ -443,7 +408,7 @@ impl Engine {
         self.leaving.clear();
         self.used.clear();
         self.written.clear();
-        self.loading.values_mut().for_each(|loading| loading.is_recalled = true);
+        self.loading.values_mut().for_each(|loading| loading.is_given_up = true);
         (self.rehearsal, self.known) = (None, Known::new(self.volume));
         lost
     }

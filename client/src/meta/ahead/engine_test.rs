@@ -1,6 +1,9 @@
 //! Random operations by a mount that works ahead of the cluster, beside one that does not. Each gets the result that it
 //! would get if there were no such thing: a second state, on which every operation is done at once, is the judge.
 
+#[path = "engine/loading_test.rs"]
+mod loading;
+
 use super::*;
 use holdfast_proto::{Ask as _, Op as _, session_key};
 use holdfast_rules::apply::{apply_entry, invariants};
@@ -192,11 +195,17 @@ impl Mount {
     }
 
     fn own(&mut self, dir: u64) {
-        if !self.engine.starts_loading(dir) {
+        self.own_while(dir, |_| {});
+    }
+
+    /// `meanwhile`: happens while the records are on their way.
+    fn own_while(&mut self, dir: u64, meanwhile: impl FnOnce(&mut Mount)) {
+        if !self.engine.starts_loading(dir, self.now) {
             return;
         }
         self.flush();
-        let owned = self.send(pb::OwnOp { ino: dir }.into_wire()).ok().map(|reply| {
+        let owned = self.send(pb::OwnOp { ino: dir }.into_wire()).map(pb::OwnReply::decode);
+        let pairs = owned.is_ok_and(|reply| self.engine.granted(reply.expect("decodes"), 1, self.now)).then(|| {
             let (mut pairs, mut after) = (Vec::new(), 0);
             loop {
                 let ask = pb::OwnedQuery { ino: dir, after }.into_wire();
@@ -208,9 +217,12 @@ impl Mount {
                     break;
                 }
             }
-            (pb::OwnReply::decode(reply).expect("decodes"), pairs)
+            pairs
         });
-        self.engine.loaded(dir, owned, 1, self.now);
+        meanwhile(self);
+        if !self.engine.loaded(dir, pairs, self.now) {
+            self.engine.forgotten(&[dir]);
+        }
     }
 }
 

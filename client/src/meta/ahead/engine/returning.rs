@@ -2,6 +2,7 @@
 //! short.
 
 use super::Engine;
+use holdfast_rules::apply::EVERY_DIR;
 use std::time::{Duration, Instant};
 
 /// A directory in which nothing was done for so long is returned.
@@ -14,20 +15,36 @@ impl Engine {
         self.leaving.contains(&dir) || self.returns.contains_key(&dir)
     }
 
-    /// Others ask for these directories. They are decided about by the cluster from here on, and returned after
-    /// `forgotten`.
-    pub fn recalled(&mut self, dirs: &[u64], now: Instant) {
-        for dir in dirs {
-            if let Some(loading) = self.loading.get_mut(dir) {
-                loading.is_recalled = true;
-                continue;
+    /// Others ask for these directories. They are decided about by the cluster from here on. Call `forgotten` for those
+    /// that it returns.
+    pub fn recalled(&mut self, dirs: &[u64], now: Instant) -> Vec<u64> {
+        let (mut dirs, wants_all) = (dirs.to_vec(), dirs.contains(&EVERY_DIR));
+        if wants_all || !(self.is_owner() || dirs.iter().all(|dir| self.is_loading(*dir))) {
+            self.warned = Some(now);
+        }
+        if wants_all {
+            dirs.retain(|dir| *dir != EVERY_DIR);
+            dirs.extend(self.used.keys().chain(self.loading.keys()));
+            // The leader asks again and again. Once all is returned, the id goes too, because a repair ends it.
+            if dirs.is_empty() && !self.has_work() && !self.owes() {
+                self.lose();
             }
-            self.worth.pause(*dir, now);
+        }
+        for dir in &dirs {
+            if !self.is_loading(*dir) {
+                self.worth.pause(*dir, now);
+            }
             self.leave(*dir);
         }
+        dirs
     }
 
-    fn leave(&mut self, dir: u64) {
+    /// One that is being loaded leaves afterwards.
+    pub(super) fn leave(&mut self, dir: u64) {
+        if let Some(loading) = self.loading.get_mut(&dir) {
+            loading.is_given_up = true;
+            return;
+        }
         self.known.forget_dir(dir);
         self.used.remove(&dir);
         if self.rehearsal.is_some() && !self.returns.contains_key(&dir) {
