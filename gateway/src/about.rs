@@ -13,6 +13,8 @@ pub const XATTR: &[u8] = b"user.s3";
 pub const METADATA_PREFIX: &str = "user.s3.";
 /// Names and values of an object's metadata together.
 pub const METADATA_BYTES_MAX: usize = 8 << 10;
+/// Metadata in which rclone and s3cmd describe an object's contents. They trust it more than its ETag and time.
+pub const OF_CONTENTS: [&str; 3] = ["mtime", "md5chksum", "s3cmd-attrs"];
 const MD5_OF_NOTHING: &str = "d41d8cd98f00b204e9800998ecf8427e";
 /// The end of the year 9999. HTTP has no later dates.
 const SECONDS_MAX: i64 = 253_402_300_799;
@@ -69,6 +71,13 @@ impl About {
 
     pub fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).unwrap_or_default()
+    }
+
+    /// Drops the metadata that describes earlier contents of a file.
+    pub fn drop_outdated(&mut self, attr: &pb::Attr) {
+        if attr.kind() == pb::FileKind::Regular && !self.etag.is_empty() && self.version != attr.data_version {
+            self.metadata.retain(|name, _| !OF_CONTENTS.contains(&name.as_str()));
+        }
     }
 
     /// The ETag of a file. One that a mount has written gets one that changes with its data. It looks like that of an

@@ -6,6 +6,7 @@
 pub mod about;
 pub mod accounts;
 pub mod body;
+pub mod chunks;
 pub mod dav;
 pub mod digest;
 pub mod file;

@@ -61,6 +61,9 @@ struct Args {
     /// Each directory in the root of the volume is a bucket
     #[arg(long, env = "HOLDFAST_GATEWAY_MULTI_BUCKETS")]
     multi_buckets: bool,
+    /// Name of the only bucket [default: that of the volume]
+    #[arg(long, value_name = "NAME", env = "HOLDFAST_GATEWAY_BUCKET_NAME", conflicts_with = "multi_buckets")]
+    bucket_name: Option<String>,
     #[command(flatten)]
     secrets: SecretFlags,
     /// Refuse all changes
@@ -112,6 +115,11 @@ async fn run(args: Args) -> Result<(), ClientError> {
     let secrets = Arc::new(Secrets::open(args.secrets, aliases)?);
     let (url, config) = args.cluster.load()?;
     let (name, address) = (url.volume()?.to_owned(), args.address.as_deref().unwrap_or(usual));
+    let bucket = args.bucket_name.unwrap_or_else(|| name.clone());
+    if !(args.webdav || args.multi_buckets || s3s::path::check_bucket_name(&bucket)) {
+        let rule = "give --bucket-name 3 to 63 small letters, digits, dots and hyphens";
+        return Err(ClientError::Usage(format!("S3 allows no bucket \"{bucket}\": {rule}")));
+    }
     let shown = format!("{kind} gateway {address}");
     args.encrypt_key.iter().for_each(|file| holdfast::object::cipher::use_key(file));
     if let Some(address) = &args.metrics {
@@ -122,8 +130,8 @@ async fn run(args: Args) -> Result<(), ClientError> {
     let protocol = match args.webdav {
         true => Protocol::Dav(Dav::new(tree.clone(), secrets.clone())),
         false => {
-            let (tree, secrets) = (tree.clone(), secrets.clone());
-            Protocol::S3(Service { tree, secrets, names: Arc::default(), name, has_many: args.multi_buckets }.build())
+            let (tree, secrets, has_many) = (tree.clone(), secrets.clone(), args.multi_buckets);
+            Protocol::S3(Service { tree, secrets, names: Arc::default(), name: bucket, has_many }.build())
         }
     };
     let server = Arc::new(Server { tree: tree.clone(), secrets: secrets.clone(), protocol });

@@ -106,8 +106,9 @@ impl Server {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
+        let is_s3 = matches!(self.protocol, Protocol::S3(_));
         // In a task of its own, a request is not dropped half-way when its client hangs up.
-        let answer = move |request: Request<_>| tokio::spawn(self.clone().answer(request.map(Watched::new)));
+        let answer = move |request| tokio::spawn(self.clone().answer(Watched::request(request, is_s3)));
         let mut builder = http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(SILENCE_MAX);
         let connection = builder.serve_connection(TokioIo::new(socket), hyper::service::service_fn(answer));

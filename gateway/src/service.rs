@@ -7,6 +7,8 @@ use crate::secrets::Secrets;
 use crate::server::only_reads;
 use crate::tree::Tree;
 use holdfast::vfs::Caller;
+use hyper::header::HeaderName;
+use percent_encoding::percent_decode_str;
 use s3s::auth::{S3Auth, SecretKey};
 use s3s::config::{S3Config, StaticConfigProvider};
 use s3s::dto::*;
@@ -25,7 +27,7 @@ pub struct Service {
     pub tree: Arc<Tree>,
     pub secrets: Arc<Secrets>,
     pub names: Arc<Names>,
-    /// Name of the volume, which is the only bucket.
+    /// Name of the only bucket.
     pub name: String,
     /// Each directory in the root is a bucket.
     pub has_many: bool,
@@ -65,6 +67,9 @@ impl Service {
         {
             return Err(s3_error!(NotImplemented, "this gateway does not support {name}"));
         }
+        if let Some(name) = unsigned_header(&request) {
+            return Err(s3_error!(AccessDenied, "the URL is not signed for the header {name}"));
+        }
         let root = self.tree.walk(self.tree.root(), &account.dirs()).await.map_err(failure)?;
         let root = root.ok_or_else(|| s3_error!(AccessDenied, "the directory of this account does not exist"))?;
         let condition = |name: &str| {
@@ -76,6 +81,16 @@ impl Service {
         let (owner, trailers) = (account.owner(), request.trailing_headers);
         Ok((Gateway { service: self, tree: &self.tree, root, owner, conditions, trailers }, request.input))
     }
+}
+
+/// A header of S3 that the holder of a presigned URL has added. s3s ignores it in the signature, and obeys it. So
+/// x-amz-copy-source would turn the right to put one object into the right to read all.
+fn unsigned_header<T>(request: &S3Request<T>) -> Option<&HeaderName> {
+    let decoded = |text| percent_decode_str(text).decode_utf8_lossy();
+    let mut pairs = request.uri.query()?.split('&').filter_map(|pair| pair.split_once('='));
+    let signed = decoded(pairs.find(|(name, _)| decoded(name) == "X-Amz-SignedHeaders")?.1);
+    let needs_signature = |name: &str| name.starts_with("x-amz-") && name != "x-amz-content-sha256";
+    request.headers.keys().find(|name| needs_signature(name.as_str()) && !signed.split(';').any(|one| *name == one))
 }
 
 impl Gateway<'_> {

@@ -245,6 +245,7 @@ impl Tree {
             futures::try_join!(self.xattr(attr, XATTR.into()), self.xattrs(attr, METADATA_PREFIX.as_bytes()))?;
         let mut about = About::parse(&value.unwrap_or_default());
         about.metadata.extend(about::metadata(&xattrs));
+        about.drop_outdated(attr);
         Ok(about)
     }
 
@@ -269,36 +270,40 @@ impl Tree {
 
     /// Removes an object, and directories that were there only for it.
     pub async fn remove(&self, bucket: u64, key: &Key) -> Result<(), ClientError> {
-        let mut above = vec![(bucket, Bytes::new())];
-        for name in &key.dirs {
-            let parent = above.last().map_or(bucket, |(ino, _)| *ino);
-            match self.lookup(parent, name).await? {
-                Some(found) if found.kind() == FileKind::Directory => above.push((found.ino, name.clone())),
-                _ => return Ok(()),
-            }
-        }
-        let parent = above.last().map_or(bucket, |(ino, _)| *ino);
+        let Some(parent) = self.walk(bucket, &key.dirs).await? else { return Ok(()) };
         let removed = match key.is_dir {
             true => self.vfs.rmdir(CALLER, parent, key.name.clone()).await,
             false => self.vfs.unlink(CALLER, parent, key.name.clone()).await,
         };
         match removed {
-            // From here on, it is there only for the others.
             Err(ClientError::Refused(FsErrno::NotEmpty)) => {
                 let Some(dir) = self.lookup(parent, &key.name).await? else { return Ok(()) };
-                return match self.about(&dir).await?.is_object {
-                    true => self.tell(dir.ino, &About { is_implied: true, ..About::default() }).await,
-                    false => Ok(()),
-                };
+                if !self.about(&dir).await?.is_object {
+                    return Ok(());
+                }
+                // From here on, it is there only for the others. The last of them may have gone meanwhile.
+                or_none(self.tell(dir.ino, &About { is_implied: true, ..About::default() }).await)?;
+                self.prune(bucket, &[&key.dirs[..], std::slice::from_ref(&key.name)].concat()).await
             }
-            Err(ClientError::Refused(FsErrno::IsDir | FsErrno::NotDir)) => return Ok(()),
-            removed => or_none(removed)?,
-        };
-        while let Some((ino, name)) = above.pop()
-            && let Some((parent, _)) = above.last()
-        {
-            let Some(attr) = self.attr(ino).await? else { continue };
-            if !self.about(&attr).await?.is_implied || self.vfs.rmdir(CALLER, *parent, name).await.is_err() {
+            Err(ClientError::Refused(FsErrno::IsDir | FsErrno::NotDir)) => Ok(()),
+            removed => {
+                or_none(removed)?;
+                self.prune(bucket, &key.dirs).await
+            }
+        }
+    }
+
+    /// Removes the directories of a path that puts have made, as far as they are empty.
+    pub async fn prune(&self, mut parent: u64, names: &[Bytes]) -> Result<(), ClientError> {
+        let mut path = Vec::new();
+        for name in names {
+            let found = self.lookup(parent, name).await?.filter(|found| found.kind() == FileKind::Directory);
+            let Some(dir) = found else { break };
+            path.push((place(parent, name), dir));
+            parent = dir.ino;
+        }
+        while let Some((at, dir)) = path.pop() {
+            if !self.about(&dir).await?.is_implied || self.vfs.rmdir(CALLER, at.parent, at.name).await.is_err() {
                 break;
             }
         }

@@ -7,11 +7,13 @@ use holdfast_tests::process::{self, wait_for};
 use holdfast_tests::{crowd, shared};
 use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::path::Path;
+use object_store::signer::Signer;
 use object_store::{ClientOptions, MultipartUpload, ObjectStore, ObjectStoreExt, PutMode, PutOptions};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
+use tonic::codegen::http::Method;
 
 /// `bucket`: its name, or the URL of its volume.
 fn client(gateway: &Gateway, bucket: &str) -> AmazonS3 {
@@ -84,10 +86,13 @@ fn each_directory_can_be_a_bucket_and_a_wrong_key_opens_none() {
     let (meta, _) = shared::own_volume();
     let mount = Mount::start(&meta);
     fs::create_dir(mount.path("photos")).expect("makes");
-    let gateway = Gateway::s3(&meta, &["--multi-buckets", "--keep-etag", "--no-banner"]);
+    let mut gateway = Gateway::s3(&meta, &["--multi-buckets", "--keep-etag", "--no-banner"]);
     block_on(client(&gateway, "photos").put(&Path::from("cat"), "meow".into())).expect("puts");
     assert_eq!(fs::read(mount.path("photos/cat")).expect("reads"), b"meow");
     gateway.ask("GET /cat", &["-u", "access:wrong"]).is(403);
+    fs::create_dir(mount.path("No_bucket")).expect("makes");
+    gateway.url = format!("http://{}", gateway.address);
+    assert_eq!(gateway.ask("GET /", &[]).is(200).all("Name"), ["photos"]);
     gateway.stop();
 
     let mut command = process::command("holdfast");
@@ -193,6 +198,85 @@ fn metadata_of_users_is_extended_attributes() {
     assert_eq!(["colour", "size", "age"].map(|name| answer.header(&format!("x-amz-meta-{name}"))), ["red", "L", "old"]);
 }
 
+/// rclone would take the file for unchanged, or its new contents for damaged.
+#[test]
+fn metadata_about_the_contents_goes_when_others_write() {
+    let (meta, mount) = shared::own_volume();
+    let (gateway, desktop) = (Gateway::s3(&meta, &[]), Gateway::webdav(&meta, &[]));
+    gateway.ask("PUT /{a,b,c}", &["-H", "x-amz-meta-mtime: 5", "-H", "x-amz-meta-colour: red", "-d", "x"]).is(200);
+    fs::write(mount.path("b"), "y").expect("writes");
+    desktop.ask("PUT /c", &["-d", "y"]).is(204);
+    for (key, mtime) in [("a", "5"), ("b", ""), ("c", "")] {
+        let answer = gateway.ask(&format!("GET /{key}"), &[]).is(200);
+        assert_eq!([answer.header("x-amz-meta-mtime"), answer.header("x-amz-meta-colour")], [mtime, "red"], "{key}");
+    }
+}
+
+#[test]
+fn a_url_that_is_signed_for_a_put_copies_nothing() {
+    let (meta, mount) = shared::own_volume();
+    fs::write(mount.path("plan"), "private").expect("writes");
+    let (gateway, key) = (Gateway::s3(&meta, &[]), Path::from("upload"));
+    let url = block_on(client(&gateway, &meta).signed_url(Method::PUT, &key, Duration::from_secs(600))).expect("signs");
+    let put = |args: &[&str]| {
+        let mut curl = Command::new("curl");
+        curl.args(["--silent", "--noproxy", "*", "-X", "PUT", url.as_str()]).args(args);
+        process::run(curl).stdout
+    };
+    let said = put(&["-H", &format!("x-amz-copy-source: {}/plan", meta.rsplit('/').next().expect("a volume"))]);
+    assert!(said.contains("AccessDenied") && !mount.path("upload").exists(), "{said}");
+    put(&["-d", "mine"]);
+    assert_eq!(fs::read(mount.path("upload")).expect("reads"), b"mine");
+}
+
+#[test]
+fn an_object_in_one_chunk_is_written_before_its_end() {
+    let (meta, mount) = shared::own_volume();
+    let (gateway, body) = (Gateway::s3(&meta, &[]), process::scratch_dir("body").join("body"));
+    let data = "0123456789".repeat(1_800_000);
+    let put = |text: String| {
+        fs::write(&body, text).expect("writes");
+        let len = format!("x-amz-decoded-content-length: {}", data.len());
+        let hash = "x-amz-content-sha256: STREAMING-UNSIGNED-PAYLOAD-TRAILER";
+        gateway.ask("PUT /file", &["-H", &len, "-H", hash, "-T", &body.to_string_lossy()])
+    };
+    put(format!("{:x}\r\n{}", data.len(), &data[1..])).is(400);
+    assert!(gateway.metric("received_bytes_total") > 0 && !mount.path("file").exists());
+    put(format!("{:x}\r\n{data}\r\n0\r\n\r\n", data.len())).is(200);
+    assert!(fs::read_to_string(mount.path("file")).expect("reads") == data);
+}
+
+#[test]
+fn a_volume_whose_name_is_no_bucket_gets_another_one() {
+    let meta = shared::cluster().format("db");
+    let mut command = process::command("holdfast");
+    command.args(["gateway", &meta, "127.0.0.1:0"]).env("MINIO_ROOT_USER", "a").env("MINIO_ROOT_PASSWORD", "b");
+    process::run(command).refused(2, "--bucket-name");
+    let gateway = Gateway::s3(&meta, &["--bucket-name", "database"]);
+    block_on(client(&gateway, "database").put(&Path::from("key"), "x".into())).expect("puts");
+}
+
+/// As Hadoop removes a directory.
+#[test]
+fn directories_go_that_are_deleted_together_with_their_objects() {
+    let (meta, _mount) = shared::own_volume();
+    let gateway = Gateway::s3(&meta, &[]);
+    gateway.ask("PUT /[1-30]/{,f}", &["-d", ""]).is(200);
+    let both = |number| format!("<Object><Key>{number}/</Key></Object><Object><Key>{number}/f</Key></Object>");
+    let body = format!("<Delete>{}</Delete>", (1..=30).map(both).collect::<String>());
+    assert_eq!(gateway.ask("POST ?delete=", &["-d", &body]).is(200).all("Deleted><Key").len(), 60);
+    assert_eq!(page(&gateway, "list-type=2").0, [""; 0]);
+}
+
+#[test]
+fn a_put_that_a_quota_refuses_leaves_no_directory() {
+    let (meta, mount) = shared::own_volume();
+    fs::create_dir(mount.path("q")).expect("makes");
+    shared::cluster().holdfast(&["quota", "set", &meta, "/q", "--inodes", "2"]).ok("a quota");
+    Gateway::s3(&meta, &[]).ask("PUT /q/a/b/file", &["-d", "x"]).is(507);
+    assert!(!mount.path("q/a").exists());
+}
+
 #[test]
 fn a_file_from_the_far_future_is_listed() {
     let (meta, mount) = shared::own_volume();
@@ -207,6 +291,7 @@ fn what_cannot_be_kept_is_refused() {
     let gateway = Gateway::s3(&shared::own_volume().0, &[]);
     gateway.ask("PUT /dir/", &["-d", "data"]).is(400);
     gateway.ask("PUT /file", &["-d", "data", "-H", "x-amz-server-side-encryption: AES256"]).is(501);
+    gateway.ask("PUT ", &["-H", "x-amz-bucket-object-lock-enabled: true"]).is(501);
     gateway.ask("PUT /dir/", &["-d", ""]).is(200);
     assert_eq!(gateway.ask("GET /dir/", &[]).is(200).header("content-length"), "0");
     gateway.ask("GET /missing", &[]).is(404);

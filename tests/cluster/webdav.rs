@@ -55,6 +55,23 @@ fn a_lock_that_nobody_refreshes_ends() {
         .ask("LOCK /letter", &["-H", &format!("If: ({})", held.header("lock-token")), "-H", "Timeout: Second-1"])
         .is(200);
     wait_for("the lock to end", || (gateway.ask("PUT /letter", &["-d", "x"]).status == 204).then_some(()));
+    // Its holder must not overwrite what others have saved since.
+    gateway.ask("PUT /letter", &["-H", &format!("If: ({})", held.header("lock-token")), "-d", "late"]).is(412);
+}
+
+#[test]
+fn a_move_replaces_a_whole_directory_or_nothing() {
+    let (meta, mount) = shared::own_volume();
+    for dir in ["new/inside", "old/kept", "limited/old/kept"] {
+        fs::create_dir_all(mount.path(dir)).expect("makes");
+    }
+    symlink("kept", mount.path("old/link")).expect("links");
+    shared::cluster().holdfast(&["quota", "set", &meta, "/limited", "--inodes", "100"]).ok("a quota");
+    let gateway = Gateway::webdav(&meta, &[]);
+    gateway.ask("MOVE /new/", &["-H", "Destination: /limited/old/"]).is(502);
+    assert!(mount.path("limited/old/kept").exists());
+    gateway.ask("MOVE /new/", &["-H", "Destination: /old/"]).is(204);
+    assert!(mount.path("old/inside").exists());
 }
 
 /// In a release build, a panic ends the gateway. `stop` looks for one.

@@ -5,6 +5,7 @@ use dav_server::fs::{self, FsFuture};
 use dav_server::{DavHandler, body::Body, davpath::DavPath, fakels::FakeLs};
 use holdfast::object::base64;
 use holdfast_gateway::about::About;
+use holdfast_gateway::chunks::Chunks;
 use holdfast_gateway::dav::guard;
 use holdfast_gateway::token::Token;
 use holdfast_gateway::{accounts, keys};
@@ -39,6 +40,16 @@ fn tokens_of_listings() {
 fn attributes_of_objects() {
     let valid = |number: u64| format!(r#"{{"etag":"abc","version":{}}}"#, number.max(1));
     texts("gateway_about", valid, |text| String::from_utf8(About::parse(text.as_bytes()).encode()).ok());
+}
+
+#[test]
+fn chunks_of_bodies() {
+    let read = |text: &str| {
+        let mut chunks = Chunks::default();
+        text.as_bytes().chunks(7).try_for_each(|some| chunks.take(some.to_vec().into())).ok()?;
+        String::from_utf8(Vec::from(chunks.ready).concat()).ok()
+    };
+    texts("gateway_chunks", |number| format!("2;chunk-signature=0\r\nab\r\n{number:x}\r\nc\r\n0\r\n\r\n"), read);
 }
 
 #[test]

@@ -57,7 +57,10 @@ impl Gateway {
         let mut curl = Command::new("curl");
         curl.args(["--silent", "--include", "--noproxy", "*", "--path-as-is", "-X", method]);
         if self.is_s3 {
-            curl.args(["--aws-sigv4", "aws:amz:us-east-1:s3", "-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]);
+            curl.args(["--aws-sigv4", "aws:amz:us-east-1:s3"]);
+            if !args.iter().any(|arg| arg.starts_with("x-amz-content-sha256")) {
+                curl.args(["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]);
+            }
         }
         curl.args(["-u", &format!("{}:{}", ACCOUNT.0, ACCOUNT.1)]).args(args).arg(format!("{}{path}", self.url));
         curl

@@ -22,8 +22,8 @@ pub struct View {
     pub tree: Arc<Tree>,
     pub root: u64,
     pub owner: Caller,
-    /// Listings include links and devices, which go with their directory.
-    pub deletes: bool,
+    /// The path that this request removes. Below it, listings include links and devices.
+    pub removed: Option<Vec<Bytes>>,
     pub if_match: Option<String>,
     pub overwrites: bool,
     /// The file that a copy or a move replaces. That takes one step, so the file is not removed before.
@@ -89,6 +89,13 @@ impl View {
         }
         Ok(self.at(&self.place(names).await?).await?.ok_or(FsErrno::NoEnt)?)
     }
+
+    /// Whether a move of this directory would remove its destination, and then fail with EXDEV.
+    pub async fn fails_half_way(&self, dir: &pb::Attr, to: Vec<Bytes>) -> Result<bool, ClientError> {
+        let to = self.place(to).await?;
+        let quota = self.tree.vfs.getattr(CALLER, to.parent).await?.quota;
+        Ok(is_dir(dir) && ![dir.ino, quota].contains(&dir.quota) && self.at(&to).await?.is_some())
+    }
 }
 
 impl DavFileSystem for View {
@@ -99,7 +106,8 @@ impl DavFileSystem for View {
     fn read_dir<'a>(&'a self, path: &'a DavPath, _: ReadDirMeta) -> FsFuture<'a, FsStream<Box<dyn DavDirEntry>>> {
         self.run(async move {
             let (dir, view) = (self.find(names(path)).await?.ino, self.clone());
-            let (is_root, deletes) = (dir == self.root, self.deletes);
+            let deletes = self.removed.as_ref().is_some_and(|removed| names(path).starts_with(removed));
+            let is_root = dir == self.root;
             let entries = self.tree.entries(dir, true).try_filter(move |entry| {
                 ready((deletes || is_shown(entry.kind())) && !(is_root && keys::is_hidden(&entry.name)))
             });

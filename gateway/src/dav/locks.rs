@@ -38,6 +38,12 @@ impl Held {
     }
 }
 
+/// A lock that nobody holds.
+fn fresh(path: &DavPath) -> DavLock {
+    let (token, path) = (uuid::Uuid::new_v4().urn().to_string(), Box::new(path.clone()));
+    DavLock { token, path, principal: None, owner: None, timeout_at: None, timeout: None, shared: false, deep: false }
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct Locks {
     table: Arc<Mutex<Vec<Held>>>,
@@ -74,10 +80,8 @@ impl DavLockSystem for Locks {
         shared: bool,
         deep: bool,
     ) -> LsFuture<'_, Result<DavLock, DavLock>> {
-        let (token, principal) = (uuid::Uuid::new_v4().urn().to_string(), principal.map(str::to_owned));
-        let owner = owner.cloned().map(Box::new);
-        let lock =
-            DavLock { token, path: Box::new(path.clone()), principal, owner, timeout_at: None, timeout, shared, deep };
+        let (principal, owner) = (principal.map(str::to_owned), owner.cloned().map(Box::new));
+        let lock = DavLock { principal, owner, shared, deep, ..fresh(path) };
         self.with(path, |table, path| {
             let conflict = table.iter().find(|held| held.touches(&path, deep) && !(shared && held.lock.shared));
             let mut own = table.iter().filter(|held| held.lock.principal == lock.principal);
@@ -114,7 +118,12 @@ impl DavLockSystem for Locks {
         deep: bool,
         tokens: &[String],
     ) -> LsFuture<'_, Result<(), DavLock>> {
+        let asked = path;
         self.with(path, |table, path| {
+            // Only so does dav-server ask whether the token of a header `If` is valid.
+            if ignore_principal && !table.iter().any(|held| tokens.contains(&held.lock.token)) {
+                return Err(fresh(asked));
+            }
             let (own, others): (Vec<&Held>, Vec<&Held>) =
                 table.iter().filter(|held| held.touches(&path, deep)).partition(|held| {
                     tokens.contains(&held.lock.token)

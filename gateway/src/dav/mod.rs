@@ -90,18 +90,25 @@ impl Dav {
             tree: self.tree.clone(),
             root: root.ok_or((StatusCode::FORBIDDEN, "the directory of this account does not exist"))?,
             owner: account.owner(),
-            deletes: head.method == "DELETE",
+            removed: if head.method == "DELETE" { Some(names_in(&head.uri)?) } else { None },
             if_match: head.headers.get(header::IF_MATCH).and_then(|value| value.to_str().ok()).map(str::to_owned),
             overwrites: head.headers.get("overwrite").is_none_or(|value| value != "F"),
             replaced: None,
             failure: Arc::default(),
         };
-        if view.deletes && names_in(&head.uri)?.is_empty() {
+        if view.removed.as_ref().is_some_and(Vec::is_empty) {
             return Err((StatusCode::FORBIDDEN, "the root cannot be removed"));
         }
         if matches!(head.method.as_str(), "COPY" | "MOVE") {
             let (to, from) = (destination(head)?, view.find(names_in(&head.uri)?).await);
-            view.replaced = from.is_ok_and(|from| !fs::is_dir(&from)).then_some(to);
+            if let Ok(from) = &from
+                && head.method == "MOVE"
+                && view.fails_half_way(from, to.clone()).await == Ok(true)
+            {
+                return Err((StatusCode::BAD_GATEWAY, "the destination has another quota: copy the directory"));
+            }
+            view.replaced = from.is_ok_and(|from| !fs::is_dir(&from)).then(|| to.clone());
+            view.removed = Some(to);
         }
         Ok(view)
     }

@@ -59,10 +59,11 @@ impl View {
         Ok(done)
     }
 
-    /// Copies the extended attributes whose names begin with `prefix`, without the ETag and headers of S3.
+    /// Copies the extended attributes whose names begin with `prefix`, without what S3 knows of the contents.
     pub async fn copy_xattrs(&self, from: &pb::Attr, to: u64, prefix: &[u8]) -> Result<(), ClientError> {
         for (name, value) in self.tree.xattrs(from, prefix).await? {
-            if name != about::XATTR {
+            let metadata = name.strip_prefix(about::METADATA_PREFIX.as_bytes());
+            if name != about::XATTR && !about::OF_CONTENTS.iter().any(|one| Some(one.as_bytes()) == metadata) {
                 self.tree.vfs.set_xattr(CALLER, to, name, value, 0).await?;
             }
         }

@@ -10,6 +10,7 @@ use crate::tree::{CALLER, DIR_MODE, place};
 use holdfast::error::ClientError;
 use holdfast_proto::{FsErrno, pb};
 use s3s::dto::*;
+use s3s::path::check_bucket_name;
 use s3s::{S3Result, s3_error};
 
 /// As many as S3 gives at once.
@@ -37,7 +38,7 @@ impl Gateway<'_> {
         let page = listing::list(self.tree, &self.service.names, self.root, &ask).await.map_err(failure)?;
         let mut buckets = Vec::new();
         for (key, _) in page.items {
-            let Some((name, "")) = key.split_once('/') else { continue };
+            let Some((name, "")) = key.split_once('/').filter(|(name, _)| check_bucket_name(name)) else { continue };
             let attr = self.tree.lookup(self.root, &name.to_owned().into()).await.map_err(failure)?;
             buckets.extend(attr.map(|attr| shown(name, &attr)));
         }
@@ -58,6 +59,9 @@ impl Gateway<'_> {
     }
 
     pub async fn make_bucket(&self, input: CreateBucketInput) -> S3Result<CreateBucketOutput> {
+        if input.object_lock_enabled_for_bucket == Some(true) {
+            return Err(s3_error!(NotImplemented, "this gateway does not support object locks"));
+        }
         // As in S3's first region, it is no error if the bucket exists.
         let made = CreateBucketOutput { location: Some(format!("/{}", input.bucket)) };
         if !self.service.has_many {

@@ -43,9 +43,15 @@ impl Gateway<'_> {
                 let dir = self.tree.make_dirs(self.owner, parent, std::slice::from_ref(&key.name)).await?;
                 self.tree.tell(dir, &about).await
             };
-            // None: a directory has just gone with its last object.
-            if or_none(named.await).map_err(failure)?.is_some() {
-                return Ok(about.etag_of(&attr));
+            match or_none(named.await) {
+                Ok(Some(())) => return Ok(about.etag_of(&attr)),
+                // A directory has just gone with its last object.
+                Ok(None) => {}
+                Err(error) => {
+                    // An empty directory would be listed as an object. The client hears of the first error.
+                    let _ = self.tree.prune(bucket, &key.dirs).await;
+                    return Err(failure(error));
+                }
             }
         }
         Err(s3_error!(SlowDown, "the directory of the key is removed all the time"))
