@@ -85,6 +85,7 @@ fn nobody_changes_a_snapshot_and_rmr_removes_it() {
         assert!(said.code != Some(0) && said.stderr.contains("Read-only file system"), "{change}: {said:?}");
     }
     assert_eq!(seen(&other.path("snap")), seen(&other.path("src")));
+    bash(&mount, "$0 compact .").ok("compact passes over it");
     bash(&mount, "flock -s snap/big cp snap/big src/back; $0 clone snap work; echo x >work/big").ok("uses it");
     bash(&mount, "$0 clone --read-only snap two; mv two all; exec 3<snap/big; $0 rmr snap all; cmp - src/big <&3")
         .ok("rmr");

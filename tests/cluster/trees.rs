@@ -6,8 +6,10 @@ use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, Ended, with_own_fds};
 use holdfast_tests::shared;
 use serde_json::Value;
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::Read;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 
@@ -59,6 +61,18 @@ fn a_tree_is_counted_and_removed_as_one_thing() {
 }
 
 #[test]
+fn json_has_names_that_are_no_text() {
+    let (_, mount) = shared::own_volume();
+    let dir = mount.dir.join(OsStr::from_bytes(b"\xff"));
+    fs::create_dir(&dir).expect("makes");
+    for name in ["summary", "info"] {
+        let mut command = process::command("holdfast");
+        command.args([name, "--json"]).arg(&dir);
+        assert!(process::run(command).ok(name).stdout.contains('\u{fffd}'));
+    }
+}
+
+#[test]
 fn rmr_removes_no_more_than_its_caller_may() {
     let (meta, _) = shared::own_volume();
     let mount = Mount::start_with(&meta, &["-o", "allow_other"]);
@@ -73,6 +87,11 @@ fn rmr_removes_no_more_than_its_caller_may() {
     let said = holdfast(&["rmr", &locked.to_string_lossy()], 1000);
     assert!(said.code == Some(1) && said.stderr.contains("ermission denied"), "{said:?}");
     assert_eq!(fs::read_dir(&locked).expect("lists").count(), 20);
+    // As with rm -r, an empty directory goes without any right to it.
+    fs::create_dir(mine.join("empty")).expect("makes");
+    mount.set_mode("mine/empty", 0o700);
+    holdfast(&["rmr", &mine.join("empty").to_string_lossy()], 1000).ok("rmr");
+    assert!(!mine.join("empty").exists());
     let said = holdfast(&["rmr", "/proc/version"], 0);
     assert!(said.code == Some(1) && said.stderr.contains("not on a holdfast mount"), "{said:?}");
 }

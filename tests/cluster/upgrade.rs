@@ -100,6 +100,8 @@ fn clusters_of_all_releases_open_whole() {
         cluster.holdfast(&["clone", &file, &clone]).refused(1, "feature level 1");
         let quota = ["quota", "set", &cluster.meta("data"), "--uid", "1", "--inodes", "1"];
         cluster.holdfast(&quota).refused(1, "feature level 1");
+        let elsewhere = cluster.bucket("elsewhere").display().to_string();
+        cluster.holdfast(&["config", &cluster.meta("data"), "--bucket", &elsewhere]).refused(1, "feature level 1");
         fs::write(mount.path("later/more"), b"more").expect("writes");
         cluster.holdfast(&["rmr", &mount.path("later").display().to_string()]).ok("rmr at feature level 0");
         assert!(!mount.path("later").exists() && mount.path("before").exists());

@@ -137,6 +137,18 @@ fn users_and_groups_are_filled_to_their_quotas_also_with_writeback() {
 }
 
 #[test]
+fn what_a_mount_has_just_sent_counts_for_its_user() {
+    let (meta, _other) = shared::own_volume();
+    quota(&["set", &meta, "--uid", "0", "--capacity", "100GiB"]);
+    let mount = Mount::start_with(&meta, &["--writeback"]);
+    fs::create_dir(mount.path("d")).unwrap();
+    (0..100).for_each(|number| fs::write(mount.path(&format!("d/{number}")), b"").unwrap());
+    let [first, second] = ["d/first", "d/second"].map(|name| fs::File::create(mount.path(name)).unwrap());
+    first.set_len(80 << 30).and_then(|()| first.sync_all()).unwrap();
+    assert_eq!(second.set_len(80 << 30).unwrap_err().raw_os_error(), Some(libc::EDQUOT));
+}
+
+#[test]
 fn a_mount_works_ahead_while_its_user_has_much_room() {
     let (meta, other) = shared::own_volume();
     quota(&["set", &meta, "--uid", "0", "--capacity", "10GiB"]);

@@ -7,6 +7,7 @@ use super::{print_json, print_line};
 use crate::error::ClientError;
 use crate::fuse::control;
 use holdfast_proto::ROOT_INO;
+use nix::sys::statvfs::{FsFlags, Statvfs, statvfs};
 use serde_json::{Value, json};
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -50,16 +51,17 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
             seen_count += 1;
             let (before, after) = match compact(path, metadata.len()) {
                 Ok(counts) => counts,
-                Err(error) if is_passed_over(&error) => return Ok(()),
+                Err(error) if is_passed_over(&error) || is_in_snapshot(path, &error) => return Ok(()),
                 Err(error) => return Err(failed(path, &error)),
             };
             if before == after {
                 return Ok(());
             }
             changed_count += 1;
+            let path = path.to_string_lossy();
             match args.json {
                 true => print_json(&json!({ "path": path, "slices_before": before, "slices": after })),
-                false => print_line(&format!("{}: {before} slices before, {after} now", path.display())),
+                false => print_line(&format!("{path}: {before} slices before, {after} now")),
             }
             Ok(())
         })?;
@@ -69,6 +71,11 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         print_line(&format!("{changed_count} of {seen_count} files were rewritten"));
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn is_in_snapshot(path: &Path, error: &io::Error) -> bool {
+    let is_writable = |mount: Statvfs| !mount.flags().contains(FsFlags::ST_RDONLY);
+    error.kind() == io::ErrorKind::ReadOnlyFilesystem && statvfs(path).is_ok_and(is_writable)
 }
 
 /// The numbers of slices before and after.

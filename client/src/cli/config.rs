@@ -7,8 +7,8 @@ use super::{
     show, size,
 };
 use crate::error::ClientError;
-use crate::meta::MetaClient;
 use crate::meta::client::explain_volume;
+use crate::meta::{MetaApi, MetaClient};
 use crate::object::cipher;
 use crate::object::formats::Compression;
 use holdfast_daemon::key_ring::KeyRing;
@@ -105,6 +105,9 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         if args.compress.is_some_and(|chosen| chosen.0.is_some()) {
             refuse_older_mounts(&status.sessions)?;
         }
+        if args.bucket.is_some() {
+            config_place::needs_level(meta.level())?;
+        }
         let mut current = status.settings.unwrap_or_default();
         let storage = if args.changes_storage() { Some(changed_storage(&current, &args).await?) } else { None };
         if args.capacity.is_none()
@@ -130,11 +133,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
             inline_max: args.inline_max.map(|bytes| bytes as u32),
         };
         let answer = meta.mutate_unbound(op).await.map_err(|error| explain(error, name))?;
-        let changed = answer.reply.settings.unwrap_or_default();
-        if args.bucket.is_some() {
-            config_place::confirm(&changed, &current)?;
-        }
-        print_json(&show::settings(&changed));
+        print_json(&show::settings(&answer.reply.settings.unwrap_or_default()));
         Ok(ExitCode::SUCCESS)
     })
 }

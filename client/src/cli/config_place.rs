@@ -64,16 +64,14 @@ async fn look(volume: &Volume, settings: &pb::VolumeSettings) -> Result<Found, C
     Ok(search.found)
 }
 
+/// Below feature level 1, nodes would keep the old place, and give it the credentials of the new one.
+///
 /// # Errors
-/// Failed: the cluster has kept the old place.
-pub fn confirm(changed: &pb::VolumeSettings, wanted: &pb::VolumeSettings) -> Result<(), ClientError> {
-    let url = |settings: &pb::VolumeSettings| settings.storage.as_ref().map(|storage| storage.url.clone());
-    if url(changed) == url(wanted) {
-        return Ok(());
-    }
-    let why = "the objects stay where they are, because the cluster is being upgraded: try again an hour after all nodes \
-               have the new version";
-    Err(ClientError::Failed(why.to_owned()))
+/// Failed: the level is too low.
+pub fn needs_level(level: u32) -> Result<(), ClientError> {
+    let why = "nothing was changed: another bucket needs feature level 1: try again an hour after all nodes have the \
+               new version";
+    if level >= 1 { Ok(()) } else { Err(ClientError::Failed(why.to_owned())) }
 }
 
 pub fn in_use(sessions: &[pb::SessionInfo]) -> ClientError {

@@ -54,7 +54,8 @@ fn report(path: &Path) -> Result<Value, ClientError> {
         return Err(ClientError::Failed(format!("{} is not on a holdfast mount", path.display())));
     };
     let mut report = json!({
-        "path": path, "mount": mount.dir, "meta": mount.source, "kind": kind(&metadata), "ino": metadata.ino(),
+        "path": path.to_string_lossy(), "mount": mount.dir.to_string_lossy(), "meta": mount.source,
+        "kind": kind(&metadata), "ino": metadata.ino(),
         "size": metadata.size(), "mode": format!("{:04o}", metadata.mode() & 0o7777), "nlink": metadata.nlink(),
         "uid": metadata.uid(), "gid": metadata.gid(),
     });

@@ -70,8 +70,8 @@ impl Part {
     fn json(&self) -> Value {
         let parts: Vec<Value> = self.parts.iter().map(Part::json).collect();
         json!({
-            "path": self.path, "files": self.files, "dirs": self.dirs, "bytes": self.bytes, "used_bytes": self.used,
-            "entries": parts,
+            "path": self.path.to_string_lossy(), "files": self.files, "dirs": self.dirs, "bytes": self.bytes,
+            "used_bytes": self.used, "entries": parts,
         })
     }
 

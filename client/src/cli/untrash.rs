@@ -9,10 +9,11 @@ use crate::error::ClientError;
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
-use std::fs;
+use std::fs::{self, File};
 use std::io::{self, ErrorKind};
+use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -78,9 +79,16 @@ fn sort(found: &mut [Removed]) {
     }
 }
 
+/// Opens a directory by its path and its inode number. Its owner may have put a link there, to have root move his
+/// files into the directories of others.
+fn open(dir: &Path, ino: u64) -> io::Result<File> {
+    let opened = File::options().read(true).custom_flags(libc::O_DIRECTORY).open(dir)?;
+    if opened.metadata()?.ino() == ino { Ok(opened) } else { Err(io::Error::other("it was replaced meanwhile")) }
+}
+
 /// False: there is something of that name.
-fn put_back(removed: &Removed, to: &Path) -> io::Result<bool> {
-    match renameat2(AT_FDCWD, &removed.place, AT_FDCWD, to, RenameFlags::RENAME_NOREPLACE) {
+fn put_back(removed: &Removed, dir: impl AsFd, to: &OsStr) -> io::Result<bool> {
+    match renameat2(AT_FDCWD, &removed.place, dir, to, RenameFlags::RENAME_NOREPLACE) {
         Ok(()) => Ok(true),
         Err(nix::errno::Errno::EEXIST) => Ok(false),
         Err(error) => Err(error.into()),
@@ -121,7 +129,11 @@ fn bring_back(args: &Args, tell: &mut impl FnMut(u64)) -> Result<u64, ClientErro
         }
         let name = path.file_name().ok_or_else(|| refused("this has no name"))?;
         let (hour, top) = find(&hours, parent.ino(), name)?.ok_or_else(|| refused("it is not in the trash"))?;
-        if !put_back(&top, to).map_err(|error| failed(to, &error))? {
+        let is_back = match &args.to {
+            Some(to) => put_back(&top, AT_FDCWD, to.as_os_str()),
+            None => open(&above, parent.ino()).and_then(|dir| put_back(&top, dir, name)),
+        };
+        if !is_back.map_err(|error| failed(to, &error))? {
             return Err(taken());
         }
         (first, count) = (hour, 1);
@@ -146,11 +158,12 @@ fn fill(
         let mut at = 0;
         while let Some((ino, dir)) = dirs.get(at).cloned() {
             at += 1;
-            let mut removed = found.remove(&ino).unwrap_or_default();
+            let Some(mut removed) = found.remove(&ino) else { continue };
+            let opened = open(&dir, ino).map_err(|error| failed(&dir, &error))?;
             sort(&mut removed);
             for one in removed {
                 let place = dir.join(&one.name);
-                if put_back(&one, &place).map_err(|error| failed(&place, &error))? {
+                if put_back(&one, &opened, &one.name).map_err(|error| failed(&place, &error))? {
                     *count += 1;
                     tell(*count);
                     dirs.extend(one.is_dir.then_some((one.ino, place)));
@@ -196,6 +209,24 @@ fn find(hours: &[PathBuf], parent: u64, name: &OsStr) -> Result<Option<(usize, R
 mod tests {
     use super::*;
     use std::os::unix::ffi::OsStringExt;
+
+    #[test]
+    fn nothing_follows_a_link_that_takes_the_place_of_its_directory() {
+        let root = tempfile::tempdir().expect("a directory");
+        let [hour, top, foreign] = ["hour", "top", "foreign"].map(|name| root.path().join(name));
+        let make = |dir: &Path| fs::create_dir(dir).and_then(|()| fs::metadata(dir)).expect("makes").ino();
+        let [_, top_ino, _, ino] = [&hour, &top, &foreign, &hour.join("d")].map(|dir| make(dir));
+        fs::rename(hour.join("d"), hour.join(format!("{top_ino}-{ino}-d"))).expect("renames");
+        fs::write(hour.join(format!("{ino}-1-key")), "").expect("writes");
+        let mut swap = |count| {
+            if count == 1 {
+                fs::rename(top.join("d"), top.join("aside")).expect("renames");
+                std::os::unix::fs::symlink(&foreign, top.join("d")).expect("links");
+            }
+        };
+        let filled = fill(&[hour], vec![(top_ino, top.clone())], &mut 0, &mut swap);
+        assert!(filled.is_err() && !foreign.join("key").exists());
+    }
 
     #[test]
     fn a_name_in_the_trash_has_three_parts() {

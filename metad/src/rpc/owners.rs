@@ -21,7 +21,7 @@ const ANSWER_DEADLINE: Duration = Duration::from_millis(limits::OWNER_ANSWER_MS)
 /// The owner is asked again, because it may have a new stream.
 const ASKS_EVERY: Duration = Duration::from_millis(250);
 const LOOKS_EVERY: Duration = Duration::from_millis(50);
-/// An owner waits for its object store for 30 s at most.
+/// Longer than an owner waits for an object store that takes nothing.
 const RECALL_ALL_MAX: Duration = Duration::from_secs(35);
 
 /// A directory for which others wait.
@@ -88,8 +88,9 @@ impl Owners {
     }
 
     /// Asks the mounts of a volume for all their directories, and waits until none has sent anything for so long that
-    /// it has returned them, or is cut off and has stopped. For some seconds they take no new ones.
-    pub async fn recall_all(&self, volume: u32) {
+    /// it has returned them, or is cut off and has stopped. For some seconds they take no new ones. False: one of
+    /// them is still sending, or this node does not lead any more.
+    pub async fn recall_all(&self, volume: u32) -> bool {
         let began = Instant::now();
         while self.node.leadership().is_self && began.elapsed() < RECALL_ALL_MAX {
             let owners = self.node.store().view(|view| owner::in_volume(view, volume)).unwrap_or_default();
@@ -99,10 +100,11 @@ impl Owners {
             self.ask_for(&sessions.map(|session| (session, EVERY_DIR)).collect::<Vec<_>>());
             if owners.iter().all(|session| self.wanted.lock().get(&(*session, EVERY_DIR)).is_some_and(Wanted::is_late))
             {
-                return;
+                return true;
             }
             tokio::time::sleep(LOOKS_EVERY).await;
         }
+        false
     }
 
     fn ask_for(&self, owned: &[(u64, u64)]) {

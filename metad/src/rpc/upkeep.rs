@@ -69,7 +69,9 @@ impl UpkeepService {
             return Ok(reply);
         }
         // The repair takes all directories from their owners.
-        self.owners.recall_all(volume).await;
+        if !self.owners.recall_all(volume).await {
+            return Err(Status::unavailable("a mount with --writeback has not sent everything yet: run it again"));
+        }
         let outcome = self.proposer.propose_local(pb::mutation::Op::Repair(plan.op)).await;
         let outcome = outcome.map_err(|failure| {
             Status::unavailable(format!("whether the repair was done is not known: {}; run it again", failure.message))

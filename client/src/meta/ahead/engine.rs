@@ -9,7 +9,7 @@ mod loading;
 mod returning;
 
 use super::queue::Queue;
-use super::room::Room;
+use super::room::{Room, quota_at_least, usage_at_least};
 use super::worth::Worth;
 use bytes::Bytes;
 use holdfast_proto::account::Account;
@@ -26,7 +26,7 @@ use holdfast_rules::query;
 use holdfast_rules::store::codec::Record;
 use holdfast_rules::store::known::Known;
 use holdfast_rules::store::records::{Access, Session, Stamp};
-use holdfast_rules::store::{StoreError, keys};
+use holdfast_rules::store::{KvRead, StoreError, keys};
 use loading::Loading;
 use prost::Message;
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
@@ -340,20 +340,25 @@ impl Engine {
         self.rehearsal.is_some() && self.room.is_old(now)
     }
 
-    /// The cluster has told what this session may use.
-    fn allow(&mut self, allowance: pb::Allowance, now: Instant) {
+    /// The cluster has told what this session may use. Its counts lack the steps that wait. Those of users and groups
+    /// also lack the steps of the batch that it answers (`has_steps`).
+    fn allow(&mut self, allowance: pb::Allowance, has_steps: bool, now: Instant) {
         let Some(rehearsal) = &mut self.rehearsal else { return };
         rehearsal.owner.learn(&allowance.inos);
-        self.room.told(allowance.tight, &allowance.usage, now);
+        let steps_wait = !self.queue.is_empty();
+        let counted = |known: &Known, key: &[u8]| known.get(key).ok().flatten().filter(|_| steps_wait);
+        let usage = usage_at_least(allowance.usage, counted(&self.known, &keys::usage(self.volume)));
+        self.room.told(allowance.tight, &usage, now);
         self.room.has_accounts = allowance.has_accounts;
-        self.known.put(&keys::usage(self.volume), allowance.usage);
+        self.known.put(&keys::usage(self.volume), usage);
         for pb::StatePair { key, value } in allowance.quotas {
             let key = keys::in_volume(self.volume, &key);
             let number = keys::parse_number(&key).unwrap_or_default();
             if Account::of(number).is_some() {
-                self.room.told_account(number, &value);
+                self.room.told_account(number, &value, has_steps || steps_wait);
                 continue;
             }
+            let value = quota_at_least(value, counted(&self.known, &key));
             self.room.told_quota(number, &value);
             self.known.put(&key, value);
         }
@@ -393,7 +398,7 @@ impl Engine {
         }
         let done = (reply.done as usize).min(batch.steps.len());
         self.queue.confirm(done, now);
-        self.allow(reply.allowance.unwrap_or_default(), now);
+        self.allow(reply.allowance.unwrap_or_default(), done > 0, now);
         if done == batch.steps.len() {
             self.returns.retain(|dir, _| !batch.returned.contains(dir));
             return true;

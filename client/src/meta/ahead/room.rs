@@ -2,6 +2,7 @@
 //! grows. What it has answered is never refused. So close to a limit the cluster decides, and while its last word is
 //! old.
 
+use bytes::Bytes;
 use holdfast_proto::limits::QUOTAS_TOLD_MAX;
 use holdfast_rules::apply::account::Growth;
 use holdfast_rules::store::codec::Record;
@@ -53,6 +54,30 @@ fn left((used_bytes, capacity_bytes): (u64, u64), (used_inodes, inodes_max): (u6
     }
 }
 
+/// A quota as the cluster has told it, but no emptier than this mount has counted.
+fn at_least(told: Quota, counted: Option<Quota>) -> Quota {
+    let Quota { used_bytes, used_inodes, .. } = counted.unwrap_or_default();
+    Quota { used_bytes: told.used_bytes.max(used_bytes), used_inodes: told.used_inodes.max(used_inodes), ..told }
+}
+
+/// The same for the record of a directory's quota.
+pub fn quota_at_least(told: Bytes, counted: Option<Bytes>) -> Bytes {
+    match (Quota::decode(&told), counted) {
+        (Ok(quota), Some(counted)) => at_least(quota, Quota::decode(&counted).ok()).encode(),
+        _ => told,
+    }
+}
+
+/// The same for the record of the volume's usage.
+pub fn usage_at_least(told: Bytes, counted: Option<Bytes>) -> Bytes {
+    let Some((Ok(mut usage), Ok(counted))) = counted.map(|own| (Usage::decode(&told), Usage::decode(&own))) else {
+        return told;
+    };
+    usage.used_bytes = usage.used_bytes.max(counted.used_bytes);
+    usage.used_inodes = usage.used_inodes.max(counted.used_inodes);
+    usage.encode()
+}
+
 impl Room {
     /// The cluster has told the volume's usage. Call `told_quota` for each quota that it has told as well.
     pub fn told(&mut self, is_tight: bool, usage: &[u8], now: Instant) {
@@ -68,9 +93,11 @@ impl Room {
         self.left.insert(number, left(bytes, inodes));
     }
 
-    /// The record is empty if the user or group has no quota.
-    pub fn told_account(&mut self, number: u64, quota: &[u8]) {
-        self.accounts.entry(number).and_modify(|known| *known = Some(Quota::decode(quota).unwrap_or_default()));
+    /// The record is empty if the user or group has no quota. `lacks_steps`: of this mount.
+    pub fn told_account(&mut self, number: u64, quota: &[u8], lacks_steps: bool) {
+        let told = Quota::decode(quota).unwrap_or_default();
+        let learn = |known: &mut Option<Quota>| *known = Some(at_least(told, known.filter(|_| lacks_steps)));
+        self.accounts.entry(number).and_modify(learn);
     }
 
     /// Counts what an operation adds for a user or group. False: the cluster must decide.
@@ -122,7 +149,7 @@ impl Room {
 mod tests {
     use super::*;
 
-    fn usage(used_bytes: u64, capacity_bytes: u64) -> bytes::Bytes {
+    fn usage(used_bytes: u64, capacity_bytes: u64) -> Bytes {
         Usage { used_bytes, capacity_bytes, ..Usage::default() }.encode()
     }
 

@@ -19,8 +19,9 @@ const CALL_MAX: Duration = Duration::from_millis(500);
 /// Directories and, in each of them, names at the same time.
 const DIRS_MAX: usize = 8;
 const NAMES_MAX: usize = 32;
-/// Directories that one call remembers.
-const FOUND_MAX: usize = 10_000;
+/// Directories that one call takes at each depth. After FOUND_MAX in all, it takes only NAMES_MAX.
+const LEVEL_MAX: usize = 1_000;
+const FOUND_MAX: usize = 100_000;
 const PAGE_BYTES: u32 = 256 << 10;
 
 /// What one call has done.
@@ -70,18 +71,24 @@ impl<M: MetaApi> Vfs<M> {
     pub async fn remove_tree(&self, caller: Caller, parent: u64, name: Bytes) -> Result<Removed, ClientError> {
         self.writable()?;
         let call = &Call { began: Instant::now(), count: AtomicU64::new(0) };
-        self.check(&caller, &self.fresh_attr(&caller, parent).await?, W_OK | X_OK).await?;
+        // The kernel does not see these operations, so it has checked nothing.
+        if !self.allows(&caller, &self.fresh_attr(&caller, parent).await?, W_OK | X_OK).await? {
+            return Err(FsErrno::Access.into());
+        }
         let top = self.lookup(caller, parent, name.clone()).await?;
         if top.kind() != FileKind::Directory {
             self.unlink(caller, parent, name).await?;
             return Ok(Removed { count: 1, is_done: true });
         }
-        let mut levels = vec![vec![Dir { parent, name: name.clone(), ino: top.ino }]];
+        let (mut levels, mut found) = (vec![vec![Dir { parent, name: name.clone(), ino: top.ino }]], 0);
         while let Some(level) = levels.last().filter(|level| !level.is_empty()).cloned() {
             let emptied = stream::iter(level).map(|dir| self.remove_files(caller, dir, call));
             let below: Vec<Vec<Dir>> = emptied.buffer_unordered(DIRS_MAX).try_collect().await?;
-            let below = below.into_iter().flatten();
-            levels.push(below.take(FOUND_MAX.saturating_sub(levels.iter().map(Vec::len).sum())).collect());
+            // Never none: only the deepest directories can go.
+            let room = if found < FOUND_MAX { LEVEL_MAX } else { NAMES_MAX };
+            let below: Vec<Dir> = below.into_iter().flatten().take(room).collect();
+            found += below.len();
+            levels.push(below);
         }
         let mut is_done = false;
         for dir in levels.into_iter().rev().map(stream::iter) {
@@ -105,7 +112,13 @@ impl<M: MetaApi> Vfs<M> {
         if attr.read_only {
             return unless_gone(self.remove_name(&caller, pb::RemoveSnapshotOp { parent, name }).await).map(|_| dirs);
         }
-        self.check(&caller, &attr, R_OK | W_OK | X_OK).await?;
+        if !self.allows(&caller, &attr, R_OK | W_OK | X_OK).await? {
+            // An empty one goes without these rights.
+            return match unless_gone(self.rmdir(caller, parent, name).await) {
+                Err(ClientError::Refused(FsErrno::NotEmpty)) => Err(FsErrno::Access.into()),
+                removed => removed.map(|_| dirs),
+            };
+        }
         loop {
             let ask = pb::ReaddirQuery { ino, after, bytes_max: PAGE_BYTES, with_attrs: false };
             let Some(answer) = unless_gone(self.meta.query(&caller.creds(), ask).await)? else { return Ok(dirs) };
@@ -119,7 +132,7 @@ impl<M: MetaApi> Vfs<M> {
             let removals: Vec<_> =
                 files.chunks(names_max).map(|some| self.unlink_all(caller, ino, some, call)).collect();
             stream::iter(removals).buffer_unordered(requests_max).try_collect::<()>().await?;
-            if page.end || call.is_over() {
+            if page.end || dirs.len() >= LEVEL_MAX || call.is_over() {
                 return Ok(dirs);
             }
         }
@@ -158,11 +171,6 @@ impl<M: MetaApi> Vfs<M> {
             Err(error) => Err(error),
         }
     }
-
-    /// The kernel does not see these operations, so it has checked nothing.
-    async fn check(&self, caller: &Caller, attr: &pb::Attr, wanted: u32) -> Result<(), ClientError> {
-        if self.allows(caller, attr, wanted).await? { Ok(()) } else { Err(FsErrno::Access.into()) }
-    }
 }
 
 #[cfg(test)]
@@ -198,6 +206,28 @@ mod tests {
             let removed = vfs(&meta, VfsConfig::default()).remove_tree(Caller::ROOT, ABOVE, "t".into()).await;
             assert_eq!(removed.map(|removed| removed.is_done), Ok(true), "level {level}, request {gone_at}");
         }
+    }
+
+    #[tokio::test]
+    async fn each_call_removes_something_of_a_wide_tree() {
+        let (top, width) = (ABOVE + 1, 10_000);
+        let attr = |ino| say_attr(pb::Attr { ino, kind: FileKind::Directory as i32, ..pb::Attr::default() });
+        let meta = FakeMeta::new(move |call| match call {
+            Call::Ask(WireAsk::Getattr(ask)) => attr(ask.ino),
+            Call::Ask(WireAsk::Lookup(_)) => attr(top),
+            Call::Ask(WireAsk::Readdir(ask)) => {
+                // Each directory in the top has an empty one.
+                let below = if ask.ino == top { 1..=width } else { width..=width * u64::from(ask.ino <= top + width) };
+                let (name, kind) = (Bytes::from_static(b"t"), FileKind::Directory as i32);
+                let entry = |step| pb::DirEntry { ino: ask.ino + step, name: name.clone(), kind, ..Default::default() };
+                say(&pb::ReaddirReply { entries: below.map(entry).collect(), end: true })
+            }
+            Call::Op(WireOp::Rmdir(op)) if op.parent > top => say(&pb::RemovedReply::default()),
+            Call::Op(WireOp::Rmdir(_)) => Err(FsErrno::NotEmpty.into()),
+            other => unreachable!("{other:?}"),
+        });
+        let removed = vfs(&meta, VfsConfig::default()).remove_tree(Caller::ROOT, ABOVE, "t".into()).await;
+        assert_eq!(removed, Ok(Removed { count: LEVEL_MAX as u64, is_done: false }));
     }
 
     #[tokio::test]

@@ -41,7 +41,7 @@ impl Engine {
         let first = Rehearsal { volume: self.volume, session: self.session, level, owner, order: reply.since };
         let is_same = self.rehearsal.get_or_insert(first).owner.id == owner.id;
         if is_same {
-            self.allow(reply.allowance.unwrap_or_default(), now);
+            self.allow(reply.allowance.unwrap_or_default(), false, now);
         }
         is_same
     }

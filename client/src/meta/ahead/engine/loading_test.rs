@@ -1,6 +1,7 @@
 //! A directory is loaded while the mount loses others, or returns this one.
 
 use super::*;
+use holdfast_rules::store::read;
 
 /// A mount that owns nothing yet, and two directories.
 fn start() -> (Mount, [u64; 2]) {
@@ -60,6 +61,19 @@ fn no_work_begins_while_the_leader_waits_for_a_directory_that_cannot_be_returned
     mount.now += Duration::from_secs(5);
     mount.own(b);
     assert!(mount.engine.owns(b));
+}
+
+#[test]
+fn an_answer_does_not_hide_the_room_that_waiting_steps_take() {
+    let (mut mount, [a, _]) = start();
+    mount.own(a);
+    let used = |mount: &Mount| read::usage(&mount.engine.known, mount.engine.volume).expect("is known").used_inodes;
+    let batch = mount.engine.batch().op;
+    let reply = pb::AheadReply::decode(mount.send(batch.clone().into_wire()).expect("owns")).expect("decodes");
+    let before = used(&mount);
+    mount.mutate(pb::MkdirOp { parent: a, name: "c".into(), mode: 0o755, umask: 0 }.into_wire()).expect("makes");
+    mount.engine.confirmed(&batch, reply, mount.now);
+    assert_eq!(used(&mount), before + 1);
 }
 
 #[test]
