@@ -47,6 +47,8 @@ def read(path):
     inodes, is_whole = {}, False
     for line in map(json.loads, open(path, encoding="utf-8")):
         is_whole = is_whole or line.get("end", False)
+        if line.get("formats"):
+            sys.exit("the objects of this volume are compressed, encrypted or renamed: copy the files from a mount")
         if "kind" in line:
             inodes[line["ino"]] = dict(line, entries=[], pieces=[], xattrs=[])
         elif "parent" in line:

@@ -3,7 +3,7 @@
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::files::files_below;
 use holdfast_tests::mount::Mount;
-use holdfast_tests::shared;
+use holdfast_tests::{process, shared};
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -50,6 +50,12 @@ fn compressed_volumes_are_small_and_can_change() {
 
         // A backup says how the objects are stored, and so does a dump.
         cluster.holdfast(&["backup", &meta]).ok("backup");
+        let dump = process::scratch_dir("dump").join("dump");
+        cluster.holdfast(&["dump", &meta, "--output", &dump.to_string_lossy()]).ok("dump");
+        let mut leave = std::process::Command::new("python3");
+        leave.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/examples/leave.py"));
+        leave.args([&dump, &cluster.bucket(name), &dump.with_file_name("files")]);
+        process::run(leave).refused(1, "copy the files from a mount");
         mount.umount_when_idle();
         let copy = format!("{name}-copy");
         let args = ["restore", &meta, "--as", &copy, "--yes"];

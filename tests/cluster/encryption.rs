@@ -5,6 +5,8 @@ use holdfast_tests::files::files_below;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, wait_for};
 use holdfast_tests::shared;
+use serde_json::Value;
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -102,6 +104,7 @@ fn nobody_without_the_key_reads_an_encrypted_volume() {
 
     // Without the right key, nothing is mounted, and the message names what to do.
     first.try_again(&sealed, &[]).refused(1, "HOLDFAST_ENCRYPT_KEY");
+    first.try_again(&plain, &["--encrypt-key", &key.to_string_lossy()]).refused(1, "the volume is not encrypted");
     let other = dir.path().join("other");
     new_key(&other, "");
     first.try_again_as(&sealed, &[], with_key(&other)).refused(1, "does not have the key of this volume");
@@ -129,6 +132,30 @@ fn nobody_without_the_key_reads_an_encrypted_volume() {
     // A restored volume has the same key.
     cluster.holdfast(&["restore", &sealed, "--as", "copy", "--yes"]).ok("restore");
     check_files(&Mount::start_as(&cluster.meta("copy"), &[], with_key(&other)), "a second secret. ");
+}
+
+#[test]
+fn backups_need_no_key_that_was_replaced() {
+    let (cluster, key) = (shared::cluster(), process::scratch_dir("key").join("key"));
+    let old_key = new_key(&key, "");
+    let meta = format(cluster, "rekeyed", &["--encrypt-key", &key.to_string_lossy()]);
+    write_files(&Mount::start_as(&meta, &[], with_key(&key)), "a secret. ");
+    let mut command = process::command("holdfast");
+    command.args(["backup", &meta, "--follow"]);
+    let mut follower = process::spawn(command).expect("starts");
+    let heads = || {
+        let heads = files_below(&cluster.bucket("rekeyed")).into_iter().filter(|file| file.ends_with("whole.json"));
+        let read = heads.filter_map(|file| serde_json::from_slice::<Value>(&fs::read(file).ok()?).ok());
+        read.map(|head| head["formats"]["data_key"].to_string()).collect::<BTreeSet<_>>()
+    };
+    wait_for("a backup", || heads().pop_first());
+    let newest = new_key(&key, &old_key);
+    cluster.holdfast(&["config", &meta, "--encrypt-key", &key.to_string_lossy()]).ok("config");
+    fs::write(&key, newest).expect("writes");
+    cluster.holdfast(&["restore", &meta, "--as", "rekeyed-copy", "--yes"]).ok("restore");
+    check_files(&Mount::start_as(&cluster.meta("rekeyed-copy"), &[], with_key(&key)), "a secret. ");
+    wait_for("a backup with the new key", || (heads().len() == 2).then_some(()));
+    follower.kill().and(follower.wait()).expect("ends");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Limits of the bandwidth, on a running mount.
 
+use holdfast_tests::files::write_alone;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, wait_for};
 use holdfast_tests::shared;
@@ -30,4 +31,14 @@ fn a_limit_holds_transfers_back_until_the_volume_gets_another_one() {
     let writer = process::spawn_with_own_fds(move || write(&dir, "large", 24 << 20));
     wait_for("a write that the old limit would hold for minutes", || writer.is_finished().then_some(()));
     writer.join().expect("has written");
+}
+
+/// Otherwise others would wait for all of it, and the mount would give it up in the end.
+#[test]
+fn with_writeback_a_close_does_not_run_ahead_of_the_limit() {
+    let mount = Mount::start_with(&shared::own_volume().0, &["--writeback", "--upload-limit", "4M"]);
+    fs::create_dir(mount.path("d")).expect("makes");
+    let began = Instant::now();
+    write_alone(mount.path("d/f"), vec![7; 16 << 20]);
+    assert!(began.elapsed() >= Duration::from_secs(2), "the last of four blocks has its turn after three seconds");
 }

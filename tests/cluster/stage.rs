@@ -7,6 +7,7 @@ use holdfast_tests::files::{files_below, object_count, write_alone};
 use holdfast_tests::mount::{self, Mount};
 use holdfast_tests::process::{self, wait_for};
 use holdfast_tests::shared;
+use nix::fcntl::copy_file_range;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -114,6 +115,8 @@ fn a_sync_and_a_rename_over_another_file_wait_for_the_store() {
         assert!(fs::read(writer.path("new")).expect("reads from the stage") == bytes(LEN, 1));
         assert!(sync(&writer.path("new")).is_err() && sync(&writer.dir).is_err());
         assert!(fs::rename(writer.path("new"), writer.path("old")).is_err());
+        let (from, to) = (File::open(writer.path("new")).expect("opens"), File::create(writer.path("copy")));
+        assert_eq!(copy_file_range(from, None, to.expect("makes"), None, LEN), Err(nix::errno::Errno::EIO));
     });
     // The last attempt without the store may still be failing.
     wait_for("a sync", || sync(&writer.path("new")).ok());
@@ -204,4 +207,25 @@ fn the_stage_is_encrypted_and_a_flipped_bit_is_a_loss_that_everybody_hears_of() 
     let other = Mount::start_with(&setup.meta, &["--encrypt-key", &key.to_string_lossy()]);
     assert!(fs::read_to_string(other.path("whole")).expect("reads") == text);
     assert!(!contains(&setup.cache, "a secret") && object_count(&setup.bucket) == 1);
+    assert!(fs::rename(third.path("damaged"), third.path("whole")).is_err(), "it replaces no sound file");
+    write_alone(third.path("damaged"), text.into());
+    sync(&third.path("damaged")).expect("is written again");
+}
+
+#[test]
+fn a_disk_that_dies_fails_only_its_own_files_and_a_later_mount_saves_them() {
+    let setup = Setup::new("staged-dead", &[]);
+    let disk = Disk::new(&setup.cache, 64);
+    let writer = setup.mount("stage-size=1G,max-uploads=1");
+    setup.without_store(|| {
+        write_alone(writer.path("staged"), bytes(LEN, 1));
+        disk.power_off();
+    });
+    write_alone(writer.path("later"), bytes(LEN, 2));
+    wait_for("a sync of another file", || sync(&writer.path("later")).ok());
+    assert!(sync(&writer.path("staged")).is_err());
+    kill(&writer);
+    disk.power_on(1);
+    setup.mount("stage-size=0").umount_when_idle();
+    assert!(fs::read(Mount::start(&setup.meta).path("staged")).expect("reads") == bytes(LEN, 1));
 }

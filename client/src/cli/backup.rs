@@ -12,6 +12,7 @@ use crate::meta::upkeep::Upkeep;
 use holdfast_proto::date::rfc3339;
 use serde_json::json;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const EXAMPLES: &str = "\
@@ -64,7 +65,8 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     block_on(async {
         let meta = MetaClient::connect(config.clone()).await?;
         let settings = meta.volume(name).await?.settings.unwrap_or_default();
-        let backups = Backups::open(&settings.storage.clone().unwrap_or_default(), name, args.key.load()?)?;
+        let keys = Arc::new(args.key.load()?);
+        let backups = Backups::open(&settings.storage.clone().unwrap_or_default(), name, keys.clone())?;
         if !args.list {
             check_admin(&config).await?;
         }
@@ -76,7 +78,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         let began = Instant::now();
         let upkeep = Upkeep { config, volume: settings.id, patience: PATIENCE };
         if args.follow {
-            let job = Job { upkeep, backups, settings, keep: args.keep as usize, every: EVERY };
+            let job = Job { upkeep, meta, volume: name.to_owned(), keys, keep: args.keep as usize, every: EVERY };
             return backup_follow::run(job).await.map(|()| ExitCode::SUCCESS);
         }
         let (made, _) = make(&upkeep, &backups, &settings, false).await?;

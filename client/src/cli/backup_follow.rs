@@ -7,8 +7,13 @@ use super::changes::{Arriving, Changes};
 use super::stop::Stop;
 use super::{now, print_line};
 use crate::error::ClientError;
+use crate::meta::MetaClient;
 use crate::meta::upkeep::Upkeep;
+use crate::object::formats::options_of;
+use futures::FutureExt;
+use holdfast_daemon::key_ring::KeyRing;
 use holdfast_proto::pb;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
@@ -28,10 +33,29 @@ const CHANGES_BYTES_MIN: u64 = 64 << 20;
 
 pub struct Job {
     pub upkeep: Upkeep,
-    pub backups: Backups,
-    pub settings: pb::VolumeSettings,
+    pub meta: MetaClient,
+    pub volume: String,
+    pub keys: Arc<KeyRing>,
     pub keep: usize,
     pub every: Duration,
+}
+
+impl Job {
+    async fn settings(&self) -> Result<pb::VolumeSettings, ClientError> {
+        let ask = pb::VolumeQuery { name: self.volume.clone(), without_sessions: true };
+        Ok(self.meta.query_unbound(ask).await?.reply.settings.unwrap_or_default())
+    }
+
+    /// Returns when the volume has another key, format or bucket. A backup has those of its beginning.
+    async fn until_changed(&self, old: &pb::Storage) {
+        loop {
+            tokio::time::sleep(RETRY_PAUSE).await;
+            let new = self.settings().await.ok().and_then(|settings| settings.storage);
+            if new.is_some_and(|new| new.url != old.url || options_of(&new) != options_of(old)) {
+                return;
+            }
+        }
+    }
 }
 
 /// A backup that follows the state.
@@ -127,16 +151,21 @@ async fn follow(
     due: Arc<Notify>,
     stop: Arc<Notify>,
 ) -> Result<(), ClientError> {
-    let (backup, mut frames) = backup_make::make(&job.upkeep, &job.backups, &job.settings, true).await?;
+    let settings = job.settings().await?;
+    let storage = settings.storage.clone().unwrap_or_default();
+    let backups = Backups::open(&storage, &job.volume, job.keys.clone())?;
+    backups.prepare().await?;
+    let (backup, mut frames) = backup_make::make(&job.upkeep, &backups, &settings, true).await?;
     // A busy volume has more than one backup an hour. They must not push out those of the last day.
     let since = backup.made - (job.every.as_secs() * job.keep as u64) as i64;
-    backup_make::keep(&job.upkeep, &job.backups, &backup, (job.keep, since)).await?;
+    backup_make::keep(&job.upkeep, &backups, &backup, (job.keep, since)).await?;
     // The receiver is gone if a signal came.
     let _ = ready.send(backup.clone());
-    let mut written = Written { job: &job, backup: &backup, count: 0, bytes: 0 };
+    let mut written = Written { backups: &backups, backup: &backup, count: 0, bytes: 0 };
     let (mut arriving, mut changes) = (Arriving::default(), Changes::default());
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut changed = pin!(job.until_changed(&storage).fuse());
     let ended = loop {
         tokio::select! {
             frame = frames.message() => match frame {
@@ -145,6 +174,7 @@ async fn follow(
                 Err(status) => break Err(status.message().to_owned()),
             },
             _ = ticks.tick() => written.add(&mut changes).await?,
+            () = &mut changed => due.notify_one(),
             () = stop.notified() => {
                 take_rest(&mut frames, arriving, &mut changes).await;
                 break Ok(());
@@ -175,7 +205,7 @@ async fn take_rest(frames: &mut Streaming<pb::DumpFrame>, mut arriving: Arriving
 
 /// Counts the changes of a backup that are in the bucket.
 struct Written<'a> {
-    job: &'a Job,
+    backups: &'a Backups,
     backup: &'a Backup,
     count: u64,
     bytes: u64,
@@ -186,7 +216,7 @@ impl Written<'_> {
         if changes.is_empty() {
             return Ok(());
         }
-        self.job.backups.add_changes(self.backup, (now(), self.count), changes).await?;
+        self.backups.add_changes(self.backup, (now(), self.count), changes).await?;
         self.count += 1;
         self.bytes += changes.bytes() as u64;
         *changes = Changes::default();

@@ -172,14 +172,14 @@ impl KeyFlag {
 pub struct Backups {
     store: Arc<dyn ObjectStore>,
     /// Empty: backups are not encrypted.
-    keys: KeyRing,
+    keys: Arc<KeyRing>,
 }
 
 impl Backups {
     /// # Errors
     /// The settings of the store are wrong.
-    pub fn open(storage: &pb::Storage, volume: &str, keys: KeyRing) -> Result<Backups, ClientError> {
-        Ok(Backups { store: object::open(storage, &format!("{PLACE}{volume}/"))?, keys })
+    pub fn open(storage: &pb::Storage, volume: &str, keys: impl Into<Arc<KeyRing>>) -> Result<Backups, ClientError> {
+        Ok(Backups { store: object::open(storage, &format!("{PLACE}{volume}/"))?, keys: keys.into() })
     }
 
     /// Creates the place for backups.

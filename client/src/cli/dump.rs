@@ -27,7 +27,7 @@ Examples:
 Each line is an inode, a name in a directory, a piece of a file with its object, the target of a link, or an extended
 attribute. The last line is {\"end\":true}. The pieces of a file make its contents; a piece with a higher `order` covers
 the others. To rebuild all files without Holdfast, from the dump and the objects, use
-/usr/share/doc/holdfast/examples/leave.py.
+/usr/share/doc/holdfast/examples/leave.py. It reads no compressed or encrypted objects.
 
 `holdfast load` makes a volume from a dump. For backups, use `holdfast backup`.
 

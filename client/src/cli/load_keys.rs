@@ -4,7 +4,7 @@
 use super::volume::object_error;
 use crate::error::ClientError;
 use crate::object::ObjectStore;
-use crate::object::cipher::{self, KEY_VARIABLE};
+use crate::object::cipher::{self, Cipher, KEY_VARIABLE};
 use crate::object::keys::BlockName;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_proto::{pb, slice_id};
@@ -34,7 +34,11 @@ impl KeyFlags {
     pub fn add_to(&self, storage: &mut pb::Storage) -> Result<(), ClientError> {
         let usage = |why: &str| Err(ClientError::Usage(why.to_owned()));
         match (cipher::lacks_juicefs_key(storage), &self.encrypt_rsa_key, &self.encrypt_key) {
-            (false, None, _) => Ok(()),
+            (false, None, None) => Ok(()),
+            (false, None, Some(own)) => {
+                cipher::use_key(own);
+                Cipher::of(storage).map(drop)
+            }
             (false, Some(_), _) => usage("this dump needs no RSA key: leave out --encrypt-rsa-key"),
             (true, Some(rsa), Some(own)) => {
                 cipher::begin(storage, &KeyRing::load(own).map_err(ClientError::Usage)?)?;

@@ -14,6 +14,7 @@ use crate::error::ClientError;
 use crate::meta::admin::check_admin;
 use crate::meta::upkeep::Upkeep;
 use crate::meta::{MetaApi, MetaClient};
+use crate::object::cipher::DATA_KEY;
 use crate::object::keys::PREFIX;
 use bytes::Bytes;
 use holdfast_proto::limits::volume_name_ok;
@@ -91,7 +92,11 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         all.retain(|backup| uuid.as_ref().is_none_or(|uuid| backup.uuid == *uuid));
         // If the volume is in this cluster, no later session has a number of the backup.
         let next_session = if uuid.is_some() { None } else { all.iter().map(Backup::session_after_restore).max() };
-        let (backup, state) = choose(all, name, at)?;
+        let (mut backup, state) = choose(all, name, at)?;
+        // The users' key may have changed since the backup.
+        if let Some(key) = storage.options.get(DATA_KEY).filter(|_| uuid.is_some()) {
+            backup.formats.insert(DATA_KEY.to_owned(), key.clone());
+        }
         backups.check_key(&backup)?;
         let state = backup_time::show(state);
         print_line(&format!("restoring \"{name}\" as it was at {state}"));

@@ -4,9 +4,11 @@
 use super::model_test::{fixture, read_all, small};
 use super::{Data, DataConfig, End, Tuning};
 use crate::error::ClientError;
+use crate::object::retry::{RetryPolicy, RetryStore};
 use bytes::Bytes;
 use holdfast_proto::FsErrno;
 use holdfast_proto::limits::{BLOCK_BYTES_MIN, CHUNK_BYTES};
+use std::sync::Arc;
 use std::time::Duration;
 
 const INO: u64 = 3;
@@ -377,6 +379,19 @@ async fn a_store_that_takes_nothing_fails_writes_once_the_buffers_are_full() {
     f.fault.set_puts_fail(false);
     f.data.flush(&file).await.expect("flush");
     assert_eq!(read_all(&f, &file, 0, 1 << 20).await, vec![1; 256 << 10]);
+}
+
+#[tokio::test]
+async fn a_write_waits_for_a_store_that_is_only_slow() {
+    let f = fixture(small(), Tuning::default()).await;
+    let store = Arc::new(RetryStore::new(f.fault.clone(), RetryPolicy::default(), 16));
+    let tuning = Tuning { memory_wait_max: Duration::from_millis(100), ..Tuning::default() };
+    let data = Data::with_tuning(f.meta.clone(), store, DataConfig { buffer_bytes_max: 256 << 10, ..small() }, tuning);
+    let file = data.open(&f.meta.create(INO));
+    f.fault.set(|faults| faults.put_delay = Duration::from_millis(600));
+    for at in 0..9 {
+        data.write(&file, at * (32 << 10), fill(1, 32 << 10)).await.expect("write");
+    }
 }
 
 #[tokio::test]

@@ -4,7 +4,8 @@
 //! Others may ask for a directory at any time, and wait for its objects as well. So a put is taken only while uploads
 //! keep up, and is as slow as without a stage otherwise.
 
-use crate::meta::ahead::uploads::Uploads;
+use crate::meta::ahead::uploads::{MOVES_EVERY, Uploads};
+use crate::object::rates::UPLOADS;
 use crate::object::{Body, ObjectError, ObjectStore};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -40,7 +41,7 @@ struct Table {
 impl Table {
     fn has_room(&self, len: usize, now: Instant) -> bool {
         let keeps_up = self.waiting.values().next().is_none_or(|put| now - put.since < UPLOAD_MAX);
-        keeps_up && self.bytes + len <= BYTES_MAX
+        keeps_up && self.bytes + len <= BYTES_MAX && UPLOADS.delay(self.bytes as u64) < UPLOAD_MAX
     }
 
     fn body(&self, key: &str) -> Option<&Body> {
@@ -91,7 +92,7 @@ impl Stage {
         else {
             return;
         };
-        while let Err(error) = self.store.put_body(&key, body.clone()).await {
+        while let Err(error) = self.put_watched(&key, body.clone()).await {
             tracing::error!(key, %error, "upload failed; what this mount has done since is kept and waits for it");
             tokio::time::sleep(PAUSE).await;
         }
@@ -104,6 +105,19 @@ impl Stage {
         self.uploads.stored_before(table.waiting.keys().next().copied());
         drop(table);
         self.stored.notify_waiters();
+    }
+
+    /// The metadata that waits for this object is not given up while uploads move.
+    async fn put_watched(&self, key: &str, body: Body) -> Result<(), ObjectError> {
+        let mut put = self.store.put_body(key, body);
+        loop {
+            if let Ok(outcome) = tokio::time::timeout(MOVES_EVERY, &mut put).await {
+                return outcome;
+            }
+            if self.store.is_uploading() {
+                self.uploads.moved();
+            }
+        }
     }
 
     /// Waits until an object is not on its way any more.
@@ -179,6 +193,10 @@ impl ObjectStore for Stage {
         self.store.lists_patiently()
     }
 
+    fn is_uploading(&self) -> bool {
+        self.store.is_uploading()
+    }
+
     fn warnings(&self) -> Vec<String> {
         self.store.warnings()
     }
@@ -189,6 +207,7 @@ mod tests {
     use super::*;
     use crate::object::LocalStore;
     use crate::object::fault::FaultStore;
+    use crate::object::retry::{RetryPolicy, RetryStore};
 
     async fn stage(name: &str) -> (Arc<Stage>, Arc<FaultStore>, Uploads) {
         let dir = std::env::temp_dir().join(format!("holdfast-stage-{name}-{}", std::process::id()));
@@ -211,6 +230,21 @@ mod tests {
         assert_eq!(store.get("a").await.as_deref(), Ok(&b"abc"[..]));
         stage.delete("a").await.expect("deletes");
         assert!(stage.get("a").await.is_err());
+    }
+
+    #[tokio::test]
+    async fn uploads_move_while_the_store_is_slow_and_not_while_it_fails() {
+        for fails in [false, true] {
+            let (_, store, uploads) = stage("moves").await;
+            store.set(|faults| faults.put_delay = if fails { Duration::ZERO } else { 60 * MOVES_EVERY });
+            store.set_puts_fail(fails);
+            let stage = Stage::new(Arc::new(RetryStore::new(store, RetryPolicy::default(), 4)), uploads.clone(), 4);
+            tokio::time::pause();
+            stage.put("a", Bytes::from_static(b"a")).await.expect("takes it");
+            tokio::time::sleep(3 * MOVES_EVERY).await;
+            assert_eq!(uploads.are_moving(), !fails);
+            tokio::time::resume();
+        }
     }
 
     #[tokio::test]

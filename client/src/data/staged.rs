@@ -18,7 +18,7 @@ impl<M: MetaApi> Data<M> {
         self.config.stage.as_ref().filter(|stage| stage.takes_blocks())
     }
 
-    /// The stage on disk, if blocks wait there.
+    /// The stage on disk, if blocks wait there or were lost there.
     pub fn busy_stage(&self) -> Option<&DiskStage> {
         self.config.stage.as_deref().filter(|stage| !stage.is_empty())
     }
@@ -41,6 +41,15 @@ impl<M: MetaApi> Data<M> {
     pub async fn secure_staged(&self, file: &OpenFile) -> Result<(), ClientError> {
         let has_staged = file.inode.state.lock().has_staged;
         if has_staged { self.meta.barrier().await } else { Ok(()) }
+    }
+
+    /// Waits until the store has a file's staged blocks. Call it before they take the place of other data, or become
+    /// part of a file that the stage does not know.
+    pub async fn store_staged(&self, ino: u64) -> Result<(), ClientError> {
+        if self.busy_stage().is_some_and(|stage| stage.has_blocks_of(ino)) {
+            self.drain_stage(Some(ino)).await?;
+        }
+        Ok(())
     }
 
     /// As `DiskStage::drain`.

@@ -94,12 +94,12 @@ impl<M: MetaApi> Data<M> {
     /// Waits for `len` bytes of memory. Uploads free it. If none is running, partial blocks are uploaded.
     ///
     /// # Errors
-    /// `Object`: no memory was freed for `memory_wait_max`, because the store accepts nothing.
+    /// `Object`: the store has accepted nothing for `memory_wait_max`.
     async fn memory(&self, len: u32) -> Result<Memory, ClientError> {
         if let Some(memory) = self.pool.try_take(len) {
             return Ok(memory);
         }
-        let deadline = Instant::now() + self.tuning.memory_wait_max;
+        let mut deadline = Instant::now() + self.tuning.memory_wait_max;
         let mut take = std::pin::pin!(self.pool.take(len));
         loop {
             // Sealing makes small objects, so it happens only if nothing else frees memory.
@@ -109,7 +109,9 @@ impl<M: MetaApi> Data<M> {
             if let Ok(memory) = tokio::time::timeout(RELIEF_PAUSE, &mut take).await {
                 return memory;
             }
-            if Instant::now() >= deadline {
+            if self.blocks.store.is_uploading() {
+                deadline = Instant::now() + self.tuning.memory_wait_max;
+            } else if Instant::now() >= deadline {
                 tracing::error!("write buffers are full, and the object store takes nothing: writing fails");
                 return Err(ClientError::Object("write buffers are full and cannot be uploaded".into()));
             }

@@ -120,6 +120,10 @@ impl ObjectStore for CachedStore {
         self.store.lists_patiently()
     }
 
+    fn is_uploading(&self) -> bool {
+        self.store.is_uploading()
+    }
+
     fn warnings(&self) -> Vec<String> {
         self.store.warnings()
     }

@@ -147,10 +147,15 @@ impl Cipher {
     /// That of a volume, with the key of the users. None: the volume is not encrypted.
     ///
     /// # Errors
-    /// There is no key, or it is the wrong one.
+    /// There is no key, it is the wrong one, or the command line names one for a volume without encryption.
     pub fn of(storage: &pb::Storage) -> Result<Option<Arc<Cipher>>, ClientError> {
-        let Some(text) = storage.options.get(DATA_KEY) else { return Ok(None) };
         let named = || std::env::var_os(KEY_VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from);
+        let Some(text) = storage.options.get(DATA_KEY) else {
+            // The variable may be there for another volume.
+            let is_chosen = KEY_FILE.get().is_some_and(|file| Some(file) != named().as_ref());
+            let why = "the volume is not encrypted, and only `holdfast format` encrypts one: leave out --encrypt-key";
+            return if is_chosen { Err(ClientError::Usage(why.to_owned())) } else { Ok(None) };
+        };
         let path = KEY_FILE.get().cloned().or_else(named).ok_or_else(|| {
             let why = format!("the volume is encrypted: set {KEY_VARIABLE} to the name of the file with its key");
             ClientError::Usage(why)

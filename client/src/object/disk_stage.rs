@@ -31,6 +31,8 @@ use tray::Tray;
 const PATIENCE: Duration = Duration::from_secs(20);
 /// Pause after an upload has failed.
 const PAUSE: Duration = Duration::from_secs(1);
+/// A block that the disk has not given back in so many attempts counts as lost.
+const READS_MAX: usize = 3;
 /// How often a mount looks for the blocks of mounts that have ended.
 const ADOPTS_EVERY: Duration = Duration::from_secs(10);
 
@@ -84,8 +86,10 @@ impl DiskStage {
         self.config.bytes_max > 0
     }
 
+    /// Whether no block waits, and none is lost.
     pub fn is_empty(&self) -> bool {
-        self.backlog.lock().size().0 == 0
+        let backlog = self.backlog.lock();
+        backlog.size().0 == 0 && !backlog.has_lost(None)
     }
 
     /// Makes a block durable on a disk. False: no disk has taken it, so upload it.
@@ -131,9 +135,15 @@ impl DiskStage {
         self.until(outcome).await.map_err(|why| ObjectError::Unavailable(format!("{why}: see the log of the mount")))
     }
 
-    /// Whether blocks that were written to this inode wait here.
+    /// Whether blocks that were written to this inode wait here, or were lost here.
     pub fn has_blocks_of(&self, ino: u64) -> bool {
-        self.backlog.lock().has_blocks_of(ino)
+        let backlog = self.backlog.lock();
+        backlog.has_blocks_of(ino) || backlog.has_lost(Some(ino))
+    }
+
+    /// A file was truncated to nothing, so it misses no block any more.
+    pub fn emptied(&self, ino: u64) {
+        self.backlog.lock().emptied(ino);
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Backlog) -> T) -> T {
@@ -179,31 +189,57 @@ impl DiskStage {
                 self.change(|backlog| backlog.failures += 1);
                 tokio::time::sleep(PAUSE).await;
             }
-            self.discard(waiting).await;
             self.change(|backlog| backlog.remove(name));
         }
     }
 
     async fn upload(&self, waiting: Waiting) -> Result<(), ObjectError> {
-        let Staged { ino, name } = waiting.block;
-        let Some((on_disk, plain)) = self.read(waiting).await? else {
-            // The mount before this one may have ended between the upload and the removal.
-            return match self.store.head(&name.key()).await {
-                Err(ObjectError::NotFound(key)) => {
-                    tracing::error!(ino, key, "a staged block is damaged or gone: this part of the file is lost");
-                    metrics::failed(metrics::LOSSES);
-                    self.change(|backlog| backlog.lose(ino));
-                    Ok(())
-                }
-                found => found.map(drop),
-            };
-        };
-        let body = Body { bytes: plain.slice(..name.len as usize), tail: plain.slice(name.len as usize..) };
-        crash_point(Point::StageUpload);
-        self.store.put_body(&name.key(), body).await?;
-        crash_point(Point::StageUploaded);
-        self.config.cache.put(name, on_disk.into());
+        let name = waiting.block.name;
+        match self.read_patiently(waiting).await {
+            Ok(Some((on_disk, plain))) => {
+                let body = Body { bytes: plain.slice(..name.len as usize), tail: plain.slice(name.len as usize..) };
+                crash_point(Point::StageUpload);
+                self.store.put_body(&name.key(), body).await?;
+                crash_point(Point::StageUploaded);
+                self.config.cache.put(name, on_disk.into());
+            }
+            Ok(None) => self.lose(waiting.block).await?,
+            Err(error) => {
+                tracing::error!(key = name.key(), %error, "a staged block cannot be read: the next mount tries again");
+                return self.lose(waiting.block).await;
+            }
+        }
+        self.discard(waiting).await;
         Ok(())
+    }
+
+    /// Counts a block as lost, unless the store has it: the mount before this one may have ended after its upload.
+    async fn lose(&self, block: Staged) -> Result<(), ObjectError> {
+        match self.store.head(&block.name.key()).await {
+            Err(ObjectError::NotFound(key)) => {
+                tracing::error!(
+                    ino = block.ino,
+                    key,
+                    "a staged block is damaged or gone: this part of the file is lost"
+                );
+                metrics::failed(metrics::LOSSES);
+                self.change(|backlog| backlog.lose(block));
+                Ok(())
+            }
+            found => found.map(drop),
+        }
+    }
+
+    /// Only a disk that has lost nothing yet gets further attempts. Each fsync waits for them.
+    async fn read_patiently(&self, waiting: Waiting) -> Result<Option<(Bytes, Bytes)>, ObjectError> {
+        for _ in 1..READS_MAX {
+            let read = self.read(waiting).await;
+            if read.is_ok() || self.backlog.lock().has_lost(None) {
+                return read;
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+        self.read(waiting).await
     }
 
     /// An object as the disk has it, and decrypted. None: it is damaged or gone.
@@ -277,6 +313,10 @@ impl ObjectStore for DiskStage {
 
     fn lists_patiently(&self) -> bool {
         self.store.lists_patiently()
+    }
+
+    fn is_uploading(&self) -> bool {
+        self.store.is_uploading()
     }
 
     fn warnings(&self) -> Vec<String> {

@@ -29,6 +29,7 @@ mod open;
 mod pages;
 mod progress;
 mod prove;
+mod puts;
 pub mod rates;
 mod remote;
 pub mod retry;
@@ -145,6 +146,10 @@ pub trait ObjectStore: Debug + Send + Sync + 'static {
     async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError>;
     /// Whether `list` repeats its own requests. A long listing must not begin again because one page failed.
     fn lists_patiently(&self) -> bool {
+        false
+    }
+    /// Whether puts are under way, and the last attempt has not failed. Then the store is only slow.
+    fn is_uploading(&self) -> bool {
         false
     }
     /// What this store does with objects that costs money or loses data, as far as its replies have told. One sentence

@@ -30,16 +30,32 @@ impl Rate {
         }
     }
 
+    /// None: there is no limit.
+    fn time_of(&self, bytes: u64) -> Option<Duration> {
+        let a_second = self.a_second.load(Relaxed);
+        (a_second != 0).then(|| Duration::from_secs_f64(bytes as f64 / a_second as f64))
+    }
+
+    /// How long a transfer would wait, if so many more bytes came before it.
+    pub fn delay(&self, before: u64) -> Duration {
+        let waiting = self.next.lock().map(|next| next.saturating_duration_since(Instant::now()));
+        self.time_of(before).map_or(Duration::ZERO, |time| time + waiting.unwrap_or_default())
+    }
+
+    /// A transfer was so much shorter than it had said.
+    pub fn give_back(&self, bytes: u64) {
+        let Some(time) = self.time_of(bytes) else { return };
+        let mut next = self.next.lock();
+        *next = next.and_then(|next| next.checked_sub(time));
+    }
+
     /// Waits for the turn of a transfer.
     pub async fn wait(&self, bytes: u64) {
-        let a_second = self.a_second.load(Relaxed);
-        if a_second == 0 {
-            return;
-        }
+        let Some(time) = self.time_of(bytes) else { return };
         let turn = {
             let mut next = self.next.lock();
             let turn = next.unwrap_or_else(Instant::now).max(Instant::now());
-            *next = turn.checked_add(Duration::from_secs_f64(bytes as f64 / a_second as f64));
+            *next = turn.checked_add(time);
             turn
         };
         tokio::time::sleep_until(turn).await;
@@ -61,6 +77,8 @@ mod tests {
             rate.wait(500).await;
         }
         assert_eq!(began.elapsed().as_millis(), 2_000, "the last one may begin");
+        rate.give_back(400);
+        assert_eq!(rate.delay(200).as_millis(), 300);
         rate.set(0);
         rate.wait(1 << 40).await;
         assert_eq!(began.elapsed().as_millis(), 2_000);

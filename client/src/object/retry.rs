@@ -4,6 +4,7 @@
 //! Time counts only while nothing moves, so a slow line does not cut off a request.
 
 use super::progress::Progress;
+use super::puts::Puts;
 use super::rates::{DOWNLOADS, UPLOADS};
 use super::{Body, ObjectError, ObjectStore, keys};
 use crate::metrics;
@@ -134,11 +135,13 @@ pub struct RetryStore {
     inner: Arc<dyn ObjectStore>,
     policy: RetryPolicy,
     places: Semaphore,
+    puts: Puts,
 }
 
 impl RetryStore {
     pub fn new(inner: Arc<dyn ObjectStore>, policy: RetryPolicy, requests_max: usize) -> Self {
-        RetryStore { inner, policy, places: Semaphore::new(requests_max.clamp(1, Semaphore::MAX_PERMITS)) }
+        let places = Semaphore::new(requests_max.clamp(1, Semaphore::MAX_PERMITS));
+        RetryStore { inner, policy, places, puts: Puts::default() }
     }
 
     /// `object_len`: bytes to transfer, if known.
@@ -161,15 +164,25 @@ impl RetryStore {
 impl ObjectStore for RetryStore {
     async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
         let len = body.len();
-        UPLOADS.wait(len as u64).await;
-        self.run("put", key, len as u64, || self.inner.put_body(key, body.clone())).await?;
+        let put = async {
+            UPLOADS.wait(len as u64).await;
+            self.run("put", key, len as u64, || self.puts.attempt(self.inner.put_body(key, body.clone()))).await
+        };
+        self.puts.whole(put).await?;
         metrics::moved("put", len);
         Ok(())
     }
 
+    fn is_uploading(&self) -> bool {
+        self.puts.are_moving()
+    }
+
     async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {
-        DOWNLOADS.wait(keys::block_len(key)).await;
-        let body = self.run("get", key, keys::block_len(key), || self.inner.get(key)).await?;
+        let len = keys::block_len(key);
+        DOWNLOADS.wait(len).await;
+        let body = self.run("get", key, len, || self.inner.get(key)).await?;
+        // A compressed object is shorter than its block.
+        DOWNLOADS.give_back(len.saturating_sub(body.len() as u64));
         metrics::moved("get", body.len());
         Ok(body)
     }

@@ -92,7 +92,7 @@ impl Ahead {
         let state = self.state.lock();
         let queue = &state.engine.queue;
         let is_old = queue.since.is_some_and(|since| since.elapsed() > STORE_DEADLINE);
-        is_old && queue.needs() > self.uploads.stored() && state.engine.owes()
+        is_old && queue.needs() > self.uploads.stored() && !self.uploads.are_moving() && state.engine.owes()
     }
 
     async fn send(&self, wire: &Wire) {

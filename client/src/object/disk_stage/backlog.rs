@@ -2,7 +2,7 @@
 
 use super::tray::Staged;
 use crate::object::keys::BlockName;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// Bounds the memory: each block takes about 150 bytes. That is a terabyte in blocks of 4 MiB.
 const BLOCKS_MAX: usize = 1 << 18;
@@ -24,8 +24,9 @@ pub struct Backlog {
     begun: u64,
     /// Of waiting blocks, and of blocks that are being written.
     bytes: u64,
-    /// Inodes with a block that the disk has damaged.
-    lost: BTreeSet<u64>,
+    /// Blocks that the disk has damaged and a file still needs, with their inodes.
+    lost: BTreeMap<BlockName, u64>,
+    has_bad_disk: bool,
     /// Uploads that have failed so far.
     pub failures: u64,
 }
@@ -43,7 +44,7 @@ impl Backlog {
     /// Takes room for a block that is about to be written. Disks that have damaged a block get no further ones.
     pub fn reserve(&mut self, name: BlockName, bytes_max: u64) -> bool {
         let bytes = self.bytes + u64::from(name.len);
-        let has_room = bytes <= bytes_max && self.waiting.len() < BLOCKS_MAX && self.lost.is_empty();
+        let has_room = bytes <= bytes_max && self.waiting.len() < BLOCKS_MAX && !self.has_bad_disk;
         if has_room {
             self.bytes = bytes;
         }
@@ -87,6 +88,7 @@ impl Backlog {
 
     /// Removes a block unless its upload has begun.
     pub fn cancel(&mut self, name: BlockName) -> Option<Waiting> {
+        self.lost.remove(&name);
         if *self.numbers.get(&name)? > self.begun { self.remove(name) } else { None }
     }
 
@@ -95,13 +97,19 @@ impl Backlog {
         self.waiting.keys().next().is_none_or(|oldest| *oldest > through)
     }
 
-    pub fn lose(&mut self, ino: u64) {
-        self.lost.insert(ino);
+    pub fn lose(&mut self, block: Staged) {
+        self.lost.insert(block.name, block.ino);
+        self.has_bad_disk = true;
+    }
+
+    /// The file has no data any more.
+    pub fn emptied(&mut self, ino: u64) {
+        self.lost.retain(|_, of| *of != ino);
     }
 
     /// None: of any inode.
     pub fn has_lost(&self, ino: Option<u64>) -> bool {
-        ino.map_or(!self.lost.is_empty(), |ino| self.lost.contains(&ino))
+        ino.map_or(!self.lost.is_empty(), |ino| self.lost.values().any(|of| *of == ino))
     }
 }
 

@@ -27,6 +27,7 @@ impl<M: MetaApi> Vfs<M> {
             return Err(FsErrno::OpNotSupp.into());
         }
         self.access(caller, op.parent, W_OK | X_OK).await?;
+        self.data.store_staged(op.ino).await?;
         let (creds, parent, name) = (caller.creds_with_groups(), op.parent, wire_name(op.name.clone())?);
         let id = if id == 0 { self.meta.mutate(&creds, op).await?.reply.id } else { id };
         let done = self.clone_steps(&creds, pb::FinishCloneOp { id, parent, name }).await;

@@ -26,6 +26,7 @@ impl<M: MetaApi> Vfs<M> {
         // The server knows only committed data. And earlier writes to the target must not hide the copy.
         self.data.flush_ino(source.ino).await?;
         self.data.flush_ino(target.ino).await?;
+        self.data.store_staged(source.ino).await?;
         let mut done = 0;
         while done < len {
             let op = pb::CopyFileRangeOp {

@@ -45,16 +45,18 @@ impl<M: MetaApi> Vfs<M> {
 
     /// A file that only this machine's disk has must not replace another one: that disk could take both with it.
     async fn store_replacement(&self, caller: Caller, from: &Place, to: &Place) -> Result<(), ClientError> {
-        let Some(stage) = self.data.busy_stage() else { return Ok(()) };
+        if self.data.busy_stage().is_none() {
+            return Ok(());
+        }
         let find = async |place: &Place| match self.lookup(caller, place.parent, place.name.clone()).await {
             // The rename gives the right refusal.
             Err(ClientError::Refused(_)) => Ok(None),
             found => found.map(|attr| Some(attr.ino)),
         };
         if find(to).await?.is_some()
-            && let Some(ino) = find(from).await?.filter(|ino| stage.has_blocks_of(*ino))
+            && let Some(ino) = find(from).await?
         {
-            self.data.drain_stage(Some(ino)).await?;
+            self.data.store_staged(ino).await?;
         }
         Ok(())
     }

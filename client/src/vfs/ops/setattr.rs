@@ -96,6 +96,9 @@ impl<M: MetaApi> Vfs<M> {
         };
         self.changed_here(&mut attr);
         self.inodes.stamped(ino, Instant::now());
+        if let Some(stage) = self.data.busy_stage().filter(|_| resizes && attr.size == 0) {
+            stage.emptied(ino);
+        }
         if resizes && lacks_fsetid {
             self.drop_set_id(&caller, &mut attr).await?;
         }
