@@ -100,7 +100,7 @@ impl Client {
             return;
         }
         let now = self.instant();
-        self.engine().recalled(&dirs, now);
+        let dirs = self.engine().recalled(&dirs, now);
         self.engine().forgotten(&dirs);
         self.flush().await;
     }
@@ -233,25 +233,27 @@ impl Client {
     }
 
     async fn own(&mut self, dir: u64) {
-        if !self.engine().starts_loading(dir) {
+        let now = self.instant();
+        if !self.engine().starts_loading(dir, now) {
             return;
         }
         self.flush().await;
         let (asked, answered) = self.mutate(mutation::Op::Own(pb::OwnOp { ino: dir }), 0).await;
-        let owned = match answered.answer {
-            Answer::Reply(reply) => {
-                let pairs = self.records(dir).await;
-                pairs.map(|pairs| (pb::OwnReply::decode(reply).expect("decodes"), pairs))
-            }
-            Answer::Errno(_) => None,
+        let (level, now) = (self.line.as_ref().map_or(1, |line| line.level.max(1)), self.instant());
+        let is_granted = match answered.answer {
+            Answer::Reply(reply) => self.engine().granted(pb::OwnReply::decode(reply).expect("decodes"), level, now),
+            Answer::Errno(_) => false,
         };
-        if owned.is_some() {
+        let pairs = if is_granted { self.records(dir).await } else { None };
+        if pairs.is_some() {
             let heard = &mut self.ours().heard;
             *heard = asked.max(*heard);
             self.ours().since.insert(dir, answered.index);
         }
-        let (level, now) = (self.line.as_ref().map_or(1, |line| line.level.max(1)), self.instant());
-        self.engine().loaded(dir, owned, level, now);
+        let now = self.instant();
+        if !self.engine().loaded(dir, pairs, now) {
+            self.engine().forgotten(&[dir]);
+        }
     }
 
     /// None: the directory was taken meanwhile.
