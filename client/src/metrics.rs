@@ -18,6 +18,7 @@ pub const CACHE_MISSES: &str = "holdfast_mount_cache_misses_total";
 /// With `--cache-dir`.
 pub const DISK_HITS: &str = "holdfast_mount_disk_cache_hits_total";
 pub const DISK_MISSES: &str = "holdfast_mount_disk_cache_misses_total";
+pub const DISK_LATE: &str = "holdfast_mount_disk_cache_late_total";
 pub const PACKED_BYTES: &str = "holdfast_mount_settled_bytes_total";
 /// With `--writeback`: what the cluster does not have yet.
 pub const UNSENT_COUNT: &str = "holdfast_mount_unsent_operations";
@@ -72,6 +73,7 @@ fn describe() {
     describe_counter!(CACHE_HITS, "Blocks read from the memory cache");
     describe_counter!(DISK_HITS, "Objects, or parts of them, read from the cache on disk");
     describe_counter!(DISK_MISSES, "The same that the cache on disk did not have");
+    describe_counter!(DISK_LATE, "Those of the misses for which the disk did not answer in time");
     describe_counter!(PACKED_BYTES, "Bytes that this mount has packed or compacted: small data in new, larger objects");
     describe_counter!(CACHE_MISSES, "Blocks read from the cache on disk or from the object store");
 }

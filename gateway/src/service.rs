@@ -58,7 +58,7 @@ impl Service {
 
     /// s3s has checked the signature.
     async fn admit<T>(&self, request: S3Request<T>) -> S3Result<(Gateway<'_>, T)> {
-        let account = request.credentials.and_then(|signed| self.secrets.account(&signed.access_key));
+        let account = request.credentials.as_ref().and_then(|signed| self.secrets.account(&signed.access_key));
         let account = account.ok_or_else(|| s3_error!(AccessDenied))?;
         if (account.read_only || self.tree.read_only) && !only_reads(&request.method) {
             return Err(s3_error!(AccessDenied, "this account may only read"));

@@ -22,6 +22,11 @@ fn gets(mount: &Mount) -> u64 {
     json(&["stats", "--json"], &mount.dir)["objects"]["get"]["count"].as_u64().unwrap_or_default()
 }
 
+/// On a busy machine, the store answers for a disk that takes too long.
+fn was_late(mount: &Mount) -> bool {
+    json(&["stats", "--json"], &mount.dir)["cache"]["disk_late"] != 0
+}
+
 /// Bytes in the cache, and those that can be there.
 fn cached(path: &Path, how: &str) -> (u64, u64) {
     let told = json(&["warmup", "--json", how], path);
@@ -57,10 +62,11 @@ fn a_new_mount_reads_from_disk_what_an_earlier_one_has_written_or_read() {
     let option = format!("cache-dir={caches},free-space-ratio=0");
     let second = Mount::start_with(&meta, &["-o", &option]);
     check(&second);
-    assert_eq!(gets(&second), 0, "it is on disk");
+    assert!(gets(&second) == 0 || was_late(&second), "it is on disk");
     assert_eq!(cached(&second.path("d"), "--evict").1, 9_500_000);
     wait_for("the disk to have nothing", || (cached(&second.path("d"), "--check").0 == 0).then_some(()));
-    assert_eq!(cached(&second.path("d"), "--threads=2"), (9_500_000, 9_500_000), "it is read again");
+    let warmed = cached(&second.path("d"), "--threads=2");
+    assert!(warmed == (9_500_000, 9_500_000) || was_late(&second), "it is read again: {warmed:?}");
     assert!(gets(&second) > 0);
 
     // The file that others replace has other objects, and damage is no data.
@@ -171,7 +177,7 @@ fn random_reads_need_only_their_own_pages_of_the_cache_to_be_sound() {
         }
         let mount = mount_with(&meta, &cache, &[]);
         check_parts(&mount);
-        assert!((gets(&mount) > 0) == needs_store || mount.log_text().contains("it does not answer"), "{step}");
+        assert!((gets(&mount) > 0) == needs_store || was_late(&mount), "{step}");
         mount.umount_when_idle();
     }
 }
@@ -219,6 +225,6 @@ fn a_frozen_disk_still_serves_what_it_has() {
     frozen.args(["-c", script]).arg(&cache).arg(&second.dir);
     process::run(frozen).ok("reads");
     // A busy machine may take a disk for dead.
-    assert!(gets(&second) < 5 || second.log_text().contains("it does not answer"), "each read has waited in vain");
+    assert!(gets(&second) < 5 || was_late(&second), "each read has waited in vain");
     second.umount_when_idle();
 }

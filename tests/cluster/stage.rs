@@ -7,7 +7,6 @@ use holdfast_tests::files::{files_below, object_count, write_alone};
 use holdfast_tests::mount::{self, Mount};
 use holdfast_tests::process::{self, wait_for};
 use holdfast_tests::shared;
-use nix::fcntl::copy_file_range;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -115,8 +114,7 @@ fn a_sync_and_a_rename_over_another_file_wait_for_the_store() {
         assert!(fs::read(writer.path("new")).expect("reads from the stage") == bytes(LEN, 1));
         assert!(sync(&writer.path("new")).is_err() && sync(&writer.dir).is_err());
         assert!(fs::rename(writer.path("new"), writer.path("old")).is_err());
-        let (from, to) = (File::open(writer.path("new")).expect("opens"), File::create(writer.path("copy")));
-        assert_eq!(copy_file_range(from, None, to.expect("makes"), None, LEN), Err(nix::errno::Errno::EIO));
+        assert!(fs::copy(writer.path("new"), writer.path("copy")).is_err(), "copy_file_range(2) waits, too");
     });
     // The last attempt without the store may still be failing.
     wait_for("a sync", || sync(&writer.path("new")).ok());

@@ -4,8 +4,8 @@ use super::{print_json, print_line, size};
 use crate::error::ClientError;
 use crate::fuse::control;
 use crate::metrics::{
-    CACHE_HITS, CACHE_MISSES, DISK_HITS, DISK_MISSES, FAILURES, LOSSES, META_SECONDS, OBJECT_BYTES, OBJECT_FAILURES,
-    OBJECT_SECONDS, REQUEST_SECONDS, STAGED_BLOCKS, STAGED_BYTES, UNSENT_COUNT, UNSENT_SECONDS,
+    CACHE_HITS, CACHE_MISSES, DISK_HITS, DISK_LATE, DISK_MISSES, FAILURES, LOSSES, META_SECONDS, OBJECT_BYTES,
+    OBJECT_FAILURES, OBJECT_SECONDS, REQUEST_SECONDS, STAGED_BLOCKS, STAGED_BYTES, UNSENT_COUNT, UNSENT_SECONDS,
 };
 use holdfast_daemon::units;
 use serde_json::{Map, Value, json};
@@ -129,6 +129,7 @@ impl Totals {
             "misses": plain(CACHE_MISSES),
             "disk_hits": plain(DISK_HITS),
             "disk_misses": plain(DISK_MISSES),
+            "disk_late": plain(DISK_LATE),
         });
         report.insert("cache".into(), cache);
         report.insert("failures".into(), json!({"requests": plain(FAILURES), "objects": plain(OBJECT_FAILURES)}));
@@ -203,7 +204,7 @@ mod tests {
         let json = Totals::parse(LATER).json();
         assert_eq!(json["requests"]["read"]["count"], 200);
         assert_eq!(json["objects"]["get"]["bytes"], 4 << 20);
-        assert_eq!(json["cache"], json!({"hits": 12, "misses": 1, "disk_hits": 0, "disk_misses": 0}));
+        assert_eq!(json["cache"], json!({"hits": 12, "misses": 1, "disk_hits": 0, "disk_misses": 0, "disk_late": 0}));
         assert_eq!(json["failures"]["requests"], 0);
         assert_eq!(json["unsent"], json!({"operations": 12, "seconds": 0.25, "losses": 0}));
     }

@@ -4,6 +4,7 @@
 
 use super::entry::{self, Layout, Slots};
 use super::{eviction, space};
+use crate::metrics::DISK_LATE;
 use crate::object::keys::BlockName;
 use crate::object::{Body, sums};
 use bytes::Bytes;
@@ -111,9 +112,13 @@ impl Shelf {
             Ok(Some(Ok(found))) => return found,
             Ok(Some(Err(error))) => self.rest(&error.to_string()),
             Ok(None) => {}
-            // A disk that is only busy shares the reads with the store.
-            Err(_) if self.hits.load(Relaxed) != hits => {}
-            Err(_) => self.rest("it does not answer"),
+            Err(_) => {
+                metrics::counter!(DISK_LATE).increment(1);
+                // A disk that is only busy shares the reads with the store.
+                if self.hits.load(Relaxed) == hits {
+                    self.rest("it does not answer");
+                }
+            }
         }
         None
     }
