@@ -19,7 +19,8 @@ const PAGE: usize = 4096;
 const WRITES: usize = 6000;
 const WRITES_A_SYNC: usize = 100;
 /// 12 MB: so many that the metadata does not keep them.
-const FILES: usize = 3000;
+const FILES: usize = 750;
+const SMALL_BYTES: usize = 16 << 10;
 
 fn slice_count(path: &Path) -> u64 {
     let mut info = process::command("holdfast");
@@ -94,7 +95,7 @@ fn objects_of_small_files_go_when_most_of_the_files_are_gone() {
     let meta = cluster.format("small");
     let mount = Mount::start(&meta);
     for number in 0..FILES {
-        fs::write(mount.path(&format!("f{number}")), vec![number as u8; PAGE]).expect("writes");
+        fs::write(mount.path(&format!("f{number}")), vec![number as u8; SMALL_BYTES]).expect("writes");
     }
     let bucket = cluster.bucket("small");
     process::wait_for("packed files", || (stored_bytes(&bucket) >= 4 << 20).then_some(()));
@@ -107,7 +108,7 @@ fn objects_of_small_files_go_when_most_of_the_files_are_gone() {
     process::wait_for("old objects to go", || (stored_bytes(&bucket) < 3 << 20).then_some(()));
     (0..FILES).step_by(10).for_each(|number| {
         let found = fs::read(mount.path(&format!("f{number}"))).expect("reads");
-        assert!(found == vec![number as u8; PAGE], "file {number}");
+        assert!(found == vec![number as u8; SMALL_BYTES], "file {number}");
     });
     cluster.holdfast(&["fsck", &meta, "--deep"]).ok("fsck");
 }

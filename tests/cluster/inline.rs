@@ -12,10 +12,10 @@ use std::io::Write;
 use std::path::Path;
 
 /// 16 MB, of which the metadata keeps at most 8 MiB.
-const FILES: usize = 4000;
+const FILES: usize = 1000;
 
 fn content(number: usize) -> Vec<u8> {
-    (0..4096).map(|at| (at * 7 + number * 13 + number / 256) as u8).collect()
+    (0..16 << 10).map(|at| (at * 7 + number * 13 + number / 256) as u8).collect()
 }
 
 fn format(cluster: &Cluster, volume: &str) -> String {
@@ -68,7 +68,7 @@ fn small_files_share_objects_and_leave_none_behind() {
     let args = ["load", &copy, dump.to_str().expect("UTF-8"), "--storage", "file", "--yes", "--bucket"];
     other.holdfast(&[&args[..], &[bucket.to_str().expect("UTF-8")]].concat()).ok("load");
     let loaded = Mount::start_with(&copy, &["--read-only"]);
-    check_all(&loaded.dir, FILES - 1000);
+    check_all(&loaded.dir, FILES * 3 / 4);
     other.holdfast(&["fsck", &copy, "--deep"]).ok("fsck of the copy");
     loaded.umount_when_idle();
 

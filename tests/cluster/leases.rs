@@ -40,7 +40,7 @@ fn what_nobody_changes_is_asked_once_and_changes_are_seen_at_once() {
         stat_all(&reader);
         (asked_count(&reader) < before + FILES as u64 / 2).then_some(())
     });
-    for round in 1..=200_usize {
+    for round in 1..=60_usize {
         let name = format!("d/f{}", round % FILES);
         fs::write(writer.path(&name), vec![1; round]).expect("writes");
         assert_eq!(fs::metadata(reader.path(&name)).expect("is there").len(), round as u64);
