@@ -238,11 +238,13 @@ fn an_object_in_one_chunk_is_written_before_its_end() {
         fs::write(&body, text).expect("writes");
         let len = format!("x-amz-decoded-content-length: {}", data.len());
         let hash = "x-amz-content-sha256: STREAMING-UNSIGNED-PAYLOAD-TRAILER";
-        gateway.ask("PUT /file", &["-H", &len, "-H", hash, "-T", &body.to_string_lossy()])
+        let trailer = "x-amz-trailer: x-amz-checksum-crc32";
+        gateway.ask("PUT /file", &["-H", &len, "-H", hash, "-H", trailer, "-T", &body.to_string_lossy()])
     };
-    put(format!("{:x}\r\n{}", data.len(), &data[1..])).is(400);
+    let cut = put(format!("{:x}\r\n{}", data.len(), &data[1..])).is(400);
+    assert_eq!(cut.all("Code"), ["IncompleteBody"], "{cut:?}");
     assert!(gateway.metric("received_bytes_total") > 0 && !mount.path("file").exists());
-    put(format!("{:x}\r\n{data}\r\n0\r\n\r\n", data.len())).is(200);
+    put(format!("{:x}\r\n{data}\r\n0\r\nx-amz-checksum-crc32:tCfObw==\r\n\r\n", data.len())).is(200);
     assert!(fs::read_to_string(mount.path("file")).expect("reads") == data);
 }
 
