@@ -27,6 +27,9 @@ pub struct About {
     /// The data version to which the ETag belongs. A mount may have written since.
     #[serde(skip_serializing_if = "is_zero")]
     pub version: u64,
+    /// The file's mtime at that version. A restore and a clone keep it, and give the file another version.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mtime: Option<(i64, u32)>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub content_type: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -75,7 +78,8 @@ impl About {
 
     /// Drops the metadata that describes earlier contents of a file.
     pub fn drop_outdated(&mut self, attr: &pb::Attr) {
-        if attr.kind() == pb::FileKind::Regular && !self.etag.is_empty() && self.version != attr.data_version {
+        let has_changed = self.version != attr.data_version && self.mtime != exact_mtime(attr);
+        if attr.kind() == pb::FileKind::Regular && !self.etag.is_empty() && has_changed {
             self.metadata.retain(|name, _| !OF_CONTENTS.contains(&name.as_str()));
         }
     }
@@ -97,6 +101,10 @@ impl About {
 /// The nearest time that HTTP can name.
 pub fn time(time: Option<pb::TimeSpec>) -> SystemTime {
     UNIX_EPOCH + Duration::from_secs(time.unwrap_or_default().sec.clamp(0, SECONDS_MAX).unsigned_abs())
+}
+
+pub fn exact_mtime(attr: &pb::Attr) -> Option<(i64, u32)> {
+    attr.mtime.map(|time| (time.sec, time.nsec))
 }
 
 pub fn modified(attr: &pb::Attr) -> Timestamp {

@@ -212,6 +212,22 @@ fn a_cache_that_somebody_has_emptied_fills_again_and_a_check_is_no_use_of_it() {
 }
 
 #[test]
+fn warmup_leaves_no_gap_on_the_disk_and_goes_on_behind_a_wrong_path() {
+    let (meta, dir) = (filled(), process::scratch_dir("cache"));
+    let (cache, link) = (dir.join("cache"), dir.join("link"));
+    let mount = mount_with(&meta, &cache, &[]);
+    std::os::unix::fs::symlink(mount.path("d"), &link).expect("links");
+    assert_eq!(cached(&link, "--threads=2").1, 9_500_000);
+    // The memory still has all of it.
+    files_below(&cache).iter().for_each(|file| fs::remove_file(file).expect("removes"));
+    let paths = [mount.path("missing"), link.clone()].map(|path| path.display().to_string());
+    shared::cluster().holdfast(&["warmup", &paths[0], &paths[1]]).refused(1, "missing");
+    assert!(size_of(&cache) > 9_500_000 || was_late(&mount));
+    cached(&link, "--evict");
+    assert!(size_of(&cache) < 100_000 || was_late(&mount));
+}
+
+#[test]
 fn a_frozen_disk_still_serves_what_it_has() {
     let (meta, cache) = (shared::own_volume().0, process::scratch_dir("cache").join("disk"));
     let _disk = Disk::new(&cache, 64);

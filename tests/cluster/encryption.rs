@@ -114,7 +114,8 @@ fn nobody_without_the_key_reads_an_encrypted_volume() {
     new_key(&other, &old_key);
     cluster.holdfast(&["config", &sealed, "--encrypt-key", &other.to_string_lossy()]).ok("config");
     first.try_again_as(&sealed, &[], with_key(&key)).refused(1, "does not have the key of this volume");
-    let second = Mount::start_as(&sealed, &cached, with_key(&other));
+    let option = format!("encrypt-key={}", other.display());
+    let second = Mount::start_as(&sealed, &[&cached[..], &["-o", &option]].concat(), with_key(&key));
     check_files(&second, "what nobody else may read. ");
 
     // Small files move into the store, and pieces are joined.

@@ -206,7 +206,9 @@ fn metadata_about_the_contents_goes_when_others_write() {
     gateway.ask("PUT /{a,b,c}", &["-H", "x-amz-meta-mtime: 5", "-H", "x-amz-meta-colour: red", "-d", "x"]).is(200);
     fs::write(mount.path("b"), "y").expect("writes");
     desktop.ask("PUT /c", &["-d", "y"]).is(204);
-    for (key, mtime) in [("a", "5"), ("b", ""), ("c", "")] {
+    let [from, to] = ["a", "clone"].map(|name| mount.path(name).display().to_string());
+    shared::cluster().holdfast(&["clone", &from, &to]).ok("clone");
+    for (key, mtime) in [("a", "5"), ("b", ""), ("c", ""), ("clone", "5")] {
         let answer = gateway.ask(&format!("GET /{key}"), &[]).is(200);
         assert_eq!([answer.header("x-amz-meta-mtime"), answer.header("x-amz-meta-colour")], [mtime, "red"], "{key}");
     }

@@ -72,5 +72,7 @@ fn profile_names_the_process_and_its_requests() {
     });
     assert_eq!(found["pid"], std::process::id());
     assert!(found["program"].as_str().expect("a name").starts_with("cluster"));
+    assert!(json(&["profile", "--json", "-n1", "-i0.2"], &mount.path(".accesslog"))["requests"].is_array());
+    shared::cluster().holdfast(&["profile", &mount.log.to_string_lossy()]).refused(1, "no line of an .accesslog");
     shared::cluster().holdfast(&["profile", &mount.path("1").to_string_lossy()]).refused(1, "the root of a mount");
 }

@@ -245,6 +245,20 @@ fn pods_share_a_volume_of_exact_size_and_need_no_driver_to_go_on() {
 }
 
 #[test]
+fn the_options_of_a_class_give_pods_a_cache_on_disk() {
+    let (driver, cache) = (Driver::start(&shared::cluster().format("cached")), process::scratch_dir("cache"));
+    let id = driver.create("pvc-1", 9 << 20).expect("creates").volume_id;
+    let mount_flags =
+        vec![format!("cache-dir={}", cache.display()), "cache-size=1GiB".into(), "free-space-ratio=0".into()];
+    let access_type = Some(AccessType::Mount(MountVolume { mount_flags, ..MountVolume::default() }));
+    let cached = Some(VolumeCapability { access_type, ..ability() });
+    let target = driver.publish_as(&id, "pod", |request| request.volume_capability = cached).expect("publishes");
+    fs::write(target.join("f"), vec![1; 2 << 20]).expect("writes");
+    wait_for("the cache to have the file", || (crate::encryption::size_of(&cache) > 2 << 20).then_some(()));
+    driver.unpublish(&id, &target);
+}
+
+#[test]
 fn nothing_is_left_of_a_volume_that_nobody_claims() {
     let meta = shared::cluster().format("claimed");
     let driver = Driver::start(&meta);

@@ -114,11 +114,15 @@ fn a_sync_and_a_rename_over_another_file_wait_for_the_store() {
         assert!(fs::read(writer.path("new")).expect("reads from the stage") == bytes(LEN, 1));
         assert!(sync(&writer.path("new")).is_err() && sync(&writer.dir).is_err());
         assert!(fs::rename(writer.path("new"), writer.path("old")).is_err());
-        assert!(fs::copy(writer.path("new"), writer.path("copy")).is_err(), "copy_file_range(2) waits, too");
+        fs::copy(writer.path("new"), writer.path("copy")).expect("copies");
+        assert!(fs::rename(writer.path("copy"), writer.path("old")).is_err());
+        let [from, to] = ["new", "clone"].map(|name| writer.path(name).display().to_string());
+        shared::cluster().holdfast(&["clone", &from, &to]).refused(1, "");
     });
     // The last attempt without the store may still be failing.
     wait_for("a sync", || sync(&writer.path("new")).ok());
-    assert_eq!((staged_bytes(&writer), object_count(&setup.bucket)), (0, 2));
+    assert_eq!((staged_bytes(&writer), object_count(&setup.bucket) >= 4), (0, true));
+    assert!(fs::read(writer.path("copy")).expect("reads") == bytes(LEN, 1));
     fs::rename(writer.path("new"), writer.path("old")).expect("replaces");
 }
 
@@ -208,6 +212,25 @@ fn the_stage_is_encrypted_and_a_flipped_bit_is_a_loss_that_everybody_hears_of() 
     assert!(fs::rename(third.path("damaged"), third.path("whole")).is_err(), "it replaces no sound file");
     write_alone(third.path("damaged"), text.into());
     sync(&third.path("damaged")).expect("is written again");
+}
+
+#[test]
+fn blocks_are_uploaded_when_their_disk_answers_again() {
+    let setup = Setup::new("staged-unread", &[]);
+    let writer = setup.mount("stage-size=1G");
+    let file = setup.without_store(|| {
+        write_alone(writer.path("f"), bytes(300_000, 1));
+        kill(&writer);
+        setup.staged_files().pop().expect("a block")
+    });
+    // Each open of this link fails.
+    let aside = setup.cache.with_extension("aside");
+    fs::rename(&file, &aside).and_then(|()| std::os::unix::fs::symlink(&file, &file)).expect("replaces it");
+    let next = setup.mount("stage-size=1G");
+    assert!(sync(&next.path("f")).is_err());
+    fs::rename(&aside, &file).expect("renames");
+    wait_for("the upload", || sync(&next.path("f")).ok());
+    setup.is_sound();
 }
 
 #[test]

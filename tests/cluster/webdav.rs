@@ -69,6 +69,7 @@ fn a_move_replaces_a_whole_directory_or_nothing() {
     shared::cluster().holdfast(&["quota", "set", &meta, "/limited", "--inodes", "100"]).ok("a quota");
     let gateway = Gateway::webdav(&meta, &[]);
     gateway.ask("MOVE /new/", &["-H", "Destination: /limited/old/"]).is(502);
+    gateway.ask("MOVE /new/", &["-H", "Destination: /limited/old/", "-H", "Overwrite: F"]).is(412);
     assert!(mount.path("limited/old/kept").exists());
     gateway.ask("MOVE /new/", &["-H", "Destination: /old/"]).is(204);
     assert!(mount.path("old/inside").exists());

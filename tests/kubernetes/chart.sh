@@ -77,6 +77,10 @@ has 1 '--multi-buckets' "flags"
 has 2 'prometheus.io/port: "9568"' "metrics of gateways"
 has 0 'privileged' "gateways need no FUSE"
 
+# `helm upgrade --reuse-values` from 0.1 has none of the newer defaults.
+made=$(make <<<'{controller: null, gateway: null, webdav: null, driver: {cacheSize: null}}') || wrong "$made"
+
+refuses cache-size <<<'{driver: {cacheDir: /ssd}, storageClass: {mountOptions: [cache-size=1G]}}'
 refuses replicas <<<'webdav: {replicas: 2}'
 refuses kubletDir <<<'driver: {kubletDir: /var/lib/kubelet}'
 refuses '0770' <<<'storageClass: {parameters: {mode: 0770}}'

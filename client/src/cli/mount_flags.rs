@@ -4,7 +4,6 @@ use crate::cli::mount_cache::CacheFlags;
 use crate::cli::mount_rates::RateFlags;
 use crate::cli::size;
 use crate::config::{ReadFrom, TlsFlags};
-use crate::object::cipher::KEY_VARIABLE;
 use holdfast_daemon::units;
 use std::path::PathBuf;
 
@@ -28,8 +27,9 @@ pub struct Args {
     /// Mount this directory of the volume as the root
     #[arg(long, value_name = "PATH")]
     pub subdir: Option<String>,
-    /// File with the key of an encrypted volume
-    #[arg(long, value_name = "FILE", env = KEY_VARIABLE)]
+    /// File with the key of an encrypted volume [default: $HOLDFAST_ENCRYPT_KEY]
+    // With `env`, the variable would win against `-o`, and get into fstab.
+    #[arg(long, value_name = "FILE")]
     pub encrypt_key: Option<PathBuf>,
     #[command(flatten)]
     pub cache: CacheFlags,

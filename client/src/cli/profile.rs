@@ -2,15 +2,16 @@
 //! `.accesslog`, or a copy of it.
 
 use super::files::failed;
-use super::{print_json, print_line};
 use crate::access_log::Request;
 use crate::error::ClientError;
+use crate::vfs::internal::Kind;
 use crate::vfs::process::Status;
 use holdfast_daemon::units;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Instant;
@@ -71,30 +72,34 @@ struct Report {
     threads: BTreeMap<u32, (u32, String)>,
     /// Requests that came faster than this command could read.
     missed: u64,
+    /// Also those that the flags leave out.
+    has_requests: bool,
 }
 
 /// # Errors
 /// The path is neither the root of a mount nor a readable file.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
-    let is_live = args.path.is_dir();
-    let opened = File::open(if is_live { args.path.join(".jfs.accesslog") } else { args.path.clone() });
+    let is_root = args.path.is_dir();
+    let opened = File::open(if is_root { args.path.join(".jfs.accesslog") } else { args.path.clone() });
     let log = opened.map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound if is_live => ClientError::Failed(format!(
+        io::ErrorKind::NotFound if is_root => ClientError::Failed(format!(
             "{} has no access log: name the root of a mount, as root or as the user who has mounted it",
             args.path.display()
         )),
         _ => failed(&args.path, &error),
     })?;
+    let about = log.metadata().map_err(|error| failed(&args.path, &error))?;
+    let is_live = is_root || Kind::of_ino(about.ino()) == Some(Kind::AccessLog);
     let mut log = BufReader::with_capacity(128 << 10, log);
     for _ in 0..args.count.unwrap_or(u64::MAX) {
         let mut report = Report::default();
         let goes_on = report.gather(&mut log, args, is_live).map_err(|error| failed(&args.path, &error))?;
-        if args.json {
-            print_json(&report.json())
-        } else {
-            print_line(&report.table())
+        if !is_live && about.len() > 0 && !report.has_requests {
+            return Err(ClientError::Failed(format!("{} has no line of an .accesslog", args.path.display())));
         }
-        if !goes_on {
+        let text = if args.json { format!("{:#}", report.json()) } else { report.table() };
+        // `head` reads no more.
+        if writeln!(io::stdout(), "{text}").is_err() || !goes_on {
             break;
         }
     }
@@ -120,6 +125,7 @@ impl Report {
     }
 
     fn add(&mut self, request: &Request<'_>, args: &Args, is_live: bool) {
+        self.has_requests = true;
         if self.threads.len() >= ROWS_MAX {
             self.threads.clear();
         }

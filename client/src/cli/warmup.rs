@@ -3,14 +3,17 @@
 use super::files::{self, failed, is_passed_over};
 use super::volume::spinner;
 use super::{print_json, print_line, size};
+use crate::data::Aim;
 use crate::error::ClientError;
 use crate::fuse::control;
 use crate::object::aligned::AlignedBuf;
+use holdfast_proto::limits::CHUNK_BYTES;
 use indicatif::ProgressBar;
 use parking_lot::Mutex;
 use serde_json::json;
 use std::fs::{self, File, OpenOptions};
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -95,13 +98,16 @@ fn work(args: &Args, paths: &[PathBuf], totals: &Mutex<Totals>, progress: &Progr
     std::thread::scope(|scope| {
         let readers: Vec<_> =
             (0..args.threads).map(|_| scope.spawn(|| read_files(args, &queue, totals, progress))).collect();
-        let found = paths.iter().try_for_each(|path| {
-            files::each(path, &mut |path, _| {
+        let found = paths.iter().map(|path| {
+            let path = path.canonicalize().map_err(|error| failed(path, &error))?;
+            files::each(&path, &mut |path, _| {
                 // Without readers, one of them says why.
                 let _ = files.send(path.to_owned());
                 Ok(())
             })
         });
+        // The others are read all the same.
+        let found = found.collect::<Vec<_>>().into_iter().collect::<Result<(), _>>();
         drop(files);
         let read = readers
             .into_iter()
@@ -138,15 +144,17 @@ fn read_files(
 /// Returns the bytes of a file that are in the cache, and those that could be.
 fn visit(args: &Args, path: &Path) -> io::Result<(u64, u64)> {
     let file = open(path, 0)?;
+    let (mut aim, mut direct) = (if args.evict { Aim::Evict } else { Aim::Check }, None);
     if !args.check && !args.evict {
         // Only a mount understands this.
-        control::near(&file, 0, false)?;
+        control::near(&file, 0, aim)?;
         // Past the kernel's pages, which the mount would not hear of.
-        read(&open(path, libc::O_DIRECT)?)?;
+        (aim, direct) = (Aim::Complete, Some(open(path, libc::O_DIRECT)?));
     }
     let (mut from, mut near, mut total) = (Some(0), 0, 0);
     while let Some(at) = from {
-        let part = control::near(&file, at, args.evict)?;
+        direct.iter().try_for_each(|file| read(file, at..at + u64::from(CHUNK_BYTES)))?;
+        let part = control::near(&file, at, aim)?;
         (from, near, total) = (part.0, near + part.1, total + part.2);
     }
     Ok((near, total))
@@ -158,12 +166,13 @@ fn open(path: &Path, flags: i32) -> io::Result<File> {
     open(libc::O_NOATIME).or_else(|_| open(0))
 }
 
-fn read(file: &File) -> io::Result<()> {
-    let (mut buffer, mut at) = (AlignedBuf::for_reading(READ_BYTES), 0);
-    loop {
-        match file.read_at(buffer.as_mut_slice(), at)? {
-            0 => return Ok(()),
-            len => at += len as u64,
+fn read(file: &File, mut range: Range<u64>) -> io::Result<()> {
+    let mut buffer = AlignedBuf::for_reading(READ_BYTES);
+    while !range.is_empty() {
+        match file.read_at(buffer.as_mut_slice(), range.start)? {
+            0 => break,
+            len => range.start += len as u64,
         }
     }
+    Ok(())
 }

@@ -31,7 +31,7 @@ use tokio::sync::Semaphore;
 
 pub use config::{DataConfig, Tuning};
 pub use inode::Times;
-pub use near::Near;
+pub use near::{Aim, Near};
 pub use shown::Shown;
 
 pub mod blocks;

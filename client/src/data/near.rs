@@ -4,9 +4,10 @@ use super::read_plan::Source;
 use super::{Data, OpenFile};
 use crate::error::ClientError;
 use crate::meta::MetaApi;
-use crate::object::keys;
 use crate::object::sums::PART_BYTES;
+use crate::object::{ObjectError, keys};
 use holdfast_proto::limits::CHUNK_BYTES;
+use std::collections::HashSet;
 
 /// A part of a file. Holes and inline data do not count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,24 +20,53 @@ pub struct Near {
     pub total: u64,
 }
 
+/// What to do with the part. The numbers are those of the request to a mount.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Aim {
+    Check = 0,
+    Evict = 1,
+    /// It was just read. The disk gets what it has missed because it was busy, or because the memory had the bytes.
+    Complete = 2,
+}
+
+impl Aim {
+    pub fn of(number: u64) -> Option<Aim> {
+        [Aim::Check, Aim::Evict, Aim::Complete].into_iter().find(|aim| *aim as u64 == number)
+    }
+}
+
 impl<M: MetaApi> Data<M> {
-    /// Looks at one chunk of a file, from an offset on. With `evicts`, drops it from the caches.
-    pub async fn near(&self, file: &OpenFile, from: u64, evicts: bool) -> Result<Near, ClientError> {
+    /// Looks at one chunk of a file, from an offset on.
+    pub async fn near(&self, file: &OpenFile, from: u64, aim: Aim) -> Result<Near, ClientError> {
+        let (store, failed) = (&self.blocks.store, |error: ObjectError| ClientError::Object(error.to_string()));
+        if aim == Aim::Complete {
+            store.catch_up().await.map_err(failed)?;
+        }
         let (plan, size) = self.plan(&file.inode, from, u64::from(CHUNK_BYTES)).await?;
         let next = from.saturating_add(u64::from(CHUNK_BYTES));
         let mut found = Near { next: (next < size).then_some(next), ..Near::default() };
+        // A disk that is full does not keep them.
+        let mut brought = HashSet::new();
         for piece in plan {
             let (Source::Block(block, offset) | Source::Part(block, offset)) = piece.source else { continue };
             let len = piece.range.end - piece.range.start;
             let end = offset + len as u32;
             let parts = offset / PART_BYTES * PART_BYTES..end.next_multiple_of(PART_BYTES).min(block.len);
-            let on_disk = self.blocks.is_near(block, &parts).await;
+            let key = keys::block_key(block.id.slice_id, block.id.index, block.len);
+            let mut on_disk = self.blocks.is_near(block, &parts).await;
+            if aim == Aim::Complete && !on_disk && brought.insert(key.clone()) {
+                store.bring_near(&key).await.and(store.catch_up().await).map_err(failed)?;
+                on_disk = self.blocks.is_near(block, &parts).await;
+            }
             found.total += len;
             found.near += if on_disk || self.parts.has(block, &parts) { len } else { 0 };
-            if evicts {
+            if aim == Aim::Evict {
                 self.parts.forget(block);
-                self.blocks.store.forget(&keys::block_key(block.id.slice_id, block.id.index, block.len));
+                store.forget(&key);
             }
+        }
+        if aim == Aim::Evict {
+            store.catch_up().await.map_err(failed)?;
         }
         Ok(found)
     }

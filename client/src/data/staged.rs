@@ -43,13 +43,9 @@ impl<M: MetaApi> Data<M> {
         if has_staged { self.meta.barrier().await } else { Ok(()) }
     }
 
-    /// Waits until the store has a file's staged blocks. Call it before they take the place of other data, or become
-    /// part of a file that the stage does not know.
-    pub async fn store_staged(&self, ino: u64) -> Result<(), ClientError> {
-        if self.busy_stage().is_some_and(|stage| stage.has_blocks_of(ino)) {
-            self.drain_stage(Some(ino)).await?;
-        }
-        Ok(())
+    /// As `DiskStage::has_blocks_of`.
+    pub fn has_staged(&self, ino: u64) -> bool {
+        self.busy_stage().is_some_and(|stage| stage.has_blocks_of(ino))
     }
 
     /// As `DiskStage::drain`.

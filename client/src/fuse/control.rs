@@ -2,6 +2,7 @@
 //! `info` asks by an ioctl on the open file. `umount` reads an extended attribute, because it must work while the
 //! cluster is unreachable, and an open would wait for the cluster.
 
+use crate::data::Aim;
 use holdfast_proto::pb::CloneReply;
 use std::ffi::{CStr, CString};
 use std::fs::File;
@@ -26,7 +27,7 @@ pub const IOCTL_DAEMON: u32 = ioctl_number(2);
 pub const IOCTL_COMPACT: u32 = ioctl_number(3);
 pub const AT_END: u64 = u64::MAX;
 
-/// How much of an open file is in the caches of this machine. In: where to begin, u64 LE; and 1 to drop it there, or 0.
+/// How much of an open file is in the caches of this machine. In: where to begin, u64 LE; and an `Aim`, u64 LE.
 /// Out: where to go on, or AT_END; bytes in a cache; bytes that could be.
 pub const IOCTL_NEAR: u32 = ioctl_number(4);
 /// Removes a part of a tree. In, through the directory above it: length of the name, u64 LE; the number of a permit
@@ -102,13 +103,13 @@ pub fn compact(file: &File, from: u64) -> io::Result<Option<u64>> {
     Ok(Some(next).filter(|next| *next != AT_END))
 }
 
-/// Asks a mount how much of a file is in its caches, from an offset on, and drops it there with `evicts`. Returns where
-/// to go on, the bytes in a cache, and those that could be.
+/// Asks a mount how much of a file is in its caches, from an offset on, and what to do with it. Returns where to go on,
+/// the bytes in a cache, and those that could be.
 ///
 /// # Errors
 /// EIO: the mount's log says why.
-pub fn near(file: &File, from: u64, evicts: bool) -> io::Result<(Option<u64>, u64, u64)> {
-    let [next, near, total] = order(file, IOCTL_NEAR, [from, u64::from(evicts)])?;
+pub fn near(file: &File, from: u64, aim: Aim) -> io::Result<(Option<u64>, u64, u64)> {
+    let [next, near, total] = order(file, IOCTL_NEAR, [from, aim as u64])?;
     Ok((Some(next).filter(|next| *next != AT_END), near, total))
 }
 

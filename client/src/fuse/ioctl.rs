@@ -1,6 +1,7 @@
 //! Ioctl: requests through an open file or directory: reports for `holdfast info`, and the file flags of lsattr(1) and
 //! chattr(1). Files have no flags, and none can be set.
 
+use crate::data::Aim;
 use crate::fuse::adapter::Adapter;
 use crate::fuse::control;
 use crate::fuse::drive::Needs;
@@ -50,7 +51,7 @@ impl<M: MetaApi> Adapter<M> {
             _ => {}
         }
         let (caller, offset) = (self.caller(request), control::offset_of(question));
-        let evicts = control::second_in(question) == 1;
+        let aim = Aim::of(control::second_in(question));
         let name = control::name_in(question).filter(|_| command == control::IOCTL_REMOVE).map(Bytes::copy_from_slice);
         let is_root = ino == self.view.map.root;
         let work = move |vfs: Arc<Vfs<M>>| async move {
@@ -65,7 +66,7 @@ impl<M: MetaApi> Adapter<M> {
                     Ok(next.unwrap_or(control::AT_END).to_le_bytes().to_vec())
                 }
                 control::IOCTL_NEAR => {
-                    let near = vfs.near(fh, offset, evicts).await?;
+                    let near = vfs.near(fh, offset, aim.ok_or(FsErrno::Inval)?).await?;
                     Ok([near.next.unwrap_or(control::AT_END), near.near, near.total].map(u64::to_le_bytes).concat())
                 }
                 control::IOCTL_REMOVE => {

@@ -84,6 +84,19 @@ impl ObjectStore for CachedStore {
         BlockName::parse(key).into_iter().for_each(|name| self.disk.remove(name));
     }
 
+    async fn bring_near(&self, key: &str) -> Result<(), ObjectError> {
+        if let Some(name) = BlockName::parse(key).filter(|name| self.disk.takes(*name)) {
+            let body = self.store.get(key).await?.into();
+            self.disk.put_patiently(name, cipher::for_disk(&self.cipher, name, body)).await;
+        }
+        Ok(())
+    }
+
+    async fn catch_up(&self) -> Result<(), ObjectError> {
+        let hangs = || ObjectError::Unavailable("the disk of the cache does not answer".to_owned());
+        self.disk.catch_up().await.then_some(()).ok_or_else(hangs)
+    }
+
     async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
         let Some(name) = BlockName::parse(key) else { return self.store.get_range(key, range).await };
         if let Some(bytes) = self.disk.get_range(name, &range).await {

@@ -22,8 +22,9 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender, TrySendError};
 use std::time::{Duration, Instant};
+use tokio::sync::oneshot;
 
 /// Written data that waits for one disk.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
@@ -32,6 +33,9 @@ const QUEUE_JOBS_MAX: usize = 4096;
 const PAUSE: Duration = Duration::from_secs(1);
 /// How long an unmount waits for the disks.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(2);
+/// How long `holdfast warmup` waits for a disk.
+const CATCH_UP_MAX: Duration = Duration::from_secs(60);
+const FULL_PAUSE: Duration = Duration::from_millis(10);
 /// How often it is counted. Other mounts write as well.
 const COUNTS_EVERY: Duration = Duration::from_secs(600);
 
@@ -51,6 +55,8 @@ enum Job {
     Some(BlockName, Slots, Bytes),
     Remove(BlockName),
     NoteUse(BlockName),
+    /// All earlier jobs are done.
+    Tell(oneshot::Sender<()>),
 }
 
 /// One disk. Its thread writes.
@@ -97,10 +103,23 @@ impl DiskCache {
         self.disk(name)?.read(name, Wanted::Pages { range, block_crc32c }).await
     }
 
+    /// Whether a whole object would be kept. Small blocks are never read in parts.
+    pub fn takes(&self, name: BlockName) -> bool {
+        let is_wanted = !self.only_parts || name.len < sums::BLOCK_BYTES_MIN;
+        is_wanted && self.disk(name).is_some_and(|disk| !disk.shelf.rests())
+    }
+
     pub fn put(&self, name: BlockName, body: Body) {
-        // Small blocks are never read in parts.
-        if !self.only_parts || name.len < sums::BLOCK_BYTES_MIN {
-            self.disk(name).inspect(|disk| disk.push(body.len(), Job::Whole(name, body)));
+        if let Some(disk) = self.disk(name).filter(|_| self.takes(name)) {
+            disk.push(body.len(), Job::Whole(name, body));
+        }
+    }
+
+    /// As `put`, but waits for a disk that does not keep up.
+    pub async fn put_patiently(&self, name: BlockName, body: Body) {
+        if let Some(disk) = self.disk(name) {
+            // The caller's `catch_up` finds that the disk hangs.
+            let _ = tokio::time::timeout(CATCH_UP_MAX, disk.push_patiently(body.len(), Job::Whole(name, body))).await;
         }
     }
 
@@ -115,12 +134,20 @@ impl DiskCache {
         self.disk(name).inspect(|disk| disk.push(0, Job::Remove(name)));
     }
 
-    /// Waits for the writes that are queued, unless a disk is slow.
+    /// Waits for the jobs that are queued. False: a disk hangs.
+    pub async fn catch_up(&self) -> bool {
+        let all = self.disks.iter().map(async |disk| {
+            let (done, is_done) = oneshot::channel();
+            disk.push_patiently(0, Job::Tell(done)).await;
+            // A disk that rests drops the job.
+            let _ = is_done.await;
+        });
+        tokio::time::timeout(CATCH_UP_MAX, futures::future::join_all(all)).await.is_ok()
+    }
+
+    /// The same for an unmount, which leaves a slow disk behind.
     pub async fn written(&self) {
-        let began = Instant::now();
-        while self.disks.iter().any(|disk| disk.queued_bytes.load(Relaxed) > 0) && began.elapsed() < WRITTEN_WITHIN {
-            tokio::time::sleep(WRITTEN_WITHIN / 200).await;
-        }
+        let _ = tokio::time::timeout(WRITTEN_WITHIN, self.catch_up()).await;
     }
 
     pub fn has(&self, name: BlockName, range: &Range<u64>) -> bool {
@@ -160,12 +187,27 @@ impl Disk {
 
     /// Leaves the job out if the disk does not keep up.
     fn push(&self, bytes: usize, job: Job) {
-        if self.shelf.rests() || self.queued_bytes.load(Relaxed) + bytes > QUEUE_BYTES_MAX {
-            return;
+        self.offer(bytes, job);
+    }
+
+    async fn push_patiently(&self, bytes: usize, mut job: Job) {
+        while let Some(again) = self.offer(bytes, job) {
+            job = again;
+            tokio::time::sleep(FULL_PAUSE).await;
         }
-        self.queued_bytes.fetch_add(bytes, Relaxed);
-        if self.jobs.try_send(job).is_err() {
-            self.queued_bytes.fetch_sub(bytes, Relaxed);
+    }
+
+    /// Returns the job if the queue is full.
+    fn offer(&self, bytes: usize, job: Job) -> Option<Job> {
+        if self.shelf.rests() {
+            return None;
+        }
+        let fits = self.queued_bytes.fetch_add(bytes, Relaxed) + bytes <= QUEUE_BYTES_MAX;
+        let refusal = if fits { self.jobs.try_send(job).err()? } else { TrySendError::Full(job) };
+        self.queued_bytes.fetch_sub(bytes, Relaxed);
+        match refusal {
+            TrySendError::Full(job) => Some(job),
+            TrySendError::Disconnected(_) => None,
         }
     }
 }
@@ -208,6 +250,7 @@ impl Writer {
             }
             Job::Remove(name) => (0, self.shelf.remove(name)),
             Job::NoteUse(name) => return self.shelf.note_use(name),
+            Job::Tell(done) => return done.send(()).unwrap_or_default(),
         };
         self.queued_bytes.fetch_sub(bytes, Relaxed);
         self.fresh += bytes as u64;

@@ -31,9 +31,9 @@ use tray::Tray;
 const PATIENCE: Duration = Duration::from_secs(20);
 /// Pause after an upload has failed.
 const PAUSE: Duration = Duration::from_secs(1);
-/// A block that the disk has not given back in so many attempts counts as lost.
+/// A block that the disk has not given back in so many attempts is set aside, so that other files can be synced.
 const READS_MAX: usize = 3;
-/// How often a mount looks for the blocks of mounts that have ended.
+/// How often a mount looks for the blocks of mounts that have ended, and tries a disk that has failed.
 const ADOPTS_EVERY: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
@@ -176,6 +176,12 @@ impl DiskStage {
                 self.trays[tray].rest(&error);
             }
             drop(looked.take());
+            let unread = self.backlog.lock().next_unread();
+            if let Some(waiting) = unread
+                && self.read(waiting).await.is_ok()
+            {
+                self.change(Backlog::take_up_unread);
+            }
             tokio::time::sleep(ADOPTS_EVERY).await;
         }
     }
@@ -205,8 +211,9 @@ impl DiskStage {
             }
             Ok(None) => self.lose(waiting.block).await?,
             Err(error) => {
-                tracing::error!(key = name.key(), %error, "a staged block cannot be read: the next mount tries again");
-                return self.lose(waiting.block).await;
+                tracing::error!(key = name.key(), %error, "a staged block cannot be read; it stays on the disk");
+                self.change(|backlog| backlog.set_aside(waiting));
+                return Ok(());
             }
         }
         self.discard(waiting).await;

@@ -127,6 +127,14 @@ pub trait ObjectStore: Debug + Send + Sync + 'static {
     }
     /// Drops an object from such a cache.
     fn forget(&self, _key: &str) {}
+    /// Fetches an object for such a cache, and does not leave it out if the disk is busy.
+    async fn bring_near(&self, _key: &str) -> Result<(), ObjectError> {
+        Ok(())
+    }
+    /// Waits until such a cache has written and dropped what it was given.
+    async fn catch_up(&self) -> Result<(), ObjectError> {
+        Ok(())
+    }
     /// `range` begins inside the object. What is behind the object's end is left out, as HTTP does.
     async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError>;
     /// Copies an object to another name, without the way through this machine if the store can do that.

@@ -14,6 +14,7 @@ use holdfast::vfs::{Caller, Place};
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, FileKind};
 use hyper::StatusCode;
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
@@ -94,7 +95,11 @@ impl View {
     pub async fn fails_half_way(&self, dir: &pb::Attr, to: Vec<Bytes>) -> Result<bool, ClientError> {
         let to = self.place(to).await?;
         let quota = self.tree.vfs.getattr(CALLER, to.parent).await?.quota;
-        Ok(is_dir(dir) && ![dir.ino, quota].contains(&dir.quota) && self.at(&to).await?.is_some())
+        let crosses = is_dir(dir) && ![dir.ino, quota].contains(&dir.quota);
+        Ok(crosses
+            && self.overwrites
+            && self.at(&to).await?.is_some()
+            && pin!(self.tree.entries(dir.ino, false)).try_next().await?.is_some())
     }
 }
 

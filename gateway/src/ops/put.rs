@@ -1,7 +1,7 @@
 //! Put: an object appears whole, with its headers, or not at all. Of several puts with the same condition, one wins.
 
 use super::{ATTEMPTS_MAX, about_of, failure, with_sums};
-use crate::about::About;
+use crate::about::{About, exact_mtime};
 use crate::digest::{Digest, Digested, Said};
 use crate::file::File;
 use crate::keys::Key;
@@ -27,7 +27,8 @@ impl Gateway<'_> {
         if key.is_dir && attr.size > 0 {
             return Err(s3_error!(InvalidArgument, "a key that ends with a slash is a directory, which has no data"));
         }
-        let about = About { version: attr.data_version, is_implied: false, is_object: key.is_dir, ..about };
+        let (version, mtime) = (attr.data_version, exact_mtime(&attr));
+        let about = About { version, mtime, is_implied: false, is_object: key.is_dir, ..about };
         self.tree.tell(file.ino, &about).await.map_err(failure)?;
         let _turn = match self.conditions.if_match {
             Some(_) => Some(self.tree.turn(&key.name).await.map_err(failure)?),

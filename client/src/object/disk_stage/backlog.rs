@@ -2,7 +2,7 @@
 
 use super::tray::Staged;
 use crate::object::keys::BlockName;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 /// Bounds the memory: each block takes about 150 bytes. That is a terabyte in blocks of 4 MiB.
 const BLOCKS_MAX: usize = 1 << 18;
@@ -26,6 +26,8 @@ pub struct Backlog {
     bytes: u64,
     /// Blocks that the disk has damaged and a file still needs, with their inodes.
     lost: BTreeMap<BlockName, u64>,
+    /// Those of them that the disk has only failed to read. It may recover.
+    unread: VecDeque<Waiting>,
     has_bad_disk: bool,
     /// Uploads that have failed so far.
     pub failures: u64,
@@ -100,6 +102,28 @@ impl Backlog {
     pub fn lose(&mut self, block: Staged) {
         self.lost.insert(block.name, block.ino);
         self.has_bad_disk = true;
+    }
+
+    /// A block counts as lost until its disk answers again.
+    pub fn set_aside(&mut self, waiting: Waiting) {
+        self.lose(waiting.block);
+        self.unread.push_back(waiting);
+    }
+
+    /// One of those blocks, another one each time.
+    pub fn next_unread(&mut self) -> Option<Waiting> {
+        self.unread.retain(|waiting| self.lost.contains_key(&waiting.block.name));
+        self.unread.rotate_left(self.unread.len().min(1));
+        self.unread.back().copied()
+    }
+
+    /// They all wait for their upload again.
+    pub fn take_up_unread(&mut self) {
+        for waiting in std::mem::take(&mut self.unread) {
+            if self.lost.remove(&waiting.block.name).is_some() {
+                self.push(waiting);
+            }
+        }
     }
 
     /// The file has no data any more.

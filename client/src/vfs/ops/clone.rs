@@ -27,7 +27,10 @@ impl<M: MetaApi> Vfs<M> {
             return Err(FsErrno::OpNotSupp.into());
         }
         self.access(caller, op.parent, W_OK | X_OK).await?;
-        self.data.store_staged(op.ino).await?;
+        if id == 0 {
+            // The stage would not know that the copies need its blocks.
+            self.data.drain_stage(Some(op.ino)).await?;
+        }
         let (creds, parent, name) = (caller.creds_with_groups(), op.parent, wire_name(op.name.clone())?);
         let id = if id == 0 { self.meta.mutate(&creds, op).await?.reply.id } else { id };
         let done = self.clone_steps(&creds, pb::FinishCloneOp { id, parent, name }).await;

@@ -26,7 +26,10 @@ impl<M: MetaApi> Vfs<M> {
         // The server knows only committed data. And earlier writes to the target must not hide the copy.
         self.data.flush_ino(source.ino).await?;
         self.data.flush_ino(target.ino).await?;
-        self.data.store_staged(source.ino).await?;
+        // The stage would not know that the target needs these blocks. After EXDEV, the kernel reads and writes.
+        if self.data.has_staged(source.ino) {
+            return Err(FsErrno::XDev.into());
+        }
         let mut done = 0;
         while done < len {
             let op = pb::CopyFileRangeOp {

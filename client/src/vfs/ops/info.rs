@@ -1,6 +1,7 @@
 //! `holdfast info`: the slices of a file and their objects, as JSON. The kernel fetches the report in pieces, because
 //! an ioctl carries little.
 
+use crate::data::Aim;
 use crate::data::Near;
 use crate::error::ClientError;
 use crate::meta::MetaApi;
@@ -49,8 +50,8 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// EBADF. EIO: the cluster does not answer.
-    pub async fn near(&self, fh: Fh, from: u64, evicts: bool) -> Result<Near, ClientError> {
-        self.data.near(&self.file(fh)?.file, from, evicts).await
+    pub async fn near(&self, fh: Fh, from: u64, aim: Aim) -> Result<Near, ClientError> {
+        self.data.near(&self.file(fh)?.file, from, aim).await
     }
 
     /// Frees some objects that files share, and of which little is left. Returns whether there may be more.

@@ -54,9 +54,9 @@ impl<M: MetaApi> Vfs<M> {
             found => found.map(|attr| Some(attr.ino)),
         };
         if find(to).await?.is_some()
-            && let Some(ino) = find(from).await?
+            && let Some(ino) = find(from).await?.filter(|ino| self.data.has_staged(*ino))
         {
-            self.data.store_staged(ino).await?;
+            self.data.drain_stage(Some(ino)).await?;
         }
         Ok(())
     }

@@ -29,7 +29,7 @@ spec:
     metadata: {labels: {app: holdfast-controller}}
     spec:
       serviceAccountName: holdfast-controller
-      {{- include "holdfast.pod" (dict "root" . "on" .Values.controller) | nindent 6 }}
+      {{- include "holdfast.pod" (dict "root" . "on" (.Values.controller | default dict)) | nindent 6 }}
       containers:
         - name: controller
           image: {{ .Values.image }}

@@ -1,5 +1,5 @@
 {{- range $name, $port := dict "gateway" 9000 "webdav" 9007 }}
-{{- $own := get $.Values $name }}
+{{- $own := get $.Values $name | default dict }}
 {{- if $own.enabled }}
 ---
 # Serves a volume without a mount, so it needs no privileges.

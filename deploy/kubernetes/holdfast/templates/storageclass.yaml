@@ -24,7 +24,11 @@ parameters:
 {{- end }}
 {{- $options := .Values.storageClass.mountOptions | default list }}
 {{- with .Values.driver.cacheDir }}
-{{- $options = concat $options (list (printf "cache-dir=%s" .) (printf "cache-size=%s" $.Values.driver.cacheSize)) }}
+{{- if contains "cache-size=" (join "," $options) }}
+{{- fail "With driver.cacheDir, driver.cacheSize is the size: remove cache-size from storageClass.mountOptions." }}
+{{- end }}
+{{- $size := required "driver.cacheDir needs driver.cacheSize" $.Values.driver.cacheSize }}
+{{- $options = concat $options (list (printf "cache-dir=%s" .) (printf "cache-size=%s" $size)) }}
 {{- end }}
 {{- with $options }}
 mountOptions: {{- toYaml . | nindent 2 }}
