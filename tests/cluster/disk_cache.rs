@@ -11,6 +11,9 @@ use std::fs;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
+/// A busy machine would take its disk for dead, and a full one would cache nothing.
+pub const ALWAYS: &str = "cache-timeout=1m,free-space-ratio=0";
+
 pub fn json(args: &[&str], path: &Path) -> Value {
     let mut command = process::command("holdfast");
     command.args(args).arg(path);
@@ -20,11 +23,6 @@ pub fn json(args: &[&str], path: &Path) -> Value {
 /// How often a mount has asked the object store for data.
 fn gets(mount: &Mount) -> u64 {
     json(&["stats", "--json"], &mount.dir)["objects"]["get"]["count"].as_u64().unwrap_or_default()
-}
-
-/// On a busy machine, the store answers for a disk that takes too long.
-fn was_late(mount: &Mount) -> bool {
-    json(&["stats", "--json"], &mount.dir)["cache"]["disk_late"] != 0
 }
 
 /// Bytes in the cache, and those that can be there.
@@ -49,7 +47,7 @@ fn a_new_mount_reads_from_disk_what_an_earlier_one_has_written_or_read() {
     let (meta, other) = shared::own_volume();
     let dir = tempfile::tempdir().expect("a directory");
     let caches = format!("{0}/a:{0}/b", dir.path().display());
-    let first = Mount::start_with(&meta, &["--cache-dir", &caches, "--cache-size", "1GiB", "--free-space-ratio", "0"]);
+    let first = Mount::start_with(&meta, &["--cache-dir", &caches, "--cache-size", "1GiB", "-o", ALWAYS]);
     fs::create_dir(first.path("d")).expect("makes");
     fs::write(first.path("d/large"), bytes(9_000_000, 0)).expect("writes");
     (0..5).for_each(|number| fs::write(first.path(&format!("d/f{number}")), bytes(100_000, number)).expect("writes"));
@@ -59,14 +57,13 @@ fn a_new_mount_reads_from_disk_what_an_earlier_one_has_written_or_read() {
     });
     first.umount_when_idle();
 
-    let option = format!("cache-dir={caches},free-space-ratio=0");
+    let option = format!("cache-dir={caches},{ALWAYS}");
     let second = Mount::start_with(&meta, &["-o", &option]);
     check(&second);
-    assert!(gets(&second) == 0 || was_late(&second), "it is on disk");
+    assert_eq!(gets(&second), 0, "it is on disk");
     assert_eq!(cached(&second.path("d"), "--evict").1, 9_500_000);
     wait_for("the disk to have nothing", || (cached(&second.path("d"), "--check").0 == 0).then_some(()));
-    let warmed = cached(&second.path("d"), "--threads=2");
-    assert!(warmed == (9_500_000, 9_500_000) || was_late(&second), "it is read again: {warmed:?}");
+    assert_eq!(cached(&second.path("d"), "--threads=2"), (9_500_000, 9_500_000), "it is read again");
     assert!(gets(&second) > 0);
 
     // The file that others replace has other objects, and damage is no data.
@@ -83,7 +80,7 @@ fn a_new_mount_reads_from_disk_what_an_earlier_one_has_written_or_read() {
 }
 
 fn mount_with(meta: &str, cache: &Path, more: &[&str]) -> Mount {
-    Mount::start_with(meta, &[&["--cache-dir", &cache.to_string_lossy(), "--free-space-ratio", "0"], more].concat())
+    Mount::start_with(meta, &[&["--cache-dir", &cache.to_string_lossy(), "-o", ALWAYS], more].concat())
 }
 
 /// A volume with the files that `check` reads.
@@ -177,7 +174,7 @@ fn random_reads_need_only_their_own_pages_of_the_cache_to_be_sound() {
         }
         let mount = mount_with(&meta, &cache, &[]);
         check_parts(&mount);
-        assert!((gets(&mount) > 0) == needs_store || was_late(&mount), "{step}");
+        assert_eq!(gets(&mount) > 0, needs_store, "{step}");
         mount.umount_when_idle();
     }
 }
@@ -222,9 +219,26 @@ fn warmup_leaves_no_gap_on_the_disk_and_goes_on_behind_a_wrong_path() {
     files_below(&cache).iter().for_each(|file| fs::remove_file(file).expect("removes"));
     let paths = [mount.path("missing"), link.clone()].map(|path| path.display().to_string());
     shared::cluster().holdfast(&["warmup", &paths[0], &paths[1]]).refused(1, "missing");
-    assert!(size_of(&cache) > 9_500_000 || was_late(&mount));
+    assert!(size_of(&cache) > 9_500_000);
     cached(&link, "--evict");
-    assert!(size_of(&cache) < 100_000 || was_late(&mount));
+    assert!(size_of(&cache) < 100_000);
+}
+
+#[test]
+fn the_store_answers_for_a_disk_that_hangs() {
+    let (meta, cache) = (filled(), process::scratch_dir("cache"));
+    let first = mount_with(&meta, &cache, &[]);
+    cached(&first.path("d"), "--threads=2");
+    first.umount_when_idle();
+    // The open of a pipe waits for a writer.
+    for file in files_below(&cache).into_iter().filter(|file| file.to_string_lossy().ends_with("_100000")) {
+        fs::remove_file(&file).expect("removes");
+        nix::unistd::mkfifo(&file, nix::sys::stat::Mode::S_IRWXU).expect("makes");
+    }
+    let second = Mount::start_with(&meta, &["--cache-dir", &cache.to_string_lossy()]);
+    check(&second);
+    assert_ne!(json(&["stats", "--json"], &second.dir)["cache"]["disk_late"], 0);
+    crate::stage::kill(&second);
 }
 
 #[test]
@@ -240,7 +254,6 @@ fn a_frozen_disk_still_serves_what_it_has() {
     let mut frozen = std::process::Command::new("bash");
     frozen.args(["-c", script]).arg(&cache).arg(&second.dir);
     process::run(frozen).ok("reads");
-    // A busy machine may take a disk for dead.
-    assert!(gets(&second) < 5 || was_late(&second), "each read has waited in vain");
+    assert_eq!(gets(&second), 0);
     second.umount_when_idle();
 }

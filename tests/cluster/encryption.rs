@@ -81,7 +81,7 @@ fn nobody_without_the_key_reads_an_encrypted_volume() {
     let old_key = new_key(&key, "");
     let plain = format(&cluster, "plain", &[]);
     let sealed = format(&cluster, "sealed", &["--encrypt-key", &key.to_string_lossy()]);
-    let cached = ["--cache-dir", &cache.to_string_lossy(), "--free-space-ratio", "0"];
+    let cached = ["--cache-dir", &cache.to_string_lossy(), "-o", crate::disk_cache::ALWAYS];
     write_files(&Mount::start(&plain), "what everybody may read. ");
     let first = Mount::start_as(&sealed, &cached, with_key(&key));
     write_files(&first, "what nobody else may read. ");

@@ -249,7 +249,7 @@ fn the_options_of_a_class_give_pods_a_cache_on_disk() {
     let (driver, cache) = (Driver::start(&shared::cluster().format("cached")), process::scratch_dir("cache"));
     let id = driver.create("pvc-1", 9 << 20).expect("creates").volume_id;
     let mount_flags =
-        vec![format!("cache-dir={}", cache.display()), "cache-size=1GiB".into(), "free-space-ratio=0".into()];
+        vec![format!("cache-dir={}", cache.display()), "cache-size=1GiB".into(), crate::disk_cache::ALWAYS.into()];
     let access_type = Some(AccessType::Mount(MountVolume { mount_flags, ..MountVolume::default() }));
     let cached = Some(VolumeCapability { access_type, ..ability() });
     let target = driver.publish_as(&id, "pod", |request| request.volume_capability = cached).expect("publishes");

@@ -12,10 +12,13 @@ use holdfast_daemon::units;
 use holdfast_proto::pb;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Size of a cache on disk.
 const DISK_BYTES: u64 = 100 << 30;
 /// Share of the disk that stays free.
+/// The store would have answered by then.
+const TIMEOUT: Duration = Duration::from_millis(300);
 const FREE_RATIO: f64 = 0.1;
 
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -32,6 +35,9 @@ pub struct CacheFlags {
     /// Keep only small blocks and what was read in parts on disk, for a disk that is slower than the network
     #[arg(long)]
     pub cache_partial_only: bool,
+    /// How long a read waits for the cache's disk, before it asks the store [default: 0.3]
+    #[arg(long, value_name = "SECONDS", value_parser = units::seconds)]
+    pub cache_timeout: Option<f64>,
     /// With --writeback: so much new data may wait in --cache-dir for its upload. Until then only this disk has it
     #[arg(long, value_name = "SIZE", value_parser = size::parse)]
     pub stage_size: Option<u64>,
@@ -104,6 +110,10 @@ impl CacheFlags {
             bytes_max: self.cache_size.unwrap_or(DISK_BYTES),
             free_ratio: self.free_space_ratio.unwrap_or(FREE_RATIO),
             only_parts: self.cache_partial_only,
+            timeout: self
+                .cache_timeout
+                .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())
+                .unwrap_or(TIMEOUT),
         };
         // The directory of another volume cannot be taken for that of this one.
         let volume = show::hex(&settings.uuid);

@@ -266,7 +266,9 @@ mod tests {
     async fn a_block_on_the_local_disk_is_always_read_in_parts() {
         let mut setup = setup(true).await;
         let dirs = vec![setup.dir.path().join("cache")];
-        let disk = DiskCache::start(&DiskConfig { dirs, bytes_max: 1 << 30, free_ratio: 0.0, only_parts: false }, "v");
+        let timeout = Duration::from_secs(60);
+        let config = DiskConfig { dirs, bytes_max: 1 << 30, free_ratio: 0.0, only_parts: false, timeout };
+        let disk = DiskCache::start(&config, "v");
         let (cached, key) = (CachedStore::new(setup.store.clone(), disk, None), keys::block_key(5 << 32, 3, LEN));
         cached.get(&key).await.expect("reads");
         let mut looks = (0..6000).map(|_| std::thread::sleep(Duration::from_millis(10)));

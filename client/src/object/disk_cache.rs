@@ -48,6 +48,8 @@ pub struct DiskConfig {
     pub free_ratio: f64,
     /// Keeps only small blocks, and what was read in parts.
     pub only_parts: bool,
+    /// How long a read waits for a disk.
+    pub timeout: Duration,
 }
 
 enum Job {
@@ -75,7 +77,7 @@ impl DiskCache {
     /// `volume` names the directory of this volume on each disk.
     pub fn start(config: &DiskConfig, volume: &str) -> Arc<DiskCache> {
         let bytes_max = config.bytes_max / config.dirs.len().max(1) as u64;
-        let limits = Limits { bytes_max, free_ratio: config.free_ratio };
+        let limits = Limits { bytes_max, free_ratio: config.free_ratio, timeout: config.timeout };
         let disks = config.dirs.iter().map(|dir| Disk::start(Shelf::new(dir.join(volume), limits))).collect();
         Arc::new(DiskCache { disks, only_parts: config.only_parts })
     }

@@ -35,7 +35,7 @@ fn block(number: u64) -> (String, Bytes) {
 impl Setup {
     fn config(&self) -> DiskConfig {
         let dirs = vec![self.dir.path().join("cache")];
-        DiskConfig { dirs, bytes_max: 100 << 20, free_ratio: 0.0, only_parts: false }
+        DiskConfig { dirs, bytes_max: 100 << 20, free_ratio: 0.0, only_parts: false, timeout: Duration::from_secs(60) }
     }
 
     /// What a mount has, beside others of the same volume.
@@ -194,7 +194,7 @@ async fn a_disk_that_is_full_before_the_cache_is_gets_some_room() {
         let key = setup.put(&mount, number).await;
         until("the write", || mount.is_near(&key, 0..u64::from(LEN))).await;
     }
-    let limits = Limits { bytes_max: 100 << 30, free_ratio: 0.0 };
+    let limits = Limits { bytes_max: 100 << 30, free_ratio: 0.0, timeout: Duration::from_secs(60) };
     let shelf = Shelf::new(setup.dir.path().join("cache/volume"), limits);
     let all = shelf.tidy(false).expect("looks");
     assert_eq!(shelf.tidy(false).expect("looks"), all, "nothing is too much");

@@ -19,8 +19,6 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::sync::Semaphore;
 
-/// The store would have answered by then.
-const PATIENCE: Duration = Duration::from_millis(300);
 /// A disk that has failed is left out for so long.
 const REST: Duration = Duration::from_secs(30);
 /// Reads at the same time. Those of a disk that hangs keep their places.
@@ -39,6 +37,8 @@ pub struct Limits {
     pub bytes_max: u64,
     /// Share of the disk that stays free for others.
     pub free_ratio: f64,
+    /// How long a read waits for the disk.
+    pub timeout: Duration,
 }
 
 /// What is read of an object.
@@ -108,7 +108,7 @@ impl Shelf {
             });
             work.await.ok()
         };
-        match tokio::time::timeout(PATIENCE, read).await {
+        match tokio::time::timeout(self.limits.timeout, read).await {
             Ok(Some(Ok(found))) => return found,
             Ok(Some(Err(error))) => self.rest(&error.to_string()),
             Ok(None) => {}
