@@ -49,7 +49,8 @@ fn chunks_of_bodies() {
         text.as_bytes().chunks(7).try_for_each(|some| chunks.take(some.to_vec().into())).ok()?;
         String::from_utf8(Vec::from(chunks.ready).concat()).ok()
     };
-    texts("gateway_chunks", |number| format!("2;chunk-signature=0\r\nab\r\n{number:x}\r\nc\r\n0\r\n\r\n"), read);
+    let valid = |len: usize| format!("2;chunk-signature=0\r\nab\r\n{len:x}\r\n{}\r\n0\r\n\r\n", "c".repeat(len));
+    texts("gateway_chunks", |number| valid(number as usize % 40 + 1), read);
 }
 
 #[test]

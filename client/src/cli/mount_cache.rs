@@ -17,9 +17,9 @@ use std::time::Duration;
 /// Size of a cache on disk.
 const DISK_BYTES: u64 = 100 << 30;
 /// Share of the disk that stays free.
+const FREE_RATIO: f64 = 0.1;
 /// The store would have answered by then.
 const TIMEOUT: Duration = Duration::from_millis(300);
-const FREE_RATIO: f64 = 0.1;
 
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct CacheFlags {

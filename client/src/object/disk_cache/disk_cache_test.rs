@@ -166,7 +166,7 @@ async fn two_mounts_keep_one_cache_within_its_size_and_what_is_used_stays() {
 #[tokio::test]
 async fn a_disk_that_hangs_is_gone_or_full_costs_no_read() {
     let setup = setup().await;
-    let mount = setup.mount(&setup.config());
+    let mount = setup.mount(&DiskConfig { timeout: Duration::from_millis(300), ..setup.config() });
     let key = setup.put(&mount, 1).await;
     until("the write", || mount.is_near(&key, 0..u64::from(LEN))).await;
     // Nobody ever writes to this pipe, so its open waits.
