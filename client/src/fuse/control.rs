@@ -2,7 +2,7 @@
 //! `info` asks by an ioctl on the open file. `umount` reads an extended attribute, because it must work while the
 //! cluster is unreachable, and an open would wait for the cluster.
 
-use crate::data::Aim;
+use crate::vfs::ops::info::Aim;
 use holdfast_proto::pb::CloneReply;
 use std::ffi::{CStr, CString};
 use std::fs::File;

@@ -1,12 +1,12 @@
 //! Ioctl: requests through an open file or directory: reports for `holdfast info`, and the file flags of lsattr(1) and
 //! chattr(1). Files have no flags, and none can be set.
 
-use crate::data::Aim;
 use crate::fuse::adapter::Adapter;
 use crate::fuse::control;
 use crate::fuse::drive::Needs;
 use crate::fuse::view::View;
 use crate::meta::MetaApi;
+use crate::vfs::ops::info::Aim;
 use crate::vfs::{Fh, Vfs};
 use bytes::Bytes;
 use fuser::{Errno, ReplyIoctl, Request};

@@ -1,7 +1,7 @@
 //! `holdfast info`: the slices of a file and their objects, as JSON. The kernel fetches the report in pieces, because
 //! an ioctl carries little.
 
-use crate::data::Aim;
+pub use crate::data::Aim;
 use crate::data::Near;
 use crate::error::ClientError;
 use crate::meta::MetaApi;
