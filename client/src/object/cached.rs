@@ -85,7 +85,9 @@ impl ObjectStore for CachedStore {
     }
 
     async fn bring_near(&self, key: &str) -> Result<(), ObjectError> {
-        if let Some(name) = BlockName::parse(key).filter(|name| self.disk.takes(*name)) {
+        if let Some(name) = BlockName::parse(key)
+            && self.disk.takes(name).await
+        {
             let body = self.store.get(key).await?.into();
             self.disk.put_patiently(name, cipher::for_disk(&self.cipher, name, body)).await;
         }

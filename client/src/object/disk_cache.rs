@@ -105,21 +105,24 @@ impl DiskCache {
         self.disk(name)?.read(name, Wanted::Pages { range, block_crc32c }).await
     }
 
-    /// Whether a whole object would be kept. Small blocks are never read in parts.
-    pub fn takes(&self, name: BlockName) -> bool {
-        let is_wanted = !self.only_parts || name.len < sums::BLOCK_BYTES_MIN;
-        is_wanted && self.disk(name).is_some_and(|disk| !disk.shelf.rests())
+    /// The disk that keeps an object as a whole. Small blocks are never read in parts.
+    fn disk_for_whole(&self, name: BlockName) -> Option<&Disk> {
+        self.disk(name).filter(|disk| (!self.only_parts || name.len < sums::BLOCK_BYTES_MIN) && !disk.shelf.rests())
+    }
+
+    /// Whether a whole object would be kept. Waits for the disk.
+    pub async fn takes(&self, name: BlockName) -> bool {
+        let Some(shelf) = self.disk_for_whole(name).map(|disk| disk.shelf.clone()) else { return false };
+        matches!(tokio::task::spawn_blocking(move || shelf.lacks()).await, Ok(Ok(0)))
     }
 
     pub fn put(&self, name: BlockName, body: Body) {
-        if let Some(disk) = self.disk(name).filter(|_| self.takes(name)) {
-            disk.push(body.len(), Job::Whole(name, body));
-        }
+        self.disk_for_whole(name).inspect(|disk| disk.push(body.len(), Job::Whole(name, body)));
     }
 
     /// As `put`, but waits for a disk that does not keep up.
     pub async fn put_patiently(&self, name: BlockName, body: Body) {
-        if let Some(disk) = self.disk(name) {
+        if let Some(disk) = self.disk_for_whole(name) {
             // The caller's `catch_up` finds that the disk hangs.
             let _ = tokio::time::timeout(CATCH_UP_MAX, disk.push_patiently(body.len(), Job::Whole(name, body))).await;
         }
