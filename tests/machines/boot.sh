@@ -4,8 +4,9 @@
 set -euo pipefail
 name=$1 dir=$2 image=$3 shared=$4 netns=$5
 
-# This namespace has copies of all mounts. A copy of a FUSE mount would keep that mount busy, so remove them.
-awk '$3 ~ /^fuse/ {print $2}' /proc/self/mounts | while read -r mount; do umount --lazy "$mount" || true; done
+# This namespace has copies of all mounts. They would keep FUSE mounts and the disks of other tests busy.
+awk '$3 ~ /^fuse/ || ($1 ~ /^\/dev\/loop/ && $2 ~ /\/tests-run\//) {print $2}' /proc/self/mounts |
+  while read -r mount; do umount --lazy "$mount" || true; done
 
 # The machine gets its own control group. Without one, all machines would share the group of their starter.
 for hierarchy in /sys/fs/cgroup /sys/fs/cgroup/systemd /sys/fs/cgroup/unified; do
