@@ -1,20 +1,17 @@
 #!/usr/bin/env bash
-# Builds what tests need beside the programs, and then runs a command. Quick for what is already there.
+# Builds what tests need beside the programs. Quick for what is already there.
 #
-#   tests/build.sh PART... [-- COMMAND...]
+#   tests/build.sh PART...
 #
 # Parts: `faults` (programs with faults), `stores` (servers of object stores), `tests` (all test targets).
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-while [ $# != 0 ]; do
-  part=$1
-  shift
+for part in "$@"; do
   case $part in
     faults) cargo build --workspace --features faults --bin metad-faulty --bin holdfast-faulty ;;
     stores) tests/stores/install.sh ;;
     tests) cargo test --workspace --lib --bins --tests --no-run ;;
-    --) exec "$@" ;;
     *) echo "$part: no such part; see the head of $0" >&2; exit 2 ;;
   esac
 done

@@ -23,16 +23,11 @@ minutes_max=$((45 * $(slowness) / 100))
 # Number of steps that run at the same time. They mostly wait: for elections, leases, restarts.
 width=4
 
-# What a test target needs beside the programs (parts of build.sh). Its own step builds that, because no step may rely
-# on another that runs at the same time.
-declare -A needs=([crash]=faults [stores]=stores)
-
 # queue_target TARGET COMMAND...: queues the tests of one target, without those in soak-only.txt.
 queue_target() {
   local skips=()
   mapfile -t skips < <(sed -n "s/^$1 /--skip=/p" tests/soak-only.txt)
-  # shellcheck disable=SC2086
-  later "$1" tests/build.sh ${needs[$1]:-} -- "${@:2}" "${skips[@]}"
+  later "$@" "${skips[@]}"
 }
 
 # rust TARGET [ARGUMENT...]: all tests in one process.
@@ -46,8 +41,8 @@ step fmt cargo fmt --all --check
 step build cargo build --workspace --bins --example s3_server
 
 export HOLDFAST_BIN_DIR=$PWD/target/$PROFILE HOLDFAST_SIM_SEEDS=300
-# The suites before `cluster` need only the programs. Meanwhile the tests are built at low priority.
-later build-tests nice tests/build.sh tests
+# The suites need only the programs. Meanwhile the tests are built at low priority.
+later build-tests nice tests/build.sh tests faults
 later jepsen target/debug/jepsen matrix --short
 later pjdfstest sh -c 'tests/suites/pjdfstest.sh plain && MOUNT_OPTIONS=writeback tests/suites/pjdfstest.sh plain'
 later realwork env BIG_FILE_MIB=300 SQLITE_KILLS=3 tests/suites/realwork.sh git sqlite bigfile tar vim mmap flock
@@ -58,6 +53,10 @@ if [ -x "${XDG_CACHE_HOME:-$HOME/.cache}/holdfast/tools/kubernetes/bin/kubelet" 
   later kubernetes tests/suites/kubernetes.sh short
 fi
 later demo tests/demo-test.sh
+later install-stores tests/build.sh stores
+side_by_side "$width" $((minutes_max * 60))
+
+# While cargo builds, every other cargo waits for its lock. So nothing builds here but clippy, which comes last.
 apart cluster 6
 rust sim
 rust crash
@@ -65,9 +64,8 @@ rust model
 apart stores 2
 # These are too short for a cluster each.
 rust posix --test-threads=1
-later posix-writeback env MOUNT_OPTIONS=writeback tests/build.sh -- \
+later posix-writeback env MOUNT_OPTIONS=writeback \
   cargo test --workspace --test posix --no-fail-fast -- mount:: --test-threads=1
-later clippy cargo clippy --workspace --all-targets -- -D warnings
 later unit cargo test --workspace --lib --bins --no-fail-fast
 rust fuzz
 rust core_model
@@ -77,6 +75,7 @@ rust check
 rust deploy
 rust tidy
 rust dependencies
+later clippy cargo clippy --workspace --all-targets -- -D warnings
 side_by_side "$width" $((minutes_max * 60))
 # This test counts the networks of the machine, so it runs alone.
 step interrupted cargo test --workspace --test interrupted
