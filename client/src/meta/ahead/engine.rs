@@ -2,7 +2,9 @@
 //! order until the cluster has done them, too. The rules are those of the nodes (rules/src/apply/ahead.rs).
 //!
 //! Invariants:
-//! - What is answered here depends only on records that nobody else can change.
+//! - What is answered here depends only on records that nobody else can change. The exception is where the bytes of a
+//!   file are: any mount may pack them into new objects. Old slices then name the same bytes or no object, never other
+//!   bytes, so whoever misses an object calls `forget_slices`.
 //! - What the cluster changes at the request of this mount is forgotten here before the request is sent.
 
 mod loading;
@@ -133,6 +135,11 @@ impl Engine {
         self.known.has(ino)
     }
 
+    /// The slices of this file are asked of the cluster from here on.
+    pub fn forget_slices(&mut self, ino: u64) {
+        self.known.forget_data(ino);
+    }
+
     // ---- operations --------------------------------------------------------------------------------------------
 
     pub fn attempt(&mut self, creds: &pb::Creds, op: &Op, time: Stamp, now: Instant) -> Tried {
@@ -233,6 +240,7 @@ impl Engine {
         changed.dedup();
         for dir in effects.dirs {
             self.used.insert(dir, now);
+            self.worth.saved(dir);
         }
         self.queue.push(step, bytes, changed, now);
         while (self.known.bytes() > DATA_BYTES_MAX || self.written.len() > WRITTEN_MAX)
@@ -297,7 +305,7 @@ impl Engine {
             }
             if self.known.has_names(ino) {
                 self.known.forget_dir(ino);
-                // It is still this session's, so its records come back with the next change.
+                // It is still this session's, so its records come back as soon as that pays.
                 self.worth.made(ino, now);
             } else {
                 self.known.forget(ino);

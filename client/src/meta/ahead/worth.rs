@@ -1,5 +1,8 @@
 //! Pure: which directories are worth owning. A directory that this mount has made is, from the first change on. Another
 //! one is after several changes in a row. One that others ask for is left to the cluster for a while.
+//!
+//! An operation that only the cluster can do ends the use of a directory's records. They are loaded again only after
+//! so many changes that the last load has paid. So the loads cost a bounded number of records for each change.
 
 use holdfast_proto::ROOT_INO;
 use std::collections::HashMap;
@@ -13,6 +16,10 @@ const GAP_MAX: Duration = Duration::from_secs(5);
 /// A directory that others have asked for is not wanted for so long. Each time the pause doubles.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// Records that a change pays for, if it is done ahead.
+const RECORDS_SAVED: usize = 128;
+/// The same if the cluster does it.
+const RECORDS_SPARED: usize = 8;
 /// With more directories, the table starts again from none.
 const DIRS_MAX: usize = 16_384;
 
@@ -23,6 +30,8 @@ struct Dir {
     changed: Instant,
     pause: Duration,
     paused_until: Instant,
+    /// Records of the last load that no change has paid for yet.
+    debt: usize,
 }
 
 #[derive(Debug, Default)]
@@ -35,13 +44,25 @@ impl Worth {
         if self.dirs.len() >= DIRS_MAX && !self.dirs.contains_key(&dir) {
             self.dirs.clear();
         }
-        let new = Dir { is_new: false, changes: 0, changed: now, pause: Duration::ZERO, paused_until: now };
+        let new = Dir { is_new: false, changes: 0, changed: now, pause: Duration::ZERO, paused_until: now, debt: 0 };
         self.dirs.entry(dir).or_insert(new)
     }
 
     /// This mount has made the directory.
     pub fn made(&mut self, dir: u64, now: Instant) {
         self.dir(dir, now).is_new = true;
+    }
+
+    /// This mount has fetched so many records of the directory.
+    pub fn loaded(&mut self, dir: u64, records: usize, now: Instant) {
+        self.dir(dir, now).debt = records;
+    }
+
+    /// This mount has changed the directory ahead of the cluster.
+    pub fn saved(&mut self, dir: u64) {
+        if let Some(dir) = self.dirs.get_mut(&dir) {
+            dir.debt = dir.debt.saturating_sub(RECORDS_SAVED);
+        }
     }
 
     /// This mount wants to change something in the directory. True: own it first.
@@ -51,8 +72,9 @@ impl Worth {
             dir.changes = 0;
         }
         (dir.changes, dir.changed) = (dir.changes + 1, now);
+        dir.debt = dir.debt.saturating_sub(RECORDS_SPARED);
         let enough = if ino == ROOT_INO { ROOT_CHANGES_MIN } else { CHANGES_MIN };
-        now >= dir.paused_until && (dir.is_new || dir.changes >= enough)
+        now >= dir.paused_until && dir.debt == 0 && (dir.is_new || dir.changes >= enough)
     }
 
     /// Others have asked for it, or it cannot be owned.
@@ -75,6 +97,20 @@ mod tests {
         assert!(worth.wants(7, now));
         assert_eq!([(); 3].map(|()| worth.wants(8, now)), [false, false, true]);
         assert!((0..3).all(|n| !worth.wants(9, now + n * 2 * GAP_MAX)));
+    }
+
+    #[test]
+    fn a_directory_is_loaded_again_when_changes_have_paid_for_its_last_load() {
+        let (mut worth, now) = (Worth::default(), Instant::now());
+        worth.made(7, now);
+        worth.loaded(7, RECORDS_SAVED, now);
+        worth.saved(7);
+        assert!(worth.wants(7, now));
+        for records in [RECORDS_SPARED, 8_000] {
+            worth.loaded(7, records, now);
+            let changes = (1..).find(|_| worth.wants(7, now));
+            assert_eq!(changes, Some(records / RECORDS_SPARED));
+        }
     }
 
     #[test]
