@@ -66,6 +66,7 @@ mod upgrade;
 mod verify;
 mod webdav;
 mod writeback;
+mod writeback_upkeep;
 
 use std::fs::{self, File};
 use std::path::Path;

@@ -8,7 +8,7 @@ use crate::error::ClientError;
 use crate::fuse::control;
 use holdfast_proto::ROOT_INO;
 use nix::sys::statvfs::{FsFlags, Statvfs, statvfs};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -54,10 +54,11 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
                 Err(error) if is_passed_over(&error) || is_in_snapshot(path, &error) => return Ok(()),
                 Err(error) => return Err(failed(path, &error)),
             };
-            if before == after {
+            if !after.is_rewritten_since(&before) {
                 return Ok(());
             }
             changed_count += 1;
+            let (before, after) = (before.slice_count, after.slice_count);
             let path = path.to_string_lossy();
             match args.json {
                 true => print_json(&json!({ "path": path, "slices_before": before, "slices": after })),
@@ -78,11 +79,30 @@ fn is_in_snapshot(path: &Path, error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::ReadOnlyFilesystem && statvfs(path).is_ok_and(is_writable)
 }
 
-/// The numbers of slices before and after.
-fn compact(path: &Path, size: u64) -> io::Result<(u64, u64)> {
+/// What a mount reports about an open file. A rewrite may leave the number of its slices as it is.
+#[derive(Debug, Default, PartialEq, Eq, serde::Deserialize)]
+#[serde(default)]
+struct Layout {
+    slice_count: u64,
+    /// None from mounts of version 0.2.
+    compacted_bytes: Option<u64>,
+}
+
+impl Layout {
+    fn of(file: &File) -> io::Result<Layout> {
+        Ok(serde_json::from_str(&control::ask(file, control::IOCTL_INFO)?)?)
+    }
+
+    fn is_rewritten_since(&self, before: &Layout) -> bool {
+        if self.compacted_bytes.is_some() { self.compacted_bytes != before.compacted_bytes } else { self != before }
+    }
+}
+
+/// Returns the layout before and after.
+fn compact(path: &Path, size: u64) -> io::Result<(Layout, Layout)> {
     let file =
         OpenOptions::new().read(true).write(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path)?;
-    let before = slice_count(&file)?;
+    let before = Layout::of(&file)?;
     let progress = bar("compacting", size);
     let mut from = Some(0);
     while let Some(at) = from {
@@ -90,7 +110,7 @@ fn compact(path: &Path, size: u64) -> io::Result<(u64, u64)> {
         from = control::compact(&file, at)?;
     }
     progress.finish_and_clear();
-    Ok((before, slice_count(&file)?))
+    Ok((before, Layout::of(&file)?))
 }
 
 /// Frees objects that small files share, if the path is the mounted directory, and the caller is root.
@@ -110,9 +130,4 @@ fn compact_volume(path: &Path) -> io::Result<()> {
     };
     waiting.finish_and_clear();
     all
-}
-
-fn slice_count(file: &File) -> io::Result<u64> {
-    let said: Value = serde_json::from_str(&control::ask(file, control::IOCTL_INFO)?)?;
-    Ok(said["slice_count"].as_u64().unwrap_or_default())
 }

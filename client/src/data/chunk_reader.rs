@@ -3,6 +3,7 @@
 use super::blocks::NOT_UPLOADED;
 use super::inode::{Inode, State};
 use super::layout::range_of;
+use super::patience::Patience;
 use super::read_plan::{SliceMap, Source, Span, overlay};
 use super::{Data, OpenFile};
 use crate::error::ClientError;
@@ -13,15 +14,11 @@ use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::pb;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 /// The server may add the slices of this many further bytes, if they are few. So random reads rarely ask.
 const AHEAD_BYTES: u64 = 64 * CHUNK_BYTES as u64;
 /// Attempts to get a list of slices that no commit of this mount overtakes.
 const LIST_ATTEMPTS_MAX: u32 = 100;
-/// Pauses between two looks for a block that another mount has staged.
-const STAGE_PAUSE_MIN: Duration = Duration::from_millis(20);
-const STAGE_PAUSE_MAX: Duration = Duration::from_secs(2);
 
 static ZEROS: [u8; 1 << 20] = [0; 1 << 20];
 
@@ -56,16 +53,12 @@ impl<M: MetaApi> Data<M> {
             let ino = inode.ino;
             tracing::warn!(ino, offset, reason, "a block is damaged or gone, asking metadata for the newest list");
         }
-        let began = Instant::now();
+        let mut patience = Patience::new(self.config.stage_wait);
         let result = loop {
-            inode.state.lock().forget_slices();
+            self.forget_slices(inode.ino);
             let (plan, _) = self.plan(inode, offset, u64::from(len)).await?;
             match self.gather(plan, false).await {
-                Err(ClientError::Damaged(why))
-                    if why.ends_with(NOT_UPLOADED) && began.elapsed() < self.config.stage_wait =>
-                {
-                    tokio::time::sleep((began.elapsed() / 4).clamp(STAGE_PAUSE_MIN, STAGE_PAUSE_MAX)).await;
-                }
+                Err(error) if patience.tries_again(&error).await => {}
                 result => break result,
             }
         };

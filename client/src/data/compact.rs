@@ -7,11 +7,13 @@ use super::effort::{ASKED, AT_REST, EAGER, Effort, THRIFTY};
 use super::inode::Inode;
 use super::layout::{chunk_of, chunk_start, len_of, range_of};
 use super::pack::Pack;
+use super::patience::Patience;
 use super::repack::Scope;
 use crate::error::ClientError;
 use crate::meta::{MetaApi, own_creds};
 use holdfast_proto::limits::{CHUNK_BYTES, PACK_PIECES_MAX};
 use holdfast_proto::{SETTLED, pb};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -42,6 +44,10 @@ impl<M: MetaApi> Data<M> {
     /// # Errors
     /// The store or the cluster failed. The file is as it was.
     pub async fn compact(&self, ino: u64, from: u64) -> Result<Option<u64>, ClientError> {
+        self.patiently(|| self.compact_from(ino, from)).await
+    }
+
+    async fn compact_from(&self, ino: u64, from: u64) -> Result<Option<u64>, ClientError> {
         let next = self.join_place(ino, from, ASKED).await?;
         if next.is_none() && self.repack(Scope::File(ino), ASKED, REPACKS_A_CALL).await?.packs == REPACKS_A_CALL {
             return Ok(Some(from));
@@ -54,7 +60,24 @@ impl<M: MetaApi> Data<M> {
     /// # Errors
     /// The store or the cluster failed. All data is as it was.
     pub async fn compact_volume(&self) -> Result<bool, ClientError> {
-        Ok(self.repack(Scope::Volume, ASKED, REPACKS_A_CALL).await?.packs == REPACKS_A_CALL)
+        Ok(self.patiently(|| self.repack(Scope::Volume, ASKED, REPACKS_A_CALL)).await?.packs == REPACKS_A_CALL)
+    }
+
+    /// Repeats work that has missed a block, because others write and compact meanwhile.
+    pub(super) async fn patiently<T, F>(&self, work: impl Fn() -> F) -> Result<T, ClientError>
+    where
+        F: Future<Output = Result<T, ClientError>>,
+    {
+        let mut patience = Patience::new(self.config.stage_wait);
+        loop {
+            let error = match work().await {
+                Ok(done) => return Ok(done),
+                Err(error) => error,
+            };
+            if !patience.tries_again(&error).await {
+                return Err(error);
+            }
+        }
     }
 
     async fn join_place(&self, ino: u64, from: u64, effort: Effort) -> Result<Option<u64>, ClientError> {
@@ -67,6 +90,7 @@ impl<M: MetaApi> Data<M> {
         let Choice { pieces, next } = choose(reply, ino, effort, self.config.block_bytes);
         if !pieces.is_empty() {
             self.rewrite(pieces).await?;
+            tracing::debug!(ino, "joined small pieces");
         }
         Ok(next)
     }
@@ -80,11 +104,16 @@ impl<M: MetaApi> Data<M> {
         }
         let bytes = self.gather(plan, true).await?.concat();
         pieces.iter_mut().filter_map(|piece| piece.slice.as_mut()).for_each(|slice| slice.data.clear());
-        let mut inos: Vec<u64> = pieces.iter().filter_map(|piece| Some(piece.key?.ino)).collect();
-        inos.dedup();
+        let mut moved = BTreeMap::<u64, u64>::new();
+        for piece in &pieces {
+            *moved.entry(piece.key.unwrap_or_default().ino).or_default() += u64::from(len_of(piece));
+        }
         self.store_pack(Pack { pieces, bytes }).await?;
-        for inode in inos.into_iter().filter_map(|ino| self.inode(ino)) {
-            inode.state.lock().forget_slices();
+        for (ino, bytes) in moved {
+            self.forget_slices(ino);
+            if let Some(inode) = self.inode(ino) {
+                inode.state.lock().compacted_bytes += bytes;
+            }
         }
         Ok(())
     }

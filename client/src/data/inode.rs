@@ -72,6 +72,7 @@ pub struct State {
     /// The next compaction of a file in use waits for so many.
     pub compact_after: u32,
     pub compacting: bool,
+    pub compacted_bytes: u64,
     /// Blocks went to the stage on disk.
     pub has_staged: bool,
 }
@@ -133,6 +134,7 @@ impl State {
             committed_at: None,
             compact_after: 0,
             compacting: false,
+            compacted_bytes: 0,
             has_staged: false,
         }
     }

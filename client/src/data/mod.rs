@@ -48,6 +48,7 @@ pub mod memory_meta;
 mod near;
 mod pack;
 mod parts;
+mod patience;
 mod read_plan;
 mod readahead;
 mod reclaim;
@@ -356,6 +357,19 @@ impl<M: MetaApi> Data<M> {
             tracing::error!(ino = inode.ino, bytes, %error, "last close: data that could not be saved is lost");
         }
         inodes.remove(&inode.ino);
+    }
+
+    /// The next read of the file asks the cluster for its slices, which may have been packed into other objects.
+    pub fn forget_slices(&self, ino: u64) {
+        self.meta.forget_slices(ino);
+        if let Some(inode) = self.inode(ino) {
+            inode.state.lock().forget_slices();
+        }
+    }
+
+    /// Bytes of a file that this mount has compacted since it opened the file.
+    pub fn compacted_bytes(&self, file: &OpenFile) -> u64 {
+        file.inode.state.lock().compacted_bytes
     }
 
     /// Whether the inode has a handle.

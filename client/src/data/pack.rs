@@ -31,6 +31,7 @@ impl<M: MetaApi> Data<M> {
         while let Some(pack) = self.next_pack(&mut after).await? {
             count += pack.pieces.len() as u64;
             self.store_pack(pack).await?;
+            tracing::debug!("packed inline pieces");
         }
         Ok(count)
     }

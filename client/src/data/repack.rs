@@ -68,7 +68,7 @@ impl<M: MetaApi> Data<M> {
     /// The store or the cluster failed. All data is as it was.
     pub async fn repack_volume(&self) -> Result<u64, ClientError> {
         let Ok(_turn) = self.repacking.try_lock() else { return Ok(0) };
-        Ok(self.repack(Scope::Volume, AT_REST, usize::MAX).await?.packs as u64)
+        Ok(self.patiently(|| self.repack(Scope::Volume, AT_REST, usize::MAX)).await?.packs as u64)
     }
 
     /// Writes at most `packs_max` new slices.
@@ -158,6 +158,7 @@ impl<M: MetaApi> Data<M> {
             let _turn = self.compacting.lock().await;
             self.rewrite(pieces).await?;
         }
+        tracing::debug!("repacked objects of which little was left");
         effort.pause(begun).await;
         Ok(())
     }

@@ -34,7 +34,11 @@ impl<M: MetaApi> Data<M> {
             state.has_staged = true;
         }
         let name = BlockName { slice_id: job.id.slice_id, index: job.id.index, len: job.bytes.len() as u32 };
-        stage.take(Staged { ino: inode.ino, name }, body.clone()).await
+        let is_staged = stage.take(Staged { ino: inode.ino, name }, body.clone()).await;
+        if is_staged {
+            tracing::debug!(ino = inode.ino, "staged a block");
+        }
+        is_staged
     }
 
     /// Waits until the cluster has the commits of a file's staged blocks. From then on, they survive a crash.

@@ -35,6 +35,9 @@ use uploads::Uploads;
 
 /// The leader may take the directories away after OWNER_ANSWER_MS. Clocks may run at different rates.
 pub const TRUST: Duration = Duration::from_millis(OWNER_ANSWER_MS * 9 / 10);
+/// A query for the free space waits so long for operations that wait for a slow store. Its answer may lack them: they
+/// were done only because there was much room.
+const USAGE_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 struct State {
@@ -120,6 +123,11 @@ impl Ahead {
     /// Whether this client decides about a directory or file.
     pub fn knows(&self, ino: u64) -> bool {
         self.state.lock().engine.knows(ino)
+    }
+
+    /// As `MetaApi::forget_slices`.
+    pub fn forget_slices(&self, ino: u64) {
+        self.state.lock().engine.forget_slices(ino);
     }
 
     /// Whether this client owns a directory for so long at least.
@@ -324,7 +332,8 @@ impl Ahead {
         self.state.lock().engine.ask(creds, ask)
     }
 
-    /// What this client knows by itself. None: ask the cluster, which has done everything that the answer depends on.
+    /// What this client knows by itself. None: ask the cluster, which has done everything from before this call that
+    /// the answer depends on. Later operations are not waited for: a busy mount always has some.
     pub async fn answer(
         &self,
         wire: &Wire,
@@ -340,7 +349,11 @@ impl Ahead {
             match asked {
                 Asked::Known(_) if !is_sure => Box::pin(self.prove(wire, limits)).await?,
                 Asked::Known(reply) => return answered(reply).map(Some),
-                Asked::Flush => Box::pin(self.flush(limits)).await?,
+                Asked::Flush if matches!(ask, query::Ask::Statfs(_)) => {
+                    let _ = Box::pin(self.flush(Limits { wait: USAGE_WAIT, ..limits })).await;
+                    return Ok(None);
+                }
+                Asked::Flush => return Box::pin(self.flush(limits)).await.map(|()| None),
                 Asked::Ask => return Ok(None),
             }
         }

@@ -329,6 +329,10 @@ impl MetaApi for MetaClient {
         }
     }
 
+    fn forget_slices(&self, ino: u64) {
+        self.ahead.iter().for_each(|ahead| ahead.forget_slices(ino));
+    }
+
     async fn barrier(&self) -> Result<(), ClientError> {
         match &self.ahead {
             Some(ahead) => ahead.barrier(Limits { began: Instant::now(), wait: self.link.config.op_deadline }).await,

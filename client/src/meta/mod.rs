@@ -91,6 +91,10 @@ pub trait MetaApi: Send + Sync + 'static {
         None
     }
 
+    /// The next query for the slices of this file goes to the cluster. Any mount may pack them without asking the
+    /// owner of the file, and without a new data version.
+    fn forget_slices(&self, _ino: u64) {}
+
     /// Waits until everything that this client has answered ahead of the cluster is on the disks of a quorum.
     ///
     /// # Errors

@@ -27,9 +27,12 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(kept);
         }
         let attr = self.fresh_attr(&caller, handle.ino).await?;
+        self.data.forget_slices(handle.ino);
         let (slice_count, slices) = self.slices(&caller, &attr).await?;
         let slices: Vec<_> = slices.iter().map(|slice| slice_report(slice, &self.data.object_keys(slice))).collect();
-        let report: Arc<str> = report(&attr, slice_count, &slices).to_string().into();
+        let mut report = report(&attr, slice_count, &slices);
+        report["compacted_bytes"] = self.data.compacted_bytes(&handle.file).into();
+        let report: Arc<str> = report.to_string().into();
         *handle.info.lock() = Some(report.clone());
         Ok(report)
     }
