@@ -151,7 +151,7 @@ impl Client {
     }
 
     /// Does an operation here if that is possible, and otherwise in the cluster, after everything that waits.
-    pub async fn work_ahead(&mut self, op: mutation::Op) {
+    pub async fn work_ahead(&mut self, op: mutation::Op) -> Answer {
         if self.engine().session() != self.session {
             let session = self.session;
             self.engine().set_volume(VOLUME);
@@ -164,8 +164,11 @@ impl Client {
             let time = Stamp { sec: (ms / 1000) as i64, nsec: (ms % 1000) as u32 * 1_000_000 };
             let before = self.engine().queue.count();
             match self.engine().attempt(&pb::Creds::default(), &op, time, now) {
-                Tried::Done(reply) => return self.note(&op, reply, before),
-                Tried::Refused(_) => return,
+                Tried::Done(reply) => {
+                    self.note(&op, reply.clone(), before);
+                    return Answer::Reply(reply);
+                }
+                Tried::Refused(errno) => return Answer::Errno(errno.number()),
                 Tried::Full => self.send_batch().await,
                 Tried::Own(dir) if owned != Some(dir) => {
                     owned = Some(dir);
@@ -185,6 +188,7 @@ impl Client {
         };
         let now = self.instant();
         self.engine().ended(&op, &moved, attr.as_ref(), now);
+        answered.answer
     }
 
     fn note(&mut self, op: &mutation::Op, reply: bytes::Bytes, before: u64) {
@@ -223,7 +227,7 @@ impl Client {
         found
     }
 
-    async fn ask_cluster(&mut self, ask: query::Ask) -> Option<bytes::Bytes> {
+    pub async fn ask_cluster(&mut self, ask: query::Ask) -> Option<bytes::Bytes> {
         let (session, creds) = (self.session, Some(pb::Creds::default()));
         let query = pb::Query { session, creds, ask: Some(ask), ..Default::default() };
         match self.ask(|_| request::Body::Query(query.clone())).await.1.answer {

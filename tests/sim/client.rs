@@ -1,6 +1,6 @@
 //! Simulated clients. Each has a session, and does one operation after the other in a small tree. It retries an
 //! operation with the same (session, slot, seq) until it has an answer. Questions and answers go into the history. Some
-//! clients work ahead of the cluster (ahead.rs).
+//! clients work ahead of the cluster (ahead.rs), and all do some upkeep (upkeep.rs).
 
 use crate::ahead::{Ahead, OwnRead, Step};
 use crate::carry::Port;
@@ -146,6 +146,8 @@ pub struct Client {
     /// The last number of each slot. Slot 1 is for what was done ahead.
     seqs: [u64; 2],
     number: u64,
+    /// Slices that it has numbered.
+    pub slices: u64,
     /// Directories and files that this client knows.
     dirs: Vec<u64>,
     files: Vec<u64>,
@@ -170,6 +172,7 @@ impl Client {
             session: 0,
             seqs: [0; 2],
             number: 0,
+            slices: 0,
             dirs: vec![ROOT],
             files: Vec::new(),
             ahead,
@@ -180,6 +183,7 @@ impl Client {
         if self.begin().await.is_some() {
             while !self.crowd.stop.load(Ordering::SeqCst) {
                 let pause = Duration::from_millis(self.rng.random_range(0..30));
+                self.maybe_keep_up().await;
                 if self.ahead.is_some() {
                     self.turn_ahead().await;
                     match self.rng.random_ratio(1, STOPS) {
@@ -302,17 +306,17 @@ impl Client {
         }
     }
 
-    fn some_name(&mut self) -> Bytes {
+    pub fn some_name(&mut self) -> Bytes {
         Bytes::from_static(NAMES[self.rng.random_range(0..NAMES.len())].as_bytes())
     }
 
-    fn some_dir(&mut self) -> u64 {
+    pub fn some_dir(&mut self) -> u64 {
         // Often the root, so that clients use the same names.
         let share = if self.ahead.is_some() { 0.15 } else { 0.6 };
         if self.rng.random_bool(share) { ROOT } else { self.dirs[self.rng.random_range(0..self.dirs.len())] }
     }
 
-    fn some_ino(&mut self) -> u64 {
+    pub fn some_ino(&mut self) -> u64 {
         match self.files.len() {
             0 => ROOT,
             count => self.files[self.rng.random_range(0..count)],
@@ -322,7 +326,7 @@ impl Client {
     fn some_op(&mut self) -> mutation::Op {
         let (parent, name) = (self.some_dir(), self.some_name());
         let has_own = self.ahead.is_none() || self.dirs.len() > 1;
-        match if has_own { self.rng.random_range(0..10) } else { 3 } {
+        match if has_own { self.rng.random_range(0..13) } else { 3 } {
             0..3 => mutation::Op::Create(pb::CreateOp { parent, name, mode: 0o644, exclusive: true, umask: 0 }),
             3 => mutation::Op::Mkdir(pb::MkdirOp { parent, name, mode: 0o755, umask: 0 }),
             4..6 => mutation::Op::Unlink(pb::UnlinkOp { parent, name }),
@@ -332,6 +336,7 @@ impl Client {
                 mutation::Op::Rename(pb::RenameOp { parent, name, new_parent, new_name, ..Default::default() })
             }
             8 => mutation::Op::Link(pb::LinkOp { ino: self.some_ino(), new_parent: parent, new_name: name }),
+            9..12 => self.some_write(),
             _ => {
                 let mode = Some(self.rng.random_range(0..0o1000));
                 mutation::Op::Setattr(pb::SetattrOp { ino: self.some_ino(), mode, ..Default::default() })

@@ -23,6 +23,7 @@ mod planted;
 mod promises;
 mod tally;
 mod trace;
+mod upkeep;
 mod world;
 
 use batch::{Settings, run_in_child};

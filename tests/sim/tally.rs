@@ -18,9 +18,15 @@ pub const FOLLOWED: &str = "questions answered by a follower";
 pub const AHEAD: &str = "operations done ahead of the cluster";
 pub const AHEAD_READ: &str = "questions that an owner answered itself";
 pub const SEIZED: &str = "owners from whom everything was taken";
+pub const PACKED: &str = "pieces packed";
+pub const PURGED: &str = "deleted slices purged";
+pub const RELEASED: &str = "orphans given up for the leader to reclaim";
+pub const CLONED: &str = "trees cloned";
+pub const LIMITED: &str = "quotas set or removed";
+pub const TRASH: &str = "switches of the trash";
 
 /// Events that a large batch must have.
-pub const ALL: [&str; 14] = [
+pub const ALL: [&str; 20] = [
     CHECKPOINT,
     FED,
     RESUMED,
@@ -35,6 +41,12 @@ pub const ALL: [&str; 14] = [
     AHEAD,
     AHEAD_READ,
     SEIZED,
+    PACKED,
+    PURGED,
+    RELEASED,
+    CLONED,
+    LIMITED,
+    TRASH,
 ];
 
 #[derive(Clone, Default)]

@@ -1,8 +1,11 @@
 //! Random operations by a mount that works ahead of the cluster, beside one that does not. Each gets the result that it
 //! would get if there were no such thing: a second state, on which every operation is done at once, is the judge.
+//! Meanwhile the background jobs and the commands for upkeep run (upkeep_test.rs).
 
 #[path = "engine/loading_test.rs"]
 mod loading;
+#[path = "engine/upkeep_test.rs"]
+mod upkeep;
 
 use super::*;
 use holdfast_proto::{Ask as _, Op as _, session_key};
@@ -27,6 +30,8 @@ type Answer = Result<Bytes, FsErrno>;
 struct Cluster {
     store: MemStore,
     index: u64,
+    /// The object store: the bytes of each slice.
+    objects: BTreeMap<u64, Bytes>,
 }
 
 /// A session, and the last number of its slot.
@@ -103,6 +108,8 @@ trait Filesystem {
     fn mutate(&mut self, op: Op) -> Answer;
     fn ask(&mut self, ask: Ask) -> Answer;
     fn session(&self) -> u64;
+    fn cluster(&self) -> Rc<RefCell<Cluster>>;
+    fn forget_slices(&mut self, _ino: u64) {}
 }
 
 /// A mount that asks the cluster each time. `owner`: who may own what it needs.
@@ -150,6 +157,10 @@ impl Filesystem for Plain {
 
     fn session(&self) -> u64 {
         self.sender.session
+    }
+
+    fn cluster(&self) -> Rc<RefCell<Cluster>> {
+        self.cluster.clone()
     }
 }
 
@@ -284,6 +295,14 @@ impl Filesystem for Mount {
     fn session(&self) -> u64 {
         self.sender.session
     }
+
+    fn cluster(&self) -> Rc<RefCell<Cluster>> {
+        self.cluster.clone()
+    }
+
+    fn forget_slices(&mut self, ino: u64) {
+        self.engine.forget_slices(ino);
+    }
 }
 
 fn attr(fs: &mut dyn Filesystem, ask: Ask) -> Result<pb::Attr, FsErrno> {
@@ -316,7 +335,7 @@ impl Deed {
         let (at, to): (Vec<_>, Vec<_>) = (path(), path());
         let mut name = || *NAMES.choose(random).expect("some");
         let (name, new_name) = (name(), name());
-        Deed { what: random.random_range(0..18), at, to, name, new_name, number }
+        Deed { what: random.random_range(0..21), at, to, name, new_name, number }
     }
 
     fn does(&self, fs: &mut dyn Filesystem) -> Result<(), FsErrno> {
@@ -357,7 +376,10 @@ impl Deed {
                 let (ino, len) = (file(fs)?, 1 + (number % 30) as u32);
                 let data = Bytes::from(vec![number as u8; len as usize]);
                 let (slice_id, chunk_offset) = (fs.session() << 32 | (number + 1), (number % 40) as u32);
-                let slice = pb::Piece { chunk_offset, len, slice_id, data, ..Default::default() };
+                let slice = match what {
+                    17 => pb::Piece { chunk_offset, len, slice_id, data, ..Default::default() },
+                    _ => pb::Piece { chunk_offset, ..upkeep::store(fs, slice_id, data) },
+                };
                 pb::CommitWriteOp { ino, slices: vec![slice], ..Default::default() }.into_wire()
             }
         };
@@ -375,13 +397,8 @@ fn tree(fs: &mut dyn Filesystem, dir: u64, path: &str, seen: &mut BTreeMap<Strin
         assert_eq!((shown.ino, attr(fs, pb::GetattrQuery { ino }.into_wire())), (ino, Ok(shown)));
         let pb::Attr { kind, mode, nlink, size, xattrs, .. } = shown;
         let path = format!("{path}/{}", String::from_utf8_lossy(&name));
-        let mut slices = Vec::new();
-        if shown.kind() == pb::FileKind::Regular {
-            let ask = pb::ReadSlicesQuery { ino, from: 0, to: size, ..Default::default() };
-            let reply = pb::ReadSlicesReply::decode(fs.ask(ask.into_wire()).expect("reads")).expect("decodes");
-            slices.extend(reply.slices.into_iter().map(|slice| (slice.chunk_offset, slice.data)));
-        }
-        seen.insert(path.clone(), format!("{kind} {mode:o} {nlink} {size} {xattrs} {slices:?}"));
+        let bytes = (shown.kind() == pb::FileKind::Regular).then(|| upkeep::read(fs, ino, size));
+        seen.insert(path.clone(), format!("{kind} {mode:o} {nlink} {size} {xattrs} {bytes:?}"));
         if shown.kind() == pb::FileKind::Directory {
             tree(fs, ino, &path, seen);
         }
@@ -394,7 +411,7 @@ fn all(fs: &mut dyn Filesystem) -> BTreeMap<String, String> {
     seen
 }
 
-fn run(seed: u64) -> usize {
+fn run(seed: u64, jobs: &mut upkeep::Jobs) -> usize {
     let (mut random, trash) = (StdRng::seed_from_u64(seed), seed.is_multiple_of(3).into());
     let inodes_max = if seed % 5 == 1 { 12 } else { 0 };
     let (cluster, judges) = (Cluster::new(trash, inodes_max), Cluster::new(trash, inodes_max));
@@ -405,7 +422,7 @@ fn run(seed: u64) -> usize {
     let mut judge = Plain { cluster: judges, sender, owner: None };
     let top = pb::MkdirOp { parent: ROOT_INO, name: TOP.into(), mode: 0o755, umask: 0 };
     assert!(mount.borrow_mut().mutate(top.clone().into_wire()).is_ok() && judge.mutate(top.into_wire()).is_ok());
-    for number in 0..400 {
+    for number in 0..500 {
         let deed = Deed::random(&mut random, number);
         let wanted = deed.does(&mut judge);
         let is_other = random.random_range(0..50) == 0;
@@ -413,7 +430,8 @@ fn run(seed: u64) -> usize {
         assert_eq!(found, wanted, "seed {seed}, {number}, other: {is_other}: {deed:?}");
         match random.random_range(0..100) {
             0 => mount.borrow_mut().flush(),
-            1 => assert_eq!(all(&mut *mount.borrow_mut()), all(&mut judge), "seed {seed}, {number}"),
+            3..=10 => jobs.run_one(&mut random, &mount, &mut other, &mut judge),
+            1 | 11 => assert_eq!(all(&mut *mount.borrow_mut()), all(&mut judge), "seed {seed}, {number}"),
             2 => assert_eq!(all(&mut other), all(&mut judge), "seed {seed}, {number}: what others see"),
             _ => {}
         }
@@ -429,6 +447,8 @@ fn run(seed: u64) -> usize {
 fn nobody_can_tell_that_a_mount_works_ahead() {
     let rounds = std::env::var("HOLDFAST_ROUNDS").ok().and_then(|rounds| rounds.parse().ok()).unwrap_or(60);
     let first = std::env::var("HOLDFAST_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(0);
-    let ahead_count: usize = (first..first + rounds).map(run).sum();
+    let mut jobs = upkeep::Jobs::default();
+    let ahead_count: usize = (first..first + rounds).map(|seed| run(seed, &mut jobs)).sum();
+    assert!(rounds < 60 || jobs.have_all_met_an_owner(), "{jobs:?}");
     assert!(ahead_count as u64 > 30 * rounds, "only {ahead_count} operations were done ahead");
 }
