@@ -77,6 +77,8 @@ rust tidy
 rust dependencies
 later clippy cargo clippy --workspace --all-targets -- -D warnings
 side_by_side "$width" $((minutes_max * 60))
+# This test keeps both cores busy, and a mount with --writeback must not stand still for two seconds.
+step together cargo test --workspace --test together
 # This test counts the networks of the machine, so it runs alone.
 step interrupted cargo test --workspace --test interrupted
 tests/deps.sh keep

@@ -39,6 +39,8 @@ power-loss POWER_LOSS=1 tests/suites/realwork.sh postgres sqlite
 writeback-power-loss MOUNT_OPTIONS=writeback POWER_LOSS=1 tests/suites/realwork.sh postgres sqlite
 writeback-fsx MOUNT_OPTIONS=writeback FSX_SEED=$((round * 100 + 70)) FSX_OPS=30000 tests/suites/fsx.sh
 writeback-model MOUNT_OPTIONS=writeback cargo test --workspace --test model
+together HOLDFAST_SEED=$((round * 40 + 2)) HOLDFAST_SEEDS=40 HOLDFAST_ROUNDS=10 cargo test --workspace --test together
+databases tests/suites/databases.sh 60
 machines tests/suites/machines.sh long
 pauses tests/suites/machines.sh pauses
 samba tests/suites/samba.sh

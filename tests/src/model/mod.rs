@@ -3,6 +3,7 @@
 
 pub mod bytes;
 mod calls;
+pub mod hold;
 pub mod locks;
 pub mod tree;
 pub mod xattrs;

@@ -1,0 +1,79 @@
+//! All features together. A seed draws a volume, two mounts and a gateway (setup.rs). The model and real programs run
+//! on them (programs.rs), beside every command for upkeep (upkeep.rs) and every background job (jobs.rs). A run ends
+//! when each of those has happened HOLDFAST_ROUNDS times, and fails if one does not. A new feature joins these lists.
+//!
+//! HOLDFAST_SEEDS runs begin at HOLDFAST_SEED. Seed 0 has every feature. A seed repeats the setup, but not the timing.
+
+mod jobs;
+mod programs;
+mod setup;
+mod upkeep;
+mod world;
+
+use holdfast_tests::process::{self, env_number, spawn_with_own_fds};
+use setup::Setup;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+use world::World;
+
+/// Something that is done again and again, with its name. It gets the number of the round.
+type Work = (&'static str, fn(&World, u64));
+
+/// A run in which nothing that is still due happens for so long has failed.
+const PATIENCE: Duration = Duration::from_secs(240);
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+#[test]
+fn all_features_work_together() {
+    let (first, rounds) = (env_number("HOLDFAST_SEED", 0), env_number("HOLDFAST_ROUNDS", 3));
+    for seed in first..first + env_number("HOLDFAST_SEEDS", 2) {
+        let setup = Setup::draw(seed);
+        process::report(&format!("together: HOLDFAST_SEED={seed} {setup:?}"));
+        let world = Arc::new(World::start(setup));
+        programs::prepare(&world);
+        let happened = run(&world, rounds);
+        process::report(&format!("together: {happened:?}"));
+        programs::check_all(&world);
+        upkeep::check_all(&world);
+    }
+}
+
+/// Returns how often each thing has happened.
+fn run(world: &Arc<World>, rounds: u64) -> BTreeMap<&'static str, u64> {
+    let stop = Arc::new(AtomicBool::new(false));
+    let lanes = programs::ALL.chunks(1).chain(upkeep::LANES.iter().copied());
+    let threads: Vec<_> = lanes.map(|lane| repeat(world, lane, &stop)).collect();
+    let (mut due, mut progress) = (u64::MAX, Instant::now());
+    while due > 0 && progress.elapsed() < PATIENCE && !threads.iter().any(JoinHandle::is_finished) {
+        std::thread::sleep(LOOK_EVERY);
+        let left = counts(world).values().map(|count| rounds.saturating_sub(*count)).sum();
+        if left < due {
+            (due, progress) = (left, Instant::now());
+        }
+    }
+    stop.store(true, Ordering::Relaxed);
+    let failed = threads.into_iter().filter_map(|thread| thread.join().err()).count();
+    let happened = counts(world);
+    assert_eq!(failed, 0, "a program or command has failed, after {happened:?}");
+    assert_eq!(due, 0, "not everything has happened {rounds} times: {happened:?}");
+    happened
+}
+
+fn counts(world: &World) -> BTreeMap<&'static str, u64> {
+    let all = programs::ALL.iter().chain(upkeep::LANES.iter().copied().flatten());
+    all.map(|(name, _)| (*name, world.count_of(name))).chain(jobs::counts(world)).collect()
+}
+
+/// Does the works of a lane in turn, until it is told to stop.
+fn repeat(world: &Arc<World>, lane: &'static [Work], stop: &Arc<AtomicBool>) -> JoinHandle<()> {
+    let (world, stop) = (world.clone(), stop.clone());
+    spawn_with_own_fds(move || {
+        for (name, work) in lane.iter().cycle().take_while(|_| !stop.load(Ordering::Relaxed)) {
+            work(&world, world.count_of(name));
+            world.count(name);
+        }
+    })
+}

@@ -1,0 +1,91 @@
+//! The commands for upkeep. They run beside the programs, on one mount and the other in turn.
+
+use crate::Work;
+use crate::programs::{CHECK_DATABASE, assert_whole_database};
+use crate::world::{VOLUME, World};
+use holdfast_tests::process::wait_for;
+
+/// The works of a lane take turns. The first one repairs the damage with which a run begins.
+pub const LANES: &[&[Work]] = &[
+    &[
+        ("fsck", |world, round| drop(world.sh(round, "holdfast fsck --repair; holdfast fsck --deep"))),
+        ("gc", |world, round| drop(world.sh(round, "holdfast gc --delete"))),
+        ("backup and restore", backup),
+        ("dump", |world, round| drop(world.sh(round, "holdfast dump --output dump; tail -n 1 dump | grep -q end"))),
+        ("cluster verify", |world, round| drop(world.sh(round, "holdfast cluster verify"))),
+        ("cluster checkpoint", |world, round| drop(world.sh(round, "holdfast cluster checkpoint"))),
+    ],
+    &[
+        ("compact", |world, round| drop(world.sh(round, "holdfast compact $ONE/work/sqlite $ONE/upkeep/still"))),
+        ("clone", clone),
+        ("warmup", warmup),
+        ("quota", quota),
+        ("rmr and untrash", untrash),
+        ("summary", |world, round| drop(world.sh(round, "holdfast summary $ONE/upkeep; df $A $B; holdfast status"))),
+    ],
+];
+
+/// With nobody at work, everything is sound. Then removing all files frees all objects.
+pub fn check_all(world: &World) {
+    world.sh(0, "holdfast fsck --deep; holdfast compact $A; diff -r source $B/upkeep/still");
+    world.sh(0, "holdfast config --trash-days 0; holdfast rmr $A/work $A/upkeep");
+    let chunks = world.cluster.bucket(VOLUME).join(VOLUME).join("chunks");
+    let left = format!("holdfast backup --keep 1 >&2; holdfast gc --delete >&2; find {} -type f", chunks.display());
+    wait_for("the last object to go", || world.sh(0, &left).is_empty().then_some(()));
+}
+
+/// A backup names blocks that are still staged. Its restore is refused until they are uploaded.
+fn backup(world: &World, round: u64) {
+    world.sh(round, "holdfast backup --keep 1");
+    wait_for("a restore", || {
+        let ended = world.try_sh(round, "holdfast restore --as copy");
+        (!ended.stderr.contains("missing")).then(|| ended.ok("restore"))
+    });
+    let script = format!(
+        "copy=${{HOLDFAST_META%/*}}/copy; mkdir -p copy
+        trap 'holdfast umount copy >&2; holdfast destroy $copy --confirm copy >&2' EXIT
+        holdfast mount $copy copy -d --log copy.log >&2
+        diff -r source copy/upkeep/still
+        sqlite3 copy/work/sqlite/db {CHECK_DATABASE}"
+    );
+    assert_whole_database(&world.sh(round, &script));
+}
+
+/// A snapshot of a database is what a power loss would have left.
+fn clone(world: &World, round: u64) {
+    let script = format!(
+        "holdfast clone --read-only $ONE/work/sqlite $ONE/upkeep/snapshot >&2
+        holdfast clone $OTHER/upkeep/snapshot $OTHER/upkeep/clone >&2
+        holdfast rmr $ONE/upkeep/snapshot >&2
+        sqlite3 $ONE/upkeep/clone/db {CHECK_DATABASE}
+        holdfast rmr $OTHER/upkeep/clone >&2"
+    );
+    assert_whole_database(&world.sh(round, &script));
+}
+
+fn warmup(world: &World, round: u64) {
+    let script = "file=$ONE/upkeep/still/below/noise
+        holdfast warmup $file; holdfast warmup --evict $file; holdfast info $file; cmp source/below/noise $file";
+    world.sh(round, script);
+}
+
+/// Quotas come and go while their files are written.
+fn quota(world: &World, round: u64) {
+    let script = "
+        holdfast quota set /work/sqlite --capacity 10GiB; holdfast quota set --gid 0 --capacity 10GiB
+        holdfast quota list; holdfast quota remove /work/sqlite; holdfast quota remove --gid 0";
+    world.sh(round, script);
+}
+
+/// Also has the leader empty the trash, by switching it off for a while.
+fn untrash(world: &World, round: u64) {
+    world.sh(round, "cp -a source $ONE/upkeep/removed; holdfast rmr $ONE/upkeep/removed");
+    if world.setup.has_trash {
+        let script = "
+            holdfast untrash $OTHER/upkeep/removed; diff -r source $ONE/upkeep/removed; rm -r $OTHER/upkeep/removed
+            holdfast config --trash-days 0";
+        world.sh(round, script);
+        wait_for("an empty trash", || world.sh(round, "ls $ONE/.trash").is_empty().then_some(()));
+        world.sh(round, "holdfast config --trash-days 1");
+    }
+}

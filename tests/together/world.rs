@@ -1,0 +1,88 @@
+//! The cluster, volume, mounts and gateway of one run, and a shell that knows them.
+
+use crate::setup::Setup;
+use holdfast_tests::cluster::{Cluster, Shape};
+use holdfast_tests::damage::{damage, edit};
+use holdfast_tests::gateway::Gateway;
+use holdfast_tests::mount::Mount;
+use holdfast_tests::process::{self, Ended};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+pub const VOLUME: &str = "all";
+/// A file whose wrong number of links is left for `fsck --repair`.
+const DAMAGED: &str = "damaged";
+const SCRIPT_MAX: Duration = Duration::from_secs(300);
+
+/// The fields are dropped in this order.
+pub struct World {
+    pub setup: Setup,
+    pub gateway: Gateway,
+    pub mounts: [Mount; 2],
+    pub cluster: Cluster,
+    pub meta: String,
+    /// A local directory: the key, caches, and what programs are compared with.
+    pub dir: PathBuf,
+    happened: Mutex<BTreeMap<&'static str, u64>>,
+}
+
+impl World {
+    pub fn start(setup: Setup) -> World {
+        let (cluster, dir) = (Cluster::start_as(Shape::without_sync()), process::scratch_dir("together"));
+        let (meta, bucket, key) = (cluster.meta(VOLUME), cluster.bucket(VOLUME), dir.join("key"));
+        std::fs::write(&key, cluster.holdfast(&["cert", "sealing-key"]).ok("key").stdout).expect("writes");
+        let key = if setup.is_encrypted { format!("--encrypt-key {}", key.display()) } else { String::new() };
+        let place = format!("--storage file --no-sync --bucket {}", bucket.display());
+        cluster.holdfast(&words(&format!("format {meta} {place} {} {key}", setup.format_flags()))).ok("format");
+        plant_damage(&cluster, Mount::start_with(&meta, &words(&key)));
+        let mounts = [0, 1].map(|at| {
+            let flags = setup.mounts[at].flags(&dir.join(format!("cache-{at}")).to_string_lossy());
+            Mount::start_as(&meta, &words(&format!("{flags} {key}")), |mut command| {
+                command.env("HOLDFAST_LOG", "holdfast::data=debug,info");
+                command
+            })
+        });
+        let gateway = Gateway::s3(&meta, &words(&key));
+        World { setup, gateway, mounts, cluster, meta, dir, happened: Mutex::default() }
+    }
+
+    pub fn count(&self, what: &'static str) {
+        *self.happened.lock().entry(what).or_default() += 1;
+    }
+
+    pub fn count_of(&self, what: &str) -> u64 {
+        self.happened.lock().get(what).copied().unwrap_or_default()
+    }
+
+    /// Runs a script in the local directory, and returns its output. Each of its commands must succeed.
+    /// $A and $B are the mounts. $ONE and $OTHER are the same, and change places with each round $N.
+    pub fn sh(&self, round: u64, script: &str) -> String {
+        self.try_sh(round, script).ok(script).stdout
+    }
+
+    pub fn try_sh(&self, round: u64, script: &str) -> Ended {
+        let (mut bash, [a, b]) = (Command::new("bash"), &self.mounts);
+        process::copy_env(&process::command("holdfast"), &mut bash);
+        let (one, other) = if round.is_multiple_of(2) { (a, b) } else { (b, a) };
+        bash.envs([("A", a), ("B", b), ("ONE", one), ("OTHER", other)].map(|(name, mount)| (name, &mount.dir)));
+        bash.env("N", round.to_string()).env("HOLDFAST_META", &self.meta);
+        bash.env("PATH", format!("{}:{}", process::bin_dir().display(), std::env::var("PATH").expect("a PATH")));
+        bash.envs(self.setup.is_encrypted.then(|| ("HOLDFAST_ENCRYPT_KEY", self.dir.join("key"))));
+        bash.current_dir(&self.dir).args(["-euxo", "pipefail", "-c", script]);
+        process::run_within(bash, SCRIPT_MAX)
+    }
+}
+
+fn words(text: &str) -> Vec<&str> {
+    text.split_whitespace().collect()
+}
+
+fn plant_damage(cluster: &Cluster, mount: Mount) {
+    std::fs::write(mount.path(DAMAGED), b"").expect("writes");
+    let ino = std::os::unix::fs::MetadataExt::ino(&std::fs::metadata(mount.path(DAMAGED)).expect("is there"));
+    drop(mount);
+    damage(cluster, |txn| edit(txn, ino, |inode| inode.nlink = 7));
+}
