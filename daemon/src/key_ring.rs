@@ -1,6 +1,7 @@
 //! Keys in files, and what they encrypt: AES-256-GCM. A value is bound to its place (`context`): at another place it
 //! does not decrypt.
 
+use crate::text_file;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::digest::{SHA256, digest};
 use std::fmt;
@@ -55,12 +56,12 @@ impl fmt::Debug for KeyRing {
 }
 
 impl KeyRing {
-    /// Reads keys from a file, one a line. Lines that begin with # are comments.
+    /// Reads keys from a file, one a line. A comment begins with #.
     ///
     /// # Errors
     /// The file cannot be read, or a line is not a key. The message says what to do.
     pub fn load(path: &Path) -> Result<KeyRing, String> {
-        let text = std::fs::read_to_string(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+        let text = text_file::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
         KeyRing::parse(&text).map_err(|line| {
             let make = "make one with `holdfast cert sealing-key`";
             format!("{} line {line}: no key of 64 hex digits; {make}", path.display())
@@ -70,8 +71,8 @@ impl KeyRing {
     /// # Errors
     /// The number of the first line that is not a key.
     pub fn parse(text: &str) -> Result<KeyRing, usize> {
-        let lines = text.lines().map(str::trim).enumerate();
-        let meant = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+        let lines = text.lines().map(text_file::without_comment).enumerate();
+        let meant = lines.filter(|(_, line)| !line.is_empty());
         let keys: Vec<_> = meant.map(|(at, line)| Key::parse(line).ok_or(at + 1)).collect::<Result<_, _>>()?;
         if keys.is_empty() { Err(1) } else { Ok(KeyRing(keys)) }
     }

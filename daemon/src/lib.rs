@@ -1,13 +1,18 @@
 //! What the programs metad and holdfast share: log lines, metrics, TLS errors in plain words, certificates, keys,
-//! man pages, units, and the status of nodes and volumes as JSON. Knows no rules of metadata.
+//! the files of operators, man pages, units, and the status of nodes and volumes as JSON. Knows no rules of metadata.
 
 pub mod certificate;
 pub mod core_dump;
+pub mod env_file;
+pub mod environment;
+pub mod gateway_name;
 pub mod journal;
 pub mod key_ring;
 pub mod manual;
 pub mod metrics;
 pub mod nodes;
+pub mod pem_file;
 pub mod show;
+pub mod text_file;
 pub mod tls;
 pub mod units;
