@@ -2,6 +2,7 @@
 
 use crate::error::ClientError;
 use holdfast_daemon::certificate::{self, Identity, Role};
+use holdfast_daemon::pem_file::{self, Wanted};
 use holdfast_proto::date::civil;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -77,7 +78,8 @@ fn owner_params(identity: &Identity, hosts: &[String], days: u32) -> Result<Cert
 /// # Errors
 /// There is none, or the file cannot be read.
 pub fn read(path: &Path) -> Result<CertificateDer<'static>, ClientError> {
-    CertificateDer::from_pem_file(path).map_err(|error| failed(path, error))
+    let text = pem_file::read(path, Wanted::Certificate).map_err(|error| failed(path, error))?;
+    CertificateDer::from_pem_slice(text.as_bytes()).map_err(|error| failed(path, error))
 }
 
 impl Authority {
@@ -111,7 +113,7 @@ impl Authority {
     /// There is no authority, or its certificate and key do not match.
     pub fn issue(&self, identity: &Identity, hosts: &[String], days: u32) -> Result<PathBuf, ClientError> {
         let (own, key) = (self.path("ca", "pem"), self.path("ca", "key"));
-        let text = std::fs::read_to_string(&key).map_err(|error| match error.kind() {
+        let text = pem_file::read(&key, Wanted::Key).map_err(|error| match error.kind() {
             ErrorKind::NotFound => ClientError::Usage(format!(
                 "{} has no authority (ca.key); make one with `holdfast cert authority`, or name its directory (--dir)",
                 self.dir.display()
@@ -144,7 +146,7 @@ impl Authority {
 
 /// Reads the key, or creates one.
 fn key_of(path: &Path) -> Result<KeyPair, ClientError> {
-    match std::fs::read_to_string(path) {
+    match pem_file::read(path, Wanted::Key) {
         Ok(text) => KeyPair::from_pem(&text).map_err(|error| failed(path, error)),
         Err(error) if error.kind() == ErrorKind::NotFound => {
             let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| failed(path, error))?;

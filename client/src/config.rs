@@ -2,6 +2,7 @@
 
 use crate::error::ClientError;
 use crate::meta::url::MetaUrl;
+use holdfast_daemon::pem_file::{self, Wanted};
 use holdfast_proto::limits::SESSION_SLOTS_MAX;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -56,9 +57,11 @@ impl TlsFlags {
     pub fn load(&self) -> Result<Option<TlsConfig>, ClientError> {
         match (&self.ca, &self.cert, &self.key) {
             (None, None, None) => Ok(None),
-            (Some(ca), Some(cert), Some(key)) => {
-                Ok(Some(TlsConfig { ca_pem: read(ca)?, cert_pem: read(cert)?, key_pem: read(key)? }))
-            }
+            (Some(ca), Some(cert), Some(key)) => Ok(Some(TlsConfig {
+                ca_pem: read(ca, Wanted::Certificate)?,
+                cert_pem: read(cert, Wanted::Certificate)?,
+                key_pem: read(key, Wanted::Key)?,
+            })),
             _ => Err(ClientError::Usage(format!(
                 "TLS needs all of --tls-ca, --tls-cert and --tls-key (or {TLS_CA_ENV}, {TLS_CERT_ENV}, {TLS_KEY_ENV})"
             ))),
@@ -66,8 +69,9 @@ impl TlsFlags {
     }
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, ClientError> {
-    std::fs::read(path)
+fn read(path: &Path, wanted: Wanted) -> Result<Vec<u8>, ClientError> {
+    pem_file::read(path, wanted)
+        .map(String::into_bytes)
         .map_err(|error| ClientError::Usage(format!("cannot read the TLS file {}: {error}", path.display())))
 }
 

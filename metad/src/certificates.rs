@@ -2,6 +2,7 @@
 //! restart: on SIGHUP, and within a minute.
 
 use crate::error::MetadError;
+use holdfast_daemon::pem_file::{self, Wanted};
 use holdfast_daemon::{certificate, tls};
 use parking_lot::RwLock;
 use rustls::pki_types::pem::PemObject;
@@ -45,16 +46,20 @@ struct Loaded {
     ends: Option<UnixTime>,
 }
 
-fn read(what: &'static str, path: &Path) -> Result<Vec<u8>, MetadError> {
-    std::fs::read(path).map_err(|source| MetadError::File { what, path: path.to_owned(), source })
+fn read(what: &'static str, path: &Path, wanted: Wanted) -> Result<Vec<u8>, MetadError> {
+    pem_file::read(path, wanted).map(String::into_bytes).map_err(|source| MetadError::File {
+        what,
+        path: path.to_owned(),
+        source,
+    })
 }
 
 impl Files {
     fn read(paths: &TlsPaths) -> Result<Files, MetadError> {
         Ok(Files {
-            ca: read("read TLS CA", &paths.ca)?,
-            cert: read("read TLS certificate", &paths.cert)?,
-            key: read("read TLS key", &paths.key)?,
+            ca: read("read TLS CA", &paths.ca, Wanted::Certificate)?,
+            cert: read("read TLS certificate", &paths.cert, Wanted::Certificate)?,
+            key: read("read TLS key", &paths.key, Wanted::Key)?,
         })
     }
 }

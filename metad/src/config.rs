@@ -201,7 +201,7 @@ fn refuse<T>(why: impl Into<String>) -> Result<T, MetadError> {
 }
 
 fn read_file(path: &Path) -> Result<ConfigFile, MetadError> {
-    let text = std::fs::read_to_string(path)
+    let text = holdfast_daemon::text_file::read(path)
         .map_err(|error| MetadError::Config(format!("read config file {}: {error}", path.display())))?;
     toml::from_str(&text).map_err(|error| {
         let line = error.span().map(|span| text[..span.start.min(text.len())].matches('\n').count() + 1);

@@ -1,7 +1,7 @@
 //! metad: reads the settings, sets up logging, and runs one node. Exit codes: 0 stopped in order, 1 failure, 2 usage.
 
 use clap::{CommandFactory, Parser};
-use holdfast_daemon::{core_dump, journal, manual};
+use holdfast_daemon::{core_dump, environment, journal, manual};
 use metad::config::{Config, Flags, LogFormat};
 use metad::error::MetadError;
 use std::process::ExitCode;
@@ -81,6 +81,7 @@ fn parse_flags() -> Result<Flags, MetadError> {
 }
 
 pub fn main() -> ExitCode {
+    environment::clean();
     match parse_flags().and_then(run) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

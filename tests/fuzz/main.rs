@@ -9,6 +9,7 @@ mod frames;
 mod gateway;
 mod hostile;
 mod objects;
+mod operator_files;
 mod raft;
 mod records;
 mod state;

@@ -4,7 +4,7 @@
 use super::credentials::{StoreFlags, gather, warn_if_they_end};
 use super::{
     ClusterFlags, block_on, config_place, format, format::inline_max, format::trash_days, mount_rates, print_json,
-    show, size,
+    show, size, store_names,
 };
 use crate::error::ClientError;
 use crate::meta::client::explain_volume;
@@ -59,7 +59,7 @@ pub struct Args {
     #[arg(long, value_name = "URL")]
     pub bucket: Option<String>,
     /// Kind of the store at --bucket [default: the same as before]
-    #[arg(long, value_name = "KIND", requires = "bucket", value_parser = ["s3", "gs", "azure", "webdav", "file"])]
+    #[arg(long, value_name = "KIND", requires = "bucket", value_parser = store_names::parse)]
     pub storage: Option<String>,
     /// Replace the stored credentials, if the new ones work
     #[arg(long)]
@@ -169,7 +169,7 @@ async fn changed_storage(current: &pb::VolumeSettings, args: &Args) -> Result<pb
     let mut storage = settings.storage.take().unwrap_or_default();
     let old_kind = storage.kind.clone();
     if let Some(bucket) = &args.bucket {
-        storage = config_place::storage_at(storage, bucket, args.storage.as_deref());
+        storage = config_place::storage_at(storage, bucket, args.storage.as_deref().and_then(store_names::kind_of));
     }
     if args.renews_credentials() || storage.kind != old_kind {
         storage.secrets.clear();
@@ -181,7 +181,8 @@ async fn changed_storage(current: &pb::VolumeSettings, args: &Args) -> Result<pb
         storage.secrets = kept;
     }
     if args.bucket.is_some() {
-        storage.url = format::full_url(&storage)?;
+        let name = args.storage.clone().unwrap_or_else(|| storage.kind.clone());
+        format::read_bucket(&mut storage, &name, &args.store)?;
     }
     let mut storage = format::compressed(storage, args.compress)?;
     if let Some(file) = &args.encrypt_key {

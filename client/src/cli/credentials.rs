@@ -1,18 +1,18 @@
 //! Credentials of an object store: from the environment, a file or a prompt. Never from an argument, and never printed.
 
+use super::credentials_file;
 use crate::error::ClientError;
 use crate::object::{MACHINE, formats};
-use holdfast_daemon::units;
+use holdfast_daemon::env_file::{self, Setting};
+use holdfast_daemon::{environment, text_file, units};
 use holdfast_proto::pb;
-use std::collections::BTreeMap;
 use std::io::IsTerminal;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 /// Flags for the credentials and options of an object store.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct StoreFlags {
-    /// File with credentials: lines NAME=VALUE, with the names of the environment variables
+    /// File with credentials: lines NAME=VALUE, with the names of the environment variables, or AWS's profiles
     #[arg(long, value_name = "FILE")]
     pub credentials_file: Option<PathBuf>,
     /// Environment variable with the access key or user name
@@ -48,6 +48,13 @@ const fn field(name: &'static str, secret: bool, needed: bool, variables: &'stat
     Field { name, secret, needed, variables }
 }
 
+impl Field {
+    /// The variable that the store's own tools use.
+    fn usual(&self) -> &'static str {
+        self.variables[self.variables.len().min(2) - 1]
+    }
+}
+
 const S3: [Field; 3] = [
     field("access_key_id", true, true, &["HOLDFAST_ACCESS_KEY", "AWS_ACCESS_KEY_ID"]),
     field("secret_access_key", true, true, &["HOLDFAST_SECRET_KEY", "AWS_SECRET_ACCESS_KEY"]),
@@ -69,6 +76,13 @@ const WEBDAV: [Field; 2] = [
     field("username", true, false, &["HOLDFAST_ACCESS_KEY", "WEBDAV_USER", "WEBDAV_USERNAME"]),
     field("password", true, false, &["HOLDFAST_SECRET_KEY", "WEBDAV_PASSWORD"]),
 ];
+/// JuiceFS's variables for the first three settings of any store. Other programs have such names too, so they count
+/// only if the first two are both set, and no other variable is.
+const GENERIC: [[&str; 3]; 2] =
+    [["ACCESS_KEY", "SECRET_KEY", "SESSION_TOKEN"], ["MINIO_ACCESS_KEY", "MINIO_SECRET_KEY", "MINIO_SESSION_TOKEN"]];
+/// Has all settings of Azure, as NAME=VALUE;NAME=VALUE.
+const CONNECTION: &str = "AZURE_STORAGE_CONNECTION_STRING";
+const IN_CONNECTION: [&str; 3] = ["AccountName", "AccountKey", "SharedAccessSignature"];
 /// Options with these words in their names are refused, because all users of a machine can see arguments.
 const SECRET_WORDS: [&str; 4] = ["secret", "password", "token", "key"];
 
@@ -91,47 +105,97 @@ type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 /// # Errors
 /// Usage, if something is missing and there is no terminal to ask on.
 pub fn gather(storage: &mut pb::Storage, flags: &StoreFlags) -> Result<(), ClientError> {
-    let file = match &flags.credentials_file {
-        Some(path) => read_file(path)?,
-        None => BTreeMap::new(),
-    };
-    let lookup = |name: &str| file.get(name).cloned().or_else(|| std::env::var(name).ok()).filter(|v| !v.is_empty());
     if flags.machine_credentials {
         storage.options.insert(MACHINE.to_owned(), "true".to_owned());
     }
-    fill(storage, flags, &lookup)?;
+    let file = flags.credentials_file.as_deref().map(credentials_file::read).transpose()?;
+    fill(storage, flags, &environment::variable, &file.unwrap_or_default())?;
     complete(storage)
 }
 
-fn fill(storage: &mut pb::Storage, flags: &StoreFlags, lookup: Lookup<'_>) -> Result<(), ClientError> {
+/// A value, and the name under which it was found.
+type Found = (String, String);
+
+/// The values of a store's fields in one source, in the order of the fields.
+fn find(kind: &str, flags: &StoreFlags, lookup: Lookup<'_>) -> Result<Vec<Option<Found>>, ClientError> {
+    let fields = fields_of(kind)?;
+    let get = |name: &str| Some((lookup(name)?, name.to_owned()));
+    let named = [flags.access_key_env.as_deref(), flags.secret_key_env.as_deref(), None];
+    let of_field = |(field, named): (&Field, Option<&str>)| match named {
+        Some(name) => get(name),
+        None => field.variables.iter().find_map(|name| get(name)),
+    };
+    let found: Vec<_> = fields.iter().zip(named).map(of_field).collect();
+    if found.iter().any(Option::is_some) || named.iter().any(Option::is_some) {
+        return Ok(found);
+    }
+    if let Some(text) = lookup(CONNECTION).filter(|_| kind == "azure") {
+        let part = |name| text.split(';').find_map(|part| part.trim().strip_prefix(name)?.strip_prefix('='));
+        return Ok(IN_CONNECTION.map(|name| Some((part(name)?.to_owned(), CONNECTION.to_owned()))).into());
+    }
+    let generic = GENERIC.iter().map(|names| names.map(get)).find(|[name, key, _]| name.is_some() && key.is_some());
+    Ok(generic.filter(|_| fields.len() > 1).map_or(found, Vec::from))
+}
+
+/// The file wins over the environment. Whatever the environment adds to a file is said on the terminal.
+fn fill(storage: &mut pb::Storage, flags: &StoreFlags, env: Lookup<'_>, file: &[Setting]) -> Result<(), ClientError> {
     add_options(storage, flags)?;
-    let keeps_none = keeps_none(storage);
-    let fields = fields_of(&storage.kind)?.iter().enumerate();
-    for (index, field) in fields.filter(|(_, field)| !(field.secret && keeps_none)) {
-        let named = match index {
-            0 => flags.access_key_env.as_deref(),
-            1 => flags.secret_key_env.as_deref(),
-            _ => None,
+    let (fields, keeps_none) = (fields_of(&storage.kind)?, keeps_none(storage));
+    let setting = |name: &str| {
+        // rclone's files have the names of the fields.
+        let own = || env_file::value_of(file, fields.iter().find(|field| field.variables.contains(&name))?.name);
+        env_file::value_of(file, name).or_else(own).filter(|setting| !setting.value.is_empty())
+    };
+    let in_file = find(&storage.kind, flags, &|name| setting(name).map(|setting| setting.value.clone()))?;
+    let path = flags.credentials_file.as_deref().map(Path::display);
+    let named = [flags.access_key_env.as_deref(), flags.secret_key_env.as_deref(), None];
+    if let (Some(path), Some(first)) = (&path, fields.first())
+        && !keeps_none
+        && in_file.iter().all(Option::is_none)
+    {
+        let (line, usual) = (file.first().map_or(1, |setting| setting.line), first.usual());
+        return usage(format!("{path}, line {line}: no line has credentials for {}; write {usual}=...", storage.kind));
+    }
+    // A key or token of the environment does not belong to the secret of the file.
+    let has_secret = in_file.iter().skip(1).any(Option::is_some);
+    let sources = in_file.into_iter().zip(find(&storage.kind, flags, env)?).zip(named);
+    for (index, (field, ((in_file, in_env), named))) in fields.iter().zip(sources).enumerate() {
+        let is_replaced = has_secret && (index == 2 || (index == 1 && storage.kind == "azure")) && named.is_none();
+        let (value, source) = match (in_file, in_env.filter(|_| !is_replaced), &path, named) {
+            _ if field.secret && keeps_none => continue,
+            (Some((value, name)), _, Some(path), _) => {
+                (value, format!("{path}, line {}", setting(&name).map_or(1, |setting| setting.line)))
+            }
+            (_, Some((value, name)), ..) => {
+                path.iter().for_each(|path| eprintln!("holdfast: {path} has no {name}: using that of the environment"));
+                (value, format!("the environment variable {name}"))
+            }
+            (.., Some(name)) => {
+                let advice = "set it, or leave out the flag that names it";
+                return usage(format!("the environment variable {name} is empty; {advice}"));
+            }
+            _ => continue,
         };
-        let value = match named {
-            Some(name) => match lookup(name) {
-                None => {
-                    return usage(format!(
-                        "the environment variable {name} is empty; set it, or leave out the flag that names it"
-                    ));
-                }
-                value => value,
-            },
-            None => field.variables.iter().find_map(|name| lookup(name)),
-        };
-        let Some(value) = value else { continue };
-        let value = if field.name == "service_account_key" { key_or_file(value)? } else { value };
-        put(storage, field, value);
+        put(storage, field, checked(field, value, &source)?);
     }
     if storage.secrets.contains_key("account_key") {
         storage.secrets.remove(SAS);
     }
     Ok(())
+}
+
+/// The value that the cluster keeps.
+fn checked(field: &Field, value: String, source: &str) -> Result<String, ClientError> {
+    if field.name == "service_account_key" {
+        return key_or_file(value);
+    }
+    // Only a password may begin or end with a space.
+    let is_password = matches!(field.name, "password" | "secret_access_key");
+    let value = if is_password { environment::cleaned(&value) } else { value.trim() };
+    if value.contains(|letter: char| letter.is_control() && !(is_password && letter == '\t')) {
+        return usage(format!("{source}: the {} has a line break or a control character in it", field.name));
+    }
+    Ok(value.to_owned())
 }
 
 /// Says when the cluster keeps credentials that end. All mounts fail then.
@@ -155,7 +219,7 @@ fn their_end(storage: &pb::Storage) -> Option<String> {
 
 /// The region that AWS's tools use, for a bucket of Amazon for which none was given.
 pub fn usual_region(storage: &pb::Storage) -> Option<String> {
-    region_in(storage, &|name| std::env::var(name).ok().filter(|value| !value.is_empty()))
+    region_in(storage, &environment::variable)
 }
 
 fn region_in(storage: &pb::Storage, lookup: Lookup<'_>) -> Option<String> {
@@ -186,13 +250,13 @@ fn add_options(storage: &mut pb::Storage, flags: &StoreFlags) -> Result<(), Clie
             "retry_deadline_ms" => {
                 units::whole_ms(value).map_err(|why| ClientError::Usage(format!("--option {name}: {why}")))?.to_string()
             }
-            _ => value.to_owned(),
+            _ => environment::cleaned(value).to_owned(),
         };
         let name = if name == formats::VERIFY { formats::verify_name(storage) } else { name };
         storage.options.insert(name.to_owned(), value);
     }
     if let Some(region) = &flags.region {
-        storage.options.insert("region".to_owned(), region.clone());
+        storage.options.insert("region".to_owned(), region.trim().to_owned());
     }
     Ok(())
 }
@@ -202,7 +266,7 @@ fn key_or_file(value: String) -> Result<String, ClientError> {
     if value.trim_start().starts_with('{') {
         return Ok(value);
     }
-    let key = std::fs::read_to_string(&value)
+    let key = text_file::read(Path::new(&value))
         .or_else(|error| usage(format!("cannot read the service account's key file {value}: {error}")))?;
     let kind =
         serde_json::from_str(&key).ok().and_then(|key: serde_json::Value| Some(key["type"].as_str()?.to_owned()));
@@ -231,7 +295,7 @@ fn complete(storage: &mut pb::Storage) -> Result<(), ClientError> {
                  skip_signature=true)",
                 field.name,
                 storage.kind,
-                field.variables[field.variables.len().min(2) - 1]
+                field.usual()
             ));
         }
         let value = rpassword::prompt_password(format!("{} (not shown): ", field.name))
@@ -239,33 +303,6 @@ fn complete(storage: &mut pb::Storage) -> Result<(), ClientError> {
         put(storage, field, value.trim().to_owned());
     }
     Ok(())
-}
-
-fn read_file(path: &Path) -> Result<BTreeMap<String, String>, ClientError> {
-    let cannot = |error: std::io::Error| ClientError::Usage(format!("cannot read {}: {error}", path.display()));
-    let mode = std::fs::metadata(path).map_err(cannot)?.permissions().mode();
-    if mode & 0o077 != 0 {
-        eprintln!("holdfast: warning: {} can be read by others; chmod 600 it", path.display());
-    }
-    parse_file(&std::fs::read_to_string(path).map_err(cannot)?)
-        .map_err(|line| ClientError::Usage(format!("{} line {line}: not NAME=VALUE", path.display())))
-}
-
-/// Err is the number of the first wrong line. The line itself may hold a secret.
-fn parse_file(text: &str) -> Result<BTreeMap<String, String>, usize> {
-    let mut values = BTreeMap::new();
-    // Some editors begin a file with a byte order mark.
-    for (index, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
-        let line = line.trim();
-        if line.is_empty() || line.starts_with('#') {
-            continue;
-        }
-        let (name, value) = line.strip_prefix("export ").unwrap_or(line).split_once('=').ok_or(index + 1)?;
-        let value = value.trim();
-        let bare = ['"', '\''].iter().find_map(|&q| value.strip_prefix(q)?.strip_suffix(q)).unwrap_or(value);
-        values.insert(name.trim().to_owned(), bare.to_owned());
-    }
-    Ok(values)
 }
 
 fn usage<T>(message: String) -> Result<T, ClientError> {
@@ -279,7 +316,7 @@ mod tests {
     fn filled(kind: &str, flags: &StoreFlags, env: &[(&str, &str)]) -> Result<pb::Storage, ClientError> {
         let mut storage = pb::Storage { kind: kind.to_owned(), ..Default::default() };
         let lookup = |name: &str| env.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned());
-        fill(&mut storage, flags, &lookup)?;
+        fill(&mut storage, flags, &lookup, &[])?;
         Ok(storage)
     }
 
@@ -344,7 +381,7 @@ mod tests {
         let flags = StoreFlags { machine_credentials: true, ..Default::default() };
         storage.options.insert(MACHINE.into(), "true".into());
         let lookup = |name: &str| Some(name.to_owned());
-        fill(&mut storage, &flags, &lookup).unwrap();
+        fill(&mut storage, &flags, &lookup, &[]).unwrap();
         assert!(storage.secrets.is_empty() && storage.options.contains_key("account"));
         assert_eq!(complete(&mut storage), Ok(()));
     }
@@ -372,9 +409,13 @@ mod tests {
     }
 
     #[test]
-    fn a_credentials_file_is_names_and_values() {
-        let values = parse_file("\u{feff}A=1\n# c\n\nexport B = \"two = 2\"\nC='3'\n").unwrap();
-        assert_eq!((values["A"].as_str(), values["B"].as_str(), values["C"].as_str()), ("1", "two = 2", "3"));
-        assert_eq!(parse_file("A=1\nhunter2\n"), Err(2));
+    fn the_variables_of_juicefs_count_if_there_are_no_others() {
+        let secrets = |kind, env: &[_]| filled(kind, &StoreFlags::default(), env).unwrap().secrets;
+        let both = [("ACCESS_KEY", "a"), ("SECRET_KEY", "s"), ("AWS_SECRET_ACCESS_KEY", "theirs")];
+        assert_eq!(secrets("s3", &both[..2])["secret_access_key"], "s");
+        assert_eq!(secrets("s3", &both).into_values().collect::<Vec<_>>(), ["theirs"]);
+        assert!(secrets("s3", &both[1..2]).is_empty() && secrets("gs", &both).is_empty());
+        let connection = [(CONNECTION, "DefaultEndpointsProtocol=https;AccountName=n;AccountKey=k==")];
+        assert_eq!(secrets("azure", &connection)["account_key"], "k==");
     }
 }

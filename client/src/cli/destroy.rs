@@ -7,6 +7,7 @@ use crate::meta::MetaClient;
 use crate::meta::upkeep::Upkeep;
 use crate::object::{self, DELETE_ALL_MAX, keys};
 use futures::{StreamExt, TryStreamExt};
+use holdfast_proto::pb;
 use std::io::{BufRead, IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -32,6 +33,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub struct Args {
     #[command(flatten)]
     cluster: ClusterFlags,
+    /// Delete the volume only if it has this UUID, which `holdfast status` shows
+    #[arg(value_name = "UUID")]
+    uuid: Option<String>,
     /// Confirm with the volume's name, instead of a question
     #[arg(long, value_name = "VOLUME")]
     confirm: Option<String>,
@@ -49,6 +53,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         let meta = MetaClient::connect(config.clone()).await?;
         let there = meta.volume(name).await?;
         let settings = there.settings.unwrap_or_default();
+        check_uuid(&settings, args.uuid.as_deref())?;
         if !args.keep_objects {
             same_objects::refuse(&meta, &settings, "destroy one of them with --keep-objects").await?;
         }
@@ -86,6 +91,18 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         print_line(&format!("volume \"{name}\" is gone, with {} objects", listed.len()));
         Ok(ExitCode::SUCCESS)
     })
+}
+
+/// JuiceFS wants the UUID of a volume, and then asks all the same.
+fn check_uuid(settings: &pb::VolumeSettings, typed: Option<&str>) -> Result<(), ClientError> {
+    let own: String = settings.uuid.iter().map(|byte| format!("{byte:02x}")).collect();
+    match typed.filter(|typed| !typed.replace('-', "").eq_ignore_ascii_case(&own)) {
+        None => Ok(()),
+        Some(typed) => Err(ClientError::Usage(format!(
+            "nothing was changed: the volume's UUID is not {typed}; see `holdfast status`, or write --confirm {} instead",
+            settings.name
+        ))),
+    }
 }
 
 fn check_name(name: &str, files: u64, args: &Args) -> Result<(), ClientError> {

@@ -15,7 +15,7 @@ use std::fs::OpenOptions;
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
-use std::process::ExitCode;
+use std::process::{ChildStdin, Command, ExitCode, Stdio};
 use std::time::Duration;
 
 const EXAMPLES: &str = "\
@@ -35,11 +35,14 @@ Exit codes: 0 done, 1 failed, 2 wrong usage.";
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Args {
     #[command(flatten)]
     cluster: ClusterFlags,
+    /// The same as --output. A name that ends with .gz, .zst or .zstd compresses the dump
+    #[arg(value_name = "FILE", conflicts_with = "output")]
+    file: Option<PathBuf>,
     /// Write to this file, which appears when it is complete [default: standard output]
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
@@ -51,9 +54,28 @@ pub struct Args {
     compress: bool,
 }
 
+impl Args {
+    /// The arguments with FILE as `--output`. A single word that cannot be META is FILE.
+    fn with_output(&self) -> Args {
+        let mut args = self.clone();
+        if args.file.is_none() && args.output.is_none() {
+            let is_file = |word: &mut String| !word.contains(':') && word.contains(['.', '/']);
+            args.file = args.cluster.meta.take_if(is_file).map(PathBuf::from);
+        }
+        args.compress |= args.file_ends_with("zst") || args.file_ends_with("zstd");
+        args.output = args.output.or(args.file.clone().filter(|file| file.as_os_str() != "-"));
+        args
+    }
+
+    fn file_ends_with(&self, extension: &str) -> bool {
+        self.file.as_ref().and_then(|file| file.extension()).is_some_and(|own| own == extension)
+    }
+}
+
 /// # Errors
 /// The cluster does not answer, or the output cannot be written.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
+    let args = &args.with_output();
     let (url, config) = args.cluster.load()?;
     let name = url.volume()?;
     block_on(async {
@@ -67,7 +89,10 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
                 let part = path.with_added_extension("part");
                 let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&part);
                 let waiting = spinner("copying metadata");
-                write_as(args, &upkeep, &settings, file.map_err(failed)?).await?;
+                match (file.map_err(failed)?, args.file_ends_with("gz") && !args.compress) {
+                    (file, true) => gzipped(file, async |pipe| write_as(args, &upkeep, &settings, pipe).await).await?,
+                    (file, false) => write_as(args, &upkeep, &settings, file).await?,
+                }
                 waiting.finish_and_clear();
                 std::fs::rename(&part, path).map_err(failed)?;
             }
@@ -78,6 +103,20 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
 
 fn failed(error: io::Error) -> ClientError {
     ClientError::Failed(format!("cannot write the dump: {error}"))
+}
+
+/// Compresses with gzip(1), as `holdfast load` decompresses.
+async fn gzipped(
+    file: std::fs::File,
+    write: impl AsyncFnOnce(ChildStdin) -> Result<(), ClientError>,
+) -> Result<(), ClientError> {
+    let gzip = Command::new("gzip").stdin(Stdio::piped()).stdout(file).spawn();
+    let mut gzip = gzip.map_err(|error| ClientError::Failed(format!("cannot run gzip: {error}")))?;
+    let written = write(gzip.stdin.take().ok_or_else(|| failed(io::ErrorKind::BrokenPipe.into()))?).await;
+    match gzip.wait().map_err(failed)? {
+        status if status.success() => written,
+        status => Err(failed(io::Error::other(format!("gzip failed ({status})")))),
+    }
 }
 
 async fn write_as(

@@ -3,9 +3,10 @@
 
 use super::credentials::{StoreFlags, gather, usual_region, warn_if_they_end};
 use super::owner::{self, Owner};
-use super::{ClusterFlags, block_on, print_json, show, size};
+use super::{ClusterFlags, block_on, print_json, show, size, store_names};
 use crate::error::ClientError;
 use crate::meta::MetaClient;
+use crate::meta::url::MetaUrl;
 use crate::object;
 use crate::object::cipher::{self, KEY_VARIABLE};
 use crate::object::formats::{Compression, Formats};
@@ -25,6 +26,7 @@ Examples:
   holdfast format --storage s3 --bucket s3://my-bucket --region eu-west-1 --capacity 10T
   holdfast format --storage s3 --bucket http://127.0.0.1:9000/my-bucket --credentials-file keys.env
   sudo holdfast format --storage file --bucket /srv/objects --owner alice:staff --mode 2775
+  holdfast format --storage oss --bucket https://my-bucket.oss-cn-hangzhou.aliyuncs.com
   holdfast format --storage azure --bucket az://my-container
   holdfast format --storage webdav --bucket https://dav.example.net/my-collection
 
@@ -43,11 +45,14 @@ const PROOF_DEADLINE_MS: u64 = 10_000;
 pub struct Args {
     #[command(flatten)]
     pub cluster: ClusterFlags,
+    /// Name of the volume, if META names only the cluster
+    #[arg(value_name = "NAME")]
+    pub name: Option<String>,
     #[command(flatten)]
     pub place: Place,
     /// Maximum size of an object: a power of two from 64KiB to 16MiB
-    #[arg(long, value_name = "SIZE", value_parser = size::parse, default_value = "4MiB")]
-    pub block_size: u64,
+    #[arg(long, value_name = "SIZE", value_parser = block_size, default_value = "4MiB")]
+    pub block_size: BlockSize,
     /// Maximum size of the volume; 0 means no limit
     #[arg(long, value_name = "SIZE", value_parser = size::parse_capacity, default_value = "0")]
     pub capacity: u64,
@@ -80,8 +85,8 @@ pub struct Args {
 #[derive(Clone, Debug, clap::Args)]
 #[group(args = ["storage", "bucket"])]
 pub struct Place {
-    /// Kind of object store
-    #[arg(long, value_name = "KIND", value_parser = ["s3", "gs", "azure", "webdav", "file"])]
+    /// Kind of object store: s3, gs, azure, webdav or file; or a name of JuiceFS, such as minio, oss or wasb
+    #[arg(long, value_name = "KIND", value_parser = store_names::parse)]
     pub storage: String,
     /// Where the objects go: s3://bucket, http(s)://endpoint/bucket, gs://bucket, az://container, /directory
     #[arg(long, value_name = "URL")]
@@ -97,8 +102,18 @@ pub struct Place {
 /// One line that names what to do.
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let (url, config) = args.cluster.load()?;
-    let name = url.volume()?.to_owned();
-    let block_size = check_block_size(args.block_size)?;
+    let name = volume_name(&url, args.name.as_deref())?;
+    let block_size = check_block_size(args.block_size.bytes)?;
+    if args.block_size.is_in_kib {
+        eprintln!(
+            "holdfast: --block-size {} counts KiB, as in JuiceFS: {}",
+            block_size >> 10,
+            size::show(block_size.into())
+        );
+    }
+    if let Some(kind) = store_names::kind_of(&args.place.storage).filter(|kind| *kind != args.place.storage) {
+        eprintln!("holdfast: --storage {} is {kind} here", args.place.storage);
+    }
     block_on(async {
         let meta = MetaClient::connect(config).await?;
         refuse_existing(&meta, &name).await?;
@@ -119,6 +134,33 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         print_json(&show::settings(&created));
         Ok(ExitCode::SUCCESS)
     })
+}
+
+/// JuiceFS has the name of a new volume behind META.
+fn volume_name(url: &MetaUrl, name: Option<&str>) -> Result<String, ClientError> {
+    match (url.volume(), name) {
+        (Ok(own), Some(name)) if own != name => Err(ClientError::Usage(format!(
+            "the volume is \"{own}\" at the end of META, and \"{name}\" behind it: leave one of them out"
+        ))),
+        (Err(_), Some(name)) => Ok(url.with_volume(name).parse::<MetaUrl>()?.volume()?.to_owned()),
+        (own, _) => own.map(str::to_owned),
+    }
+}
+
+/// The value of `--block-size`.
+#[derive(Clone, Copy, Debug)]
+pub struct BlockSize {
+    pub bytes: u64,
+    /// It was a bare number that makes sense only as KiB, which is the unit of JuiceFS.
+    is_in_kib: bool,
+}
+
+fn block_size(text: &str) -> Result<BlockSize, String> {
+    let of_kib = text.trim().parse::<u32>().ok().map(|kib| u64::from(kib) << 10);
+    match of_kib.filter(|bytes| check_block_size(*bytes).is_ok()) {
+        Some(bytes) => Ok(BlockSize { bytes, is_in_kib: true }),
+        None => Ok(BlockSize { bytes: size::parse(text)?, is_in_kib: false }),
+    }
 }
 
 fn new_storage(args: &Args) -> Result<pb::Storage, ClientError> {
@@ -203,7 +245,8 @@ fn exists(name: &str) -> ClientError {
 /// # Errors
 /// Usage, if something is missing and there is no terminal to ask on.
 pub fn storage(place: &Place) -> Result<pb::Storage, ClientError> {
-    let mut storage = pb::Storage { kind: place.storage.clone(), url: place.bucket.clone(), ..Default::default() };
+    let kind = store_names::kind_of(&place.storage).unwrap_or(&place.storage).to_owned();
+    let mut storage = pb::Storage { kind, url: place.bucket.clone(), ..Default::default() };
     if place.no_sync {
         if storage.kind != "file" {
             return Err(ClientError::Usage("--no-sync works only with --storage file".to_owned()));
@@ -212,8 +255,33 @@ pub fn storage(place: &Place) -> Result<pb::Storage, ClientError> {
     }
     gather(&mut storage, &place.store)?;
     warn_if_they_end(&storage);
-    storage.url = full_url(&storage)?;
+    read_bucket(&mut storage, &place.storage, &place.store)?;
     Ok(storage)
+}
+
+/// Brings the URL of a storage into the form that the cluster keeps, with the options that its host name implies.
+/// `name`: the kind as it was typed.
+///
+/// # Errors
+/// Usage: it is no URL of a bucket.
+pub fn read_bucket(storage: &mut pb::Storage, name: &str, flags: &StoreFlags) -> Result<(), ClientError> {
+    let typed = std::mem::take(&mut storage.url);
+    let bucket = store_names::bucket(name, &typed, storage.options.get("account").map(String::as_str));
+    let bucket = bucket.map_err(|why| ClientError::Usage(format!("--bucket {typed}: {why}")))?;
+    let is_given = |name: &str| flags.options.iter().any(|option| option.split('=').next() == Some(name));
+    if let Some(region) = bucket.region.filter(|_| flags.region.is_none() && !is_given("region")) {
+        storage.options.insert("region".to_owned(), region);
+    }
+    if bucket.is_in_host && !is_given("virtual_hosted") {
+        storage.options.insert("virtual_hosted".to_owned(), "true".to_owned());
+    }
+    // A URL with a password is refused later, and never shown.
+    if bucket.url != typed && !typed.contains('@') {
+        eprintln!("holdfast: --bucket {typed} is {} here", bucket.url);
+    }
+    storage.url = bucket.url;
+    storage.url = full_url(storage)?;
+    Ok(())
 }
 
 /// The URL of a storage as the cluster keeps it.

@@ -49,11 +49,14 @@ const HOLD_S: i64 = 2 * 86_400;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
-#[command(mut_arg("storage", |storage| storage.required(false).required_unless_present("beside").requires("bucket")))]
-#[command(mut_arg("bucket", |bucket| bucket.required(false).required_unless_present("beside").requires("storage")))]
+#[command(mut_arg("storage", |storage| storage.required(false).required_unless_present_any(["beside", "hours"]).requires("bucket")))]
+#[command(mut_arg("bucket", |bucket| bucket.required(false).required_unless_present_any(["beside", "hours"]).requires("storage")))]
 pub struct Args {
     #[command(flatten)]
     cluster: ClusterFlags,
+    /// JuiceFS's command of this name takes hours of the trash.
+    #[arg(hide = true)]
+    hours: Vec<String>,
     #[command(flatten)]
     place: Option<Place>,
     #[command(flatten)]
@@ -76,6 +79,12 @@ pub struct Args {
 /// # Errors
 /// One line that names what to do.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
+    if let Some(hour) = args.hours.first() {
+        return Err(ClientError::Usage(format!(
+            "unexpected argument '{hour}': `holdfast untrash PATH` brings files back from the trash, and `restore --at \
+             TIME` makes a volume from a backup"
+        )));
+    }
     let (url, config) = args.cluster.load()?;
     let name = url.volume()?;
     let at = args.at.as_deref().map(backup_time::parse).transpose()?;

@@ -152,7 +152,7 @@ fn make_dir(dir: &Path) -> Result<(), ClientError> {
 }
 
 fn copy(from: &Path, to: &Path, mode: u32) -> Result<(), ClientError> {
-    let text = std::fs::read_to_string(from);
+    let text = holdfast_daemon::text_file::read(from);
     let text = text.map_err(|error| ClientError::Failed(format!("{}: {error}", from.display())))?;
     authority::write(to, &text, mode)
 }

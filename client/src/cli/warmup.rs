@@ -69,14 +69,9 @@ struct Totals {
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let mut paths = args.paths.clone();
     if let Some(list) = &args.file {
-        let text = fs::read_to_string(list).map_err(|error| failed(list, &error))?;
-        paths.extend(
-            text.trim_start_matches('\u{feff}')
-                .lines()
-                .map(str::trim)
-                .filter(|line| !line.is_empty())
-                .map(PathBuf::from),
-        );
+        let text = fs::read(list).and_then(|bytes| Ok(holdfast_daemon::text_file::decode(&bytes)?));
+        let text = text.map_err(|error| failed(list, &error))?;
+        paths.extend(text.lines().map(str::trim).filter(|line| !line.is_empty()).map(PathBuf::from));
     }
     let (totals, progress) = (Mutex::new(Totals::default()), spinner("warming up"));
     let outcome = work(args, &paths, &totals, &progress);

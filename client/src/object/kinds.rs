@@ -67,12 +67,24 @@ pub fn s3(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
             builder = builder.with_config(name, value);
         }
     }
+    check_headers(&builder)?;
     let build = |builder: AmazonS3Builder| builder.build().map_err(|error| settings.unusable(&error));
     let bulk: Option<Arc<dyn object_store::ObjectStore>> = match settings.flag("disable_bulk_delete")? {
         true => None,
         false => Some(Arc::new(build(builder.clone().with_disable_bulk_delete(false))?)),
     };
     Ok(Opened { bulk, ..Opened::new(build(builder)?, place.path) })
+}
+
+/// Crate object_store panics if it cannot put one of these into a header. They may come from the environment.
+fn check_headers(builder: &AmazonS3Builder) -> Result<(), ClientError> {
+    use AmazonS3ConfigKey::{AccessKeyId, Region, Token};
+    for (key, name) in [(AccessKeyId, "access key"), (Token, "session token"), (Region, "region")] {
+        if builder.get_config_value(&key).is_some_and(|value| value.contains(char::is_control)) {
+            return Err(ClientError::Usage(format!("the {name} of S3 has a line break or a control character in it")));
+        }
+    }
+    Ok(())
 }
 
 /// Amazon's S3 checks the body against a CRC64 that we send, which costs almost nothing. Other stores may refuse the

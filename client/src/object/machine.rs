@@ -2,6 +2,7 @@
 //! environment, from the profile of AWS's tools, or from the role that the cloud gives the machine.
 
 use async_trait::async_trait;
+use holdfast_daemon::{env_file, text_file};
 use object_store::CredentialProvider;
 use object_store::aws::{AmazonS3Builder, AwsCredential};
 use parking_lot::Mutex;
@@ -49,12 +50,22 @@ impl Profile {
         let changed = std::fs::metadata(&self.path).and_then(|meta| meta.modified()).ok();
         let mut read = self.read.lock();
         if read.1.is_none() || (changed.is_some() && changed != read.0) {
-            let text = std::fs::read_to_string(&self.path).unwrap_or_default();
-            if let Some(keys) = keys(&text, &self.name) {
-                *read = (changed, Some(Arc::new(keys)));
+            let text = text_file::read(&self.path);
+            match text.as_ref().ok().and_then(|text| keys(text, &self.name)) {
+                Some(keys) => *read = (changed, Some(Arc::new(keys))),
+                None if read.1.is_none() => self.warn(text),
+                None => {}
             }
         }
         read.1.clone()
+    }
+
+    /// Says what is wrong with a file that has no keys. The machine's role is used instead.
+    fn warn(&self, text: std::io::Result<String>) {
+        let checked = text.and_then(|text| Ok(env_file::parse(&text).try_for_each(|line| line.map(drop))?));
+        if let Err(error) = checked {
+            tracing::warn!(file = %self.path.display(), profile = self.name, %error, "cannot read the keys");
+        }
     }
 }
 
@@ -74,11 +85,11 @@ fn keys(text: &str, profile: &str) -> Option<AwsCredential> {
     Some(AwsCredential { key_id, secret_key, token: value("aws_session_token") })
 }
 
-/// The value of a line `key = value` below the line `[section]`.
+/// The value of a line `key = value` below the line `[section]`. No header can carry a line break.
 fn value(text: &str, section: &str, key: &str) -> Option<String> {
-    let lines = text.lines().map(str::trim).skip_while(|line| *line != format!("[{section}]")).skip(1);
-    let mut pairs = lines.take_while(|line| !line.starts_with('[')).filter_map(|line| line.split_once('='));
-    pairs.find(|(name, _)| name.trim() == key).map(|(_, value)| value.trim().to_owned())
+    let settings: Vec<_> = env_file::parse(text).flatten().filter(|setting| setting.section == section).collect();
+    let value = &env_file::value_of(&settings, key)?.value;
+    (!value.is_empty() && !value.contains(char::is_control)).then(|| value.clone())
 }
 
 #[cfg(test)]

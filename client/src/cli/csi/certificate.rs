@@ -50,7 +50,11 @@ mod tests {
     fn a_change_of_one_file_is_noticed_once() {
         let dir = tempfile::tempdir().expect("directory");
         let [ca, cert, key] = ["ca", "cert", "key"].map(|name| Some(dir.path().join(name)));
-        let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).expect("writes");
+        let pem = |name: &str, text: &str| {
+            let label = if name == "key" { "PRIVATE KEY" } else { "CERTIFICATE" };
+            format!("-----BEGIN {label}-----\n{text}\n-----END {label}-----\n")
+        };
+        let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), pem(name, text)).expect("writes");
         let mut certificate = Certificate::new(TlsFlags { ca, cert, key });
         assert!(certificate.digest.is_empty() && certificate.read().is_none());
         write("ca", "");
@@ -60,7 +64,7 @@ mod tests {
         let before = certificate.digest.clone();
         write("cert", "new");
         assert!(certificate.renewed().is_none(), "it has just looked");
-        assert_eq!(certificate.read().expect("is new").cert_pem, b"new");
+        assert_eq!(certificate.read().expect("is new").cert_pem, pem("cert", "new").as_bytes());
         assert_ne!(certificate.digest, before);
     }
 }

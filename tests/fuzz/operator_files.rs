@@ -1,0 +1,131 @@
+//! The files and words that an operator writes: their encoding, lines NAME=VALUE, PEM, and the URLs of buckets.
+
+use crate::records::number;
+use holdfast::cli::store_names;
+use holdfast_daemon::pem_file::{self, Wanted};
+use holdfast_daemon::{env_file, text_file};
+use holdfast_tests::fuzz::{Decoder, Law};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+/// The text as some editor saves it.
+fn saved(text: &str, random: &mut StdRng) -> Vec<u8> {
+    let mark = ["", "\u{feff}"][random.random_range(0..2)];
+    let text = format!("{mark}{}", text.replace('\n', ["\n", "\r\n", "\r"][random.random_range(0..3)]));
+    match random.random_range(0..6) {
+        0 => text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        1 => text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        2 => format!("\u{feff}{text}").chars().flat_map(|letter| u32::from(letter).to_le_bytes()).collect(),
+        _ => text.into_bytes(),
+    }
+}
+
+fn settings(bytes: &[u8]) -> Result<Vec<(String, String)>, String> {
+    let text = text_file::decode(bytes).map_err(|mistake| mistake.to_string())?;
+    let all = env_file::parse(&text).map(|line| line.map(|setting| (setting.name, setting.value)));
+    all.collect::<Vec<_>>().into_iter().collect::<Result<_, _>>().map_err(|mistake| mistake.to_string())
+}
+
+#[test]
+fn every_editor_saves_the_same_file() {
+    let block = "-----BEGIN CERTIFICATE-----\nAAAA\nAA==\n-----END CERTIFICATE-----";
+    for mut random in (0..200).map(StdRng::seed_from_u64) {
+        let bytes = saved("# ü\n[s]\nexport a = \"1\n\\\"\" # c\nB='x'y\\\n z\nC={\"k\\n\"}", &mut random);
+        let values: Vec<String> = settings(&bytes).expect("valid").into_iter().map(|(_, value)| value).collect();
+        assert_eq!(values, ["1\n\"", "xyz", "{\"k\\n\"}"]);
+        let bytes = saved(&format!("subject=a\n{block}{}", block.replace('\n', " \n\t")), &mut random);
+        assert_eq!(certificates(&bytes), Ok(format!("{block}\n{block}\n").into_bytes()));
+    }
+}
+
+#[test]
+fn encodings() {
+    let utf16 = |text: &str| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
+    let valid = |random: &mut StdRng| utf16(&format!("ü\n{}\u{1f511}\n", number(random)));
+    let read = |bytes: &[u8]| text_file::decode(bytes).map(|text| utf16(&text)).map_err(|mistake| mistake.to_string());
+    Decoder { name: "text_file", law: Law::Normal, cases: 2000, valid: &valid, read: &read }.run();
+}
+
+#[test]
+fn lines_of_names_and_values() {
+    let valid = |random: &mut StdRng| format!("A=\"{}\n\\\"\"\nB=\"[x] #'y' \\\\\"\n", number(random)).into_bytes();
+    let read = |bytes: &[u8]| {
+        let quoted = |value: &str| value.replace('\\', "\\\\").replace('"', "\\\"");
+        let lines = settings(bytes)?.into_iter().map(|(name, value)| format!("{name}=\"{}\"\n", quoted(&value)));
+        Ok(lines.collect::<String>().into_bytes())
+    };
+    Decoder { name: "env_file", law: Law::Normal, cases: 4000, valid: &valid, read: &read }.run();
+}
+
+#[test]
+fn a_line_means_what_its_writer_meant() {
+    let one = |text: &[u8], value: &str| {
+        assert_eq!(settings(text), Ok(vec![("A".to_owned(), value.to_owned())]), "{}", text.escape_ascii());
+    };
+    for text in [
+        "A=a b",
+        "export A=a b",
+        "export\tA='a b'",
+        "\u{feff}A=a b",
+        "A = a b\r\n",
+        "a=\"a b\"  # a comment",
+        "A=a b # it's a comment",
+        "A='a '\"b\"",
+        "A=a \\\n  b",
+        "A=a\\ b",
+        "# old editors\rA=a b\r\x1a",
+    ] {
+        one(text.as_bytes(), "a b");
+    }
+    for (text, value) in [
+        ("a#b", "a#b"),
+        ("#b", "#b"),
+        ("it's", "it's"),
+        ("$HOME", "$HOME"),
+        ("'a #b '", "a #b "),
+        ("\"a\\\"\\d\"", "a\"\\d"),
+        ("# none", ""),
+        ("\"\"", ""),
+    ] {
+        one(format!("A={text}").as_bytes(), value);
+    }
+    one(b"# Z\xfcrich\nA=caf\xe9\n", "café");
+    for (text, why) in [
+        (&b"\nA: x"[..], "line 2: it is not of the form NAME=VALUE"),
+        (b"A='1\n2'\nA='x", "line 3: the value has no closing quote"),
+        (b"A=1\nB\0=\0", "line 2: it has a zero byte"),
+        (b"\xff\xfe\n\0A", "line 2: a letter of UTF-16"),
+    ] {
+        assert!(settings(text).is_err_and(|said| said.starts_with(why)), "{why}");
+    }
+}
+
+fn certificates(bytes: &[u8]) -> Result<Vec<u8>, String> {
+    let blocks = text_file::decode(bytes).and_then(|text| pem_file::blocks(&text, Wanted::Certificate));
+    blocks.map(String::into_bytes).map_err(|mistake| mistake.to_string())
+}
+
+#[test]
+fn blocks_of_pem() {
+    let valid = |random: &mut StdRng| {
+        format!("-----BEGIN CERTIFICATE-----\n{}\nAA==\n-----END CERTIFICATE-----\n", number(random)).repeat(2).into()
+    };
+    Decoder { name: "pem_file", law: Law::Normal, cases: 2000, valid: &valid, read: &certificates }.run();
+}
+
+#[test]
+fn urls_of_buckets() {
+    let valid = |random: &mut StdRng| {
+        let endpoint =
+            ["s3.eu-west-1.amazonaws.com", "bj.bcebos.com:80", "core.windows.net"][random.random_range(0..3)];
+        format!("https://b{}.{endpoint}/b", number(random)).into_bytes()
+    };
+    let read = |bytes: &[u8]| {
+        let text = std::str::from_utf8(bytes).map_err(|error| error.to_string())?;
+        for name in ["oss", "minio", "wasb", "gs", "s3"] {
+            let _ = store_names::bucket(name, text.trim_end_matches("/b"), Some("account"));
+        }
+        store_names::bucket("s3", text, None).map(|bucket| bucket.url.into_bytes())
+    };
+    Decoder { name: "bucket_url", law: Law::Normal, cases: 2000, valid: &valid, read: &read }.run();
+}
