@@ -104,6 +104,7 @@ impl MetaClient {
         self.ahead.iter().for_each(|ahead| ahead.set_volume(answer.reply.volume));
         self.link.step(&mut Effects::default(), |core, effects| {
             core.set_owner(owner);
+            core.session.volume = Some(answer.reply.volume);
             core.install(session, key, Instant::now());
             effects.waker = core.waker.take();
         });
@@ -177,6 +178,22 @@ impl MetaClient {
         self.reader.iter().for_each(|reader| reader.renew_tls(tls.clone()));
         *self.link.tls.write() = tls;
         Ok(())
+    }
+
+    /// Whether this client has a stream to the leader.
+    pub fn is_connected(&self) -> bool {
+        self.link.leader.borrow().is_some()
+    }
+
+    /// Why this client will never work again. Only a new one can use the volume.
+    pub fn dead_end(&self) -> Option<ClientError> {
+        if !self.is_connected() && self.link.nodes.are_replaced() {
+            return Some(ClientError::Failed("a new cluster has replaced the metadata nodes".to_owned()));
+        }
+        match &self.link.core.lock().session.state {
+            State::Over(why @ ClientError::Failed(_)) => Some(why.clone()),
+            _ => None,
+        }
     }
 
     /// When the certificate for new connections expires, in seconds since 1970. 0: there is none, or it is unreadable.

@@ -29,6 +29,9 @@ const READER_PAUSE: Duration = Duration::from_secs(1);
 /// Behind a relay, pause between two attempts to reach the leader directly.
 const RETURN_PAUSE: Duration = Duration::from_secs(1);
 
+/// So long only another cluster must answer. A stray node of one must not count while our nodes are slow.
+const REPLACED_AFTER: Duration = Duration::from_secs(3);
+
 /// A new stream to the leader.
 #[derive(Debug)]
 pub struct Attached {
@@ -51,6 +54,8 @@ pub struct Nodes {
     said: Mutex<BTreeMap<String, String>>,
     /// Id of the cluster, from the first leader. Nodes of other clusters are refused.
     cluster: Mutex<String>,
+    /// Since when another cluster has a leader at our addresses, and no node of ours has answered.
+    replaced: Mutex<Option<Instant>>,
 }
 
 const NOT_REACHABLE: &str = "not reachable";
@@ -58,7 +63,7 @@ const NOT_REACHABLE: &str = "not reachable";
 impl Nodes {
     pub fn new(addrs: &[String]) -> Nodes {
         let said = addrs.iter().map(|addr| (addr.clone(), NOT_REACHABLE.to_owned())).collect();
-        Nodes { said: Mutex::new(said), cluster: Mutex::default() }
+        Nodes { said: Mutex::new(said), cluster: Mutex::default(), replaced: Mutex::default() }
     }
 
     pub fn addrs(&self) -> Vec<String> {
@@ -90,7 +95,22 @@ impl Nodes {
         if known.is_empty() && welcome.is_leader {
             known.clone_from(&welcome.cluster);
         }
-        known.is_empty() || welcome.cluster.is_empty() || *known == welcome.cluster
+        if *known == welcome.cluster && !known.is_empty() {
+            self.heard_ours();
+        } else if welcome.is_leader && !welcome.cluster.is_empty() {
+            self.replaced.lock().get_or_insert_with(Instant::now);
+        }
+        // A node that founds a new cluster leads for a moment before it has an id.
+        known.is_empty() || (welcome.cluster.is_empty() && !welcome.is_leader) || *known == welcome.cluster
+    }
+
+    pub fn heard_ours(&self) {
+        *self.replaced.lock() = None;
+    }
+
+    /// Whether a new cluster has taken the place of ours. Ask only while there is no stream.
+    pub fn are_replaced(&self) -> bool {
+        self.replaced.lock().is_some_and(|since| since.elapsed() > REPLACED_AFTER)
     }
 
     /// Says why no leader was found.
@@ -283,6 +303,7 @@ mod tests {
         assert!(nodes.ours(&says("", false)));
         assert!(!nodes.ours(&says("stray", false)));
         assert!(!nodes.ours(&says("bb", true)));
+        assert!(!nodes.ours(&says("", true)), "it is founding another cluster");
         assert!(nodes.ours(&says("aa", false)));
     }
 }

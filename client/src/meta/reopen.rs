@@ -102,6 +102,11 @@ impl Core {
         let reply = outcome.and_then(|answered| answered.reply.map_err(ClientError::Refused)).and_then(|reply| {
             pb::OpenSessionReply::decode(reply).map_err(|error| ClientError::Protocol(format!("open_session: {error}")))
         });
+        // What this client knows of inodes, keys and objects is wrong for another volume.
+        let reply = reply.and_then(|reply| match self.session.volume.is_none_or(|volume| volume == reply.volume) {
+            true => Ok(reply),
+            false => Err(ClientError::Failed("another volume has its name now".to_owned())),
+        });
         match reply {
             Ok(reply) => self.install(reply.session, self.session.next_key, now),
             // An administrator may grant access again.

@@ -61,6 +61,8 @@ pub enum State {
 pub struct Session {
     pub state: State,
     pub owner: Option<Owner>,
+    /// Id of the volume of the first session. Another volume may get its name.
+    pub volume: Option<u32>,
     /// We are closing the session, so it is not replaced.
     pub closing: bool,
     /// The key of the session that is being opened to replace a lost one.

@@ -240,6 +240,7 @@ impl<'a> Run<'a> {
 
     /// Leaves the stream, and wakes its outbound half, so that it ends.
     fn finish(self) {
+        self.link.nodes.heard_ours();
         self.link.leader.send_replace(None);
         let mut core = self.link.core.lock();
         core.end_stream();

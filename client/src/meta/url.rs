@@ -8,7 +8,7 @@ use std::str::FromStr;
 /// The default META.
 pub const META_ENV: &str = "HOLDFAST_META";
 /// The nodes: `host:port,host:port,...`. If it is set, META may be just a volume's name.
-const CLUSTER_ENV: &str = "HOLDFAST_CLUSTER";
+pub const CLUSTER_ENV: &str = "HOLDFAST_CLUSTER";
 const SCHEME: &str = "holdfast://";
 const EXAMPLE: &str = "holdfast://10.0.0.1:9460,10.0.0.2:9460,10.0.0.3:9460/my-volume";
 
