@@ -2,6 +2,7 @@
 //! and may be lost: clients ask again on a new stream, and a new leader gives every session a full timeout.
 
 use super::outbox::Outbox;
+use holdfast_daemon::gateway_name;
 use holdfast_proto::ROOT_INO;
 use holdfast_proto::pb::{self, push};
 use holdfast_rules::apply::Outcome;
@@ -14,9 +15,15 @@ use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
+/// The timeout of a gateway whose stream has ended. A living one connects again at once. Others wait for the locks of a
+/// dead one, and unlike a mount, a gateway loses nothing with its session that it has acknowledged.
+const GATEWAY_TIMEOUT: Duration = Duration::from_secs(3);
+
 struct Member {
     volume: u32,
     expires: Instant,
+    /// When its stream ended, if the session has been silent since.
+    left: Option<Instant>,
     outbox: Option<Arc<Outbox>>,
     /// Log index of the question about orphans that this stream has not answered yet.
     asked_through: u64,
@@ -57,24 +64,24 @@ impl Hub {
             outbox.set_quiet();
         }
         let expires = Instant::now() + self.timeout;
-        let member = Member { volume, expires, outbox: Some(outbox.clone()), asked_through: 0 };
+        let member = Member { volume, expires, left: None, outbox: Some(outbox.clone()), asked_through: 0 };
         self.members.lock().insert(session, member);
         self.orphans.notify_one();
     }
 
-    /// Forgets a stream that has ended. The session keeps its timeout.
+    /// Forgets a stream that has ended. The session of a mount keeps its timeout.
     pub fn detach(&self, outbox: &Arc<Outbox>) {
         if let Some(member) = self.members.lock().get_mut(&outbox.session())
             && member.outbox.as_ref().is_some_and(|current| Arc::ptr_eq(current, outbox))
         {
-            member.outbox = None;
+            (member.outbox, member.left) = (None, Some(Instant::now()));
         }
     }
 
     /// Renews the timeout of a session.
     pub fn renew(&self, session: u64) {
         if let Some(member) = self.members.lock().get_mut(&session) {
-            member.expires = Instant::now() + self.timeout;
+            (member.expires, member.left) = (Instant::now() + self.timeout, None);
         }
     }
 
@@ -87,8 +94,14 @@ impl Hub {
         let mut members = self.members.lock();
         members.retain(|session, _| *session > newest || known.contains_key(session));
         for (session, volume) in &known {
-            let fresh = || Member { volume: *volume, expires: now + self.timeout, outbox: None, asked_through: 0 };
+            let fresh =
+                || Member { volume: *volume, expires: now + self.timeout, left: None, outbox: None, asked_through: 0 };
             members.entry(*session).or_insert_with(fresh);
+        }
+        for gateway in state.iter().filter(|known| gateway_name::is_one(&known.info.mountpoint)) {
+            if let Some(Member { expires, left: Some(left), .. }) = members.get_mut(&gateway.info.session) {
+                *expires = (*left + GATEWAY_TIMEOUT).min(*expires);
+            }
         }
         let silent = members.iter().filter(|(session, member)| member.expires <= now && known.contains_key(session));
         silent.map(|(session, _)| *session).collect()
@@ -97,7 +110,7 @@ impl Hub {
     /// Gives every session a full timeout, after a change of leader or a pause of this process.
     pub fn renew_all(&self) {
         let expires = Instant::now() + self.timeout;
-        self.members.lock().values_mut().for_each(|member| member.expires = expires);
+        self.members.lock().values_mut().for_each(|member| (member.expires, member.left) = (expires, None));
     }
 
     /// Ends all streams with a session, because another node leads now and keeps the timeouts.
