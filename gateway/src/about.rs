@@ -60,6 +60,9 @@ pub struct About {
     /// Of a directory: a client has put it, as an object whose key ends with a slash.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_object: bool,
+    /// Of a directory: a client has deleted that object while the directory had entries.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_deleted: bool,
 }
 
 fn is_zero(number: &u64) -> bool {

@@ -5,10 +5,12 @@ use crate::keys;
 use bytes::Bytes;
 use holdfast::object::base64;
 use holdfast::vfs::Caller;
+use holdfast_daemon::text_file;
 use s3s::auth::SecretKey;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use subtle::ConstantTimeEq;
+use toml::Spanned;
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
@@ -53,24 +55,38 @@ impl Account {
 /// # Errors
 /// One line, without any secret.
 pub fn parse(text: &str) -> Result<Accounts, String> {
-    let accounts: Accounts = toml::from_str(text).map_err(|error| {
-        // The parser's own message may quote a secret.
-        let before = text.bytes().take(error.span().map_or(0, |span| span.start));
-        let line = before.filter(|byte| *byte == b'\n').count() + 1;
-        format!("line {line} is wrong: write [NAME] and secret = \"TEXT\"; path, read-only, uid and gid may follow")
+    let at = |offset: usize, why: &str| format!("line {} is wrong: {why}", text_file::line_at(text, offset));
+    let all: BTreeMap<Spanned<String>, Account> = toml::from_str(text).map_err(|error| {
+        let form = "write [NAME] and secret = \"TEXT\"; path, read-only, uid and gid may follow";
+        at(error.span().map_or(0, |span| span.start), &format!("{}; {form}", cause(text, &error)))
     })?;
-    for (name, account) in &accounts {
+    for (name, account) in &all {
+        let (offset, name) = (name.span().start, name.get_ref());
         if name.is_empty() || !name.chars().all(|one| one.is_ascii_alphanumeric() || "-_.@".contains(one)) {
-            return Err(format!("the name {name:?} is wrong: use letters, digits and -_.@"));
+            return Err(at(offset, &format!("the name {name:?} may have only letters, digits and -_.@")));
         }
         if account.secret.expose().is_empty() {
-            return Err(format!("the secret of {name} is empty"));
+            return Err(at(offset, &format!("the secret of {name} is empty")));
         }
         if !keys::is_served(&account.dirs()) {
-            return Err(format!("the path {:?} of {name} is wrong: write it like \"/teams/red\"", account.path));
+            return Err(at(offset, &format!("write the path {:?} of {name} like \"/teams/red\"", account.path)));
         }
     }
-    Ok(accounts)
+    Ok(all.into_iter().map(|(name, account)| (name.into_inner(), account)).collect())
+}
+
+/// Why a file is refused. Messages about the syntax quote nothing of it, and those about a value may quote a secret.
+fn cause(text: &str, error: &toml::de::Error) -> String {
+    let said = error.message();
+    match said.rsplit_once(", expected ") {
+        _ if said.starts_with("unknown field") => "no setting has this name".to_owned(),
+        _ if said.starts_with("missing field") => "the account has no secret".to_owned(),
+        _ if toml::de::DeTable::parse(text).is_err() => said.replace('\n', " "),
+        Some((_, "struct Account")) => "it stands outside of an account".to_owned(),
+        Some((_, "u32")) => "the value must be a number of a user or group".to_owned(),
+        Some((_, "a boolean")) => "the value must be true or false".to_owned(),
+        _ => "the value must be a text in quotes".to_owned(),
+    }
 }
 
 /// The name and the secret in an Authorization header (RFC 7617).

@@ -4,7 +4,7 @@ use crate::metrics::{RECEIVED_BYTES, SENT_BYTES};
 use crate::tree::{CALLER, Tree, fresh_name, place};
 use bytes::{Buf, Bytes};
 use holdfast::error::ClientError;
-use holdfast::meta::MetaClient;
+use holdfast::meta::{MetaApi, MetaClient};
 use holdfast::vfs::locks::LockKind;
 use holdfast::vfs::ops::set_lock::LockRequest;
 use holdfast::vfs::{Access, Caller, Fh, Place, Spot, Vfs};
@@ -18,8 +18,11 @@ const READ_BYTES: u64 = 1 << 20;
 
 pub struct File {
     vfs: Arc<Vfs<MetaClient>>,
+    meta: Arc<MetaClient>,
     pub ino: u64,
     fh: Fh,
+    /// The session that opened it. Its locks and its hidden name end with that session.
+    session: u64,
     /// Its name while no client sees it.
     hidden: Option<Place>,
 }
@@ -27,20 +30,24 @@ pub struct File {
 impl File {
     /// `flags`: O_RDONLY or O_WRONLY.
     pub async fn open(tree: &Tree, ino: u64, flags: i32) -> Result<File, ClientError> {
+        let session = tree.meta.session();
         let opened = tree.vfs.open(CALLER, ino, Access::of_flags(flags | libc::O_NOATIME)).await?;
-        Ok(File { vfs: tree.vfs.clone(), ino, fh: opened.fh, hidden: None })
+        Ok(File { vfs: tree.vfs.clone(), meta: tree.meta.clone(), ino, fh: opened.fh, session, hidden: None })
     }
 
     /// Opens a name for writing, and makes the file if there is none.
     pub async fn create(tree: &Tree, owner: Caller, at: Place) -> Result<File, ClientError> {
-        let flags = libc::O_WRONLY | libc::O_CREAT;
+        let (flags, session) = (libc::O_WRONLY | libc::O_CREAT, tree.meta.session());
         let (attr, opened) = tree.vfs.create(owner, at.parent, at.name, FILE_MODE.into(), flags).await?;
-        Ok(File { vfs: tree.vfs.clone(), ino: attr.ino, fh: opened.fh, hidden: None })
+        Ok(File { vfs: tree.vfs.clone(), meta: tree.meta.clone(), ino: attr.ino, fh: opened.fh, session, hidden: None })
     }
 
     /// A new file that no client sees before `publish`.
     pub async fn hidden(tree: &Tree, owner: Caller) -> Result<File, ClientError> {
         let mut at = place(tree.temporary(), &fresh_name().into());
+        if at.parent == 0 {
+            at.parent = tree.make_temporary().await?;
+        }
         let mut file = match File::create(tree, owner, at.clone()).await {
             Err(ClientError::Refused(FsErrno::NoEnt | FsErrno::Stale)) => {
                 at.parent = tree.make_temporary().await?;
@@ -99,9 +106,26 @@ impl File {
     /// EEXIST. EISDIR: a directory has the name.
     pub async fn publish(&mut self, to: Place, is_new: bool) -> Result<(), ClientError> {
         let Some(from) = self.hidden.clone() else { return Ok(()) };
+        self.check_session()?;
         self.vfs.rename(CALLER, from, to, if is_new { libc::RENAME_NOREPLACE } else { 0 }).await?;
         self.hidden = None;
         Ok(())
+    }
+
+    /// The same for an object. It also replaces a directory without files, because S3 knows no directories.
+    pub async fn publish_object(&mut self, tree: &Tree, to: Place, is_new: bool) -> Result<(), ClientError> {
+        match self.publish(to.clone(), is_new).await {
+            Err(ClientError::Refused(FsErrno::IsDir | FsErrno::Exist)) if tree.clear(&to).await? => {
+                self.publish(to, is_new).await
+            }
+            published => published,
+        }
+    }
+
+    /// # Errors
+    /// SessionLost: others may have had this file's locks meanwhile.
+    pub fn check_session(&self) -> Result<(), ClientError> {
+        if self.meta.session() == self.session { Ok(()) } else { Err(ClientError::SessionLost) }
     }
 
     /// Waits until this file alone has locked a byte, in the whole cluster.
@@ -124,7 +148,7 @@ impl Drop for File {
             if let Some(at) = hidden {
                 ended = vfs.unlink(CALLER, at.parent, at.name).await;
             }
-            // `Tree::tidy` removes what stays.
+            // What stays goes with the directory of this session.
             if let Err(error) = ended {
                 tracing::debug!(%error, "cannot close or remove a file");
             }

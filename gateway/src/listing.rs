@@ -23,10 +23,12 @@ pub struct Ask {
     pub max: usize,
 }
 
+/// A key with its file, or a common prefix without one.
+pub type Item = (String, Option<pb::Attr>);
+
 #[derive(Clone, Debug, Default)]
 pub struct Page {
-    /// Keys with their files, and common prefixes without one.
-    pub items: Vec<(String, Option<pb::Attr>)>,
+    pub items: Vec<Item>,
     /// The page is full, and more follows.
     pub next: Option<Token>,
 }
@@ -36,11 +38,22 @@ struct Search<'a> {
     names: &'a Names,
     ask: &'a Ask,
     page: Page,
+    /// Also directories without keys are common prefixes.
+    shows_all: bool,
 }
 
 /// Lists a bucket. Directories above the prefix are not read.
 pub async fn list(tree: &Tree, names: &Names, bucket: u64, ask: &Ask) -> Result<Page, ClientError> {
-    let mut search = Search { tree, names, ask, page: Page::default() };
+    run(Search { tree, names, ask, page: Page::default(), shows_all: false }, bucket).await
+}
+
+/// Lists the directory of the buckets. A bucket exists also without keys.
+pub async fn list_buckets(tree: &Tree, names: &Names, root: u64, ask: &Ask) -> Result<Page, ClientError> {
+    run(Search { tree, names, ask, page: Page::default(), shows_all: true }, root).await
+}
+
+async fn run(mut search: Search<'_>, bucket: u64) -> Result<Page, ClientError> {
+    let Search { tree, ask, .. } = search;
     let path = &ask.prefix[..ask.prefix.rfind('/').map_or(0, |at| at + 1)];
     if ask.max > 0
         && (path.is_empty() || keys::Key::parse(path).is_ok())
@@ -81,7 +94,7 @@ impl Search<'_> {
                 let window = self.names.of(self.tree, &dir, &from, seen).await?;
                 // An empty directory is an object of its own, so that clients see it and can remove it.
                 let may_be_object = from.is_empty() && !path.is_empty();
-                if may_be_object && (window.names.is_empty() || self.tree.about(&dir).await?.is_object) {
+                if may_be_object && (!window.has_entries || self.tree.is_object(&dir).await?) {
                     self.add(&path, Some(dir));
                 }
                 let names = &window.names[window.names.partition_point(|name| *name < from)..];
@@ -108,7 +121,7 @@ impl Search<'_> {
                     lookups.push(self.look_up(dir, format!("{path}{name}"), name));
                 }
             }
-            for (key, attr) in try_join_all(lookups).await? {
+            for (key, attr) in try_join_all(lookups).await?.into_iter().flatten() {
                 match (self.ask.common(&key), attr) {
                     (Some(prefix), _) => self.add(prefix, None),
                     (None, Some(attr)) if key.ends_with('/') => self.dir(attr, key).await?,
@@ -123,14 +136,17 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// The attributes behind a name, unless only the beginning of its key is wanted.
-    async fn look_up(&self, dir: u64, key: String, name: &str) -> Result<(String, Option<pb::Attr>), ClientError> {
-        if self.ask.common(&key).is_some() {
-            return Ok((key, None));
-        }
+    /// The attributes behind a name, unless only the beginning of its key is wanted. None: no key has this name.
+    async fn look_up(&self, dir: u64, key: String, name: &str) -> Result<Option<Item>, ClientError> {
         let (name, kind) = name.strip_suffix('/').map_or((name, FileKind::Regular), |name| (name, FileKind::Directory));
+        let is_common = self.ask.common(&key).is_some();
+        if is_common && (kind == FileKind::Regular || self.shows_all) {
+            return Ok(Some((key, None)));
+        }
         let found = self.tree.lookup(dir, &Bytes::copy_from_slice(name.as_bytes())).await?;
-        Ok((key, found.filter(|attr| attr.kind() == kind)))
+        let Some(attr) = found.filter(|attr| attr.kind() == kind) else { return Ok(None) };
+        let is_shown = !is_common || self.tree.has_keys(attr.ino, KEY_BYTES_MAX - key.len()).await?;
+        Ok(is_shown.then_some((key, Some(attr))))
     }
 
     fn add(&mut self, key: &str, attr: Option<pb::Attr>) {

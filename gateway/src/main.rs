@@ -4,6 +4,7 @@ use clap::{ArgAction, Parser};
 use holdfast::cli::{ClusterFlags, logging};
 use holdfast::config::TlsFlags;
 use holdfast::error::ClientError;
+use holdfast_gateway::chores::{self, Chores};
 use holdfast_gateway::dav::Dav;
 use holdfast_gateway::metrics;
 use holdfast_gateway::secrets::{SecretFlags, Secrets};
@@ -39,9 +40,10 @@ Examples:
   holdfast gateway data 127.0.0.1:9000 --multi-buckets      # each directory in the root is a bucket
   holdfast webdav data 0.0.0.0:9007 --accounts accounts.toml --cert-file chain.pem --key-file key.pem
 
-Exit codes: 0 ended by a signal; 1 failed; 2 wrong usage.";
+Exit codes: 0 ended by a signal; 1 failed, or the volume or its cluster was replaced; 2 wrong usage.";
 
-const TIDY_EVERY: Duration = Duration::from_secs(3600);
+/// Without a cluster, the session cannot be closed. Everything that was answered is durable.
+const CLOSE_DEADLINE: Duration = Duration::from_secs(15);
 const RELOAD_EVERY: Duration = Duration::from_secs(10);
 /// Walks of trees and of XML are recursive. The limits of paths and of tags bound their depth.
 const STACK_BYTES: usize = 64 << 20;
@@ -120,7 +122,7 @@ async fn run(args: Args) -> Result<(), ClientError> {
         let rule = "give --bucket-name 3 to 63 small letters, digits, dots and hyphens";
         return Err(ClientError::Usage(format!("S3 allows no bucket \"{bucket}\": {rule}")));
     }
-    let shown = format!("{kind} gateway {address}");
+    let shown = holdfast_daemon::gateway_name::of(kind, address);
     args.encrypt_key.iter().for_each(|file| holdfast::object::cipher::use_key(file));
     if let Some(address) = &args.metrics {
         metrics::install(&name, &shown)?;
@@ -135,12 +137,16 @@ async fn run(args: Args) -> Result<(), ClientError> {
         }
     };
     let server = Arc::new(Server { tree: tree.clone(), secrets: secrets.clone(), protocol });
+    let chores = Chores::start(&tree, &secrets, &name).await;
     let served = tokio::select! {
         served = serve(server, address) => served,
-        never = tidy(&tree) => never,
+        why = chores::dead_end(&tree) => return Err(why),
+        never = chores.run() => never,
         never = reload(hangup, &secrets, &args.cluster.tls, &tree) => never,
     };
-    tree.close().await;
+    if tokio::time::timeout(CLOSE_DEADLINE, tree.close()).await.is_err() {
+        tracing::warn!("the cluster does not answer: the session ends by its timeout");
+    }
     served
 }
 
@@ -152,15 +158,6 @@ async fn serve(server: Arc<Server>, address: &str) -> Result<(), ClientError> {
     }
     tracing::info!(address, "serving");
     server.run(listener).await.map_err(cannot("listen for signals"))
-}
-
-async fn tidy(tree: &Tree) -> ! {
-    loop {
-        if let Err(error) = tree.tidy().await {
-            tracing::warn!(%error, "cannot remove what old uploads have left: trying again in an hour");
-        }
-        tokio::time::sleep(TIDY_EVERY).await;
-    }
 }
 
 async fn reload(mut hangup: Signal, secrets: &Secrets, tls: &TlsFlags, tree: &Tree) -> ! {

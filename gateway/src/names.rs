@@ -26,6 +26,8 @@ pub struct Window {
     /// All changes through this one are in it.
     pub stamp: Stamp,
     pub names: Vec<Box<str>>,
+    /// The directory has entries, with or without keys.
+    pub has_entries: bool,
     /// Smaller names are left out.
     from: Box<str>,
     /// This name and greater ones are left out.
@@ -80,6 +82,7 @@ impl Names {
         let (mut window, mut turn) = (Window { dir: dir.ino, stamp, ..Window::default() }, None);
         let mut entries = pin!(tree.entries(dir.ino, false));
         while let Some(entry) = entries.try_next().await? {
+            window.has_entries = true;
             if let Some(name) = name_of(&entry) {
                 window.add(name, from, NAMES_MAX);
             }

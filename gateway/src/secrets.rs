@@ -1,11 +1,15 @@
 //! The accounts and the certificate of a gateway, as their files have them. A file with a mistake changes nothing.
 
 use crate::accounts::{self, Account, Accounts};
+use bytes::Bytes;
 use holdfast::error::ClientError;
+use holdfast_daemon::pem_file::{self, Wanted};
+use holdfast_daemon::{environment, text_file};
 use parking_lot::RwLock;
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio_rustls::TlsAcceptor;
@@ -41,7 +45,7 @@ impl Secrets {
     /// # Errors
     /// Usage: nobody could use the gateway, or a file is wrong.
     pub fn open(flags: SecretFlags, aliases: [&str; 2]) -> Result<Secrets, ClientError> {
-        let set = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+        let set = environment::variable;
         let name = set("HOLDFAST_GATEWAY_ACCESS_KEY").or_else(|| set(aliases[0]));
         let secret = set("HOLDFAST_GATEWAY_SECRET_KEY").or_else(|| set(aliases[1]));
         let given = name.zip(secret.as_deref().map(Account::unlimited));
@@ -64,7 +68,7 @@ impl Secrets {
     fn reload_accounts(&self) -> Result<(), ClientError> {
         let mut all: Accounts = self.given.clone().into_iter().collect();
         if let Some(file) = &self.flags.accounts {
-            let text = std::fs::read_to_string(file).map_err(|error| wrong(file, error))?;
+            let text = text_file::read(file).map_err(|error| wrong(file, error))?;
             all.extend(accounts::parse(&text).map_err(|why| wrong(file, why))?);
         }
         *self.accounts.write() = all;
@@ -73,9 +77,12 @@ impl Secrets {
 
     fn reload_certificate(&self) -> Result<(), ClientError> {
         let (Some(cert), Some(key)) = (&self.flags.cert_file, &self.flags.key_file) else { return Ok(()) };
-        let chain = CertificateDer::pem_file_iter(cert).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+        let read = |file, wanted| pem_file::read(file, wanted).map_err(|error| wrong(file, error));
+        let chain: Result<Vec<_>, _> =
+            CertificateDer::pem_slice_iter(read(cert, Wanted::Certificate)?.as_bytes()).collect();
         let chain = chain.map_err(|error| wrong(cert, error))?;
-        let key = PrivateKeyDer::from_pem_file(key).map_err(|error| wrong(key, error))?;
+        let key =
+            PrivateKeyDer::from_pem_slice(read(key, Wanted::Key)?.as_bytes()).map_err(|error| wrong(key, error))?;
         let config = ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key);
         *self.tls.write() = Some(Arc::new(config.map_err(|error| wrong(cert, error))?).into());
         Ok(())
@@ -83,6 +90,11 @@ impl Secrets {
 
     pub fn account(&self, name: &str) -> Option<Account> {
         self.accounts.read().get(name).cloned()
+    }
+
+    /// The directories of all accounts.
+    pub fn dirs(&self) -> BTreeSet<Vec<Bytes>> {
+        self.accounts.read().values().map(Account::dirs).collect()
     }
 
     /// None: plain HTTP.

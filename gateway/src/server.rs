@@ -2,6 +2,7 @@
 
 use crate::body::{SILENCE_MAX, Watched};
 use crate::dav::Dav;
+use crate::held::{Held, READ_BYTES_MAX};
 use crate::metrics::CONNECTIONS;
 use crate::secrets::Secrets;
 use crate::tree::Tree;
@@ -110,20 +111,24 @@ impl Server {
         // In a task of its own, a request is not dropped half-way when its client hangs up.
         let answer = move |request| tokio::spawn(self.clone().answer(Watched::request(request, is_s3)));
         let mut builder = http1::Builder::new();
-        builder.timer(TokioTimer::new()).header_read_timeout(SILENCE_MAX);
+        builder.timer(TokioTimer::new()).header_read_timeout(SILENCE_MAX).max_buf_size(READ_BYTES_MAX);
         let connection = builder.serve_connection(TokioIo::new(socket), hyper::service::service_fn(answer));
         watcher.watch(connection).await.map_err(io::Error::other)
     }
 
     async fn answer(self: Arc<Self>, request: Request<Watched>) -> Response<Body> {
         let (began, method, losses) = (Instant::now(), request.method().clone(), self.tree.meta.losses());
+        let held = Held::default();
         let mut response = match &self.protocol {
             Protocol::Dav(dav) => Box::pin(dav.answer(request)).await,
-            Protocol::S3(s3) => s3.call(request.map(Body::http_body)).await.unwrap_or_else(|error| {
-                tracing::error!(?error, "cannot make a response");
-                plain(StatusCode::INTERNAL_SERVER_ERROR, "cannot make a response")
-            }),
+            Protocol::S3(s3) => {
+                s3.call(request.map(|body| Body::http_body(held.count(body)))).await.unwrap_or_else(|error| {
+                    tracing::error!(?error, "cannot make a response");
+                    plain(StatusCode::INTERNAL_SERVER_ERROR, "cannot make a response")
+                })
+            }
         };
+        response = held.refusal().unwrap_or(response);
         // The gateway works ahead of the cluster. A step of this request may have been lost before the barrier.
         let has_changed = !only_reads(&method) && response.status().is_success();
         if has_changed && (self.tree.meta.barrier().await.is_err() || self.tree.meta.losses() != losses) {

@@ -2,7 +2,7 @@
 
 use crate::about::{self, About, METADATA_PREFIX, XATTR};
 use crate::file::File;
-use crate::keys::{Key, OWN};
+use crate::keys::{KEY_BYTES_MAX, Key, OWN};
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt, stream};
 use holdfast::config::MetaConfig;
@@ -13,26 +13,26 @@ use holdfast::object::{self, keys::volume_prefix};
 use holdfast::vfs::{Caller, Place, Vfs, VfsConfig, pushes};
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::{FsErrno, ROOT_INO};
-use std::pin::pin;
+use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::Duration;
 
 /// The gateway decides who may do what, by keys of its own.
 pub const CALLER: Caller = Caller::ROOT;
 pub const DIR_MODE: u32 = 0o755;
 /// Users of mounts must not see the uploads of others.
 const OWN_MODE: u32 = 0o700;
-/// Uploads that nobody ended, and files of gateways that were killed, are removed after so long.
-const LEFT_MAX: Duration = Duration::from_secs(7 * 86_400);
+/// Bytes of a page of entries. The first page of a search is small, because its first entry mostly ends it.
+const PAGE_BYTES: u32 = 256 << 10;
+const FIRST_PAGE_BYTES: u32 = 512;
 
 pub struct Tree {
     pub vfs: Arc<Vfs<MetaClient>>,
     pub meta: Arc<MetaClient>,
-    /// Where this process makes files, before they get their names. After a week without one, others have removed it.
-    temporary: AtomicU64,
-    /// The name of that directory.
-    name: Bytes,
+    /// Where this process makes files, before they get their names: a session, and its directory. Others remove that
+    /// when the session has ended, or after a week without a file.
+    temporary: Mutex<(u64, u64)>,
+    /// The end of that directory's name.
+    name: String,
     pushes: tokio::task::AbortHandle,
     pub read_only: bool,
 }
@@ -54,6 +54,11 @@ pub fn fresh_name() -> String {
     format!("{:032x}", rand::random::<u128>())
 }
 
+/// The session whose files are in this directory of `tmp`. None: a gateway of version 0.2 has made it.
+pub fn session_of_temporary(name: &[u8]) -> Option<u64> {
+    std::str::from_utf8(name).ok()?.split_once('-')?.0.parse().ok()
+}
+
 impl Tree {
     /// Joins a volume as a mount does.
     ///
@@ -65,11 +70,12 @@ impl Tree {
         let settings = meta.volume(volume).await?.settings.unwrap_or_default();
         let session = meta.open_session(volume, &holdfast::config::host(), shown).await?;
         let store = object::open(&settings.storage.clone().unwrap_or_default(), &volume_prefix(&settings))?;
-        let data = Data::new(meta.clone(), store, DataConfig::of(&settings)?);
+        // Uploads, also those that never end, would fill the cache and push out what clients read.
+        let data = Data::new(meta.clone(), store, DataConfig { caches_uploads: false, ..DataConfig::of(&settings)? });
         let (root, read_only) = (session.root, read_only || session.read_only);
         let vfs = Vfs::new(meta.clone(), data, VfsConfig { root, read_only, leases: true, ..VfsConfig::default() });
         let pushes = tokio::spawn(pushes::run(vfs.clone())).abort_handle();
-        let tree = Tree { vfs, meta, pushes, temporary: AtomicU64::new(0), name: fresh_name().into(), read_only };
+        let tree = Tree { vfs, meta, pushes, temporary: Mutex::default(), name: fresh_name(), read_only };
         // A full volume must still be served, or nobody could make room.
         if !read_only && let Err(error) = tree.make_temporary().await {
             tracing::warn!(%error, "cannot make a directory in /{OWN}: the next put tries again");
@@ -88,13 +94,24 @@ impl Tree {
         Ok(self.make_dir(CALLER, place(own, &name.into()), OWN_MODE).await?.0)
     }
 
+    /// 0: the current session has none yet.
     pub fn temporary(&self) -> u64 {
-        self.temporary.load(Relaxed)
+        let (session, dir) = *self.temporary.lock();
+        if session == self.meta.session() { dir } else { 0 }
+    }
+
+    fn temporary_name(&self, session: u64) -> Bytes {
+        format!("{session}-{}", self.name).into()
+    }
+
+    pub fn is_own_temporary(&self, name: &[u8]) -> bool {
+        self.temporary_name(self.meta.session()) == name
     }
 
     pub async fn make_temporary(&self) -> Result<u64, ClientError> {
-        let (made, _) = self.make_dir(CALLER, place(self.make_own("tmp").await?, &self.name), OWN_MODE).await?;
-        self.temporary.store(made, Relaxed);
+        let (all, session) = (self.make_own("tmp").await?, self.meta.session());
+        let (made, _) = self.make_dir(CALLER, place(all, &self.temporary_name(session)), OWN_MODE).await?;
+        *self.temporary.lock() = (session, made);
         Ok(made)
     }
 
@@ -110,20 +127,6 @@ impl Tree {
         Ok(file)
     }
 
-    /// Removes what others have left behind.
-    pub async fn tidy(&self) -> Result<(), ClientError> {
-        for name in ["tmp", "uploads"] {
-            let Some(dir) = self.own(name).await?.filter(|_| !self.read_only) else { continue };
-            let mut entries = pin!(self.entries(dir, true));
-            while let Some(entry) = entries.try_next().await? {
-                if entry.attr.is_some_and(|attr| about::time(attr.mtime).elapsed().is_ok_and(|age| age > LEFT_MAX)) {
-                    self.remove_all(dir, &entry.name).await?;
-                }
-            }
-        }
-        Ok(())
-    }
-
     pub async fn remove_all(&self, dir: u64, name: &Bytes) -> Result<(), ClientError> {
         while or_none(self.vfs.remove_tree(CALLER, dir, name.clone()).await)?.is_some_and(|removed| !removed.is_done) {}
         Ok(())
@@ -137,7 +140,7 @@ impl Tree {
     pub async fn close(&self) {
         if let Ok(Some(all)) = self.own("tmp").await {
             // What is left there is found by another gateway.
-            let _ = self.remove_all(all, &self.name).await;
+            let _ = self.remove_all(all, &self.temporary_name(self.meta.session())).await;
         }
         self.vfs.shutdown().await;
         self.pushes.abort();
@@ -173,7 +176,13 @@ impl Tree {
             FileKind::Regular => !key.is_dir,
             _ => false,
         };
-        Ok(self.lookup(dir, &key.name).await?.filter(is_wanted))
+        match self.lookup(dir, &key.name).await?.filter(is_wanted) {
+            Some(found) if key.is_dir => {
+                let len: usize = key.dirs.iter().chain([&key.name]).map(|name| name.len() + 1).sum();
+                Ok(self.has_keys(found.ino, KEY_BYTES_MAX.saturating_sub(len)).await?.then_some(found))
+            }
+            found => Ok(found),
+        }
     }
 
     /// Returns the directory, and whether this call has made it.
@@ -258,55 +267,28 @@ impl Tree {
 
     /// The entries of a directory, in no useful order. A directory that is gone has none.
     pub fn entries(&self, ino: u64, with_attrs: bool) -> impl Stream<Item = Result<pb::DirEntry, ClientError>> + use<> {
+        self.pages(ino, with_attrs, PAGE_BYTES)
+    }
+
+    /// The same, for a caller that needs only the first few.
+    pub fn first_entries(&self, ino: u64) -> impl Stream<Item = Result<pb::DirEntry, ClientError>> + use<> {
+        self.pages(ino, false, FIRST_PAGE_BYTES)
+    }
+
+    fn pages(
+        &self,
+        ino: u64,
+        with_attrs: bool,
+        first_bytes: u32,
+    ) -> impl Stream<Item = Result<pb::DirEntry, ClientError>> + use<> {
         let pages = stream::try_unfold((self.meta.clone(), Some(0)), move |(meta, after)| async move {
             let Some(after) = after else { return Ok::<_, ClientError>(None) };
-            let ask = pb::ReaddirQuery { ino, after, bytes_max: 256 << 10, with_attrs };
+            let bytes_max = if after == 0 { first_bytes } else { PAGE_BYTES };
+            let ask = pb::ReaddirQuery { ino, after, bytes_max, with_attrs };
             let Some(page) = or_none(meta.query(&CALLER.creds(), ask).await)? else { return Ok(None) };
             let next = page.reply.entries.last().map(|entry| entry.cookie).filter(|_| !page.reply.end);
             Ok(Some((stream::iter(page.reply.entries.into_iter().map(Ok)), (meta, next))))
         });
         pages.try_flatten()
-    }
-
-    /// Removes an object, and directories that were there only for it.
-    pub async fn remove(&self, bucket: u64, key: &Key) -> Result<(), ClientError> {
-        let Some(parent) = self.walk(bucket, &key.dirs).await? else { return Ok(()) };
-        let removed = match key.is_dir {
-            true => self.vfs.rmdir(CALLER, parent, key.name.clone()).await,
-            false => self.vfs.unlink(CALLER, parent, key.name.clone()).await,
-        };
-        match removed {
-            Err(ClientError::Refused(FsErrno::NotEmpty)) => {
-                let Some(dir) = self.lookup(parent, &key.name).await? else { return Ok(()) };
-                if !self.about(&dir).await?.is_object {
-                    return Ok(());
-                }
-                // From here on, it is there only for the others. The last of them may have gone meanwhile.
-                or_none(self.tell(dir.ino, &About { is_implied: true, ..About::default() }).await)?;
-                self.prune(bucket, &[&key.dirs[..], std::slice::from_ref(&key.name)].concat()).await
-            }
-            Err(ClientError::Refused(FsErrno::IsDir | FsErrno::NotDir)) => Ok(()),
-            removed => {
-                or_none(removed)?;
-                self.prune(bucket, &key.dirs).await
-            }
-        }
-    }
-
-    /// Removes the directories of a path that puts have made, as far as they are empty.
-    pub async fn prune(&self, mut parent: u64, names: &[Bytes]) -> Result<(), ClientError> {
-        let mut path = Vec::new();
-        for name in names {
-            let found = self.lookup(parent, name).await?.filter(|found| found.kind() == FileKind::Directory);
-            let Some(dir) = found else { break };
-            path.push((place(parent, name), dir));
-            parent = dir.ino;
-        }
-        while let Some((at, dir)) = path.pop() {
-            if !self.about(&dir).await?.is_implied || self.vfs.rmdir(CALLER, at.parent, at.name).await.is_err() {
-                break;
-            }
-        }
-        Ok(())
     }
 }

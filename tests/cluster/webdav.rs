@@ -114,3 +114,46 @@ fn wrong_requests_are_answered() {
     }
     gateway.stop();
 }
+
+#[test]
+fn a_propfind_has_the_resource_and_the_etag_of_a_get() {
+    let gateway = Gateway::webdav(&shared::own_volume().0, &[]);
+    gateway.ask("PUT /file", &["-d", "x"]).is(201);
+    assert_eq!(gateway.ask("PROPFIND /", &[]).is(207).all("D:href"), ["/", "/file"]);
+    gateway.ask("PROPFIND /", &["-H", "Depth: 2"]).is(400);
+    let etag = gateway.ask("GET /file", &[]).header("etag").to_owned();
+    for request in ["PROPFIND /file", "PROPFIND /"] {
+        assert_eq!(gateway.ask(request, &[]).all("D:getetag").last(), Some(&etag), "{request}");
+    }
+    gateway.ask("PUT /file", &["-d", "y", "-H", &format!("If-Match: {etag}")]).is(204);
+}
+
+#[test]
+fn the_file_times_of_windows_are_kept() {
+    let (meta, mount) = shared::own_volume();
+    let gateway = Gateway::webdav(&meta, &[]);
+    let patch = |modified: &str, more: &str| {
+        let props = format!(
+            "<Z:Win32CreationTime>Sat, 01 Jan 2000 00:00:00 GMT</Z:Win32CreationTime>\
+             <Z:Win32LastAccessTime>Thu, 01 Jan 1970 00:02:00 GMT</Z:Win32LastAccessTime>\
+             <Z:Win32LastModifiedTime>{modified}</Z:Win32LastModifiedTime>\
+             <Z:Win32FileAttributes>00000020</Z:Win32FileAttributes>{more}"
+        );
+        let spaces = "xmlns:D='DAV:' xmlns:Z='urn:schemas-microsoft-com:'";
+        let xml = format!("<D:propertyupdate {spaces}><D:set><D:prop>{props}</D:prop></D:set></D:propertyupdate>");
+        gateway.ask("PROPPATCH /file", &["-d", &xml])
+    };
+    let times = || fs::metadata(mount.path("file")).map(|file| (file.atime(), file.mtime())).expect("is there");
+    gateway.ask("PUT /file", &["-d", "x"]).is(201);
+    patch("Thu, 01 Jan 1970 00:01:00 GMT", "").is(207);
+    assert_eq!(times(), (120, 60));
+    assert_eq!(gateway.ask("PROPFIND /", &[]).all("D:creationdate")[1], "2000-01-01T00:00:00Z");
+
+    let later = "Thu, 01 Jan 1970 00:09:00 GMT";
+    patch("yesterday", "").is(409);
+    assert!(patch(later, "<D:getetag>x</D:getetag>").is(207).body.contains("424"));
+    let lock = "<lockinfo xmlns='DAV:'><lockscope><exclusive/></lockscope><locktype><write/></locktype></lockinfo>";
+    gateway.ask("LOCK /file", &["-d", lock]).is(200);
+    patch(later, "").is(423);
+    assert_eq!(times(), (120, 60));
+}

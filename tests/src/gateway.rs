@@ -84,6 +84,15 @@ impl Gateway {
         std::fs::read_to_string(&self.log).expect("a log")
     }
 
+    pub fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
+    /// The exit code of a gateway that ends by itself.
+    pub fn wait_ended(&mut self) -> Option<i32> {
+        wait_for("the gateway to end by itself", || self.child.try_wait().expect("a child")).code()
+    }
+
     pub fn reload(&self) {
         process::signal(self.child.id(), libc::SIGHUP);
     }

@@ -17,6 +17,8 @@ pub struct DataConfig {
     pub buffer_bytes_max: usize,
     /// Bound for the block cache, bytes.
     pub cache_bytes_max: u64,
+    /// Uploaded blocks stay in that cache.
+    pub caches_uploads: bool,
     /// Parallel uploads.
     pub uploads_max: usize,
     /// A flush of up to so many bytes is committed inline, without an object. 0: none.
@@ -56,6 +58,7 @@ impl Default for DataConfig {
             block_bytes: holdfast_proto::limits::BLOCK_BYTES_DEFAULT,
             buffer_bytes_max: 256 << 20,
             cache_bytes_max: 512 << 20,
+            caches_uploads: true,
             uploads_max: 16,
             inline_max: 0,
             has_frames: false,

@@ -162,7 +162,9 @@ impl<M: MetaApi> Data<M> {
         match stored {
             Ok(()) => {
                 crash_point(Point::UploadDone);
-                self.blocks.cache.insert(job.id, job.bytes.clone());
+                if self.config.caches_uploads {
+                    self.blocks.cache.insert(job.id, job.bytes.clone());
+                }
                 let wanted = inode.state.lock().dirty.stored(job.seq, job.id, len, crc32c);
                 if !wanted {
                     // The slice was dropped during the upload, so no commit refers to this block.

@@ -2,7 +2,7 @@
 
 use super::open::Open;
 use crate::file::File;
-use crate::tree::{CALLER, DIR_MODE, Tree, place};
+use crate::tree::{CALLER, DIR_MODE, Tree, or_none, place};
 use crate::{about, keys};
 use bytes::Bytes;
 use dav_server::davpath::DavPath;
@@ -29,14 +29,20 @@ pub struct View {
     pub overwrites: bool,
     /// The file that a copy or a move replaces. That takes one step, so the file is not removed before.
     pub replaced: Option<Vec<Bytes>>,
+    /// The request is a PROPFIND.
+    pub finds_props: bool,
     /// The status of the request, where dav-server would ignore an error or name it wrongly.
     pub failure: Arc<OnceLock<StatusCode>>,
 }
 
 #[derive(Clone, Debug)]
-pub struct Meta(pub pb::Attr);
+pub struct Meta {
+    pub attr: pb::Attr,
+    /// dav-server puts quotes around an ETag in headers, and none in the property getetag.
+    pub quotes_etag: bool,
+}
 
-struct Entry(pb::DirEntry);
+struct Entry(pb::DirEntry, Arc<View>);
 
 pub fn is_dir(attr: &pb::Attr) -> bool {
     attr.kind() == FileKind::Directory
@@ -91,6 +97,11 @@ impl View {
         Ok(self.at(&self.place(names).await?).await?.ok_or(FsErrno::NoEnt)?)
     }
 
+    async fn meta(&self, attr: pb::Attr) -> Result<Box<dyn DavMetaData>, ClientError> {
+        let attr = if self.finds_props { or_none(self.with_created(attr).await)?.unwrap_or(attr) } else { attr };
+        Ok(Box::new(Meta { attr, quotes_etag: self.finds_props }))
+    }
+
     /// Whether a move of this directory would remove its destination, and then fail with EXDEV.
     pub async fn fails_half_way(&self, dir: &pb::Attr, to: Vec<Bytes>) -> Result<bool, ClientError> {
         let to = self.place(to).await?;
@@ -121,7 +132,7 @@ impl DavFileSystem for View {
     }
 
     fn metadata<'a>(&'a self, path: &'a DavPath) -> FsFuture<'a, Box<dyn DavMetaData>> {
-        self.run(async move { Ok(Box::new(Meta(self.find(names(path)).await?)) as _) })
+        self.run(async move { self.meta(self.find(names(path)).await?).await })
     }
 
     fn create_dir<'a>(&'a self, path: &'a DavPath) -> FsFuture<'a, ()> {
@@ -199,7 +210,11 @@ fn boxed(
     entries: impl futures::Stream<Item = Result<pb::DirEntry, ClientError>> + Send + 'static,
     view: View,
 ) -> FsStream<Box<dyn DavDirEntry>> {
-    entries.map_ok(|entry| Box::new(Entry(entry)) as _).map_err(move |error| view.error(error)).boxed()
+    let shared = Arc::new(view.clone());
+    entries
+        .map_ok(move |entry| Box::new(Entry(entry, shared.clone())) as _)
+        .map_err(move |error| view.error(error))
+        .boxed()
 }
 
 impl DavDirEntry for Entry {
@@ -208,29 +223,34 @@ impl DavDirEntry for Entry {
     }
 
     fn metadata(&self) -> FsFuture<'_, Box<dyn DavMetaData>> {
-        ready(self.0.attr.map(|attr| Box::new(Meta(attr)) as _).ok_or(FsError::NotFound)).boxed()
+        self.1.run(async move { self.1.meta(self.0.attr.ok_or(FsErrno::NoEnt)?).await })
     }
 }
 
 impl DavMetaData for Meta {
     fn len(&self) -> u64 {
-        self.0.size
+        self.attr.size
     }
 
     fn is_dir(&self) -> bool {
-        is_dir(&self.0)
+        is_dir(&self.attr)
     }
 
     fn modified(&self) -> FsResult<SystemTime> {
-        Ok(about::time(self.0.mtime))
+        Ok(about::time(self.attr.mtime))
+    }
+
+    fn accessed(&self) -> FsResult<SystemTime> {
+        Ok(about::time(self.attr.atime))
     }
 
     fn created(&self) -> FsResult<SystemTime> {
-        Ok(about::time(self.0.btime))
+        Ok(about::time(self.attr.btime))
     }
 
     fn etag(&self) -> Option<String> {
-        let changed = self.0.ctime.unwrap_or_default();
-        Some(if self.is_dir() { format!("{:x}-{:x}", changed.sec, changed.nsec) } else { etag(&self.0) })
+        let changed = self.attr.ctime.unwrap_or_default();
+        let tag = if self.is_dir() { format!("{:x}-{:x}", changed.sec, changed.nsec) } else { etag(&self.attr) };
+        Some(if self.quotes_etag { format!("\"{tag}\"") } else { tag })
     }
 }

@@ -5,6 +5,7 @@ pub mod guard;
 mod locks;
 mod open;
 mod props;
+mod times;
 
 use crate::accounts::{self, Account};
 use crate::body::Watched;
@@ -15,6 +16,7 @@ use crate::tree::Tree;
 use bytes::Bytes;
 use dav_server::DavHandler;
 use dav_server::davpath::DavPath;
+use dav_server::fs::FsError;
 use fs::View;
 use futures::{StreamExt, TryStreamExt, stream};
 use http_body_util::{BodyExt, Full, Limited, StreamBody};
@@ -25,6 +27,7 @@ use hyper::{Request, Response, StatusCode, Uri};
 use locks::Locks;
 use s3s::Body;
 use std::sync::Arc;
+use times::Times;
 
 const XML_BYTES_MAX: usize = 64 << 10;
 const READ_BYTES: usize = 1 << 20;
@@ -55,6 +58,40 @@ fn destination(head: &Parts) -> Result<Vec<Bytes>, Refusal> {
         true => Err((StatusCode::FORBIDDEN, "one of source and destination contains the other")),
         false => Ok(to),
     }
+}
+
+/// Without a depth that it knows, dav-server lists the members of a collection and leaves out the resource itself. Only
+/// Microsoft's "1,noroot" asks for that. No depth means infinity, which is refused, so such clients get one level.
+fn set_depth(head: &mut Parts) -> Result<(), Refusal> {
+    match head.headers.entry("depth").or_insert(HeaderValue::from_static("1")).as_bytes() {
+        b"0" | b"1" | b"1,noroot" | b"infinity" | b"Infinity" => Ok(()),
+        _ => Err((StatusCode::BAD_REQUEST, "the header Depth must be 0 or 1")),
+    }
+}
+
+/// A PROPPATCH, with the times of Windows. They are set once dav-server has checked locks and conditions.
+async fn patch(
+    handler: &DavHandler,
+    view: &View,
+    (head, xml): (Parts, Bytes),
+) -> Result<Response<dav_server::body::Body>, Refusal> {
+    let times = Times::parse(&xml).ok_or((StatusCode::CONFLICT, "write a time as Sun, 06 Nov 1994 08:49:37 GMT"))?;
+    let names = names_in(&head.uri)?;
+    let response = handler.handle(Request::from_parts(head, Full::new(xml))).await;
+    if times == Times::default() || response.status() != StatusCode::MULTI_STATUS {
+        return Ok(response);
+    }
+    let (head, answer) = response.into_parts();
+    let answer = BodyExt::collect(answer).await.map_err(|_| UNAVAILABLE)?.to_bytes();
+    if times::is_done(&answer) {
+        view.set_times(names, times).await.map_err(|error| match view.error(error) {
+            FsError::NotFound => (StatusCode::NOT_FOUND, "the file is gone"),
+            FsError::GeneralFailure => UNAVAILABLE,
+            FsError::InsufficientStorage => (StatusCode::INSUFFICIENT_STORAGE, "there is no room for the times"),
+            _ => (StatusCode::FORBIDDEN, "the times of this file cannot be changed"),
+        })?;
+    }
+    Ok(Response::from_parts(head, answer.into()))
 }
 
 impl Dav {
@@ -94,6 +131,7 @@ impl Dav {
             if_match: head.headers.get(header::IF_MATCH).and_then(|value| value.to_str().ok()).map(str::to_owned),
             overwrites: head.headers.get("overwrite").is_none_or(|value| value != "F"),
             replaced: None,
+            finds_props: head.method == "PROPFIND",
             failure: Arc::default(),
         };
         if view.removed.as_ref().is_some_and(Vec::is_empty) {
@@ -117,12 +155,16 @@ impl Dav {
         &self,
         name: String,
         account: &Account,
-        head: Parts,
+        mut head: Parts,
         body: Watched,
     ) -> Result<Response<Body>, Refusal> {
         let view = self.admit(account, &head).await?;
+        if view.finds_props {
+            set_depth(&mut head)?;
+        }
         let (failure, changes) = (view.failure.clone(), !only_reads(&head.method));
-        let handler = DavHandler::builder().filesystem(Box::new(view)).principal(name).read_buf_size(READ_BYTES);
+        let handler =
+            DavHandler::builder().filesystem(Box::new(view.clone())).principal(name).read_buf_size(READ_BYTES);
         let handler = handler.locksystem(Box::new(self.locks.below(account.dirs()))).build_handler();
         let mut response = if matches!(head.method.as_str(), "PUT" | "PATCH") {
             handler.handle(Request::from_parts(head, body)).await
@@ -131,7 +173,10 @@ impl Dav {
             let refusal =
                 (StatusCode::BAD_REQUEST, "send up to 64 KiB and 1000 tags, in UTF-8, and declare no entities");
             let xml = xml.filter(|xml| guard::is_plain_xml(xml)).ok_or(refusal)?;
-            handler.handle(Request::from_parts(head, Full::new(xml))).await
+            match head.method == "PROPPATCH" {
+                true => patch(&handler, &view, (head, xml)).await?,
+                false => handler.handle(Request::from_parts(head, Full::new(xml))).await,
+            }
         };
         match failure.get() {
             Some(&StatusCode::PRECONDITION_FAILED) => {

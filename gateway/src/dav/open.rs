@@ -92,7 +92,7 @@ impl fmt::Debug for Open {
 
 impl DavFile for Open {
     fn metadata(&mut self) -> FsFuture<'_, Box<dyn DavMetaData>> {
-        ready(Ok(Box::new(Meta(self.attr)) as _)).boxed()
+        ready(Ok(Box::new(Meta { attr: self.attr, quotes_etag: false }) as _)).boxed()
     }
 
     fn write_buf(&mut self, mut buf: Box<dyn Buf + Send>) -> FsFuture<'_, ()> {

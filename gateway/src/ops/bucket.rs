@@ -35,7 +35,7 @@ impl Gateway<'_> {
             from: Token::behind(input.continuation_token),
             max: input.max_buckets.unwrap_or(BUCKETS_MAX).clamp(1, BUCKETS_MAX) as usize,
         };
-        let page = listing::list(self.tree, &self.service.names, self.root, &ask).await.map_err(failure)?;
+        let page = listing::list_buckets(self.tree, &self.service.names, self.root, &ask).await.map_err(failure)?;
         let mut buckets = Vec::new();
         for (key, _) in page.items {
             let Some((name, "")) = key.split_once('/').filter(|(name, _)| check_bucket_name(name)) else { continue };

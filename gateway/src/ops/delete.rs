@@ -26,9 +26,9 @@ impl Gateway<'_> {
     async fn remove(&self, bucket: u64, key: &str, only: Only) -> S3Result<()> {
         // No object has such a key.
         let Ok(parsed) = Key::parse(key) else { return Ok(()) };
-        let _turn;
+        let turn;
         if only != Only::default() {
-            _turn = self.tree.turn(&parsed.name).await.map_err(failure)?;
+            turn = self.tree.turn(&parsed.name).await.map_err(failure)?;
             let Some(Found { attr, about, .. }) = self.found(bucket, &parsed).await? else { return Ok(()) };
             let is_etag = only.etag.is_none_or(|etag| etag.is_any() || etag.as_etag() == Some(&about.etag_of(&attr)));
             let is_size = only.size.is_none_or(|size| u64::try_from(size) == Ok(attr.size));
@@ -36,6 +36,7 @@ impl Gateway<'_> {
             if !(is_etag && is_size && is_time) {
                 return Err(s3_error!(PreconditionFailed));
             }
+            turn.check_session().map_err(failure)?;
         }
         self.tree.remove(bucket, &parsed).await.map_err(failure)
     }

@@ -39,7 +39,7 @@ impl Gateway<'_> {
             let named = async {
                 let parent = self.tree.make_dirs(self.owner, bucket, &key.dirs).await?;
                 if !key.is_dir {
-                    return file.publish(place(parent, &key.name), is_new).await;
+                    return file.publish_object(self.tree, place(parent, &key.name), is_new).await;
                 }
                 let dir = self.tree.make_dirs(self.owner, parent, std::slice::from_ref(&key.name)).await?;
                 self.tree.tell(dir, &about).await
