@@ -76,7 +76,7 @@ const WEBDAV: [Field; 2] = [
     field("username", true, false, &["HOLDFAST_ACCESS_KEY", "WEBDAV_USER", "WEBDAV_USERNAME"]),
     field("password", true, false, &["HOLDFAST_SECRET_KEY", "WEBDAV_PASSWORD"]),
 ];
-/// JuiceFS's variables for the first three settings of any store. Other programs have such names too, so they count
+/// JuiceFS's variables for the first three settings of a store. Other programs have such names too, so they count
 /// only if the first two are both set, and no other variable is.
 const GENERIC: [[&str; 3]; 2] =
     [["ACCESS_KEY", "SECRET_KEY", "SESSION_TOKEN"], ["MINIO_ACCESS_KEY", "MINIO_SECRET_KEY", "MINIO_SESSION_TOKEN"]];
@@ -134,7 +134,8 @@ fn find(kind: &str, flags: &StoreFlags, lookup: Lookup<'_>) -> Result<Vec<Option
         return Ok(IN_CONNECTION.map(|name| Some((part(name)?.to_owned(), CONNECTION.to_owned()))).into());
     }
     let generic = GENERIC.iter().map(|names| names.map(get)).find(|[name, key, _]| name.is_some() && key.is_some());
-    Ok(generic.filter(|_| fields.len() > 1).map_or(found, Vec::from))
+    // A store that works without credentials is never sent those of another program.
+    Ok(generic.filter(|_| fields.get(1).is_some_and(|key| key.needed)).map_or(found, Vec::from))
 }
 
 /// The file wins over the environment. Whatever the environment adds to a file is said on the terminal.
