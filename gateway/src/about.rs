@@ -51,6 +51,14 @@ pub struct About {
     /// Of an upload in parts: the inode of its account's directory. 0: the root.
     #[serde(skip_serializing_if = "is_zero")]
     pub root: u64,
+    /// Of an upload in parts: the checksum that each part stores, and COMPOSITE or FULL_OBJECT.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub checksum_algorithm: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub checksum_type: Option<String>,
+    /// Of a part: its checksums in Base64, by the name of the algorithm.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub sums: BTreeMap<String, String>,
     /// The upload in parts that made an object.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upload: Option<String>,

@@ -1,23 +1,183 @@
-//! Digest: checksums of what a client sends, compared with those that it says.
+//! Digest: checksums of what a client sends, compared with those that it says. No checksum is accepted unseen.
 
+use crate::asked::Asked;
 use bytes::Bytes;
+use crc_fast::CrcAlgorithm;
+use holdfast::object::base64;
+use hyper::Method;
 use s3s::TrailingHeaders;
-use s3s::checksum::ChecksumHasher;
-use s3s::crypto::{Checksum as _, Md5};
-use s3s::dto::{Checksum, ChecksumAlgorithm};
+use s3s::crypto::{Checksum as _, Md5, Sha1, Sha256};
+use s3s::dto::Checksum;
 use s3s::{S3Result, s3_error};
+use std::collections::BTreeMap;
+use twox_hash::{XxHash3_64, XxHash3_128, XxHash64};
 
-/// What a client says of a body. Some of it may come behind the body.
+const HEADER_PREFIX: &str = "x-amz-checksum-";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Algorithm {
+    Crc32,
+    Crc32c,
+    Crc64Nvme,
+    Md5,
+    Sha1,
+    Sha256,
+    Sha512,
+    XxHash64,
+    XxHash3,
+    XxHash128,
+}
+
+/// Parts of uploads store these names.
+const NAMES: [(Algorithm, &str); 10] = [
+    (Algorithm::Crc32, "crc32"),
+    (Algorithm::Crc32c, "crc32c"),
+    (Algorithm::Crc64Nvme, "crc64nvme"),
+    (Algorithm::Md5, "md5"),
+    (Algorithm::Sha1, "sha1"),
+    (Algorithm::Sha256, "sha256"),
+    (Algorithm::Sha512, "sha512"),
+    (Algorithm::XxHash64, "xxhash64"),
+    (Algorithm::XxHash3, "xxhash3"),
+    (Algorithm::XxHash128, "xxhash128"),
+];
+
+impl Algorithm {
+    pub fn named(name: &str) -> Option<Algorithm> {
+        NAMES.iter().find(|(_, known)| known.eq_ignore_ascii_case(name)).map(|(algorithm, _)| *algorithm)
+    }
+
+    pub fn of_header(name: &str) -> Option<Algorithm> {
+        Algorithm::named(name.strip_prefix(HEADER_PREFIX)?)
+    }
+
+    pub fn name(self) -> &'static str {
+        NAMES.iter().find(|(algorithm, _)| *algorithm == self).map_or("", |(_, name)| name)
+    }
+
+    /// For a CRC: its kind, and its length in bytes.
+    pub fn crc(self) -> Option<(CrcAlgorithm, usize)> {
+        match self {
+            Algorithm::Crc32 => Some((CrcAlgorithm::Crc32IsoHdlc, 4)),
+            Algorithm::Crc32c => Some((CrcAlgorithm::Crc32Iscsi, 4)),
+            Algorithm::Crc64Nvme => Some((CrcAlgorithm::Crc64Nvme, 8)),
+            _ => None,
+        }
+    }
+
+    /// The checksum of some bytes, as a header has it.
+    pub fn encoded(self, bytes: &[u8]) -> String {
+        let mut hasher = self.hasher();
+        hasher.update(bytes);
+        base64::encode(&hasher.finish())
+    }
+
+    pub fn hasher(self) -> Box<dyn Hasher> {
+        use aws_lc_rs::digest::{Context, SHA512};
+        use std::hash::Hasher as _;
+        fn of_s3s<T: s3s::crypto::Checksum + Send + 'static>() -> Box<dyn Hasher> {
+            boxed(T::new(), T::update, |state| state.finalize().as_ref().to_vec())
+        }
+        match self {
+            Algorithm::Crc32 => of_s3s::<s3s::crypto::Crc32>(),
+            Algorithm::Crc32c => of_s3s::<s3s::crypto::Crc32c>(),
+            Algorithm::Crc64Nvme => of_s3s::<s3s::crypto::Crc64Nvme>(),
+            Algorithm::Md5 => of_s3s::<Md5>(),
+            Algorithm::Sha1 => of_s3s::<Sha1>(),
+            Algorithm::Sha256 => of_s3s::<Sha256>(),
+            Algorithm::Sha512 => {
+                boxed(Context::new(&SHA512), Context::update, |state| state.finish().as_ref().to_vec())
+            }
+            Algorithm::XxHash64 => {
+                boxed(XxHash64::with_seed(0), XxHash64::write, |xx| xx.finish().to_be_bytes().into())
+            }
+            Algorithm::XxHash3 => boxed(XxHash3_64::new(), XxHash3_64::write, |xx| xx.finish().to_be_bytes().into()),
+            Algorithm::XxHash128 => {
+                boxed(XxHash3_128::new(), XxHash3_128::write, |xx| xx.finish_128().to_be_bytes().into())
+            }
+        }
+    }
+}
+
+pub trait Hasher: Send {
+    fn update(&mut self, bytes: &[u8]);
+    fn finish(self: Box<Self>) -> Vec<u8>;
+}
+
+/// The libraries share no trait.
+struct Adapted<T>(T, fn(&mut T, &[u8]), fn(T) -> Vec<u8>);
+
+fn boxed<T: Send + 'static>(state: T, update: fn(&mut T, &[u8]), finish: fn(T) -> Vec<u8>) -> Box<dyn Hasher> {
+    Box::new(Adapted(state, update, finish))
+}
+
+impl<T: Send> Hasher for Adapted<T> {
+    fn update(&mut self, bytes: &[u8]) {
+        self.1(&mut self.0, bytes);
+    }
+
+    fn finish(self: Box<Self>) -> Vec<u8> {
+        self.2(self.0)
+    }
+}
+
+/// What a client says of a body.
 #[derive(Clone, Debug, Default)]
 pub struct Said {
-    pub md5: Option<String>,
-    pub sums: Checksum,
-    pub algorithm: Option<ChecksumAlgorithm>,
+    /// In Base64.
+    pub sums: Vec<(Algorithm, String)>,
+    /// These come behind the body.
+    pub trailing: Vec<Algorithm>,
+    /// These are computed without a value to compare with.
+    pub wanted: Vec<Algorithm>,
+}
+
+/// The headers x-amz-checksum-* of a request.
+pub fn claims(asked: &Asked) -> impl Iterator<Item = (Algorithm, String)> {
+    let said = asked.headers.iter().filter(|(_, value)| !value.is_empty());
+    said.filter_map(|(name, value)| Some((Algorithm::of_header(name)?, value.clone())))
+}
+
+fn content_md5(asked: &Asked) -> Option<(Algorithm, String)> {
+    asked.header("content-md5").map(|sum| (Algorithm::Md5, sum.to_owned()))
+}
+
+impl Said {
+    /// # Errors
+    /// NotImplemented: the request announces a trailer that is no known checksum.
+    pub fn of(asked: &Asked) -> S3Result<Said> {
+        let trailers = asked.header("x-amz-trailer").into_iter().flat_map(|names| names.split(','));
+        let trailing = trailers.map(|name| {
+            let known = Algorithm::of_header(&name.trim().to_ascii_lowercase());
+            known.ok_or_else(|| s3_error!(NotImplemented, "this gateway does not support the trailer {name:?}"))
+        });
+        let wanted = ["x-amz-checksum-algorithm", "x-amz-sdk-checksum-algorithm"];
+        let hash = asked.header("x-amz-content-sha256").filter(|_| asked.has_signature_v2).map(unhex);
+        let hash = hash.filter(|hash| hash.len() == 32).map(|hash| (Algorithm::Sha256, base64::encode(&hash)));
+        Ok(Said {
+            sums: claims(asked).chain(content_md5(asked)).chain(hash).collect(),
+            trailing: trailing.collect::<S3Result<_>>()?,
+            wanted: wanted.iter().filter_map(|name| Algorithm::named(asked.header(name)?)).collect(),
+        })
+    }
+
+    /// None: the body is no XML.
+    pub fn of_xml(method: &Method, asked: &Asked) -> S3Result<Option<Said>> {
+        match *method {
+            Method::POST if asked.query.has("delete") => Said::of(asked).map(Some),
+            Method::PUT if asked.query.has("cors") => Said::of(asked).map(Some),
+            // The other checksums are those of the object.
+            Method::POST if asked.query.has("uploadId") => {
+                Ok(Some(Said { sums: content_md5(asked).into_iter().collect(), ..Said::default() }))
+            }
+            _ => Ok(None),
+        }
+    }
 }
 
 pub struct Digest {
     md5: Md5,
-    sums: ChecksumHasher,
+    others: BTreeMap<Algorithm, Box<dyn Hasher>>,
     said: Said,
 }
 
@@ -25,7 +185,10 @@ pub struct Digest {
 #[derive(Clone, Debug)]
 pub struct Digested {
     pub md5: [u8; 16],
+    /// Those that a response can have.
     pub sums: Checksum,
+    /// In Base64, by the name of the algorithm.
+    pub all: BTreeMap<String, String>,
 }
 
 impl Digested {
@@ -38,53 +201,53 @@ pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
+/// The bytes of a hash in text.
+pub fn unhex(text: &str) -> Vec<u8> {
+    (0..text.len()).step_by(2).filter_map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok()).collect()
+}
+
 impl Digest {
     pub fn new(said: Said) -> Digest {
-        let named = said.algorithm.as_ref().map(|algorithm| algorithm.as_str().to_owned()).unwrap_or_default();
-        let is_wanted = |sum: &Option<String>, name: &str| sum.is_some() || named == name;
-        let sums = ChecksumHasher {
-            crc32: is_wanted(&said.sums.checksum_crc32, ChecksumAlgorithm::CRC32).then(Default::default),
-            crc32c: is_wanted(&said.sums.checksum_crc32c, ChecksumAlgorithm::CRC32C).then(Default::default),
-            sha1: is_wanted(&said.sums.checksum_sha1, ChecksumAlgorithm::SHA1).then(Default::default),
-            sha256: is_wanted(&said.sums.checksum_sha256, ChecksumAlgorithm::SHA256).then(Default::default),
-            crc64nvme: is_wanted(&said.sums.checksum_crc64nvme, ChecksumAlgorithm::CRC64NVME).then(Default::default),
-        };
-        Digest { md5: Md5::new(), sums, said }
+        let all = said.sums.iter().map(|(algorithm, _)| algorithm).chain(&said.trailing).chain(&said.wanted);
+        let others = all.filter(|one| **one != Algorithm::Md5).map(|one| (*one, one.hasher())).collect();
+        Digest { md5: Md5::new(), others, said }
     }
 
     pub fn update(&mut self, bytes: &Bytes) {
         self.md5.update(bytes);
-        self.sums.update(bytes);
+        self.others.values_mut().for_each(|hasher| hasher.update(bytes));
     }
 
     /// `trailers`: headers behind the body.
     ///
     /// # Errors
-    /// BadDigest: something was damaged on the way.
+    /// BadDigest: something was damaged on the way. InvalidRequest: the trailers are not the announced ones.
     pub fn finish(self, trailers: Option<&TrailingHeaders>) -> S3Result<Digested> {
-        let (md5, sums, mut said) = (self.md5.finalize(), self.sums.finalize(), self.said);
-        let trailer = |name: &str| {
-            let value =
-                trailers?.read(|headers| headers.get(name).and_then(|value| value.to_str().ok()).map(str::to_owned));
-            value.flatten()
+        let (md5, mut said) = (self.md5.finalize(), self.said);
+        let others = self.others.into_iter().map(|(algorithm, hasher)| (algorithm, hasher.finish()));
+        let all = others.chain([(Algorithm::Md5, md5.to_vec())]);
+        let all: BTreeMap<_, _> = all.map(|(one, sum)| (one.name().to_owned(), base64::encode(&sum))).collect();
+        for (name, value) in &trailers.and_then(|trailers| trailers.read(Clone::clone)).unwrap_or_default() {
+            let known = Algorithm::of_header(name.as_str()).filter(|one| all.contains_key(one.name()));
+            let algorithm = known.ok_or_else(|| s3_error!(InvalidRequest, "x-amz-trailer does not announce {name}"))?;
+            said.trailing.retain(|announced| *announced != algorithm);
+            said.sums.push((algorithm, String::from_utf8_lossy(value.as_bytes()).into_owned()));
+        }
+        if let Some(missing) = said.trailing.first() {
+            return Err(s3_error!(InvalidRequest, "the body lacks its trailer {HEADER_PREFIX}{}", missing.name()));
+        }
+        if let Some((algorithm, sum)) = said.sums.iter().find(|(one, sum)| all.get(one.name()) != Some(sum)) {
+            return Err(s3_error!(BadDigest, "the body does not have the {} checksum {sum:?}", algorithm.name()));
+        }
+        let sum = |algorithm: Algorithm| all.get(algorithm.name()).cloned();
+        let sums = Checksum {
+            checksum_crc32: sum(Algorithm::Crc32),
+            checksum_crc32c: sum(Algorithm::Crc32c),
+            checksum_crc64nvme: sum(Algorithm::Crc64Nvme),
+            checksum_sha1: sum(Algorithm::Sha1),
+            checksum_sha256: sum(Algorithm::Sha256),
+            checksum_type: None,
         };
-        let pairs = [
-            (&mut said.sums.checksum_crc32, &sums.checksum_crc32, "x-amz-checksum-crc32"),
-            (&mut said.sums.checksum_crc32c, &sums.checksum_crc32c, "x-amz-checksum-crc32c"),
-            (&mut said.sums.checksum_sha1, &sums.checksum_sha1, "x-amz-checksum-sha1"),
-            (&mut said.sums.checksum_sha256, &sums.checksum_sha256, "x-amz-checksum-sha256"),
-            (&mut said.sums.checksum_crc64nvme, &sums.checksum_crc64nvme, "x-amz-checksum-crc64nvme"),
-        ];
-        for (said, found, name) in pairs {
-            let said = said.take().or_else(|| trailer(name));
-            if said.is_some() && found.is_some() && said != *found {
-                return Err(s3_error!(BadDigest, "the body does not have its {name}"));
-            }
-        }
-        let is_wrong = |said: &String| holdfast::object::base64::decode(said).is_none_or(|said| said != md5);
-        if said.md5.as_ref().is_some_and(is_wrong) {
-            return Err(s3_error!(BadDigest, "the body does not have its Content-MD5"));
-        }
-        Ok(Digested { md5, sums })
+        Ok(Digested { md5, sums, all })
     }
 }

@@ -1,15 +1,22 @@
 //! The gateway: serves a volume to programs that speak S3 or WebDAV. It is a client like a mount, without FUSE, so a
 //! file and an object are the same thing, and each side sees the other's changes at once.
 //!
-//! main -> server -> {service -> ops, dav} -> {tree, file} -> holdfast::vfs
+//! main -> server -> {front -> service -> ops, dav} -> {tree, file} -> holdfast::vfs
 
 pub mod about;
 pub mod accounts;
+pub mod asked;
 pub mod body;
 pub mod chunks;
+pub mod cors;
 pub mod dav;
 pub mod digest;
 pub mod file;
+pub mod form;
+pub mod front;
+pub mod health;
+pub mod honoured;
+pub mod hosts;
 pub mod keys;
 pub mod listing;
 pub mod metrics;
@@ -18,5 +25,6 @@ pub mod ops;
 pub mod secrets;
 pub mod server;
 pub mod service;
+pub mod signature;
 pub mod token;
 pub mod tree;

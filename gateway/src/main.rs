@@ -5,7 +5,9 @@ use holdfast::cli::{ClusterFlags, logging};
 use holdfast::config::TlsFlags;
 use holdfast::error::ClientError;
 use holdfast_gateway::dav::Dav;
+use holdfast_gateway::front::{Front, FrontFlags};
 use holdfast_gateway::metrics;
+use holdfast_gateway::ops::rename::forget_tokens;
 use holdfast_gateway::secrets::{SecretFlags, Secrets};
 use holdfast_gateway::server::{Protocol, Server};
 use holdfast_gateway::service::Service;
@@ -33,6 +35,7 @@ or MINIO_ROOT_USER and MINIO_ROOT_PASSWORD (S3), or WEBDAV_USER and WEBDAV_PASSW
   read-only = true
 
 Accounts and certificates are read again every 10 seconds, and on SIGHUP.
+Health checks need no account: GET /.s3/health/live and /.s3/health/ready.
 
 Examples:
   holdfast gateway data 127.0.0.1:9000
@@ -66,6 +69,8 @@ struct Args {
     bucket_name: Option<String>,
     #[command(flatten)]
     secrets: SecretFlags,
+    #[command(flatten)]
+    front: FrontFlags,
     /// Refuse all changes
     #[arg(long, env = "HOLDFAST_GATEWAY_READ_ONLY")]
     read_only: bool,
@@ -111,6 +116,9 @@ async fn run(args: Args) -> Result<(), ClientError> {
         true => ("webdav", "127.0.0.1:9007", ["WEBDAV_USER", "WEBDAV_PASSWORD"]),
         false => ("s3", "127.0.0.1:9000", ["MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"]),
     };
+    if args.webdav && !(args.front.domains.is_empty() && args.front.origins.is_empty()) {
+        tracing::warn!("--domain and --cors-origin are for S3: WebDAV ignores them");
+    }
     let hangup = signal(SignalKind::hangup()).map_err(cannot("listen for signals"))?;
     let secrets = Arc::new(Secrets::open(args.secrets, aliases)?);
     let (url, config) = args.cluster.load()?;
@@ -131,10 +139,13 @@ async fn run(args: Args) -> Result<(), ClientError> {
         true => Protocol::Dav(Dav::new(tree.clone(), secrets.clone())),
         false => {
             let (tree, secrets, has_many) = (tree.clone(), secrets.clone(), args.multi_buckets);
-            Protocol::S3(Service { tree, secrets, names: Arc::default(), name: bucket, has_many }.build())
+            tokio::spawn(forget_tokens(tree.clone()));
+            let service = Service { tree, secrets, names: Arc::default(), name: bucket, has_many };
+            Protocol::S3(Box::new(Front::new(service, args.front)))
         }
     };
-    let server = Arc::new(Server { tree: tree.clone(), secrets: secrets.clone(), protocol });
+    let server =
+        Arc::new(Server { tree: tree.clone(), secrets: secrets.clone(), protocol, health: Default::default() });
     let served = tokio::select! {
         served = serve(server, address) => served,
         never = tidy(&tree) => never,

@@ -61,6 +61,18 @@ impl Secrets {
         self.reload_accounts().and(self.reload_certificate())
     }
 
+    /// The directory of an account, as a path. Without a known name, those of all accounts.
+    pub fn roots(&self, name: Option<&str>) -> Vec<Vec<bytes::Bytes>> {
+        let accounts = self.accounts.read();
+        if let Some(account) = name.and_then(|name| accounts.get(name)) {
+            return vec![account.dirs()];
+        }
+        let mut roots: Vec<_> = accounts.values().map(Account::dirs).collect();
+        roots.sort_unstable();
+        roots.dedup();
+        roots
+    }
+
     fn reload_accounts(&self) -> Result<(), ClientError> {
         let mut all: Accounts = self.given.clone().into_iter().collect();
         if let Some(file) = &self.flags.accounts {

@@ -2,6 +2,8 @@
 
 use crate::body::{SILENCE_MAX, Watched};
 use crate::dav::Dav;
+use crate::front::Front;
+use crate::health::{Health, Probe};
 use crate::metrics::CONNECTIONS;
 use crate::secrets::Secrets;
 use crate::tree::Tree;
@@ -11,7 +13,6 @@ use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use s3s::Body;
-use s3s::service::S3Service;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,7 +28,7 @@ const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(20);
 const END_DEADLINE: Duration = Duration::from_secs(30);
 
 pub enum Protocol {
-    S3(S3Service),
+    S3(Box<Front>),
     Dav(Dav),
 }
 
@@ -35,6 +36,7 @@ pub struct Server {
     pub tree: Arc<Tree>,
     pub secrets: Arc<Secrets>,
     pub protocol: Protocol,
+    pub health: Health,
 }
 
 /// Whether requests with this method change nothing.
@@ -116,13 +118,14 @@ impl Server {
     }
 
     async fn answer(self: Arc<Self>, request: Request<Watched>) -> Response<Body> {
+        let is_s3 = matches!(self.protocol, Protocol::S3(_));
+        if let Some(probe) = Probe::of(&request, is_s3) {
+            return self.health.answer(probe, &self.tree).await;
+        }
         let (began, method, losses) = (Instant::now(), request.method().clone(), self.tree.meta.losses());
         let mut response = match &self.protocol {
             Protocol::Dav(dav) => Box::pin(dav.answer(request)).await,
-            Protocol::S3(s3) => s3.call(request.map(Body::http_body)).await.unwrap_or_else(|error| {
-                tracing::error!(?error, "cannot make a response");
-                plain(StatusCode::INTERNAL_SERVER_ERROR, "cannot make a response")
-            }),
+            Protocol::S3(s3) => Box::pin(s3.answer(request.map(Body::http_body))).await,
         };
         // The gateway works ahead of the cluster. A step of this request may have been lost before the barrier.
         let has_changed = !only_reads(&method) && response.status().is_success();

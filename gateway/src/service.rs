@@ -1,26 +1,32 @@
-//! Service: the requests of S3. Each is held to the grant of its account, and passed on to its operation.
+//! Service: the requests of S3. Each is held to the grant of its account and to the table of what its operation
+//! honours, and then passed on to that operation.
 
+use crate::asked::Asked;
+use crate::digest::Digest;
+use crate::honoured;
 use crate::keys::Key;
 use crate::names::Names;
 use crate::ops::{Conditions, failure};
 use crate::secrets::Secrets;
-use crate::server::only_reads;
 use crate::tree::Tree;
+use bytes::Bytes;
 use holdfast::vfs::Caller;
-use hyper::header::HeaderName;
-use percent_encoding::percent_decode_str;
+use hyper::http::Extensions;
+use hyper::{HeaderMap, Method, Uri, header};
+use parking_lot::Mutex;
+use s3s::access::{S3Access, S3AccessContext};
 use s3s::auth::{S3Auth, SecretKey};
 use s3s::config::{S3Config, StaticConfigProvider};
 use s3s::dto::*;
+use s3s::host::{S3Host, VirtualHost};
+use s3s::path::S3Path;
+use s3s::route::S3Route;
 use s3s::service::{S3Service, S3ServiceBuilder};
-use s3s::{S3, S3Request, S3Response, S3Result, TrailingHeaders, s3_error};
+use s3s::{Body, S3, S3Request, S3Response, S3Result, TrailingHeaders, s3_error};
 use std::sync::Arc;
 
 /// s3s keeps the file of an HTML form in memory.
 const FORM_BYTES_MAX: u64 = 64 << 20;
-/// Beginnings of headers that ask for a promise which the gateway does not keep.
-const UNKEPT: [&str; 4] =
-    ["x-amz-server-side-encryption", "x-amz-object-lock", "x-amz-write-offset", "x-amz-copy-source-server-side"];
 
 #[derive(Clone)]
 pub struct Service {
@@ -42,55 +48,77 @@ pub struct Gateway<'a> {
     pub owner: Caller,
     /// If-Match and If-None-Match of a write. s3s does not read them for a copy.
     pub conditions: Conditions,
+    pub asked: &'a Asked,
     /// Headers behind the body.
     pub trailers: Option<TrailingHeaders>,
 }
 
+/// One request, as `Front` has read it.
+pub struct Call {
+    pub service: Service,
+    pub asked: Asked,
+    /// The bucket in the host name.
+    pub hosted: Option<String>,
+    pub path: Option<S3Path>,
+    /// Takes a body of XML while s3s reads it.
+    pub xml: Arc<Mutex<Option<Digest>>>,
+}
+
+/// What s3s calls.
+#[derive(Clone)]
+struct Hooks(Arc<Call>);
+
 impl Service {
+    /// The names from the directory of an account to that of a bucket. None: there can be no such bucket.
+    pub fn path_of(&self, bucket: &str) -> Option<Vec<Bytes>> {
+        match self.has_many {
+            true => Key::parse(bucket).ok().map(|key| vec![key.name]),
+            false => (bucket == self.name).then(Vec::new),
+        }
+    }
+}
+
+impl Call {
+    /// An s3s for this request alone, because its settings depend on the request.
     pub fn build(self) -> S3Service {
         let mut config = S3Config::default();
         config.post_object_max_file_size = FORM_BYTES_MAX;
-        let mut builder = S3ServiceBuilder::new(self.clone());
+        if self.asked.is_form {
+            // A form is valid until its policy expires, however old its signature is.
+            config.presigned_url_max_skew_time_secs = u32::MAX;
+        }
+        let hooks = Hooks(Arc::new(self));
+        let mut builder = S3ServiceBuilder::new(hooks.clone());
         builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config))));
-        builder.set_auth(self);
+        if hooks.0.hosted.is_some() {
+            builder.set_host(hooks.clone());
+        }
+        builder.set_auth(hooks.clone());
+        builder.set_access(hooks.clone());
+        builder.set_route(hooks);
         builder.build()
     }
 
     /// s3s has checked the signature.
     async fn admit<T>(&self, request: S3Request<T>) -> S3Result<(Gateway<'_>, T)> {
-        let account = request.credentials.as_ref().and_then(|signed| self.secrets.account(&signed.access_key));
+        let (service, tree, asked) = (&self.service, &*self.service.tree, &self.asked);
+        let account = request.credentials.as_ref().and_then(|signed| service.secrets.account(&signed.access_key));
         let account = account.ok_or_else(|| s3_error!(AccessDenied))?;
-        if (account.read_only || self.tree.read_only) && !only_reads(&request.method) {
+        if (account.read_only || tree.read_only) && !asked.only_reads {
             return Err(s3_error!(AccessDenied, "this account may only read"));
         }
-        if let Some(name) = request.headers.keys().find(|name| UNKEPT.iter().any(|one| name.as_str().starts_with(one)))
-        {
-            return Err(s3_error!(NotImplemented, "this gateway does not support {name}"));
-        }
-        if let Some(name) = unsigned_header(&request) {
-            return Err(s3_error!(AccessDenied, "the URL is not signed for the header {name}"));
-        }
-        let root = self.tree.walk(self.tree.root(), &account.dirs()).await.map_err(failure)?;
+        self.xml.lock().take().map(|xml| xml.finish(None)).transpose()?;
+        let root = tree.walk(tree.root(), &account.dirs()).await.map_err(failure)?;
         let root = root.ok_or_else(|| s3_error!(AccessDenied, "the directory of this account does not exist"))?;
         let condition = |name: &str| {
-            let parsed = request.headers.get(name).map(|value| ETagCondition::parse_http_header(value.as_bytes()));
+            let parsed = asked.headers.get(name).map(|value| value.parse::<ETagCondition>());
             parsed.transpose().map_err(|_| s3_error!(InvalidArgument, "{name} is no ETag"))
         };
         let (if_match, if_none_match) = (condition("if-match")?, condition("if-none-match")?);
         let conditions = Conditions { if_match, if_none_match, ..Conditions::default() };
         let (owner, trailers) = (account.owner(), request.trailing_headers);
-        Ok((Gateway { service: self, tree: &self.tree, root, owner, conditions, trailers }, request.input))
+        Ok((Gateway { service, tree, root, owner, conditions, asked, trailers }, request.input))
     }
-}
-
-/// A header of S3 that the holder of a presigned URL has added. s3s ignores it in the signature, and obeys it. So
-/// x-amz-copy-source would turn the right to put one object into the right to read all.
-fn unsigned_header<T>(request: &S3Request<T>) -> Option<&HeaderName> {
-    let decoded = |text| percent_decode_str(text).decode_utf8_lossy();
-    let mut pairs = request.uri.query()?.split('&').filter_map(|pair| pair.split_once('='));
-    let signed = decoded(pairs.find(|(name, _)| decoded(name) == "X-Amz-SignedHeaders")?.1);
-    let needs_signature = |name: &str| name.starts_with("x-amz-") && name != "x-amz-content-sha256";
-    request.headers.keys().find(|name| needs_signature(name.as_str()) && !signed.split(';').any(|one| *name == one))
 }
 
 impl Gateway<'_> {
@@ -99,19 +127,58 @@ impl Gateway<'_> {
     /// # Errors
     /// NoSuchBucket.
     pub async fn bucket(&self, name: &str) -> S3Result<u64> {
-        let found = match (self.service.has_many, Key::parse(name)) {
-            (false, _) => (name == self.service.name).then_some(self.root),
-            (true, Ok(key)) => self.tree.walk(self.root, &[key.name]).await.map_err(failure)?,
-            (true, Err(_)) => None,
+        let found = match self.service.path_of(name) {
+            Some(path) => self.tree.walk(self.root, &path).await.map_err(failure)?,
+            None => None,
         };
         found.ok_or_else(|| s3_error!(NoSuchBucket))
     }
 }
 
 #[async_trait::async_trait]
-impl S3Auth for Service {
+impl S3Auth for Hooks {
     async fn get_secret_key(&self, access_key: &str) -> S3Result<SecretKey> {
-        self.secrets.account(access_key).map(|account| account.secret).ok_or_else(|| s3_error!(InvalidAccessKeyId))
+        let account = self.0.service.secrets.account(access_key);
+        account.map(|account| account.secret).ok_or_else(|| s3_error!(InvalidAccessKeyId))
+    }
+}
+
+impl S3Host for Hooks {
+    fn parse_host_header<'a>(&'a self, host: &'a str) -> S3Result<VirtualHost<'a>> {
+        Ok(self.0.hosted.iter().fold(VirtualHost::new(host), |host, bucket| host.with_bucket(bucket.as_str())))
+    }
+}
+
+#[async_trait::async_trait]
+impl S3Access for Hooks {
+    /// s3s has chosen the operation. It takes every request that it does not know for a plain one.
+    async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
+        request.credentials().ok_or_else(|| s3_error!(AccessDenied, "the request has no signature"))?;
+        let operation = request.s3_op().name();
+        if self.0.asked.is_form != (operation == "PostObject") {
+            return Err(s3_error!(MalformedPOSTRequest));
+        }
+        honoured::check(operation, &self.0.asked)
+    }
+
+    async fn delete_objects(&self, request: &mut S3Request<DeleteObjectsInput>) -> S3Result<()> {
+        request.input.delete.objects.iter().try_for_each(|object| honoured::check_version(object.version_id.as_deref()))
+    }
+}
+
+/// s3s does not know RenameObject.
+#[async_trait::async_trait]
+impl S3Route for Hooks {
+    fn is_match(&self, method: &Method, _: &Uri, _: &HeaderMap, _: &mut Extensions) -> bool {
+        method == Method::PUT && self.0.asked.query.has("renameObject")
+    }
+
+    async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
+        honoured::check("RenameObject", &self.0.asked)?;
+        let object = self.0.path.as_ref().and_then(S3Path::as_object);
+        let (bucket, key) = object.ok_or_else(|| s3_error!(NotImplemented, "only objects can be renamed"))?;
+        let (gateway, _) = self.0.admit(request).await?;
+        gateway.rename(bucket, key).await
     }
 }
 
@@ -119,11 +186,20 @@ impl S3Auth for Service {
 macro_rules! operations {
     ($($name:ident($input:ty) -> $output:ty = $op:ident;)*) => {
         #[async_trait::async_trait]
-        impl S3 for Service {
+        impl S3 for Hooks {
             $(async fn $name(&self, request: S3Request<$input>) -> S3Result<S3Response<$output>> {
-                let (gateway, input) = self.admit(request).await?;
+                let (gateway, input) = self.0.admit(request).await?;
                 gateway.$op(input).await.map(S3Response::new)
             })*
+
+            /// Also takes forms. s3s would leave the ETag out of the response to one.
+            async fn put_object(&self, request: S3Request<PutObjectInput>) -> S3Result<S3Response<PutObjectOutput>> {
+                let (gateway, input) = self.0.admit(request).await?;
+                let output = gateway.put(input).await?;
+                let etag = output.e_tag.iter().flat_map(ETag::to_http_header).map(|etag| (header::ETAG, etag));
+                let headers = etag.collect();
+                Ok(S3Response::with_headers(output, headers))
+            }
         }
     };
 }
@@ -135,9 +211,11 @@ operations! {
     get_bucket_versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput = versioning;
     create_bucket(CreateBucketInput) -> CreateBucketOutput = make_bucket;
     delete_bucket(DeleteBucketInput) -> DeleteBucketOutput = remove_bucket;
+    get_bucket_cors(GetBucketCorsInput) -> GetBucketCorsOutput = cors;
+    put_bucket_cors(PutBucketCorsInput) -> PutBucketCorsOutput = put_cors;
+    delete_bucket_cors(DeleteBucketCorsInput) -> DeleteBucketCorsOutput = delete_cors;
     get_object(GetObjectInput) -> GetObjectOutput = get;
     head_object(HeadObjectInput) -> HeadObjectOutput = head;
-    put_object(PutObjectInput) -> PutObjectOutput = put;
     copy_object(CopyObjectInput) -> CopyObjectOutput = copy;
     delete_object(DeleteObjectInput) -> DeleteObjectOutput = delete;
     delete_objects(DeleteObjectsInput) -> DeleteObjectsOutput = delete_all;

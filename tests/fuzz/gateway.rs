@@ -5,10 +5,12 @@ use dav_server::fs::{self, FsFuture};
 use dav_server::{DavHandler, body::Body, davpath::DavPath, fakels::FakeLs};
 use holdfast::object::base64;
 use holdfast_gateway::about::About;
+use holdfast_gateway::asked::{Asked, Query};
 use holdfast_gateway::chunks::Chunks;
 use holdfast_gateway::dav::guard;
+use holdfast_gateway::signature::Signature;
 use holdfast_gateway::token::Token;
-use holdfast_gateway::{accounts, keys};
+use holdfast_gateway::{accounts, cors, form, honoured, hosts, keys};
 use holdfast_tests::fuzz::{Decoder, Law};
 use rand::rngs::StdRng;
 use tonic::codegen::http;
@@ -51,6 +53,53 @@ fn chunks_of_bodies() {
     };
     let valid = |len: usize| format!("2;chunk-signature=0\r\nab\r\n{len:x}\r\n{}\r\n0\r\n\r\n", "c".repeat(len));
     texts("gateway_chunks", |number| valid(number as usize % 40 + 1), read);
+}
+
+/// s3s gets what the reader has written, so that must have the fields which the gateway has checked.
+#[test]
+fn fields_of_forms() {
+    let read = |text: &str| {
+        let mut reader = form::Reader::new("B");
+        let taken = text.as_bytes().chunks(7).map(|some| reader.take(some).ok());
+        let first = taken.map_while(|taken| taken).flatten().next()?;
+        let again = form::Reader::new("B").take(&first.bytes).expect("is a form").expect("has its file");
+        assert_eq!(again.fields, first.fields);
+        Some(text.to_owned())
+    };
+    let part = |names: &str, value: &str| format!("--B\r\nContent-Disposition: form-data; {names}\r\n\r\n{value}\r\n");
+    let file = |number| part(&format!("name=\"file\"; filename=\"a\\{number};b\""), "data");
+    texts("gateway_form", |number| part("name=Key", "a/${filename}") + &file(number) + "--B--\r\n", read);
+}
+
+#[test]
+fn heads_of_requests() {
+    let valid = |number: u64| {
+        let v4 = "AWS4-HMAC-SHA256 Credential=a/20260101/r/s3/aws4_request, SignedHeaders=host, Signature=0";
+        let signed = [v4, "AWS a:b"][number as usize % 2];
+        format!("/a/b?x-amz-meta-a=%C3%A4&partNumber={number}\nabc.example.com:9000\n{signed}\n1 Jan 1970 00:00 GMT")
+    };
+    let read = |text: &str| {
+        let (uri, rest) = text.split_once('\n')?;
+        let (uri, method) = (uri.parse::<http::Uri>().ok()?, http::Method::PUT);
+        let mut headers = http::HeaderMap::new();
+        for (name, value) in ["host", "authorization", "date"].into_iter().zip(rest.lines()) {
+            headers.insert(name, value.parse().ok()?);
+        }
+        let (query, host) = (Query::of(&uri), hosts::name_of(rest.lines().next()?)?);
+        hosts::style(&["example.net".to_owned()], &host, &method, &uri, &query);
+        Signature::of(&query, &headers).kind.check(&query, &headers, 0).ok()?;
+        let _ = honoured::check("UploadPart", &Asked::of(&method, query, &mut headers).ok()?);
+        Some(text.to_owned())
+    };
+    texts("gateway_head", valid, read);
+}
+
+#[test]
+fn rules_for_cors() {
+    let encode = |rules| String::from_utf8(cors::encode(&rules).ok()?).ok();
+    let rules = |number| vec![cors::rule_for(vec![format!("https://*.{number}.test")])];
+    let valid = |number| encode(s3s::dto::CORSConfiguration { cors_rules: rules(number) }).expect("are valid");
+    texts("gateway_cors", valid, |text| encode(cors::decode(text.as_bytes())?));
 }
 
 #[test]

@@ -24,10 +24,9 @@ impl Gateway<'_> {
     pub async fn buckets(&self, input: ListBucketsInput) -> S3Result<ListBucketsOutput> {
         if !self.service.has_many {
             let root = self.tree.vfs.getattr(CALLER, self.root).await.map_err(failure)?;
-            return Ok(ListBucketsOutput {
-                buckets: Some(vec![shown(&self.service.name, &root)]),
-                ..Default::default()
-            });
+            let is_asked = self.service.name.starts_with(input.prefix.as_deref().unwrap_or_default());
+            let buckets = Vec::from_iter(is_asked.then(|| shown(&self.service.name, &root)));
+            return Ok(ListBucketsOutput { buckets: Some(buckets), ..Default::default() });
         }
         let ask = Ask {
             prefix: input.prefix.unwrap_or_default(),

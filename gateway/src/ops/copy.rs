@@ -16,7 +16,8 @@ impl Gateway<'_> {
     /// # Errors
     /// NoSuchKey, NoSuchBucket, PreconditionFailed.
     pub(super) async fn source(&self, source: &CopySource, conditions: &Conditions) -> S3Result<Found> {
-        let CopySource::Bucket { bucket, key, .. } = source else { return Err(s3_error!(NotImplemented)) };
+        let CopySource::Bucket { bucket, key, version_id } = source else { return Err(s3_error!(NotImplemented)) };
+        crate::honoured::check_version(version_id.as_deref())?;
         self.found_if(bucket, key, conditions).await.map_err(|error| match error.code() {
             S3ErrorCode::NotModified => s3_error!(PreconditionFailed),
             _ => error,
@@ -42,7 +43,8 @@ impl Gateway<'_> {
             if_unmodified_since: input.copy_source_if_unmodified_since,
         };
         let Found { attr, about, file } = self.source(&input.copy_source, &conditions).await?;
-        let replaces = input.metadata_directive.is_some_and(|how| how.as_str() == MetadataDirective::REPLACE);
+        let replaces =
+            input.metadata_directive.is_some_and(|how| how.as_str().eq_ignore_ascii_case(MetadataDirective::REPLACE));
         let there = self.tree.find(bucket, &key).await.map_err(failure)?;
         if !replaces && there.is_some_and(|there| there.ino == attr.ino) {
             return Err(s3_error!(InvalidRequest, "a copy of an object to itself must change its metadata"));

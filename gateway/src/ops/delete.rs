@@ -30,7 +30,7 @@ impl Gateway<'_> {
         if only != Only::default() {
             _turn = self.tree.turn(&parsed.name).await.map_err(failure)?;
             let Some(Found { attr, about, .. }) = self.found(bucket, &parsed).await? else { return Ok(()) };
-            let is_etag = only.etag.is_none_or(|etag| etag.is_any() || etag.as_etag() == Some(&about.etag_of(&attr)));
+            let is_etag = only.etag.is_none_or(|etag| super::is_named(&etag, &about.etag_of(&attr)));
             let is_size = only.size.is_none_or(|size| u64::try_from(size) == Ok(attr.size));
             let is_time = only.modified.is_none_or(|time| time == about::modified(&attr));
             if !(is_etag && is_size && is_time) {

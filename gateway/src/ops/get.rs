@@ -16,6 +16,9 @@ use tokio_stream::wrappers::ReceiverStream;
 /// So many pieces are read ahead of the client.
 const AHEAD_MAX: usize = 2;
 
+/// Offsets in a file.
+type Span = std::ops::Range<u64>;
+
 /// What a request is about.
 pub struct Found {
     pub attr: pb::Attr,
@@ -34,10 +37,7 @@ macro_rules! headers {
             if_unmodified_since: $input.if_unmodified_since,
         };
         let Found { attr, about, file } = $gateway.found_if(&$input.bucket, &$input.key, &conditions).await?;
-        if $input.part_number.is_some_and(|number| number != 1) {
-            return Err(s3_error!(InvalidPart, "objects have one part here: ask for a range"));
-        }
-        let range = $input.range.map(|range| range.check(attr.size)).transpose()?.filter(|range| !range.is_empty());
+        let range = $gateway.range(($input.range, $input.part_number), &attr, &about)?;
         let part = range.clone().unwrap_or(0..attr.size);
         let output = $output {
             accept_ranges: Some("bytes".to_owned()),
@@ -94,6 +94,25 @@ impl Gateway<'_> {
         Ok(found)
     }
 
+    /// The bytes that a request asks for, by a range or by the number of a part. None: all, without a Content-Range.
+    fn range(&self, asked: (Option<Range>, Option<i32>), attr: &pb::Attr, about: &About) -> S3Result<Option<Span>> {
+        // RFC 9110, 13.1.5: who resumes the download of an object that has changed gets all of the new one.
+        let is_current = |known: &str| match Timestamp::parse(TimestampFormat::HttpDate, known) {
+            Ok(time) => time == about::modified(attr),
+            Err(_) => ETag::parse_http_header(known.as_bytes()).is_ok_and(|etag| etag.strong_cmp(&about.etag_of(attr))),
+        };
+        let range = match asked {
+            (Some(_), Some(_)) => return Err(s3_error!(InvalidRequest, "ask for a range or for a part, not for both")),
+            (None, Some(1)) => Some(0..attr.size),
+            (None, Some(_)) => return Err(s3_error!(InvalidPart, "objects have one part here: ask for a range")),
+            (Some(range), None) if self.asked.header("if-range").is_none_or(is_current) => {
+                Some(range.check(attr.size)?)
+            }
+            (_, None) => None,
+        };
+        Ok(range.filter(|range| !range.is_empty()))
+    }
+
     pub async fn get(&self, input: GetObjectInput) -> S3Result<GetObjectOutput> {
         let (output, file, part) = headers!(self, input, GetObjectOutput);
         let body = match file.filter(|_| !part.is_empty()) {
@@ -114,7 +133,7 @@ impl Gateway<'_> {
 }
 
 /// Reads a part of a file, some pieces ahead of the client. The first read comes before the status, and can change it.
-async fn read(file: File, mut part: std::ops::Range<u64>) -> Result<StreamingBlob, ClientError> {
+async fn read(file: File, mut part: Span) -> Result<StreamingBlob, ClientError> {
     let mut pieces = file.read(part.clone()).await?;
     if let [all] = &pieces[..]
         && all.len() as u64 == part.end - part.start

@@ -2,11 +2,14 @@
 
 pub mod bucket;
 pub mod copy;
+pub mod cors;
 pub mod delete;
 pub mod get;
 pub mod list;
 pub mod multipart;
 pub mod put;
+pub mod rename;
+pub mod sums;
 
 use crate::about::{About, METADATA_BYTES_MAX, METADATA_PREFIX};
 use holdfast::error::ClientError;
@@ -78,6 +81,9 @@ pub fn failure(error: ClientError) -> S3Error {
         ClientError::Refused(FsErrno::NotDir | FsErrno::IsDir | FsErrno::NotEmpty) => {
             s3_error!(InvalidArgument, "a part of the key is a file, or the key is that of a directory")
         }
+        ClientError::Refused(FsErrno::XDev) => {
+            s3_error!(InvalidRequest, "the new key has another quota: copy the object")
+        }
         ClientError::Refused(FsErrno::TooBig) => s3_error!(MetadataTooLarge),
         ClientError::Refused(FsErrno::NoSpc | FsErrno::DQuot | FsErrno::FBig) => {
             let mut full = S3Error::new(S3ErrorCode::Custom("InsufficientStorage".into()));
@@ -96,6 +102,11 @@ pub fn failure(error: ClientError) -> S3Error {
     }
 }
 
+/// Whether a condition names an ETag. s3s reads the list `"a", "b"` as the one ETag `a", "b`.
+pub fn is_named(condition: &ETagCondition, etag: &ETag) -> bool {
+    condition.as_etag().is_none_or(|list| list.value().split('"').step_by(2).any(|one| one == etag.value()))
+}
+
 /// Conditions of a request on the object as it is. None: there is no such object.
 #[derive(Clone, Debug, Default)]
 pub struct Conditions {
@@ -111,9 +122,7 @@ impl Conditions {
     /// # Errors
     /// PreconditionFailed, NotModified.
     pub fn check_read(&self, etag: &ETag, modified: &Timestamp) -> S3Result<()> {
-        let is_same = |condition: &ETagCondition| {
-            condition.is_any() || condition.as_etag().is_some_and(|one| one.value() == etag.value())
-        };
+        let is_same = |condition| is_named(condition, etag);
         match (&self.if_match, &self.if_unmodified_since) {
             (Some(wanted), _) if !is_same(wanted) => return Err(s3_error!(PreconditionFailed)),
             (None, Some(since)) if modified > since => return Err(s3_error!(PreconditionFailed)),
@@ -132,10 +141,7 @@ impl Conditions {
     /// PreconditionFailed, NoSuchKey.
     pub fn check_write(&self, found: Option<(&pb::Attr, &About)>) -> S3Result<bool> {
         let etag = found.map(|(attr, about)| about.etag_of(attr));
-        let is_same = |condition: &ETagCondition| match &etag {
-            Some(etag) => condition.is_any() || condition.as_etag().is_some_and(|one| one.value() == etag.value()),
-            None => false,
-        };
+        let is_same = |condition: &ETagCondition| etag.as_ref().is_some_and(|etag| is_named(condition, etag));
         if self.if_match.is_some() && found.is_none() {
             return Err(s3_error!(NoSuchKey));
         }

@@ -2,7 +2,7 @@
 
 use super::{Conditions, about_of, failure, with_sums};
 use crate::about::{self, About};
-use crate::digest::{Said, hex};
+use crate::digest::{Algorithm, Said, hex, unhex};
 use crate::file::File;
 use crate::keys::Key;
 use crate::ops::get::Found;
@@ -32,10 +32,10 @@ fn part_name(number: i32) -> S3Result<Bytes> {
     }
 }
 
-struct Part {
-    number: i32,
-    attr: pb::Attr,
-    about: About,
+pub(super) struct Part {
+    pub number: i32,
+    pub attr: pb::Attr,
+    pub about: About,
 }
 
 impl Gateway<'_> {
@@ -49,6 +49,7 @@ impl Gateway<'_> {
         Key::parse(&input.key)?;
         let about =
             About { key: Some(format!("{}/{}", input.bucket, input.key)), root: self.scope(), ..about_of!(input)? };
+        let about = self.with_checksum(about)?;
         let (all, id) = (self.tree.make_own("uploads").await.map_err(failure)?, fresh_name());
         let dir = self.tree.vfs.mkdir(CALLER, all, id.clone().into(), 0o700.into()).await.map_err(failure)?;
         self.tree.tell(dir.ino, &about).await.map_err(failure)?;
@@ -74,13 +75,14 @@ impl Gateway<'_> {
     }
 
     pub async fn put_part(&self, input: UploadPartInput) -> S3Result<UploadPartOutput> {
-        let (dir, _) = self.upload(&input.upload_id, &input.bucket, &input.key).await?;
+        let (dir, upload) = self.upload(&input.upload_id, &input.bucket, &input.key).await?;
         let name = part_name(input.part_number)?;
-        let sums = with_sums!(Checksum, input);
-        let said = Said { md5: input.content_md5, sums, algorithm: input.checksum_algorithm };
+        let mut said = Said::of(self.asked)?;
+        said.wanted.extend(upload.checksum_algorithm.as_deref().and_then(Algorithm::named));
         let (file, digested) = self.receive(input.body, input.content_length, said).await?;
         let etag = digested.etag();
-        self.keep_part(file, (dir, &name), &etag).await?;
+        self.keep_part(file, (dir, &name), About { etag: etag.clone(), sums: digested.all, ..About::default() })
+            .await?;
         Ok(UploadPartOutput { e_tag: Some(ETag::Strong(etag)), ..with_sums!(UploadPartOutput, digested.sums) })
     }
 
@@ -105,15 +107,14 @@ impl Gateway<'_> {
         // Its data is not read, so this is no MD5.
         let etag = format!("{:016x}{:016x}", attr.ino ^ range.start, attr.data_version ^ range.end);
         let file = self.copy_of(file, range).await?;
-        self.keep_part(file, (dir, &name), &etag).await?;
+        self.keep_part(file, (dir, &name), About { etag: etag.clone(), ..About::default() }).await?;
         let last_modified = Some(std::time::SystemTime::now().into());
         let result = CopyPartResult { e_tag: Some(ETag::Strong(etag)), last_modified, ..CopyPartResult::default() };
         Ok(UploadPartCopyOutput { copy_part_result: Some(result), ..UploadPartCopyOutput::default() })
     }
 
     /// Gives a part its place in the upload.
-    async fn keep_part(&self, mut file: File, (dir, name): (u64, &Bytes), etag: &str) -> S3Result<()> {
-        let about = About { etag: etag.to_owned(), ..About::default() };
+    async fn keep_part(&self, mut file: File, (dir, name): (u64, &Bytes), about: About) -> S3Result<()> {
         file.written().await.map_err(failure)?;
         self.tree.tell(file.ino, &about).await.map_err(failure)?;
         file.publish(place(dir, name), false).await.map_err(failure)
@@ -193,6 +194,8 @@ impl Gateway<'_> {
         if chosen.iter().rev().skip(1).any(|part| part.attr.size < PART_BYTES_MIN) {
             return Err(s3_error!(EntityTooSmall));
         }
+        self.check_sums(&about, &wanted, &chosen).await?;
+        let about = About { checksum_algorithm: None, checksum_type: None, ..about };
         let mut md5 = Md5::new();
         chosen.iter().for_each(|part| md5.update(&unhex(&part.about.etag)));
         let (file, mut at) = (File::hidden(self.tree, self.owner).await.map_err(failure)?, 0);
@@ -232,6 +235,8 @@ impl Gateway<'_> {
                 let about = self.tree.about(&attr).await.map_err(failure)?;
                 let Some((bucket, key)) = about.key.as_ref().and_then(|key| key.split_once('/')) else { continue };
                 let is_asked = bucket == input.bucket && key.starts_with(input.prefix.as_deref().unwrap_or_default());
+                // A common prefix is an entry without an id.
+                let (key, id) = common_prefix(key, &input).map_or((key, id), |prefix| (prefix, String::new()));
                 if is_asked && about.root == self.scope() && (key, id.as_str()) > after {
                     found.insert((key.to_owned(), id), about::time(attr.btime));
                 }
@@ -241,6 +246,8 @@ impl Gateway<'_> {
             }
         }
         let (next_key_marker, next_upload_id_marker) = found.keys().next_back().cloned().unzip();
+        let (prefixes, found): (Vec<_>, Vec<_>) = found.into_iter().partition(|((_, id), _)| id.is_empty());
+        let prefixes = prefixes.into_iter().map(|((prefix, _), _)| CommonPrefix { prefix: Some(prefix) });
         let uploads = found.into_iter().map(|((key, id), began)| MultipartUpload {
             initiated: Some(began.into()),
             key: Some(key),
@@ -250,6 +257,8 @@ impl Gateway<'_> {
         Ok(ListMultipartUploadsOutput {
             bucket: Some(input.bucket),
             prefix: input.prefix,
+            delimiter: input.delimiter,
+            common_prefixes: Some(prefixes.collect()),
             is_truncated: Some(is_truncated),
             max_uploads: Some(max),
             next_key_marker,
@@ -260,7 +269,9 @@ impl Gateway<'_> {
     }
 }
 
-/// The bytes of an MD5 in text.
-fn unhex(text: &str) -> Vec<u8> {
-    (0..text.len()).step_by(2).filter_map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok()).collect()
+/// A key up to the first delimiter behind the prefix of a listing.
+fn common_prefix<'a>(key: &'a str, input: &ListMultipartUploadsInput) -> Option<&'a str> {
+    let delimiter = input.delimiter.as_deref().filter(|delimiter| !delimiter.is_empty())?;
+    let (_, rest) = key.strip_prefix(input.prefix.as_deref().unwrap_or_default())?.split_once(delimiter)?;
+    Some(&key[..key.len() - rest.len()])
 }

@@ -74,7 +74,9 @@ impl Gateway<'_> {
                 at = file.write(at, piece).await.map_err(failure)?;
             }
         }
-        if len.is_some_and(|len| u64::try_from(len) != Ok(at)) {
+        // With another length, the body was in chunks that s3s has not taken apart.
+        let decoded = self.asked.header("x-amz-decoded-content-length");
+        if len.is_some_and(|len| u64::try_from(len) != Ok(at)) || decoded.is_some_and(|len| len.parse() != Ok(at)) {
             return Err(s3_error!(IncompleteBody));
         }
         Ok((file, digest.finish(self.trailers.as_ref())?))
@@ -82,8 +84,7 @@ impl Gateway<'_> {
 
     pub async fn put(&self, input: PutObjectInput) -> S3Result<PutObjectOutput> {
         let (bucket, key, about) = (self.bucket(&input.bucket).await?, Key::parse(&input.key)?, about_of!(input)?);
-        let said =
-            Said { md5: input.content_md5, sums: with_sums!(Checksum, input), algorithm: input.checksum_algorithm };
+        let said = Said::of(self.asked)?;
         let (file, digested) = self.receive(input.body, input.content_length, said).await?;
         let etag = self.publish(file, (bucket, &key), About { etag: digested.etag(), ..about }).await?;
         Ok(PutObjectOutput { e_tag: Some(etag), ..with_sums!(PutObjectOutput, digested.sums) })
