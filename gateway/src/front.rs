@@ -21,11 +21,13 @@ use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 use s3s::dto::CORSRule;
 use s3s::path::S3Path;
-use s3s::{Body, S3Error, S3ErrorCode, S3Result, s3_error};
+use s3s::{Body, S3Error, S3ErrorCode, S3Result, StdError, s3_error};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const VARY: &str = "Origin, Access-Control-Request-Headers, Access-Control-Request-Method";
+/// s3s fails on a form if one piece ends like the beginning of the boundary, and the next one has 64 KiB.
+const FORM_PIECE_BYTES_MAX: usize = 32 << 10;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct FrontFlags {
@@ -185,12 +187,17 @@ fn preflight(has_wish: bool, is_granted: bool) -> S3Result<Response<Body>> {
     Err(error)
 }
 
+fn pieces(mut bytes: Bytes) -> impl Iterator<Item = Bytes> {
+    std::iter::from_fn(move || (!bytes.is_empty()).then(|| bytes.split_to(bytes.len().min(FORM_PIECE_BYTES_MAX))))
+}
+
 /// Reads a form up to its file. Afterwards, `body` is the whole form again.
 async fn read_fields(boundary: &str, body: &mut Body) -> S3Result<BTreeMap<String, String>> {
     let mut reader = Reader::new(boundary);
     while let Some(bytes) = body.try_next().await.map_err(|error| s3_error!(IncompleteBody, "{error}"))? {
         if let Some(form) = reader.take(&bytes)? {
             let whole = stream::iter([Ok(Bytes::from(form.bytes))]).chain(std::mem::take(body));
+            let whole = whole.map_ok(|bytes| stream::iter(pieces(bytes).map(Ok::<_, StdError>))).try_flatten();
             *body = Body::http_body_unsync(StreamBody::new(whole.map_ok(Frame::data)));
             return Ok(form.fields);
         }

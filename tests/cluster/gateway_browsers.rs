@@ -49,7 +49,8 @@ fn the_fields_of_a_form_get_the_name_of_its_file() {
         assert_eq!(fs::read(mount.path(&format!("up/{name}"))).expect("reads"), b"data");
     }
     assert_eq!(gateway.ask("GET /up/d", &[]).is(200).header("x-amz-meta-name"), "was d");
-    let data = "\r\n--${filename}".repeat(50_000);
+    // Wherever the network cuts this, a piece ends like the beginning of a boundary.
+    let data = "\r\n--".repeat(500_000) + "${filename}";
     fs::write(&large, &data).expect("writes");
     post(&gateway, 0, &fields, &format!("@{}", large.display())).is(201);
     assert!(fs::read_to_string(mount.path("up/large.bin")).expect("reads") == data);
