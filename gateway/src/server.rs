@@ -2,9 +2,9 @@
 
 use crate::body::{SILENCE_MAX, Watched};
 use crate::dav::Dav;
-use crate::held::{Held, READ_BYTES_MAX};
 use crate::front::Front;
 use crate::health::{Health, Probe};
+use crate::held::{Held, READ_BYTES_MAX};
 use crate::metrics::CONNECTIONS;
 use crate::secrets::Secrets;
 use crate::tree::Tree;

@@ -48,6 +48,16 @@ fn a_renamed_object_is_the_same_file() {
 }
 
 #[test]
+fn a_rename_treats_directories_as_a_put_and_a_delete_do() {
+    let (meta, mount) = shared::own_volume();
+    let gateway = Gateway::s3(&meta, &[]);
+    ["from/below", "to/empty"].iter().for_each(|dir| fs::create_dir_all(mount.path(dir)).expect("makes"));
+    fs::write(mount.path("from/below/f"), "precious").expect("writes");
+    rename(&gateway, "from/below/f", "to", &[]).is(200);
+    assert_eq!(keys(&gateway), ["to"]);
+}
+
+#[test]
 fn a_rename_that_is_refused_changes_nothing() {
     let ((meta, mount), file) = (shared::own_volume(), process::scratch_dir("accounts").join("accounts.toml"));
     fs::write(&file, "red = { secret = 'r', path = '/red' }\nreader = { secret = 'x', read-only = true }")

@@ -5,6 +5,7 @@ use super::get::Found;
 use super::{ATTEMPTS_MAX, failure, is_named};
 use crate::about;
 use crate::digest::hex;
+use crate::file::File;
 use crate::keys::Key;
 use crate::service::Gateway;
 use crate::tree::{CALLER, Tree, or_none, place};
@@ -99,7 +100,7 @@ impl Gateway<'_> {
         let source = source.map_err(|_| s3_error!(InvalidArgument, "{SOURCE} is not UTF-8"))?;
         let source = source.strip_prefix('/').unwrap_or(&source);
         let name = file_key(source)?.name;
-        let _turns = self.turns([&name, &to.name]).await.map_err(failure)?;
+        let turns = self.turns([&name, &to.name]).await.map_err(failure)?;
 
         let is_condition = |name: &str| name.starts_with("if-") || name.starts_with("x-amz-rename-source-");
         let conditions = self.asked.headers.iter().filter(|(name, _)| is_condition(name));
@@ -121,6 +122,7 @@ impl Gateway<'_> {
         let record = Record { request, ino: found.attr.ino, is_done: false };
         self.remember(token.as_deref(), &record).await.map_err(failure)?;
         let is_link = there.is_some_and(|there| there.attr.ino == found.attr.ino);
+        turns.iter().try_for_each(File::check_session).map_err(failure)?;
         let moved = match (from == to, is_link) {
             (true, _) => Ok(()),
             // rename(2) would leave both names of one file.
@@ -136,7 +138,7 @@ impl Gateway<'_> {
     }
 
     /// The turns of two names, in an order that all gateways keep. Names with the same CRC share one turn.
-    async fn turns(&self, names: [&Bytes; 2]) -> Result<Vec<impl Send + use<>>, ClientError> {
+    async fn turns(&self, names: [&Bytes; 2]) -> Result<Vec<File>, ClientError> {
         let names = BTreeMap::from(names.map(|name| (crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, name), name)));
         let mut turns = Vec::new();
         for name in names.into_values() {
@@ -189,10 +191,11 @@ impl Gateway<'_> {
                 self.tree.vfs.rename(CALLER, place(old, &from.name), place(new, &to.name), flags).await
             };
             let error = match or_none(moved.await) {
-                Ok(Some(())) => return self.tree.prune(bucket, &from.dirs).await,
+                Ok(Some(())) => return self.tree.prune_emptied(bucket, &from.dirs).await,
                 // A directory of the destination has just gone with its last object.
                 Ok(None) if self.tree.find(bucket, from).await?.is_some() => continue,
                 Ok(None) => FsErrno::NoEnt.into(),
+                Err(ClientError::Refused(FsErrno::IsDir | FsErrno::Exist)) if self.clear(bucket, to).await? => continue,
                 Err(error) => error,
             };
             // An empty directory would be listed as an object. The client hears of the first error.
@@ -200,6 +203,12 @@ impl Gateway<'_> {
             return Err(error);
         }
         Err(ClientError::Unavailable("the directory of the key is removed all the time".to_owned()))
+    }
+
+    /// As for a put: a directory without objects gives way to the key. Returns whether one has.
+    async fn clear(&self, bucket: u64, key: &Key) -> Result<bool, ClientError> {
+        let Some(dir) = self.tree.walk(bucket, &key.dirs).await? else { return Ok(false) };
+        self.tree.clear(&place(dir, &key.name)).await
     }
 
     /// The name of the request's token among those of all accounts.
