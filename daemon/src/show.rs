@@ -36,12 +36,27 @@ pub fn status(status: &pb::VolumeStatusReply) -> Value {
     value["inline_bytes"] = status.inline_bytes.into();
     value["backed_up"] = status.backed_up.as_ref().map(time).into();
     value["sessions"] = status.sessions.iter().map(session).collect();
+    value["unsaved"] = status.unsaved.iter().map(unsaved).collect();
     value
+}
+
+fn unsaved(data: &pb::UnsavedData) -> Value {
+    json!({
+        "session": data.session,
+        "host": data.host,
+        "mountpoint": data.mountpoint,
+        "since": data.since.as_ref().map(time),
+        "staged_bytes": data.staged_bytes,
+        "operations": data.operations,
+        "stage": data.stage,
+        "ended": data.ended,
+    })
 }
 
 fn session(session: &pb::SessionInfo) -> Value {
     json!({
         "session": session.session,
+        "kind": kind(session),
         "host": session.host,
         "mountpoint": session.mountpoint,
         "identity": session.identity,
@@ -49,6 +64,15 @@ fn session(session: &pb::SessionInfo) -> Value {
         "version": session.version,
         "opened": session.opened.as_ref().map(time),
     })
+}
+
+/// A mount names its directory, a gateway its protocol and address, and a command itself.
+fn kind(session: &pb::SessionInfo) -> &'static str {
+    match &session.mountpoint {
+        place if place.starts_with('/') => "mount",
+        place if place.contains(" gateway ") => "gateway",
+        _ => "command",
+    }
 }
 
 pub fn hex(bytes: &[u8]) -> String {

@@ -110,6 +110,30 @@ tests:
           - {labels: '{alertname="HoldfastBackupOld"}', value: 1}
           - {labels: '{alertname="HoldfastVersionsDiffer"}', value: 1}
 
+  - name: one machine cannot upload its stage for a quarter of an hour, and another keeps up
+    interval: 15s
+    input_series:
+      - {series: 'holdfast_metad_is_leader{instance="a"}', values: '1x100'}
+      # The leader changes after 12 minutes.
+      - series: 'holdfast_metad_unsaved_since_timestamp_seconds{instance="a", volume="v", host="stuck"}'
+        values: '0x48 stale'
+      - series: 'holdfast_metad_unsaved_since_timestamp_seconds{instance="b", volume="v", host="stuck"}'
+        values: '_x51 0x9 stale'
+      - series: 'holdfast_metad_unsaved_since_timestamp_seconds{instance="a", volume="v", host="busy"}'
+        values: '0+15x100'
+    alert_rule_test:
+      - {alertname: HoldfastDataOnlyOnClient, eval_time: 9m}
+      - alertname: HoldfastDataOnlyOnClient
+        eval_time: 12m30s
+        exp_alerts:
+          - exp_labels: {severity: ticket, volume: v, host: stuck}
+            exp_annotations:
+              summary: Only the machine stuck has some data of volume v, for 12m 30s now.
+              action: >-
+                Keep that machine and its disk. `holdfast status v` says under "unsaved" whether a mount
+                still uploads. If not, mount the volume there with the same --cache-dir.
+      - {alertname: HoldfastDataOnlyOnClient, eval_time: 17m}
+
   - name: applications see errors, because the object store is away
     interval: 15s
     input_series:

@@ -95,6 +95,19 @@ groups:
           summary: The metadata of volume {{ $labels.volume }} was not backed up for three hours, or never.
           action: "`systemctl status holdfast-backup@{{ $labels.volume }}` on the machine that makes the backups."
 
+      - alert: HoldfastDataOnlyOnClient
+        # Only the leader has the series, so the range bridges a change of leader.
+        expr: >
+          time() - max by (volume, host) (last_over_time(holdfast_metad_unsaved_since_timestamp_seconds[1m])) > 600
+        labels: {severity: ticket}
+        annotations:
+          summary: >-
+            Only the machine {{ $labels.host }} has some data of volume {{ $labels.volume }},
+            for {{ $value | humanizeDuration }} now.
+          action: >-
+            Keep that machine and its disk. `holdfast status {{ $labels.volume }}` says under "unsaved" whether a mount
+            still uploads. If not, mount the volume there with the same --cache-dir.
+
       - alert: HoldfastVersionsDiffer
         expr: count(count by (version) (holdfast_metad_build_info)) > 1
         for: 1h

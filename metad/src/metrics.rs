@@ -35,6 +35,13 @@ pub const CERTIFICATE_ENDS: &str = "holdfast_metad_certificate_ends_timestamp_se
 pub const FAILURES: &str = "holdfast_metad_failures_total";
 pub const SESSIONS_EXPIRED: &str = "holdfast_metad_sessions_expired_total";
 pub const ORPHANS_RECLAIMED: &str = "holdfast_metad_orphans_reclaimed_total";
+/// Name and description. Only the leader has these series, and only while a machine has such data.
+pub const UNSAVED_SINCE: (&str, &str) = (
+    "holdfast_metad_unsaved_since_timestamp_seconds",
+    "Since when a machine has data of a volume that nobody else has, since 1970",
+);
+pub const UNSAVED_BYTES: (&str, &str) =
+    ("holdfast_metad_unsaved_bytes", "Data of a volume that is on a machine's disks, and not in the object store");
 
 /// Installs the metrics recorder. Call it once in a process.
 ///

@@ -2,7 +2,7 @@
 //! - Start: identity, listener, the node itself (boot), peers, clients, background tasks.
 //! - Stop: hand over leadership, background tasks, clients, peers, Raft (which flushes its log).
 
-use crate::background::checkpointer;
+use crate::background::{checkpointer, unsaved_copy};
 use crate::boot::{Host, Node};
 use crate::certificates::Certificates;
 use crate::config::Config;
@@ -91,7 +91,7 @@ pub async fn run(config: Config) -> Result<(), MetadError> {
     let (raft, parts) = (node.raft.node.clone(), &node.parts);
     let peers = node.peer_service(&dial);
     tasks.spawn_on(serve_peers(peers, split.peers, certificates.clone()), &node.raft.handle);
-    let http = admin_http::routes(raft.clone(), prometheus);
+    let http = admin_http::routes(raft.clone(), parts.hub.clone(), prometheus);
     tasks.spawn(serve_clients(parts.clone(), split.clients, certificates.clone(), http.clone()));
     tasks.spawn(accept);
     if let Some(certificates) = certificates.clone() {
@@ -101,6 +101,7 @@ pub async fn run(config: Config) -> Result<(), MetadError> {
         tasks.spawn(admin_http::serve(admin, http.merge(page::routes(parts.clone()))));
     }
     tasks.spawn(node.room.clone().watch(parts.fitness.clone()));
+    tasks.spawn(unsaved_copy::run(parts.clone()));
     tasks.spawn(checkpointer::run(raft.clone(), node.room.clone(), config.checkpoint_log_bytes));
     node.begin(&config, dial, fatal.clone(), &mut tasks);
     if config.insecure {
@@ -124,7 +125,7 @@ async fn serve_clients(
     certificates: Option<Arc<Certificates>>,
     http: axum::Router,
 ) {
-    let http = http.merge(page::for_peers(&parts));
+    let http = http.merge(page::for_peers(&parts)).merge(unsaved_copy::route(&parts));
     let (health, health_service) = tonic_health::server::health_reporter();
     health.set_serving::<MetaRpc<MetaServer>>().await;
     let meta =

@@ -85,6 +85,15 @@ fn a_slow_operation_is_shown_in_light_and_dark() {
     let (_turn, cluster) = (take_turn(), Cluster::start());
     let (meta, page) = (cluster.format("slow"), url(&cluster, 1));
     let (owner, other) = (Mount::start_with(&meta, &["--writeback"]), Mount::start(&meta));
+    let gateway = holdfast_tests::gateway::Gateway::s3(&meta, &[]);
+    facts_when(&page, "no backup", |facts| facts["problems"].to_string().contains("volume slow has no backup"));
+    let shown = wait_for("two mounts and a gateway", || {
+        Some(get(&page)).filter(|shown| shown.contains("<td class=number>2</td><td class=number>1</td>"))
+    });
+    let version = format!("<td>{}</td>", holdfast_proto::version::BUILD);
+    assert_eq!(shown.split("<h2>Clients").nth(1).map(|clients| clients.matches(&version).count()), Some(3), "{shown}");
+    drop(gateway);
+    cluster.holdfast(&["backup", &meta]).ok("backup");
     facts_when(&page, "health", |facts| facts["problems"] == serde_json::json!([]));
     facts_when(&page, "a slow lookup", |facts| {
         let is_shown = facts["slow"].to_string().contains("lookup");
@@ -100,7 +109,9 @@ fn a_slow_operation_is_shown_in_light_and_dark() {
     });
     // Both pictures are of one moment.
     let saved = process::scratch_dir("page").join("page.html");
-    fs::write(&saved, get(&page)).expect("writes");
+    let shown = get(&page);
+    assert!(shown.contains("writeback") && !shown.contains("ahead&nbsp;") && !shown.contains("own&nbsp;"), "{shown}");
+    fs::write(&saved, shown).expect("writes");
     let [light, dark] = [true, false].map(|is_light| browse(&format!("file://{}", saved.display()), is_light));
     assert!(light.0 == dark.0 && light.0.contains("<td>lookup</td>"), "{}", light.0);
     assert!(light.1 != dark.1, "the colours do not follow the browser");

@@ -56,6 +56,12 @@ fn what_clients_send() {
         keep_alive_key: random.random(),
         moment_us: random.random(),
         recalled: random.random(),
+        unsaved: random.random::<bool>().then(|| pb::Unsaved {
+            staged_bytes: random.random(),
+            operations: random.random(),
+            age_ms: random.random(),
+            stage: vec!["/var/cache/holdfast".into()],
+        }),
     };
     check("client-frame", frame, |frame| {
         for body in frame.requests.iter().filter_map(|request| request.body.as_ref()) {

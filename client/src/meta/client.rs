@@ -113,11 +113,17 @@ impl MetaClient {
     /// Closes the session, and stops the client. If the server does not get the request, the session times out.
     ///
     /// # Errors
-    /// The server did not confirm it.
+    /// Operations that were answered ahead of the cluster are lost, or the server did not confirm the end.
     pub async fn close_session(&self) -> Result<(), ClientError> {
-        if let Err(error) = self.barrier().await {
-            tracing::error!(%error, "operations before the unmount are lost");
-        }
+        let sent = self.barrier().await;
+        sent.and(self.end_session().await)
+    }
+
+    /// As `close_session`, but gives up the operations that are not sent yet.
+    ///
+    /// # Errors
+    /// The server did not confirm it.
+    pub async fn end_session(&self) -> Result<(), ClientError> {
         self.link.core.lock().session.closing = true;
         let (creds, limits) = (super::own_creds(), Limits { began: Instant::now(), wait: CLOSE_DEADLINE });
         let closed_now = self.wire.mutate(&creds, pb::CloseSessionOp {}.into_wire(), limits).await;
@@ -291,6 +297,16 @@ impl MetaClient {
     /// Numbers the objects that metadata waits for. None: an object is stored before metadata names it.
     pub fn uploads(&self) -> Option<Uploads> {
         self.ahead.as_ref().map(|ahead| ahead.uploads.clone())
+    }
+
+    /// Operations that the cluster does not have yet, and how long the first one has waited.
+    pub fn unsent(&self) -> (usize, Duration) {
+        self.ahead.as_ref().map(|ahead| ahead.waiting()).unwrap_or_default()
+    }
+
+    /// Tells the leader what only this client has.
+    pub fn tell_unsaved(&self, unsaved: pb::Unsaved) {
+        self.link.tell_unsaved(unsaved);
     }
 
     /// None: the cluster decides each operation.

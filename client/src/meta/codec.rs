@@ -21,6 +21,7 @@ pub struct OutFrame {
     /// 0: the client holds no leases.
     pub moment_us: u64,
     pub recalled: u64,
+    pub unsaved: Option<pb::Unsaved>,
 }
 
 impl OutFrame {
@@ -43,6 +44,9 @@ impl OutFrame {
         }
         if self.recalled != 0 {
             uint64::encode(6, &self.recalled, buf);
+        }
+        if let Some(unsaved) = &self.unsaved {
+            message::encode(7, unsaved, buf);
         }
     }
 }
@@ -127,6 +131,7 @@ mod tests {
             keep_alive_key: 9,
             moment_us: 11,
             recalled: 13,
+            unsaved: Some(pb::Unsaved { staged_bytes: 15, ..Default::default() }),
         };
         let frame = OutFrame {
             hello: wanted.hello.clone(),
@@ -135,6 +140,7 @@ mod tests {
             keep_alive_key: 9,
             moment_us: 11,
             recalled: 13,
+            unsaved: wanted.unsaved.clone(),
         };
         let mut bytes = Vec::new();
         frame.write(&mut bytes);

@@ -115,6 +115,15 @@ impl Link {
         self.send_frame(|core| core.owes_frame = true);
     }
 
+    /// Tells the leader what only this client has, if that has changed.
+    pub fn tell_unsaved(&self, unsaved: pb::Unsaved) {
+        self.send_frame(|core| {
+            if core.session.unsaved.as_ref().unwrap_or(&pb::Unsaved::default()) != &unsaved {
+                (core.session.unsaved, core.keep_alive, core.owes_frame) = (Some(unsaved), core.session.id(), true);
+            }
+        });
+    }
+
     /// Confirms the recall of these directories when the kernel's cache has no entry for them.
     fn clear_names(self: &Arc<Self>, dirs: Vec<u64>, stream: u64) {
         let Some(cleared) = self.name_cache.get().and_then(|cache| cache.recalled(&dirs)) else {
@@ -231,5 +240,6 @@ fn next_frame(core: &mut Core) -> OutFrame {
     }
     let moment_us = core.leases.as_ref().map_or(0, |leases| leases.moment_us());
     let (keep_alive_key, recalled) = (core.session.key(), core.recalled);
-    OutFrame { hello: None, requests, keep_alive, keep_alive_key, moment_us, recalled }
+    let unsaved = if keep_alive == 0 { None } else { core.session.unsaved.clone() };
+    OutFrame { hello: None, requests, keep_alive, keep_alive_key, moment_us, recalled, unsaved }
 }

@@ -67,6 +67,8 @@ pub struct Session {
     pub next_key: u64,
     /// When to request a session again, after access was refused.
     pub ask_again: Option<Instant>,
+    /// What only this client has. Each keep-alive repeats it, so a new leader learns it too.
+    pub unsaved: Option<pb::Unsaved>,
 }
 
 impl Session {

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fmt, io};
 use tokio::sync::{Notify, oneshot};
 pub use tray::Staged;
@@ -86,6 +86,19 @@ impl DiskStage {
         self.config.bytes_max > 0
     }
 
+    /// The volume's directory on each disk.
+    pub fn dirs(&self) -> &[PathBuf] {
+        &self.config.dirs
+    }
+
+    /// The bytes that only these disks have, and the age of the oldest ones.
+    pub fn unsaved(&self) -> (u64, Duration) {
+        let now = since_1970(SystemTime::now());
+        self.backlog.lock().unsaved().fold((0, Duration::ZERO), |(bytes, age), waiting| {
+            (bytes + u64::from(waiting.block.name.len), age.max(now.saturating_sub(waiting.written)))
+        })
+    }
+
     /// Whether no block waits, and none is lost.
     pub fn is_empty(&self) -> bool {
         let backlog = self.backlog.lock();
@@ -106,7 +119,7 @@ impl DiskStage {
             let written = this.trays[tray].write(block, &cipher::for_disk(&this.config.cipher, block.name, body));
             this.change(|backlog| {
                 backlog.release(block.name);
-                written.map(|()| backlog.push(Waiting { block, tray }))
+                written.map(|()| backlog.push(Waiting { block, tray, written: since_1970(SystemTime::now()) }))
             })
         });
         let error = match tokio::time::timeout(PATIENCE, write).await {
@@ -149,7 +162,7 @@ impl DiskStage {
     fn change<T>(&self, change: impl FnOnce(&mut Backlog) -> T) -> T {
         let mut backlog = self.backlog.lock();
         let result = change(&mut backlog);
-        metrics::staged(backlog.size());
+        metrics::staged(backlog.size_on_disk());
         drop(backlog);
         self.changed.notify_waiters();
         result
@@ -170,8 +183,7 @@ impl DiskStage {
         let mut looked = Some(looked);
         loop {
             let this = self.clone();
-            let adopt =
-                move || this.trays[tray].adopt(|block| this.change(|backlog| backlog.push(Waiting { block, tray })));
+            let adopt = move || this.trays[tray].adopt(|block| this.adopted(block, tray));
             if let Ok(Err(error)) = aside(adopt).await {
                 self.trays[tray].rest(&error);
             }
@@ -184,6 +196,12 @@ impl DiskStage {
             }
             tokio::time::sleep(ADOPTS_EVERY).await;
         }
+    }
+
+    fn adopted(&self, block: Staged, tray: usize) {
+        let modified = self.trays[tray].path(block).and_then(|path| path.metadata()?.modified());
+        let written = since_1970(modified.unwrap_or_else(|_| SystemTime::now()));
+        self.change(|backlog| backlog.push(Waiting { block, tray, written }));
     }
 
     async fn upload_for_ever(self: Arc<Self>) {
@@ -250,14 +268,14 @@ impl DiskStage {
     }
 
     /// An object as the disk has it, and decrypted. None: it is damaged or gone.
-    async fn read(&self, Waiting { block, tray }: Waiting) -> Result<Option<(Bytes, Bytes)>, ObjectError> {
+    async fn read(&self, Waiting { block, tray, .. }: Waiting) -> Result<Option<(Bytes, Bytes)>, ObjectError> {
         let (path, cipher) = (self.trays[tray].path(block), self.config.cipher.clone());
         let both = move |bytes: Bytes| (bytes.clone(), cipher::for_disk(&cipher, block.name, bytes.into()).bytes);
         let read = aside(move || tray::read(&path?, block.name).map(|found| found.map(both))).await?;
         read.map_err(|error| ObjectError::Unavailable(format!("the disk of the stage fails: {error}")))
     }
 
-    async fn discard(&self, Waiting { block, tray }: Waiting) {
+    async fn discard(&self, Waiting { block, tray, .. }: Waiting) {
         let path = self.trays[tray].path(block);
         // A file that stays is uploaded once more by a later mount.
         let _ = aside(move || std::fs::remove_file(path?)).await;
@@ -277,6 +295,10 @@ impl DiskStage {
             None => self.until(|backlog| backlog.find(name).is_none().then_some(())).await,
         }
     }
+}
+
+fn since_1970(time: SystemTime) -> Duration {
+    time.duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 #[async_trait]

@@ -14,3 +14,4 @@ pub mod reach;
 pub mod reseal;
 pub mod session_reaper;
 pub mod trash;
+pub mod unsaved_copy;

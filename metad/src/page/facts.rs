@@ -6,7 +6,8 @@ use crate::parts::Parts;
 use crate::raft::channel::connect_lazy;
 use crate::raft::dial;
 use crate::rpc::activity::Report;
-use futures::future::{join_all, poll_fn};
+use crate::rpc::{admin_http, unsaved};
+use futures::future::join_all;
 use holdfast_daemon::nodes::{self, NodeView};
 use holdfast_daemon::show;
 use holdfast_proto::date::rfc3339;
@@ -16,11 +17,9 @@ use holdfast_rules::store::{KvCommit, KvRead, StoreError, read};
 use serde_json::{Value, json};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::timeout;
-use tonic::codegen::{Service, StdError, http};
-use tonic::transport::Channel;
+use tonic::codegen::StdError;
 
 const PEER_DEADLINE: Duration = Duration::from_secs(2);
-const REPORT_BYTES_MAX: usize = 16 << 20;
 
 pub async fn gather(parts: &Parts) -> Result<Value, StdError> {
     let own = parts.admin.0.status();
@@ -34,8 +33,8 @@ pub async fn gather(parts: &Parts) -> Result<Value, StdError> {
     let (views, reports): (Vec<_>, Vec<_>) = answers.into_iter().unzip();
     let mut report = Report::default();
     reports.into_iter().for_each(|other| report.merge(other));
-    let node = parts.node.clone();
-    let volumes = crate::blocking::spawn(move || node.store().view(volumes)).await??;
+    let (node, unsaved) = (parts.node.clone(), parts.hub.unsaved.all());
+    let volumes = crate::blocking::spawn(move || node.store().view(|view| volumes(view, &unsaved))).await??;
     let now = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
 
     let mut facts = nodes::as_json(&views);
@@ -56,7 +55,7 @@ async fn ask(parts: &Parts, addr: &str) -> (NodeView, Report) {
     let mut admin = AdminClient::new(channel.clone());
     let (status, report) = tokio::join!(
         timeout(PEER_DEADLINE, admin.status(pb::NodeStatusQuery {})),
-        timeout(PEER_DEADLINE, activity(channel))
+        timeout(PEER_DEADLINE, admin_http::fetch::<Report>(channel, ACTIVITY_PATH))
     );
     let status = match status {
         Ok(Ok(status)) => Ok(status.into_inner()),
@@ -67,14 +66,7 @@ async fn ask(parts: &Parts, addr: &str) -> (NodeView, Report) {
     (view(status), report.ok().and_then(Result::ok).unwrap_or_default())
 }
 
-async fn activity(mut channel: Channel) -> Result<Report, StdError> {
-    poll_fn(|cx| channel.poll_ready(cx)).await?;
-    let request = http::Request::get(ACTIVITY_PATH).body(tonic::body::Body::empty())?;
-    let body = axum::body::Body::new(channel.call(request).await?.into_body());
-    Ok(serde_json::from_slice(&axum::body::to_bytes(body, REPORT_BYTES_MAX).await?)?)
-}
-
-fn volumes(view: &dyn KvRead) -> Result<Vec<pb::VolumeStatusReply>, StoreError> {
+fn volumes(view: &dyn KvRead, unsaved: &[unsaved::Entry]) -> Result<Vec<pb::VolumeStatusReply>, StoreError> {
     let status = |settings: pb::VolumeSettings| {
         let usage = read::usage(view, settings.id)?;
         Ok(pb::VolumeStatusReply {
@@ -85,6 +77,7 @@ fn volumes(view: &dyn KvRead) -> Result<Vec<pb::VolumeStatusReply>, StoreError> 
             inline_bytes: usage.inline_bytes,
             sessions: background::sessions_of(view, settings.id)?.into_iter().map(|session| session.info).collect(),
             backed_up: read::backups(view, settings.id)?.map(|backups| backups.noted.into()),
+            unsaved: unsaved::of_volume(unsaved, settings.id),
             settings: Some(settings),
         })
     };

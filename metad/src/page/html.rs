@@ -10,6 +10,22 @@ const STYLE: &str = include_str!("style.css");
 const ROWS_MAX: usize = 500;
 const OPS_MAX: usize = 4;
 const NOTHING: &str = "–";
+/// Requests whose names mean nothing to an operator. The JSON and the metrics have the names.
+const OPERATIONS: [(&str, &str); 13] = [
+    ("ahead", "writeback batch"),
+    ("own", "begin writeback"),
+    ("owned", "load for writeback"),
+    ("seize", "revoke writeback"),
+    ("hold", "keep deleted open files"),
+    ("release", "close deleted files"),
+    ("commit_write", "write"),
+    ("read_slices", "read"),
+    ("touch_atimes", "update atime"),
+    ("deleted_slices", "list garbage"),
+    ("purge_slices", "delete garbage"),
+    ("inline", "list inline data"),
+    ("pack", "compact"),
+];
 
 fn text(value: &Value) -> String {
     let plain = match value {
@@ -19,6 +35,10 @@ fn text(value: &Value) -> String {
         other => other.to_string(),
     };
     plain.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+}
+
+fn operation(name: &str) -> String {
+    text(&OPERATIONS.iter().find(|(known, _)| *known == name).map_or(name, |(_, words)| words).into())
 }
 
 fn size(value: &Value) -> String {
@@ -66,7 +86,7 @@ pub fn page(facts: &Value) -> String {
         leader => format!("Node {} leads, in term {}.", text(leader), text(&facts["term"])),
     };
     let (node, time) = (text(&facts["node"]), time(&facts["time"]));
-    let parts = [problems(facts), nodes(facts), volumes(facts), mounts(facts), slow(facts)].concat();
+    let parts = [problems(facts), nodes(facts), volumes(facts), unsaved(facts), mounts(facts), slow(facts)].concat();
     format!(
         "<!doctype html>\n<html lang=en>\n<meta charset=utf-8>\n\
          <meta name=viewport content=\"width=device-width, initial-scale=1\">\n\
@@ -120,22 +140,36 @@ fn usage(used: &Value, limit: &Value, show: fn(&Value) -> String) -> String {
 
 fn volumes(facts: &Value) -> String {
     let row = |volume: &Value| {
+        let count = |kind: &str| items(&volume["sessions"]).iter().filter(|session| session["kind"] == kind).count();
         [
             text(&volume["name"]),
             text(&volume["storage"]["kind"]),
             usage(&volume["used_bytes"], &volume["capacity_bytes"], size),
             usage(&volume["used_inodes"], &volume["inodes_max"], text),
-            items(&volume["sessions"]).len().to_string(),
+            count("mount").to_string(),
+            count("gateway").to_string(),
             time(&volume["backed_up"]),
         ]
     };
-    let heads = ["Volume", "Store", "#Used", "#Files", "#Mounts", "Last backup"];
+    let heads = ["Volume", "Store", "#Used", "#Files", "#Mounts", "#Gateways", "Last backup"];
     table(
         "Volumes",
         heads,
         items(&facts["volumes"]).iter().map(row).collect(),
         "None. <code>holdfast format</code> makes one.",
     )
+}
+
+fn unsaved(facts: &Value) -> String {
+    let row = |volume: &Value, data: &Value| {
+        let state = if data["ended"] == true { "<strong class=bad>not mounted</strong>" } else { "mounted" };
+        let [session, name, operations] = [&data["session"], &volume["name"], &data["operations"]].map(text);
+        [session, name, place(data), state.to_owned(), time(&data["since"]), size(&data["staged_bytes"]), operations]
+    };
+    let volumes = items(&facts["volumes"]).iter();
+    let rows = volumes.flat_map(|volume| items(&volume["unsaved"]).iter().map(move |data| row(volume, data)));
+    let heads = ["Session", "Volume", "Where", "State", "Since", "#Staged", "#Unsent operations"];
+    table("Data that only a client has", heads, rows.collect(), "No client reports any.")
 }
 
 /// Each session with its volume.
@@ -153,7 +187,7 @@ fn doing(session: &Value) -> (u64, String) {
     let mut counts: Vec<_> = counts.map(|(op, count)| (count.as_u64().unwrap_or(0), op.as_str())).collect();
     counts.sort_by_key(|(count, _)| Reverse(*count));
     let words: Vec<_> =
-        counts.iter().take(OPS_MAX).map(|(count, op)| format!("{}&nbsp;{count}", text(&(*op).into()))).collect();
+        counts.iter().take(OPS_MAX).map(|(count, op)| format!("{}&nbsp;{count}", operation(op))).collect();
     let words = if words.is_empty() { "<span class=quiet>none</span>".to_owned() } else { words.join(", ") };
     (counts.iter().map(|(count, _)| count).sum(), words)
 }
@@ -163,10 +197,12 @@ fn mounts(facts: &Value) -> String {
     all.sort_by_key(|(.., (count, _))| Reverse(*count));
     let rows = all.into_iter().map(|(volume, one, (_, words))| {
         let words = format!("<span class=name>{words}</span>");
-        [text(&one["session"]), text(&volume["name"]), place(one), text(&one["identity"]), time(&one["opened"]), words]
+        let [session, kind, version, identity] = ["session", "kind", "version", "identity"].map(|key| text(&one[key]));
+        [session, text(&volume["name"]), kind, place(one), version, identity, time(&one["opened"]), words]
     });
-    let heads = ["Session", "Volume", "Where", "Certificate", "Since", "Requests in the last minute"];
-    table("Mounts and gateways", heads, rows.collect(), "None.")
+    let heads =
+        ["Session", "Volume", "Kind", "Where", "Version", "Certificate", "Since", "Requests in the last minute"];
+    table("Clients", heads, rows.collect(), "None.")
 }
 
 fn slow(facts: &Value) -> String {
@@ -179,7 +215,8 @@ fn slow(facts: &Value) -> String {
             Some(seconds) => format!("{} h ago", seconds / 3600),
         };
         let place = session.map_or_else(|| NOTHING.to_owned(), |(_, session)| place(session));
-        [text(&slow["op"]), format!("{} ms", text(&slow["took_ms"])), answered, text(&slow["session"]), place]
+        let op = operation(slow["op"].as_str().unwrap_or_default());
+        [op, format!("{} ms", text(&slow["took_ms"])), answered, text(&slow["session"]), place]
     };
     let (heads, none) =
         (["Operation", "#Took", "Answered", "Session", "Where"], format!("None took {} ms or more.", SLOW.as_millis()));

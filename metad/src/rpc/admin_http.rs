@@ -3,20 +3,26 @@
 
 use crate::raft::node::RaftNode;
 use crate::rpc::principal::Principal;
+use crate::rpc::push::Hub;
 use axum::Router;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::middleware::{self, Next};
 use axum::response::IntoResponse;
 use axum::routing::get;
+use futures::future::poll_fn;
 use holdfast_rules::store::KvCommit;
 use metrics_exporter_prometheus::PrometheusHandle;
+use serde::de::DeserializeOwned;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
+use tonic::codegen::{Service, StdError, http};
+use tonic::transport::Channel;
 
 const CORE_DEADLINE: Duration = Duration::from_secs(1);
+const JSON_BYTES_MAX: usize = 16 << 20;
 
 /// "ready", or status 503 with the reason.
 fn answer(what: &str, wrong: Option<&str>) -> (StatusCode, String) {
@@ -26,14 +32,23 @@ fn answer(what: &str, wrong: Option<&str>) -> (StatusCode, String) {
     }
 }
 
-pub fn routes(node: Arc<RaftNode>, prometheus: PrometheusHandle) -> Router {
+pub fn routes(node: Arc<RaftNode>, hub: Arc<Hub>, prometheus: PrometheusHandle) -> Router {
+    let measured = node.clone();
+    let metrics = move || async move {
+        let mut text = prometheus.render();
+        if measured.leadership().is_self {
+            // A state that cannot be read stops the node elsewhere.
+            text += &measured.store().view(|view| hub.unsaved.metrics(view)).unwrap_or_default();
+        }
+        text
+    };
     let asked = node.clone();
     let health = move || async move {
         let answers = asked.core_answers(CORE_DEADLINE).await;
         answer("healthy", (!answers).then_some("raft does not answer"))
     };
     Router::new()
-        .route("/metrics", get(move || async move { prometheus.render() }))
+        .route("/metrics", get(metrics))
         .route("/ready", get(move || async move { answer("ready", node.unready().as_deref()) }))
         .route("/health", get(health))
 }
@@ -50,6 +65,14 @@ pub fn for_monitors(node: Arc<RaftNode>, routes: Router) -> Router {
             }
         }
     }))
+}
+
+/// Gets JSON from one of those routes of another node.
+pub async fn fetch<T: DeserializeOwned>(mut channel: Channel, path: &str) -> Result<T, StdError> {
+    poll_fn(|cx| channel.poll_ready(cx)).await?;
+    let request = http::Request::get(path).body(tonic::body::Body::empty())?;
+    let body = axum::body::Body::new(channel.call(request).await?.into_body());
+    Ok(serde_json::from_slice(&axum::body::to_bytes(body, JSON_BYTES_MAX).await?)?)
 }
 
 /// Serves until the future is dropped.

@@ -125,6 +125,8 @@ impl AdminService {
         self.lead()?;
         match self.node.store().view(|view| read::session(view, session)) {
             Ok(Some(_)) => self.propose(Op::ExpireSessions(ExpireSessionsOp { sessions: vec![session] })).await,
+            // Its machine will never upload the stage that the session has left.
+            Ok(None) if self.hub.unsaved.forget(session) => Ok(()),
             Ok(None) => Err(Status::failed_precondition(format!("there is no session {session}"))),
             Err(error) => Err(Status::internal(error.to_string())),
         }

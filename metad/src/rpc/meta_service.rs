@@ -13,7 +13,7 @@ use super::read_gate::{Ask, ReadGate};
 use super::relay::Relay;
 use super::session_rate::SessionRate;
 use super::signature::Signature;
-use super::{shape, status};
+use super::{shape, status, unsaved};
 use crate::raft::channel::ClusterCell;
 use crate::raft::node::RaftNode;
 use crate::sealing::Sealing;
@@ -153,7 +153,12 @@ impl MetaService {
         }
     }
 
-    async fn take_frame(&self, frame: ClientFrame, signature: &Signature, outbox: &Arc<Outbox>) -> Result<(), Status> {
+    async fn take_frame(
+        &self,
+        mut frame: ClientFrame,
+        signature: &Signature,
+        outbox: &Arc<Outbox>,
+    ) -> Result<(), Status> {
         if frame.requests.len() > FRAME_REQUESTS_MAX {
             return Err(Status::resource_exhausted(format!("a frame carries at most {FRAME_REQUESTS_MAX} requests")));
         }
@@ -162,6 +167,9 @@ impl MetaService {
             // The session belongs to another stream.
             true => {}
             false => self.renew_leases(&frame, signature, outbox),
+        }
+        if let Some(told) = frame.unsaved.take().filter(|_| frame.keep_alive == outbox.session()) {
+            self.note_unsaved(outbox.session(), told);
         }
         if frame.moment_us != 0 {
             self.leases.renew(outbox, &frame, self.node.promise_tenure());
@@ -196,6 +204,18 @@ impl MetaService {
         self.submit(mutations, outbox);
         self.gate.ask(asks).await;
         Ok(())
+    }
+
+    /// Takes the report of a session whose key the stream has shown.
+    fn note_unsaved(&self, session: u64, told: pb::Unsaved) {
+        let now_ms = self.proposer.clock().now_ns() / 1_000_000;
+        match self.node.store().view(|view| unsaved::entry(view, session, told, now_ms)) {
+            Ok(Some(entry)) if self.node.leadership().is_self => {
+                self.hub.unsaved.note(entry, |other| self.hub.is_attached(other));
+            }
+            Ok(_) => {}
+            Err(error) => tracing::warn!(%error, session, "look up a session"),
+        }
     }
 
     /// Requests without a session need an administrator, or are limited in rate.

@@ -28,5 +28,6 @@ pub mod shape;
 pub mod signature;
 pub mod standing;
 pub mod status;
+pub mod unsaved;
 pub mod upkeep;
 pub mod verify;

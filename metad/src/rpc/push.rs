@@ -2,6 +2,7 @@
 //! and may be lost: clients ask again on a new stream, and a new leader gives every session a full timeout.
 
 use super::outbox::Outbox;
+use super::unsaved::Unsaved;
 use holdfast_proto::ROOT_INO;
 use holdfast_proto::pb::{self, push};
 use holdfast_rules::apply::Outcome;
@@ -38,6 +39,7 @@ pub struct Hub {
     pub orphans: Notify,
     /// Number of frames with requests of clients so far.
     pub asked_count: AtomicU64,
+    pub unsaved: Unsaved,
 }
 
 fn push(event: push::Event) -> pb::Push {
@@ -46,7 +48,8 @@ fn push(event: push::Event) -> pb::Push {
 
 impl Hub {
     pub fn new(timeout: Duration) -> Hub {
-        Hub { timeout, members: Mutex::default(), orphans: Notify::default(), asked_count: AtomicU64::new(0) }
+        let (members, orphans, asked_count, unsaved) = Default::default();
+        Hub { timeout, members, orphans, asked_count, unsaved }
     }
 
     /// Attaches a stream to a session. It replaces an earlier stream of that session.
@@ -108,6 +111,10 @@ impl Hub {
         }
     }
 
+    pub fn is_attached(&self, session: u64) -> bool {
+        self.members.lock().get(&session).is_some_and(|member| member.outbox.is_some())
+    }
+
     pub fn attached(&self) -> Vec<Attached> {
         let members = self.members.lock();
         let streams = members.iter().filter(|(_, member)| member.outbox.is_some());
@@ -147,6 +154,7 @@ impl Hub {
         for session in outcomes.iter().flat_map(|outcome| &outcome.effects.ended) {
             self.tell_lost(*session);
             self.members.lock().remove(session);
+            self.unsaved.ended(*session);
         }
         if outcomes.iter().any(|outcome| !outcome.effects.orphaned.is_empty()) {
             self.orphans.notify_one();

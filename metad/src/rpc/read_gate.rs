@@ -10,7 +10,8 @@ use super::leases::Leases;
 use super::outbox::{Outbox, response_bytes};
 use super::owners::Owners;
 use super::propose::Clients;
-use super::status;
+use super::push::Hub;
+use super::{status, unsaved};
 use crate::error::Fatal;
 use crate::raft::node::{RaftNode, ReadError};
 use crate::sealing::Sealing;
@@ -22,6 +23,7 @@ use holdfast_rules::apply::Verdict;
 use holdfast_rules::query;
 use holdfast_rules::store::{KvCommit, StoreError, read};
 use parking_lot::Mutex;
+use prost::Message;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -65,6 +67,7 @@ pub struct ReadGate {
     node: Arc<RaftNode>,
     fatal: Fatal,
     sealing: Arc<Sealing>,
+    hub: Arc<Hub>,
     leases: Arc<Leases>,
     owners: Arc<Owners>,
     leader: LeaderIndex,
@@ -76,10 +79,10 @@ impl ReadGate {
         node: Arc<RaftNode>,
         fatal: Fatal,
         sealing: Arc<Sealing>,
-        Clients { leases, owners, .. }: Clients,
+        Clients { hub, leases, owners }: Clients,
         leader: LeaderIndex,
     ) -> Arc<ReadGate> {
-        Arc::new(ReadGate { node, fatal, sealing, leases, owners, leader, state: Mutex::new(State::default()) })
+        Arc::new(ReadGate { node, fatal, sealing, hub, leases, owners, leader, state: Mutex::new(State::default()) })
     }
 
     /// Answers queries whose shape was checked, now or after a quorum round.
@@ -244,8 +247,22 @@ impl ReadGate {
             let volume = read::session(view, query.session)?.map_or(0, |session| session.volume);
             let verdict = query::answer_with(view, query, &|storage| self.sealing.open(storage))?;
             let owned = query::owned::in_the_way(view, query, &verdict)?;
-            Ok(Answered { volume, index, verdict, owned })
+            Ok(Answered { volume, index, verdict: self.with_unsaved(query, verdict), owned })
         })
+    }
+
+    /// Adds to the status of a volume what only its clients have. The state does not know that.
+    fn with_unsaved(&self, query: &pb::Query, verdict: Verdict) -> Verdict {
+        let status = match (&query.ask, &verdict) {
+            (Some(pb::query::Ask::Volume(ask)), Verdict::Reply(reply)) if !ask.without_sessions => {
+                pb::VolumeStatusReply::decode(reply.clone()).ok()
+            }
+            _ => None,
+        };
+        let Some(mut status) = status else { return verdict };
+        let volume = status.settings.as_ref().map_or(0, |settings| settings.id);
+        status.unsaved = unsaved::of_volume(&self.hub.unsaved.all(), volume);
+        Verdict::Reply(status.encode_to_vec().into())
     }
 
     /// Leases the directories that cover an answer. Returns the lease's generation; 0: none.

@@ -3,6 +3,7 @@
 use super::tray::Staged;
 use crate::object::keys::BlockName;
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 /// Bounds the memory: each block takes about 150 bytes. That is a terabyte in blocks of 4 MiB.
 const BLOCKS_MAX: usize = 1 << 18;
@@ -12,6 +13,8 @@ pub struct Waiting {
     pub block: Staged,
     /// Number of its disk.
     pub tray: usize,
+    /// When it was written, since 1970.
+    pub written: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -37,6 +40,21 @@ impl Backlog {
     /// Blocks and bytes.
     pub fn size(&self) -> (usize, u64) {
         (self.waiting.len(), self.bytes)
+    }
+
+    /// Blocks that only a disk has: those that wait, and those that it has failed to read.
+    pub fn unsaved(&self) -> impl Iterator<Item = &Waiting> {
+        self.waiting.values().chain(self.set_aside_ones())
+    }
+
+    /// As `size`, with the blocks that a disk has failed to read.
+    pub fn size_on_disk(&self) -> (usize, u64) {
+        let add = |(count, bytes), waiting: &Waiting| (count + 1, bytes + u64::from(waiting.block.name.len));
+        self.set_aside_ones().fold(self.size(), add)
+    }
+
+    fn set_aside_ones(&self) -> impl Iterator<Item = &Waiting> {
+        self.unread.iter().filter(|waiting| self.lost.contains_key(&waiting.block.name))
     }
 
     pub fn newest(&self) -> u64 {
@@ -146,7 +164,7 @@ mod tests {
         let mut backlog = Backlog::default();
         let names = [0, 1, 2].map(|index| BlockName { slice_id: 7, index, len: 10 });
         for name in names.into_iter().chain(names) {
-            backlog.push(Waiting { block: Staged { ino: 5, name }, tray: 0 });
+            backlog.push(Waiting { block: Staged { ino: 5, name }, tray: 0, written: Duration::ZERO });
         }
         assert_eq!((backlog.size(), backlog.reserve(names[0], 39)), ((3, 30), false));
         assert_eq!([(); 2].map(|()| backlog.begin_next().expect("waits").block.name), names[..2]);
