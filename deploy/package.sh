@@ -26,6 +26,7 @@ for program in metad holdfast holdfast-gateway; do
 done
 mkdir -p "$stage/usr/sbin"
 ln -s ../bin/holdfast "$stage/usr/sbin/mount.holdfast"
+ln -s ../bin/holdfast "$stage/usr/sbin/umount.fuse.holdfast"
 
 "$bin/holdfast" manual "$stage/made"
 "$bin/metad" --manual "$stage/made"

@@ -62,6 +62,7 @@ mod trees;
 mod turns;
 mod two_mounts;
 mod unlinked;
+mod unsaved;
 mod upgrade;
 mod verify;
 mod webdav;

@@ -1,11 +1,14 @@
 //! The CSI driver, called as the kubelet and Kubernetes' provisioner call it. tests/suites/kubernetes.sh has real pods.
 
+use crate::disk_cache::bytes;
+use crate::stage::Setup;
 use crate::{take_turn, tls};
 use holdfast::cli::csi::DRIVER;
 use holdfast::cli::csi::spec::controller_client::ControllerClient;
 use holdfast::cli::csi::spec::node_client::NodeClient;
 use holdfast::cli::csi::spec::volume_capability::{AccessMode, AccessType, MountVolume, access_mode::Mode};
 use holdfast::cli::csi::spec::*;
+use holdfast_tests::files::{object_count, write_alone};
 use holdfast_tests::mount::{Mount, is_mounted};
 use holdfast_tests::process::{self, Leftover, wait_for};
 use holdfast_tests::shared;
@@ -116,6 +119,21 @@ impl Driver {
         say(&mut request);
         process::register(Leftover::Mount(target.clone()));
         self.ask(self.node().node_publish_volume(request)).map(|_| target)
+    }
+
+    /// With the `mountOptions` of a class.
+    fn publish_with(&self, volume: &str, pod: &str, options: &str) -> Result<PathBuf, tonic::Status> {
+        let mount_flags = options.split(',').map(str::to_owned).collect();
+        let access_type = Some(AccessType::Mount(MountVolume { mount_flags, ..MountVolume::default() }));
+        let wanted = Some(VolumeCapability { access_type, ..ability() });
+        self.publish_as(volume, pod, |request| request.volume_capability = wanted)
+    }
+
+    /// As a new pod of the mounts.
+    fn restart_mounts(&mut self) {
+        process::signal(self.mounts.id(), libc::SIGTERM);
+        self.mounts.wait().expect("ends");
+        self.mounts = start(&["mounts", "--kubelet-dir", self.dir.to_str().unwrap()]);
     }
 
     fn unpublish(&self, volume: &str, target: &Path) {
@@ -248,14 +266,48 @@ fn pods_share_a_volume_of_exact_size_and_need_no_driver_to_go_on() {
 fn the_options_of_a_class_give_pods_a_cache_on_disk() {
     let (driver, cache) = (Driver::start(&shared::cluster().format("cached")), process::scratch_dir("cache"));
     let id = driver.create("pvc-1", 9 << 20).expect("creates").volume_id;
-    let mount_flags =
-        vec![format!("cache-dir={}", cache.display()), "cache-size=1GiB".into(), crate::disk_cache::ALWAYS.into()];
-    let access_type = Some(AccessType::Mount(MountVolume { mount_flags, ..MountVolume::default() }));
-    let cached = Some(VolumeCapability { access_type, ..ability() });
-    let target = driver.publish_as(&id, "pod", |request| request.volume_capability = cached).expect("publishes");
+    let options = format!("cache-dir={},cache-size=1GiB,{}", cache.display(), crate::disk_cache::ALWAYS);
+    let target = driver.publish_with(&id, "pod", &options).expect("publishes");
     fs::write(target.join("f"), vec![1; 2 << 20]).expect("writes");
     wait_for("the cache to have the file", || (crate::encryption::size_of(&cache) > 2 << 20).then_some(()));
     driver.unpublish(&id, &target);
+}
+
+#[test]
+fn a_stage_in_memory_is_refused_and_a_cache_there_is_not() {
+    let (driver, memory) =
+        (Driver::start(&shared::cluster().format("fleeting")), tempfile::tempdir_in("/dev/shm").unwrap());
+    let options = format!("writeback,cache-dir={}", memory.path().display());
+    let refused =
+        driver.publish_with("fleeting", "staged", &format!("{options},stage-size=1G")).expect_err("in memory");
+    assert!(refused.code() == tonic::Code::FailedPrecondition && refused.message().contains("in memory"), "{refused}");
+    driver.publish_with("fleeting", "cached", &options).expect("publishes");
+}
+
+#[test]
+fn a_mount_outlives_its_last_pod_and_its_keeper_until_its_stage_is_uploaded() {
+    let setup = Setup::new("outlives", &[]);
+    let mut driver = Driver::start(&setup.meta);
+    let options = format!("writeback,cache-dir={},free-space-ratio=0,stage-size=1G", setup.cache.display());
+    let target = driver.publish_with("outlives", "pod", &options).expect("publishes");
+    setup.without_store(|| {
+        write_alone(target.join("f"), bytes(1 << 20, 1));
+        driver.unpublish("outlives", &target);
+        // A new driver does not wait for further pods.
+        let mut node = driver.node.take().unwrap();
+        node.kill().and_then(|()| node.wait()).expect("ends");
+        driver.start_node(&setup.meta);
+        wait_for("the driver to give it up", || {
+            driver.kept().iter().all(|dir| !dir.join("wanted.json").exists()).then_some(())
+        });
+        driver.restart_mounts();
+        assert_eq!((driver.kept().len(), setup.staged_files().len()), (1, 1));
+        wait_for("a new mount", || driver.mount().pid());
+        crate::unsaved::unsaved_when(&setup, "its report", |all| all.len() == 1 && all[0]["ended"] == false);
+    });
+    wait_for("the mount to end", || driver.kept().is_empty().then_some(()));
+    assert_eq!((setup.staged_files().len(), object_count(&setup.bucket)), (0, 1));
+    assert!(fs::read(Mount::start(&setup.meta).path("f")).expect("reads") == bytes(1 << 20, 1));
 }
 
 #[test]

@@ -15,24 +15,24 @@ use std::path::{Path, PathBuf};
 const LEN: usize = 5_000_000;
 
 /// A volume whose store can go away, and the directory of its cache.
-struct Setup {
-    meta: String,
-    bucket: PathBuf,
-    cache: PathBuf,
+pub struct Setup {
+    pub meta: String,
+    pub bucket: PathBuf,
+    pub cache: PathBuf,
 }
 
 impl Setup {
-    fn new(volume: &str, more: &[&str]) -> Setup {
+    pub fn new(volume: &str, more: &[&str]) -> Setup {
         let meta = crate::encryption::format(shared::cluster(), volume, more);
         Setup { meta, bucket: shared::cluster().bucket(volume), cache: process::scratch_dir("stage").join("cache") }
     }
 
-    fn mount(&self, options: &str) -> Mount {
+    pub fn mount(&self, options: &str) -> Mount {
         let cache = format!("writeback,cache-dir={},free-space-ratio=0,{options}", self.cache.display());
         Mount::start_with(&self.meta, &["-o", &cache])
     }
 
-    fn without_store<T>(&self, work: impl FnOnce() -> T) -> T {
+    pub fn without_store<T>(&self, work: impl FnOnce() -> T) -> T {
         let away = self.bucket.with_extension("away");
         fs::rename(&self.bucket, &away).expect("renames");
         let result = work();
@@ -40,7 +40,7 @@ impl Setup {
         result
     }
 
-    fn staged_files(&self) -> Vec<PathBuf> {
+    pub fn staged_files(&self) -> Vec<PathBuf> {
         files_below(&self.cache).into_iter().filter(|file| file.to_string_lossy().contains(".stage/")).collect()
     }
 

@@ -26,10 +26,10 @@ cp "$dir/../hosts" "$dir/root/etc/hosts"
 
 export SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1
 status=133
-# Exit code 133 means that the machine wants to reboot.
+# Exit code 133 means that the machine wants to reboot. A machine may take its own link down.
 while [ "$status" = 133 ]; do
   status=0
   systemd-nspawn --quiet --register=no --keep-unit --boot --console=pipe \
     --directory="$dir/root" --machine="$netns" --hostname="$name" --network-namespace-path="/run/netns/$netns" \
-    --bind=/dev/fuse --bind-ro="$shared:/root/shared" || status=$?
+    --capability=CAP_NET_ADMIN --bind=/dev/fuse --bind-ro="$shared:/root/shared" || status=$?
 done

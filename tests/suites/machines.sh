@@ -11,11 +11,12 @@
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 . "$root/tests/machines/lib.sh"
 . "$root/tests/machines/services.sh"
+. "$root/tests/machines/shutdown.sh"
 mount=/mnt/myvolume
 nodes=(meta1 meta2 meta3)
 clients=(client1 client2)
-long=(reboot absent late killed hung reload full away copied upgrade services gateways purge grown access watched
-  recovered lost)
+long=(reboot shutdown absent late killed hung reload full away copied upgrade services gateways purge grown access
+  watched recovered lost)
 runs=("$@")
 [ ${#runs[@]} != 0 ] || runs=(short)
 

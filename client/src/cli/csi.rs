@@ -18,6 +18,7 @@ mod node;
 mod place;
 mod quantity;
 mod server;
+pub(super) mod stage;
 mod targets;
 
 use self::certificate::Certificate;

@@ -62,7 +62,10 @@ mod mount_metrics;
 mod mount_plan;
 mod mount_rates;
 mod mount_reload;
+mod mount_scope;
 mod mount_table;
+mod mount_unsaved;
+mod mount_verdict;
 mod objects_exist;
 mod owner;
 mod profile;
@@ -79,6 +82,7 @@ pub mod status;
 mod stop;
 mod summary;
 pub mod umount;
+mod umount_helper;
 mod untrash;
 mod volume;
 mod warmup;
@@ -263,6 +267,9 @@ pub fn prepare() {
 
 /// Runs the command line `args`.
 pub fn main(args: Vec<OsString>) -> ExitCode {
+    if let Some(code) = umount_helper::run(&args) {
+        return code;
+    }
     prepare();
     let args = match mount_helper::rewrite(args) {
         Ok(Some(args)) => args,

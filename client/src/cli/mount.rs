@@ -11,8 +11,9 @@ use crate::cli::mount_line::Line;
 use crate::cli::mount_plan::Plan;
 use crate::cli::mount_rates::Rates;
 use crate::cli::mount_reload::Reload;
+use crate::cli::mount_verdict::Watchers;
 use crate::cli::stop::Stop;
-use crate::cli::{logging, mount_guard, mount_join, mount_metrics, mount_table};
+use crate::cli::{csi, logging, mount_guard, mount_join, mount_metrics, mount_table, mount_unsaved};
 use crate::data::{Data, DataConfig};
 use crate::error::ClientError;
 use crate::fuse::drive::Runtimes;
@@ -38,7 +39,7 @@ const END_DEADLINE: Duration = Duration::from_secs(10);
 /// Returns after the unmount. With `-d`, returns when the mount is ready.
 ///
 /// # Errors
-/// Usage, or why the volume could not be mounted.
+/// Usage, why the volume could not be mounted, or what was not saved at its end.
 pub fn run(line: Line) -> Result<ExitCode, ClientError> {
     let child = line.has("background-child");
     let done = Plan::new(line)
@@ -65,15 +66,11 @@ fn serve(plan: &Plan) -> Result<(), ClientError> {
     let cores_count = std::thread::available_parallelism().map_or(1, usize::from);
     let (meta, data) = (runtime("meta", 1)?, runtime("data", cores_count)?);
     let runtimes = Runtimes { meta: meta.handle().clone(), data: data.handle().clone() };
-    let clean = data.block_on(serve_until_ended(plan, runtimes, [log, access_log]))?;
+    let saved = data.block_on(serve_until_ended(plan, runtimes, [log, access_log]))?;
     // Requests of processes that are gone may still wait. They must not delay the end.
     data.shutdown_background();
     meta.shutdown_background();
-    if clean {
-        Ok(())
-    } else {
-        Err(ClientError::Failed("data was lost at the unmount, or is still staged: see the log".into()))
-    }
+    saved
 }
 
 fn runtime(name: &'static str, threads_count: usize) -> Result<Runtime, ClientError> {
@@ -85,11 +82,12 @@ fn runtime(name: &'static str, threads_count: usize) -> Result<Runtime, ClientEr
         .map_err(|error| ClientError::Failed(format!("cannot start threads: {error}")))
 }
 
+/// The outer error: the volume was not mounted. The inner one: what was not saved at the end.
 async fn serve_until_ended(
     plan: &Plan,
     runtimes: Runtimes,
     logs: [Option<Arc<LogFile>>; 2],
-) -> Result<bool, ClientError> {
+) -> Result<Result<(), ClientError>, ClientError> {
     let mut stop = Stop::listen()?;
     let reload = Reload::listen(plan, logs)?;
     metrics::install(&plan.volume, &plan.dir.to_string_lossy())?;
@@ -100,11 +98,12 @@ async fn serve_until_ended(
     let Joined { meta, settings, session } = tokio::select! {
         joined = mount_join::join(plan, &runtimes, &mut starter) => joined?,
         // Nothing is mounted yet.
-        _ = stop.told() => return Ok(true),
+        _ = stop.told() => return Ok(Ok(())),
     };
     let rates = Rates::start(&plan.args.rates, &settings, meta.clone());
     let read_only = plan.options.read_only || session.read_only;
     let (data, disks) = start_data(plan, &meta, &settings, read_only).await?;
+    let reports = tokio::spawn(mount_unsaved::report(meta.clone(), disks.stage.clone()));
     let root = match &plan.args.subdir {
         Some(path) => find_subdir(&*meta, &session, path).await?,
         None => session.root,
@@ -124,25 +123,36 @@ async fn serve_until_ended(
     let pushes = tokio::spawn(pushes::run(vfs.clone()));
     let atimes = tokio::spawn(atimes::run(vfs.clone()));
     let mut mounted = mount::mount(&vfs, runtimes, &mount_config(plan, read_only))?;
-    let _guard = match announce(plan, &vfs, starter).await {
-        Ok(guard) => guard,
+    let (_guard, mut watchers) = match announce(plan, &vfs, starter).await {
+        Ok(announced) => announced,
         Err(error) => {
             mounted.unmount();
             return Err(error);
         }
     };
     tokio::spawn(reload.run(meta.clone(), rates));
-    wait_for_end(&mut mounted, &mut stop).await;
+    tokio::select! {
+        () = wait_for_end(&mut mounted, &mut stop) => {}
+        () = watchers.keep() => {}
+    }
+    watchers.ending();
     atimes.abort();
-    let clean = vfs.shutdown().await;
-    // The session lives on, so that `holdfast status` shows this machine for as long as it has staged data.
-    let clean = disks.finish().await && clean;
+    let saved = mount_unsaved::save(&vfs, &meta, &disks).await;
+    reports.abort();
     pushes.abort();
-    if let Err(error) = meta.close_session().await {
+    end_session(&meta).await;
+    match &saved {
+        Ok(()) => tracing::info!(dir = %plan.dir.display(), clean = true, "unmounted"),
+        Err(error) => tracing::error!(dir = %plan.dir.display(), clean = false, %error, "unmounted"),
+    }
+    watchers.tell(&saved);
+    Ok(saved)
+}
+
+async fn end_session(meta: &MetaClient) {
+    if let Err(error) = meta.end_session().await {
         tracing::warn!(%error, "cannot close the session: it ends when its lease expires");
     }
-    tracing::info!(dir = %plan.dir.display(), clean, "unmounted");
-    Ok(clean)
 }
 
 async fn start_data(
@@ -155,6 +165,11 @@ async fn start_data(
     let store = object::open(&settings.storage.clone().unwrap_or_default(), &object::keys::volume_prefix(settings))?;
     let config = plan.data_config(settings)?;
     let disks = plan.args.cache.start(&store, settings, &config, read_only).await;
+    if let Err(error) = disks.stage.as_deref().map_or(Ok(()), csi::stage::check) {
+        // The driver tries again and again.
+        end_session(meta).await;
+        return Err(error);
+    }
     let store = disks.before(store, meta.uploads(), &config);
     Ok((Data::new(meta.clone(), store, DataConfig { stage: disks.stage.clone(), ..config }), disks))
 }
@@ -207,20 +222,27 @@ async fn find_below(meta: &impl MetaApi, root: u64, names: &[&str]) -> Result<u6
 ///
 /// Never asks the mounted directory. If this process died meanwhile, its own question would keep it from ending, and
 /// everybody who uses the directory would wait for ever.
-async fn announce<M: MetaApi>(plan: &Plan, vfs: &Vfs<M>, starter: Starter) -> Result<Option<Guard>, ClientError> {
+async fn announce<M: MetaApi>(
+    plan: &Plan,
+    vfs: &Vfs<M>,
+    starter: Starter,
+) -> Result<(Option<Guard>, Watchers), ClientError> {
     if let Err(error) = vfs.statfs(Caller::ROOT, vfs.root()).await {
         return Err(ClientError::Failed(format!("{} is mounted but does not answer: {error}", plan.dir.display())));
     }
-    let guard = mount_table::find(&mount_table::read()?, &plan.dir).and_then(|entry| {
-        mount::raise_readahead(entry.device);
-        mount_guard::start(entry.device, &plan.dir)
-    });
+    let watched = match mount_table::find(&mount_table::read()?, &plan.dir) {
+        Some(entry) => {
+            mount::raise_readahead(entry.device);
+            (mount_guard::start(entry.device, &plan.dir), Watchers::listen(entry.device).await)
+        }
+        None => (None, Watchers::default()),
+    };
     if plan.args.update_fstab {
         mount_daemon::update_fstab(plan, Path::new("/etc/fstab"))?;
     }
     tracing::info!(dir = %plan.dir.display(), meta = %plan.meta, "mounted");
     starter.ready(plan);
-    Ok(guard)
+    Ok(watched)
 }
 
 /// Returns when the mount is gone. A signal unmounts it.

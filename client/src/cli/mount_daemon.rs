@@ -2,7 +2,7 @@
 //! Also writes /etc/fstab.
 
 use crate::cli::mount_plan::Plan;
-use crate::cli::{logging, mount_table};
+use crate::cli::{logging, mount_scope, mount_table};
 use crate::error::ClientError;
 use sd_notify::NotifyState;
 use std::ffi::OsString;
@@ -29,7 +29,8 @@ pub(crate) fn start(plan: &Plan) -> Result<(), ClientError> {
         Some(path) => Stdio::from(logging::open(path)?),
         None => Stdio::null(),
     };
-    let mut command = this_program().map_err(|error| failed("find this program", error))?;
+    let scoped = std::env::current_exe().ok().and_then(|program| mount_scope::command(&program, &plan.dir));
+    let mut command = scoped.map_or_else(this_program, Ok).map_err(|error| failed("find this program", error))?;
     command.args(child_args(plan, log.as_deref())).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(stderr);
     // Its own process group, so that Ctrl-C in the terminal does not end the mount.
     command.process_group(0);

@@ -5,7 +5,7 @@ use crate::error::ClientError;
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
-const NAME: &str = "mount.holdfast";
+pub(super) const NAME: &str = "mount.holdfast";
 /// Options for mount(8), fstab or systemd. We ignore them.
 const NOT_OURS: [&str; 10] =
     ["defaults", "auto", "noauto", "nofail", "_netdev", "user", "nouser", "users", "owner", "loud"];

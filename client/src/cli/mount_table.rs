@@ -12,9 +12,13 @@ use std::path::{Path, PathBuf};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MountEntry {
     pub device: (u32, u32),
+    /// The directory of the filesystem that is mounted.
+    pub root: PathBuf,
     pub dir: PathBuf,
     pub kind: String,
     pub source: String,
+    /// The user who has made a FUSE mount. Else 0.
+    pub owner: u32,
 }
 
 impl MountEntry {
@@ -27,11 +31,13 @@ impl MountEntry {
         let (left, right) = line.split_once(" - ")?;
         let mut fields = left.split(' ').skip(2);
         let (major, minor) = fields.next()?.split_once(':')?;
-        let dir = PathBuf::from(unescape(fields.nth(1)?));
+        let (root, dir) = (PathBuf::from(unescape(fields.next()?)), PathBuf::from(unescape(fields.next()?)));
         let mut fields = right.split(' ');
         let kind = fields.next()?.to_owned();
         let source = unescape(fields.next()?).to_string_lossy().into_owned();
-        Some(MountEntry { device: (major.parse().ok()?, minor.parse().ok()?), dir, kind, source })
+        let mut options = fields.next().unwrap_or_default().split(',');
+        let owner = options.find_map(|option| option.strip_prefix("user_id=")?.parse().ok()).unwrap_or(0);
+        Some(MountEntry { device: (major.parse().ok()?, minor.parse().ok()?), root, dir, kind, source, owner })
     }
 }
 

@@ -1,5 +1,6 @@
 //! `holdfast umount`: unmounts a volume, and returns when the mount's process has uploaded all data and ended.
 
+use crate::cli::mount_verdict::Watch;
 use crate::cli::{mount_ask, mount_table};
 use crate::error::ClientError;
 use crate::fuse::control;
@@ -29,12 +30,12 @@ pub struct Args {
 }
 
 /// # Errors
-/// Failed: the directory is no mount, or is busy, or the mount process does not end.
+/// Failed: the directory is no mount, or is busy, or the mount process does not end, or has not saved all data.
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let dir = mount_table::resolve(&args.dir)?;
     let shown = args.dir.display();
-    let device = match mount_table::find(&mount_table::read()?, &dir) {
-        Some(entry) if entry.is_holdfast() => entry.device,
+    let (device, owner) = match mount_table::find(&mount_table::read()?, &dir) {
+        Some(entry) if entry.is_holdfast() => (entry.device, entry.owner),
         Some(entry) => {
             return Err(ClientError::Failed(format!(
                 "{shown} is not a holdfast mount: {} is mounted there",
@@ -43,11 +44,16 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         }
         None => return Err(ClientError::Failed(format!("{shown} is not mounted"))),
     };
-    let pid = mount_process(&dir, device);
+    let mut watch = Watch::connect(device, owner);
+    // The socket also names a process that is too busy to answer. With --force, such a process counts as hung.
+    let known = watch.as_ref().map(|watch| watch.pid).filter(|pid| *pid != 0 && !args.force);
+    let pid = known.or_else(|| mount_process(&dir, device));
     if args.force { force(&dir) } else { unmount(&dir) }
         .map_err(|error| ClientError::Failed(format!("cannot unmount {shown}: {error}")))?;
     if let Some(pid) = pid {
-        wait_for(pid, device, &args)?;
+        wait_for(pid, device, watch.as_mut(), &args)?;
+        let verdict = watch.map_or(Ok(()), Watch::verdict);
+        verdict.map_err(|problem| ClientError::Failed(format!("{shown} is unmounted, but {problem}")))?;
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -103,7 +109,7 @@ fn force(dir: &Path) -> Result<(), String> {
 }
 
 /// Waits until the mount process has uploaded its data and ended.
-fn wait_for(pid: u32, device: (u32, u32), args: &Args) -> Result<(), ClientError> {
+fn wait_for(pid: u32, device: (u32, u32), mut watch: Option<&mut Watch>, args: &Args) -> Result<(), ClientError> {
     let shown = args.dir.display();
     let begun = Instant::now();
     let mut explained = false;
@@ -114,7 +120,9 @@ fn wait_for(pid: u32, device: (u32, u32), args: &Args) -> Result<(), ClientError
             )));
         }
         if !explained && begun.elapsed() > PATIENCE {
-            if let Some(user) = mount_table::users_of(device).next() {
+            // Once the mount has ended, its number may be that of another one.
+            let has_ended = watch.as_mut().is_some_and(|watch| watch.ends_within(POLL));
+            if !has_ended && let Some(user) = mount_table::users_of(device).next() {
                 let name = std::fs::read_to_string(format!("/proc/{user}/comm")).unwrap_or_default();
                 let name = name.trim();
                 return Err(ClientError::Failed(format!(

@@ -46,19 +46,21 @@ fn status(error: ClientError) -> Status {
 }
 
 /// Works in the object store when the leader asks for it, as mounts do. Otherwise the files of the last deleted claim
-/// would stay there until the next pod needs a volume.
+/// would stay there until the next pod needs a volume. Without the key of an encrypted volume, it only deletes.
 fn worker(tree: &Tree) -> impl Fn(Event) + use<> {
     let storage = tree.settings.storage.clone().unwrap_or_default();
-    let opened = object::open(&storage, &volume_prefix(&tree.settings));
-    let data = match opened.and_then(|store| Ok((store, DataConfig::of(&tree.settings)?))) {
-        Ok((store, config)) => Some(Data::new(tree.meta.clone(), store, DataConfig { cache_bytes_max: 0, ..config })),
+    let config = DataConfig::of(&tree.settings);
+    let may_write = config.is_ok();
+    let config = config.unwrap_or(DataConfig { block_bytes: tree.settings.block_size, ..DataConfig::default() });
+    let data = match object::open(&storage, &volume_prefix(&tree.settings)) {
+        Ok(store) => Some(Data::new(tree.meta.clone(), store, DataConfig { cache_bytes_max: 0, ..config })),
         Err(error) => {
             tracing::warn!(%error, "objects of deleted volumes wait for the next mount");
             None
         }
     };
     move |event| {
-        if let Some(data) = &data {
+        if let Some(data) = data.as_ref().filter(|_| may_write || matches!(event, Event::Reclaim(_))) {
             pushes::work(data, event);
         }
     }

@@ -1,13 +1,17 @@
 //! The keeper: mounts what `mounts` says, mounts again what has died, and unmounts what nobody wants any more. Each
 //! mount is a process in the background, so a new keeper finds the mounts of the old one at work.
+//!
+//! Invariant: an entry stays, and is mounted, for as long as this machine has data of it that nobody else has.
 
 use super::certificate::Certificate;
 use super::mounts::{Entry, Mounts, TLS_FILES, Wanted};
+use super::stage;
 use crate::cli::stop::Stop;
 use crate::cli::{mount_ask, mount_daemon, mount_guard};
 use crate::config::TlsFlags;
 use crate::error::ClientError;
 use crate::fuse::control;
+use crate::metrics;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
@@ -39,6 +43,8 @@ struct Known {
     tries_at: Option<Instant>,
     /// Digest of the driver's certificate that the mount uses, if it uses that.
     certificate: Option<String>,
+    /// The log says that it stays for its data.
+    is_kept_for_data: bool,
 }
 
 /// Keeps the mounts until a signal comes. Then unmounts them, and waits until their data is uploaded.
@@ -85,14 +91,25 @@ pub async fn run(mounts: &Mounts, tls: TlsFlags) -> Result<(), ClientError> {
     while threads.join_next().await.is_some() {}
     for entry in mounts.entries().map_err(failed)? {
         threads.spawn_blocking(move || {
-            if let Err(error) = unmount(&entry, &mut Known::default(), true) {
-                tracing::error!(mount = entry.key, %error, "cannot unmount");
-            }
+            end(&entry);
             (entry.key, Known::default())
         });
     }
     while threads.join_next().await.is_some() {}
     Ok(())
+}
+
+/// Unmounts, and waits for the mount's process: the end of the keeper is that of its container, and kills all in it.
+fn end(entry: &Entry) {
+    let mut known = Known::default();
+    let lives = entry.device().is_ok_and(|device| device.is_some()) && !has_ended(entry, &mut known);
+    if let Err(error) = unmount(entry, &mut known, true) {
+        tracing::error!(mount = entry.key, %error, "the unmount has failed, or has left data");
+    }
+    if let Some(pid) = known.pid.filter(|_| lives && entry.device().is_ok_and(|device| device.is_none())) {
+        // Fails for the mount of an earlier keeper, which does not end with this one.
+        let _ = waitpid(Pid::from_raw(pid), None);
+    }
 }
 
 /// Makes the processes of mounts children of this one when they go to the background, so that it can wait for their
@@ -111,7 +128,7 @@ fn look_after(entry: &Entry, known: &mut Known, certificate: &Certificate) -> Re
     }
     let done = match entry.wanted() {
         Ok(wanted) => keep(entry, &wanted, known, certificate),
-        Err(_) => remove(entry, known),
+        Err(_) => leave(entry, known, certificate),
     };
     known.pause = if done.is_ok() { Duration::ZERO } else { (known.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX) };
     known.tries_at = done.is_err().then(|| Instant::now() + known.pause);
@@ -129,7 +146,7 @@ fn keep(entry: &Entry, wanted: &Wanted, known: &mut Known, certificate: &Certifi
             if wanted.certificate.is_empty() {
                 renew(entry, known, certificate);
             }
-            return Ok(());
+            return note_staging(entry, wanted);
         }
         tracing::error!(mount = entry.key, "the mount's process has ended: mounting again");
     }
@@ -138,7 +155,41 @@ fn keep(entry: &Entry, wanted: &Wanted, known: &mut Known, certificate: &Certifi
     let done = mount(entry, wanted, &certificate.files);
     let error = done.as_ref().err().map(ToString::to_string);
     entry.set_error(error.as_deref()).map_err(|error| ClientError::Failed(error.to_string()))?;
-    done
+    done.and_then(|()| note_staging(entry, wanted))
+}
+
+fn note_staging(entry: &Entry, wanted: &Wanted) -> Result<(), ClientError> {
+    entry.note_staging(wanted).map_err(|error| ClientError::Failed(format!("{}: {error}", entry.dir.display())))
+}
+
+/// Removes an entry that no pod wants, when its data is saved. If its mount has ended before that, it is made again.
+fn leave(entry: &Entry, known: &mut Known, certificate: &Certificate) -> Result<(), ClientError> {
+    if known.asked.is_some_and(|at| at.elapsed() < ASKS_EVERY) {
+        return Ok(());
+    }
+    let staging = entry.staging();
+    if let Some(wanted) = &staging {
+        keep(entry, wanted, known, certificate)?;
+    }
+    let has_mount = staging.is_some() || (entry.device()?.is_some() && !has_ended(entry, known));
+    if !has_mount || is_saved(entry) {
+        return remove(entry, known);
+    }
+    known.asked = Some(Instant::now());
+    if !std::mem::replace(&mut known.is_kept_for_data, true) {
+        tracing::warn!(mount = entry.key, "no pod uses this mount, but it stays until its data is uploaded");
+    }
+    Ok(())
+}
+
+/// Whether a mount says that it has no staged blocks and no unsent operations.
+fn is_saved(entry: &Entry) -> bool {
+    let dir = entry.mount_point();
+    let totals = mount_ask::within(ASK_DEADLINE, move || control::ask_mount(&dir, control::TOTALS_XATTR));
+    totals.is_some_and(|totals| {
+        let mut values = totals.lines().filter_map(|line| line.split_once(' '));
+        values.all(|(name, value)| ![metrics::STAGED_BLOCKS, metrics::UNSENT_COUNT].contains(&name) || value == "0")
+    })
 }
 
 /// Lets a mount read its certificate again if that is a new one.
@@ -183,7 +234,7 @@ fn has_ended(entry: &Entry, known: &mut Known) -> bool {
 fn holdfast(words: &[&str], entry: &Entry) -> Result<(), ClientError> {
     let failed = |error: std::io::Error| ClientError::Failed(format!("cannot start holdfast: {error}"));
     let mut command = mount_daemon::this_program().map_err(failed)?;
-    command.args(words).arg(entry.mount_point()).stdin(Stdio::null()).stdout(Stdio::null());
+    command.args(words).arg(entry.mount_point()).env(stage::BY_DRIVER, "1").stdin(Stdio::null()).stdout(Stdio::null());
     let done = command.output().map_err(failed)?;
     if done.status.success() {
         return Ok(());

@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! DIR/<key>/wanted.json    what to mount; the key is a digest of it
+//! DIR/<key>/staging.json   the same, from the first mount with a disk until its stage is known to be empty
 //! DIR/<key>/ca.crt, tls.crt, tls.key   the client's certificate, if the volume names a Secret
 //! DIR/<key>/fs             here it is mounted
 //! DIR/<key>/error          why that failed last
@@ -20,6 +21,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 const WANTED: &str = "wanted.json";
+const STAGING: &str = "staging.json";
 const ERROR: &str = "error";
 /// Keys of a Secret of type kubernetes.io/tls, and its authority.
 pub const TLS_FILES: [&str; 3] = ["ca.crt", "tls.crt", "tls.key"];
@@ -54,6 +56,12 @@ impl Wanted {
         let certificate = if given == 0 { String::new() } else { digest(&files.join("\0")) };
         options.sort();
         Ok(Wanted { meta, options, certificate })
+    }
+
+    /// Whether such a mount may have a stage. One with only a cache takes over the stages of others there.
+    fn has_disk(&self) -> bool {
+        let mut options = self.options.iter().flat_map(|list| list.split(','));
+        options.any(|option| ["cache", "stage"].iter().any(|start| option.trim().starts_with(start)))
     }
 
     fn key(&self) -> String {
@@ -109,6 +117,23 @@ impl Entry {
         serde_json::from_slice(&fs::read(self.dir.join(WANTED))?).map_err(io::Error::other)
     }
 
+    /// What was mounted here, if that may have left staged data.
+    pub fn staging(&self) -> Option<Wanted> {
+        serde_json::from_slice(&fs::read(self.dir.join(STAGING)).ok()?).ok()
+    }
+
+    /// Notes what is mounted, so that its stage is uploaded even after the last pod, and after a power loss.
+    pub fn note_staging(&self, wanted: &Wanted) -> io::Result<()> {
+        if !wanted.has_disk() || self.staging().is_some() {
+            return Ok(());
+        }
+        write(&self.dir.join(STAGING), &serde_json::to_string(wanted)?)?;
+        let files = TLS_FILES.iter().chain(&[STAGING]).map(|name| self.dir.join(name)).filter(|file| file.exists());
+        files
+            .chain(self.dir.ancestors().take(2).map(Path::to_owned))
+            .try_for_each(|path| fs::File::open(path)?.sync_all())
+    }
+
     /// Whether something is mounted there.
     ///
     /// # Errors
@@ -129,7 +154,7 @@ impl Entry {
         }
     }
 
-    /// The keeper unmounts it, and removes its directory.
+    /// The keeper unmounts it when its data is saved, and removes its directory.
     pub fn give_up(&self) -> io::Result<()> {
         remove(&self.dir.join(WANTED))
     }

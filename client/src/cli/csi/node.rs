@@ -11,6 +11,7 @@ use super::spec::node_server::Node;
 use super::spec::node_service_capability::{Rpc, Type, rpc};
 use super::spec::volume_capability::{AccessType, access_mode::Mode};
 use super::spec::*;
+use super::stage;
 use super::targets::{self, Target, Targets};
 use crate::error::ClientError;
 use crate::meta::url::MetaUrl;
@@ -151,10 +152,12 @@ fn group_id(group: &str) -> Result<Option<u32>, Status> {
 async fn wait_for(entry: &Entry) -> Result<(), Status> {
     let deadline = Instant::now() + MOUNT_DEADLINE;
     loop {
+        let refusal = entry.error().filter(|why| why.contains(stage::REFUSAL));
         match entry.device() {
             Ok(Some(_)) => return Ok(()),
             // The keeper was just removing a mount of the same kind.
             Ok(None) if entry.wanted().is_err() => return Err(Status::unavailable("try again")),
+            Ok(None) if refusal.is_some() => return Err(Status::failed_precondition(refusal.unwrap_or_default())),
             Ok(None) if Instant::now() < deadline => tokio::time::sleep(POLL).await,
             Ok(None) => {
                 let why = entry.error().unwrap_or_else(|| "does `holdfast csi mounts` run on this machine?".to_owned());

@@ -2,7 +2,10 @@
 
 use crate::error::ClientError;
 use crate::meta::MetaApi;
+use crate::vfs::interrupt::interrupted;
+use crate::vfs::process::Status;
 use crate::vfs::{Caller, Vfs};
+use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, StatfsReply};
 
 /// Unit of the block counts, in bytes.
@@ -24,7 +27,22 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EIO: the cluster does not answer.
     pub async fn statfs(&self, caller: Caller, ino: u64) -> Result<FsUsage, ClientError> {
+        if ino == self.root() && Status::read(caller.pid).is_ok_and(|status| status.is_called("umount")) {
+            return Err(self.before_umount(caller).await.into());
+        }
         Ok(usage(&self.meta.query(&caller.creds(), pb::StatfsQuery { ino }).await?.reply))
+    }
+
+    /// The kernel ends a FUSE mount without a word to it. But umount(8) first asks statfs(2) for the type, so it waits
+    /// here until all is saved, also on a machine without our helper. The answer would name the type "fuse", which has
+    /// no helper. After a refusal, umount(8) finds the whole type in the mount table.
+    async fn before_umount(&self, caller: Caller) -> FsErrno {
+        let saved = async { self.meta.barrier().await.and(self.data.drain_stage(None).await) };
+        tokio::select! {
+            // The end of the mount tries again, and reports a failure.
+            _ = saved => FsErrno::OpNotSupp,
+            () = interrupted(caller.pid) => FsErrno::Intr,
+        }
     }
 }
 

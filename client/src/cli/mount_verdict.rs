@@ -1,0 +1,131 @@
+//! How a mount tells those who unmount it whether all its data is saved. They are not its parents, so they cannot
+//! learn its exit code. They connect to an abstract socket before the unmount, which has the number of its device.
+//!
+//! The mount writes one byte when the kernel has ended it, and then one line: `saved`, or what is not.
+
+use crate::error::ClientError;
+use nix::unistd::geteuid;
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::fd::AsRawFd;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
+use std::time::Duration;
+
+const ENDING: u8 = b'\n';
+const SAVED: &str = "saved";
+const LINE_BYTES_MAX: u64 = 4096;
+/// Any user of the machine can connect.
+const WATCHERS_MAX: usize = 64;
+/// The number of a device is free at once after an unmount, and its socket a moment later.
+const BIND_TRIES: u32 = 50;
+const BIND_PAUSE: Duration = Duration::from_millis(20);
+const ACCEPTS_EVERY: Duration = Duration::from_secs(1);
+
+fn address((major, minor): (u32, u32)) -> io::Result<SocketAddr> {
+    SocketAddr::from_abstract_name(format!("holdfast/mount/{major}:{minor}"))
+}
+
+/// The mount's end of the socket.
+#[derive(Debug, Default)]
+pub struct Watchers {
+    listener: Option<UnixListener>,
+    streams: Vec<UnixStream>,
+}
+
+impl Watchers {
+    pub async fn listen(device: (u32, u32)) -> Watchers {
+        let bind = || {
+            let listener = UnixListener::bind_addr(&address(device)?)?;
+            listener.set_nonblocking(true).map(|()| listener)
+        };
+        let mut bound = bind();
+        for _ in 0..BIND_TRIES {
+            if bound.as_ref().is_err_and(|error| error.kind() == ErrorKind::AddrInUse) {
+                tokio::time::sleep(BIND_PAUSE).await;
+                bound = bind();
+            }
+        }
+        let complain =
+            |error: &io::Error| tracing::warn!(%error, "an unmount will not learn whether all data is saved");
+        Watchers { listener: bound.inspect_err(complain).ok(), streams: Vec::new() }
+    }
+
+    /// Keeps the socket's queue short: each unmount of a busy mount leaves a connection there. Never returns.
+    pub async fn keep(&mut self) {
+        loop {
+            tokio::time::sleep(ACCEPTS_EVERY).await;
+            self.accept();
+        }
+    }
+
+    fn accept(&mut self) {
+        let waits = |mut stream: &UnixStream| stream.read(&mut [0]).is_err_and(|e| e.kind() == ErrorKind::WouldBlock);
+        self.streams.retain(waits);
+        let new = self.listener.iter().flat_map(|listener| listener.incoming().map_while(Result::ok));
+        let new = new.filter(|stream| stream.set_nonblocking(true).is_ok() && waits(stream));
+        self.streams.extend(new.take(WATCHERS_MAX - self.streams.len()));
+    }
+
+    /// The kernel has ended the mount, and may give its number to another one.
+    pub fn ending(&mut self) {
+        self.accept();
+        self.listener = None;
+        self.say(&[ENDING]);
+    }
+
+    /// The connections stay open until this process has ended, with its locks and ports.
+    pub fn tell(self, verdict: &Result<(), ClientError>) {
+        self.say(verdict.as_ref().map_or_else(ToString::to_string, |()| SAVED.to_owned()).as_bytes());
+        std::mem::forget(self.streams);
+    }
+
+    fn say(&self, bytes: &[u8]) {
+        for mut stream in &self.streams {
+            // That process may have ended.
+            let _ = stream.write_all(bytes);
+        }
+    }
+}
+
+/// The other end.
+#[derive(Debug)]
+pub struct Watch {
+    stream: UnixStream,
+    /// Of the mount's process. 0: it is in a pid namespace that this process cannot see.
+    pub pid: u32,
+}
+
+impl Watch {
+    /// None: the mount's process is gone, of an older version, in another network namespace, or not the owner's.
+    pub fn connect(device: (u32, u32), owner: u32) -> Option<Watch> {
+        let stream = UnixStream::connect_addr(&address(device).ok()?).ok()?;
+        let mut peer = libc::ucred { pid: 0, uid: u32::MAX, gid: 0 };
+        let (fd, mut len) = (stream.as_raw_fd(), size_of_val(&peer) as libc::socklen_t);
+        // SAFETY: the kernel writes at most `len` bytes, the size of `peer`. After a failure, `peer` names no user.
+        unsafe { libc::getsockopt(fd, libc::SOL_SOCKET, libc::SO_PEERCRED, (&raw mut peer).cast(), &raw mut len) };
+        // Anybody can take a free name.
+        [0, owner, geteuid().as_raw()].contains(&peer.uid).then_some(Watch { stream, pid: peer.pid as u32 })
+    }
+
+    /// Whether the mount begins to end within this time, or its process dies. After true, only `verdict` may follow.
+    pub fn ends_within(&mut self, time: Duration) -> bool {
+        let read = self.stream.set_read_timeout(Some(time)).and_then(|()| self.stream.read(&mut [0]));
+        !read.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+    }
+
+    /// Waits until the mount's process has ended.
+    ///
+    /// # Errors
+    /// What is not saved.
+    pub fn verdict(self) -> Result<(), String> {
+        let mut line = Vec::new();
+        // The connection is reset if the process dies.
+        let _ =
+            self.stream.set_read_timeout(None).and_then(|()| self.stream.take(LINE_BYTES_MAX).read_to_end(&mut line));
+        match String::from_utf8_lossy(&line).trim() {
+            SAVED => Ok(()),
+            "" => Err("its process was killed, perhaps before it had saved all data".to_owned()),
+            problem => Err(problem.to_owned()),
+        }
+    }
+}

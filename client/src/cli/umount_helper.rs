@@ -1,0 +1,56 @@
+//! `umount.fuse.holdfast`: umount(8) calls this program by that name, and so does systemd through it. The kernel ends a
+//! FUSE mount at once, so this helper waits until the mount's process has saved its data.
+//!
+//! umount(8) itself still unmounts: all its flags, messages and exit codes stay as they are.
+
+use crate::cli::mount_table;
+use crate::cli::mount_verdict::Watch;
+use holdfast_daemon::journal;
+use std::ffi::{OsStr, OsString};
+use std::path::Path;
+use std::process::{Command, ExitCode};
+use std::time::Duration;
+
+const NAME: &str = "umount.fuse.holdfast";
+/// umount(8) gives its helpers no PATH of its own.
+const PROGRAMS: [&str; 2] = ["/usr/bin/umount", "/bin/umount"];
+/// The exit code of umount(8) for a failure.
+const FAILED: u8 = 32;
+/// A mount that does not begin to end in this time hangs, or is in use through a copy that `umount -l` has detached.
+const END_DEADLINE: Duration = Duration::from_secs(20);
+
+/// None: the program was called by another name. `args`: `NAME DIR [-flnrv] [-N NAMESPACE] [-t TYPE]`.
+pub fn run(args: &[OsString]) -> Option<ExitCode> {
+    let (called, args) = args.split_first()?;
+    if Path::new(called).file_name() != Some(OsStr::new(NAME)) {
+        return None;
+    }
+    Some(unmount(args).unwrap_or_else(|problem| {
+        journal::print_error(&format!("holdfast: {problem}"));
+        ExitCode::from(FAILED)
+    }))
+}
+
+fn unmount(args: &[OsString]) -> Result<ExitCode, String> {
+    let dir = args.first().map(Path::new).filter(|dir| dir.is_absolute());
+    let dir = dir.ok_or_else(|| format!("usage: {NAME} /DIR [-flnrv] [-N NAMESPACE]"))?;
+    // The callers of -l and -f do not want to wait. With -N, the directory is not the one that this process sees.
+    let waits = !args.iter().any(|arg| ["-l", "-f", "-N"].iter().any(|flag| arg == flag));
+    let table = mount_table::read().unwrap_or_default();
+    let entry = mount_table::find(&table, dir).filter(|_| waits);
+    let watched = entry.and_then(|entry| Some((entry.device, Watch::connect(entry.device, entry.owner)?)));
+    let program = PROGRAMS.into_iter().find(|program| Path::new(program).exists()).unwrap_or("umount");
+    let status = Command::new(program).args(["--internal-only", "--no-canonicalize"]).args(args).status();
+    let status = status.map_err(|error| format!("cannot start {program}: {error}"))?;
+    if !status.success() {
+        return Ok(ExitCode::from(status.code().map_or(FAILED, |code| code as u8)));
+    }
+    let Some((device, mut watch)) = watched else { return Ok(ExitCode::SUCCESS) };
+    // A mount goes on while a bind mount or a container has it. Its number may also belong to a new mount by now.
+    let ends = watch.ends_within(Duration::from_millis(200))
+        || (mount_table::users_of(device).next().is_none() && watch.ends_within(END_DEADLINE));
+    if ends {
+        watch.verdict().map_err(|problem| format!("{} is unmounted, but {problem}", dir.display()))?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
