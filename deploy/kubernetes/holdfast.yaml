@@ -124,7 +124,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       priorityClassName: system-node-critical
-      terminationGracePeriodSeconds: 120
+      terminationGracePeriodSeconds: 300
       # Mounts go on while the pods' network is restarted.
       hostNetwork: true
       # A mount looks up the groups and signals of the processes that use it.

@@ -36,6 +36,7 @@ refuses() {
 made=$(make </dev/null)
 has 1 'hostPID: true' "only the pod that keeps the mounts sees all processes"
 has 1 'kind: ResourceQuota' "some clusters want one for system-node-critical"
+has 0 'HOLDFAST_ENCRYPT_KEY' "no volume is encrypted unless somebody says so"
 has 0 'prometheus.io/scrape' "metrics are not open unless somebody says so"
 
 made=$(make <<'END'
@@ -77,6 +78,19 @@ has 1 '--multi-buckets' "flags"
 has 2 'prometheus.io/port: "9568"' "metrics of gateways"
 has 0 'privileged' "gateways need no FUSE"
 
+made=$(make <<<'{encryptSecret: main-key, gateway: {enabled: true}, webdav: {enabled: true, volume: desks}}')
+has 2 'secretName: "main-key"' "the mounts and the gateway of that volume have its key"
+has 2 'HOLDFAST_ENCRYPT_KEY' "only they look for a key"
+has 2 'mountPath: /etc/holdfast-key' "only they see one"
+[ "$(awk '/^metadata: / {pod = $0} /main-key/ {printf "%s", pod}' <<<"$made")" = \
+  'metadata: {name: holdfast-mounts}metadata: {name: holdfast-gateway}' ] || wrong "other pods have the key"
+made=$(make <<<'{encryptSecret: main-key, webdav: {enabled: true, volume: desks, encryptSecret: desk-key}}')
+has 1 'secretName: "desk-key"' "a gateway has the key of its own volume"
+has 1 'secretName: "main-key"' "and no other"
+
+# `helm upgrade --reuse-values` from 0.2 has no value for keys.
+made=$(make <<<'{encryptSecret: null, gateway: {enabled: true, encryptSecret: null}}') || wrong "$made"
+has 0 'HOLDFAST_ENCRYPT_KEY' "an upgrade adds no key"
 # `helm upgrade --reuse-values` from 0.1 has none of the newer defaults.
 made=$(make <<<'{controller: null, gateway: null, webdav: null, driver: {cacheSize: null}}') || wrong "$made"
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # A Kubernetes cluster of one real node on this machine, with pods, a network for them, and names. Its programs are
-# built from their Go modules (6 minutes on two cores, once); etcd, containerd and the rest are Debian's.
+# built from their Go modules (6 minutes on two cores, once), unless DIR/bin or PATH has them; the rest is Debian's.
 #
 #   node.sh DIR up                                  builds what is missing, starts all, waits until the node is ready
 #   node.sh DIR image NAME FILE=PATH... -- CMD...   makes an image of busybox and some files; use imagePullPolicy: Never
@@ -35,6 +35,11 @@ install_packages() {
 build() {
   [ ! -x "$dir/bin/kubelet" ] || return 0
   local programs=(kube-apiserver kube-controller-manager kube-scheduler kubelet) program list package
+  if command -v "${programs[@]}" | [ "$(wc -l)" = ${#programs[@]} ]; then
+    mkdir -p "$dir/bin"
+    for program in "${programs[@]}"; do ln -sf "$(command -v "$program")" "$dir/bin/"; done
+    return
+  fi
   package=k8s.io/component-base/version
   mkdir -p "$dir/src"
   cd "$dir/src"
@@ -103,6 +108,8 @@ failSwapOn: false
 enforceNodeAllocatable: []
 authentication: {anonymous: {enabled: true}, webhook: {enabled: false}}
 authorization: {mode: AlwaysAllow}
+# No registry has the images, so they must stay however full the disk is.
+imageGCHighThresholdPercent: 100
 evictionHard: {nodefs.available: "1%", imagefs.available: "1%"}
 END
 }

@@ -2,11 +2,13 @@
 # Holdfast on a real Kubernetes node, as deploy/kubernetes/README.md installs it: the chart starts metadata nodes and the
 # driver, claims become volumes, and pods go on while things go wrong.
 #
-#   tests/suites/kubernetes.sh [short]
+#   tests/suites/kubernetes.sh [short|stage]     stage: short, and an encrypted volume with a stage
 #
-# Needs root and Go. The first run builds Kubernetes and Helm (10 minutes). Ends with "N passed, N failed".
+# Needs root. The first run builds Kubernetes and Helm with Go (10 minutes), unless PATH has their programs.
+# conda-forge's kubernetes-server, kubernetes-node and kubernetes-helm have them. Ends with "N passed, N failed".
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 . "$root/tests/machines/lib.sh"
+. "$root/tests/kubernetes/stage.sh"
 kube=${HOLDFAST_KUBERNETES:-$tools/kubernetes}
 helm_version=3.22.2
 store=10.89.7.1:9100
@@ -126,8 +128,10 @@ restart_metad() {
     kubectl -n holdfast rollout status statefulset/holdfast-metad --timeout=120s
 }
 
-kill_driver() { pkill -9 -f 'holdfast csi node' && sleep 1; }
-kill_mount() { pkill -9 -f 'holdfast mount .*csi.holdfast.io'; }
+# Other tests on this machine may run a driver, too. Only this node's processes name its directory.
+own_mounts() { pgrep -f "holdfast mount .* $kube/kubelet/plugins/"; }
+kill_driver() { pgrep -f "holdfast csi node --kubelet-dir $kube/kubelet" | xargs kill -9 && sleep 1; }
+kill_mount() { own_mounts | xargs kill -9; }
 enlarged() { claim shared 50Mi && within 20 in_pod writer 'dd if=/dev/zero of=/v/big bs=1M count=30'; }
 is_full() { ! in_pod writer 'dd if=/dev/zero of=/v/big bs=1M count=30' && in_pod writer 'rm /v/big; df -h /v | grep 20.0M'; }
 
@@ -164,16 +168,16 @@ two_clients() { in_cluster status data | grep -c 'csi.holdfast.io/mounts' | grep
 # Nothing is left of pods and claims: volumes, directories, objects, mounts, processes.
 nothing_is_left() {
   kubectl delete pod --all --wait --timeout=120s >/dev/null && kubectl delete pvc --all --timeout=60s >/dev/null || return
-  within 60 no_volumes && [ "$(in_cluster quota list data)" = "no directory has a quota" ] &&
+  within 60 no_volumes && in_cluster quota list data | grep "^no directory has a quota" &&
     within 60 no_mounts && within 150 no_objects
 }
 no_volumes() { ! kubectl get pv -o name | grep -v /disk-; }
-no_mounts() { ! grep "$kube/kubelet.*fuse.holdfast" /proc/mounts && ! pgrep -f 'holdfast mount .*csi.holdfast.io'; }
+no_mounts() { ! grep "$kube/kubelet.*fuse.holdfast" /proc/mounts && ! own_mounts; }
 # Data that a killed mount had open stays until its session ends, after a minute.
 no_objects() { [ -z "$(find "$work/objects" -path '*/chunks/*' -type f)" ]; }
 
 at_end() {
-  kill "$server" 2>/dev/null
+  kill "$server" 2>/dev/null && kill -CONT "$server"
   kubectl get pods -A >"$work/pods.log" 2>&1
   for i in node mounts; do kubectl -n holdfast logs "daemonset/holdfast-$i" --tail=1000; done >"$work/driver.log" 2>&1
   node down
@@ -223,7 +227,8 @@ check "pods are removed while they write" kubectl delete pod writer reader --tim
 check "a new pod" pod after shared 'sleep 100000'
 check "it runs" running after
 check "it has the files" in_pod after 'grep -q : /v/log && [ -s /v/big ]'
-[ "${1:-}" = short ] || check "100 claims and 50 pods" many
+[ $# != 0 ] || check "100 claims and 50 pods" many
 check "nothing is left" nothing_is_left
+[ "${1:-}" = short ] || run_stage
 [ "${1:-}" = short ] || check "both gateways join the volume, without privileges" gateways
 finish

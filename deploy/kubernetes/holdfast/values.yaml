@@ -13,6 +13,10 @@ cluster: ""
 # Secret with the certificate of the driver: ca.pem, client.pem and client.key. Empty: no TLS, for trials only.
 tlsSecret: holdfast-client
 
+# Secret with the file volume.key: the keys of encrypted volumes, one in each line. Only pods that read and write data
+# get it: holdfast-mounts, and gateways. Empty: no volume is encrypted.
+encryptSecret: ""
+
 metad:
   # Secret with ca.pem, secrets.key and, for each node, NAME.pem and NAME.key (holdfast-metad-0.pem, ...). Empty: no
   # TLS, for trials only.
@@ -33,6 +37,7 @@ metad:
 driver:
   kubeletDir: /var/lib/kubelet
   # A directory on each machine's own disk, in which volumes of the StorageClass cache data. Empty: only in memory.
+  # A pod holdfast-mounts sees it after its next start. Until then it refuses volumes with a stage there.
   cacheDir: ""
   # Its size for each Holdfast volume. The last tenth of the disk stays free in any case.
   cacheSize: 20GiB
@@ -60,6 +65,8 @@ gateway:
   httpsSecret: ""
   # Secret with a certificate of its own for the metadata cluster. Empty: that of the driver.
   tlsSecret: ""
+  # Secret with the key of its volume. Empty: encryptSecret above, if the gateway serves the volume above.
+  encryptSecret: ""
   # For instance [--multi-buckets, --read-only].
   flags: []
   serviceType: ClusterIP
@@ -75,6 +82,7 @@ webdav:
   accountsSecret: holdfast-accounts
   httpsSecret: ""
   tlsSecret: ""
+  encryptSecret: ""
   flags: []
   serviceType: ClusterIP
   nodeSelector: {}

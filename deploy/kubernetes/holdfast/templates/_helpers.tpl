@@ -32,6 +32,26 @@
 {{- end }}
 {{- end -}}
 
+{{- /* The keys of encrypted volumes. Each takes the name of their Secret, which may be empty. */ -}}
+{{- define "holdfast.keyEnv" -}}
+{{- if . }}
+- {name: HOLDFAST_ENCRYPT_KEY, value: /etc/holdfast-key/volume.key}
+{{- end }}
+{{- end -}}
+
+{{- define "holdfast.keyMount" -}}
+{{- if . }}
+- {name: key, mountPath: /etc/holdfast-key, readOnly: true}
+{{- end }}
+{{- end -}}
+
+{{- define "holdfast.keyVolume" -}}
+{{- if . }}
+- name: key
+  secret: {secretName: {{ toString . | quote }}, defaultMode: 0400, items: [{key: volume.key, path: volume.key}]}
+{{- end }}
+{{- end -}}
+
 {{- /* Where a pod may run, and the names of the Secrets for its image. */ -}}
 {{- define "holdfast.pod" -}}
 {{- with .root.Values.imagePullSecrets }}
@@ -53,6 +73,7 @@ exec 3<>/dev/tcp/127.0.0.1/9470 && printf 'GET /{{ . }} HTTP/1.0\r\n\r\n' >&3 &&
 {{- /* A pod on each machine that works on its mounts. */ -}}
 {{- define "holdfast.daemonSet" -}}
 {{- $values := .root.Values -}}
+{{- $key := and (eq .name "mounts") $values.encryptSecret -}}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata: {name: holdfast-{{ .name }}}
@@ -81,6 +102,7 @@ spec:
           env:
             - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
             {{- include "holdfast.env" .root | nindent 12 }}
+            {{- include "holdfast.keyEnv" $key | nindent 12 }}
           {{- if eq .name "mounts" }}
           resources: {{- toYaml $values.driver.resources | nindent 12 }}
           {{- else }}
@@ -94,6 +116,7 @@ spec:
             - {name: cache, mountPath: {{ $values.driver.cacheDir }}}
             {{- end }}
             {{- include "holdfast.tlsMount" .root | nindent 12 }}
+            {{- include "holdfast.keyMount" $key | nindent 12 }}
       volumes:
         - name: kubelet
           hostPath: {path: {{ $values.driver.kubeletDir }}, type: Directory}
@@ -102,4 +125,5 @@ spec:
           hostPath: {path: {{ $values.driver.cacheDir }}, type: DirectoryOrCreate}
         {{- end }}
         {{- include "holdfast.tlsVolume" .root | nindent 8 }}
+        {{- include "holdfast.keyVolume" $key | nindent 8 }}
 {{- end -}}

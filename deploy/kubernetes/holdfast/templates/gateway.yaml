@@ -1,6 +1,8 @@
 {{- range $name, $port := dict "gateway" 9000 "webdav" 9007 }}
 {{- $own := get $.Values $name | default dict }}
 {{- if $own.enabled }}
+{{- $hasMainVolume := eq (toString ($own.volume | default $.Values.volume)) (toString $.Values.volume) }}
+{{- $key := $own.encryptSecret | default (and $hasMainVolume $.Values.encryptSecret) }}
 ---
 # Serves a volume without a mount, so it needs no privileges.
 apiVersion: apps/v1
@@ -41,6 +43,7 @@ spec:
             - {{ quote . }}
             {{- end }}
           env: {{- include "holdfast.env" $ | nindent 12 }}
+            {{- include "holdfast.keyEnv" $key | nindent 12 }}
           ports: [{name: clients, containerPort: {{ $port }}}, {name: metrics, containerPort: 9568}]
           readinessProbe: {tcpSocket: {port: clients}}
           resources: {{- toYaml $own.resources | nindent 12 }}
@@ -51,6 +54,7 @@ spec:
             - {name: https, mountPath: /etc/gateway/https, readOnly: true}
             {{- end }}
             {{- include "holdfast.tlsMount" $ | nindent 12 }}
+            {{- include "holdfast.keyMount" $key | nindent 12 }}
       volumes:
         - {name: accounts, secret: {secretName: {{ $own.accountsSecret }}, defaultMode: 0440}}
         {{- if $own.httpsSecret }}
@@ -59,6 +63,7 @@ spec:
         {{- if $.Values.tlsSecret }}
         - {name: tls, secret: {secretName: {{ $own.tlsSecret | default $.Values.tlsSecret }}, defaultMode: 0440}}
         {{- end }}
+        {{- include "holdfast.keyVolume" $key | nindent 8 }}
 ---
 apiVersion: v1
 kind: Service

@@ -22,4 +22,4 @@ spec:
 ---
 # Keeps the mounts. If such a pod ends, the pods of its machine lose their volumes until they are started again. So an
 # update does not restart it: drain the machine, and delete the pod then.
-{{ include "holdfast.daemonSet" (dict "root" . "name" "mounts" "strategy" "OnDelete" "grace" 120) }}
+{{ include "holdfast.daemonSet" (dict "root" . "name" "mounts" "strategy" "OnDelete" "grace" 300) }}
