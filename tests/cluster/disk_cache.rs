@@ -26,7 +26,7 @@ fn gets(mount: &Mount) -> u64 {
 }
 
 /// Bytes in the cache, and those that can be there.
-fn cached(path: &Path, how: &str) -> (u64, u64) {
+pub fn cached(path: &Path, how: &str) -> (u64, u64) {
     let told = json(&["warmup", "--json", how], path);
     (told["cached_bytes"].as_u64().expect("a number"), told["bytes"].as_u64().expect("a number"))
 }
@@ -79,7 +79,7 @@ fn a_new_mount_reads_from_disk_what_an_earlier_one_has_written_or_read() {
     check(&Mount::start_with(&meta, &["-o", &option]));
 }
 
-fn mount_with(meta: &str, cache: &Path, more: &[&str]) -> Mount {
+pub fn mount_with(meta: &str, cache: &Path, more: &[&str]) -> Mount {
     Mount::start_with(meta, &[&["--cache-dir", &cache.to_string_lossy(), "-o", ALWAYS], more].concat())
 }
 

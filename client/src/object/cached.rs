@@ -70,6 +70,10 @@ impl ObjectStore for CachedStore {
         Ok(bytes)
     }
 
+    fn disk_cache(&self) -> Option<&DiskCache> {
+        Some(&self.disk)
+    }
+
     fn is_near(&self, key: &str, range: Range<u64>) -> bool {
         BlockName::parse(key).is_some_and(|name| self.disk.has(name, &range))
     }

@@ -6,6 +6,8 @@
 
 pub mod entry;
 mod eviction;
+mod listing;
+mod room;
 mod shelf;
 pub mod space;
 
@@ -29,14 +31,14 @@ use tokio::sync::oneshot;
 /// Written data that waits for one disk.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 const QUEUE_JOBS_MAX: usize = 4096;
-/// The cache is not looked through more often than this.
+/// How often a mount looks whether others need room on the disk.
 const PAUSE: Duration = Duration::from_secs(1);
 /// How long an unmount waits for the disks.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(2);
 /// How long `holdfast warmup` waits for a disk.
 const CATCH_UP_MAX: Duration = Duration::from_secs(60);
 const FULL_PAUSE: Duration = Duration::from_millis(10);
-/// How often it is counted. Other mounts write as well.
+/// How often a cache that grows is counted. Mounts of version 0.2 add files without counting them.
 const COUNTS_EVERY: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Debug, PartialEq)]
@@ -54,6 +56,8 @@ pub struct DiskConfig {
 
 enum Job {
     Whole(BlockName, Body),
+    /// The same for a block that somebody has asked for: it counts as read.
+    Wanted(BlockName, Body),
     Some(BlockName, Slots, Bytes),
     Remove(BlockName),
     NoteUse(BlockName),
@@ -113,18 +117,19 @@ impl DiskCache {
     /// Whether a whole object would be kept. Waits for the disk.
     pub async fn takes(&self, name: BlockName) -> bool {
         let Some(shelf) = self.disk_for_whole(name).map(|disk| disk.shelf.clone()) else { return false };
-        matches!(tokio::task::spawn_blocking(move || shelf.lacks()).await, Ok(Ok(0)))
+        let takes = move || Layout::of(name).is_some_and(|layout| shelf.room.takes(layout.file_bytes()));
+        tokio::task::spawn_blocking(takes).await.unwrap_or_default()
     }
 
     pub fn put(&self, name: BlockName, body: Body) {
         self.disk_for_whole(name).inspect(|disk| disk.push(body.len(), Job::Whole(name, body)));
     }
 
-    /// As `put`, but waits for a disk that does not keep up.
+    /// As `put`, but waits for a disk that does not keep up, and the block counts as read.
     pub async fn put_patiently(&self, name: BlockName, body: Body) {
         if let Some(disk) = self.disk_for_whole(name) {
             // The caller's `catch_up` finds that the disk hangs.
-            let _ = tokio::time::timeout(CATCH_UP_MAX, disk.push_patiently(body.len(), Job::Whole(name, body))).await;
+            let _ = tokio::time::timeout(CATCH_UP_MAX, disk.push_patiently(body.len(), Job::Wanted(name, body))).await;
         }
     }
 
@@ -133,6 +138,11 @@ impl DiskCache {
         if let (Some(slots), Some(disk)) = (slots, self.disk(name)) {
             disk.push(bytes.len(), Job::Some(name, slots, bytes));
         }
+    }
+
+    /// Lets a block count as read now, if it is here.
+    pub fn note_use(&self, name: BlockName) {
+        self.disk(name).inspect(|disk| disk.push(0, Job::NoteUse(name)));
     }
 
     pub fn remove(&self, name: BlockName) {
@@ -167,8 +177,7 @@ impl Disk {
         let (jobs, queue) = mpsc::sync_channel(QUEUE_JOBS_MAX);
         let queued_bytes = Arc::new(AtomicUsize::new(0));
         let (writes_to, queued) = (shelf.clone(), queued_bytes.clone());
-        let writer =
-            Writer { shelf: writes_to, queued_bytes: queued, bytes: None, fresh: 0, is_full: false, is_crowded: false };
+        let writer = Writer { shelf: writes_to, queued_bytes: queued, counted: None, has_grown: false, is_full: false };
         let started = std::thread::Builder::new().name("disk-cache".into()).spawn(move || writer.run(&queue));
         if let Err(error) = started {
             tracing::warn!(%error, "nothing is added to the disk cache: cannot start a thread");
@@ -221,24 +230,21 @@ impl Disk {
 struct Writer {
     shelf: Arc<Shelf>,
     queued_bytes: Arc<AtomicUsize>,
-    /// In the cache when it was counted, and when that was. None: not yet.
-    bytes: Option<(u64, Instant)>,
-    /// Written since.
-    fresh: u64,
-    /// The disk took nothing since.
+    /// When the cache was counted. None: not yet.
+    counted: Option<Instant>,
+    /// Something was written since.
+    has_grown: bool,
+    /// The disk has refused a write since.
     is_full: bool,
-    /// Others have so much on the disk that nothing is left for the cache.
-    is_crowded: bool,
 }
 
 impl Writer {
     fn run(mut self, queue: &Receiver<Job>) {
-        if let Err(error) = self.shelf.prepare() {
+        if let Err(error) = self.shelf.room.prepare() {
             self.shelf.rest(&error.to_string());
         }
         loop {
-            let pause = if self.fresh > 0 { PAUSE } else { COUNTS_EVERY };
-            match queue.recv_timeout(pause) {
+            match queue.recv_timeout(PAUSE) {
                 Ok(job) => self.work(job),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
@@ -248,55 +254,45 @@ impl Writer {
     }
 
     fn work(&mut self, job: Job) {
+        let shelf = &self.shelf;
         let (bytes, done) = match job {
-            Job::Whole(name, body) => (body.len(), self.unless_full(|shelf| shelf.write(name, &body))),
-            Job::Some(name, slots, bytes) => {
-                (bytes.len(), self.unless_full(|shelf| shelf.write_some(name, slots, &bytes)))
-            }
-            Job::Remove(name) => (0, self.shelf.remove(name)),
-            Job::NoteUse(name) => return self.shelf.note_use(name),
+            Job::Whole(name, body) => (body.len(), shelf.write(name, &body)),
+            Job::Wanted(name, body) => (body.len(), shelf.write(name, &body).map(|()| shelf.note_use(name))),
+            Job::Some(name, slots, bytes) => (bytes.len(), shelf.write_some(name, slots, &bytes)),
+            Job::Remove(name) => (0, shelf.remove(name)),
+            Job::NoteUse(name) => return shelf.note_use(name),
             Job::Tell(done) => return done.send(()).unwrap_or_default(),
         };
         self.queued_bytes.fetch_sub(bytes, Relaxed);
-        self.fresh += bytes as u64;
-        match done {
-            Ok(()) => {}
-            // The store has sent a damaged object, which is no fault of the disk.
-            Err(error) if error.kind() == ErrorKind::InvalidData => {}
-            Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
-                self.is_full = true
-            }
-            Err(error) => self.shelf.rest(&error.to_string()),
+        self.has_grown |= bytes > 0;
+        if let Err(error) = done {
+            self.failed(&error);
         }
     }
 
-    fn unless_full(&self, write: impl FnOnce(&Shelf) -> io::Result<()>) -> io::Result<()> {
-        if self.shelf.lacks()? > 0 { Err(ErrorKind::StorageFull.into()) } else { write(&self.shelf) }
+    fn failed(&mut self, error: &io::Error) {
+        match error.kind() {
+            // The store has sent a damaged object, which is no fault of the disk.
+            ErrorKind::InvalidData => {}
+            // Somebody removes the cache just now. The next write makes it again.
+            ErrorKind::NotFound => {}
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => self.is_full = true,
+            _ => self.shelf.rest(&error.to_string()),
+        }
     }
 
-    /// Makes room if there is too much.
+    /// Makes room that no write has asked for: for a smaller size than before, and for others on the disk.
     fn look(&mut self) {
-        let is_due = match self.bytes {
-            None => true,
-            Some((_, counted)) if counted.elapsed() < PAUSE => false,
-            Some((bytes, counted)) => {
-                let is_old = self.fresh > 0 && counted.elapsed() > COUNTS_EVERY;
-                self.is_full || is_old || self.shelf.may_be_too_much(bytes, self.fresh)
-            }
+        let is_due = |since: Duration| {
+            since >= PAUSE && (self.is_full || (self.has_grown && since > COUNTS_EVERY) || self.shelf.room.is_needed())
         };
-        if !is_due || self.shelf.rests() {
+        if self.shelf.rests() || !self.counted.is_none_or(|counted| is_due(counted.elapsed())) {
             return;
         }
-        match self.shelf.tidy(self.is_full) {
-            Ok(bytes) => {
-                (self.bytes, self.fresh, self.is_full) = (Some((bytes, Instant::now())), 0, false);
-                let was_crowded =
-                    std::mem::replace(&mut self.is_crowded, self.shelf.lacks().is_ok_and(|lacks| lacks > 0));
-                if self.is_crowded && !was_crowded {
-                    self.shelf.tell_crowded();
-                }
-            }
-            Err(error) => self.shelf.rest(&error.to_string()),
+        let done = self.shelf.room.tidy(self.is_full);
+        (self.counted, self.has_grown, self.is_full) = (Some(Instant::now()), false, false);
+        if let Err(error) = done {
+            self.failed(&error);
         }
     }
 }

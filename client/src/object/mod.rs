@@ -117,6 +117,10 @@ pub trait ObjectStore: Debug + Send + Sync + 'static {
     async fn get_again(&self, key: &str) -> Result<Bytes, ObjectError> {
         self.get(key).await
     }
+    /// The cache on the disks of this machine, if there is one in front of this store.
+    fn disk_cache(&self) -> Option<&disk_cache::DiskCache> {
+        None
+    }
     /// Whether this range, as `get_range` takes it, is in a cache on a disk of this machine. Waits for that disk.
     fn is_near(&self, _key: &str, _range: Range<u64>) -> bool {
         false

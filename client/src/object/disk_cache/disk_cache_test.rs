@@ -196,8 +196,8 @@ async fn a_disk_that_is_full_before_the_cache_is_gets_some_room() {
     }
     let limits = Limits { bytes_max: 100 << 30, free_ratio: 0.0, timeout: Duration::from_secs(60) };
     let shelf = Shelf::new(setup.dir.path().join("cache/volume"), limits);
-    let all = shelf.tidy(false).expect("looks");
-    assert_eq!(shelf.tidy(false).expect("looks"), all, "nothing is too much");
-    let left = shelf.tidy(true).expect("looks");
+    let all = shelf.room.tidy(false).expect("looks");
+    assert_eq!(shelf.room.tidy(false).expect("looks"), all, "nothing is too much");
+    let left = shelf.room.tidy(true).expect("looks");
     assert!((all * 8 / 10..all).contains(&left), "{left} of {all}");
 }

@@ -11,7 +11,7 @@
 use crate::object::Body;
 use crate::object::aligned::AlignedBuf;
 use crate::object::keys::BlockName;
-use crate::object::sums::{PART_BYTES, crc32c, tail_len};
+use crate::object::sums::{BLOCK_BYTES_MIN, PART_BYTES, crc32c, tail_len};
 use bytes::Bytes;
 use holdfast_proto::limits::BLOCK_BYTES_MAX;
 use nix::fcntl::{FcntlArg, OFlag, PosixFadviseAdvice, fcntl, posix_fadvise};
@@ -53,6 +53,12 @@ impl Layout {
         (self.header_len() + self.place(self.parts).end).next_multiple_of(PAGE_BYTES)
     }
 
+    /// The most that the file of a whole object takes on a disk.
+    pub fn file_bytes(self) -> u64 {
+        let sums = if self.len >= BLOCK_BYTES_MIN { (self.len as usize).div_ceil(PAGE_BYTES) * SUM_BYTES } else { 0 };
+        (self.page_sums_at() + sums.next_multiple_of(PAGE_BYTES)) as u64
+    }
+
     /// The bytes of the object in a slot. The last one begins with the last byte of the block, because a store refuses
     /// a range behind the end of an object without checksums.
     fn place(self, slot: usize) -> Range<usize> {
@@ -88,6 +94,11 @@ impl Layout {
         header.resize(self.header_len(), 0);
         Some(header)
     }
+}
+
+/// The most that some pieces add to a file: their pages, one more if they are not aligned, and the header.
+pub fn part_bytes(len: usize) -> u64 {
+    (len.next_multiple_of(PAGE_BYTES) + 2 * PAGE_BYTES) as u64
 }
 
 fn slot(piece: &[u8]) -> [u8; SLOT_BYTES] {

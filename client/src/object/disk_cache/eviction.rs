@@ -1,17 +1,14 @@
-//! Eviction: which files of a disk cache go when it is full. What was read again after it was cached stays longest, so
-//! one backup run that reads everything once does not throw out what is used daily.
+//! Pure: which files of a disk cache go when it is full. What was read again after it was cached stays longest, so one
+//! backup run that reads everything once does not throw out what is used daily.
 
 use crate::object::keys::BlockName;
-use std::fs::{self, DirEntry};
-use std::io;
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::cmp::Reverse;
 
 /// Files that were never read again may have this share, percent.
 const NEW_PERCENT: u64 = 10;
-/// A file that is being written is finished before that, seconds.
-const UNFINISHED_MAX_S: i64 = 3600;
-const BLOCK_BYTES: u64 = 512;
+/// Files that were read last are safe from other volumes: up to this share of all caches, percent, and for so long.
+const SAFE_PERCENT: u64 = 33;
+const SAFE_S: i64 = 86_400;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cached {
@@ -24,14 +21,24 @@ pub struct Cached {
     pub used: i64,
 }
 
-/// Pure: what to remove, so that `bytes` are free.
+impl Cached {
+    fn touched(&self) -> i64 {
+        self.written.max(self.used)
+    }
+}
+
+pub fn bytes_of(files: &[Cached]) -> u64 {
+    files.iter().map(|file| file.bytes).sum()
+}
+
+/// What to remove, so that `bytes` are free.
 pub fn choose(files: Vec<Cached>, bytes: u64) -> Vec<Cached> {
-    let total: u64 = files.iter().map(|file| file.bytes).sum();
+    let total = bytes_of(&files);
     let (mut new, mut used): (Vec<_>, Vec<_>) = files.into_iter().partition(|file| file.used == 0);
     // The oldest is last.
-    new.sort_unstable_by_key(|file| std::cmp::Reverse(file.written));
-    used.sort_unstable_by_key(|file| std::cmp::Reverse(file.used));
-    let (mut new_bytes, mut freed, mut gone) = (new.iter().map(|file| file.bytes).sum::<u64>(), 0, Vec::new());
+    new.sort_unstable_by_key(|file| Reverse(file.written));
+    used.sort_unstable_by_key(|file| Reverse(file.used));
+    let (mut new_bytes, mut freed, mut gone) = (bytes_of(&new), 0, Vec::new());
     while freed < bytes {
         let is_new = new_bytes > total / 100 * NEW_PERCENT || used.is_empty();
         let Some(file) = (if is_new { new.pop() } else { used.pop() }) else { break };
@@ -42,29 +49,39 @@ pub fn choose(files: Vec<Cached>, bytes: u64) -> Vec<Cached> {
     gone
 }
 
-/// All files of a cache. Removes those that somebody began to write and did not finish.
-pub fn list(dir: &Path, now: i64) -> io::Result<Vec<Cached>> {
-    let mut found = Vec::new();
-    for shelf in fs::read_dir(dir)? {
-        let shelf = shelf?;
-        if shelf.file_type()?.is_dir() {
-            for entry in fs::read_dir(shelf.path())? {
-                // Others may remove files meanwhile.
-                found.extend(entry.ok().and_then(|entry| cached(&entry, now)));
-            }
+/// What each of the other volumes on a disk gives, when `bytes` must be freed there. A file of theirs goes if it was
+/// not used for longer than the own file that is next.
+pub fn choose_of_others(own: &[Cached], others: &[Vec<Cached>], bytes: u64, now: i64) -> Vec<Vec<Cached>> {
+    let safe_after = safe_after(own.iter().chain(others.iter().flatten())).max(now - SAFE_S);
+    let rank = |file: &Cached| (file.used > safe_after, file.touched());
+    let numbered = others.iter().enumerate().flat_map(|(volume, files)| files.iter().map(move |file| (volume, file)));
+    let mut foreign: Vec<_> = numbered.collect();
+    foreign.sort_unstable_by_key(|(_, file)| rank(file));
+    let mut own = choose(own.to_vec(), bytes).into_iter().peekable();
+    let (mut gone, mut freed) = (vec![Vec::new(); others.len()], 0);
+    for (volume, file) in foreign {
+        while let Some(older) = own.next_if(|own| rank(own) < rank(file)) {
+            freed += older.bytes;
         }
+        if freed >= bytes {
+            break;
+        }
+        freed += file.bytes;
+        gone[volume].push(*file);
     }
-    Ok(found)
+    gone
 }
 
-fn cached(entry: &DirEntry, now: i64) -> Option<Cached> {
-    let about = entry.metadata().ok()?;
-    let name = entry.file_name().to_str().and_then(BlockName::of_last_part);
-    if name.is_none() && about.mtime() < now - UNFINISHED_MAX_S {
-        // The next turn tries again.
-        let _ = fs::remove_file(entry.path());
-    }
-    Some(Cached { name: name?, bytes: about.blocks() * BLOCK_BYTES, written: about.mtime(), used: about.atime() })
+/// The files that were read after this time have no more than SAFE_PERCENT of all bytes.
+fn safe_after<'a>(files: impl Iterator<Item = &'a Cached>) -> i64 {
+    let mut reads: Vec<_> = files.map(|file| (file.used, file.bytes)).collect();
+    reads.sort_unstable_by_key(|(used, _)| Reverse(*used));
+    let (share, mut sum) = (reads.iter().map(|(_, bytes)| bytes).sum::<u64>() / 100 * SAFE_PERCENT, 0);
+    let first_beyond = reads.into_iter().find(|(_, bytes)| {
+        sum += bytes;
+        sum > share
+    });
+    first_beyond.map_or(0, |(used, _)| used)
 }
 
 #[cfg(test)]
@@ -93,5 +110,20 @@ mod tests {
         assert_eq!(numbers(&choose(files, 300)), [99, 98, 97]);
         assert_eq!(choose(vec![file(1, 0)], 1_000).len(), 1);
         assert!(choose(vec![file(1, 0)], 0).is_empty());
+    }
+
+    #[test]
+    fn the_volume_that_was_not_used_for_longest_gives_the_room() {
+        let files = |numbers: std::ops::Range<u64>| numbers.map(|number| file(number, 0)).collect::<Vec<_>>();
+        let gone = choose_of_others(&files(50..60), &[files(70..80), files(1..4)], 500, 100);
+        assert_eq!((numbers(&gone[0]), numbers(&gone[1])), (vec![], vec![1, 2, 3]), "the rest is of the own volume");
+    }
+
+    #[test]
+    fn what_another_volume_reads_again_survives_a_backup_but_only_for_a_day() {
+        let (daily, backup) = ((0..10).map(|number| file(number, 20)), (50..100).map(|number| file(number, 0)));
+        let (others, own) = ([daily.collect()], backup.collect::<Vec<_>>());
+        assert!(choose_of_others(&own, &others, 1_000, 100)[0].is_empty());
+        assert_eq!(choose_of_others(&own, &others, 1_000, 100 + SAFE_S)[0].len(), 10);
     }
 }

@@ -3,7 +3,8 @@
 //! while.
 
 use super::entry::{self, Layout, Slots};
-use super::{eviction, space};
+use super::listing;
+use super::room::{Room, unless_gone};
 use crate::metrics::DISK_LATE;
 use crate::object::keys::BlockName;
 use crate::object::{Body, sums};
@@ -25,12 +26,6 @@ const REST: Duration = Duration::from_secs(30);
 const READS_MAX: usize = 64;
 /// A read is noted not more often than this.
 const NOTED_EVERY: Duration = Duration::from_secs(60);
-/// Directories, so that none becomes very large.
-const SHELVES: u64 = 256;
-/// After an eviction, so much of the size is free, percent.
-const FREE_PERCENT: u64 = 5;
-/// So many mounts can fill one cache together without exceeding its size by much.
-const WRITERS: u64 = 4;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -57,7 +52,8 @@ pub struct Hit {
 #[derive(Debug)]
 pub struct Shelf {
     dir: PathBuf,
-    limits: Limits,
+    pub room: Room,
+    timeout: Duration,
     rests_until: Mutex<Option<Instant>>,
     places: Arc<Semaphore>,
     unfinished: AtomicU64,
@@ -68,18 +64,12 @@ pub struct Shelf {
 impl Shelf {
     pub fn new(dir: PathBuf, limits: Limits) -> Arc<Shelf> {
         let (places, unfinished) = (Arc::new(Semaphore::new(READS_MAX)), AtomicU64::new(0));
-        Arc::new(Shelf { dir, limits, rests_until: Mutex::default(), places, unfinished, hits: AtomicU64::new(0) })
-    }
-
-    /// # Errors
-    /// The directory cannot be made.
-    pub fn prepare(&self) -> io::Result<()> {
-        fs::create_dir_all(&self.dir)
+        let (room, timeout) = (Room::new(dir.clone(), limits.bytes_max, limits.free_ratio), limits.timeout);
+        Arc::new(Shelf { dir, room, timeout, rests_until: Mutex::default(), places, unfinished, hits: 0.into() })
     }
 
     fn path(&self, name: BlockName) -> PathBuf {
-        let shelf = (name.slice_id + u64::from(name.index)) % SHELVES;
-        self.dir.join(format!("{shelf:02x}")).join(name.last_part())
+        listing::path(&self.dir, name)
     }
 
     pub fn rests(&self) -> bool {
@@ -108,7 +98,7 @@ impl Shelf {
             });
             work.await.ok()
         };
-        match tokio::time::timeout(self.limits.timeout, read).await {
+        match tokio::time::timeout(self.timeout, read).await {
             Ok(Some(Ok(found))) => return found,
             Ok(Some(Err(error))) => self.rest(&error.to_string()),
             Ok(None) => {}
@@ -151,11 +141,13 @@ impl Shelf {
     /// The disk does not take it.
     pub fn write(&self, name: BlockName, body: &Body) -> io::Result<()> {
         let Some(layout) = Layout::of(name) else { return Ok(()) };
+        let Some(turn) = self.room.reserve(layout.file_bytes())? else { return Ok(()) };
         let path = self.path(name);
         // Others must not see half of it, and may write the same.
         let number = self.unfinished.fetch_add(1, Relaxed);
         let beside = path.with_file_name(format!("{}.{}-{number}", name.last_part(), std::process::id()));
         let written = self.create(&beside).and_then(|file| {
+            drop(turn);
             entry::write_whole(&file, layout, body, false)?;
             // Small blocks are always read whole.
             if name.len >= sums::BLOCK_BYTES_MIN {
@@ -171,7 +163,9 @@ impl Shelf {
     /// The disk does not take it.
     pub fn write_some(&self, name: BlockName, slots: Slots, bytes: &[u8]) -> io::Result<()> {
         let Some(layout) = Layout::of(name) else { return Ok(()) };
+        let Some(turn) = self.room.reserve(entry::part_bytes(bytes.len()))? else { return Ok(()) };
         let file = self.create(&self.path(name))?;
+        drop(turn);
         let is_new = file.metadata()?.len() == 0;
         entry::write_some(&file, layout, slots, bytes)?;
         if is_new { file.set_times(FileTimes::new().set_accessed(UNIX_EPOCH)) } else { Ok(()) }
@@ -181,7 +175,7 @@ impl Shelf {
         let open = || OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path);
         match open() {
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                // Not its parents: without them, the disk is not mounted.
+                // Not its parents: `Room` knows whether their disk is mounted.
                 let shelf = path.parent().unwrap_or(&self.dir);
                 fs::create_dir(shelf).or_else(|error| match error.kind() {
                     ErrorKind::AlreadyExists => Ok(()),
@@ -203,60 +197,9 @@ impl Shelf {
     pub fn remove(&self, name: BlockName) -> io::Result<()> {
         fs::remove_file(self.path(name)).or_else(unless_gone)
     }
-
-    /// Whether the cache may be too large. It had `counted` bytes, and this mount has added `fresh` ones since. Other
-    /// mounts add theirs unseen, so each takes only a part of the room before it counts again.
-    pub fn may_be_too_much(&self, counted: u64, fresh: u64) -> bool {
-        let Some(room) = self.limits.bytes_max.checked_sub(counted) else { return true };
-        fresh > (room / WRITERS).max(room.min(self.limits.bytes_max / 100 * FREE_PERCENT))
-    }
-
-    /// Bytes that must go, so that others have their share of the disk.
-    pub fn lacks(&self) -> io::Result<u64> {
-        match space::lacking(&self.dir, self.limits.free_ratio) {
-            // Somebody has emptied the cache. Its parents are not made: without them, the disk is not mounted.
-            Err(error) if error.kind() == ErrorKind::NotFound => fs::create_dir(&self.dir).map(|()| 0),
-            lacking => lacking,
-        }
-    }
-
-    pub fn tell_crowded(&self) {
-        let (dir, share) = (self.dir.display(), self.limits.free_ratio);
-        tracing::warn!(%dir, "the cache takes nothing: its disk has less free space than free-space-ratio={share}");
-    }
-
-    /// Looks through the cache, and removes what is too much. Returns the bytes that are left. `is_full`: the disk has
-    /// taken nothing since the last time.
-    ///
-    /// # Errors
-    /// The disk has failed.
-    pub fn tidy(&self, is_full: bool) -> io::Result<u64> {
-        // One mount at a time. The others look again later.
-        let turn = File::open(&self.dir)?;
-        let has_turn = turn.try_lock().is_ok();
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64);
-        let files = eviction::list(&self.dir, now)?;
-        let total: u64 = files.iter().map(|file| file.bytes).sum();
-        let spare = self.limits.bytes_max.min(total) / 100 * FREE_PERCENT;
-        // With some room to spare. Otherwise the next object needs another look through everything.
-        let over = total.saturating_sub(self.limits.bytes_max).max(self.lacks()?);
-        let wanted = if over > 0 || is_full { over + spare } else { 0 };
-        if wanted == 0 || !has_turn {
-            return Ok(total);
-        }
-        let gone = eviction::choose(files, wanted);
-        gone.iter().try_for_each(|file| self.remove(file.name))?;
-        let freed: u64 = gone.iter().map(|file| file.bytes).sum();
-        tracing::debug!(dir = %self.dir.display(), files = gone.len(), freed, "made room in the disk cache");
-        Ok(total - freed)
-    }
 }
 
 /// Only `note_use` moves the time of the last read.
 fn open_unnoted(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).custom_flags(libc::O_NOATIME).open(path)
-}
-
-fn unless_gone(error: io::Error) -> io::Result<()> {
-    if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) }
 }
