@@ -1,11 +1,36 @@
-//! Each command and flag in the help of JuiceFS is taken or answered, as client/docs/juicefs.md says.
+//! Each command and flag in the help of JuiceFS is taken or answered, and the manual says the same.
 
 use holdfast::cli::juicefs_names::{IGNORED, SAME, look_up};
+use holdfast::cli::juicefs_table::{COMMANDS, IGNORED_FLAGS, OTHER_FLAGS, Row};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::{process, shared};
 
 /// Made by juicefs-flags.sh beside it.
 const HELP: &str = include_str!("../fixtures/juicefs-flags.txt");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/juicefs.md");
+const TABLE_HEAD: &str = "| command | flags | here |\n|---|---|---|\n";
+
+fn table_line(row: &Row) -> String {
+    let flags: String = row.flags.split_whitespace().map(|flag| format!("`{}` ", flag.replace('=', " X"))).collect();
+    format!("| {} | {flags}| {} |\n", row.commands.replace(' ', ", "), row.here)
+}
+
+#[test]
+fn the_tables_of_the_page_are_those_of_the_program() {
+    let page = std::fs::read_to_string(PAGE).expect("the page");
+    let mut parts = page.split(TABLE_HEAD);
+    let mut made = parts.next().unwrap_or_default().to_owned();
+    for rows in [COMMANDS, OTHER_FLAGS, IGNORED_FLAGS] {
+        let old = parts.next().expect("a table for these rows").split_inclusive('\n');
+        made += TABLE_HEAD;
+        made.extend(rows.iter().map(table_line));
+        made.extend(old.skip_while(|line| line.starts_with('|')));
+    }
+    if std::env::var_os("HOLDFAST_WRITE_DOCS").is_some() {
+        return std::fs::write(PAGE, made).expect("writes the page");
+    }
+    assert!(made == page, "{PAGE} differs from juicefs_table.rs: run this test with HOLDFAST_WRITE_DOCS=1");
+}
 
 /// What the program says of words that it does not know. With --help at the end, no command runs.
 fn refusal(words: &[&str]) -> Option<String> {

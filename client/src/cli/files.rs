@@ -1,10 +1,11 @@
-//! Files below the paths that a command is given.
+//! Files below the paths that a command is given, and the failures of such a command.
 
 use crate::error::ClientError;
+use holdfast_daemon::journal;
 use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 /// Programs remove files meanwhile, and a program that runs cannot be opened for writing.
@@ -20,14 +21,42 @@ pub fn failed(path: &Path, error: &io::Error) -> ClientError {
     ClientError::Failed(format!("{}: {why}", path.display()))
 }
 
+/// The failures of a command that goes on behind them, as rm(1) and cp(1) do. Each gets its line on stderr.
+#[derive(Debug, Default)]
+pub struct Failures {
+    last: Option<ClientError>,
+}
+
+impl Failures {
+    pub fn add(&mut self, error: ClientError) {
+        if let Some(earlier) = self.last.replace(error) {
+            journal::print_error(&format!("holdfast: {}", earlier.to_string().replace('\n', " ")));
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.last.is_none()
+    }
+
+    /// # Errors
+    /// The last failure, which is not printed yet.
+    pub fn end(self) -> Result<(), ClientError> {
+        self.last.map_or(Ok(()), Err)
+    }
+}
+
 /// Opens the directory that has the last name of a path, and returns that name too.
 ///
 /// # Errors
-/// Those of open(2). A path that ends with ".." has no last name.
+/// Those of open(2). "/", and a path that ends with "." or "..", have no last name.
 pub fn open_above(path: &Path) -> io::Result<(File, &[u8])> {
-    let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
+    // `Path` drops a "." at the end.
+    let last = path.as_os_str().as_bytes().rsplit(|byte| *byte == b'/').find(|name| !name.is_empty());
+    let Some(name) = last.filter(|name| !matches!(*name, b"." | b"..")) else {
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "the path must end with a name, not with . or .."));
+    };
     let above = path.parent().filter(|above| !above.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    Ok((File::open(above)?, name.as_bytes()))
+    Ok((File::options().read(true).custom_flags(libc::O_DIRECTORY).open(above)?, name))
 }
 
 /// Visits the regular files at a path, but not those on other filesystems.

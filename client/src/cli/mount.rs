@@ -41,8 +41,13 @@ const END_DEADLINE: Duration = Duration::from_secs(10);
 /// Usage, or why the volume could not be mounted.
 pub fn run(line: Line) -> Result<ExitCode, ClientError> {
     let child = line.has("background-child");
-    let done = Plan::new(line)
-        .and_then(|plan| if plan.args.background && !child { mount_daemon::start(&plan) } else { serve(&plan) });
+    let done = Plan::new(line).and_then(|plan| {
+        for note in &plan.notes {
+            // A closed terminal must not stop the mount.
+            let _ = writeln!(std::io::stderr(), "holdfast: {note}");
+        }
+        if plan.args.background && !child { mount_daemon::start(&plan) } else { serve(&plan) }
+    });
     if child && let Err(error) = &done {
         // The parent prints the error. Once the mount is ready, the parent is gone, but the log has the error.
         mount_daemon::tell_failure(error);
@@ -154,7 +159,7 @@ async fn start_data(
     plan.args.encrypt_key.iter().for_each(|file| cipher::use_key(file));
     let store = object::open(&settings.storage.clone().unwrap_or_default(), &object::keys::volume_prefix(settings))?;
     let config = plan.data_config(settings)?;
-    let disks = plan.args.cache.start(&store, settings, &config, read_only).await;
+    let disks = plan.args.cache.start(&store, settings, &config, read_only).await?;
     let store = disks.before(store, meta.uploads(), &config);
     Ok((Data::new(meta.clone(), store, DataConfig { stage: disks.stage.clone(), ..config }), disks))
 }

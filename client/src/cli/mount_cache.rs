@@ -1,8 +1,10 @@
 //! The disks of a mount: the options of its cache and its stage, and the object store behind them.
 
+use crate::cli::mount_plan::seconds;
 use crate::cli::{show, size};
 use crate::data::DataConfig;
 use crate::data::stage::Stage;
+use crate::error::ClientError;
 use crate::meta::ahead::uploads::Uploads;
 use crate::object::ObjectStore;
 use crate::object::cached::CachedStore;
@@ -23,10 +25,12 @@ const TIMEOUT: Duration = Duration::from_millis(300);
 
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct CacheFlags {
-    /// Cache data in this directory, also across mounts; several with a colon in between
+    /// Cache data in this directory, also across mounts; several with a colon in between, or with * in a name;
+    /// `memory` for none
     #[arg(long, value_name = "DIR", value_delimiter = ':')]
     pub cache_dir: Vec<PathBuf>,
-    /// Size of the cache: with --cache-dir on disk [default: 100GiB], else in memory [default: 512MiB]
+    /// Size of the cache: with --cache-dir on disk [default: 100GiB], else in memory [default: 512MiB]. A small
+    /// number without a unit is MiB on disk, as in JuiceFS
     #[arg(long, value_name = "SIZE", value_parser = size::parse)]
     pub cache_size: Option<u64>,
     /// Share of the cache's disk that stays free [default: 0.1]
@@ -94,26 +98,32 @@ impl CacheFlags {
         self.cache_size.filter(|_| self.cache_dir.is_empty())
     }
 
+    /// # Errors
+    /// Usage, if it is negative or too large.
+    pub fn timeout(&self) -> Result<Duration, ClientError> {
+        self.cache_timeout.map_or(Ok(TIMEOUT), |given| seconds("cache-timeout", Some(given)))
+    }
+
     /// Also a mount without a stage uploads what earlier mounts have staged, unless it is read-only.
+    ///
+    /// # Errors
+    /// Those of `timeout`.
     pub async fn start(
         &self,
         store: &Arc<dyn ObjectStore>,
         settings: &pb::VolumeSettings,
         data: &DataConfig,
         read_only: bool,
-    ) -> Disks {
+    ) -> Result<Disks, ClientError> {
         if self.cache_dir.is_empty() {
-            return Disks::default();
+            return Ok(Disks::default());
         }
         let config = DiskConfig {
             dirs: self.cache_dir.clone(),
             bytes_max: self.cache_size.unwrap_or(DISK_BYTES),
             free_ratio: self.free_space_ratio.unwrap_or(FREE_RATIO),
             only_parts: self.cache_partial_only,
-            timeout: self
-                .cache_timeout
-                .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())
-                .unwrap_or(TIMEOUT),
+            timeout: self.timeout()?,
         };
         // The directory of another volume cannot be taken for that of this one.
         let volume = show::hex(&settings.uuid);
@@ -129,7 +139,7 @@ impl CacheFlags {
             cache: cache.clone(),
         };
         let stage = if stage.dirs.is_empty() { None } else { Some(DiskStage::start(store.clone(), stage).await) };
-        Disks { cache: Some(cache), stage }
+        Ok(Disks { cache: Some(cache), stage })
     }
 }
 

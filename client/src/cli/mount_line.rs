@@ -1,7 +1,9 @@
 //! The command line of a mount. `--NAME VALUE` and `-o NAME=VALUE` mean the same, and the background process and fstab
 //! get what the user gave. All of that is derived from mount_flags.rs, so no other file lists the options.
 
+use crate::cli::juicefs_table::{self, Kind};
 use crate::cli::mount_flags::Args;
+use crate::cli::{mount_cache_dirs, switches};
 use crate::error::ClientError;
 use crate::fuse::options::{MountOptions, OptionError};
 use clap::parser::ValueSource;
@@ -34,9 +36,12 @@ fn own_options(command: &Command) -> impl Iterator<Item = (&str, &Arg)> {
 /// One text for the values of a flag. The background process and fstab have another working directory.
 fn joined<'a>(flag: &Arg, values: impl Iterator<Item = &'a OsStr>) -> OsString {
     let is_path = flag.get_value_hint() == ValueHint::AnyPath;
-    let full = |value: &OsStr| match std::path::absolute(value) {
-        Ok(path) if is_path => path.into_os_string(),
-        _ => value.to_owned(),
+    let full = |value: &OsStr| {
+        let path = match flag.get_long() {
+            Some("cache-dir") => mount_cache_dirs::absolute(value.as_ref()),
+            _ => std::path::absolute(value),
+        };
+        path.ok().filter(|_| is_path).map_or_else(|| value.to_owned(), OsString::from)
     };
     let between = flag.get_value_delimiter().map(String::from).unwrap_or_default();
     values.map(full).collect::<Vec<_>>().join(OsStr::new(&between))
@@ -48,7 +53,21 @@ fn word(prefix: &str, name: &str, value: Option<&OsString>) -> OsString {
     word
 }
 
+/// The argument that turns off a switch which `-o` may have turned on. None: the switch is no option.
+pub fn turning_off(switch: &str) -> Option<OsString> {
+    own_options(&command()).any(|(name, _)| name == switch).then(|| format!("--options={switch}=false").into())
+}
+
 impl Line {
+    /// The value of a flag, as the user wrote it.
+    pub fn value(&self, flag: &str) -> Option<&str> {
+        self.flags.get(flag)?.as_deref()?.to_str()
+    }
+
+    pub fn set(&mut self, flag: &str, value: impl Into<OsString>) {
+        self.flags.insert(flag.to_owned(), Some(value.into()));
+    }
+
     pub fn has(&self, flag: &str) -> bool {
         self.flags.contains_key(flag)
     }
@@ -84,7 +103,10 @@ impl Line {
             let own: Vec<_> = own_options(&command).map(|(name, _)| name).collect();
             ClientError::Usage(match &error {
                 OptionError::Unknown(name) if own.contains(&&**name) => OptionError::NoValue(name.clone()).to_string(),
-                OptionError::Unknown(_) => format!("{error}, {}", own.join(", ")),
+                OptionError::Unknown(option) => match of_juicefs(option).filter(|row| row.kind == Kind::Answered) {
+                    Some(row) => format!("unknown mount option \"{option}\" ({})", row.here),
+                    None => format!("{error}, {}", own.join(", ")),
+                },
                 _ => error.to_string(),
             })
         })?;
@@ -101,7 +123,17 @@ impl Line {
 
     fn add_option(&mut self, command: &Command, option: &str) {
         let (name, value) = option.split_once('=').map_or((option, None), |(name, value)| (name, Some(value)));
+        let is_on = value.and_then(switches::truth);
         match own_options(command).find(|(own, _)| *own == name) {
+            Some((_, flag)) if is_on.is_some() && !flag.get_action().takes_values() => {
+                self.flags.remove(name);
+                self.flags.extend((is_on == Some(true)).then(|| (name.to_owned(), None)));
+            }
+            None if is_on.is_some() && is_kernel_switch(name) => {
+                self.options.retain(|earlier| earlier != name);
+                self.options.extend((is_on == Some(true)).then(|| name.to_owned()));
+            }
+            None if of_juicefs(option).is_some_and(|row| row.asks_for_nothing(value)) => {}
             Some((_, flag)) if value.is_some() || !flag.get_action().takes_values() => {
                 let parts = value.map(|value| value.split(|letter| Some(letter) == flag.get_value_delimiter()));
                 self.flags.insert(name.to_owned(), parts.map(|parts| joined(flag, parts.map(OsStr::new))));
@@ -110,6 +142,16 @@ impl Line {
             _ => self.options.push(option.to_owned()),
         }
     }
+}
+
+/// Such as `ro` and `allow_other`.
+fn is_kernel_switch(name: &str) -> bool {
+    !name.starts_with("x-") && MountOptions::parse(&[name.to_owned()]).is_ok()
+}
+
+/// JuiceFS takes all flags of its mount as options, too.
+fn of_juicefs(option: &str) -> Option<&'static juicefs_table::Row> {
+    juicefs_table::find("mount", &format!("--{}", option.split('=').next()?)).map(|(row, _)| row)
 }
 
 impl FromArgMatches for Line {

@@ -2,7 +2,7 @@
 
 use crate::cli::mount_flags::Args;
 use crate::cli::mount_line::Line;
-use crate::cli::{mount_table, show};
+use crate::cli::{mount_cache_dirs, mount_sizes, mount_table, show};
 use crate::config::CALL_DEADLINE;
 use crate::data::DataConfig;
 use crate::error::ClientError;
@@ -26,11 +26,19 @@ pub(crate) struct Plan {
     pub ttl: CacheTtl,
     pub open_cache: Duration,
     pub connect_timeout: Duration,
+    /// How options were understood that have another meaning in JuiceFS. For the terminal.
+    pub notes: Vec<String>,
 }
 
 impl Plan {
-    pub fn new(line: Line) -> Result<Plan, ClientError> {
-        let (args, mut options) = line.parse()?;
+    pub fn new(mut line: Line) -> Result<Plan, ClientError> {
+        let given = line.parse()?.0;
+        // The stage may be the only copy of data, so its place is never a default.
+        if given.cache.stage_size > Some(0) && (!given.writeback || mount_cache_dirs::is_none(&given.cache.cache_dir)) {
+            return Err(ClientError::Usage("--stage-size needs --writeback and --cache-dir".into()));
+        }
+        let notes = mount_sizes::settle(&mut line, &given)?;
+        let (mut args, mut options) = line.parse()?;
         options.read_only |= args.read_only;
         if args.writeback && args.no_leases {
             return Err(ClientError::Usage("writeback needs leases: leave out --no-leases".into()));
@@ -38,8 +46,8 @@ impl Plan {
         if args.writeback && options.waits() {
             return Err(ClientError::Usage("writeback contradicts the mount options sync and dirsync".into()));
         }
-        if args.cache.stage_size > Some(0) && (!args.writeback || args.cache.cache_dir.is_empty()) {
-            return Err(ClientError::Usage("--stage-size needs --writeback and --cache-dir".into()));
+        if let Some(option) = line.fstab_options().iter().find(|option| args.update_fstab && option.contains(',')) {
+            return Err(ClientError::Usage(format!("fstab cannot hold {option}: choose a value without a comma")));
         }
         let (meta, dir) = match &args.places[..] {
             [dir] => (None, dir),
@@ -50,6 +58,9 @@ impl Plan {
         let volume = meta.volume()?.to_owned();
         mount_table::check_fuse()?;
         let dir = mount_table::check_mount_point(dir)?;
+        args.cache.cache_dir = mount_cache_dirs::find(&args.cache.cache_dir, &dir, &volume)?;
+        args.cache.timeout()?;
+        seconds("stage-wait", args.cache.stage_wait)?;
         let ttl = CacheTtl {
             attr: seconds("attr-cache", args.attr_cache)?,
             entry: seconds("entry-cache", args.entry_cache)?,
@@ -60,7 +71,7 @@ impl Plan {
         }
         let open_cache = seconds("open-cache", args.open_cache)?;
         let connect_timeout = connect_timeout(args.connect_timeout.as_deref())?;
-        Ok(Plan { meta, volume, dir, line, args, options, ttl, open_cache, connect_timeout })
+        Ok(Plan { meta, volume, dir, line, args, options, ttl, open_cache, connect_timeout, notes })
     }
 
     /// The text of `.config`, without secrets. The keys are those of JuiceFS.
@@ -92,14 +103,7 @@ impl Plan {
     }
 
     pub fn data_config(&self, settings: &pb::VolumeSettings) -> Result<DataConfig, ClientError> {
-        let Args { cache, buffer_size, .. } = &self.args;
-        for (name, size) in
-            [("cache-size", cache.cache_size), ("stage-size", cache.stage_size), ("buffer-size", *buffer_size)]
-        {
-            if let Some(bytes @ 1..=0xF_FFFF) = size {
-                tracing::warn!("{name}={bytes} is a number of bytes: write {bytes}MiB if you mean that");
-            }
-        }
+        let cache = &self.args.cache;
         let default = DataConfig::of(settings)?;
         Ok(DataConfig {
             buffer_bytes_max: self.args.buffer_size.map_or(default.buffer_bytes_max, |size| size as usize),
@@ -112,9 +116,14 @@ impl Plan {
     }
 }
 
-fn seconds(name: &str, given: Option<f64>) -> Result<Duration, ClientError> {
-    Duration::try_from_secs_f64(given.unwrap_or_default())
-        .map_err(|_| ClientError::Usage(format!("--{name} must be a number of seconds, 0 or more")))
+/// # Errors
+/// Usage, if the time is negative or too large.
+pub(super) fn seconds(name: &str, given: Option<f64>) -> Result<Duration, ClientError> {
+    let given = given.unwrap_or_default();
+    Duration::try_from_secs_f64(given).map_err(|_| {
+        let why = if given > 0.0 { "is too large" } else { "is not a time" };
+        ClientError::Usage(format!("--{name} must be a number of seconds, 0 or more: {given:?} {why}"))
+    })
 }
 
 /// Parses `--connect-timeout`.

@@ -1,7 +1,8 @@
 //! `holdfast warmup`: reads files into the cache of a mount, before somebody waits for them.
 
-use super::files::{self, failed, is_passed_over};
+use super::files::{Failures, failed, is_passed_over};
 use super::volume::spinner;
+use super::warmup_walk::Walk;
 use super::{print_json, print_line, size};
 use crate::data::Aim;
 use crate::error::ClientError;
@@ -21,13 +22,14 @@ use std::sync::mpsc::{Receiver, sync_channel};
 
 const EXAMPLES: &str = "\
 With --cache-dir, the mount keeps what it has read across restarts. Without, it has only its memory.
+Symbolic links are followed if they lead to a holdfast mount. The result says what is in the cache at the end.
 
 Examples:
   holdfast warmup /mnt/data/train
   holdfast warmup --check /mnt/data/train       # how much of it is in the cache
   holdfast warmup --evict /mnt/data/last-month
 
-Exit codes: 0 done; 1 failed; 2 wrong usage.";
+Exit codes: 0 done; 1 a path failed, or the cache has not kept (--evict: dropped) everything; 2 wrong usage.";
 
 /// Bytes of one read.
 const READ_BYTES: usize = 4 << 20;
@@ -62,10 +64,12 @@ struct Totals {
     files: u64,
     near: u64,
     total: u64,
+    /// Links that lead to nothing that a mount could cache.
+    links_skipped: u64,
 }
 
 /// # Errors
-/// Failed: a path does not exist, is not readable, or is not on a Holdfast mount.
+/// Failed: a path does not exist, is not readable, or is not on a Holdfast mount. Or the files do not fit.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let mut paths = args.paths.clone();
     if let Some(list) = &args.file {
@@ -78,79 +82,118 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
                 .map(PathBuf::from),
         );
     }
-    let (totals, progress) = (Mutex::new(Totals::default()), spinner("warming up"));
-    let outcome = work(args, &paths, &totals, &progress);
-    progress.finish_and_clear();
-    let Totals { files, near, total } = *totals.lock();
-    if args.json {
-        print_json(&json!({ "files": files, "cached_bytes": near, "bytes": total }));
-    } else {
-        let verb = if args.evict { "were" } else { "are" };
-        print_line(&format!("{files} files: {} of {} {verb} in the cache", size::show(near), size::show(total)));
+    let aim = match (args.check, args.evict) {
+        (true, _) => Aim::Check,
+        (_, true) => Aim::Evict,
+        _ => Aim::Complete,
+    };
+    let (mut failures, pass) = (Failures::default(), Pass { paths: &paths, threads: args.threads, aim });
+    let mut totals = pass.run(Some(&mut failures))?;
+    if aim != Aim::Check {
+        // Later files may have evicted earlier ones, and a busy disk drops work. The first pass has named the paths
+        // that fail.
+        let now = Pass { aim: Aim::Check, ..pass }.run(failures.is_empty().then_some(&mut failures))?;
+        if let Some(left) = left_undone(aim, now) {
+            failures.add(ClientError::Failed(left));
+        }
+        totals = if aim == Aim::Complete { now } else { totals };
     }
-    outcome.map(|()| ExitCode::SUCCESS)
+    print(args, totals);
+    failures.end().map(|()| ExitCode::SUCCESS)
 }
 
-/// Threads take the files that one finds.
-fn work(args: &Args, paths: &[PathBuf], totals: &Mutex<Totals>, progress: &ProgressBar) -> Result<(), ClientError> {
-    let (files, queue) = sync_channel::<PathBuf>(FILES_WAITING_MAX);
-    let queue = Mutex::new(queue);
-    std::thread::scope(|scope| {
-        let readers: Vec<_> =
-            (0..args.threads).map(|_| scope.spawn(|| read_files(args, &queue, totals, progress))).collect();
-        let found = paths.iter().map(|path| {
-            let path = path.canonicalize().map_err(|error| failed(path, &error))?;
-            files::each(&path, &mut |path, _| {
-                // Without readers, one of them says why.
-                let _ = files.send(path.to_owned());
-                Ok(())
-            })
-        });
-        // The others are read all the same.
-        let found = found.collect::<Vec<_>>().into_iter().collect::<Result<(), _>>();
-        drop(files);
-        let read = readers
-            .into_iter()
-            .map(|reader| reader.join().unwrap_or_else(|_| Err(ClientError::Failed("a thread panicked".into()))));
-        read.fold(found, Result::and)
-    })
+/// What the cache shows to be undone at the end.
+fn left_undone(aim: Aim, Totals { near, total, .. }: Totals) -> Option<String> {
+    match aim {
+        Aim::Complete if near < total => Some(format!(
+            "the cache has not kept {}: see --cache-size, --free-space-ratio and --cache-partial-only of the mount, \
+             and its log",
+            size::show(total - near)
+        )),
+        Aim::Evict if near > 0 => {
+            Some(format!("the cache still has {}: a program may be reading the files; try again", size::show(near)))
+        }
+        _ => None,
+    }
 }
 
-fn read_files(
-    args: &Args,
-    queue: &Mutex<Receiver<PathBuf>>,
-    totals: &Mutex<Totals>,
-    progress: &ProgressBar,
-) -> Result<(), ClientError> {
-    let mut outcome = Ok(());
-    loop {
-        let next = queue.lock().recv();
-        let Ok(path) = next else { return outcome };
-        match visit(args, &path) {
-            Ok((near, total)) => {
-                let mut totals = totals.lock();
-                totals.files += 1;
-                totals.near += near;
-                totals.total += total;
-                progress.set_message(format!("{} files, {}", totals.files, size::show(totals.total)));
+fn print(args: &Args, Totals { files, near, total, links_skipped }: Totals) {
+    if args.json {
+        let told = json!({ "files": files, "cached_bytes": near, "bytes": total, "skipped_links": links_skipped });
+        return print_json(&told);
+    }
+    let verb = if args.evict { "were" } else { "are" };
+    print_line(&format!("{files} files: {} of {} {verb} in the cache", size::show(near), size::show(total)));
+    if links_skipped > 0 {
+        print_line(&format!(
+            "{links_skipped} symbolic links were skipped: they lead nowhere, to a directory above them, or out of \
+             holdfast"
+        ));
+    }
+}
+
+/// One visit of all files.
+#[derive(Clone, Copy)]
+struct Pass<'a> {
+    paths: &'a [PathBuf],
+    threads: u16,
+    aim: Aim,
+}
+
+impl Pass<'_> {
+    /// Threads take the files that one finds. A path that fails does not stop the others.
+    fn run(self, failures: Option<&mut Failures>) -> Result<Totals, ClientError> {
+        let mut walk = Walk::new()?;
+        let progress = spinner(if self.aim == Aim::Complete { "warming up" } else { "looking into the cache" });
+        let (files, queue) = sync_channel::<PathBuf>(FILES_WAITING_MAX);
+        let (queue, totals, failures) = (Mutex::new(queue), Mutex::new(Totals::default()), Mutex::new(failures));
+        let fail = |error| {
+            if let Some(failures) = failures.lock().as_mut() {
+                progress.suspend(|| failures.add(error));
             }
-            Err(error) if is_passed_over(&error) => {}
-            // The others are read all the same.
-            Err(error) => outcome = outcome.and(Err(failed(&path, &error))),
+        };
+        std::thread::scope(|scope| {
+            for _ in 0..self.threads {
+                scope.spawn(|| self.visit_files(&queue, &totals, &progress, &fail));
+            }
+            // The queue outlives the sender, so nothing is refused.
+            walk.run(self.paths, &mut |found| found.map_or_else(&fail, |path| drop(files.send(path))));
+            drop(files);
+        });
+        progress.finish_and_clear();
+        Ok(Totals { links_skipped: walk.links_skipped, ..totals.into_inner() })
+    }
+
+    fn visit_files(
+        self,
+        queue: &Mutex<Receiver<PathBuf>>,
+        totals: &Mutex<Totals>,
+        progress: &ProgressBar,
+        fail: &impl Fn(ClientError),
+    ) {
+        loop {
+            let next = queue.lock().recv();
+            let Ok(path) = next else { return };
+            match visit(&path, self.aim) {
+                Ok((near, total)) => {
+                    let mut totals = totals.lock();
+                    totals.files += 1;
+                    totals.near += near;
+                    totals.total += total;
+                    progress.set_message(format!("{} files, {}", totals.files, size::show(totals.total)));
+                }
+                Err(error) if is_passed_over(&error) => {}
+                Err(error) => fail(failed(&path, &error)),
+            }
         }
     }
 }
 
 /// Returns the bytes of a file that are in the cache, and those that could be.
-fn visit(args: &Args, path: &Path) -> io::Result<(u64, u64)> {
+fn visit(path: &Path, aim: Aim) -> io::Result<(u64, u64)> {
     let file = open(path, 0)?;
-    let (mut aim, mut direct) = (if args.evict { Aim::Evict } else { Aim::Check }, None);
-    if !args.check && !args.evict {
-        // Only a mount understands this.
-        control::near(&file, 0, aim)?;
-        // Past the kernel's pages, which the mount would not hear of.
-        (aim, direct) = (Aim::Complete, Some(open(path, libc::O_DIRECT)?));
-    }
+    // Past the kernel's pages, which the mount would not hear of.
+    let direct = (aim == Aim::Complete).then(|| open(path, libc::O_DIRECT)).transpose()?;
     let (mut from, mut near, mut total) = (Some(0), 0, 0);
     while let Some(at) = from {
         direct.iter().try_for_each(|file| read(file, at..at + u64::from(CHUNK_BYTES)))?;

@@ -4,6 +4,7 @@ use super::read_plan::Source;
 use super::{Data, OpenFile};
 use crate::error::ClientError;
 use crate::meta::MetaApi;
+use crate::object::keys::BlockName;
 use crate::object::sums::PART_BYTES;
 use crate::object::{ObjectError, keys};
 use holdfast_proto::limits::CHUNK_BYTES;
@@ -14,7 +15,7 @@ use std::collections::HashSet;
 pub struct Near {
     /// Where the next part begins. None: this was the last one.
     pub next: Option<u64>,
-    /// Bytes in a cache, before they were dropped.
+    /// Bytes in the cache, before they were dropped. The memory counts only for a mount without a cache on disk.
     pub near: u64,
     /// Bytes that can be in a cache.
     pub total: u64,
@@ -39,10 +40,15 @@ impl<M: MetaApi> Data<M> {
     /// Looks at one chunk of a file, from an offset on.
     pub async fn near(&self, file: &OpenFile, from: u64, aim: Aim) -> Result<Near, ClientError> {
         let (store, failed) = (&self.blocks.store, |error: ObjectError| ClientError::Object(error.to_string()));
-        if aim == Aim::Complete {
+        let (plan, size) = self.plan(&file.inode, from, u64::from(CHUNK_BYTES)).await?;
+        if let Some(disk) = store.disk_cache().filter(|_| aim == Aim::Complete) {
+            // Or the rest of the warmup would evict these blocks first, as data that nobody has read again.
+            for piece in &plan {
+                let (Source::Block(block, _) | Source::Part(block, _)) = &piece.source else { continue };
+                disk.note_use(BlockName { slice_id: block.id.slice_id, index: block.id.index, len: block.len });
+            }
             store.catch_up().await.map_err(failed)?;
         }
-        let (plan, size) = self.plan(&file.inode, from, u64::from(CHUNK_BYTES)).await?;
         let next = from.saturating_add(u64::from(CHUNK_BYTES));
         let mut found = Near { next: (next < size).then_some(next), ..Near::default() };
         // A disk that is full does not keep them.
@@ -59,7 +65,8 @@ impl<M: MetaApi> Data<M> {
                 on_disk = self.blocks.is_near(block, &parts).await;
             }
             found.total += len;
-            found.near += if on_disk || self.parts.has(block, &parts) { len } else { 0 };
+            let is_near = if store.disk_cache().is_some() { on_disk } else { self.parts.has(block, &parts) };
+            found.near += if is_near { len } else { 0 };
             if aim == Aim::Evict {
                 self.parts.forget(block);
                 store.forget(&key);
