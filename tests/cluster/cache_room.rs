@@ -21,15 +21,23 @@ pub fn fill(mount: &Mount, dir: &str, count: usize) {
 #[test]
 fn mounts_that_read_much_more_than_their_cache_never_exceed_its_size() {
     let ((meta, writer), cache) = (shared::own_volume(), process::scratch_dir("cache"));
-    fill(&writer, "d", 48);
-    let mounts = [(); 4].map(|()| mount_with(&meta, &cache, &["--cache-size", "8MiB"]));
+    fill(&writer, "d", 24);
+    let mounts = [(); 6].map(|()| mount_with(&meta, &cache, &["--cache-size", "9MiB"]));
+    let paths = |mount: usize| (mount..24).step_by(6).map(move |number| format!("d/{number}"));
+    // One after the other, and each adds too little to suspect a full cache. A warmup waits for the disk.
+    for (number, mount) in mounts.iter().enumerate() {
+        let mut warmup = process::command("holdfast");
+        warmup.arg("warmup").args(paths(number).take(2).map(|path| mount.path(&path)));
+        process::run(warmup);
+    }
+    assert!((6 << 20..=9 << 20).contains(&size_of(&cache)), "{} bytes in a cache of 9 MiB", size_of(&cache));
     let mut peak = 0;
     std::thread::scope(|scope| {
-        let read = |first: usize| {
-            let path = |number| mounts[first].path(&format!("d/{number}"));
-            (first..48).step_by(4).for_each(|number| assert_eq!(fs::read(path(number)).expect("reads").len(), MIB));
+        let mounts = &mounts;
+        let read = move |mount: usize| {
+            paths(mount).for_each(|path| assert_eq!(fs::read(mounts[mount].path(&path)).expect("reads").len(), MIB));
         };
-        let readers = [0, 1, 2, 3].map(|first| scope.spawn(move || read(first)));
+        let readers = [0, 1, 2, 3, 4, 5].map(|mount| scope.spawn(move || read(mount)));
         while !readers.iter().all(|reader| reader.is_finished()) {
             peak = peak.max(size_of(&cache));
             std::thread::sleep(std::time::Duration::from_millis(2));
@@ -38,7 +46,7 @@ fn mounts_that_read_much_more_than_their_cache_never_exceed_its_size() {
     mounts.iter().for_each(Mount::umount_when_idle);
     let peak = peak.max(size_of(&cache));
     // A count may miss a file that gets its name just then.
-    assert!((4 << 20..=10 << 20).contains(&peak), "{peak} bytes in a cache of 8 MiB");
+    assert!((4 << 20..=11 << 20).contains(&peak), "{peak} bytes in a cache of 9 MiB");
 }
 
 #[test]
