@@ -71,7 +71,7 @@ pub const COMMANDS: &[Row] = &[
          --cache-size --free-space-ratio --cache-partial-only",
     ),
     same("umount", "--force -f"),
-    same("gateway", "--multi-buckets --bucket-name --head-dir --read-only --metrics"),
+    same("gateway", "--multi-buckets --bucket-name --domain --head-dir --read-only --metrics"),
     same("webdav", "--cert-file --key-file --read-only --metrics"),
     same("warmup", "--file -f --threads -p --evict --check"),
     same("clone", "--preserve -p"),
@@ -154,7 +154,6 @@ pub const OTHER_FLAGS: &[Row] = &[
         "it logs to stderr, and its unit runs it in the background",
     ),
     answered("gateway webdav", "--subdir", "an account of `--accounts` has a path"),
-    answered("gateway", "--domain", "clients name the bucket in the path"),
     answered("gateway", "--object-tag --hide-dir-object --mountpoint", "there is one mapping of files to objects"),
     answered(
         "webdav",
