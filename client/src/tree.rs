@@ -9,6 +9,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_proto::account::Account;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb::{self, FileKind, push::Event};
+use holdfast_proto::version::Feature;
 use holdfast_proto::{FsErrno, ROOT_INO};
 use std::sync::Arc;
 use std::time::Duration;
@@ -232,7 +233,7 @@ impl Tree {
         limits: Option<pb::QuotaLimits>,
         progress: impl Fn(u64),
     ) -> Result<(), ClientError> {
-        if self.meta.level() < 1 {
+        if !Feature::AccountQuotas.is_at(self.meta.level()) {
             return Err(FsErrno::OpNotSupp.into());
         }
         self.do_it(pb::SetQuotaOp { ino: account.number(), limits }).await?;

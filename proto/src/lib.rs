@@ -14,6 +14,7 @@ pub mod limits;
 pub mod name;
 pub mod op;
 pub mod overlay;
+pub mod ownership;
 pub mod places;
 pub mod range_lock;
 mod redact;

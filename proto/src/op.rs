@@ -90,6 +90,7 @@ operations! {
     SymlinkOp => Symlink, "symlink", EntryReply, User, Grows;
     LinkOp => Link, "link", EntryReply, User, Grows;
     UnlinkOp => Unlink, "unlink", RemovedReply, User, Changes;
+    RelinkOp => Relink, "relink", EntryReply, User, Grows;
     UnlinkManyOp => UnlinkMany, "unlink_many", UnlinkManyReply, User, Changes;
     RmdirOp => Rmdir, "rmdir", RemovedReply, User, Changes;
     RenameOp => Rename, "rename", RemovedReply, User, Changes;

@@ -17,6 +17,7 @@ pub fn places(op: &Op) -> Vec<Place<'_>> {
         Op::UnlinkMany(op) => op.names.iter().map(|name| (op.parent, Some(name))).collect(),
         Op::Rmdir(op) => vec![(op.parent, Some(&op.name))],
         Op::Link(op) => vec![(op.ino, None), (op.new_parent, Some(&op.new_name))],
+        Op::Relink(op) => vec![(op.ino, None), (op.new_parent, Some(&op.new_name))],
         Op::Rename(op) => vec![(op.parent, Some(&op.name)), (op.new_parent, Some(&op.new_name))],
         Op::Setattr(op) => vec![(op.ino, None)],
         Op::CommitWrite(op) => vec![(op.ino, None)],

@@ -1,5 +1,5 @@
-//! Versions of the wire protocol, and the feature levels that a build knows. Messages and fields are only added, and a
-//! retired number is never reused.
+//! Versions of the wire protocol, the feature levels that a build knows, and what each level brings. Messages and
+//! fields are only added, a retired number is never reused, and a released feature keeps its level.
 
 use crate::faults;
 use std::fmt;
@@ -17,12 +17,70 @@ pub struct Levels {
     pub newest: u32,
 }
 
-/// Levels of this build: those of this release and of the one before.
-const LEVELS: Levels = Levels { oldest: 0, newest: 1 };
+/// Levels of this build.
+const LEVELS: Levels = Levels { oldest: 0, newest: 2 };
+/// Levels of the release before.
+const RELEASED: Levels = Levels { oldest: 0, newest: 1 };
+
+/// A rule, record or operation that a cluster has only from some level on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Feature {
+    /// Sessions own directories, and their mounts work ahead of the cluster.
+    Owners,
+    /// Clones and snapshots.
+    Clones,
+    /// Quotas of users and groups.
+    AccountQuotas,
+    /// One operation unlinks several names.
+    UnlinkMany,
+    /// Each change of a file's data within one log entry has a version of its own.
+    DistinctVersions,
+    /// A commit moves appended data to the end of the file.
+    MovedAppends,
+    /// A commit carries the time of the write.
+    WriteTimes,
+    /// A volume can move to another bucket.
+    MovedBuckets,
+    /// The last step of a restore also protects the objects of older backups.
+    RestoreKeepsBackups,
+    /// The trash records every removed name in full, and which directories lost something that it could not keep.
+    TrashNotes,
+    /// A directory keeps its quota in the trash.
+    TrashKeepsQuotas,
+    /// Snapshots that root makes count in no quota of a user or group.
+    UnchargedSnapshots,
+    /// No node lets a mount delete objects that a loaded volume does not own.
+    ObjectOwnership,
+}
+
+impl Feature {
+    /// The level that brings the feature. Version 0.1 has level 0, 0.2 has level 1, and 0.3 has level 2.
+    pub const fn level(self) -> u32 {
+        use Feature::*;
+        match self {
+            Owners | Clones | AccountQuotas | UnlinkMany | DistinctVersions => 1,
+            MovedAppends | WriteTimes | MovedBuckets | RestoreKeepsBackups => 1,
+            TrashNotes | TrashKeepsQuotas | UnchargedSnapshots | ObjectOwnership => 2,
+        }
+    }
+
+    /// Whether a cluster of this level has the feature.
+    pub const fn is_at(self, level: u32) -> bool {
+        level >= self.level()
+    }
+}
+
+/// The level that a node names to a client that knows the levels up to `newest` (0: it does not say).
+///
+/// A mount stops working ahead when it hears of a level that it does not know, even with steps still unsent. Level 2
+/// changes no result of a step, so clients of level 1 are told their own level and go on.
+pub fn level_for_client(level: u32, newest: u32) -> u32 {
+    if level == 2 && newest < 2 { 1 } else { level }
+}
 
 /// Levels of this process.
 pub fn levels() -> Levels {
-    if faults::as_released() { Levels::UNSAID } else { LEVELS }
+    if faults::as_released() { RELEASED } else { LEVELS }
 }
 
 impl Levels {
@@ -49,6 +107,12 @@ impl fmt::Display for Levels {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_clients_that_know_level_2_hear_of_it() {
+        assert_eq!([0, 1, 2].map(|level| level_for_client(level, 0)), [0, 1, 1]);
+        assert_eq!([0, 1, 2].map(|level| level_for_client(level, 2)), [0, 1, 2]);
+    }
 
     #[test]
     fn levels_are_read_as_they_are_written() {

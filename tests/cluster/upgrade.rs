@@ -1,6 +1,7 @@
 //! Upgrades: today's node must go on with the data that older versions have written. See tests/fixtures.
 
 use crate::take_turn;
+use holdfast_proto::version::levels;
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process;
@@ -59,15 +60,30 @@ struct Released {
     /// The directory of its objects, as the volume's settings name it.
     home: &'static str,
     pages_count: usize,
+    level: u32,
 }
 
-const RELEASES: [Released; 2] = [
-    Released { archive: "b71b13f.tar.xz", first_port: 24001, home: "/tmp/holdfast-released", pages_count: 1500 },
+const RELEASES: [Released; 3] = [
+    Released {
+        archive: "b71b13f.tar.xz",
+        first_port: 24001,
+        home: "/tmp/holdfast-released",
+        pages_count: 1500,
+        level: 0,
+    },
     Released {
         archive: "04caa3e.tar.xz",
         first_port: 24011,
         home: "/tmp/holdfast-released-04caa3e",
         pages_count: 1500,
+        level: 0,
+    },
+    Released {
+        archive: "17c913e.tar.xz",
+        first_port: 32701,
+        home: "/tmp/holdfast-released-17c913e",
+        pages_count: 1500,
+        level: 1,
     },
 ];
 
@@ -87,27 +103,87 @@ impl Released {
 }
 
 #[test]
-fn clusters_of_all_releases_open_whole() {
+fn a_cluster_from_before_version_0_1_opens_whole_and_is_raised() {
+    open_and_raise(&RELEASES[0]);
+}
+
+#[test]
+fn a_cluster_of_version_0_1_opens_whole_and_is_raised() {
+    open_and_raise(&RELEASES[1]);
+}
+
+#[test]
+fn a_cluster_of_version_0_2_opens_whole_and_is_raised() {
+    open_and_raise(&RELEASES[2]);
+}
+
+fn open_and_raise(release: &Released) {
     let _turn = take_turn();
-    for release in RELEASES {
-        let mut cluster = Cluster::prepare(Shape::without_sync());
-        release.unpack(&mut cluster);
-        (1..=3).for_each(|id| cluster.start_node(id));
-        cluster.wait_ready();
-        let mount = Mount::start(&cluster.meta("data"));
-        check_files(&mount, release.pages_count);
-        let [file, clone] = ["before", "clone"].map(|name| mount.path(name).display().to_string());
-        cluster.holdfast(&["clone", &file, &clone]).refused(1, "feature level 1");
-        let quota = ["quota", "set", &cluster.meta("data"), "--uid", "1", "--inodes", "1"];
-        cluster.holdfast(&quota).refused(1, "feature level 1");
-        let elsewhere = cluster.bucket("elsewhere").display().to_string();
-        cluster.holdfast(&["config", &cluster.meta("data"), "--bucket", &elsewhere]).refused(1, "feature level 1");
-        fs::write(mount.path("later/more"), b"more").expect("writes");
-        cluster.holdfast(&["rmr", &mount.path("later").display().to_string()]).ok("rmr at feature level 0");
-        assert!(!mount.path("later").exists() && mount.path("before").exists());
-        drop(mount);
-        let _ = fs::remove_dir_all(release.home);
+    let mut cluster = Cluster::prepare(Shape::without_sync());
+    release.unpack(&mut cluster);
+    (1..=3).for_each(|id| cluster.start_node(id));
+    cluster.wait_ready();
+    let mount = Mount::start(&cluster.meta("data"));
+    check_files(&mount, release.pages_count);
+    assert_eq!(level(&cluster), release.level);
+    match release.level {
+        0 => check_level_0(&cluster, &mount),
+        _ => check_level_1(&cluster, &mount),
     }
+    raise(&cluster);
+    check_level_2(&cluster, &mount);
+    drop(mount);
+    let _ = fs::remove_dir_all(release.home);
+}
+
+fn level(cluster: &Cluster) -> u32 {
+    process::wait_for("the leader's status", || cluster.status(cluster.leader_now()?).ok()).level
+}
+
+/// Starts the nodes again, without the hour for which they wait after an upgrade.
+fn raise(cluster: &Cluster) {
+    (1..=3).for_each(|id| cluster.kill(id));
+    for id in 1..=3 {
+        let mut command = cluster.command(id);
+        command.env("HOLDFAST_METAD_UPGRADE_HOLD_S", "0");
+        cluster.launch(id, command);
+    }
+    cluster.wait_ready();
+    process::wait_for("the level to rise", || (level(cluster) == levels().newest).then_some(()));
+}
+
+fn check_level_0(cluster: &Cluster, mount: &Mount) {
+    let [file, clone] = ["before", "clone"].map(|name| mount.path(name).display().to_string());
+    cluster.holdfast(&["clone", &file, &clone]).refused(1, "feature level 1");
+    let quota = ["quota", "set", &cluster.meta("data"), "--uid", "1", "--inodes", "1"];
+    cluster.holdfast(&quota).refused(1, "feature level 1");
+    let elsewhere = cluster.bucket("elsewhere").display().to_string();
+    cluster.holdfast(&["config", &cluster.meta("data"), "--bucket", &elsewhere]).refused(1, "feature level 1");
+    fs::write(mount.path("later/more"), b"more").expect("writes");
+    cluster.holdfast(&["rmr", &mount.path("later").display().to_string()]).ok("rmr at feature level 0");
+    assert!(!mount.path("later").exists() && mount.path("before").exists());
+}
+
+/// The user's files and their snapshot fill his quota.
+fn check_level_1(cluster: &Cluster, mount: &Mount) {
+    let [home, second, removed] = ["home", "second", "removed"].map(|name| mount.path(name).display().to_string());
+    cluster.holdfast(&["clone", "--read-only", &home, &second]).refused(1, "quota");
+    cluster.holdfast(&["untrash", &removed]).ok("untrash at feature level 1");
+    for file in ["removed/file", "snapshot/ann/file"] {
+        assert_eq!(fs::read_to_string(mount.path(file)).expect("reads"), "kept\n");
+    }
+}
+
+fn check_level_2(cluster: &Cluster, mount: &Mount) {
+    let meta = cluster.meta("data");
+    cluster.holdfast(&["config", &meta, "--trash-days", "3650"]).ok("config");
+    fs::create_dir_all(mount.path("home")).expect("makes");
+    fs::hard_link(mount.path("before"), mount.path("home/link")).expect("links");
+    fs::remove_file(mount.path("home/link")).expect("removes");
+    let [home, third, link] = ["home", "third", "home/link"].map(|name| mount.path(name).display().to_string());
+    cluster.holdfast(&["untrash", &link]).ok("untrash of a hard link");
+    cluster.holdfast(&["clone", "--read-only", &home, &third]).ok("a snapshot at feature level 2");
+    assert_eq!(fs::read(mount.path("third/link")).expect("reads"), b"before");
 }
 
 /// The last commits before the cluster was stopped: a database in one commit of many small pieces, then other files.

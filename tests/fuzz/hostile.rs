@@ -109,7 +109,7 @@ pub fn op(random: &mut StdRng, session: u64) -> Op {
 pub fn of_trees(random: &mut StdRng, ids: &[u64]) -> Op {
     let id = if ids.is_empty() { number(random) } else { pick(random, ids) };
     let (parent, name, user) = (ino(random), name(random), Account::User(creds(random).uid).number());
-    match random.random_range(0..15) {
+    match random.random_range(0..16) {
         0..2 => Op::BeginClone(pb::BeginCloneOp { ino: ino(random), parent, name, read_only: random.random() }),
         2..5 => Op::ContinueClone(pb::ContinueCloneOp { id }),
         5..8 => Op::FinishClone(pb::FinishCloneOp { id, parent, name }),
@@ -120,6 +120,11 @@ pub fn of_trees(random: &mut StdRng, ids: &[u64]) -> Op {
         12 => {
             let (new_parent, new_name, name) = (parent, name, id.to_string().into());
             Op::Rename(pb::RenameOp { parent: workshop::INO, name, new_parent, new_name, flags: 0 })
+        }
+        15 => {
+            let (ino, hour) = (ino(random), pick(random, &[0, 0, TRASH_INO, TRASH_INO + 1]));
+            let entry = [format!("{parent}-{ino}-").as_bytes(), &name].concat().into();
+            Op::Relink(pb::RelinkOp { ino, new_parent: parent, new_name: name, hour, entry })
         }
         13 => {
             let names = (0..random.random_range(0..6)).map(|_| self::name(random)).collect();

@@ -60,6 +60,7 @@ fn stamp(random: &mut StdRng) -> Stamp {
 
 fn inode(random: &mut StdRng) -> Inode {
     let kinds = [FileKind::Regular, FileKind::Directory, FileKind::Symlink, FileKind::Fifo, FileKind::Block];
+    let read_only: bool = random.random();
     Inode {
         ino: 0,
         kind: kinds[random.random_range(0..kinds.len())],
@@ -81,7 +82,8 @@ fn inode(random: &mut StdRng) -> Inode {
         xattrs: small(random),
         quota: number(random),
         owner: number(random),
-        read_only: random.random(),
+        read_only,
+        uncharged: read_only && random.random(),
     }
 }
 

@@ -6,7 +6,7 @@
 #
 # RELEASED names a directory with the old programs, to save that build.
 . "$(dirname "$0")/lib.sh"
-commit=04caa3e # the release before
+commit=17c913e # the release before
 port=24021 hold_s=8
 home=$work/cluster
 addrs=127.0.0.1:$port,127.0.0.1:$((port + 1)),127.0.0.1:$((port + 2))
@@ -92,7 +92,7 @@ rolling() {
   for id in 1 3; do replace "$bin" "$id" || return 1; done
 }
 
-level_rises() { [ "$(field '["nodes"][0]["level"]')" = 1 ]; }
+level_rises() { [ "$(field '["nodes"][0]["level"]')" = 2 ]; }
 
 old_is_refused() {
   local id
@@ -107,7 +107,7 @@ old_is_refused() {
   done
 }
 
-# A mount of the release before knows nothing of owners. It sees and changes their work all the same.
+# A mount of the release before sees and changes the work of a new owner.
 old_beside_writeback() {
   local round ahead=$home/mnt-ahead
   mkdir "$ahead" && "$bin/holdfast" mount "$meta" "$ahead" -d --writeback --log "$home/ahead.log" || return
@@ -124,12 +124,27 @@ end_all() {
   wait
 }
 
+# The release before lacks the keystreams of a restored or loaded volume, and must not read its small files.
 old_client_names_the_version() {
-  local packed=${meta%/*}/packed said
-  "$bin/holdfast" format "$packed" --storage file --bucket "$home/objects" --compress zstd >/dev/null || return 1
-  mkdir -p "$home/mnt-packed"
-  said=$("$old/holdfast" mount "$packed" "$home/mnt-packed" -d --log "$home/packed.log" 2>&1) && return 1
-  [[ $said == *"from version 0.2 on"* ]]
+  local sealed=${meta%/*}/sealed place=(--storage file --bucket "$home/objects") said
+  local -x HOLDFAST_ENCRYPT_KEY=$home/key
+  "$bin/holdfast" cert sealing-key >"$home/key" && chmod 600 "$home/key" &&
+    "$bin/holdfast" format "$sealed" "${place[@]}" --encrypt-key "$home/key" >/dev/null &&
+    "$bin/holdfast" dump "$sealed" --output "$home/dump" &&
+    "$bin/holdfast" destroy "$sealed" --confirm sealed --keep-objects >/dev/null &&
+    "$bin/holdfast" load "$sealed" "$home/dump" "${place[@]}" --yes >/dev/null || return 1
+  mkdir -p "$home/mnt-sealed"
+  said=$("$old/holdfast" mount "$sealed" "$home/mnt-sealed" -d --log "$home/sealed.log" 2>&1) && return 1
+  [[ $said == *"from version 0.3 on"* ]]
+}
+
+# The nodes leave notes in the trash, of which the steps of the release before know nothing.
+old_writeback_removes_links() {
+  local dir=$home/mnt-old-ahead/links
+  "$bin/holdfast" config "$meta" --trash-days 1 >/dev/null && cp -r "$root/proto" "$dir" &&
+    (cd "$dir/src" && for name in *; do ln "$name" "$name.link" || exit; done) && cp -r "$dir" "$home/links" &&
+    rm -r "$dir" && sync "$home/mnt-old-ahead" && "$bin/holdfast" untrash "$home/mnt-new/links" &&
+    diff -r "$home/links" "$dir"
 }
 
 cluster_verified() { "$bin/holdfast" cluster verify "$meta"; }
@@ -137,22 +152,26 @@ cluster_verified() { "$bin/holdfast" cluster verify "$meta"; }
 [ -n "${RELEASED:-}" ] || released
 old=${RELEASED:-$tools/released/$commit}
 rm -rf "$home"
-mkdir -p "$home/objects" "$home/mnt-old" "$home/mnt-new"
+mkdir -p "$home/objects" "$home/mnt-old" "$home/mnt-old-ahead" "$home/mnt-new"
 trap end_all EXIT
 for id in 1 2 3; do start "$old" $id; done
 within 30 all_ready || die "the old cluster does not start"
 "$old/holdfast" format "$meta" --storage file --bucket "$home/objects" >/dev/null
 "$old/holdfast" mount "$meta" "$home/mnt-old" -d --log "$home/old.log"
+"$old/holdfast" mount "$meta" "$home/mnt-old-ahead" -d --writeback --log "$home/old-ahead.log"
 "$bin/holdfast" mount "$meta" "$home/mnt-new" -d --log "$home/new.log"
 writer "$home/mnt-old/a" >"$home/writer-old" 2>&1 & writer_old=$!
+writer "$home/mnt-old-ahead/c" >"$home/writer-ahead" 2>&1 & writer_ahead=$!
 writer "$home/mnt-new/b" >"$home/writer-new" 2>&1 & writer_new=$!
 check "the nodes are replaced one by one" rolling
 check "the feature level rises" within $((hold_s + 30)) level_rises
 check "the release before refuses the data" old_is_refused
-check "its client refuses a compressed volume" old_client_names_the_version
+check "its client refuses a loaded volume that is encrypted" old_client_names_the_version
 touch "$home/end"
 check "the old mount has lost nothing" wait $writer_old
+check "nor has the old mount with writeback" wait $writer_ahead
 check "the new mount has lost nothing" wait $writer_new
 check "the old mount works beside one with writeback" old_beside_writeback
-cat "$home/writer-old" "$home/writer-new"
+check "what the old mount with writeback removes comes back" old_writeback_removes_links
+cat "$home/writer-old" "$home/writer-ahead" "$home/writer-new"
 finish

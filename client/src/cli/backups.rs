@@ -19,6 +19,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_proto::date::rfc3339;
+use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb;
 use prost::Message;
 use serde::{Deserialize, Serialize};
@@ -63,6 +64,9 @@ pub struct Backup {
     /// Prefix of the volume's objects, if it is not the usual one.
     #[serde(default)]
     pub prefix: Option<String>,
+    /// Which objects below that prefix the volume may delete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owns: Option<String>,
     /// How the volume's objects are stored, as options of its storage.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub formats: BTreeMap<String, String>,
@@ -97,6 +101,7 @@ impl Backup {
             parts: Vec::new(),
             bytes: 0,
             prefix: settings.storage.as_ref().and_then(|storage| storage.options.get(PREFIX)).cloned(),
+            owns: settings.storage.as_ref().and_then(|storage| storage.options.get(OWNS)).cloned(),
             formats,
             is_encrypted: false,
             changes_until: None,
@@ -134,6 +139,7 @@ impl Backup {
     pub fn settings(&self, mut storage: pb::Storage) -> pb::VolumeSettings {
         storage.options.extend(self.formats.clone());
         storage.options.extend(self.prefix.clone().map(|prefix| (PREFIX.to_owned(), prefix)));
+        storage.options.extend(self.owns.clone().map(|owns| (OWNS.to_owned(), owns)));
         let digits = |at: usize| self.uuid.get(at..at + 2).and_then(|two| u8::from_str_radix(two, 16).ok());
         pb::VolumeSettings {
             name: self.volume.clone(),

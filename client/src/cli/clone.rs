@@ -15,7 +15,8 @@ use std::time::Duration;
 
 const EXAMPLES: &str = "\
 DST appears whole or not at all, and others may go on writing in SRC. Modes, times, links and extended attributes are
-kept. As with `cp -a`, only root keeps the owners. The clone counts in quotas like a copy.
+kept. As with `cp -a`, only root keeps the owners. The clone counts in quotas like a copy. A snapshot that root makes
+counts in no quota of a user or group.
 
 Examples:
   holdfast clone /mnt/data/checkout /mnt/data/build-17

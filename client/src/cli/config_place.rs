@@ -7,7 +7,9 @@ use super::{ClusterFlags, mount_rates, same_objects};
 use crate::error::ClientError;
 use crate::object::keys::{BLOCKS_PREFIX, PREFIX, volume_prefix};
 use crate::object::{self, formats};
+use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb;
+use holdfast_proto::version::Feature;
 
 /// The storage of a volume at another place. Its kind may be another one, with other credentials and options.
 pub fn storage_at(old: pb::Storage, url: &str, kind: Option<&str>) -> pb::Storage {
@@ -15,7 +17,7 @@ pub fn storage_at(old: pb::Storage, url: &str, kind: Option<&str>) -> pb::Storag
     match kind.filter(|kind| *kind != old.kind) {
         None => pb::Storage { url, ..old },
         Some(kind) => {
-            let kept = [PREFIX, mount_rates::UPLOAD, mount_rates::DOWNLOAD];
+            let kept = [PREFIX, OWNS, mount_rates::UPLOAD, mount_rates::DOWNLOAD];
             let kept = kept.into_iter().filter_map(|name| old.options.get_key_value(name));
             let kept = kept.map(|(name, value)| (name.clone(), value.clone()));
             let options = formats::options_of(&old).into_iter().chain(kept).collect();
@@ -71,7 +73,7 @@ async fn look(volume: &Volume, settings: &pb::VolumeSettings) -> Result<Found, C
 pub fn needs_level(level: u32) -> Result<(), ClientError> {
     let why = "nothing was changed: another bucket needs feature level 1: try again an hour after all nodes have the \
                new version";
-    if level >= 1 { Ok(()) } else { Err(ClientError::Failed(why.to_owned())) }
+    if Feature::MovedBuckets.is_at(level) { Ok(()) } else { Err(ClientError::Failed(why.to_owned())) }
 }
 
 pub fn in_use(sessions: &[pb::SessionInfo]) -> ClientError {

@@ -1,19 +1,24 @@
-//! `holdfast destroy`: deletes a volume and all its objects, or the volume alone.
+//! `holdfast destroy`: deletes a volume and the objects that it owns, or the volume alone.
 
-use super::volume::{REQUESTS_MAX, bar, object_error, spinner};
-use super::{ClusterFlags, block_on, print_line, same_objects};
+use super::load_owns::{self, Authors};
+use super::volume::{REQUESTS_MAX, Volume, bar, object_error, spinner};
+use super::{ClusterFlags, block_on, gc, print_line, same_objects};
 use crate::error::ClientError;
-use crate::meta::MetaClient;
 use crate::meta::upkeep::Upkeep;
+use crate::meta::{MetaApi, MetaClient};
+use crate::object::keys::BlockName;
 use crate::object::{self, DELETE_ALL_MAX, keys};
 use futures::{StreamExt, TryStreamExt};
+use holdfast_proto::ownership::Ownership;
+use holdfast_proto::{pb, slice_id};
 use std::io::{BufRead, IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
 const EXAMPLES: &str = "\
 Refused while the volume is mounted anywhere. The volume's backups stay in the bucket (backup-VOLUME), but they are
-useless without its objects.
+useless without its objects. A loaded volume leaves the objects that files outside of its dump may need; to delete those
+too, run `holdfast gc --adopt` first.
 
 With --keep-objects, only the cluster forgets the volume. Use it to undo `holdfast load`: then the volume that the dump
 came from still has its data, except for files that were removed or overwritten here.
@@ -25,6 +30,9 @@ Examples:
 
 Exit codes: 0 deleted, 1 failed, 2 wrong usage.";
 
+/// How the names of objects begin that Holdfast and JuiceFS put below a volume's prefix. A dump chooses the prefix of a
+/// loaded volume, so anything else there may be somebody's own.
+const OF_VOLUMES: [&str; 5] = ["chunks/", "loads/", "proof/", "meta/dump-", "juicefs_uuid"];
 const PATIENCE: Duration = Duration::from_secs(60);
 
 #[derive(Debug, clap::Args)]
@@ -53,8 +61,10 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
             same_objects::refuse(&meta, &settings, "destroy one of them with --keep-objects").await?;
         }
         check_name(name, there.used_inodes, args)?;
+        let own = if args.keep_objects { None } else { Own::of(&args.cluster, &settings).await? };
         let prefix = keys::volume_prefix(&settings);
         let storage = settings.storage.unwrap_or_default();
+        let is_loaded = storage.options.contains_key(keys::PREFIX);
         let store = if args.keep_objects { None } else { Some(object::open(&storage, &prefix)?) };
         let upkeep = Upkeep { config, volume: settings.id, patience: PATIENCE };
         upkeep.remove_volume(name, &settings.uuid).await?;
@@ -73,8 +83,13 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         };
         let listed = store.list("").await.map_err(|error| left(object_error(error)))?;
         waiting.finish_and_clear();
-        let progress = bar("deleting objects", listed.len() as u64);
-        let names: Vec<String> = listed.iter().map(|(key, _)| key.clone()).collect();
+        let mut names: Vec<String> = listed.iter().map(|(key, _)| key.clone()).collect();
+        match own {
+            Some(own) => own.select(&mut names),
+            None if is_loaded => names.retain(|name| OF_VOLUMES.iter().any(|begin| name.starts_with(begin))),
+            None => {}
+        }
+        let progress = bar("deleting objects", names.len() as u64);
         let deletions = futures::stream::iter(names.chunks(DELETE_ALL_MAX)).map(async |names| {
             store.delete_all(names).await?;
             Ok(names.len() as u64)
@@ -83,9 +98,53 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         let counted = counted.try_for_each(async |_| Ok(()));
         counted.await.map_err(|error| left(object_error(error)))?;
         progress.finish_and_clear();
-        print_line(&format!("volume \"{name}\" is gone, with {} objects", listed.len()));
+        print_line(&format!("volume \"{name}\" is gone, with {} objects", names.len()));
+        if let kept @ 1.. = listed.len() - names.len() {
+            print_line(&format!("{kept} objects stay in {} below {prefix}: other files may need them", storage.url));
+        }
         Ok(ExitCode::SUCCESS)
     })
+}
+
+/// The objects of a loaded volume that does not own all of them.
+struct Own {
+    authors: Authors,
+    /// Later sessions belong to another cluster.
+    last_session: u64,
+    /// Slices of the dump that the volume owns, in order.
+    named: Vec<u64>,
+}
+
+impl Own {
+    /// None: the volume owns all objects.
+    async fn of(cluster: &ClusterFlags, settings: &pb::VolumeSettings) -> Result<Option<Own>, ClientError> {
+        if Ownership::of(settings, 0) == Ownership::ALL {
+            return Ok(None);
+        }
+        let volume = Volume::open(cluster, "destroy").await?;
+        let own = Own::read(&volume).await;
+        volume.close().await;
+        own.map(Some)
+    }
+
+    async fn read(volume: &Volume) -> Result<Own, ClientError> {
+        let (authors, mut named) = (Authors::of(volume).await?, Vec::new());
+        if authors.owns.has_named {
+            let listing = volume.list().await?;
+            let (unnamed, _) = gc::unnamed(volume, &listing).await?;
+            named = listing.slice_ids();
+            named.retain(|id| unnamed.binary_search(id).is_err());
+        }
+        Ok(Own { authors, last_session: volume.meta.session(), named })
+    }
+
+    /// Keeps the volume's own objects in a list.
+    fn select(&self, names: &mut Vec<String>) {
+        let has_written = |id| self.authors.has_written(id) && slice_id::session(id) <= self.last_session;
+        let is_own = |id| has_written(id) || self.named.binary_search(&id).is_ok();
+        let record = load_owns::record_key(self.authors.owns.first_session);
+        names.retain(|name| *name == record || BlockName::parse(name).is_some_and(|block| is_own(block.slice_id)));
+    }
 }
 
 fn check_name(name: &str, files: u64, args: &Args) -> Result<(), ClientError> {

@@ -9,6 +9,7 @@ use crate::error::ClientError;
 use crate::meta::MetaClient;
 use crate::meta::upkeep::Upkeep;
 use crate::object::keys::volume_prefix;
+use holdfast_proto::ownership::Ownership;
 use holdfast_proto::pb;
 use serde_json::json;
 use std::fs::OpenOptions;
@@ -101,16 +102,22 @@ async fn write_part(
     settings: &pb::VolumeSettings,
     mut output: impl Write,
 ) -> Result<(), ClientError> {
-    let Some(path) = &args.path else { return write(upkeep, settings, output).await };
+    let Some(path) = &args.path else { return write(upkeep, settings, true, output).await };
     let mut unnamed = OpenOptions::new();
     unnamed.read(true).write(true).mode(0o600).custom_flags(libc::O_TMPFILE);
     let whole = unnamed.open(std::env::temp_dir()).map_err(failed)?;
-    write(upkeep, settings, BufWriter::new(&whole)).await?;
+    write(upkeep, settings, path.bytes().all(|byte| byte == b'/'), BufWriter::new(&whole)).await?;
     dump_path::select(&whole, path, &mut output)?;
     output.flush().map_err(failed)
 }
 
-async fn write(upkeep: &Upkeep, settings: &pb::VolumeSettings, mut output: impl Write) -> Result<(), ClientError> {
+/// `is_root`: the dump will have all files of the volume.
+async fn write(
+    upkeep: &Upkeep,
+    settings: &pb::VolumeSettings,
+    is_root: bool,
+    mut output: impl Write,
+) -> Result<(), ClientError> {
     let broken =
         |why: &str| ClientError::Unavailable(format!("the dump was interrupted: {why}; run the command again"));
     let lines = Lines { prefix: volume_prefix(settings), block_bytes: settings.block_size.max(1) };
@@ -119,7 +126,10 @@ async fn write(upkeep: &Upkeep, settings: &pb::VolumeSettings, mut output: impl 
     let mut is_first = true;
     while let Some(frame) = frames.message().await.map_err(|status| broken(status.message()))? {
         if std::mem::take(&mut is_first) {
-            writeln!(output, "{}", dump_lines::head(settings, &frame)).map_err(failed)?;
+            let mut head = dump_lines::head(settings, &frame);
+            // A volume that was loaded from a part stays a part.
+            head["whole"] = (is_root && Ownership::of(settings, frame.next_session).has_named).into();
+            writeln!(output, "{head}").map_err(failed)?;
         }
         for line in frame.records.into_iter().filter_map(|record| record.record).flat_map(|record| lines.of(record)) {
             writeln!(output, "{line}").map_err(failed)?;

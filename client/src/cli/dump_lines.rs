@@ -1,7 +1,8 @@
 //! The lines of `holdfast dump`: one JSON object for each record of a volume. `holdfast load` reads them.
 
+use super::dump_census::Census;
 use super::load_pieces::{self, Pieces};
-use super::load_sink::{Head, Sink};
+use super::load_sink::{Extent, Head, Sink};
 use crate::error::ClientError;
 use crate::object::base64;
 use crate::object::formats;
@@ -135,6 +136,9 @@ fn inode(attr: &pb::Attr) -> Value {
     if attr.read_only {
         line["read_only"] = true.into();
     }
+    if attr.uncharged {
+        line["uncharged"] = true.into();
+    }
     line
 }
 
@@ -151,6 +155,7 @@ fn set_text(line: &mut Value, name: &str, bytes: &[u8]) {
 #[serde(default)]
 struct Line {
     format: Option<u32>,
+    whole: Option<bool>,
     next_session: u64,
     prefix: String,
     block_size: u32,
@@ -173,6 +178,7 @@ struct Line {
     btime: Option<(i64, u32)>,
     quota: u64,
     read_only: bool,
+    uncharged: bool,
     parent: Option<u64>,
     name: Option<String>,
     name_base64: Option<String>,
@@ -191,6 +197,7 @@ struct Line {
     inline: Option<u64>,
     data_base64: Option<String>,
     slice: Option<u64>,
+    pieces: u64,
     end: bool,
 }
 
@@ -216,6 +223,7 @@ impl Line {
             btime: self.btime.and_then(time),
             quota: self.quota,
             read_only: self.read_only,
+            uncharged: self.uncharged,
             ..Default::default()
         })
     }
@@ -280,7 +288,7 @@ fn next_line<'a>(input: &mut impl BufRead, line: &'a mut Vec<u8>) -> io::Result<
 pub fn read(mut input: impl BufRead, sink: &mut Sink) -> Result<(), ClientError> {
     let wrong = |number: usize, why: &dyn std::fmt::Display| ClientError::Failed(format!("line {number}: {why}"));
     let (mut head, mut pieces, mut removed) = (None, Pieces::new(1), HashSet::new());
-    let mut buffer = Vec::new();
+    let (mut buffer, mut census, mut is_whole) = (Vec::new(), Census::default(), None);
     for number in 1.. {
         let Some(text) = next_line(&mut input, &mut buffer).map_err(|error| wrong(number, &error))? else { break };
         let line: Line = serde_json::from_slice(text).map_err(|error| wrong(number, &error))?;
@@ -289,7 +297,7 @@ pub fn read(mut input: impl BufRead, sink: &mut Sink) -> Result<(), ClientError>
                 let why = format!("the dump has format {format}, and this program knows {FORMAT}: use a newer one");
                 return Err(wrong(number, &why));
             }
-            pieces = Pieces::new(line.block_size.max(1));
+            (pieces, is_whole) = (Pieces::new(line.block_size.max(1)), line.whole);
             let known = Head {
                 prefix: line.prefix,
                 block_size: line.block_size,
@@ -306,6 +314,9 @@ pub fn read(mut input: impl BufRead, sink: &mut Sink) -> Result<(), ClientError>
         }
         let head = head.as_ref().ok_or_else(|| wrong(number, &"this is not a dump of `holdfast dump`"))?;
         if line.end {
+            sink.extent(
+                is_whole.map_or(census.extent(), |is_whole| if is_whole { Extent::Whole } else { Extent::Part }),
+            )?;
             sink.records(pieces.flush())?;
             return sink.records(pieces.shared());
         }
@@ -319,11 +330,15 @@ pub fn read(mut input: impl BufRead, sink: &mut Sink) -> Result<(), ClientError>
         let damaged = || wrong(number, &"the line is damaged");
         if let Some(order) = line.order {
             let piece = line.piece(head).filter(load_pieces::is_sound).ok_or_else(damaged)?;
+            census.line((line.ino, order), &piece, head.block_size);
             sink.records(pieces.add(line.ino, order, piece))?;
         } else if let Some(slice) = line.slice {
+            census.shared(slice, line.pieces);
             pieces.is_shared(slice);
         } else {
-            sink.records([line.record().ok_or_else(damaged)?])?;
+            let record = line.record().ok_or_else(damaged)?;
+            census.record(&record);
+            sink.records([record])?;
         }
     }
     Err(ClientError::Failed("the dump has no end: run `holdfast dump` again".to_owned()))

@@ -5,6 +5,7 @@
 //! - No file names its slice.
 //! - The slice is not listed as deleted. Mounts delete the objects of those slices.
 //! - The session that numbered the slice has ended. So nothing can name the slice any more.
+//! - The volume owns it. A loaded volume has written it, or has adopted all objects (load_owns.rs).
 //!
 //! The leader decides this at one state (rules/src/query/upkeep.rs), for slices that are in the list of objects but
 //! were not found in the metadata. Garbage stays garbage for ever. So clients may write meanwhile, and the list may be
@@ -18,6 +19,7 @@
 //! Deleting is idempotent, so it can be interrupted and repeated.
 
 use super::backups::{Backup, Backups, SESSIONS_SKIPPED};
+use super::load_owns::Authors;
 use super::volume::{Listed, Listing, REQUESTS_MAX, Volume, bar, object_error, spinner};
 use super::{ClusterFlags, block_on, print_json, print_line, size};
 use crate::error::ClientError;
@@ -27,6 +29,7 @@ use futures::{StreamExt, TryStreamExt};
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
+use holdfast_proto::ownership::{OWNS, Ownership};
 use holdfast_proto::{pb, slice_id};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -34,11 +37,12 @@ use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
 Lists all objects of the volume and reads all its slices. Needs memory for all objects. Clients may write meanwhile.
-Without --delete, nothing is changed. The output has these kinds of objects:
+Without --delete and --adopt, nothing is changed. The output has these kinds of objects:
 
   pending         of removed files; mounts delete them by themselves
   not committed   uploads in progress, or of a client that died less than a minute ago
   for backups     of an older state, before the volume was restored; kept until those backups are gone
+  of others       in a loaded volume: files that its dump did not have may need them; kept until --adopt
   leaked          needed by nothing; --delete deletes them
 
 Objects with names that are not Holdfast's are never deleted. Nothing is deleted while fsck finds problems in the
@@ -47,6 +51,7 @@ metadata, or the nodes differ.
 Examples (with HOLDFAST_META):
   holdfast gc
   holdfast gc --delete
+  holdfast gc --adopt --delete    # after a load, if nobody needs anything of the dumped volume any more
 
 Exit codes: 0 done, whatever was found; 1 failed; 2 wrong usage.";
 
@@ -61,6 +66,9 @@ pub struct Args {
     /// Delete leaked objects, instead of only counting them
     #[arg(long)]
     pub delete: bool,
+    /// Let a loaded volume own all objects below its prefix, for good. Files that its dump did not have lose their data
+    #[arg(long)]
+    pub adopt: bool,
     /// Print JSON instead of a table
     #[arg(long)]
     pub json: bool,
@@ -88,6 +96,7 @@ struct Report {
     pending: Tally,
     uncommitted: Tally,
     for_backups: Tally,
+    of_others: Tally,
     leaked: Tally,
     deleted: Tally,
     foreign: Vec<String>,
@@ -97,8 +106,14 @@ struct Report {
 /// One line that names what to do.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let report = block_on(async {
-        let volume = Volume::open(&args.cluster, "gc").await?;
-        let report = collect(&volume, args).await;
+        let mut volume = Volume::open(&args.cluster, "gc").await?;
+        let report = async {
+            if args.adopt {
+                adopt(&mut volume).await?;
+            }
+            collect(&volume, args).await
+        };
+        let report = report.await;
         volume.close().await;
         report
     })?;
@@ -109,9 +124,27 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     Ok(ExitCode::SUCCESS)
 }
 
+async fn adopt(volume: &mut Volume) -> Result<(), ClientError> {
+    if Ownership::of(&volume.settings, volume.meta.session()) == Ownership::ALL {
+        return Ok(());
+    }
+    super::same_objects::refuse(&volume.meta, &volume.settings, "see `holdfast destroy --help`").await?;
+    let name = volume.settings.name.clone();
+    let mut storage = volume.meta.volume(&name).await?.settings.and_then(|known| known.storage).unwrap_or_default();
+    storage.options.insert(OWNS.to_owned(), Ownership::ALL.to_string());
+    volume
+        .meta
+        .mutate_unbound(pb::ConfigVolumeOp { name, storage: Some(storage.clone()), ..Default::default() })
+        .await?;
+    volume.settings.storage = Some(storage);
+    Ok(())
+}
+
 async fn collect(volume: &Volume, args: &Args) -> Result<Report, ClientError> {
     let listing = volume.list().await?;
     let (unnamed, pending) = unnamed(volume, &listing).await?;
+    let authors = Authors::of(volume).await?;
+    let (unnamed, of_others): (Vec<u64>, Vec<u64>) = unnamed.into_iter().partition(|id| authors.has_written(*id));
     let waiting = spinner("asking the leader");
     let garbage = volume.upkeep.garbage(&unnamed).await;
     waiting.finish_and_clear();
@@ -122,6 +155,7 @@ async fn collect(volume: &Volume, args: &Args) -> Result<Report, ClientError> {
         all: Tally { objects: (listing.blocks.len() + listing.foreign.len()) as u64, bytes: listing.bytes },
         pending: Tally::of(pending.iter().flat_map(|id| listing.of(*id))),
         uncommitted: Tally::of(others),
+        of_others: Tally::of(of_others.iter().flat_map(|id| listing.of(*id))),
         ..Report::default()
     };
     let for_backups = sessions_of_backups(volume, &args.cluster).await?;
@@ -146,7 +180,7 @@ async fn collect(volume: &Volume, args: &Args) -> Result<Report, ClientError> {
 
 /// Slices that have objects, but were neither found in a file nor are listed as deleted; and those that are listed.
 /// Only a first guess, because the pages of metadata are of different moments.
-async fn unnamed(volume: &Volume, listing: &Listing) -> Result<(Vec<u64>, Vec<u64>), ClientError> {
+pub(super) async fn unnamed(volume: &Volume, listing: &Listing) -> Result<(Vec<u64>, Vec<u64>), ClientError> {
     let mut ids = listing.slice_ids();
     let mut is_named = vec![false; ids.len()];
     let waiting = spinner("reading metadata");
@@ -239,6 +273,9 @@ impl Report {
             row("for backups from before a restore", self.for_backups),
             row("leaked", self.leaked),
         ];
+        if self.of_others.objects > 0 {
+            lines.push(row("of others: kept until --adopt", self.of_others));
+        }
         if !self.foreign.is_empty() {
             lines.push(format!("{} names are not Holdfast's and stay:", self.foreign.len()));
             lines.extend(self.foreign.iter().take(FOREIGN_SHOWN_MAX).map(|name| format!("  {name}")));
@@ -258,6 +295,7 @@ impl Report {
             "pending": tally(self.pending),
             "uncommitted": tally(self.uncommitted),
             "for_backups": tally(self.for_backups),
+            "of_others": tally(self.of_others),
             "leaked": tally(self.leaked),
             "deleted": tally(self.deleted),
             "foreign": self.foreign,

@@ -120,8 +120,8 @@ impl Setting {
     }
 }
 
-pub const REMOVED: &str = "removed files that JuiceFS had not deleted yet are not taken over; `holdfast gc --delete` \
-                       deletes their objects";
+pub const REMOVED: &str = "removed files that JuiceFS had not deleted yet are not taken over; `holdfast gc --adopt \
+                           --delete` deletes their objects";
 
 /// Removed files that a session had open.
 #[derive(Debug, Deserialize)]
@@ -373,6 +373,7 @@ mod tests {
                 Item::Record(Record::Quota(quota)) => accounts.extend(Account::of(quota.ino)),
                 Item::Record(Record::Xattr(xattr)) => unreachable!("a mode says the same: {xattr:?}"),
                 Item::Record(_) => {}
+                Item::Extent(extent) => unreachable!("the root is inode 1: {extent:?}"),
                 Item::Note(note) => notes.push(note),
             }
         }

@@ -2,7 +2,7 @@
 //! order of the tree. Memory grows with the files that have several names.
 
 use super::load_pieces::{self, Pieces};
-use super::load_sink::{Head, Sink};
+use super::load_sink::{Extent, Head, Sink};
 use crate::error::ClientError;
 use bytes::Bytes;
 use chrono::NaiveDateTime;
@@ -11,7 +11,7 @@ use holdfast_proto::acl::{self, Acl};
 use holdfast_proto::limits::ACCOUNTS_MAX;
 use holdfast_proto::pb::{self, FileKind, dump_record::Record};
 use holdfast_proto::xattr::ACL_ACCESS;
-use holdfast_proto::{TRASH_INO, slice_id};
+use holdfast_proto::{ROOT_INO, TRASH_INO, slice_id};
 use serde::Deserialize;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -206,6 +206,9 @@ impl<'a> Tree<'a> {
             }
             Place::In { dir, .. } => (attr.inode, dir.quota),
         };
+        if matches!(place, Place::Top(ROOT_INO)) && attr.inode != ROOT_INO {
+            self.sink.extent(Extent::Part)?;
+        }
         let may_repeat = attr.nlink > 1 && kind != FileKind::Directory;
         let is_new = !may_repeat || self.linked.insert(ino);
         let own = self.quotas.remove(&attr.inode).map(Quota::limits).filter(|own| *own != pb::QuotaLimits::default());

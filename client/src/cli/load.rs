@@ -3,6 +3,7 @@
 use super::cluster_members::{self, confirmed};
 use super::format::{self, Place};
 use super::load_keys::KeyFlags;
+use super::load_owns::Takeover;
 use super::load_sink::{Head, Item, Sink};
 use super::objects_exist::Search;
 use super::volume::{Listing, object_error, spinner};
@@ -10,15 +11,19 @@ use super::{ClusterFlags, TlsFlags, block_on, load_input, print_line, same_objec
 use crate::error::ClientError;
 use crate::meta::upkeep::Upkeep;
 use crate::meta::{MetaApi, MetaClient};
-use crate::object;
+use crate::object::cipher;
 use crate::object::keys::{BLOCKS_PREFIX, PREFIX, volume_prefix};
+use crate::object::{self, ObjectStore};
 use bytes::Bytes;
-use holdfast_proto::FsErrno;
 use holdfast_proto::account::Account;
+use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb::{self, dump_record::Record};
+use holdfast_proto::version::Feature;
+use holdfast_proto::{FsErrno, slice_id};
 use prost::Message;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -31,8 +36,8 @@ To move a volume of JuiceFS, unmount it everywhere with `juicefs umount --flush`
   holdfast load myjfs myjfs.json --storage s3 --bucket s3://my-bucket --region eu-west-1
 
 The bucket is that of the dumped volume. No data is copied: the new volume reads the old objects, and deletes them when
-their files are removed. So do not use the old volume any more. `holdfast gc` finds objects that no file needs. Notes
-say what is different in the new volume.
+their files are removed. So do not use the old volume any more. Objects that the dump does not name are never deleted.
+If the dump has only one directory, none of the old objects is. Notes say what is different in the new volume.
 
 If JuiceFS has encrypted the volume, the new one is encrypted too, and its mounts need only the new key:
   holdfast cert sealing-key >myjfs.key
@@ -49,9 +54,9 @@ Exit codes: 0 the volume exists and is sound; 1 failed, or it has problems; 2 wr
 const STEP_BYTES: usize = 256 << 10;
 const STEP_RECORDS: usize = 1024;
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Sessions after the dump have written objects too. Their numbers are skipped, so that no object name is used twice.
-const LATER_SESSIONS: u64 = 1 << 20;
 const OTHER_VOLUME: &str = "to load it again, remove the other volume first (`holdfast destroy --keep-objects`)";
+const OLDER_NODES: &str = "nodes before version 0.3 let mounts delete the old objects of files that are removed or \
+                           compacted: upgrade all nodes before you mount the volume for writing";
 const MISSING: &str = "is this the bucket of the dumped volume? If JuiceFS was mounted with --writeback, mount it \
                        again, unmount it with `juicefs umount --flush`, and dump again. --incomplete loads it as it is";
 /// A dump of JuiceFS is read recursively, a directory in a directory. Only the part in use takes memory.
@@ -110,7 +115,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         }
         // A dump that ends early must not become a volume.
         reader.join().unwrap_or_else(|_| Err(ClientError::Failed("the dump cannot be read".to_owned())))?;
-        loading.end().await?;
+        loading.end(head.formats.contains_key(cipher::DATA_KEY), meta.level()).await?;
         let mut notes = loading.notes;
         if loading.search.found.incomplete > 0 {
             notes.push(loading.search.found.to_string());
@@ -131,7 +136,11 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
 struct Loading<'a> {
     upkeep: &'a Upkeep,
     op: pb::RestoreVolumeOp,
+    store: Arc<dyn ObjectStore>,
     search: Search,
+    takeover: Takeover,
+    /// The newest session that has written a piece of the dump.
+    last_session: u64,
     /// The bucket is empty, so the first file with data is enough to know that it is the wrong one.
     is_empty: bool,
     notes: Vec<String>,
@@ -150,11 +159,12 @@ impl Loading<'_> {
         waiting.finish_and_clear();
         args.keys.prove(&*store, &listed).await?;
         let listing = Listing::new(listed);
-        let mut op = pb::RestoreVolumeOp { settings: Some(settings.clone().into()), ..Default::default() };
-        op.next_session = (next_session + LATER_SESSIONS).min(u32::MAX.into());
+        let takeover = Takeover::new(&*store, &listing, next_session).await?;
+        let (settings_sent, next_session) = (Some(settings.clone().into()), takeover.first_session);
+        let op = pb::RestoreVolumeOp { settings: settings_sent, next_session, ..Default::default() };
         let is_empty = listing.blocks.is_empty() && !args.incomplete;
         let search = Search::new(listing, settings.block_size);
-        Ok(Loading { upkeep, op, search, is_empty, notes: Vec::new() })
+        Ok(Loading { upkeep, op, store, search, takeover, last_session: 0, is_empty, notes: Vec::new() })
     }
 
     async fn take(&mut self, items: &mut mpsc::Receiver<Item>, level: u32) -> Result<(), ClientError> {
@@ -163,14 +173,19 @@ impl Loading<'_> {
             match item {
                 Item::Head(_) => {}
                 Item::Note(note) => self.notes.push(note),
-                // Level 1: older nodes have only quotas of directories.
-                Item::Record(Record::Quota(quota)) if level < 1 && Account::of(quota.ino).is_some() => {
+                Item::Extent(extent) => self.takeover.extent = extent,
+                Item::Record(Record::Quota(quota))
+                    if !Feature::AccountQuotas.is_at(level) && Account::of(quota.ino).is_some() =>
+                {
                     let note = |account| format!("the quota of {account} is not taken over: it needs feature level 1");
                     self.notes.extend(Account::of(quota.ino).map(note));
                 }
                 Item::Record(record) => {
                     if let Record::Piece(piece) = &record {
                         self.search.look(piece);
+                        let id = piece.slice.as_ref().map_or(0, |slice| slice.slice_id);
+                        self.takeover.name(id);
+                        self.last_session = self.last_session.max(slice_id::session(id));
                     }
                     self.op.records.push(pb::DumpRecord { record: Some(record) });
                 }
@@ -186,8 +201,20 @@ impl Loading<'_> {
         Ok(())
     }
 
-    async fn end(&mut self) -> Result<(), ClientError> {
+    /// `shares_key`: the dumped volume has encrypted data with the same data key.
+    async fn end(&mut self, shares_key: bool, level: u32) -> Result<(), ClientError> {
         self.step().await?;
+        let (owns, note) = self.takeover.end(&*self.store).await?;
+        self.notes.extend(note.map(str::to_owned));
+        if !owns.has_named && !Feature::ObjectOwnership.is_at(level) {
+            self.notes.push(OLDER_NODES.to_owned());
+        }
+        let storage = self.op.settings.get_or_insert_default().storage.get_or_insert_default();
+        storage.options.insert(OWNS.to_owned(), owns.to_string());
+        if shares_key {
+            self.op.next_session = self.op.next_session.max(self.last_session + 1);
+            cipher::renew_streams(storage, self.op.next_session)?;
+        }
         self.op.is_end = true;
         self.step().await
     }

@@ -20,12 +20,24 @@ pub struct Head {
     pub formats: BTreeMap<String, String>,
 }
 
+/// How much of its volume a dump has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Extent {
+    Whole,
+    /// Files that it lacks may need the objects that it names.
+    Part,
+    /// It does not say. No file that it lacks needs an object that it names.
+    Closed,
+}
+
 #[derive(Debug, PartialEq)]
 pub enum Item {
     Head(Head),
     Record(Record),
     /// A sentence about what is different in the new volume.
     Note(String),
+    /// Without this, the dump is whole.
+    Extent(Extent),
 }
 
 impl Item {
@@ -33,7 +45,7 @@ impl Item {
     pub fn record(self) -> Option<Record> {
         match self {
             Item::Record(record) => Some(record),
-            Item::Head(_) | Item::Note(_) => None,
+            Item::Head(_) | Item::Note(_) | Item::Extent(_) => None,
         }
     }
 }
@@ -64,6 +76,12 @@ impl Sink {
     /// The command is ending.
     pub fn note(&mut self, note: String) -> Result<(), ClientError> {
         self.send(Item::Note(note))
+    }
+
+    /// # Errors
+    /// The command is ending.
+    pub fn extent(&mut self, extent: Extent) -> Result<(), ClientError> {
+        self.send(Item::Extent(extent))
     }
 
     fn send(&mut self, item: Item) -> Result<(), ClientError> {

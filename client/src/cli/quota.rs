@@ -11,6 +11,7 @@ use comfy_table::{ContentArrangement, Table, presets};
 use holdfast_proto::account::Account;
 use holdfast_proto::limits::ACCOUNTS_MAX;
 use holdfast_proto::{FsErrno, pb};
+use holdfast_rules::apply::trash;
 use serde_json::{Value, json};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -229,7 +230,7 @@ fn in_words(quota: &pb::Quota) -> String {
 fn list(cluster: &ClusterFlags, json: bool) -> Result<(), ClientError> {
     let (url, config) = cluster.load()?;
     let volume = url.volume()?.to_owned();
-    let (quotas, paths) = block_on(async {
+    let (mut quotas, paths, has_trash) = block_on(async {
         let tree = Tree::open(config.clone(), &volume, "quota").await?;
         let quotas = tree.quotas().await;
         tree.close().await;
@@ -237,8 +238,12 @@ fn list(cluster: &ClusterFlags, json: bool) -> Result<(), ClientError> {
         let upkeep = Upkeep { config, volume: tree.settings.id, patience: PATIENCE };
         let dirs = quotas.iter().map(|quota| quota.ino).filter(|number| Account::of(*number).is_none());
         let paths = upkeep.paths(&dirs.collect::<Vec<_>>()).await?;
-        Ok((quotas, paths))
+        Ok((quotas, paths, tree.settings.trash_days > 0))
     })?;
+    // A removed directory keeps its quota, for the case that it comes back.
+    let trash = format!("/{}/", String::from_utf8_lossy(trash::NAME));
+    let is_removed = |ino| paths.iter().any(|found| found.ino == ino && found.path.starts_with(trash.as_bytes()));
+    quotas.retain(|quota| !(has_trash && is_removed(quota.ino)));
     let path = |ino| {
         let found = paths.iter().find(|found| found.ino == ino);
         found.map_or_else(|| format!("#{ino}"), |found| String::from_utf8_lossy(&found.path).into_owned())

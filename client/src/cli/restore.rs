@@ -14,10 +14,12 @@ use crate::error::ClientError;
 use crate::meta::admin::check_admin;
 use crate::meta::upkeep::Upkeep;
 use crate::meta::{MetaApi, MetaClient};
-use crate::object::cipher::DATA_KEY;
+use crate::object::cipher::{self, DATA_KEY};
 use crate::object::keys::PREFIX;
 use bytes::Bytes;
 use holdfast_proto::limits::volume_name_ok;
+use holdfast_proto::ownership::OWNS;
+use holdfast_proto::version::Feature;
 use holdfast_proto::{FsErrno, pb};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -93,10 +95,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         // If the volume is in this cluster, no later session has a number of the backup.
         let next_session = if uuid.is_some() { None } else { all.iter().map(Backup::session_after_restore).max() };
         let (mut backup, state) = choose(all, name, at)?;
-        // The users' key may have changed since the backup.
-        if let Some(key) = storage.options.get(DATA_KEY).filter(|_| uuid.is_some()) {
-            backup.formats.insert(DATA_KEY.to_owned(), key.clone());
-        }
+        let shares_streams = uuid.is_some() && take_key(&storage, &mut backup);
         backups.check_key(&backup)?;
         let state = backup_time::show(state);
         print_line(&format!("restoring \"{name}\" as it was at {state}"));
@@ -112,7 +111,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         let upkeep = Upkeep { config, volume: 0, patience: PATIENCE };
         let next_session = next_session.unwrap_or(0);
         let (incomplete, level) = (args.incomplete, meta.level());
-        let from = Source { upkeep, backups, backup, at, settings, next_session, incomplete, level };
+        let from = Source { upkeep, backups, backup, at, settings, next_session, incomplete, level, shares_streams };
         let new_name = args.beside.as_deref().unwrap_or(name);
         match args.beside {
             Some(_) => from.restore_beside(new_name).await?,
@@ -120,6 +119,16 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         }
         report(&meta, from.upkeep, new_name, &state).await
     })
+}
+
+/// Gives a backup the data key of its living volume, because the users' key may have changed since. Returns whether the
+/// two have the same keystreams.
+fn take_key(living: &pb::Storage, backup: &mut Backup) -> bool {
+    let Some((now, then)) = living.options.get(DATA_KEY).zip(backup.formats.get_mut(DATA_KEY)) else { return false };
+    let ((key, salts_now), (_, salts)) = (cipher::split_key(now), cipher::split_key(then));
+    let is_same = salts == salts_now;
+    *then = format!("{key}{salts}");
+    is_same
 }
 
 async fn refuse_existing(meta: &MetaClient, name: &str, beside: Option<&str>) -> Result<(), ClientError> {
@@ -189,6 +198,8 @@ struct Source {
     incomplete: bool,
     /// The cluster's feature level.
     level: u32,
+    /// A volume of this cluster uses the keystreams of the backup. The two never have the same session numbers.
+    shares_streams: bool,
 }
 
 impl Source {
@@ -200,8 +211,8 @@ impl Source {
         if filled.is_err() {
             self.upkeep.remove_volume(&name, &Bytes::new()).await?;
         }
-        let is_atomic = self.level >= 1;
-        filled?.0.finish(self.next_session, is_atomic).await?;
+        let is_atomic = Feature::RestoreKeepsBackups.is_at(self.level);
+        filled?.0.finish(self.next_session, is_atomic, true).await?;
         if is_atomic {
             return Ok(());
         }
@@ -212,7 +223,7 @@ impl Source {
     /// The new volume gets copies of the objects.
     async fn restore_beside(&self, name: &str) -> Result<(), ClientError> {
         let mut storage = self.settings.storage.clone().unwrap_or_default();
-        storage.options.remove(PREFIX);
+        storage.options.retain(|name, _| name != PREFIX && name != OWNS);
         let new = pb::VolumeSettings {
             name: name.to_owned(),
             uuid: Bytes::copy_from_slice(&rand::random::<[u8; 16]>()),
@@ -231,7 +242,7 @@ impl Source {
         let released = self.backups.release(&held).await;
         match filled {
             // After an error of this step, the volume may exist. So its objects stay.
-            Ok(steps) => steps.finish(self.next_session, false).await.and(released),
+            Ok(steps) => steps.finish(self.next_session, false, !self.shares_streams).await.and(released),
             Err(error) => {
                 self.upkeep.remove_volume(name, &Bytes::new()).await?;
                 copies.delete().await?;

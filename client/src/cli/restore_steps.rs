@@ -7,8 +7,9 @@ use super::objects_exist::Search;
 use super::volume::{Listing, bar, object_error, spinner};
 use crate::error::ClientError;
 use crate::meta::upkeep::Upkeep;
-use crate::object::{self, keys};
+use crate::object::{self, cipher, keys};
 use holdfast_proto::pb;
+use holdfast_rules::apply::lasting;
 use std::collections::BTreeSet;
 
 /// Maximum size of one step. The size of a request is limited, and a large step would block the state machine.
@@ -66,12 +67,14 @@ impl Needs {
 pub struct Steps<'a> {
     upkeep: &'a Upkeep,
     op: pb::RestoreVolumeOp,
+    /// The newest session that has written a piece of the state.
+    last_session: u64,
 }
 
 impl Steps<'_> {
     pub fn new<'a>(upkeep: &'a Upkeep, settings: &pb::VolumeSettings) -> Steps<'a> {
         let settings = Some(Box::new(settings.clone()));
-        Steps { upkeep, op: pb::RestoreVolumeOp { settings, ..Default::default() } }
+        Steps { upkeep, op: pb::RestoreVolumeOp { settings, ..Default::default() }, last_session: 0 }
     }
 
     /// Sends the backup with its changes.
@@ -97,6 +100,7 @@ impl Steps<'_> {
     }
 
     async fn send(&mut self, pairs: Vec<pb::StatePair>, needs: &mut Needs) -> Result<(), ClientError> {
+        self.last_session = self.last_session.max(lasting::last_session(&pairs));
         let mut bytes = 0;
         for pair in pairs {
             bytes += pair.key.len() + pair.value.len();
@@ -111,11 +115,18 @@ impl Steps<'_> {
     }
 
     /// Makes the volume visible. Its sessions get numbers from `next_session` on. `has_backups`: the cluster keeps all
-    /// objects for them. Only from feature level 1 on.
+    /// objects for them. Only from feature level 1 on. `renews`: an encrypted volume gets new keystreams.
     ///
     /// # Errors
     /// The cluster refuses it, or does not answer. Then the volume may exist.
-    pub async fn finish(mut self, next_session: u64, has_backups: bool) -> Result<(), ClientError> {
+    pub async fn finish(mut self, next_session: u64, has_backups: bool, renews: bool) -> Result<(), ClientError> {
+        let next_session = next_session.max(self.last_session + 1);
+        if renews {
+            cipher::renew_streams(
+                self.op.settings.get_or_insert_default().storage.get_or_insert_default(),
+                next_session,
+            )?;
+        }
         (self.op.is_end, self.op.next_session, self.op.has_backups) = (true, next_session, has_backups);
         self.step().await.map(drop)
     }

@@ -3,7 +3,8 @@
 //! cluster is unreachable, and an open would wait for the cluster.
 
 use crate::vfs::ops::info::Aim;
-use holdfast_proto::pb::CloneReply;
+use holdfast_proto::pb::{CloneReply, RelinkOp};
+use prost::Message;
 use std::ffi::{CStr, CString};
 use std::fs::File;
 use std::io;
@@ -37,6 +38,8 @@ pub const IOCTL_REMOVE: u32 = ioctl_number(5);
 pub const IOCTL_SOURCE: u32 = ioctl_number(16);
 /// Does a part of a clone. In: as IOCTL_REMOVE, and then a `CloneOrder`. Out: the fields of `CloneReply`, u64 LE each.
 pub const IOCTL_CLONE: u32 = ioctl_number(17);
+/// Gives a file a name in the directory. In: as IOCTL_REMOVE, with an encoded `RelinkOp` in place of the name.
+pub const IOCTL_RELINK: u32 = ioctl_number(18);
 /// Where the name begins.
 const NAME_AT: usize = 16;
 
@@ -46,7 +49,7 @@ pub const DAEMON_XATTR: &CStr = c"system.holdfast.daemon";
 
 /// Extended attribute of the mounted directory: the totals of the mount's metrics, as `metrics::totals` writes them.
 pub const TOTALS_XATTR: &CStr = c"system.holdfast.totals";
-/// Extended attribute of a directory. Setting it permits one IOCTL_REMOVE or IOCTL_CLONE there (permits.rs). The value
+/// Extended attribute of a directory. Setting it permits one ioctl that changes names there (permits.rs). The value
 /// is a random number, u64 LE.
 pub const PERMIT_XATTR: &CStr = c"system.holdfast.permit";
 /// Largest value of an extended attribute, bytes (XATTR_SIZE_MAX of linux/limits.h).
@@ -153,6 +156,15 @@ pub fn clone(source: &File, (dir, name): (&File, &[u8]), read_only: bool, id: u6
     let rest = [name, [source, proof, read_only.into(), id].map(u64::to_le_bytes).as_flattened()].concat();
     let [id, count, is_whole] = order_about(dir, IOCTL_CLONE, [name.len() as u64, permit(dir)?], &rest)?;
     Ok(CloneReply { id, count, is_whole: is_whole == 1 })
+}
+
+/// Asks a mount to give a file a name in `dir`, which takes the place of `op.new_parent`.
+///
+/// # Errors
+/// Those of `Vfs::relink`. ENOTTY: the mount has a version before 0.3.
+pub fn relink(dir: &File, op: &RelinkOp) -> io::Result<()> {
+    let op = op.encode_to_vec();
+    order_about(dir, IOCTL_RELINK, [op.len() as u64, permit(dir)?], &op).map(drop)
 }
 
 /// # Errors

@@ -11,6 +11,7 @@ use crate::vfs::{Fh, Vfs};
 use bytes::Bytes;
 use fuser::{Errno, ReplyIoctl, Request};
 use holdfast_proto::{FsErrno, pb};
+use prost::Message;
 use std::sync::Arc;
 
 /// Numbers of linux/fs.h.
@@ -40,7 +41,9 @@ impl<M: MetaApi> Adapter<M> {
             // Both structures are all zeros where no flag is set. The kernel wants exactly `out_size` bytes.
             FS_IOC_GETFLAGS | FS_IOC_FSGETXATTR => return reply.ioctl(0, &vec![0; out_size as usize]),
             FS_IOC_SETFLAGS | FS_IOC_FSSETXATTR => return reply.error(Errno::EOPNOTSUPP),
-            control::IOCTL_REMOVE | control::IOCTL_CLONE if !self.permits.take(ino, control::second_in(question)) => {
+            control::IOCTL_REMOVE | control::IOCTL_CLONE | control::IOCTL_RELINK
+                if !self.permits.take(ino, control::second_in(question)) =>
+            {
                 return reply.error(Errno::EPERM);
             }
             control::IOCTL_SOURCE => {
@@ -48,6 +51,7 @@ impl<M: MetaApi> Adapter<M> {
                 return reply.ioctl(0, &ino.to_le_bytes());
             }
             control::IOCTL_CLONE => return self.answer_clone((request, ino), question, reply),
+            control::IOCTL_RELINK => return self.answer_relink((request, ino), question, reply),
             _ => {}
         }
         let (caller, offset) = (self.caller(request), control::offset_of(question));
@@ -78,6 +82,16 @@ impl<M: MetaApi> Adapter<M> {
         };
         let done = |_: View, reply: ReplyIoctl, answer: Vec<u8>| reply.ioctl(0, &answer);
         self.run(Needs::Data, (request, "ioctl", ino), reply, work, done);
+    }
+
+    fn answer_relink(&self, (request, new_parent): (&Request, u64), question: &[u8], reply: ReplyIoctl) {
+        let Some(op) = control::name_in(question).and_then(|op| pb::RelinkOp::decode(op).ok()) else {
+            return reply.error(Errno::EINVAL);
+        };
+        let (caller, op) = (self.caller(request), pb::RelinkOp { new_parent, ..op });
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.relink(caller, op).await };
+        let done = |_: View, reply: ReplyIoctl, (): ()| reply.ioctl(0, &[]);
+        self.run(Needs::Data, (request, "ioctl", new_parent), reply, work, done);
     }
 
     fn answer_clone(&self, (request, parent): (&Request, u64), question: &[u8], reply: ReplyIoctl) {

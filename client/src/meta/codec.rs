@@ -116,6 +116,7 @@ mod tests {
         let wanted = pb::ClientFrame {
             hello: Some(pb::Hello {
                 protocol: 1,
+                newest_level: 2,
                 quiet: true,
                 relay: true,
                 identity: String::new(),

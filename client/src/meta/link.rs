@@ -177,7 +177,8 @@ impl Outbound {
         // `begin_stream` names the session later. Here it would take the pushes away from the current stream.
         let leases = link.config.leases;
         let (identity, reads) = (String::new(), link.config.only_reads);
-        let hello = pb::Hello { protocol: version::PROTOCOL, quiet, relay, identity, leases, reads };
+        let (protocol, newest_level) = (version::PROTOCOL, version::levels().newest);
+        let hello = pb::Hello { protocol, quiet, relay, identity, leases, reads, newest_level };
         Outbound { link, id, hello: Some(hello), gate: Some(gate) }
     }
 

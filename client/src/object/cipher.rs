@@ -7,6 +7,8 @@
 //! - Inline data and the cache on disk are cut and joined by whoever keeps them, so their length must not change:
 //!   AES-256 in counter mode, at the place that the bytes have in their slice. A slice has the same bytes there for
 //!   ever.
+//! - A restored or loaded volume may number slices as another volume with the same data key does. So its new sessions
+//!   get other keys for counter mode, from a random salt. The slices of older sessions keep theirs.
 
 use super::aligned::AlignedBuf;
 use super::juicefs_key::JuicefsKey;
@@ -19,14 +21,15 @@ use aws_lc_rs::hkdf::{HKDF_SHA256, Prk, Salt};
 use aws_lc_rs::iv::FixedLength;
 use bytes::Bytes;
 use holdfast_daemon::key_ring::KeyRing;
-use holdfast_proto::pb;
+use holdfast_proto::{pb, slice_id};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 /// Names the file with the key of the users.
 pub const KEY_VARIABLE: &str = "HOLDFAST_ENCRYPT_KEY";
-/// Option of the storage: the encrypted data key.
+/// Option of the storage: the encrypted data key. After it comes ` <first session>:<salt>` for each restore, oldest
+/// first. They share the option so that no program copies the key without them.
 pub const DATA_KEY: &str = "data_key";
 /// Context in which it is encrypted. Copies of a volume have the same.
 const CONTEXT: &str = "data key of a holdfast volume";
@@ -51,9 +54,59 @@ pub enum Kept {
 
 pub struct Cipher {
     objects: Prk,
+    streams: Streams,
+    /// Each with the first session that uses it, oldest first.
+    later_streams: Vec<(u64, Streams)>,
+    juicefs: Option<JuicefsKey>,
+}
+
+/// The keys for counter mode.
+struct Streams {
     inline: EncryptingKey,
     cache: EncryptingKey,
-    juicefs: Option<JuicefsKey>,
+}
+
+impl Streams {
+    /// The salt of a volume that was never restored is empty.
+    fn new(root: &Prk, salt: &[u8]) -> Result<Streams, ClientError> {
+        let stream = |purpose: &[u8]| {
+            let mut key = [0; KEY_BYTES];
+            root.expand(&[purpose, salt], HKDF_SHA256).and_then(|key_of| key_of.fill(&mut key))?;
+            EncryptingKey::ctr(UnboundCipherKey::new(&AES_256, &key)?)
+        };
+        let failed = |_| ClientError::Failed("cannot make keys".to_owned());
+        Ok(Streams { inline: stream(b"inline").map_err(failed)?, cache: stream(b"cache").map_err(failed)? })
+    }
+}
+
+/// The parts of the option DATA_KEY: the encrypted key, and the salts with the space before each.
+pub fn split_key(text: &str) -> (&str, &str) {
+    text.split_at(text.find(' ').unwrap_or(text.len()))
+}
+
+/// Each salt with its first session.
+fn salts_in(salts: &str) -> Result<Vec<(u64, Vec<u8>)>, ClientError> {
+    let salt = |text: &str| {
+        let (first, salt) = text.split_once(':')?;
+        Some((first.parse().ok()?, base64::decode(salt)?))
+    };
+    let all: Option<_> = salts.split_whitespace().map(salt).collect();
+    all.ok_or_else(|| ClientError::Usage(format!("storage option {DATA_KEY} is damaged: it ends with {salts:?}")))
+}
+
+/// Gives the sessions from this number on keystreams that no other volume has. No stored slice may be of such a
+/// session. Changes nothing in a volume without encryption.
+///
+/// # Errors
+/// The option is damaged.
+pub fn renew_streams(storage: &mut pb::Storage, first_session: u64) -> Result<(), ClientError> {
+    let Some((sealed, salts)) = storage.options.get(DATA_KEY).map(|text| split_key(text)) else { return Ok(()) };
+    let older = salts_in(salts)?.into_iter().filter(|(first, _)| *first < first_session);
+    let salts = older.chain([(first_session, fresh_salt().to_vec())]);
+    let text = salts.fold(sealed.to_owned(), |text, (first, salt)| format!("{text} {first}:{}", base64::encode(&salt)));
+    storage.options.insert(DATA_KEY.to_owned(), text);
+    storage.options.insert(formats::VERIFY.to_owned(), formats::GUARD_STREAMS.to_owned());
+    Ok(())
 }
 
 // Written by hand, so that no key is ever logged.
@@ -102,15 +155,17 @@ pub fn begin(storage: &mut pb::Storage, keys: &KeyRing) -> Result<(), ClientErro
 /// # Errors
 /// The volume is not encrypted, or none of the keys is right.
 pub fn change_key(storage: &mut pb::Storage, keys: &KeyRing) -> Result<(), ClientError> {
-    let sealed = storage.options.get(DATA_KEY).and_then(|text| base64::decode(text));
-    let sealed = sealed.ok_or_else(|| ClientError::Usage("the volume is not encrypted".to_owned()))?;
+    let (sealed, salts) = storage.options.get(DATA_KEY).map(|text| split_key(text)).unzip();
+    let sealed =
+        sealed.and_then(base64::decode).ok_or_else(|| ClientError::Usage("the volume is not encrypted".to_owned()))?;
     let key = keys.open(CONTEXT, &sealed).ok_or_else(|| {
         ClientError::Usage(
             "the file must have the old key, too: the new one in the first line, and the old one below".into(),
         )
     })?;
     let sealed = keys.seal(CONTEXT, &key).unwrap_or(sealed);
-    storage.options.insert(DATA_KEY.to_owned(), base64::encode(&sealed));
+    let text = base64::encode(&sealed) + salts.unwrap_or_default();
+    storage.options.insert(DATA_KEY.to_owned(), text);
     Ok(())
 }
 
@@ -161,10 +216,11 @@ impl Cipher {
             ClientError::Usage(why)
         })?;
         let keys = KeyRing::load(&path).map_err(ClientError::Usage)?;
-        let key = base64::decode(text).and_then(|sealed| keys.open(CONTEXT, &sealed));
+        let (sealed, salts) = split_key(text);
+        let key = base64::decode(sealed).and_then(|sealed| keys.open(CONTEXT, &sealed));
         let key =
             key.ok_or_else(|| ClientError::Usage(format!("{} does not have the key of this volume", path.display())))?;
-        let mut cipher = Cipher::new(&key)?;
+        let mut cipher = Cipher::new(&key)?.with_salts(salts)?;
         if let Some((text, algorithm)) = storage.options.get(JUICEFS_KEY).zip(storage.options.get(JUICEFS_CIPHER)) {
             let unusable = || ClientError::Usage("the key of JuiceFS is no RSA key of 2048 to 8192 bits".to_owned());
             cipher.juicefs = Some(cipher.juicefs_key(text, algorithm).ok_or_else(unusable)?);
@@ -184,15 +240,15 @@ impl Cipher {
     }
 
     pub fn new(key: &[u8]) -> Result<Cipher, ClientError> {
-        let failed = |_| ClientError::Failed("cannot make keys".to_owned());
         let root = Salt::new(HKDF_SHA256, b"holdfast").extract(key);
-        let stream = |purpose: &[u8]| {
-            let mut key = [0; KEY_BYTES];
-            root.expand(&[purpose], HKDF_SHA256).and_then(|key_of| key_of.fill(&mut key))?;
-            EncryptingKey::ctr(UnboundCipherKey::new(&AES_256, &key)?)
-        };
-        let (inline, cache) = (stream(b"inline").map_err(failed)?, stream(b"cache").map_err(failed)?);
-        Ok(Cipher { objects: root, inline, cache, juicefs: None })
+        Ok(Cipher { streams: Streams::new(&root, &[])?, objects: root, later_streams: Vec::new(), juicefs: None })
+    }
+
+    fn with_salts(mut self, salts: &str) -> Result<Cipher, ClientError> {
+        for (first_session, salt) in salts_in(salts)? {
+            self.later_streams.push((first_session, Streams::new(&self.objects, &salt)?));
+        }
+        Ok(self)
     }
 
     pub fn object_key(&self, salt: &[u8; SALT_BYTES], name: BlockName) -> Option<ObjectKey> {
@@ -204,7 +260,9 @@ impl Cipher {
 
     /// Encrypts or decrypts bytes of a slice, which begin at this offset of its block.
     pub fn veil(&self, kept: Kept, (slice_id, index): (u64, u32), offset: u64, bytes: &[u8]) -> Bytes {
-        let key = if kept == Kept::Inline { &self.inline } else { &self.cache };
+        let later = self.later_streams.iter().rfind(|(first, _)| *first <= slice_id::session(slice_id));
+        let streams = later.map_or(&self.streams, |(_, streams)| streams);
+        let key = if kept == Kept::Inline { &streams.inline } else { &streams.cache };
         let (first, skip) = (offset / AES_BLOCK as u64, offset as usize % AES_BLOCK);
         let mut place = [0; AES_BLOCK];
         place[..8].copy_from_slice(&slice_id.to_be_bytes());
@@ -278,6 +336,31 @@ mod tests {
         }
         assert_ne!(veil(Kept::Inline, 6, 0, &plain), veiled);
         assert_ne!(veil(Kept::Cache, 5, 0, &plain), veiled);
+    }
+
+    #[test]
+    fn each_restore_has_its_own_keystreams_and_older_slices_keep_theirs() {
+        let mut first = pb::Storage::default();
+        begin(&mut first, &ring("1")).expect("begins");
+        let restored = |from: &pb::Storage, session| {
+            let mut storage = from.clone();
+            renew_streams(&mut storage, session).expect("renews");
+            change_key(&mut storage, &ring("1")).expect("changes");
+            storage
+        };
+        let (second, twin) = (restored(&first, 10), restored(&first, 10));
+        let third = restored(&second, 20);
+        for kept in [Kept::Inline, Kept::Cache] {
+            let stream = |storage: &pb::Storage, session| {
+                let cipher =
+                    Cipher::new(&[7; 32]).and_then(|new| new.with_salts(split_key(&storage.options[DATA_KEY]).1));
+                cipher.expect("a cipher").veil(kept, (slice_id::new(session, 1), 0), 0, &[0; 32])
+            };
+            assert!([&second, &twin, &third].iter().all(|later| stream(later, 9) == stream(&first, 9)));
+            assert!([&first, &twin].iter().all(|other| stream(other, 10) != stream(&second, 10)));
+            assert!(stream(&third, 19) == stream(&second, 19) && stream(&third, 20) != stream(&second, 20));
+        }
+        assert!(formats::is_guarded(&third) && salts_in(" 5").is_err());
     }
 
     #[test]

@@ -17,6 +17,8 @@ const JUICEFS_HASHED: &str = "juicefs_hash_prefix";
 /// Clients before 0.2 take every value but true and false for an error, and so refuse a volume that they cannot read.
 pub const VERIFY: &str = "verify_puts";
 pub const GUARD: &str = "no: Holdfast reads the objects of this volume from version 0.2 on";
+/// Clients before 0.3 know only the first keystream of a volume (cipher.rs).
+pub const GUARD_STREAMS: &str = "no: Holdfast reads this restored volume from version 0.3 on";
 /// What somebody has chosen for VERIFY.
 const VERIFY_CHOSEN: &str = "puts_verified";
 
@@ -110,7 +112,7 @@ pub fn has_frames(storage: &pb::Storage) -> bool {
 
 /// Whether clients before 0.2 cannot read the volume.
 pub fn is_guarded(storage: &pb::Storage) -> bool {
-    storage.options.get(VERIFY).is_some_and(|value| value == GUARD)
+    storage.options.get(VERIFY).is_some_and(|value| value == GUARD || value == GUARD_STREAMS)
 }
 
 /// The options that belong to the objects, and go with them into backups and dumps.

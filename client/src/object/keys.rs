@@ -6,6 +6,8 @@
 
 use holdfast_proto::{pb, slice_id};
 
+pub use holdfast_proto::ownership::PREFIX;
+
 /// All blocks are below this.
 pub const BLOCKS_PREFIX: &str = "chunks";
 
@@ -69,9 +71,6 @@ pub fn slice_blocks(slice_id: u64, slice_len: u32, block_bytes: u32) -> impl Ite
 pub fn slice_keys(slice_id: u64, slice_len: u32, block_bytes: u32) -> Vec<String> {
     slice_blocks(slice_id, slice_len, block_bytes).map(|block| block.key()).collect()
 }
-
-/// Option of a volume's storage: the prefix of its objects, if it was loaded from a dump of another volume.
-pub const PREFIX: &str = "prefix";
 
 /// The prefix of a volume's objects inside its bucket.
 pub fn volume_prefix(settings: &pb::VolumeSettings) -> String {

@@ -5,7 +5,7 @@
 use super::state_machine::NodeStore;
 use crate::certificates::Certificates;
 use crate::identity::ClusterId;
-use holdfast_proto::version::{Levels, levels};
+use holdfast_proto::version::levels;
 use holdfast_rules::store::node_record::StoreId;
 use holdfast_rules::store::{KvCommit, read};
 use hyper_util::rt::TokioIo;
@@ -77,9 +77,7 @@ impl Caller {
             metadata.insert(CLUSTER_HEADER, value);
         }
         metadata.insert(NODE_HEADER, self.node.into());
-        if let Some(value) = Some(levels()).filter(|levels| *levels != Levels::UNSAID)
-            && let Ok(value) = value.to_string().parse()
-        {
+        if let Ok(value) = levels().to_string().parse() {
             metadata.insert(LEVELS_HEADER, value);
         }
         if let Ok(value) = self.store.to_string().parse() {

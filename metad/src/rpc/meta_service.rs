@@ -21,7 +21,7 @@ use holdfast_proto::FsErrno;
 use holdfast_proto::limits::FRAME_REQUESTS_MAX;
 use holdfast_proto::pb::meta_server::Meta;
 use holdfast_proto::pb::{self, ClientFrame, Welcome, mutation, request, response};
-use holdfast_proto::version::PROTOCOL;
+use holdfast_proto::version::{PROTOCOL, level_for_client};
 use holdfast_rules::apply::{Verdict, access};
 use holdfast_rules::store::records::Session;
 use holdfast_rules::store::{KvCommit, read};
@@ -132,7 +132,7 @@ impl MetaService {
             members: self.node.members().into_iter().filter(|(.., votes)| *votes).map(|(_, addr, _)| addr).collect(),
             relayed: false,
             reads: !leadership.is_self,
-            level: self.node.level(),
+            level: level_for_client(self.node.level(), hello.newest_level),
         });
         Ok(())
     }

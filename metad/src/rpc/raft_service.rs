@@ -79,7 +79,7 @@ impl RaftService {
     /// Version 0.1 does not say its levels, and neither do the versions before it, which must not take part. This
     /// node's own questions tell them apart.
     fn check_version(&self, metadata: &MetadataMap) -> Result<(), Status> {
-        let says = !text(metadata, LEVELS_HEADER).is_empty() || levels() == Levels::UNSAID;
+        let says = !text(metadata, LEVELS_HEADER).is_empty();
         let caller = text(metadata, NODE_HEADER).parse().ok();
         if says || caller.is_some_and(|id| self.node.peer_levels().of(id).is_some()) {
             return Ok(());

@@ -12,6 +12,7 @@ use crate::raft::state_machine::applied_index;
 use crate::sealing::Sealing;
 use holdfast_proto::pb::mutation::Op;
 use holdfast_proto::pb::upkeep_server::Upkeep;
+use holdfast_proto::version::Feature;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_rules::apply::repair::{By, Told};
 use holdfast_rules::apply::{Verdict, lasting};
@@ -163,8 +164,13 @@ impl Upkeep for UpkeepServer {
         request: Request<pb::RestoreVolumeOp>,
     ) -> Result<Response<pb::RestoreVolumeReply>, Status> {
         let (who, mut op) = (Principal::of(&request).identity(), request.into_inner());
-        // Level 1: older versions cannot read these records.
-        if self.0.node.store().view(read::level).unwrap_or_default() < 1 && lasting::needs_level_1(&op) {
+        // Older versions cannot read these records.
+        let level = self.0.node.store().view(read::level).unwrap_or_default();
+        if !Feature::UnchargedSnapshots.is_at(level) && lasting::has_uncharged(&op.pairs) {
+            let why = "the snapshots in this backup need feature level 2: upgrade all nodes first";
+            return Err(Status::invalid_argument(why));
+        }
+        if !Feature::Clones.is_at(level) && lasting::needs_level_1(&op) {
             let why = "snapshots, clones and quotas of users and groups need feature level 1: upgrade all nodes first";
             return Err(Status::invalid_argument(why));
         }

@@ -195,7 +195,7 @@ pub fn check_op(view: &dyn KvRead, session: (u64, &Session), op: &Op) -> Ruling<
             check(&inos)
         }
         // The whole volume.
-        Op::PurgeSlices(_) | Op::SetQuota(_) | Op::JoinQuota(_) => denied(),
+        Op::PurgeSlices(_) | Op::SetQuota(_) | Op::JoinQuota(_) | Op::Relink(_) => denied(),
         // No session sends these (holdfast_proto::op).
         Op::OpenSession(_) | Op::ExpireSessions(_) | Op::Reclaim(_) | Op::EmptyTrash(_) | Op::Repair(_) => denied(),
         Op::FormatVolume(_) | Op::ConfigVolume(_) | Op::RestoreVolume(_) | Op::RemoveVolume(_) => denied(),

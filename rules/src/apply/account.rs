@@ -1,5 +1,6 @@
 //! Quotas of users and groups. Each counts the inodes of its account that have a name outside of the trash, and their
 //! sizes as apply/quota.rs does. No operation knows of them: they follow from the inode records that it has changed.
+//! Snapshots that root has made count for nobody (`Inode.uncharged`).
 //!
 //! A new quota counts the volume's inodes in steps, by number. Changes of inodes that it has not reached are left out.
 
@@ -47,7 +48,7 @@ impl Growth {
 /// The numbers of the quotas that would count an inode.
 pub(crate) fn numbers_of(inode: &Inode) -> impl Iterator<Item = u64> + use<> {
     let is_own = inode.ino == ROOT_INO || trash::is_own(inode.ino);
-    let counts = !is_own && !inode.is_orphan() && !trash::is_hour(inode.parent);
+    let counts = !is_own && !inode.is_orphan() && !inode.uncharged && !trash::is_hour(inode.parent);
     [Account::User(inode.uid), Account::Group(inode.gid)].into_iter().filter(move |_| counts).map(Account::number)
 }
 

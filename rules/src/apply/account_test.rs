@@ -41,6 +41,25 @@ fn an_account_is_filled_to_its_limits_and_the_trash_does_not_count() {
 }
 
 #[test]
+fn only_the_snapshots_of_root_count_for_nobody() {
+    let mut fs = TestFs::new();
+    fs.become_user(7, 8);
+    let home = fs.mkdir("home", 0o755).expect("makes").ino;
+    let snapshot = |fs: &mut TestFs, name: &'static str| {
+        let id = fs.mutate(pb::BeginCloneOp { ino: home, parent: ROOT_INO, name: name.into(), read_only: true })?.id;
+        while !fs.mutate(pb::ContinueCloneOp { id })?.is_whole {}
+        fs.mutate(pb::FinishCloneOp { id, parent: ROOT_INO, name: name.into() }).map(drop)
+    };
+    snapshot(&mut fs, "own").expect("clones");
+    fs.become_user(0, 0);
+    limit(&mut fs, Account::User(7), 0, 2).expect("limits");
+    assert_eq!(snapshot(&mut fs, "of root"), Ok(()));
+    assert_eq!(used(&fs, Account::User(7)), (0, 2, false));
+    fs.become_user(7, 8);
+    assert_eq!(snapshot(&mut fs, "more"), Err(FsErrno::DQuot));
+}
+
+#[test]
 fn a_new_quota_counts_in_steps_while_files_change() {
     let mut fs = TestFs::new();
     let files: Vec<_> = (0..9).map(|name| fs.create(&name.to_string(), 0o644).expect("creates").ino).collect();

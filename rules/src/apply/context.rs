@@ -7,6 +7,7 @@ use super::rules::Rules;
 use crate::store::inode_record::Inode;
 use crate::store::records::Stamp;
 use crate::store::{StoreError, keys, read, txn::Txn};
+use holdfast_proto::version::Feature;
 use holdfast_proto::{FsErrno, Name, acl, pb};
 
 /// Why a mutation was not done.
@@ -70,6 +71,11 @@ impl Context<'_> {
         Context { log_index, now, level, tight, rules, volume, session, creds, orders, work, effects, guards, ahead }
     }
 
+    /// Whether the cluster's level has a feature.
+    pub fn has(&self, feature: Feature) -> bool {
+        feature.is_at(self.level)
+    }
+
     pub fn is_root(&self) -> bool {
         self.creds.uid == 0
     }
@@ -91,8 +97,7 @@ impl Context<'_> {
     /// The data version that follows `old`: the log index, unless this entry has changed the data before. Two clients
     /// that had the same version for different data would each keep its own.
     pub fn version_after(&self, old: u64) -> u64 {
-        // Level 1: older versions give all changes of an entry the same one.
-        if self.level >= 1 { self.first_version().max(old + 1) } else { self.log_index }
+        if self.has(Feature::DistinctVersions) { self.first_version().max(old + 1) } else { self.log_index }
     }
 
     /// Whether a mount does this ahead, with the records that it has.

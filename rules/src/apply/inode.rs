@@ -105,6 +105,7 @@ pub fn blank(cx: &Context<'_>, ino: u64, (kind, mode): (FileKind, u32), (uid, gi
         quota: 0,
         owner: 0,
         read_only: false,
+        uncharged: false,
     }
 }
 

@@ -9,7 +9,7 @@ use crate::store::quota_record::Quota;
 use crate::store::records::{Deleted, Dentry, HomeNames, SliceRefs, Symlink, Usage, Xattr};
 use bytes::Bytes;
 use holdfast_proto::account::Account;
-use holdfast_proto::pb;
+use holdfast_proto::{pb, slice_id};
 
 /// Replaces log indexes of the old cluster, which mean nothing in another one. It is older than everything that happens
 /// there.
@@ -101,6 +101,22 @@ pub fn needs_level_1(op: &pb::RestoreVolumeOp) -> bool {
     op.pairs.iter().any(in_pair) || op.records.iter().any(in_record)
 }
 
+/// The values of all pairs of one kind.
+fn values_of(pairs: &[pb::StatePair], wanted: u8) -> impl Iterator<Item = &[u8]> {
+    pairs.iter().filter(move |pair| pair.key.first() == Some(&wanted)).map(|pair| &pair.value[..])
+}
+
+/// Whether the pairs of a backup have a part of a snapshot that counts in no quota of a user or group.
+pub fn has_uncharged(pairs: &[pb::StatePair]) -> bool {
+    values_of(pairs, kind::INODE).any(|value| Inode::decode(value).is_ok_and(|inode| inode.uncharged))
+}
+
+/// The newest session that has written a piece among the pairs of a backup. 0: there is none.
+pub fn last_session(pairs: &[pb::StatePair]) -> u64 {
+    let pieces = values_of(pairs, kind::SLICE).filter_map(|value| SlicePiece::decode(value).ok());
+    pieces.map(|piece| slice_id::session(piece.slice_id)).max().unwrap_or(0)
+}
+
 /// The pieces of files that need objects, among the pairs of a backup. They come without checksums.
 pub fn pieces_with_objects(pairs: &[pb::StatePair]) -> Vec<pb::FilePiece> {
     let piece = |pair: &pb::StatePair| {
@@ -182,6 +198,7 @@ mod tests {
         let [pb::FilePiece { key: Some(key), slice: Some(slice) }] = &found[..] else { panic!("{found:?}") };
         assert_eq!((key.ino, slice.chunk, slice.slice_id, slice.slice_len, slice.len), (2, 3, 7 << 32, 50, 10));
         assert!(slice.block_crc32c.is_empty());
+        assert_eq!((last_session(&pairs), last_session(&[])), (8, 0));
     }
 
     #[test]

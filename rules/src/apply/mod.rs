@@ -9,6 +9,7 @@ use dedup::Seen;
 use holdfast_proto::op::{Impact, Sender, op_impact, op_sender};
 use holdfast_proto::pb::FailureCode;
 use holdfast_proto::pb::mutation::Op;
+use holdfast_proto::version::Feature;
 use holdfast_proto::{FsErrno, limits, pb};
 use rules::Rules;
 use watch::Watch;
@@ -46,6 +47,7 @@ pub(crate) mod slices;
 #[cfg(test)]
 pub(crate) mod test_fs;
 pub mod trash;
+pub mod trash_notes;
 mod truncate;
 mod volume;
 mod watch;
@@ -97,7 +99,7 @@ fn apply_within(
     let mut orders = SliceOrders::new(log_index, rules);
     let mut outcomes = Vec::with_capacity(entry.mutations.len());
     let owns = |mutation: &pb::Mutation| matches!(mutation.op, Some(Op::Own(_)));
-    let guards = level >= 1 && (entry.mutations.iter().any(owns) || read::owners_count(&txn)? > 0);
+    let guards = Feature::Owners.is_at(level) && (entry.mutations.iter().any(owns) || read::owners_count(&txn)? > 0);
     let nobody = pb::Creds::default();
     let mut watch = Watch::default();
     for mutation in &entry.mutations {
@@ -144,7 +146,8 @@ fn apply_mutation(
     mutation: &pb::Mutation,
 ) -> Result<Verdict, StoreError> {
     let malformed = Ok(Verdict::Failed(pb::FailureCode::Malformed));
-    let Some(op) = mutation.op.as_ref().filter(|op| cx.level >= 1 || !needs_level_1(op)) else { return malformed };
+    let is_known = |op: &&Op| feature_of(op).is_none_or(|feature| cx.has(feature));
+    let Some(op) = mutation.op.as_ref().filter(is_known) else { return malformed };
     match op_sender(op) {
         Sender::Anyone | Sender::Admin | Sender::Leader if mutation.session == 0 => return run(txn, cx, watch, op),
         Sender::Anyone | Sender::Admin | Sender::Leader => return malformed,
@@ -176,10 +179,16 @@ fn apply_mutation(
     Ok(verdict)
 }
 
-/// Version 0.1 cannot decode these, and finds a mutation without an operation.
-fn needs_level_1(op: &Op) -> bool {
-    let of_clones = matches!(op, Op::BeginClone(_) | Op::ContinueClone(_) | Op::FinishClone(_) | Op::CancelClone(_));
-    of_clones || matches!(op, Op::RemoveSnapshot(_) | Op::Sweep(_) | Op::CountQuotas(_) | Op::UnlinkMany(_))
+/// The feature that brings an operation. Older versions cannot decode it, and find a mutation without an operation.
+fn feature_of(op: &Op) -> Option<Feature> {
+    match op {
+        Op::BeginClone(_) | Op::ContinueClone(_) | Op::FinishClone(_) | Op::CancelClone(_) => Some(Feature::Clones),
+        Op::RemoveSnapshot(_) | Op::Sweep(_) => Some(Feature::Clones),
+        Op::CountQuotas(_) => Some(Feature::AccountQuotas),
+        Op::UnlinkMany(_) => Some(Feature::UnlinkMany),
+        Op::Relink(_) => Some(Feature::TrashNotes),
+        _ => None,
+    }
 }
 
 fn run(txn: &mut Txn<'_>, cx: &mut Context<'_>, watch: &mut Watch, op: &Op) -> Result<Verdict, StoreError> {
@@ -219,6 +228,7 @@ fn dispatch(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op) -> Ruling<Bytes> {
         Op::Mknod(op) => reply(ops::mknod::apply(txn, cx, op)),
         Op::Symlink(op) => reply(ops::symlink::apply(txn, cx, op)),
         Op::Link(op) => reply(ops::link::apply(txn, cx, op)),
+        Op::Relink(op) => reply(ops::relink::apply(txn, cx, op)),
         Op::Unlink(op) => reply(ops::unlink::apply(txn, cx, op)),
         Op::UnlinkMany(op) => reply(ops::unlink_many::apply(txn, cx, op)),
         Op::Rmdir(op) => reply(ops::rmdir::apply(txn, cx, op)),

@@ -13,7 +13,8 @@
 //! - A file or an empty directory that moves counts in its new place. A directory with entries cannot move to another
 //!   quota (EXDEV), so mv(1) copies it, as between filesystems. A directory with its own quota takes it along.
 //! - A file with several names counts once. So link(2) does not lead into another quota (EXDEV).
-//! - Nothing in the trash counts in a quota: who removes files gets their room at once.
+//! - Nothing in the trash counts in a quota: who removes files gets their room at once. A directory keeps its own
+//!   quota there.
 //! - What was in a directory before it got a quota joins the quota in steps (ops/join_quota).
 
 use super::context::{Context, Ruling};

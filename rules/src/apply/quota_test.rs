@@ -118,7 +118,7 @@ fn what_was_there_before_joins_and_leaves_a_quota() {
 }
 
 #[test]
-fn removed_directories_lose_their_quota_and_the_trash_counts_in_none() {
+fn a_quota_ends_when_its_directory_leaves_the_trash_and_the_trash_counts_in_none() {
     let mut fs = TestFs::new();
     let name = "vol".to_owned();
     fs.unsessioned(pb::ConfigVolumeOp { name, trash_days: Some(1), ..Default::default() }).expect("configures");
@@ -133,6 +133,9 @@ fn removed_directories_lose_their_quota_and_the_trash_counts_in_none() {
     fs.check();
     fs.unlink_at(dir, "f").expect("removes");
     fs.rmdir("d").expect("removes");
+    fs.check();
+    fs.keep_removed(0);
+    fs.empty_trash();
     assert!(fs.store().view(|view| read::quota(view, VOLUME, dir)).expect("reads") == Default::default());
     fs.check();
 }

@@ -11,7 +11,7 @@
 //!   mode of their former directory. So only root can restore files, as with a backup.
 //! - A removed directory is empty and takes no new names while it is in the trash (ENOENT, as POSIX demands of removed
 //!   directories).
-//! - Only the removal of a file's last name moves the file to the trash.
+//! - Only the removal of a file's last name moves the file to the trash. Other names leave a note (trash_notes.rs).
 //! - Directories, symbolic links and devices are kept too. Without them the numbers in the names would lead nowhere,
 //!   and nobody could restore a removed tree.
 //! - When room is short (`tight`, quota::is_nearly_full), the trash takes nothing: users then remove files to make

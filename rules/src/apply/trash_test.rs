@@ -27,9 +27,10 @@ fn hour(fs: &TestFs, name: &str) -> u64 {
     fs.lookup(TRASH_INO, name).expect("is there").ino
 }
 
-/// What is in the trash, of all hours.
+/// The removed inodes in the trash, of all hours. trash_notes_test.rs looks at the notes.
 fn kept(fs: &TestFs) -> Vec<String> {
-    names_in(fs, TRASH_INO).iter().flat_map(|name| names_in(fs, hour(fs, name))).collect()
+    let all = names_in(fs, TRASH_INO).into_iter().flat_map(|name| names_in(fs, hour(fs, &name)));
+    all.filter(|name| !name.contains('=')).collect()
 }
 
 #[test]

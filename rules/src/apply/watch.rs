@@ -7,6 +7,7 @@ use super::{account, dispatch};
 use crate::store::{KvRead, StoreError, keys, txn::Txn};
 use bytes::Bytes;
 use holdfast_proto::pb::mutation::Op;
+use holdfast_proto::version::Feature;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
@@ -30,7 +31,7 @@ impl Watch {
             Op::Sweep(op) => op.volume,
             _ => cx.volume,
         };
-        if cx.level < 1 || volume == keys::CLUSTER {
+        if !cx.has(Feature::Clones) || volume == keys::CLUSTER {
             return dispatch(txn, cx, op);
         }
         let has = match self.0.entry(volume) {

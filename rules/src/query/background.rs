@@ -8,6 +8,7 @@ use crate::store::records::{Access, Session, Stamp, VolumeRef};
 use crate::store::{KvRead, StoreError, keys, read};
 use holdfast_proto::limits;
 use holdfast_proto::pb::{self, mutation, push};
+use holdfast_proto::version::Feature;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
@@ -207,7 +208,7 @@ pub fn pending_work(view: &dyn KvRead, volume: u32) -> Result<Vec<push::Event>, 
 /// Storage or stored data is damaged: the node must stop.
 pub fn chores(view: &dyn KvRead, now: Stamp) -> Result<Vec<mutation::Op>, StoreError> {
     let mut due = Vec::new();
-    if read::level(view)? < 1 {
+    if !Feature::Clones.is_at(read::level(view)?) {
         return Ok(due);
     }
     for volume in volumes(view)?.into_iter().map(|settings| settings.id) {

@@ -1,11 +1,13 @@
-//! Deleted slices: slices whose objects may be deleted from the object store.
+//! Deleted slices: slices whose objects may be deleted from the object store. A slice whose objects the volume does not
+//! own is told with a length of 0. So mounts of all versions purge it, and delete nothing.
 
 use super::View;
 use crate::apply::clone;
 use crate::apply::context::Ruling;
 use crate::store::codec::Record;
-use crate::store::records::Deleted;
-use crate::store::{StoreError, keys, read};
+use crate::store::records::{Deleted, Settings};
+use crate::store::{KvRead, StoreError, keys, read};
+use holdfast_proto::ownership::Ownership;
 use holdfast_proto::{limits, pb};
 use std::ops::ControlFlow;
 
@@ -26,12 +28,14 @@ pub fn answer(view: &View<'_>, query: &pb::DeletedSlicesQuery) -> Ruling<pb::Del
         after => keys::deleted(view.volume, after).end(),
     };
     let needed_after = if query.unneeded_only { needed_after(view)? } else { u64::MAX };
+    let owns = ownership(view.kv, view.volume)?;
     let mut looked_at = 0;
     read::scan(view.kv, &start, &prefix.end(), |key, value| {
         let slice_id = keys::parse_number(key)?;
         let deleted = Deleted::decode(value)?;
         if deleted.index <= needed_after {
-            reply.slices.push(pb::DeletedSlice { slice_id, slice_len: deleted.slice_len });
+            let slice_len = if owns.has_shown(slice_id) { deleted.slice_len } else { 0 };
+            reply.slices.push(pb::DeletedSlice { slice_id, slice_len });
         }
         looked_at += 1;
         if reply.slices.len() < count_max && looked_at < KEYS_MAX {
@@ -41,6 +45,12 @@ pub fn answer(view: &View<'_>, query: &pb::DeletedSlicesQuery) -> Ruling<pb::Del
         Ok(ControlFlow::Break(()))
     })?;
     Ok(reply)
+}
+
+/// Which objects a volume may delete.
+pub(super) fn ownership(view: &dyn KvRead, volume: u32) -> Result<Ownership, StoreError> {
+    let Some(settings) = view.get(&keys::settings(volume))? else { return Ok(Ownership::ALL) };
+    Ok(Ownership::of(&Settings::decode(&settings)?.0, read::counters(view)?.next_session))
 }
 
 /// The log index of the oldest backup or clone: it needs slices that were deleted after it. u64::MAX if there is none.

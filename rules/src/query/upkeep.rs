@@ -32,7 +32,8 @@ pub fn check(view: &dyn KvRead, volume: u32, index: u64) -> Result<(usize, Plan)
 /// Which of these slices are garbage: no piece shows them, they are not listed as deleted, and their sessions have
 /// ended. Only its own session can give a slice its first piece, and copies need an existing one. So a slice that is
 /// garbage in any state, even an old one, stays garbage. Slices of JuiceFS have no session here, so nothing can give
-/// them a piece: JuiceFS had removed their files, or left them in its trash.
+/// them a piece: JuiceFS had removed their files, or left them in its trash. Objects that the volume does not own are
+/// never garbage.
 ///
 /// # Errors
 /// Storage failed, or a record does not decode.
@@ -40,7 +41,8 @@ pub fn garbage(view: &dyn KvRead, volume: u32, slice_ids: &[u64]) -> Result<Vec<
     let next_session = read::counters(view)?.next_session;
     let live: BTreeSet<u64> = read::sessions(view)?.into_iter().map(|(id, _)| id).collect();
     let has_ended = |session: u64| session != 0 && session < next_session && !live.contains(&session);
-    let is_over = |id: &u64| slice_id::is_foreign(*id) || has_ended(slice_id::session(*id));
+    let owns = super::deleted_slices::ownership(view, volume)?;
+    let is_over = |id: &u64| owns.has_written(*id) && (slice_id::is_foreign(*id) || has_ended(slice_id::session(*id)));
     let mut garbage: BTreeSet<u64> = slice_ids.iter().copied().filter(is_over).collect();
     let prefix = keys::all_slices(volume);
     read::scan(view, &prefix, &prefix.end(), |_, value| {

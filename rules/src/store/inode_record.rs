@@ -48,6 +48,8 @@ pub struct Inode {
     pub owner: u64,
     /// It is part of a snapshot, and never changes.
     pub read_only: bool,
+    /// It is part of a snapshot that root has made, and counts in no quota of a user or group.
+    pub uncharged: bool,
 }
 
 impl Inode {
@@ -88,6 +90,7 @@ impl Inode {
             xattrs: self.xattrs,
             quota: self.quota,
             read_only: self.read_only,
+            uncharged: self.uncharged,
             // query/holes.rs counts them.
             holes: 0,
         }
@@ -118,6 +121,7 @@ impl Inode {
             quota: attr.quota,
             owner: 0,
             read_only: attr.read_only,
+            uncharged: attr.uncharged,
         })
     }
 
@@ -165,11 +169,14 @@ impl Record for Inode {
         }
         if self.read_only {
             out.u8(1);
+            if self.uncharged {
+                out.u8(1);
+            }
         }
     }
 
     fn read(input: &mut Reader<'_>) -> Result<Self, StoreError> {
-        Ok(Inode {
+        let inode = Inode {
             ino: 0,
             kind: read_kind(input)?,
             mode: input.u32()?,
@@ -191,7 +198,13 @@ impl Record for Inode {
             quota: if input.is_empty() { 0 } else { input.u64()? },
             owner: if input.is_empty() { 0 } else { input.u64()? },
             read_only: !input.is_empty() && input.bool()?,
-        })
+            uncharged: !input.is_empty() && input.bool()?,
+        };
+        if inode.uncharged && !inode.read_only {
+            Err(input.damaged("uncharged outside of a snapshot"))
+        } else {
+            Ok(inode)
+        }
     }
 }
 
@@ -364,6 +377,7 @@ mod tests {
             quota: 0,
             owner: 0,
             read_only: false,
+            uncharged: false,
         }
     }
 

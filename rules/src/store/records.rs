@@ -18,7 +18,7 @@
 //! INODE        kind u8 | mode | nlink | uid | gid | rdev (u32 each) | size u64
 //!              | atime mtime ctime btime (i64, u32 each)
 //!              | generation | data version | parent | entries | orphaned at (u64 each)
-//!              | marks of xattrs u32, quota u64, owner u64 and read-only u8, where they are not 0
+//!              | marks of xattrs u32, quota u64, owner u64, read-only u8 and uncharged u8, where they are not 0
 //! DENTRY       ino u64 | kind u8
 //! SLICE        slice id u64 | chunk offset | len | slice offset | slice len (u32 each) | crc32c of each block u32
 //! SYMLINK      target

@@ -217,6 +217,7 @@ impl State {
                 names.push((*new_parent, new_name.clone(), To::Ino(*ino)));
                 self.forget_attrs(&[*ino, *new_parent])
             }
+            Op::Relink(op) => return Some(self.forget_relinked(op)),
             Op::CommitWrite(op) => {
                 written = last_range(&op.slices);
                 self.forget_attrs(&[op.ino])
@@ -253,6 +254,17 @@ impl State {
         touched.dedup();
         let names = op.names.iter().map(|name| (op.parent, name.clone(), To::Unknown)).collect();
         Changing { epoch: self.epoch, touched, names, removes: true, written: 0..0, ignores_answer: true }
+    }
+
+    fn forget_relinked(&mut self, op: &pb::RelinkOp) -> Changing {
+        let mut names = vec![(op.new_parent, op.new_name.clone(), To::Unknown)];
+        names.extend((op.hour != 0).then(|| (op.hour, op.entry.clone(), To::Unknown)));
+        let mut touched = self.forget_attrs(&[op.ino]);
+        for (parent, name, _) in &names {
+            self.forget_name(*parent, name);
+            touched.push(*parent);
+        }
+        Changing { epoch: self.epoch, touched, names, removes: false, written: 0..0, ignores_answer: true }
     }
 
     fn forget_attrs(&mut self, inos: &[u64]) -> Vec<u64> {

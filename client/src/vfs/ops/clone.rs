@@ -4,6 +4,7 @@ use crate::error::ClientError;
 use crate::meta::MetaApi;
 use crate::vfs::ops::access::{W_OK, X_OK};
 use crate::vfs::{Caller, Vfs, wire_name};
+use holdfast_proto::version::Feature;
 use holdfast_proto::{FsErrno, pb};
 use std::time::{Duration, Instant};
 
@@ -23,7 +24,7 @@ impl<M: MetaApi> Vfs<M> {
         id: u64,
     ) -> Result<pb::CloneReply, ClientError> {
         self.writable()?;
-        if self.meta.level() < 1 {
+        if !Feature::Clones.is_at(self.meta.level()) {
             return Err(FsErrno::OpNotSupp.into());
         }
         self.access(caller, op.parent, W_OK | X_OK).await?;

@@ -17,6 +17,7 @@ use holdfast_proto::FsErrno;
 use holdfast_proto::acl::{self, Acl};
 use holdfast_proto::limits::{CHUNK_BYTES, INLINE_VOLUME_BYTES_MAX};
 use holdfast_proto::pb::{FailureCode, FileKind};
+use holdfast_proto::version::Feature;
 use holdfast_proto::xattr::ACL_ACCESS;
 
 /// Each record is one unit of work, and one more for so many of its bytes.
@@ -154,7 +155,10 @@ impl Copier<'_, '_, '_> {
         let mode = if keeps_set_id { source.mode } else { source.mode & !(S_ISUID | S_ISGID) };
         let Inode { rdev, size, atime, mtime, .. } = *source;
         let blank = inode::blank(cx, ino, (source.kind, mode), (uid, gid), parent);
-        let copy = Inode { rdev, size, atime, mtime, quota: self.job.quota, read_only: self.job.read_only, ..blank };
+        let Job { quota, read_only, .. } = *self.job;
+        // The owners of the files cannot remove them from root's snapshot. A user's own snapshots count for that user.
+        let uncharged = read_only && cx.is_root() && cx.has(Feature::UnchargedSnapshots);
+        let copy = Inode { rdev, size, atime, mtime, quota, read_only, uncharged, ..blank };
         quota::check_inode(self.txn, cx, &self.usage, &copy)?;
         quota::check_size(self.txn, cx, &self.usage, &Inode { size: 0, ..copy }, copy.charge_bytes())?;
         quota::enter(self.txn, cx.volume, &copy)?;

@@ -12,6 +12,7 @@ use crate::store::inode_record::{Inode, SlicePiece};
 use crate::store::records::{SliceRefs, Stamp, Usage};
 use crate::store::{keys, read, txn::Txn};
 use holdfast_proto::limits::{CHUNK_BYTES, FILE_BYTES_MAX, INLINE_VOLUME_BYTES_MAX};
+use holdfast_proto::version::Feature;
 use holdfast_proto::{FsErrno, pb, slice_id};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -78,8 +79,8 @@ fn placed<'a>(
     op: &'a pb::CommitWriteOp,
     block_bytes: u32,
 ) -> Ruling<Cow<'a, [pb::Piece]>> {
-    // Level 1: older versions do not know this field, and leave slices where they are.
-    let Some(end) = op.appended_at.filter(|end| cx.level >= 1 && *end != inode.size) else {
+    // Older versions do not know this field, and leave slices where they are.
+    let Some(end) = op.appended_at.filter(|end| cx.has(Feature::MovedAppends) && *end != inode.size) else {
         return Ok(Cow::Borrowed(&op.slices));
     };
     let mut moved = Vec::with_capacity(op.slices.len() + 1);
@@ -105,8 +106,9 @@ fn placed<'a>(
 
 /// The time of the write, if the client has shown it to programs, and nobody else has changed the data since.
 fn written_at(cx: &Context<'_>, found_version: u64, op: &pb::CommitWriteOp) -> Option<Stamp> {
-    // Level 1: older versions do not know this field, and stamp each commit.
-    let written = op.written.filter(|time| cx.level >= 1 && time.nsec < 1_000_000_000).map(Stamp::from)?;
+    // Older versions do not know this field, and stamp each commit.
+    let written =
+        op.written.filter(|time| cx.has(Feature::WriteTimes) && time.nsec < 1_000_000_000).map(Stamp::from)?;
     // The clock of a new leader may be behind that of the last one by this much.
     let latest = Stamp { sec: cx.now.sec.saturating_add(AHEAD_MAX_SEC), ..cx.now };
     (found_version == op.found_version && written <= latest).then_some(written)

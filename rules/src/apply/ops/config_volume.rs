@@ -5,6 +5,7 @@ use crate::apply::context::{Context, Ruling};
 use crate::apply::volume;
 use crate::store::records::Settings;
 use crate::store::{keys, read, txn::Txn};
+use holdfast_proto::version::Feature;
 use holdfast_proto::{FsErrno, limits, pb};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ConfigVolumeOp) -> Ruling<pb::VolumeReply> {
@@ -12,7 +13,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ConfigVolumeOp) -
     let mut settings = read::settings(txn, id)?;
     let mut usage = read::usage(txn, id)?;
 
-    let moves = op.moves && cx.level >= 1;
+    let moves = op.moves && cx.has(Feature::MovedBuckets);
     if moves && read::sessions(txn)?.iter().any(|(_, session)| session.volume == id) {
         return Err(FsErrno::Busy.into());
     }

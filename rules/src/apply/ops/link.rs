@@ -2,10 +2,21 @@
 
 use crate::apply::context::{Context, Ruling};
 use crate::apply::{dir, home, inode};
+use crate::store::inode_record::Inode;
 use crate::store::txn::Txn;
 use holdfast_proto::{FsErrno, limits, pb};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::LinkOp) -> Ruling<pb::EntryReply> {
+    link(txn, cx, op, |target, parent| target.quota == parent.quota)
+}
+
+/// EXDEV unless `may_cross` allows the file a name in the directory.
+pub fn link(
+    txn: &mut Txn<'_>,
+    cx: &mut Context<'_>,
+    op: &pb::LinkOp,
+    may_cross: impl FnOnce(&Inode, &Inode) -> bool,
+) -> Ruling<pb::EntryReply> {
     let name = dir::name(&op.new_name)?;
     let mut parent = dir::load(txn, cx, op.new_parent)?;
     let mut target = inode::load(txn, cx, op.ino)?;
@@ -19,7 +30,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::LinkOp) -> Ruling
     if target.nlink >= limits::NLINK_MAX {
         return Err(FsErrno::MLink.into());
     }
-    if target.quota != parent.quota {
+    if !may_cross(&target, &parent) {
         return Err(FsErrno::XDev.into());
     }
 

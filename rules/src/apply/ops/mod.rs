@@ -37,6 +37,7 @@ pub mod purge_slices;
 pub mod raise_level;
 pub mod reclaim;
 pub mod release;
+pub mod relink;
 pub mod remove_node;
 pub mod remove_snapshot;
 pub mod remove_volume;

@@ -5,9 +5,10 @@ use crate::apply::{dir, inode, owner, trash};
 use crate::store::codec::Record;
 use crate::store::txn::Txn;
 use holdfast_proto::pb::{self, FailureCode};
+use holdfast_proto::version::Feature;
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::OwnOp) -> Ruling<pb::OwnReply> {
-    if cx.level < 1 {
+    if !cx.has(Feature::Owners) {
         return Err(Stop::Failed(FailureCode::Malformed));
     }
     let mut dir = dir::load(txn, cx, op.ino)?;

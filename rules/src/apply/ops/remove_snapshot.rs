@@ -3,7 +3,7 @@
 
 use crate::apply::clone::workshop;
 use crate::apply::context::{Context, Ruling};
-use crate::apply::dir;
+use crate::apply::{dir, removal};
 use crate::store::txn::Txn;
 use holdfast_proto::{FsErrno, pb};
 
@@ -19,6 +19,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RemoveSnapshotOp)
     }
     dir::remove_entry(txn, cx, &mut parent, &name, &top);
     workshop::put(txn, cx, top)?;
+    removal::skip_trash(txn, cx, parent.ino)?;
     cx.changed_inode(&top);
     Ok(pb::RemovedReply { ino: top.ino, orphaned: false, attrs: vec![parent.to_attr()] })
 }

@@ -8,7 +8,7 @@ use crate::store::inode_record::Inode;
 use crate::store::{StoreError, keys, read, txn::Txn};
 use holdfast_proto::{FsErrno, Name, pb};
 
-const NOREPLACE: u32 = 1;
+pub const NOREPLACE: u32 = 1;
 const EXCHANGE: u32 = 2;
 const WHITEOUT: u32 = 4;
 

@@ -7,6 +7,7 @@ use crate::apply::{load, pieces, volume};
 use crate::store::keys::Key;
 use crate::store::records::{Backups, PartVolume, Settings, Usage, VolumeRef};
 use crate::store::{KvRead, StoreError, keys, read, txn::Txn};
+use holdfast_proto::version::Feature;
 use holdfast_proto::{FsErrno, ROOT_INO, pb};
 
 /// Session ids are the upper half of slice ids.
@@ -30,6 +31,10 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RestoreVolumeOp) 
     }
     let adopted: Option<Vec<_>> = op.pairs.iter().map(|pair| lasting::adopt(part.volume, pair)).collect();
     let adopted = adopted.ok_or(FsErrno::Inval)?;
+    // Older versions cannot decode these records, and refuse them in the same way.
+    if !cx.has(Feature::UnchargedSnapshots) && lasting::has_uncharged(&op.pairs) {
+        return Err(FsErrno::Inval.into());
+    }
     cx.orders.require(adopted.len())?;
     if op.is_end && !is_whole(txn, part.volume, &adopted)? {
         return Err(FsErrno::Inval.into());
@@ -58,8 +63,8 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RestoreVolumeOp) 
         txn.put(&keys::settings(part.volume), &Settings(settings));
         txn.put(&keys::volume_name(&wanted.name), &VolumeRef(part.volume));
         txn.delete(&keys::part_volume(&wanted.name));
-        // level 1: no mount deletes an object that a backup from before the restoration needs.
-        if cx.level >= 1 && op.has_backups {
+        // No mount deletes an object that a backup from before the restoration needs.
+        if cx.has(Feature::RestoreKeepsBackups) && op.has_backups {
             txn.put(&keys::backups(part.volume), &Backups { oldest: 0, newest: 0, noted: cx.now });
         }
     } else {

@@ -218,6 +218,7 @@ fn fresh(txn: &Txn<'_>, scope: &Scope, ino: u64, kind: FileKind) -> Result<Inode
         quota: 0,
         owner: 0,
         read_only: false,
+        uncharged: false,
     })
 }
 
