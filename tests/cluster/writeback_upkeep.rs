@@ -51,7 +51,9 @@ fn a_file_stays_readable_after_its_mount_has_compacted_it() {
     let writer = Mount::start_with(&meta, &WRITEBACK);
     fs::create_dir(writer.path("d")).expect("makes");
     let (bytes, old) = write_twice(&writer.path("d/f"), &meta);
-    let said = run("compact", &writer.path("d/f"));
+    let mut compact = process::command("holdfast");
+    compact.arg("compact").args(["missing", "d/f"].map(|path| writer.path(path)));
+    let said = process::run(compact).refused(1, "missing").stdout;
     wait_for("the old object to go", || (!old.exists()).then_some(()));
     assert!(read_directly(&writer.path("d/f")) == bytes);
     assert!(said.contains("1 of 1 files"), "it has as many slices as before, and yet it was rewritten: {said}");

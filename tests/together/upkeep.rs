@@ -3,6 +3,7 @@
 use crate::Work;
 use crate::programs::{CHECK_DATABASE, assert_whole_database};
 use crate::world::{VOLUME, World};
+use holdfast_tests::files::object_count;
 use holdfast_tests::process::wait_for;
 
 /// The works of a lane take turns. The first one repairs the damage with which a run begins.
@@ -29,9 +30,10 @@ pub const LANES: &[&[Work]] = &[
 pub fn check_all(world: &World) {
     world.sh(0, "holdfast fsck --deep; holdfast compact $A; diff -r source $B/upkeep/still");
     world.sh(0, "holdfast config --trash-days 0; holdfast rmr $A/work $A/upkeep");
-    let chunks = world.cluster.bucket(VOLUME).join(VOLUME).join("chunks");
-    let left = format!("holdfast backup --keep 1 >&2; holdfast gc --delete >&2; find {} -type f", chunks.display());
-    wait_for("the last object to go", || world.sh(0, &left).is_empty().then_some(()));
+    wait_for("the last object to go", || {
+        world.sh(0, "holdfast backup --keep 1; holdfast gc --delete; sleep 1");
+        (object_count(&world.cluster.bucket(VOLUME)) == 0).then_some(())
+    });
 }
 
 /// A backup names blocks that are still staged. Its restore is refused until they are uploaded.

@@ -1,7 +1,7 @@
 //! `holdfast compact`: rewrites files that random writes have left in many small pieces, place by place. Mounts do the
 //! same by themselves after many writes. The mount that has the file does the work, so no credentials are needed.
 
-use super::files::{self, failed, is_passed_over};
+use super::files::{self, Failures, failed, is_passed_over};
 use super::volume::{bar, spinner};
 use super::{print_json, print_line};
 use crate::error::ClientError;
@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
-Programs may use the files meanwhile. After Ctrl-C, what is done stays done.
+Programs may use the files meanwhile. After Ctrl-C, what is done stays done. A path that fails stops no other.
 
 Examples:
   holdfast compact /mnt/data/app.db
@@ -43,8 +43,9 @@ pub struct Args {
 /// Failed: a file cannot be written, is not on a Holdfast mount, or the mount could not do it.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let (mut seen_count, mut changed_count) = (0, 0);
+    let mut failures = Failures::default();
     for path in &args.paths {
-        files::each(path, &mut |path, metadata| {
+        let walked = files::each(path, &mut |path, metadata| {
             if metadata.len() < FILE_BYTES_MIN {
                 return Ok(());
             }
@@ -52,7 +53,11 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
             let (before, after) = match compact(path, metadata.len()) {
                 Ok(counts) => counts,
                 Err(error) if is_passed_over(&error) || is_in_snapshot(path, &error) => return Ok(()),
-                Err(error) => return Err(failed(path, &error)),
+                Err(error) if error.raw_os_error() == Some(libc::ENOTTY) => return Err(failed(path, &error)),
+                Err(error) => {
+                    failures.add(failed(path, &error));
+                    return Ok(());
+                }
             };
             if !after.is_rewritten_since(&before) {
                 return Ok(());
@@ -65,13 +70,15 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
                 false => print_line(&format!("{path}: {before} slices before, {after} now")),
             }
             Ok(())
-        })?;
-        compact_volume(path).map_err(|error| failed(path, &error))?;
+        });
+        if let Err(error) = walked.and_then(|()| compact_volume(path).map_err(|error| failed(path, &error))) {
+            failures.add(error);
+        }
     }
-    if !args.json {
+    if !args.json && (failures.is_empty() || changed_count > 0) {
         print_line(&format!("{changed_count} of {seen_count} files were rewritten"));
     }
-    Ok(ExitCode::SUCCESS)
+    failures.end().map(|()| ExitCode::SUCCESS)
 }
 
 fn is_in_snapshot(path: &Path, error: &io::Error) -> bool {

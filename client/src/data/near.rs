@@ -40,6 +40,10 @@ impl<M: MetaApi> Data<M> {
     /// Looks at one chunk of a file, from an offset on.
     pub async fn near(&self, file: &OpenFile, from: u64, aim: Aim) -> Result<Near, ClientError> {
         let (store, failed) = (&self.blocks.store, |error: ObjectError| ClientError::Object(error.to_string()));
+        if from == 0 {
+            // The next open reads the objects that the cluster names.
+            self.forget_slices(file.ino);
+        }
         let (plan, size) = self.plan(&file.inode, from, u64::from(CHUNK_BYTES)).await?;
         if let Some(disk) = store.disk_cache().filter(|_| aim == Aim::Complete) {
             // Or the rest of the warmup would evict these blocks first, as data that nobody has read again.
