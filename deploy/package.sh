@@ -29,6 +29,8 @@ ln -s ../bin/holdfast "$stage/usr/sbin/mount.holdfast"
 
 "$bin/holdfast" manual "$stage/made"
 "$bin/metad" --manual "$stage/made"
+# Replaces the pages of `holdfast gateway` and `holdfast webdav`, whose flags only this program knows.
+"$bin/holdfast-gateway" --manual "$stage/made"
 gzip -9n "$stage"/made/man/*
 for page in "$stage"/made/man/*; do put 644 "$page" "usr/share/man/man1/${page##*/}"; done
 for program in metad holdfast; do
@@ -50,13 +52,12 @@ for file in deploy/monitoring/*; do put 644 "$file" "usr/share/doc/holdfast/exam
 put 755 deploy/examples/leave.py usr/share/doc/holdfast/examples/leave.py
 put 644 deploy/debian/copyright usr/share/doc/holdfast/copyright
 gzip -9nc CHANGELOG.md >"$stage/usr/share/doc/holdfast/changelog.gz"
-# All pages lie side by side here, so links between them need no directories.
-for page in deploy/*.md client/docs/*.md metad/docs/*.md; do
-  sed -E -e 's#\]\(([A-Za-z._-]*/)*([A-Za-z_-]+\.md)#](\2#g' -e 's#\]\(CHANGELOG\.md#](changelog.gz#g' "$page" \
-    >"$stage/usr/share/doc/holdfast/${page##*/}"
-done
-for link in $(grep -ohE '\]\([A-Za-z0-9._/-]+[)#]' "$stage"/usr/share/doc/holdfast/*.md | tr -d ']()#' | sort -u); do
-  [ -e "$stage/usr/share/doc/holdfast/$link" ] || { echo "a page links to $link, which is not packed" >&2; exit 1; }
+cp -r --no-preserve=mode docs "$stage/usr/share/doc/holdfast/"
+chmod -R u=rwX,go=rX "$stage/usr/share/doc/holdfast/docs"
+# A link to a file of the source tree becomes the name of that file.
+for page in "$stage"/usr/share/doc/holdfast/docs/*/*.md; do
+  sed -i -E -e 's#\[([^]]*)\]\(\.\./\.\./CHANGELOG\.md[^)]*\)#\1 (/usr/share/doc/holdfast/changelog.gz)#g' \
+    -e 's#\[([^]]*)\]\(\.\./\.\./([^)]*)\)#\1 (\2 in the source tree)#g' "$page"
 done
 
 mkdir "$stage/DEBIAN"

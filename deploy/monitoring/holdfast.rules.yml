@@ -17,7 +17,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: The metadata node {{ $labels.instance }} does not answer. Another loss may stop the cluster.
-          action: "`systemctl status metad` there. If its disk or the machine is gone, see INSTALL.md, A lost disk."
+          action: "`systemctl status metad` there. If its disk or the machine is gone, see docs/operate/recovery.md."
 
       - alert: HoldfastNodeNotReady
         expr: holdfast_metad_ready == 0
@@ -85,7 +85,7 @@ groups:
           summary: >-
             The certificate of {{ $labels.instance }}
             {{ if lt $value 0.0 }}has expired{{ else }}ends in {{ $value | humanizeDuration }}{{ end }}.
-          action: Renew it as in INSTALL.md, Renewing certificates.
+          action: Renew it as docs/operate/access.md says.
 
       - alert: HoldfastBackupOld
         expr: time() - holdfast_metad_backup_timestamp_seconds > 3 * 3600

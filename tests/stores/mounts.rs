@@ -118,13 +118,13 @@ fn files_on_google_come_back_and_go() {
 
 #[test]
 fn the_manual_shows_each_kind_with_the_variables_that_these_tests_use() {
-    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/INSTALL.md");
-    let manual = fs::read_to_string(manual).expect("INSTALL.md");
+    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operate/object-stores.md");
+    let manual = fs::read_to_string(manual).expect("the page");
     let (azure, webdav, s3, google) = (StoreServer::azure(), StoreServer::webdav(), S3Server::start(), Google::start());
     let directory = StoreConfig::directory("/srv/objects".as_ref());
     for config in [&azure.config, &webdav.config, &StoreConfig::s3(&s3), &google.config, &directory] {
         let format = format!("holdfast format myvolume --storage {} --bucket ", config.kind);
-        let before = manual.find(&format).unwrap_or_else(|| panic!("INSTALL.md does not say: {format}"));
+        let before = manual.find(&format).unwrap_or_else(|| panic!("the page does not say: {format}"));
         let example = &manual[manual[..before].rfind("\n**").expect("a heading")..before];
         for (variable, _) in &config.variables {
             assert!(example.contains(&format!("{variable}=")), "{variable} is not in the example of {}", config.kind);

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Holdfast on a real Kubernetes node, as deploy/kubernetes/README.md installs it: the chart starts metadata nodes and the
+# Holdfast on a real Kubernetes node, as docs/use/kubernetes.md installs it: the chart starts metadata nodes and the
 # driver, claims become volumes, and pods go on while things go wrong.
 #
 #   tests/suites/kubernetes.sh [short]
@@ -36,7 +36,7 @@ serve_objects() {
 # The commands of the page, and disks for the metadata nodes.
 install_chart() {
   local i
-  sed -n '/kubectl create namespace/,/^       cd \.\./p' "$root/deploy/kubernetes/README.md" >"$work/commands"
+  sed -n '/kubectl create namespace/,/^       cd \.\./p' "$root/docs/use/kubernetes.md" >"$work/commands"
   (cd "$work" && rm -rf holdfast-setup && PATH=$bin:$PATH && set -e && . ./commands) || return
   for i in 0 1 2; do
     install -d -m 777 "$kube/disks/$i"

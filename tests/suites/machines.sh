@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs Holdfast on machines that boot systemd (tests/machines), with the exact commands of deploy/INSTALL.md. Then
+# Installs Holdfast on machines that boot systemd (tests/machines), with the exact commands of docs/operate. Then
 # tests what happens to machines: reboots, power cuts, full disks, upgrades, lost nodes. There are three metadata nodes
 # and two clients. client1 mounts by the systemd unit, client2 by fstab. The volume is on S3.
 #
@@ -21,14 +21,14 @@ runs=("$@")
 
 # ---- the installation page -------------------------------------------------------------------------------------------
 
-# printed WORDS: prints the block of commands in INSTALL.md that contains WORDS.
+# printed WORDS: prints the first block of commands in the manual that contains WORDS.
 printed() {
   awk -v words="$1" '
     /^    / { block = block substr($0, 5) "\n"; next }
     /^$/ && block != "" { block = block "\n"; next }
     { if (index(block, words)) exit; block = "" }
     END { if (!index(block, words)) { print "exit 99 # not printed: " words; exit 1 } printf "%s", block }
-  ' "$root/deploy/INSTALL.md"
+  ' "$root"/docs/operate/{install,mounts,access,backup,monitoring,nodes,recovery}.md
 }
 
 # as_printed MACHINE WORDS: runs that block. All its commands must succeed.
@@ -51,7 +51,7 @@ start_s3() {
   echo $! >"$machines/minio.pid"
 }
 
-# INSTALL.md assumes this: root on client1 has the package, and reaches all other machines by ssh.
+# The manual assumes this: root on client1 has the package, and reaches all other machines by ssh.
 prepare_client1() {
   inside client1 bash -euc 'cp shared/holdfast_*.deb . && mkdir -p .ssh
     echo "StrictHostKeyChecking accept-new" >.ssh/config

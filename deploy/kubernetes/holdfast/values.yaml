@@ -25,7 +25,7 @@ metad:
   nodeSelector: {}
   tolerations: []
   # Serves metrics without TLS on port 9470, to anybody who reaches the pods. They are also on port 9460, for those who
-  # have a certificate; see deploy/kubernetes/README.md.
+  # have a certificate; see docs/use/kubernetes.md.
   openMetrics: false
   resources:
     requests: {cpu: 500m, memory: 1Gi}
@@ -48,7 +48,7 @@ controller:
   nodeSelector: {}
   tolerations: []
 
-# S3 at holdfast-gateway:9000, with metrics on port 9568 of its pods; see client/docs/gateway.md.
+# S3 at holdfast-gateway:9000, with metrics on port 9568 of its pods; see docs/use/gateways.md.
 gateway:
   enabled: false
   replicas: 2
@@ -87,7 +87,7 @@ storageClass:
   name: holdfast
   default: false
   reclaimPolicy: Delete
-  # volume, directory, mode, uid and gid; see deploy/kubernetes/README.md. The mode needs quotes: "0770".
+  # volume, directory, mode, uid and gid; see docs/use/kubernetes.md. The mode needs quotes: "0770".
   parameters: {}
   # As for `holdfast mount -o`.
   mountOptions: []

@@ -248,7 +248,7 @@ fn get_lock_says_what_is_in_the_way() {
 #[test]
 fn locks_are_bounded_and_misshapen_ones_refused() {
     let mut room = Room::new();
-    let page = include_str!("../../../../client/docs/semantics.md");
+    let page = include_str!("../../../../docs/reference/semantics.md");
     let most = limits::LOCKS_FILE_MAX - 1;
     assert!(page.contains(&format!("more than {most} locked ranges")), "the page and the limit differ");
     room.fill(most - 1);
