@@ -1,6 +1,6 @@
 //! `holdfast-gateway`, which `holdfast gateway` and `holdfast webdav` start: serves a volume without a mount.
 
-use clap::{ArgAction, Parser};
+use clap::{ArgAction, CommandFactory, Parser};
 use holdfast::cli::{ClusterFlags, logging};
 use holdfast::config::TlsFlags;
 use holdfast::error::ClientError;
@@ -50,6 +50,9 @@ const STACK_BYTES: usize = 64 << 20;
 #[derive(Debug, Parser)]
 #[command(name = "holdfast gateway", version, after_help = EXAMPLES)]
 struct Args {
+    /// Write man pages into a directory, for packages, and exit
+    #[arg(long, hide = true)]
+    manual: Option<PathBuf>,
     #[command(flatten)]
     cluster: ClusterFlags,
     /// Where to listen [default: 127.0.0.1:9000, for WebDAV 127.0.0.1:9007]
@@ -85,6 +88,9 @@ fn main() -> ExitCode {
     let words: Vec<_> = std::env::args_os().collect();
     let command = if words.iter().any(|word| word == "--webdav") { "webdav" } else { "gateway" };
     let args: Args = holdfast::cli::parse(words, command);
+    if let Some(dir) = &args.manual {
+        return write_manual(dir);
+    }
     logging::init(None);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_stack_size(STACK_BYTES).build();
     match runtime.map_err(cannot("start threads")).and_then(|runtime| runtime.block_on(run(args))) {
@@ -94,6 +100,15 @@ fn main() -> ExitCode {
             ExitCode::from(error.exit_code())
         }
     }
+}
+
+fn write_manual(dir: &std::path::Path) -> ExitCode {
+    let write = |name| holdfast_daemon::manual::write(Args::command().name(name), dir);
+    let Err(error) = ["holdfast-gateway", "holdfast-webdav"].into_iter().try_for_each(write) else {
+        return ExitCode::SUCCESS;
+    };
+    holdfast_daemon::journal::print_error(&format!("holdfast gateway: {}: {error}", dir.display()));
+    ExitCode::FAILURE
 }
 
 fn cannot(what: &str) -> impl Fn(std::io::Error) -> ClientError {
