@@ -12,7 +12,7 @@ HOURS ?=
 SEEDS ?= 1000
 FROM ?= 1
 
-.PHONY: help package demo demo-stop jepsen unit test soak verify fix bench bench-peers sim clean-test
+.PHONY: help package demo demo-stop jepsen unit test soak verify fix manual bench bench-peers sim clean-test
 
 help:
 	@echo 'make demo        three nodes, a volume and a mount under target/demo, and a short tour'
@@ -23,6 +23,7 @@ help:
 	@echo 'make soak [HOURS=N]  everything at full size, beside your work (root)'
 	@echo 'make verify      formatting, clippy, tidy; writes nothing'
 	@echo 'make fix         formats, and applies what clippy can fix by itself'
+	@echo 'make manual      writes the generated tables of docs/reference, and checks all links'
 	@echo 'make bench       benchmarks of the demo'"'"'s mount and cluster'
 	@echo 'make bench-peers the same, everyday work and databases, beside JuiceFS on one Redis (root)'
 	@echo 'make sim SEEDS=N  N runs of the simulation, from seed FROM on'
@@ -56,6 +57,11 @@ verify:
 fix:
 	cargo fmt --all
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
+
+manual:
+	cargo build --workspace --bins
+	HOLDFAST_WRITE_DOCS=1 cargo test --workspace --test cluster juicefs_names
+	HOLDFAST_WRITE_DOCS=1 cargo test --workspace --test manual
 
 # The target's own value also counts for the demo that it starts.
 bench bench-peers: PROFILE = release

@@ -74,6 +74,7 @@ rust openraft_suite
 rust check
 rust deploy
 rust tidy
+rust manual
 rust dependencies
 later clippy cargo clippy --workspace --all-targets -- -D warnings
 side_by_side "$width" $((minutes_max * 60))
