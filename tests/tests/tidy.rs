@@ -334,7 +334,8 @@ fn lines_of_prose_end_at_120_columns() {
 
 #[test]
 fn the_tests_that_semantics_md_names_exist() {
-    let page = std::fs::read_to_string(repository().join("docs/reference/semantics.md")).expect("semantics.md");
+    let read = |path: &str| std::fs::read_to_string(repository().join(path)).expect(path);
+    let page = read("docs/reference/semantics.md") + &read("docs/use/writeback.md");
     let sources = sources();
     let is_name = |word: &&str| {
         let plain = |c: char| c.is_ascii_alphanumeric() || "_/:*".contains(c);

@@ -29,13 +29,16 @@ fn description<'a>(source: &'a str, constant: &str) -> Option<(&'a str, &'a str)
 
 fn rows(path: &str) -> Vec<[String; 3]> {
     let source = read(path);
-    let row = |line: &str| {
-        let (constant, value) = line.split_once("const ")?.1.split_once(": &str = ")?;
+    let row = |item: &str| {
+        let (constant, value) = item.split_once(";\n")?.0.split_once(": ")?;
         let name = literal(value).filter(|name| name.starts_with("holdfast_"))?;
-        let (kind, text) = description(&source, constant).unwrap_or_else(|| panic!("{path} does not describe {name}"));
+        // A gauge that is rendered by hand has its text beside its name.
+        let beside = value.split('"').nth(3).map(|text| ("gauge", text));
+        let found = description(&source, constant).or(beside);
+        let (kind, text) = found.unwrap_or_else(|| panic!("{path} does not describe {name}"));
         Some([format!("`{name}`"), kind.to_owned(), text.to_owned()])
     };
-    let rows: Vec<_> = source.lines().filter_map(row).collect();
+    let rows: Vec<_> = source.split("const ").skip(1).filter_map(row).collect();
     assert!(rows.len() > 5, "the metrics of {path} were not found");
     rows
 }
