@@ -131,7 +131,7 @@ impl Identity {
     }
 
     /// The leader has admitted this node with an empty disk, but the node's own state does not show the admission yet.
-    /// Until then the node must neither vote nor stand for election (ARCHITECTURE.md has the reasons).
+    /// Until then the node must neither vote nor stand for election (docs/internals/membership.md).
     pub fn admission_pending(&self) -> bool {
         self.admission_pending
     }

@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// overlayfs, as client/docs/operations.md sets it up.
+/// overlayfs, as docs/use/databases.md sets it up.
 struct Layer {
     dir: PathBuf,
     options: String,

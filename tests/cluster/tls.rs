@@ -1,5 +1,5 @@
-//! Mutual TLS, with certificates made by the commands of deploy/INSTALL.md. Nodes, command line and mounts work with
-//! it, also after the leader's death. A client without a certificate of the CA learns nothing.
+//! Mutual TLS, with certificates made by the commands of docs/operate/install.md. Nodes, command line and mounts work
+//! with it, also after the leader's death. A client without a certificate of the CA learns nothing.
 
 use crate::take_turn;
 use holdfast_tests::admin;

@@ -103,7 +103,7 @@ fn a_node_that_goes_on_after_it_has_lost_its_disk_is_caught() {
     caught(Planted::ForgottenDisk, &["durability", "safety", "completeness"]);
 }
 
-/// Seeds that once failed; see tests/BUGS.md. 8: a torn log was taken for a damaged one. 163: entries replaced by a
+/// Seeds that once failed. 8: a torn log was taken for a damaged one. 163: entries replaced by a
 /// checkpoint were taken for committed. 670: a voter did not know yet that it had been admitted.
 const FAILED_ONCE: [u64; 4] = [8, 163, 528, 670];
 

@@ -1,5 +1,5 @@
-//! Mounts on each kind of store: formatted as deploy/INSTALL.md says, written, read by another mount, and emptied.
-//! Wrong credentials must give a clear error, and no credentials may ever be shown.
+//! Mounts on each kind of store: formatted as docs/operate/object-stores.md says, written, read by another mount, and
+//! emptied. Wrong credentials must give a clear error, and no credentials may ever be shown.
 
 use crate::contract::open_bare;
 use crate::google::Google;

@@ -1,5 +1,5 @@
 //! The guard: a small process beside each mount. When the mount's process is killed, one of its threads may wait in the
-//! kernel for the mount itself, for ever ([kernel](../../docs/kernel.md)). Nobody who uses the directory gets an answer
+//! kernel for the mount itself, for ever (docs/internals/kernel.md). Nobody who uses the directory gets an answer
 //! then, and systemd does not even notice the death. The guard ends such a mount, and everything goes on as usual.
 
 use crate::error::ClientError;

@@ -17,8 +17,8 @@ Creates an authority, certificates and configurations, in one directory for each
   holdfast-setup/client                for every client
   holdfast-setup/admin                 for machines of administrators
 
-Copy the files of each directory to /etc/holdfast on its machines. INSTALL.md describes every step up to a mounted
-volume.
+Copy the files of each directory to /etc/holdfast on its machines. docs/operate/install.md describes every step up to a
+mounted volume.
 
 Examples:
   holdfast setup meta1.example.net meta2.example.net meta3.example.net

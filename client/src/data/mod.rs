@@ -1,5 +1,5 @@
 //! The bytes of files: maps offsets to chunks, slices and blocks, uploads and then commits them, reads and verifies
-//! them. docs/data_path.md explains the whole path.
+//! them. docs/internals/data-path.md explains the whole path.
 //!
 //! Invariants:
 //! - A slice is committed only after all its blocks are durable, or together with its bytes. They are durable in the

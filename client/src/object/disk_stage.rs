@@ -1,5 +1,5 @@
 //! DiskStage: with `--stage-size`, new blocks wait on a local disk for their upload, and metadata names them meanwhile.
-//! docs/data_path.md#the-stage-on-disk says why.
+//! docs/internals/data-path.md#the-stage-on-disk says why.
 //!
 //! Invariants:
 //! - A block is synced here before metadata names it, and stays until the store has it or nobody needs it.

@@ -49,7 +49,7 @@ pub fn open(storage: &pb::Storage, prefix: &str) -> Result<Arc<dyn ObjectStore>,
     let mut settings = Settings { storage, connector: Connector::default() };
     if !storage.sealed.is_empty() {
         let why = "the metadata nodes cannot decrypt the store's credentials, because their key is missing: see \
-                   `secrets-key` in INSTALL.md";
+                   `secrets-key` in docs/operate/security.md";
         return Err(ClientError::Failed(why.into()));
     }
     let policy = RetryPolicy {

@@ -1,5 +1,6 @@
 //! Pure bookkeeping of delegations: while no other client asks for a lock of a file, the cluster leaves them to this
-//! mount (metad/docs/locks.md). Here is who decides about a file, and the locks that the mount has granted by itself.
+//! mount (docs/internals/locks.md). Here is who decides about a file, and the locks that the mount has granted by
+//! itself.
 
 use super::locks::Locks;
 use crate::error::ClientError;

@@ -1,6 +1,6 @@
 //! Process: what /proc tells about a thread of another program. The program may wait for this mount, and in execve(2)
 //! the kernel holds most files of its directory back until the mount has answered. So only this file reads there, and
-//! only what never waits ([kernel](../../docs/kernel.md)).
+//! only what never waits (docs/internals/kernel.md).
 
 use std::fs;
 use std::io;

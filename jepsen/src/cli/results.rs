@@ -1,4 +1,4 @@
-//! results: summarises many runs in tables, as RESULTS.md has them.
+//! results: summarises many runs in tables, as jepsen/RESULTS.md has them.
 
 use super::check::load;
 use crate::checker::availability::{Availability, Samples, ranks};

@@ -34,7 +34,7 @@ pub fn all(views: &[NodeView], volumes: &[pb::VolumeStatusReply], now: u64) -> V
 
 fn of_node(view: &NodeView, leader: Option<&pb::NodeStatus>) -> Option<String> {
     let problem = match &view.status {
-        Err(why) => format!("{why}: see `systemctl status metad` there; for a lost disk or machine, see INSTALL.md"),
+        Err(why) => format!("{why}: see `systemctl status metad` there; if it is lost: docs/operate/recovery.md"),
         Ok(node) if node.tight => format!("has only {} free: make room on its disk", show_size(node.free_bytes)),
         Ok(node) if !node.ready && leader.is_some() => "is not ready: `/ready` on its local port says why".to_owned(),
         Ok(node) => {

@@ -42,7 +42,7 @@ pub struct Context<'a> {
     /// The leader's disk is nearly full: the state may not grow.
     pub tight: bool,
     pub rules: Rules,
-    /// The cluster's feature level (metad/docs/upgrades.md).
+    /// The cluster's feature level (docs/internals/upgrades.md).
     pub level: u32,
     /// 0 for operations outside of a volume.
     pub volume: u32,

@@ -164,7 +164,7 @@ impl Volumes {
         }
         check_abilities(&request.volume_capabilities)?;
         if request.volume_content_source.is_some() {
-            let why = "clones and snapshots are not supported: a copy of files that are in use would mix old and new";
+            let why = "clones and snapshots of claims are not supported: use `holdfast clone` on a mount";
             return Err(Status::invalid_argument(why));
         }
         let class = self.class(&request.parameters)?;

@@ -1,5 +1,5 @@
 //! Clones: a tree is copied in bounded steps, as it was at one moment, into a hidden directory. The last step gives it
-//! its name (metad/docs/clones.md). This file keeps the list of a volume's clones, and the tasks of each.
+//! its name (docs/internals/clones.md). This file keeps the list of a volume's clones, and the tasks of each.
 
 pub(super) mod copy;
 pub(super) mod moment;
