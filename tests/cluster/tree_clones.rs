@@ -217,6 +217,8 @@ fn backups_and_dumps_keep_snapshots_and_quotas_but_no_unfinished_clone() {
         wait_until_swept(&mount, count);
         bash(&mount, "test ! -e dst; grep -q 7 src/snap/7; rm src/snap/7").refused(1, "Read-only file system");
         let quota = || new.holdfast(&["quota", "get", &new.meta("vol"), "--uid", "0"]).ok("quota").stdout;
-        process::wait_for("the quota", || quota().contains(&format!(" {count} of 999999")).then_some(()));
+        let in_snapshot = bash(&mount, "find src/snap").ok("find").stdout.lines().count() as u64;
+        let charged = count - in_snapshot;
+        process::wait_for("the quota", || quota().contains(&format!(" {charged} of 999999")).then_some(()));
     }
 }
