@@ -476,7 +476,9 @@ impl Client {
     async fn attach(&self, target: u64, reads: bool) -> Option<Line> {
         let channel = PeerChannel::Carried { carrier: self.port.clone(), addr: address(target).into() };
         let (frames, body) = tokio::sync::mpsc::unbounded_channel();
-        let hello = pb::Hello { protocol: holdfast_proto::version::PROTOCOL, reads, ..Default::default() };
+        let newest_level = holdfast_proto::version::levels().newest;
+        let hello =
+            pb::Hello { protocol: holdfast_proto::version::PROTOCOL, newest_level, reads, ..Default::default() };
         frames.send(ClientFrame { hello: Some(hello), ..Default::default() }).ok()?;
         let inbound = MetaClient::new(channel).attach(UnboundedReceiverStream::new(body)).await.ok()?.into_inner();
         Some(Line { frames, inbound, recalled: Vec::new(), level: 0 })

@@ -10,6 +10,7 @@ use crate::meta::{MetaApi, own_creds};
 use crate::object::keys;
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::limits::FILE_BYTES_MAX;
+use holdfast_proto::version::Feature;
 use holdfast_proto::{FsErrno, pb};
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -163,9 +164,9 @@ impl<M: MetaApi> Data<M> {
         };
         let mut slices = batch.slices.clone();
         self.veil(&mut slices);
-        match self.meta.level() {
-            0 => pb::CommitWriteOp { ino: inode.ino, slices, kill_priv, ..Default::default() },
-            _ => {
+        match Feature::WriteTimes.is_at(self.meta.level()) {
+            false => pb::CommitWriteOp { ino: inode.ino, slices, kill_priv, ..Default::default() },
+            true => {
                 let appended_at = batch.appended_at;
                 pb::CommitWriteOp { ino: inode.ino, slices, kill_priv, written, found_version, appended_at }
             }

@@ -17,7 +17,7 @@ use crate::error::ClientError;
 use crate::metrics;
 use bytes::Bytes;
 use holdfast_daemon::certificate;
-use holdfast_proto::version::levels;
+use holdfast_proto::version::{Feature, levels};
 use holdfast_proto::{Ask, FsErrno, Op, pb};
 use parking_lot::Mutex;
 use prost::Message;
@@ -328,8 +328,8 @@ impl MetaClient {
 
     /// None: the cluster decides each operation.
     fn ahead(&self) -> Option<&Ahead> {
-        // Level 1: older nodes know no owners. With a higher level than this build knows, the nodes have other rules.
-        self.ahead.as_deref().filter(|_| (1..=levels().newest).contains(&self.level()))
+        // With a higher level than this build knows, the nodes have other rules.
+        self.ahead.as_deref().filter(|_| (Feature::Owners.level()..=levels().newest).contains(&self.level()))
     }
 }
 

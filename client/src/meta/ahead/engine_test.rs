@@ -8,6 +8,7 @@ mod loading;
 mod upkeep;
 
 use super::*;
+use holdfast_proto::version::levels;
 use holdfast_proto::{Ask as _, Op as _, session_key};
 use holdfast_rules::apply::{apply_entry, invariants};
 use holdfast_rules::store::KvCommit;
@@ -45,7 +46,7 @@ struct Sender {
 impl Cluster {
     fn new(trash_days: u32, inodes_max: u64) -> Rc<RefCell<Cluster>> {
         let mut cluster = Cluster::default();
-        cluster.send(&mut Sender::default(), pb::RaiseLevelOp { level: 1 }.into_wire());
+        cluster.send(&mut Sender::default(), pb::RaiseLevelOp { level: levels().newest }.into_wire());
         let settings = pb::VolumeSettings {
             name: "v".into(),
             uuid: Bytes::from_static(&[7; 16]),
@@ -216,20 +217,22 @@ impl Mount {
         }
         self.flush();
         let owned = self.send(pb::OwnOp { ino: dir }.into_wire()).map(pb::OwnReply::decode);
-        let pairs = owned.is_ok_and(|reply| self.engine.granted(reply.expect("decodes"), 1, self.now)).then(|| {
-            let (mut pairs, mut after) = (Vec::new(), 0);
-            loop {
-                let ask = pb::OwnedQuery { ino: dir, after }.into_wire();
-                let page = self.cluster.borrow().ask(&self.sender, &ask).0.expect("lists");
-                let page = pb::OwnedReply::decode(page).expect("decodes");
-                pairs.extend(page.pairs);
-                after = page.reached;
-                if after == 0 {
-                    break;
+        let pairs = owned
+            .is_ok_and(|reply| self.engine.granted(reply.expect("decodes"), levels().newest, self.now))
+            .then(|| {
+                let (mut pairs, mut after) = (Vec::new(), 0);
+                loop {
+                    let ask = pb::OwnedQuery { ino: dir, after }.into_wire();
+                    let page = self.cluster.borrow().ask(&self.sender, &ask).0.expect("lists");
+                    let page = pb::OwnedReply::decode(page).expect("decodes");
+                    pairs.extend(page.pairs);
+                    after = page.reached;
+                    if after == 0 {
+                        break;
+                    }
                 }
-            }
-            pairs
-        });
+                pairs
+            });
         meanwhile(self);
         if !self.engine.loaded(dir, pairs, self.now) {
             self.engine.forgotten(&[dir]);

@@ -10,6 +10,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_proto::FsErrno;
 use holdfast_proto::limits::UNLINKS_MAX;
 use holdfast_proto::pb::{self, FileKind};
+use holdfast_proto::version::Feature;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
@@ -128,7 +129,8 @@ impl<M: MetaApi> Vfs<M> {
                 page.entries.into_iter().partition(|entry| entry.kind() == FileKind::Directory);
             dirs.extend(below.into_iter().map(|entry| Dir { parent: ino, name: entry.name, ino: entry.ino }));
             // Level 1: older nodes take one name at a time.
-            let (names_max, requests_max) = if self.meta.level() >= 1 { (UNLINKS_MAX, 2) } else { (1, NAMES_MAX) };
+            let (names_max, requests_max) =
+                if Feature::UnlinkMany.is_at(self.meta.level()) { (UNLINKS_MAX, 2) } else { (1, NAMES_MAX) };
             let removals: Vec<_> =
                 files.chunks(names_max).map(|some| self.unlink_all(caller, ino, some, call)).collect();
             stream::iter(removals).buffer_unordered(requests_max).try_collect::<()>().await?;

@@ -5,6 +5,7 @@ use crate::meta::{MetaApi, own_creds};
 use crate::vfs::{Caller, Fh, FileHandle, Vfs};
 use bytes::Bytes;
 use holdfast_proto::limits::FILE_BYTES_MAX;
+use holdfast_proto::version::Feature;
 use holdfast_proto::{FsErrno, pb};
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -42,7 +43,7 @@ impl<M: MetaApi> Vfs<M> {
         }
         let fits = self.room_for(&handle, start, len).await?;
         let (data, kill_priv) = (data.slice(..fits as usize), unprivileged.is_some());
-        let found_place = match appends && self.meta.level() >= 1 {
+        let found_place = match appends && Feature::MovedAppends.is_at(self.meta.level()) {
             true => self.data.append_by(&handle.file, data, kill_priv).await?,
             false => self.data.write_by(&handle.file, start, data, kill_priv).await.map(|()| start)?,
         };
@@ -66,7 +67,7 @@ impl<M: MetaApi> Vfs<M> {
         }
         // A cluster below feature level 1 does not move appended data. So at least the first append after a commit asks
         // for the end. Mostly a lease answers.
-        if self.meta.level() == 0 && self.data.dirty_size(handle.ino).is_none() {
+        if !Feature::MovedAppends.is_at(self.meta.level()) && self.data.dirty_size(handle.ino).is_none() {
             match self.meta.query(&own_creds(), pb::GetattrQuery { ino: handle.ino }).await {
                 Ok(answer) => answer.reply.attr.iter().for_each(|attr| self.data.observe(attr)),
                 Err(error) => tracing::debug!(%error, "the cluster does not say where the file ends"),
