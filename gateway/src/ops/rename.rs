@@ -73,7 +73,10 @@ fn unmet(condition: Unmet) -> S3Response<Body> {
 
 /// Removes the records of old tokens, until the process ends.
 pub async fn forget_tokens(tree: Arc<Tree>) {
-    while !tree.read_only {
+    if tree.read_only {
+        return;
+    }
+    loop {
         if let Err(error) = remove_old_records(&tree).await {
             tracing::warn!(%error, "cannot remove the tokens of old renames: trying again in an hour");
         }
