@@ -42,6 +42,8 @@ pub struct About {
     pub cache_control: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires: Option<Timestamp>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub tags: BTreeMap<String, String>,
     /// Each entry has an attribute of its own. Older objects have them here.
     #[serde(skip_serializing)]
     pub metadata: BTreeMap<String, String>,

@@ -15,7 +15,7 @@ const READ: Names = "versionId=null partNumber response-*";
 const LIST: Names = "prefix delimiter encoding-type max-keys";
 const CONDITIONS: Names = "if-match if-none-match";
 const TIMES: Names = "if-modified-since if-unmodified-since";
-const METADATA: Names = "x-amz-meta-*";
+const METADATA: Names = "x-amz-meta-* x-amz-tagging";
 /// Stands for the checksums of all algorithms in `Algorithm`, as headers and as trailers.
 const CHECKSUMS: Names = "x-amz-checksum-ALGORITHM x-amz-trailer";
 const COPY: Names = "x-amz-copy-source x-amz-copy-source-if-match x-amz-copy-source-if-none-match \
@@ -65,11 +65,12 @@ const OPERATIONS: &[(&str, &[Names], &[Names])] = &[
 ];
 
 /// Headers of any request. They carry or describe the request, or ask for what is true of every object here: it is
-/// private, has the standard class, and has no tags, annotations or locks.
+/// private, can be read at once, and has no annotations or locks.
 const HARMLESS: Names = "x-amz-date x-amz-content-sha256 x-amz-decoded-content-length x-amz-security-token \
     x-amz-s3session-token x-amz-user-agent x-amz-api-version x-amz-te x-amz-cf-id x-amz-request-payer x-amz-mfa \
     x-amz-bypass-governance-retention x-amz-checksum-mode x-amz-optional-object-attributes x-amz-tagging-directive \
-    x-amz-object-annotation-directive x-amz-metadata-directive=COPY|REPLACE x-amz-storage-class=STANDARD \
+    x-amz-object-annotation-directive x-amz-metadata-directive=COPY|REPLACE \
+    x-amz-storage-class=STANDARD|STANDARD_IA|ONEZONE_IA|INTELLIGENT_TIERING|REDUCED_REDUNDANCY|GLACIER_IR \
     x-amz-acl=private|bucket-owner-read|bucket-owner-full-control x-amz-checksum-algorithm x-amz-sdk-checksum-algorithm";
 /// Headers and fields that can change the meaning of a write.
 const HEADERS_OF_WRITES: Names = "x-amz-* if-* range content-range acl tagging";

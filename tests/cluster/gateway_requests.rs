@@ -54,7 +54,6 @@ fn a_header_that_would_change_the_meaning_is_refused() {
     let gateway = Gateway::s3(&meta, &[]);
     let headers = [
         "x-amz-rename-source: other",
-        "x-amz-tagging: a=b",
         "x-amz-acl: public-read",
         "x-amz-grant-read: id=1",
         "x-amz-storage-class: GLACIER",
@@ -70,6 +69,7 @@ fn a_header_that_would_change_the_meaning_is_refused() {
         gateway.ask("DELETE /file", &["-H", header]).is(501);
     }
     gateway.ask("DELETE /file", &["-H", "If-None-Match: *"]).is(501);
+    gateway.ask("DELETE /file", &["-H", "x-amz-tagging: a=b"]).is(501);
     let old = "<Delete><Object><Key>file</Key><VersionId>old</VersionId></Object></Delete>";
     gateway.ask("POST ?delete=", &["-d", old]).is(501);
     let source = format!("x-amz-copy-source: {}/file", bucket_of(&gateway));
@@ -83,7 +83,7 @@ fn a_header_that_would_change_the_meaning_is_refused() {
 fn what_changes_nothing_is_accepted() {
     let gateway = Gateway::s3(&shared::own_volume().0, &[]);
     let headers =
-        ["x-amz-acl: private", "x-amz-storage-class: STANDARD", "x-amz-user-agent: sdk", "amz-sdk-request: a=1"];
+        ["x-amz-acl: private", "x-amz-storage-class: STANDARD_IA", "x-amz-user-agent: sdk", "amz-sdk-request: a=1"];
     let args: Vec<&str> = headers.into_iter().flat_map(|header| ["-H", header]).chain(["-d", "data"]).collect();
     gateway.ask("PUT /file?x-id=PutObject&x-user=me", &args).is(200);
     let read = gateway.ask("GET /file?_=1&nocache=&v=2&versionId=null&x-id=GetObject", &["-H", "x-amz-new: 1"]);
@@ -91,6 +91,28 @@ fn what_changes_nothing_is_accepted() {
     assert_eq!(gateway.ask("GET ?fetch-owner=true&list-type=2&metadata=true", &[]).is(200).all("Key"), ["file"]);
     gateway.ask("DELETE /file?versionId=null&x-id=DeleteObject", &[]).is(204);
     gateway.ask("GET /file", &[]).is(404);
+}
+
+#[test]
+fn an_object_keeps_the_tags_with_which_it_was_written() {
+    let gateway = Gateway::s3(&shared::own_volume().0, &[]);
+    let tags = |key: &str| {
+        let found = gateway.ask(&format!("GET /{key}?tagging="), &[]).is(200);
+        [found.all("Key"), found.all("Value")].concat()
+    };
+    gateway.ask("PUT /file", &["-H", "x-amz-tagging: b=x%20y&a=1", "-d", "data"]).is(200);
+    gateway.ask("PUT /file", &["-H", "x-amz-tagging: a=1&a=2", "-d", "other"]).is(400);
+    let source = format!("x-amz-copy-source: {}/file", bucket_of(&gateway));
+    gateway.ask("PUT /same", &["-H", &source, "-H", "x-amz-metadata-directive: REPLACE"]).is(200);
+    gateway.ask("PUT /none", &["-H", &source, "-H", "x-amz-tagging-directive: REPLACE"]).is(200);
+    assert_eq!([tags("file"), tags("same")], [["a", "b", "1", "x y"]; 2]);
+    assert!(tags("none").is_empty());
+    let id = gateway.ask("POST /parts?uploads=", &["-H", "x-amz-tagging: c=3"]).is(200).all("UploadId").remove(0);
+    let part = gateway.ask(&format!("PUT /parts?partNumber=1&uploadId={id}"), &["-d", "data"]).is(200);
+    let part = format!("<Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part>", part.header("etag"));
+    let parts = format!("<CompleteMultipartUpload>{part}</CompleteMultipartUpload>");
+    gateway.ask(&format!("POST /parts?uploadId={id}"), &["-d", &parts]).is(200);
+    assert_eq!(tags("parts"), ["c", "3"]);
 }
 
 #[test]

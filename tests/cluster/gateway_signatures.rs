@@ -143,7 +143,7 @@ fn the_query_of_a_presigned_url_carries_headers() {
     put("new", &["x-amz-checksum-crc32=AAAAAQ%3D%3D"]).is(400);
     put("new", &["x-amz-meta-lines=a%0Ab"]).is(400);
     put("new", &["x-amz-server-side-encryption=AES256"]).is(501);
-    put("new", &["X-Amz-Tagging=a%3Db"]).is(501);
+    put("new", &["X-Amz-Acl=public-read"]).is(501);
     curl(&presigned(&gateway, "new", 8 * 86_400, &[]), &["-X", "PUT"]).is(400);
     let url = presigned(&gateway, "new", 7 * 86_400, &["x-amz-meta-colour=red"]);
     curl(&url, &["-X", "PUT", "-H", "x-amz-meta-colour: blue"]).is(403);

@@ -50,7 +50,13 @@ impl Gateway<'_> {
             return Err(s3_error!(InvalidRequest, "a copy of an object to itself must change its metadata"));
         }
         let etag = about.etag_of(&attr).value().to_owned();
-        let about = About { etag, upload: None, ..if replaces { about_of!(input)? } else { about } };
+        let tags = match input.tagging_directive {
+            Some(how) if how.as_str().eq_ignore_ascii_case(TaggingDirective::REPLACE) => {
+                super::tags::parse(input.tagging.as_deref())?
+            }
+            _ => about.tags.clone(),
+        };
+        let about = About { etag, tags, upload: None, ..if replaces { about_of!(input)? } else { about } };
         let file = self.copy_of(file, 0..attr.size).await?;
         let etag = self.publish(file, (bucket, &key), about).await?;
         let last_modified = Some(std::time::SystemTime::now().into());

@@ -125,11 +125,6 @@ impl Gateway<'_> {
     pub async fn head(&self, input: HeadObjectInput) -> S3Result<HeadObjectOutput> {
         Ok(headers!(self, input, HeadObjectOutput).0)
     }
-
-    /// Objects have no tags. `aws s3 cp` asks for them before it copies a large object.
-    pub async fn tags(&self, input: GetObjectTaggingInput) -> S3Result<GetObjectTaggingOutput> {
-        self.found_if(&input.bucket, &input.key, &Conditions::default()).await.map(|_| Default::default())
-    }
 }
 
 /// Reads a part of a file, some pieces ahead of the client. The first read comes before the status, and can change it.

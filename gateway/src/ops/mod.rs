@@ -10,6 +10,7 @@ pub mod multipart;
 pub mod put;
 pub mod rename;
 pub mod sums;
+pub mod tags;
 
 use crate::about::{About, METADATA_BYTES_MAX, METADATA_PREFIX};
 use holdfast::error::ClientError;
@@ -33,6 +34,7 @@ macro_rules! about_of {
             cache_control: $input.cache_control,
             expires: $input.expires,
             metadata: $input.metadata.unwrap_or_default().into_iter().collect(),
+            tags: super::tags::parse($input.tagging.as_deref())?,
             ..About::default()
         })
     };
