@@ -105,7 +105,7 @@ fn git(world: &World, round: u64) {
     world.sh(round, script);
 }
 
-/// New files are staged, and the second mount reads them at once. `cp` between two files of a mount shares their slices.
+/// New files are staged, and the second mount reads them at once. `cp` within a mount shares slices.
 fn copies(world: &World, round: u64) {
     let script = "
         to=$A/work/copies/$N; cp -a source $to; cp $to/text $to/shared

@@ -1,4 +1,4 @@
-//! Pure: the features of one run, drawn from its seed, and the flags that switch them on.
+//! The features of one run, drawn from its seed, and the flags that switch them on.
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
