@@ -65,9 +65,11 @@ fn clone(world: &World, round: u64) {
     assert_whole_database(&world.sh(round, &script));
 }
 
+/// The programs use the small cache meanwhile. So `warmup` may find that it has not kept the file, and says so.
 fn warmup(world: &World, round: u64) {
     let script = "file=$ONE/upkeep/still/below/noise
-        holdfast warmup $file; holdfast warmup --evict $file; holdfast info $file; cmp source/below/noise $file";
+        for flag in '' --evict; do holdfast warmup $flag $file 2>said || grep 'the cache' said; done
+        holdfast info $file; cmp source/below/noise $file";
     world.sh(round, script);
 }
 
