@@ -2,6 +2,7 @@
 
 use crate::take_turn;
 use holdfast_tests::cluster::{Cluster, Shape};
+use holdfast_tests::faulty_http::Fault;
 use holdfast_tests::files::files_below;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, Ended};
@@ -306,4 +307,20 @@ fn the_files_can_be_taken_away_without_us() {
     let wanted = seen(&mount.dir);
     assert!(wanted.contains("./d/e/again") && wanted.contains("user.color"), "{wanted}");
     assert_eq!(seen(&left), wanted);
+}
+
+#[test]
+fn the_first_backup_has_the_objects_of_a_file_that_is_removed_while_it_is_written() {
+    let (_server, proxy, meta) = crate::writeback_upkeep::volume_on_s3("first");
+    let (mount, cluster) = (Mount::start(&meta), holdfast_tests::shared::cluster());
+    fs::write(mount.path("f"), "removed").expect("writes");
+    // Longer than a mount needs to delete an object.
+    proxy.inject("PUT", "/part-", Fault::Slow(Duration::from_secs(5)), 1);
+    std::thread::scope(|scope| {
+        scope.spawn(|| cluster.holdfast(&["backup", &meta]).ok("backup"));
+        process::wait_for("a part", || (proxy.count(&Fault::Slow(Duration::from_secs(5))) > 0).then_some(()));
+        fs::remove_file(mount.path("f")).expect("removes");
+    });
+    cluster.holdfast(&["restore", &meta, "--as", "again"]).ok("restore");
+    assert_eq!(fs::read(Mount::start(&cluster.meta("again")).path("f")).expect("reads"), b"removed");
 }

@@ -6,6 +6,7 @@ use holdfast_tests::faulty_http::{Fault, FaultyHttp};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, spawn_with_own_fds, wait_for};
 use holdfast_tests::s3::S3Server;
+use holdfast_tests::shim::Shim;
 use holdfast_tests::stores::StoreConfig;
 use holdfast_tests::{files, shared};
 use nix::sys::statvfs::statvfs;
@@ -77,27 +78,22 @@ fn a_file_and_its_copy_stay_readable_after_another_mount_has_repacked_the_volume
     assert!(read_directly(&writer.path("d/f")) == bytes);
 }
 
-/// A mount whose store is behind a proxy.
-fn mount_on_s3(volume: &str) -> (S3Server, FaultyHttp, Mount) {
-    let server = S3Server::start();
-    let (proxy, meta) = (FaultyHttp::start(server.port(), false), shared::cluster().meta(volume));
-    StoreConfig::s3(&server).through(proxy.port).format(&meta, &["--inline-max", "0"]).ok("format");
-    let mount = Mount::start_with(&meta, &["--writeback"]);
-    (server, proxy, mount)
-}
-
 #[test]
 fn queries_are_answered_while_another_program_keeps_the_queue_full() {
-    let (_server, proxy, mount) = mount_on_s3("busy");
+    let _turn = crate::take_turn();
+    let shim = Shim::new(&process::scratch_dir("shim"), 1..=1);
+    let cluster = Cluster::start_as(Shape { node_count: 1, env: shim.env("{id}").to_vec(), ..Shape::default() });
+    let mount = Mount::start_with(&cluster.format("busy"), &WRITEBACK);
     ["quiet", "busy"].iter().for_each(|dir| fs::create_dir(mount.path(dir)).expect("makes"));
     fs::write(mount.path("quiet/f"), vec![1; MIB]).expect("writes");
-    proxy.inject("PUT", "/", Fault::Slow(Duration::from_millis(200)), 1_000_000);
+    // Each batch takes so long that the next one is ready.
+    shim.stall_syncs(1, 80..81);
     let stop = Arc::new(AtomicBool::new(false));
     let (dir, stopped) = (mount.path("busy"), stop.clone());
     let busy = spawn_with_own_fds(move || {
         for number in (0..).take_while(|_| !stopped.load(Ordering::Relaxed)) {
-            fs::write(dir.join(format!("{number}")), b"x").expect("writes");
-            std::thread::sleep(Duration::from_millis(30));
+            File::create(dir.join(format!("{number}"))).expect("makes");
+            std::thread::sleep(Duration::from_millis(3));
         }
     });
     wait_for("the other program", || mount.path("busy/9").exists().then_some(()));
@@ -107,9 +103,18 @@ fn queries_are_answered_while_another_program_keeps_the_queue_full() {
     busy.join().expect("ends");
 }
 
+/// A volume without inline data, whose store is behind a proxy.
+pub fn volume_on_s3(volume: &str) -> (S3Server, FaultyHttp, String) {
+    let server = S3Server::start();
+    let (proxy, meta) = (FaultyHttp::start(server.port(), false), shared::cluster().meta(volume));
+    StoreConfig::s3(&server).through(proxy.port).format(&meta, &["--inline-max", "0"]).ok("format");
+    (server, proxy, meta)
+}
+
 #[test]
 fn df_does_not_wait_for_a_store_that_takes_nothing() {
-    let (_server, proxy, mount) = mount_on_s3("stalled");
+    let (_server, proxy, meta) = volume_on_s3("stalled");
+    let mount = Mount::start_with(&meta, &["--writeback"]);
     fs::create_dir(mount.path("d")).expect("makes");
     proxy.inject("PUT", "/", Fault::Status(503), 1_000_000);
     fs::write(mount.path("d/f"), b"x").expect("writes");

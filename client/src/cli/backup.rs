@@ -2,7 +2,7 @@
 //! A backup is the state at one moment. It is read from a checkpoint, so clients do not wait.
 
 use super::backup_follow::{self, Job};
-use super::backup_make::{keep, make};
+use super::backup_make::{keep, keep_objects, make};
 use super::backups::{Backup, Backups, KeyFlag};
 use super::{ClusterFlags, block_on, print_json, print_line, size};
 use crate::error::ClientError;
@@ -10,6 +10,7 @@ use crate::meta::MetaClient;
 use crate::meta::admin::check_admin;
 use crate::meta::upkeep::Upkeep;
 use holdfast_proto::date::rfc3339;
+use holdfast_proto::pb;
 use serde_json::json;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -64,7 +65,8 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let name = url.volume()?;
     block_on(async {
         let meta = MetaClient::connect(config.clone()).await?;
-        let settings = meta.volume(name).await?.settings.unwrap_or_default();
+        let pb::VolumeStatusReply { settings, backed_up, .. } = meta.volume(name).await?;
+        let settings = settings.unwrap_or_default();
         let keys = Arc::new(args.key.load()?);
         let backups = Backups::open(&settings.storage.clone().unwrap_or_default(), name, keys.clone())?;
         if !args.list {
@@ -77,6 +79,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         }
         let began = Instant::now();
         let upkeep = Upkeep { config, volume: settings.id, patience: PATIENCE };
+        keep_objects(&upkeep, name, backed_up).await?;
         if args.follow {
             let job = Job { upkeep, meta, volume: name.to_owned(), keys, keep: args.keep as usize, every: EVERY };
             return backup_follow::run(job).await.map(|()| ExitCode::SUCCESS);

@@ -10,6 +10,20 @@ use tonic::Streaming;
 
 /// Approximate size of a backup's objects.
 pub const PART_BYTES: usize = 8 << 20;
+/// The cluster keeps objects for backups for so long after the newest one, seconds.
+const KEPT_S: i64 = 3 * 86_400;
+
+/// Has the cluster keep all objects from now on, unless it does so for an earlier backup. Otherwise mounts would delete
+/// objects that the next backup names, while it is being written.
+///
+/// # Errors
+/// The cluster does not answer.
+pub async fn keep_objects(upkeep: &Upkeep, volume: &str, backed_up: Option<pb::TimeSpec>) -> Result<(), ClientError> {
+    if backed_up.is_some_and(|time| now() - time.sec < KEPT_S) {
+        return Ok(());
+    }
+    upkeep.note_backup(pb::NoteBackupOp { name: volume.to_owned(), oldest_index: 0, newest_index: 0 }).await
+}
 
 /// Makes a complete backup. With `follow`, the returned stream has all later changes.
 ///
