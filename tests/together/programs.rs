@@ -8,8 +8,15 @@ use holdfast_tests::fs::mount_fs::MountFs;
 use holdfast_tests::model::hold::hold_against_model;
 use std::fs;
 
-pub const ALL: &[Work] =
-    &[("model", model), ("sqlite", sqlite), ("fio", fio), ("git", git), ("copies", copies), ("gateway", gateway)];
+pub const ALL: &[Work] = &[
+    ("model", model),
+    ("sqlite", sqlite),
+    ("fio", fio),
+    ("old files", old_files),
+    ("git", git),
+    ("copies", copies),
+    ("gateway", gateway),
+];
 
 const MODEL_STEPS: usize = 50;
 const MODEL_BYTES: u64 = 300_000;
@@ -28,7 +35,7 @@ pub fn prepare(world: &World) {
     let limits = "holdfast quota set /work --capacity 50GiB; holdfast quota set --uid 0 --inodes 5000000";
     let limits = if world.setup.has_limits { limits } else { "" };
     let script = format!(
-        "mkdir -p $A/work/{{model,sqlite,fio,git,copies,gateway}} $A/upkeep source; {limits}
+        "mkdir -p $A/work/{{model,sqlite,fio,old,git,copies,gateway}} $A/upkeep source old; {limits}
         sqlite3 $A/work/sqlite/db 'create table t(id integer primary key, n int, pad blob);
             insert into t select value, 0, randomblob(300) from generate_series(1, {ROWS})'
         git init -q $A/work/git
@@ -92,6 +99,16 @@ fn fio(world: &World, round: u64) {
         rm -f $A/work/fio/file; head -c 3M /dev/zero >$A/work/fio/file
         $fio
         for i in 1 2 3; do sleep 1; touch $A/work/fio/busy; $fio --verify_only; done";
+    world.sh(round, script);
+}
+
+/// Files that are written once, and read for so long that compaction moves them and no backup keeps their old objects.
+fn old_files(world: &World, round: u64) {
+    let script = "
+        head -c 300K /dev/urandom >old/$N; cp old/$N $A/work/old/$N
+        dd if=old/$N of=$A/work/old/$N bs=100K count=1 conv=notrunc status=none
+        rm -f {old,$A/work/old}/$((N - 24)); sleep 0.5
+        cd old; for name in *; do dd if=$A/work/old/$name iflag=direct bs=1M status=none; done | cmp - <(cat *)";
     world.sh(round, script);
 }
 

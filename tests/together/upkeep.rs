@@ -41,7 +41,7 @@ fn backup(world: &World, round: u64) {
     world.sh(round, "holdfast backup --keep 1");
     wait_for("a restore", || {
         let ended = world.try_sh(round, "holdfast restore --as copy");
-        (!ended.stderr.contains("missing")).then(|| ended.ok("restore"))
+        (!ended.stderr.contains("lack objects")).then(|| ended.ok("restore"))
     });
     let script = format!(
         "copy=${{HOLDFAST_META%/*}}/copy; mkdir -p copy
@@ -53,11 +53,12 @@ fn backup(world: &World, round: u64) {
     assert_whole_database(&world.sh(round, &script));
 }
 
-/// A snapshot of a database is what a power loss would have left.
+/// A snapshot of a database is what a power loss would have left. A repair ends the clones that are under way.
 fn clone(world: &World, round: u64) {
     let script = format!(
-        "holdfast clone --read-only $ONE/work/sqlite $ONE/upkeep/snapshot >&2
-        holdfast clone $OTHER/upkeep/snapshot $OTHER/upkeep/clone >&2
+        "clone() {{ holdfast clone $* 2>why || {{ cat why; grep -q 'again' why && holdfast clone $*; }} }}
+        clone --read-only $ONE/work/sqlite $ONE/upkeep/snapshot >&2
+        clone $OTHER/upkeep/snapshot $OTHER/upkeep/clone >&2
         holdfast rmr $ONE/upkeep/snapshot >&2
         sqlite3 $ONE/upkeep/clone/db {CHECK_DATABASE}
         holdfast rmr $OTHER/upkeep/clone >&2"
