@@ -112,8 +112,11 @@ impl Hub {
 
     /// Gives every session a full timeout, after a change of leader or a pause of this process.
     pub fn renew_all(&self) {
-        let expires = Instant::now() + self.timeout;
-        self.members.lock().values_mut().for_each(|member| (member.expires, member.left) = (expires, None));
+        let now = Instant::now();
+        for member in self.members.lock().values_mut() {
+            // A gateway whose stream has ended gets its own short timeout again.
+            (member.expires, member.left) = (now + self.timeout, member.left.map(|_| now));
+        }
     }
 
     /// Ends all streams with a session, because another node leads now and keeps the timeouts.
