@@ -10,7 +10,7 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 cache=${HOLDFAST_DEPS_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/holdfast/deps}
 copies_max=2
-key=$({ rustc -vV; cat Cargo.lock Cargo.toml ./*/Cargo.toml; } | sha256sum | cut -c1-16)
+key=$({ rustc -vV; cat Cargo.lock Cargo.toml ./*/Cargo.toml client/*/Cargo.toml; } | sha256sum | cut -c1-16)
 copy=$cache/$key
 
 take() {
@@ -31,7 +31,7 @@ keep() {
   rm -rf "$links"
   mkdir -p "$links"
   cp -al target/debug "$links/debug"
-  packages=$(grep -hm1 '^name = ' ./*/Cargo.toml vendor/*/Cargo.toml | sed 's/name = "\(.*\)"/-p \1/')
+  packages=$(grep -hm1 '^name = ' ./*/Cargo.toml client/*/Cargo.toml vendor/*/Cargo.toml | sed 's/name = "\(.*\)"/-p \1/')
   # shellcheck disable=SC2086
   CARGO_TARGET_DIR=$links cargo clean --quiet $packages
   rm -rf "$links/debug/incremental"

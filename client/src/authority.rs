@@ -1,6 +1,6 @@
 //! The certificate authority of a cluster: a directory with `ca.pem`, `ca.key` and the certificates that it signed.
 
-use crate::error::ClientError;
+use holdfast_common::error::ClientError;
 use holdfast_daemon::certificate::{self, Identity, Role};
 use holdfast_daemon::pem_file::{self, Wanted};
 use holdfast_proto::date::civil;

@@ -1,15 +1,8 @@
-//! The client: the mount (fuse -> vfs -> {meta, data}; data -> {cache, object}), and the `holdfast` command line.
+//! The `holdfast` command line, and the modules that this crate had before the client became several crates. Programs
+//! that want files use the crate `holdfast-volume`.
 
-pub mod access_log;
 pub mod authority;
-pub mod cache;
 pub mod cli;
-pub mod config;
-pub mod data;
-pub mod error;
-pub mod fuse;
-pub mod meta;
-pub mod metrics;
-pub mod object;
-pub mod tree;
-pub mod vfs;
+mod released;
+
+pub use released::*;

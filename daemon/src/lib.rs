@@ -8,6 +8,7 @@ pub mod environment;
 pub mod gateway_name;
 pub mod journal;
 pub mod key_ring;
+#[cfg(feature = "manual")]
 pub mod manual;
 pub mod metrics;
 pub mod nodes;

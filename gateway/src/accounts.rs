@@ -3,9 +3,9 @@
 
 use crate::keys;
 use bytes::Bytes;
-use holdfast::object::base64;
-use holdfast::vfs::Caller;
+use holdfast_blocks::codec::base64;
 use holdfast_daemon::text_file;
+use holdfast_vfs::Caller;
 use s3s::auth::SecretKey;
 use serde::Deserialize;
 use std::collections::BTreeMap;

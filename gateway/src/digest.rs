@@ -3,7 +3,7 @@
 use crate::asked::Asked;
 use bytes::Bytes;
 use crc_fast::CrcAlgorithm;
-use holdfast::object::base64;
+use holdfast_blocks::codec::base64;
 use hyper::Method;
 use s3s::TrailingHeaders;
 use s3s::crypto::{Checksum as _, Md5, Sha1, Sha256};

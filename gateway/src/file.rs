@@ -3,12 +3,12 @@
 use crate::metrics::{RECEIVED_BYTES, SENT_BYTES};
 use crate::tree::{CALLER, Tree, fresh_name, place};
 use bytes::{Buf, Bytes};
-use holdfast::error::ClientError;
-use holdfast::meta::{MetaApi, MetaClient};
-use holdfast::vfs::locks::LockKind;
-use holdfast::vfs::ops::set_lock::LockRequest;
-use holdfast::vfs::{Access, Caller, Fh, Place, Spot, Vfs};
+use holdfast_common::error::ClientError;
+use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::{FsErrno, pb};
+use holdfast_vfs::locks::LockKind;
+use holdfast_vfs::ops::set_lock::LockRequest;
+use holdfast_vfs::{Access, Caller, Fh, Place, Spot, Vfs};
 use std::ops::Range;
 use std::sync::Arc;
 

@@ -3,7 +3,7 @@
 
 use crate::server::plain;
 use crate::tree::{CALLER, Tree};
-use holdfast::meta::MetaApi;
+use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use hyper::{Method, Request, Response, StatusCode, header};
 use s3s::Body;

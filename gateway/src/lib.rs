@@ -1,7 +1,7 @@
 //! The gateway: serves a volume to programs that speak S3 or WebDAV. It is a client like a mount, without FUSE, so a
 //! file and an object are the same thing, and each side sees the other's changes at once.
 //!
-//! main -> server -> {front -> service -> ops, dav} -> {tree, file} -> holdfast::vfs
+//! main -> server -> {front -> service -> ops, dav} -> {tree, file} -> holdfast_vfs
 
 pub mod about;
 pub mod accounts;

@@ -7,7 +7,7 @@ use crate::token::Token;
 use crate::tree::Tree;
 use bytes::Bytes;
 use futures::future::{BoxFuture, try_join_all};
-use holdfast::error::ClientError;
+use holdfast_common::error::ClientError;
 use holdfast_proto::pb::{self, FileKind};
 
 /// Files whose attributes are asked for at the same time.

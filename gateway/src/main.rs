@@ -1,9 +1,11 @@
 //! `holdfast-gateway`, which `holdfast gateway` and `holdfast webdav` start: serves a volume without a mount.
 
 use clap::{ArgAction, CommandFactory, Parser};
+use holdfast::cli::cache_flags::{CacheFlags, RateFlags};
+use holdfast::cli::tls::TlsFlags;
 use holdfast::cli::{ClusterFlags, logging};
-use holdfast::config::TlsFlags;
-use holdfast::error::ClientError;
+use holdfast_blocks::codec::key::KeyFile;
+use holdfast_common::error::ClientError;
 use holdfast_gateway::chores::{self, Chores};
 use holdfast_gateway::dav::Dav;
 use holdfast_gateway::front::{Front, FrontFlags};
@@ -13,6 +15,7 @@ use holdfast_gateway::secrets::{SecretFlags, Secrets};
 use holdfast_gateway::server::{Protocol, Server};
 use holdfast_gateway::service::Service;
 use holdfast_gateway::tree::Tree;
+use holdfast_volume::layers::{Purpose, Setup};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -85,6 +88,10 @@ struct Args {
     /// Key of an encrypted volume
     #[arg(long, value_name = "FILE")]
     encrypt_key: Option<PathBuf>,
+    #[command(flatten)]
+    cache: CacheFlags,
+    #[command(flatten)]
+    rates: RateFlags,
     /// Flags of JuiceFS for what this gateway always does.
     #[arg(long = "keep-etag", aliases = ["object-meta", "head-dir", "no-banner"], hide = true, action = ArgAction::Count)]
     _idle: u8,
@@ -146,12 +153,15 @@ async fn run(args: Args) -> Result<(), ClientError> {
         return Err(ClientError::Usage(format!("S3 allows no bucket \"{bucket}\": {rule}")));
     }
     let shown = holdfast_daemon::gateway_name::of(kind, address);
-    args.encrypt_key.iter().for_each(|file| holdfast::object::cipher::use_key(file));
+    let mut setup = Setup::new(config, &name, &shown, Purpose::Files);
+    (setup.key, setup.vfs.read_only) = (KeyFile::or_variable(args.encrypt_key.as_deref()), args.read_only);
+    args.cache.without_mount(&name)?.apply(&mut setup)?;
+    args.rates.apply(&mut setup);
     if let Some(address) = &args.metrics {
         metrics::install(&name, &shown)?;
         tokio::spawn(metrics::serve(listen(address).await?));
     }
-    let tree = Arc::new(Tree::open(config, &name, &shown, args.read_only).await?);
+    let tree = Arc::new(Tree::open_with(setup).await?);
     let protocol = match args.webdav {
         true => Protocol::Dav(Dav::new(tree.clone(), secrets.clone())),
         false => {

@@ -2,7 +2,7 @@
 
 use axum::Router;
 use axum::routing::get;
-use holdfast::error::ClientError;
+use holdfast_common::error::ClientError;
 use hyper::{Method, StatusCode};
 use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram};
 use std::time::Duration;
@@ -20,7 +20,7 @@ const METHODS: &str = "GET PUT HEAD POST DELETE OPTIONS PATCH PROPFIND PROPPATCH
 
 /// Also records what a mount records of the cluster and the object store.
 pub fn install(volume: &str, shown: &str) -> Result<(), ClientError> {
-    holdfast::metrics::install(volume, shown)?;
+    holdfast_common::metrics::install(volume, shown)?;
     describe_histogram!(REQUEST_SECONDS, Unit::Seconds, "Time until a response begins, by HTTP method");
     describe_counter!(RESPONSES, "Responses, by HTTP status");
     describe_counter!(FAILURES, "Requests that failed with status 500 or 503; refusals do not count");
@@ -35,7 +35,7 @@ pub fn install(volume: &str, shown: &str) -> Result<(), ClientError> {
 
 pub fn answered(method: &Method, status: StatusCode, took: Duration) {
     let method = METHODS.split(' ').find(|known| *known == method.as_str()).unwrap_or("other");
-    holdfast::metrics::record(REQUEST_SECONDS, method, took);
+    holdfast_common::metrics::record(REQUEST_SECONDS, method, took);
     counter!(RESPONSES, "status" => status.as_str().to_owned()).increment(1);
     if matches!(status, StatusCode::INTERNAL_SERVER_ERROR | StatusCode::SERVICE_UNAVAILABLE) {
         counter!(FAILURES).increment(1);
@@ -44,7 +44,7 @@ pub fn answered(method: &Method, status: StatusCode, took: Duration) {
 
 /// Serves until the process ends.
 pub async fn serve(listener: TcpListener) {
-    let routes = Router::new().route("/metrics", get(|| async { holdfast::metrics::text() }));
+    let routes = Router::new().route("/metrics", get(|| async { holdfast_common::metrics::text() }));
     if let Err(error) = axum::serve(listener, routes).await {
         tracing::warn!(%error, "the metrics port has stopped");
     }

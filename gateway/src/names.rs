@@ -5,7 +5,7 @@ use crate::metrics::SORTED_NAMES;
 use crate::token::Stamp;
 use crate::tree::Tree;
 use futures::TryStreamExt;
-use holdfast::error::ClientError;
+use holdfast_common::error::ClientError;
 use holdfast_proto::pb::{self, FileKind};
 use parking_lot::Mutex;
 use std::collections::VecDeque;

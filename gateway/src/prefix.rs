@@ -7,10 +7,10 @@ use crate::tree::{CALLER, Tree, or_none, place};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
-use holdfast::error::ClientError;
-use holdfast::vfs::Place;
+use holdfast_common::error::ClientError;
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, FileKind};
+use holdfast_vfs::Place;
 use std::pin::pin;
 
 /// Entries that one look below a directory reads. A larger tree counts as one with keys.

@@ -2,7 +2,7 @@
 
 use crate::accounts::{self, Account, Accounts};
 use bytes::Bytes;
-use holdfast::error::ClientError;
+use holdfast_common::error::ClientError;
 use holdfast_daemon::pem_file::{self, Wanted};
 use holdfast_daemon::{environment, text_file};
 use parking_lot::RwLock;

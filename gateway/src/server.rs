@@ -8,7 +8,7 @@ use crate::held::{Held, READ_BYTES_MAX};
 use crate::metrics::CONNECTIONS;
 use crate::secrets::Secrets;
 use crate::tree::Tree;
-use holdfast::meta::MetaApi;
+use holdfast_meta::MetaApi;
 use hyper::server::conn::http1;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};

@@ -10,7 +10,7 @@ use crate::ops::{Conditions, failure};
 use crate::secrets::Secrets;
 use crate::tree::Tree;
 use bytes::Bytes;
-use holdfast::vfs::Caller;
+use holdfast_vfs::Caller;
 use hyper::http::Extensions;
 use hyper::{HeaderMap, Method, Uri, header};
 use parking_lot::Mutex;

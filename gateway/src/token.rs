@@ -1,6 +1,6 @@
 //! Pure: the continuation token of a listing. Any gateway of the volume can go on from it.
 
-use holdfast::object::base64;
+use holdfast_blocks::codec::base64;
 use serde::{Deserialize, Serialize};
 
 /// The ctime of a directory, which each change of a name moves: seconds and nanoseconds.

@@ -5,14 +5,16 @@ use crate::file::File;
 use crate::keys::{KEY_BYTES_MAX, Key, OWN};
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt, stream};
-use holdfast::config::MetaConfig;
-use holdfast::data::{Data, DataConfig};
-use holdfast::error::ClientError;
-use holdfast::meta::{MetaApi, MetaClient};
-use holdfast::object::{self, keys::volume_prefix};
-use holdfast::vfs::{Caller, Place, Vfs, VfsConfig, pushes};
+use holdfast_blocks::codec::key::KeyFile;
+use holdfast_common::error::ClientError;
+use holdfast_meta::config::MetaConfig;
+use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::{FsErrno, ROOT_INO};
+use holdfast_vfs::path::Follow;
+use holdfast_vfs::{Caller, Place, Vfs};
+use holdfast_volume::Volume;
+use holdfast_volume::layers::{Purpose, Setup};
 use parking_lot::Mutex;
 use std::sync::Arc;
 
@@ -33,7 +35,7 @@ pub struct Tree {
     temporary: Mutex<(u64, u64)>,
     /// The end of that directory's name.
     name: String,
-    pushes: tokio::task::AbortHandle,
+    volume: Volume,
     pub read_only: bool,
 }
 
@@ -64,18 +66,27 @@ impl Tree {
     ///
     /// # Errors
     /// The cluster does not answer, has no such volume, or does not admit this client.
-    pub async fn open(mut config: MetaConfig, volume: &str, shown: &str, read_only: bool) -> Result<Tree, ClientError> {
-        (config.leases, config.writeback) = (true, true);
-        let meta = Arc::new(MetaClient::connect(config).await?);
-        let settings = meta.volume(volume).await?.settings.unwrap_or_default();
-        let session = meta.open_session(volume, &holdfast::config::host(), shown).await?;
-        let store = object::open(&settings.storage.clone().unwrap_or_default(), &volume_prefix(&settings))?;
+    pub async fn open(config: MetaConfig, volume: &str, shown: &str, read_only: bool) -> Result<Tree, ClientError> {
+        let mut setup = Setup::new(config, volume, shown, Purpose::Files);
+        (setup.key, setup.vfs.read_only) = (KeyFile::or_variable(None), read_only);
+        Tree::open_with(setup).await
+    }
+
+    /// The same with a key, caches and limits.
+    ///
+    /// # Errors
+    /// As `open`.
+    pub async fn open_with(mut setup: Setup) -> Result<Tree, ClientError> {
+        (setup.meta.leases, setup.vfs.leases, setup.meta.writeback) = (true, true, true);
+        // Each answer waits for its uploads anyway.
+        setup.stages_in_memory = false;
         // Uploads, also those that never end, would fill the cache and push out what clients read.
-        let data = Data::new(meta.clone(), store, DataConfig { caches_uploads: false, ..DataConfig::of(&settings)? });
-        let (root, read_only) = (session.root, read_only || session.read_only);
-        let vfs = Vfs::new(meta.clone(), data, VfsConfig { root, read_only, leases: true, ..VfsConfig::default() });
-        let pushes = tokio::spawn(pushes::run(vfs.clone())).abort_handle();
-        let tree = Tree { vfs, meta, pushes, temporary: Mutex::default(), name: fresh_name(), read_only };
+        setup.data.caches_uploads = false;
+        let read_only = setup.vfs.read_only;
+        let volume = Volume::open(setup.into()).await?;
+        let layers = volume.layers();
+        let (vfs, meta, read_only) = (layers.vfs.clone(), layers.meta.clone(), read_only || layers.session.read_only);
+        let tree = Tree { vfs, meta, volume, temporary: Mutex::default(), name: fresh_name(), read_only };
         // A full volume must still be served, or nobody could make room.
         if !read_only && let Err(error) = tree.make_temporary().await {
             tracing::warn!(%error, "cannot make a directory in /{OWN}: the next put tries again");
@@ -142,10 +153,8 @@ impl Tree {
             // What is left there is found by another gateway.
             let _ = self.remove_all(all, &self.temporary_name(self.meta.session())).await;
         }
-        self.vfs.shutdown().await;
-        self.pushes.abort();
-        if let Err(error) = self.meta.close_session().await {
-            tracing::warn!(%error, "cannot close the session: it ends when its lease expires");
+        if let Err(error) = self.volume.close().await {
+            tracing::warn!(%error, "not all was saved at the end");
         }
     }
 
@@ -158,14 +167,11 @@ impl Tree {
     }
 
     /// The directory at a path. Symbolic links are not followed.
-    pub async fn walk(&self, mut dir: u64, names: &[Bytes]) -> Result<Option<u64>, ClientError> {
-        for name in names {
-            match self.lookup(dir, name).await? {
-                Some(found) if found.kind() == FileKind::Directory => dir = found.ino,
-                _ => return Ok(None),
-            }
+    pub async fn walk(&self, dir: u64, names: &[Bytes]) -> Result<Option<u64>, ClientError> {
+        match self.vfs.find_dir(CALLER, dir, names, Follow::None).await {
+            Err(ClientError::Refused(FsErrno::NotDir)) => Ok(None),
+            found => or_none(found),
         }
-        Ok(Some(dir))
     }
 
     /// The file or directory of a key, below a bucket.

@@ -6,7 +6,7 @@ pub fn new(session: u64, counter: u64) -> u64 {
     (session << 32) | counter
 }
 
-/// In the counter of a slice whose objects have a header (client/src/object/frames.rs).
+/// In the counter of a slice whose objects have a header (client/blocks/src/codec/frames.rs).
 pub const ENCODED: u64 = 1 << 31;
 
 /// Whether the objects of a slice have a header.
@@ -14,7 +14,7 @@ pub fn is_encoded(slice_id: u64) -> bool {
     session(slice_id) != 0 && slice_id & ENCODED != 0
 }
 
-/// In the counter of a slice whose blocks may reach the store after its commit (client/src/object/disk_stage.rs).
+/// In the counter of a slice whose blocks may reach the store after its commit (client/blocks/src/staging/disk.rs).
 pub const STAGED: u64 = 1 << 30;
 
 /// Whether a missing block of a slice may still be on the disk of its writer.

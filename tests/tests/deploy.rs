@@ -91,7 +91,8 @@ fn rules_and_dashboard_ask_for_metrics_that_there_are() {
     let read =
         |path: PathBuf| std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     let root = deploy().join("..");
-    let known = metrics_in(&(read(root.join("metad/src/metrics.rs")) + &read(root.join("client/src/metrics.rs"))));
+    let known =
+        metrics_in(&(read(root.join("metad/src/metrics.rs")) + &read(root.join("client/common/src/metrics.rs"))));
     let tested = metrics_in(&read(deploy().join("monitoring/holdfast.rules.test.yml")));
     let rules = metrics_in(&read(deploy().join("monitoring/holdfast.rules.yml")));
     let dashboard = metrics_in(&read(deploy().join("monitoring/holdfast.dashboard.json")));

@@ -4,17 +4,18 @@
 use std::path::{Path, PathBuf};
 
 const FILE_LINES_MAX: usize = 500;
+/// A longer file has a line in its header that begins like this, and says why it is not split.
+const LONG_BECAUSE: &str = "//! Long, because ";
 const FUNCTION_LINES_MAX: usize = 70;
 
 /// (crate's source folder, module, modules it may not name). These are the layers of ARCHITECTURE.md.
 const ARROWS: &[(&str, &str, &[&str])] = &[
-    ("client/src", "fuse", &["data", "cache", "object", "cli"]),
-    ("client/src", "vfs", &["fuse", "cache", "object", "cli"]),
-    ("client/src", "meta", &["fuse", "vfs", "data", "cache", "object", "cli"]),
-    ("client/src", "data", &["fuse", "vfs", "cli"]),
-    ("client/src", "cache", &["fuse", "vfs", "meta", "data", "object", "cli"]),
-    ("client/src", "object", &["fuse", "vfs", "meta", "data", "cache", "cli"]),
-    ("client/src", "tree", &["fuse", "vfs", "data", "cache", "object", "cli"]),
+    ("client/blocks/src", "object", &["bucket", "cache", "staging", "store", "read", "keys"]),
+    ("client/blocks/src", "codec", &["bucket", "cache", "staging", "store", "read"]),
+    ("client/blocks/src", "bucket", &["cache", "staging", "store", "read"]),
+    ("client/blocks/src", "cache", &["bucket", "staging", "store", "read"]),
+    ("client/blocks/src", "staging", &["store", "read"]),
+    ("client/src", "cli", &["released", "object", "cache", "data", "meta", "vfs", "fuse", "error", "config", "tree"]),
     ("rules/src", "store", &["apply", "query"]),
     ("rules/src", "apply", &["query"]),
     ("metad/src", "store", &["raft", "rpc", "background", "server", "config", "clock"]),
@@ -34,8 +35,8 @@ const ONLY_IN: &[(&str, &str)] = &[
     ("sled", "metad/src/store/sled_image.rs"),
     ("openraft", "metad/src/raft"),
     ("raft_log", "metad/src/raft"),
-    ("fuser", "client/src/fuse"),
-    ("object_store", "client/src/object"),
+    ("fuser", "client/fuse"),
+    ("object_store", "client/blocks/src/object"),
     ("metad", "tests"),
     ("holdfast", "tests"),
 ];
@@ -164,10 +165,16 @@ fn every_file_says_what_lives_in_it() {
 }
 
 #[test]
-fn no_file_is_longer_than_500_lines() {
+fn no_file_is_longer_than_500_lines_without_a_reason() {
     let long = |source: &Source| {
         let count = source.text.lines().count();
-        (count > FILE_LINES_MAX).then(|| format!("{}: {count} lines", source.path))
+        match (count > FILE_LINES_MAX, source.header().contains(LONG_BECAUSE)) {
+            (true, false) => {
+                Some(format!("{}: {count} lines: split it by job, or add `{LONG_BECAUSE}...`", source.path))
+            }
+            (false, true) => Some(format!("{}: {count} lines need no reason", source.path)),
+            _ => None,
+        }
     };
     report(&sources().iter().filter_map(long).collect::<Vec<_>>());
 }

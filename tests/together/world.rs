@@ -41,7 +41,7 @@ impl World {
         let mounts = [0, 1].map(|at| {
             let flags = setup.mounts[at].flags(&dir.join(format!("cache-{at}")).to_string_lossy());
             Mount::start_as(&meta, &words(&format!("{flags} {key}")), |mut command| {
-                command.env("HOLDFAST_LOG", "holdfast::data=debug,info");
+                command.env("HOLDFAST_LOG", "holdfast_data=debug,info");
                 command
             })
         });

@@ -2,10 +2,10 @@
 
 use super::cluster_members::{confirmed, split};
 use super::{ClusterFlags, block_on, print_json, print_line};
-use crate::config::TlsFlags;
-use crate::error::ClientError;
-use crate::meta::admin::{Change, ask_leader, change};
+use crate::cli::tls::TlsFlags;
 use comfy_table::{ContentArrangement, Table, presets};
+use holdfast_common::error::ClientError;
+use holdfast_meta::admin::{Change, ask_leader, change};
 use holdfast_proto::pb;
 use serde_json::json;
 use std::process::ExitCode;
@@ -158,7 +158,7 @@ fn revoke(args: &RevokeArgs) -> Result<(), ClientError> {
 
 fn enforce(cluster: &ClusterFlags, yes: bool) -> Result<(), ClientError> {
     let (_, config) = cluster.load()?;
-    let ask = async |mut admin: crate::meta::admin::Admin| admin.list_access(pb::ListAccessRequest {}).await;
+    let ask = async |mut admin: holdfast_meta::admin::Admin| admin.list_access(pb::ListAccessRequest {}).await;
     let listed = block_on(ask_leader(&config, ask))?;
     if !listed.enforced && listed.foreign_count > 0 && !yes {
         print_line(&foreign(&listed));
@@ -183,7 +183,7 @@ fn foreign(listed: &pb::ListAccessReply) -> String {
 
 fn list(cluster: &ClusterFlags, json: bool) -> Result<(), ClientError> {
     let (_, config) = cluster.load()?;
-    let ask = async |mut admin: crate::meta::admin::Admin| admin.list_access(pb::ListAccessRequest {}).await;
+    let ask = async |mut admin: holdfast_meta::admin::Admin| admin.list_access(pb::ListAccessRequest {}).await;
     let listed = block_on(ask_leader(&config, ask))?;
     if json {
         print_json(&as_json(&listed));

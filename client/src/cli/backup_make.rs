@@ -3,8 +3,8 @@
 use super::backups::{Backup, Backups};
 use super::now;
 use super::volume::spinner;
-use crate::error::ClientError;
-use crate::meta::upkeep::Upkeep;
+use holdfast_common::error::ClientError;
+use holdfast_meta::upkeep::Upkeep;
 use holdfast_proto::pb;
 use tonic::Streaming;
 

@@ -1,11 +1,12 @@
 //! Finds out of which volumes a bucket has backups, so that a wrong name can be corrected.
 
 use super::backups::{PLACE, WHOLE};
-use crate::error::ClientError;
-use crate::object;
+use holdfast_blocks::object;
+use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Only a list of the whole bucket finds names, and a large one takes too long.
@@ -40,7 +41,7 @@ fn in_directory(bucket: &Path) -> Option<BTreeSet<String>> {
 }
 
 async fn in_bucket(storage: &pb::Storage) -> Option<BTreeSet<String>> {
-    let store = object::open(storage, "").ok()?;
+    let store = object::open(storage, "", Arc::default()).ok()?;
     let listed = tokio::time::timeout(LIST_MAX, store.list("")).await.ok()?.ok()?;
     Some(listed.iter().filter(|(key, _)| key.ends_with(WHOLE)).filter_map(|(key, _)| volume_of(key)).collect())
 }

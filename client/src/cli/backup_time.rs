@@ -2,8 +2,8 @@
 //!
 //! A time without an offset is local. A time that could mean two moments is refused.
 
-use crate::error::ClientError;
 use chrono::{DateTime, Local, MappedLocalTime, NaiveDate, NaiveDateTime, NaiveTime, TimeZone};
+use holdfast_common::error::ClientError;
 use holdfast_proto::date::rfc3339;
 use std::fmt::Display;
 

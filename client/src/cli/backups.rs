@@ -10,13 +10,13 @@
 
 use super::changes::Changes;
 use super::volume::REQUESTS_MAX;
-use crate::error::ClientError;
-use crate::object::formats;
-use crate::object::keys::PREFIX;
-use crate::object::sums::crc32c;
-use crate::object::{self, ObjectError, ObjectStore};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
+use holdfast_blocks::codec::formats;
+use holdfast_blocks::codec::sums::crc32c;
+use holdfast_blocks::keys::PREFIX;
+use holdfast_blocks::object::{self, ObjectError, ObjectStore};
+use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::ownership::OWNS;
@@ -185,7 +185,7 @@ impl Backups {
     /// # Errors
     /// The settings of the store are wrong.
     pub fn open(storage: &pb::Storage, volume: &str, keys: impl Into<Arc<KeyRing>>) -> Result<Backups, ClientError> {
-        Ok(Backups { store: object::open(storage, &format!("{PLACE}{volume}/"))?, keys: keys.into() })
+        Ok(Backups { store: object::open(storage, &format!("{PLACE}{volume}/"), Arc::default())?, keys: keys.into() })
     }
 
     /// Creates the place for backups.

@@ -3,8 +3,8 @@
 
 use crate::cli::bench_run::{Args, Bench, Result as Row, Unit};
 use crate::cli::{print_json, print_line};
-use crate::error::ClientError;
 use comfy_table::{CellAlignment, Table, presets};
+use holdfast_common::error::ClientError;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 use std::process::ExitCode;

@@ -2,13 +2,13 @@
 //! several depths (operations in flight). Works in its own directory of the volume, and removes it.
 
 use super::{ClusterFlags, print_json, print_line};
-use crate::error::ClientError;
-use crate::meta::admin::cluster_status;
-use crate::meta::client::explain_volume;
-use crate::meta::{MetaApi, MetaClient};
 use comfy_table::{CellAlignment, Table, presets};
 use hdrhistogram::Histogram;
+use holdfast_common::error::ClientError;
 use holdfast_daemon::units;
+use holdfast_meta::admin::cluster_status;
+use holdfast_meta::client::explain_volume;
+use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::{ROOT_INO, pb};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Value, json};
@@ -61,7 +61,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         let meta = Arc::new(MetaClient::connect(config).await?);
         let opened = meta.open_session(&volume, &super::host(), "bench-meta").await;
         opened.map_err(|error| explain_volume(error, &volume))?;
-        tokio::spawn(crate::tree::answer_questions(meta.clone(), |_| {}));
+        tokio::spawn(holdfast_admin::tree::answer_questions(meta.clone(), |_| {}));
         let rows = Bench::new(&meta, &args).run().await;
         let closed = meta.close_session().await;
         let rows = rows?;

@@ -2,8 +2,8 @@
 //! latencies. The histograms are added up at the end.
 
 use crate::cli::size;
-use crate::error::ClientError;
 use hdrhistogram::Histogram;
+use holdfast_common::error::ClientError;
 use indicatif::ProgressBar;
 use nix::fcntl::{AtFlags, OFlag, openat, renameat};
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction};

@@ -2,7 +2,7 @@
 
 use super::{print_json, print_line};
 use crate::authority::{self, Authority, read};
-use crate::error::ClientError;
+use holdfast_common::error::ClientError;
 use holdfast_daemon::certificate::{self, Identity, Role};
 use holdfast_daemon::tls;
 use serde_json::json;

@@ -4,8 +4,8 @@
 use super::files::{failed, open_above};
 use super::print_line;
 use super::volume::spinner;
-use crate::error::ClientError;
-use crate::fuse::control;
+use holdfast_common::error::ClientError;
+use holdfast_fuse::control;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;

@@ -4,12 +4,12 @@ use super::{
     ClusterFlags, block_on, cluster_checkpoint, cluster_members, cluster_verify, cluster_wait, print_json, print_line,
     size,
 };
-use crate::config::TlsFlags;
-use crate::error::ClientError;
-use crate::meta::admin::{Change, NodeView, change, cluster_status, leader_of, no_leader, transfer_leader};
+use crate::cli::tls::TlsFlags;
 use clap::Subcommand;
 use comfy_table::{ContentArrangement, Table, presets};
+use holdfast_common::error::ClientError;
 use holdfast_daemon::nodes::{as_json, id_of, lag, membership, notes};
+use holdfast_meta::admin::{Change, NodeView, change, cluster_status, leader_of, no_leader, transfer_leader};
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -1,8 +1,8 @@
 //! `holdfast cluster checkpoint`: makes every node write its whole state to a file and delete its older log.
 
 use super::{ClusterFlags, block_on, print_json, print_line, size};
-use crate::error::ClientError;
-use crate::meta::admin::{cluster_status, make_checkpoint};
+use holdfast_common::error::ClientError;
+use holdfast_meta::admin::{cluster_status, make_checkpoint};
 use serde_json::json;
 use std::process::ExitCode;
 

@@ -2,10 +2,11 @@
 //! change by itself, even if this command stops.
 
 use super::{ClusterFlags, block_on, print_line};
-use crate::config::{MetaConfig, TlsFlags};
-use crate::error::ClientError;
-use crate::meta::admin::{Change, change as ask_for, cluster_status, leader_of};
+use crate::cli::tls::TlsFlags;
+use holdfast_common::error::ClientError;
 use holdfast_daemon::units;
+use holdfast_meta::admin::{Change, change as ask_for, cluster_status, leader_of};
+use holdfast_meta::config::MetaConfig;
 use holdfast_proto::pb;
 use serde_json::json;
 use std::io::{BufRead, IsTerminal, Write};

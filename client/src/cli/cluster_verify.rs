@@ -1,10 +1,10 @@
 //! `holdfast cluster verify`: checks the whole state of every node, and compares the states.
 
 use super::{ClusterFlags, block_on, print_json, print_line};
-use crate::error::ClientError;
-use crate::meta::verify::{Agreement, Verified, cluster_verify};
 use comfy_table::{ContentArrangement, Table, presets};
+use holdfast_common::error::ClientError;
 use holdfast_daemon::units;
+use holdfast_meta::verify::{Agreement, Verified, cluster_verify};
 use serde_json::{Map, Value, json};
 use std::process::ExitCode;
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! `holdfast cluster wait`: waits until any one node can stop without an interruption.
 
 use super::{ClusterFlags, block_on, print_line};
-use crate::error::ClientError;
-use crate::meta::admin::{NodeView, cluster_status, leader_of, no_leader};
+use holdfast_common::error::ClientError;
 use holdfast_daemon::units;
+use holdfast_meta::admin::{NodeView, cluster_status, leader_of, no_leader};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 

@@ -4,8 +4,8 @@
 use super::files::{self, Failures, failed, is_passed_over};
 use super::volume::{bar, spinner};
 use super::{print_json, print_line};
-use crate::error::ClientError;
-use crate::fuse::control;
+use holdfast_common::error::ClientError;
+use holdfast_fuse::control;
 use holdfast_proto::ROOT_INO;
 use nix::sys::statvfs::{FsFlags, Statvfs, statvfs};
 use serde_json::json;

@@ -3,16 +3,17 @@
 
 use super::credentials::{StoreFlags, gather, warn_if_they_end};
 use super::{
-    ClusterFlags, block_on, config_place, format, format::inline_max, format::trash_days, mount_rates, print_json,
-    show, size, store_names,
+    ClusterFlags, block_on, config_place, format, format::inline_max, format::trash_days, print_json, show, size,
+    store_names,
 };
-use crate::error::ClientError;
-use crate::meta::client::explain_volume;
-use crate::meta::{MetaApi, MetaClient};
-use crate::object::cipher;
-use crate::object::formats::Compression;
+use holdfast_blocks::codec::formats::Compression;
+use holdfast_blocks::codec::key;
+use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
+use holdfast_meta::client::explain_volume;
+use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::{FsErrno, pb};
+use holdfast_volume::layers::limits;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -186,9 +187,9 @@ async fn changed_storage(current: &pb::VolumeSettings, args: &Args) -> Result<pb
     }
     let mut storage = format::compressed(storage, args.compress)?;
     if let Some(file) = &args.encrypt_key {
-        cipher::change_key(&mut storage, &KeyRing::load(file).map_err(ClientError::Usage)?)?;
+        key::change_key(&mut storage, &KeyRing::load(file).map_err(ClientError::Usage)?)?;
     }
-    for (name, limit) in [(mount_rates::UPLOAD, args.upload_limit), (mount_rates::DOWNLOAD, args.download_limit)] {
+    for (name, limit) in [(limits::UPLOAD, args.upload_limit), (limits::DOWNLOAD, args.download_limit)] {
         storage.options.extend(limit.map(|limit| (name.to_owned(), limit.to_string())));
     }
     settings.storage = Some(storage.clone());

@@ -2,14 +2,15 @@
 //! store has another name. Nobody may use the volume meanwhile: a mount would go on in the old place.
 
 use super::objects_exist::{Found, Search};
-use super::volume::{Listing, Volume, object_error, spinner};
-use super::{ClusterFlags, mount_rates, same_objects};
-use crate::error::ClientError;
-use crate::object::keys::{BLOCKS_PREFIX, PREFIX, volume_prefix};
-use crate::object::{self, formats};
+use super::volume::{Listing, Volume, bucket_of, spinner};
+use super::{ClusterFlags, same_objects};
+use holdfast_blocks::codec::formats;
+use holdfast_blocks::keys::{PREFIX, volume_prefix};
+use holdfast_common::error::ClientError;
 use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb;
 use holdfast_proto::version::Feature;
+use holdfast_volume::layers::limits;
 
 /// The storage of a volume at another place. Its kind may be another one, with other credentials and options.
 pub fn storage_at(old: pb::Storage, url: &str, kind: Option<&str>) -> pb::Storage {
@@ -17,7 +18,7 @@ pub fn storage_at(old: pb::Storage, url: &str, kind: Option<&str>) -> pb::Storag
     match kind.filter(|kind| *kind != old.kind) {
         None => pb::Storage { url, ..old },
         Some(kind) => {
-            let kept = [PREFIX, OWNS, mount_rates::UPLOAD, mount_rates::DOWNLOAD];
+            let kept = [PREFIX, OWNS, limits::UPLOAD, limits::DOWNLOAD];
             let kept = kept.into_iter().filter_map(|name| old.options.get_key_value(name));
             let kept = kept.map(|(name, value)| (name.clone(), value.clone()));
             let options = formats::options_of(&old).into_iter().chain(kept).collect();
@@ -53,8 +54,7 @@ pub async fn check(
 async fn look(volume: &Volume, settings: &pb::VolumeSettings) -> Result<Found, ClientError> {
     same_objects::refuse(&volume.meta, settings, "choose another bucket").await?;
     let waiting = spinner("looking for the objects");
-    let store = object::open(&settings.storage.clone().unwrap_or_default(), &volume_prefix(settings))?;
-    let listing = Listing::new(store.list(BLOCKS_PREFIX).await.map_err(object_error)?);
+    let listing = Listing::new(bucket_of(settings)?.list().await?);
     let mut search = Search::new(listing, volume.block_bytes);
     volume
         .each_page(async |page| {
@@ -92,13 +92,13 @@ mod tests {
     fn another_kind_of_store_has_its_own_options_and_credentials() {
         let pairs =
             |pairs: &[(&str, &str)]| pairs.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
-        let options = pairs(&[("region", "eu"), (PREFIX, "p/"), ("compress", "lz4"), (mount_rates::UPLOAD, "5")]);
+        let options = pairs(&[("region", "eu"), (PREFIX, "p/"), ("compress", "lz4"), (limits::UPLOAD, "5")]);
         let (kind, secrets) = ("s3".to_owned(), pairs(&[("secret_access_key", "k")]));
         let old = pb::Storage { kind, url: "s3://a".into(), options, secrets, ..Default::default() };
         let same = storage_at(old.clone(), "s3://b", Some("s3"));
         assert_eq!(same, pb::Storage { url: "s3://b".into(), ..old.clone() });
         let other = storage_at(old, "/objects", Some("file"));
         assert_eq!((other.kind.as_str(), other.url.as_str(), other.secrets.len()), ("file", "/objects", 0));
-        assert_eq!(other.options, pairs(&[(PREFIX, "p/"), ("compress", "lz4"), (mount_rates::UPLOAD, "5")]));
+        assert_eq!(other.options, pairs(&[(PREFIX, "p/"), ("compress", "lz4"), (limits::UPLOAD, "5")]));
     }
 }

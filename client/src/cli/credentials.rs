@@ -1,8 +1,9 @@
 //! Credentials of an object store: from the environment, a file or a prompt. Never from an argument, and never printed.
 
 use super::credentials_file;
-use crate::error::ClientError;
-use crate::object::{MACHINE, formats};
+use holdfast_blocks::codec::formats;
+use holdfast_blocks::object::MACHINE;
+use holdfast_common::error::ClientError;
 use holdfast_daemon::env_file::{self, Setting};
 use holdfast_daemon::{environment, text_file, units};
 use holdfast_proto::pb;

@@ -1,6 +1,6 @@
 //! The file of `--credentials-file`: lines NAME=VALUE, a file of AWS's profiles, or a key of Google as it is.
 
-use crate::error::ClientError;
+use holdfast_common::error::ClientError;
 use holdfast_daemon::env_file::{self, Setting};
 use holdfast_daemon::{environment, text_file};
 use std::os::unix::fs::PermissionsExt;

@@ -2,8 +2,8 @@
 //! archive.
 
 use super::{host, mount_ask, mount_table, now, print_line};
-use crate::error::ClientError;
-use crate::fuse::control;
+use holdfast_common::error::ClientError;
+use holdfast_fuse::control;
 use holdfast_proto::date::rfc3339;
 use std::ffi::CStr;
 use std::fs::{DirBuilder, File, OpenOptions};

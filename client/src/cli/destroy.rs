@@ -1,14 +1,15 @@
 //! `holdfast destroy`: deletes a volume and the objects that it owns, or the volume alone.
 
 use super::load_owns::{self, Authors};
-use super::volume::{REQUESTS_MAX, Volume, bar, object_error, spinner};
+use super::volume::{REQUESTS_MAX, Volume, bar, bucket_of, spinner};
 use super::{ClusterFlags, block_on, gc, print_line, same_objects};
-use crate::error::ClientError;
-use crate::meta::upkeep::Upkeep;
-use crate::meta::{MetaApi, MetaClient};
-use crate::object::keys::BlockName;
-use crate::object::{self, DELETE_ALL_MAX, keys};
 use futures::{StreamExt, TryStreamExt};
+use holdfast_blocks::keys;
+use holdfast_blocks::object::DELETE_ALL_MAX;
+use holdfast_blocks::{Bucket, Listed};
+use holdfast_common::error::ClientError;
+use holdfast_meta::upkeep::Upkeep;
+use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::ownership::Ownership;
 use holdfast_proto::{pb, slice_id};
 use std::io::{BufRead, IsTerminal, Write};
@@ -67,12 +68,12 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         check_name(name, there.used_inodes, args)?;
         let own = if args.keep_objects { None } else { Own::of(&args.cluster, &settings).await? };
         let prefix = keys::volume_prefix(&settings);
+        let bucket = if args.keep_objects { None } else { Some(bucket_of(&settings)?) };
         let storage = settings.storage.unwrap_or_default();
         let is_loaded = storage.options.contains_key(keys::PREFIX);
-        let store = if args.keep_objects { None } else { Some(object::open(&storage, &prefix)?) };
         let upkeep = Upkeep { config, volume: settings.id, patience: PATIENCE };
         upkeep.remove_volume(name, &settings.uuid).await?;
-        let Some(store) = store else {
+        let Some(bucket) = bucket else {
             print_line(&format!("volume \"{name}\" is gone; its objects stay in {} below {prefix}", storage.url));
             return Ok(ExitCode::SUCCESS);
         };
@@ -85,22 +86,23 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
                 storage.url
             ))
         };
-        let listed = store.list("").await.map_err(|error| left(object_error(error)))?;
+        let store = bucket.objects();
+        let listed = store.list("").await.map_err(|error| left(ClientError::from(error)))?;
         waiting.finish_and_clear();
         let mut names: Vec<String> = listed.iter().map(|(key, _)| key.clone()).collect();
         match own {
-            Some(own) => own.select(&mut names),
+            Some(own) => own.select(&bucket, &mut names),
             None if is_loaded => names.retain(|name| OF_VOLUMES.iter().any(|begin| name.starts_with(begin))),
             None => {}
         }
         let progress = bar("deleting objects", names.len() as u64);
         let deletions = futures::stream::iter(names.chunks(DELETE_ALL_MAX)).map(async |names| {
             store.delete_all(names).await?;
-            Ok(names.len() as u64)
+            Ok::<_, ClientError>(names.len() as u64)
         });
         let counted = deletions.buffer_unordered(REQUESTS_MAX).inspect_ok(|count| progress.inc(*count));
         let counted = counted.try_for_each(async |_| Ok(()));
-        counted.await.map_err(|error| left(object_error(error)))?;
+        counted.await.map_err(left)?;
         progress.finish_and_clear();
         print_line(&format!("volume \"{name}\" is gone, with {} objects", names.len()));
         if let kept @ 1.. = listed.len() - names.len() {
@@ -143,11 +145,14 @@ impl Own {
     }
 
     /// Keeps the volume's own objects in a list.
-    fn select(&self, names: &mut Vec<String>) {
+    fn select(&self, bucket: &Bucket, names: &mut Vec<String>) {
         let has_written = |id| self.authors.has_written(id) && slice_id::session(id) <= self.last_session;
         let is_own = |id| has_written(id) || self.named.binary_search(&id).is_ok();
         let record = load_owns::record_key(self.authors.owns.first_session);
-        names.retain(|name| *name == record || BlockName::parse(name).is_some_and(|block| is_own(block.slice_id)));
+        names.retain(|name| match bucket.recognise(name.clone(), 0) {
+            Listed::Block(block, _) => is_own(block.slice_id),
+            Listed::Other(key, _) => key == record,
+        });
     }
 }
 

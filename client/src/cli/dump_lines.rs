@@ -3,11 +3,11 @@
 use super::dump_census::Census;
 use super::load_pieces::{self, Pieces};
 use super::load_sink::{Extent, Head, Sink};
-use crate::error::ClientError;
-use crate::object::base64;
-use crate::object::formats;
-use crate::object::keys::{BlockName, block_key, volume_prefix};
 use bytes::Bytes;
+use holdfast_blocks::codec::base64;
+use holdfast_blocks::codec::formats;
+use holdfast_blocks::keys::{BlockName, block_key, volume_prefix};
+use holdfast_common::error::ClientError;
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::pb::{self, FileKind, dump_record::Record};
 use serde::Deserialize;

@@ -1,7 +1,7 @@
 //! Selects the lines of a dump that belong to one directory. They make a dump of their own, with the directory as its
 //! root. Memory grows with the directories of the volume and with the files below the path, by a few bytes each.
 
-use crate::error::ClientError;
+use holdfast_common::error::ClientError;
 use holdfast_proto::ROOT_INO;
 use serde::Deserialize;
 use serde_json::Value;

@@ -1,6 +1,6 @@
 //! Files below the paths that a command is given, and the failures of such a command.
 
-use crate::error::ClientError;
+use holdfast_common::error::ClientError;
 use holdfast_daemon::journal;
 use std::fs::{self, File, Metadata};
 use std::io;

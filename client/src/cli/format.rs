@@ -4,20 +4,22 @@
 use super::credentials::{StoreFlags, gather, usual_region, warn_if_they_end};
 use super::owner::{self, Owner};
 use super::{ClusterFlags, block_on, print_json, show, size, store_names};
-use crate::error::ClientError;
-use crate::meta::MetaClient;
-use crate::meta::url::MetaUrl;
-use crate::object;
-use crate::object::cipher::{self, KEY_VARIABLE};
-use crate::object::formats::{Compression, Formats};
 use bytes::Bytes;
+use holdfast_blocks::codec::formats::{Compression, Formats};
+use holdfast_blocks::codec::key;
+use holdfast_blocks::codec::key::KEY_VARIABLE;
+use holdfast_blocks::object;
+use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_daemon::units;
+use holdfast_meta::MetaClient;
+use holdfast_meta::url::MetaUrl;
 use holdfast_proto::limits::{BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, INLINE_BYTES_MAX, TRASH_DAYS_MAX};
 use holdfast_proto::{FsErrno, pb};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -166,7 +168,7 @@ fn block_size(text: &str) -> Result<BlockSize, String> {
 fn new_storage(args: &Args) -> Result<pb::Storage, ClientError> {
     let mut storage = compressed(storage(&args.place)?, args.compress)?;
     if let Some(file) = &args.encrypt_key {
-        cipher::begin(&mut storage, &KeyRing::load(file).map_err(ClientError::Usage)?)?;
+        key::begin(&mut storage, &KeyRing::load(file).map_err(ClientError::Usage)?)?;
     }
     Ok(storage)
 }
@@ -320,8 +322,8 @@ pub async fn prove(settings: &pb::VolumeSettings) -> Result<(), ClientError> {
     let mut storage = settings.storage.clone().unwrap_or_default();
     // A person waits for this test. The stored settings keep the usual deadline.
     storage.options.entry("retry_deadline_ms".to_owned()).or_insert_with(|| PROOF_DEADLINE_MS.to_string());
-    let prefix = object::keys::volume_prefix(settings);
-    let store = object::open(&storage, &prefix)?;
+    let prefix = holdfast_blocks::keys::volume_prefix(settings);
+    let store = object::open(&storage, &prefix, Arc::default())?;
     object::prove(&*store, settings.block_size).await?;
     for warning in store.warnings() {
         eprintln!("holdfast: warning: {warning}");

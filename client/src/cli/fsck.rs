@@ -4,9 +4,9 @@
 use super::fsck_objects::{Damage, Damages, Looked, ObjectCheck};
 use super::volume::{Volume, spinner};
 use super::{ClusterFlags, block_on, print_json, print_line, size};
-use crate::error::ClientError;
-use crate::meta::{MetaApi, own_creds};
 use bytes::Bytes;
+use holdfast_common::error::ClientError;
+use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::{FsErrno, ROOT_INO, pb};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};

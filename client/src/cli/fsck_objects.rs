@@ -11,13 +11,12 @@
 //! metadata still names it afterwards. Slices that are copied to a part that was already checked are left to the next
 //! fsck.
 
-use super::volume::{Listing, REQUESTS_MAX, Volume, bar, object_error};
-use crate::data::blocks::why_missing;
-use crate::error::ClientError;
-use crate::meta::{MetaApi, own_creds};
-use crate::object::keys::{BlockName, slice_blocks};
-use crate::object::{ObjectError, sums};
+use super::volume::{Listing, REQUESTS_MAX, Volume, bar};
 use futures::{StreamExt, TryStreamExt};
+use holdfast_blocks::keys::{BlockName, slice_blocks};
+use holdfast_blocks::{BlockError, Flaw};
+use holdfast_common::error::ClientError;
+use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::{pb, slice_id};
 use std::collections::{BTreeMap, HashSet};
@@ -155,11 +154,7 @@ impl<'a> ObjectCheck<'a> {
     }
 
     async fn head(&self, block: BlockName) -> Result<Option<String>, ClientError> {
-        match self.volume.store.head(&block.key()).await {
-            Ok(size) => Ok(wrong_size(block, size)),
-            Err(ObjectError::NotFound(_)) => Ok(Some(why_missing(block.slice_id).to_owned())),
-            Err(error) => Err(object_error(error)),
-        }
+        flaw_of(self.volume.bucket.size(block).await.map(|size| Flaw::check_size(block, size)))
     }
 
     /// Reads a damaged block twice: the damage may have happened on the way, while the object itself is good.
@@ -171,16 +166,8 @@ impl<'a> ObjectCheck<'a> {
     }
 
     async fn read_once(&self, job: &Job) -> Result<Option<String>, ClientError> {
-        let bytes = match self.volume.store.get(&job.block.key()).await {
-            Ok(bytes) => bytes,
-            Err(ObjectError::NotFound(_)) => return Ok(Some(why_missing(job.block.slice_id).to_owned())),
-            Err(error) => return Err(object_error(error)),
-        };
-        let garbled = || {
-            let (found, wanted) = (sums::crc32c(&bytes[..job.block.len as usize]), job.crc32c?);
-            (found != wanted).then(|| format!("its checksum is {found:08x} instead of {wanted:08x}"))
-        };
-        Ok(wrong_size(job.block, bytes.len() as u64).or_else(garbled))
+        let read = self.volume.bucket.get(job.block).await;
+        flaw_of(read.map(|object| Flaw::check(job.block, job.crc32c, &object).map(drop)))
     }
 
     /// Whether the file still has the slice in the same place.
@@ -197,8 +184,13 @@ impl<'a> ObjectCheck<'a> {
     }
 }
 
-fn wrong_size(block: BlockName, size: u64) -> Option<String> {
-    (!sums::is_size(block.len, size)).then(|| format!("it has {size} bytes instead of {}", block.len))
+/// What a look at a block has found, in words. None: it is sound.
+fn flaw_of(looked: Result<Result<(), Flaw>, BlockError>) -> Result<Option<String>, ClientError> {
+    match looked {
+        Ok(Ok(())) => Ok(None),
+        Ok(Err(flaw)) | Err(BlockError::Flawed(_, flaw)) => Ok(Some(flaw.to_string())),
+        Err(BlockError::Store(error)) => Err(error.into()),
+    }
 }
 
 /// Which bytes of the file are in the block.

@@ -1,7 +1,7 @@
 //! `holdfast gateway` and `holdfast webdav`: start the program holdfast-gateway, which is beside this one. Few machines
 //! need it, and it is large.
 
-use crate::error::ClientError;
+use holdfast_common::error::ClientError;
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;

@@ -20,13 +20,14 @@
 
 use super::backups::{Backup, Backups, SESSIONS_SKIPPED};
 use super::load_owns::Authors;
-use super::volume::{Listed, Listing, REQUESTS_MAX, Volume, bar, object_error, spinner};
+use super::volume::{Listed, Listing, REQUESTS_MAX, Volume, bar, spinner};
 use super::{ClusterFlags, block_on, print_json, print_line, size};
-use crate::error::ClientError;
-use crate::meta::{MetaApi, own_creds};
-use crate::object::ObjectError;
 use futures::{StreamExt, TryStreamExt};
+use holdfast_blocks::BlockError;
+use holdfast_blocks::object::ObjectError;
+use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
+use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::ownership::{OWNS, Ownership};
@@ -245,20 +246,20 @@ async fn each(
     });
     let done: Result<Vec<_>, ObjectError> = acts.buffer_unordered(REQUESTS_MAX).try_collect().await;
     progress.finish_and_clear();
-    Ok(done.map_err(object_error)?.into_iter().flatten().collect())
+    Ok(done?.into_iter().flatten().collect())
 }
 
 async fn is_there(volume: &Volume, object: &Listed) -> Result<bool, ObjectError> {
-    match volume.store.head(&object.name.key()).await {
+    match volume.bucket.size(object.name).await {
         Ok(_) => Ok(true),
-        Err(ObjectError::NotFound(_)) => Ok(false),
-        Err(error) => Err(error),
+        Err(BlockError::Flawed(..)) => Ok(false),
+        Err(BlockError::Store(error)) => Err(error),
     }
 }
 
 async fn remove(volume: &Volume, object: &Listed) -> Result<bool, ObjectError> {
     crash_point(Point::GcDelete);
-    volume.store.delete(&object.name.key()).await?;
+    volume.bucket.delete(object.name).await?;
     crash_point(Point::GcDeleted);
     Ok(true)
 }

@@ -2,8 +2,8 @@
 //! another user may have started.
 
 use crate::cli::{mount_table, print_json, print_line, summary};
-use crate::error::ClientError;
-use crate::fuse::control;
+use holdfast_common::error::ClientError;
+use holdfast_fuse::control;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use std::fs::{Metadata, OpenOptions};

@@ -3,9 +3,9 @@
 
 use super::juicefs_tree::{Attr, Begun, Dir, DumpedAcl, Place, Quota, Slice, Tree};
 use super::load_sink::{Head, Sink};
-use crate::error::ClientError;
-use crate::object::formats::{self, Formats};
-use crate::object::{cipher, juicefs_key};
+use holdfast_blocks::codec::formats::{self, Formats};
+use holdfast_blocks::codec::juicefs_key;
+use holdfast_common::error::ClientError;
 use holdfast_proto::account::Account;
 use holdfast_proto::limits::{INLINE_BYTES_MAX, TRASH_DAYS_MAX};
 use holdfast_proto::xattr::{ACL_ACCESS, ACL_DEFAULT};
@@ -84,7 +84,7 @@ impl Setting {
             if juicefs_key::algorithm(name).is_none() {
                 return cannot(&format!("encrypted ({name})"));
             }
-            storage.options.insert(cipher::JUICEFS_CIPHER.to_owned(), name.to_owned());
+            storage.options.insert(formats::JUICEFS_CIPHER.to_owned(), name.to_owned());
         }
         if self.shards > 1 {
             return cannot("spread over several buckets (--shards)");

@@ -7,8 +7,8 @@ use super::juicefs_records::{
 };
 use super::juicefs_tree::{Attr, Dir, Place, Quota, Tree};
 use super::load_sink::Sink;
-use crate::error::ClientError;
 use bytes::{Buf, Bytes};
+use holdfast_common::error::ClientError;
 use holdfast_proto::account::Account;
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::xattr::{ACL_ACCESS, ACL_DEFAULT};

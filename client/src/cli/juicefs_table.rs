@@ -71,6 +71,10 @@ pub const COMMANDS: &[Row] = &[
          --cache-size --free-space-ratio --cache-partial-only",
     ),
     same("umount", "--force -f"),
+    same(
+        "gateway webdav",
+        "--cache-dir --cache-size --free-space-ratio --cache-partial-only --upload-limit --download-limit",
+    ),
     same("gateway", "--multi-buckets --bucket-name --domain --head-dir --read-only --metrics"),
     same("webdav", "--cert-file --key-file --read-only --metrics"),
     same("warmup", "--file -f --threads -p --evict --check"),
@@ -141,10 +145,10 @@ pub const OTHER_FLAGS: &[Row] = &[
         "`--entry-cache` is for files, directories and missing names",
     ),
     answered("mount", "--max-stage-write --writeback-threshold-size", "`--stage-size SIZE` limits the stage"),
-    answered("mount", "--cache-items", "`--cache-size` and `--free-space-ratio` limit the cache"),
-    answered("mount", "--cache-mode", "the cache is for its owner only"),
+    answered("mount gateway webdav", "--cache-items", "`--cache-size` and `--free-space-ratio` limit the cache"),
+    answered("mount gateway webdav", "--cache-mode", "the cache is for its owner only"),
     answered(
-        "mount",
+        "mount gateway webdav",
         "--cache-eviction --cache-expire",
         "what is read again stays longest; `holdfast warmup --evict` drops files",
     ),
@@ -170,12 +174,7 @@ pub const OTHER_FLAGS: &[Row] = &[
         "--writeback --writeback-threshold-size --max-stage-write",
         "a gateway answers when the data is durable",
     ),
-    answered(
-        "gateway webdav",
-        "--cache-dir --cache-size --cache-items --cache-mode --cache-eviction --cache-expire --cache-partial-only \
-         --free-space-ratio --buffer-size --max-uploads --upload-limit --download-limit",
-        "a gateway caches in memory, and has fixed limits",
-    ),
+    answered("gateway webdav", "--buffer-size --max-uploads", "a gateway has fixed limits for uploads"),
     answered(
         "mount gateway webdav",
         "--storage --bucket",

@@ -3,9 +3,9 @@
 
 use super::load_pieces::{self, Pieces};
 use super::load_sink::{Extent, Head, Sink};
-use crate::error::ClientError;
 use bytes::Bytes;
 use chrono::NaiveDateTime;
+use holdfast_common::error::ClientError;
 use holdfast_proto::account::Account;
 use holdfast_proto::acl::{self, Acl};
 use holdfast_proto::limits::ACCOUNTS_MAX;

@@ -6,15 +6,17 @@ use super::load_keys::KeyFlags;
 use super::load_owns::Takeover;
 use super::load_sink::{Head, Item, Sink};
 use super::objects_exist::Search;
-use super::volume::{Listing, object_error, spinner};
+use super::volume::{Listing, spinner};
 use super::{ClusterFlags, TlsFlags, block_on, load_input, print_line, same_objects};
-use crate::error::ClientError;
-use crate::meta::upkeep::Upkeep;
-use crate::meta::{MetaApi, MetaClient};
-use crate::object::cipher;
-use crate::object::keys::{BLOCKS_PREFIX, PREFIX, volume_prefix};
-use crate::object::{self, ObjectStore};
 use bytes::Bytes;
+use holdfast_blocks::Bucket;
+use holdfast_blocks::codec::formats;
+use holdfast_blocks::codec::key;
+use holdfast_blocks::keys::PREFIX;
+use holdfast_blocks::object::ObjectStore;
+use holdfast_common::error::ClientError;
+use holdfast_meta::upkeep::Upkeep;
+use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::account::Account;
 use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb::{self, dump_record::Record};
@@ -115,7 +117,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         }
         // A dump that ends early must not become a volume.
         reader.join().unwrap_or_else(|_| Err(ClientError::Failed("the dump cannot be read".to_owned())))?;
-        loading.end(head.formats.contains_key(cipher::DATA_KEY), meta.level()).await?;
+        loading.end(head.formats.contains_key(formats::DATA_KEY), meta.level()).await?;
         let mut notes = loading.notes;
         if loading.search.found.incomplete > 0 {
             notes.push(loading.search.found.to_string());
@@ -153,11 +155,12 @@ impl Loading<'_> {
         next_session: u64,
         args: &Args,
     ) -> Result<Loading<'a>, ClientError> {
-        let store = object::open(&settings.storage.clone().unwrap_or_default(), &volume_prefix(settings))?;
+        let bucket = Bucket::open(settings, &args.keys.file(), Arc::default())?;
+        let store = bucket.objects().clone();
         let waiting = spinner("listing objects");
-        let listed = store.list(BLOCKS_PREFIX).await.map_err(object_error)?;
+        let listed = bucket.list().await?;
         waiting.finish_and_clear();
-        args.keys.prove(&*store, &listed).await?;
+        args.keys.prove(&bucket, &listed).await?;
         let listing = Listing::new(listed);
         let takeover = Takeover::new(&*store, &listing, next_session).await?;
         let (settings_sent, next_session) = (Some(settings.clone().into()), takeover.first_session);
@@ -213,7 +216,7 @@ impl Loading<'_> {
         storage.options.insert(OWNS.to_owned(), owns.to_string());
         if shares_key {
             self.op.next_session = self.op.next_session.max(self.last_session + 1);
-            cipher::renew_streams(storage, self.op.next_session)?;
+            key::renew_streams(storage, self.op.next_session)?;
         }
         self.op.is_end = true;
         self.step().await

@@ -2,7 +2,7 @@
 
 use super::load_sink::Sink;
 use super::{dump_lines, juicefs, juicefs_binary};
-use crate::error::ClientError;
+use holdfast_common::error::ClientError;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;

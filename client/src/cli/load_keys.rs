@@ -1,11 +1,11 @@
 //! The keys with which `holdfast load` takes over an encrypted volume of JuiceFS. The new volume is encrypted as well,
 //! and keeps the RSA key under its data key. So its clients need only one file.
 
-use super::volume::object_error;
-use crate::error::ClientError;
-use crate::object::ObjectStore;
-use crate::object::cipher::{self, Cipher, KEY_VARIABLE};
-use crate::object::keys::BlockName;
+use holdfast_blocks::codec::cipher::Cipher;
+use holdfast_blocks::codec::formats;
+use holdfast_blocks::codec::key::{self, KEY_VARIABLE, KeyFile};
+use holdfast_blocks::{BlockError, Bucket, Listed};
+use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_proto::{pb, slice_id};
 use std::path::{Path, PathBuf};
@@ -27,23 +27,23 @@ pub struct KeyFlags {
 }
 
 impl KeyFlags {
+    pub fn file(&self) -> KeyFile {
+        KeyFile::or_variable(self.encrypt_key.as_deref())
+    }
+
     /// Gives the storage of a dumped volume the keys that it lacks.
     ///
     /// # Errors
     /// Usage: a key is missing, not needed, or cannot be read.
     pub fn add_to(&self, storage: &mut pb::Storage) -> Result<(), ClientError> {
         let usage = |why: &str| Err(ClientError::Usage(why.to_owned()));
-        match (cipher::lacks_juicefs_key(storage), &self.encrypt_rsa_key, &self.encrypt_key) {
+        match (formats::lacks_juicefs_key(storage), &self.encrypt_rsa_key, &self.encrypt_key) {
             (false, None, None) => Ok(()),
-            (false, None, Some(own)) => {
-                cipher::use_key(own);
-                Cipher::of(storage).map(drop)
-            }
+            (false, None, Some(_)) => Ok(Cipher::open(storage, &self.file()).map(drop)?),
             (false, Some(_), _) => usage("this dump needs no RSA key: leave out --encrypt-rsa-key"),
             (true, Some(rsa), Some(own)) => {
-                cipher::begin(storage, &KeyRing::load(own).map_err(ClientError::Usage)?)?;
-                cipher::use_key(own);
-                cipher::keep_juicefs_key(storage, &read_rsa_key(rsa)?)
+                key::begin(storage, &KeyRing::load(own).map_err(ClientError::Usage)?)?;
+                key::keep_juicefs_key(storage, &self.file(), &read_rsa_key(rsa)?)
             }
             (true, ..) => usage(
                 "JuiceFS has encrypted this volume: name its RSA key with --encrypt-rsa-key, and a new key of \
@@ -56,13 +56,16 @@ impl KeyFlags {
     ///
     /// # Errors
     /// It opens none of them.
-    pub async fn prove(&self, store: &dyn ObjectStore, listed: &[(String, u64)]) -> Result<(), ClientError> {
+    pub async fn prove(&self, bucket: &Bucket, listed: &[Listed]) -> Result<(), ClientError> {
         let Some(file) = &self.encrypt_rsa_key else { return Ok(()) };
-        let names = listed.iter().filter_map(|(key, _)| BlockName::parse(key));
+        let names =
+            listed.iter().filter_map(|object| if let Listed::Block(name, _) = object { Some(*name) } else { None });
         let mut outcome = Ok(());
         for name in names.filter(|name| slice_id::is_foreign(name.slice_id)).take(TRIES_MAX) {
-            if store.get(&name.key()).await.map_err(object_error)?.len() == name.len as usize {
-                return Ok(());
+            match bucket.get(name).await {
+                Ok(bytes) if bytes.len() == name.len as usize => return Ok(()),
+                Err(BlockError::Store(error)) => return Err(error.into()),
+                Ok(_) | Err(BlockError::Flawed(..)) => {}
             }
             let (file, key) = (file.display(), name.key());
             let why = format!("nothing was loaded: {file} does not open {key}; name the key of `juicefs format`");

@@ -4,11 +4,11 @@
 //! `loads/<first session>` below the prefix, and later loads take higher session numbers.
 
 use super::load_sink::Extent;
-use super::volume::{Listing, Volume, object_error};
-use crate::error::ClientError;
-use crate::meta::MetaApi;
-use crate::object::ObjectStore;
+use super::volume::{Listing, Volume};
 use bytes::Bytes;
+use holdfast_blocks::object::ObjectStore;
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
 use holdfast_proto::ownership::{Ownership, SESSIONS_SKIPPED};
 use holdfast_proto::slice_id;
 
@@ -23,7 +23,7 @@ pub fn record_key(first_session: u64) -> String {
 
 /// The first sessions of the parts that were loaded.
 async fn loads(store: &dyn ObjectStore) -> Result<Vec<u64>, ClientError> {
-    let listed = store.list(LOADS).await.map_err(object_error)?;
+    let listed = store.list(LOADS).await?;
     Ok(listed.iter().filter_map(|(key, _)| key.rsplit('/').next()?.parse().ok()).collect())
 }
 
@@ -64,7 +64,7 @@ impl Takeover {
                 Ok((Ownership { first_session, has_named: true }, Some(note)))
             }
             _ => {
-                store.put(&record_key(first_session), Bytes::new()).await.map_err(object_error)?;
+                store.put(&record_key(first_session), Bytes::new()).await?;
                 let note = "files outside of this dump may need the objects in the bucket, so the volume deletes only \
                             objects that it writes itself; if no such files exist, run `holdfast gc --adopt`";
                 Ok((Ownership { first_session, has_named: false }, Some(note)))
@@ -83,7 +83,7 @@ pub struct Authors {
 impl Authors {
     pub async fn of(volume: &Volume) -> Result<Authors, ClientError> {
         let owns = Ownership::of(&volume.settings, volume.meta.session());
-        let parts = if owns == Ownership::ALL { Vec::new() } else { loads(&*volume.store).await? };
+        let parts = if owns == Ownership::ALL { Vec::new() } else { loads(&**volume.bucket.objects()).await? };
         let next_part = parts.into_iter().filter(|first| *first > owns.first_session).min().unwrap_or(u64::MAX);
         Ok(Authors { owns, next_part })
     }

@@ -1,6 +1,6 @@
 //! What the readers of dumps give to `holdfast load`, whatever the format of the dump.
 
-use crate::error::ClientError;
+use holdfast_common::error::ClientError;
 use holdfast_proto::pb::dump_record::Record;
 use std::collections::BTreeMap;
 use tokio::sync::mpsc;

@@ -1,7 +1,7 @@
 //! `holdfast manual`: writes man pages and shell completions, for packages.
 
-use crate::error::ClientError;
 use clap::CommandFactory;
+use holdfast_common::error::ClientError;
 use holdfast_daemon::manual;
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -1,36 +1,33 @@
 //! `holdfast mount`: joins the cluster, mounts a volume and serves it until it is unmounted. It ends only when all data
 //! is uploaded. `mount_daemon` starts it in the background.
 
-use crate::access_log;
 use crate::cli::logging::LogFile;
-use crate::cli::mount_cache::Disks;
 use crate::cli::mount_daemon::{self, Starter};
 use crate::cli::mount_guard::Guard;
-use crate::cli::mount_join::Joined;
 use crate::cli::mount_line::Line;
 use crate::cli::mount_plan::Plan;
-use crate::cli::mount_rates::Rates;
 use crate::cli::mount_reload::Reload;
 use crate::cli::mount_verdict::Watchers;
 use crate::cli::stop::Stop;
-use crate::cli::{csi, logging, mount_guard, mount_join, mount_metrics, mount_table, mount_unsaved};
-use crate::data::{Data, DataConfig};
-use crate::error::ClientError;
-use crate::fuse::drive::Runtimes;
-use crate::fuse::mount::{self, MountConfig, Mounted};
-use crate::fuse::options::MountOptions;
-use crate::meta::{MetaApi, MetaClient};
-use crate::metrics;
-use crate::object::{self, cipher};
-use crate::vfs::{Caller, Vfs, VfsConfig, atimes, pushes};
-use bytes::Bytes;
+use crate::cli::{csi, logging, mount_guard, mount_metrics, mount_table};
+use holdfast_common::error::ClientError;
+use holdfast_common::metrics;
 use holdfast_daemon::core_dump;
-use holdfast_proto::{FsErrno, pb};
+use holdfast_fuse::drive::Runtimes;
+use holdfast_fuse::mount::{self, MountConfig, Mounted};
+use holdfast_fuse::options::MountOptions;
+use holdfast_meta::MetaApi;
+use holdfast_meta::config::CALL_DEADLINE;
+use holdfast_proto::ROOT_INO;
+use holdfast_vfs::access_log;
+use holdfast_vfs::{Caller, Vfs};
+use holdfast_volume::layers::Layers;
+use holdfast_volume::{Error, Volume};
 use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 
 /// How long the kernel may take to end the mount after an unmount. After that, a busy mount is left behind.
@@ -100,52 +97,27 @@ async fn serve_until_ended(
         tokio::spawn(mount_metrics::serve(mount_metrics::listen(addr).await?));
     }
     let mut starter = Starter::new(plan);
-    let Joined { meta, settings, session } = tokio::select! {
-        joined = mount_join::join(plan, &runtimes, &mut starter) => joined?,
+    let volume = tokio::select! {
+        opened = open(plan, &runtimes, &mut starter) => opened?,
         // Nothing is mounted yet.
         _ = stop.told() => return Ok(Ok(())),
     };
-    let rates = Rates::start(&plan.args.rates, &settings, meta.clone());
-    let read_only = plan.options.read_only || session.read_only;
-    let (data, disks) = start_data(plan, &meta, &settings, read_only).await?;
-    let reports = tokio::spawn(mount_unsaved::report(meta.clone(), disks.stage.clone()));
-    let root = match &plan.args.subdir {
-        Some(path) => find_subdir(&*meta, &session, path).await?,
-        None => session.root,
-    };
-    let config = VfsConfig {
-        root,
-        read_only,
-        kernel_caches: plan.ttl.any(),
-        leases: !plan.args.no_leases,
-        atime: plan.options.atime,
-        open_cache: plan.open_cache,
-    };
-    let vfs = Vfs::new(meta.clone(), data, config);
-    if !plan.args.no_internal_files {
-        vfs.internal.turn_on(plan.describe(&settings, read_only));
-    }
-    let pushes = tokio::spawn(pushes::run(vfs.clone()));
-    let atimes = tokio::spawn(atimes::run(vfs.clone()));
-    let mut mounted = mount::mount(&vfs, runtimes, &mount_config(plan, read_only))?;
-    let (_guard, mut watchers) = match announce(plan, &vfs, starter).await {
-        Ok(announced) => announced,
+    let layers = volume.layers();
+    let (mut mounted, _guard, mut watchers) = match attach(plan, layers, runtimes, starter).await {
+        Ok(attached) => attached,
         Err(error) => {
-            mounted.unmount();
+            // The CSI driver tries again and again.
+            layers.abandon().await;
             return Err(error);
         }
     };
-    tokio::spawn(reload.run(meta.clone(), rates));
+    tokio::spawn(reload.run(layers.meta.clone(), layers.limits.clone()));
     tokio::select! {
         () = wait_for_end(&mut mounted, &mut stop) => {}
         () = watchers.keep() => {}
     }
     watchers.ending();
-    atimes.abort();
-    let saved = mount_unsaved::save(&vfs, &meta, &disks).await;
-    reports.abort();
-    pushes.abort();
-    end_session(&meta).await;
+    let saved = volume.close().await.map_err(ClientError::from);
     match &saved {
         Ok(()) => tracing::info!(dir = %plan.dir.display(), clean = true, "unmounted"),
         Err(error) => tracing::error!(dir = %plan.dir.display(), clean = false, %error, "unmounted"),
@@ -154,73 +126,44 @@ async fn serve_until_ended(
     Ok(saved)
 }
 
-async fn end_session(meta: &MetaClient) {
-    if let Err(error) = meta.end_session().await {
-        tracing::warn!(%error, "cannot close the session: it ends when its lease expires");
+/// If the cluster does not answer, tries again until `--connect-timeout`.
+async fn open(plan: &Plan, runtimes: &Runtimes, starter: &mut Starter) -> Result<Volume, ClientError> {
+    let began = Instant::now();
+    loop {
+        let mut setup = plan.setup()?;
+        setup.meta.call_deadline = plan.connect_timeout.saturating_sub(began.elapsed()).min(CALL_DEADLINE);
+        setup.meta_runtime = Some(runtimes.meta.clone());
+        match Volume::open(setup.into()).await {
+            Err(Error::Unavailable(why)) if began.elapsed() < plan.connect_timeout => starter.waiting(&why)?,
+            done => return Ok(done?),
+        }
     }
 }
 
-async fn start_data(
+/// Gives the volume to the kernel.
+async fn attach(
     plan: &Plan,
-    meta: &Arc<MetaClient>,
-    settings: &pb::VolumeSettings,
-    read_only: bool,
-) -> Result<(Arc<Data<MetaClient>>, Disks), ClientError> {
-    plan.args.encrypt_key.iter().for_each(|file| cipher::use_key(file));
-    let store = object::open(&settings.storage.clone().unwrap_or_default(), &object::keys::volume_prefix(settings))?;
-    let config = plan.data_config(settings)?;
-    let disks = plan.args.cache.start(&store, settings, &config, read_only).await?;
-    if let Err(error) = disks.stage.as_deref().map_or(Ok(()), csi::stage::check) {
-        // The driver tries again and again.
-        end_session(meta).await;
-        return Err(error);
+    layers: &Layers,
+    runtimes: Runtimes,
+    starter: Starter,
+) -> Result<(Mounted, Option<Guard>, Watchers), ClientError> {
+    if layers.session.root != ROOT_INO && plan.ttl.any() {
+        let why = "this client may use only one directory of the volume, and gets no invalidations";
+        return Err(ClientError::Usage(format!("{why}: mount without --attr-cache and --entry-cache")));
     }
-    let store = disks.before(store, meta.uploads(), &config);
-    Ok((Data::new(meta.clone(), store, DataConfig { stage: disks.stage.clone(), ..config }), disks))
+    layers.stores.blocks.disk_stage.as_deref().map_or(Ok(()), csi::stage::check)?;
+    let read_only = plan.options.read_only || layers.session.read_only;
+    if !plan.args.no_internal_files {
+        layers.vfs.internal.turn_on(plan.describe(&layers.settings, read_only));
+    }
+    let mut mounted = mount::mount(&layers.vfs, runtimes, &mount_config(plan, read_only))?;
+    let (guard, watchers) = announce(plan, &layers.vfs, starter).await.inspect_err(|_| mounted.unmount())?;
+    Ok((mounted, guard, watchers))
 }
 
 fn mount_config(plan: &Plan, read_only: bool) -> MountConfig {
     let options = MountOptions { read_only, ..plan.options.clone() };
     MountConfig { dir: plan.dir.clone(), source: plan.meta.to_string(), options, ttl: plan.ttl }
-}
-
-/// The inode of a directory of the volume. A client with a grant for one directory names it from there on, or else from
-/// the volume's root, as before it had the grant.
-async fn find_subdir(meta: &impl MetaApi, session: &pb::OpenSessionReply, path: &str) -> Result<u64, ClientError> {
-    let (granted, root) = (&session.path, session.root);
-    let found = match (find_below(meta, root, &parts(path)).await, below(path, granted)) {
-        (Err(ClientError::Refused(_)), Some(rest)) if !granted.is_empty() => find_below(meta, root, &rest).await,
-        (found, _) => found,
-    };
-    found.map_err(|error| match error {
-        ClientError::Refused(errno) if granted.is_empty() => ClientError::Failed(format!("--subdir {path}: {errno}")),
-        ClientError::Refused(errno) => ClientError::Failed(format!(
-            "--subdir {path}: {errno}; this client may use only {granted} of the volume, and what is below it"
-        )),
-        other => other,
-    })
-}
-
-fn parts(path: &str) -> Vec<&str> {
-    path.split('/').filter(|name| !name.is_empty() && *name != ".").collect()
-}
-
-/// The rest of a path below a directory. None: it is elsewhere.
-fn below<'a>(path: &'a str, dir: &'a str) -> Option<Vec<&'a str>> {
-    parts(path).strip_prefix(&parts(dir)[..]).map(<[&str]>::to_vec)
-}
-
-async fn find_below(meta: &impl MetaApi, root: u64, names: &[&str]) -> Result<u64, ClientError> {
-    let mut ino = root;
-    for name in names {
-        let ask = pb::LookupQuery { parent: ino, name: Bytes::copy_from_slice(name.as_bytes()) };
-        ino = meta.query(&Caller::ROOT.creds(), ask).await?.reply.attr.map_or(0, |attr| attr.ino);
-    }
-    let answer = meta.query(&Caller::ROOT.creds(), pb::GetattrQuery { ino }).await?;
-    match answer.reply.attr {
-        Some(attr) if attr.kind() == pb::FileKind::Directory => Ok(ino),
-        _ => Err(ClientError::Refused(FsErrno::NotDir)),
-    }
 }
 
 /// Checks that the volume answers. Then updates fstab, and tells whoever started the mount that it is ready.
@@ -259,17 +202,5 @@ async fn wait_for_end(mounted: &mut Mounted, stop: &mut Stop) {
     mounted.unmount();
     if tokio::time::timeout(END_DEADLINE, mounted.ended()).await.is_err() {
         tracing::warn!("processes still use the mount: it is detached, and their next accesses fail");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_path_is_known_below_a_directory_however_it_is_written() {
-        assert_eq!(below("reports/./2026/", "/reports"), Some(vec!["2026"]));
-        assert_eq!(below("/reports", "reports/"), Some(vec![]));
-        assert_eq!([below("/reports-old", "/reports"), below("/", "/reports")], [None, None]);
     }
 }

@@ -2,7 +2,7 @@
 //! lies in the volume that it caches.
 
 use super::mount_table;
-use crate::error::ClientError;
+use holdfast_common::error::ClientError;
 use std::ffi::{CStr, CString, OsStr};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
@@ -47,7 +47,7 @@ pub fn absolute(given: &Path) -> io::Result<PathBuf> {
 ///
 /// # Errors
 /// Usage: a wildcard matches nothing, or a directory would be in the volume.
-pub fn find(given: &[PathBuf], mount_point: &Path, volume: &str) -> Result<Vec<PathBuf>, ClientError> {
+pub fn find(given: &[PathBuf], mount_point: Option<&Path>, volume: &str) -> Result<Vec<PathBuf>, ClientError> {
     let mut dirs = Vec::new();
     if is_none(given) {
         return Ok(dirs);
@@ -66,7 +66,7 @@ pub fn find(given: &[PathBuf], mount_point: &Path, volume: &str) -> Result<Vec<P
             let above = dir.ancestors().find_map(|above| mount_table::find(&table, above));
             let of_volume =
                 above.filter(|entry| entry.is_holdfast() && entry.source.rsplit('/').next() == Some(volume));
-            if let Some(mount) = dir.starts_with(mount_point).then_some(mount_point).or(of_volume.map(|of| &*of.dir)) {
+            if let Some(mount) = mount_point.filter(|point| dir.starts_with(point)).or(of_volume.map(|of| &*of.dir)) {
                 let mount = mount.display();
                 return refuse(format!("the cache would be in the volume itself, below {mount}; choose a local disk"));
             }

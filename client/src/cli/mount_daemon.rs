@@ -3,7 +3,7 @@
 
 use crate::cli::mount_plan::Plan;
 use crate::cli::{logging, mount_scope, mount_table};
-use crate::error::ClientError;
+use holdfast_common::error::ClientError;
 use sd_notify::NotifyState;
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};

@@ -1,10 +1,11 @@
 //! The flags of `holdfast mount`. A field here is also an option of `-o` and of fstab (mount_line.rs).
 
-use crate::cli::mount_cache::CacheFlags;
-use crate::cli::mount_rates::RateFlags;
+use crate::cli::cache_flags::{CacheFlags, RateFlags};
 use crate::cli::size;
-use crate::config::{ReadFrom, TlsFlags};
+use crate::cli::tls::TlsFlags;
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use holdfast_daemon::units;
+use holdfast_meta::config::ReadFrom;
 use std::path::PathBuf;
 
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -33,6 +34,9 @@ pub struct Args {
     pub encrypt_key: Option<PathBuf>,
     #[command(flatten)]
     pub cache: CacheFlags,
+    /// With --writeback: so much new data may wait in --cache-dir for its upload. Until then only this disk has it
+    #[arg(long, value_name = "SIZE", value_parser = size::parse)]
+    pub stage_size: Option<u64>,
     #[command(flatten)]
     pub rates: RateFlags,
     /// Memory for written data that is not uploaded yet [default: 256MiB]
@@ -51,7 +55,7 @@ pub struct Args {
     #[arg(long, value_name = "SECONDS", value_parser = units::seconds)]
     pub entry_cache: Option<f64>,
     /// Which node answers what no lease covers; `any` takes load off the leader [default: leader]
-    #[arg(long, value_name = "NODE")]
+    #[arg(long, value_name = "NODE", value_parser = read_from())]
     pub read_from: Option<ReadFrom>,
     /// How long to wait for a cluster that does not answer; `infinity` waits for ever [default: 10]
     #[arg(long, value_name = "SECONDS")]
@@ -82,4 +86,10 @@ pub struct Args {
     /// Set by -d for the process in the background
     #[arg(long, hide = true)]
     pub background_child: bool,
+}
+
+fn read_from() -> impl TypedValueParser<Value = ReadFrom> {
+    let leader = PossibleValue::new("leader").help("The leader answers all");
+    let any = PossibleValue::new("any").help("A follower answers what no lease covers");
+    PossibleValuesParser::new([leader, any]).map(|name| if name == "any" { ReadFrom::Any } else { ReadFrom::Leader })
 }

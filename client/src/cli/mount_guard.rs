@@ -2,8 +2,8 @@
 //! kernel for the mount itself, for ever (docs/internals/kernel.md). Nobody who uses the directory gets an answer
 //! then, and systemd does not even notice the death. The guard ends such a mount, and everything goes on as usual.
 
-use crate::error::ClientError;
-use crate::vfs::process::Status;
+use holdfast_common::error::ClientError;
+use holdfast_vfs::process::Status;
 use nix::mount::{MntFlags, umount2};
 use nix::sys::prctl;
 use nix::sys::signal::{SigSet, Signal};

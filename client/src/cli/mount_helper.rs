@@ -1,7 +1,7 @@
 //! Pure: translates the arguments with which mount(8) calls `mount.holdfast` into those of `holdfast mount -d`:
 //! `mount.holdfast META DIR [-sfnv] [-o options] [-t type]`.
 
-use crate::error::ClientError;
+use holdfast_common::error::ClientError;
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 

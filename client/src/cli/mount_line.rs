@@ -4,10 +4,10 @@
 use crate::cli::juicefs_table::{self, Kind};
 use crate::cli::mount_flags::Args;
 use crate::cli::{mount_cache_dirs, switches};
-use crate::error::ClientError;
-use crate::fuse::options::{MountOptions, OptionError};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args as _, Command, FromArgMatches, ValueHint};
+use holdfast_common::error::ClientError;
+use holdfast_fuse::options::{MountOptions, OptionError};
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 

@@ -1,9 +1,9 @@
 //! The HTTP port where Prometheus reads a mount's metrics. It has no authentication, so it is on loopback only.
 
-use crate::error::ClientError;
-use crate::metrics;
 use axum::Router;
 use axum::routing::get;
+use holdfast_common::error::ClientError;
+use holdfast_common::metrics;
 use tokio::net::TcpListener;
 
 /// # Errors

@@ -3,14 +3,15 @@
 use crate::cli::mount_flags::Args;
 use crate::cli::mount_line::Line;
 use crate::cli::{mount_cache_dirs, mount_sizes, mount_table, show};
-use crate::config::CALL_DEADLINE;
-use crate::data::DataConfig;
-use crate::error::ClientError;
-use crate::fuse::options::MountOptions;
-use crate::fuse::view::CacheTtl;
-use crate::meta::url::MetaUrl;
+use holdfast_blocks::codec::key::KeyFile;
+use holdfast_common::error::ClientError;
 use holdfast_daemon::units;
+use holdfast_fuse::options::MountOptions;
+use holdfast_fuse::view::CacheTtl;
+use holdfast_meta::config::{CALL_DEADLINE, MetaConfig};
+use holdfast_meta::url::MetaUrl;
 use holdfast_proto::pb;
+use holdfast_volume::layers::{Purpose, Setup};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -34,7 +35,7 @@ impl Plan {
     pub fn new(mut line: Line) -> Result<Plan, ClientError> {
         let given = line.parse()?.0;
         // The stage may be the only copy of data, so its place is never a default.
-        if given.cache.stage_size > Some(0) && (!given.writeback || mount_cache_dirs::is_none(&given.cache.cache_dir)) {
+        if given.stage_size > Some(0) && (!given.writeback || mount_cache_dirs::is_none(&given.cache.cache_dir)) {
             return Err(ClientError::Usage("--stage-size needs --writeback and --cache-dir".into()));
         }
         let notes = mount_sizes::settle(&mut line, &given)?;
@@ -58,9 +59,8 @@ impl Plan {
         let volume = meta.volume()?.to_owned();
         mount_table::check_fuse()?;
         let dir = mount_table::check_mount_point(dir)?;
-        args.cache.cache_dir = mount_cache_dirs::find(&args.cache.cache_dir, &dir, &volume)?;
-        args.cache.timeout()?;
-        seconds("stage-wait", args.cache.stage_wait)?;
+        args.cache.cache_dir = mount_cache_dirs::find(&args.cache.cache_dir, Some(&dir), &volume)?;
+        args.cache.apply(&mut Setup::new(MetaConfig::new(&meta, None), &volume, "", Purpose::Files))?;
         let ttl = CacheTtl {
             attr: seconds("attr-cache", args.attr_cache)?,
             entry: seconds("entry-cache", args.entry_cache)?,
@@ -102,17 +102,28 @@ impl Plan {
         format!("{config:#}\n")
     }
 
-    pub fn data_config(&self, settings: &pb::VolumeSettings) -> Result<DataConfig, ClientError> {
-        let cache = &self.args.cache;
-        let default = DataConfig::of(settings)?;
-        Ok(DataConfig {
-            buffer_bytes_max: self.args.buffer_size.map_or(default.buffer_bytes_max, |size| size as usize),
-            cache_bytes_max: self.args.cache.memory().unwrap_or(default.cache_bytes_max),
-            uploads_max: self.args.max_uploads.unwrap_or(default.uploads_max).max(1),
-            stage_wait: seconds("stage-wait", cache.stage_wait.or(Some(default.stage_wait.as_secs_f64())))?,
-            pack_eagerly: self.args.pack_eagerly,
-            ..default
-        })
+    /// How the volume is opened. Reads the TLS files.
+    pub fn setup(&self) -> Result<Setup, ClientError> {
+        let (args, options) = (&self.args, &self.options);
+        let meta = MetaConfig {
+            quiet: !self.ttl.any() && self.open_cache.is_zero(),
+            leases: !args.no_leases,
+            writeback: args.writeback && !options.read_only,
+            read_from: args.read_from.unwrap_or_default(),
+            ..MetaConfig::new(&self.meta, args.tls.load()?)
+        };
+        let mut setup = Setup::new(meta, &self.volume, &self.dir.to_string_lossy(), Purpose::Files);
+        (setup.key, setup.subdir) = (KeyFile::or_variable(args.encrypt_key.as_deref()), args.subdir.clone());
+        (setup.vfs.read_only, setup.vfs.atime) = (options.read_only, options.atime);
+        (setup.vfs.kernel_caches, setup.vfs.open_cache) = (self.ttl.any(), self.open_cache);
+        let data = &mut setup.data;
+        data.buffer_bytes_max = args.buffer_size.map_or(data.buffer_bytes_max, |size| size as usize);
+        data.uploads_max = args.max_uploads.unwrap_or(data.uploads_max).max(1);
+        data.pack_eagerly = args.pack_eagerly;
+        args.rates.apply(&mut setup);
+        args.cache.apply(&mut setup)?;
+        setup.disks.iter_mut().for_each(|disks| disks.stage_bytes = args.stage_size.unwrap_or_default());
+        Ok(setup)
     }
 }
 

@@ -4,11 +4,11 @@
 
 use crate::cli::logging::LogFile;
 use crate::cli::mount_plan::Plan;
-use crate::cli::mount_rates::Rates;
-use crate::config::TlsFlags;
-use crate::error::ClientError;
-use crate::meta::MetaClient;
+use crate::cli::tls::TlsFlags;
+use holdfast_common::error::ClientError;
 use holdfast_daemon::tls;
+use holdfast_meta::MetaClient;
+use holdfast_volume::layers::limits::Limits;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,20 +40,20 @@ impl Reload {
     }
 
     /// Runs as long as the mount.
-    pub async fn run(mut self, meta: Arc<MetaClient>, rates: Arc<Rates>) {
+    pub async fn run(mut self, meta: Arc<MetaClient>, limits: Arc<Limits>) {
         let mut days = tokio::time::interval(DAY);
         loop {
             tokio::select! {
                 _ = days.tick() => warn_of_end(&meta),
                 asked = self.asked.recv() => match asked {
-                    Some(()) => self.reload(&meta, &rates).await,
+                    Some(()) => self.reload(&meta, &limits).await,
                     None => return,
                 },
             }
         }
     }
 
-    async fn reload(&self, meta: &MetaClient, rates: &Rates) {
+    async fn reload(&self, meta: &MetaClient, limits: &Limits) {
         let files = self.tls.clone();
         // They may be on this mount, whose threads must not wait for them.
         let tls = tokio::task::spawn_blocking(move || files.load()).await;
@@ -62,7 +62,7 @@ impl Reload {
             Ok(()) => tracing::info!("SIGHUP: opened the log files and the TLS files again"),
             Err(error) => tracing::error!(%error, "SIGHUP: cannot open the files again, keeping the old ones"),
         }
-        rates.refresh(meta).await;
+        limits.refresh().await;
         warn_of_end(meta);
     }
 

@@ -6,11 +6,11 @@
 use super::mount_flags::Args;
 use super::mount_line::Line;
 use super::{mount_cache_dirs, size};
-use crate::error::ClientError;
+use holdfast_common::error::ClientError;
 
 const MIB: u64 = 1 << 20;
 /// A smaller cache holds no block of the default size, bytes.
-const CACHE_MIN: u64 = 4 * MIB;
+pub const CACHE_MIN: u64 = 4 * MIB;
 const STAGE_MIN: u64 = MIB;
 /// Two blocks of the smallest size.
 const BUFFER_MIN: u64 = 128 << 10;
@@ -38,7 +38,7 @@ pub fn settle(line: &mut Line, given: &Args) -> Result<Vec<String>, ClientError>
         let why = format!("a cache of {cache} does not fit into {machine} of memory");
         return Err(ClientError::Usage(format!("{why}: lower --cache-size, or name a directory with --cache-dir")));
     }
-    if in_mib.is_some() && given.writeback && given.cache.stage_size.is_none() {
+    if in_mib.is_some() && given.writeback && given.stage_size.is_none() {
         notes.push("--writeback keeps data in memory until its upload; --stage-size lets it wait on the disk".into());
     }
     Ok(notes)
@@ -62,6 +62,6 @@ fn add_unit(line: &mut Line, flag: &str, bytes_min: u64, notes: &mut Vec<String>
 }
 
 /// The memory of this machine. If that is unknown, every size fits.
-fn memory_bytes() -> u64 {
+pub fn memory_bytes() -> u64 {
     nix::sys::sysinfo::sysinfo().map_or(u64::MAX, |machine| machine.ram_total())
 }

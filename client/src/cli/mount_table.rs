@@ -1,8 +1,8 @@
 //! The mount table (/proc/self/mountinfo), and the checks before a mount.
 
-use crate::error::ClientError;
-use crate::fuse::control;
-use crate::fuse::mount::{self, SUBTYPE};
+use holdfast_common::error::ClientError;
+use holdfast_fuse::control;
+use holdfast_fuse::mount::{self, SUBTYPE};
 use std::ffi::OsString;
 use std::fs::OpenOptions;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};

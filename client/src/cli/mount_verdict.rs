@@ -3,7 +3,7 @@
 //!
 //! The mount writes one byte when the kernel has ended it, and then one line: `saved`, or what is not.
 
-use crate::error::ClientError;
+use holdfast_common::error::ClientError;
 use nix::unistd::geteuid;
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::AsRawFd;

@@ -2,7 +2,7 @@
 //! as missing if it was put after the listing.
 
 use super::volume::Listing;
-use crate::object::keys::slice_blocks;
+use holdfast_blocks::keys::slice_blocks;
 use holdfast_proto::pb;
 use std::fmt;
 
@@ -65,11 +65,12 @@ impl Search {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::object::keys::block_key;
+    use holdfast_blocks::Listed;
+    use holdfast_blocks::keys::BlockName;
 
     #[test]
     fn a_file_is_incomplete_once_if_an_object_that_it_shows_is_missing_or_cut() {
-        let there = |id, index, len: u32, size: u64| (block_key(id, index, len), size);
+        let there = |slice_id, index, len, size| Listed::Block(BlockName { slice_id, index, len }, size);
         let listing = vec![there(7, 0, 10, 10), there(7, 2, 5, 5), there(8, 0, 10, 3), there(9, 0, 4, 4)];
         let mut search = Search::new(Listing::new(listing), 10);
         let piece = |ino, slice_id, slice_len, range: std::ops::Range<u32>| pb::FilePiece {

@@ -2,11 +2,11 @@
 //! `.accesslog`, or a copy of it.
 
 use super::files::failed;
-use crate::access_log::Request;
-use crate::error::ClientError;
-use crate::vfs::internal::Kind;
-use crate::vfs::process::Status;
+use holdfast_common::error::ClientError;
 use holdfast_daemon::units;
+use holdfast_vfs::access_log::Request;
+use holdfast_vfs::internal::Kind;
+use holdfast_vfs::process::Status;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -114,7 +114,7 @@ impl Report {
             let text = String::from_utf8_lossy(&line);
             match Request::parse(&text) {
                 Some(request) => self.add(&request, args, is_live),
-                None => self.missed = self.missed.saturating_add(crate::access_log::missed(&text)),
+                None => self.missed = self.missed.saturating_add(holdfast_vfs::access_log::missed(&text)),
             }
             if is_live && began.elapsed().as_secs_f64() >= args.interval {
                 return Ok(true);

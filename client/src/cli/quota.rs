@@ -3,11 +3,11 @@
 use super::cluster_members::split;
 use super::volume::spinner;
 use super::{ClusterFlags, block_on, print_json, print_line, size};
-use crate::config::TlsFlags;
-use crate::error::ClientError;
-use crate::meta::upkeep::Upkeep;
-use crate::tree::Tree;
+use crate::cli::tls::TlsFlags;
 use comfy_table::{ContentArrangement, Table, presets};
+use holdfast_admin::tree::Tree;
+use holdfast_common::error::ClientError;
+use holdfast_meta::upkeep::Upkeep;
 use holdfast_proto::account::Account;
 use holdfast_proto::limits::ACCOUNTS_MAX;
 use holdfast_proto::{FsErrno, pb};

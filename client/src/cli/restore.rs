@@ -10,13 +10,14 @@ use super::restore_steps::{Needs, Steps};
 use super::stop::Stop;
 use super::{ClusterFlags, block_on, now, print_line, same_objects};
 use super::{backup_names, backup_time};
-use crate::error::ClientError;
-use crate::meta::admin::check_admin;
-use crate::meta::upkeep::Upkeep;
-use crate::meta::{MetaApi, MetaClient};
-use crate::object::cipher::{self, DATA_KEY};
-use crate::object::keys::PREFIX;
 use bytes::Bytes;
+use holdfast_blocks::codec::formats::DATA_KEY;
+use holdfast_blocks::codec::key;
+use holdfast_blocks::keys::PREFIX;
+use holdfast_common::error::ClientError;
+use holdfast_meta::admin::check_admin;
+use holdfast_meta::upkeep::Upkeep;
+use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::limits::volume_name_ok;
 use holdfast_proto::ownership::OWNS;
 use holdfast_proto::version::Feature;
@@ -134,7 +135,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
 /// two have the same keystreams.
 fn take_key(living: &pb::Storage, backup: &mut Backup) -> bool {
     let Some((now, then)) = living.options.get(DATA_KEY).zip(backup.formats.get_mut(DATA_KEY)) else { return false };
-    let ((key, salts_now), (_, salts)) = (cipher::split_key(now), cipher::split_key(then));
+    let ((key, salts_now), (_, salts)) = (key::split_key(now), key::split_key(then));
     let is_same = salts == salts_now;
     *then = format!("{key}{salts}");
     is_same

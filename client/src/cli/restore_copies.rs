@@ -1,11 +1,11 @@
 //! Copies the objects that a restored volume needs, from the place of another volume to its own in the same bucket.
 
-use super::volume::{bar, object_error};
-use crate::error::ClientError;
-use crate::object::formats::Formats;
-use crate::object::keys::{slice_blocks, volume_prefix};
-use crate::object::{self, DELETE_ALL_MAX, ObjectError, ObjectStore};
+use super::volume::bar;
 use futures::{StreamExt, TryStreamExt};
+use holdfast_blocks::codec::formats::Formats;
+use holdfast_blocks::keys::{slice_blocks, volume_prefix};
+use holdfast_blocks::object::{self, DELETE_ALL_MAX, ObjectError, ObjectStore};
+use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,9 +33,9 @@ impl Copies {
         storage.options.entry("retry_deadline_ms".to_owned()).or_insert_with(|| PATIENCE_MS.to_string());
         let places = (volume_prefix(old), volume_prefix(new));
         Ok(Copies {
-            bucket: object::open(&storage, "")?,
-            old: object::open(&storage, &places.0)?,
-            new: object::open(&storage, &places.1)?,
+            bucket: object::open(&storage, "", Arc::default())?,
+            old: object::open(&storage, &places.0, Arc::default())?,
+            new: object::open(&storage, &places.1, Arc::default())?,
             places,
             formats: Formats::of(&storage).map_err(ClientError::Usage)?,
             block_bytes: old.block_size.max(1),
@@ -53,9 +53,9 @@ impl Copies {
                 self.copy(&self.formats.key_in_store(block), incomplete).await?;
             }
             progress.inc(1);
-            Ok(())
+            Ok::<_, ObjectError>(())
         });
-        copies.buffer_unordered(COPIES_MAX).try_collect::<()>().await.map_err(object_error)?;
+        copies.buffer_unordered(COPIES_MAX).try_collect::<()>().await?;
         progress.finish_and_clear();
         Ok(())
     }

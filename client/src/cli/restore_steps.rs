@@ -4,10 +4,10 @@
 use super::backups::{Backup, Backups};
 use super::changes::Changes;
 use super::objects_exist::Search;
-use super::volume::{Listing, bar, object_error, spinner};
-use crate::error::ClientError;
-use crate::meta::upkeep::Upkeep;
-use crate::object::{self, cipher, keys};
+use super::volume::{Listing, bar, bucket_of, spinner};
+use holdfast_blocks::codec::key;
+use holdfast_common::error::ClientError;
+use holdfast_meta::upkeep::Upkeep;
 use holdfast_proto::pb;
 use holdfast_rules::apply::lasting;
 use std::collections::BTreeSet;
@@ -31,10 +31,9 @@ impl Needs {
     /// # Errors
     /// The store cannot list them.
     pub async fn of(settings: &pb::VolumeSettings) -> Result<Needs, ClientError> {
-        let storage = settings.storage.clone().unwrap_or_default();
-        let store = object::open(&storage, &keys::volume_prefix(settings))?;
+        let bucket = bucket_of(settings)?;
         let waiting = spinner("listing objects");
-        let listed = store.list(keys::BLOCKS_PREFIX).await.map_err(object_error)?;
+        let listed = bucket.list().await?;
         waiting.finish_and_clear();
         let search = Search::new(Listing::new(listed), settings.block_size);
         Ok(Needs { search, slices: BTreeSet::new(), is_known: true })
@@ -122,10 +121,7 @@ impl Steps<'_> {
     pub async fn finish(mut self, next_session: u64, has_backups: bool, renews: bool) -> Result<(), ClientError> {
         let next_session = next_session.max(self.last_session + 1);
         if renews {
-            cipher::renew_streams(
-                self.op.settings.get_or_insert_default().storage.get_or_insert_default(),
-                next_session,
-            )?;
+            key::renew_streams(self.op.settings.get_or_insert_default().storage.get_or_insert_default(), next_session)?;
         }
         (self.op.is_end, self.op.next_session, self.op.has_backups) = (true, next_session, has_backups);
         self.step().await.map(drop)

@@ -3,8 +3,8 @@
 use super::files::{Failures, failed, open_above};
 use super::print_line;
 use super::volume::spinner;
-use crate::error::ClientError;
-use crate::fuse::control;
+use holdfast_common::error::ClientError;
+use holdfast_fuse::control;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

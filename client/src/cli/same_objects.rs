@@ -1,12 +1,13 @@
 //! Finds two volumes of a cluster that have the same objects. Each would delete what the other still needs, so none is
 //! made, and commands that delete objects refuse those that earlier releases made.
 
-use crate::error::ClientError;
-use crate::meta::MetaClient;
-use crate::object::keys::volume_prefix;
-use crate::object::{self, ObjectError};
 use bytes::Bytes;
+use holdfast_blocks::keys::volume_prefix;
+use holdfast_blocks::object::{self, ObjectError};
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaClient;
 use holdfast_proto::pb;
+use std::sync::Arc;
 
 /// How long a store is asked.
 const DEADLINE_MS: &str = "10000";
@@ -43,7 +44,7 @@ async fn is_same_bucket(mut ours: pb::Storage, mut theirs: pb::Storage, prefix: 
         storage.options.insert("retry_deadline_ms".to_owned(), DEADLINE_MS.to_owned());
     }
     let failed = |error: ObjectError| ClientError::Object(error.to_string());
-    let (ours, theirs) = (object::open(&ours, prefix)?, object::open(&theirs, prefix)?);
+    let (ours, theirs) = (object::open(&ours, prefix, Arc::default())?, object::open(&theirs, prefix, Arc::default())?);
     let key = format!("proof/{:016x}", rand::random::<u64>());
     ours.put(&key, Bytes::from_static(b"the same bucket?")).await.map_err(failed)?;
     let seen = theirs.head(&key).await;

@@ -2,7 +2,7 @@
 
 use super::print_line;
 use crate::authority::{self, Authority, PRIVATE};
-use crate::error::ClientError;
+use holdfast_common::error::ClientError;
 use holdfast_daemon::certificate::{Identity, Role};
 use std::collections::BTreeSet;
 use std::os::unix::fs::DirBuilderExt;

@@ -1,13 +1,13 @@
 //! `holdfast stats`: shows the current load of a mount: file system requests, metadata, objects and cached blocks.
 
 use super::{print_json, print_line, size};
-use crate::error::ClientError;
-use crate::fuse::control;
-use crate::metrics::{
+use holdfast_common::error::ClientError;
+use holdfast_common::metrics::{
     CACHE_HITS, CACHE_MISSES, DISK_HITS, DISK_LATE, DISK_MISSES, FAILURES, LOSSES, META_SECONDS, OBJECT_BYTES,
     OBJECT_FAILURES, OBJECT_SECONDS, REQUEST_SECONDS, STAGED_BLOCKS, STAGED_BYTES, UNSENT_COUNT, UNSENT_SECONDS,
 };
 use holdfast_daemon::units;
+use holdfast_fuse::control;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

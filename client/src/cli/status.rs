@@ -1,8 +1,8 @@
 //! `holdfast status`: prints a volume's settings, usage and sessions as JSON, without secrets.
 
 use super::{ClusterFlags, block_on, print_json, show};
-use crate::error::ClientError;
-use crate::meta::MetaClient;
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaClient;
 use std::process::ExitCode;
 
 #[derive(Debug, clap::Args)]

@@ -1,6 +1,6 @@
 //! SIGTERM and SIGINT, which ask a command to finish its work and end.
 
-use crate::error::ClientError;
+use holdfast_common::error::ClientError;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 pub struct Stop {

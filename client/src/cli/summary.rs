@@ -3,7 +3,7 @@
 use super::files::failed;
 use super::volume::spinner;
 use super::{print_json, print_line, size};
-use crate::error::ClientError;
+use holdfast_common::error::ClientError;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use std::cmp::Reverse;

@@ -2,10 +2,10 @@
 
 use crate::cli::mount_verdict::Watch;
 use crate::cli::{mount_ask, mount_table};
-use crate::error::ClientError;
-use crate::fuse::control;
-use crate::fuse::mount;
-use crate::vfs::process::{self, Status};
+use holdfast_common::error::ClientError;
+use holdfast_fuse::control;
+use holdfast_fuse::mount;
+use holdfast_vfs::process::{self, Status};
 use nix::mount::{MntFlags, umount2};
 use std::fs::File;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
 //! Reads the trash of a mounted volume: its hours, and the names that were removed in each. Changes nothing.
 
 use super::files::failed;
-use crate::error::ClientError;
+use holdfast_common::error::ClientError;
 use holdfast_proto::limits::XATTR_VALUE_BYTES_MAX;
 use holdfast_rules::apply::trash_notes::{self, Entry};
 use std::collections::HashMap;

@@ -4,13 +4,15 @@
 //! Needs 24 bytes of memory for each object, and more while the store lists them.
 
 use super::ClusterFlags;
-use crate::error::ClientError;
-use crate::meta::upkeep::Upkeep;
-use crate::meta::verify::{Agreement, cluster_verify};
-use crate::meta::{MetaApi, MetaClient, own_creds};
-use crate::object::keys::{self, BLOCKS_PREFIX, BlockName};
-use crate::object::{self, ObjectError, ObjectStore, sums};
-use crate::tree::Tree;
+use holdfast_admin::tree::Tree;
+use holdfast_blocks::Bucket;
+use holdfast_blocks::codec::key::KeyFile;
+use holdfast_blocks::codec::sums;
+use holdfast_blocks::keys::BlockName;
+use holdfast_common::error::ClientError;
+use holdfast_meta::upkeep::Upkeep;
+use holdfast_meta::verify::{Agreement, cluster_verify};
+use holdfast_meta::{MetaApi, MetaClient, own_creds};
 use holdfast_proto::pb;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::sync::Arc;
@@ -27,9 +29,10 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub struct Volume {
     pub meta: Arc<MetaClient>,
     pub settings: pb::VolumeSettings,
-    pub store: Arc<dyn ObjectStore>,
+    pub bucket: Bucket,
     pub upkeep: Upkeep,
     pub block_bytes: u32,
+    tree: Tree,
 }
 
 impl Volume {
@@ -39,12 +42,12 @@ impl Volume {
     /// The cluster does not answer, or has no such volume.
     pub async fn open(flags: &ClusterFlags, command: &str) -> Result<Volume, ClientError> {
         let (url, config) = flags.load()?;
-        let Tree { meta, settings } = Tree::open(config.clone(), url.volume()?, command).await?;
-        let prefix = keys::volume_prefix(&settings);
-        let store = object::open(&settings.storage.clone().unwrap_or_default(), &prefix)?;
+        let tree = Tree::open(config.clone(), url.volume()?, command).await?;
+        let (meta, settings, stores) = (tree.meta.clone(), tree.settings.clone(), &tree.volume.layers().stores);
+        let bucket = stores.unusable.clone().map_or(Ok(stores.blocks.bucket.clone()), Err)?;
         let upkeep = Upkeep { config, volume: settings.id, patience: PATIENCE };
         let block_bytes = settings.block_size.max(1);
-        Ok(Volume { meta, settings, store, upkeep, block_bytes })
+        Ok(Volume { meta, settings, bucket, upkeep, block_bytes, tree })
     }
 
     /// Lists all objects. Objects that are put or deleted meanwhile may be in the list or not.
@@ -53,7 +56,7 @@ impl Volume {
     /// The store cannot list them.
     pub async fn list(&self) -> Result<Listing, ClientError> {
         let bar = spinner("listing objects");
-        let listed = self.store.list(BLOCKS_PREFIX).await.map_err(object_error)?;
+        let listed = self.bucket.list().await?;
         bar.finish_and_clear();
         Ok(Listing::new(listed))
     }
@@ -102,14 +105,16 @@ impl Volume {
 
     /// Ends the session.
     pub async fn close(&self) {
-        if let Err(error) = self.meta.close_session().await {
-            tracing::warn!(%error, "cannot close the session: it ends when its lease expires");
-        }
+        self.tree.close().await;
     }
 }
 
-pub fn object_error(error: ObjectError) -> ClientError {
-    ClientError::Object(error.to_string())
+/// The bucket of a volume that is not open, with the key that the environment names.
+///
+/// # Errors
+/// A setting of its storage is wrong.
+pub fn bucket_of(settings: &pb::VolumeSettings) -> Result<Bucket, ClientError> {
+    Bucket::open(settings, &KeyFile::or_variable(None), Arc::default())
 }
 
 /// Shown on a terminal only.
@@ -146,14 +151,19 @@ pub struct Listing {
 }
 
 impl Listing {
-    pub fn new(listed: Vec<(String, u64)>) -> Listing {
+    pub fn new(listed: Vec<holdfast_blocks::Listed>) -> Listing {
         let mut listing = Listing::default();
-        for (key, size) in listed {
-            listing.bytes += size;
-            match BlockName::parse(&key) {
-                Some(name) => listing.blocks.push(Listed { name, size: u32::try_from(size).unwrap_or(u32::MAX) }),
-                None => listing.foreign.push(key),
-            }
+        for object in listed {
+            listing.bytes += match object {
+                holdfast_blocks::Listed::Block(name, size) => {
+                    listing.blocks.push(Listed { name, size: u32::try_from(size).unwrap_or(u32::MAX) });
+                    size
+                }
+                holdfast_blocks::Listed::Other(key, size) => {
+                    listing.foreign.push(key);
+                    size
+                }
+            };
         }
         listing.blocks.sort_unstable();
         listing
@@ -186,11 +196,11 @@ mod tests {
 
     #[test]
     fn a_listing_knows_blocks_by_slice_and_what_is_not_ours() {
-        let key = |slice_id, index, len| (keys::block_key(slice_id, index, len), u64::from(len));
-        let cut = (keys::block_key(9, 0, 50), 7);
-        let other = ("chunks/0/0/notes.txt".to_owned(), 3);
-        let listing = Listing::new(vec![key(9, 1, 20), key(8, 0, 10), cut, other.clone()]);
-        assert_eq!((listing.slice_ids(), listing.foreign.clone()), (vec![8, 9], vec![other.0]));
+        let block =
+            |slice_id, index, len, size| holdfast_blocks::Listed::Block(BlockName { slice_id, index, len }, size);
+        let other = holdfast_blocks::Listed::Other("chunks/0/0/notes.txt".to_owned(), 3);
+        let listing = Listing::new(vec![block(9, 1, 20, 20), block(8, 0, 10, 10), block(9, 0, 50, 7), other]);
+        assert_eq!((listing.slice_ids(), listing.foreign.join(" ")), (vec![8, 9], "chunks/0/0/notes.txt".to_owned()));
         assert_eq!((listing.of(9).len(), listing.of(10).len(), listing.bytes), (2, 0, 40));
         let has = |slice_id, index, len| listing.has(BlockName { slice_id, index, len });
         assert!(has(8, 0, 10) && has(9, 1, 20));

@@ -3,7 +3,7 @@
 
 use super::files::{failed, is_passed_over};
 use super::mount_table;
-use crate::error::ClientError;
+use holdfast_common::error::ClientError;
 use std::collections::{HashMap, VecDeque};
 use std::fs::{self, Metadata};
 use std::io::{self, ErrorKind};

@@ -9,10 +9,10 @@ use dav_server::davpath::DavPath;
 use dav_server::fs::*;
 use futures::future::{BoxFuture, ready};
 use futures::{FutureExt, StreamExt, TryStreamExt};
-use holdfast::error::ClientError;
-use holdfast::vfs::{Caller, Place};
+use holdfast_common::error::ClientError;
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, FileKind};
+use holdfast_vfs::{Caller, Place};
 use hyper::StatusCode;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
@@ -200,7 +200,7 @@ impl DavFileSystem for View {
     fn get_quota(&self) -> FsFuture<'_, (u64, Option<u64>)> {
         self.run(async move {
             let usage = self.tree.vfs.statfs(CALLER, self.root).await?;
-            let bytes = |blocks: u64| blocks * holdfast::vfs::ops::statfs::STATFS_BLOCK_BYTES;
+            let bytes = |blocks: u64| blocks * holdfast_vfs::ops::statfs::STATFS_BLOCK_BYTES;
             Ok((bytes(usage.blocks - usage.blocks_free), Some(bytes(usage.blocks))))
         })
     }

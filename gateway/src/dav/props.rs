@@ -5,7 +5,7 @@ use crate::about;
 use crate::tree::CALLER;
 use dav_server::davpath::DavPath;
 use dav_server::fs::DavProp;
-use holdfast::error::ClientError;
+use holdfast_common::error::ClientError;
 use holdfast_proto::{FsErrno, pb};
 use hyper::StatusCode;
 

@@ -4,9 +4,9 @@
 use super::fs::View;
 use crate::tree::CALLER;
 use bytes::Bytes;
-use holdfast::error::ClientError;
-use holdfast::vfs::SetattrRequest;
+use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
+use holdfast_vfs::SetattrRequest;
 use xmltree::Element;
 
 const MICROSOFT: &str = "urn:schemas-microsoft-com:";

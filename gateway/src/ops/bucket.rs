@@ -7,7 +7,7 @@ use crate::listing::{self, Ask};
 use crate::service::Gateway;
 use crate::token::Token;
 use crate::tree::{CALLER, DIR_MODE, place};
-use holdfast::error::ClientError;
+use holdfast_common::error::ClientError;
 use holdfast_proto::{FsErrno, pb};
 use s3s::dto::*;
 use s3s::path::check_bucket_name;

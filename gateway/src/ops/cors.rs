@@ -4,7 +4,7 @@ use super::failure;
 use crate::cors;
 use crate::service::Gateway;
 use crate::tree::{CALLER, Tree};
-use holdfast::error::ClientError;
+use holdfast_common::error::ClientError;
 use holdfast_proto::FsErrno;
 use s3s::dto::*;
 use s3s::{S3Result, s3_error};

@@ -6,7 +6,7 @@ use crate::file::File;
 use crate::keys::Key;
 use crate::service::Gateway;
 use crate::tree::or_none;
-use holdfast::error::ClientError;
+use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 use s3s::dto::*;
 use s3s::{S3Result, s3_error};

@@ -13,7 +13,7 @@ pub mod sums;
 pub mod tags;
 
 use crate::about::{About, METADATA_BYTES_MAX, METADATA_PREFIX};
-use holdfast::error::ClientError;
+use holdfast_common::error::ClientError;
 use holdfast_proto::limits::XATTR_NAME_BYTES_MAX;
 use holdfast_proto::{FsErrno, pb};
 use hyper::{StatusCode, header};

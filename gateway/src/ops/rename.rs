@@ -12,7 +12,7 @@ use crate::tree::{CALLER, Tree, or_none, place};
 use bytes::Bytes;
 use crc_fast::CrcAlgorithm;
 use futures::TryStreamExt;
-use holdfast::error::ClientError;
+use holdfast_common::error::ClientError;
 use holdfast_proto::FsErrno;
 use hyper::{StatusCode, header};
 use percent_encoding::percent_decode_str;

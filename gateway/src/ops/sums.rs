@@ -8,7 +8,7 @@ use crate::digest::{Algorithm, claims};
 use crate::file::File;
 use crate::service::Gateway;
 use crc_fast::CrcAlgorithm;
-use holdfast::object::base64;
+use holdfast_blocks::codec::base64;
 use s3s::dto::{ChecksumType, CompletedPart};
 use s3s::{S3Result, s3_error};
 

@@ -5,7 +5,7 @@ use crate::{check_generated, read, table};
 
 const SOURCES: [(&str, &str); 3] = [
     ("Metadata nodes", "metad/src/metrics.rs"),
-    ("Mounts", "client/src/metrics.rs"),
+    ("Mounts", "client/common/src/metrics.rs"),
     ("Gateways", "gateway/src/metrics.rs"),
 ];
 

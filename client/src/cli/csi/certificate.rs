@@ -1,7 +1,8 @@
 //! The driver's own certificate: notices when Kubernetes has put a renewed one into its files.
 
 use super::mounts::digest;
-use crate::config::{TlsConfig, TlsFlags};
+use crate::cli::tls::TlsFlags;
+use holdfast_meta::config::TlsConfig;
 use std::time::{Duration, Instant};
 
 /// A change of a Secret is on all machines within two minutes.

@@ -7,15 +7,13 @@ use super::spec::controller_server::Controller;
 use super::spec::controller_service_capability::{Rpc, Type, rpc};
 use super::spec::volume_capability::{AccessType, access_mode};
 use super::spec::*;
-use crate::config::MetaConfig;
-use crate::data::{Data, DataConfig};
-use crate::error::ClientError;
-use crate::meta::client::explain_volume;
-use crate::meta::url::MetaUrl;
-use crate::object::{self, keys::volume_prefix};
-use crate::tree::{Tree, answer_questions};
-use crate::vfs::pushes;
-use holdfast_proto::{FsErrno, pb, pb::push::Event};
+use holdfast_admin::tree::Tree;
+use holdfast_common::error::ClientError;
+use holdfast_meta::config::MetaConfig;
+use holdfast_meta::url::MetaUrl;
+use holdfast_proto::{FsErrno, pb};
+use holdfast_volume::Error;
+use holdfast_volume::layers::Purpose;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,27 +40,6 @@ fn status(error: ClientError) -> Status {
         ClientError::Usage(why) => Status::invalid_argument(why),
         ClientError::Failed(why) => Status::failed_precondition(why),
         other => Status::unavailable(other.to_string()),
-    }
-}
-
-/// Works in the object store when the leader asks for it, as mounts do. Otherwise the files of the last deleted claim
-/// would stay there until the next pod needs a volume. Without the key of an encrypted volume, it only deletes.
-fn worker(tree: &Tree) -> impl Fn(Event) + use<> {
-    let storage = tree.settings.storage.clone().unwrap_or_default();
-    let config = DataConfig::of(&tree.settings);
-    let may_write = config.is_ok();
-    let config = config.unwrap_or(DataConfig { block_bytes: tree.settings.block_size, ..DataConfig::default() });
-    let data = match object::open(&storage, &volume_prefix(&tree.settings)) {
-        Ok(store) => Some(Data::new(tree.meta.clone(), store, DataConfig { cache_bytes_max: 0, ..config })),
-        Err(error) => {
-            tracing::warn!(%error, "objects of deleted volumes wait for the next mount");
-            None
-        }
-    };
-    move |event| {
-        if let Some(data) = data.as_ref().filter(|_| may_write || matches!(event, Event::Reclaim(_))) {
-            pushes::work(data, event);
-        }
     }
 }
 
@@ -106,12 +83,15 @@ impl Volumes {
             return Ok(tree.clone());
         }
         let config = self.config.lock().clone();
-        let joined = Tree::join(config, volume, "csi").await;
-        let tree = Arc::new(joined.map_err(|error| match error {
-            ClientError::Refused(FsErrno::NoEnt) => Status::not_found(explain_volume(error, volume).to_string()),
-            error => status(explain_volume(error, volume)),
+        // With jobs, or the files of the last deleted claim would stay in the store until the next pod needs a volume.
+        let opened = Tree::open_for(Purpose::Jobs, config, volume, "csi").await;
+        let tree = Arc::new(opened.map_err(|error| match error {
+            Error::NoSuchVolume(_) => Status::not_found(ClientError::from(error).to_string()),
+            error => status(error.into()),
         })?);
-        tokio::spawn(answer_questions(tree.meta.clone(), worker(&tree)));
+        if let Some(error) = &tree.volume.layers().stores.unusable {
+            tracing::warn!(%error, "objects of deleted volumes wait for the next mount");
+        }
         trees.insert(volume.to_owned(), tree.clone());
         Ok(tree)
     }

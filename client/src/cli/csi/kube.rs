@@ -1,8 +1,8 @@
 //! The API of a Kubernetes cluster: the few calls that claims need. The crate `kube` would add 45 others, of which one
 //! takes as long to compile as this whole client.
 
-use crate::error::{ClientError, with_causes};
 use futures::StreamExt;
+use holdfast_common::error::{ClientError, with_causes};
 use parking_lot::Mutex;
 use serde_json::Value;
 use std::collections::HashMap;

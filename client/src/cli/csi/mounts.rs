@@ -11,7 +11,7 @@
 
 use crate::cli::mount_table::{self, MountEntry};
 use crate::cli::show::hex;
-use crate::error::ClientError;
+use holdfast_common::error::ClientError;
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! Sockets on which the driver listens. Only root can connect.
 
-use crate::error::ClientError;
+use holdfast_common::error::ClientError;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

@@ -2,8 +2,8 @@
 //! mounts, or with the machine's power, and takes closed files with it.
 
 use crate::cli::mount_table::{self, MountEntry};
-use crate::error::ClientError;
-use crate::object::disk_stage::DiskStage;
+use holdfast_blocks::staging::disk::DiskStage;
+use holdfast_common::error::ClientError;
 use std::path::Path;
 
 /// The keeper sets it for its mounts. They check themselves, because only they know what their options come to.

@@ -1,0 +1,3 @@
+//! What commands do to a volume without a mount.
+
+pub mod tree;

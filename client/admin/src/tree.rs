@@ -1,0 +1,318 @@
+//! Directories of a volume for commands that have no mount: find, make and remove them, and set their quotas.
+
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_blocks::codec::key::KeyFile;
+use holdfast_common::error::ClientError;
+use holdfast_meta::config::MetaConfig;
+use holdfast_meta::{MetaApi, MetaClient, own_creds};
+use holdfast_proto::account::Account;
+use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
+use holdfast_proto::pb::{self, FileKind, push::Event};
+use holdfast_proto::version::Feature;
+use holdfast_proto::{FsErrno, ROOT_INO};
+use holdfast_vfs::Caller;
+use holdfast_vfs::path::{Follow, names};
+use holdfast_volume::layers::{Purpose, Setup};
+use holdfast_volume::{Error, Volume};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Names that are removed at the same time.
+const REMOVALS_MAX: usize = 64;
+/// Size of a page of a directory.
+const PAGE_BYTES: u32 = 64 << 10;
+/// Pause between two looks at a quota that still counts.
+const COUNTING_PAUSE: Duration = Duration::from_millis(100);
+
+/// A volume that a command has open.
+pub struct Tree {
+    pub meta: Arc<MetaClient>,
+    pub settings: pb::VolumeSettings,
+    pub volume: Volume,
+}
+
+fn is(error: &ClientError, errno: FsErrno) -> bool {
+    *error == ClientError::Refused(errno)
+}
+
+/// Takes a refusal as success: somebody else has done it.
+fn unless(errno: FsErrno, done: Result<(), ClientError>) -> Result<(), ClientError> {
+    done.or_else(|error| if is(&error, errno) { Ok(()) } else { Err(error) })
+}
+
+impl Tree {
+    /// Opens a session. `holdfast status` shows it under the name of the command.
+    ///
+    /// # Errors
+    /// The cluster does not answer, or has no such volume.
+    pub async fn open(config: MetaConfig, volume: &str, command: &str) -> Result<Tree, ClientError> {
+        Ok(Tree::open_for(Purpose::Command, config, volume, command).await?)
+    }
+
+    /// The same, with refusals as they come.
+    ///
+    /// # Errors
+    /// ENOENT: there is no such volume. EACCES: this client may not use it. Or the cluster does not answer.
+    pub async fn join(config: MetaConfig, volume: &str, command: &str) -> Result<Tree, ClientError> {
+        Tree::open_for(Purpose::Command, config, volume, command).await.map_err(|error| match error {
+            Error::NoSuchVolume(_) => FsErrno::NoEnt.into(),
+            Error::NotGranted(_) => FsErrno::Access.into(),
+            other => other.into(),
+        })
+    }
+
+    /// Uses the key that the environment names, if there is one.
+    ///
+    /// # Errors
+    /// Those of `Volume::open`.
+    pub async fn open_for(purpose: Purpose, config: MetaConfig, volume: &str, command: &str) -> Result<Tree, Error> {
+        let mut setup = Setup::new(config, volume, command, purpose);
+        (setup.key, setup.data.cache_bytes_max) = (KeyFile::or_variable(None), 0);
+        let volume = Volume::open(setup.into()).await?;
+        Ok(Tree { meta: volume.layers().meta.clone(), settings: volume.layers().settings.clone(), volume })
+    }
+
+    /// Ends the session.
+    pub async fn close(&self) {
+        self.volume.layers().abandon().await;
+    }
+
+    async fn do_it<O: holdfast_proto::Op>(&self, op: O) -> Result<O::Reply, ClientError> {
+        Ok(self.meta.mutate(&own_creds(), op).await?.reply)
+    }
+
+    async fn lookup(&self, parent: u64, name: &Bytes) -> Result<pb::Attr, ClientError> {
+        let ask = pb::LookupQuery { parent, name: name.clone() };
+        Ok(self.meta.query(&own_creds(), ask).await?.reply.attr.unwrap_or_default())
+    }
+
+    /// The directory at a path.
+    ///
+    /// # Errors
+    /// ENOENT, ENOTDIR.
+    pub async fn find(&self, path: &str) -> Result<u64, ClientError> {
+        self.volume.layers().vfs.find_dir(Caller::ROOT, ROOT_INO, &names(path), Follow::None).await
+    }
+
+    /// Makes a directory, and those above it. Returns its inode, and whether it is new.
+    ///
+    /// # Errors
+    /// ENOTDIR, ENOSPC.
+    pub async fn make_dirs(&self, path: &str, mode: u32) -> Result<(u64, bool), ClientError> {
+        let (mut ino, mut is_new) = (ROOT_INO, false);
+        let count = names(path).len();
+        for (index, name) in names(path).into_iter().enumerate() {
+            // The umask of nobody: the mode is what was asked for.
+            let mode = if index + 1 == count { mode } else { 0o755 };
+            let made = self.do_it(pb::MkdirOp { parent: ino, name: name.clone(), mode, umask: 0 }).await;
+            let attr;
+            (attr, is_new) = match made {
+                Ok(reply) => (reply.attr.unwrap_or_default(), true),
+                Err(error) if is(&error, FsErrno::Exist) => (self.lookup(ino, &name).await?, false),
+                Err(error) => return Err(error),
+            };
+            if attr.kind() != FileKind::Directory {
+                return Err(FsErrno::NotDir.into());
+            }
+            ino = attr.ino;
+        }
+        Ok((ino, is_new))
+    }
+
+    /// Gives a directory its owner and group. Its mode is set again, because a change of owner may clear bits.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn set_owner(&self, ino: u64, (uid, gid): (u32, u32), mode: u32) -> Result<(), ClientError> {
+        let set = pb::SetattrOp { ino, mode: Some(mode), uid: Some(uid), gid: Some(gid), ..Default::default() };
+        self.do_it(set).await.map(drop)
+    }
+
+    /// Limits and usage of a directory's quota.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn quota(&self, ino: u64) -> Result<pb::Quota, ClientError> {
+        let reply = self.meta.query(&own_creds(), pb::QuotasQuery { ino, after: 0 }).await?.reply;
+        Ok(reply.quotas.first().copied().unwrap_or_default())
+    }
+
+    /// Whether the directory has a quota of its own.
+    ///
+    /// # Errors
+    /// ESTALE.
+    pub async fn has_quota(&self, ino: u64) -> Result<bool, ClientError> {
+        let attr = self.meta.query(&own_creds(), pb::GetattrQuery { ino }).await?.reply.attr.unwrap_or_default();
+        Ok(attr.quota == ino)
+    }
+
+    /// Free space of the volume. None: no limit.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn free_bytes(&self) -> Result<Option<u64>, ClientError> {
+        let said = self.meta.query(&own_creds(), pb::StatfsQuery { ino: 0 }).await?.reply;
+        Ok((said.capacity_bytes != 0).then(|| said.capacity_bytes.saturating_sub(said.used_bytes)))
+    }
+
+    /// Sets the limits of a directory that is empty, or has a quota already.
+    ///
+    /// # Errors
+    /// EINVAL: the root has no quota.
+    pub async fn set_limits(&self, ino: u64, limits: pb::QuotaLimits) -> Result<(), ClientError> {
+        self.do_it(pb::SetQuotaOp { ino, limits: Some(limits) }).await.map(drop)
+    }
+
+    /// The quotas of all directories, users and groups.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn quotas(&self) -> Result<Vec<pb::Quota>, ClientError> {
+        let mut found: Vec<pb::Quota> = Vec::new();
+        loop {
+            let after = found.last().map_or(0, |quota| quota.ino);
+            let reply = self.meta.query(&own_creds(), pb::QuotasQuery { after, ino: 0 }).await?.reply;
+            found.extend(reply.quotas);
+            if reply.is_end {
+                return Ok(found);
+            }
+        }
+    }
+
+    /// Sets the quota of a directory, or removes it. Then counts what is in the directory, and tells `progress` how
+    /// many files and directories that were so far.
+    ///
+    /// # Errors
+    /// EINVAL: the root has no quota.
+    pub async fn set_quota(
+        &self,
+        ino: u64,
+        limits: Option<pb::QuotaLimits>,
+        progress: impl Fn(u64),
+    ) -> Result<(), ClientError> {
+        self.do_it(pb::SetQuotaOp { ino, limits }).await?;
+        let (mut dirs, mut count) = (vec![ino], 0);
+        // Each directory joins before its entries are listed, so new entries join by themselves.
+        while let Some(dir) = dirs.pop() {
+            let mut after = 0;
+            loop {
+                let page = match self.page(dir, after).await {
+                    Err(error) if is(&error, FsErrno::Stale) || is(&error, FsErrno::NoEnt) => break,
+                    page => page?,
+                };
+                let entries = || page.entries.iter().filter_map(|entry| entry.attr.as_ref());
+                // What counts there already is skipped, but its directories are searched.
+                let joins = |attr: &&pb::Attr| attr.quota != attr.ino && (limits.is_none() || attr.quota != ino);
+                let inos: Vec<u64> = entries().filter(joins).map(|attr| attr.ino).collect();
+                for inos in inos.chunks(BACKGROUND_BATCH_MAX) {
+                    self.do_it(pb::JoinQuotaOp { inos: inos.to_vec() }).await?;
+                }
+                count += page.entries.len() as u64;
+                progress(count);
+                let below = entries().filter(|attr| attr.kind() == FileKind::Directory && attr.quota != attr.ino);
+                dirs.extend(below.map(|attr| attr.ino));
+                match page.entries.last() {
+                    Some(last) if !page.end => after = last.cookie,
+                    _ => break,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Sets the quota of a user or group, or removes it. Then waits until the cluster has counted their files.
+    ///
+    /// # Errors
+    /// ENOSPC: too many have a quota. EOPNOTSUPP: the cluster's feature level has no such quotas.
+    pub async fn set_account(
+        &self,
+        account: Account,
+        limits: Option<pb::QuotaLimits>,
+        progress: impl Fn(u64),
+    ) -> Result<(), ClientError> {
+        if !Feature::AccountQuotas.is_at(self.meta.level()) {
+            return Err(FsErrno::OpNotSupp.into());
+        }
+        self.do_it(pb::SetQuotaOp { ino: account.number(), limits }).await?;
+        while let pb::Quota { is_counting: true, used_inodes, .. } = self.quota(account.number()).await? {
+            progress(used_inodes);
+            tokio::time::sleep(COUNTING_PAUSE).await;
+        }
+        Ok(())
+    }
+
+    async fn page(&self, ino: u64, after: u64) -> Result<pb::ReaddirReply, ClientError> {
+        let ask = pb::ReaddirQuery { ino, after, bytes_max: PAGE_BYTES, with_attrs: true };
+        Ok(self.meta.query(&own_creds(), ask).await?.reply)
+    }
+
+    /// Removes a directory with all that is in it. If it is interrupted, the next call goes on. It is no error if the
+    /// directory is not there.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn remove(&self, path: &str) -> Result<(), ClientError> {
+        let above = path.trim_end_matches('/').rsplit_once('/').map_or("", |(above, _)| above);
+        let Some(name) = names(path).pop() else { return Err(FsErrno::Busy.into()) };
+        let found = async {
+            let parent = self.find(above).await?;
+            Ok((parent, self.lookup(parent, &name).await?.ino))
+        };
+        let (parent, ino) = match found.await {
+            Err(error) if is(&error, FsErrno::NoEnt) => return Ok(()),
+            found => found?,
+        };
+        let mut open = vec![(parent, name, ino)];
+        while let Some((parent, name, ino)) = open.last().cloned() {
+            let page = match self.page(ino, 0).await {
+                Err(error) if is(&error, FsErrno::Stale) || is(&error, FsErrno::NoEnt) => pb::ReaddirReply::default(),
+                page => page?,
+            };
+            let may_be_snapshot = page.entries.iter().any(|entry| entry.attr.is_some_and(|attr| attr.read_only));
+            if may_be_snapshot && self.lookup(parent, &name).await?.read_only {
+                unless(FsErrno::NoEnt, self.do_it(pb::RemoveSnapshotOp { parent, name }).await.map(drop))?;
+                open.pop();
+                continue;
+            }
+            if page.entries.is_empty() {
+                match self.do_it(pb::RmdirOp { parent, name }).await.map(drop) {
+                    // Somebody still adds files.
+                    Err(error) if is(&error, FsErrno::NotEmpty) => {}
+                    done => {
+                        unless(FsErrno::NoEnt, done)?;
+                        open.pop();
+                    }
+                }
+                continue;
+            }
+            let (dirs, files): (Vec<_>, Vec<_>) =
+                page.entries.into_iter().partition(|entry| entry.kind() == FileKind::Directory);
+            let removals = files.into_iter().map(|entry| async move {
+                let done = self.do_it(pb::UnlinkOp { parent: ino, name: entry.name }).await.map(drop);
+                unless(FsErrno::NoEnt, done)
+            });
+            stream::iter(removals).buffer_unordered(REMOVALS_MAX).try_collect::<()>().await?;
+            open.extend(dirs.into_iter().map(|entry| (ino, entry.name, entry.ino)));
+        }
+        Ok(())
+    }
+}
+
+/// Tells the leader that this session has no removed files open. Otherwise their data would stay until the session
+/// ends. Passes what else the leader sends to `others`. For a `MetaClient` alone: a `Tree` does this by itself.
+pub async fn answer_questions(meta: Arc<MetaClient>, others: impl Fn(Event)) {
+    let Some(mut pushes) = meta.take_pushes() else { return };
+    while let Some(push) = pushes.recv().await {
+        match push.event {
+            Some(Event::Orphaned(question)) => {
+                let op = pb::HoldOp { through_index: question.through_index, inos: Vec::new() };
+                if meta.mutate(&pb::Creds::default(), op).await.is_err() {
+                    return;
+                }
+            }
+            Some(event) => others(event),
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,338 @@
+//! Bucket: the blocks of a volume in its object store. It hides from everybody above how they are named and stored.
+//! Those of some slices are compressed or encrypted, and have a header (codec/frames.rs): the id of the slice says so.
+//! JuiceFS has compressed and encrypted whole blocks, and may have named them differently.
+
+use crate::codec::cipher::{Cipher, fresh_salt};
+use crate::codec::formats::Formats;
+use crate::codec::frames::{self, Header};
+use crate::codec::key::{KeyError, KeyFile};
+use crate::codec::sums::PART_BYTES;
+use crate::error::{BlockError, Flaw};
+use crate::keys::{BLOCKS_PREFIX, BlockName, volume_prefix};
+use crate::object::rates::Rates;
+use crate::object::{self, Body, ObjectError, ObjectStore, aside, cut};
+use bytes::Bytes;
+use holdfast_common::error::ClientError;
+use holdfast_proto::{pb, slice_id};
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Headers that are remembered for random reads. Each takes about 600 bytes.
+const HEADERS_MAX: usize = 1 << 14;
+
+/// Its clones are the same bucket.
+#[derive(Clone, Debug)]
+pub struct Bucket {
+    objects: Arc<dyn ObjectStore>,
+    /// None: each object is its block, whatever the id of its slice says.
+    formats: Option<Formats>,
+    /// None: the volume is not encrypted. Blocks can be listed and deleted without a key.
+    cipher: Result<Option<Arc<Cipher>>, KeyError>,
+    headers: Arc<Mutex<HashMap<BlockName, Arc<Header>>>>,
+}
+
+/// An object of a listing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Listed {
+    /// With its size, as `Bucket::size` tells it.
+    Block(BlockName, u64),
+    /// Its key is not the name of a block.
+    Other(String, u64),
+}
+
+/// How a block is stored.
+#[derive(Clone, Copy, Debug)]
+enum Kind {
+    Plain,
+    Framed,
+    /// JuiceFS has compressed or encrypted it.
+    Juicefs,
+}
+
+/// A bucket that neither compresses nor encrypts.
+impl From<Arc<dyn ObjectStore>> for Bucket {
+    fn from(objects: Arc<dyn ObjectStore>) -> Bucket {
+        Bucket { objects, formats: None, cipher: Ok(None), headers: Arc::default() }
+    }
+}
+
+impl Bucket {
+    pub fn new(
+        objects: Arc<dyn ObjectStore>,
+        formats: Formats,
+        cipher: Result<Option<Arc<Cipher>>, KeyError>,
+    ) -> Bucket {
+        Bucket { formats: Some(formats), cipher, ..objects.into() }
+    }
+
+    /// Opens the bucket of a volume, without any request. What is wrong with the key shows in `cipher`, and when a
+    /// block needs it.
+    ///
+    /// # Errors
+    /// `Usage`, if a setting is wrong. The message says how to write it.
+    pub fn open(settings: &pb::VolumeSettings, key: &KeyFile, rates: Arc<Rates>) -> Result<Bucket, ClientError> {
+        let storage = settings.storage.clone().unwrap_or_default();
+        let objects = object::open(&storage, &volume_prefix(settings), rates)?;
+        Ok(Bucket::new(objects, Formats::of(&storage).map_err(ClientError::Usage)?, Cipher::open(&storage, key)))
+    }
+
+    /// All objects below the volume's prefix, as they are stored.
+    pub fn objects(&self) -> &Arc<dyn ObjectStore> {
+        &self.objects
+    }
+
+    /// None: the volume is not encrypted.
+    ///
+    /// # Errors
+    /// The key is missing or wrong.
+    pub fn cipher(&self) -> Result<Option<Arc<Cipher>>, KeyError> {
+        self.cipher.clone()
+    }
+
+    /// The key of a block's object.
+    pub fn key(&self, name: BlockName) -> String {
+        self.formats().key_in_store(name)
+    }
+
+    /// Returns when the block is durable.
+    pub async fn put(&self, name: BlockName, body: Body) -> Result<(), ObjectError> {
+        let formats = self.formats();
+        let object = match self.kind(name) {
+            Kind::Framed if !body.is_empty() => {
+                let cipher = self.needed_cipher()?;
+                aside(move || {
+                    let seal = cipher.as_deref().map(|cipher| (cipher, name));
+                    frames::encode(&body, formats.codec, seal, fresh_salt())
+                })
+                .await?
+            }
+            Kind::Juicefs if formats.juicefs_sealed => Err(format!("only JuiceFS can encrypt {name}")),
+            Kind::Juicefs => aside(move || frames::pack_whole(formats.juicefs_codec, &body.bytes)).await?,
+            Kind::Plain | Kind::Framed => return self.objects.put_body(&self.key(name), body).await,
+        };
+        self.objects.put(&self.key(name), object.map_err(ObjectError::Refused)?.into()).await
+    }
+
+    /// A block, and the checksums behind it if it has some. They are not checked here.
+    pub async fn get(&self, name: BlockName) -> Result<Bytes, BlockError> {
+        let decoded =
+            async { self.decode(name, self.objects.get_sized(&self.key(name), name.len.into()).await?).await };
+        found(name, decoded.await)
+    }
+
+    /// A part of the same. `range` begins inside it, and what is behind its end is left out.
+    pub async fn get_range(&self, name: BlockName, range: Range<u64>) -> Result<Bytes, BlockError> {
+        let (start, end, len) = (range.start as usize, range.end as usize, name.len as usize);
+        match self.kind(name) {
+            Kind::Plain => found(name, self.objects.get_range(&self.key(name), range).await.map(Some)),
+            Kind::Framed if end <= len => found(name, self.get_frames(name, start..end).await),
+            Kind::Framed if start + 1 >= len => {
+                // The header has what is behind the block, with its last byte.
+                let header = found(name, self.header(name).await)?;
+                Ok(cut(&Bytes::copy_from_slice(&header.end), start + 1 - len..end + 1 - len))
+            }
+            Kind::Framed | Kind::Juicefs => Ok(cut(&self.get(name).await?, start..end)),
+        }
+    }
+
+    /// The size that a block's object would have if it were plain.
+    pub async fn size(&self, name: BlockName) -> Result<u64, BlockError> {
+        found(name, self.objects.head(&self.key(name)).await.map(|size| Some(self.plain_size(name, size))))
+    }
+
+    /// Idempotent: a missing block is no error.
+    pub async fn delete(&self, name: BlockName) -> Result<(), ObjectError> {
+        self.objects.delete(&self.key(name)).await
+    }
+
+    /// As `ObjectStore::delete_all`.
+    pub async fn delete_all(&self, names: &[BlockName]) -> Result<(), ObjectError> {
+        self.objects.delete_all(&names.iter().map(|name| self.key(*name)).collect::<Vec<_>>()).await
+    }
+
+    /// All that lies where blocks do.
+    pub async fn list(&self) -> Result<Vec<Listed>, ObjectError> {
+        let objects = self.objects.list(BLOCKS_PREFIX).await?;
+        Ok(objects.into_iter().map(|(key, size)| self.recognise(key, size)).collect())
+    }
+
+    /// What an object of `objects` is.
+    pub fn recognise(&self, key: String, size: u64) -> Listed {
+        match key.rsplit('/').next().and_then(BlockName::of_last_part).filter(|name| self.key(*name) == key) {
+            Some(name) => Listed::Block(name, self.plain_size(name, size)),
+            None => Listed::Other(key, size),
+        }
+    }
+
+    fn formats(&self) -> Formats {
+        self.formats.unwrap_or_default()
+    }
+
+    fn needed_cipher(&self) -> Result<Option<Arc<Cipher>>, ObjectError> {
+        self.cipher().map_err(|error| ObjectError::Refused(ClientError::from(error).to_string()))
+    }
+
+    fn kind(&self, name: BlockName) -> Kind {
+        match self.formats {
+            Some(_) if slice_id::is_encoded(name.slice_id) => Kind::Framed,
+            Some(formats) if slice_id::is_foreign(name.slice_id) && formats.juicefs_encodes() => Kind::Juicefs,
+            _ => Kind::Plain,
+        }
+    }
+
+    fn header_len(&self, name: BlockName) -> usize {
+        let is_sealed = !matches!(self.cipher, Ok(None));
+        frames::header_len(name.len, is_sealed)
+    }
+
+    fn plain_size(&self, name: BlockName, size: u64) -> u64 {
+        match self.kind(name) {
+            Kind::Framed if size > self.header_len(name) as u64 => name.len.into(),
+            Kind::Juicefs if size > 0 => name.len.into(),
+            _ => size,
+        }
+    }
+
+    /// None: the object is damaged.
+    async fn decode(&self, name: BlockName, object: Bytes) -> Result<Option<Bytes>, ObjectError> {
+        match self.kind(name) {
+            Kind::Plain => Ok(Some(object)),
+            Kind::Framed => {
+                frames::check_version(&object).map_err(|why| ObjectError::Refused(format!("{name}: {why}")))?;
+                let cipher = self.needed_cipher()?;
+                aside(move || frames::decode(&object, name.len, cipher.as_deref().map(|cipher| (cipher, name)))).await
+            }
+            Kind::Juicefs => {
+                let (formats, cipher) = (self.formats(), self.needed_cipher()?);
+                aside(move || {
+                    let packed = if formats.juicefs_sealed { cipher?.open_juicefs(&object)?.into() } else { object };
+                    match formats.juicefs_codec {
+                        None => Some(packed),
+                        codec => frames::unpack_whole(codec, &packed, name.len),
+                    }
+                })
+                .await
+            }
+        }
+    }
+
+    /// None: it is damaged.
+    async fn header(&self, name: BlockName) -> Result<Option<Arc<Header>>, ObjectError> {
+        if let Some(known) = self.headers.lock().get(&name) {
+            return Ok(Some(known.clone()));
+        }
+        let cipher = self.needed_cipher()?;
+        let bytes = self.objects.get_range(&self.key(name), 0..self.header_len(name) as u64).await?;
+        let header = Header::parse(&bytes, name.len, cipher.as_deref().map(|cipher| (cipher, name)));
+        let Some(header) = header.map(Arc::new) else { return Ok(None) };
+        let mut headers = self.headers.lock();
+        if headers.len() >= HEADERS_MAX {
+            headers.clear();
+        }
+        headers.insert(name, header.clone());
+        Ok(Some(header))
+    }
+
+    /// A range within a block that has frames. None: they are damaged.
+    async fn get_frames(&self, name: BlockName, range: Range<usize>) -> Result<Option<Bytes>, ObjectError> {
+        let Some(header) = self.header(name).await? else { return Ok(None) };
+        let part = PART_BYTES as usize;
+        let frames = range.start / part..range.end.div_ceil(part);
+        let stored = self.objects.get_range(&self.key(name), header.place(frames.clone())).await?;
+        let skip = frames.start * part;
+        Ok(header.decode(frames, &stored).map(|decoded| cut(&decoded.into(), range.start - skip..range.end - skip)))
+    }
+}
+
+/// `read` has None if the object does not decode.
+fn found<T>(name: BlockName, read: Result<Option<T>, ObjectError>) -> Result<T, BlockError> {
+    read.map_err(|error| BlockError::of(name, error))?.ok_or(BlockError::Flawed(name, Flaw::Undecodable))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::frames::Codec;
+    use crate::codec::sums;
+    use crate::object::LocalStore;
+
+    const LEN: u32 = 300_000;
+
+    async fn inner(dir: &tempfile::TempDir) -> Arc<dyn ObjectStore> {
+        let local = LocalStore::new(dir.path().to_path_buf(), false);
+        local.prepare().await.expect("prepares");
+        Arc::new(local)
+    }
+
+    async fn check(store: &Bucket, name: BlockName, whole: &[u8]) {
+        assert!(store.get(name).await.expect("reads") == whole);
+        for range in [0..65_536, 70_000..140_000, 299_999..300_020, 299_999..400_000, 299_990..300_020] {
+            let found = store.get_range(name, range.clone()).await.expect("reads");
+            assert!(found == whole[range.start as usize..whole.len().min(range.end as usize)], "{range:?}");
+        }
+        let size = store.size(name).await.expect("is there");
+        assert!(sums::is_size(LEN, size));
+        assert!(store.list().await.expect("lists").contains(&Listed::Block(name, size)));
+    }
+
+    #[tokio::test]
+    async fn readers_do_not_notice_that_blocks_are_compressed() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let inner = inner(&dir).await;
+        let formats = Formats { codec: Some(Codec::Zstd(1)), ..Formats::default() };
+        let store = Bucket::new(inner.clone(), formats, Ok(None));
+        let bytes: Bytes = (0..LEN).map(|at| (at / 100) as u8).collect();
+        let (body, _) = sums::seal(bytes.clone());
+        let whole = [&body.bytes[..], &body.tail].concat();
+        for id in [slice_id::new(7, 1), slice_id::new(7, 1 | slice_id::ENCODED)] {
+            let name = BlockName { slice_id: id, index: 0, len: LEN };
+            store.put(name, body.clone()).await.expect("stores");
+            check(&store, name, &whole).await;
+            assert_eq!(inner.head(&name.key()).await.expect("is there") < 60_000, slice_id::is_encoded(id));
+            let later = Bucket::new(inner.clone(), Formats::default(), Ok(None));
+            check(&later, name, &whole).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn without_its_key_an_encrypted_block_is_noise_that_can_be_deleted() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let inner = inner(&dir).await;
+        let cipher = |key| Ok(Some(Arc::new(Cipher::new(&[key; 32]).expect("a cipher"))));
+        let store = Bucket::new(inner.clone(), Formats::default(), cipher(1));
+        let bytes: Bytes = b"a secret, ".iter().copied().cycle().take(LEN as usize).collect();
+        let (body, _) = sums::seal(bytes);
+        let whole = [&body.bytes[..], &body.tail].concat();
+        let name = BlockName { slice_id: slice_id::new(7, 1 | slice_id::ENCODED), index: 0, len: LEN };
+        store.put(name, body).await.expect("stores");
+        check(&store, name, &whole).await;
+        let stored = inner.get(&name.key()).await.expect("is there");
+        assert!(!stored.windows(6).any(|part| part == b"secret"));
+        let wrong = Bucket::new(inner.clone(), Formats::default(), cipher(2));
+        assert_eq!(wrong.get(name).await, Err(BlockError::Flawed(name, Flaw::Undecodable)));
+        let none = Bucket::new(inner.clone(), Formats::default(), Err(KeyError::Missing));
+        assert!(matches!(none.get(name).await, Err(BlockError::Store(ObjectError::Refused(_)))));
+        none.delete(name).await.expect("deletes");
+        assert!(inner.get(&name.key()).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn blocks_of_juicefs_are_found_under_their_names_and_unpacked() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let inner = inner(&dir).await;
+        for (juicefs_codec, juicefs_hashed) in [(Some(Codec::Lz4), true), (Some(Codec::Zstd(1)), false), (None, true)] {
+            let store =
+                Bucket::new(inner.clone(), Formats { juicefs_codec, juicefs_hashed, ..Formats::default() }, Ok(None));
+            let bytes: Bytes = (0..LEN).map(|at| (at / 100) as u8).collect();
+            let name = BlockName { slice_id: 1_234_567, index: 0, len: LEN };
+            store.put(name, bytes.clone().into()).await.expect("stores");
+            check(&store, name, &bytes).await;
+            let there = if juicefs_hashed { "chunks/87/1/1234567_0_300000" } else { &name.key() };
+            assert_eq!(inner.head(there).await.expect("its name") == u64::from(LEN), juicefs_codec.is_none());
+            store.delete_all(&[name]).await.expect("deletes");
+            assert!(inner.list("").await.expect("lists").is_empty());
+        }
+    }
+}

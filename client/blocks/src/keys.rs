@@ -1,0 +1,135 @@
+//! Pure: names of objects below the volume's prefix.
+//!
+//! `chunks/<id / 1 000 000>/<id / 1000 % 1000>/<id>_<block index>_<length>`, all decimal. Slice ids grow, so each
+//! directory of a `file` store gets the blocks of 1000 slices, and then no more. The length in the name shows a
+//! truncated copy in a listing. Slices of JuiceFS keep their names, whose second directory is `<id / 1000>`.
+
+use holdfast_proto::{pb, slice_id};
+use std::fmt;
+
+pub use holdfast_proto::ownership::PREFIX;
+
+/// All blocks are below this.
+pub const BLOCKS_PREFIX: &str = "chunks";
+
+/// Name of block `index` of a slice. `len` is its stored length in bytes.
+pub fn block_key(slice_id: u64, index: u32, len: u32) -> String {
+    let thousands = slice_id / 1000;
+    let dir = if slice_id::is_foreign(slice_id) { thousands } else { thousands % 1000 };
+    let name = BlockName { slice_id, index, len };
+    format!("{BLOCKS_PREFIX}/{}/{dir}/{}", slice_id / 1_000_000, name.last_part())
+}
+
+/// Stored length of the block with this name, in bytes. 0 if it is not the name of a block.
+pub fn block_len(key: &str) -> u64 {
+    key.rsplit_once('_').and_then(|(_, len)| len.parse::<u32>().ok()).map_or(0, u64::from)
+}
+
+/// The parts of a block's name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct BlockName {
+    pub slice_id: u64,
+    pub index: u32,
+    /// Bytes.
+    pub len: u32,
+}
+
+impl BlockName {
+    /// None if the key is not exactly the name of a block.
+    pub fn parse(key: &str) -> Option<BlockName> {
+        // Refuses other directories.
+        BlockName::of_last_part(key.rsplit('/').next()?).filter(|name| name.key() == key)
+    }
+
+    /// The same for a key without its directories.
+    pub fn of_last_part(text: &str) -> Option<BlockName> {
+        let mut parts = text.split('_');
+        let (slice_id, index, len) = (parts.next()?, parts.next()?, parts.next()?);
+        let name = BlockName { slice_id: slice_id.parse().ok()?, index: index.parse().ok()?, len: len.parse().ok()? };
+        // Refuses leading zeros.
+        Some(name).filter(|name| name.last_part() == text)
+    }
+
+    pub fn last_part(&self) -> String {
+        let BlockName { slice_id, index, len } = self;
+        format!("{slice_id}_{index}_{len}")
+    }
+
+    pub fn key(&self) -> String {
+        block_key(self.slice_id, self.index, self.len)
+    }
+}
+
+impl fmt::Display for BlockName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.key())
+    }
+}
+
+/// Blocks of a slice of `slice_len` bytes.
+pub fn slice_blocks(slice_id: u64, slice_len: u32, block_bytes: u32) -> impl Iterator<Item = BlockName> {
+    (0..slice_len.div_ceil(block_bytes)).map(move |index| {
+        let len = block_bytes.min(slice_len - index * block_bytes);
+        BlockName { slice_id, index, len }
+    })
+}
+
+/// Names of all blocks of a slice of `slice_len` bytes.
+pub fn slice_keys(slice_id: u64, slice_len: u32, block_bytes: u32) -> Vec<String> {
+    slice_blocks(slice_id, slice_len, block_bytes).map(|block| block.key()).collect()
+}
+
+/// The prefix of a volume's objects inside its bucket.
+pub fn volume_prefix(settings: &pb::VolumeSettings) -> String {
+    let chosen = settings.storage.as_ref().and_then(|storage| storage.options.get(PREFIX));
+    chosen.cloned().unwrap_or_else(|| {
+        let hex: String = settings.uuid.iter().take(4).map(|byte| format!("{byte:02x}")).collect();
+        format!("{}-{hex}/", settings.name)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_block_is_named_by_slice_index_and_length() {
+        assert_eq!(block_key((7 << 32) | 12, 3, 4096), "chunks/30064/771/30064771084_3_4096");
+        assert_eq!(block_key(1_234_567, 0, 9), "chunks/1/1234/1234567_0_9", "as JuiceFS names it");
+        assert_eq!(block_len("chunks/30064/771/30064771084_3_4096"), 4096);
+        assert_eq!((block_len("proof/0123"), block_len("a_9999999999999")), (0, 0));
+    }
+
+    #[test]
+    fn only_a_name_that_we_would_give_is_a_blocks() {
+        let name = BlockName { slice_id: (7 << 32) | 12, index: 3, len: 4096 };
+        assert_eq!(BlockName::parse(&name.key()), Some(name));
+        for key in [
+            "chunks/30064/771/30064771084_3",
+            "chunks/30064/772/30064771084_3_4096",
+            "chunks/30064/771/030064771084_3_4096",
+            "chunks/30064/771/30064771084_3_4096_1",
+            "chunks/30064/771/30064771084_3_4096.tmp",
+            "30064771084_3_4096",
+            "",
+        ] {
+            assert_eq!(BlockName::parse(key), None, "{key}");
+        }
+    }
+
+    #[test]
+    fn the_last_block_of_a_slice_is_short() {
+        assert_eq!(slice_keys(5, 100, 64), ["chunks/0/0/5_0_64", "chunks/0/0/5_1_36"]);
+        assert_eq!(slice_keys(5, 128, 64), ["chunks/0/0/5_0_64", "chunks/0/0/5_1_64"]);
+        assert!(slice_keys(5, 0, 64).is_empty());
+    }
+
+    #[test]
+    fn a_volume_prefix_is_name_and_eight_hex_digits() {
+        let uuid = bytes::Bytes::from_static(&[0xab, 1, 2, 3, 4, 5]);
+        let mut settings = pb::VolumeSettings { name: "home".into(), uuid, ..Default::default() };
+        assert_eq!(volume_prefix(&settings), "home-ab010203/");
+        settings.storage.get_or_insert_default().options.insert(PREFIX.into(), "myjfs/".into());
+        assert_eq!(volume_prefix(&settings), "myjfs/");
+    }
+}

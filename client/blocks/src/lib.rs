@@ -1,0 +1,19 @@
+//! Blocks: the immutable pieces in which the bytes of files are stored. Nothing here knows of files or of the cluster.
+//!
+//! From the top: `read` verifies blocks and keeps them in memory. `BlockStore` finds a block in the cache on disk, on a
+//! stage or in the bucket. `Bucket` gives it its name and its format there. `object` moves plain objects.
+
+mod bucket;
+pub mod buffer;
+pub mod cache;
+pub mod codec;
+mod error;
+pub mod keys;
+pub mod object;
+pub mod read;
+pub mod staging;
+mod store;
+
+pub use bucket::{Bucket, Listed};
+pub use error::{BlockError, Flaw};
+pub use store::BlockStore;

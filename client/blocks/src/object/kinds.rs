@@ -1,0 +1,210 @@
+//! Builds the client of each kind of object store, from a volume's storage settings (listed in `open`).
+
+use super::machine;
+use super::open::{BucketUrl, MACHINE, Opened, Settings, bucket_url};
+use super::wire::CONNECT_MAX;
+use crate::codec::base64;
+use holdfast_common::error::ClientError;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
+use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
+use object_store::gcp::{GcpCredential, GoogleCloudStorageBuilder};
+use object_store::http::HttpBuilder;
+use object_store::{BackoffConfig, ClientOptions, HeaderMap, HeaderValue, RetryConfig, StaticCredentialProvider};
+use percent_encoding::percent_decode_str;
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+use url::Url;
+
+fn plain_http(endpoint: Option<&str>) -> bool {
+    endpoint.is_some_and(|url| url.starts_with("http://"))
+}
+
+/// One attempt per call. `RetryStore` does the retries, because it knows the deadline.
+fn no_retry() -> RetryConfig {
+    RetryConfig { backoff: BackoffConfig::default(), max_retries: 0, retry_timeout: Duration::from_secs(30) }
+}
+
+fn client_options() -> ClientOptions {
+    // `RetryStore` also limits the time of a request.
+    ClientOptions::new().with_connect_timeout(CONNECT_MAX).with_timeout_disabled()
+}
+
+pub fn s3(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
+    let place = bucket_url(url, "s3")?;
+    let builder = if settings.flag(MACHINE)? { machine::s3() } else { AmazonS3Builder::new() };
+    let mut builder = builder
+        .with_client_options(client_options())
+        .with_http_connector(settings.connector.clone())
+        .with_retry(no_retry())
+        .with_bucket_name(&place.bucket)
+        .with_region(settings.get("region").unwrap_or("us-east-1"))
+        .with_allow_http(plain_http(place.endpoint.as_deref()))
+        .with_virtual_hosted_style_request(settings.flag("virtual_hosted")?)
+        .with_skip_signature(settings.flag("skip_signature")?)
+        .with_disable_bulk_delete(true);
+    // A signed body costs a SHA-256 of every block. With TLS it adds nothing. Without TLS, only the signature shows the
+    // store that a body was damaged on the way, and such damage would lose data.
+    let tls = !plain_http(place.endpoint.as_deref());
+    builder = builder.with_unsigned_payload(settings.flag_or("unsigned_payload", tls)?);
+    if let Some(checksum) = s3_checksum(settings, &place)? {
+        builder = builder.with_checksum_algorithm(checksum);
+    }
+    if let Some(endpoint) = &place.endpoint {
+        builder = builder.with_endpoint(endpoint);
+    }
+    if let Some(key) = settings.get("access_key_id") {
+        builder = builder.with_access_key_id(key);
+    }
+    if let Some(key) = settings.get("secret_access_key") {
+        builder = builder.with_secret_access_key(key);
+    }
+    if let Some(token) = settings.get("session_token") {
+        builder = builder.with_token(token);
+    }
+    for (option, name) in [("encryption", "aws_server_side_encryption"), ("kms", "aws_sse_kms_key_id")] {
+        if let Some(value) = settings.get(option) {
+            let name: AmazonS3ConfigKey = name.parse().map_err(|error| settings.unusable(&error))?;
+            builder = builder.with_config(name, value);
+        }
+    }
+    check_headers(&builder)?;
+    let build = |builder: AmazonS3Builder| builder.build().map_err(|error| settings.unusable(&error));
+    let bulk: Option<Arc<dyn object_store::ObjectStore>> = match settings.flag("disable_bulk_delete")? {
+        true => None,
+        false => Some(Arc::new(build(builder.clone().with_disable_bulk_delete(false))?)),
+    };
+    Ok(Opened { bulk, ..Opened::new(build(builder)?, place.path) })
+}
+
+/// Crate object_store panics if it cannot put one of these into a header. They may come from the environment.
+fn check_headers(builder: &AmazonS3Builder) -> Result<(), ClientError> {
+    use AmazonS3ConfigKey::{AccessKeyId, Region, Token};
+    for (key, name) in [(AccessKeyId, "access key"), (Token, "session token"), (Region, "region")] {
+        if builder.get_config_value(&key).is_some_and(|value| value.contains(char::is_control)) {
+            return Err(ClientError::Usage(format!("the {name} of S3 has a line break or a control character in it")));
+        }
+    }
+    Ok(())
+}
+
+/// Amazon's S3 checks the body against a CRC64 that we send, which costs almost nothing. Other stores may refuse the
+/// header.
+fn s3_checksum(settings: &Settings<'_>, place: &BucketUrl) -> Result<Option<Checksum>, ClientError> {
+    let amazon = place.endpoint.as_deref().is_none_or(|url| url.ends_with(".amazonaws.com"));
+    match settings.get("checksum") {
+        None => Ok(amazon.then_some(Checksum::CRC64NVME)),
+        Some("none") => Ok(None),
+        Some(name) => name.parse().map(Some).map_err(|()| {
+            ClientError::Usage(format!("storage option checksum is {name:?}, none of crc64nvme, sha256, none"))
+        }),
+    }
+}
+
+pub fn gs(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
+    let place = bucket_url(url, "gs")?;
+    let mut builder = GoogleCloudStorageBuilder::new()
+        .with_client_options(client_options().with_allow_http(plain_http(place.endpoint.as_deref())))
+        .with_http_connector(settings.connector.clone())
+        .with_retry(no_retry())
+        .with_bucket_name(&place.bucket);
+    if settings.flag("skip_signature")? {
+        // With the crate's own flag, puts and deletes still ask for a token of the machine, which may have none.
+        let nobody = StaticCredentialProvider::new(GcpCredential { bearer: String::new() });
+        builder = builder.with_credentials(Arc::new(nobody));
+    }
+    if let Some(endpoint) = &place.endpoint {
+        builder = builder.with_base_url(endpoint);
+    }
+    if let Some(key) = settings.any(&["service_account_key", "secret_access_key"]) {
+        builder = builder.with_service_account_key(key);
+    } else if let Some(path) = settings.get("service_account_path") {
+        builder = builder.with_service_account_path(path);
+    } else if settings.flag(MACHINE)?
+        && let Some(path) = machine::google_file()
+    {
+        builder = builder.with_application_credentials(path);
+    }
+    let bucket = builder.build().map_err(|error| settings.unusable(&error))?;
+    Ok(Opened::new(bucket, place.path))
+}
+
+pub fn azure(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
+    let mut place = bucket_url(url, "az")?;
+    let account = settings.any(&["account", "account_name", "access_key_id"]).map(str::to_string);
+    // Emulators have the account as the first part of the path: http://host:port/account/container.
+    if let (Some(endpoint), Some(account)) = (&place.endpoint, &account)
+        && place.bucket == *account
+    {
+        let endpoint = format!("{endpoint}/{account}");
+        let (bucket, path) = place.path.split_once('/').unwrap_or((&place.path, ""));
+        place = BucketUrl { endpoint: Some(endpoint), bucket: bucket.to_string(), path: path.to_string() };
+    }
+    let account = account.ok_or_else(|| {
+        ClientError::Usage("storage azure needs the account's name (option account, or AZURE_STORAGE_ACCOUNT)".into())
+    })?;
+    let builder =
+        if settings.flag(MACHINE)? { MicrosoftAzureBuilder::from_env() } else { MicrosoftAzureBuilder::new() };
+    let mut builder = builder
+        .with_client_options(client_options().with_allow_http(plain_http(place.endpoint.as_deref())))
+        .with_http_connector(settings.connector.clone())
+        .with_retry(no_retry())
+        .with_account(account)
+        .with_container_name(&place.bucket);
+    if let Some(endpoint) = &place.endpoint {
+        builder = builder.with_endpoint(endpoint.clone());
+    }
+    if let Some(key) = settings.any(&["account_key", "access_key", "secret_access_key"]) {
+        builder = builder.with_access_key(key);
+    } else if let Some(token) = settings.get("sas_token") {
+        builder = builder.with_config(AzureConfigKey::SasKey, token);
+    }
+    let bucket = Arc::new(builder.build().map_err(|error| settings.unusable(&error))?);
+    Ok(Opened { bucket: bucket.clone(), path: place.path, listed_below: None, bulk: Some(bucket) })
+}
+
+pub fn webdav(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
+    if !url.starts_with("http://") && !url.starts_with("https://") {
+        return Err(ClientError::Usage(format!("bucket URL {url:?}: for webdav, write http(s)://host/path")));
+    }
+    let mut headers = HeaderMap::new();
+    if let Some(user) = settings.any(&["username", "user", "access_key_id"]) {
+        let password = settings.any(&["password", "secret_access_key"]).unwrap_or("");
+        let mut value =
+            HeaderValue::from_str(&format!("Basic {}", base64::encode(format!("{user}:{password}").as_bytes())))
+                .map_err(|_| {
+                    ClientError::Usage("the webdav user or password has characters that a header cannot have".into())
+                })?;
+        value.set_sensitive(true);
+        headers.insert("authorization", value);
+    }
+    let options = client_options().with_allow_http(plain_http(Some(url))).with_default_headers(headers);
+    let bucket = HttpBuilder::new()
+        .with_url(url)
+        .with_client_options(options)
+        .with_http_connector(settings.connector.clone())
+        .with_retry(no_retry())
+        .build()
+        .map_err(|error| settings.unusable(&error))?;
+    // The crate's requests are relative to the URL, but its listings are relative to the server.
+    let below = Url::parse(url).map_err(|error| ClientError::Usage(format!("bucket URL {url:?}: {error}")))?;
+    let listed_below = percent_decoded(below.path()).into_owned();
+    Ok(Opened { listed_below: Some(listed_below), ..Opened::new(bucket, String::new()) })
+}
+
+/// Decodes %XX in a URL's path. Returns the path itself if the result is not UTF-8.
+fn percent_decoded(path: &str) -> Cow<'_, str> {
+    percent_decode_str(path).decode_utf8().unwrap_or(Cow::Borrowed(path))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_is_decoded_where_it_is_coded() {
+        for (path, text) in [("/a%20b/c", "/a b/c"), ("/100%", "/100%"), ("/%zz%2", "/%zz%2"), ("/%ff", "/%ff")] {
+            assert_eq!(percent_decoded(path), text);
+        }
+    }
+}

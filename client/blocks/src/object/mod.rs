@@ -1,0 +1,151 @@
+//! Immutable objects in any object store. Nothing here knows of blocks.
+//! `open` builds the stack retry(verify(backend)), one wrapper for each concern.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::future::try_join_all;
+use holdfast_common::error::ClientError;
+use std::fmt::Debug;
+use std::ops::Range;
+use std::time::Duration;
+
+#[doc(hidden)]
+pub mod fault;
+mod habits;
+mod kinds;
+mod local;
+mod machine;
+mod open;
+mod progress;
+mod prove;
+mod puts;
+pub mod rates;
+mod refusing;
+mod remote;
+pub mod retry;
+mod verify;
+mod wire;
+
+pub use local::LocalStore;
+pub use open::{MACHINE, open, with_bucket_in_host};
+pub use prove::prove;
+pub use refusing::refusing;
+
+/// Why an object operation failed, after the retries that this layer does.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ObjectError {
+    #[error("object {0} does not exist")]
+    NotFound(String),
+    /// Wrong credentials, a missing bucket or a refused request. A retry does not help.
+    #[error("{0}")]
+    Refused(String),
+    /// The store did not answer, or not in time.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The store asks for a pause before the next request.
+    #[error("{reason}")]
+    Busy { reason: String, retry_after: Duration },
+}
+
+impl From<ObjectError> for ClientError {
+    fn from(error: ObjectError) -> ClientError {
+        ClientError::Object(error.to_string())
+    }
+}
+
+/// Objects that `delete_all` should get at once.
+pub const DELETE_ALL_MAX: usize = 256;
+/// Parallel deletions of a store that deletes one object at a time. Few, because this is a background job.
+const DELETES_MAX: usize = 8;
+
+/// The content of an object that is put: `bytes`, with `tail` behind them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Body {
+    pub bytes: Bytes,
+    pub tail: Bytes,
+}
+
+impl From<Bytes> for Body {
+    fn from(bytes: Bytes) -> Body {
+        Body { bytes, tail: Bytes::new() }
+    }
+}
+
+impl Body {
+    pub fn len(&self) -> usize {
+        self.bytes.len() + self.tail.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+}
+
+/// For work that takes milliseconds, in which a thread of the runtime would do nothing else.
+pub(crate) async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ObjectError> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| ObjectError::Unavailable(format!("a thread failed: {error}")))
+}
+
+/// What there is of a range.
+pub(crate) fn cut(bytes: &Bytes, range: Range<usize>) -> Bytes {
+    let end = range.end.min(bytes.len());
+    bytes.slice(range.start.min(end)..end)
+}
+
+async fn one_by_one(store: &(impl ObjectStore + ?Sized), keys: &[String]) -> Result<(), ObjectError> {
+    for some in keys.chunks(DELETES_MAX) {
+        try_join_all(some.iter().map(|key| store.delete(key))).await?;
+    }
+    Ok(())
+}
+
+/// Keys are relative to the volume's prefix. After a put has returned, the object is durable. An object never changes:
+/// two puts of one key have the same bytes.
+#[async_trait]
+pub trait ObjectStore: Debug + Send + Sync + 'static {
+    async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError>;
+    async fn put(&self, key: &str, bytes: Bytes) -> Result<(), ObjectError> {
+        self.put_body(key, bytes.into()).await
+    }
+    async fn get(&self, key: &str) -> Result<Bytes, ObjectError>;
+    /// The same for an object of at most about `len` bytes. Deadlines and rates allow for them.
+    async fn get_sized(&self, key: &str, _len: u64) -> Result<Bytes, ObjectError> {
+        self.get(key).await
+    }
+    /// `range` begins inside the object. What is behind the object's end is left out, as HTTP does.
+    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError>;
+    /// Copies an object to another name, without the way through this machine if the store can do that.
+    async fn copy(&self, from: &str, to: &str) -> Result<(), ObjectError> {
+        let bytes = self.get(from).await?;
+        self.put(to, bytes).await
+    }
+    /// Size of an object, in bytes.
+    async fn head(&self, key: &str) -> Result<u64, ObjectError>;
+    /// Idempotent: a missing object is no error.
+    async fn delete(&self, key: &str) -> Result<(), ObjectError>;
+    /// Deletes some hundred objects. After an error, some of them may be left.
+    async fn delete_all(&self, keys: &[String]) -> Result<(), ObjectError> {
+        one_by_one(self, keys).await
+    }
+    /// Keys and sizes (bytes) below a prefix. It must end at a whole path component; "" lists everything.
+    async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError>;
+    /// Whether `list` repeats its own requests. A long listing must not begin again because one page failed.
+    fn lists_patiently(&self) -> bool {
+        false
+    }
+    /// Whether puts are under way, and the last attempt has not failed. Then the store is only slow.
+    fn is_uploading(&self) -> bool {
+        false
+    }
+    /// What this store does with objects that costs money or loses data, as far as its replies have told. One sentence
+    /// for each.
+    fn warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
+    /// Creates the place for the volume's objects, if the store needs one. Only for new volumes and backups: if the
+    /// place of an existing volume is missing, that is an error, and must not be repaired silently.
+    async fn prepare(&self) -> Result<(), ObjectError> {
+        Ok(())
+    }
+}

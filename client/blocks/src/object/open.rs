@@ -1,0 +1,294 @@
+//! `open`: opens the object store that a volume's storage settings describe.
+//!
+//! `pb::Storage` has `kind`, `url`, and two maps. A setting is looked up in `secrets` first, then in `options`:
+//! - `s3`: `s3://bucket[/path]` or `http(s)://endpoint/bucket[/path]`
+//!   - secrets: access_key_id, secret_access_key, session_token
+//!   - options: region (us-east-1), virtual_hosted (the host of the URL has the bucket's name), unsigned_payload,
+//!     checksum (crc64nvme, sha256, none), encryption (AES256, aws:kms, aws:kms:dsse), kms (for aws:kms),
+//!     disable_bulk_delete, skip_signature
+//! - `gs`: `gs://bucket[/path]` or `http(s)://endpoint/bucket[/path]`
+//!   - secrets: service_account_key (JSON)
+//!   - options: service_account_path, skip_signature
+//! - `azure`: `az://container[/path]` or `http(s)://endpoint[/account]/container[/path]`
+//!   - secrets: account_key or secret_access_key, or sas_token
+//!   - options: account or access_key_id
+//! - `webdav`: `http(s)://host/path`
+//!   - secrets: username, password (or access_key_id, secret_access_key)
+//! - `file`: `/directory` or `file:///directory`
+//!   - options: no_sync
+//!
+//! Options for all kinds: `retry_deadline_ms` (30 000), `requests_max` (64), `verify_puts` (true for webdav),
+//! `storage_class` (not for webdav and file) and `machine_credentials`; those of formats.rs. With an `http://` URL,
+//! nothing is encrypted on its way.
+
+use super::rates::Rates;
+use super::remote::{Cleaner, RemoteStore};
+use super::retry::{RetryPolicy, RetryStore};
+use super::verify::VerifyStore;
+use super::wire::Connector;
+use super::{LocalStore, ObjectStore, kinds};
+use crate::codec::formats;
+use holdfast_common::error::ClientError;
+use holdfast_proto::pb;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use url::Url;
+
+/// Option: each machine has its own credentials, and the cluster keeps none.
+pub const MACHINE: &str = "machine_credentials";
+/// Default of `requests_max`, the number of requests in flight to one store.
+const REQUESTS_MAX: usize = 64;
+
+/// Opens the plain objects below `prefix`, without any request. `Bucket` reads and writes blocks there.
+///
+/// # Errors
+/// `Usage`, if a setting is wrong. The message says how to write it.
+pub fn open(storage: &pb::Storage, prefix: &str, rates: Arc<Rates>) -> Result<Arc<dyn ObjectStore>, ClientError> {
+    let mut settings = Settings { storage, connector: Connector::default() };
+    if !storage.sealed.is_empty() {
+        let why = "the metadata nodes cannot decrypt the store's credentials, because their key is missing: see \
+                   `secrets-key` in docs/operate/security.md";
+        return Err(ClientError::Failed(why.into()));
+    }
+    let policy = RetryPolicy {
+        deadline: Duration::from_millis(settings.number("retry_deadline_ms", 30_000)?),
+        ..RetryPolicy::default()
+    };
+    settings.connector.policy = policy;
+    let backend: Arc<dyn ObjectStore> = match storage.kind.as_str() {
+        "file" => Arc::new(LocalStore::new(directory(&storage.url)?.join(prefix), !settings.flag("no_sync")?)),
+        "s3" => settings.remote(prefix, kinds::s3)?,
+        "gs" => settings.remote(prefix, kinds::gs)?,
+        "azure" => settings.remote(prefix, kinds::azure)?,
+        "webdav" => settings.remote(prefix, kinds::webdav)?,
+        other => {
+            return Err(ClientError::Usage(format!("storage kind {other:?} is none of s3, gs, azure, webdav, file")));
+        }
+    };
+    // WebDAV servers may report success for an object that they do not have.
+    let backend = match settings.flag_or(formats::verify_name(storage), storage.kind == "webdav")? {
+        true => Arc::new(VerifyStore::new(backend)),
+        false => backend,
+    };
+    let requests_max = settings.number("requests_max", REQUESTS_MAX as u64)? as usize;
+    Ok(Arc::new(RetryStore::new(backend, policy, requests_max).with_rates(rates)))
+}
+
+pub struct Settings<'a> {
+    pub storage: &'a pb::Storage,
+    pub connector: Connector,
+}
+
+/// A bucket, before a volume's prefix.
+pub struct Opened {
+    pub bucket: Arc<dyn object_store::ObjectStore>,
+    /// Below the bucket, from the URL.
+    pub path: String,
+    /// Only for a store that lists one directory at a time: the directory that listings put before each path.
+    pub listed_below: Option<String>,
+    /// The same bucket, if one request can delete many of its objects.
+    pub bulk: Option<Arc<dyn object_store::ObjectStore>>,
+}
+
+impl Opened {
+    pub fn new(bucket: impl object_store::ObjectStore, path: String) -> Opened {
+        Opened { bucket: Arc::new(bucket), path, listed_below: None, bulk: None }
+    }
+}
+
+/// The parts of a bucket's URL.
+pub struct BucketUrl {
+    /// `scheme://host[:port]`. None if the URL names only a bucket.
+    pub endpoint: Option<String>,
+    pub bucket: String,
+    /// Below the bucket, without slashes at the ends.
+    pub path: String,
+}
+
+impl Settings<'_> {
+    pub fn get(&self, name: &str) -> Option<&str> {
+        let storage = self.storage;
+        storage.secrets.get(name).or_else(|| storage.options.get(name)).map(String::as_str).filter(|v| !v.is_empty())
+    }
+
+    pub fn any(&self, names: &[&str]) -> Option<&str> {
+        names.iter().find_map(|name| self.get(name))
+    }
+
+    pub fn flag(&self, name: &str) -> Result<bool, ClientError> {
+        self.flag_or(name, false)
+    }
+
+    pub fn flag_or(&self, name: &str, default: bool) -> Result<bool, ClientError> {
+        match self.get(name) {
+            None => Ok(default),
+            Some("false" | "0" | "no") => Ok(false),
+            Some("true" | "1" | "yes") => Ok(true),
+            Some(other) => Err(ClientError::Usage(format!("storage option {name} is {other:?}, not true or false"))),
+        }
+    }
+
+    fn number(&self, name: &str, default: u64) -> Result<u64, ClientError> {
+        self.get(name).map_or(Ok(default), |text| {
+            text.parse().map_err(|_| ClientError::Usage(format!("storage option {name} is {text:?}, not a number")))
+        })
+    }
+
+    fn remote(
+        &self,
+        prefix: &str,
+        build: impl Fn(&Settings<'_>, &str) -> Result<Opened, ClientError>,
+    ) -> Result<Arc<dyn ObjectStore>, ClientError> {
+        let url = self.storage.url.trim();
+        if url.contains('@')
+            && Url::parse(url).ok().is_none_or(|url| !url.username().is_empty() || url.password().is_some())
+        {
+            return Err(ClientError::Usage(
+                "the bucket URL has a user or a password: pass credentials by environment or file instead".into(),
+            ));
+        }
+        let opened = build(self, url)?;
+        let cleaner = Cleaner::new(self.storage.secrets.values().cloned());
+        let prefix = format!("{}/{prefix}", opened.path);
+        let store = RemoteStore::new(opened.bucket, &prefix, cleaner).with_bulk(opened.bulk);
+        let store = store.with_habits(self.connector.habits.clone()).with_storage_class(self.get("storage_class"));
+        Ok(Arc::new(match &opened.listed_below {
+            Some(directory) => store.listed_by_level(directory),
+            None => store,
+        }))
+    }
+
+    pub fn unusable(&self, error: &object_store::Error) -> ClientError {
+        let cleaner = Cleaner::new(self.storage.secrets.values().cloned());
+        ClientError::Usage(format!("storage {}: {}", self.storage.kind, cleaner.clean(&error.to_string())))
+    }
+}
+
+/// Splits `<scheme>://bucket/path` or `http(s)://endpoint/bucket/path`.
+pub fn bucket_url(text: &str, scheme: &str) -> Result<BucketUrl, ClientError> {
+    let wrong = |why: &str| {
+        ClientError::Usage(format!(
+            "bucket URL {text:?}: {why}; write {scheme}://bucket or http(s)://endpoint/bucket, with a path if you like"
+        ))
+    };
+    let url = Url::parse(text).map_err(|error| wrong(&error.to_string()))?;
+    let host = url.host_str().ok_or_else(|| wrong("no host"))?;
+    let segments: Vec<&str> = url.path().split('/').filter(|part| !part.is_empty()).collect();
+    if url.scheme() == scheme {
+        return Ok(BucketUrl { endpoint: None, bucket: host.to_string(), path: segments.join("/") });
+    }
+    if !matches!(url.scheme(), "http" | "https") {
+        return Err(wrong("unknown scheme"));
+    }
+    let (bucket, rest) = segments.split_first().ok_or_else(|| wrong("no bucket"))?;
+    let port = url.port().map(|port| format!(":{port}")).unwrap_or_default();
+    let endpoint = format!("{}://{host}{port}", url.scheme());
+    Ok(BucketUrl { endpoint: Some(endpoint), bucket: (*bucket).to_string(), path: rest.join("/") })
+}
+
+/// Puts the name of the bucket in front of the host, for stores that want it there: `https://endpoint/bucket/path`
+/// becomes `https://bucket.endpoint/bucket/path`. The option `virtual_hosted` then leaves it out of the paths of
+/// requests.
+///
+/// # Errors
+/// `Usage`, if this is not a bucket's URL.
+pub fn with_bucket_in_host(url: &str) -> Result<String, ClientError> {
+    let BucketUrl { endpoint, bucket, .. } = bucket_url(url, "s3")?;
+    let Some((scheme, host)) = endpoint.as_deref().and_then(|endpoint| endpoint.split_once("://")) else {
+        return Ok(url.to_owned());
+    };
+    if host.starts_with(&format!("{bucket}.")) || has_a_bucket(host) {
+        return Ok(url.to_owned());
+    }
+    Ok(url.replacen(&format!("{scheme}://"), &format!("{scheme}://{bucket}."), 1))
+}
+
+/// Whether a host name of Alibaba or Tencent has one part more than those of all buckets together.
+fn has_a_bucket(host: &str) -> bool {
+    let host = host.strip_prefix("s3.").unwrap_or(host);
+    let parts = host.split('.').count();
+    (host.ends_with(".aliyuncs.com") && parts > 3) || (host.ends_with(".myqcloud.com") && parts > 4)
+}
+
+fn directory(url: &str) -> Result<PathBuf, ClientError> {
+    let path = match url.strip_prefix("file://") {
+        Some(_) => Url::parse(url).ok().and_then(|url| url.to_file_path().ok()),
+        None => Some(PathBuf::from(url)),
+    };
+    path.filter(|path| Path::is_absolute(path)).ok_or_else(|| {
+        ClientError::Usage(format!("bucket {url:?} is not an absolute directory (/path or file:///path)"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn storage(kind: &str, url: &str, pairs: &[(&str, &str)]) -> pb::Storage {
+        let secrets = pairs.iter().map(|(name, value)| ((*name).to_string(), (*value).to_string())).collect();
+        pb::Storage { kind: kind.into(), url: url.into(), secrets, ..Default::default() }
+    }
+
+    #[test]
+    fn every_kind_opens_without_asking_the_network() {
+        let keys = [("access_key_id", "account"), ("secret_access_key", "c2VjcmV0")];
+        for (kind, url) in [
+            ("s3", "s3://bucket"),
+            ("s3", "http://127.0.0.1:1/bucket/some/path"),
+            ("azure", "az://container"),
+            ("azure", "http://127.0.0.1:1/account/container"),
+            ("webdav", "https://host/dav"),
+            ("webdav", "https://host/~me/me@example.net"),
+            ("file", "/some/dir"),
+            ("file", "file:///some/dir"),
+        ] {
+            assert!(open(&storage(kind, url, &keys), "vol-00000000/", Arc::default()).is_ok(), "{kind} {url}");
+        }
+        let gs = storage("gs", "http://127.0.0.1:1/bucket", &[("skip_signature", "true")]);
+        assert!(open(&gs, "vol-00000000/", Arc::default()).is_ok());
+    }
+
+    #[test]
+    fn settings_that_cannot_be_meant_are_usage_errors() {
+        for (kind, url, pairs) in [
+            ("ftp", "ftp://x/y", &[][..]),
+            ("s3", "bucket", &[]),
+            ("s3", "http://host", &[]),
+            ("s3", "https://user:pass@host/bucket", &[]),
+            ("s3", "https://user:p/ss@host/bucket", &[]),
+            ("azure", "az://container", &[]),
+            ("webdav", "dav://host", &[]),
+            ("file", "relative/dir", &[]),
+            ("file", "/dir", &[("no_sync", "maybe")]),
+            ("file", "/dir", &[("retry_deadline_ms", "soon")]),
+            ("file", "/dir", &[("verify_puts", "perhaps")]),
+            ("s3", "s3://bucket", &[("checksum", "md5")]),
+        ] {
+            let error = open(&storage(kind, url, pairs), "p/", Arc::default()).expect_err(kind);
+            assert!(matches!(error, ClientError::Usage(_)), "{kind} {url}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_bucket_goes_into_the_host_name_once() {
+        let moved = |url: &str| with_bucket_in_host(url).expect("a bucket's URL");
+        let there = "https://my-bucket.s3.oss-cn-hangzhou.aliyuncs.com/my-bucket/a";
+        assert_eq!(moved("https://s3.oss-cn-hangzhou.aliyuncs.com/my-bucket/a"), there);
+        assert_eq!((moved(there), moved("s3://my-bucket")), (there.to_owned(), "s3://my-bucket".to_owned()));
+        assert!(moved("https://cos.ap-guangzhou.myqcloud.com/b-125").starts_with("https://b-125.cos.ap-guangzhou."));
+        for there in ["https://b-125.cos.ap-guangzhou.myqcloud.com/a", "https://b.oss-cn-hangzhou.aliyuncs.com/a"] {
+            assert_eq!(moved(there), there, "this host has a bucket");
+        }
+        assert!(with_bucket_in_host("https://s3.oss-cn-hangzhou.aliyuncs.com").is_err());
+    }
+
+    #[test]
+    fn an_endpoint_keeps_its_port_and_leaves_the_rest_as_path() {
+        let place = bucket_url("http://127.0.0.1:9000/bucket/a/b/", "s3").expect("place");
+        assert_eq!(
+            (place.endpoint.as_deref(), place.bucket.as_str(), place.path.as_str()),
+            (Some("http://127.0.0.1:9000"), "bucket", "a/b")
+        );
+    }
+}

@@ -1,0 +1,85 @@
+//! Rates: keep the transfers of a volume below what somebody has chosen, so that it leaves room on the line.
+
+use parking_lot::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Unlimited at first.
+#[derive(Debug, Default)]
+pub struct Rates {
+    pub uploads: Rate,
+    pub downloads: Rate,
+}
+
+/// Bytes a second. An object waits for its turn, and goes at the speed of the line then.
+#[derive(Debug, Default)]
+pub struct Rate {
+    /// 0: no limit.
+    a_second: AtomicU64,
+    /// When the next transfer may begin.
+    next: Mutex<Option<Instant>>,
+}
+
+impl Rate {
+    /// Whoever waits already goes on doing so.
+    pub fn set(&self, a_second: u64) {
+        if self.a_second.swap(a_second, Relaxed) != a_second {
+            *self.next.lock() = None;
+        }
+    }
+
+    /// None: there is no limit.
+    fn time_of(&self, bytes: u64) -> Option<Duration> {
+        let a_second = self.a_second.load(Relaxed);
+        (a_second != 0).then(|| Duration::from_secs_f64(bytes as f64 / a_second as f64))
+    }
+
+    /// How long a transfer would wait, if so many more bytes came before it.
+    pub fn delay(&self, before: u64) -> Duration {
+        let waiting = self.next.lock().map(|next| next.saturating_duration_since(Instant::now()));
+        self.time_of(before).map_or(Duration::ZERO, |time| time + waiting.unwrap_or_default())
+    }
+
+    /// A transfer was so much shorter than it had said.
+    pub fn give_back(&self, bytes: u64) {
+        let Some(time) = self.time_of(bytes) else { return };
+        let mut next = self.next.lock();
+        *next = next.and_then(|next| next.checked_sub(time));
+    }
+
+    /// Waits for the turn of a transfer.
+    pub async fn wait(&self, bytes: u64) {
+        let Some(time) = self.time_of(bytes) else { return };
+        let turn = {
+            let mut next = self.next.lock();
+            let turn = next.unwrap_or_else(Instant::now).max(Instant::now());
+            *next = turn.checked_add(time);
+            turn
+        };
+        tokio::time::sleep_until(turn).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn transfers_take_turns_at_the_chosen_rate() {
+        let rate = Rate::default();
+        let began = Instant::now();
+        rate.wait(1 << 40).await;
+        assert_eq!(began.elapsed(), Duration::ZERO);
+        rate.set(1000);
+        for _ in 0..5 {
+            rate.wait(500).await;
+        }
+        assert_eq!(began.elapsed().as_millis(), 2_000, "the last one may begin");
+        rate.give_back(400);
+        assert_eq!(rate.delay(200).as_millis(), 300);
+        rate.set(0);
+        rate.wait(1 << 40).await;
+        assert_eq!(began.elapsed().as_millis(), 2_000);
+    }
+}

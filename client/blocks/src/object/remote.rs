@@ -1,0 +1,362 @@
+//! A prefix of a bucket behind crate object_store (S3, GCS, Azure Blob, WebDAV). Errors are sorted into our kinds, and
+//! no message of this file contains a credential.
+
+use super::habits::Habits;
+use super::progress::Progress;
+use super::wire::sending;
+use super::{Body, ObjectError, ObjectStore, one_by_one};
+use crate::codec::sums;
+use async_trait::async_trait;
+use bytes::{Bytes, BytesMut};
+use futures::{StreamExt, TryStreamExt};
+use holdfast_common::error::with_causes;
+use holdfast_proto::limits::BLOCK_BYTES_MAX;
+use object_store::path::Path;
+use object_store::{Attribute, Attributes, GetOptions, GetRange, GetResult, ObjectStoreExt, PutPayload};
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+/// Larger objects are not read into memory, whatever the store says.
+const OBJECT_BYTES_MAX: u64 = (BLOCK_BYTES_MAX + sums::tail_len(BLOCK_BYTES_MAX)) as u64;
+
+/// After so many failures in a row, no request to delete several objects is sent any more: the store does not know it.
+const BULK_FAILURES_MAX: usize = 3;
+/// What S3 says about each object of such a request that it had no time for.
+const BUSY_CODES: [&str; 2] = ["SlowDown", "ServiceUnavailable"];
+/// Parallel requests of one listing, if the store lists one directory at a time.
+const LEVELS_MAX: usize = 8;
+
+pub struct RemoteStore {
+    bucket: Arc<dyn object_store::ObjectStore>,
+    /// The same bucket, for requests that delete many objects.
+    bulk: Option<Arc<dyn object_store::ObjectStore>>,
+    bulk_failures: AtomicUsize,
+    prefix: Path,
+    /// The store lists one directory at a time, and puts this one before each path. Without slashes at the ends.
+    levels_below: Option<String>,
+    storage_class: Option<String>,
+    habits: Arc<Habits>,
+    cleaner: Cleaner,
+}
+
+impl fmt::Debug for RemoteStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RemoteStore").field("prefix", &self.prefix).finish_non_exhaustive()
+    }
+}
+
+/// Removes secrets from messages, and the query part of URLs, which may have signatures and shared access keys.
+#[derive(Clone, Default)]
+pub struct Cleaner {
+    secrets: Vec<String>,
+}
+
+impl Cleaner {
+    pub fn new(secrets: impl Iterator<Item = String>) -> Self {
+        Cleaner { secrets: secrets.filter(|secret| secret.len() >= 4).collect() }
+    }
+
+    pub fn clean(&self, message: &str) -> String {
+        let hidden = self.secrets.iter().fold(message.to_string(), |text, secret| text.replace(secret, "***"));
+        let mut clean = String::with_capacity(hidden.len());
+        for word in hidden.split_inclusive(char::is_whitespace) {
+            match word.find("://").and_then(|_| word.find('?')) {
+                Some(at) => {
+                    clean.push_str(&word[..at]);
+                    clean.push_str("?... ");
+                }
+                None => clean.push_str(word),
+            }
+        }
+        clean.trim_end().to_string()
+    }
+}
+
+impl RemoteStore {
+    pub fn new(bucket: Arc<dyn object_store::ObjectStore>, prefix: &str, cleaner: Cleaner) -> Self {
+        RemoteStore {
+            bucket,
+            bulk: None,
+            bulk_failures: AtomicUsize::new(0),
+            prefix: Path::from(prefix),
+            levels_below: None,
+            storage_class: None,
+            habits: Arc::default(),
+            cleaner,
+        }
+    }
+
+    /// For a store that can delete many objects with one request.
+    pub fn with_bulk(self, bulk: Option<Arc<dyn object_store::ObjectStore>>) -> Self {
+        RemoteStore { bulk, ..self }
+    }
+
+    /// What the replies tell about the store goes here.
+    pub fn with_habits(self, habits: Arc<Habits>) -> Self {
+        RemoteStore { habits, ..self }
+    }
+
+    pub fn with_storage_class(self, name: Option<&str>) -> Self {
+        RemoteStore { storage_class: name.map(str::to_owned), ..self }
+    }
+
+    /// For a store that lists one directory at a time. Its listings begin with `directory`, and its requests do not.
+    pub fn listed_by_level(self, directory: &str) -> Self {
+        RemoteStore { levels_below: Some(directory.trim_matches('/').to_owned()), ..self }
+    }
+
+    fn path(&self, key: &str) -> Path {
+        key.split('/').filter(|part| !part.is_empty()).fold(self.prefix.clone(), |path, part| path.join(part))
+    }
+
+    fn error(&self, key: &str, error: &object_store::Error) -> ObjectError {
+        let mut text = self.cleaner.clean(&with_causes(error));
+        if text.contains("UnknownIssuer") {
+            text.push_str(": this machine does not know the authority of the store's certificate (SSL_CERT_FILE)");
+        }
+        match known(error) {
+            Some(ObjectError::Busy { retry_after, .. }) => {
+                return ObjectError::Busy { reason: text, retry_after: *retry_after };
+            }
+            // These say all by themselves.
+            Some(ObjectError::Refused(why)) => return ObjectError::Refused(self.cleaner.clean(why)),
+            Some(ObjectError::Unavailable(why)) => return ObjectError::Unavailable(self.cleaner.clean(why)),
+            _ => {}
+        }
+        match kind(error, &text) {
+            Kind::Missing => ObjectError::NotFound(key.to_string()),
+            Kind::Refused => ObjectError::Refused(text),
+            Kind::Unavailable => ObjectError::Unavailable(text),
+        }
+    }
+}
+
+enum Kind {
+    Missing,
+    Refused,
+    Unavailable,
+}
+
+/// What an error of the crate means. Sometimes only the text tells: some stores report a missing bucket with the status
+/// of a missing object, and the crate reports some refused requests as generic errors.
+fn kind(error: &object_store::Error, text: &str) -> Kind {
+    use object_store::Error;
+    match error {
+        Error::NotFound { .. } if text.contains("NoSuchBucket") || text.contains("ContainerNotFound") => Kind::Refused,
+        Error::NotFound { .. } => Kind::Missing,
+        Error::PermissionDenied { .. }
+        | Error::Unauthenticated { .. }
+        | Error::InvalidPath { .. }
+        | Error::NotSupported { .. }
+        | Error::NotImplemented { .. }
+        | Error::UnknownConfigurationKey { .. }
+        | Error::AlreadyExists { .. }
+        | Error::Precondition { .. }
+        | Error::NotModified { .. } => Kind::Refused,
+        _ if [
+            "InvalidAccessKeyId",
+            "SignatureDoesNotMatch",
+            "ExpiredToken",
+            "InvalidToken",
+            "NoSuchBucket",
+            "InvalidBucketName",
+            "AuthorizationHeader",
+            "invalid peer certificate",
+            "InvalidStorageClass",
+            "KMS.",
+        ]
+        .iter()
+        .any(|code| text.contains(code)) =>
+        {
+            Kind::Refused
+        }
+        _ => Kind::Unavailable,
+    }
+}
+
+/// The error of `wire` that caused this one.
+fn known(error: &object_store::Error) -> Option<&ObjectError> {
+    let first: &(dyn std::error::Error + 'static) = error;
+    std::iter::successors(Some(first), |error| error.source()).find_map(|error| error.downcast_ref())
+}
+
+/// Reads the body of a reply.
+async fn received(got: GetResult) -> object_store::Result<Bytes> {
+    let progress = Progress::current();
+    let size = got.range.end.saturating_sub(got.range.start).min(OBJECT_BYTES_MAX);
+    let mut bytes = BytesMut::with_capacity(size as usize);
+    let mut pieces = got.into_stream();
+    while let Some(piece) = pieces.try_next().await? {
+        progress.moved();
+        bytes.extend_from_slice(&piece);
+    }
+    Ok(bytes.freeze())
+}
+
+#[async_trait]
+impl ObjectStore for RemoteStore {
+    async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
+        let payload = PutPayload::from_iter([body.bytes.clone(), body.tail.clone()]);
+        let path = self.path(key);
+        let mut attributes = Attributes::new();
+        if let Some(name) = &self.storage_class {
+            attributes.insert(Attribute::StorageClass, name.clone().into());
+        }
+        let put = sending(body, self.bucket.put_opts(&path, payload, attributes.into())).await;
+        put.map(drop).map_err(|error| self.error(key, &error))
+    }
+
+    async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {
+        let got = self.bucket.get(&self.path(key)).await.map_err(|error| self.error(key, &error))?;
+        if got.meta.size > OBJECT_BYTES_MAX {
+            return Err(ObjectError::Refused(format!(
+                "object {key} has {} bytes, more than any object of Holdfast",
+                got.meta.size
+            )));
+        }
+        received(got).await.map_err(|error| self.error(key, &error))
+    }
+
+    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
+        let options = GetOptions { range: Some(GetRange::Bounded(range)), ..Default::default() };
+        let got = self.bucket.get_opts(&self.path(key), options).await.map_err(|error| self.error(key, &error))?;
+        received(got).await.map_err(|error| self.error(key, &error))
+    }
+
+    async fn copy(&self, from: &str, to: &str) -> Result<(), ObjectError> {
+        let copied = self.bucket.copy(&self.path(from), &self.path(to)).await;
+        match copied.map_err(|error| self.error(from, &error)) {
+            // Not every server can copy.
+            Err(ObjectError::Refused(_)) => self.put(to, self.get(from).await?).await,
+            other => other,
+        }
+    }
+
+    async fn head(&self, key: &str) -> Result<u64, ObjectError> {
+        let meta = self.bucket.head(&self.path(key)).await.map_err(|error| self.error(key, &error))?;
+        Ok(meta.size)
+    }
+
+    async fn delete(&self, key: &str) -> Result<(), ObjectError> {
+        match self.bucket.delete(&self.path(key)).await.map_err(|error| self.error(key, &error)) {
+            Err(ObjectError::NotFound(_)) => Ok(()),
+            other => other,
+        }
+    }
+
+    async fn delete_all(&self, keys: &[String]) -> Result<(), ObjectError> {
+        if let Some(bulk) = &self.bulk
+            && self.bulk_failures.load(Relaxed) < BULK_FAILURES_MAX
+        {
+            let Err(error) = self.delete_at_once(bulk, keys).await else {
+                self.bulk_failures.store(0, Relaxed);
+                return Ok(());
+            };
+            // A busy store must not get hundreds of requests instead of one.
+            if matches!(error, ObjectError::Busy { .. }) {
+                return Err(error);
+            }
+            self.bulk_failures.fetch_add(1, Relaxed);
+            tracing::debug!(%error, "cannot delete many objects at once; trying one by one");
+        }
+        one_by_one(self, keys).await
+    }
+
+    fn lists_patiently(&self) -> bool {
+        true
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        self.habits.warnings()
+    }
+
+    async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {
+        let path = self.path(prefix);
+        let listed = match &self.levels_below {
+            Some(below) => self.list_levels(path, below).await,
+            None => self.bucket.list(Some(&path)).map_ok(|meta| (meta.location, meta.size)).try_collect().await,
+        };
+        let key =
+            |path: Path| path.as_ref().get(self.prefix.as_ref().len()..).unwrap_or("").trim_start_matches('/').into();
+        let listed: Vec<(Path, u64)> = listed.map_err(|error| self.error(prefix, &error))?;
+        Ok(listed.into_iter().map(|(path, size)| (key(path), size)).collect())
+    }
+}
+
+impl RemoteStore {
+    async fn delete_at_once(
+        &self,
+        bulk: &Arc<dyn object_store::ObjectStore>,
+        keys: &[String],
+    ) -> Result<(), ObjectError> {
+        let paths: Vec<_> = keys.iter().map(|key| Ok(self.path(key))).collect();
+        let mut deleted = bulk.delete_stream(futures::stream::iter(paths).boxed());
+        let mut result = Ok(());
+        while let Some(one) = deleted.next().await {
+            match one.map_err(|error| self.error("", &error)) {
+                Ok(_) | Err(ObjectError::NotFound(_)) => {}
+                Err(ObjectError::Unavailable(reason)) if BUSY_CODES.iter().any(|code| reason.contains(code)) => {
+                    result = Err(ObjectError::Busy { reason, retry_after: Duration::ZERO });
+                }
+                Err(error) => result = Err(error),
+            }
+        }
+        result
+    }
+
+    /// Lists a tree one directory at a time. Many servers refuse to list a whole tree, or list only its first level.
+    /// Listed paths begin with `below`.
+    async fn list_levels(&self, top: Path, below: &str) -> object_store::Result<Vec<(Path, u64)>> {
+        let (mut found, mut level) = (Vec::new(), vec![top]);
+        while !level.is_empty() {
+            let listings = std::mem::take(&mut level).into_iter().map(|directory| async move {
+                let listed = self.bucket.list_with_delimiter(Some(&directory)).await?;
+                Ok::<_, object_store::Error>((directory, listed))
+            });
+            let mut listings = futures::stream::iter(listings).buffer_unordered(LEVELS_MAX);
+            while let Some((directory, listed)) = listings.try_next().await? {
+                let depth = directory.parts().count() + 1;
+                // A directory also lists itself, and a server may list more than one level.
+                let child = |path: &Path| {
+                    let path = Path::parse(path.as_ref().strip_prefix(below)?).ok()?;
+                    (path.prefix_matches(&directory) && path.parts().count() == depth).then_some(path)
+                };
+                found.extend(listed.objects.iter().filter_map(|meta| Some((child(&meta.location)?, meta.size))));
+                level.extend(listed.common_prefixes.iter().filter_map(child));
+            }
+        }
+        Ok(found)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_carry_neither_secrets_nor_query_strings() {
+        let cleaner = Cleaner::new(["hunter22".to_string()].into_iter());
+        let clean = cleaner.clean("put with hunter22 at https://h/c/b?sig=abc%2F failed");
+        assert_eq!(clean, "put with *** at https://h/c/b?... failed");
+    }
+
+    #[test]
+    fn causes_are_told_once_and_on_one_line() {
+        let error = object_store::Error::Generic { store: "S3", source: "disk\n on fire".into() };
+        assert_eq!(with_causes(&error), "Generic S3 error: disk on fire");
+    }
+
+    #[test]
+    fn a_bucket_that_is_not_there_is_no_missing_object() {
+        let store = RemoteStore::new(Arc::new(object_store::memory::InMemory::new()), "p", Cleaner::default());
+        let not_found =
+            |why: &str| object_store::Error::NotFound { path: "p/k".into(), source: why.to_string().into() };
+        let refused = store.error("k", &not_found("404 Not Found: <Code>NoSuchBucket</Code>"));
+        assert!(matches!(refused, ObjectError::Refused(text) if text.contains("NoSuchBucket")));
+        let missing = store.error("k", &not_found("404 Not Found: <Code>NoSuchKey</Code>"));
+        assert_eq!(missing, ObjectError::NotFound("k".into()));
+    }
+}

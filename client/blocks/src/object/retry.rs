@@ -1,0 +1,354 @@
+//! RetryStore: retries requests while the store is unavailable, with pauses, until one deadline for all attempts. Also
+//! limits the requests in flight. A refusal or a missing object is an answer, and is not retried.
+//!
+//! Time counts only while nothing moves, so a slow line does not cut off a request.
+
+use super::progress::Progress;
+use super::puts::Puts;
+use super::rates::Rates;
+use super::{Body, ObjectError, ObjectStore};
+use async_trait::async_trait;
+use bytes::Bytes;
+use holdfast_common::metrics;
+use holdfast_proto::limits::BLOCK_BYTES_MAX;
+use rand::Rng;
+use std::future::Future;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+/// Adds time to an attempt for each byte, as on a usual line. The last ones may be on their way for so long.
+const BYTES_PER_S_USUAL: u64 = 1 << 20;
+/// If no answer came, the next attempt gets time for a slow line behind a proxy that takes whole bodies first.
+const BYTES_PER_S_MIN: u64 = 64 << 10;
+/// What the connection's buffers may hold, and how fast they empty if many blocks share a slow line.
+const BUFFERS_BYTES: u64 = 512 << 10;
+const BUFFERS_BYTES_PER_S_MIN: u64 = 8 << 10;
+
+/// A listing gets as much time as this many bytes, because that of a large volume is long.
+const LISTING_BYTES: u64 = 256 << 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RetryPolicy {
+    /// Time for all attempts and pauses of one operation, without the time in which bytes moved, and without the extra
+    /// time for a slow line.
+    pub deadline: Duration,
+    /// Maximum time without progress in one attempt, and without the time for its bytes. After a hanging connection,
+    /// there must be time for another attempt.
+    pub attempt_max: Duration,
+    pub pause_first: Duration,
+    pub pause_max: Duration,
+}
+
+impl Default for RetryPolicy {
+    fn default() -> Self {
+        RetryPolicy {
+            deadline: Duration::from_secs(30),
+            attempt_max: Duration::from_secs(15),
+            pause_first: Duration::from_millis(50),
+            pause_max: Duration::from_secs(3),
+        }
+    }
+}
+
+impl RetryPolicy {
+    /// Makes a request until it has an answer, or the deadline is over. `places` limits the requests in flight.
+    /// `object_len`: bytes to transfer, if known.
+    pub async fn persist<T, F, Fut>(
+        &self,
+        places: Option<&Semaphore>,
+        (what, key): (&'static str, &str),
+        object_len: u64,
+        mut attempt_once: F,
+    ) -> Result<T, ObjectError>
+    where
+        F: FnMut() -> Fut + Send,
+        Fut: Future<Output = Result<T, ObjectError>> + Send,
+    {
+        let mut left = self.deadline;
+        let mut last_max = Duration::from_millis(object_len * 1000 / BYTES_PER_S_USUAL);
+        let mut attempt = 0_u32;
+        loop {
+            // Waiting for a permit does not count against the deadline. A pause between two attempts holds no permit.
+            let place = match places {
+                Some(places) => places.acquire().await.ok(),
+                None => None,
+            };
+            let (start, progress) = (Instant::now(), Arc::new(Progress::default()));
+            let (idle_max, whole) = (self.attempt_max.min(left), (self.attempt_max + last_max).min(left));
+            let answer = progress.watch(idle_max, whole - idle_max, attempt_once()).await;
+            drop(place);
+            left = left.saturating_sub(progress.idle());
+            let (reason, asked) = match answer {
+                Some(Err(ObjectError::Unavailable(reason))) => (reason, Duration::ZERO),
+                Some(Err(ObjectError::Busy { reason, retry_after })) => (reason, retry_after),
+                Some(answer) => {
+                    metrics::record(metrics::OBJECT_SECONDS, what, start.elapsed());
+                    return answer;
+                }
+                None if progress.is_sending() => ("the store takes no more bytes".to_string(), Duration::ZERO),
+                None => {
+                    let patient = last_max_on_slow_lines(object_len);
+                    if patient > last_max {
+                        last_max = patient;
+                        left += self.attempt_max + patient;
+                    }
+                    ("no answer in time".to_string(), Duration::ZERO)
+                }
+            };
+            metrics::failed(metrics::OBJECT_FAILURES);
+            let pause = self.pause(attempt, asked);
+            attempt += 1;
+            if pause >= left {
+                return Err(ObjectError::Unavailable(format!("{what} {key}: {reason} (tried {attempt} times)")));
+            }
+            tracing::debug!(what, key, attempt, reason, "the object store failed, retrying");
+            tokio::time::sleep(pause).await;
+            left -= pause;
+        }
+    }
+
+    /// Upper bound of the pause after attempt number `attempt` (from 0).
+    fn pause_bound(&self, attempt: u32) -> Duration {
+        self.pause_first.saturating_mul(1 << attempt.min(16)).min(self.pause_max)
+    }
+
+    /// The pause after an attempt. `asked`: the pause that the store asks for. At most half of the deadline counts, so
+    /// that a store that asks for an hour gets one more attempt before the operation fails.
+    fn pause(&self, attempt: u32, asked: Duration) -> Duration {
+        // Jitter, so that clients that failed together do not come back together.
+        let spread = rand::rng().random_range(0.5..=1.0);
+        let own = self.pause_bound(attempt).mul_f64(spread);
+        own.max(asked.min(self.deadline / 2).mul_f64(1.0 + (spread - 0.5) / 5.0))
+    }
+}
+
+fn last_max_on_slow_lines(object_len: u64) -> Duration {
+    let in_proxy = object_len * 1000 / BYTES_PER_S_MIN;
+    let in_buffers = object_len.min(BUFFERS_BYTES) * 1000 / BUFFERS_BYTES_PER_S_MIN;
+    Duration::from_millis(in_proxy.max(in_buffers))
+}
+
+#[derive(Debug)]
+pub struct RetryStore {
+    inner: Arc<dyn ObjectStore>,
+    policy: RetryPolicy,
+    places: Semaphore,
+    puts: Puts,
+    rates: Arc<Rates>,
+}
+
+impl RetryStore {
+    pub fn new(inner: Arc<dyn ObjectStore>, policy: RetryPolicy, requests_max: usize) -> Self {
+        let places = Semaphore::new(requests_max.clamp(1, Semaphore::MAX_PERMITS));
+        RetryStore { inner, policy, places, puts: Puts::default(), rates: Arc::default() }
+    }
+
+    /// Keeps to these rates, together with the other stores that have them.
+    pub fn with_rates(self, rates: Arc<Rates>) -> Self {
+        RetryStore { rates, ..self }
+    }
+
+    /// `object_len`: bytes to transfer, if known.
+    async fn run<T, F, Fut>(
+        &self,
+        what: &'static str,
+        key: &str,
+        object_len: u64,
+        attempt_once: F,
+    ) -> Result<T, ObjectError>
+    where
+        F: FnMut() -> Fut + Send,
+        Fut: Future<Output = Result<T, ObjectError>> + Send,
+    {
+        self.policy.persist(Some(&self.places), (what, key), object_len, attempt_once).await
+    }
+}
+
+#[async_trait]
+impl ObjectStore for RetryStore {
+    async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
+        let len = body.len();
+        let put = async {
+            self.rates.uploads.wait(len as u64).await;
+            self.run("put", key, len as u64, || self.puts.attempt(self.inner.put_body(key, body.clone()))).await
+        };
+        self.puts.whole(put).await?;
+        metrics::moved("put", len);
+        Ok(())
+    }
+
+    fn is_uploading(&self) -> bool {
+        self.puts.are_moving()
+    }
+
+    async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {
+        self.get_sized(key, 0).await
+    }
+
+    async fn get_sized(&self, key: &str, len: u64) -> Result<Bytes, ObjectError> {
+        self.rates.downloads.wait(len).await;
+        let body = self.run("get", key, len, || self.inner.get(key)).await?;
+        // A compressed object is shorter than its block.
+        self.rates.downloads.give_back(len.saturating_sub(body.len() as u64));
+        metrics::moved("get", body.len());
+        Ok(body)
+    }
+
+    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
+        let len = range.end.saturating_sub(range.start);
+        self.rates.downloads.wait(len).await;
+        let body = self.run("get", key, len, || self.inner.get_range(key, range.clone())).await?;
+        metrics::moved("get", body.len());
+        Ok(body)
+    }
+
+    async fn copy(&self, from: &str, to: &str) -> Result<(), ObjectError> {
+        self.run("copy", from, BLOCK_BYTES_MAX.into(), || self.inner.copy(from, to)).await
+    }
+
+    async fn head(&self, key: &str) -> Result<u64, ObjectError> {
+        self.run("head", key, 0, || self.inner.head(key)).await
+    }
+
+    async fn delete(&self, key: &str) -> Result<(), ObjectError> {
+        self.run("delete", key, 0, || self.inner.delete(key)).await
+    }
+
+    async fn delete_all(&self, keys: &[String]) -> Result<(), ObjectError> {
+        let Some(first) = keys.first() else { return Ok(()) };
+        self.run("delete", first, 0, || self.inner.delete_all(keys)).await
+    }
+
+    async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {
+        if !self.inner.lists_patiently() {
+            return self.run("list", prefix, LISTING_BYTES, || self.inner.list(prefix)).await;
+        }
+        let _place = self.places.acquire().await;
+        self.inner.list(prefix).await
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        self.inner.warnings()
+    }
+
+    async fn prepare(&self) -> Result<(), ObjectError> {
+        self.inner.prepare().await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::LocalStore;
+    use super::super::fault::FaultStore;
+    use super::*;
+
+    fn policy(deadline_ms: u64) -> RetryPolicy {
+        RetryPolicy {
+            deadline: Duration::from_millis(deadline_ms),
+            attempt_max: Duration::from_secs(5),
+            pause_first: Duration::from_millis(1),
+            pause_max: Duration::from_millis(2),
+        }
+    }
+
+    async fn store(dir: &std::path::Path, deadline_ms: u64) -> (Arc<FaultStore>, RetryStore) {
+        let local = LocalStore::new(dir.to_path_buf(), false);
+        local.prepare().await.expect("prepare");
+        let fault = Arc::new(FaultStore::new(Arc::new(local)));
+        (fault.clone(), RetryStore::new(fault, policy(deadline_ms), 4))
+    }
+
+    #[tokio::test]
+    async fn an_outage_shorter_than_the_deadline_is_not_seen() {
+        let dir = tempfile::tempdir().expect("tempdir");
+        let (fault, retry) = store(dir.path(), 20_000).await;
+        fault.fail_next_puts(3);
+        assert_eq!(retry.put("a/b", Bytes::from_static(b"x")).await, Ok(()));
+        assert_eq!(retry.get("a/b").await, Ok(Bytes::from_static(b"x")));
+    }
+
+    #[tokio::test]
+    async fn a_longer_one_is_an_error_that_names_the_object() {
+        let dir = tempfile::tempdir().expect("tempdir");
+        let (fault, retry) = store(dir.path(), 20).await;
+        fault.set_puts_fail(true);
+        let error = retry.put("a/b", Bytes::from_static(b"x")).await.expect_err("store is down");
+        assert!(matches!(&error, ObjectError::Unavailable(text) if text.contains("put a/b")), "{error}");
+    }
+
+    #[test]
+    fn what_a_store_asks_for_is_the_least_pause_up_to_half_of_the_deadline() {
+        let policy = RetryPolicy::default();
+        for attempt in [0, 3, 20] {
+            for (asked_s, least_s, most_s) in [(7, 7.0, 7.71), (3600, 15.0, 16.51)] {
+                let pause = policy.pause(attempt, Duration::from_secs(asked_s)).as_secs_f64();
+                assert!((least_s..most_s).contains(&pause), "asked {asked_s}, paused {pause}");
+            }
+            assert!(policy.pause(attempt, Duration::ZERO) <= policy.pause_max);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_store_that_asks_to_wait_is_left_alone_for_so_long_and_asked_again() {
+        let dir = tempfile::tempdir().expect("tempdir");
+        let (fault, retry) = store(dir.path(), 20_000).await;
+        fault.set(|faults| faults.puts_busy = (2, Duration::from_millis(60)));
+        let start = Instant::now();
+        assert_eq!(retry.put("a/b", Bytes::from_static(b"x")).await, Ok(()));
+        assert!(start.elapsed() >= Duration::from_millis(120));
+        assert_eq!(fault.counts().puts, 3);
+
+        let (fault, retry) = store(dir.path(), 300).await;
+        fault.set(|faults| faults.puts_busy = (u32::MAX, Duration::from_secs(3600)));
+        let error = retry.put("a/b", Bytes::from_static(b"x")).await.expect_err("busy for longer than we wait");
+        assert!(matches!(&error, ObjectError::Unavailable(text) if text.contains("busy")), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_put_that_a_slow_line_cut_off_gets_the_time_it_needs() {
+        let dir = tempfile::tempdir().expect("tempdir");
+        let (fault, _) = store(dir.path(), 0).await;
+        let hasty = RetryPolicy { attempt_max: Duration::from_millis(20), ..policy(200) };
+        let retry = RetryStore::new(fault.clone(), hasty, 4);
+        fault.set(|faults| faults.put_delay = Duration::from_millis(300));
+        // A second at 64 KiB/s, 62 ms at the usual speed.
+        assert_eq!(retry.put("a/b", Bytes::from(vec![1; 64 << 10])).await, Ok(()));
+        assert_eq!(fault.counts().puts, 2);
+        let error = retry.put("a/c", Bytes::from_static(b"x")).await.expect_err("too slow for one byte");
+        assert!(matches!(&error, ObjectError::Unavailable(text) if text.contains("no answer in time")), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_long_listing_is_not_cut_off() {
+        let dir = tempfile::tempdir().expect("tempdir");
+        let (fault, _) = store(dir.path(), 0).await;
+        let hasty = RetryPolicy { attempt_max: Duration::from_millis(20), ..policy(200) };
+        let retry = RetryStore::new(fault.clone(), hasty, 4);
+        retry.put("a/b", Bytes::from_static(b"x")).await.expect("puts");
+        fault.set(|faults| faults.list_delay = Duration::from_millis(300));
+        assert_eq!(retry.list("a").await, Ok(vec![("a/b".to_string(), 1)]));
+    }
+
+    #[tokio::test]
+    async fn waiting_for_others_is_no_failure() {
+        let dir = tempfile::tempdir().expect("tempdir");
+        let (fault, _) = store(dir.path(), 0).await;
+        let strict = RetryPolicy { attempt_max: Duration::from_millis(500), ..policy(500) };
+        let retry = RetryStore::new(fault.clone(), strict, 1);
+        fault.set(|faults| faults.put_delay = Duration::from_millis(60));
+        let puts: Vec<String> = (0..20).map(|n| format!("a/{n}")).collect();
+        let puts = puts.iter().map(|key| retry.put(key, Bytes::from_static(b"x")));
+        assert!(futures::future::join_all(puts).await.into_iter().all(|put| put == Ok(())));
+        assert_eq!(fault.counts().put_bytes_peak, 1, "one at a time");
+    }
+
+    #[tokio::test]
+    async fn a_missing_object_is_an_answer() {
+        let dir = tempfile::tempdir().expect("tempdir");
+        let (_, retry) = store(dir.path(), 20_000).await;
+        assert!(matches!(retry.get("none").await, Err(ObjectError::NotFound(_))));
+    }
+}

@@ -1,0 +1,266 @@
+//! The HTTP connections below crate object_store, which does three things worse:
+//! - Bodies of puts are sent in pieces, so that their progress is seen.
+//! - A page of a listing that fails is asked for again. The crate would begin with the first page.
+//! - Replies are read before the crate drops their headers: Retry-After, with which a busy store asks for a pause, the
+//!   checksum in the reply to a put, which says what the store received, and `habits`.
+
+use super::habits::Habits;
+use super::progress::{self, Progress};
+use super::retry::RetryPolicy;
+use super::{Body, ObjectError};
+use crate::codec::base64;
+use async_trait::async_trait;
+use bytes::{Bytes, BytesMut};
+use crc_fast::{CrcAlgorithm, Digest};
+use futures::TryStreamExt;
+use holdfast_common::error::with_causes;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
+    ReqwestConnector,
+};
+use object_store::{ClientConfigKey, ClientOptions, HeaderMap};
+use std::convert::Infallible;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+const USER_AGENT: &str = concat!("holdfast/", env!("CARGO_PKG_VERSION"));
+/// Maximum time to connect.
+pub const CONNECT_MAX: Duration = Duration::from_secs(5);
+/// A page of a listing gets as much time as this many bytes, because the server may have to collect it.
+const PAGE_BYTES: u64 = 8 << 20;
+/// How much of a reply goes into an error message, bytes.
+const SAYS_BYTES_MAX: usize = 300;
+
+/// The checksum in the reply to a put is not that of the bytes that we sent.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the store received other bytes than were sent: {header} is {found} instead of {expected}")]
+pub struct Garbled {
+    header: &'static str,
+    found: String,
+    expected: String,
+}
+
+tokio::task_local! {
+    static SENT: Body;
+}
+
+/// Runs a put. Its body goes this way as well, because the crate shows nobody how much of one was sent.
+pub fn sending<T>(body: Body, put: impl Future<Output = T>) -> impl Future<Output = T> {
+    SENT.scope(body, put)
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Connector {
+    /// For the pages of listings.
+    pub policy: RetryPolicy,
+    pub habits: Arc<Habits>,
+}
+
+impl HttpConnector for Connector {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        let inner = ReqwestConnector::default().connect(options)?;
+        let headers = options.get_default_headers().cloned().unwrap_or_default();
+        let may_be_plain = options.get_config_value(&ClientConfigKey::AllowHttp).is_some_and(|value| value == "true");
+        let puts = reqwest::Client::builder().default_headers(headers).user_agent(USER_AGENT).http1_only();
+        // Ends a connection whose other side takes no bytes for so long, however slow it was before.
+        let idle_max = self.policy.attempt_max.min(self.policy.deadline);
+        let puts = puts.connect_timeout(CONNECT_MAX).tcp_user_timeout(idle_max).https_only(!may_be_plain).build();
+        let puts = puts.map_err(|error| object_store::Error::Generic { store: "HTTP", source: error.into() })?;
+        Ok(HttpClient::new(Wire { inner, puts, own: self.clone() }))
+    }
+}
+
+#[derive(Debug)]
+struct Wire {
+    inner: HttpClient,
+    puts: reqwest::Client,
+    own: Connector,
+}
+
+#[async_trait]
+impl HttpService for Wire {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let (method, query) = (request.method().clone(), request.uri().query().unwrap_or_default().to_owned());
+        if method.as_str() == "PROPFIND" || query.contains("list-type=2") || query.contains("comp=list") {
+            return self.page(request).await.map_err(known);
+        }
+        // A put to WebDAV also makes the directories above the object.
+        let sent = SENT.try_with(Body::clone).ok().filter(|_| method.as_str() == "PUT");
+        let response = match &sent {
+            Some(body) => self.put(request, body.clone()).await?,
+            None => self.inner.execute(request).await?,
+        };
+        let response = not_busy(response).await.map_err(known)?;
+        if response.status().as_u16() == 413
+            && let Some(body) = &sent
+        {
+            return Err(known(too_large(body.len())));
+        }
+        if !response.status().is_success() {
+            return Ok(response);
+        }
+        self.own.habits.notice(method.as_str(), response.headers());
+        if let Some(body) = sent {
+            check_receipt(response.headers(), &body).map_err(|wrong| HttpError::new(HttpErrorKind::Unknown, wrong))?;
+        }
+        if query.contains("comp=batch") {
+            // Azure's reply to many deletes has the headers of each in its body.
+            let (head, body) = response.into_parts();
+            let body = body.bytes().await?;
+            self.own.habits.notice_batch(&body);
+            return Ok(HttpResponse::from_parts(head, body.into()));
+        }
+        Ok(response)
+    }
+}
+
+impl Wire {
+    async fn put(&self, request: HttpRequest, body: Body) -> Result<HttpResponse, HttpError> {
+        let failed = |error: reqwest::Error| HttpError::new(HttpErrorKind::Request, error.without_url());
+        let url = request.uri().to_string();
+        let pieces = futures::stream::iter(progress::pieces(body).map(Ok::<_, Infallible>));
+        let put = self.puts.request(request.method().clone(), url).headers(request.headers().clone());
+        let answer = put.body(reqwest::Body::wrap_stream(pieces)).send().await.map_err(failed)?;
+        let (status, headers) = (answer.status(), answer.headers().clone());
+        let mut response = HttpResponse::new(answer.bytes().await.map_err(failed)?.into());
+        (*response.status_mut(), *response.headers_mut()) = (status, headers);
+        Ok(response)
+    }
+
+    async fn page(&self, request: HttpRequest) -> Result<HttpResponse, ObjectError> {
+        let place = request.uri().path().to_owned();
+        let once = || self.page_once(request.clone());
+        self.own.policy.persist(None, ("list", &place), PAGE_BYTES, once).await
+    }
+
+    async fn page_once(&self, request: HttpRequest) -> Result<HttpResponse, ObjectError> {
+        let failed = |error: HttpError| ObjectError::Unavailable(with_causes(&error));
+        let response = not_busy(self.inner.execute(request).await.map_err(failed)?).await?;
+        let status = response.status();
+        if (status.is_server_error() && status.as_u16() != 501) || status.as_u16() == 408 {
+            return Err(ObjectError::Unavailable(format!("the store answers {status}{}", says(response).await)));
+        }
+        let (head, body) = response.into_parts();
+        let (progress, mut page) = (Progress::current(), BytesMut::new());
+        let mut pieces = body.bytes_stream();
+        while let Some(piece) = pieces.try_next().await.map_err(failed)? {
+            progress.moved();
+            page.extend_from_slice(&piece);
+        }
+        Ok(HttpResponse::from_parts(head, HttpResponseBody::from(page.freeze())))
+    }
+}
+
+/// An error that `RemoteStore` finds again among the causes of the crate's error.
+fn known(error: ObjectError) -> HttpError {
+    HttpError::new(HttpErrorKind::Unknown, error)
+}
+
+fn too_large(len: usize) -> ObjectError {
+    ObjectError::Refused(format!(
+        "the store, or a proxy in front of it, takes no bodies of {len} bytes (413): raise its limit \
+         (client_max_body_size of nginx), or make the volume with a smaller block size"
+    ))
+}
+
+/// Err: the store is busy. It may ask for a pause.
+async fn not_busy(response: HttpResponse) -> Result<HttpResponse, ObjectError> {
+    let (status, asked) = (response.status(), retry_after(response.headers()));
+    let has_failed = status.is_server_error() || status.as_u16() == 408;
+    let is_busy = matches!(status.as_u16(), 429 | 503) || (has_failed && asked.is_some());
+    if !is_busy {
+        return Ok(response);
+    }
+    let pause = asked.map(|pause| format!(" and asks to wait {} s", pause.as_secs())).unwrap_or_default();
+    let reason = format!("the store is busy ({status}){pause}{}", says(response).await);
+    Err(ObjectError::Busy { reason, retry_after: asked.unwrap_or_default() })
+}
+
+/// The beginning of a reply, for an error message.
+async fn says(response: HttpResponse) -> String {
+    let first: Bytes = response.into_body().bytes_stream().try_next().await.ok().flatten().unwrap_or_default();
+    match String::from_utf8_lossy(&first[..first.len().min(SAYS_BYTES_MAX)]).trim() {
+        "" => String::new(),
+        text => format!(": {text}"),
+    }
+}
+
+/// Retry-After is a number of seconds or a date. A date is compared with the reply's own Date, because clocks may
+/// differ.
+fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let text = headers.get("retry-after")?.to_str().ok()?.trim();
+    if let Ok(seconds) = text.parse() {
+        return Some(Duration::from_secs(seconds));
+    }
+    let until = httpdate::parse_http_date(text).ok()?;
+    let date = headers.get("date").and_then(|date| date.to_str().ok());
+    let now = date.and_then(|date| httpdate::parse_http_date(date).ok()).unwrap_or_else(SystemTime::now);
+    Some(until.duration_since(now).unwrap_or_default())
+}
+
+/// Compares the checksums in a reply that are cheap to compute: CRC64NVME and CRC32C of S3, and CRC32C of Google.
+fn check_receipt(headers: &HeaderMap, body: &Body) -> Result<(), Garbled> {
+    let same = |header: &'static str, found: &str, expected: String| match found == expected {
+        true => Ok(()),
+        false => Err(Garbled { header, found: found.to_string(), expected }),
+    };
+    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+    let checksum = |algorithm| {
+        let mut digest = Digest::new(algorithm);
+        digest.update(&body.bytes);
+        digest.update(&body.tail);
+        digest.finalize()
+    };
+    let crc32c = || base64::encode(&(checksum(CrcAlgorithm::Crc32Iscsi) as u32).to_be_bytes());
+    if let Some(found) = text("x-amz-checksum-crc64nvme") {
+        let crc64 = checksum(CrcAlgorithm::Crc64Nvme);
+        same("x-amz-checksum-crc64nvme", found, base64::encode(&crc64.to_be_bytes()))?;
+    }
+    if let Some(found) = text("x-amz-checksum-crc32c") {
+        same("x-amz-checksum-crc32c", found, crc32c())?;
+    }
+    let google = headers.get_all("x-goog-hash").into_iter().filter_map(|value| value.to_str().ok());
+    let mut hashes = google.flat_map(|value| value.split(',').map(str::trim));
+    match hashes.find_map(|hash| hash.strip_prefix("crc32c=")) {
+        Some(found) => same("x-goog-hash", found, crc32c()),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use object_store::HeaderValue;
+
+    fn headers(pairs: &[(&'static str, &'static str)]) -> HeaderMap {
+        pairs.iter().map(|(name, value)| (name.parse().expect("name"), HeaderValue::from_static(value))).collect()
+    }
+
+    #[test]
+    fn a_pause_is_asked_for_in_seconds_or_by_a_date() {
+        let asked = |pairs: &[(&'static str, &'static str)]| retry_after(&headers(pairs));
+        assert_eq!(asked(&[]), None);
+        assert_eq!(asked(&[("retry-after", " 7 ")]), Some(Duration::from_secs(7)));
+        assert_eq!(asked(&[("retry-after", "soon")]), None);
+        assert_eq!(asked(&[("retry-after", "-1")]), None);
+        let (date, later) = ("Fri, 31 Dec 1999 23:59:50 GMT", "Sat, 01 Jan 2000 00:00:03 GMT");
+        assert_eq!(asked(&[("date", date), ("retry-after", later)]), Some(Duration::from_secs(13)));
+        assert_eq!(asked(&[("date", later), ("retry-after", date)]), Some(Duration::ZERO));
+    }
+
+    #[test]
+    fn a_receipt_for_other_bytes_is_no_receipt() {
+        // The check values of the two algorithms, for the text that catalogues of CRCs use.
+        let body = Body { bytes: Bytes::from_static(b"12345"), tail: Bytes::from_static(b"6789") };
+        let check = |pairs: &[(&'static str, &'static str)]| check_receipt(&headers(pairs), &body);
+        let (crc32c, crc64) = ("4waSgw==", "rosUhgp5mIg=");
+        assert_eq!(check(&[("etag", "\"25f9e794323b453885f5181f1b624d0b\"")]), Ok(()));
+        assert_eq!(check(&[("x-amz-checksum-crc32c", crc32c), ("x-amz-checksum-crc64nvme", crc64)]), Ok(()));
+        assert_eq!(check(&[("x-goog-hash", "md5=JfnnlDI7RTiF9RgfG2JNCw==,crc32c=4waSgw==")]), Ok(()));
+        for name in ["x-amz-checksum-crc32c", "x-amz-checksum-crc64nvme"] {
+            assert!(check(&[(name, "AAAAAA==")]).is_err_and(|wrong| wrong.header == name));
+        }
+        assert!(check(&[("x-goog-hash", "crc32c=AAAAAA==")]).is_err());
+    }
+}

@@ -1,0 +1,315 @@
+//! DiskStage: with `--stage-size`, new blocks wait on a local disk for their upload, and metadata names them meanwhile.
+//! docs/internals/data-path.md#the-stage-on-disk says why.
+//!
+//! Invariants:
+//! - A block is synced here before metadata names it, and stays until the store has it or nobody needs it.
+//! - After a crash only uploads are left to do. Objects never change, so these uploads overwrite nobody's data.
+
+mod backlog;
+mod directory;
+
+use crate::bucket::Bucket;
+use crate::cache::disk::DiskCache;
+use crate::codec::cipher::{self, Cipher};
+use crate::error::BlockError;
+use crate::keys::BlockName;
+use crate::object::{Body, ObjectError, aside};
+use backlog::{Backlog, Waiting};
+use bytes::Bytes;
+use directory::StageDir;
+pub use directory::Staged;
+use holdfast_common::metrics;
+use holdfast_proto::crash_points::{Point, crash_point};
+use parking_lot::Mutex;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{fmt, io};
+use tokio::sync::{Notify, oneshot};
+use tokio_util::sync::CancellationToken;
+
+/// A disk that needs longer for one block is left out for a while.
+const PATIENCE: Duration = Duration::from_secs(20);
+/// Pause after an upload has failed.
+const PAUSE: Duration = Duration::from_secs(1);
+/// A block that the disk has not given back in so many attempts is set aside, so that other files can be synced.
+const READS_MAX: usize = 3;
+/// How often a mount looks for the blocks of mounts that have ended, and tries a disk that has failed.
+const ADOPTS_EVERY: Duration = Duration::from_secs(10);
+
+#[derive(Clone)]
+pub struct StageConfig {
+    /// The volume's directory for staged blocks on each disk.
+    pub dirs: Vec<PathBuf>,
+    /// On all disks together. 0: this mount only uploads what other mounts have left.
+    pub bytes_max: u64,
+    /// Share of each disk that stays free.
+    pub free_ratio: f64,
+    pub uploads_max: usize,
+    pub cipher: Option<Arc<Cipher>>,
+    /// Gets each block after its upload.
+    pub cache: Arc<DiskCache>,
+}
+
+pub struct DiskStage {
+    config: StageConfig,
+    bucket: Bucket,
+    disks: Vec<StageDir>,
+    backlog: Mutex<Backlog>,
+    changed: Notify,
+    stopped: CancellationToken,
+}
+
+impl fmt::Debug for DiskStage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DiskStage").field("bucket", &self.bucket).finish_non_exhaustive()
+    }
+}
+
+impl DiskStage {
+    /// Takes over the blocks of ended mounts, and uploads until `stop`.
+    pub async fn start(bucket: impl Into<Bucket>, config: StageConfig) -> Arc<DiskStage> {
+        let disks = config.dirs.iter().map(|dir| StageDir::new(dir.clone(), config.free_ratio)).collect();
+        let (bucket, backlog, changed) = (bucket.into(), Mutex::default(), Notify::new());
+        let stage = Arc::new(DiskStage { config, bucket, disks, backlog, changed, stopped: CancellationToken::new() });
+        let if_given_up = stage.stopped.clone().drop_guard();
+        for _ in 0..stage.config.uploads_max {
+            tokio::spawn(stage.stopped.clone().run_until_cancelled_owned(stage.clone().upload_for_ever()));
+        }
+        let looks = (0..stage.disks.len()).map(|disk| {
+            let (looked, has_looked) = oneshot::channel();
+            tokio::spawn(stage.stopped.clone().run_until_cancelled_owned(stage.clone().adopt_for_ever(disk, looked)));
+            has_looked
+        });
+        // A disk that hangs must not keep the volume from being mounted.
+        let _ = tokio::time::timeout(PATIENCE, futures::future::join_all(looks)).await;
+        if_given_up.disarm();
+        stage
+    }
+
+    /// Ends the uploads. When the stage is dropped, another one can take over the blocks that are left.
+    pub fn stop(&self) {
+        self.stopped.cancel();
+    }
+
+    pub fn takes_blocks(&self) -> bool {
+        self.config.bytes_max > 0
+    }
+
+    /// The volume's directory on each disk.
+    pub fn dirs(&self) -> &[PathBuf] {
+        &self.config.dirs
+    }
+
+    /// The bytes that only these disks have, and the age of the oldest ones.
+    pub fn unsaved(&self) -> (u64, Duration) {
+        let now = since_1970(SystemTime::now());
+        self.backlog.lock().unsaved().fold((0, Duration::ZERO), |(bytes, age), waiting| {
+            (bytes + u64::from(waiting.block.name.len), age.max(now.saturating_sub(waiting.written)))
+        })
+    }
+
+    /// Whether no block waits, and none is lost.
+    pub fn is_empty(&self) -> bool {
+        let backlog = self.backlog.lock();
+        backlog.size().0 == 0 && !backlog.has_lost(None)
+    }
+
+    /// Makes a block durable on a disk. False: no disk has taken it, so upload it.
+    pub async fn take(self: &Arc<Self>, block: Staged, body: Body) -> bool {
+        let first = block.name.slice_id as usize + block.name.index as usize;
+        let mut disks = (0..self.disks.len()).map(|step| (first + step) % self.disks.len());
+        let Some(disk) = disks.find(|disk| !self.disks[*disk].rests()) else { return false };
+        if !self.backlog.lock().reserve(block.name, self.config.bytes_max) {
+            return false;
+        }
+        let this = self.clone();
+        // A write that ends too late is uploaded a second time, with the same bytes.
+        let write = aside(move || {
+            let written = this.disks[disk].write(block, &cipher::for_disk(&this.config.cipher, block.name, body));
+            this.change(|backlog| {
+                backlog.release(block.name);
+                written.map(|()| backlog.push(Waiting { block, disk, written: since_1970(SystemTime::now()) }))
+            })
+        });
+        let error = match tokio::time::timeout(PATIENCE, write).await {
+            Ok(Ok(Ok(()))) => return true,
+            Ok(Ok(Err(error))) => error,
+            Ok(Err(_)) | Err(_) => io::ErrorKind::TimedOut.into(),
+        };
+        self.disks[disk].rest(&error);
+        false
+    }
+
+    /// Waits until the store has all blocks that were taken before this call.
+    ///
+    /// # Errors
+    /// An upload has failed meanwhile, or a block of this inode was damaged on the disk. None: of any inode.
+    pub async fn drain(&self, ino: Option<u64>) -> Result<(), ObjectError> {
+        let (through, failures) = {
+            let backlog = self.backlog.lock();
+            (backlog.newest(), backlog.failures)
+        };
+        let outcome = |backlog: &mut Backlog| match backlog.is_done(through) {
+            true if backlog.has_lost(ino) => Some(Err("a staged block was damaged on the disk")),
+            true => Some(Ok(())),
+            false => (backlog.failures != failures).then_some(Err("staged blocks cannot be uploaded")),
+        };
+        self.until(outcome).await.map_err(|why| ObjectError::Unavailable(format!("{why}: see the log of the mount")))
+    }
+
+    /// Whether blocks that were written to this inode wait here, or were lost here.
+    pub fn has_blocks_of(&self, ino: u64) -> bool {
+        let backlog = self.backlog.lock();
+        backlog.has_blocks_of(ino) || backlog.has_lost(Some(ino))
+    }
+
+    /// A file was truncated to nothing, so it misses no block any more.
+    pub fn emptied(&self, ino: u64) {
+        self.backlog.lock().emptied(ino);
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut Backlog) -> T) -> T {
+        let mut backlog = self.backlog.lock();
+        let result = change(&mut backlog);
+        metrics::staged(backlog.size_on_disk());
+        drop(backlog);
+        self.changed.notify_waiters();
+        result
+    }
+
+    async fn until<T>(&self, find: impl Fn(&mut Backlog) -> Option<T>) -> T {
+        loop {
+            // Made first, so that no change is missed.
+            let changed = self.changed.notified();
+            if let Some(found) = find(&mut self.backlog.lock()) {
+                return found;
+            }
+            changed.await;
+        }
+    }
+
+    async fn adopt_for_ever(self: Arc<Self>, disk: usize, looked: oneshot::Sender<()>) {
+        let mut looked = Some(looked);
+        loop {
+            let this = self.clone();
+            let adopt = move || this.disks[disk].adopt(|block| this.adopted(block, disk));
+            if let Ok(Err(error)) = aside(adopt).await {
+                self.disks[disk].rest(&error);
+            }
+            drop(looked.take());
+            let unread = self.backlog.lock().next_unread();
+            if let Some(waiting) = unread
+                && self.read(waiting).await.is_ok()
+            {
+                self.change(Backlog::take_up_unread);
+            }
+            tokio::time::sleep(ADOPTS_EVERY).await;
+        }
+    }
+
+    fn adopted(&self, block: Staged, disk: usize) {
+        let modified = self.disks[disk].path(block).and_then(|path| path.metadata()?.modified());
+        let written = since_1970(modified.unwrap_or_else(|_| SystemTime::now()));
+        self.change(|backlog| backlog.push(Waiting { block, disk, written }));
+    }
+
+    async fn upload_for_ever(self: Arc<Self>) {
+        loop {
+            let waiting = self.until(Backlog::begin_next).await;
+            let name = waiting.block.name;
+            while let Err(error) = self.upload(waiting).await {
+                tracing::error!(key = name.key(), %error, "a staged block is not uploaded yet; it stays on the disk");
+                self.change(|backlog| backlog.failures += 1);
+                tokio::time::sleep(PAUSE).await;
+            }
+            self.change(|backlog| backlog.remove(name));
+        }
+    }
+
+    async fn upload(&self, waiting: Waiting) -> Result<(), ObjectError> {
+        let name = waiting.block.name;
+        match self.read_patiently(waiting).await {
+            Ok(Some((on_disk, plain))) => {
+                let body = Body { bytes: plain.slice(..name.len as usize), tail: plain.slice(name.len as usize..) };
+                crash_point(Point::StageUpload);
+                self.bucket.put(name, body).await?;
+                crash_point(Point::StageUploaded);
+                self.config.cache.put(name, on_disk.into());
+            }
+            Ok(None) => self.lose(waiting.block).await?,
+            Err(error) => {
+                tracing::error!(key = name.key(), %error, "a staged block cannot be read; it stays on the disk");
+                self.change(|backlog| backlog.set_aside(waiting));
+                return Ok(());
+            }
+        }
+        self.discard(waiting).await;
+        Ok(())
+    }
+
+    /// Counts a block as lost, unless the store has it: the mount before this one may have ended after its upload.
+    async fn lose(&self, block: Staged) -> Result<(), ObjectError> {
+        match self.bucket.size(block.name).await {
+            Ok(_) => Ok(()),
+            Err(BlockError::Store(error)) => Err(error),
+            Err(BlockError::Flawed(..)) => {
+                tracing::error!(
+                    ino = block.ino,
+                    key = block.name.key(),
+                    "a staged block is damaged or gone: this part of the file is lost"
+                );
+                metrics::failed(metrics::LOSSES);
+                self.change(|backlog| backlog.lose(block));
+                Ok(())
+            }
+        }
+    }
+
+    /// Only a disk that has lost nothing yet gets further attempts. Each fsync waits for them.
+    async fn read_patiently(&self, waiting: Waiting) -> Result<Option<(Bytes, Bytes)>, ObjectError> {
+        for _ in 1..READS_MAX {
+            let read = self.read(waiting).await;
+            if read.is_ok() || self.backlog.lock().has_lost(None) {
+                return read;
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+        self.read(waiting).await
+    }
+
+    /// An object as the disk has it, and decrypted. None: it is damaged or gone.
+    async fn read(&self, Waiting { block, disk, .. }: Waiting) -> Result<Option<(Bytes, Bytes)>, ObjectError> {
+        let (path, cipher) = (self.disks[disk].path(block), self.config.cipher.clone());
+        let both = move |bytes: Bytes| (bytes.clone(), cipher::for_disk(&cipher, block.name, bytes.into()).bytes);
+        let read = aside(move || directory::read(&path?, block.name).map(|found| found.map(both))).await?;
+        read.map_err(|error| ObjectError::Unavailable(format!("the disk of the stage fails: {error}")))
+    }
+
+    async fn discard(&self, Waiting { block, disk, .. }: Waiting) {
+        let path = self.disks[disk].path(block);
+        // A file that stays is uploaded once more by a later mount.
+        let _ = aside(move || std::fs::remove_file(path?)).await;
+    }
+
+    /// A block that waits here, with its checksums. None: ask the store.
+    pub async fn get(&self, name: BlockName) -> Option<Bytes> {
+        let waiting = self.backlog.lock().find(name)?;
+        self.read(waiting).await.ok().flatten().map(|(_, plain)| plain)
+    }
+
+    /// Nobody needs this block any more. An upload that has begun ends first, so that the object can be deleted.
+    pub async fn cancel(&self, name: BlockName) {
+        if self.is_empty() {
+            return;
+        }
+        match self.change(|backlog| backlog.cancel(name)) {
+            Some(waiting) => self.discard(waiting).await,
+            None => self.until(|backlog| backlog.find(name).is_none().then_some(())).await,
+        }
+    }
+}
+
+fn since_1970(time: SystemTime) -> Duration {
+    time.duration_since(UNIX_EPOCH).unwrap_or_default()
+}

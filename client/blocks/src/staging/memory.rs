@@ -1,0 +1,224 @@
+//! MemoryStage: with `--writeback`, a put returns before the block is in the store. The metadata that names the block
+//! waits for it (`Uploads`). Until then, it is read from here.
+//!
+//! Others may ask for a directory at any time, and wait for its objects as well. So a put is taken only while uploads
+//! keep up, and is as slow as without a stage otherwise.
+
+use crate::bucket::Bucket;
+use crate::keys::BlockName;
+use crate::object::rates::{Rate, Rates};
+use crate::object::{Body, ObjectError};
+use bytes::Bytes;
+use holdfast_common::uploads::{MOVES_EVERY, Uploads};
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::{Notify, Semaphore};
+use tokio_util::sync::CancellationToken;
+
+/// Most bytes that wait. Mostly the block cache has the same bytes.
+const BYTES_MAX: usize = 128 << 20;
+/// Uploads keep up if none takes longer.
+const UPLOAD_MAX: Duration = Duration::from_millis(300);
+/// Pause after the store has refused an object, or did not answer for long. Others may mend it.
+const PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+struct Put {
+    name: BlockName,
+    body: Body,
+    since: Instant,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    /// By number.
+    waiting: BTreeMap<u64, Put>,
+    numbers: HashMap<BlockName, u64>,
+    bytes: usize,
+}
+
+impl Table {
+    fn has_room(&self, len: usize, now: Instant, rate: &Rate) -> bool {
+        let keeps_up = self.waiting.values().next().is_none_or(|put| now - put.since < UPLOAD_MAX);
+        keeps_up && self.bytes + len <= BYTES_MAX && rate.delay(self.bytes as u64) < UPLOAD_MAX
+    }
+
+    fn body(&self, name: BlockName) -> Option<&Body> {
+        self.waiting.get(self.numbers.get(&name)?).map(|put| &put.body)
+    }
+}
+
+#[derive(Debug)]
+pub struct MemoryStage {
+    bucket: Bucket,
+    rates: Arc<Rates>,
+    table: Mutex<Table>,
+    uploads: Uploads,
+    /// Limits parallel uploads.
+    places: Semaphore,
+    stored: Notify,
+    stopped: CancellationToken,
+}
+
+impl MemoryStage {
+    pub fn new(bucket: Bucket, rates: Arc<Rates>, uploads: Uploads, uploads_max: usize) -> Arc<MemoryStage> {
+        Arc::new(MemoryStage {
+            bucket,
+            rates,
+            table: Mutex::default(),
+            uploads,
+            places: Semaphore::new(uploads_max.max(1)),
+            stored: Notify::new(),
+            stopped: CancellationToken::new(),
+        })
+    }
+
+    /// Gives up the uploads that are left. No metadata names their blocks.
+    pub fn stop(&self) {
+        self.stopped.cancel();
+    }
+
+    /// False: there is no room.
+    pub fn take(self: &Arc<Self>, name: BlockName, body: &Body) -> bool {
+        let (now, mut table) = (Instant::now(), self.table.lock());
+        if !table.has_room(body.len(), now, &self.rates.uploads) {
+            return false;
+        }
+        // Under the lock, so that what is stored is counted in order.
+        let number = self.uploads.begin();
+        table.bytes += body.len();
+        table.numbers.insert(name, number);
+        table.waiting.insert(number, Put { name, body: body.clone(), since: now });
+        drop(table);
+        let me = self.clone();
+        tokio::spawn(async move { me.stopped.run_until_cancelled(me.upload(number)).await });
+        true
+    }
+
+    async fn upload(&self, number: u64) {
+        let Ok(_place) = self.places.acquire().await else { return };
+        let Some((name, body)) = self.table.lock().waiting.get(&number).map(|put| (put.name, put.body.clone())) else {
+            return;
+        };
+        while let Err(error) = self.put_watched(name, body.clone()).await {
+            tracing::error!(key = %name, %error, "upload failed; what this mount has done since is kept and waits for it");
+            tokio::time::sleep(PAUSE).await;
+        }
+        let mut table = self.table.lock();
+        table.waiting.remove(&number);
+        table.bytes -= body.len();
+        if table.numbers.get(&name) == Some(&number) {
+            table.numbers.remove(&name);
+        }
+        self.uploads.stored_before(table.waiting.keys().next().copied());
+        drop(table);
+        self.stored.notify_waiters();
+    }
+
+    /// The metadata that waits for this object is not given up while uploads move.
+    async fn put_watched(&self, name: BlockName, body: Body) -> Result<(), ObjectError> {
+        let mut put = std::pin::pin!(self.bucket.put(name, body));
+        loop {
+            if let Ok(outcome) = tokio::time::timeout(MOVES_EVERY, &mut put).await {
+                return outcome;
+            }
+            if self.bucket.objects().is_uploading() {
+                self.uploads.moved();
+            }
+        }
+    }
+
+    /// Waits until an object is not on its way any more.
+    pub async fn uploaded(&self, name: BlockName) {
+        loop {
+            let mut stored = std::pin::pin!(self.stored.notified());
+            // Registered first, so that no end of an upload is missed.
+            stored.as_mut().enable();
+            if !self.table.lock().numbers.contains_key(&name) {
+                return;
+            }
+            stored.await;
+        }
+    }
+
+    /// A block that waits here, with its checksums.
+    pub fn get(&self, name: BlockName) -> Option<Bytes> {
+        let table = self.table.lock();
+        let Body { bytes, tail } = table.body(name)?;
+        Some(if tail.is_empty() { bytes.clone() } else { [&bytes[..], tail].concat().into() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::BlockStore;
+    use crate::object::fault::FaultStore;
+    use crate::object::retry::{RetryPolicy, RetryStore};
+    use crate::object::{LocalStore, ObjectStore};
+
+    const A: BlockName = BlockName { slice_id: 1 << 32, index: 0, len: 3 };
+    const B: BlockName = BlockName { index: 1, ..A };
+
+    fn body() -> Body {
+        Bytes::from_static(b"abc").into()
+    }
+
+    fn staged(objects: Arc<dyn ObjectStore>, uploads: &Uploads) -> BlockStore {
+        let memory_stage = Some(MemoryStage::new(objects.clone().into(), Arc::default(), uploads.clone(), 4));
+        BlockStore { memory_stage, ..objects.into() }
+    }
+
+    async fn stage(name: &str) -> (BlockStore, Arc<FaultStore>, Uploads) {
+        let dir = std::env::temp_dir().join(format!("holdfast-stage-{name}-{}", std::process::id()));
+        let store = Arc::new(FaultStore::new(Arc::new(LocalStore::new(dir, false))));
+        store.prepare().await.expect("makes its directory");
+        let uploads = Uploads::default();
+        (staged(store.clone(), &uploads), store, uploads)
+    }
+
+    #[tokio::test]
+    async fn a_put_returns_first_and_metadata_waits_until_it_is_stored() {
+        let (stage, store, uploads) = stage("first").await;
+        store.set(|faults| faults.put_delay = Duration::from_millis(50));
+        stage.put(A, body()).await.expect("takes it");
+        let begun = uploads.begun();
+        assert!(uploads.stored() < begun, "it is on its way");
+        assert_eq!(stage.get(A).await.as_deref(), Ok(&b"abc"[..]));
+        assert_eq!(stage.get_range(A, 1..9).await.as_deref(), Ok(&b"bc"[..]));
+        uploads.reached(begun).await;
+        assert_eq!(store.get(&A.key()).await.as_deref(), Ok(&b"abc"[..]));
+        stage.delete(A).await.expect("deletes");
+        assert!(stage.get(A).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn uploads_move_while_the_store_is_slow_and_not_while_it_fails() {
+        for fails in [false, true] {
+            let (_, store, uploads) = stage("moves").await;
+            store.set(|faults| faults.put_delay = if fails { Duration::ZERO } else { 60 * MOVES_EVERY });
+            store.set_puts_fail(fails);
+            let stage = staged(Arc::new(RetryStore::new(store, RetryPolicy::default(), 4)), &uploads);
+            tokio::time::pause();
+            stage.put(A, body()).await.expect("takes it");
+            tokio::time::sleep(3 * MOVES_EVERY).await;
+            assert_eq!(uploads.are_moving(), !fails);
+            tokio::time::resume();
+        }
+    }
+
+    #[tokio::test]
+    async fn while_the_store_is_slow_a_put_takes_as_long_as_the_store() {
+        let (stage, store, uploads) = stage("slow").await;
+        store.fail_next_puts(1);
+        stage.put(A, body()).await.expect("takes it");
+        tokio::time::sleep(UPLOAD_MAX).await;
+        let begun = uploads.begun();
+        stage.put(B, body()).await.expect("stores it");
+        assert_eq!((uploads.begun(), store.get(&B.key()).await.as_deref()), (begun, Ok(&b"abc"[..])));
+        stage.delete(A).await.expect("waits for its upload");
+        assert_eq!(uploads.stored(), begun);
+    }
+}

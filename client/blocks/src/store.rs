@@ -1,0 +1,182 @@
+//! BlockStore: finds a block wherever it is. It asks the cache on disk, the stage in memory, the stage on disk and the
+//! bucket, in this order. Checksums are not checked here.
+
+use crate::bucket::Bucket;
+use crate::cache::disk::DiskCache;
+use crate::codec::cipher::{self, Cipher, Kept};
+use crate::error::BlockError;
+use crate::keys::BlockName;
+use crate::object::{Body, ObjectError, ObjectStore, cut};
+use crate::staging::disk::DiskStage;
+use crate::staging::memory::MemoryStage;
+use bytes::Bytes;
+use std::ops::Range;
+use std::sync::Arc;
+
+#[derive(Clone)]
+pub struct BlockStore {
+    pub bucket: Bucket,
+    pub disk_cache: Option<Arc<DiskCache>>,
+    /// Takes puts while their uploads keep up.
+    pub memory_stage: Option<Arc<MemoryStage>>,
+    /// Takes no puts from here, because it depends on the file whether a block may wait there.
+    pub disk_stage: Option<Arc<DiskStage>>,
+    /// Encrypts what is in the cache on disk.
+    pub cipher: Option<Arc<Cipher>>,
+}
+
+impl From<Bucket> for BlockStore {
+    fn from(bucket: Bucket) -> BlockStore {
+        let cipher = bucket.cipher().unwrap_or_default();
+        BlockStore { bucket, disk_cache: None, memory_stage: None, disk_stage: None, cipher }
+    }
+}
+
+impl From<Arc<dyn ObjectStore>> for BlockStore {
+    fn from(objects: Arc<dyn ObjectStore>) -> BlockStore {
+        Bucket::from(objects).into()
+    }
+}
+
+impl BlockStore {
+    /// Returns when the block is durable, or when the stage in memory has it.
+    pub async fn put(&self, name: BlockName, body: Body) -> Result<(), ObjectError> {
+        if !self.memory_stage.as_ref().is_some_and(|stage| stage.take(name, &body)) {
+            self.bucket.put(name, body.clone()).await?;
+        }
+        self.keep(name, body);
+        Ok(())
+    }
+
+    /// As `Bucket::get`.
+    pub async fn get(&self, name: BlockName) -> Result<Bytes, BlockError> {
+        if let Some(disk) = &self.disk_cache
+            && let Some(bytes) = disk.get(name).await
+        {
+            return Ok(self.crypt(name, 0, bytes));
+        }
+        self.fetch_and_keep(name).await
+    }
+
+    /// Reads a block that came damaged once more, and not from the cache.
+    pub async fn get_again(&self, name: BlockName) -> Result<Bytes, BlockError> {
+        self.forget(name);
+        self.fetch_and_keep(name).await
+    }
+
+    /// As `Bucket::get_range`.
+    pub async fn get_range(&self, name: BlockName, range: Range<u64>) -> Result<Bytes, BlockError> {
+        if let Some(disk) = &self.disk_cache
+            && let Some(bytes) = disk.get_range(name, &range).await
+        {
+            return Ok(self.crypt(name, range.start, bytes));
+        }
+        let bytes = match self.staged(name).await {
+            // A copy, or a cached part would keep the memory of the whole block.
+            Some(whole) => Bytes::copy_from_slice(&cut(&whole, range.start as usize..range.end as usize)),
+            None => self.bucket.get_range(name, range.clone()).await?,
+        };
+        if let Some(disk) = &self.disk_cache {
+            disk.put_range(name, &range, self.crypt(name, range.start, bytes.clone()));
+        }
+        Ok(bytes)
+    }
+
+    /// Idempotent: a missing block is no error.
+    pub async fn delete(&self, name: BlockName) -> Result<(), ObjectError> {
+        self.withdraw(name).await;
+        self.bucket.delete(name).await
+    }
+
+    /// As `ObjectStore::delete_all`.
+    pub async fn delete_all(&self, names: &[BlockName]) -> Result<(), ObjectError> {
+        futures::future::join_all(names.iter().map(|name| self.withdraw(*name))).await;
+        self.bucket.delete_all(names).await
+    }
+
+    /// As `ObjectStore::is_uploading`.
+    pub fn is_uploading(&self) -> bool {
+        self.bucket.objects().is_uploading()
+    }
+
+    /// Whether the cache on disk has this range, as `get_range` takes it. Waits for that disk.
+    pub async fn is_on_disk(&self, name: BlockName, range: Range<u64>) -> bool {
+        let Some(disk) = self.disk_cache.clone() else { return false };
+        tokio::task::spawn_blocking(move || disk.has(name, &range)).await.unwrap_or_default()
+    }
+
+    /// A range of a block from the cache on disk, if that can verify it alone by the checksum of the block.
+    pub async fn get_pages(&self, name: BlockName, range: Range<u32>, block_crc32c: u32) -> Option<Bytes> {
+        // Encrypted bytes have another checksum.
+        self.disk_cache.as_ref().filter(|_| self.cipher.is_none())?.get_pages(name, range, block_crc32c).await
+    }
+
+    /// Fetches a block for the cache on disk, and does not leave it out if the disk is busy.
+    pub async fn bring_to_disk(&self, name: BlockName) -> Result<(), BlockError> {
+        if let Some(disk) = &self.disk_cache
+            && disk.takes(name).await
+        {
+            let body = self.fetch(name).await?.into();
+            disk.put_patiently(name, cipher::for_disk(&self.cipher, name, body)).await;
+        }
+        Ok(())
+    }
+
+    /// Drops a block from the cache on disk.
+    pub fn forget(&self, name: BlockName) {
+        self.disk_cache.iter().for_each(|disk| disk.remove(name));
+    }
+
+    /// Waits until the cache on disk has written and dropped what it was given.
+    pub async fn catch_up(&self) -> Result<(), ObjectError> {
+        match &self.disk_cache {
+            Some(disk) if !disk.catch_up().await => {
+                Err(ObjectError::Unavailable("the disk of the cache does not answer".to_owned()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn staged(&self, name: BlockName) -> Option<Bytes> {
+        match self.memory_stage.as_ref().and_then(|stage| stage.get(name)) {
+            Some(bytes) => Some(bytes),
+            None => self.disk_stage.as_ref()?.get(name).await,
+        }
+    }
+
+    async fn fetch(&self, name: BlockName) -> Result<Bytes, BlockError> {
+        match self.staged(name).await {
+            Some(bytes) => Ok(bytes),
+            None => self.bucket.get(name).await,
+        }
+    }
+
+    async fn fetch_and_keep(&self, name: BlockName) -> Result<Bytes, BlockError> {
+        self.fetch(name).await.inspect(|bytes| self.keep(name, bytes.clone().into()))
+    }
+
+    /// Drops a block from this machine. An upload that has begun ends first, or it would bring the object back.
+    async fn withdraw(&self, name: BlockName) {
+        self.forget(name);
+        if let Some(stage) = &self.memory_stage {
+            stage.uploaded(name).await;
+        }
+        if let Some(stage) = &self.disk_stage {
+            stage.cancel(name).await;
+        }
+    }
+
+    fn keep(&self, name: BlockName, body: Body) {
+        if let Some(disk) = &self.disk_cache {
+            disk.put(name, cipher::for_disk(&self.cipher, name, body));
+        }
+    }
+
+    /// Bytes of a block as they are in the cache on disk, or the other way round.
+    fn crypt(&self, name: BlockName, offset: u64, bytes: Bytes) -> Bytes {
+        match &self.cipher {
+            Some(cipher) => cipher.crypt(Kept::Cache, (name.slice_id, name.index), offset, &bytes),
+            None => bytes,
+        }
+    }
+}

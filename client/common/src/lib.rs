@@ -1,0 +1,6 @@
+//! What all crates of the client share: their error, the names of their metrics, and the numbers by which metadata
+//! waits for uploads.
+
+pub mod error;
+pub mod metrics;
+pub mod uploads;

@@ -1,0 +1,199 @@
+//! Reads a range of a file: committed slices, with the dirty data of this mount over them.
+
+use super::inode::{Inode, State};
+use super::layout::range_of;
+use super::patience::Patience;
+use super::read_plan::{SliceMap, Source, Span, overlay};
+use super::{Data, OpenFile};
+use bytes::Bytes;
+use futures::future::try_join_all;
+use holdfast_common::error::ClientError;
+use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::limits::CHUNK_BYTES;
+use holdfast_proto::pb;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The server may add the slices of this many further bytes, if they are few. So random reads rarely ask.
+const AHEAD_BYTES: u64 = 64 * CHUNK_BYTES as u64;
+/// Attempts to get a list of slices that no commit of this mount overtakes.
+const LIST_ATTEMPTS_MAX: u32 = 100;
+
+static ZEROS: [u8; 1 << 20] = [0; 1 << 20];
+
+impl<M: MetaApi> Data<M> {
+    pub(super) async fn read_range(&self, file: &OpenFile, offset: u64, len: u32) -> Result<Vec<Bytes>, ClientError> {
+        let inode = &file.inode;
+        let (plan, size) = self.plan(inode, offset, u64::from(len)).await?;
+        let Some(end) = plan.last().map(|piece| piece.range.end) else { return Ok(Vec::new()) };
+        let (ahead, is_random) = {
+            let mut readahead = file.readahead.lock();
+            (readahead.on_read(offset, end - offset, size), readahead.is_random(offset))
+        };
+        if let Some(range) = ahead {
+            self.read_ahead(inode, range);
+        }
+        match self.gather(plan, is_random).await {
+            Err(ClientError::Damaged(reason)) => {
+                let ino = inode.ino;
+                tracing::warn!(ino, offset, reason, "a block is damaged or gone, asking metadata for the newest list");
+                self.read_again(inode, offset, len).await
+            }
+            Err(ClientError::NotUploaded(_)) => self.read_again(inode, offset, len).await,
+            other => other,
+        }
+    }
+
+    /// Others may have overwritten a range and deleted its blocks since the list of slices was fetched. So a missing
+    /// block is damage only if the newest list names it, and its writer has had the time to upload it.
+    async fn read_again(&self, inode: &Arc<Inode>, offset: u64, len: u32) -> Result<Vec<Bytes>, ClientError> {
+        let mut patience = Patience::new(self.config.stage_wait);
+        let result = loop {
+            self.forget_slices(inode.ino);
+            let (plan, _) = self.plan(inode, offset, u64::from(len)).await?;
+            match self.gather(plan, false).await {
+                Err(error) if patience.tries_again(&error).await => {}
+                result => break result,
+            }
+        };
+        if let Err(error) = &result {
+            tracing::error!(ino = inode.ino, offset, %error, "cannot read");
+        }
+        result
+    }
+
+    /// The pieces of a range and the size of the file, both of one moment.
+    pub(super) async fn plan(
+        &self,
+        inode: &Arc<Inode>,
+        offset: u64,
+        len: u64,
+    ) -> Result<(Vec<Span>, u64), ClientError> {
+        self.find_place(inode).await;
+        let (mut reached, mut attempts) = (None, 0);
+        while attempts < LIST_ATTEMPTS_MAX {
+            let (from, to) = {
+                let state = inode.state.lock();
+                match self.plan_now(&state, offset, len) {
+                    Ok(plan) => return Ok(plan),
+                    Err(unknown) => (unknown, offset.saturating_add(len).min(state.size)),
+                }
+            };
+            // A long range takes several answers. An answer without progress makes this a new attempt.
+            if reached.replace(from) >= Some(from) {
+                attempts += 1;
+            }
+            let ask = pb::ReadSlicesQuery { ino: inode.ino, from, to, ahead: to + AHEAD_BYTES };
+            let mut reply = self.meta.query(&own_creds(), ask).await?.reply;
+            self.crypt_inline(&mut reply.slices);
+            if reply.end <= from {
+                return Err(ClientError::Protocol(format!("no slices of inode {} from {from} on", inode.ino)));
+            }
+            let absorbed = inode.state.lock().absorb(reply, from, self.config.block_bytes);
+            absorbed.map_err(ClientError::Protocol)?;
+        }
+        let ino = inode.ino;
+        Err(ClientError::Unavailable(format!("inode {ino} changes faster than its slices can be read; try again")))
+    }
+
+    /// The same from what is known here.
+    ///
+    /// # Errors
+    /// The first offset whose slices are unknown.
+    fn plan_now(&self, state: &State, offset: u64, len: u64) -> Result<(Vec<Span>, u64), u64> {
+        let size = state.size_now();
+        let end = offset.saturating_add(len).min(size);
+        if offset >= end {
+            return Ok((Vec::new(), size));
+        }
+        // There are no committed slices beyond the committed size.
+        let known_to = end.min(state.size).max(offset);
+        let (mut base, mut at) = (Vec::new(), offset);
+        while at < known_to {
+            let map = state.map_at(at).ok_or(at)?;
+            let to = known_to.min(map.range().end);
+            map.pieces(at..to, self.config.block_bytes, &mut base);
+            at = to;
+        }
+        if end > known_to {
+            base.push(Span { range: known_to..end, source: Source::Hole });
+        }
+        let range = offset..end;
+        Ok((overlay(&range, base, state.dirty.pieces(&range)), size))
+    }
+
+    /// Whether the file has the bytes of a slice in their place, going by the metadata's answer about that place.
+    pub(super) async fn has_bytes(&self, reply: &pb::ReadSlicesReply, slice: &pb::Piece) -> bool {
+        let range = range_of(slice);
+        let size = reply.attr.as_ref().map_or(0, |attr| attr.size);
+        if reply.end < range.end || size < range.end {
+            return false;
+        }
+        let bytes = async |slices| {
+            Ok::<_, ClientError>(self.gather(self.plan_of(range.clone(), slices)?, true).await?.concat())
+        };
+        matches!((bytes(reply.slices.clone()).await, bytes(vec![slice.clone()]).await), (Ok(a), Ok(b)) if a == b)
+    }
+
+    /// What these slices show in a range.
+    pub(super) fn plan_of(&self, range: Range<u64>, slices: Vec<pb::Piece>) -> Result<Vec<Span>, ClientError> {
+        let (mut plan, block_bytes) = (Vec::new(), self.config.block_bytes);
+        let map = SliceMap::new(range.clone(), slices, block_bytes).map_err(ClientError::Protocol)?;
+        map.pieces(range, block_bytes, &mut plan);
+        Ok(plan)
+    }
+
+    /// Fetches all blocks of a plan at once, and returns the wanted parts without copying them. A random read fetches
+    /// no more than it needs.
+    pub(super) async fn gather(&self, plan: Vec<Span>, is_random: bool) -> Result<Vec<Bytes>, ClientError> {
+        let fetches = plan.iter().map(|piece| {
+            let len = (piece.range.end - piece.range.start) as usize;
+            async move {
+                Ok::<Vec<Bytes>, ClientError>(match &piece.source {
+                    Source::Hole => zeros(len),
+                    Source::Memory(bytes) => vec![bytes.clone()],
+                    Source::Part(block, from) | Source::Block(block, from) if is_random => {
+                        self.parts.get_alone(*block, *from..from + len as u32).await?
+                    }
+                    Source::Part(block, from) => self.parts.get(*block, *from..from + len as u32).await?,
+                    Source::Block(block, offset) => {
+                        let bytes = self.blocks.get(*block).await?;
+                        vec![bytes.slice(*offset as usize..*offset as usize + len)]
+                    }
+                })
+            }
+        });
+        if let [piece] = plan.as_slice()
+            && let Source::Memory(bytes) = &piece.source
+        {
+            return Ok(vec![bytes.clone()]);
+        }
+        Ok(try_join_all(fetches).await?.into_iter().flatten().collect())
+    }
+
+    /// Fetches the blocks of a range into the cache, in the background. After a failure the read itself tries again.
+    fn read_ahead(&self, inode: &Arc<Inode>, range: Range<u64>) {
+        let Some(data) = self.me.upgrade() else { return };
+        let inode = inode.clone();
+        tokio::spawn(async move {
+            let Ok((plan, _)) = data.plan(&inode, range.start, range.end - range.start).await else { return };
+            let blocks = plan.iter().filter_map(|piece| match &piece.source {
+                Source::Block(block, _) => Some(data.blocks.get(*block)),
+                // Small parts are mostly random, and each costs a request.
+                Source::Part(..) | Source::Hole | Source::Memory(_) => None,
+            });
+            futures::future::join_all(blocks).await;
+        });
+    }
+}
+
+fn zeros(len: usize) -> Vec<Bytes> {
+    let mut out = Vec::with_capacity(len.div_ceil(ZEROS.len()));
+    let mut left = len;
+    while left > 0 {
+        let n = left.min(ZEROS.len());
+        out.push(Bytes::from_static(&ZEROS[..n]));
+        left -= n;
+    }
+    out
+}

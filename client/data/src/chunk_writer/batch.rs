@@ -1,0 +1,122 @@
+//! Chooses the slices of one commit.
+
+use super::{Dirty, DirtySlice};
+use bytes::Bytes;
+use holdfast_proto::limits::{CHUNK_BYTES, COMMIT_SLICES_MAX, REQUEST_BYTES_MAX};
+use holdfast_proto::pb;
+
+/// Slices that can be committed, in order.
+#[derive(Debug, Default)]
+pub struct Batch {
+    pub seqs: Vec<u64>,
+    pub slices: Vec<pb::Piece>,
+    /// `CommitWriteOp::appended_at`
+    pub appended_at: Option<u64>,
+    /// A commit of exactly these slices had no answer, see `DirtySlice::doubt`.
+    pub doubt: Option<u64>,
+}
+
+impl DirtySlice {
+    /// Upper bound of its size in a commit: four bytes a checksum, a few small numbers, and inline data.
+    fn encoded_len(&self) -> usize {
+        64 + 4 * self.blocks.len() + self.inline_len()
+    }
+
+    fn inline_len(&self) -> usize {
+        self.inline().map_or(0, Bytes::len)
+    }
+
+    /// Whether one commit can take both. Appended data may have to move, so its commit has nothing else, and no gaps.
+    pub(super) fn goes_with(&self, next: &DirtySlice) -> bool {
+        self.appended == next.appended && (!self.appended || self.start() + u64::from(self.len) == next.start())
+    }
+}
+
+impl Dirty {
+    /// The first slices up to `through` that are ready, with at most `inline_max` inline bytes. Slices of a commit
+    /// without an answer come alone.
+    ///
+    /// Slices that share an object always come together, also those after `through`: the metadata counts them when they
+    /// arrive.
+    pub fn ready(&self, through: u64, inline_max: u32) -> Batch {
+        let mut batch = Batch::default();
+        let (mut bytes, mut inline_bytes) = (0, 0);
+        let ready: Vec<_> = self.slices.iter().take_while(|slice| slice.is_ready()).collect();
+        let groups = ready.chunk_by(|a, b| a.shares_with(b)).take_while(|group| group[0].seq <= through);
+        let mut last: Option<&DirtySlice> = None;
+        for group in groups {
+            bytes += group.iter().map(|slice| slice.encoded_len()).sum::<usize>();
+            inline_bytes += group.iter().map(|slice| slice.inline_len()).sum::<usize>();
+            let doubt = group[0].doubt;
+            let is_full = batch.seqs.len() + group.len() > COMMIT_SLICES_MAX
+                || bytes > REQUEST_BYTES_MAX / 2
+                || inline_bytes > inline_max as usize;
+            if last.is_some_and(|last| is_full || doubt != batch.doubt || !last.goes_with(group[0])) {
+                break;
+            }
+            if last.is_none() {
+                (batch.doubt, batch.appended_at) = (doubt, group[0].appended.then(|| group[0].start()));
+            }
+            last = group.last().copied();
+            batch.seqs.extend(group.iter().map(|slice| slice.seq));
+            batch.slices.extend(group.iter().map(|slice| slice.to_wire()));
+        }
+        batch
+    }
+
+    /// Whether a flush needs only one commit, and no upload.
+    pub fn is_one_commit(&self, inline_max: u32) -> bool {
+        let bytes = self.slices.iter().map(|slice| u64::from(slice.len)).sum::<u64>();
+        let slices = || self.slices.iter();
+        bytes <= u64::from(inline_max)
+            && slices().all(DirtySlice::is_small)
+            && slices().zip(slices().skip(1)).all(|(slice, next)| slice.goes_with(next))
+    }
+
+    /// How many slices can be committed, and whether one of them reaches the end of its chunk.
+    pub fn ready_count(&self) -> (usize, bool) {
+        let ready = self.slices.iter().take_while(|slice| slice.is_ready());
+        ready.fold((0, false), |(count, full), slice| (count + 1, full || slice.end() == CHUNK_BYTES))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::buffer_pool::BufferPool;
+    use crate::chunk_writer::Writer;
+    use crate::layout::ChunkPart;
+
+    const SESSION: u64 = 9;
+    const WRITER: Writer = Writer { session: SESSION, appends: false };
+
+    /// Writes to places apart from each other, each flushed alone and inline.
+    fn flushed(count: u32, len: u32) -> Dirty {
+        let pool = BufferPool::new(1 << 20);
+        let mut dirty = Dirty::new(64 << 10);
+        for n in 0..count {
+            let part = ChunkPart { chunk: 0, offset: n * 10_000, len, at: 0 };
+            let memory = pool.try_take(len).expect("has room");
+            dirty.write(&part, &vec![n as u8; len as usize], memory, WRITER, || SESSION << 32 | u64::from(n));
+            assert!(dirty.seal(dirty.last_seq(), len, |_| unreachable!("is inline")).is_empty());
+        }
+        dirty
+    }
+
+    #[test]
+    fn slices_that_share_an_object_are_never_parted() {
+        let mut dirty = flushed(4, 100);
+        let [job] = &dirty.refuse_inline(|session| session << 32 | 100)[..] else { panic!("one object") };
+        assert!(dirty.stored(job.seq, job.id, 400, 7));
+        // A flush that began when there were two slices.
+        assert_eq!(dirty.ready(2, 0).seqs, [1, 2, 3, 4]);
+        assert!(dirty.ready(0, 0).seqs.is_empty());
+    }
+
+    #[test]
+    fn a_commit_has_no_more_inline_bytes_than_the_volume_takes() {
+        let dirty = flushed(4, 100);
+        assert_eq!(dirty.ready(4, 250).seqs, [1, 2]);
+        assert_eq!(dirty.ready(4, 50).seqs, [1], "the volume refuses it, and then it becomes an object");
+    }
+}

@@ -1,0 +1,363 @@
+//! Commits uploaded slices in the order in which they were written. A flush brings all dirty data there. Data that can
+//! never be committed is dropped, and its writers get an error.
+
+use super::Data;
+use super::chunk_writer::{Batch, Uploads};
+use super::inode::{Inode, State};
+use super::layout::range_of;
+use holdfast_blocks::keys;
+use holdfast_common::error::ClientError;
+use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::crash_points::{Point, crash_point};
+use holdfast_proto::limits::FILE_BYTES_MAX;
+use holdfast_proto::version::Feature;
+use holdfast_proto::{FsErrno, pb};
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Slices of a background commit, unless one of them fills a chunk.
+const BACKGROUND_SLICES_MIN: usize = 64;
+/// After the metadata had no room for inline data, flushes write objects for this long.
+const INLINE_PAUSE: Duration = Duration::from_secs(1);
+
+/// Counts a flush while it runs.
+struct FlushGuard<'a>(&'a Inode);
+
+impl<'a> FlushGuard<'a> {
+    fn new(inode: &'a Inode) -> Self {
+        inode.state.lock().flushes += 1;
+        FlushGuard(inode)
+    }
+}
+
+impl Drop for FlushGuard<'_> {
+    fn drop(&mut self) {
+        self.0.state.lock().flushes -= 1;
+    }
+}
+
+/// A commit is under way, and may choose the time of the data.
+struct TimeChoice<'a>(&'a Inode);
+
+impl Drop for TimeChoice<'_> {
+    fn drop(&mut self) {
+        self.0.state.lock().write_time.commit_ended();
+    }
+}
+
+impl<M: MetaApi> Data<M> {
+    /// Uploads and commits all data written before the call.
+    ///
+    /// # Errors
+    /// The data could not be saved, and the next flush tries again. Or data was lost meanwhile.
+    pub(super) async fn flush_written(&self, inode: &Arc<Inode>) -> Result<Option<pb::Attr>, ClientError> {
+        let (through, losses) = {
+            let state = inode.state.lock();
+            if state.dirty.is_empty() {
+                return Ok(None);
+            }
+            (state.dirty.last_seq(), state.loss.seq)
+        };
+        let _guard = FlushGuard::new(inode);
+        let inline_max = self.inline_max();
+        let jobs = inode.state.lock().dirty.seal(through, inline_max, |session| self.slice_id(session));
+        self.start_uploads(inode, jobs);
+        let attr = loop {
+            self.wait_uploaded(inode, through).await?;
+            match self.commit_through(inode, through).await {
+                // Its inline data is being uploaded now.
+                Err(ClientError::Refused(FsErrno::NoBufs)) => {}
+                committed => break committed?,
+            }
+        };
+        crash_point(Point::FlushDone);
+        match inode.state.lock().loss.since(losses) {
+            Some(error) => Err(error),
+            None => Ok(attr),
+        }
+    }
+
+    /// The last flush for this data. Data that it cannot save is dropped, and its writers get an error.
+    ///
+    /// # Errors
+    /// The data is lost.
+    pub(super) async fn last_flush_inode(&self, inode: &Arc<Inode>) -> Result<Option<pb::Attr>, ClientError> {
+        let through = inode.state.lock().dirty.last_seq();
+        let flushed = self.flush_inode(inode).await;
+        let Err(error) = &flushed else { return flushed };
+        // A running commit ends first: none of this data may arrive after the caller has the error.
+        let _turn = inode.commits.lock().await;
+        let (bytes, unnamed) = inode.state.lock().lose_through(through, error.clone());
+        if bytes > 0 {
+            inode.progress.notify_waiters();
+            tracing::error!(ino = inode.ino, bytes, %error, "closed or unlocked: data that could not be saved is lost");
+        }
+        if matches!(error, ClientError::Refused(_)) {
+            self.delete_unnamed(&unnamed).await;
+        }
+        flushed
+    }
+
+    async fn wait_uploaded(&self, inode: &Inode, through: u64) -> Result<(), ClientError> {
+        loop {
+            let mut notified = std::pin::pin!(inode.progress.notified());
+            // Registered first, so that no end of an upload is missed.
+            notified.as_mut().enable();
+            match inode.state.lock().dirty.uploads(through) {
+                Uploads::Stored => return Ok(()),
+                Uploads::Failed(error) => return Err(error),
+                Uploads::Running => {}
+            }
+            notified.await;
+        }
+    }
+
+    /// Commits the stored slices up to `through`.
+    async fn commit_through(&self, inode: &Arc<Inode>, through: u64) -> Result<Option<pb::Attr>, ClientError> {
+        let _turn = inode.commits.lock().await;
+        let mut last = None;
+        loop {
+            let session = self.meta.session();
+            let (batch, kill_priv) = {
+                let mut state = inode.state.lock();
+                if state.dirty.has_foreign(through, session) {
+                    let bytes = state.dirty.drop_foreign(session);
+                    state.loss.record(ClientError::SessionLost);
+                    drop(state);
+                    inode.progress.notify_waiters();
+                    tracing::error!(ino = inode.ino, bytes, "the session was lost: data written under it is lost");
+                    return Err(ClientError::SessionLost);
+                }
+                (state.dirty.ready(through, self.config.inline_max), state.kill_priv)
+            };
+            if batch.seqs.is_empty() {
+                return Ok(last);
+            }
+            let Some(batch) = self.resolve_doubt(inode, batch).await? else { continue };
+            let op = self.commit_op(inode, &batch, kill_priv);
+            let _choice = TimeChoice(inode);
+            crash_point(Point::CommitBegin);
+            let committed = self.meta.mutate(&own_creds(), op).await.inspect(|_| crash_point(Point::CommitDone));
+            match committed {
+                Ok(answer) => {
+                    self.committed(inode, &batch, &answer.reply);
+                    last = answer.reply.attr.or(last);
+                    self.compact_after(inode, batch.seqs.len(), false);
+                }
+                Err(error @ ClientError::Refused(FsErrno::NoBufs)) => {
+                    *self.inline_refused.lock() = Some(Instant::now());
+                    let jobs = inode.state.lock().dirty.refuse_inline(|session| self.slice_id(session));
+                    self.start_uploads(inode, jobs);
+                    return Err(error);
+                }
+                Err(error) => return Err(self.commit_failed(inode, &batch.seqs, error).await),
+            }
+        }
+    }
+
+    fn commit_op(&self, inode: &Inode, batch: &Batch, kill_priv: bool) -> pb::CommitWriteOp {
+        let (written, found_version) = {
+            let mut state = inode.state.lock();
+            (state.write_time.commit_begins(), state.version)
+        };
+        let mut slices = batch.slices.clone();
+        self.crypt_inline(&mut slices);
+        match Feature::WriteTimes.is_at(self.meta.level()) {
+            false => pb::CommitWriteOp { ino: inode.ino, slices, kill_priv, ..Default::default() },
+            true => {
+                let appended_at = batch.appended_at;
+                pb::CommitWriteOp { ino: inode.ino, slices, kill_priv, written, found_version, appended_at }
+            }
+        }
+    }
+
+    /// Whether there is written data that a flush can commit at once.
+    pub fn has_one_commit(&self, ino: u64) -> bool {
+        self.inode(ino).is_some_and(|inode| self.is_one_commit(&inode.state.lock()))
+    }
+
+    pub(super) fn is_one_commit(&self, state: &State) -> bool {
+        !state.dirty.is_empty() && state.dirty.is_one_commit(self.inline_max())
+    }
+
+    /// Most bytes that a flush may commit inline now.
+    fn inline_max(&self) -> u32 {
+        let is_refused = self.inline_refused.lock().is_some_and(|at| at.elapsed() < INLINE_PAUSE);
+        if is_refused { 0 } else { self.config.inline_max }
+    }
+
+    fn committed(&self, inode: &Inode, batch: &Batch, reply: &pb::EntryReply) {
+        let mut state = inode.state.lock();
+        // Under one lock, so that a read sees the slices as dirty or as committed, and never misses them.
+        if let Some(attr) = &reply.attr {
+            let end = batch.slices.last().map(|slice| range_of(slice).end);
+            let moved = batch.appended_at.is_some() && end != Some(attr.size);
+            state.commit(attr, (reply.found_version, moved), &batch.slices);
+        }
+        state.dirty.remove(&batch.seqs);
+        state.write_time.commit_ended();
+        state.kill_priv &= !state.dirty.is_empty();
+        state.dirty_since = if state.dirty.is_empty() { None } else { Some(Instant::now()) };
+    }
+
+    /// Finds out whether a commit without an answer has happened, because a slice must be committed only once. If the
+    /// file has one of the slices, it got all of them, also if it has only the bytes of all: its pieces may have
+    /// been packed since. If it has none, the commit did not happen, unless somebody else has changed the file since
+    /// and hidden all of them.
+    ///
+    /// # Errors
+    /// Nobody can tell: the data is dropped, and its writers get an error.
+    async fn resolve_doubt(&self, inode: &Arc<Inode>, batch: Batch) -> Result<Option<Batch>, ClientError> {
+        let Some(version_before) = batch.doubt else { return Ok(Some(batch)) };
+        // It may still be on its way. Then the file looks as before, the data would be committed once more, and the
+        // objects of the first commit would be deleted.
+        let session = self.meta.session();
+        self.meta.outcomes_known().await?;
+        if self.meta.session() != session {
+            return Ok(None);
+        }
+        let sent: BTreeSet<u64> = batch.slices.iter().map(|slice| slice.slice_id).collect();
+        let (mut arrived, mut has_all_bytes, mut newest) = (false, true, None);
+        if batch.appended_at.is_some() {
+            // It may be anywhere. Others may have appended the same bytes, so those prove nothing.
+            (arrived, newest) = self.find_slices(inode, &batch, &sent).await?;
+            has_all_bytes = false;
+        }
+        for slice in batch.slices.iter().filter(|_| batch.appended_at.is_none()) {
+            let reply = self.ask_for_slices(inode, &batch, range_of(slice)).await?;
+            arrived = reply.slices.iter().any(|slice| sent.contains(&slice.slice_id));
+            let is_as_before = reply.attr.as_ref().is_some_and(|attr| attr.data_version == version_before);
+            if arrived || is_as_before {
+                newest = reply.attr;
+                break;
+            }
+            has_all_bytes = has_all_bytes && self.has_bytes(&reply, slice).await;
+            newest = reply.attr;
+        }
+        let is_as_before = newest.as_ref().is_some_and(|attr| attr.data_version == version_before);
+        if arrived || (has_all_bytes && !is_as_before) {
+            self.committed(inode, &batch, &pb::EntryReply { attr: newest, ..Default::default() });
+            return Ok(None);
+        }
+        if is_as_before {
+            return Ok(Some(batch));
+        }
+        let error = ClientError::Unavailable("a commit had no answer, and the file was changed by others since".into());
+        let (bytes, _) = inode.state.lock().lose_all(error.clone());
+        inode.progress.notify_waiters();
+        tracing::error!(ino = inode.ino, bytes, "{error}: written data may be lost");
+        Err(error)
+    }
+
+    /// Whether the file has one of these slices anywhere. Ends early if the file is as before the commit.
+    async fn find_slices(
+        &self,
+        inode: &Arc<Inode>,
+        batch: &Batch,
+        sent: &BTreeSet<u64>,
+    ) -> Result<(bool, Option<pb::Attr>), ClientError> {
+        let mut from = 0;
+        loop {
+            let reply = self.ask_for_slices(inode, batch, from..FILE_BYTES_MAX).await?;
+            let attr = reply.attr.unwrap_or_default();
+            let arrived = reply.slices.iter().any(|slice| sent.contains(&slice.slice_id));
+            let is_end = reply.end <= from || reply.end >= attr.size;
+            if arrived || is_end || Some(attr.data_version) == batch.doubt {
+                return Ok((arrived, Some(attr)));
+            }
+            from = reply.end;
+        }
+    }
+
+    /// If the file is gone, the batch is lost.
+    async fn ask_for_slices(
+        &self,
+        inode: &Arc<Inode>,
+        batch: &Batch,
+        Range { start: from, end: to }: Range<u64>,
+    ) -> Result<pb::ReadSlicesReply, ClientError> {
+        let ask = pb::ReadSlicesQuery { ino: inode.ino, from, to, ..Default::default() };
+        match self.meta.query(&own_creds(), ask).await {
+            Ok(mut answer) => {
+                self.crypt_inline(&mut answer.reply.slices);
+                Ok(answer.reply)
+            }
+            Err(error @ ClientError::Refused(_)) => Err(self.commit_failed(inode, &batch.seqs, error).await),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Handles a failed commit. If the file or the session is gone, the data is lost. Else it is kept for another
+    /// attempt.
+    async fn commit_failed(&self, inode: &Arc<Inode>, seqs: &[u64], error: ClientError) -> ClientError {
+        match &error {
+            ClientError::Refused(FsErrno::Stale | FsErrno::NoEnt) | ClientError::SessionLost => {
+                let (bytes, unnamed) = inode.state.lock().lose_all(error.clone());
+                inode.progress.notify_waiters();
+                tracing::error!(ino = inode.ino, bytes, %error, "written data can no longer be committed: it is lost");
+                if error != ClientError::SessionLost {
+                    self.delete_unnamed(&unnamed).await;
+                }
+            }
+            ClientError::Refused(_) => {
+                tracing::warn!(ino = inode.ino, %error, "commit refused; the data is kept and tried again");
+            }
+            _ => {
+                let mut state = inode.state.lock();
+                let version = state.version;
+                state.dirty.mark_doubtful(seqs, version);
+                drop(state);
+                tracing::error!(ino = inode.ino, %error, "commit failed; the data is kept and tried again");
+            }
+        }
+        error
+    }
+
+    /// Deletes the objects of slices that will never be committed. What stays only takes space, and `gc` finds it.
+    async fn delete_unnamed(&self, slices: &[(u64, u32)]) {
+        for (slice_id, len) in slices {
+            for name in keys::slice_blocks(*slice_id, *len, self.config.block_bytes) {
+                if let Err(error) = self.blocks.store.delete(name).await {
+                    tracing::warn!(key = %name, %error, "cannot delete a block that no file needs");
+                    return;
+                }
+            }
+        }
+    }
+
+    /// Commits a large file while it is written, so that its close is fast.
+    pub(super) fn commit_in_background(&self, inode: &Arc<Inode>) {
+        let through = {
+            let mut state = inode.state.lock();
+            let (count, chunk_filled) = state.dirty.ready_count();
+            if state.flushes > 0 || state.committing || !(chunk_filled || count >= BACKGROUND_SLICES_MIN) {
+                return;
+            }
+            state.committing = true;
+            state.dirty.last_seq()
+        };
+        let Some(data) = self.me.upgrade() else { return };
+        let inode = inode.clone();
+        tokio::spawn(async move {
+            // commit_through logs a failure, and the application gets it from the next flush.
+            let _ = data.commit_through(&inode, through).await;
+            inode.state.lock().committing = false;
+        });
+    }
+
+    pub(super) fn flush_in_background(&self, inode: &Arc<Inode>) {
+        let Some(data) = self.me.upgrade() else { return };
+        let inode = inode.clone();
+        tokio::spawn(async move {
+            if let Err(error) = data.flush_inode(&inode).await {
+                // Waits before the next attempt: the store or the cluster has a problem.
+                if let Some(since) = &mut inode.state.lock().dirty_since {
+                    *since = Instant::now();
+                }
+                tracing::warn!(ino = inode.ino, %error, "background flush failed; the next one tries again");
+            }
+        });
+    }
+}

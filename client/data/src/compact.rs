@@ -1,0 +1,281 @@
+//! Compaction: joins what random writes have left in many small pieces of a file, and frees objects of which little is
+//! left (repack.rs). The metadata exchanges the pieces like inline ones (pack.rs), and joins neighbours to one piece.
+//! Readers and writers go on meanwhile.
+
+use super::Data;
+use super::effort::{ASKED, AT_REST, EAGER, Effort, THRIFTY};
+use super::inode::Inode;
+use super::layout::{chunk_of, chunk_start, len_of, range_of};
+use super::pack::Pack;
+use super::patience::Patience;
+use super::repack::Scope;
+use holdfast_common::error::ClientError;
+use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::limits::{CHUNK_BYTES, PACK_PIECES_MAX};
+use holdfast_proto::{SETTLED, pb};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Larger pieces stay. So a byte that is appended to a log in small steps is rewritten a few times, and not each time.
+const SMALL_BYTES: u32 = 256 << 10;
+const PAGE_PIECES: u32 = 4096;
+/// After so many commits of slices, a file is looked through.
+const COMMITS_MAX: u32 = 1024;
+/// A file that rests is looked through after fewer ones.
+const COMMITS_AT_REST: u32 = 64;
+/// Without a commit for so long, a file rests.
+const REST: Duration = Duration::from_secs(30);
+/// Objects that one request of a user rewrites, so that he sees progress.
+const REPACKS_A_CALL: usize = 8;
+
+/// The first place in some pieces of a file that is worth a rewrite.
+struct Choice {
+    /// Empty if there is none.
+    pieces: Vec<pb::FilePiece>,
+    /// Where to go on. None: nothing follows.
+    next: Option<u64>,
+}
+
+impl<M: MetaApi> Data<M> {
+    /// Joins the pieces of the first place from `from` on that is worth it, or frees some objects at the end of the
+    /// file. Returns where to go on, or None if all is done.
+    ///
+    /// # Errors
+    /// The store or the cluster failed. The file is as it was.
+    pub async fn compact(&self, ino: u64, from: u64) -> Result<Option<u64>, ClientError> {
+        self.patiently(|| self.compact_from(ino, from)).await
+    }
+
+    async fn compact_from(&self, ino: u64, from: u64) -> Result<Option<u64>, ClientError> {
+        let next = self.join_place(ino, from, ASKED).await?;
+        if next.is_none() && self.repack(Scope::File(ino), ASKED, REPACKS_A_CALL).await?.packs == REPACKS_A_CALL {
+            return Ok(Some(from));
+        }
+        Ok(next)
+    }
+
+    /// Frees some objects of all files. Returns whether there may be more.
+    ///
+    /// # Errors
+    /// The store or the cluster failed. All data is as it was.
+    pub async fn compact_volume(&self) -> Result<bool, ClientError> {
+        Ok(self.patiently(|| self.repack(Scope::Volume, ASKED, REPACKS_A_CALL)).await?.packs == REPACKS_A_CALL)
+    }
+
+    /// Repeats work that has missed a block, because others write and compact meanwhile.
+    pub(super) async fn patiently<T, F>(&self, work: impl Fn() -> F) -> Result<T, ClientError>
+    where
+        F: Future<Output = Result<T, ClientError>>,
+    {
+        let mut patience = Patience::new(self.config.stage_wait);
+        loop {
+            let error = match work().await {
+                Ok(done) => return Ok(done),
+                Err(error) => error,
+            };
+            if !patience.tries_again(&error).await {
+                return Err(error);
+            }
+        }
+    }
+
+    async fn join_place(&self, ino: u64, from: u64, effort: Effort) -> Result<Option<u64>, ClientError> {
+        // Two at a time would each write the same pieces, and waste half of that.
+        let _turn = self.compacting.lock().await;
+        let order = SETTLED | (from % u64::from(CHUNK_BYTES));
+        let after = Some(pb::PieceKey { ino, chunk: chunk_of(from), order });
+        let ask = pb::ScanSlicesQuery { after, count_max: PAGE_PIECES, ino, ..Default::default() };
+        let reply = self.meta.query(&own_creds(), ask).await?.reply;
+        let Choice { pieces, next } = choose(reply, ino, effort, self.config.block_bytes);
+        if !pieces.is_empty() {
+            self.rewrite(pieces).await?;
+            tracing::debug!(ino, "joined small pieces");
+        }
+        Ok(next)
+    }
+
+    /// Writes the bytes of some pieces into a new slice.
+    pub(super) async fn rewrite(&self, mut pieces: Vec<pb::FilePiece>) -> Result<(), ClientError> {
+        self.crypt_inline(pieces.iter_mut().filter_map(|piece| piece.slice.as_mut()));
+        let mut plan = Vec::new();
+        for slice in pieces.iter().filter_map(|piece| piece.slice.clone()) {
+            plan.extend(self.plan_of(range_of(&slice), vec![slice])?);
+        }
+        let bytes = self.gather(plan, true).await?.concat();
+        pieces.iter_mut().filter_map(|piece| piece.slice.as_mut()).for_each(|slice| slice.data.clear());
+        let mut moved = BTreeMap::<u64, u64>::new();
+        for piece in &pieces {
+            *moved.entry(piece.key.unwrap_or_default().ino).or_default() += u64::from(len_of(piece));
+        }
+        self.store_pack(Pack { pieces, bytes }).await?;
+        for (ino, bytes) in moved {
+            self.forget_slices(ino);
+            if let Some(inode) = self.inode(ino) {
+                inode.state.lock().compacted_bytes += bytes;
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts commits, and looks through the file after many. `is_last`: nobody has the file open any more.
+    pub(super) fn compact_after(&self, inode: &Arc<Inode>, commits: usize, is_last: bool) {
+        let effort = {
+            let mut state = inode.state.lock();
+            state.commits_since += commits as u32;
+            if commits > 0 {
+                state.committed_at = Some(Instant::now());
+            }
+            let due_after = if is_last { COMMITS_MAX / 4 } else { COMMITS_MAX.max(state.compact_after) };
+            match () {
+                () if state.compacting || state.commits_since == 0 => return,
+                () if self.config.pack_eagerly => EAGER,
+                () if state.commits_since < due_after => return,
+                () if is_last => AT_REST,
+                () => THRIFTY,
+            }
+        };
+        self.compact_in_background(inode, effort);
+    }
+
+    /// Looks through files that have not been written for a while.
+    pub(super) fn compact_at_rest(&self, inode: &Arc<Inode>) {
+        let is_due = {
+            let state = inode.state.lock();
+            let rests = state.committed_at.is_some_and(|at| at.elapsed() >= REST);
+            rests && state.commits_since >= COMMITS_AT_REST && !state.compacting
+        };
+        if is_due {
+            self.compact_in_background(inode, AT_REST);
+        }
+    }
+
+    fn compact_in_background(&self, inode: &Arc<Inode>, effort: Effort) {
+        let Some(data) = self.me.upgrade() else { return };
+        let inode = inode.clone();
+        {
+            let mut state = inode.state.lock();
+            (state.commits_since, state.compacting) = (0, true);
+        }
+        tokio::spawn(async move {
+            let compacted = data.compact_all(inode.ino, effort).await;
+            let mut state = inode.state.lock();
+            state.compacting = false;
+            match compacted {
+                // So that looking stays cheap beside writing.
+                Ok(pieces_count) => state.compact_after = (pieces_count / 4) as u32,
+                Err(error) => {
+                    tracing::debug!(ino = inode.ino, %error, "compaction failed; it is tried again after more writes");
+                }
+            }
+        });
+    }
+
+    /// Returns how many pieces it has looked at.
+    async fn compact_all(&self, ino: u64, effort: Effort) -> Result<usize, ClientError> {
+        let mut from = Some(0);
+        while let Some(at) = from {
+            let begun = Instant::now();
+            from = self.join_place(ino, at, effort).await?;
+            effort.pause(begun).await;
+        }
+        let scope = if self.config.pack_eagerly { Scope::Volume } else { Scope::File(ino) };
+        if self.config.pack_eagerly {
+            self.pack().await?;
+        }
+        Ok(self.repack(scope, effort, usize::MAX).await?.looked_at)
+    }
+}
+
+/// Where a piece begins in the file.
+fn start_of(piece: &pb::FilePiece) -> u64 {
+    piece.slice.as_ref().map_or(0, |slice| chunk_start(slice.chunk) + u64::from(slice.chunk_offset))
+}
+
+fn end_of(piece: &pb::FilePiece) -> u64 {
+    piece.slice.as_ref().map_or(0, |slice| range_of(slice).end)
+}
+
+/// Waiting pieces are left out: they are settled by later writes.
+fn choose(reply: pb::ScanSlicesReply, ino: u64, effort: Effort, block_bytes: u32) -> Choice {
+    let count = reply.slices.len();
+    // Until it is upgraded, a leader also sends the files behind this one.
+    let is_own = |piece: &pb::FilePiece| piece.key.is_some_and(|key| key.ino == ino);
+    let own: Vec<_> = reply.slices.into_iter().take_while(is_own).collect();
+    let is_end = reply.is_end || own.len() < count;
+    let is_settled = |piece: &pb::FilePiece| piece.key.is_some_and(|key| key.order & SETTLED != 0);
+    let settled: Vec<_> = own.into_iter().filter(is_settled).collect();
+    let mut place: Vec<pb::FilePiece> = Vec::new();
+    for piece in settled.iter().filter(|piece| (1..SMALL_BYTES.min(block_bytes)).contains(&len_of(piece))) {
+        if !fits(&place, piece, block_bytes) {
+            if is_fragmented(&place, effort) {
+                break;
+            }
+            place.clear();
+        }
+        place.push(piece.clone());
+    }
+    let begins_page = place.first().map(start_of) == settled.first().map(start_of);
+    let is_cut = !is_end && !begins_page && place.last().map(end_of) == settled.last().map(end_of);
+    match () {
+        // The next page has the rest of it.
+        () if is_cut => Choice { next: place.first().map(start_of), pieces: Vec::new() },
+        () if is_fragmented(&place, effort) => Choice { next: place.last().map(end_of), pieces: place },
+        () if is_end => Choice { next: None, pieces: Vec::new() },
+        () => Choice { next: settled.last().map(end_of), pieces: Vec::new() },
+    }
+}
+
+/// Whether a piece can join the place: all of it becomes one block, and its pieces are near each other.
+fn fits(place: &[pb::FilePiece], piece: &pb::FilePiece, block_bytes: u32) -> bool {
+    let bytes = place.iter().map(len_of).sum::<u32>() + len_of(piece);
+    let range = end_of(piece) - place.first().map_or(start_of(piece), start_of);
+    bytes <= block_bytes && range <= 2 * u64::from(block_bytes) && place.len() < PACK_PIECES_MAX
+}
+
+fn is_fragmented(place: &[pb::FilePiece], effort: Effort) -> bool {
+    let runs = place.chunk_by(|a, b| end_of(a) == start_of(b)).count();
+    place.len() >= effort.small_min && runs <= place.len() / 4
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BLOCK: u32 = 1 << 20;
+
+    /// Pieces of (start, length) of file 3.
+    fn page(pieces: &[(u32, u32)], is_end: bool) -> pb::ScanSlicesReply {
+        let piece = |&(chunk_offset, len): &(u32, u32)| {
+            let key = pb::PieceKey { ino: 3, chunk: 0, order: SETTLED | u64::from(chunk_offset + len) };
+            let slice_id = 1 << 32 | u64::from(chunk_offset + 1);
+            let slice = pb::Piece { chunk_offset, len, slice_id, slice_len: len, ..Default::default() };
+            pb::FilePiece { key: Some(key), slice: Some(slice) }
+        };
+        pb::ScanSlicesReply { slices: pieces.iter().map(piece).collect(), is_end, piece_counts: Vec::new() }
+    }
+
+    fn chosen(pieces: &[(u32, u32)], is_end: bool) -> (usize, Option<u64>) {
+        let choice = choose(page(pieces, is_end), 3, ASKED, BLOCK);
+        (choice.pieces.len(), choice.next)
+    }
+
+    #[test]
+    fn many_small_neighbours_are_worth_a_rewrite_and_others_are_not() {
+        let run = |from: u32, count: u32| (0..count).map(move |n| (from + n * 4096, 4096)).collect::<Vec<_>>();
+        assert_eq!(chosen(&run(0, 20), true), (20, Some(20 * 4096)));
+        assert_eq!(chosen(&run(0, 15), true), (0, None));
+        let apart: Vec<_> = (0..50).map(|n| (n * 8192, 4096)).collect();
+        assert_eq!(chosen(&apart, true), (0, None), "nothing would be joined");
+        let large = [vec![(0, BLOCK)], run(BLOCK, 300)].concat();
+        assert_eq!(chosen(&large, true), (256, Some(2 * u64::from(BLOCK))), "one block at a time");
+        assert_eq!(chosen(&[], true), (0, None));
+    }
+
+    #[test]
+    fn a_place_that_a_page_cuts_comes_with_the_next_one() {
+        let pieces: Vec<_> = [(0, BLOCK)].into_iter().chain((0..100).map(|n| (BLOCK + n * 4096, 4096))).collect();
+        assert_eq!(chosen(&pieces, false), (0, Some(u64::from(BLOCK))));
+        assert_eq!(chosen(&pieces[1..], false), (100, Some(u64::from(BLOCK) + 100 * 4096)), "it fills the page");
+    }
+}

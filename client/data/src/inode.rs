@@ -1,0 +1,331 @@
+//! The data of one open file: size, committed slices, dirty data, and losses. All handles of the file share it.
+
+use super::chunk_writer::Dirty;
+use super::layout::{overlap, range_of};
+use super::read_plan::SliceMap;
+use super::write_time::WriteTime;
+use holdfast_common::error::ClientError;
+use holdfast_proto::pb;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::Notify;
+
+/// Times that wait. None leaves a time as it is.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Times {
+    pub creds: pb::Creds,
+    pub atime: Option<pb::TimeSpec>,
+    pub mtime: Option<pb::TimeSpec>,
+}
+
+/// Lists of slices kept for one inode. Beyond that, all are dropped and fetched again.
+const MAPS_KEPT_MAX: usize = 1024;
+/// The same for slices of own commits that were added to the lists, in bytes of memory.
+const ADDED_BYTES_MAX: usize = 1 << 20;
+
+pub struct Inode {
+    pub ino: u64,
+    pub state: Mutex<State>,
+    /// Notified when an upload ends or dirty data is dropped.
+    pub progress: Notify,
+    /// Held during a commit, so that slices are committed in order.
+    pub commits: Arc<tokio::sync::Mutex<()>>,
+    /// Held during a write with O_APPEND, so that its parts follow each other.
+    pub appends: tokio::sync::Mutex<()>,
+    /// Held while `State::times` are sent.
+    pub times_turn: tokio::sync::Mutex<()>,
+}
+
+pub struct State {
+    /// Handles of this mount. (`vfs` counts opens, which begin before they have a handle.)
+    pub handles: usize,
+    /// Committed size.
+    pub size: u64,
+    /// The directory whose quota counts the file, as of the last open. 0: none.
+    pub quota: u64,
+    /// Data version of `size` and `maps`.
+    pub version: u64,
+    /// Since this data version, nobody but this mount has changed the data.
+    pub own_since: u64,
+    /// Known slices, by the offset at which each list begins.
+    maps: BTreeMap<u64, Arc<SliceMap>>,
+    /// Memory of slices that were added to `maps` since they were fetched.
+    added_bytes: usize,
+    pub dirty: Dirty,
+    /// Since when there is dirty data.
+    pub dirty_since: Option<Instant>,
+    pub write_time: WriteTime,
+    /// Times that the next flush sets.
+    pub times: Option<Times>,
+    /// Some dirty data was written without CAP_FSETID, so the commit clears set-ID bits.
+    pub kill_priv: bool,
+    pub loss: Loss,
+    /// Running flushes. They commit, so no background commit is needed.
+    pub flushes: usize,
+    /// A background commit is running.
+    pub committing: bool,
+    /// Slices that were committed since the last compaction began.
+    pub commits_since: u32,
+    pub committed_at: Option<Instant>,
+    /// The next compaction of a file in use waits for so many.
+    pub compact_after: u32,
+    pub compacting: bool,
+    pub compacted_bytes: u64,
+    /// Blocks went to the stage on disk.
+    pub has_staged: bool,
+}
+
+/// Data that was dropped before its commit. Each handle gets the error once, as with Linux's errseq_t.
+#[derive(Debug)]
+pub struct Loss {
+    pub seq: u64,
+    last: ClientError,
+    told: bool,
+}
+
+impl Default for Loss {
+    fn default() -> Self {
+        Loss { seq: 0, last: ClientError::SessionLost, told: true }
+    }
+}
+
+impl Loss {
+    pub fn record(&mut self, error: ClientError) {
+        self.seq += 1;
+        self.last = error;
+        self.told = false;
+    }
+
+    /// The losses that a new handle counts as reported. A loss that no handle has reported yet is reported to it, too.
+    pub fn sample(&self) -> u64 {
+        self.seq - u64::from(!self.told)
+    }
+
+    /// The error of a loss after `seen`.
+    pub fn since(&mut self, seen: u64) -> Option<ClientError> {
+        (self.seq != seen).then(|| {
+            self.told = true;
+            self.last.clone()
+        })
+    }
+}
+
+impl State {
+    pub fn new(block_bytes: u32) -> Self {
+        State {
+            handles: 0,
+            size: 0,
+            quota: 0,
+            version: 0,
+            own_since: 0,
+            maps: BTreeMap::new(),
+            added_bytes: 0,
+            dirty: Dirty::new(block_bytes),
+            dirty_since: None,
+            write_time: WriteTime::default(),
+            times: None,
+            kill_priv: false,
+            loss: Loss::default(),
+            flushes: 0,
+            committing: false,
+            commits_since: 0,
+            committed_at: None,
+            compact_after: 0,
+            compacting: false,
+            compacted_bytes: 0,
+            has_staged: false,
+        }
+    }
+
+    /// A write sets the mtime anew.
+    pub fn wrote(&mut self) {
+        if let Some(times) = &mut self.times {
+            times.mtime = None;
+        }
+        self.times.take_if(|times| times.atime.is_none());
+        self.write_time.wrote(Instant::now());
+    }
+
+    /// Size, with uncommitted writes.
+    pub fn size_now(&self) -> u64 {
+        self.size.max(self.dirty.end().unwrap_or(0))
+    }
+
+    /// Whether somebody else has moved the end of the file since data was appended here. The commit finds its new
+    /// place. Also true for a moment if the attributes of an own commit are faster than its answer.
+    pub fn is_displaced(&self) -> bool {
+        self.dirty.appended_at().is_some_and(|(start, before)| start != self.size.max(before))
+    }
+
+    /// Takes newer attributes, and drops the slices of the older version.
+    pub fn observe(&mut self, attr: &pb::Attr) {
+        if attr.data_version > self.version {
+            self.write_time.observe(attr);
+            (self.version, self.own_since) = (attr.data_version, attr.data_version);
+            self.forget_slices();
+            self.size = attr.size;
+        }
+    }
+
+    /// The next read asks for the slices again.
+    pub fn forget_slices(&mut self) {
+        self.maps.clear();
+        self.added_bytes = 0;
+    }
+
+    /// This mount has committed these slices. `found`: the data version that the cluster had before. `moved`: the
+    /// slices are not where they say, because the end of the file was elsewhere.
+    pub fn commit(&mut self, attr: &pb::Attr, (found, moved): (u64, bool), slices: &[pb::Piece]) {
+        if found != self.version || attr.data_version < found || moved {
+            // Somebody else has changed the file as well.
+            return self.observe(attr);
+        }
+        self.version = attr.data_version;
+        let old_size = std::mem::replace(&mut self.size, attr.size);
+        let bytes_of = |slice: &pb::Piece| size_of::<pb::Piece>() + 4 * slice.block_crc32c.len() + slice.data.len();
+        self.added_bytes += slices.iter().map(bytes_of).sum::<usize>();
+        if self.added_bytes > ADDED_BYTES_MAX {
+            return self.forget_slices();
+        }
+        if self.size > old_size {
+            self.know_end(old_size);
+        }
+        for map in self.maps.values_mut() {
+            let known = map.range().clone();
+            for slice in slices.iter().filter(|slice| overlap(&range_of(slice), &known).is_some()) {
+                Arc::make_mut(map).add(slice);
+            }
+        }
+    }
+
+    /// Behind the old end of the file there is only what this mount has committed.
+    fn know_end(&mut self, old_size: u64) {
+        match self.maps.values_mut().next_back().filter(|map| map.range().end >= old_size) {
+            Some(last) => Arc::make_mut(last).extend(self.size),
+            None => drop(self.maps.insert(old_size, Arc::new(SliceMap::of_hole(old_size..self.size)))),
+        }
+    }
+
+    /// Takes the server's slices from `from` on, unless they are stale.
+    ///
+    /// # Errors
+    /// The server's list contradicts itself.
+    pub fn absorb(&mut self, reply: pb::ReadSlicesReply, from: u64, block_bytes: u32) -> Result<(), String> {
+        let attr = reply.attr.ok_or("a list of slices came without attributes")?;
+        self.observe(&attr);
+        if attr.data_version < self.version || reply.end <= from {
+            return Ok(());
+        }
+        if self.maps.len() >= MAPS_KEPT_MAX {
+            self.forget_slices();
+        }
+        self.maps.insert(from, Arc::new(SliceMap::new(from..reply.end, reply.slices, block_bytes)?));
+        Ok(())
+    }
+
+    /// The list that knows the byte at this offset.
+    pub fn map_at(&self, offset: u64) -> Option<&Arc<SliceMap>> {
+        let (_, map) = self.maps.range(..=offset).next_back()?;
+        (map.range().end > offset).then_some(map)
+    }
+
+    /// Drops all dirty data because of `error`. Returns what `Dirty::drop_through` does.
+    pub fn lose_all(&mut self, error: ClientError) -> (u64, Vec<(u64, u32)>) {
+        self.lose_through(self.dirty.last_seq(), error)
+    }
+
+    /// The same for slices up to `through`.
+    pub fn lose_through(&mut self, through: u64, error: ClientError) -> (u64, Vec<(u64, u32)>) {
+        let lost = self.dirty.drop_through(through);
+        let had_times = self.times.take().is_some();
+        if lost.0 > 0 || had_times {
+            self.loss.record(error);
+        }
+        if self.dirty.is_empty() {
+            self.dirty_since = None;
+        }
+        lost
+    }
+}
+
+impl Inode {
+    pub fn new(ino: u64, block_bytes: u32) -> Self {
+        Inode {
+            ino,
+            state: Mutex::new(State::new(block_bytes)),
+            progress: Notify::new(),
+            commits: Arc::default(),
+            appends: tokio::sync::Mutex::default(),
+            times_turn: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Whether a background flush should begin: for old data, or for times whose data is committed already.
+    pub fn is_flush_due(&self, dirty_max: Duration) -> bool {
+        let state = self.state.lock();
+        let is_old = state.dirty_since.is_some_and(|since| since.elapsed() >= dirty_max);
+        let has_only_times = state.dirty.is_empty() && state.times.is_some();
+        state.flushes == 0 && (is_old || has_only_times) && self.times_turn.try_lock().is_ok()
+    }
+
+    /// Bytes that its next commits add to a quota. 0: to the volume.
+    pub fn growth_in(&self, quota: u64) -> u64 {
+        let state = self.state.lock();
+        if quota == 0 || state.quota == quota { state.size_now() - state.size } else { 0 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn attr(size: u64, data_version: u64) -> pb::Attr {
+        pb::Attr { size, data_version, ..Default::default() }
+    }
+
+    fn slice(chunk_offset: u32, len: u32) -> pb::Piece {
+        pb::Piece { chunk_offset, len, data: vec![1; len as usize].into(), slice_id: 1, ..Default::default() }
+    }
+
+    #[test]
+    fn after_own_commits_nothing_must_be_asked_for_and_after_those_of_others_all() {
+        let mut state = State::new(1 << 20);
+        state.observe(&attr(0, 3));
+        state.commit(&attr(20, 4), (3, false), &[slice(10, 10)]);
+        state.commit(&attr(30, 6), (4, false), &[slice(15, 15)]);
+        let known = state.map_at(0).map(|map| map.range().clone());
+        assert_eq!((known, state.size, state.own_since, state.version), (Some(0..30), 30, 3, 6));
+        // Version 7 is somebody else's.
+        state.commit(&attr(40, 8), (7, false), &[slice(0, 1)]);
+        assert_eq!((state.map_at(0).is_none(), state.size, state.own_since), (true, 40, 8));
+    }
+
+    #[test]
+    fn what_own_commits_add_is_bounded() {
+        let mut state = State::new(1 << 20);
+        state.observe(&attr(1 << 16, 1));
+        state.know_end(0);
+        let mut was_cleared = false;
+        for version in 1..100 {
+            state.commit(&attr(1 << 16, version + 1), (version, false), &[slice(0, 1 << 16)]);
+            assert!(state.added_bytes <= ADDED_BYTES_MAX);
+            was_cleared |= state.maps.is_empty();
+        }
+        assert!(was_cleared);
+    }
+
+    #[test]
+    fn a_loss_is_told_once_to_each_handle_and_to_the_first_that_opens_later() {
+        let mut loss = Loss::default();
+        let early = loss.sample();
+        assert_eq!(loss.since(early), None);
+        loss.record(ClientError::SessionLost);
+        let late = loss.sample();
+        assert_eq!(loss.since(late), Some(ClientError::SessionLost));
+        assert_eq!(loss.since(early), Some(ClientError::SessionLost));
+        assert_eq!(loss.since(loss.seq), None);
+        assert_eq!(loss.since(loss.sample()), None);
+    }
+}

@@ -1,0 +1,440 @@
+//! The bytes of files: maps offsets to chunks, slices and blocks, uploads and then commits them, reads and verifies
+//! them. docs/internals/data-path.md explains the whole path.
+//!
+//! Invariants:
+//! - A slice is committed only after all its blocks are durable, or together with its bytes. They are durable in the
+//!   store, or with `--stage-size` on a local disk (upload.rs).
+//! - Slices of one inode are committed in the order in which they were begun.
+//! - A block leaves this module only with the checksum that metadata has.
+//! - Dirty data is dropped only with an error to every handle of the file.
+
+use buffer_pool::BufferPool;
+use bytes::Bytes;
+use holdfast_blocks::BlockStore;
+use holdfast_blocks::cache::memory::MemCache;
+use holdfast_blocks::codec::cipher::Kept;
+use holdfast_blocks::object::ObjectStore;
+use holdfast_blocks::read::{Blocks, Parts};
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_proto::pb;
+use inode::Inode;
+use parking_lot::Mutex;
+use readahead::{Readahead, WINDOW_BYTES_MAX};
+use std::collections::HashMap;
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
+use std::time::Instant;
+use tokio::sync::Semaphore;
+
+pub use config::{DataConfig, Tuning};
+pub use inode::Times;
+pub use near::{Aim, Near};
+pub use shown::Shown;
+
+mod buffer_pool;
+mod chunk_reader;
+mod chunk_writer;
+mod commit;
+pub mod compact;
+mod config;
+mod effort;
+mod inode;
+mod layout;
+pub mod memory_meta;
+mod near;
+mod pack;
+mod patience;
+mod read_plan;
+mod readahead;
+mod reclaim;
+mod repack;
+mod shown;
+mod times;
+mod upload;
+mod write_time;
+
+#[cfg(test)]
+mod fault_test;
+#[cfg(test)]
+mod model_test;
+
+/// What ends with `Data::last_flush`. Whatever an end has reported, the next fsync reports it again: the end may be
+/// that of another process after a fork(2), and few programs check what an unlock returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum End {
+    /// One descriptor. Each close reports a loss until an fsync has reported it.
+    Descriptor,
+    Lock,
+    /// The last descriptor and the last mapping.
+    File,
+}
+
+/// One open of a file. `Data::open` makes it, and `Data::release` takes it back.
+pub struct OpenFile {
+    pub ino: u64,
+    inode: Arc<Inode>,
+    readahead: Mutex<Readahead>,
+    /// Losses that this handle has reported.
+    losses_told: AtomicU64,
+    /// Losses that it has reported to an fsync.
+    losses_synced: AtomicU64,
+    /// There were writes through this handle since its last successful flush.
+    wrote: AtomicBool,
+}
+
+impl OpenFile {
+    /// The error of a loss that is not reported yet. `end`: None at an fsync.
+    fn loss(&self, end: Option<End>) -> Option<ClientError> {
+        let mut state = self.inode.state.lock();
+        let newest = state.loss.seq;
+        let told = self.losses_told.swap(newest, Relaxed);
+        let seen = match end {
+            None => self.losses_synced.swap(newest, Relaxed),
+            Some(End::Descriptor) => self.losses_synced.load(Relaxed),
+            Some(End::Lock | End::File) => told,
+        };
+        state.loss.since(seen)
+    }
+}
+
+impl fmt::Debug for OpenFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("OpenFile").field("ino", &self.ino).finish_non_exhaustive()
+    }
+}
+
+/// The data path of one mount. All methods may be called from many tasks at once, inside a tokio runtime.
+pub struct Data<M: MetaApi> {
+    me: Weak<Self>,
+    meta: Arc<M>,
+    config: DataConfig,
+    tuning: Tuning,
+    blocks: Arc<Blocks>,
+    parts: Parts,
+    pool: BufferPool,
+    upload_places: Semaphore,
+    /// Running uploads.
+    uploading: AtomicUsize,
+    /// Most bytes that a write takes in one step.
+    part_max: u32,
+    inodes: Mutex<HashMap<u64, Arc<Inode>>>,
+    slice_next: AtomicU64,
+    reclaiming: tokio::sync::Mutex<()>,
+    packing: tokio::sync::Mutex<()>,
+    compacting: tokio::sync::Mutex<()>,
+    repacking: tokio::sync::Mutex<()>,
+    /// When the metadata last had no room for inline data.
+    inline_refused: Mutex<Option<Instant>>,
+    flusher_started: AtomicBool,
+}
+
+impl<M: MetaApi> Data<M> {
+    pub fn new(meta: Arc<M>, store: Arc<dyn ObjectStore>, config: DataConfig) -> Arc<Self> {
+        Self::with_tuning(meta, store, config, Tuning::default())
+    }
+
+    pub fn with_tuning(meta: Arc<M>, store: Arc<dyn ObjectStore>, config: DataConfig, tuning: Tuning) -> Arc<Self> {
+        Self::on(meta, BlockStore { disk_stage: config.stage.clone(), ..store.into() }, config, tuning)
+    }
+
+    /// The same on a store that may have caches and stages, and may compress and encrypt.
+    pub fn on(meta: Arc<M>, store: BlockStore, config: DataConfig, tuning: Tuning) -> Arc<Self> {
+        let cache = Box::new(MemCache::new(config.cache_bytes_max));
+        // At least two blocks, so that one can be uploaded while another is written.
+        let pool = BufferPool::new(config.buffer_bytes_max.max(2 * config.block_bytes as usize));
+        let part_max = (pool.bytes_max() / 2).min(config.block_bytes as usize) as u32;
+        let blocks = Arc::new(Blocks::new(store, cache));
+        Arc::new_cyclic(|me| Data {
+            me: me.clone(),
+            meta,
+            tuning,
+            parts: Parts::new(blocks.clone()),
+            blocks,
+            pool,
+            upload_places: Semaphore::new(config.uploads_max.max(1)),
+            uploading: AtomicUsize::new(0),
+            part_max,
+            inodes: Mutex::default(),
+            slice_next: AtomicU64::new(1),
+            reclaiming: tokio::sync::Mutex::default(),
+            packing: tokio::sync::Mutex::default(),
+            compacting: tokio::sync::Mutex::default(),
+            repacking: tokio::sync::Mutex::default(),
+            inline_refused: Mutex::default(),
+            flusher_started: AtomicBool::new(false),
+            config,
+        })
+    }
+
+    /// Makes a handle of `attr.ino`. `attr` must be fresh. Handles of one inode share dirty data.
+    pub fn open(&self, attr: &pb::Attr) -> Arc<OpenFile> {
+        let mut inodes = self.inodes.lock();
+        let new = || Arc::new(Inode::new(attr.ino, self.config.block_bytes));
+        let inode = inodes.entry(attr.ino).or_insert_with(new).clone();
+        let losses = {
+            let mut state = inode.state.lock();
+            state.handles += 1;
+            state.quota = attr.quota;
+            state.observe(attr);
+            state.loss.sample()
+        };
+        let window_max = WINDOW_BYTES_MAX.min(self.config.cache_bytes_max / 4);
+        let readahead = Mutex::new(Readahead::new(self.config.block_bytes, window_max));
+        Arc::new(OpenFile {
+            ino: attr.ino,
+            inode,
+            readahead,
+            losses_told: AtomicU64::new(losses),
+            losses_synced: AtomicU64::new(losses),
+            wrote: false.into(),
+        })
+    }
+
+    /// Buffers `data` at `offset`. Waits while the buffers are full. Starts to upload full blocks.
+    pub async fn write(&self, file: &OpenFile, offset: u64, data: Bytes) -> Result<(), ClientError> {
+        self.write_by(file, offset, data, false).await
+    }
+
+    /// The same. With `kill_priv` the commit clears set-user-ID and set-group-ID.
+    pub async fn write_by(
+        &self,
+        file: &OpenFile,
+        offset: u64,
+        data: Bytes,
+        kill_priv: bool,
+    ) -> Result<(), ClientError> {
+        if data.is_empty() {
+            return Ok(());
+        }
+        self.start_flusher();
+        file.wrote.store(true, Relaxed);
+        self.take(&file.inode, (offset, false), &data, kill_priv).await
+    }
+
+    /// Buffers `data` behind the end of the file (O_APPEND), where this mount knows it, and returns that offset. If
+    /// others have moved the end, the commit moves the data. Needs feature level 1.
+    pub async fn append_by(&self, file: &OpenFile, data: Bytes, kill_priv: bool) -> Result<u64, ClientError> {
+        if data.is_empty() {
+            return Ok(self.size(file));
+        }
+        self.start_flusher();
+        file.wrote.store(true, Relaxed);
+        self.take_at_end(&file.inode, &data, kill_priv).await
+    }
+
+    /// Bytes [offset, offset + len) in pieces, fewer at the end of the file. Includes all earlier writes of this mount.
+    pub async fn read(&self, file: &OpenFile, offset: u64, len: u32) -> Result<Vec<Bytes>, ClientError> {
+        self.read_range(file, offset, len).await
+    }
+
+    /// Uploads and commits all data written to the inode. Fails if data was lost since the last flush of this handle.
+    /// Returns the attributes of the last commit, if there was one.
+    pub async fn flush(&self, file: &OpenFile) -> Result<Option<pb::Attr>, ClientError> {
+        let wrote = file.wrote.swap(false, Relaxed);
+        let flushed = self.flush_inode(&file.inode).await;
+        if flushed.is_err() {
+            file.wrote.fetch_or(wrote, Relaxed);
+        }
+        let loss = file.loss(None);
+        loss.map_or(flushed, Err)
+    }
+
+    /// The flush at an end. Others may write afterwards, so data that it cannot save is dropped: it must not arrive
+    /// later. If this handle wrote nothing and `has_lock` is not set, failed data stays for its writers.
+    pub async fn last_flush(&self, file: &OpenFile, end: End, has_lock: bool) -> Result<Option<pb::Attr>, ClientError> {
+        let wrote = file.wrote.swap(false, Relaxed);
+        let flushed = match has_lock || wrote {
+            true => self.last_flush_inode(&file.inode).await,
+            false => self.flush_inode(&file.inode).await,
+        };
+        let loss = file.loss(Some(end));
+        loss.map_or(flushed, Err)
+    }
+
+    /// `flush` by inode, for operations that need the server to know all data.
+    pub async fn flush_ino(&self, ino: u64) -> Result<(), ClientError> {
+        match self.inode(ino) {
+            Some(inode) => self.flush_inode(&inode).await.map(drop),
+            None => Ok(()),
+        }
+    }
+
+    /// `last_flush` by inode, for a caller with a lock.
+    pub async fn last_flush_ino(&self, ino: u64) -> Result<(), ClientError> {
+        match self.inode(ino) {
+            Some(inode) => self.last_flush_inode(&inode).await.map(drop),
+            None => Ok(()),
+        }
+    }
+
+    /// Inline data as the cluster has it, or the other way round.
+    pub(crate) fn crypt_inline<'a>(&self, slices: impl IntoIterator<Item = &'a mut pb::Piece>) {
+        let Some(cipher) = &self.config.cipher else { return };
+        for slice in slices.into_iter().filter(|slice| slice.is_inline()) {
+            slice.data = cipher.crypt(Kept::Inline, (slice.slice_id, 0), slice.slice_offset.into(), &slice.data);
+        }
+    }
+
+    /// Size with uncommitted writes. None if there are none.
+    pub fn dirty_size(&self, ino: u64) -> Option<u64> {
+        let inode = self.inode(ino)?;
+        let state = inode.state.lock();
+        (!state.dirty.is_empty()).then(|| state.size_now())
+    }
+
+    /// Size of an open file, with uncommitted writes.
+    pub fn size(&self, file: &OpenFile) -> u64 {
+        file.inode.state.lock().size_now()
+    }
+
+    /// The directory whose quota counts an open file. 0: none.
+    pub fn quota(&self, file: &OpenFile) -> u64 {
+        file.inode.state.lock().quota
+    }
+
+    /// Uncommitted growth of the open files that count in a quota, bytes. 0: of all.
+    pub fn uncommitted_growth(&self, quota: u64) -> u64 {
+        self.all_inodes().iter().map(|inode| inode.growth_in(quota)).sum()
+    }
+
+    /// Commits that growth, as far as possible. Its writers hear of a failure at their own flush.
+    pub async fn commit_growth(&self, quota: u64) {
+        let inodes = self.all_inodes();
+        let grown = inodes.iter().filter(|inode| inode.growth_in(quota) > 0);
+        futures::future::join_all(grown.map(|inode| self.flush_inode(inode))).await;
+    }
+
+    /// Data versions of an open inode, of which the newest is known. Between them, nobody but this mount has changed
+    /// the data.
+    pub fn own_versions(&self, ino: u64) -> Option<RangeInclusive<u64>> {
+        let inode = self.inode(ino)?;
+        let state = inode.state.lock();
+        Some(state.own_since..=state.version)
+    }
+
+    /// Newest known data version of an open inode.
+    pub fn version(&self, ino: u64) -> Option<u64> {
+        Some(self.inode(ino)?.state.lock().version)
+    }
+
+    /// Names of the objects of a slice, below the volume's prefix. A hole has none.
+    pub fn object_keys(&self, slice: &pb::Piece) -> Vec<String> {
+        if slice.slice_id == 0 {
+            return Vec::new();
+        }
+        holdfast_blocks::keys::slice_keys(slice.slice_id, slice.slice_len, self.config.block_bytes)
+    }
+
+    /// Attributes arrived. If they are newer, what is known of an older data version is dropped.
+    pub fn observe(&self, attr: &pb::Attr) {
+        if let Some(inode) = self.inode(attr.ino) {
+            inode.state.lock().observe(attr);
+        }
+    }
+
+    /// Gives a handle back. The last one flushes remaining dirty data, and logs a failure.
+    pub async fn release(&self, file: Arc<OpenFile>) {
+        let inode = &file.inode;
+        let last = {
+            let mut state = inode.state.lock();
+            state.handles = state.handles.saturating_sub(1);
+            state.handles == 0
+        };
+        if !last {
+            return;
+        }
+        let result = self.flush_inode(inode).await;
+        self.compact_after(inode, 0, true);
+        let mut inodes = self.inodes.lock();
+        let mut state = inode.state.lock();
+        if state.handles > 0 {
+            return;
+        }
+        if let Err(error) = result {
+            let (bytes, _) = state.lose_all(error.clone());
+            tracing::error!(ino = inode.ino, bytes, %error, "last close: data that could not be saved is lost");
+        }
+        inodes.remove(&inode.ino);
+    }
+
+    /// The next read of the file asks the cluster for its slices, which may have been packed into other objects.
+    pub fn forget_slices(&self, ino: u64) {
+        self.meta.forget_slices(ino);
+        if let Some(inode) = self.inode(ino) {
+            inode.state.lock().forget_slices();
+        }
+    }
+
+    /// Bytes of a file that this mount has compacted since it opened the file.
+    pub fn compacted_bytes(&self, file: &OpenFile) -> u64 {
+        file.inode.state.lock().compacted_bytes
+    }
+
+    /// Whether the inode has a handle.
+    pub fn is_open(&self, ino: u64) -> bool {
+        self.inodes.lock().contains_key(&ino)
+    }
+
+    /// The session was lost. Drops its uncommitted data, and the next flush of each handle fails with EIO.
+    pub fn fence(&self) {
+        for inode in self.all_inodes() {
+            let (bytes, _) = {
+                let mut state = inode.state.lock();
+                state.forget_slices();
+                state.lose_all(ClientError::SessionLost)
+            };
+            inode.progress.notify_waiters();
+            if bytes > 0 {
+                tracing::error!(ino = inode.ino, bytes, "the session was lost: data written under it is lost");
+            }
+        }
+    }
+
+    /// The cluster has not taken what this mount had done in this file. What is known of it is dropped, and each handle
+    /// gets an error.
+    pub fn lost(&self, ino: u64) {
+        let Some(inode) = self.inode(ino) else { return };
+        let mut state = inode.state.lock();
+        state.forget_slices();
+        (state.version, state.own_since) = (0, 0);
+        state.loss.record(holdfast_meta::ahead::lost());
+    }
+
+    /// Memory of written data, bytes.
+    pub fn buffered_bytes(&self) -> usize {
+        self.pool.used()
+    }
+
+    fn inode(&self, ino: u64) -> Option<Arc<Inode>> {
+        self.inodes.lock().get(&ino).cloned()
+    }
+
+    fn all_inodes(&self) -> Vec<Arc<Inode>> {
+        self.inodes.lock().values().cloned().collect()
+    }
+
+    /// Flushes files that are neither closed nor synced, such as logs. Starts with the first write, and ends with the
+    /// mount.
+    fn start_flusher(&self) {
+        if self.flusher_started.swap(true, Relaxed) {
+            return;
+        }
+        let me = self.me.clone();
+        let dirty_max = self.tuning.dirty_max;
+        tokio::spawn(async move {
+            loop {
+                tokio::time::sleep(dirty_max / 4).await;
+                let Some(data) = me.upgrade() else { return };
+                for inode in data.all_inodes() {
+                    if inode.is_flush_due(dirty_max) {
+                        data.flush_in_background(&inode);
+                    }
+                    data.compact_at_rest(&inode);
+                }
+            }
+        });
+    }
+}

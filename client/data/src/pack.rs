@@ -1,0 +1,85 @@
+//! Moves inline data into the object store: many small pieces, of one file after the other, become one object. The
+//! metadata then exchanges the pieces (rules/src/apply/ops/pack.rs). Several mounts may do this at the same time: only
+//! one of them gets each piece, and an object without pieces is deleted.
+
+use super::Data;
+use bytes::Bytes;
+use holdfast_blocks::codec::sums;
+use holdfast_blocks::keys::BlockName;
+use holdfast_common::error::ClientError;
+use holdfast_common::metrics::PACKED_BYTES;
+use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::crash_points::{Point, crash_point};
+use holdfast_proto::limits::{INLINE_BYTES_MAX, INLINE_KEPT_BYTES, PACK_PIECES_MAX};
+use holdfast_proto::pb;
+
+/// Pieces without their data, and their bytes one after the other.
+#[derive(Default)]
+pub(super) struct Pack {
+    pub pieces: Vec<pb::FilePiece>,
+    pub bytes: Vec<u8>,
+}
+
+impl<M: MetaApi> Data<M> {
+    /// Works until half of what may stay is left (nothing, with `pack_eagerly`). Returns the number of pieces. If
+    /// another call is at work, returns 0 at once.
+    ///
+    /// # Errors
+    /// The store or the cluster failed. The data stays inline.
+    pub async fn pack(&self) -> Result<u64, ClientError> {
+        let Ok(_turn) = self.packing.try_lock() else { return Ok(0) };
+        let (mut after, mut count) = (None, 0);
+        while let Some(pack) = self.next_pack(&mut after).await? {
+            count += pack.pieces.len() as u64;
+            self.store_pack(pack).await?;
+            tracing::debug!("packed inline pieces");
+        }
+        Ok(count)
+    }
+
+    /// Gathers the next pieces, at most one block. None if enough is done.
+    async fn next_pack(&self, after: &mut Option<pb::PieceKey>) -> Result<Option<Pack>, ClientError> {
+        let mut pack = Pack::default();
+        loop {
+            let room = self.config.block_bytes - pack.bytes.len() as u32;
+            if room < INLINE_BYTES_MAX || pack.pieces.len() == PACK_PIECES_MAX {
+                return Ok(Some(pack));
+            }
+            let ask = pb::InlineQuery { after: *after, bytes_max: room };
+            let reply = self.meta.query(&own_creds(), ask).await?.reply;
+            let kept_bytes = if self.config.pack_eagerly { 0 } else { INLINE_KEPT_BYTES / 2 };
+            if pack.pieces.is_empty() && reply.inline_bytes <= kept_bytes {
+                return Ok(None);
+            }
+            for mut piece in reply.pieces.into_iter().take(PACK_PIECES_MAX - pack.pieces.len()) {
+                let slice = piece.slice.get_or_insert_default();
+                self.crypt_inline([&mut *slice]);
+                pack.bytes.extend_from_slice(&std::mem::take(&mut slice.data));
+                *after = piece.key;
+                pack.pieces.push(piece);
+            }
+            if reply.is_end {
+                return Ok((!pack.pieces.is_empty()).then_some(pack));
+            }
+        }
+    }
+
+    /// Writes one slice, mostly one object, and exchanges the pieces for parts of it.
+    pub(super) async fn store_pack(&self, pack: Pack) -> Result<(), ClientError> {
+        let (slice_id, slice_len) = (self.slice_id(self.meta.session()), pack.bytes.len() as u32);
+        let (bytes, mut block_crc32c) = (Bytes::from(pack.bytes), Vec::new());
+        crash_point(Point::UploadBegin);
+        for (index, from) in (0..bytes.len()).step_by(self.config.block_bytes as usize).enumerate() {
+            let block = bytes.slice(from..bytes.len().min(from + self.config.block_bytes as usize));
+            let name = BlockName { slice_id, index: index as u32, len: block.len() as u32 };
+            let (body, crc32c) = sums::seal(block);
+            self.blocks.store.put(name, body).await?;
+            block_crc32c.push(crc32c);
+        }
+        crash_point(Point::UploadDone);
+        metrics::counter!(PACKED_BYTES).increment(u64::from(slice_len));
+        let slice = pb::Piece { slice_id, slice_len, block_crc32c, ..Default::default() };
+        let op = pb::PackOp { slice: Some(slice), pieces: pack.pieces };
+        self.meta.mutate(&own_creds(), op).await.map(drop)
+    }
+}

@@ -1,0 +1,79 @@
+//! Deletes the objects of slices that no file refers to, and then removes the slices from metadata's list. Two clients
+//! may do this at the same time: deletion is idempotent, and ids are never used again.
+
+use super::Data;
+use futures::StreamExt;
+use holdfast_blocks::keys::{BlockName, slice_blocks};
+use holdfast_blocks::object::DELETE_ALL_MAX;
+use holdfast_common::error::ClientError;
+use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::crash_points::{Point, crash_point};
+use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
+use holdfast_proto::pb;
+
+/// Parallel requests. Few, because this is a background job.
+const REQUESTS_MAX: usize = 4;
+
+impl<M: MetaApi> Data<M> {
+    /// Works until the list is empty. Returns the number of slices. If another call is at work, returns 0 at once.
+    ///
+    /// # Errors
+    /// Objects could not be deleted. Their slices stay on the list.
+    pub async fn reclaim(&self) -> Result<u64, ClientError> {
+        let Ok(_turn) = self.reclaiming.try_lock() else { return Ok(0) };
+        let (mut purged, mut after, mut found) = (0, 0, false);
+        loop {
+            let ask = pb::DeletedSlicesQuery { count_max: BACKGROUND_BATCH_MAX as u32, after, unneeded_only: true };
+            let pb::DeletedSlicesReply { slices, reached } = self.meta.query(&own_creds(), ask).await?.reply;
+            after = reached;
+            found |= !slices.is_empty();
+            if slices.is_empty() {
+                // The end of the list. Starts again, unless the last pass found nothing.
+                if after == 0 && !std::mem::take(&mut found) {
+                    return Ok(purged);
+                }
+                continue;
+            }
+            crash_point(Point::ReclaimBegin);
+            let results: Vec<Result<Vec<u64>, ClientError>> = futures::stream::iter(self.group(&slices))
+                .map(|group| self.delete_slices(group))
+                .buffer_unordered(REQUESTS_MAX)
+                .collect()
+                .await;
+            let (gone, failures): (Vec<_>, Vec<_>) = results.into_iter().partition(Result::is_ok);
+            let slice_ids: Vec<u64> = gone.into_iter().flatten().flatten().collect();
+            if !slice_ids.is_empty() {
+                purged += slice_ids.len() as u64;
+                crash_point(Point::ReclaimDeleted);
+                self.meta.mutate(&own_creds(), pb::PurgeSlicesOp { slice_ids }).await?;
+                crash_point(Point::ReclaimDone);
+            }
+            if let Some(Err(error)) = failures.into_iter().next() {
+                tracing::warn!(%error, "cannot delete objects of deleted slices; they stay listed");
+                return Err(error);
+            }
+        }
+    }
+
+    /// Slices whose objects are deleted together, with the names of those.
+    fn group(&self, slices: &[pb::DeletedSlice]) -> Vec<(Vec<u64>, Vec<BlockName>)> {
+        let mut groups: Vec<(Vec<u64>, Vec<BlockName>)> = Vec::new();
+        for slice in slices {
+            let names: Vec<_> = slice_blocks(slice.slice_id, slice.slice_len, self.config.block_bytes).collect();
+            names.iter().for_each(|name| self.blocks.cache.remove((*name).into()));
+            match groups.last_mut().filter(|(_, group)| group.len() + names.len() <= DELETE_ALL_MAX) {
+                Some((ids, group)) => {
+                    ids.push(slice.slice_id);
+                    group.extend(names);
+                }
+                None => groups.push((vec![slice.slice_id], names)),
+            }
+        }
+        groups
+    }
+
+    async fn delete_slices(&self, (slice_ids, names): (Vec<u64>, Vec<BlockName>)) -> Result<Vec<u64>, ClientError> {
+        self.blocks.store.delete_all(&names).await?;
+        Ok(slice_ids)
+    }
+}

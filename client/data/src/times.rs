@@ -1,0 +1,82 @@
+//! Times that a program sets on a file with uncommitted data, as tar does before it closes the file. They wait for the
+//! data, and both are committed in one round trip. Until then, other mounts see neither.
+
+use super::Data;
+use super::inode::{Inode, Times};
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_proto::pb;
+use std::sync::Arc;
+
+impl Times {
+    fn into_op(self, ino: u64) -> pb::SetattrOp {
+        let set = |time| pb::SetTime { now: false, time: Some(time) };
+        pb::SetattrOp { ino, atime: self.atime.map(set), mtime: self.mtime.map(set), ..Default::default() }
+    }
+}
+
+impl<M: MetaApi> Data<M> {
+    /// Sets times with the next flush. False: there is no data that one commit can take, so set them now.
+    pub fn set_times(&self, ino: u64, times: &Times) -> bool {
+        let Some(inode) = self.inode(ino) else { return false };
+        let mut state = inode.state.lock();
+        let waits = self.is_one_commit(&state);
+        if waits {
+            let earlier = state.times.take();
+            let (atime, mtime) = earlier.map_or((None, None), |earlier| (earlier.atime, earlier.mtime));
+            let times = times.clone();
+            state.times = Some(Times { atime: times.atime.or(atime), mtime: times.mtime.or(mtime), ..times });
+        }
+        waits
+    }
+
+    /// Whether there are times that wait.
+    pub fn has_times(&self, ino: u64) -> bool {
+        self.inode(ino).is_some_and(|inode| inode.state.lock().times.is_some())
+    }
+
+    /// Puts times that wait into attributes. True if the mtime is one of them.
+    pub fn show_times(&self, attr: &mut pb::Attr) -> bool {
+        let Some(inode) = self.inode(attr.ino) else { return false };
+        let state = inode.state.lock();
+        let Some(times) = &state.times else { return false };
+        attr.atime = times.atime.or(attr.atime);
+        attr.mtime = times.mtime.or(attr.mtime);
+        times.mtime.is_some()
+    }
+
+    /// Uploads and commits all data written before the call, and times that wait for it.
+    ///
+    /// # Errors
+    /// As `flush_written`. Or the times were refused.
+    pub(super) async fn flush_inode(&self, inode: &Arc<Inode>) -> Result<Option<pb::Attr>, ClientError> {
+        if inode.state.lock().times.is_none() {
+            return self.flush_written(inode).await;
+        }
+        // One flush sends them, and the others wait until they are set.
+        let _turn = inode.times_turn.lock().await;
+        let times = inode.state.lock().times.clone();
+        let Some(times) = times else { return self.flush_written(inode).await };
+        let set = || self.meta.mutate(&times.creds, times.clone().into_op(inode.ino));
+        let (flushed, mut answer) = futures::future::join(self.flush_written(inode), set()).await;
+        let flushed = flushed?;
+        // The data came second, and its commit has set other times. Newer data keeps those.
+        let is_overtaken = |attr: &pb::Attr| {
+            let state = inode.state.lock();
+            attr.data_version < state.version && state.times.as_ref() == Some(&times)
+        };
+        if answer.as_ref().is_ok_and(|answer| answer.reply.attr.as_ref().is_some_and(is_overtaken)) {
+            answer = set().await;
+        }
+        if matches!(answer, Ok(_) | Err(ClientError::Refused(_))) {
+            let mut state = inode.state.lock();
+            // Unless they were changed meanwhile.
+            state.times.take_if(|waiting| *waiting == times);
+            if let Err(error) = &answer {
+                // Nobody may hear of this flush. The program was told that the times are set.
+                state.loss.record(error.clone());
+            }
+        }
+        Ok(answer?.reply.attr.or(flushed))
+    }
+}

@@ -1,0 +1,233 @@
+//! Takes written bytes into memory, within the bound, and uploads full blocks in parallel.
+//!
+//! Invariant: a block waits on the stage on disk only if it makes its file longer. So the loss of that disk hides no
+//! bytes that the store has.
+
+use super::buffer_pool::Memory;
+use super::chunk_writer::{UploadJob, Writer};
+use super::inode::Inode;
+use super::{Data, OpenFile, layout};
+use bytes::Bytes;
+use holdfast_blocks::codec::sums;
+use holdfast_blocks::object::Body;
+use holdfast_blocks::staging::disk::{DiskStage, Staged};
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_proto::crash_points::{Point, crash_point};
+use holdfast_proto::faults::{self, Bug};
+use holdfast_proto::limits::FILE_BYTES_MAX;
+use holdfast_proto::{FsErrno, slice_id};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+/// How often a writer that waits for memory checks that an upload is running.
+const RELIEF_PAUSE: Duration = Duration::from_millis(100);
+/// Slice ids that are left for writes that are running when a mount has used up the others.
+const SLICE_IDS_SPARE: u64 = 1 << 20;
+
+/// Delay of `Bug::LateUpload`.
+const LATE: Duration = Duration::from_millis(300);
+
+impl<M: MetaApi> Data<M> {
+    /// Takes `data` into memory, behind the end of the file. Returns its offset. Others may append as well: then the
+    /// commit finds the place.
+    pub(super) async fn take_at_end(
+        &self,
+        inode: &Arc<Inode>,
+        data: &Bytes,
+        kill_priv: bool,
+    ) -> Result<u64, ClientError> {
+        let _turn = inode.appends.lock().await;
+        let offset = inode.state.lock().size_now();
+        self.take(inode, (offset, true), data, kill_priv).await?;
+        Ok(offset)
+    }
+
+    /// Takes `data` into memory. `appends`: see `Writer`.
+    pub(super) async fn take(
+        &self,
+        inode: &Arc<Inode>,
+        (offset, appends): (u64, bool),
+        data: &Bytes,
+        kill_priv: bool,
+    ) -> Result<(), ClientError> {
+        let end = offset.checked_add(data.len() as u64).filter(|end| *end <= FILE_BYTES_MAX);
+        end.ok_or(ClientError::Refused(FsErrno::FBig))?;
+        let ids = if self.open_stage().is_some() { slice_id::STAGED } else { slice_id::ENCODED };
+        if self.slice_next.load(Relaxed) > ids - SLICE_IDS_SPARE {
+            return Err(ClientError::Unavailable("this mount has used up its slice ids: mount again".into()));
+        }
+        for part in layout::split(offset, data.len(), self.part_max) {
+            let memory = self.memory(part.len).await?;
+            let writer = Writer { session: self.meta.session(), appends };
+            let bytes = &data[part.at..part.at + part.len as usize];
+            let jobs = {
+                let mut state = inode.state.lock();
+                state.dirty_since.get_or_insert_with(Instant::now);
+                state.kill_priv |= kill_priv;
+                state.wrote();
+                state.dirty.write(&part, bytes, memory, writer, || self.slice_id(writer.session))
+            };
+            self.start_uploads(inode, jobs);
+        }
+        self.bound_slices(inode).await
+    }
+
+    /// A new slice id. It contains the session, so it is unique in the cluster.
+    pub(super) fn slice_id(&self, session: u64) -> u64 {
+        let format = if self.config.has_frames { slice_id::ENCODED } else { 0 };
+        let staged = if self.open_stage().is_some() { slice_id::STAGED } else { 0 };
+        slice_id::new(session, self.slice_next.fetch_add(1, Relaxed) | format | staged)
+    }
+
+    /// Commits the many small slices of random writes before they become too many.
+    async fn bound_slices(&self, inode: &Arc<Inode>) -> Result<(), ClientError> {
+        let (count, flushes) = {
+            let state = inode.state.lock();
+            (state.dirty.count(), state.flushes)
+        };
+        if count >= self.tuning.slices_max {
+            return self.flush_inode(inode).await.map(drop);
+        }
+        if count >= self.tuning.slices_max / 4 && flushes == 0 {
+            self.flush_in_background(inode);
+        }
+        Ok(())
+    }
+
+    /// Waits for `len` bytes of memory. Uploads free it. If none is running, partial blocks are uploaded.
+    ///
+    /// # Errors
+    /// `Object`: the store has accepted nothing for `memory_wait_max`.
+    async fn memory(&self, len: u32) -> Result<Memory, ClientError> {
+        if let Some(memory) = self.pool.try_take(len) {
+            return Ok(memory);
+        }
+        let mut deadline = Instant::now() + self.tuning.memory_wait_max;
+        let mut take = std::pin::pin!(self.pool.take(len));
+        loop {
+            // Sealing makes small objects, so it happens only if nothing else frees memory.
+            if self.uploading.load(Relaxed) == 0 {
+                self.relieve();
+            }
+            if let Ok(memory) = tokio::time::timeout(RELIEF_PAUSE, &mut take).await {
+                return memory;
+            }
+            if self.blocks.store.is_uploading() {
+                deadline = Instant::now() + self.tuning.memory_wait_max;
+            } else if Instant::now() >= deadline {
+                tracing::error!("write buffers are full, and the object store takes nothing: writing fails");
+                return Err(ClientError::Object("write buffers are full and cannot be uploaded".into()));
+            }
+        }
+    }
+
+    /// Uploads all data in memory, of all inodes.
+    fn relieve(&self) {
+        for inode in self.all_inodes() {
+            let jobs = {
+                let mut state = inode.state.lock();
+                let through = state.dirty.last_seq();
+                state.dirty.seal(through, 0, |session| self.slice_id(session))
+            };
+            self.start_uploads(&inode, jobs);
+        }
+    }
+
+    pub(super) fn start_uploads(&self, inode: &Arc<Inode>, jobs: Vec<UploadJob>) {
+        for job in jobs {
+            let Some(data) = self.me.upgrade() else { return };
+            self.uploading.fetch_add(1, Relaxed);
+            let inode = inode.clone();
+            tokio::spawn(async move {
+                data.upload(&inode, job).await;
+                data.uploading.fetch_sub(1, Relaxed);
+                inode.progress.notify_waiters();
+                data.commit_in_background(&inode);
+            });
+        }
+    }
+
+    /// Uploads one block. Frees its memory once the block is durable.
+    async fn upload(&self, inode: &Arc<Inode>, job: UploadJob) {
+        let Ok(_place) = self.upload_places.acquire().await else { return };
+        let len = job.bytes.len() as u32;
+        let name = job.id.name(len);
+        let (body, crc32c) = sums::seal(job.bytes.clone());
+        if faults::planted(Bug::LateUpload) {
+            inode.state.lock().dirty.stored(job.seq, job.id, len, crc32c);
+            self.blocks.cache.insert(job.id, job.bytes.clone());
+            inode.progress.notify_waiters();
+            tokio::time::sleep(LATE).await;
+        }
+        crash_point(Point::UploadBegin);
+        let is_staged = self.stage(inode, &job, &body).await;
+        let stored = if is_staged { Ok(()) } else { self.blocks.store.put(name, body).await };
+        match stored {
+            Ok(()) => {
+                crash_point(Point::UploadDone);
+                if self.config.caches_uploads {
+                    self.blocks.cache.insert(job.id, job.bytes.clone());
+                }
+                let wanted = inode.state.lock().dirty.stored(job.seq, job.id, len, crc32c);
+                if !wanted {
+                    // The slice was dropped during the upload, so no commit refers to this block.
+                    self.blocks.cache.remove(job.id);
+                    if let Err(error) = self.blocks.store.delete(name).await {
+                        tracing::warn!(key = %name, %error, "cannot delete a block that no file needs");
+                    }
+                }
+            }
+            Err(error) => {
+                tracing::error!(ino = inode.ino, key = %name, %error, "upload failed; the data is kept and tried again");
+                inode.state.lock().dirty.failed(job, &error.into());
+            }
+        }
+    }
+
+    /// The stage on disk, if it takes new blocks.
+    fn open_stage(&self) -> Option<&Arc<DiskStage>> {
+        self.config.stage.as_ref().filter(|stage| stage.takes_blocks())
+    }
+
+    /// The stage on disk, if blocks wait there or were lost there.
+    pub fn busy_stage(&self) -> Option<&DiskStage> {
+        self.config.stage.as_deref().filter(|stage| !stage.is_empty())
+    }
+
+    /// Puts a block on the stage. False: upload it.
+    async fn stage(&self, inode: &Inode, job: &UploadJob, body: &Body) -> bool {
+        let Some(stage) = self.open_stage() else { return false };
+        {
+            let mut state = inode.state.lock();
+            if state.dirty.start_of(job).is_none_or(|start| start < state.size) {
+                return false;
+            }
+            state.has_staged = true;
+        }
+        let name = job.id.name(job.bytes.len() as u32);
+        let is_staged = stage.take(Staged { ino: inode.ino, name }, body.clone()).await;
+        if is_staged {
+            tracing::debug!(ino = inode.ino, "staged a block");
+        }
+        is_staged
+    }
+
+    /// Waits until the cluster has the commits of a file's staged blocks. From then on, they survive a crash.
+    pub async fn secure_staged(&self, file: &OpenFile) -> Result<(), ClientError> {
+        let has_staged = file.inode.state.lock().has_staged;
+        if has_staged { self.meta.barrier().await } else { Ok(()) }
+    }
+
+    /// As `DiskStage::has_blocks_of`.
+    pub fn has_staged(&self, ino: u64) -> bool {
+        self.busy_stage().is_some_and(|stage| stage.has_blocks_of(ino))
+    }
+
+    /// As `DiskStage::drain`.
+    pub async fn drain_stage(&self, ino: Option<u64>) -> Result<(), ClientError> {
+        let Some(stage) = &self.config.stage else { return Ok(()) };
+        Ok(stage.drain(ino).await?)
+    }
+}

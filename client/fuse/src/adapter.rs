@@ -1,0 +1,135 @@
+//! Adapter: runs the work of a FUSE callback on the right runtime, and replies with its value or its errno.
+
+use crate::call::{Asked, Call};
+use crate::direct::PageReads;
+use crate::drive::{Needs, Runtimes};
+use crate::names::KernelNames;
+use crate::permits::Permits;
+use crate::reply;
+use crate::thread;
+use crate::view::View;
+use bytes::Bytes;
+use fuser::{Errno, INodeNo, Request};
+use fuser::{
+    ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl,
+};
+use fuser::{ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr};
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_vfs::{Caller, Vfs};
+use std::ffi::OsStr;
+use std::future::Future;
+use std::os::unix::ffi::OsStrExt;
+use std::sync::Arc;
+use tokio::sync::oneshot;
+use tracing::Instrument;
+
+/// The filesystem as fuser sees it.
+pub struct Adapter<M: MetaApi> {
+    pub(super) vfs: Arc<Vfs<M>>,
+    pub(super) runtimes: Runtimes,
+    pub(super) view: View,
+    /// The kernel's cache of names.
+    pub(super) names: Arc<KernelNames>,
+    pub(super) page_reads: Arc<PageReads>,
+    pub(super) permits: Permits,
+    /// Sources of clones. Nobody may clone what he cannot open.
+    pub(super) sources: Permits,
+    /// Fires when the kernel has ended the connection.
+    pub(super) ended: Option<oneshot::Sender<()>>,
+}
+
+/// Replies that can carry an errno.
+pub(super) trait Refuse: Send + 'static {
+    fn refuse(self, errno: Errno);
+}
+macro_rules! refuse {
+    ($($reply:ty),*) => { $(impl Refuse for $reply { fn refuse(self, errno: Errno) { self.error(errno) } })* };
+}
+refuse!(ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl);
+refuse!(ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr);
+
+impl<M: MetaApi> Adapter<M> {
+    pub fn new(vfs: Arc<Vfs<M>>, runtimes: Runtimes, view: View, ended: oneshot::Sender<()>) -> Self {
+        // With --entry-cache, the kernel caches all names. With root_squash, each lookup checks permissions.
+        let names = KernelNames::new(view.ttl.entry.is_zero() && view.ids.squash.is_none() && thread::are_visible());
+        vfs.meta.set_name_cache(Box::new(crate::names::Recalls(names.clone())));
+        Adapter {
+            vfs,
+            runtimes,
+            view,
+            names,
+            page_reads: Arc::default(),
+            permits: Permits::default(),
+            sources: Permits::default(),
+            ended: Some(ended),
+        }
+    }
+
+    /// Runs `work`, then replies: with `done` on success, else with the errno.
+    pub(super) fn run<T, R, F>(
+        &self,
+        needs: Needs,
+        asked: Asked<'_>,
+        reply: R,
+        work: impl FnOnce(Arc<Vfs<M>>) -> F,
+        done: impl FnOnce(View, R, T) + Send + 'static,
+    ) where
+        T: Send,
+        R: Refuse,
+        F: Future<Output = Result<T, ClientError>> + Send + 'static,
+    {
+        let call = Call::begin(asked);
+        let (work, view) = (work(self.vfs.clone()).instrument(call.span.clone()), self.view);
+        self.runtimes.drive(needs, async move {
+            match work.await {
+                Ok(value) => {
+                    call.end(None);
+                    done(view, reply, value);
+                }
+                Err(error) => refuse(&call, reply, &error),
+            }
+        });
+    }
+
+    /// The same for directory listings, whose work fills the reply itself.
+    pub(super) fn run_listing<R, F>(
+        &self,
+        asked: Asked<'_>,
+        work: impl FnOnce(Arc<Vfs<M>>) -> F,
+        done: impl FnOnce(R) + Send + 'static,
+    ) where
+        R: Refuse,
+        F: Future<Output = (Result<(), ClientError>, R)> + Send + 'static,
+    {
+        let call = Call::begin(asked);
+        let work = work(self.vfs.clone()).instrument(call.span.clone());
+        self.runtimes.drive(Needs::Names, async move {
+            match work.await {
+                (Ok(()), reply) => {
+                    call.end(None);
+                    done(reply);
+                }
+                (Err(error), reply) => refuse(&call, reply, &error),
+            }
+        });
+    }
+
+    pub(super) fn caller(&self, req: &Request) -> Caller {
+        Caller::local(req.uid(), req.gid(), req.pid(), self.view.ids)
+    }
+
+    pub(super) fn ino(&self, ino: INodeNo) -> u64 {
+        self.view.map.to_volume(ino)
+    }
+}
+
+fn refuse(call: &Call, reply: impl Refuse, error: &ClientError) {
+    let errno = reply::errno(call.op, error);
+    call.end(Some(errno));
+    reply.refuse(errno);
+}
+
+pub(super) fn bytes(name: &OsStr) -> Bytes {
+    Bytes::copy_from_slice(name.as_bytes())
+}

@@ -1,0 +1,41 @@
+//! One request of the kernel: its span in traces, its time in the metrics, and its line in the access log.
+
+use fuser::{Errno, Request};
+use holdfast_common::metrics;
+use holdfast_vfs::access_log::{self, Entry};
+use holdfast_vfs::internal;
+use std::time::Instant;
+use tracing::Span;
+
+/// A request, the name of its operation, and the inode that it is about. A name is about its directory.
+pub(super) type Asked<'a> = (&'a Request, &'static str, u64);
+
+pub(super) struct Call {
+    pub op: &'static str,
+    /// Everything that the request causes is logged within it. Costs nothing below the level `debug`.
+    pub span: Span,
+    ino: u64,
+    uid: u32,
+    gid: u32,
+    pid: u32,
+    began: Instant,
+}
+
+impl Call {
+    pub fn begin((request, op, ino): Asked<'_>) -> Call {
+        let span = tracing::debug_span!("request", op, ino, unique = request.unique().0);
+        Call { op, span, ino, uid: request.uid(), gid: request.gid(), pid: request.pid(), began: Instant::now() }
+    }
+
+    /// Call it before the reply: afterwards the application goes on.
+    pub fn end(&self, errno: Option<Errno>) {
+        // Otherwise each read of the access log would add a line to it.
+        if internal::Kind::of_ino(self.ino).is_some() {
+            return;
+        }
+        let took = self.began.elapsed();
+        metrics::record(metrics::REQUEST_SECONDS, self.op, took);
+        let Call { op, ino, uid, gid, pid, .. } = *self;
+        access_log::write(|| Entry { op, ino, uid, gid, pid, errno: errno.map_or(0, i32::from), took });
+    }
+}

@@ -1,0 +1,496 @@
+//! Callbacks: fuser::Filesystem over Vfs. A callback decodes, runs and replies, without logic. Requests that this
+//! filesystem does not serve (poll, bmap) get ENOSYS. The kernel remembers that, and does not ask again.
+
+use crate::adapter::{Adapter, bytes};
+use crate::capabilities;
+use crate::control;
+use crate::direct::WriteAt;
+use crate::drive::Needs;
+use crate::entries::{self, Page};
+use crate::ioctl::Ioctl;
+use crate::lock::RawLock;
+use crate::reply;
+use crate::space;
+use crate::view::{View, open_flags};
+use crate::xattr;
+use bytes::Bytes;
+use fuser::{Errno, FileHandle, Filesystem, FopenFlags, INodeNo, KernelConfig, LockFlags, LockOwner};
+use fuser::{OpenFlags, Request};
+use fuser::{
+    ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl,
+};
+use fuser::{ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr};
+use holdfast_meta::MetaApi;
+use holdfast_proto::lease::covering;
+use holdfast_proto::limits::NAME_BYTES_MAX;
+use holdfast_proto::pb;
+use holdfast_vfs::ops::statfs::STATFS_BLOCK_BYTES;
+use holdfast_vfs::{Access, AskedMode, DirItem, Fh, FsUsage, Opened, Place, SetattrRequest, Spot, Vfs};
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+impl<M: MetaApi> Filesystem for Adapter<M> {
+    fn init(&mut self, _req: &Request, config: &mut KernelConfig) -> io::Result<()> {
+        capabilities::ask(config, self.view.ttl.any() || self.names.is_on());
+        Ok(())
+    }
+
+    fn destroy(&mut self) {
+        // Nobody listens if the mount failed.
+        let _ = self.ended.take().map(|ended| ended.send(()));
+    }
+
+    fn lookup(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        let (caller, parent, name) = (self.caller(req), self.ino(parent), bytes(name));
+        let (names, thread, place) = (self.names.clone(), req.pid(), Place { parent, name: name.clone() });
+        let work = move |vfs: Arc<Vfs<M>>| async move {
+            vfs.lookup_for_kernel(caller, parent, name).await.map(|attr| (vfs, attr))
+        };
+        let done = move |view: View, reply: ReplyEntry, (vfs, attr): (Arc<Vfs<M>>, Option<pb::Attr>)| match attr {
+            Some(dir) if dir.kind() == pb::FileKind::Directory => {
+                entries::dir((&vfs, &names), (thread, place), view, reply, dir);
+            }
+            attr => view.entry_or_none(reply, attr),
+        };
+        self.run(Needs::Names, (req, "lookup", parent), reply, work, done);
+    }
+
+    // Inode numbers are stable, so there is no table to drop them from.
+    fn forget(&self, _req: &Request, _ino: INodeNo, _nlookup: u64) {}
+
+    fn getattr(&self, req: &Request, ino: INodeNo, _fh: Option<FileHandle>, reply: ReplyAttr) {
+        let (caller, ino) = (self.caller(req), self.ino(ino));
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.getattr(caller, ino).await };
+        self.run(Needs::Names, (req, "getattr", ino), reply, work, View::attr);
+    }
+
+    fn statx(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        _fh: Option<FileHandle>,
+        _flags: u32,
+        _mask: fuser::StatxMask,
+        reply: ReplyStatx,
+    ) {
+        let (caller, ino) = (self.caller(req), self.ino(ino));
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.getattr(caller, ino).await };
+        self.run(Needs::Names, (req, "getattr", ino), reply, work, View::statx);
+    }
+
+    fn setattr(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        mode: Option<u32>,
+        uid: Option<u32>,
+        gid: Option<u32>,
+        size: Option<u64>,
+        atime: Option<fuser::TimeOrNow>,
+        mtime: Option<fuser::TimeOrNow>,
+        _ctime: Option<SystemTime>,
+        fh: Option<FileHandle>,
+        _crtime: Option<SystemTime>,
+        _chgtime: Option<SystemTime>,
+        _bkuptime: Option<SystemTime>,
+        _flags: Option<fuser::BsdFileFlags>,
+        kill_suid_gid: bool,
+        reply: ReplyAttr,
+    ) {
+        let (caller, ino) = (self.caller(req), self.ino(ino));
+        let (atime, mtime) = (atime.map(reply::set_time), mtime.map(reply::set_time));
+        let (uid, gid) = self.view.owner_to_volume(uid, gid);
+        let (by_handle, lacks_fsetid) = (fh.is_some(), kill_suid_gid || caller.squashed);
+        let set = SetattrRequest { mode, uid, gid, size, atime, mtime, by_handle, lacks_fsetid };
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.setattr(caller, ino, set).await };
+        self.run(Needs::Data, (req, "setattr", ino), reply, work, View::attr);
+    }
+
+    fn readlink(&self, req: &Request, ino: INodeNo, reply: ReplyData) {
+        let (caller, ino) = (self.caller(req), self.ino(ino));
+        let done = |_: View, reply: ReplyData, target: Bytes| reply.data(&target);
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.readlink(caller, ino).await };
+        self.run(Needs::Names, (req, "readlink", ino), reply, work, done);
+    }
+
+    fn mknod(&self, req: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, rdev: u32, reply: ReplyEntry) {
+        let (caller, parent, name, asked) =
+            (self.caller(req), self.ino(parent), bytes(name), AskedMode { mode, umask });
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.mknod(caller, parent, name, asked, rdev).await };
+        self.run(Needs::Names, (req, "mknod", parent), reply, work, View::entry);
+    }
+
+    fn mkdir(&self, req: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, reply: ReplyEntry) {
+        let (caller, parent, name, asked) =
+            (self.caller(req), self.ino(parent), bytes(name), AskedMode { mode, umask });
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.mkdir(caller, parent, name, asked).await };
+        self.run(Needs::Names, (req, "mkdir", parent), reply, work, View::entry);
+    }
+
+    fn unlink(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let (caller, parent, name) = (self.caller(req), self.ino(parent), bytes(name));
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.unlink(caller, parent, name).await };
+        self.run(Needs::Names, (req, "unlink", parent), reply, work, View::empty);
+    }
+
+    fn rmdir(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let (caller, parent, name) = (self.caller(req), self.ino(parent), bytes(name));
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.rmdir(caller, parent, name).await };
+        self.run(Needs::Names, (req, "rmdir", parent), reply, work, View::empty);
+    }
+
+    fn symlink(&self, req: &Request, parent: INodeNo, name: &OsStr, target: &Path, reply: ReplyEntry) {
+        let (caller, parent, name, target) =
+            (self.caller(req), self.ino(parent), bytes(name), bytes(target.as_os_str()));
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.symlink(caller, parent, name, target).await };
+        self.run(Needs::Names, (req, "symlink", parent), reply, work, View::entry);
+    }
+
+    fn rename(
+        &self,
+        req: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        newparent: INodeNo,
+        newname: &OsStr,
+        flags: fuser::RenameFlags,
+        reply: ReplyEmpty,
+    ) {
+        let from = Place { parent: self.ino(parent), name: bytes(name) };
+        let to = Place { parent: self.ino(newparent), name: bytes(newname) };
+        let (caller, flags, parent) = (self.caller(req), flags.bits(), from.parent);
+        let names = self.names.clone();
+        let work = move |vfs: Arc<Vfs<M>>| async move {
+            vfs.rename(caller, from.clone(), to.clone(), flags).await?;
+            names.renamed((&from, &to), |dir| vfs.meta.has_lease(dir)).await;
+            Ok(())
+        };
+        self.run(Needs::Names, (req, "rename", parent), reply, work, View::empty);
+    }
+
+    fn link(&self, req: &Request, ino: INodeNo, newparent: INodeNo, newname: &OsStr, reply: ReplyEntry) {
+        let (caller, ino, parent, name) = (self.caller(req), self.ino(ino), self.ino(newparent), bytes(newname));
+        let names = self.names.clone();
+        let work = move |vfs: Arc<Vfs<M>>| async move {
+            let attr = vfs.link(caller, ino, parent, name).await?;
+            if covering(&attr) == 0 {
+                names.linked().await;
+            }
+            Ok(attr)
+        };
+        self.run(Needs::Names, (req, "link", ino), reply, work, View::entry);
+    }
+
+    // The kernel truncates by setattr, so an open takes no set-ID bits away.
+    fn open(&self, req: &Request, ino: INodeNo, flags: OpenFlags, _kill_suid_gid: bool, reply: ReplyOpen) {
+        let (caller, ino, access) = (self.caller(req), self.ino(ino), Access::of_flags(flags.0));
+        let names = self.names.clone();
+        let work = move |vfs: Arc<Vfs<M>>| async move { entries::open((&vfs, &names), caller, ino, access).await };
+        let done = move |_: View, reply: ReplyOpen, opened: Opened| {
+            reply.opened(FileHandle(opened.fh.0), open_flags(opened));
+        };
+        self.run(Needs::Names, (req, "open", ino), reply, work, done);
+    }
+
+    fn create(
+        &self,
+        req: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        umask: u32,
+        flags: i32,
+        _kill_suid_gid: bool,
+        reply: ReplyCreate,
+    ) {
+        let (caller, parent, name, asked) =
+            (self.caller(req), self.ino(parent), bytes(name), AskedMode { mode, umask });
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.create(caller, parent, name, asked, flags).await };
+        self.run(Needs::Names, (req, "create", parent), reply, work, View::created);
+    }
+
+    fn read(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        offset: u64,
+        size: u32,
+        flags: OpenFlags,
+        owner: Option<LockOwner>,
+        reply: ReplyData,
+    ) {
+        self.page_reads.note(self.ino(ino), owner);
+        let (fh, keeps_atime) = (Fh(fh.0), Access::of_flags(flags.0).keeps_atime);
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.read(fh, offset, size, keeps_atime).await };
+        self.run(Needs::Data, (req, "read", self.ino(ino)), reply, work, View::data);
+    }
+
+    fn write(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        offset: u64,
+        data: &[u8],
+        flags: fuser::WriteFlags,
+        open_flags: OpenFlags,
+        _lock_owner: Option<fuser::LockOwner>,
+        reply: ReplyWrite,
+    ) {
+        let appends = Access::of_flags(open_flags.0).appends;
+        let at = WriteAt { fh: Fh(fh.0), offset, appends, flags };
+        self.take_write((req, self.ino(ino)), at, data, reply);
+    }
+
+    fn flush(&self, req: &Request, ino: INodeNo, fh: FileHandle, owner: LockOwner, reply: ReplyEmpty) {
+        let (fh, owner) = (Fh(fh.0), owner.0);
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.close(fh, owner).await };
+        self.run(Needs::Data, (req, "flush", self.ino(ino)), reply, work, View::empty);
+    }
+
+    fn fsync(&self, req: &Request, ino: INodeNo, fh: FileHandle, _datasync: bool, reply: ReplyEmpty) {
+        let fh = Fh(fh.0);
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.fsync(fh).await };
+        self.run(Needs::Data, (req, "fsync", self.ino(ino)), reply, work, View::empty);
+    }
+
+    fn release(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        _flags: OpenFlags,
+        _lock_owner: Option<fuser::LockOwner>,
+        _flush: bool,
+        reply: ReplyEmpty,
+    ) {
+        let fh = Fh(fh.0);
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.release(fh).await };
+        self.run(Needs::Data, (req, "release", self.ino(ino)), reply, work, View::empty);
+    }
+
+    fn getlk(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        owner: LockOwner,
+        start: u64,
+        end: u64,
+        typ: i32,
+        pid: u32,
+        flags: LockFlags,
+        reply: ReplyLock,
+    ) {
+        match (RawLock { fh, owner, start, end, typ, pid, flags }).request() {
+            Ok(lock) => self.run(
+                Needs::Names,
+                (req, "get_lock", self.ino(ino)),
+                reply,
+                move |vfs| async move { vfs.get_lock(lock).await },
+                View::lock,
+            ),
+            Err(errno) => reply.error(errno),
+        }
+    }
+
+    fn setlk(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        owner: LockOwner,
+        start: u64,
+        end: u64,
+        typ: i32,
+        pid: u32,
+        flags: LockFlags,
+        sleep: bool,
+        reply: ReplyEmpty,
+    ) {
+        match (RawLock { fh, owner, start, end, typ, pid, flags }).request() {
+            Ok(lock) => self.set_lock((req, self.ino(ino)), lock, sleep, reply),
+            Err(errno) => reply.error(errno),
+        }
+    }
+
+    fn opendir(&self, req: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+        let (caller, ino, access) = (self.caller(req), self.ino(ino), Access::of_flags(flags.0));
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.opendir(caller, ino, access).await };
+        let done = |_: View, reply: ReplyOpen, fh: Fh| reply.opened(FileHandle(fh.0), FopenFlags::empty());
+        self.run(Needs::Names, (req, "opendir", ino), reply, work, done);
+    }
+
+    fn readdir(&self, req: &Request, ino: INodeNo, fh: FileHandle, offset: u64, mut reply: ReplyDirectory) {
+        let (caller, fh, map) = (self.caller(req), Fh(fh.0), self.view.map);
+        let work = move |vfs: Arc<Vfs<M>>| async move {
+            let mut fill = |item: &DirItem| {
+                let kind = reply::file_type(item.kind);
+                reply.add(map.to_kernel(item.ino), item.next, kind, OsStr::from_bytes(&item.name))
+            };
+            (vfs.readdir(caller, fh, offset, &mut fill).await, reply)
+        };
+        self.run_listing((req, "readdir", self.ino(ino)), work, ReplyDirectory::ok);
+    }
+
+    fn readdirplus(&self, req: &Request, ino: INodeNo, fh: FileHandle, offset: u64, reply: ReplyDirectoryPlus) {
+        let (caller, fh, dir) = (self.caller(req), Fh(fh.0), self.ino(ino));
+        let mut page = Page::new((self.vfs.clone(), self.names.clone()), self.view, (req.pid(), dir), reply);
+        let work = move |vfs: Arc<Vfs<M>>| async move {
+            (vfs.readdir(caller, fh, offset, &mut |item| page.add(item)).await, page)
+        };
+        self.run_listing((req, "readdirplus", dir), work, Page::send);
+    }
+
+    fn releasedir(&self, _req: &Request, _ino: INodeNo, fh: FileHandle, _flags: OpenFlags, reply: ReplyEmpty) {
+        self.vfs.releasedir(Fh(fh.0));
+        reply.ok();
+    }
+
+    // A quorum has stored all changes already, except what this mount did ahead of the cluster.
+    fn fsyncdir(&self, req: &Request, ino: INodeNo, fh: FileHandle, _datasync: bool, reply: ReplyEmpty) {
+        let fh = Fh(fh.0);
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.fsync_dir(fh).await };
+        self.run(Needs::Names, (req, "fsyncdir", self.ino(ino)), reply, work, View::empty);
+    }
+
+    fn statfs(&self, req: &Request, ino: INodeNo, reply: ReplyStatfs) {
+        let caller = self.caller(req);
+        let done = |_: View, reply: ReplyStatfs, usage: FsUsage| {
+            let FsUsage { blocks, blocks_free, inodes, inodes_free } = usage;
+            let block_bytes = STATFS_BLOCK_BYTES as u32;
+            let name_max = NAME_BYTES_MAX as u32;
+            reply.statfs(blocks, blocks_free, blocks_free, inodes, inodes_free, block_bytes, name_max, block_bytes);
+        };
+        let ino = self.ino(ino);
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.statfs(caller, ino).await };
+        self.run(Needs::Names, (req, "statfs", ino), reply, work, done);
+    }
+
+    fn access(&self, req: &Request, ino: INodeNo, mask: fuser::AccessFlags, reply: ReplyEmpty) {
+        let (caller, ino, wanted) = (self.caller(req), self.ino(ino), mask.bits() as u32);
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.access(caller, ino, wanted).await };
+        self.run(Needs::Names, (req, "access", ino), reply, work, View::empty);
+    }
+
+    fn ioctl(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        _flags: fuser::IoctlFlags,
+        command: u32,
+        question: &[u8],
+        out_size: u32,
+        reply: ReplyIoctl,
+    ) {
+        self.answer_ioctl(req, Ioctl { ino: self.ino(ino), fh: Fh(fh.0), command, question, out_size }, reply);
+    }
+
+    fn setxattr(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        name: &OsStr,
+        value: &[u8],
+        flags: i32,
+        _position: u32,
+        reply: ReplyEmpty,
+    ) {
+        if name.as_bytes() == control::PERMIT_XATTR.to_bytes() {
+            self.permits.give(self.ino(ino), control::offset_of(value));
+            return reply.ok();
+        }
+        let value = xattr::to_volume(self.view.ids, name, value);
+        let (caller, ino, name) = (self.caller(req), self.ino(ino), bytes(name));
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.set_xattr(caller, ino, name, value, flags as u32).await };
+        self.run(Needs::Names, (req, "setxattr", ino), reply, work, View::empty);
+    }
+
+    fn getxattr(&self, req: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
+        if let Some(value) = xattr::of_mount(name) {
+            return xattr::reply(reply, size, value.as_bytes());
+        }
+        let (caller, ino, name) = (self.caller(req), self.ino(ino), bytes(name));
+        let asked = name.clone();
+        let work = move |vfs: Arc<Vfs<M>>| async move {
+            vfs.get_xattr(caller, ino, name.clone()).await.map_err(|error| xattr::failure(&name, error))
+        };
+        let done = move |view: View, reply: ReplyXattr, value: Bytes| {
+            xattr::reply(reply, size, &xattr::to_local(view.ids, &asked, value));
+        };
+        self.run(Needs::Names, (req, "getxattr", ino), reply, work, done);
+    }
+
+    fn listxattr(&self, req: &Request, ino: INodeNo, size: u32, reply: ReplyXattr) {
+        let (caller, ino) = (self.caller(req), self.ino(ino));
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.list_xattr(caller, ino).await };
+        let done = move |_: View, reply: ReplyXattr, names: Vec<u8>| xattr::reply(reply, size, &names);
+        self.run(Needs::Names, (req, "listxattr", ino), reply, work, done);
+    }
+
+    fn removexattr(&self, req: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let (caller, ino, name) = (self.caller(req), self.ino(ino), bytes(name));
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.remove_xattr(caller, ino, name).await };
+        self.run(Needs::Names, (req, "removexattr", ino), reply, work, View::empty);
+    }
+
+    fn fallocate(&self, req: &Request, ino: INodeNo, fh: FileHandle, at: u64, len: u64, mode: i32, reply: ReplyEmpty) {
+        let (caller, fh, mode) = (self.caller(req), Fh(fh.0), mode as u32);
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.fallocate(caller, fh, at, len, mode).await };
+        self.run(Needs::Data, (req, "fallocate", self.ino(ino)), reply, work, View::empty);
+    }
+
+    fn lseek(&self, req: &Request, ino: INodeNo, fh: FileHandle, offset: i64, whence: i32, reply: ReplyLseek) {
+        let (caller, fh, asked) = (self.caller(req), Fh(fh.0), space::seek(offset, whence));
+        let work = move |vfs: Arc<Vfs<M>>| async move {
+            let (offset, seek) = asked?;
+            vfs.lseek(caller, fh, offset, seek).await
+        };
+        self.run(Needs::Data, (req, "lseek", self.ino(ino)), reply, work, space::offset);
+    }
+
+    fn poll(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: FileHandle,
+        _: fuser::PollNotifier,
+        _: fuser::PollEvents,
+        _: fuser::PollFlags,
+        reply: fuser::ReplyPoll,
+    ) {
+        reply.error(Errno::ENOSYS);
+    }
+
+    fn bmap(&self, _: &Request, _: INodeNo, _: u32, _: u64, reply: fuser::ReplyBmap) {
+        reply.error(Errno::ENOSYS);
+    }
+
+    fn copy_file_range(
+        &self,
+        req: &Request,
+        _ino_in: INodeNo,
+        fh_in: FileHandle,
+        offset_in: u64,
+        ino_out: INodeNo,
+        fh_out: FileHandle,
+        offset_out: u64,
+        len: u64,
+        flags: fuser::CopyFileRangeFlags,
+        reply: ReplyWrite,
+    ) {
+        let caller = self.caller(req);
+        let (from, to) = (Spot { fh: Fh(fh_in.0), offset: offset_in }, Spot { fh: Fh(fh_out.0), offset: offset_out });
+        let work = move |vfs: Arc<Vfs<M>>| async move {
+            let len = space::copy_len(len, flags)?;
+            vfs.copy_file_range(caller, from, to, len).await
+        };
+        self.run(Needs::Data, (req, "copy_file_range", self.ino(ino_out)), reply, work, space::copied);
+    }
+}

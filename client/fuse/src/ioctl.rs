@@ -1,0 +1,110 @@
+//! Ioctl: requests through an open file or directory: reports for `holdfast info`, and the file flags of lsattr(1) and
+//! chattr(1). Files have no flags, and none can be set.
+
+use crate::adapter::Adapter;
+use crate::control;
+use crate::drive::Needs;
+use crate::view::View;
+use bytes::Bytes;
+use fuser::{Errno, ReplyIoctl, Request};
+use holdfast_meta::MetaApi;
+use holdfast_proto::{FsErrno, pb};
+use holdfast_vfs::ops::info::Aim;
+use holdfast_vfs::{Fh, Vfs};
+use prost::Message;
+use std::sync::Arc;
+
+/// Numbers of linux/fs.h.
+const FS_IOC_GETFLAGS: u32 = libc::FS_IOC_GETFLAGS as u32;
+const FS_IOC_SETFLAGS: u32 = libc::FS_IOC_SETFLAGS as u32;
+/// _IOR('X', 31, struct fsxattr) and _IOW('X', 32, struct fsxattr).
+const FS_IOC_FSGETXATTR: u32 = 0x801c_581f;
+const FS_IOC_FSSETXATTR: u32 = 0x401c_5820;
+
+pub(super) struct Ioctl<'a> {
+    pub ino: u64,
+    pub fh: Fh,
+    pub command: u32,
+    pub question: &'a [u8],
+    /// What the caller has room for, bytes.
+    pub out_size: u32,
+}
+
+impl<M: MetaApi> Adapter<M> {
+    pub(super) fn answer_ioctl(
+        &self,
+        request: &Request,
+        Ioctl { ino, fh, command, question, out_size }: Ioctl<'_>,
+        reply: ReplyIoctl,
+    ) {
+        match command {
+            // Both structures are all zeros where no flag is set. The kernel wants exactly `out_size` bytes.
+            FS_IOC_GETFLAGS | FS_IOC_FSGETXATTR => return reply.ioctl(0, &vec![0; out_size as usize]),
+            FS_IOC_SETFLAGS | FS_IOC_FSSETXATTR => return reply.error(Errno::EOPNOTSUPP),
+            control::IOCTL_REMOVE | control::IOCTL_CLONE | control::IOCTL_RELINK
+                if !self.permits.take(ino, control::second_in(question)) =>
+            {
+                return reply.error(Errno::EPERM);
+            }
+            control::IOCTL_SOURCE => {
+                self.sources.give(ino, control::offset_of(question));
+                return reply.ioctl(0, &ino.to_le_bytes());
+            }
+            control::IOCTL_CLONE => return self.answer_clone((request, ino), question, reply),
+            control::IOCTL_RELINK => return self.answer_relink((request, ino), question, reply),
+            _ => {}
+        }
+        let (caller, offset) = (self.caller(request), control::offset_of(question));
+        let aim = Aim::of(control::second_in(question));
+        let name = control::name_in(question).filter(|_| command == control::IOCTL_REMOVE).map(Bytes::copy_from_slice);
+        let is_root = ino == self.view.map.root;
+        let work = move |vfs: Arc<Vfs<M>>| async move {
+            match command {
+                control::IOCTL_INFO => Ok(control::answer(&vfs.info(caller, fh, offset).await?, offset)),
+                control::IOCTL_DAEMON => Ok(control::answer(&std::process::id().to_string(), offset)),
+                control::IOCTL_COMPACT => {
+                    let next = match is_root {
+                        true => vfs.compact_volume(&caller).await?.then_some(offset),
+                        false => vfs.compact(fh, offset).await?,
+                    };
+                    Ok(next.unwrap_or(control::AT_END).to_le_bytes().to_vec())
+                }
+                control::IOCTL_NEAR => {
+                    let near = vfs.near(fh, offset, aim.ok_or(FsErrno::Inval)?).await?;
+                    Ok([near.next.unwrap_or(control::AT_END), near.near, near.total].map(u64::to_le_bytes).concat())
+                }
+                control::IOCTL_REMOVE => {
+                    let removed = vfs.remove_tree(caller, ino, name.ok_or(FsErrno::Inval)?).await?;
+                    Ok([removed.count, u64::from(removed.is_done)].map(u64::to_le_bytes).concat())
+                }
+                _ => Err(FsErrno::NoTty.into()),
+            }
+        };
+        let done = |_: View, reply: ReplyIoctl, answer: Vec<u8>| reply.ioctl(0, &answer);
+        self.run(Needs::Data, (request, "ioctl", ino), reply, work, done);
+    }
+
+    fn answer_relink(&self, (request, new_parent): (&Request, u64), question: &[u8], reply: ReplyIoctl) {
+        let Some(op) = control::name_in(question).and_then(|op| pb::RelinkOp::decode(op).ok()) else {
+            return reply.error(Errno::EINVAL);
+        };
+        let (caller, op) = (self.caller(request), pb::RelinkOp { new_parent, ..op });
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.relink(caller, op).await };
+        let done = |_: View, reply: ReplyIoctl, (): ()| reply.ioctl(0, &[]);
+        self.run(Needs::Data, (request, "ioctl", new_parent), reply, work, done);
+    }
+
+    fn answer_clone(&self, (request, parent): (&Request, u64), question: &[u8], reply: ReplyIoctl) {
+        let (caller, order) = (self.caller(request), control::CloneOrder::of(question));
+        if !self.sources.take(order.source, order.proof) {
+            return reply.error(Errno::EXDEV);
+        }
+        let name = Bytes::copy_from_slice(control::name_in(question).unwrap_or_default());
+        let op = pb::BeginCloneOp { ino: order.source, parent, name, read_only: order.read_only };
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.clone_tree(caller, op, order.id).await };
+        let done = |_: View, reply: ReplyIoctl, said: pb::CloneReply| {
+            reply.ioctl(0, [said.id, said.count, said.is_whole.into()].map(u64::to_le_bytes).as_flattened());
+        };
+        self.run(Needs::Data, (request, "ioctl", parent), reply, work, done);
+    }
+}

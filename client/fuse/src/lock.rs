@@ -1,0 +1,77 @@
+//! Lock: locks between the kernel and vfs. flock(2) and fcntl(2) lock different things: neither sees the other's locks.
+
+use crate::adapter::Adapter;
+use crate::drive::Needs;
+use crate::view::View;
+use fuser::{Errno, FileHandle, LockFlags, LockOwner, ReplyEmpty, ReplyLock, Request};
+use holdfast_meta::MetaApi;
+use holdfast_proto::pb;
+use holdfast_vfs::locks::LockKind;
+use holdfast_vfs::ops::set_lock::LockRequest;
+use holdfast_vfs::{Fh, Vfs};
+use std::sync::Arc;
+
+/// A lock as fuser decodes it.
+#[derive(Clone, Copy, Debug)]
+pub struct RawLock {
+    pub fh: FileHandle,
+    pub owner: LockOwner,
+    pub start: u64,
+    pub end: u64,
+    pub typ: i32,
+    pub pid: u32,
+    pub flags: LockFlags,
+}
+
+impl RawLock {
+    /// # Errors
+    /// EINVAL: neither F_RDLCK nor F_WRLCK nor F_UNLCK.
+    pub fn request(self) -> Result<LockRequest, Errno> {
+        let mode = match self.typ {
+            libc::F_RDLCK => pb::LockMode::Shared,
+            libc::F_WRLCK => pb::LockMode::Exclusive,
+            libc::F_UNLCK => pb::LockMode::Unlock,
+            _ => return Err(Errno::EINVAL),
+        };
+        let is_flock = self.flags.contains(LockFlags::FUSE_LK_FLOCK);
+        let kind = if is_flock { LockKind::Flock } else { LockKind::Range };
+        let (fh, owner) = (Fh(self.fh.0), self.owner.0);
+        Ok(LockRequest { fh, owner, kind, mode, first: self.start, last: self.end, pid: self.pid })
+    }
+}
+
+impl<M: MetaApi> Adapter<M> {
+    /// Runs on the runtime for data: an unlock first commits what was written under the lock.
+    pub(super) fn set_lock(&self, asked: (&Request, u64), lock: LockRequest, waits: bool, reply: ReplyEmpty) {
+        let (request, ino) = asked;
+        let caller = self.caller(request);
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.set_lock(caller, lock, waits).await };
+        self.run(Needs::Data, (request, "set_lock", ino), reply, work, View::empty);
+    }
+}
+
+impl View {
+    /// Replies with the conflicting lock. F_UNLCK means that there is none.
+    pub fn lock(self, reply: ReplyLock, held: Option<pb::LockHeld>) {
+        let Some(held) = held else { return reply.locked(0, 0, libc::F_UNLCK, 0) };
+        let range = held.range.unwrap_or_default();
+        let typ = if held.mode() == pb::LockMode::Exclusive { libc::F_WRLCK } else { libc::F_RDLCK };
+        reply.locked(range.first, range.last, typ, held.pid);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flock_is_told_from_fcntl_by_its_flag() {
+        let kind = |flags| {
+            let (fh, owner) = (FileHandle(1), LockOwner(2));
+            let lock = RawLock { fh, owner, start: 3, end: 4, typ: libc::F_WRLCK, pid: 6, flags };
+            lock.request().expect("a lock").kind
+        };
+        assert!(matches!(kind(LockFlags::FUSE_LK_FLOCK), LockKind::Flock));
+        assert!(matches!(kind(LockFlags::empty()), LockKind::Range));
+    }
+}

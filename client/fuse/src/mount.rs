@@ -1,0 +1,145 @@
+//! Mount: mounts a Vfs on a directory, and unmounts it.
+
+use crate::adapter::Adapter;
+use crate::capabilities::REQUEST_BYTES_MAX;
+use crate::drive::Runtimes;
+use crate::notify::KernelNotifier;
+use crate::options::MountOptions;
+use crate::reply::InoMap;
+use crate::view::{CacheTtl, View};
+use fuser::{BackgroundSession, Config, MountOption, Session, SessionACL};
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_vfs::Vfs;
+use nix::mount::{MntFlags, umount2};
+use std::io;
+use std::mem::ManuallyDrop;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tokio::sync::oneshot;
+
+/// The mount table shows the type "fuse.holdfast".
+pub const SUBTYPE: &str = "holdfast";
+/// Threads that read requests. More than cores, so that a lookup does not wait while others copy large writes.
+const THREAD_COUNT: usize = 4;
+
+/// How to mount.
+#[derive(Clone, Debug)]
+pub struct MountConfig {
+    pub dir: PathBuf,
+    /// Source in the mount table: META, as in fstab, so that `mount -a` sees that it is mounted.
+    pub source: String,
+    pub options: MountOptions,
+    pub ttl: CacheTtl,
+}
+
+/// A mounted filesystem.
+#[derive(Debug)]
+pub struct Mounted {
+    dir: PathBuf,
+    /// Never dropped: fuser would unmount the directory, and by then a later mount may be there.
+    _session: ManuallyDrop<BackgroundSession>,
+    ended: oneshot::Receiver<()>,
+}
+
+/// Mounts `vfs`, and begins to serve requests.
+///
+/// # Errors
+/// Failed, with the message of the kernel or of fusermount3.
+pub fn mount<M: MetaApi>(vfs: &Arc<Vfs<M>>, runtimes: Runtimes, config: &MountConfig) -> Result<Mounted, ClientError> {
+    let map = InoMap { root: vfs.root() };
+    let (end, ended) = oneshot::channel();
+    // A process has one mount, so this lives as long as the process anyway.
+    let ids = Box::leak(Box::new(config.options.ids.clone()));
+    let adapter = Adapter::new(vfs.clone(), runtimes, View { map, ttl: config.ttl, ids }, end);
+    let failed = |error: io::Error| {
+        let said = error.to_string();
+        ClientError::Failed(format!("cannot mount on {}: {}", config.dir.display(), said.trim_end().replace('\n', " ")))
+    };
+    let session = Session::new(adapter, &config.dir, &fuser_config(config)).map_err(failed)?;
+    let notifier = KernelNotifier::start(session.notifier(), map).map_err(failed)?;
+    vfs.set_kernel_cache(Box::new(notifier));
+    let session = ManuallyDrop::new(session.spawn().map_err(failed)?);
+    Ok(Mounted { dir: config.dir.clone(), _session: session, ended })
+}
+
+fn fuser_config(config: &MountConfig) -> Config {
+    let root = nix::unistd::geteuid().is_root();
+    // Other users than root mount through fusermount3, which needs a backslash before a comma.
+    let source = if root { config.source.clone() } else { config.source.replace(',', "\\,") };
+    let mut options = vec![
+        MountOption::FSName(source),
+        MountOption::CUSTOM(format!("subtype={SUBTYPE}")),
+        MountOption::DefaultPermissions,
+    ];
+    if config.options.read_only {
+        options.push(MountOption::RO);
+    }
+    // fuser's default is nosuid and nodev. That keeps root of one client from becoming root on the others.
+    options.extend(config.options.flags.iter().cloned());
+    let mut fuser = Config::default();
+    fuser.mount_options = options;
+    fuser.acl = if root || config.options.allow_other { SessionACL::All } else { SessionACL::Owner };
+    fuser.n_threads = Some(THREAD_COUNT);
+    fuser
+}
+
+impl Mounted {
+    /// Resolves when the mount has ended, whoever unmounted it.
+    pub async fn ended(&mut self) {
+        // An error means that the adapter was dropped, and so the mount has ended.
+        let _ = (&mut self.ended).await;
+    }
+
+    /// Unmounts. A busy mount is detached: it leaves the tree now, and ends with its last user.
+    pub fn unmount(&mut self) {
+        let Err(error) = unmount(&self.dir) else { return };
+        tracing::warn!(%error, "cannot unmount: detaching the mount instead");
+        if let Err(error) = detach(&self.dir) {
+            tracing::warn!(%error, "cannot detach the mount: `umount -l` it by hand");
+        }
+    }
+}
+
+/// Unmounts a directory that nobody uses: by umount2(2), or by fusermount3 for other users than root.
+///
+/// # Errors
+/// ResourceBusy, or the message of the kernel or of fusermount3.
+pub fn unmount(dir: &Path) -> io::Result<()> {
+    match umount2(dir, MntFlags::UMOUNT_NOFOLLOW) {
+        Err(nix::errno::Errno::EPERM) => by_helper("-u", dir),
+        done => Ok(done?),
+    }
+}
+
+/// Detaches a mount that may be busy: it leaves the tree now, and ends with its last user.
+///
+/// # Errors
+/// The message of the kernel or of fusermount3.
+pub fn detach(dir: &Path) -> io::Result<()> {
+    match umount2(dir, MntFlags::MNT_DETACH) {
+        Err(nix::errno::Errno::EPERM) => by_helper("-uz", dir),
+        done => Ok(done?),
+    }
+}
+
+/// fusermount3 is set-user-ID root.
+fn by_helper(flags: &str, dir: &Path) -> io::Result<()> {
+    let done =
+        std::process::Command::new("fusermount3").arg(flags).arg(dir).output().map_err(|error| {
+            io::Error::other(format!("fusermount3: {error}; install it with `apt-get install fuse3`"))
+        })?;
+    if done.status.success() {
+        return Ok(());
+    }
+    Err(io::Error::other(String::from_utf8_lossy(&done.stderr).trim().to_owned()))
+}
+
+/// Lets the kernel read ahead as much as one request carries. Takes the mount's device, from the mount table. Needs
+/// root and a writable /sys; reads are slower without.
+pub fn raise_readahead((major, minor): (u32, u32)) {
+    let file = format!("/sys/class/bdi/{major}:{minor}/read_ahead_kb");
+    if let Err(error) = std::fs::write(&file, (REQUEST_BYTES_MAX >> 10).to_string()) {
+        tracing::debug!(file, %error, "cannot raise the kernel's read-ahead");
+    }
+}

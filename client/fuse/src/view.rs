@@ -1,0 +1,145 @@
+//! View: turns values of vfs into replies: inode numbers and ids as the kernel knows them, cache timeouts, open flags.
+
+use crate::names;
+use crate::reply::{self, InoMap};
+use bytes::Bytes;
+use fuser::{Errno, FileAttr, FileHandle, FopenFlags, Generation, INodeNo, StatxAttr};
+use fuser::{ReplyAttr, ReplyCreate, ReplyData, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyStatx};
+use holdfast_proto::pb;
+use holdfast_vfs::ids::IdMap;
+use holdfast_vfs::{DirItem, Opened, internal};
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
+
+/// How long the kernel may cache attributes and names. Zero keeps metadata linearizable.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CacheTtl {
+    pub attr: Duration,
+    pub entry: Duration,
+}
+
+impl CacheTtl {
+    pub fn any(&self) -> bool {
+        !self.attr.is_zero() || !self.entry.is_zero()
+    }
+}
+
+/// Attributes stay valid for the system call that asked for them, also without caching. Otherwise the kernel would ask
+/// again after each lookup, and for each permission check on a directory: two round trips for each part of a path.
+/// Every later call by name looks the name up anew.
+const TTL_MIN: Duration = Duration::from_millis(1);
+
+/// What a reply needs besides the value.
+#[derive(Clone, Copy)]
+pub struct View {
+    pub map: InoMap,
+    pub ttl: CacheTtl,
+    pub ids: &'static IdMap,
+}
+
+impl View {
+    fn shown(self, attr: &pb::Attr) -> FileAttr {
+        let mut shown = reply::file_attr(self.map, attr);
+        shown.uid = self.ids.uid_to_local(attr.uid);
+        shown.gid = self.ids.gid_to_local(attr.gid);
+        shown
+    }
+
+    /// The kernel makes the root by itself, with generation 0. Older kernels give the whole mount up if they hear of
+    /// another one, as when an NFS server asks for the parent of a directory.
+    fn generation(self, attr: &pb::Attr) -> Generation {
+        Generation(if attr.ino == self.map.root { 0 } else { attr.generation })
+    }
+
+    /// Owner and group of a chown(2), as the volume knows them.
+    pub fn owner_to_volume(self, uid: Option<u32>, gid: Option<u32>) -> (Option<u32>, Option<u32>) {
+        (uid.map(|uid| self.ids.uid_to_volume(uid)), gid.map(|gid| self.ids.gid_to_volume(gid)))
+    }
+
+    pub fn entry(self, reply: ReplyEntry, attr: pb::Attr) {
+        let shown = self.shown(&attr);
+        let attr_ttl = self.ttl.attr.max(TTL_MIN);
+        reply.entry_with_ttls(&attr_ttl, &self.ttl.entry, &shown, self.generation(&attr));
+    }
+
+    /// The same for a directory. `is_leased`: the kernel may cache it.
+    pub fn dir(self, reply: ReplyEntry, attr: pb::Attr, is_leased: bool) {
+        let CacheTtl { attr: attr_ttl, entry } = self.ttl;
+        let leased = CacheTtl { attr: attr_ttl.max(names::TTL), entry: entry.max(names::TTL) };
+        View { ttl: if is_leased { leased } else { self.ttl }, ..self }.entry(reply, attr);
+    }
+
+    /// The kernel may cache that a name does not exist: as an entry without an inode.
+    pub fn entry_or_none(self, reply: ReplyEntry, attr: Option<pb::Attr>) {
+        match attr {
+            // The next caller may want to create this name.
+            Some(attr) if internal::Kind::of_ino(attr.ino).is_some() => {
+                View { ttl: CacheTtl::default(), ..self }.entry(reply, attr)
+            }
+            Some(attr) => self.entry(reply, attr),
+            None if self.ttl.entry.is_zero() => reply.error(Errno::ENOENT),
+            None => {
+                let mut nothing = reply::file_attr(self.map, &pb::Attr::default());
+                nothing.ino = INodeNo(0);
+                reply.entry_with_ttls(&self.ttl.attr, &self.ttl.entry, &nothing, Generation(0));
+            }
+        }
+    }
+
+    pub fn attr(self, reply: ReplyAttr, attr: pb::Attr) {
+        reply.attr(&self.attr_ttl(&attr), &self.shown(&attr));
+    }
+
+    /// The same with the time of birth, which only statx(2) shows.
+    pub fn statx(self, reply: ReplyStatx, attr: pb::Attr) {
+        let shown = self.shown(&attr);
+        reply.statx(&self.attr_ttl(&attr), &StatxAttr { btime: Some(shown.crtime), ..shown.into() });
+    }
+
+    fn attr_ttl(self, attr: &pb::Attr) -> Duration {
+        let grace = if attr.kind() == pb::FileKind::Directory { TTL_MIN } else { Duration::ZERO };
+        self.ttl.attr.max(grace)
+    }
+
+    pub fn empty(self, reply: ReplyEmpty, (): ()) {
+        reply.ok();
+    }
+
+    pub fn created(self, reply: ReplyCreate, (attr, opened): (pb::Attr, Opened)) {
+        let shown = self.shown(&attr);
+        let (generation, fh) = (self.generation(&attr), FileHandle(opened.fh.0));
+        // After the create, open(2) still checks permission.
+        let attr_ttl = self.ttl.attr.max(TTL_MIN);
+        reply.created_with_ttls(&attr_ttl, &self.ttl.entry, &shown, generation, fh, open_flags(opened));
+    }
+
+    /// True when the buffer is full. `leased`: attributes that the kernel may cache with the name.
+    pub fn add_plus(self, reply: &mut ReplyDirectoryPlus, item: &DirItem, leased: Option<pb::Attr>) -> bool {
+        let bare = pb::Attr { ino: item.ino, kind: item.kind as i32, ..pb::Attr::default() };
+        let (ino, attr, ttl) = match (leased, item.attr) {
+            (Some(attr), _) => (self.map.to_kernel(item.ino), attr, names::TTL),
+            (None, Some(attr)) => (self.map.to_kernel(item.ino), attr, self.ttl.entry.min(self.ttl.attr)),
+            // 0: the kernel takes only the name and the kind.
+            (None, None) => (INodeNo(0), bare, Duration::ZERO),
+        };
+        let (shown, generation) = (self.shown(&attr), self.generation(&attr));
+        reply.add(ino, item.next, OsStr::from_bytes(&item.name), &ttl, &shown, generation)
+    }
+
+    pub fn data(self, reply: ReplyData, pieces: Vec<Bytes>) {
+        match &pieces[..] {
+            [one] => reply.data(one),
+            many => reply.data(&many.concat()),
+        }
+    }
+}
+
+/// The kernel keeps its cached pages if they are still current. Each close must reach us, since it may end locks: so no
+/// FOPEN_NOFLUSH.
+pub fn open_flags(opened: Opened) -> FopenFlags {
+    let mut shown = FopenFlags::empty();
+    shown.set(FopenFlags::FOPEN_KEEP_CACHE, opened.keep_cache);
+    shown.set(FopenFlags::FOPEN_DIRECT_IO, opened.bypasses_pages);
+    shown
+}

@@ -1,0 +1,237 @@
+//! Admin calls to single nodes, as plain unary gRPC.
+
+use super::channel::{self, describe, refused};
+use crate::config::MetaConfig;
+use futures::future::join_all;
+use holdfast_common::error::ClientError;
+use holdfast_proto::pb;
+use holdfast_proto::pb::admin_client::AdminClient;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+use tonic::transport::Channel;
+use tonic::{Code, Response, Status};
+
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+/// The node writes its whole state, at 64 MiB/s at most.
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(3_600);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+const CHANGE_PAUSE: Duration = Duration::from_millis(200);
+
+pub use holdfast_daemon::nodes::{NodeView, leader_of};
+
+pub type Admin = AdminClient<Channel>;
+
+/// A channel to one node's admin service.
+pub async fn connect(config: &MetaConfig, addr: &str) -> Result<Admin, String> {
+    let channel = channel::connect(addr, config.tls.as_ref()).await;
+    channel.map(AdminClient::new).map_err(|error| error.to_string())
+}
+
+async fn ask(config: &MetaConfig, addr: &str) -> Result<pb::NodeStatus, String> {
+    let asked = async {
+        let mut admin = connect(config, addr).await?;
+        let answer = admin.status(pb::NodeStatusQuery {}).await.map_err(|status| refused(&status).to_string())?;
+        Ok(answer.into_inner())
+    };
+    tokio::time::timeout(STATUS_TIMEOUT, asked).await.unwrap_or_else(|_| Err("does not answer".to_owned()))
+}
+
+/// Asks all nodes of the configuration at once, then the nodes that they name. Lists a node with two addresses only
+/// once.
+pub async fn cluster_status(config: &MetaConfig) -> Vec<NodeView> {
+    let mut asked: BTreeSet<String> = BTreeSet::new();
+    let mut to_ask: Vec<String> = config.nodes.clone();
+    let mut views: Vec<NodeView> = Vec::new();
+    while !to_ask.is_empty() {
+        let answers = join_all(to_ask.iter().map(|addr| ask(config, addr))).await;
+        for (addr, status) in to_ask.drain(..).zip(answers) {
+            asked.insert(addr.clone());
+            views.push(NodeView { addr, status });
+        }
+        let answered: BTreeSet<u64> = views.iter().filter_map(|v| v.status.as_ref().ok()).map(|s| s.id).collect();
+        let members = views.iter().filter_map(|v| v.status.as_ref().ok()).flat_map(|s| &s.members);
+        let new: BTreeSet<String> =
+            members.filter(|m| !answered.contains(&m.id) && !asked.contains(&m.addr)).map(|m| m.addr.clone()).collect();
+        to_ask.extend(new);
+    }
+    tidy(views)
+}
+
+/// Makes the node at `addr` write a checkpoint.
+///
+/// # Errors
+/// The reason why it made none.
+pub async fn make_checkpoint(config: &MetaConfig, addr: &str) -> Result<pb::CheckpointReply, String> {
+    let asked = async {
+        let mut admin = connect(config, addr).await?;
+        let answer = admin.checkpoint(pb::CheckpointRequest {}).await.map_err(|status| refused(&status).to_string())?;
+        Ok(answer.into_inner())
+    };
+    tokio::time::timeout(CHECKPOINT_TIMEOUT, asked).await.unwrap_or_else(|_| Err("does not answer".to_owned()))
+}
+
+/// One row per node, sorted by id. Unreachable addresses come last.
+fn tidy(mut views: Vec<NodeView>) -> Vec<NodeView> {
+    let mut seen = BTreeSet::new();
+    views.retain(|view| view.status.as_ref().map_or(true, |status| seen.insert(status.id)));
+    views.sort_by_key(|view| (view.status.as_ref().map_or(u64::MAX, |status| status.id), view.addr.clone()));
+    views
+}
+
+/// Moves leadership to node `to` (0: the one with the longest log). Returns the new leader's id.
+///
+/// # Errors
+/// Unavailable, if there is no leader; Failed, if it refuses.
+pub async fn transfer_leader(config: &MetaConfig, to: u64) -> Result<u64, ClientError> {
+    let views = cluster_status(config).await;
+    let view = leading_view(&views)?;
+    let failed = |why: String| ClientError::Failed(format!("{} does not hand over: {why}", view.addr));
+    let asked = async {
+        let mut admin = connect(config, &view.addr).await?;
+        let request = pb::TransferLeaderRequest { to };
+        let reply = admin.transfer_leader(request).await.map_err(|status| describe(&status))?;
+        Ok(reply.into_inner().leader)
+    };
+    let answer = tokio::time::timeout(TRANSFER_TIMEOUT, asked).await;
+    answer.unwrap_or_else(|_| Err("does not answer".to_owned())).map_err(failed)
+}
+
+fn leading_view(views: &[NodeView]) -> Result<&NodeView, ClientError> {
+    let leads = |view: &&NodeView| {
+        leader_of(views).is_some_and(|leader| view.status.as_ref().is_ok_and(|status| status.id == leader.id))
+    };
+    views.iter().find(leads).ok_or_else(|| ClientError::Unavailable(no_leader(views)))
+}
+
+/// Changes that only administrators may make. Repeating one is harmless.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Change {
+    AddNode {
+        id: u64,
+        addr: String,
+    },
+    RemoveNode {
+        id: u64,
+    },
+    /// End a session.
+    Evict {
+        session: u64,
+    },
+    Grant(pb::Grant),
+    /// Without a volume: all grants of the client.
+    Revoke {
+        client: String,
+        volume: Option<String>,
+    },
+    /// Whether grants are enforced.
+    Enforce(bool),
+}
+
+/// Asks the leader for a change. Retries while there is no leader. The leader's status shows the progress of a change
+/// of the members.
+///
+/// # Errors
+/// Failed, if the leader refuses; Unavailable, if no leader answers.
+pub async fn change(config: &MetaConfig, change: Change) -> Result<(), ClientError> {
+    let ask = async |mut admin: Admin| match change.clone() {
+        Change::AddNode { id, addr } => admin.add_node(pb::AddNodeRequest { id, addr }).await.map(drop),
+        Change::RemoveNode { id } => admin.remove_node(pb::RemoveNodeRequest { id }).await.map(drop),
+        Change::Evict { session } => admin.evict(pb::EvictRequest { session }).await.map(drop),
+        Change::Grant(grant) => admin.grant_access(pb::GrantAccessOp { grant: Some(grant) }).await.map(drop),
+        Change::Revoke { client, volume } => admin.revoke_access(pb::RevokeAccessOp { client, volume }).await.map(drop),
+        Change::Enforce(enforced) => admin.enforce_access(pb::EnforceAccessOp { enforced }).await.map(drop),
+    };
+    ask_leader(config, async |admin| ask(admin).await.map(Response::new)).await
+}
+
+/// Refuses a caller that is no administrator, before a command does anything else.
+///
+/// # Errors
+/// Failed, if it is none; Unavailable, if no leader answers.
+pub async fn check_admin(config: &MetaConfig) -> Result<(), ClientError> {
+    ask_leader(config, async |mut admin| admin.list_access(pb::ListAccessRequest {}).await).await.map(drop)
+}
+
+/// Asks the leader. Retries while there is none.
+///
+/// # Errors
+/// Failed, if the leader refuses; Unavailable, if no leader answers.
+pub async fn ask_leader<T>(
+    config: &MetaConfig,
+    ask: impl AsyncFn(Admin) -> Result<Response<T>, Status>,
+) -> Result<T, ClientError> {
+    let started = Instant::now();
+    loop {
+        match try_leader(config, &ask).await {
+            Err(ClientError::Unavailable(_)) if started.elapsed() < config.call_deadline => {
+                tokio::time::sleep(CHANGE_PAUSE).await;
+            }
+            end => return end,
+        }
+    }
+}
+
+async fn try_leader<T>(
+    config: &MetaConfig,
+    ask: &impl AsyncFn(Admin) -> Result<Response<T>, Status>,
+) -> Result<T, ClientError> {
+    let views = cluster_status(config).await;
+    let leader = &leading_view(&views)?.addr;
+    let asked = async {
+        let admin = connect(config, leader).await.map_err(ClientError::Unavailable)?;
+        ask(admin).await.map(Response::into_inner).map_err(|status| match status.code() {
+            Code::FailedPrecondition | Code::PermissionDenied => ClientError::Failed(describe(&status)),
+            Code::Unimplemented => ClientError::Failed(format!("{leader} is too old for this: upgrade it")),
+            _ => ClientError::Unavailable(format!("{leader}: {}", describe(&status))),
+        })
+    };
+    let answer = tokio::time::timeout(CHANGE_TIMEOUT, asked).await;
+    answer.unwrap_or_else(|_| Err(ClientError::Unavailable(format!("{leader} does not answer"))))
+}
+
+/// Says why no leader was found.
+pub fn no_leader(views: &[NodeView]) -> String {
+    let addrs: Vec<&str> = views.iter().map(|view| view.addr.as_str()).collect();
+    let said = |view: &NodeView| Some(format!("{} {}", view.addr, view.status.as_ref().err()?));
+    if let Some(all) = views.iter().map(said).collect::<Option<Vec<_>>>() {
+        return format!("no metadata node of {} answers; are they running? ({})", addrs.join(","), all.join(", "));
+    }
+    let up = views.iter().filter(|view| view.status.is_ok()).count();
+    format!("no leader: {up} of {} metadata nodes answer, and a leader needs most of them", views.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn up(id: u64, role: &str, term: u64) -> NodeView {
+        let status = pb::NodeStatus { id, role: role.into(), term, ..Default::default() };
+        NodeView { addr: format!("n{id}:1"), status: Ok(status) }
+    }
+
+    fn down(addr: &str) -> NodeView {
+        NodeView { addr: addr.into(), status: Err("not reachable".into()) }
+    }
+
+    #[test]
+    fn of_two_that_claim_to_lead_the_higher_term_is_right() {
+        let views = [up(1, "leader", 4), up(2, "leader", 5), up(3, "follower", 5)];
+        assert_eq!(leader_of(&views).map(|s| s.id), Some(2));
+    }
+
+    #[test]
+    fn a_node_that_answers_under_two_addresses_is_one_row_and_the_unreachable_come_last() {
+        let views = tidy(vec![down("x:1"), up(2, "leader", 1), up(2, "leader", 1), up(1, "follower", 1)]);
+        let addrs: Vec<&str> = views.iter().map(|v| v.addr.as_str()).collect();
+        assert_eq!(addrs, ["n1:1", "n2:1", "x:1"]);
+    }
+
+    #[test]
+    fn without_a_leader_the_message_says_how_many_are_up() {
+        assert!(
+            no_leader(&[down("a:1"), down("b:1")]).contains("a:1,b:1 answers; are they running? (a:1 not reachable")
+        );
+        assert!(no_leader(&[down("a:1"), up(1, "candidate", 1), down("b:1")]).contains("1 of 3"));
+    }
+}

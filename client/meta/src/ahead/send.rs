@@ -1,0 +1,169 @@
+//! Sends what was done ahead, and returns directories. Tells everybody concerned what is lost.
+
+use super::{Ahead, decode};
+use crate::flight::Limits;
+use crate::wire::Wire;
+use holdfast_common::metrics;
+use holdfast_proto::{Op, pb};
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+/// How long operations gather before they are sent, if they are few and nobody waits for them.
+const GATHER: Duration = Duration::from_millis(100);
+/// Pause before a step is sent again that the cluster could not do yet.
+const LATER: Duration = Duration::from_millis(10);
+/// While objects are on their way and others wait for a directory, the leader hears so often of this mount.
+const ALIVE_EVERY: Duration = Duration::from_millis(500);
+/// Others do not wait longer for a store that takes nothing.
+const STORE_DEADLINE: Duration = Duration::from_secs(30);
+/// How often idle directories are looked for.
+const TIDY_EVERY: Duration = Duration::from_secs(1);
+const WATCH_EVERY: Duration = Duration::from_millis(500);
+/// A step waits for the cluster as long as its session lives.
+const NO_DEADLINE: Duration = Duration::MAX;
+
+impl Ahead {
+    /// Sends what was done, until the link is stopped.
+    pub async fn run(self: Arc<Self>, wire: Wire) {
+        let mut stopped = pin!(wire.link.stop.clone().cancelled_owned());
+        let mut tidied = Instant::now();
+        loop {
+            tokio::select! {
+                () = &mut stopped => return,
+                () = self.work.notified() => {}
+                () = tokio::time::sleep(TIDY_EVERY) => {}
+            }
+            self.tidy(&wire, &mut tidied);
+            while self.state.lock().has_work() {
+                if !self.state.lock().engine.queue.fills_batch() {
+                    let _ = tokio::time::timeout(GATHER, self.urgent.notified()).await;
+                }
+                self.tidy(&wire, &mut tidied);
+                tokio::select! {
+                    () = &mut stopped => return,
+                    () = self.send(&wire) => {}
+                }
+            }
+        }
+    }
+
+    /// Tells the metrics what waits. Runs until the client is dropped.
+    pub async fn watch(self: Arc<Self>) {
+        while !self.lost.is_closed() {
+            let (count, age) = self.waiting();
+            metrics::unsent(count, age);
+            tokio::time::sleep(WATCH_EVERY).await;
+        }
+    }
+
+    fn tidy(&self, wire: &Wire, tidied: &mut Instant) {
+        if tidied.elapsed() < TIDY_EVERY {
+            return;
+        }
+        *tidied = Instant::now();
+        let idle = self.state.lock().engine.tidy(*tidied);
+        if !idle.is_empty() {
+            wire.link.clear_owned(idle);
+        }
+    }
+
+    /// Waits until the objects are stored that the next step names, or until the leader must hear of this mount.
+    async fn wait_for_objects(&self) {
+        loop {
+            let (needed, is_awaited) = {
+                let mut state = self.state.lock();
+                state.engine.queue.stored = self.uploads.stored();
+                (state.engine.queue.needs(), state.engine.owes() || state.wants_proof)
+            };
+            if needed <= self.uploads.stored() {
+                return;
+            }
+            let is_late = tokio::time::timeout(ALIVE_EVERY, self.uploads.reached(needed)).await.is_err();
+            if is_late && is_awaited {
+                return;
+            }
+        }
+    }
+
+    /// Whether others have waited too long for a directory whose objects the store does not take.
+    fn is_store_lost(&self) -> bool {
+        let state = self.state.lock();
+        let queue = &state.engine.queue;
+        let is_old = queue.since.is_some_and(|since| since.elapsed() > STORE_DEADLINE);
+        is_old && queue.needs() > self.uploads.stored() && !self.uploads.are_moving() && state.engine.owes()
+    }
+
+    async fn send(&self, wire: &Wire) {
+        self.wait_for_objects().await;
+        if self.is_store_lost() {
+            return self.lose("others wait, and the store takes nothing");
+        }
+        let (batch, session) = {
+            let mut state = self.state.lock();
+            state.wants_proof = false;
+            (state.engine.batch(), state.engine.session())
+        };
+        let limits = Limits { began: Instant::now(), wait: NO_DEADLINE };
+        let outcome = wire.send_ahead(session, batch.op.clone().into_wire(), &batch.dirs, limits).await;
+        metrics::record(metrics::META_SECONDS, "sent_ahead", limits.began.elapsed());
+        let reply = outcome.and_then(|answered| decode::<pb::AheadReply>(answered.reply?));
+        match reply {
+            Ok(reply) => {
+                let (done, later) = (reply.done, reply.later);
+                let is_same = {
+                    let mut state = self.state.lock();
+                    (state.heard, state.is_doubtful) = (Some(limits.began), false);
+                    state.engine.confirmed(&batch.op, reply, Instant::now())
+                };
+                if !is_same {
+                    let step = batch.op.steps.get(done as usize);
+                    tracing::error!(?step, "the cluster has another result than this mount: please report it");
+                    self.lose("the cluster has another result");
+                } else if later {
+                    tokio::time::sleep(LATER).await;
+                }
+            }
+            Err(error) => self.lose(&error.to_string()),
+        }
+        self.progress.notify_waiters();
+    }
+
+    fn lose(&self, why: &str) {
+        let lost = {
+            let mut state = self.state.lock();
+            (state.heard, state.is_doubtful) = (None, false);
+            state.engine.lose()
+        };
+        if !lost.is_empty() {
+            self.report(lost, why);
+        }
+    }
+
+    fn report(&self, lost: Vec<u64>, why: &str) {
+        let files = lost.len();
+        tracing::error!(files, why, "what this mount had done and not sent is lost: fsync and close fail with EIO");
+        self.losses.fetch_add(1, Ordering::AcqRel);
+        metrics::failed(metrics::LOSSES);
+        // Nobody listens after the unmount.
+        drop(self.lost.send(lost));
+    }
+
+    pub fn set_volume(&self, volume: u32) {
+        self.state.lock().engine.set_volume(volume);
+    }
+
+    /// A session begins, and owns nothing yet. 0: the last one has ended.
+    pub fn begin(&self, session: u64) {
+        let lost = {
+            let mut state = self.state.lock();
+            (state.heard, state.is_doubtful) = (None, false);
+            state.engine.begin(session)
+        };
+        if !lost.is_empty() {
+            self.report(lost, "the session has ended");
+        }
+        self.progress.notify_waiters();
+    }
+}

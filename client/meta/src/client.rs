@@ -1,0 +1,473 @@
+//! MetaClient: puts each operation into the link's queue and waits for its answer. The driver in stream.rs follows the
+//! leader, retries, and replaces lost sessions.
+
+use super::ahead::Ahead;
+use super::core::{Effects, closed};
+use super::flight::{Answered, Limits, Outcome};
+use super::leases::{self, Known, LEFT_FOR_KERNEL, Leases};
+use super::link::Link;
+use super::reader::Reader;
+use super::session::{Owner, State};
+use super::stream::drive;
+use super::wire::Wire;
+use super::{Answer, MetaApi, NameCache};
+use crate::config::{MetaConfig, TlsConfig};
+use bytes::Bytes;
+use holdfast_common::error::ClientError;
+use holdfast_common::metrics;
+use holdfast_common::uploads::Uploads;
+use holdfast_daemon::certificate;
+use holdfast_proto::version::{Feature, levels};
+use holdfast_proto::{Ask, FsErrno, Op, pb};
+use parking_lot::Mutex;
+use prost::Message;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use std::any::Any;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+use tokio::sync::mpsc;
+use tracing::debug;
+
+/// How long an unmount waits until its session is closed. Otherwise the session times out.
+const CLOSE_DEADLINE: Duration = Duration::from_secs(2);
+/// Pause between two looks at operations whose callers gave up.
+const OUTCOME_POLL: Duration = Duration::from_millis(50);
+/// Directories of which all names are asked for at once: about 200 entries.
+const NAMES_BYTES_MAX: u32 = 32 << 10;
+
+/// A client of the metadata cluster. Create it within a tokio runtime. Dropping it stops the driver.
+#[derive(Debug)]
+pub struct MetaClient {
+    link: Arc<Link>,
+    leases: Option<Arc<Leases>>,
+    wire: Wire,
+    ahead: Option<Arc<Ahead>>,
+    reader: Option<Reader>,
+    pushes: Mutex<Option<mpsc::UnboundedReceiver<pb::Push>>>,
+    losses: Mutex<Option<mpsc::UnboundedReceiver<Vec<u64>>>>,
+}
+
+impl MetaClient {
+    /// Connects to the leader.
+    ///
+    /// # Errors
+    /// Unavailable, with the names of the nodes, if no leader is found within the call deadline. Usage, for an invalid
+    /// address.
+    pub async fn connect(config: MetaConfig) -> Result<MetaClient, ClientError> {
+        for addr in &config.nodes {
+            super::channel::endpoint(addr, config.tls.as_ref())?;
+        }
+        let (deadline, reader) = (config.call_deadline, Reader::new(&config));
+        let (sender, pushes) = mpsc::unbounded_channel();
+        let writeback = config.writeback;
+        let link = Link::new(config, sender);
+        let leases = link.core.lock().leases.clone();
+        let wire = Wire { link: link.clone(), leases: leases.clone() };
+        let (ahead, losses) = (writeback && leases.is_some()).then(Ahead::new).unzip();
+        link.core.lock().ahead.clone_from(&ahead);
+        tokio::spawn(drive(link.clone()));
+        if let Some(ahead) = ahead.clone() {
+            tokio::spawn(ahead.clone().watch());
+            tokio::spawn(ahead.run(wire.clone()));
+        }
+        let (pushes, losses) = (Mutex::new(Some(pushes)), Mutex::new(losses));
+        let client = MetaClient { link, leases, wire, ahead, reader, pushes, losses };
+        let mut leader = client.link.leader.subscribe();
+        match tokio::time::timeout(deadline, leader.wait_for(Option::is_some)).await {
+            Ok(Ok(_)) => Ok(client),
+            Ok(Err(_)) | Err(_) => {
+                let seconds = deadline.as_secs();
+                Err(ClientError::Unavailable(format!("{} (gave up after {seconds} s)", client.link.nodes.trouble())))
+            }
+        }
+    }
+
+    /// Opens the session for all other operations. Call it once.
+    ///
+    /// # Errors
+    /// Refused(ENOENT), if there is no such volume.
+    pub async fn open_session(
+        &self,
+        volume: &str,
+        host: &str,
+        mountpoint: &str,
+    ) -> Result<pb::OpenSessionReply, ClientError> {
+        let owner = Owner { volume: volume.to_owned(), host: host.to_owned(), mountpoint: mountpoint.to_owned() };
+        let (op, key) = owner.open_op();
+        let answer = self.mutate_unbound(op).await?;
+        let session = answer.reply.session;
+        if session == 0 || session > u64::from(u32::MAX) {
+            return Err(ClientError::Protocol(format!("session number {session} is out of bounds")));
+        }
+        self.ahead.iter().for_each(|ahead| ahead.set_volume(answer.reply.volume));
+        self.link.step(&mut Effects::default(), |core, effects| {
+            core.set_owner(owner);
+            core.session.volume = Some(answer.reply.volume);
+            core.install(session, key, Instant::now());
+            effects.waker = core.waker.take();
+        });
+        Ok(answer.reply)
+    }
+
+    /// Closes the session, and stops the client. If the server does not get the request, the session times out.
+    ///
+    /// # Errors
+    /// Operations that were answered ahead of the cluster are lost, or the server did not confirm the end.
+    pub async fn close_session(&self) -> Result<(), ClientError> {
+        let sent = self.barrier().await;
+        sent.and(self.end_session().await)
+    }
+
+    /// As `close_session`, but gives up the operations that are not sent yet.
+    ///
+    /// # Errors
+    /// The server did not confirm it.
+    pub async fn end_session(&self) -> Result<(), ClientError> {
+        self.link.core.lock().session.closing = true;
+        let (creds, limits) = (super::own_creds(), Limits { began: Instant::now(), wait: CLOSE_DEADLINE });
+        let closed_now = self.wire.mutate(&creds, pb::CloseSessionOp {}.into_wire(), limits).await;
+        let ended = match finish::<pb::Empty>(pb::CloseSessionOp::NAME, limits.began, closed_now) {
+            // The session had ended already, or this call ended it and the answer was lost.
+            Ok(_) | Err(ClientError::SessionLost) => Ok(()),
+            Err(error) => Err(error),
+        };
+        self.link.core.lock().session.state = State::Over(closed());
+        self.link.stop.cancel();
+        ended
+    }
+
+    /// A mutation that needs no session, such as format_volume, config_volume or open_session.
+    ///
+    /// # Errors
+    /// Those of the operation; Unavailable after the call deadline.
+    pub async fn mutate_unbound<O: Op>(&self, op: O) -> Result<Answer<O::Reply>, ClientError> {
+        let mut op = Some(op.into_wire());
+        let limits = Limits { began: Instant::now(), wait: self.link.config.call_deadline };
+        let outcome = self.wire.launch(limits, |core, waiter| core.take_unbound(&mut op, waiter, limits)).await;
+        finish(O::NAME, limits.began, outcome)
+    }
+
+    /// A query that needs no session, such as volume or list_volumes.
+    ///
+    /// # Errors
+    /// Those of the query; Unavailable after the call deadline.
+    pub async fn query_unbound<Q: Ask>(&self, ask: Q) -> Result<Answer<Q::Reply>, ClientError> {
+        let limits = Limits { began: Instant::now(), wait: self.link.config.call_deadline };
+        self.query_within::<Q>(false, &pb::Creds::default(), ask.into_wire(), limits).await
+    }
+
+    /// The settings, usage and sessions of a volume.
+    ///
+    /// # Errors
+    /// The volume does not exist, this client may not use it, or the cluster does not answer.
+    pub async fn volume(&self, name: &str) -> Result<pb::VolumeStatusReply, ClientError> {
+        let asked = self.query_unbound(pb::VolumeQuery { name: name.to_owned(), without_sessions: false }).await;
+        asked.map(|answer| answer.reply).map_err(|error| explain_volume(error, name))
+    }
+
+    /// Only the settings, which costs the cluster little also if many mounts use the volume.
+    pub async fn settings(&self, name: &str) -> Result<pb::VolumeSettings, ClientError> {
+        let asked = self.query_unbound(pb::VolumeQuery { name: name.to_owned(), without_sessions: true }).await;
+        asked.map(|answer| answer.reply.settings.unwrap_or_default()).map_err(|error| explain_volume(error, name))
+    }
+
+    /// Uses other TLS files for new connections. The current connection goes on.
+    ///
+    /// # Errors
+    /// Usage, if a file is invalid. Then the old ones stay in use.
+    pub fn renew_tls(&self, tls: Option<TlsConfig>) -> Result<(), ClientError> {
+        for addr in &self.link.config.nodes {
+            super::channel::endpoint(addr, tls.as_ref())?;
+        }
+        self.reader.iter().for_each(|reader| reader.renew_tls(tls.clone()));
+        *self.link.tls.write() = tls;
+        Ok(())
+    }
+
+    /// Whether this client has a stream to the leader.
+    pub fn is_connected(&self) -> bool {
+        self.link.leader.borrow().is_some()
+    }
+
+    /// Why this client will never work again. Only a new one can use the volume.
+    pub fn dead_end(&self) -> Option<ClientError> {
+        if !self.is_connected() && self.link.nodes.are_replaced() {
+            return Some(ClientError::Failed("a new cluster has replaced the metadata nodes".to_owned()));
+        }
+        match &self.link.core.lock().session.state {
+            State::Over(why @ ClientError::Failed(_)) => Some(why.clone()),
+            _ => None,
+        }
+    }
+
+    /// When the certificate for new connections expires, in seconds since 1970. 0: there is none, or it is unreadable.
+    pub fn certificate_ends(&self) -> u64 {
+        let tls = self.link.tls.read();
+        let first = tls.as_ref().and_then(|tls| CertificateDer::from_pem_slice(&tls.cert_pem).ok());
+        first.and_then(|first| certificate::ends(&first)).map_or(0, |ends| ends.as_secs())
+    }
+
+    /// Addresses of all known nodes.
+    #[cfg(test)]
+    pub fn nodes(&self) -> Vec<String> {
+        self.link.nodes.addrs()
+    }
+
+    /// Asks a lease first, then the node that `--read-from` names, and then the leader. `bound`: in this client's
+    /// session.
+    async fn query_within<Q: Ask>(
+        &self,
+        bound: bool,
+        creds: &pb::Creds,
+        ask: pb::query::Ask,
+        limits: Limits,
+    ) -> Result<Answer<Q::Reply>, ClientError> {
+        let leased = self.leases.as_deref().filter(|_| bound && leases::can_answer(&ask));
+        if let Some(leases) = leased
+            && let Some(answer) = self.ask_leases(leases, creds, &ask, limits).await
+        {
+            return answer;
+        }
+        if let Some(reader) = self.reader.as_ref().filter(|_| bound) {
+            let session = self.link.core.lock().session.for_query().unwrap_or_default();
+            if let Some(answered) = reader.ask(session, creds, &ask, leased.is_some()).await {
+                return finish(Q::NAME, limits.began, Ok(answered));
+            }
+        }
+        let outcome = self.ask_leader(bound, creds, ask, leased, limits).await;
+        finish(Q::NAME, limits.began, outcome)
+    }
+
+    /// What a lease answers. May learn all names of a directory for that.
+    async fn ask_leases<R: Message + Default + 'static>(
+        &self,
+        leases: &Leases,
+        creds: &pb::Creds,
+        ask: &pb::query::Ask,
+        limits: Limits,
+    ) -> Option<Result<Answer<R>, ClientError>> {
+        if let Some(answer) = self.known(leases, ask) {
+            metrics::record(metrics::META_SECONDS, "leased", limits.began.elapsed());
+            return Some(answer);
+        }
+        let pb::query::Ask::Lookup(lookup) = ask else { return None };
+        if !leases.wants_names(lookup.parent) {
+            return None;
+        }
+        self.learn_names(leases, creds, lookup.parent, limits).await;
+        self.known(leases, ask)
+    }
+
+    /// The answer may bring a lease.
+    async fn ask_leader(
+        &self,
+        bound: bool,
+        creds: &pb::Creds,
+        ask: pb::query::Ask,
+        leased: Option<&Leases>,
+        limits: Limits,
+    ) -> Outcome {
+        let asked = leased.map(|leases| (leases, ask.clone()));
+        let mut ask = Some(ask);
+        let outcome =
+            self.wire.launch(limits, |core, waiter| core.take_query(bound, creds, &mut ask, waiter, limits)).await;
+        if let (Some((leases, ask)), Ok(answered)) = (asked, &outcome) {
+            self.reader.iter().for_each(|reader| reader.note(&ask, answered.lease != 0));
+            leases.learn(&ask, answered);
+        }
+        outcome
+    }
+
+    /// Asks for the names of a small directory, so that the cache also knows which ones are not there.
+    async fn learn_names(&self, leases: &Leases, creds: &pb::Creds, ino: u64, limits: Limits) {
+        let ask = pb::ReaddirQuery { ino, after: 0, bytes_max: NAMES_BYTES_MAX, with_attrs: true }.into_wire();
+        let mut sent = Some(ask.clone());
+        let outcome =
+            self.wire.launch(limits, |core, waiter| core.take_query(true, creds, &mut sent, waiter, limits)).await;
+        metrics::record(metrics::META_SECONDS, pb::ReaddirQuery::NAME, limits.began.elapsed());
+        if let Ok(answered) = outcome {
+            leases.learn(&ask, &answered);
+        }
+    }
+
+    /// The answer that a lease gives. None: the leader must be asked.
+    fn known<R: Message + Default + 'static>(
+        &self,
+        leases: &Leases,
+        ask: &pb::query::Ask,
+    ) -> Option<Result<Answer<R>, ClientError>> {
+        let (known, is_late) = leases.answer(ask)?;
+        if is_late {
+            self.link.renew_promise();
+        }
+        let reply: Box<dyn Any> = match known {
+            Known::Attr(attr) => Box::new(pb::EntryReply { attr: Some(attr), ..pb::EntryReply::default() }),
+            Known::NoXattrs => Box::new(pb::ListXattrReply::default()),
+            Known::Page(page) => Box::new(page),
+            Known::Refused(errno) => return Some(Err(ClientError::Refused(errno))),
+        };
+        Some(Ok(Answer { reply: *reply.downcast().ok()?, log_index: 0 }))
+    }
+
+    /// Numbers the objects that metadata waits for. None: an object is stored before metadata names it.
+    pub fn uploads(&self) -> Option<Uploads> {
+        self.ahead.as_ref().map(|ahead| ahead.uploads.clone())
+    }
+
+    /// Operations that the cluster does not have yet, and how long the first one has waited.
+    pub fn unsent(&self) -> (usize, Duration) {
+        self.ahead.as_ref().map(|ahead| ahead.waiting()).unwrap_or_default()
+    }
+
+    /// Tells the leader what only this client has.
+    pub fn tell_unsaved(&self, unsaved: pb::Unsaved) {
+        self.link.tell_unsaved(unsaved);
+    }
+
+    /// None: the cluster decides each operation.
+    fn ahead(&self) -> Option<&Ahead> {
+        // With a higher level than this build knows, the nodes have other rules.
+        self.ahead.as_deref().filter(|_| (Feature::Owners.level()..=levels().newest).contains(&self.level()))
+    }
+}
+
+impl MetaApi for MetaClient {
+    async fn mutate<O: Op>(&self, creds: &pb::Creds, op: O) -> Result<Answer<O::Reply>, ClientError> {
+        let (op, limits) = (op.into_wire(), Limits { began: Instant::now(), wait: self.link.config.op_deadline });
+        let outcome = match self.ahead() {
+            Some(ahead) => ahead.mutate(&self.wire, creds, op, limits).await,
+            None => {
+                if let Some(ahead) = &self.ahead {
+                    ahead.stored(&op, limits).await?;
+                }
+                self.wire.mutate(creds, op, limits).await
+            }
+        };
+        finish(O::NAME, limits.began, outcome)
+    }
+
+    async fn query<Q: Ask>(&self, creds: &pb::Creds, ask: Q) -> Result<Answer<Q::Reply>, ClientError> {
+        let (ask, limits) = (ask.into_wire(), Limits { began: Instant::now(), wait: self.link.config.op_deadline });
+        let Some(ahead) = self.ahead() else { return self.query_within::<Q>(true, creds, ask, limits).await };
+        loop {
+            if let Some(answered) = ahead.answer(&self.wire, creds, &ask, limits).await? {
+                return finish(Q::NAME, limits.began, Ok(answered));
+            }
+            let mut answer = Box::pin(self.query_within::<Q>(true, creds, ask.clone(), limits)).await?;
+            if ahead.correct(&mut answer.reply, limits).await? {
+                return Ok(answer);
+            }
+        }
+    }
+
+    fn forget_slices(&self, ino: u64) {
+        self.ahead.iter().for_each(|ahead| ahead.forget_slices(ino));
+    }
+
+    async fn barrier(&self) -> Result<(), ClientError> {
+        match &self.ahead {
+            Some(ahead) => ahead.barrier(Limits { began: Instant::now(), wait: self.link.config.op_deadline }).await,
+            None => Ok(()),
+        }
+    }
+
+    fn losses(&self) -> u64 {
+        self.ahead.as_ref().map_or(0, |ahead| ahead.losses())
+    }
+
+    fn take_losses(&self) -> Option<mpsc::UnboundedReceiver<Vec<u64>>> {
+        self.losses.lock().take()
+    }
+
+    async fn outcomes_known(&self) -> Result<(), ClientError> {
+        let begun = Instant::now();
+        while self.link.core.lock().flights.has_abandoned() {
+            if begun.elapsed() >= self.link.config.op_deadline {
+                let why = self.link.nodes.trouble();
+                return Err(ClientError::Unavailable(format!("{why}, and it is unknown what it did before")));
+            }
+            tokio::time::sleep(OUTCOME_POLL).await;
+        }
+        Ok(())
+    }
+
+    fn session(&self) -> u64 {
+        self.link.session.load(Ordering::Acquire)
+    }
+
+    fn level(&self) -> u32 {
+        self.link.level.load(Ordering::Acquire)
+    }
+
+    fn time_at(&self, moment: Instant) -> pb::TimeSpec {
+        self.link.core.lock().clock.at(moment)
+    }
+
+    fn has_lease(&self, dir: u64) -> bool {
+        let is_owned = || self.ahead().is_some_and(|ahead| ahead.owns_for(dir, LEFT_FOR_KERNEL));
+        self.leases.as_ref().is_some_and(|leases| leases.has_lease(dir)) || is_owned()
+    }
+
+    fn leased_attr(&self, parent: u64, name: &Bytes) -> Option<pb::Attr> {
+        let leased = || self.leases.as_ref()?.leased_attr(parent, name);
+        match self.ahead() {
+            Some(ahead) if ahead.knows(parent) => ahead.attr_for(parent, name, LEFT_FOR_KERNEL),
+            // The lease does not know what was done ahead.
+            Some(ahead) => ahead.correct_for(leased()?, LEFT_FOR_KERNEL),
+            None => leased(),
+        }
+    }
+
+    fn set_name_cache(&self, cache: Box<dyn NameCache>) {
+        // A second call would mean two mounts of one client. That never happens.
+        let _ = self.link.name_cache.set(cache);
+    }
+
+    fn take_pushes(&self) -> Option<mpsc::UnboundedReceiver<pb::Push>> {
+        self.pushes.lock().take()
+    }
+}
+
+impl Drop for MetaClient {
+    fn drop(&mut self) {
+        self.link.stop.cancel();
+    }
+}
+
+fn finish<R: Message + Default>(
+    name: &'static str,
+    began: Instant,
+    outcome: Outcome,
+) -> Result<Answer<R>, ClientError> {
+    // Without a log index, this client has answered by itself.
+    let is_own = outcome.as_ref().is_ok_and(|answered| answered.log_index == 0);
+    let answer = outcome.and_then(|Answered { reply, log_index, .. }| match R::decode(reply?) {
+        Ok(reply) => Ok(Answer { reply, log_index }),
+        Err(error) => Err(ClientError::Protocol(format!("the reply to {name} does not decode: {error}"))),
+    });
+    metrics::record(metrics::META_SECONDS, if is_own { "ahead" } else { name }, began.elapsed());
+    match &answer {
+        Ok(answer) => debug!(op = name, log_index = answer.log_index, took = ?began.elapsed(), "meta"),
+        Err(error) => debug!(op = name, %error, took = ?began.elapsed(), "meta"),
+    }
+    answer
+}
+
+/// Replaces the refusal of a volume's name by a message that says what to do.
+pub fn explain_volume(error: ClientError, volume: &str) -> ClientError {
+    match error {
+        ClientError::Refused(FsErrno::NoEnt) => ClientError::Failed(format!(
+            "there is no volume \"{volume}\" in this cluster; create it with `holdfast format`, or correct META"
+        )),
+        ClientError::Refused(FsErrno::Access) => ClientError::Failed(format!(
+            "this certificate has no access to volume \"{volume}\": an administrator must run `holdfast access grant`"
+        )),
+        ClientError::Refused(FsErrno::NotDir) => ClientError::Failed(format!(
+            "this certificate may use one directory of volume \"{volume}\", which is not there any more: an administrator \
+             must make it again, or grant another one; `holdfast access list` names it"
+        )),
+        other => other,
+    }
+}

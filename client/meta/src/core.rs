@@ -1,0 +1,493 @@
+//! Core: the queue of encoded requests, the requests in flight, and the session. Callers, the outbound stream and
+//! the driver share it under one lock, which is held only for microseconds. So there is no await and no I/O in this
+//! file.
+//! A caller queues its request and wakes the outbound stream. The driver hands each answer to its caller.
+
+use super::ahead::Ahead;
+use super::clock::ClusterClock;
+use super::codec::{check_size, encode};
+use super::flight::{Answered, Flight, Flights, Kind, Limits, Outcome, Waiter};
+use super::leases::{Changing, Leases};
+use super::retry::{self, Decision, Progress, SlotFate, Trouble};
+use super::session::{Session, State};
+use crate::config::MetaConfig;
+use bytes::Bytes;
+use holdfast_common::error::ClientError;
+use holdfast_proto::{FsErrno, pb};
+use pb::push::Event;
+use pb::request::Body;
+use pb::response::Result as Wire;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::{Duration, Instant};
+use tracing::{debug, error};
+
+/// Maximum time between two ticks while requests are in flight. After a longer gap, this process itself was stopped.
+const TICK_GAP_MAX: Duration = Duration::from_secs(2);
+/// The deadline of a request for which no caller waits.
+pub(super) const FOREVER: Duration = Duration::MAX;
+
+/// Why a request was not queued.
+#[derive(Debug)]
+pub enum NotTaken {
+    /// All slots or places are in use. Wait for room, and try again.
+    Full,
+    /// Final.
+    Never(ClientError),
+}
+
+/// What is left to do outside the lock, after a frame or a tick.
+#[derive(Debug, Default)]
+pub struct Effects {
+    pub done: Vec<(Waiter, Outcome)>,
+    pub pushes: Vec<pb::Push>,
+    /// There is room, and a caller waits for it.
+    pub room: bool,
+    /// The outbound stream has something to send.
+    pub waker: Option<Waker>,
+    /// This node does not lead any more. The new leader, if known.
+    pub redirect: Option<Option<String>>,
+    /// The directories of each recall. Call `Core::recall_done` for each when no cache has entries for them.
+    pub recalls: Vec<Vec<u64>>,
+    /// The same for directories that this client owns. `Link::clear_owned` returns them.
+    pub owned_recalls: Vec<Vec<u64>>,
+    /// The earliest end of a backoff.
+    pub due: Option<Instant>,
+    /// A request had no answer for longer than `suspicion`.
+    pub suspicious: bool,
+}
+
+/// All state under the lock.
+#[derive(Debug)]
+pub struct Core {
+    pub outbox: VecDeque<Bytes>,
+    pub flights: Flights,
+    pub session: Session,
+    /// Session to name in the next frame. 0: none.
+    pub keep_alive: u64,
+    /// The outbound stream that may take requests from the outbox. 0: none.
+    pub active_stream: u64,
+    pub waker: Option<Waker>,
+    /// Number of callers that wait for room.
+    pub waiting_count: u32,
+    /// Number of requests so far. The driver sees by it whether there is any activity.
+    pub taken_count: u64,
+    /// The driver sleeps until `Link::submit` wakes it.
+    pub driver_idle: bool,
+    /// The driver has ended, so new requests are refused.
+    pub stopped: bool,
+    pub clock: ClusterClock,
+    /// None: this client holds none.
+    pub leases: Option<Arc<Leases>>,
+    /// None: this client does nothing ahead of the cluster.
+    pub ahead: Option<Arc<Ahead>>,
+    /// Log index up to which all recalls are confirmed.
+    pub recalled: u64,
+    /// Log index of the newest recall.
+    newest_recall: u64,
+    /// Number of recalls that are not done.
+    pub open_recalls: u32,
+    /// When the first recall came that is not confirmed yet.
+    pub recalled_at: Option<Instant>,
+    /// The leader waits for a frame: it has recalled something, or a promise runs out.
+    pub owes_frame: bool,
+    ticked: Instant,
+    pub(super) slot_count: u32,
+    suspicion: Duration,
+    resend_after: Duration,
+}
+
+impl Core {
+    pub fn new(config: &MetaConfig) -> Core {
+        Core {
+            outbox: VecDeque::new(),
+            flights: Flights::default(),
+            session: Session::default(),
+            keep_alive: 0,
+            active_stream: 0,
+            waker: None,
+            waiting_count: 0,
+            taken_count: 0,
+            driver_idle: false,
+            stopped: false,
+            clock: ClusterClock::default(),
+            leases: config.leases.then(Arc::default),
+            ahead: None,
+            recalled: 0,
+            newest_recall: 0,
+            open_recalls: 0,
+            recalled_at: None,
+            owes_frame: false,
+            ticked: Instant::now(),
+            slot_count: config.slot_count,
+            suspicion: config.suspicion,
+            resend_after: config.resend_after,
+        }
+    }
+
+    /// Queues a mutation. `seen` is the session when the caller began: under another session it must not take effect.
+    ///
+    /// # Errors
+    /// If the error is Full, `op` is still there for the next try.
+    pub fn take_mutation(
+        &mut self,
+        seen: u64,
+        creds: &pb::Creds,
+        (op, changing): (&mut Option<pb::mutation::Op>, &mut Option<Changing>),
+        waiter: Waiter,
+        limits: Limits,
+    ) -> Result<(), NotTaken> {
+        let id = self.next_id()?;
+        let live = self.session.for_mutation().map_err(NotTaken::Never)?;
+        if live.id != seen {
+            return Err(NotTaken::Never(ClientError::SessionLost));
+        }
+        let ticket = live.slots.take().ok_or(NotTaken::Full)?;
+        let (session, key) = (live.id, live.key);
+        let (slot, seq, creds) = (ticket.slot, ticket.seq, Some(creds.clone()));
+        let mutation = pb::Mutation { session, slot, seq, creds, key, op: op.take() };
+        let request = encode(id, Body::Mutation(mutation));
+        if let Err(error) = check_size(&request) {
+            live.slots.not_recorded(ticket);
+            return Err(NotTaken::Never(error));
+        }
+        self.launch(id, Kind::Bound { session, ticket }, request, Some(waiter), limits, true);
+        if let Some(flight) = self.flights.get_mut(id) {
+            flight.changing = changing.take();
+        }
+        Ok(())
+    }
+
+    /// Queues a mutation without a session.
+    pub fn take_unbound(
+        &mut self,
+        op: &mut Option<pb::mutation::Op>,
+        waiter: Waiter,
+        limits: Limits,
+    ) -> Result<(), NotTaken> {
+        let id = self.next_id()?;
+        let creds = Some(pb::Creds::default());
+        let request = encode(id, Body::Mutation(pb::Mutation { creds, op: op.take(), ..Default::default() }));
+        check_size(&request).map_err(NotTaken::Never)?;
+        self.launch(id, Kind::Unbound, request, Some(waiter), limits, true);
+        Ok(())
+    }
+
+    /// Queues a query. `bound`: it belongs to the session's volume.
+    pub fn take_query(
+        &mut self,
+        bound: bool,
+        creds: &pb::Creds,
+        ask: &mut Option<pb::query::Ask>,
+        waiter: Waiter,
+        limits: Limits,
+    ) -> Result<(), NotTaken> {
+        let session = match bound {
+            true => self.session.for_query().map_err(NotTaken::Never)?,
+            false => (0, 0),
+        };
+        let kind = if bound { Kind::Query { session: session.0 } } else { Kind::UnboundQuery };
+        self.queue_query((kind, session), creds, ask, waiter, limits)
+    }
+
+    /// Queues a query of the session of another link. `session`: its id and key.
+    pub fn take_read(
+        &mut self,
+        session: (u64, u64),
+        creds: &pb::Creds,
+        ask: &mut Option<pb::query::Ask>,
+        waiter: Waiter,
+        limits: Limits,
+    ) -> Result<(), NotTaken> {
+        self.queue_query((Kind::Read, session), creds, ask, waiter, limits)
+    }
+
+    fn queue_query(
+        &mut self,
+        (kind, (session, key)): (Kind, (u64, u64)),
+        creds: &pb::Creds,
+        ask: &mut Option<pb::query::Ask>,
+        waiter: Waiter,
+        limits: Limits,
+    ) -> Result<(), NotTaken> {
+        let id = self.next_id()?;
+        let query = pb::Query { session, key, creds: Some(creds.clone()), ask: ask.take(), ..Default::default() };
+        let request = encode(id, Body::Query(query));
+        check_size(&request).map_err(NotTaken::Never)?;
+        let waits = kind == Kind::Query { session: 0 };
+        self.launch(id, kind, request, Some(waiter), limits, !waits);
+        Ok(())
+    }
+
+    fn next_id(&self) -> Result<u64, NotTaken> {
+        if self.stopped {
+            return Err(NotTaken::Never(closed()));
+        }
+        self.flights.next_id().ok_or(NotTaken::Full)
+    }
+
+    pub(super) fn launch(
+        &mut self,
+        id: u64,
+        kind: Kind,
+        request: Bytes,
+        waiter: Option<Waiter>,
+        Limits { began: now, wait }: Limits,
+        send: bool,
+    ) {
+        if send {
+            self.outbox.push_back(request.clone());
+        }
+        self.taken_count += 1;
+        let deadline = now.checked_add(wait);
+        let (attempts, due, changing) = (0, None, None);
+        let flight = Flight { kind, request, waiter, changing, submitted: now, sent: now, deadline, attempts, due };
+        self.flights.insert(id, flight);
+    }
+
+    /// A new stream is open. All unanswered requests are sent again, in order, with the same ids.
+    pub fn begin_stream(&mut self, stream: u64, now: Instant) {
+        self.active_stream = stream;
+        self.leases.iter().for_each(|leases| leases.void());
+        (self.recalled, self.newest_recall, self.open_recalls, self.recalled_at) = (0, 0, 0, None);
+        self.outbox.clear();
+        self.keep_alive = self.session.id();
+        for id in self.flights.ids() {
+            let Some(flight) = self.flights.get_mut(id) else { continue };
+            if flight.kind == (Kind::Query { session: 0 }) {
+                continue;
+            }
+            self.outbox.push_back(flight.repeat(now));
+        }
+    }
+
+    /// The stream is gone. The outcome of the requests in flight is unknown.
+    pub fn end_stream(&mut self) {
+        self.active_stream = 0;
+        self.outbox.clear();
+        for id in self.flights.ids() {
+            match self.flights.get_mut(id) {
+                // The caller notices that its channel is closed.
+                Some(flight) if flight.kind == Kind::Read => drop(self.flights.remove(id)),
+                Some(flight) => flight.attempts += 1,
+                None => {}
+            }
+        }
+    }
+
+    /// The driver has ended. Dropping the requests closes the callers' channels, which tells them that the link is
+    /// closed.
+    pub fn stop(&mut self) {
+        self.end_stream();
+        self.stopped = true;
+        self.session.state = State::Over(closed());
+        self.flights = Flights::default();
+    }
+
+    /// Handles one frame of the server.
+    pub fn on_frame(&mut self, frame: pb::ServerFrame, now: Instant, jitter: f32, effects: &mut Effects) {
+        let sent = |response: &pb::Response| self.flights.get_mut(response.id).map(|flight| flight.sent);
+        let asked = frame.responses.iter().filter_map(sent).max();
+        if let (Some(time), Some(asked)) = (&frame.time, asked) {
+            self.clock.heard(time, asked, now);
+        }
+        for response in frame.responses {
+            self.on_response(response, now, jitter, effects);
+        }
+        for push in frame.pushes {
+            match &push.event {
+                Some(Event::SessionLost(lost)) => self.lose_session(lost.session, now, effects),
+                Some(Event::Recall(recall)) => {
+                    self.leases.iter().for_each(|leases| leases.recalled(recall));
+                    (self.newest_recall, self.open_recalls) = (recall.log_index, self.open_recalls + 1);
+                    self.recalled_at.get_or_insert(now);
+                    effects.recalls.push(recall.dirs.clone());
+                }
+                Some(Event::RecallOwned(recall)) => {
+                    effects.owned_recalls.extend(self.ahead.iter().map(|ahead| ahead.recalled(&recall.dirs)));
+                }
+                Some(_) => effects.pushes.push(push),
+                None => debug!("a push without an event"),
+            }
+        }
+        if let (Some(leases), Some(promise)) = (&self.leases, frame.promise) {
+            leases.promised(&promise);
+            self.ahead.iter().for_each(|ahead| ahead.heard(leases.moment_of(&promise)));
+        }
+        self.note_wakeups(effects);
+    }
+
+    /// No cache has entries for the directories of one recall. The last one that is done confirms all.
+    pub fn recall_done(&mut self, stream: u64) {
+        if stream != self.active_stream {
+            return;
+        }
+        self.open_recalls = self.open_recalls.saturating_sub(1);
+        if self.open_recalls == 0 {
+            (self.recalled, self.owes_frame) = (self.newest_recall, true);
+        }
+    }
+
+    fn on_response(&mut self, response: pb::Response, now: Instant, jitter: f32, effects: &mut Effects) {
+        let outcome = match response.result {
+            Some(Wire::Reply(reply)) => Ok(Ok(reply)),
+            Some(Wire::Errno(number)) => FsErrno::from_number(number)
+                .map(Err)
+                .ok_or_else(|| ClientError::Protocol(format!("the server refused with the unknown errno {number}"))),
+            Some(Wire::Failure(failure)) => {
+                let code = pb::FailureCode::try_from(failure.code).unwrap_or(pb::FailureCode::Unspecified);
+                let trouble = Trouble::Failure { code, leader: failure.leader, message: failure.message };
+                return self.on_trouble(response.id, &trouble, now, jitter, effects);
+            }
+            None => {
+                let trouble = Trouble::Garbled("a response without a result".to_owned());
+                return self.on_trouble(response.id, &trouble, now, jitter, effects);
+            }
+        };
+        let lease = self.leases.as_ref().map_or(0, |leases| leases.lease(response.lease));
+        let log_index = response.log_index;
+        let outcome = outcome.map(|reply| Answered { reply, log_index, lease });
+        let Some(flight) = self.flights.remove(response.id) else {
+            debug!(id = response.id, "an answer without a request");
+            return;
+        };
+        effects.room = true;
+        // Before the caller has the answer.
+        if let (Some(leases), Some(changing), Ok(answered)) = (&self.leases, flight.changing, &outcome) {
+            leases.changed(changing, answered);
+        }
+        if let (Kind::Bound { session, ticket }, State::Live(live)) = (flight.kind, &mut self.session.state)
+            && live.id == session
+        {
+            live.slots.answered(ticket);
+        }
+        match (flight.kind, flight.waiter) {
+            (Kind::Reopen, _) => self.on_reopened(outcome, now, effects),
+            (_, Some(waiter)) => effects.done.push((waiter, outcome)),
+            (_, None) => debug!(id = response.id, "an abandoned request was resolved"),
+        }
+    }
+
+    fn on_trouble(&mut self, id: u64, trouble: &Trouble, now: Instant, jitter: f32, effects: &mut Effects) {
+        let Some(flight) = self.flights.get_mut(id) else { return };
+        flight.attempts += 1;
+        let progress = Progress {
+            attempts: flight.attempts,
+            elapsed: now.saturating_duration_since(flight.submitted),
+            deadline: flight.deadline.map_or(FOREVER, |at| at.saturating_duration_since(flight.submitted)),
+            jitter,
+        };
+        debug!(id, ?trouble, attempts = progress.attempts, "a request failed");
+        if flight.kind == Kind::Read {
+            let error = ClientError::Unavailable("the follower cannot answer".to_owned());
+            return self.fail(id, trouble, error, now, effects);
+        }
+        match retry::decide(trouble, progress) {
+            Decision::Retry { after } => {
+                let due = now + after;
+                flight.due = Some(due);
+                effects.due = Some(effects.due.map_or(due, |known| known.min(due)));
+            }
+            Decision::Redirect { to } => effects.redirect = Some(to.or(effects.redirect.take().flatten())),
+            Decision::NewSession => self.on_session_lost_answer(id, now, effects),
+            Decision::Fail(error) => self.fail(id, trouble, error, now, effects),
+        }
+    }
+
+    /// Fails a request. If the server may still execute it, the request stays in flight until its slot is resolved.
+    pub(super) fn fail(&mut self, id: u64, trouble: &Trouble, error: ClientError, now: Instant, effects: &mut Effects) {
+        let Some(flight) = self.flights.get_mut(id) else { return };
+        let waiter = flight.waiter.take();
+        let unresolved = matches!(error, ClientError::Unavailable(_)) && matches!(flight.kind, Kind::Bound { .. });
+        if unresolved {
+            flight.deadline = None;
+            flight.due = Some(now + self.resend_after);
+        } else if let Some(flight) = self.flights.remove(id) {
+            effects.room = true;
+            self.decide_slot(&flight, trouble, now, effects);
+            if flight.kind == Kind::Reopen {
+                self.on_reopened(Err(error.clone()), now, effects);
+            }
+        }
+        if let Some(waiter) = waiter {
+            effects.done.push((waiter, Err(error)));
+        }
+    }
+
+    fn decide_slot(&mut self, flight: &Flight, trouble: &Trouble, now: Instant, effects: &mut Effects) {
+        let (Kind::Bound { session, ticket }, State::Live(live)) = (flight.kind, &mut self.session.state) else {
+            return;
+        };
+        if live.id != session {
+            return;
+        }
+        match retry::slot_fate(trouble, flight.attempts) {
+            SlotFate::NotRecorded => {
+                live.slots.not_recorded(ticket);
+                if let (Some(leases), Some(changing)) = (&self.leases, &flight.changing) {
+                    leases.unchanged(changing);
+                }
+            }
+            SlotFate::Retire => live.slots.retire(ticket),
+        }
+        if live.slots.exhausted() {
+            error!(session, "all slots are retired: replacing the session");
+            self.lose_session(session, now, effects);
+        }
+    }
+
+    /// Checks deadlines, backoffs and silence. `why` describes the state of the cluster, for errors.
+    pub fn on_tick(&mut self, now: Instant, why: impl Fn() -> String, effects: &mut Effects) {
+        let gap = now.saturating_duration_since(std::mem::replace(&mut self.ticked, now));
+        self.ask_again_if_due(now);
+        for id in self.flights.ids() {
+            let Some(flight) = self.flights.get_mut(id) else { continue };
+            // Time in which this process was stopped does not count against the server.
+            if gap > TICK_GAP_MAX {
+                let missed = gap.min(now.saturating_duration_since(flight.submitted));
+                flight.deadline = flight.deadline.and_then(|deadline| deadline.checked_add(missed));
+            }
+            if flight.deadline.is_some_and(|deadline| now >= deadline) {
+                let seconds = now.saturating_duration_since(flight.submitted).as_secs();
+                let error = ClientError::Unavailable(format!("{} (gave up after {seconds} s)", why()));
+                self.fail(id, &Trouble::StreamLost, error, now, effects);
+                continue;
+            }
+            let age = now.saturating_duration_since(flight.sent);
+            let waits = flight.kind == Kind::Query { session: 0 };
+            match flight.due {
+                Some(due) if due > now => {
+                    effects.due = Some(effects.due.map_or(due, |known| known.min(due)));
+                    continue;
+                }
+                Some(_) => {}
+                None if waits || age < self.suspicion => continue,
+                None => {
+                    effects.suspicious = true;
+                    if age < self.resend_after {
+                        continue;
+                    }
+                }
+            }
+            let request = flight.repeat(now);
+            if self.active_stream != 0 {
+                self.outbox.push_back(request);
+            }
+        }
+        self.note_wakeups(effects);
+    }
+
+    /// Notes who must be woken after the lock is released.
+    fn note_wakeups(&mut self, effects: &mut Effects) {
+        effects.room &= self.waiting_count > 0;
+        if !self.outbox.is_empty() || self.keep_alive != 0 || self.owes_frame {
+            effects.waker = self.waker.take();
+        }
+    }
+}
+
+/// The error for all requests after the client has closed its session.
+pub fn closed() -> ClientError {
+    ClientError::Unavailable("the session is closed".to_owned())
+}

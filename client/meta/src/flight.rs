@@ -1,0 +1,219 @@
+//! Pure: the table of requests in flight, by request id. An id has the place in the table and a counter. So a lookup is
+//! an index and a comparison, and an answer that comes twice finds nothing.
+
+use super::leases::Changing;
+use super::slots::Ticket;
+use bytes::Bytes;
+use holdfast_common::error::ClientError;
+use holdfast_proto::FsErrno;
+use std::time::{Duration, Instant};
+use tokio::sync::oneshot;
+
+/// When an operation began, and how long its caller waits.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    pub began: Instant,
+    pub wait: Duration,
+}
+
+/// Maximum number of requests in flight, queries and mutations together.
+pub const FLIGHTS_MAX: usize = 8192;
+const PLACE_BITS: u32 = 16;
+const _: () = assert!(FLIGHTS_MAX < 1 << PLACE_BITS);
+
+/// What the leader answered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Answered {
+    /// The encoded reply, or a refusal.
+    pub reply: Result<Bytes, FsErrno>,
+    /// At which it was applied or read.
+    pub log_index: u64,
+    /// The lease that covers it (`Leases::lease`); 0: none.
+    pub lease: u64,
+}
+
+pub type Outcome = Result<Answered, ClientError>;
+pub type Waiter = oneshot::Sender<Outcome>;
+
+/// How a request belongs to the session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// A mutation of the session.
+    Bound { session: u64, ticket: Ticket },
+    /// A mutation without a session. It is idempotent by itself.
+    Unbound,
+    /// A query of the session. Session 0: it waits for the session that replaces a lost one.
+    Query { session: u64 },
+    /// A query without a session.
+    UnboundQuery,
+    /// A query to a follower. If it fails in any way, the caller asks the leader.
+    Read,
+    /// Our own request for a session that replaces a lost one. No caller waits for it.
+    Reopen,
+}
+
+/// One request in flight.
+#[derive(Debug)]
+pub struct Flight {
+    pub kind: Kind,
+    /// The encoded pb::Request. A retry sends the same bytes.
+    pub request: Bytes,
+    /// None if the caller gave up. The request stays here until its slot is resolved.
+    pub waiter: Option<Waiter>,
+    /// What the request may change in the cache.
+    pub changing: Option<Changing>,
+    pub submitted: Instant,
+    pub sent: Instant,
+    pub deadline: Option<Instant>,
+    /// Number of failures so far.
+    pub attempts: u32,
+    /// When to send it again, during a backoff.
+    pub due: Option<Instant>,
+}
+
+impl Flight {
+    /// Returns the request, to send it once more.
+    pub fn repeat(&mut self, now: Instant) -> Bytes {
+        (self.sent, self.due) = (now, None);
+        self.changing.iter_mut().for_each(Changing::repeat);
+        self.request.clone()
+    }
+}
+
+/// All requests in flight.
+#[derive(Debug, Default)]
+pub struct Flights {
+    places: Vec<Option<(u64, Flight)>>,
+    vacant: Vec<u32>,
+    counter: u64,
+}
+
+impl Flights {
+    pub fn len(&self) -> usize {
+        self.places.len() - self.vacant.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The id for the next request, for `insert`. None if the table is full.
+    pub fn next_id(&self) -> Option<u64> {
+        let place = match self.vacant.last() {
+            Some(&place) => place as usize,
+            None => self.places.len(),
+        };
+        (place < FLIGHTS_MAX).then(|| (self.counter + 1) << PLACE_BITS | place as u64)
+    }
+
+    /// Adds a request under the id from `next_id`.
+    pub fn insert(&mut self, id: u64, flight: Flight) {
+        debug_assert_eq!(self.next_id(), Some(id));
+        self.counter += 1;
+        match self.vacant.pop() {
+            Some(place) => self.places[place as usize] = Some((id, flight)),
+            None => self.places.push(Some((id, flight))),
+        }
+    }
+
+    pub fn get_mut(&mut self, id: u64) -> Option<&mut Flight> {
+        match self.places.get_mut(place_of(id)) {
+            Some(Some((found, flight))) if *found == id => Some(flight),
+            _ => None,
+        }
+    }
+
+    pub fn remove(&mut self, id: u64) -> Option<Flight> {
+        let entry = self.places.get_mut(place_of(id))?.take_if(|(found, _)| *found == id)?;
+        self.vacant.push(place_of(id) as u32);
+        Some(entry.1)
+    }
+
+    /// All ids, in the order of submission.
+    pub fn ids(&self) -> Vec<u64> {
+        let mut ids: Vec<u64> = self.iter().map(|(id, _)| id).collect();
+        ids.sort_unstable();
+        ids
+    }
+
+    /// Whether a mutation is still under way although its caller gave up.
+    pub fn has_abandoned(&self) -> bool {
+        let is_abandoned = |flight: &Flight| flight.waiter.as_ref().is_none_or(oneshot::Sender::is_closed);
+        self.iter().any(|(_, flight)| matches!(flight.kind, Kind::Bound { .. }) && is_abandoned(flight))
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (u64, &Flight)> {
+        self.places.iter().flatten().map(|(id, flight)| (*id, flight))
+    }
+}
+
+fn place_of(id: u64) -> usize {
+    (id & ((1 << PLACE_BITS) - 1)) as usize
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn flight() -> Flight {
+        let now = Instant::now();
+        Flight {
+            kind: Kind::Unbound,
+            request: Bytes::new(),
+            waiter: None,
+            changing: None,
+            submitted: now,
+            sent: now,
+            deadline: None,
+            attempts: 0,
+            due: None,
+        }
+    }
+
+    fn add(flights: &mut Flights) -> u64 {
+        let id = flights.next_id().unwrap();
+        flights.insert(id, flight());
+        id
+    }
+
+    #[test]
+    fn an_answer_that_comes_twice_finds_nothing() {
+        let mut flights = Flights::default();
+        let first = add(&mut flights);
+        assert!(flights.remove(first).is_some());
+        let second = add(&mut flights);
+        assert_eq!(place_of(first), place_of(second));
+        assert!(flights.remove(first).is_none());
+        assert!(flights.get_mut(first).is_none());
+        assert!(flights.get_mut(second).is_some());
+        assert_eq!(flights.len(), 1);
+    }
+
+    #[test]
+    fn ids_from_elsewhere_find_nothing() {
+        let mut flights = Flights::default();
+        add(&mut flights);
+        for id in [0, 1, u64::MAX, 77 << PLACE_BITS] {
+            assert!(flights.remove(id).is_none(), "{id}");
+        }
+    }
+
+    #[test]
+    fn ids_come_in_order_of_submission_whatever_place_they_took() {
+        let mut flights = Flights::default();
+        let first = add(&mut flights);
+        let second = add(&mut flights);
+        flights.remove(first);
+        let third = add(&mut flights);
+        assert_eq!(flights.ids(), [second, third]);
+    }
+
+    #[test]
+    fn the_table_is_bounded() {
+        let mut flights = Flights::default();
+        let ids: Vec<u64> = (0..FLIGHTS_MAX).map(|_| add(&mut flights)).collect();
+        assert_eq!(flights.next_id(), None);
+        flights.remove(ids[5]);
+        assert!(flights.next_id().is_some());
+    }
+}

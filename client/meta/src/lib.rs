@@ -1,0 +1,134 @@
+//! The client's side of the metadata cluster. vfs and data use only the trait `MetaApi`. `MetaClient` implements it;
+//! tests have another implementation, on metad's own state machine.
+
+pub mod admin;
+pub mod ahead;
+pub mod channel;
+pub mod client;
+#[cfg(test)]
+mod client_test;
+pub mod clock;
+pub mod codec;
+pub mod config;
+mod core;
+pub mod flight;
+pub mod leader;
+pub mod leases;
+pub mod link;
+mod reader;
+mod reopen;
+pub mod retry;
+pub mod session;
+pub mod slots;
+pub mod stream;
+#[cfg(test)]
+mod test_fake;
+pub mod upkeep;
+pub mod url;
+pub mod verify;
+mod wire;
+
+pub use client::MetaClient;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use holdfast_common::error::ClientError;
+use holdfast_proto::version::levels;
+use holdfast_proto::{Ask, Op, pb};
+use std::fmt::Debug;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Instant;
+use tokio::sync::mpsc;
+
+/// A reply, and the log index at which it was applied or read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Answer<R> {
+    pub reply: R,
+    pub log_index: u64,
+}
+
+/// Linearizable access to metadata. Implementations retry until their deadline, so every error is final.
+pub trait MetaApi: Send + Sync + 'static {
+    /// Does `op` exactly once.
+    fn mutate<O: Op>(
+        &self,
+        creds: &pb::Creds,
+        op: O,
+    ) -> impl Future<Output = Result<Answer<O::Reply>, ClientError>> + Send;
+
+    fn query<Q: Ask>(
+        &self,
+        creds: &pb::Creds,
+        ask: Q,
+    ) -> impl Future<Output = Result<Answer<Q::Reply>, ClientError>> + Send;
+
+    /// Waits until it is known of each operation whose caller was told `Unavailable` whether it has happened. Until
+    /// then, a query may say that it has not, and it happens afterwards.
+    fn outcomes_known(&self) -> impl Future<Output = Result<(), ClientError>> + Send;
+
+    /// Number of the live session, below 2^32. It changes when a new session replaces a lost one. Operations that began
+    /// under the old session must fail (promise 5).
+    fn session(&self) -> u64;
+
+    /// The cluster's feature level. With a lower one than this build's newest, requests may only use what that level
+    /// has.
+    fn level(&self) -> u32 {
+        levels().newest
+    }
+
+    /// What the cluster's clock showed at a moment.
+    fn time_at(&self, moment: Instant) -> pb::TimeSpec {
+        clock::ClusterClock::default().at(moment)
+    }
+
+    /// Whether this client has a lease on a directory.
+    fn has_lease(&self, _dir: u64) -> bool {
+        false
+    }
+
+    /// The attributes behind a name, if leases of this client cover both.
+    fn leased_attr(&self, _parent: u64, _name: &Bytes) -> Option<pb::Attr> {
+        None
+    }
+
+    /// The next query for the slices of this file goes to the cluster. Any mount may pack them without asking the
+    /// owner of the file, and without a new data version.
+    fn forget_slices(&self, _ino: u64) {}
+
+    /// Waits until everything that this client has answered ahead of the cluster is on the disks of a quorum.
+    ///
+    /// # Errors
+    /// Some of it is lost.
+    fn barrier(&self) -> impl Future<Output = Result<(), ClientError>> + Send {
+        std::future::ready(Ok(()))
+    }
+
+    /// How often something was lost that this client had answered ahead of the cluster.
+    fn losses(&self) -> u64 {
+        0
+    }
+
+    /// The directories and files of each such loss. Can be taken once.
+    fn take_losses(&self) -> Option<mpsc::UnboundedReceiver<Vec<u64>>> {
+        None
+    }
+
+    /// Sets the cache that recalls must clear. Call it once.
+    fn set_name_cache(&self, _cache: Box<dyn NameCache>) {}
+
+    /// Messages that the server sends by itself: orphan questions, invalidations, work, session loss. Can be taken
+    /// once.
+    fn take_pushes(&self) -> Option<mpsc::UnboundedReceiver<pb::Push>>;
+}
+
+/// A cache outside this module that relies on the leases of a client: the kernel's.
+pub trait NameCache: Debug + Send + Sync + 'static {
+    /// Other clients change these directories. The future ends when the cache has no entry for them. None: it has none.
+    fn recalled(&self, dirs: &[u64]) -> Option<BoxFuture<'static, ()>>;
+}
+
+/// Credentials of the client itself, for its own housekeeping.
+pub fn own_creds() -> Arc<pb::Creds> {
+    Arc::new(pb::Creds { uid: 0, gid: 0, groups: Vec::new() })
+}

@@ -1,0 +1,246 @@
+//! Link: what all parts of a client share, and the outbound half of its stream. That half puts all queued requests into
+//! one frame whenever the transport has room. All decisions are in core.rs.
+
+use super::NameCache;
+use super::codec::OutFrame;
+use super::core::{Core, Effects, NotTaken};
+use super::leader::{Nodes, Way};
+use crate::config::{MetaConfig, TlsConfig};
+use futures::Stream;
+use holdfast_common::metrics;
+use holdfast_proto::limits::{FRAME_BYTES_MAX, FRAME_REQUESTS_MAX};
+use holdfast_proto::{pb, version};
+use parking_lot::{Mutex, RwLock};
+use std::pin::Pin;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll};
+use std::time::Instant;
+use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio_util::sync::CancellationToken;
+
+/// The state that all parts of a client share.
+#[derive(Debug)]
+pub struct Link {
+    /// Its field `tls` is empty. See `tls` below.
+    pub config: MetaConfig,
+    /// The TLS files for new connections.
+    pub tls: RwLock<Option<TlsConfig>>,
+    pub core: Mutex<Core>,
+    pub nodes: Nodes,
+    /// Notified when there is room for new requests and a caller waits for it.
+    pub room: Notify,
+    /// Wakes an idle driver.
+    pub poke: Notify,
+    /// The newest session. 0 before the first one.
+    pub session: AtomicU64,
+    /// The cluster's feature level, as the last leader said.
+    pub level: AtomicU32,
+    /// Address of the current leader.
+    pub leader: watch::Sender<Option<String>>,
+    pub stop: CancellationToken,
+    /// Recalls clear this cache.
+    pub name_cache: OnceLock<Box<dyn NameCache>>,
+    pub pushes: mpsc::UnboundedSender<pb::Push>,
+    streams: AtomicU64,
+}
+
+impl Link {
+    pub fn new(mut config: MetaConfig, pushes: mpsc::UnboundedSender<pb::Push>) -> Arc<Link> {
+        Arc::new(Link {
+            core: Mutex::new(Core::new(&config)),
+            nodes: Nodes::new(&config.nodes),
+            tls: RwLock::new(config.tls.take()),
+            config,
+            room: Notify::new(),
+            poke: Notify::new(),
+            session: AtomicU64::new(0),
+            level: AtomicU32::new(0),
+            leader: watch::Sender::new(None),
+            stop: CancellationToken::new(),
+            name_cache: OnceLock::new(),
+            pushes,
+            streams: AtomicU64::new(0),
+        })
+    }
+
+    /// Queues a request with `take`, and wakes the tasks that send it.
+    ///
+    /// # Errors
+    /// Those of `take`.
+    pub fn submit(&self, take: impl FnOnce(&mut Core) -> Result<(), NotTaken>) -> Result<(), NotTaken> {
+        let mut core = self.core.lock();
+        take(&mut core)?;
+        let waker = core.waker.take();
+        let poke = std::mem::take(&mut core.driver_idle);
+        drop(core);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+        if poke {
+            self.poke.notify_one();
+        }
+        Ok(())
+    }
+
+    /// Runs `step` under the lock. Then does what it left to do.
+    pub fn step(self: &Arc<Self>, effects: &mut Effects, step: impl FnOnce(&mut Core, &mut Effects)) {
+        let mut core = self.core.lock();
+        step(&mut core, effects);
+        let (session, stream) = (core.session.id(), core.active_stream);
+        drop(core);
+        effects.recalls.drain(..).for_each(|dirs| self.clear_names(dirs, stream));
+        effects.owned_recalls.drain(..).for_each(|dirs| self.clear_owned(dirs));
+        if session != 0 {
+            self.session.store(session, Ordering::Release);
+        }
+        for (waiter, outcome) in effects.done.drain(..) {
+            // The caller may be gone.
+            let _ = waiter.send(outcome);
+        }
+        for push in effects.pushes.drain(..) {
+            // Commands do not read the pushes.
+            let _ = self.pushes.send(push);
+        }
+        if std::mem::take(&mut effects.room) {
+            self.room.notify_waiters();
+        }
+        if let Some(waker) = effects.waker.take() {
+            waker.wake();
+        }
+    }
+
+    /// Sends a frame soon, so that the leader promises anew what this client may answer by itself.
+    pub fn renew_promise(&self) {
+        self.send_frame(|core| core.owes_frame = true);
+    }
+
+    /// Tells the leader what only this client has, if that has changed.
+    pub fn tell_unsaved(&self, unsaved: pb::Unsaved) {
+        self.send_frame(|core| {
+            if core.session.unsaved.as_ref().unwrap_or(&pb::Unsaved::default()) != &unsaved {
+                (core.session.unsaved, core.keep_alive, core.owes_frame) = (Some(unsaved), core.session.id(), true);
+            }
+        });
+    }
+
+    /// Confirms the recall of these directories when the kernel's cache has no entry for them.
+    fn clear_names(self: &Arc<Self>, dirs: Vec<u64>, stream: u64) {
+        let Some(cleared) = self.name_cache.get().and_then(|cache| cache.recalled(&dirs)) else {
+            return self.send_frame(|core| core.recall_done(stream));
+        };
+        let link = self.clone();
+        tokio::spawn(async move {
+            cleared.await;
+            link.send_frame(|core| core.recall_done(stream));
+        });
+    }
+
+    /// Returns directories that this client owns when the kernel's cache has no entry for them.
+    pub fn clear_owned(self: &Arc<Self>, dirs: Vec<u64>) {
+        let Some(ahead) = self.core.lock().ahead.clone() else { return };
+        match self.name_cache.get().and_then(|cache| cache.recalled(&dirs)) {
+            None => ahead.forgotten(&dirs),
+            Some(cleared) => drop(tokio::spawn(async move {
+                cleared.await;
+                ahead.forgotten(&dirs);
+            })),
+        }
+    }
+
+    /// Runs `step`. Sends a frame if the leader waits for one then.
+    fn send_frame(&self, step: impl FnOnce(&mut Core)) {
+        let mut core = self.core.lock();
+        step(&mut core);
+        let waker = if core.owes_frame { core.waker.take() } else { None };
+        drop(core);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+    }
+
+    pub fn tick(self: &Arc<Self>, effects: &mut Effects) {
+        effects.suspicious = false;
+        effects.due = None;
+        let why = || match &*self.leader.borrow() {
+            Some(addr) => format!("the leader {addr} does not answer in time"),
+            None => self.nodes.trouble(),
+        };
+        self.step(effects, |core, effects| core.on_tick(Instant::now(), why, effects));
+    }
+}
+
+/// The outbound half of one stream. Sends the hello. Takes requests from the queue after its gate has opened.
+#[derive(Debug)]
+pub struct Outbound {
+    link: Arc<Link>,
+    id: u64,
+    hello: Option<pb::Hello>,
+    gate: Option<oneshot::Receiver<()>>,
+}
+
+impl Outbound {
+    pub fn new(link: Arc<Link>, way: Way, gate: oneshot::Receiver<()>) -> Outbound {
+        let id = link.streams.fetch_add(1, Ordering::Relaxed) + 1;
+        let (quiet, relay) = (link.config.quiet, way == Way::Relayed);
+        // `begin_stream` names the session later. Here it would take the pushes away from the current stream.
+        let leases = link.config.leases;
+        let (identity, reads) = (String::new(), link.config.only_reads);
+        let (protocol, newest_level) = (version::PROTOCOL, version::levels().newest);
+        let hello = pb::Hello { protocol, quiet, relay, identity, leases, reads, newest_level };
+        Outbound { link, id, hello: Some(hello), gate: Some(gate) }
+    }
+
+    pub fn id(&self) -> u64 {
+        self.id
+    }
+}
+
+impl Stream for Outbound {
+    type Item = OutFrame;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<OutFrame>> {
+        if let Some(hello) = self.hello.take() {
+            return Poll::Ready(Some(OutFrame { hello: Some(hello), ..Default::default() }));
+        }
+        if let Some(gate) = &mut self.gate {
+            match Pin::new(gate).poll(cx) {
+                Poll::Pending => return Poll::Pending,
+                Poll::Ready(Err(_)) => return Poll::Ready(None),
+                Poll::Ready(Ok(())) => self.gate = None,
+            }
+        }
+        let mut core = self.link.core.lock();
+        if core.active_stream != self.id {
+            return Poll::Ready(None);
+        }
+        if core.outbox.is_empty() && core.keep_alive == 0 && !core.owes_frame {
+            core.waker = Some(cx.waker().clone());
+            return Poll::Pending;
+        }
+        Poll::Ready(Some(next_frame(&mut core)))
+    }
+}
+
+/// All queued requests, up to half of the maximum frame size.
+fn next_frame(core: &mut Core) -> OutFrame {
+    let mut bytes_left = FRAME_BYTES_MAX / 2;
+    let fits = |request: &bytes::Bytes| {
+        let left = bytes_left.checked_sub(request.len());
+        bytes_left = left.unwrap_or(0);
+        left.is_some()
+    };
+    let count = core.outbox.iter().take(FRAME_REQUESTS_MAX).map(fits).take_while(|&fits| fits).count();
+    let requests = core.outbox.drain(..count).collect();
+    let keep_alive = std::mem::take(&mut core.keep_alive);
+    core.owes_frame = false;
+    if core.open_recalls == 0
+        && let Some(at) = core.recalled_at.take()
+    {
+        metrics::record(metrics::META_SECONDS, "recalled", at.elapsed());
+    }
+    let moment_us = core.leases.as_ref().map_or(0, |leases| leases.moment_us());
+    let (keep_alive_key, recalled) = (core.session.key(), core.recalled);
+    let unsaved = if keep_alive == 0 { None } else { core.session.unsaved.clone() };
+    OutFrame { hello: None, requests, keep_alive, keep_alive_key, moment_us, recalled, unsaved }
+}

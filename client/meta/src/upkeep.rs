@@ -1,0 +1,169 @@
+//! Calls to the leader for fsck, gc, backup and restore, as plain gRPC. They are retried while the leader changes, or
+//! is busy with another such call.
+
+use super::admin::{NodeView, cluster_status, leader_of, no_leader};
+use super::channel::{self, describe};
+use crate::config::MetaConfig;
+use bytes::Bytes;
+use holdfast_common::error::ClientError;
+use holdfast_proto::limits::{GARBAGE_SLICES_MAX, UPKEEP_MESSAGE_BYTES_MAX};
+use holdfast_proto::pb;
+use holdfast_proto::pb::upkeep_client::UpkeepClient;
+use std::time::Duration;
+use tokio::time::Instant;
+use tonic::transport::Channel;
+use tonic::{Code, Response, Status, Streaming};
+
+const PAUSE: Duration = Duration::from_millis(200);
+/// Maximum number of inodes in one request for paths.
+const PATHS_INOS_MAX: usize = 100_000;
+
+/// The upkeep calls for one volume.
+#[derive(Debug)]
+pub struct Upkeep {
+    pub config: MetaConfig,
+    pub volume: u32,
+    /// How long a call is retried.
+    pub patience: Duration,
+}
+
+impl Upkeep {
+    /// Checks the volume's metadata. Returns all problems.
+    ///
+    /// # Errors
+    /// No leader answers, or its state cannot be read.
+    pub async fn check(&self) -> Result<pb::CheckReply, ClientError> {
+        let request = pb::CheckRequest { volume: self.volume };
+        self.ask(async |mut client: UpkeepClient<Channel>| client.check(request).await).await
+    }
+
+    /// One round of repairs. Repeating it is harmless.
+    ///
+    /// # Errors
+    /// No leader answers, its state cannot be read, or the outcome is unknown.
+    pub async fn repair(&self) -> Result<pb::RepairReply, ClientError> {
+        let request = pb::RepairRequest { volume: self.volume };
+        self.ask(async |mut client: UpkeepClient<Channel>| client.repair(request).await).await
+    }
+
+    /// Which of these slices are garbage: nothing names them, and nothing ever will.
+    ///
+    /// # Errors
+    /// No leader answers, or its state cannot be read.
+    pub async fn garbage(&self, slice_ids: &[u64]) -> Result<Vec<u64>, ClientError> {
+        let mut garbage = Vec::new();
+        for part in slice_ids.chunks(GARBAGE_SLICES_MAX) {
+            let request = pb::GarbageRequest { volume: self.volume, slice_ids: part.to_vec() };
+            let ask = async |mut client: UpkeepClient<Channel>| client.garbage(request.clone()).await;
+            garbage.extend(self.ask(ask).await?.slice_ids);
+        }
+        Ok(garbage)
+    }
+
+    /// The paths of inodes.
+    ///
+    /// # Errors
+    /// No leader answers, or its state cannot be read.
+    pub async fn paths(&self, inos: &[u64]) -> Result<Vec<pb::InoPath>, ClientError> {
+        let mut paths = Vec::new();
+        for part in inos.chunks(PATHS_INOS_MAX) {
+            let request = pb::PathsRequest { volume: self.volume, inos: part.to_vec() };
+            let ask = async |mut client: UpkeepClient<Channel>| client.paths(request.clone()).await;
+            paths.extend(self.ask(ask).await?.paths);
+        }
+        Ok(paths)
+    }
+
+    /// Streams the whole state of a volume. The request may ask for the changes after that, too.
+    ///
+    /// # Errors
+    /// No leader answers, or it cannot make a checkpoint.
+    pub async fn dump(&self, request: pb::DumpRequest) -> Result<Streaming<pb::DumpFrame>, ClientError> {
+        self.ask(async |mut client: UpkeepClient<Channel>| client.dump(request.clone()).await).await
+    }
+
+    /// One step of a restore.
+    ///
+    /// # Errors
+    /// No leader answers, or it refuses.
+    pub async fn restore_volume(&self, step: pb::RestoreVolumeOp) -> Result<pb::RestoreVolumeReply, ClientError> {
+        self.ask(async |mut client: UpkeepClient<Channel>| client.restore_volume(step.clone()).await).await
+    }
+
+    /// Removes a volume from the cluster. An empty `uuid` removes only what an interrupted restore has left.
+    ///
+    /// # Errors
+    /// No leader answers, or the volume is in use.
+    pub async fn remove_volume(&self, name: &str, uuid: &Bytes) -> Result<(), ClientError> {
+        let mut step = pb::RemoveVolumeOp { name: name.to_owned(), uuid: uuid.clone(), after: Bytes::new() };
+        loop {
+            let ask = async |mut client: UpkeepClient<Channel>| client.remove_volume(step.clone()).await;
+            let reply = self.ask(ask).await?;
+            if reply.is_done {
+                return Ok(());
+            }
+            step.after = reply.after;
+        }
+    }
+
+    /// Tells the cluster which backups are kept, so that it keeps their objects.
+    ///
+    /// # Errors
+    /// No leader answers, or there is no such volume.
+    pub async fn note_backup(&self, note: pb::NoteBackupOp) -> Result<(), ClientError> {
+        self.ask(async |mut client: UpkeepClient<Channel>| client.note_backup(note.clone()).await).await.map(drop)
+    }
+
+    async fn ask<R>(
+        &self,
+        call: impl AsyncFn(UpkeepClient<Channel>) -> Result<Response<R>, Status>,
+    ) -> Result<R, ClientError> {
+        let deadline = Instant::now() + self.patience;
+        loop {
+            let views = cluster_status(&self.config).await;
+            let why = match self.connect(&views).await {
+                Ok(client) => match call(client).await {
+                    Ok(answer) => return Ok(answer.into_inner()),
+                    Err(status) if is_final(status.code()) => {
+                        return Err(ClientError::Failed(format!("metadata: {}", describe(&status))));
+                    }
+                    Err(status) => describe(&status),
+                },
+                Err(why) => why,
+            };
+            if Instant::now() + PAUSE >= deadline {
+                return Err(ClientError::Unavailable(why));
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    async fn connect(&self, views: &[NodeView]) -> Result<UpkeepClient<Channel>, String> {
+        let is_leader = |view: &&NodeView| {
+            leader_of(views).is_some_and(|leader| view.status.as_ref().is_ok_and(|status| status.id == leader.id))
+        };
+        let Some(view) = views.iter().find(is_leader) else { return Err(no_leader(views)) };
+        let channel =
+            channel::connect(&view.addr, self.config.tls.as_ref()).await.map_err(|error| error.to_string())?;
+        Ok(UpkeepClient::new(channel)
+            .max_decoding_message_size(UPKEEP_MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(UPKEEP_MESSAGE_BYTES_MAX))
+    }
+}
+
+/// Whether a retry would get the same answer.
+fn is_final(code: Code) -> bool {
+    use Code::{Internal, InvalidArgument, OutOfRange, PermissionDenied, Unimplemented};
+    matches!(code, Internal | Unimplemented | InvalidArgument | OutOfRange | PermissionDenied)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_would_not_change_is_final() {
+        assert!(is_final(Code::Internal) && is_final(Code::Unimplemented) && is_final(Code::PermissionDenied));
+        assert!(![Code::FailedPrecondition, Code::ResourceExhausted, Code::Unavailable].into_iter().any(is_final));
+    }
+}

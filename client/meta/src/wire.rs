@@ -1,0 +1,102 @@
+//! Queues requests in the link, and waits for their answers.
+
+use super::core::{Core, NotTaken, closed};
+use super::flight::{Limits, Outcome, Waiter};
+use super::leases::{Changing, Leases, Unsent};
+use super::link::Link;
+use holdfast_common::error::ClientError;
+use holdfast_proto::pb;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// The way to the leader.
+#[derive(Clone, Debug)]
+pub struct Wire {
+    pub link: Arc<Link>,
+    pub leases: Option<Arc<Leases>>,
+}
+
+impl Wire {
+    /// Sends a mutation of the session.
+    pub async fn mutate(&self, creds: &pb::Creds, op: pb::mutation::Op, limits: Limits) -> Outcome {
+        let unsent = Unsent::new(self.leases.as_deref(), &op);
+        self.send(self.link.session.load(Ordering::Acquire), creds, op, unsent, limits).await
+    }
+
+    /// Sends what was done ahead of the cluster in these directories, under the session in which it was done.
+    pub async fn send_ahead(&self, session: u64, op: pb::mutation::Op, dirs: &[u64], limits: Limits) -> Outcome {
+        let changing: Option<Changing> = self.leases.as_ref().map(|leases| leases.changing_dirs(dirs));
+        let unsent = Unsent::of(self.leases.as_deref(), changing);
+        self.send(session, &super::own_creds(), op, unsent, limits).await
+    }
+
+    async fn send(
+        &self,
+        session: u64,
+        creds: &pb::Creds,
+        op: pb::mutation::Op,
+        mut unsent: Unsent<'_>,
+        limits: Limits,
+    ) -> Outcome {
+        let mut op = Some(op);
+        self.launch(limits, |core, waiter| {
+            core.take_mutation(session, creds, (&mut op, &mut unsent.changing), waiter, limits)
+        })
+        .await
+    }
+
+    /// Queues a request, and waits for its outcome.
+    pub async fn launch(
+        &self,
+        limits: Limits,
+        mut take: impl FnMut(&mut Core, Waiter) -> Result<(), NotTaken>,
+    ) -> Outcome {
+        let (waiter, outcome) = oneshot::channel();
+        match self.link.submit(|core| take(core, waiter)) {
+            Ok(()) => outcome.await.unwrap_or_else(|_| Err(closed())),
+            Err(NotTaken::Never(error)) => Err(error),
+            Err(NotTaken::Full) => self.launch_when_room(limits, take).await,
+        }
+    }
+
+    #[cold]
+    async fn launch_when_room(
+        &self,
+        Limits { began: now, wait }: Limits,
+        mut take: impl FnMut(&mut Core, Waiter) -> Result<(), NotTaken>,
+    ) -> Outcome {
+        let _waiting = Waiting::new(&self.link);
+        let overdue = || ClientError::Unavailable(format!("too many requests in flight for {} s", wait.as_secs()));
+        let deadline = now.checked_add(wait).unwrap_or_else(|| now + Duration::from_secs(86_400));
+        loop {
+            let mut room = pin!(self.link.room.notified());
+            room.as_mut().enable();
+            let (waiter, outcome) = oneshot::channel();
+            match self.link.submit(|core| take(core, waiter)) {
+                Ok(()) => return outcome.await.unwrap_or_else(|_| Err(closed())),
+                Err(NotTaken::Never(error)) => return Err(error),
+                Err(NotTaken::Full) => {}
+            }
+            tokio::time::timeout_at(deadline.into(), room).await.map_err(|_| overdue())?;
+        }
+    }
+}
+
+/// Counts a caller that waits for room, until it is dropped.
+struct Waiting<'a>(&'a Link);
+
+impl<'a> Waiting<'a> {
+    fn new(link: &'a Link) -> Waiting<'a> {
+        link.core.lock().waiting_count += 1;
+        Waiting(link)
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.core.lock().waiting_count -= 1;
+    }
+}

@@ -1,0 +1,190 @@
+//! Pure: the table of open files and directories of one mount, by handle number.
+
+use crate::dir_stream::DirStream;
+use crate::inodes::NewPages;
+use holdfast_data::OpenFile;
+use holdfast_proto::FsErrno;
+use parking_lot::{Mutex, RwLock};
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+/// Number of an open file or directory, as the kernel keeps it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct Fh(pub u64);
+
+/// How a file was opened.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Access {
+    pub reads: bool,
+    pub writes: bool,
+    /// O_APPEND: the kernel writes at the end of the file as it knows it.
+    pub appends: bool,
+    /// O_NOATIME: reads do not move the access time.
+    pub keeps_atime: bool,
+}
+
+impl Access {
+    /// `flags` are those of open(2).
+    pub fn of_flags(flags: i32) -> Access {
+        let mode = flags & libc::O_ACCMODE;
+        let (appends, keeps_atime) = (flags & libc::O_APPEND != 0, flags & libc::O_NOATIME != 0);
+        Access { reads: mode != libc::O_WRONLY, writes: mode != libc::O_RDONLY, appends, keeps_atime }
+    }
+
+    /// Whether the kernel sends each write(2) as it is, and leaves its pages out. Nobody can map a descriptor that only
+    /// writes, so nobody misses them.
+    /// - Appends (loggers, shells): with its pages, the kernel would part a write at the border of one, and other
+    ///   mounts could append in between.
+    /// - New files (tar, cp): before it writes into pages, the kernel asks for attributes and file capabilities.
+    pub fn bypasses_pages(self, is_new: bool) -> bool {
+        !self.reads && (self.appends || is_new)
+    }
+}
+
+/// One open of a file.
+#[derive(Debug)]
+pub struct FileHandle {
+    pub ino: u64,
+    pub file: Arc<OpenFile>,
+    /// User and group of the file when it was opened.
+    pub owners: (u32, u32),
+    pub writable: bool,
+    pub appends: bool,
+    /// `Opened::bypasses_pages`
+    pub bypasses_pages: bool,
+    /// The next read moves the access time.
+    pub atime_due: AtomicBool,
+    /// Session under which a lock was taken with this handle. 0: none. If that session was lost, the handle must not
+    /// write until the application has unlocked or locked again.
+    pub lock_session: AtomicU64,
+    /// Session under which a process attached to shared memory with this handle (shared_memory.rs). 0: none.
+    pub attached_session: AtomicU64,
+    pub new_pages: NewPages,
+    /// The report of `info`, which the kernel fetches in pieces.
+    pub info: Mutex<Option<Arc<str>>>,
+}
+
+impl FileHandle {
+    pub fn new(
+        file: Arc<OpenFile>,
+        owners: (u32, u32),
+        access: Access,
+        is_new: bool,
+        atime_due: bool,
+        new_pages: NewPages,
+    ) -> FileHandle {
+        FileHandle {
+            ino: file.ino,
+            file,
+            owners,
+            writable: access.writes,
+            appends: access.appends,
+            bypasses_pages: access.bypasses_pages(is_new),
+            atime_due: AtomicBool::new(atime_due),
+            lock_session: AtomicU64::new(0),
+            attached_session: AtomicU64::new(0),
+            new_pages,
+            info: Mutex::new(None),
+        }
+    }
+
+    /// # Errors
+    /// EIO: a lock was lost, and neither unlocked nor taken again since.
+    pub fn check_locks(&self, session: u64) -> Result<(), FsErrno> {
+        let under = self.lock_session.load(Ordering::Relaxed);
+        if under == 0 || under == session { Ok(()) } else { Err(FsErrno::Io) }
+    }
+
+    /// # Errors
+    /// EIO: the session ended after the process had attached. Processes of another mount may be attached since.
+    pub fn check_attached(&self, session: u64) -> Result<(), FsErrno> {
+        let under = self.attached_session.load(Ordering::Relaxed);
+        if under == 0 || under == session { Ok(()) } else { Err(FsErrno::Io) }
+    }
+}
+
+/// One open of a directory.
+#[derive(Debug)]
+pub struct DirHandle {
+    pub ino: u64,
+    pub keeps_atime: bool,
+    /// `MetaApi::losses` that it has reported.
+    pub losses: AtomicU64,
+    pub stream: tokio::sync::Mutex<DirStream>,
+}
+
+#[derive(Debug, Default)]
+pub struct Handles {
+    next_fh: AtomicU64,
+    files: RwLock<HashMap<Fh, Arc<FileHandle>>>,
+    dirs: RwLock<HashMap<Fh, Arc<DirHandle>>>,
+}
+
+impl Handles {
+    fn fresh_fh(&self) -> Fh {
+        // From 1, so that 0 in a trace always means "none".
+        Fh(self.next_fh.fetch_add(1, Ordering::Relaxed) + 1)
+    }
+
+    pub fn insert_file(&self, handle: FileHandle) -> Fh {
+        let fh = self.fresh_fh();
+        self.files.write().insert(fh, Arc::new(handle));
+        fh
+    }
+
+    /// # Errors
+    /// EBADF for a number that is not open.
+    pub fn file(&self, fh: Fh) -> Result<Arc<FileHandle>, FsErrno> {
+        self.files.read().get(&fh).cloned().ok_or(FsErrno::BadF)
+    }
+
+    /// Whether the file is open for writing, or mapped. The handle of a mapping lives longer than its descriptors.
+    pub fn has_writer(&self, ino: u64) -> bool {
+        self.files.read().values().any(|handle| handle.writable && handle.ino == ino)
+    }
+
+    pub fn remove_file(&self, fh: Fh) -> Option<Arc<FileHandle>> {
+        self.files.write().remove(&fh)
+    }
+
+    /// Empties the table, oldest open first.
+    pub fn take_files(&self) -> Vec<(Fh, Arc<FileHandle>)> {
+        let mut files: Vec<_> = self.files.write().drain().collect();
+        files.sort_unstable_by_key(|(fh, _)| *fh);
+        files
+    }
+
+    pub fn insert_dir(&self, ino: u64, access: Access, losses: u64) -> Fh {
+        let fh = self.fresh_fh();
+        let (keeps_atime, losses) = (access.keeps_atime, AtomicU64::new(losses));
+        let dir = DirHandle { ino, keeps_atime, losses, stream: Default::default() };
+        self.dirs.write().insert(fh, Arc::new(dir));
+        fh
+    }
+
+    /// # Errors
+    /// EBADF for a number that is not open.
+    pub fn dir(&self, fh: Fh) -> Result<Arc<DirHandle>, FsErrno> {
+        self.dirs.read().get(&fh).cloned().ok_or(FsErrno::BadF)
+    }
+
+    pub fn remove_dir(&self, fh: Fh) {
+        self.dirs.write().remove(&fh);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_that_are_not_open_are_ebadf() {
+        let handles = Handles::default();
+        assert_eq!(handles.file(Fh(1)).err(), Some(FsErrno::BadF));
+        let fh = handles.insert_dir(5, Access::of_flags(libc::O_RDONLY), 0);
+        assert_eq!(handles.dir(fh).map(|dir| dir.ino), Ok(5));
+        handles.remove_dir(fh);
+        assert_eq!(handles.dir(fh).err(), Some(FsErrno::BadF));
+    }
+}

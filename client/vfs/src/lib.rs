@@ -1,0 +1,241 @@
+//! The filesystem without a mount: metadata, file data, and the tables of open files and known inodes. Each operation
+//! is a file in `ops`. Nothing here knows fuser, so tests use a `Vfs` without a kernel.
+
+pub mod access_log;
+pub mod atimes;
+mod attributes;
+pub mod caller;
+mod closing;
+mod delegation;
+pub mod dir_stream;
+mod file_locks;
+pub mod generations;
+pub mod handles;
+pub mod ids;
+pub mod inodes;
+pub mod internal;
+mod interrupt;
+#[cfg(test)]
+mod lock_test;
+pub mod locks;
+pub mod ops;
+pub mod orphans;
+pub mod path;
+pub mod process;
+pub mod pushes;
+mod room;
+mod set_id;
+mod shared_memory;
+#[cfg(test)]
+mod test_meta;
+mod two_steps;
+mod under_way;
+#[cfg(test)]
+mod vfs_test;
+
+pub use caller::{AskedMode, Caller};
+pub use dir_stream::DirItem;
+pub use handles::{Access, DirHandle, Fh, FileHandle};
+pub use ops::copy_file_range::Spot;
+pub use ops::lseek::Seek;
+pub use ops::open::Opened;
+pub use ops::rename::Place;
+pub use ops::setattr::SetattrRequest;
+pub use ops::statfs::FsUsage;
+
+use atimes::AtimePolicy;
+use bytes::Bytes;
+use handles::Handles;
+use holdfast_common::error::ClientError;
+use holdfast_data::Data;
+use holdfast_meta::MetaApi;
+use holdfast_proto::{FsErrno, Name, pb};
+use inodes::{Closed, Inodes};
+use locks::Locks;
+use orphans::Use;
+use parking_lot::Mutex;
+use pushes::{Jobs, KernelCache};
+use room::Room;
+use shared_memory::SharedMemory;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::mpsc;
+use under_way::UnderWay;
+
+/// How long an unmount may take to send access times.
+const ATIMES_AT_END: Duration = Duration::from_secs(5);
+
+/// What the options of a mount decide.
+#[derive(Clone, Debug)]
+pub struct VfsConfig {
+    /// Inode of the mount's root directory: the volume's root, or the directory of `--subdir`.
+    pub root: u64,
+    /// Every change fails with EROFS before it reaches the server.
+    pub read_only: bool,
+    /// The kernel caches names or attributes for a while. So listings bring attributes along (readdirplus), and after a
+    /// create the kernel does not ask for attributes.
+    pub kernel_caches: bool,
+    /// The client may answer questions by itself. So listings bring attributes along, which it keeps.
+    pub leases: bool,
+    /// When a read moves the access time.
+    pub atime: AtimePolicy,
+    /// How long an open may use the answer to an earlier one. Zero asks each time, which close-to-open needs.
+    pub open_cache: Duration,
+    /// What this client does in the object store when the leader asks for it.
+    pub jobs: Jobs,
+}
+
+impl Default for VfsConfig {
+    fn default() -> Self {
+        VfsConfig {
+            root: holdfast_proto::ROOT_INO,
+            read_only: false,
+            kernel_caches: false,
+            leases: false,
+            atime: AtimePolicy::default(),
+            open_cache: Duration::ZERO,
+            jobs: Jobs::All,
+        }
+    }
+}
+
+/// One mounted filesystem. All methods may be called from many tasks at once.
+pub struct Vfs<M: MetaApi> {
+    pub meta: Arc<M>,
+    pub data: Arc<Data<M>>,
+    pub(crate) handles: Handles,
+    pub inodes: Arc<Inodes>,
+    pub(crate) locks: Arc<Locks>,
+    pub(crate) under_way: UnderWay,
+    pub internal: internal::Internal,
+    pub(crate) room: Room,
+    /// The same for the quotas of users and groups, by `uid << 32 | gid`.
+    pub(crate) owners_room: Room,
+    pub(crate) shared_memory: SharedMemory,
+    pub config: VfsConfig,
+    kernel: OnceLock<Box<dyn KernelCache>>,
+    /// Messages to `pushes::run`.
+    pub(crate) uses: mpsc::UnboundedSender<Use>,
+    uses_rx: Mutex<Option<mpsc::UnboundedReceiver<Use>>>,
+}
+
+impl<M: MetaApi> Vfs<M> {
+    pub fn new(meta: Arc<M>, data: Arc<Data<M>>, config: VfsConfig) -> Arc<Self> {
+        let (uses, uses_rx) = mpsc::unbounded_channel();
+        let inodes = Arc::new(Inodes::new(config.open_cache));
+        Arc::new(Vfs {
+            meta,
+            data,
+            handles: Handles::default(),
+            locks: Arc::new(Locks::new(inodes.clone())),
+            inodes,
+            under_way: UnderWay::default(),
+            internal: internal::Internal::default(),
+            room: Room::default(),
+            owners_room: Room::default(),
+            shared_memory: SharedMemory::default(),
+            config,
+            kernel: OnceLock::new(),
+            uses,
+            uses_rx: Mutex::new(Some(uses_rx)),
+        })
+    }
+
+    /// Inode of the mount's root directory.
+    pub fn root(&self) -> u64 {
+        self.config.root
+    }
+
+    /// How to invalidate the kernel's caches. Tests have no kernel, and leave it out.
+    pub fn set_kernel_cache(&self, kernel: Box<dyn KernelCache>) {
+        // A second call would mean two mounts of one Vfs. That never happens, and the first one stays.
+        let _ = self.kernel.set(kernel);
+    }
+
+    pub fn kernel(&self) -> Option<&dyn KernelCache> {
+        self.kernel.get().map(|kernel| &**kernel)
+    }
+
+    /// Makes all written data durable, at unmount. Failures are logged. True if there were none.
+    pub async fn shutdown(&self) -> bool {
+        let mut clean = true;
+        for (fh, handle) in self.handles.take_files() {
+            if let Err(error) = self.data.flush(&handle.file).await {
+                tracing::error!(ino = handle.ino, fh = fh.0, %error, "data of an open file was lost at unmount");
+                clean = false;
+            }
+            self.data.release(handle.file.clone()).await;
+            self.closed(handle.ino);
+        }
+        // An unmount does not wait for a cluster that is away.
+        if tokio::time::timeout(ATIMES_AT_END, atimes::tell(self)).await.is_err() {
+            tracing::debug!("access times of the last reads were not sent");
+        }
+        clean
+    }
+
+    /// Counts an open of `ino`. Call it before the open is sent.
+    pub(crate) fn opening(&self, ino: u64) -> OpeningGuard<'_, M> {
+        self.inodes.opening(ino);
+        self.counted_opening(ino)
+    }
+
+    /// The guard of an open that is counted already.
+    pub(crate) fn counted_opening(&self, ino: u64) -> OpeningGuard<'_, M> {
+        OpeningGuard { vfs: self, ino, armed: true }
+    }
+
+    /// One open of `ino` has ended.
+    pub(crate) fn closed(&self, ino: u64) {
+        if self.inodes.closed(ino) == Closed::LastOfHeld {
+            // Fails only after pushes::run has ended, at unmount. The end of the session releases the inode then.
+            let _ = self.uses.send(Use::Ended(ino));
+        }
+    }
+
+    /// An open file. The request proves that the kernel has dropped the pages that the open told it to drop.
+    ///
+    /// # Errors
+    /// EBADF for a number that is not open.
+    pub(crate) fn file(&self, fh: Fh) -> Result<Arc<FileHandle>, FsErrno> {
+        let handle = self.handles.file(fh)?;
+        self.inodes.pages_are_dropped(handle.ino, &handle.new_pages);
+        Ok(handle)
+    }
+
+    pub(crate) fn writable(&self) -> Result<(), ClientError> {
+        if self.config.read_only { Err(FsErrno::ROFs.into()) } else { Ok(()) }
+    }
+}
+
+/// Uncounts an open that fails.
+pub(crate) struct OpeningGuard<'a, M: MetaApi> {
+    vfs: &'a Vfs<M>,
+    ino: u64,
+    armed: bool,
+}
+
+impl<M: MetaApi> OpeningGuard<'_, M> {
+    /// The open has succeeded, and counts until its release.
+    pub fn keep(mut self) {
+        self.armed = false;
+    }
+}
+
+impl<M: MetaApi> Drop for OpeningGuard<'_, M> {
+    fn drop(&mut self) {
+        if self.armed {
+            self.vfs.closed(self.ino);
+        }
+    }
+}
+
+/// The attributes in a reply. A reply without them breaks the protocol.
+pub(crate) fn attr_of(reply: pb::EntryReply) -> Result<pb::Attr, ClientError> {
+    reply.attr.ok_or_else(|| ClientError::Protocol("a reply came without attributes".into()))
+}
+
+/// Checks a name for the wire.
+pub(crate) fn wire_name(name: Bytes) -> Result<Bytes, ClientError> {
+    Ok(Name::new(name)?.into_bytes())
+}

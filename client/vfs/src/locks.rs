@@ -1,0 +1,392 @@
+//! Pure bookkeeping: the locks that this mount may hold, and those that it waits for. Only metad, or delegation.rs in
+//! its place, knows who holds a lock. With it the close of a file without locks costs nothing, a lost session reaches
+//! the descriptors that held locks, and a grant finds its waiting thread.
+
+use crate::Fh;
+use crate::delegation::Authority;
+use crate::file_locks::{FileLocks, Mark, OwnerLocks};
+use crate::inodes::Inodes;
+use holdfast_proto::pb;
+use parking_lot::Mutex;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+
+/// The two kinds of locks, which do not see each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LockKind {
+    Flock,
+    Range,
+}
+
+impl LockKind {
+    pub fn to_wire(self) -> pb::LockKind {
+        match self {
+            LockKind::Flock => pb::LockKind::Flock,
+            LockKind::Range => pb::LockKind::Range,
+        }
+    }
+}
+
+/// Whether a request has taken a lock, as far as the close of the file is concerned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Took {
+    Yes(pb::LockMode),
+    /// The request changed nothing.
+    No,
+    /// There was no answer.
+    Perhaps,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WaitState {
+    Waits,
+    /// A grant may have been missed, for the n-th time: ask the cluster.
+    Unsure(u64),
+    Granted,
+    /// The session was lost, and the wait with it.
+    Lost,
+}
+
+#[derive(Debug)]
+pub struct Locks {
+    pub(super) inodes: Arc<Inodes>,
+    /// A close has released locks, or a delegation has moved.
+    pub(super) changed: Notify,
+    /// Files that other clients lock, too, and since when.
+    pub(super) shared: Mutex<HashMap<u64, Instant>>,
+    waits: Mutex<HashMap<u64, Arc<watch::Sender<WaitState>>>>,
+    next_wait: AtomicU64,
+    next_request: AtomicU64,
+}
+
+/// Owners whose locks of a file are being released. New requests for the file wait while this lives.
+#[derive(Debug)]
+pub struct Dropping {
+    pub locks: Arc<Locks>,
+    pub ino: u64,
+    pub owners: Vec<u64>,
+    /// Abandoned waits of these owners. They are cancelled first: a later grant would last as long as the session.
+    pub waits: Vec<u64>,
+}
+
+impl Drop for Dropping {
+    fn drop(&mut self) {
+        self.locks.inodes.with_locks(self.ino, |file| file.drops -= 1);
+        self.locks.changed.notify_waiters();
+    }
+}
+
+/// One request's place among those that wait.
+#[derive(Debug)]
+pub struct Waiting<'a> {
+    locks: &'a Locks,
+    pub number: u64,
+    pub state: watch::Receiver<WaitState>,
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.locks.waits.lock().remove(&self.number);
+    }
+}
+
+impl Locks {
+    pub fn new(inodes: Arc<Inodes>) -> Locks {
+        Locks {
+            inodes,
+            changed: Notify::default(),
+            shared: Mutex::default(),
+            waits: Mutex::default(),
+            next_wait: AtomicU64::default(),
+            next_request: AtomicU64::default(),
+        }
+    }
+
+    /// Call it before a request for a lock is sent, and `end` after the answer.
+    pub fn begin(&self, ino: u64, owner: u64, kind: LockKind, fh: Fh) {
+        let mut file = self.inodes.locks(ino);
+        let owner = file.owners.entry(owner).or_default();
+        owner.fhs.insert(fh);
+        let mark = &mut owner.marks[kind as usize];
+        mark.mode = None;
+        mark.overlaps = mark.pending > 0;
+        mark.pending += 1;
+        mark.newest = self.next_request.fetch_add(1, Ordering::Relaxed) + 1;
+    }
+
+    pub fn end(&self, ino: u64, owner: u64, kind: LockKind, fh: Fh, took: Took) {
+        let mut file = self.inodes.locks(ino);
+        // A close may have removed the owner meanwhile.
+        let locks = file.owners.entry(owner).or_default();
+        locks.fhs.insert(fh);
+        let mark = &mut locks.marks[kind as usize];
+        mark.pending = mark.pending.saturating_sub(1);
+        mark.may_hold |= took != Took::No;
+        if let Took::Yes(mode) = took {
+            mark.holds = true;
+            mark.mode = Some(mode).filter(|_| mark.pending == 0 && !mark.overlaps);
+        }
+        file.remove_if_idle(owner);
+    }
+
+    /// Call it before an unlock is sent. Returns the newest request of an owner that may hold a lock of this kind.
+    pub fn begin_unlock(&self, ino: u64, owner: u64, kind: LockKind) -> Option<u64> {
+        let begin = |file: &mut FileLocks| {
+            let mark = &mut file.owners.get_mut(&owner)?.marks[kind as usize];
+            mark.mode = None;
+            (mark.may_hold || mark.pending > 0).then_some(mark.newest)
+        };
+        self.inodes.with_locks(ino, begin).flatten()
+    }
+
+    /// The owner has unlocked the whole file. That counts unless there was a request after `newest`.
+    pub fn unlocked(&self, ino: u64, owner: u64, kind: LockKind, newest: u64) {
+        self.inodes.with_locks(ino, |file| {
+            let Some(locks) = file.owners.get_mut(&owner) else { return };
+            let mark = &mut locks.marks[kind as usize];
+            if mark.newest == newest && mark.pending == 0 {
+                *mark = Mark::default();
+            }
+            file.remove_if_idle(owner);
+        });
+    }
+
+    /// A wait has ended, and nobody knows whether it stands in the cluster's queue.
+    pub fn abandon(&self, ino: u64, owner: u64, wait: u64) {
+        self.inodes.locks(ino).owners.entry(owner).or_default().abandoned.insert(wait);
+    }
+
+    /// Waits of an owner that have to be cancelled.
+    pub fn abandoned(&self, ino: u64, owner: u64) -> BTreeSet<u64> {
+        let waits = self.inodes.with_locks(ino, |file| file.owners.get(&owner).map(|owner| owner.abandoned.clone()));
+        waits.flatten().unwrap_or_default()
+    }
+
+    pub fn cancelled(&self, ino: u64, owner: u64, wait: u64) {
+        self.inodes.with_locks(ino, |file| file.owners.get_mut(&owner).map(|owner| owner.abandoned.remove(&wait)));
+    }
+
+    /// A process closes one of its descriptors of the file, which ends all its range locks. None if it has no locks.
+    pub fn close_of(self: &Arc<Self>, ino: u64, owner: u64) -> Option<Dropping> {
+        self.begin_drop(ino, |number, _| number == owner)
+    }
+
+    /// The last descriptor of an open file is gone, and with it all that was locked with it.
+    pub fn release_of(self: &Arc<Self>, ino: u64, fh: Fh) -> Option<Dropping> {
+        self.begin_drop(ino, |_, locks| locks.fhs.contains(&fh))
+    }
+
+    fn begin_drop(self: &Arc<Self>, ino: u64, goes: impl Fn(u64, &OwnerLocks) -> bool) -> Option<Dropping> {
+        let (owners, waits) = self.inodes.with_locks(ino, |file| {
+            let gone: Vec<_> = file.owners.extract_if(|owner, locks| goes(*owner, locks)).collect();
+            let begins = u32::from(!gone.is_empty());
+            file.drops += begins;
+            file.drops_begun += u64::from(begins);
+            let waits = gone.iter().flat_map(|(_, locks)| locks.abandoned.iter().copied()).collect();
+            (gone.iter().map(|(owner, _)| *owner).collect::<Vec<_>>(), waits)
+        })?;
+        (!owners.is_empty()).then(|| Dropping { locks: self.clone(), ino, owners, waits })
+    }
+
+    /// Waits until no close releases locks of the file. Returns how many ever did, so that a refusal can be told from
+    /// one that a close has overtaken.
+    pub async fn drops_ended(&self, ino: u64) -> u64 {
+        loop {
+            let mut changed = std::pin::pin!(self.changed.notified());
+            changed.as_mut().enable();
+            let (drops, begun) = self.inodes.with_locks(ino, |file| (file.drops, file.drops_begun)).unwrap_or_default();
+            if drops == 0 {
+                return begun;
+            }
+            changed.await;
+        }
+    }
+
+    /// Whether a close has released locks of the file since `begun` had done so, or does so now. A record that was
+    /// forgotten meanwhile counts from 0 again, which is a change as well.
+    pub(super) fn dropped_since(&self, ino: u64, begun: u64) -> bool {
+        let (drops, now) = self.inodes.with_locks(ino, |file| (file.drops, file.drops_begun)).unwrap_or_default();
+        drops > 0 || now != begun
+    }
+
+    /// A new number to wait under.
+    pub fn wait(&self) -> Waiting<'_> {
+        let number = self.next_wait.fetch_add(1, Ordering::Relaxed) + 1;
+        let (sender, state) = watch::channel(WaitState::Waits);
+        self.waits.lock().insert(number, Arc::new(sender));
+        Waiting { locks: self, number, state }
+    }
+
+    /// The server has granted these waits. An empty list means that a grant may have been missed.
+    pub fn granted(&self, numbers: &[u64]) {
+        let waits = self.waits.lock();
+        if numbers.is_empty() {
+            waits.values().for_each(|wait| unsure(wait));
+        }
+        for wait in numbers.iter().filter_map(|number| waits.get(number)) {
+            wait.send_replace(WaitState::Granted);
+        }
+    }
+
+    /// The session has ended, and with it all locks and waits. Returns the descriptors that held locks.
+    pub fn session_is_lost(&self) -> BTreeSet<Fh> {
+        self.waits.lock().values().for_each(|wait| {
+            wait.send_replace(WaitState::Lost);
+        });
+        let mut lost = BTreeSet::new();
+        self.inodes.each_locks(|file| {
+            if matches!(file.authority, Authority::Mount(_)) {
+                file.authority = Authority::Cluster;
+            }
+            let holders = file.owners.drain().filter(|(_, owner)| owner.marks.iter().any(|mark| mark.holds));
+            lost.extend(holders.flat_map(|(_, owner)| owner.fhs));
+        });
+        lost
+    }
+}
+
+fn unsure(wait: &watch::Sender<WaitState>) {
+    wait.send_if_modified(|state| {
+        let next = match *state {
+            WaitState::Waits => WaitState::Unsure(1),
+            WaitState::Unsure(count) => WaitState::Unsure(count + 1),
+            WaitState::Granted | WaitState::Lost => return false,
+        };
+        *state = next;
+        true
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::closing::RELEASE_LAG;
+    use std::time::Duration;
+
+    const FILE: u64 = 5;
+    const OWNER: u64 = 77;
+
+    fn locks() -> Arc<Locks> {
+        Arc::new(Locks::new(Arc::new(Inodes::new(Duration::ZERO))))
+    }
+
+    fn take(locks: &Locks, owner: u64, kind: LockKind, fh: u64, took: Took) {
+        locks.begin(FILE, owner, kind, Fh(fh));
+        locks.end(FILE, owner, kind, Fh(fh), took);
+    }
+
+    #[test]
+    fn a_close_drops_only_what_may_be_held() {
+        let locks = locks();
+        assert!(locks.close_of(FILE, OWNER).is_none());
+        take(&locks, OWNER, LockKind::Range, 1, Took::No);
+        assert!(locks.close_of(FILE, OWNER).is_none());
+        take(&locks, OWNER, LockKind::Range, 1, Took::Perhaps);
+        assert!(locks.close_of(FILE, 78).is_none());
+        assert_eq!(locks.close_of(FILE, OWNER).map(|drops| drops.owners.clone()), Some(vec![OWNER]));
+        assert!(locks.close_of(FILE, OWNER).is_none());
+        assert!(locks.inodes.locks(FILE).is_idle());
+    }
+
+    #[test]
+    fn a_release_drops_what_was_locked_by_that_descriptor() {
+        let locks = locks();
+        take(&locks, OWNER, LockKind::Flock, 1, Took::Yes(pb::LockMode::Exclusive));
+        take(&locks, 78, LockKind::Flock, 2, Took::Yes(pb::LockMode::Exclusive));
+        assert_eq!(locks.release_of(FILE, Fh(2)).map(|drops| drops.owners.clone()), Some(vec![78]));
+        assert!(locks.release_of(FILE, Fh(2)).is_none());
+    }
+
+    #[test]
+    fn a_wait_that_nobody_knows_the_end_of_goes_with_the_close() {
+        let locks = locks();
+        locks.begin(FILE, OWNER, LockKind::Flock, Fh(1));
+        locks.abandon(FILE, OWNER, 5);
+        locks.abandon(FILE, OWNER, 6);
+        locks.end(FILE, OWNER, LockKind::Flock, Fh(1), Took::Perhaps);
+        locks.cancelled(FILE, OWNER, 5);
+        assert_eq!(locks.abandoned(FILE, OWNER), BTreeSet::from([6]));
+        let dropping = locks.release_of(FILE, Fh(1)).expect("it may be held");
+        assert_eq!((&dropping.owners[..], &dropping.waits[..]), (&[OWNER][..], &[6][..]));
+        assert!(locks.abandoned(FILE, OWNER).is_empty());
+    }
+
+    #[test]
+    fn what_was_unlocked_as_a_whole_costs_nothing_at_the_close() {
+        let locks = locks();
+        take(&locks, OWNER, LockKind::Flock, 1, Took::Yes(pb::LockMode::Exclusive));
+        let newest = locks.begin_unlock(FILE, OWNER, LockKind::Flock).expect("held");
+        locks.unlocked(FILE, OWNER, LockKind::Flock, newest);
+        assert_eq!(locks.begin_unlock(FILE, OWNER, LockKind::Flock), None);
+        take(&locks, OWNER, LockKind::Flock, 1, Took::Yes(pb::LockMode::Exclusive));
+        // Another thread has locked while this one's unlock was on its way: nobody knows which came first.
+        locks.unlocked(FILE, OWNER, LockKind::Flock, newest);
+        assert!(locks.release_of(FILE, Fh(1)).is_some());
+    }
+
+    #[test]
+    fn a_lost_session_names_the_descriptors_that_held_something() {
+        let locks = locks();
+        take(&locks, OWNER, LockKind::Range, 1, Took::Yes(pb::LockMode::Exclusive));
+        take(&locks, 78, LockKind::Range, 2, Took::Perhaps);
+        let wait = locks.wait();
+        assert_eq!(locks.session_is_lost(), BTreeSet::from([Fh(1)]));
+        assert_eq!(*wait.state.borrow(), WaitState::Lost);
+        assert!(locks.close_of(FILE, OWNER).is_none());
+    }
+
+    #[test]
+    fn a_grant_finds_its_wait_and_an_empty_one_makes_all_ask() {
+        let locks = locks();
+        let (one, two) = (locks.wait(), locks.wait());
+        locks.granted(&[one.number]);
+        locks.granted(&[]);
+        assert_eq!((*one.state.borrow(), *two.state.borrow()), (WaitState::Granted, WaitState::Unsure(1)));
+        drop((one, two));
+        assert!(locks.waits.lock().is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_request_waits_for_a_close_that_is_giving_up() {
+        let locks = locks();
+        take(&locks, OWNER, LockKind::Flock, 1, Took::Yes(pb::LockMode::Exclusive));
+        take(&locks, 78, LockKind::Flock, 2, Took::Yes(pb::LockMode::Exclusive));
+        let begun = locks.drops_ended(FILE).await;
+        let drops = locks.release_of(FILE, Fh(1)).expect("held");
+        assert!(locks.dropped_since(FILE, begun));
+        let mut ended = std::pin::pin!(locks.drops_ended(FILE));
+        assert!(futures::poll!(ended.as_mut()).is_pending());
+        drop(drops);
+        assert_eq!(ended.await, begun + 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refusal_waits_for_the_release_of_what_was_just_closed() {
+        let locks = locks();
+        take(&locks, OWNER, LockKind::Flock, 1, Took::Yes(pb::LockMode::Exclusive));
+        locks.begin(FILE, 78, LockKind::Flock, Fh(2));
+        let begun = locks.drops_ended(FILE).await;
+        assert!(!locks.overtaken(FILE, 78, begun).await, "nobody has closed anything");
+        locks.closed(FILE, Fh(1));
+        assert!(!locks.overtaken(FILE, OWNER, begun).await, "its own");
+        let mut overtaken = std::pin::pin!(locks.overtaken(FILE, 78, begun));
+        assert!(futures::poll!(overtaken.as_mut()).is_pending());
+        drop(locks.release_of(FILE, Fh(1)));
+        assert!(overtaken.await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refusal_stands_where_another_descriptor_is_left() {
+        let locks = locks();
+        take(&locks, OWNER, LockKind::Flock, 1, Took::Yes(pb::LockMode::Exclusive));
+        let begun = locks.drops_ended(FILE).await;
+        locks.closed(FILE, Fh(1));
+        let start = Instant::now();
+        assert!(!locks.overtaken(FILE, 78, begun).await);
+        assert!(!locks.overtaken(FILE, 78, begun).await);
+        assert_eq!(start.elapsed(), RELEASE_LAG, "once for each close");
+    }
+}

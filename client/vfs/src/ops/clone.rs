@@ -1,0 +1,69 @@
+//! `holdfast clone`: asks the cluster for one step of a clone after the other, in the caller's name.
+
+use crate::ops::access::{W_OK, X_OK};
+use crate::{Caller, Vfs, wire_name};
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_proto::version::Feature;
+use holdfast_proto::{FsErrno, pb};
+use std::time::{Duration, Instant};
+
+/// One call takes about so long. Then the caller can show how far it is, and can be stopped.
+const CALL_MAX: Duration = Duration::from_millis(500);
+
+impl<M: MetaApi> Vfs<M> {
+    /// Does as much of a clone as can be done in one call. `id` is 0 at first, and then that of the last reply. The
+    /// clone has its name when the reply says that it is whole.
+    ///
+    /// # Errors
+    /// Those of proto/clone.proto. EOPNOTSUPP: the cluster's feature level has no clones.
+    pub async fn clone_tree(
+        &self,
+        caller: Caller,
+        op: pb::BeginCloneOp,
+        id: u64,
+    ) -> Result<pb::CloneReply, ClientError> {
+        self.writable()?;
+        if !Feature::Clones.is_at(self.meta.level()) {
+            return Err(FsErrno::OpNotSupp.into());
+        }
+        self.access(caller, op.parent, W_OK | X_OK).await?;
+        if id == 0 {
+            // The stage would not know that the copies need its blocks.
+            self.data.drain_stage(Some(op.ino)).await?;
+        }
+        let (creds, parent, name) = (caller.creds_with_groups(), op.parent, wire_name(op.name.clone())?);
+        let id = if id == 0 { self.meta.mutate(&creds, op).await?.reply.id } else { id };
+        let done = self.clone_steps(&creds, pb::FinishCloneOp { id, parent, name }).await;
+        if matches!(done, Err(ClientError::Refused(_)))
+            && let Err(error) = self.meta.mutate(&creds, pb::CancelCloneOp { id }).await
+        {
+            tracing::debug!(%error, "a clone is not cancelled: the leader gives it up by itself");
+        }
+        done
+    }
+
+    async fn clone_steps(&self, creds: &pb::Creds, last: pb::FinishCloneOp) -> Result<pb::CloneReply, ClientError> {
+        let began = Instant::now();
+        loop {
+            let reply = self.meta.mutate(creds, pb::ContinueCloneOp { id: last.id }).await?.reply;
+            if reply.is_whole {
+                self.meta.mutate(creds, last.clone()).await?;
+                self.tell_kernel_of(last.parent, &last.name).await;
+            }
+            if reply.is_whole || began.elapsed() > CALL_MAX {
+                return Ok(reply);
+            }
+        }
+    }
+
+    /// Waits until the kernel has forgotten a name that has changed without it, and the attributes of its directory.
+    pub(super) async fn tell_kernel_of(&self, parent: u64, name: &[u8]) {
+        let Some(kernel) = self.kernel() else { return };
+        let (done, forgotten) = tokio::sync::oneshot::channel();
+        kernel.drop_name(parent, name);
+        kernel.refresh(parent, false, None, done);
+        // There is no answer if the mount ends.
+        let _ = forgotten.await;
+    }
+}

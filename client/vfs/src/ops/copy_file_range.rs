@@ -1,0 +1,72 @@
+//! copy_file_range(2): a range of a file refers to the stored data of another one. No data moves.
+
+use crate::{Caller, Fh, Vfs};
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_proto::{FsErrno, Op, pb};
+
+/// One end of a copy.
+#[derive(Clone, Copy, Debug)]
+pub struct Spot {
+    pub fh: Fh,
+    pub offset: u64,
+}
+
+impl<M: MetaApi> Vfs<M> {
+    /// Returns the bytes copied. They are fewer than `len` at the end of the source, or if a later part failed.
+    ///
+    /// # Errors
+    /// EBADF (also: the target is not open for writing), EINVAL (overlapping ranges of one file), EFBIG, ENOSPC. EIO:
+    /// earlier writes to one of the files could not be made durable.
+    pub async fn copy_file_range(&self, caller: Caller, from: Spot, to: Spot, len: u64) -> Result<u64, ClientError> {
+        let (source, target) = (self.file(from.fh)?, self.file(to.fh)?);
+        if !target.writable {
+            return Err(FsErrno::BadF.into());
+        }
+        // The server knows only committed data. And earlier writes to the target must not hide the copy.
+        self.data.flush_ino(source.ino).await?;
+        self.data.flush_ino(target.ino).await?;
+        // The stage would not know that the target needs these blocks. After EXDEV, the kernel reads and writes.
+        if self.data.has_staged(source.ino) {
+            return Err(FsErrno::XDev.into());
+        }
+        let mut done = 0;
+        while done < len {
+            let op = pb::CopyFileRangeOp {
+                ino_in: source.ino,
+                offset_in: from.offset + done,
+                ino_out: target.ino,
+                offset_out: to.offset + done,
+                len: len - done,
+            };
+            match self.change_range(&caller, op, len - done).await {
+                Ok(0) => break,
+                Ok(more) => done += more,
+                Err(error) if done == 0 => return Err(error),
+                Err(error) => {
+                    tracing::warn!(%error, done, "a copy ended early");
+                    break;
+                }
+            }
+        }
+        Ok(done)
+    }
+
+    /// One step of an operation on a range of `len` bytes. Returns how many bytes it has done.
+    pub(crate) async fn change_range<O: Op<Reply = pb::RangeReply>>(
+        &self,
+        caller: &Caller,
+        op: O,
+        len: u64,
+    ) -> Result<u64, ClientError> {
+        let reply = self.meta.mutate(&caller.creds(), op).await?.reply;
+        let (Some(mut attr), true) = (reply.attr, reply.done <= len) else {
+            return Err(ClientError::Protocol("a reply about a range contradicts itself".into()));
+        };
+        self.changed_here(&mut attr);
+        if caller.uid != 0 {
+            self.drop_set_id(caller, &mut attr).await?;
+        }
+        Ok(reply.done)
+    }
+}

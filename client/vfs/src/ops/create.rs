@@ -1,0 +1,83 @@
+//! open(2) with O_CREAT of a name that the kernel did not find. One commit makes the file and opens it.
+
+use crate::ops::access::{R_OK, W_OK, X_OK};
+use crate::ops::open::Opened;
+use crate::{Access, AskedMode, Caller, SetattrRequest, Vfs, attr_of, wire_name};
+use bytes::Bytes;
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_proto::FsErrno;
+use holdfast_proto::pb::{self, FileKind};
+use std::time::Instant;
+
+impl<M: MetaApi> Vfs<M> {
+    /// `flags` are those of open(2).
+    ///
+    /// # Errors
+    /// EEXIST (O_EXCL), ENOENT, ENOTDIR, EACCES, ENOSPC, EROFS, ENAMETOOLONG.
+    pub async fn create(
+        &self,
+        caller: Caller,
+        parent: u64,
+        name: Bytes,
+        asked: AskedMode,
+        flags: i32,
+    ) -> Result<(pb::Attr, Opened), ClientError> {
+        self.writable()?;
+        self.admit(&caller, parent, W_OK | X_OK).await?;
+        let AskedMode { mode, umask } = asked.clean();
+        let exclusive = flags & libc::O_EXCL != 0;
+        let op = pb::CreateOp { parent, name: wire_name(name.clone())?, mode, exclusive, umask };
+        let reply = self.create_counted(&caller, op).await?;
+        let created = reply.created;
+        let mut attr = attr_of(reply)?;
+        self.shared_memory.note(&name, attr.ino);
+        let opening = self.counted_opening(attr.ino);
+        if !created {
+            attr = self.admit_existing(caller, attr, flags).await?;
+        } else {
+            self.inodes.stamped(attr.ino, Instant::now());
+        }
+        let opened = self.opened(&attr, Access::of_flags(flags), created);
+        opening.keep();
+        Ok((attr, opened))
+    }
+
+    /// Sends the operation. Counts the open before the create counts as ended, so that no question about orphans misses
+    /// it.
+    async fn create_counted(&self, caller: &Caller, op: pb::CreateOp) -> Result<pb::EntryReply, ClientError> {
+        let _ticket = self.under_way.begin();
+        let answer = self.meta.mutate(&caller.creds_for_mode(op.mode), op).await;
+        if let Ok(answer) = &answer
+            && let Some(attr) = &answer.reply.attr
+        {
+            self.inodes.opening(attr.ino);
+        }
+        Ok(answer?.reply)
+    }
+
+    /// Another client made the name between the kernel's lookup and this create. So this is an open. The kernel has not
+    /// checked its permissions, and will not send its O_TRUNC.
+    async fn admit_existing(&self, caller: Caller, attr: pb::Attr, flags: i32) -> Result<pb::Attr, ClientError> {
+        match attr.kind() {
+            FileKind::Regular => {}
+            FileKind::Directory => return Err(FsErrno::IsDir.into()),
+            // After ESTALE the kernel looks the name up again.
+            _ => return Err(FsErrno::Stale.into()),
+        }
+        let wanted = match flags & libc::O_ACCMODE {
+            libc::O_RDONLY => R_OK,
+            libc::O_WRONLY => W_OK,
+            _ => R_OK | W_OK,
+        };
+        if !self.allows(&caller, &attr, wanted).await? {
+            return Err(FsErrno::Access.into());
+        }
+        if flags & libc::O_TRUNC == 0 {
+            return self.checked_attr(&caller, attr).await;
+        }
+        let lacks_fsetid = caller.uid != 0;
+        let truncate = SetattrRequest { size: Some(0), by_handle: true, lacks_fsetid, ..SetattrRequest::default() };
+        self.setattr(caller, attr.ino, truncate).await
+    }
+}

@@ -1,0 +1,27 @@
+//! fsync(2). It returns when the data of a file and everything that this mount did before are on the disks of a quorum.
+//! Without `writeback`, operations on names are there when they return.
+
+use crate::{Fh, Vfs};
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use std::sync::atomic::Ordering;
+
+impl<M: MetaApi> Vfs<M> {
+    /// # Errors
+    /// As `flush`. EIO: a lock was lost, or operations that the mount had answered.
+    pub async fn fsync(&self, fh: Fh) -> Result<(), ClientError> {
+        self.flush(fh).await?;
+        self.meta.barrier().await?;
+        self.data.drain_stage(Some(self.file(fh)?.ino)).await?;
+        Ok(self.file(fh)?.check_locks(self.meta.session())?)
+    }
+
+    /// # Errors
+    /// EIO: operations that the mount had answered are lost. Each descriptor hears of it once.
+    pub async fn fsync_dir(&self, fh: Fh) -> Result<(), ClientError> {
+        let dir = self.handles.dir(fh)?;
+        let ended = self.meta.barrier().await.and(self.data.drain_stage(Some(dir.ino)).await);
+        let losses = self.meta.losses();
+        if dir.losses.swap(losses, Ordering::AcqRel) == losses { ended } else { Err(holdfast_meta::ahead::lost()) }
+    }
+}

@@ -1,0 +1,25 @@
+//! getxattr(2). The kernel also calls it by itself: for the ACL before it checks a permission, and for file
+//! capabilities before a write.
+
+use crate::ops::access::R_OK;
+use crate::{Caller, Vfs, internal};
+use bytes::Bytes;
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_proto::{FsErrno, pb};
+use std::time::Instant;
+
+impl<M: MetaApi> Vfs<M> {
+    /// # Errors
+    /// ENODATA, EOPNOTSUPP, ERANGE.
+    pub async fn get_xattr(&self, caller: Caller, ino: u64, name: Bytes) -> Result<Bytes, ClientError> {
+        if internal::Kind::of_ino(ino).is_some() {
+            return Err(FsErrno::NoData.into());
+        }
+        self.admit(&caller, ino, R_OK).await?;
+        if self.inodes.lacks_xattr(ino, &name, Instant::now()) {
+            return Err(FsErrno::NoData.into());
+        }
+        Ok(self.meta.query(&caller.creds(), pb::GetXattrQuery { ino, name }).await?.reply.value)
+    }
+}

@@ -1,0 +1,49 @@
+//! link(2): another name for a file. `holdfast untrash` also gives files the names that they had.
+
+use crate::ops::access::{W_OK, X_OK};
+use crate::{Caller, Vfs, attr_of, wire_name};
+use bytes::Bytes;
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_proto::version::Feature;
+use holdfast_proto::{FsErrno, pb};
+
+impl<M: MetaApi> Vfs<M> {
+    /// # Errors
+    /// EEXIST, EPERM (a directory), EMLINK, ENOENT (also: the file has no name left), EROFS, ENAMETOOLONG.
+    pub async fn link(
+        &self,
+        caller: Caller,
+        ino: u64,
+        new_parent: u64,
+        new_name: Bytes,
+    ) -> Result<pb::Attr, ClientError> {
+        self.writable()?;
+        self.admit(&caller, new_parent, W_OK | X_OK).await?;
+        let op = pb::LinkOp { ino, new_parent, new_name: wire_name(new_name)? };
+        let attr = attr_of(self.meta.mutate(&caller.creds(), op).await?.reply)?;
+        self.checked_attr(&caller, attr).await
+    }
+
+    /// # Errors
+    /// Those of `RelinkOp`. EOPNOTSUPP: the cluster's feature level has no such operation.
+    pub async fn relink(&self, caller: Caller, op: pb::RelinkOp) -> Result<(), ClientError> {
+        self.writable()?;
+        if !Feature::TrashNotes.is_at(self.meta.level()) {
+            return Err(FsErrno::OpNotSupp.into());
+        }
+        let op = pb::RelinkOp { new_name: wire_name(op.new_name)?, ..op };
+        self.meta.mutate(&caller.creds(), op.clone()).await?;
+        self.tell_kernel_of(op.new_parent, &op.new_name).await;
+        if op.hour != 0 {
+            self.tell_kernel_of(op.hour, &op.entry).await;
+        }
+        if let Some(kernel) = self.kernel() {
+            let (done, forgotten) = tokio::sync::oneshot::channel();
+            kernel.refresh(op.ino, false, None, done);
+            // There is no answer if the mount ends.
+            let _ = forgotten.await;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,24 @@
+//! listxattr(2): all names in one reply.
+
+use crate::ops::access::R_OK;
+use crate::{Caller, Vfs};
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_proto::pb;
+
+impl<M: MetaApi> Vfs<M> {
+    /// The names, each followed by a NUL.
+    ///
+    /// # Errors
+    /// ESTALE: the inode is gone.
+    pub async fn list_xattr(&self, caller: Caller, ino: u64) -> Result<Vec<u8>, ClientError> {
+        self.admit(&caller, ino, R_OK).await?;
+        let names = self.meta.query(&caller.creds(), pb::ListXattrQuery { ino }).await?.reply.names;
+        let mut list = Vec::with_capacity(names.iter().map(|name| name.len() + 1).sum());
+        for name in names {
+            list.extend_from_slice(&name);
+            list.push(0);
+        }
+        Ok(list)
+    }
+}

@@ -1,0 +1,44 @@
+//! Finds the inode of a name, with its attributes, in one round trip.
+
+use crate::ops::access::X_OK;
+use crate::{Caller, Vfs, attr_of, internal, wire_name};
+use bytes::Bytes;
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_proto::{FsErrno, pb};
+
+impl<M: MetaApi> Vfs<M> {
+    /// `lookup`, with the internal files of a mount. None: the name does not exist, and the kernel may remember that.
+    pub async fn lookup_for_kernel(
+        &self,
+        caller: Caller,
+        parent: u64,
+        name: Bytes,
+    ) -> Result<Option<pb::Attr>, ClientError> {
+        let internal = (parent == self.root() && internal::Kind::of_name(&name).is_some()).then(|| name.clone());
+        match (self.lookup(caller, parent, name).await, internal) {
+            (Err(error @ ClientError::Refused(FsErrno::NoEnt)), Some(name)) => {
+                self.internal.lookup(&caller, name).await.map(Some).ok_or(error)
+            }
+            (Err(ClientError::Refused(FsErrno::NoEnt)), None) => Ok(None),
+            (found, _) => found.map(Some),
+        }
+    }
+
+    /// # Errors
+    /// ENOENT, ENOTDIR, ENAMETOOLONG.
+    pub async fn lookup(&self, caller: Caller, parent: u64, name: Bytes) -> Result<pb::Attr, ClientError> {
+        // The kernel asks like this for an inode of which it knows only a file handle (open_by_handle_at(2), NFS). It
+        // never asks for a removed inode that is in use here.
+        if name == b"."[..] {
+            let attr = self.fresh_attr(&caller, parent).await?;
+            return if attr.nlink == 0 { Err(FsErrno::Stale.into()) } else { Ok(attr) };
+        }
+        self.admit(&caller, parent, X_OK).await?;
+        let name = if name == b".."[..] { name } else { wire_name(name)? };
+        let ask = pb::LookupQuery { parent, name: name.clone() };
+        let attr = attr_of(self.meta.query(&caller.creds(), ask).await?.reply)?;
+        self.shared_memory.note(&name, attr.ino);
+        self.checked_attr(&caller, attr).await
+    }
+}

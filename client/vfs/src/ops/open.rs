@@ -1,0 +1,90 @@
+//! open(2) of an existing file, and opendir(3). One linearizable read and no commit: the handle sees all that any
+//! client has committed before (close-to-open).
+
+use crate::atimes::clock;
+use crate::ops::access::{R_OK, W_OK};
+use crate::{Access, Caller, Fh, FileHandle, Vfs, attr_of, internal};
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_proto::{FsErrno, pb};
+use std::time::Instant;
+
+/// An open file, for the kernel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Opened {
+    pub fh: Fh,
+    /// The kernel's pages of the file are up to date.
+    pub keep_cache: bool,
+    /// The kernel sends each write(2) as it is, and does not use its pages.
+    pub bypasses_pages: bool,
+    /// The open counts as a read, and has moved the access time.
+    pub is_read: bool,
+}
+
+impl<M: MetaApi> Vfs<M> {
+    /// The kernel has checked permissions. It sends O_TRUNC later, as a setattr of size 0.
+    ///
+    /// # Errors
+    /// ENOENT, ESTALE (the inode is gone), EROFS.
+    pub async fn open(&self, caller: Caller, ino: u64, access: Access) -> Result<Opened, ClientError> {
+        if let Some(kind) = internal::Kind::of_ino(ino) {
+            return Ok(self.internal.open(&caller, kind, access)?);
+        }
+        if access.writes {
+            self.writable()?;
+        }
+        if caller.squashed {
+            let wanted = if access.reads { R_OK } else { 0 } | if access.writes { W_OK } else { 0 };
+            self.admit(&caller, ino, wanted).await?;
+        }
+        let opening = self.opening(ino);
+        let attr = match self.inodes.last_opened(ino, Instant::now()) {
+            Some(attr) => attr,
+            None => match self.meta.query(&caller.creds(), pb::OpenQuery { ino }).await {
+                Ok(answer) => {
+                    let attr = attr_of(answer.reply)?;
+                    self.inodes.opened(&attr, Instant::now());
+                    attr
+                }
+                // The file is removed, and still in use here: through /proc/self/fd it can be opened again.
+                Err(ClientError::Refused(FsErrno::Stale)) => self.reopen_orphan(&caller, ino).await?,
+                Err(error) => return Err(error),
+            },
+        };
+        if access.writes && attr.read_only {
+            return Err(FsErrno::ROFs.into());
+        }
+        let opened = self.opened(&attr, access, false);
+        opening.keep();
+        Ok(opened)
+    }
+
+    /// Makes the handle of an open that is counted already. `is_new`: it has made the file.
+    pub(crate) fn opened(&self, attr: &pb::Attr, access: Access, is_new: bool) -> Opened {
+        let file = self.data.open(attr);
+        let mut shown = *attr;
+        self.inodes.received(&mut shown, Instant::now());
+        let keep_cache = self.inodes.has_pages_of(attr.ino, attr.data_version);
+        let due = access.reads && self.config.atime.is_due(&shown, clock().sec);
+        // The kernel does not ask for pages that it has, so the open counts as the read.
+        let is_read = due && keep_cache && !access.keeps_atime && self.note_read(&shown);
+        let new_pages = self.inodes.new_pages((!keep_cache).then_some(attr.data_version));
+        let handle = FileHandle::new(file, (attr.uid, attr.gid), access, is_new, due, new_pages);
+        let bypasses_pages = handle.bypasses_pages;
+        Opened { fh: self.handles.insert_file(handle), keep_cache, bypasses_pages, is_read }
+    }
+
+    /// Sends no request: the kernel has just looked the directory up, and the server is asked for each page of a
+    /// listing.
+    ///
+    /// # Errors
+    /// EACCES for a squashed root.
+    pub async fn opendir(&self, caller: Caller, ino: u64, access: Access) -> Result<Fh, ClientError> {
+        self.admit(&caller, ino, R_OK).await?;
+        Ok(self.handles.insert_dir(ino, access, self.meta.losses()))
+    }
+
+    pub fn releasedir(&self, fh: Fh) {
+        self.handles.remove_dir(fh);
+    }
+}

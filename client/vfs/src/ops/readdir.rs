@@ -1,0 +1,125 @@
+//! readdir(3): a listing in pages. A cookie says where each page begins, so the server keeps no state, and concurrent
+//! changes neither hide nor repeat other entries.
+
+use crate::dir_stream::{DirItem, DirStream, OFFSET_DOT, OFFSET_DOTDOT};
+use crate::{Caller, DirHandle, Fh, Vfs, attr_of};
+use bytes::Bytes;
+use holdfast_common::error::ClientError;
+use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::pb::{self, DirEntry, FileKind};
+use std::time::Instant;
+
+/// Size of a page from the server, bytes. The kernel takes it in many pieces.
+const PAGE_BYTES: u32 = 128 << 10;
+/// The same with attributes. About what the kernel takes at once, because attributes must not wait here.
+const PAGE_BYTES_WITH_ATTRS: u32 = 16 << 10;
+
+impl<M: MetaApi> Vfs<M> {
+    /// Gives entries from `offset` on to `fill`, until the page ends, or `fill` returns true: its buffer is full, and
+    /// it has not taken the entry. At the end of the directory `fill` is not called.
+    ///
+    /// # Errors
+    /// EBADF. ENOENT: the directory was removed.
+    pub async fn readdir(
+        &self,
+        caller: Caller,
+        fh: Fh,
+        offset: u64,
+        fill: &mut (dyn FnMut(&DirItem) -> bool + Send),
+    ) -> Result<(), ClientError> {
+        let dir = self.handles.dir(fh)?;
+        let mut stream = dir.stream.lock().await;
+        let mut fresh = false;
+        let mut parent = None;
+        // Offset 0 means an open or a rewinddir(3), which must see new entries.
+        if offset < OFFSET_DOTDOT || !stream.stands_at(offset) {
+            parent = self.fetch(&caller, &dir, &mut stream, offset).await?;
+            fresh = true;
+        }
+        if let Some(parent) = parent
+            && !fill_dots(dir.ino, parent, offset, fill)
+        {
+            return Ok(());
+        }
+        while let Some(mut item) = stream.peek() {
+            self.shared_memory.note(&item.name, item.ino);
+            if self.prepare_attr(&caller, &mut item, fresh).await? && fill(&item) {
+                break;
+            }
+            stream.advance();
+        }
+        if self.config.kernel_caches {
+            stream.drop_rest();
+        }
+        Ok(())
+    }
+
+    /// Fetches the page after `offset`. At the start of a listing it also returns the inode of "..".
+    async fn fetch(
+        &self,
+        caller: &Caller,
+        dir: &DirHandle,
+        stream: &mut DirStream,
+        offset: u64,
+    ) -> Result<Option<u64>, ClientError> {
+        let after = DirStream::cookie_before(offset);
+        if offset >= OFFSET_DOTDOT {
+            let (entries, end) = self.page(caller, dir.ino, after).await?;
+            stream.refill(offset, entries, end);
+            return Ok(None);
+        }
+        let creds = own_creds();
+        let getattr = async { attr_of(self.meta.query(&creds, pb::GetattrQuery { ino: dir.ino }).await?.reply) };
+        let ((entries, end), attr) = futures::try_join!(self.page(caller, dir.ino, after), getattr)?;
+        stream.refill(OFFSET_DOTDOT, entries, end);
+        if !dir.keeps_atime {
+            let mut shown = attr;
+            self.inodes.received(&mut shown, Instant::now());
+            self.note_read(&shown);
+        }
+        Ok(Some(if dir.ino == self.config.root { dir.ino } else { attr.parent }))
+    }
+
+    async fn page(&self, caller: &Caller, ino: u64, after: u64) -> Result<(Vec<DirEntry>, bool), ClientError> {
+        let for_kernel = self.config.kernel_caches;
+        let bytes_max = if for_kernel { PAGE_BYTES_WITH_ATTRS } else { PAGE_BYTES };
+        let ask = pb::ReaddirQuery { ino, after, bytes_max, with_attrs: for_kernel || self.config.leases };
+        let mut reply = self.meta.query(&caller.creds(), ask).await?.reply;
+        if !for_kernel {
+            reply.entries.iter_mut().for_each(|entry| entry.attr = None);
+        }
+        if reply.entries.is_empty() && !reply.end {
+            return Err(ClientError::Protocol("a page of a directory is empty and not the last".into()));
+        }
+        Ok((reply.entries, reply.end))
+    }
+
+    /// Brings the attributes of an entry up to date. Those that have waited here are fetched again. False: the inode is
+    /// gone.
+    async fn prepare_attr(&self, caller: &Caller, item: &mut DirItem, fresh: bool) -> Result<bool, ClientError> {
+        let Some(attr) = item.attr.take() else { return Ok(true) };
+        let checked =
+            if fresh { self.checked_attr(caller, attr).await } else { self.fresh_attr(caller, attr.ino).await };
+        match checked {
+            Ok(attr) => item.attr = Some(attr),
+            Err(ClientError::Refused(_)) => return Ok(false),
+            Err(error) => return Err(error),
+        }
+        Ok(true)
+    }
+}
+
+/// Gives "." and ".." to `fill`, if they come after `offset`. False: the buffer is full.
+fn fill_dots(ino: u64, parent: u64, offset: u64, fill: &mut (dyn FnMut(&DirItem) -> bool + Send)) -> bool {
+    let dot = |name: &'static [u8], ino, next| DirItem {
+        name: Bytes::from_static(name),
+        ino,
+        kind: FileKind::Directory,
+        attr: None,
+        next,
+    };
+    if offset < OFFSET_DOT && fill(&dot(b".", ino, OFFSET_DOT)) {
+        return false;
+    }
+    !fill(&dot(b"..", parent, OFFSET_DOTDOT))
+}

@@ -1,0 +1,34 @@
+//! The end of an open file: its last descriptor and its last mapping are gone. Ends its flock(2) and OFD locks. No
+//! application sees the result, so errors of close(2) were reported by `close`.
+
+use crate::{Fh, Vfs};
+use holdfast_common::error::ClientError;
+use holdfast_data::End;
+use holdfast_meta::MetaApi;
+
+impl<M: MetaApi> Vfs<M> {
+    /// # Errors
+    /// EBADF.
+    pub async fn release(&self, fh: Fh) -> Result<(), ClientError> {
+        if self.internal.has(fh) {
+            self.internal.release(fh);
+            return Ok(());
+        }
+        let handle = self.file(fh)?;
+        let dropping = self.locks.release_of(handle.ino, fh);
+        // A mapping may have written after the close. The handle stays in the table until then, so that an unmount
+        // finds it.
+        if let Err(error) = self.last_flush(&handle, End::File, dropping.is_some()).await {
+            tracing::error!(ino = handle.ino, %error, "data written through a mapping was lost");
+        }
+        if let Some(dropping) = dropping {
+            self.drop_locks(dropping).await;
+        }
+        if self.handles.remove_file(fh).is_none() {
+            return Ok(()); // an unmount has taken it
+        }
+        self.data.release(handle.file.clone()).await;
+        self.closed(handle.ino);
+        Ok(())
+    }
+}

@@ -1,0 +1,63 @@
+//! rename(2), and renameat2(2) with NOREPLACE, EXCHANGE or WHITEOUT. One commit.
+
+use crate::ops::access::{W_OK, X_OK};
+use crate::two_steps;
+use crate::{Caller, Vfs, wire_name};
+use bytes::Bytes;
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_proto::{FsErrno, pb};
+
+const FLAGS_KNOWN: u32 = libc::RENAME_NOREPLACE | libc::RENAME_EXCHANGE | libc::RENAME_WHITEOUT;
+
+/// A name in a directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Place {
+    pub parent: u64,
+    pub name: Bytes,
+}
+
+impl<M: MetaApi> Vfs<M> {
+    /// # Errors
+    /// ENOENT, EEXIST (NOREPLACE), ENOTEMPTY, EISDIR, ENOTDIR, EINVAL (a directory into itself, or unknown or
+    /// contradictory flags), EPERM or EACCES (sticky directory), EROFS, ENAMETOOLONG.
+    pub async fn rename(&self, caller: Caller, from: Place, to: Place, flags: u32) -> Result<(), ClientError> {
+        self.writable()?;
+        let exchanges = flags & libc::RENAME_EXCHANGE != 0;
+        if flags & !FLAGS_KNOWN != 0 || (exchanges && flags != libc::RENAME_EXCHANGE) {
+            return Err(FsErrno::Inval.into());
+        }
+        self.admit(&caller, from.parent, W_OK | X_OK).await?;
+        self.admit(&caller, to.parent, W_OK | X_OK).await?;
+        if two_steps::are_planted() && !exchanges {
+            return self.rename_in_two_steps(caller, from, to).await;
+        }
+        self.store_replacement(caller, &from, &to).await?;
+        let op = pb::RenameOp {
+            parent: from.parent,
+            name: wire_name(from.name)?,
+            new_parent: to.parent,
+            new_name: wire_name(to.name)?,
+            flags,
+        };
+        self.remove_name(&caller, op).await
+    }
+
+    /// A file that only this machine's disk has must not replace another one: that disk could take both with it.
+    async fn store_replacement(&self, caller: Caller, from: &Place, to: &Place) -> Result<(), ClientError> {
+        if self.data.busy_stage().is_none() {
+            return Ok(());
+        }
+        let find = async |place: &Place| match self.lookup(caller, place.parent, place.name.clone()).await {
+            // The rename gives the right refusal.
+            Err(ClientError::Refused(_)) => Ok(None),
+            found => found.map(|attr| Some(attr.ino)),
+        };
+        if find(to).await?.is_some()
+            && let Some(ino) = find(from).await?.filter(|ino| self.data.has_staged(*ino))
+        {
+            self.data.drain_stage(Some(ino)).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,19 @@
+//! rmdir(2): removes an empty directory, even while a process has it open.
+
+use crate::ops::access::{W_OK, X_OK};
+use crate::{Caller, Vfs, wire_name};
+use bytes::Bytes;
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_proto::pb;
+
+impl<M: MetaApi> Vfs<M> {
+    /// # Errors
+    /// ENOTEMPTY, ENOENT, ENOTDIR, EPERM or EACCES (sticky directory), EROFS.
+    pub async fn rmdir(&self, caller: Caller, parent: u64, name: Bytes) -> Result<(), ClientError> {
+        self.writable()?;
+        self.admit(&caller, parent, W_OK | X_OK).await?;
+        let op = pb::RmdirOp { parent, name: wire_name(name)? };
+        self.remove_name(&caller, op).await
+    }
+}

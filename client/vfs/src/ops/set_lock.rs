@@ -1,0 +1,412 @@
+//! flock(2), F_SETLK and F_SETLKW. The first lock of a file costs one commit. If no other client asks for any, the
+//! cluster leaves the file's locks to this mount (delegation.rs), and further ones cost nothing. Else the caller gets
+//! EAGAIN, or waits in the cluster's queue until the server grants the lock.
+//!
+//! As on NFS, locks order data. Written data is committed before a lock is released. The next holder sees it, also
+//! through descriptors that were open before.
+
+use crate::delegation::{Asking, Decided, Way, range_of};
+use crate::interrupt::interrupted;
+use crate::locks::{Dropping, LockKind, Took, WaitState, Waiting};
+use crate::pushes::LastByte;
+use crate::{Caller, Fh, FileHandle, Vfs};
+use holdfast_common::error::ClientError;
+use holdfast_data::End;
+use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::limits::{LOCK_LAST_BYTE, LOCK_OWNERS_MAX};
+use holdfast_proto::{FsErrno, pb};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+use tokio::sync::oneshot;
+
+/// How often a waiting request asks whether it still waits. A lost connection or leader may have lost the grant.
+const ASK_INTERVAL: Duration = Duration::from_secs(5);
+/// Between two attempts to release locks after a close.
+pub(super) const DROP_PAUSE: Duration = Duration::from_secs(1);
+/// Another client has this long to return a delegation. Then it counts as the holder of the lock, for those that do not
+/// wait.
+const RECALL_MAX: Duration = Duration::from_secs(3);
+/// Before the first question whether it has done so. Doubles up to the second value.
+const RECALL_PAUSE: Duration = Duration::from_millis(1);
+const RECALL_PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// A request to lock or unlock a range.
+#[derive(Clone, Copy, Debug)]
+pub struct LockRequest {
+    pub fh: Fh,
+    /// The kernel's number of the process or open file description.
+    pub owner: u64,
+    pub kind: LockKind,
+    pub mode: pb::LockMode,
+    pub first: u64,
+    pub last: u64,
+    /// The process, for F_GETLK. Its thread waits.
+    pub pid: u32,
+}
+
+impl LockRequest {
+    fn range(&self) -> pb::LockRange {
+        pb::LockRange { first: self.first, last: self.last }
+    }
+
+    fn is_whole(&self) -> bool {
+        self.kind == LockKind::Flock || (self.first == 0 && self.last == LOCK_LAST_BYTE)
+    }
+
+    fn op(&self, ino: u64) -> pb::SetLockOp {
+        pb::SetLockOp {
+            ino,
+            owner: self.owner,
+            kind: self.kind.to_wire().into(),
+            mode: self.mode.into(),
+            range: Some(self.range()),
+            pid: self.pid,
+            ..pb::SetLockOp::default()
+        }
+    }
+}
+
+/// How one attempt ended.
+enum Attempt {
+    Granted(Option<pb::Attr>),
+    /// Another owner holds the lock, and the caller does not wait.
+    Held,
+    /// Nobody has decided yet: a delegation has been returned, or another client was asked to return one.
+    Open,
+}
+
+/// Pauses between attempts, while another client returns a delegation.
+pub(super) struct Patience {
+    begun: Instant,
+    pause: Duration,
+}
+
+impl Patience {
+    pub fn new() -> Patience {
+        Patience { begun: Instant::now(), pause: RECALL_PAUSE }
+    }
+
+    /// The other client counts as the holder.
+    pub fn is_over(&self) -> bool {
+        self.begun.elapsed() > RECALL_MAX
+    }
+
+    pub async fn pause(&mut self) {
+        tokio::time::sleep(self.pause).await;
+        self.pause = (self.pause * 2).min(RECALL_PAUSE_MAX);
+    }
+}
+
+impl<M: MetaApi> Vfs<M> {
+    /// `waits`: until the lock is granted, or the caller has a pending signal.
+    ///
+    /// # Errors
+    /// EAGAIN, EDEADLK, ENOLCK, EINTR. EIO: the session was lost, or the cluster does not answer.
+    pub async fn set_lock(&self, caller: Caller, request: LockRequest, waits: bool) -> Result<(), ClientError> {
+        let handle = self.file(request.fh)?;
+        if request.mode == pb::LockMode::Unlock {
+            return self.unlock(&handle, &request).await;
+        }
+        handle.check_attached(self.meta.session())?;
+        if !waits && let Some(_turn) = self.shared_memory.turn_to_attach(handle.ino, &request).await {
+            return self.attach(caller, &handle, &request).await;
+        }
+        self.lock(caller, &handle, &request, waits).await
+    }
+
+    pub(crate) async fn lock(
+        &self,
+        caller: Caller,
+        handle: &FileHandle,
+        request: &LockRequest,
+        waits: bool,
+    ) -> Result<(), ClientError> {
+        let LockRequest { fh, owner, kind, .. } = *request;
+        self.locks.begin(handle.ino, owner, kind, fh);
+        let session = self.meta.session();
+        let taken = self.take_lock(caller, handle, request, waits).await;
+        let took = match &taken {
+            Ok(Attempt::Granted(_)) => Took::Yes(request.mode),
+            Ok(Attempt::Held | Attempt::Open) | Err(ClientError::Refused(_)) => Took::No,
+            Err(_) => Took::Perhaps,
+        };
+        self.locks.end(handle.ino, owner, kind, fh, took);
+        match taken? {
+            Attempt::Granted(attr) => self.locked(caller, handle, session, attr).await,
+            Attempt::Held | Attempt::Open => Err(FsErrno::Again.into()),
+        }
+    }
+
+    pub(crate) async fn unlock(&self, handle: &FileHandle, request: &LockRequest) -> Result<(), ClientError> {
+        let LockRequest { owner, kind, .. } = *request;
+        if request.is_whole() || handle.check_locks(self.meta.session()).is_err() {
+            handle.lock_session.store(0, Ordering::Relaxed);
+        }
+        let Some(newest) = self.locks.begin_unlock(handle.ino, owner, kind) else { return Ok(()) };
+        let saved = match handle.writable {
+            true => self.last_flush(handle, End::Lock, true).await,
+            // Another descriptor of the file may have written.
+            false => self.data.last_flush_ino(handle.ino).await,
+        };
+        for wait in self.locks.abandoned(handle.ino, owner) {
+            self.meta.mutate(&own_creds(), pb::CancelLockOp { ino: handle.ino, wait }).await?;
+            self.locks.cancelled(handle.ino, owner, wait);
+        }
+        let op = request.op(handle.ino);
+        let range = range_of(&op).ok_or(FsErrno::Inval)?;
+        // Lives until the mark is gone, so that no close on the way takes the lock again (return_locks.rs).
+        let unlocked = self.locks.decide(handle.ino, || self.locks.unlock_here(&op, range)).await?;
+        if let Way::Cluster(_) = &unlocked {
+            self.meta.mutate(&own_creds(), op).await?;
+        }
+        if request.is_whole() {
+            self.locks.unlocked(handle.ino, owner, kind, newest);
+        }
+        saved
+    }
+
+    async fn take_lock(
+        &self,
+        caller: Caller,
+        handle: &FileHandle,
+        request: &LockRequest,
+        waits: bool,
+    ) -> Result<Attempt, ClientError> {
+        let (mut op, mut patience) = (request.op(handle.ino), Patience::new());
+        loop {
+            let drops = self.locks.drops_ended(handle.ino).await;
+            let attempt = match self.locks.way(handle.ino, self.config.leases).await? {
+                Way::Here(()) => self.lock_here(&op, waits).await,
+                Way::Cluster(asking) if waits => self.wait_for_lock(caller, &op, asking).await,
+                Way::Cluster(asking) => self.try_lock(op, asking).await,
+            };
+            match attempt {
+                Ok(Attempt::Open) => {
+                    if !waits && patience.is_over() {
+                        return Ok(Attempt::Held);
+                    }
+                    tokio::select! {
+                        () = patience.pause() => {}
+                        () = interrupted(caller.pid), if waits => return Err(FsErrno::Intr.into()),
+                    }
+                }
+                // A close on this mount has released locks meanwhile.
+                Ok(Attempt::Held) if self.locks.overtaken(handle.ino, op.owner, drops).await => {}
+                Err(ClientError::Refused(FsErrno::Deadlk)) if !op.no_deadlock && caller.locks_by_description() => {
+                    op.no_deadlock = true;
+                }
+                ended => return ended,
+            }
+        }
+    }
+
+    /// This mount decides about the file's locks.
+    async fn lock_here(&self, op: &pb::SetLockOp, waits: bool) -> Result<Attempt, ClientError> {
+        let session = self.meta.session();
+        // The caller must see what others have written. The answer also proves that the session lives: otherwise
+        // another client could have the lock.
+        let reply = self.meta.query(&own_creds(), pb::GetattrQuery { ino: op.ino }).await?.reply;
+        let decided = if self.meta.session() == session { self.locks.take_here(session, op) } else { Decided::NotHere };
+        match decided {
+            Decided::Granted => Ok(Attempt::Granted(reply.attr)),
+            Decided::Held if !waits => Ok(Attempt::Held),
+            // Who waits stands in the cluster's queue.
+            Decided::Held | Decided::NotHere => {
+                self.locks.is_now_shared(op.ino);
+                self.return_locks(op.ino).await;
+                Ok(Attempt::Open)
+            }
+        }
+    }
+
+    /// Sends a request for a lock to the cluster. The answer may bring a delegation.
+    pub(super) async fn ask_for_lock(
+        &self,
+        op: pb::SetLockOp,
+        asking: Asking,
+    ) -> Result<pb::SetLockReply, ClientError> {
+        let session = self.meta.session();
+        let op = pb::SetLockOp { delegate: asking.is_alone, ..op };
+        let reply = self.meta.mutate(&own_creds(), op).await?.reply;
+        if reply.recalls {
+            self.locks.is_now_shared(op.ino);
+        }
+        if let Some(delegation) = &reply.delegation {
+            asking.received(session, delegation);
+            self.return_when_unused(op.ino, delegation.since);
+        }
+        Ok(reply)
+    }
+
+    async fn try_lock(&self, op: pb::SetLockOp, asking: Asking) -> Result<Attempt, ClientError> {
+        match self.ask_for_lock(op, asking).await {
+            Ok(reply) if reply.recalls => Ok(Attempt::Open),
+            Ok(reply) if reply.granted => Ok(Attempt::Granted(reply.attr)),
+            Ok(_) | Err(ClientError::Refused(FsErrno::Again)) => Ok(Attempt::Held),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn wait_for_lock(&self, caller: Caller, op: &pb::SetLockOp, asking: Asking) -> Result<Attempt, ClientError> {
+        let mut waiting = self.locks.wait();
+        let op = pb::SetLockOp { wait: waiting.number, ..*op };
+        let ended = self.queue_for_lock(caller, (op, asking), &mut waiting).await;
+        if matches!(&ended, Err(error) if !matches!(error, ClientError::Refused(_) | ClientError::SessionLost)) {
+            self.locks.abandon(op.ino, op.owner, waiting.number);
+        }
+        ended
+    }
+
+    async fn queue_for_lock(
+        &self,
+        caller: Caller,
+        (op, asking): (pb::SetLockOp, Asking),
+        waiting: &mut Waiting<'_>,
+    ) -> Result<Attempt, ClientError> {
+        let (session, ino) = (self.meta.session(), op.ino);
+        let reply = self.ask_for_lock(op, asking).await?;
+        if reply.recalls {
+            return Ok(Attempt::Open);
+        }
+        if reply.granted {
+            return Ok(Attempt::Granted(reply.attr));
+        }
+        let mut interrupted = std::pin::pin!(interrupted(caller.pid));
+        loop {
+            let state = *waiting.state.borrow_and_update();
+            match state {
+                WaitState::Granted => return Ok(Attempt::Granted(None)),
+                WaitState::Lost => return Err(ClientError::SessionLost),
+                WaitState::Waits => {}
+                WaitState::Unsure(_) => {
+                    if !self.is_waiting(session, ino, waiting.number).await? {
+                        return Ok(Attempt::Granted(None));
+                    }
+                }
+            }
+            tokio::select! {
+                // Fails only if the sender is gone, and this request owns it.
+                _ = waiting.state.changed() => {}
+                () = &mut interrupted => return self.cancel_wait(ino, waiting.number).await,
+                () = tokio::time::sleep(ASK_INTERVAL) => {
+                    if !self.is_waiting(session, ino, waiting.number).await? {
+                        return Ok(Attempt::Granted(None));
+                    }
+                }
+            }
+        }
+    }
+
+    async fn is_waiting(&self, session: u64, ino: u64, wait: u64) -> Result<bool, ClientError> {
+        match self.meta.query(&own_creds(), pb::LockWaitQuery { session, ino, wait }).await {
+            Ok(answer) => Ok(answer.reply.waiting),
+            Err(ClientError::Refused(FsErrno::Stale)) => Err(ClientError::SessionLost),
+            // There is no leader. The request keeps waiting, and a signal still ends it.
+            Err(ClientError::Unavailable(_)) => Ok(true),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Cancels a wait after a signal. If the grant was faster, the caller has the lock.
+    async fn cancel_wait(&self, ino: u64, wait: u64) -> Result<Attempt, ClientError> {
+        match self.meta.mutate(&own_creds(), pb::CancelLockOp { ino, wait }).await?.reply.cancelled {
+            true => Err(FsErrno::Intr.into()),
+            false => Ok(Attempt::Granted(None)),
+        }
+    }
+
+    /// The caller has the lock. Makes the kernel see what others have committed before.
+    async fn locked(
+        &self,
+        caller: Caller,
+        handle: &FileHandle,
+        session: u64,
+        attr: Option<pb::Attr>,
+    ) -> Result<(), ClientError> {
+        handle.lock_session.store(session, Ordering::Relaxed);
+        let seen = match attr {
+            Some(attr) => self.checked_attr(&caller, attr).await,
+            None => self.fresh_attr(&caller, handle.ino).await,
+        };
+        let attr = match seen {
+            Ok(attr) => attr,
+            // The lock is taken. Reads will ask again.
+            Err(error) => {
+                tracing::warn!(ino = handle.ino, %error, "cannot refresh a file that was just locked");
+                return Ok(());
+            }
+        };
+        let Some(kernel) = self.kernel() else { return Ok(()) };
+        let drop_pages = !self.inodes.has_pages_of(handle.ino, attr.data_version);
+        // The kernel's size may be older than its pages: an open drops pages, and leaves the size as the lookup found
+        // it.
+        let last = self.last_byte(handle, attr.size).await;
+        if drop_pages || last.is_some() {
+            let (done, refreshed) = oneshot::channel();
+            kernel.refresh(handle.ino, drop_pages, last, done);
+            // There is no answer after an unmount.
+            let _ = refreshed.await;
+        }
+        if drop_pages {
+            self.inodes.pages_are(handle.ino, attr.data_version);
+        }
+        Ok(())
+    }
+
+    /// The last byte of a file opened with O_APPEND: the kernel must know the end before it writes. For other files it
+    /// asks.
+    async fn last_byte(&self, handle: &FileHandle, size: u64) -> Option<LastByte> {
+        let offset = size.checked_sub(1).filter(|_| handle.appends)?;
+        match self.data.read(&handle.file, offset, 1).await {
+            Ok(pieces) => pieces.concat().first().map(|byte| LastByte { offset, byte: *byte }),
+            Err(error) => {
+                tracing::warn!(ino = handle.ino, %error, "cannot read the end of a file that was just locked");
+                None
+            }
+        }
+    }
+
+    /// Releases the locks that a close ends. If the cluster does not answer, the close returns and a task goes on
+    /// trying.
+    pub(crate) async fn drop_locks(&self, dropping: Dropping) {
+        let asked = drop_once(&*self.meta, &dropping).await;
+        if let Err(error @ ClientError::Unavailable(_)) = &asked {
+            tracing::warn!(ino = dropping.ino, %error, "locks of a closed file are not released yet");
+            tokio::spawn(drop_later(self.meta.clone(), dropping));
+        } else if let Err(error) = asked {
+            tracing::warn!(ino = dropping.ino, %error, "locks of a closed file stay until the session ends");
+        }
+    }
+}
+
+/// Cancels waits first. A lock that is granted in between is released with the others.
+async fn drop_once<M: MetaApi>(meta: &M, dropping: &Dropping) -> Result<(), ClientError> {
+    let ino = dropping.ino;
+    for wait in &dropping.waits {
+        meta.mutate(&own_creds(), pb::CancelLockOp { ino, wait: *wait }).await?;
+    }
+    let _asking = match dropping.locks.decide(ino, || dropping.locks.drop_here(ino, &dropping.owners)).await? {
+        Way::Here(()) => return Ok(()),
+        Way::Cluster(asking) => asking,
+    };
+    for owners in dropping.owners.chunks(LOCK_OWNERS_MAX) {
+        meta.mutate(&own_creds(), pb::DropLocksOp { ino, owners: owners.to_vec() }).await?;
+    }
+    Ok(())
+}
+
+/// Tries until the cluster answers. A lock that is not released blocks others for as long as the session lasts.
+async fn drop_later<M: MetaApi>(meta: Arc<M>, dropping: Dropping) {
+    loop {
+        tokio::time::sleep(DROP_PAUSE).await;
+        match drop_once(&*meta, &dropping).await {
+            Err(ClientError::Unavailable(_)) => {}
+            Ok(()) => return,
+            Err(error) => {
+                tracing::warn!(ino = dropping.ino, %error, "locks of a closed file stay until the session ends");
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! setxattr(2). The server checks names, sizes and permission.
+
+use crate::ops::access::W_OK;
+use crate::{Caller, Vfs, attr_of};
+use bytes::Bytes;
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_proto::limits::XATTR_VALUE_BYTES_MAX;
+use holdfast_proto::xattr::CAPABILITY;
+use holdfast_proto::{FsErrno, pb};
+
+impl<M: MetaApi> Vfs<M> {
+    /// `flags`: XATTR_CREATE or XATTR_REPLACE.
+    ///
+    /// # Errors
+    /// EEXIST, ENODATA (by `flags`), E2BIG, ENOSPC, ERANGE, EOPNOTSUPP, EPERM, EINVAL, EROFS.
+    pub async fn set_xattr(
+        &self,
+        caller: Caller,
+        ino: u64,
+        name: Bytes,
+        value: Bytes,
+        flags: u32,
+    ) -> Result<(), ClientError> {
+        self.writable()?;
+        self.admit_xattr_change(&caller, ino, &name).await?;
+        if value.len() > XATTR_VALUE_BYTES_MAX {
+            return Err(FsErrno::TooBig.into());
+        }
+        if name == CAPABILITY {
+            // The commit of earlier writes would remove the capabilities again.
+            self.data.flush_ino(ino).await?;
+        }
+        // With groups: an ACL clears set-group-ID if the caller is not in the file's group.
+        let creds = caller.creds_with_groups();
+        let answer = self.meta.mutate(&creds, pb::SetXattrOp { ino, name, value, flags }).await?;
+        self.changed_here(&mut attr_of(answer.reply)?);
+        Ok(())
+    }
+
+    /// Checks a squashed root, whom the kernel does not check. It may change `user` attributes of files that it can
+    /// write to, and ACLs of its own files.
+    pub(crate) async fn admit_xattr_change(&self, caller: &Caller, ino: u64, name: &[u8]) -> Result<(), ClientError> {
+        if !caller.squashed || name.starts_with(b"system.") {
+            return Ok(());
+        }
+        if !name.starts_with(b"user.") {
+            return Err(FsErrno::Perm.into());
+        }
+        self.admit(caller, ino, W_OK).await
+    }
+}

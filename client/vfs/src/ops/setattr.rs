@@ -1,0 +1,150 @@
+//! chmod(2), chown(2), truncate(2) and utimensat(2). The server and the kernel check permission. This file keeps the
+//! order of earlier writes.
+
+use crate::{Caller, Vfs, attr_of};
+use holdfast_common::error::ClientError;
+use holdfast_data::Times;
+use holdfast_meta::MetaApi;
+use holdfast_proto::limits::FILE_BYTES_MAX;
+use holdfast_proto::{FsErrno, pb};
+use std::time::Instant;
+
+/// The attributes to change.
+#[derive(Clone, Debug, Default)]
+pub struct SetattrRequest {
+    pub mode: Option<u32>,
+    pub uid: Option<u32>,
+    pub gid: Option<u32>,
+    pub size: Option<u64>,
+    pub atime: Option<pb::SetTime>,
+    pub mtime: Option<pb::SetTime>,
+    /// ftruncate(2): the descriptor is open for writing, so the mode does not count.
+    pub by_handle: bool,
+    /// The caller lacks CAP_FSETID: a change of the size clears set-ID bits.
+    pub lacks_fsetid: bool,
+}
+
+impl SetattrRequest {
+    /// Whether a request that sets only rights would change nothing but the ctime.
+    fn is_idle(&self, attr: &pb::Attr) -> bool {
+        let clears_set_id = attr.mode & (libc::S_ISUID | libc::S_ISGID) != 0;
+        !clears_set_id
+            && self.mode.is_none_or(|mode| mode & 0o7777 == attr.mode & 0o7777)
+            && self.uid.is_none_or(|uid| uid == attr.uid)
+            && self.gid.is_none_or(|gid| gid == attr.gid)
+    }
+
+    /// The times, if the request sets nothing else, and none to the cluster's clock.
+    fn only_times(&self, creds: pb::Creds) -> Option<Times> {
+        let SetattrRequest { mode: None, uid: None, gid: None, size: None, atime, mtime, .. } = self else {
+            return None;
+        };
+        let is_now = |time: &Option<pb::SetTime>| time.as_ref().is_some_and(|time| time.now);
+        let time = |time: &Option<pb::SetTime>| time.as_ref().and_then(|time| time.time);
+        let times = Times { creds, atime: time(atime), mtime: time(mtime) };
+        let is_set = times.atime.is_some() || times.mtime.is_some();
+        (is_set && !is_now(atime) && !is_now(mtime)).then_some(times)
+    }
+
+    fn sets_only_rights(&self) -> bool {
+        self.size.is_none() && self.atime.is_none() && self.mtime.is_none()
+    }
+
+    fn into_op(self, ino: u64) -> pb::SetattrOp {
+        let SetattrRequest { mode, uid, gid, size, atime, mtime, by_handle, lacks_fsetid: _ } = self;
+        let mode = mode.map(|mode| mode & 0o7777);
+        pb::SetattrOp { ino, mode, uid, gid, size, atime, mtime, by_handle, kill_priv: false }
+    }
+}
+
+impl<M: MetaApi> Vfs<M> {
+    /// # Errors
+    /// EPERM, EACCES, EROFS, EFBIG, ENOSPC, EINVAL. EIO: earlier writes could not be made durable.
+    pub async fn setattr(&self, caller: Caller, ino: u64, set: SetattrRequest) -> Result<pb::Attr, ClientError> {
+        self.writable()?;
+        if set.size.is_some_and(|size| size > FILE_BYTES_MAX) {
+            return Err(FsErrno::FBig.into());
+        }
+        if let Some(attr) = self.idle_setattr(&caller, ino, &set).await {
+            return Ok(attr);
+        }
+        if let Some(attr) = self.set_times_later(&caller, ino, &set).await {
+            self.inodes.stamped(ino, Instant::now());
+            return Ok(attr);
+        }
+        // Earlier writes are committed first. A later commit would restore truncated data, overwrite the new times, and
+        // clear the new set-ID bits.
+        let (resizes, lacks_fsetid) = (set.size.is_some(), set.lacks_fsetid);
+        let sets_id = set.mode.is_some_and(|mode| mode & (libc::S_ISUID | libc::S_ISGID) != 0);
+        let sets_times = set.atime.is_some() || set.mtime.is_some();
+        if set.atime.is_some() {
+            self.inodes.atime_is_set(ino);
+        }
+        let (creds, op) = (caller.creds_with_groups(), set.into_op(ino));
+        // Earlier times must not arrive after these.
+        let keeps_order = !sets_times || !self.data.has_times(ino);
+        let together = !resizes && !sets_id && keeps_order && self.data.has_one_commit(ino);
+        let done = if together { self.set_with_data(&creds, op).await? } else { None };
+        let mut attr = match done {
+            Some(attr) => attr,
+            None => {
+                if resizes || sets_id || sets_times {
+                    self.data.flush_ino(ino).await?;
+                }
+                attr_of(self.meta.mutate(&creds, op).await?.reply)?
+            }
+        };
+        self.changed_here(&mut attr);
+        self.inodes.stamped(ino, Instant::now());
+        if let Some(stage) = self.data.busy_stage().filter(|_| resizes && attr.size == 0) {
+            stage.emptied(ino);
+        }
+        if resizes && lacks_fsetid {
+            self.drop_set_id(&caller, &mut attr).await?;
+        }
+        Ok(attr)
+    }
+
+    /// Sends small written data together with the change: tar and cp change the mode of each new file before they close
+    /// it. None: the data came second, and has overwritten the times.
+    async fn set_with_data(&self, creds: &pb::Creds, op: pb::SetattrOp) -> Result<Option<pb::Attr>, ClientError> {
+        let sets_times = op.atime.is_some() || op.mtime.is_some();
+        let (flushed, set) = futures::future::join(self.data.flush_ino(op.ino), self.meta.mutate(creds, op)).await;
+        // Other changes do not depend on the data. Its own next flush tells what is wrong.
+        if sets_times {
+            flushed?;
+        }
+        let attr = attr_of(set?.reply)?;
+        let is_overtaken = self.data.version(op.ino).is_some_and(|written| written > attr.data_version);
+        Ok((!sets_times || !is_overtaken).then_some(attr))
+    }
+
+    /// Leaves times to the commit of written data, which comes at the next close or fsync. None: they must be set now.
+    async fn set_times_later(&self, caller: &Caller, ino: u64, set: &SetattrRequest) -> Option<pb::Attr> {
+        let times = set.only_times(caller.creds())?;
+        if caller.squashed || !self.data.has_one_commit(ino) {
+            return None;
+        }
+        let mut attr = self.fresh_attr(caller, ino).await.ok()?;
+        let may_set = caller.uid == 0 || caller.uid == attr.uid;
+        if !may_set || !self.data.set_times(ino, &times) {
+            return None;
+        }
+        if times.atime.is_some() {
+            self.inodes.atime_is_set(ino);
+        }
+        self.changed_here(&mut attr);
+        Some(attr)
+    }
+
+    /// Programs set owner and mode of a file that they have just made, mostly to what they are. That costs no commit:
+    /// the ctime is exact enough. None: the request changes something.
+    async fn idle_setattr(&self, caller: &Caller, ino: u64, set: &SetattrRequest) -> Option<pb::Attr> {
+        let may_be_idle = self.config.leases && !caller.squashed && set.sets_only_rights();
+        if !may_be_idle || !self.inodes.is_just_stamped(ino, Instant::now()) {
+            return None;
+        }
+        let attr = self.fresh_attr(caller, ino).await.ok()?;
+        (set.is_idle(&attr) && self.inodes.is_just_stamped(ino, Instant::now())).then_some(attr)
+    }
+}

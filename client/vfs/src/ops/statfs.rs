@@ -1,0 +1,80 @@
+//! statfs(2): usage and limits of the volume, or of the quota that counts the file.
+
+use crate::interrupt::interrupted;
+use crate::process::Status;
+use crate::{Caller, Vfs};
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_proto::FsErrno;
+use holdfast_proto::pb::{self, StatfsReply};
+
+/// Unit of the block counts, in bytes.
+pub const STATFS_BLOCK_BYTES: u64 = 4096;
+/// Free bytes and inodes of a volume without limits. Large, and far from an overflow in programs.
+const UNLIMITED_BYTES: u64 = 1 << 50;
+const UNLIMITED_INODES: u64 = 1 << 40;
+
+/// Blocks have STATFS_BLOCK_BYTES.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FsUsage {
+    pub blocks: u64,
+    pub blocks_free: u64,
+    pub inodes: u64,
+    pub inodes_free: u64,
+}
+
+impl<M: MetaApi> Vfs<M> {
+    /// # Errors
+    /// EIO: the cluster does not answer.
+    pub async fn statfs(&self, caller: Caller, ino: u64) -> Result<FsUsage, ClientError> {
+        if ino == self.root() && Status::read(caller.pid).is_ok_and(|status| status.is_called("umount")) {
+            return Err(self.before_umount(caller).await.into());
+        }
+        Ok(usage(&self.meta.query(&caller.creds(), pb::StatfsQuery { ino }).await?.reply))
+    }
+
+    /// The kernel ends a FUSE mount without a word to it. But umount(8) first asks statfs(2) for the type, so it waits
+    /// here until all is saved, also on a machine without our helper. The answer would name the type "fuse", which has
+    /// no helper. After a refusal, umount(8) finds the whole type in the mount table.
+    async fn before_umount(&self, caller: Caller) -> FsErrno {
+        let saved = async { self.meta.barrier().await.and(self.data.drain_stage(None).await) };
+        tokio::select! {
+            // The end of the mount tries again, and reports a failure.
+            _ = saved => FsErrno::OpNotSupp,
+            () = interrupted(caller.pid) => FsErrno::Intr,
+        }
+    }
+}
+
+fn usage(reply: &StatfsReply) -> FsUsage {
+    let (bytes, bytes_free) = of_limit(reply.capacity_bytes, reply.used_bytes, UNLIMITED_BYTES);
+    let (inodes, inodes_free) = of_limit(reply.inodes_max, reply.used_inodes, UNLIMITED_INODES);
+    FsUsage { blocks: bytes / STATFS_BLOCK_BYTES, blocks_free: bytes_free / STATFS_BLOCK_BYTES, inodes, inodes_free }
+}
+
+/// Total and free. Usage can exceed a limit that was lowered later: then nothing is free.
+fn of_limit(limit: u64, used: u64, unlimited: u64) -> (u64, u64) {
+    if limit == 0 { (used.saturating_add(unlimited), unlimited) } else { (limit, limit.saturating_sub(used)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn usage_is_counted_against_the_limit() {
+        let reply =
+            StatfsReply { capacity_bytes: 40960, used_bytes: 4096, inodes_max: 10, used_inodes: 3, size_max: None };
+        assert_eq!(usage(&reply), FsUsage { blocks: 10, blocks_free: 9, inodes: 10, inodes_free: 7 });
+    }
+
+    #[test]
+    fn usage_over_the_limit_leaves_nothing_free() {
+        assert_eq!(of_limit(10, 12, 99), (10, 0));
+    }
+
+    #[test]
+    fn no_limit_shows_much_space_beside_what_is_used() {
+        assert_eq!(of_limit(0, 5, 100), (105, 100));
+    }
+}

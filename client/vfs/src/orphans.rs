@@ -1,0 +1,268 @@
+//! Orphans: removed files and directories that a process on this machine still uses. The server keeps an orphan while a
+//! session holds it. Invariant: this mount holds each orphan that is open here, or that the kernel can still open (a
+//! working directory, an O_PATH descriptor). One task owns the `Keeper`, so holds and releases leave in order.
+
+use crate::{Caller, Vfs, attr_of};
+use holdfast_common::error::ClientError;
+use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
+use holdfast_proto::{FsErrno, Op, pb};
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+/// How often the kernel is asked about the orphans that it uses.
+pub const ASK_KERNEL_EVERY: Duration = Duration::from_secs(1);
+
+/// How long an orphan that another mount removed is held for the kernel.
+const REMOVED_ELSEWHERE_FOR: Duration = Duration::from_secs(24 * 3600);
+
+/// An event for the keeper.
+#[derive(Debug)]
+pub(crate) enum Use {
+    /// An orphan is opened again. The answer comes when the server knows of the hold.
+    Begins(u64, oneshot::Sender<Result<(), ClientError>>),
+    /// A held orphan was closed for the last time.
+    Ended(u64),
+}
+
+/// Orphans that the kernel refers to.
+#[derive(Debug, Default)]
+pub struct KernelUse {
+    pub inos: Vec<u64>,
+    /// For some of them the only reference may be an unused name in the kernel's cache.
+    pub has_unused: bool,
+}
+
+/// Decides which orphans this mount holds.
+pub(crate) struct Keeper<M: MetaApi> {
+    vfs: Arc<Vfs<M>>,
+    /// Orphans that are held because the kernel refers to them, open or not, and until when at most.
+    used_by_kernel: BTreeMap<u64, Option<Instant>>,
+}
+
+impl<M: MetaApi> Keeper<M> {
+    pub fn new(vfs: Arc<Vfs<M>>) -> Keeper<M> {
+        Keeper { vfs, used_by_kernel: BTreeMap::new() }
+    }
+
+    /// Tells the server which of these orphans are used here.
+    pub async fn answer(&mut self, question: pb::OrphanQuestion) {
+        if question.through_index == 0 {
+            return;
+        }
+        question.inos.iter().for_each(|ino| self.vfs.inodes.changed_elsewhere(*ino));
+        self.vfs.under_way.earlier_ended().await;
+        self.ask_kernel_of_new(&question.inos).await;
+        let mut inos = question.inos;
+        let open: HashSet<u64> = self.vfs.inodes.hold(&inos).into_iter().collect();
+        inos.retain(|ino| open.contains(ino) || self.used_by_kernel.contains_key(ino));
+        // The last part carries the log index, which means: no others up to here.
+        let mut parts = inos.chunks(BACKGROUND_BATCH_MAX).peekable();
+        loop {
+            let part = parts.next().unwrap_or_default().to_vec();
+            let is_last = parts.peek().is_none();
+            let through_index = if is_last { question.through_index } else { 0 };
+            if let Err(error) = self.hold(through_index, part).await {
+                // The leader asks again. Until then it keeps the orphans.
+                tracing::warn!(%error, "could not tell the cluster which removed files are open here");
+                return;
+            }
+            if is_last {
+                return;
+            }
+        }
+    }
+
+    async fn hold(&self, through_index: u64, inos: Vec<u64>) -> Result<(), ClientError> {
+        self.vfs.meta.mutate(&own_creds(), pb::HoldOp { through_index, inos }).await.map(drop)
+    }
+
+    /// If this mount removed an orphan, the kernel refers to it only while a process uses it. If another mount did, the
+    /// kernel's reference may be a cached name without a user. Since Linux 6.18 that happens only for parents of cached
+    /// names, so such orphans are held for a day at most. Older kernels cannot tell, and nothing is held for them.
+    async fn ask_kernel_of_new(&mut self, inos: &[u64]) {
+        let removed_here = self.vfs.inodes.take_removed_here(inos);
+        let used = self.kernel_use(inos.to_vec()).await;
+        for ino in used.inos {
+            if removed_here.contains(&ino) {
+                self.used_by_kernel.insert(ino, None);
+            } else if !used.has_unused {
+                self.used_by_kernel.entry(ino).or_insert_with(|| Some(Instant::now() + REMOVED_ELSEWHERE_FOR));
+            }
+        }
+    }
+
+    async fn kernel_use(&self, inos: Vec<u64>) -> KernelUse {
+        let Some(kernel) = self.vfs.kernel() else { return KernelUse::default() };
+        let (tell, told) = oneshot::channel();
+        kernel.find_used(inos, tell);
+        // There is no answer after the unmount.
+        told.await.unwrap_or_default()
+    }
+
+    pub async fn note(&mut self, first: Use, more: &mut impl FnMut() -> Option<Use>) {
+        let (mut next, mut ended) = (Some(first), Vec::new());
+        while let Some(noted) = next {
+            match noted {
+                Use::Ended(ino) if self.used_by_kernel.contains_key(&ino) => {}
+                Use::Ended(ino) => ended.push(ino),
+                Use::Begins(ino, held) => {
+                    self.release(std::mem::take(&mut ended)).await;
+                    // Marked first, so that a close during the request is seen.
+                    self.vfs.inodes.hold(&[ino]);
+                    // The caller may have given up.
+                    let _ = held.send(self.hold(0, vec![ino]).await);
+                }
+            }
+            next = if ended.len() < BACKGROUND_BATCH_MAX { more() } else { None };
+        }
+        self.release(ended).await;
+    }
+
+    pub fn holds_for_kernel(&self) -> bool {
+        !self.used_by_kernel.is_empty()
+    }
+
+    /// Releases orphans that neither the kernel nor an open file uses any longer.
+    pub async fn ask_kernel(&mut self) {
+        let closed: Vec<u64> =
+            self.used_by_kernel.keys().copied().filter(|ino| !self.vfs.inodes.is_open(*ino)).collect();
+        if closed.is_empty() {
+            return;
+        }
+        let used: HashSet<u64> = self.kernel_use(closed.clone()).await.inos.into_iter().collect();
+        let now = Instant::now();
+        let is_over = |ino: &u64| !used.contains(ino) || self.used_by_kernel[ino].is_some_and(|until| until <= now);
+        let over: Vec<u64> = closed.into_iter().filter(is_over).collect();
+        for ino in &over {
+            self.used_by_kernel.remove(ino);
+        }
+        self.release(over).await;
+    }
+
+    async fn release(&self, inos: Vec<u64>) {
+        for part in inos.chunks(BACKGROUND_BATCH_MAX) {
+            if let Err(error) = self.vfs.meta.mutate(&own_creds(), pb::ReleaseOp { inos: part.to_vec() }).await {
+                tracing::warn!(%error, "could not release removed files; their space returns when this mount ends");
+            }
+        }
+    }
+
+    /// All holds ended with the session.
+    pub fn forget_session(&mut self) {
+        self.used_by_kernel.clear();
+    }
+}
+
+impl<M: MetaApi> Vfs<M> {
+    /// Sends an operation that removes a name, and notes the inode that it orphans.
+    pub(crate) async fn remove_name<O>(&self, caller: &Caller, op: O) -> Result<(), ClientError>
+    where
+        O: Op<Reply = pb::RemovedReply>,
+    {
+        self.remove_names(caller, op, |reply| reply.orphaned.then_some(reply.ino)).await.map(drop)
+    }
+
+    /// The same for any operation. `orphans` finds them in its reply.
+    pub(crate) async fn remove_names<O: Op, Inos: IntoIterator<Item = u64>>(
+        &self,
+        caller: &Caller,
+        op: O,
+        orphans: fn(&O::Reply) -> Inos,
+    ) -> Result<O::Reply, ClientError> {
+        let _ticket = self.under_way.begin();
+        let reply = self.meta.mutate(&caller.creds(), op).await.map(|answer| answer.reply);
+        reply.iter().flat_map(orphans).for_each(|ino| self.inodes.removed_here(ino));
+        reply
+    }
+
+    /// Attributes of an orphan that is opened again, for instance through /proc/self/fd. The caller has counted the
+    /// open.
+    ///
+    /// # Errors
+    /// ESTALE: the server has deleted the inode.
+    pub(crate) async fn reopen_orphan(&self, caller: &Caller, ino: u64) -> Result<pb::Attr, ClientError> {
+        let (tell, held) = oneshot::channel();
+        let stale = |_| ClientError::from(FsErrno::Stale);
+        self.uses.send(Use::Begins(ino, tell)).map_err(|_| FsErrno::Stale)?;
+        held.await.map_err(stale)??;
+        // Inode numbers are never used again: an inode that exists after the hold is held.
+        attr_of(self.meta.query(&caller.creds(), pb::GetattrQuery { ino }).await?.reply)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pushes::{KernelCache, LastByte};
+    use crate::test_meta::{Call, FakeMeta, say, vfs};
+    use crate::{VfsConfig, pushes};
+    use parking_lot::Mutex;
+    use pb::mutation::Op as WireOp;
+
+    /// A kernel that refers to these inodes.
+    struct Kernel {
+        used: Arc<Mutex<Vec<u64>>>,
+        has_unused: bool,
+    }
+
+    impl KernelCache for Kernel {
+        fn drop_inode(&self, _ino: u64) {}
+        fn drop_attr(&self, _ino: u64) {}
+        fn refresh(&self, _ino: u64, _drop_pages: bool, _last: Option<LastByte>, _done: oneshot::Sender<()>) {}
+        fn drop_pages(&self, _ino: u64, _offset: u64, _len: u32, _done: oneshot::Sender<()>) {}
+        fn drop_name(&self, _parent: u64, _name: &[u8]) {}
+        fn find_used(&self, mut inos: Vec<u64>, tell: oneshot::Sender<KernelUse>) {
+            inos.retain(|ino| self.used.lock().contains(ino));
+            tell.send(KernelUse { inos, has_unused: self.has_unused }).expect("the keeper waits");
+        }
+    }
+
+    /// What a mount sends that is asked about the orphans 6, 7 and 8: within `time`, while its kernel refers to 7 and
+    /// 8, and afterwards. Inode 7 was removed through this mount.
+    async fn said_within(time: Duration, has_unused: bool) -> (Vec<Call>, Vec<Call>) {
+        let meta = FakeMeta::new(|_| say(&pb::Empty {}));
+        let vfs = vfs(&meta, VfsConfig::default());
+        let used = Arc::new(Mutex::new(vec![7, 8]));
+        vfs.set_kernel_cache(Box::new(Kernel { used: used.clone(), has_unused }));
+        vfs.inodes.removed_here(7);
+        let question = pb::OrphanQuestion { through_index: 5, inos: vec![6, 7, 8] };
+        meta.push.send(pb::Push { event: Some(pb::push::Event::Orphaned(question)) }).expect("pushes");
+        let pushes = tokio::spawn(pushes::run(vfs.clone()));
+        tokio::time::sleep(time).await;
+        let first = meta.take_calls();
+        used.lock().clear();
+        tokio::time::sleep(2 * ASK_KERNEL_EVERY).await;
+        pushes.abort();
+        (first, meta.take_calls())
+    }
+
+    fn hold(inos: &[u64]) -> Call {
+        Call::Op(WireOp::Hold(pb::HoldOp { through_index: 5, inos: inos.to_vec() }))
+    }
+
+    fn release(inos: &[u64]) -> Call {
+        Call::Op(WireOp::Release(pb::ReleaseOp { inos: inos.to_vec() }))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_the_kernel_uses_is_held_until_it_does_so_no_longer() {
+        let said = said_within(Duration::from_secs(3600), false).await;
+        assert_eq!(said, (vec![hold(&[7, 8])], vec![release(&[7, 8])]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_another_mount_removed_is_held_for_a_day_at_most() {
+        let said = said_within(REMOVED_ELSEWHERE_FOR + 2 * ASK_KERNEL_EVERY, false).await;
+        assert_eq!(said, (vec![hold(&[7, 8]), release(&[8])], vec![release(&[7])]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_kernel_that_cannot_tell_users_from_cached_names_is_believed_of_what_was_removed_here() {
+        let said = said_within(Duration::from_secs(5), true).await;
+        assert_eq!(said, (vec![hold(&[7])], vec![release(&[7])]));
+    }
+}

@@ -1,0 +1,170 @@
+//! Messages that the server sends on its own: stale caches, questions about orphans, granted locks, the end of the
+//! session. One task serves them, so holds and releases of an inode leave in order.
+
+use crate::Vfs;
+use crate::orphans::{ASK_KERNEL_EVERY, Keeper, KernelUse};
+use futures::FutureExt;
+use futures::future::OptionFuture;
+use holdfast_data::Data;
+use holdfast_meta::MetaApi;
+use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
+use holdfast_proto::pb::{self, push::Event};
+use std::sync::Arc;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::MissedTickBehavior;
+
+/// The kernel's caches of a mount. Calls must not wait for a request to this filesystem.
+pub trait KernelCache: Send + Sync + 'static {
+    /// Attributes and pages of an inode are stale.
+    fn drop_inode(&self, ino: u64);
+    /// Drops the attributes of a file that the caller has open, before it returns.
+    fn drop_attr(&self, ino: u64);
+    /// Drops attributes, also pages if `drop_pages` says so, and moves the end of the file behind `last`. Then reports
+    /// to `done`.
+    fn refresh(&self, ino: u64, drop_pages: bool, last: Option<LastByte>, done: oneshot::Sender<()>);
+    /// Drops the pages of a part of a file, or from `offset` to the end if `len` is 0. Then reports to `done`.
+    fn drop_pages(&self, ino: u64, offset: u64, len: u32, done: oneshot::Sender<()>);
+    /// The inode behind a name is stale.
+    fn drop_name(&self, parent: u64, name: &[u8]);
+    /// Reports which of `inos` the kernel refers to.
+    fn find_used(&self, inos: Vec<u64>, tell: oneshot::Sender<KernelUse>);
+}
+
+/// The background jobs that a client takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Jobs {
+    All,
+    /// Needs no key.
+    OnlyDeletions,
+    None,
+}
+
+/// The last byte of a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LastByte {
+    pub offset: u64,
+    pub byte: u8,
+}
+
+/// Serves the messages of a session until the client is closed. Returns at once if another task serves them.
+pub async fn run<M: MetaApi>(vfs: Arc<Vfs<M>>) {
+    let (Some(mut pushes), Some(mut uses)) = (vfs.meta.take_pushes(), vfs.uses_rx.lock().take()) else {
+        return;
+    };
+    let mut losses = vfs.meta.take_losses();
+    let mut keeper = Keeper::new(vfs.clone());
+    let mut ask_kernel = tokio::time::interval(ASK_KERNEL_EVERY);
+    ask_kernel.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            biased;
+            push = pushes.recv() => match push {
+                Some(push) => handle_with_waiting(&vfs, &mut keeper, push, &mut pushes).await,
+                None => return,
+            },
+            Some(inos) = OptionFuture::from(losses.as_mut().map(|losses| losses.recv())).map(Option::flatten) => {
+                lost(&vfs, &inos);
+            }
+            Some(noted) = uses.recv() => keeper.note(noted, &mut || uses.try_recv().ok()).await,
+            _ = ask_kernel.tick(), if keeper.holds_for_kernel() => keeper.ask_kernel().await,
+        }
+    }
+}
+
+/// Handles a message and those that wait behind it. Many questions about orphans get one answer, which is one log
+/// entry.
+async fn handle_with_waiting<M: MetaApi>(
+    vfs: &Arc<Vfs<M>>,
+    keeper: &mut Keeper<M>,
+    first: pb::Push,
+    pushes: &mut mpsc::UnboundedReceiver<pb::Push>,
+) {
+    let mut question = pb::OrphanQuestion::default();
+    let mut next = Some(first);
+    while let Some(push) = next {
+        match push.event {
+            Some(Event::Orphaned(asked)) => {
+                question.through_index = question.through_index.max(asked.through_index);
+                question.inos.extend(asked.inos);
+            }
+            Some(other) => {
+                keeper.answer(std::mem::take(&mut question)).await;
+                if matches!(other, Event::SessionLost(_)) {
+                    keeper.forget_session();
+                }
+                handle(vfs, other);
+            }
+            None => tracing::debug!("ignored a message of a kind that this version does not know"),
+        }
+        next = if question.inos.len() < BACKGROUND_BATCH_MAX { pushes.try_recv().ok() } else { None };
+    }
+    keeper.answer(question).await;
+}
+
+fn handle<M: MetaApi>(vfs: &Arc<Vfs<M>>, event: Event) {
+    match event {
+        // Handled by the caller, and by meta/link.
+        Event::Orphaned(_) | Event::Recall(_) | Event::RecallOwned(_) => {}
+        Event::Invalidate(stale) => invalidate(vfs, &stale),
+        // A read-only mount may lack the credentials, so it leaves the work to others.
+        Event::Reclaim(_) | Event::Pack(_) | Event::Repack(_) if vfs.config.read_only => {}
+        Event::Reclaim(_) if vfs.config.jobs == Jobs::None => {}
+        Event::Pack(_) | Event::Repack(_) if vfs.config.jobs != Jobs::All => {}
+        Event::Reclaim(_) | Event::Pack(_) | Event::Repack(_) => work(&vfs.data, event),
+        Event::LockGranted(over) => vfs.locks.granted(&over.waits),
+        Event::RecallLocks(recall) => vfs.recall_locks(&recall),
+        Event::SessionLost(lost) => session_lost(vfs, lost.session),
+    }
+}
+
+fn invalidate<M: MetaApi>(vfs: &Arc<Vfs<M>>, stale: &pb::Invalidate) {
+    stale.inos.iter().for_each(|ino| vfs.inodes.changed_elsewhere(*ino));
+    let Some(kernel) = vfs.kernel() else { return };
+    stale.inos.iter().for_each(|ino| kernel.drop_inode(*ino));
+    stale.dentries.iter().for_each(|dentry| kernel.drop_name(dentry.parent, &dentry.name));
+}
+
+/// Works in the object store, in a task of its own, because it takes long.
+pub fn work<M: MetaApi>(data: &Arc<Data<M>>, event: Event) {
+    let data = data.clone();
+    tokio::spawn(async move {
+        let (done, result) = match event {
+            Event::Pack(_) => ("packed inline data", data.pack().await),
+            Event::Repack(_) => ("freed objects of which little was left", data.repack_volume().await),
+            Event::Reclaim(_) => ("deleted the objects of removed data", data.reclaim().await),
+            _ => return,
+        };
+        match result {
+            Ok(count) => tracing::debug!(count, "{done}"),
+            Err(error) => tracing::warn!(%error, "not {done}; it will be tried again"),
+        }
+    });
+}
+
+/// What this mount had done in these directories and files is lost.
+fn lost<M: MetaApi>(vfs: &Arc<Vfs<M>>, inos: &[u64]) {
+    for ino in inos {
+        vfs.data.lost(*ino);
+        vfs.inodes.lost(*ino);
+        vfs.kernel().inspect(|kernel| kernel.drop_inode(*ino));
+    }
+}
+
+/// All uncommitted data is lost, and its writers get EIO. The kernel drops its pages: readers here would see data that
+/// never reached the cluster.
+fn session_lost<M: MetaApi>(vfs: &Arc<Vfs<M>>, session: u64) {
+    tracing::error!(session, "the session was lost: writes that were not committed fail with EIO");
+    vfs.data.fence();
+    let unlocked = vfs.locks.session_is_lost();
+    if !unlocked.is_empty() {
+        tracing::error!(
+            session,
+            count = unlocked.len(),
+            "locks were lost with the session: writes by the descriptors that held them fail with EIO"
+        );
+    }
+    let open = vfs.inodes.session_is_lost();
+    if let Some(kernel) = vfs.kernel() {
+        open.into_iter().for_each(|ino| kernel.drop_inode(ino));
+    }
+}

@@ -1,0 +1,21 @@
+//! `Bug::TwoStepRename`, planted for the checkers of jepsen: a rename is a link and an unlink.
+
+use crate::ops::rename::Place;
+use crate::{Caller, Vfs, attr_of, wire_name};
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_proto::faults::{self, Bug};
+use holdfast_proto::pb;
+
+pub fn are_planted() -> bool {
+    faults::planted(Bug::TwoStepRename)
+}
+
+impl<M: MetaApi> Vfs<M> {
+    pub(super) async fn rename_in_two_steps(&self, caller: Caller, from: Place, to: Place) -> Result<(), ClientError> {
+        let ask = pb::LookupQuery { parent: from.parent, name: wire_name(from.name.clone())? };
+        let ino = attr_of(self.meta.query(&caller.creds(), ask).await?.reply)?.ino;
+        self.link(caller, ino, to.parent, to.name).await?;
+        self.unlink(caller, from.parent, from.name).await
+    }
+}

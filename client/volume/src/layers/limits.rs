@@ -1,0 +1,62 @@
+//! How fast a client transfers data: by its own options, or else by the settings of the volume. A later change of
+//! these settings replaces both.
+
+use holdfast_blocks::object::rates::Rates;
+use holdfast_meta::MetaClient;
+use holdfast_proto::pb;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Names of the limits in the settings of a volume.
+pub const UPLOAD: &str = "upload_limit";
+pub const DOWNLOAD: &str = "download_limit";
+/// How often a client looks for new settings.
+const LOOKS_EVERY: Duration = Duration::from_secs(60);
+
+pub struct Limits {
+    rates: Arc<Rates>,
+    meta: Arc<MetaClient>,
+    volume: String,
+    /// The volume's limits at the last look.
+    known: Mutex<[Option<u64>; 2]>,
+}
+
+impl Limits {
+    pub(super) fn new(rates: Arc<Rates>, meta: Arc<MetaClient>, settings: &pb::VolumeSettings) -> Limits {
+        Limits { rates, meta, volume: settings.name.clone(), known: limits(settings).into() }
+    }
+
+    /// None: that of the volume.
+    pub(super) fn apply(&self, upload: Option<u64>, download: Option<u64>) {
+        let known = *self.known.lock();
+        self.rates.uploads.set(upload.or(known[0]).unwrap_or_default());
+        self.rates.downloads.set(download.or(known[1]).unwrap_or_default());
+    }
+
+    /// Looks for new settings of the volume. If the cluster does not answer, the old ones stay.
+    pub async fn refresh(&self) {
+        let Ok(new) = self.meta.settings(&self.volume).await.map(|settings| limits(&settings)) else { return };
+        let old = std::mem::replace(&mut *self.known.lock(), new);
+        let rates = [(UPLOAD, &self.rates.uploads), (DOWNLOAD, &self.rates.downloads)];
+        for (at, (name, rate)) in rates.into_iter().enumerate() {
+            if new[at] != old[at] {
+                rate.set(new[at].unwrap_or_default());
+                tracing::info!(bytes_a_second = new[at], "the volume has a new {name}");
+            }
+        }
+    }
+
+    /// Never returns.
+    pub(super) async fn follow(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(LOOKS_EVERY).await;
+            self.refresh().await;
+        }
+    }
+}
+
+/// For uploads and downloads. None: nobody has set one.
+fn limits(settings: &pb::VolumeSettings) -> [Option<u64>; 2] {
+    [UPLOAD, DOWNLOAD].map(|name| settings.storage.as_ref()?.options.get(name)?.parse().ok())
+}

@@ -1,0 +1,84 @@
+//! Setup: everything that can be chosen when a volume is opened.
+
+use holdfast_blocks::cache::disk::DiskConfig;
+use holdfast_blocks::codec::key::KeyFile;
+use holdfast_data::DataConfig;
+use holdfast_meta::config::MetaConfig;
+use holdfast_vfs::{Caller, VfsConfig};
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::runtime::Handle;
+
+/// What a client needs of the object store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// It reads and writes files. The store and the key must be there.
+    Files,
+    /// It changes only names and quotas, but takes the background jobs for which it has the store and the key.
+    Jobs,
+    /// It may use the store, takes no background jobs, and ignores the volume's limits of speed.
+    Command,
+}
+
+/// The cache and the stage on local disks.
+#[derive(Clone, Debug)]
+pub struct DiskSetup {
+    pub cache: DiskConfig,
+    /// 0: this client only uploads what others have left there.
+    pub stage_bytes: u64,
+}
+
+impl DiskSetup {
+    pub fn new(dirs: Vec<PathBuf>) -> DiskSetup {
+        // The store would have answered by then.
+        let timeout = Duration::from_millis(300);
+        let cache = DiskConfig { dirs, bytes_max: 100 << 30, free_ratio: 0.1, only_parts: false, timeout };
+        DiskSetup { cache, stage_bytes: 0 }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct Setup {
+    pub volume: String,
+    /// What `holdfast status` shows as the mount point of the session.
+    pub label: String,
+    pub purpose: Purpose,
+    pub meta: MetaConfig,
+    /// Runs the connection to the cluster. None: the runtime that opens the volume.
+    pub meta_runtime: Option<Handle>,
+    /// Without `root` and `jobs`, which follow from the others.
+    pub vfs: VfsConfig,
+    /// Only its bounds count.
+    pub data: DataConfig,
+    pub key: KeyFile,
+    pub subdir: Option<String>,
+    /// In whose name `Volume` and `File` work.
+    pub caller: Caller,
+    pub disks: Option<DiskSetup>,
+    /// With `meta.writeback`: a close returns before its blocks are uploaded.
+    pub stages_in_memory: bool,
+    /// Bytes a second. 0: no limit. None: that of the volume.
+    pub upload_limit: Option<u64>,
+    pub download_limit: Option<u64>,
+}
+
+impl Setup {
+    pub fn new(meta: MetaConfig, volume: &str, label: &str, purpose: Purpose) -> Setup {
+        Setup {
+            volume: volume.to_owned(),
+            label: label.to_owned(),
+            purpose,
+            vfs: VfsConfig { leases: meta.leases, ..VfsConfig::default() },
+            meta,
+            meta_runtime: None,
+            data: DataConfig::default(),
+            key: KeyFile::None,
+            subdir: None,
+            caller: Caller::ROOT,
+            disks: None,
+            stages_in_memory: true,
+            upload_limit: None,
+            download_limit: None,
+        }
+    }
+}
