@@ -41,7 +41,7 @@ demo-stop:
 
 # The other crates would make cargo compile metad and the client twice: with their tests, and as libraries.
 unit:
-	cargo test --workspace --lib --exclude holdfast-gateway --exclude holdfast-tests --exclude holdfast-jepsen
+	cargo test --workspace --lib --exclude holdfast-volume --exclude holdfast-gateway --exclude holdfast-tests --exclude holdfast-jepsen
 
 test:
 	@tests/gate.sh

@@ -52,6 +52,7 @@ later fsx env FSX_OPS=4000 tests/suites/fsx.sh
 if [ -x "${XDG_CACHE_HOME:-$HOME/.cache}/holdfast/tools/kubernetes/bin/kubelet" ]; then
   later kubernetes tests/suites/kubernetes.sh short
 fi
+later library nice tests/suites/library.sh
 later demo tests/demo-test.sh
 later install-stores tests/build.sh stores
 side_by_side "$width" $((minutes_max * 60))
@@ -67,6 +68,7 @@ rust posix --test-threads=1
 later posix-writeback env MOUNT_OPTIONS=writeback \
   cargo test --workspace --test posix --no-fail-fast -- mount:: --test-threads=1
 later unit cargo test --workspace --lib --bins --no-fail-fast
+later examples cargo test --workspace --doc
 rust fuzz
 rust core_model
 rust node_cluster

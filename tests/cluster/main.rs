@@ -45,6 +45,7 @@ mod juicefs_names;
 mod keystreams;
 mod large_directory;
 mod leases;
+mod library;
 mod load;
 mod load_parts;
 mod locks;

@@ -13,6 +13,7 @@ pub mod fuzz;
 pub mod gateway;
 pub mod gen_ops;
 pub mod grpc_raw;
+pub mod library;
 pub mod locker;
 pub mod mapping;
 pub mod model;

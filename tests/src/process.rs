@@ -42,6 +42,11 @@ pub fn bin_dir() -> PathBuf {
         return PathBuf::from(dir);
     }
     let exe = std::env::current_exe().expect("path of the test executable");
+    // rustdoc builds the examples of the documentation in a temporary directory.
+    if exe.ends_with("rust_out") {
+        let own = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("target");
+        return std::env::var_os("CARGO_TARGET_DIR").map_or(own, PathBuf::from).join("debug");
+    }
     let deps = exe.parent().expect("folder of the test executable");
     if deps.ends_with("deps") { deps.parent().expect("target/debug").to_path_buf() } else { deps.to_path_buf() }
 }

@@ -5,6 +5,7 @@
 //! HOLDFAST_SEEDS runs begin at HOLDFAST_SEED. Seed 0 has every feature. A seed repeats the setup, but not the timing.
 
 mod jobs;
+mod library;
 mod programs;
 mod setup;
 mod upkeep;

@@ -12,6 +12,7 @@ pub const ALL: &[Work] = &[
     ("model", model),
     ("sqlite", sqlite),
     ("fio", fio),
+    ("library", crate::library::run),
     ("old files", old_files),
     ("git", git),
     ("copies", copies),

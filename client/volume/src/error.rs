@@ -103,7 +103,7 @@ impl fmt::Display for Unsaved {
         let problems = [
             (self.lost_file_data, "data of open files is lost"),
             (count > 0, &unsent),
-            (self.lost_changes, "changes that this mount had acknowledged are lost"),
+            (self.lost_changes, "changes that this client had acknowledged are lost"),
             (self.damaged_stage, "staged data was damaged on the disk"),
             (self.staged_bytes > 0, &staged),
         ];

@@ -1,27 +1,137 @@
-//! Volume: an open volume, from `open` to `close`.
+//! Volume: an open volume, from `open` to `close`. paths.rs has what it does with names.
 
 use crate::layers::Layers;
-use crate::{Options, Result};
+use crate::{Error, Options, Result};
+use holdfast_meta::{MetaApi, MetaClient};
+use holdfast_vfs::{Caller, Vfs};
+use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use tokio::runtime::Handle;
+use tokio::sync::{OnceCell, RwLock};
+use tokio::task::JoinHandle;
 
-/// An open volume.
+/// An open volume. It owns a session in the cluster, the key, the caches and its background tasks, and shares none of
+/// them with other volumes of the process. Its clones are the same volume, for other tasks.
+///
+/// End it with [`close`](Volume::close). If the last clone and the last file are only dropped, it is as if the process
+/// had died: what was not saved is lost, and the session ends after its timeout.
 #[derive(Clone)]
-pub struct Volume(Arc<Layers>);
+pub struct Volume(Arc<Shared>);
+
+struct Shared {
+    layers: Layers,
+    caller: Caller,
+    runtime: Handle,
+    /// Each task that works for a file reads it. It says whether `close` has begun.
+    is_closed: Arc<RwLock<bool>>,
+    closed: OnceCell<Result<()>>,
+    /// Data of a dropped file was not saved.
+    has_lost_files: AtomicBool,
+    /// Losses of the session that `sync` has reported.
+    losses_told: AtomicU64,
+}
+
+impl fmt::Debug for Volume {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Volume").field(&self.name()).finish()
+    }
+}
 
 impl Volume {
-    /// Joins the cluster, and opens the volume's object store.
+    /// Joins the cluster, and opens the volume's object store with the credentials that the cluster has for it.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] after [`Options::connect_timeout`]. The others at once, such as [`Error::NoSuchVolume`]
+    /// and [`Error::Key`].
     pub async fn open(options: Options) -> Result<Volume> {
-        Ok(Volume(Arc::new(Layers::open(options.0).await?)))
+        let setup = options.checked()?;
+        // A program may have chosen another one.
+        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+        Ok(Volume(Arc::new(Shared {
+            caller: setup.caller,
+            layers: Layers::open(setup).await?,
+            runtime: Handle::current(),
+            is_closed: Arc::default(),
+            closed: OnceCell::new(),
+            has_lost_files: AtomicBool::new(false),
+            losses_told: AtomicU64::new(0),
+        })))
     }
 
-    /// Saves everything, and ends the session.
+    /// The name of the volume in its cluster.
+    pub fn name(&self) -> &str {
+        &self.0.layers.settings.name
+    }
+
+    /// Returns when all changes of names, and all files that were closed, are durable. Without
+    /// [`Options::writeback`] they are that anyway.
+    ///
+    /// # Errors
+    /// Also if something that was acknowledged since the last call is lost.
+    pub async fn sync(&self) -> Result<()> {
+        let (vfs, _) = self.parts()?;
+        vfs.meta.barrier().await?;
+        vfs.data.drain_stage(None).await?;
+        let losses = vfs.meta.losses();
+        if self.0.losses_told.swap(losses, SeqCst) == losses {
+            Ok(())
+        } else {
+            Err(holdfast_meta::ahead::lost().into())
+        }
+    }
+
+    /// Saves the data of open files, sends what [`Options::writeback`] has held back, and uploads the stage. Then it
+    /// ends the tasks and the session. Later calls on the volume and its files fail with [`Error::Closed`]. A second
+    /// `close` has the result of the first.
+    ///
+    /// # Errors
+    /// [`Error::Unsaved`].
     pub async fn close(&self) -> Result<()> {
-        self.0.close(false).await
+        let Shared { layers, is_closed, closed, has_lost_files, .. } = &*self.0;
+        let close = async || {
+            *is_closed.write().await = true;
+            layers.close(has_lost_files.load(SeqCst)).await
+        };
+        closed.get_or_init(close).await.clone()
     }
 
     #[cfg(feature = "layers")]
     #[doc(hidden)]
     pub fn layers(&self) -> &Layers {
-        &self.0
+        &self.0.layers
+    }
+
+    /// For calls that have begun before `close`.
+    pub(crate) fn vfs(&self) -> &Vfs<MetaClient> {
+        &self.0.layers.vfs
+    }
+
+    pub(crate) fn caller(&self) -> Caller {
+        self.0.caller
+    }
+
+    /// Both, for a new call.
+    pub(crate) fn parts(&self) -> Result<(&Vfs<MetaClient>, Caller)> {
+        let is_open = self.0.is_closed.try_read().is_ok_and(|is_closed| !*is_closed);
+        is_open.then(|| (self.vfs(), self.caller())).ok_or(Error::Closed)
+    }
+
+    /// Starts work that goes on when its caller is gone, and for which `close` waits.
+    pub(crate) fn spawn<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Result<JoinHandle<T>> {
+        let open = self.0.is_closed.clone().try_read_owned().ok().filter(|is_closed| !**is_closed);
+        let open = open.ok_or(Error::Closed)?;
+        Ok(self.0.runtime.spawn(async move {
+            let _open = open;
+            work.await
+        }))
+    }
+
+    /// Nobody is left to hear that data of a file is lost, so `close` will say it.
+    pub(crate) fn note_lost_file(&self) {
+        self.0.has_lost_files.store(true, SeqCst);
     }
 }

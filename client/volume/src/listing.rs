@@ -1,0 +1,68 @@
+//! The entries of a directory, page by page.
+
+use crate::{Error, FileType, Result, Volume};
+use holdfast_meta::MetaApi;
+use holdfast_proto::pb;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+use std::vec;
+
+const PAGE_BYTES: u32 = 128 << 10;
+
+/// A name in a directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DirEntry {
+    /// Without the directory.
+    pub name: OsString,
+    /// As [`Metadata::ino`](crate::Metadata::ino).
+    pub ino: u64,
+    /// A symbolic link is not followed.
+    pub file_type: FileType,
+}
+
+/// The entries of a directory, without `.` and `..`, in no useful order. It holds one page of them in memory. A name
+/// that stays in the directory comes exactly once, whatever others add or remove meanwhile.
+#[derive(Debug)]
+pub struct ReadDir {
+    volume: Volume,
+    ino: u64,
+    page: vec::IntoIter<pb::DirEntry>,
+    /// Where the next page begins. None: there is none.
+    after: Option<u64>,
+}
+
+impl ReadDir {
+    pub(crate) fn new(volume: Volume, ino: u64) -> ReadDir {
+        ReadDir { volume, ino, page: Vec::new().into_iter(), after: Some(0) }
+    }
+
+    /// None: that was all.
+    pub async fn next_entry(&mut self) -> Result<Option<DirEntry>> {
+        if let Some(after) = self.after.filter(|_| self.page.len() == 0) {
+            let (vfs, caller) = self.volume.parts()?;
+            // With attributes, a lease can answer the questions that usually follow.
+            let ask = pb::ReaddirQuery { ino: self.ino, after, bytes_max: PAGE_BYTES, with_attrs: true };
+            let page = vfs.meta.query(&caller.creds(), ask).await?.reply;
+            if page.entries.is_empty() && !page.end {
+                return Err(Error::Protocol("a page of a directory is empty and not the last".to_owned()));
+            }
+            self.after = page.entries.last().map(|last| last.cookie).filter(|_| !page.end);
+            self.page = page.entries.into_iter();
+        }
+        Ok(self.page.next().map(|entry| {
+            let file_type = FileType::of(entry.kind());
+            DirEntry { name: OsString::from_vec(entry.name.into()), ino: entry.ino, file_type }
+        }))
+    }
+
+    /// All entries that are left, sorted by name.
+    pub async fn sorted(mut self) -> Result<Vec<DirEntry>> {
+        let mut entries = Vec::new();
+        while let Some(entry) = self.next_entry().await? {
+            entries.push(entry);
+        }
+        entries.sort_unstable_by(|a, b| a.name.cmp(&b.name));
+        Ok(entries)
+    }
+}

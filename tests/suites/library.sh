@@ -1,0 +1,46 @@
+#!/usr/bin/env bash
+# The crate holdfast-volume as a stranger gets it: a project outside the checkout names it by a git URL, with the lines
+# of docs/use/library.md, and runs the example of that page on a cluster. It takes the last commit.
+#
+#   tests/suites/library.sh
+#
+# Ends with "N passed, N failed".
+. "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+page=$root/docs/use/library.md
+project=$(mktemp -d)
+# Its dependencies have other features than in the workspace, and are kept for the next run.
+built=$tools/library
+
+make_project() {
+  mkdir "$project/src"
+  printf '[package]\nname = "tree"\nedition = "2024"\n\n[profile.dev]\ndebug = false\n\n' >"$project/Cargo.toml"
+  sed -n '/^```toml/,/^```$/{/^```/!p}' "$page" | sed "s|git = \"[^\"]*\"|git = \"file://$root\"|" >>"$project/Cargo.toml"
+  sed -n '/^```rust/,/^```$/{/^```/!p}' "$page" >"$project/src/main.rs"
+  # The versions that are downloaded already.
+  cp "$root/Cargo.lock" "$project"
+  cmp "$project/src/main.rs" "$root/client/volume/examples/tree.rs" && [ "$(wc -l <"$project/src/main.rs")" -lt 40 ]
+}
+
+in_project() (cd "$project" && env -u CARGO_PROFILE_DEV_OPT_LEVEL CARGO_TARGET_DIR="$built" cargo "$@")
+
+# Our own crates are built anew for each commit, so they are not kept.
+build() {
+  in_project build --quiet && cp "$built/debug/tree" "$project" || return
+  # shellcheck disable=SC2046
+  in_project clean --quiet $(grep -oE '^name = "(holdfast-.*|tree)"' "$project/Cargo.lock" | sed 's/name = "\(.*\)"/-p \1/')
+}
+
+is_lean() { ! grep -E '^name = "(clap|fuser|sled|openraft|holdfast-(client|fuse|metad))"' "$project/Cargo.lock"; }
+
+example_runs() (
+  . "$DEMO_DIR/env"
+  "$project/tree" "$HOLDFAST_META" | tee "$work/output" && [ "$(grep -c ': 5242880 bytes$' "$work/output")" = 3 ]
+)
+
+check "the page has the example, in under 40 lines" make_project
+check "it builds outside the checkout" build
+check "it needs neither clap nor fuser" is_lean
+cluster_start
+check "it writes, lists, clones and reads a tree" example_runs
+rm -rf "$project"
+finish

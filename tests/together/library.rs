@@ -1,0 +1,43 @@
+//! A program that opens the volume by the library, works beside the mounts, and closes it.
+
+use crate::world::World;
+use holdfast_volume::{Options, Volume};
+use std::fs;
+
+pub fn run(world: &World, round: u64) {
+    let mut options = Options::new(&world.meta).expect("a URL").writeback(round % 2 == 1);
+    if world.setup.is_encrypted {
+        options = options.key_file(world.dir.join("key"));
+    }
+    if round % 4 >= 2 {
+        // It shares the cache of a mount, if that has one.
+        options = options.disk_cache(world.dir.join("cache-0"), 64 << 20);
+    }
+    let data = |round: u64| -> Vec<u8> { (0..300_000 + round % 7).map(|at| (at / 11 + round) as u8).collect() };
+    let mount = &world.mounts[round as usize % 2];
+    let work = async {
+        let volume = Volume::open(options).await?;
+        volume.create_dir_all("library").await?;
+        if round > 0 {
+            assert!(volume.read("library/by-mount").await? == data(round - 1));
+            assert!(volume.read("library/by-library").await? == data(round - 1));
+        }
+        let file = volume.create("library/new").await?;
+        // Many small pieces, for compaction.
+        for (number, piece) in data(round).chunks(30_000).enumerate().rev() {
+            file.write_at(number as u64 * 30_000, piece.to_vec()).await?;
+            file.sync().await?;
+        }
+        file.close().await?;
+        volume.rename("library/new", "library/by-library").await?;
+        volume.close().await
+    };
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .expect("a runtime")
+        .block_on(work)
+        .expect("works");
+    assert!(fs::read(mount.path("library/by-library")).expect("reads") == data(round));
+    fs::write(mount.path("library/by-mount"), data(round)).expect("writes");
+}
