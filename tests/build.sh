@@ -9,7 +9,9 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 for part in "$@"; do
   case $part in
-    faults) cargo build --workspace --features faults --bin metad-faulty --bin holdfast-faulty ;;
+    # Their tests are short, so to optimise metad once more would not pay.
+    faults) cargo build --workspace --features faults --bin metad-faulty --bin holdfast-faulty \
+      --config 'profile.dev.package.holdfast-metad.opt-level=0' --config 'profile.dev.package.holdfast-rules.opt-level=0' ;;
     stores) tests/stores/install.sh ;;
     tests) cargo test --workspace --lib --bins --tests --no-run ;;
     *) echo "$part: no such part; see the head of $0" >&2; exit 2 ;;

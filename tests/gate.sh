@@ -45,7 +45,8 @@ export HOLDFAST_BIN_DIR=$PWD/target/$PROFILE HOLDFAST_SIM_SEEDS=300
 later build-tests nice tests/build.sh tests faults
 later jepsen target/debug/jepsen matrix --short
 later pjdfstest sh -c 'tests/suites/pjdfstest.sh plain && MOUNT_OPTIONS=writeback tests/suites/pjdfstest.sh plain'
-later realwork env BIG_FILE_MIB=300 SQLITE_KILLS=3 tests/suites/realwork.sh git sqlite bigfile tar vim mmap flock
+later realwork env BIG_FILE_MIB=300 SQLITE_KILLS=3 GIT_COMMITS=50 \
+  tests/suites/realwork.sh git sqlite bigfile tar vim mmap flock
 later machines tests/suites/machines.sh short
 later fsx env FSX_OPS=4000 tests/suites/fsx.sh
 # To build Kubernetes takes too long for the gate, so this runs where the soak has done it.

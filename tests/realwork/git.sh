@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
 # Real work: git clone, commit, checkout, stash and gc, with git fsck in between. Usage: git.sh DIR
+# With GIT_COMMITS, it clones only so many.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 need git git
 
-git -c safe.directory='*' clone --no-local --quiet "$repo" "$dir/clone"
+git -c safe.directory='*' clone --no-local --quiet ${GIT_COMMITS:+--depth "$GIT_COMMITS"} "$repo" "$dir/clone"
 cd "$dir/clone"
 git fsck --full --strict
 [ -z "$(git status --porcelain)" ]

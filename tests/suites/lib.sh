@@ -41,7 +41,10 @@ finish() {
 tool() {
   "$tools/bin/$1" --version 2>/dev/null | grep -qF " $2" && return
   say "installing $1 $2"
-  CARGO_TARGET_DIR=$work/build cargo install --quiet --root "$tools" --locked "$1@$2" || die "$1 $2 does not install"
+  # To optimise their dependencies would take longer than they run.
+  CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_DEBUG=false CARGO_TARGET_DIR=$work/build \
+    cargo install --quiet --debug --root "$tools" --locked "$1@$2" \
+    --config "profile.dev.package.$1.opt-level=1" || die "$1 $2 does not install"
   rm -rf "$work/build"
 }
 

@@ -4,7 +4,8 @@
 #
 #   tests/suites/realwork.sh [NAME...]      names: the scripts in tests/realwork (default: all)
 #
-# BIG_FILE_MIB, PG_SECONDS and SQLITE_KILLS make it shorter. With POWER_LOSS=1, databases also lose their mount.
+# BIG_FILE_MIB, GIT_COMMITS, PG_SECONDS and SQLITE_KILLS make it shorter.
+# With POWER_LOSS=1, databases also lose their mount.
 # Ends with "N passed, N failed".
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 second=$work/second

@@ -46,8 +46,6 @@ impl Volume {
     /// and [`Error::Key`].
     pub async fn open(options: Options) -> Result<Volume> {
         let setup = options.checked()?;
-        // A program may have chosen another one.
-        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         Ok(Volume(Arc::new(Shared {
             caller: setup.caller,
             layers: Layers::open(setup).await?,

@@ -305,7 +305,10 @@ impl DiskStage {
         }
         match self.change(|backlog| backlog.cancel(name)) {
             Some(waiting) => self.discard(waiting).await,
-            None => self.until(|backlog| backlog.find(name).is_none().then_some(())).await,
+            None => {
+                let uploaded = self.until(|backlog| backlog.find(name).is_none().then_some(()));
+                self.stopped.run_until_cancelled(uploaded).await;
+            }
         }
     }
 }

@@ -139,7 +139,9 @@ impl MemoryStage {
             if !self.table.lock().numbers.contains_key(&name) {
                 return;
             }
-            stored.await;
+            if self.stopped.run_until_cancelled(stored).await.is_none() {
+                return;
+            }
         }
     }
 
