@@ -4,7 +4,7 @@
 use crate::amount;
 use crate::certificates::TlsPaths;
 use crate::error::MetadError;
-use crate::raft::timing::Timing;
+use crate::raft::node::timing::Timing;
 use crate::sealing::Sealing;
 use clap::Parser;
 use holdfast_daemon::units;

@@ -3,7 +3,7 @@
 //! with ENOSPC, and files can still be removed.
 
 use crate::fitness::{Concern, Fitness};
-use crate::raft::members::MemberView;
+use crate::raft::node::members::MemberView;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::io;

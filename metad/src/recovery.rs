@@ -5,7 +5,7 @@
 use crate::config::Config;
 use crate::error::MetadError;
 use crate::identity::{ClusterId, Identity};
-use crate::raft::recovery::Remains;
+use crate::raft::node::recovery::Remains;
 use holdfast_proto::date::rfc3339;
 
 /// Prints what would be lost. Changes something only if `confirmed`.

@@ -2,7 +2,7 @@
 //! It keeps no state of its own, so a new leader goes on where the last one stopped.
 
 use crate::raft::node::RaftNode;
-use crate::rpc::propose::Proposer;
+use crate::rpc::requests::propose::Proposer;
 use holdfast_proto::op::op_name;
 use holdfast_rules::query::background;
 use holdfast_rules::store::KvCommit;

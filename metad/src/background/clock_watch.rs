@@ -7,9 +7,9 @@ use crate::cluster_clock::{ClusterClock, to_ns};
 use crate::disk_room::DiskRoom;
 use crate::fitness::{Concern, Fitness};
 use crate::log_throttle::LogThrottle;
-use crate::raft::dial::{Dial, PeerChannel};
 use crate::raft::node::RaftNode;
-use crate::raft::peer_levels::levels_in;
+use crate::raft::peers::dial::{Dial, PeerChannel};
+use crate::raft::peers::peer_levels::levels_in;
 use holdfast_proto::pb::ProbeRequest;
 use holdfast_proto::pb::raft_client::RaftClient;
 use holdfast_rules::store::{KvCommit, read};
@@ -100,7 +100,7 @@ impl ClockWatch {
         if let Some(client) = memory.clients.get(addr) {
             return Some(client.clone());
         }
-        // raft/network reports an address that cannot be used.
+        // raft/peers/network reports an address that cannot be used.
         let client = self.dial.connect(addr).ok()?;
         memory.clients.insert(addr.to_owned(), client.clone());
         Some(client)

@@ -6,9 +6,9 @@ use crate::metrics::{
     APPLIED_INDEX, BACKUP_TIME, DISK_FREE_BYTES, DISK_FULL, FOLLOWER_ANSWERS, FOLLOWER_LAG, IMAGE_INDEX, LEADER,
     LOG_BYTES, READY, SESSIONS, TERM,
 };
-use crate::raft::members::MemberView;
 use crate::raft::node::RaftNode;
-use crate::rpc::push::Hub;
+use crate::raft::node::members::MemberView;
+use crate::rpc::clients::push::Hub;
 use holdfast_rules::query::background;
 use holdfast_rules::store::{KvCommit, StoreError, read};
 use std::collections::{BTreeMap, BTreeSet};

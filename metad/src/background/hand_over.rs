@@ -1,8 +1,8 @@
 //! Hand over: a leader that is unfit (fitness) gives leadership to the fit voter with the longest log.
 
 use crate::fitness::Fitness;
-use crate::raft::members::MemberView;
 use crate::raft::node::RaftNode;
+use crate::raft::node::members::MemberView;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

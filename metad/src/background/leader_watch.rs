@@ -2,9 +2,9 @@
 //! sessions, so that idle clients renew their timeouts with the new leader too.
 
 use crate::background::gauges::Gauges;
-use crate::raft::changes::Leadership;
 use crate::raft::node::RaftNode;
-use crate::rpc::push::Hub;
+use crate::raft::node::changes::Leadership;
+use crate::rpc::clients::push::Hub;
 use std::sync::Arc;
 use std::time::Duration;
 

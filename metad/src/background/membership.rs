@@ -3,13 +3,13 @@
 //! on where the last one stopped.
 
 use super::join::ASK_DEADLINE;
-use crate::raft::changes::LeaderChanges;
-use crate::raft::dial::Dial;
-use crate::raft::members::MemberView;
 use crate::raft::node::RaftNode;
-use crate::rpc::propose::Proposer;
-use crate::rpc::push::Hub;
-use crate::rpc::standing::Standing;
+use crate::raft::node::changes::LeaderChanges;
+use crate::raft::node::members::MemberView;
+use crate::raft::peers::dial::Dial;
+use crate::rpc::clients::push::Hub;
+use crate::rpc::members::standing::Standing;
+use crate::rpc::requests::propose::Proposer;
 use holdfast_proto::pb::{self, PrepareRequest, WhoRequest, mutation};
 use holdfast_proto::version::levels;
 use holdfast_rules::store::node_record::{NodeRecord, StoreId};

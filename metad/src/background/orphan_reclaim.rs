@@ -5,11 +5,11 @@
 //! lost, late or repeated answer never counts for an orphan that was not in the question.
 
 use crate::raft::node::RaftNode;
-use crate::rpc::propose::Proposer;
-use crate::rpc::push::{Attached, Hub};
+use crate::rpc::clients::push::{Attached, Hub};
+use crate::rpc::requests::propose::Proposer;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb::{self, mutation, push};
-use holdfast_rules::apply::access;
+use holdfast_rules::apply::sessions::access;
 use holdfast_rules::query::background;
 use holdfast_rules::store::{KvCommit, StoreError, read};
 use std::collections::BTreeMap;

@@ -3,11 +3,11 @@
 //! that most can reach.
 
 use crate::fitness::{Concern, Fitness};
-use crate::raft::channel::Caller;
-use crate::raft::dial::{Dial, PeerChannel};
 use crate::raft::node::RaftNode;
-use crate::raft::reach::CONNECT_DEADLINE;
-use crate::rpc::push::Hub;
+use crate::raft::peers::channel::Caller;
+use crate::raft::peers::dial::{Dial, PeerChannel};
+use crate::raft::peers::reach::CONNECT_DEADLINE;
+use crate::rpc::clients::push::Hub;
 use futures::future::join_all;
 use holdfast_proto::pb::ReachRequest;
 use holdfast_proto::pb::raft_client::RaftClient;
@@ -119,7 +119,7 @@ impl ReachWatch {
         }
         clients.retain(|id, _| voters.contains_key(id));
         for (id, addr) in voters.iter().filter(|(id, _)| **id != self.node.id) {
-            // raft/network reports an address that cannot be used.
+            // raft/peers/network reports an address that cannot be used.
             if !clients.contains_key(id)
                 && let Ok(client) = self.dial.connect(addr)
             {

@@ -1,7 +1,7 @@
 //! On the leader, encrypts the credentials of object stores again after the key was changed or first set up.
 
 use crate::raft::node::RaftNode;
-use crate::rpc::propose::Proposer;
+use crate::rpc::requests::propose::Proposer;
 use crate::sealing::Sealing;
 use holdfast_proto::pb::{self, mutation};
 use holdfast_rules::query::background;

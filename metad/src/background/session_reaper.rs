@@ -2,11 +2,11 @@
 //! A new leader has seen no renewals, so it first gives every session a full timeout.
 
 use crate::raft::node::RaftNode;
-use crate::rpc::propose::Proposer;
-use crate::rpc::push::Hub;
+use crate::rpc::clients::push::Hub;
+use crate::rpc::requests::propose::Proposer;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb::{self, mutation};
-use holdfast_rules::apply::access;
+use holdfast_rules::apply::sessions::access;
 use holdfast_rules::query::background;
 use holdfast_rules::store::{KvCommit, KvRead, StoreError, keys, read};
 use std::sync::Arc;

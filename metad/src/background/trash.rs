@@ -4,9 +4,9 @@
 
 use crate::cluster_clock::ClusterClock;
 use crate::raft::node::RaftNode;
-use crate::rpc::propose::Proposer;
+use crate::rpc::requests::propose::Proposer;
 use holdfast_proto::pb::{self, mutation};
-use holdfast_rules::apply::trash;
+use holdfast_rules::apply::tree::trash;
 use holdfast_rules::query::background;
 use holdfast_rules::store::{KvCommit, StoreError};
 use std::sync::Arc;

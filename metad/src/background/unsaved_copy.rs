@@ -1,9 +1,9 @@
-//! Followers copy the leader's table of data that only clients have (rpc/unsaved.rs). So the next leader still knows
-//! the stage of a dead machine, which cannot report it again.
+//! Followers copy the leader's table of data that only clients have (rpc/clients/unsaved.rs). So the next leader still
+//! knows the stage of a dead machine, which cannot report it again.
 
 use crate::parts::Parts;
-use crate::raft::channel::connect_lazy;
-use crate::rpc::admin_http;
+use crate::raft::peers::channel::connect_lazy;
+use crate::rpc::admin::admin_http;
 use axum::Router;
 use axum::routing::get;
 use holdfast_rules::store::{KvCommit, read};

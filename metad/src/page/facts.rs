@@ -3,10 +3,11 @@
 
 use super::{ACTIVITY_PATH, problems};
 use crate::parts::Parts;
-use crate::raft::channel::connect_lazy;
-use crate::raft::dial;
-use crate::rpc::activity::Report;
-use crate::rpc::{admin_http, unsaved};
+use crate::raft::peers::channel::connect_lazy;
+use crate::raft::peers::dial;
+use crate::rpc::admin::admin_http;
+use crate::rpc::clients::activity::Report;
+use crate::rpc::clients::unsaved;
 use futures::future::join_all;
 use holdfast_daemon::nodes::{self, NodeView};
 use holdfast_daemon::show;

@@ -1,6 +1,6 @@
 //! Pure: the facts as HTML, without scripts. Every value passes `text`, which escapes it.
 
-use crate::rpc::activity::SLOW;
+use crate::rpc::clients::activity::SLOW;
 use holdfast_daemon::units::show_size;
 use serde_json::Value;
 use std::cmp::Reverse;

@@ -1,9 +1,9 @@
 //! What an operation knows beside the state: time, caller, log index. All of it comes from the log entry, so that every
 //! node computes the same result. Also the ways in which an operation can fail.
 
-use super::ahead::Ahead;
 use super::outcome::Effects;
 use super::rules::Rules;
+use super::writeback::ahead::Ahead;
 use crate::store::inode_record::Inode;
 use crate::store::records::Stamp;
 use crate::store::{StoreError, keys, read, txn::Txn};
@@ -52,7 +52,7 @@ pub struct Context<'a> {
     pub orders: &'a mut SliceOrders,
     pub work: &'a mut Work,
     pub effects: Effects,
-    /// Some session may own directories, so operations of others must not touch them (apply/owner.rs).
+    /// Some session may own directories, so operations of others must not touch them (apply/writeback/owner.rs).
     pub guards: bool,
     /// The operation is done ahead of the cluster, or was.
     pub ahead: Option<Ahead>,

@@ -1,57 +1,46 @@
 //! The state machine: one log entry in, new values and replies out. Every node computes the same result, so nothing
 //! here reads a clock, draws a random number or does any IO but `KvRead`.
+//!
+//! `ops` has one file for each operation. The other folders have the rules that several operations share.
 
 use crate::store::records::Session;
 use crate::store::{KvRead, StoreError, read, txn::Txn};
 use bytes::Bytes;
 use context::{Context, Ruling, SliceOrders, Stop, Work};
-use dedup::Seen;
 use holdfast_proto::op::{Impact, Sender, op_impact, op_sender};
 use holdfast_proto::pb::FailureCode;
 use holdfast_proto::pb::mutation::Op;
 use holdfast_proto::version::Feature;
 use holdfast_proto::{FsErrno, limits, pb};
 use rules::Rules;
+use sessions::dedup::{self, Seen};
 use watch::Watch;
 
-pub mod access;
-pub mod account;
-mod acl;
-pub mod ahead;
-pub(crate) mod chunk;
+pub(crate) mod attributes;
 pub mod clone;
 pub mod context;
-mod dedup;
-mod dir;
-mod home;
-mod home_invariants;
-mod inode;
+pub(crate) mod data;
 pub mod invariants;
-pub mod lasting;
-mod load;
-pub(crate) mod lock;
-mod lock_invariants;
 mod ops;
-pub(crate) mod orphan;
 mod outcome;
-pub mod owner;
-mod pieces;
-pub mod problem;
-mod quota;
-mod quota_invariants;
-mod removal;
+pub mod quotas;
 pub mod repair;
 pub mod rules;
-mod session;
-pub(crate) mod slices;
+pub mod sessions;
 #[cfg(test)]
 pub(crate) mod test_fs;
-pub mod trash;
-pub mod trash_notes;
-mod truncate;
-mod volume;
+pub mod tree;
+pub mod volumes;
 mod watch;
-pub(crate) mod xattr;
+pub mod writeback;
+
+// Other crates also know these modules by their short paths.
+pub use invariants::problem;
+pub use quotas::account;
+pub use sessions::access;
+pub use tree::{trash, trash_notes};
+pub use volumes::lasting;
+pub use writeback::{ahead, owner};
 
 pub use outcome::{Applied, EVERY_DIR, Effects, Outcome, Verdict};
 

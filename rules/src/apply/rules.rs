@@ -47,7 +47,7 @@ impl Rules {
 }
 
 /// Whether a mutation was logged before sessions had keys. Today a node puts one into each request from outside
-/// (rpc/signature).
+/// (rpc/requests/signature).
 pub fn is_keyless(mutation: &pb::Mutation) -> bool {
     mutation.session != 0 && mutation.key == 0
 }

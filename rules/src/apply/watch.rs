@@ -3,7 +3,8 @@
 
 use super::clone::{moment, workshop};
 use super::context::{Context, Ruling};
-use super::{account, dispatch};
+use super::dispatch;
+use super::quotas::account;
 use crate::store::{KvRead, StoreError, keys, txn::Txn};
 use bytes::Bytes;
 use holdfast_proto::pb::mutation::Op;

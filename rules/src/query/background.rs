@@ -2,7 +2,9 @@
 //! answered for, and what can be reclaimed.
 
 use crate::apply::clone::workshop;
-use crate::apply::{access, account, orphan};
+use crate::apply::quotas::account;
+use crate::apply::sessions::access;
+use crate::apply::tree::orphan;
 use crate::store::codec::Record;
 use crate::store::records::{Access, Session, Stamp, VolumeRef};
 use crate::store::{KvRead, StoreError, keys, read};

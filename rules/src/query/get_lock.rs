@@ -2,7 +2,7 @@
 
 use super::View;
 use crate::apply::context::Ruling;
-use crate::apply::lock;
+use crate::apply::sessions::lock;
 use crate::store::read;
 use holdfast_proto::range_lock::{Held, Owner};
 use holdfast_proto::{FsErrno, pb};

@@ -1,8 +1,8 @@
 //! Get xattr: one extended attribute's value.
 
 use super::View;
+use crate::apply::attributes::xattr;
 use crate::apply::context::Ruling;
-use crate::apply::xattr;
 use holdfast_proto::{FsErrno, pb};
 
 /// ENODATA also if the caller may not know that the attribute exists.

@@ -4,8 +4,8 @@
 //! Few pieces are looked at. What lies behind them counts as data, so no file ever seems to be emptier than it is.
 
 use super::View;
-use crate::apply::chunk::{Chunk, Limit};
-use crate::apply::slices::locate;
+use crate::apply::data::chunk::{Chunk, Limit};
+use crate::apply::data::slices::locate;
 use crate::store::inode_record::Inode;
 use crate::store::keys::{self, SETTLED};
 use crate::store::{StoreError, read};

@@ -1,6 +1,8 @@
-//! Which directories' leases (rpc/leases) cover an answer. While a client holds all of them, the answer stays true.
+//! Which directories' leases (rpc/clients/leases) cover an answer. While a client holds all of them, the answer stays
+//! true.
 
-use crate::apply::{Verdict, trash};
+use crate::apply::Verdict;
+use crate::apply::tree::trash;
 use holdfast_proto::lease::covering;
 use holdfast_proto::pb::query::Ask;
 use holdfast_proto::{FsErrno, pb};

@@ -1,8 +1,8 @@
 //! List volumes: the settings of all volumes that the caller may use, by name and without credentials.
 
 use super::{View, background};
-use crate::apply::access;
 use crate::apply::context::Ruling;
+use crate::apply::sessions::access;
 use holdfast_proto::pb;
 
 pub fn answer(view: &View<'_>, identity: &str) -> Ruling<pb::ListVolumesReply> {

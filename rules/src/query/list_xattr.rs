@@ -2,8 +2,8 @@
 //! are set.
 
 use super::View;
+use crate::apply::attributes::xattr;
 use crate::apply::context::Ruling;
-use crate::apply::xattr;
 use holdfast_proto::pb;
 
 pub fn answer(view: &View<'_>, creds: &pb::Creds, query: &pb::ListXattrQuery) -> Ruling<pb::ListXattrReply> {

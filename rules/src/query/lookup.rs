@@ -2,7 +2,7 @@
 
 use super::{View, entry_reply};
 use crate::apply::context::Ruling;
-use crate::apply::trash;
+use crate::apply::tree::trash;
 use crate::store::read;
 use holdfast_proto::{FsErrno, Name, pb};
 

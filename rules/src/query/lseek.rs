@@ -2,9 +2,9 @@
 //! as a hole. The work is bounded: the answer may be "not before this offset", and the client asks again.
 
 use super::View;
-use crate::apply::chunk::{Chunk, Limit, Seen};
 use crate::apply::context::Ruling;
-use crate::apply::slices;
+use crate::apply::data::chunk::{Chunk, Limit, Seen};
+use crate::apply::data::slices;
 use crate::store::read;
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::{FsErrno, pb};

@@ -1,8 +1,9 @@
-//! Questions: answers queries from one state, and changes nothing. The caller (rpc/read_gate) has made sure that the
-//! state is new enough.
+//! Questions: answers queries from one state, and changes nothing. The caller (rpc/requests/read_gate) has made sure
+//! that the state is new enough.
 
+use crate::apply::Verdict;
 use crate::apply::context::{Ruling, Stop};
-use crate::apply::{Verdict, access};
+use crate::apply::sessions::access;
 use crate::store::inode_record::Inode;
 use crate::store::{KvRead, StoreError, read};
 use holdfast_proto::op::{Sender, ask_sender};

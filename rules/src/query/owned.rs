@@ -1,9 +1,10 @@
-//! Owned: the records of a directory, for the mount whose session owns it (apply/owner.rs). Also finds the owners who
-//! must return something before others may see an answer.
+//! Owned: the records of a directory, for the mount whose session owns it (apply/writeback/owner.rs). Also finds the
+//! owners who must return something before others may see an answer.
 
 use super::View;
+use crate::apply::Verdict;
 use crate::apply::context::Ruling;
-use crate::apply::{Verdict, owner};
+use crate::apply::writeback::owner;
 use crate::store::codec::Record;
 use crate::store::inode_record::Inode;
 use crate::store::keys::{self, Key};

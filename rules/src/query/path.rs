@@ -1,7 +1,7 @@
 //! Paths of inodes, for people. A name is searched for in the inode's directory. The name that was found last is tried
 //! first.
 
-use crate::apply::trash;
+use crate::apply::tree::trash;
 use crate::store::codec::Record;
 use crate::store::records::Dentry;
 use crate::store::{KvRead, StoreError, keys, read};

@@ -2,9 +2,9 @@
 //! rest.
 
 use super::View;
-use crate::apply::chunk::{Chunk, Limit};
 use crate::apply::context::Ruling;
-use crate::apply::slices;
+use crate::apply::data::chunk::{Chunk, Limit};
+use crate::apply::data::slices;
 use crate::store::read;
 use holdfast_proto::limits::{CHUNK_BYTES, FILE_BYTES_MAX};
 use holdfast_proto::{FsErrno, pb};

@@ -1,8 +1,9 @@
-//! Statfs: usage and limits of the volume, or of the quota that counts an inode if that has less room (apply/quota.rs).
+//! Statfs: usage and limits of the volume, or of the quota that counts an inode if that has less room
+//! (apply/quotas/quota.rs).
 
 use super::View;
-use crate::apply::account;
 use crate::apply::context::Ruling;
+use crate::apply::quotas::account;
 use crate::store::inode_record::Inode;
 use crate::store::read;
 use holdfast_proto::pb;

@@ -2,9 +2,9 @@
 //! of inodes.
 
 use crate::apply::invariants;
-use crate::apply::problem::Problem;
+use crate::apply::invariants::problem::Problem;
 use crate::apply::repair::{self, Plan};
-use crate::apply::trash;
+use crate::apply::tree::trash;
 use crate::store::codec::Record;
 use crate::store::inode_record::SlicePiece;
 use crate::store::records::Dentry;

@@ -2,8 +2,8 @@
 //! which a mount needs. So a caller without access to the volume gets EACCES.
 
 use super::{View, background};
-use crate::apply::access;
 use crate::apply::context::Ruling;
+use crate::apply::sessions::access;
 use crate::store::read;
 use holdfast_proto::{FsErrno, pb};
 

@@ -33,7 +33,7 @@ pub struct Inode {
     pub generation: u64,
     /// Log index of the last change of the data.
     pub data_version: u64,
-    /// The directory that the inode is in: ".." of a directory, and for others see apply/home. 0: its names are in
+    /// The directory that the inode is in: ".." of a directory, and for others see apply/tree/home. 0: its names are in
     /// several directories.
     pub parent: u64,
     /// For a directory, its number of entries. For a file in the trash, the directory that it was in before.
@@ -42,9 +42,9 @@ pub struct Inode {
     pub orphaned_at: u64,
     /// Which extended attributes the inode has: bits of `holdfast_proto::xattr::mark`.
     pub xattrs: u32,
-    /// The directory whose quota counts the inode (apply/quota.rs). 0: none.
+    /// The directory whose quota counts the inode (apply/quotas/quota.rs). 0: none.
     pub quota: u64,
-    /// For a directory, the owner that it was given to (apply/owner.rs). 0: none.
+    /// For a directory, the owner that it was given to (apply/writeback/owner.rs). 0: none.
     pub owner: u64,
     /// It is part of a snapshot, and never changes.
     pub read_only: bool,

@@ -17,7 +17,7 @@
 //!   00000000 0b                                   LEVEL         the cluster's feature level
 //!   00000000 0c | session u64                     OWNER         it may own directories: its numbers for new inodes
 //!   00000000 0d                                   OWNERS        how many of them there are
-//!   00000000 10                                   RAFT_APPLIED  opaque, written by raft/state_machine
+//!   00000000 10                                   RAFT_APPLIED  opaque, written by raft/state/state_machine
 //!   00000000 11                                   RAFT_MEMBERSHIP
 //!   00000000 50 | node u64                        NODE          a member of the cluster, and the id of its store
 //!   00000000 51                                   FOUNDING      exists while the cluster is being created
@@ -133,7 +133,7 @@ pub fn grants_of(client: &str) -> Key {
 pub fn grants() -> Key {
     Key::new(CLUSTER, kind::GRANT)
 }
-/// Raft's last applied log id: opaque here, put into each batch by raft/state_machine.
+/// Raft's last applied log id: opaque here, put into each batch by raft/state/state_machine.
 pub fn raft_applied() -> Bytes {
     Bytes::from_static(&[0, 0, 0, 0, kind::RAFT_APPLIED])
 }
@@ -188,7 +188,7 @@ pub fn all_dentries(volume: u32) -> Key {
 pub fn slice(volume: u32, ino: u64, chunk: u32, order: u64) -> Key {
     chunk_slices(volume, ino, chunk).with_u64(order)
 }
-/// The settled piece with this end (apply/chunk).
+/// The settled piece with this end (apply/data/chunk).
 pub fn settled(volume: u32, ino: u64, chunk: u32, end: u32) -> Key {
     slice(volume, ino, chunk, SETTLED | u64::from(end))
 }

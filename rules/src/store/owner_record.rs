@@ -1,4 +1,4 @@
-//! OWNER and OWNERS: which sessions may own directories (apply/owner.rs).
+//! OWNER and OWNERS: which sessions may own directories (apply/writeback/owner.rs).
 //!
 //! ```text
 //! OWNER        owner | since log index | two ranges of inode numbers, each with its first and its end (u64 each)

@@ -9,7 +9,7 @@ use super::codec::{Reader, Record, Writer};
 use super::keys::kind;
 use holdfast_proto::pb;
 
-/// A quota: its limits, and what counts in it (apply/quota.rs, apply/account.rs).
+/// A quota: its limits, and what counts in it (apply/quotas/quota.rs, apply/quotas/account.rs).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Quota {
     /// 0: no limit.

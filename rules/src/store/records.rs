@@ -286,7 +286,7 @@ impl Record for Settings {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     pub next_ino: u64,
-    /// Sum of the sizes of all regular files that have a name. Holes count; see apply/quota.rs.
+    /// Sum of the sizes of all regular files that have a name. Holes count; see apply/quotas/quota.rs.
     pub used_bytes: u64,
     /// Inodes that have a name, without the root.
     pub used_inodes: u64,

@@ -3,9 +3,12 @@
 
 use super::moment::Moment;
 use super::{pop_task, push_task, workshop};
+use crate::apply::attributes::inode::{self, S_ISGID, S_ISUID};
+use crate::apply::attributes::xattr;
 use crate::apply::context::{Context, Ruling, Stop};
-use crate::apply::inode::{self, S_ISGID, S_ISUID};
-use crate::apply::{home, pieces, quota, slices, xattr};
+use crate::apply::data::{pieces, slices};
+use crate::apply::quotas::quota;
+use crate::apply::tree::home;
 use crate::store::clone_record::{Job, Linked, Note, Task};
 use crate::store::codec::Record;
 use crate::store::inode_record::{Inode, SlicePiece};

@@ -4,7 +4,7 @@
 use super::moment::{self, Moment};
 use super::{pop_task, push_task};
 use crate::apply::context::{Context, Ruling, Stop};
-use crate::apply::owner;
+use crate::apply::writeback::owner;
 use crate::store::clone_record::{Job, Task};
 use crate::store::codec::Record;
 use crate::store::records::Dentry;

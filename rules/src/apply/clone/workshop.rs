@@ -2,8 +2,9 @@
 //! leader sweeps: clones that were given up, and removed snapshots. It exists only while it has entries, each of which
 //! is named by the number of its inode.
 
+use crate::apply::attributes::inode;
 use crate::apply::context::{Context, Ruling};
-use crate::apply::{home, inode, trash};
+use crate::apply::tree::{home, trash};
 use crate::store::codec::Record;
 use crate::store::inode_record::Inode;
 use crate::store::keys::{self, Key};

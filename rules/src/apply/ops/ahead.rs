@@ -1,9 +1,9 @@
 //! Ahead: does again what a mount has done by itself in directories that its session owns. The first step with another
 //! result ends it, and is not done. Then the mount has lost what follows.
 
-use crate::apply::ahead::{Ahead, repeat};
 use crate::apply::context::{Context, Ruling, Stop};
-use crate::apply::owner;
+use crate::apply::writeback::ahead::{Ahead, repeat};
+use crate::apply::writeback::owner;
 use crate::store::{keys, read, txn::Txn};
 use holdfast_proto::pb::{self, FailureCode};
 

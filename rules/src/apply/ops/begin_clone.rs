@@ -1,8 +1,9 @@
 //! Begin clone: fixes the moment of a clone, and the number of its top. Nothing is copied yet.
 
+use crate::apply::attributes::inode;
 use crate::apply::clone::{self, moment, survey};
 use crate::apply::context::{Context, Ruling};
-use crate::apply::{dir, inode, trash};
+use crate::apply::tree::{dir, trash};
 use crate::store::clone_record::Job;
 use crate::store::{keys, read, txn::Txn};
 use holdfast_proto::{FsErrno, limits, pb};

@@ -2,7 +2,7 @@
 //! reply says so.
 
 use crate::apply::context::{Context, Ruling};
-use crate::apply::lock;
+use crate::apply::sessions::lock;
 use crate::store::{read, txn::Txn};
 use holdfast_proto::pb;
 

@@ -2,7 +2,7 @@
 //! client wanted.
 
 use crate::apply::context::{Context, Ruling, Stop};
-use crate::apply::session;
+use crate::apply::sessions::session;
 use crate::store::{read, txn::Txn};
 use holdfast_proto::pb;
 

@@ -4,10 +4,12 @@
 //! A slice id is committed only once. The slice then has one piece, and more where it is copied or cut (slices.rs).
 //! Small slices may share an object: then one commit names all pieces of it.
 
-use crate::apply::chunk::Chunk;
+use crate::apply::attributes::inode;
 use crate::apply::context::{Context, Ruling, Stop};
-use crate::apply::slices::{self, end_of};
-use crate::apply::{inode, quota, truncate};
+use crate::apply::data::chunk::Chunk;
+use crate::apply::data::slices::{self, end_of};
+use crate::apply::data::truncate;
+use crate::apply::quotas::quota;
 use crate::store::inode_record::{Inode, SlicePiece};
 use crate::store::records::{SliceRefs, Stamp, Usage};
 use crate::store::{keys, read, txn::Txn};

@@ -2,7 +2,7 @@
 //! absolute. The objects may also have moved, if nobody uses the volume.
 
 use crate::apply::context::{Context, Ruling};
-use crate::apply::volume;
+use crate::apply::volumes::volume;
 use crate::store::records::Settings;
 use crate::store::{keys, read, txn::Txn};
 use holdfast_proto::version::Feature;

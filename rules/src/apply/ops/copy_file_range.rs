@@ -1,9 +1,11 @@
 //! Copy file range: adds pieces to one file that show slices of another. No data moves, and holes stay holes. The reply
 //! says how many bytes are done; those are copied whole.
 
-use crate::apply::chunk::{Chunk, Limit};
+use crate::apply::attributes::inode;
 use crate::apply::context::{Context, Ruling, Stop};
-use crate::apply::{inode, quota, slices, truncate};
+use crate::apply::data::chunk::{Chunk, Limit};
+use crate::apply::data::{slices, truncate};
+use crate::apply::quotas::quota;
 use crate::store::inode_record::SlicePiece;
 use crate::store::records::Usage;
 use crate::store::{KvRead, StoreError, keys, read, txn::Txn};

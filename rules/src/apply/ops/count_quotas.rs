@@ -1,7 +1,7 @@
 //! Count quotas: new quotas of users and groups count some more of the inodes that were there before them.
 
-use crate::apply::account;
 use crate::apply::context::{Context, Ruling};
+use crate::apply::quotas::account;
 use crate::store::txn::Txn;
 use holdfast_proto::pb;
 

@@ -1,8 +1,8 @@
 //! Create: makes a regular file, or opens the one that has the name already (open(2) with O_CREAT).
 
 use crate::apply::context::{Context, Ruling};
-use crate::apply::dir::{self, NewInode};
-use crate::apply::trash;
+use crate::apply::tree::dir::{self, NewInode};
+use crate::apply::tree::trash;
 use crate::store::{read, txn::Txn};
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, FileKind};

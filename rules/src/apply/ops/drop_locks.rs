@@ -4,7 +4,7 @@
 //! If another session has the delegation, this one has no locks here, and only asks for its return.
 
 use crate::apply::context::{Context, Ruling};
-use crate::apply::lock;
+use crate::apply::sessions::lock;
 use crate::store::{read, txn::Txn};
 use holdfast_proto::pb;
 

@@ -2,7 +2,7 @@
 //! follows from the state's own clock and setting.
 
 use crate::apply::context::{Context, Ruling};
-use crate::apply::{dir, removal, trash};
+use crate::apply::tree::{dir, removal, trash};
 use crate::store::{KvRead, keys, read, txn::Txn};
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb;

@@ -2,7 +2,7 @@
 //! the rest again. Unknown sessions have ended already.
 
 use crate::apply::context::{Context, Ruling};
-use crate::apply::{lock, session};
+use crate::apply::sessions::{lock, session};
 use crate::store::{read, txn::Txn};
 use holdfast_proto::faults::{self, Bug};
 use holdfast_proto::pb;

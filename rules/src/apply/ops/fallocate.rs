@@ -3,9 +3,11 @@
 //! Room means the volume's capacity, and a file is charged by its size, holes included (quota.rs). So a range below the
 //! size has its room already, and reserving means growing. Deleting is bounded: the reply says how far it came.
 
-use crate::apply::chunk::Chunk;
+use crate::apply::attributes::inode;
 use crate::apply::context::{Context, Ruling};
-use crate::apply::{inode, quota, slices, truncate};
+use crate::apply::data::chunk::Chunk;
+use crate::apply::data::{slices, truncate};
+use crate::apply::quotas::quota;
 use crate::store::inode_record::{Inode, SlicePiece};
 use crate::store::records::Usage;
 use crate::store::{StoreError, keys, read, txn::Txn};

@@ -1,8 +1,9 @@
 //! Finish clone: moves a whole clone from the workshop to its name.
 
+use crate::apply::attributes::inode;
 use crate::apply::clone::{self, workshop};
 use crate::apply::context::{Context, Ruling};
-use crate::apply::{dir, inode};
+use crate::apply::tree::dir;
 use crate::store::txn::Txn;
 use holdfast_proto::{FsErrno, pb};
 

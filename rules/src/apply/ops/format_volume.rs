@@ -1,7 +1,7 @@
 //! Format volume: creates a volume with an empty root. Idempotent by (name, uuid).
 
 use crate::apply::context::{Context, Ruling};
-use crate::apply::volume;
+use crate::apply::volumes::volume;
 use crate::store::{keys, read, txn::Txn};
 use holdfast_proto::{FsErrno, pb};
 

@@ -1,8 +1,8 @@
 //! Grant access: sets what a client may do in one volume, or in all. Replaces the client's earlier grant for the same
 //! volume.
 
-use crate::apply::access;
 use crate::apply::context::Ruling;
+use crate::apply::sessions::access;
 use crate::store::records::Grant;
 use crate::store::{keys, read, txn::Txn};
 use holdfast_proto::limits::GRANTS_MAX;

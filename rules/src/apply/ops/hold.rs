@@ -1,7 +1,7 @@
 //! Hold: a session says which orphans it has open, of all that there are up to the log index `through_index`.
 
 use crate::apply::context::{Context, Ruling, Stop};
-use crate::apply::{access, session};
+use crate::apply::sessions::{access, session};
 use crate::store::{keys, read, txn::Txn};
 use holdfast_proto::pb;
 

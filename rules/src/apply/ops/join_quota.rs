@@ -1,8 +1,9 @@
 //! Join quota: counts inodes where their directories count, after a quota above them was set or removed. A file with
 //! names in several directories counts in the quota of one of them.
 
+use crate::apply::attributes::inode;
 use crate::apply::context::{Context, Ruling};
-use crate::apply::{inode, quota};
+use crate::apply::quotas::quota;
 use crate::store::{read, txn::Txn};
 use holdfast_proto::{FsErrno, ROOT_INO, pb};
 

@@ -1,7 +1,8 @@
 //! Link: adds a name to an inode that is not a directory.
 
+use crate::apply::attributes::inode;
 use crate::apply::context::{Context, Ruling};
-use crate::apply::{dir, home, inode};
+use crate::apply::tree::{dir, home};
 use crate::store::inode_record::Inode;
 use crate::store::txn::Txn;
 use holdfast_proto::{FsErrno, limits, pb};

@@ -1,7 +1,7 @@
 //! Mkdir: creates an empty directory. Its ".." counts as a link to the parent.
 
 use crate::apply::context::{Context, Ruling};
-use crate::apply::dir::{self, NewInode};
+use crate::apply::tree::dir::{self, NewInode};
 use crate::store::txn::Txn;
 use holdfast_proto::pb::{self, FileKind};
 

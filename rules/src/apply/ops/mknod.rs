@@ -1,7 +1,7 @@
 //! Mknod: creates a fifo, socket, device or empty regular file.
 
 use crate::apply::context::{Context, Ruling};
-use crate::apply::dir::{self, NewInode};
+use crate::apply::tree::dir::{self, NewInode};
 use crate::store::txn::Txn;
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, FileKind};

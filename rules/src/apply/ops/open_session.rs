@@ -1,8 +1,8 @@
 //! Open session: creates a client's session of one volume. Idempotent by uuid while the session lives, so a client may
 //! retry after a lost reply.
 
-use crate::apply::access;
 use crate::apply::context::{Context, Ruling};
+use crate::apply::sessions::access;
 use crate::store::records::{Access, Session, SessionDetails, SessionRef};
 use crate::store::{StoreError, keys, read, txn::Txn};
 use holdfast_proto::{FsErrno, pb, session_key};

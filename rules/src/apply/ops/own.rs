@@ -1,7 +1,9 @@
 //! Own: a session gets a directory, and may work ahead of the cluster in it. The leases of others end with this change.
 
+use crate::apply::attributes::inode;
 use crate::apply::context::{Context, Ruling, Stop};
-use crate::apply::{dir, inode, owner, trash};
+use crate::apply::tree::{dir, trash};
+use crate::apply::writeback::owner;
 use crate::store::codec::Record;
 use crate::store::txn::Txn;
 use holdfast_proto::pb::{self, FailureCode};

@@ -6,7 +6,7 @@
 //! bytes of a slice never change.
 
 use crate::apply::context::{Context, Ruling};
-use crate::apply::{pieces, slices};
+use crate::apply::data::{pieces, slices};
 use crate::store::inode_record::SlicePiece;
 use crate::store::keys::{self, SETTLED};
 use crate::store::records::{Deleted, SliceRefs, Usage};

@@ -1,8 +1,11 @@
 //! Reclaim: deletes orphans that no client can have open any more, and continues unfinished truncations. The leader's
 //! proposal may be outdated, so inodes that cannot be reclaimed are left alone.
 
+use crate::apply::attributes::xattr;
 use crate::apply::context::{Context, Ruling};
-use crate::apply::{lock, orphan, pieces, session, slices, truncate, xattr};
+use crate::apply::data::{pieces, slices, truncate};
+use crate::apply::sessions::{lock, session};
+use crate::apply::tree::orphan;
 use crate::store::inode_record::Inode;
 use crate::store::records::Usage;
 use crate::store::{KvRead, StoreError, keys, read, txn::Txn};

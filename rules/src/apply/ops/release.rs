@@ -1,7 +1,7 @@
 //! Release: a session has closed orphans that it held.
 
 use crate::apply::context::{Context, Ruling};
-use crate::apply::session;
+use crate::apply::sessions::session;
 use crate::store::{KvRead, keys, txn::Txn};
 use holdfast_proto::pb;
 

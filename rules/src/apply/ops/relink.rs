@@ -1,10 +1,10 @@
-//! Relink: gives a file a name again that a note in the trash records (apply/trash_notes.rs). The file keeps no name in
-//! the trash, so its link count is what it was.
+//! Relink: gives a file a name again that a note in the trash records (apply/tree/trash_notes.rs). The file keeps no
+//! name in the trash, so its link count is what it was.
 
 use super::{link, rename};
 use crate::apply::context::{Context, Ruling};
-use crate::apply::trash_notes::{self, Entry};
-use crate::apply::{dir, trash};
+use crate::apply::tree::trash_notes::{self, Entry};
+use crate::apply::tree::{dir, trash};
 use crate::store::inode_record::Inode;
 use crate::store::{read, txn::Txn};
 use holdfast_proto::{FsErrno, pb};

@@ -3,7 +3,7 @@
 
 use crate::apply::clone::workshop;
 use crate::apply::context::{Context, Ruling};
-use crate::apply::{dir, removal};
+use crate::apply::tree::{dir, removal};
 use crate::store::txn::Txn;
 use holdfast_proto::{FsErrno, pb};
 

@@ -1,7 +1,7 @@
 //! Remove xattr: removexattr(2).
 
+use crate::apply::attributes::{inode, xattr};
 use crate::apply::context::{Context, Ruling};
-use crate::apply::{inode, xattr};
 use crate::store::txn::Txn;
 use holdfast_proto::{FsErrno, pb};
 

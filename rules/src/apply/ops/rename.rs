@@ -1,9 +1,11 @@
 //! Rename: moves a name in one step, also onto an existing one, or exchanges two names. POSIX: rename(2), renameat2(2).
 //! The order of the checks is Linux's.
 
+use crate::apply::attributes::inode;
 use crate::apply::context::{Context, Ruling};
-use crate::apply::dir::{self, NewInode};
-use crate::apply::{home, inode, quota, removal, trash};
+use crate::apply::quotas::quota;
+use crate::apply::tree::dir::{self, NewInode};
+use crate::apply::tree::{home, removal, trash};
 use crate::store::inode_record::Inode;
 use crate::store::{StoreError, keys, read, txn::Txn};
 use holdfast_proto::{FsErrno, Name, pb};

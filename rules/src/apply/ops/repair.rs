@@ -2,7 +2,9 @@
 //! changed since.
 
 use crate::apply::context::{Context, Ruling, Stop};
-use crate::apply::{EVERY_DIR, clone, owner, quota};
+use crate::apply::quotas::quota;
+use crate::apply::writeback::owner;
+use crate::apply::{EVERY_DIR, clone};
 use crate::store::keys::{self, DentryKey, Key, kind};
 use crate::store::records::{Repaired, Usage};
 use crate::store::{KvRead, StoreError, read, txn::Txn};

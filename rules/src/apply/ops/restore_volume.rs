@@ -2,8 +2,9 @@
 //! before the last step. `step` counts the steps before this one, so that a retry changes nothing.
 
 use crate::apply::context::{Context, Ruling};
-use crate::apply::lasting::{self, Adopted};
-use crate::apply::{load, pieces, volume};
+use crate::apply::data::pieces;
+use crate::apply::volumes::lasting::{self, Adopted};
+use crate::apply::volumes::{load, volume};
 use crate::store::keys::Key;
 use crate::store::records::{Backups, PartVolume, Settings, Usage, VolumeRef};
 use crate::store::{KvRead, StoreError, keys, read, txn::Txn};

@@ -1,8 +1,8 @@
 //! Tests of restore_volume: a volume comes back step by step, each step counts once, and what no state can have is
 //! refused.
 
-use crate::apply::lasting::strip;
 use crate::apply::test_fs::{TestFs, VOLUME};
+use crate::apply::volumes::lasting::strip;
 use crate::store::{KvCommit, keys, read};
 use bytes::Bytes;
 use holdfast_proto::{FsErrno, ROOT_INO, pb};

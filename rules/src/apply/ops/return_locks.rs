@@ -2,7 +2,7 @@
 //! on the cluster decides.
 
 use crate::apply::context::{Context, Ruling};
-use crate::apply::lock;
+use crate::apply::sessions::lock;
 use crate::store::lock_record::Delegation;
 use crate::store::{read, txn::Txn};
 use holdfast_proto::delegated_locks::DelegatedLocks;

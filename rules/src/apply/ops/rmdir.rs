@@ -1,7 +1,7 @@
 //! Rmdir: removes an empty directory. It stays as an orphan while a client has it open.
 
 use crate::apply::context::{Context, Ruling};
-use crate::apply::removal;
+use crate::apply::tree::removal;
 use crate::store::txn::Txn;
 use holdfast_proto::{FsErrno, pb};
 

@@ -2,7 +2,7 @@
 //! and not sent yet is lost.
 
 use crate::apply::context::{Context, Ruling};
-use crate::apply::owner;
+use crate::apply::writeback::owner;
 use crate::store::txn::Txn;
 use holdfast_proto::pb;
 

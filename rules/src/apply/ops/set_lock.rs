@@ -4,8 +4,9 @@
 //! Converting a lock of flock(2) gives it up first, as on Linux. So two holders that both convert cannot block each
 //! other for ever. But another process may get the lock in between, and a failed conversion loses it.
 
+use crate::apply::attributes::inode;
 use crate::apply::context::{Context, Ruling};
-use crate::apply::{inode, lock};
+use crate::apply::sessions::lock;
 use crate::store::lock_record::{Delegation, FileLocks, LockKind, Wait};
 use crate::store::{read, txn::Txn};
 use holdfast_proto::delegated_locks::DelegatedLocks;

@@ -1,7 +1,8 @@
 //! Tests of locks in the state machine: who gets what, who waits, who is told, and what ends them.
 
+use crate::apply::sessions::lock;
 use crate::apply::test_fs::TestFs;
-use crate::apply::{Effects, Verdict, invariants, lock};
+use crate::apply::{Effects, Verdict, invariants};
 use crate::store::lock_record::FileLocks;
 use crate::store::txn::Txn;
 use crate::store::{KvCommit, read};

@@ -1,8 +1,10 @@
 //! Set quota: limits what may be below a directory. What is there already joins the quota later (join_quota).
 //! The quota of a user or group begins to count here, and the leader goes on (count_quotas).
 
+use crate::apply::attributes::inode;
 use crate::apply::context::{Context, Ruling};
-use crate::apply::{account, dir, inode, quota, trash};
+use crate::apply::quotas::{account, quota};
+use crate::apply::tree::{dir, trash};
 use crate::store::{read, txn::Txn};
 use holdfast_proto::account::Account;
 use holdfast_proto::limits::ACCOUNTS_MAX;

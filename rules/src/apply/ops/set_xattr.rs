@@ -1,8 +1,8 @@
 //! Set xattr: setxattr(2). Also works on a held orphan (fsetxattr(2)).
 
-use crate::apply::acl::{self, Change};
+use crate::apply::attributes::acl::{self, Change};
+use crate::apply::attributes::{inode, xattr};
 use crate::apply::context::{Context, Ruling};
-use crate::apply::{inode, xattr};
 use crate::store::txn::Txn;
 use holdfast_proto::{FsErrno, limits, pb};
 

@@ -3,9 +3,12 @@
 //! The client's kernel has checked permission classes. Checked here is who may change which attribute (Linux's
 //! setattr_prepare).
 
+use crate::apply::attributes::inode::{self, MODE_BITS, S_ISGID, S_ISUID};
+use crate::apply::attributes::{acl, xattr};
 use crate::apply::context::{Context, Ruling};
-use crate::apply::inode::{self, MODE_BITS, S_ISGID, S_ISUID};
-use crate::apply::{acl, quota, trash, truncate, xattr};
+use crate::apply::data::truncate;
+use crate::apply::quotas::quota;
+use crate::apply::tree::trash;
 use crate::store::inode_record::Inode;
 use crate::store::records::{Stamp, Usage};
 use crate::store::{keys, read, txn::Txn};

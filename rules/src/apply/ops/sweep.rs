@@ -3,7 +3,7 @@
 
 use crate::apply::clone::{self, workshop};
 use crate::apply::context::{Context, Ruling};
-use crate::apply::{home, orphan};
+use crate::apply::tree::{home, orphan};
 use crate::store::keys::{self, Key};
 use crate::store::records::Dentry;
 use crate::store::{KvRead, StoreError, read, txn::Txn};

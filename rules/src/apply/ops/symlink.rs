@@ -1,7 +1,7 @@
 //! Symlink: creates a symbolic link. The target is not checked.
 
 use crate::apply::context::{Context, Ruling};
-use crate::apply::dir::{self, NewInode};
+use crate::apply::tree::dir::{self, NewInode};
 use crate::store::records::Symlink;
 use crate::store::{keys, txn::Txn};
 use holdfast_proto::pb::{self, FileKind};

@@ -1,8 +1,8 @@
 //! Touch atimes: records the reads of many files later and together, so that reading costs no commit. Changes atime
 //! alone, and no ctime.
 
+use crate::apply::attributes::inode;
 use crate::apply::context::{Context, Ruling, Stop};
-use crate::apply::inode;
 use crate::store::records::Stamp;
 use crate::store::{read, txn::Txn};
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;

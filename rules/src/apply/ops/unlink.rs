@@ -1,7 +1,7 @@
 //! Unlink: removes one name. It never frees data: that waits for the last close (orphan.rs).
 
 use crate::apply::context::{Context, Ruling};
-use crate::apply::removal;
+use crate::apply::tree::removal;
 use crate::store::txn::Txn;
 use holdfast_proto::{FsErrno, pb};
 

@@ -2,8 +2,10 @@
 
 use super::names::{edit, remains, remake};
 use super::remedy::{GONE, NO_RULE, Remedy, Scope};
-use crate::apply::problem::{SliceAt, What};
-use crate::apply::{inode::MODE_BITS, session, xattr};
+use crate::apply::attributes::inode::MODE_BITS;
+use crate::apply::attributes::xattr;
+use crate::apply::invariants::problem::{SliceAt, What};
+use crate::apply::sessions::session;
 use crate::store::inode_record::Inode;
 use crate::store::records::{self, SliceRefs, Xattr};
 use crate::store::{KvRead, StoreError, keys, read, txn::Txn};

@@ -13,7 +13,7 @@ mod names;
 mod remedy;
 mod sessions;
 
-use super::problem::{Problem, What};
+use super::invariants::problem::{Problem, What};
 use crate::store::{KvRead, StoreError, Visit, keys, read, txn::Txn};
 use bytes::Bytes;
 use holdfast_proto::limits::REQUEST_BYTES_MAX;

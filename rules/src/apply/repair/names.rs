@@ -1,8 +1,9 @@
 //! Rules for entries, link counts, "..", the root, and inodes without a name.
 
 use super::remedy::{GONE, NO_RULE, Remedy, Scope, lost_found};
-use crate::apply::problem::What;
-use crate::apply::{session, trash};
+use crate::apply::invariants::problem::What;
+use crate::apply::sessions::session;
+use crate::apply::tree::trash;
 use crate::store::codec::Record;
 use crate::store::inode_record::Inode;
 use crate::store::records::{self, Dentry, HomeNames, Symlink};
@@ -195,7 +196,7 @@ fn fresh(txn: &Txn<'_>, scope: &Scope, ino: u64, kind: FileKind) -> Result<Inode
     if let Some(Symlink(target)) = read::symlink(txn, volume, ino)? {
         size = target.len() as u64;
     }
-    let marks = crate::apply::xattr::names(txn, volume, ino)?;
+    let marks = crate::apply::attributes::xattr::names(txn, volume, ino)?;
     Ok(Inode {
         ino,
         kind,

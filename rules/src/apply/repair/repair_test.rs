@@ -1,9 +1,8 @@
 //! Tests of repairs: each kind of damage is reported and repaired in a few rounds, and nothing is lost that must stay.
 
 use super::*;
-use crate::apply::Verdict;
-use crate::apply::invariants;
 use crate::apply::test_fs::{TestFs, VOLUME};
+use crate::apply::{Verdict, invariants};
 use crate::store::KvCommit;
 use crate::store::inode_record::{Inode, SlicePiece};
 use crate::store::lock_record::{FileLocks, LockCount, LockKind, Wait};
@@ -294,7 +293,7 @@ fn holds_have_two_sides_and_are_of_orphans() {
         |fs: &TestFs| fs.store().view(|view| read::last_numbers(view, &keys::holds(VOLUME, ORPHAN))).expect("reads");
     let one_side = |txn: &mut Txn<'_>| txn.delete(&keys::hold(VOLUME, ORPHAN, session));
     assert_eq!(held(&repaired("has one side only", one_side)), [session]);
-    is_unharmed(&repaired("holds 3", |txn| crate::apply::session::add_hold(txn, VOLUME, session, FILE)));
+    is_unharmed(&repaired("holds 3", |txn| crate::apply::sessions::session::add_hold(txn, VOLUME, session, FILE)));
 }
 
 #[test]

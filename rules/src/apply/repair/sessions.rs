@@ -2,10 +2,10 @@
 
 use super::remedy::{Remedy, Scope};
 use crate::apply::context::{Context, SliceOrders, Work};
+use crate::apply::invariants::problem::What;
 use crate::apply::outcome::Effects;
-use crate::apply::problem::What;
 use crate::apply::rules::Rules;
-use crate::apply::{lock, session};
+use crate::apply::sessions::{lock, session};
 use crate::store::records::SessionRef;
 use crate::store::{StoreError, keys, read, txn::Txn};
 use holdfast_proto::pb;

@@ -3,7 +3,7 @@
 use super::tests::{damage, edit, repair};
 use super::*;
 use crate::apply::test_fs::{TestFs, VOLUME};
-use crate::apply::trash;
+use crate::apply::tree::trash;
 use crate::store::KvCommit;
 use crate::store::records::Stamp;
 use holdfast_proto::{Name, ROOT_INO, TRASH_INO};

@@ -1,0 +1,149 @@
+//! Connections to peers. A connection between nodes starts with a preamble, by which the listener hands it to Raft's
+//! own runtime: there, no load of clients can delay a heartbeat. Each call carries the cluster id, so that two clusters
+//! cannot mix.
+
+use crate::certificates::Certificates;
+use crate::identity::ClusterId;
+use crate::raft::state::state_machine::NodeStore;
+use holdfast_proto::version::levels;
+use holdfast_rules::store::node_record::StoreId;
+use holdfast_rules::store::{KvCommit, read};
+use hyper_util::rt::TokioIo;
+use parking_lot::RwLock;
+use rustls::pki_types::ServerName;
+use std::future::Future;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+use tokio_rustls::client::TlsStream;
+use tokio_util::either::Either;
+use tonic::codegen::{Service, http::Uri};
+use tonic::transport::{Channel, Endpoint};
+
+/// First bytes of a connection between nodes. Neither TLS nor HTTP/2 starts with the same byte.
+pub const PREAMBLE: &[u8; 8] = b"HFPEER1\n";
+/// Largest message between nodes, bytes.
+pub const PEER_MESSAGE_BYTES_MAX: usize = 128 << 20;
+pub const STREAM_WINDOW_BYTES: u32 = 8 << 20;
+pub const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+
+pub const CLUSTER_HEADER: &str = "holdfast-cluster";
+pub const NODE_HEADER: &str = "holdfast-node";
+pub const STORE_HEADER: &str = "holdfast-store";
+pub const TARGET_HEADER: &str = "holdfast-target-store";
+pub const LEVELS_HEADER: &str = "holdfast-levels";
+
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The cluster that this node belongs to, once it is known.
+#[derive(Clone, Default)]
+pub struct ClusterCell(Arc<RwLock<Option<ClusterId>>>);
+
+impl ClusterCell {
+    pub fn new(cluster: Option<ClusterId>) -> ClusterCell {
+        ClusterCell(Arc::new(RwLock::new(cluster)))
+    }
+
+    pub fn get(&self) -> Option<ClusterId> {
+        *self.0.read()
+    }
+
+    pub fn set(&self, cluster: ClusterId) {
+        *self.0.write() = Some(cluster);
+    }
+}
+
+/// What each call to a peer says about the caller.
+#[derive(Clone)]
+pub struct Caller {
+    pub node: u64,
+    pub cluster: ClusterCell,
+    pub store: StoreId,
+    /// The id of the node that is called, and the state that knows the node's current store id.
+    pub target: Option<(u64, Arc<NodeStore>)>,
+}
+
+impl Caller {
+    pub fn request<T>(&self, message: T) -> tonic::Request<T> {
+        let mut request = tonic::Request::new(message);
+        let metadata = request.metadata_mut();
+        if let Some(value) = self.cluster.get().and_then(|cluster| cluster.to_string().parse().ok()) {
+            metadata.insert(CLUSTER_HEADER, value);
+        }
+        metadata.insert(NODE_HEADER, self.node.into());
+        if let Ok(value) = levels().to_string().parse() {
+            metadata.insert(LEVELS_HEADER, value);
+        }
+        if let Ok(value) = self.store.to_string().parse() {
+            metadata.insert(STORE_HEADER, value);
+        }
+        if let Some(value) = self.meant_store().and_then(|store| store.to_string().parse().ok()) {
+            metadata.insert(TARGET_HEADER, value);
+        }
+        request
+    }
+
+    fn meant_store(&self) -> Option<StoreId> {
+        let (id, state) = self.target.as_ref()?;
+        // A state that cannot be read stops the node elsewhere.
+        state.view(|view| read::node(view, *id)).ok()??.store
+    }
+}
+
+/// Opens a TCP connection, sends the preamble to peers, and then starts TLS with the current certificates.
+#[derive(Clone)]
+struct Connector {
+    certificates: Option<Arc<Certificates>>,
+    as_peer: bool,
+}
+
+impl Service<Uri> for Connector {
+    type Response = TokioIo<Either<TcpStream, TlsStream<TcpStream>>>;
+    type Error = io::Error;
+    type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let Connector { certificates, as_peer } = self.clone();
+        Box::pin(async move {
+            let invalid = || io::Error::new(io::ErrorKind::InvalidInput, format!("no host and port in {uri}"));
+            let host = uri.host().ok_or_else(invalid)?.trim_matches(['[', ']']).to_owned();
+            let port = uri.port_u16().ok_or_else(invalid)?;
+            let mut stream = TcpStream::connect((host.as_str(), port)).await?;
+            stream.set_nodelay(true)?;
+            if as_peer {
+                stream.write_all(PREAMBLE).await?;
+            }
+            let Some(certificates) = certificates else { return Ok(TokioIo::new(Either::Left(stream))) };
+            let name = ServerName::try_from(host).map_err(|_| invalid())?;
+            Ok(TokioIo::new(Either::Right(certificates.connector().connect(name, stream).await?)))
+        })
+    }
+}
+
+/// A new connection to a node, opened on first use and again when it is lost. `as_peer`: to its Raft service instead of
+/// the one for clients.
+pub(crate) fn connect_lazy(
+    addr: &str,
+    certificates: Option<Arc<Certificates>>,
+    as_peer: bool,
+) -> Result<Channel, tonic::transport::Error> {
+    let endpoint = Endpoint::from_shared(format!("http://{addr}"))?
+        .tcp_nodelay(true)
+        .connect_timeout(CONNECT_TIMEOUT)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
+        .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
+        .keep_alive_while_idle(true);
+    Ok(endpoint.connect_with_connector_lazy(Connector { certificates, as_peer }))
+}

@@ -1,0 +1,12 @@
+//! The way to other nodes: their addresses and feature levels, connections, and the streams of appends and heartbeats.
+
+pub mod addresses;
+pub mod channel;
+pub mod dial;
+pub mod heartbeat;
+mod line;
+pub mod network;
+pub mod peer_levels;
+pub mod pump;
+pub mod reach;
+pub mod strangers;

@@ -1,0 +1,343 @@
+//! Raft's log, vote and committed index in one WAL (crate raft-log), as openraft's log storage.
+
+use super::log_flush::{FlushWatch, Inner, RaftLog, State, Waiter, WalTypes, reach_of};
+use super::log_mark::{LogMark, Reach};
+use super::tail_ring::TailRing;
+use super::torn_tail;
+use super::wal_types::{WalLogId, WalVote, entry_to_wal};
+use crate::blocking;
+use crate::error::{Fatal, LogStoreError};
+use crate::log_throttle::LogThrottle;
+use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
+use holdfast_proto::crash_points::{Point, crash_point};
+use holdfast_proto::faults::{self, Bug};
+use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
+use openraft::{OptionalSend, RaftLogReader};
+use parking_lot::{Mutex, MutexGuard};
+use raft_log::Types as _;
+use raft_log::api::raft_log_writer::RaftLogWriter;
+use std::fmt::Debug;
+use std::io;
+use std::ops::{Bound, Range, RangeBounds};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// How often the mark beside the log is updated (raft/wal/log_mark).
+const MARK_INTERVAL: Duration = Duration::from_secs(1);
+/// The WAL starts a new file after this many bytes or records. Small, because closing a file evicts its part of the
+/// WAL's cache at once.
+pub const CHUNK_BYTES_MAX: u64 = 64 << 20;
+const CHUNK_RECORDS_MAX: usize = 64 * 1024;
+/// Limits of the WAL's own cache. Recent entries come from our `TailRing`.
+const CACHE_ITEMS_MAX: usize = 1024;
+const CACHE_BYTES_MAX: usize = 16 << 20;
+/// Most bytes of payload in one read for replication.
+const READ_BYTES_MAX: usize = 2 << 20;
+
+#[derive(Clone)]
+pub struct LogStoreOptions {
+    /// Whether flushes are synced. Off in tests only.
+    pub sync: bool,
+    /// Size of one file of the log. The log is purged file by file.
+    pub chunk_bytes: u64,
+    pub watch: Option<Arc<dyn FlushWatch>>,
+}
+
+impl Default for LogStoreOptions {
+    fn default() -> LogStoreOptions {
+        LogStoreOptions { sync: true, chunk_bytes: CHUNK_BYTES_MAX, watch: None }
+    }
+}
+
+/// Opens and syncs the WAL, because an earlier process may have left records unsynced. Cuts off a torn end.
+fn open_whole(dir: &Path, config: raft_log::Config) -> io::Result<RaftLog> {
+    let config = Arc::new(config);
+    let mut log = match RaftLog::open(config.clone()) {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData && torn_tail::cut(dir)? => RaftLog::open(config)?,
+        opened => opened?,
+    };
+    if log.log_state().user_data.is_none() {
+        log.save_user_data(Some(0))?;
+        log.flush(true, None)?;
+        log.wait_worker_idle()?;
+    }
+    torn_tail::sync(dir)?;
+    Ok(log)
+}
+
+#[derive(Clone)]
+pub struct LogStore(Arc<Inner>);
+
+impl LogStore {
+    /// Opens the WAL in `dir` and replays it.
+    ///
+    /// # Errors
+    /// The directory cannot be used, or the WAL is damaged. A torn end is no damage.
+    pub fn open(dir: &Path, options: LogStoreOptions, fatal: Fatal) -> Result<LogStore, LogStoreError> {
+        let fail = |source| LogStoreError::opening(dir, source);
+        std::fs::create_dir_all(dir).map_err(fail)?;
+        let mut config = raft_log::Config::new(dir.display());
+        // By default each flush waits 1 ms for more entries. We group them ourselves.
+        config.wal.flush_batch_wait = Some(Duration::ZERO);
+        config.wal.chunk_max_size = Some(options.chunk_bytes.min(CHUNK_BYTES_MAX) as usize);
+        config.wal.chunk_max_records = Some(CHUNK_RECORDS_MAX);
+        config.wal.truncate_incomplete_record = Some(true);
+        // A flush is started from the WAL worker's own callback, which must never wait for the worker.
+        config.wal.flush_queue_max_bytes = Some(usize::MAX / 2);
+        config.log_cache_max_items = Some(CACHE_ITEMS_MAX);
+        config.log_cache_capacity = Some(CACHE_BYTES_MAX);
+        let log = open_whole(dir, config).map_err(fail)?;
+        if let Some(watch) = &options.watch {
+            watch.synced();
+        }
+        let mark = LogMark::open(dir).map_err(|source| LogStoreError::Open { path: dir.to_owned(), source })?;
+        let (found, marked) = (reach_of(&log), mark.written.unwrap_or_default());
+        if !marked.is_within(&found) {
+            let (found, marked) = (found.to_string(), marked.to_string());
+            return Err(LogStoreError::CutOff { path: dir.to_owned(), found, marked });
+        }
+        let grown_bytes = AtomicU64::new(log.on_disk_size());
+        let synced = log.log_state().user_data.unwrap_or(0);
+        let state = State {
+            fatal,
+            log,
+            ring: TailRing::default(),
+            flushing: false,
+            synced,
+            synced_next: synced,
+            waiting: Vec::new(),
+            poisoned: None,
+            durable: marked,
+            synced_vote: None,
+            flush_took: Duration::ZERO,
+            cuts_count: 0,
+        };
+        let (mark, state) = (Mutex::new(mark), Mutex::new(state));
+        let sync = options.sync && !faults::planted(Bug::NoFsync);
+        let (watch, slow) = (options.watch, LogThrottle::default());
+        Ok(LogStore(Arc::new(Inner { mark, state, sync, watch, slow, grown_bytes })))
+    }
+
+    /// Updates the mark beside the log. Waits for the disk.
+    ///
+    /// # Errors
+    /// The disk failed, and the log is poisoned.
+    pub fn write_mark(&self) -> io::Result<()> {
+        let mut mark = self.0.mark.lock();
+        let durable = self.state().durable;
+        mark.write_if_new(durable).inspect_err(|error| self.state().poison("write the mark of raft log", error))
+    }
+
+    /// Updates the mark again and again, until that fails.
+    pub async fn keep_mark(&self) {
+        let noted = async || {
+            tokio::time::sleep(MARK_INTERVAL).await;
+            let log = self.clone();
+            blocking::spawn(move || log.write_mark()).await
+        };
+        while matches!(noted().await, Ok(Ok(()))) {}
+    }
+
+    /// Whether this node has ever voted. Then a leader may still rely on a tenure that it granted.
+    pub fn has_vote(&self) -> bool {
+        self.vote().is_some()
+    }
+
+    pub fn vote(&self) -> Option<Vote> {
+        self.state().log.log_state().vote().map(Vote::from)
+    }
+
+    pub fn flush_took(&self) -> Duration {
+        self.state().flush_took
+    }
+
+    pub fn last_log_id(&self) -> Option<LogId> {
+        self.state().log.log_state().last().map(LogId::from)
+    }
+
+    /// The entries of `range` that are in the log.
+    ///
+    /// # Errors
+    /// The log cannot be read.
+    pub fn entries(&self, range: Range<u64>) -> io::Result<Vec<Entry>> {
+        self.state().read(range, usize::MAX)
+    }
+
+    /// Index of the last purged entry. 0: none.
+    pub fn purged_index(&self) -> u64 {
+        self.state().log.log_state().purged().map_or(0, |id| id.index)
+    }
+
+    /// Total size of all entries ever written to this log. Never shrinks.
+    pub fn grown_bytes(&self) -> u64 {
+        self.0.grown_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Size of the log's files.
+    pub fn disk_bytes(&self) -> u64 {
+        self.state().log.on_disk_size()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.state.lock()
+    }
+
+    /// Returns when everything written before is synced.
+    ///
+    /// # Errors
+    /// The log is poisoned, or this flush failed.
+    pub async fn flush(&self) -> io::Result<()> {
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        {
+            let mut state = self.state();
+            state.healthy()?;
+            self.0.flush(&mut state, Waiter::Direct(sender));
+        }
+        receiver.await.map_err(|_| io::Error::other("the raft log's flush was abandoned"))?
+    }
+
+    /// Removes the entries after `last`. False: there were none.
+    fn cut(&self, last: Option<LogId>) -> io::Result<bool> {
+        let from = last.as_ref().map_or(0, |id| id.index + 1);
+        let mut mark = self.0.mark.lock();
+        let mut state = self.state();
+        if from >= state.next_index() {
+            return Ok(false);
+        }
+        // The mark is lowered first, because it must never be ahead of the log. Both locks are held, so nothing is
+        // flushed meanwhile.
+        crash_point(Point::LogCut);
+        let durable = Reach { last: state.durable.last.min(last.as_ref().map(WalLogId::from)), ..state.durable };
+        state.change("lower the mark of raft log", |_| mark.write_if_new(durable))?;
+        crash_point(Point::LogCutMarked);
+        state.durable = durable;
+        state.cuts_count += 1;
+        state.ring.truncate(from);
+        state.change("truncate raft log", |log| log.truncate(from))?;
+        Ok(true)
+    }
+}
+
+fn to_range(range: &impl RangeBounds<u64>) -> Range<u64> {
+    let start = match range.start_bound() {
+        Bound::Included(&start) => start,
+        Bound::Excluded(&start) => start.saturating_add(1),
+        Bound::Unbounded => 0,
+    };
+    let end = match range.end_bound() {
+        Bound::Included(&end) => end.saturating_add(1),
+        Bound::Excluded(&end) => end,
+        Bound::Unbounded => u64::MAX,
+    };
+    start..end.max(start)
+}
+
+impl RaftLogReader<TypeConfig> for LogStore {
+    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
+        &mut self,
+        range: RB,
+    ) -> Result<Vec<Entry>, io::Error> {
+        self.entries(to_range(&range))
+    }
+
+    async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
+        Ok(self.vote())
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
+        self.state().read(start..end, READ_BYTES_MAX)
+    }
+}
+
+impl RaftLogStorage<TypeConfig> for LogStore {
+    type LogReader = Self;
+
+    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
+        let state = self.state();
+        let log = state.log.log_state();
+        Ok(LogState { last_purged_log_id: log.purged().map(LogId::from), last_log_id: log.last().map(LogId::from) })
+    }
+
+    async fn get_log_reader(&mut self) -> Self {
+        self.clone()
+    }
+
+    /// Returns when the vote is synced. The later note that the vote has won need not be synced: it promises nothing,
+    /// and the new leader would be silent meanwhile.
+    async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        crash_point(Point::VoteSave);
+        self.state().change("write vote", |log| log.save_vote(WalVote::from(vote)))?;
+        crash_point(Point::VoteWritten);
+        if vote.committed && self.state().synced_vote.is_some_and(|synced| synced.leader_id == vote.leader_id) {
+            return Ok(());
+        }
+        self.flush().await?;
+        self.state().synced_vote = Some(*vote);
+        crash_point(Point::VoteSaved);
+        Ok(())
+    }
+
+    /// Not flushed. It is written with the next flush, and after a restart the leader sends it again.
+    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
+        let Some(committed) = committed else { return Ok(()) };
+        self.state().change("write committed index", |log| log.commit((&committed).into()))?;
+        Ok(())
+    }
+
+    async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
+        Ok(self.state().log.log_state().committed().map(LogId::from))
+    }
+
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
+    where
+        I: IntoIterator<Item = Entry> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        crash_point(Point::LogAppend);
+        let mut guard = self.state();
+        let state = &mut *guard;
+        state.healthy()?;
+        let ring = &mut state.ring;
+        let with_ring = entries.into_iter().map(|entry| {
+            let pair = entry_to_wal(&entry);
+            self.0.grown_bytes.fetch_add(WalTypes::payload_size(&pair.1), Ordering::Relaxed);
+            ring.push(entry);
+            pair
+        });
+        if let Err(error) = state.log.append(with_ring) {
+            state.poison("append to raft log", &error);
+            return Err(error);
+        }
+        crash_point(Point::LogAppended);
+        self.0.flush(state, Waiter::Append(callback));
+        Ok(())
+    }
+
+    /// Returns when the cut is synced. A checkpoint that contradicts the removed entries may be installed right after,
+    /// in other files. After a power loss, log and checkpoint must still agree.
+    async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
+        if self.cut(last)? {
+            self.flush().await?;
+            crash_point(Point::LogCutDone);
+        }
+        Ok(())
+    }
+
+    async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
+        crash_point(Point::LogPurge);
+        let mut state = self.state();
+        state.ring.purge(upto.index);
+        state.change("purge raft log", |log| log.purge((&upto).into()))?;
+        crash_point(Point::LogPurged);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+#[path = "wal_fuzz_test.rs"]
+mod fuzz_tests;
+#[cfg(test)]
+#[path = "log_store_test.rs"]
+mod tests;

@@ -1,0 +1,9 @@
+//! Raft's log and vote on this node's disk, in a write-ahead log. An append counts only after its flush, and a start
+//! tells a torn end from a lost one.
+
+pub mod log_flush;
+pub mod log_mark;
+pub mod log_store;
+pub mod tail_ring;
+mod torn_tail;
+pub mod wal_types;

@@ -1,0 +1,83 @@
+//! HTTP for monitoring: /metrics for Prometheus, /ready (this node can serve) and /health (its Raft core answers). The
+//! admin port needs no certificate and is meant for this machine. The port for clients demands a monitor's certificate.
+
+use crate::raft::node::RaftNode;
+use crate::rpc::clients::push::Hub;
+use crate::rpc::connections::principal::Principal;
+use axum::Router;
+use axum::extract::Request;
+use axum::http::StatusCode;
+use axum::middleware::{self, Next};
+use axum::response::IntoResponse;
+use axum::routing::get;
+use futures::future::poll_fn;
+use holdfast_rules::store::KvCommit;
+use metrics_exporter_prometheus::PrometheusHandle;
+use serde::de::DeserializeOwned;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpListener;
+use tonic::codegen::{Service, StdError, http};
+use tonic::transport::Channel;
+
+const CORE_DEADLINE: Duration = Duration::from_secs(1);
+const JSON_BYTES_MAX: usize = 16 << 20;
+
+/// "ready", or status 503 with the reason.
+fn answer(what: &str, wrong: Option<&str>) -> (StatusCode, String) {
+    match wrong {
+        None => (StatusCode::OK, format!("{what}\n")),
+        Some(wrong) => (StatusCode::SERVICE_UNAVAILABLE, format!("not {what}: {wrong}\n")),
+    }
+}
+
+pub fn routes(node: Arc<RaftNode>, hub: Arc<Hub>, prometheus: PrometheusHandle) -> Router {
+    let measured = node.clone();
+    let metrics = move || async move {
+        let mut text = prometheus.render();
+        if measured.leadership().is_self {
+            // A state that cannot be read stops the node elsewhere.
+            text += &measured.store().view(|view| hub.unsaved.metrics(view)).unwrap_or_default();
+        }
+        text
+    };
+    let asked = node.clone();
+    let health = move || async move {
+        let answers = asked.core_answers(CORE_DEADLINE).await;
+        answer("healthy", (!answers).then_some("raft does not answer"))
+    };
+    Router::new()
+        .route("/metrics", get(metrics))
+        .route("/ready", get(move || async move { answer("ready", node.unready().as_deref()) }))
+        .route("/health", get(health))
+}
+
+/// The same routes for callers that must show a certificate.
+pub fn for_monitors(node: Arc<RaftNode>, routes: Router) -> Router {
+    routes.layer(middleware::from_fn(move |request: Request, next: Next| {
+        let principal: Principal = request.extensions().get().cloned().unwrap_or_default();
+        let checked = node.store().view(|view| principal.check_monitor(view));
+        async move {
+            match checked {
+                Ok(()) => next.run(request).await,
+                Err(refusal) => (StatusCode::FORBIDDEN, format!("{}\n", refusal.message())).into_response(),
+            }
+        }
+    }))
+}
+
+/// Gets JSON from one of those routes of another node.
+pub async fn fetch<T: DeserializeOwned>(mut channel: Channel, path: &str) -> Result<T, StdError> {
+    poll_fn(|cx| channel.poll_ready(cx)).await?;
+    let request = http::Request::get(path).body(tonic::body::Body::empty())?;
+    let body = axum::body::Body::new(channel.call(request).await?.into_body());
+    Ok(serde_json::from_slice(&axum::body::to_bytes(body, JSON_BYTES_MAX).await?)?)
+}
+
+/// Serves until the future is dropped.
+pub async fn serve(listener: TcpListener, routes: Router) {
+    if let Err(error) = axum::serve(listener, routes.into_make_service_with_connect_info::<SocketAddr>()).await {
+        tracing::warn!(%error, "admin port ended");
+    }
+}

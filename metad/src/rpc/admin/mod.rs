@@ -1,0 +1,7 @@
+//! The services for operators: monitoring, status and members, verification, repair, backup and restore.
+
+pub mod admin_http;
+pub mod admin_service;
+mod dump;
+pub mod upkeep;
+pub mod verify;

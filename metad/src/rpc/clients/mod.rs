@@ -1,0 +1,12 @@
+//! The streams of clients, and what a leader remembers about each client: timeout, leases, owned directories and
+//! unsaved data. All of it is in memory.
+
+pub mod activity;
+pub mod leases;
+pub mod meta_service;
+pub mod outbox;
+pub mod owners;
+pub mod push;
+pub mod relay;
+pub mod session_rate;
+pub mod unsaved;

@@ -1,0 +1,10 @@
+//! The way of one request: it is checked and signed. Then a mutation goes into a log entry (`propose`), and a query
+//! waits for a state that is new enough (`read_gate`).
+
+mod early_ack;
+pub mod leader_index;
+pub mod propose;
+pub mod read_gate;
+pub mod shape;
+pub mod signature;
+pub mod status;

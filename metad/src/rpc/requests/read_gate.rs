@@ -1,0 +1,308 @@
+//! ReadGate: answers queries from a state that is certainly new enough. If this node leads and its tenure is valid,
+//! that is at once. Otherwise one round serves all queries that wait: a leader asks a quorum whether it still leads,
+//! and a follower asks the leader for its log index.
+//!
+//! A follower's state may be newer than that index, and a client may still contradict the newest changes
+//! (rpc/clients/leases). Such an answer waits until the leader has named its index as well.
+
+use super::leader_index::LeaderIndex;
+use super::propose::Clients;
+use super::status;
+use crate::error::Fatal;
+use crate::raft::node::{RaftNode, ReadError};
+use crate::rpc::clients::leases::Leases;
+use crate::rpc::clients::outbox::{Outbox, response_bytes};
+use crate::rpc::clients::owners::Owners;
+use crate::rpc::clients::push::Hub;
+use crate::rpc::clients::unsaved;
+use crate::sealing::Sealing;
+use holdfast_daemon::metrics as recorder;
+use holdfast_proto::faults::{self, Bug};
+use holdfast_proto::op::ask_name;
+use holdfast_proto::pb;
+use holdfast_rules::apply::Verdict;
+use holdfast_rules::query;
+use holdfast_rules::store::{KvCommit, StoreError, read};
+use parking_lot::Mutex;
+use prost::Message;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// A stream with many queries, such as of large directories, lets others go first after this time.
+const ANSWER_BUDGET: Duration = Duration::from_millis(2);
+/// Most queries that wait for a quorum round. Beyond it, clients are told to retry.
+const WAITING_MAX: usize = 65_536;
+/// Most bytes of a follower's answers that wait. Beyond it, clients are told to ask the leader.
+const EARLY_BYTES_MAX: usize = 64 << 20;
+/// Pause between rounds that only wait for a client which is silent, and may still contradict the newest changes.
+const SILENCE_PAUSE: Duration = Duration::from_millis(1);
+/// The leader holds back by itself what clients may contradict (`Leases::answer`).
+const ALL: u64 = u64::MAX;
+
+/// A query, and where its answer goes.
+pub struct Ask {
+    pub outbox: Arc<Outbox>,
+    pub request: u64,
+    pub query: pb::Query,
+}
+
+struct Answered {
+    volume: u32,
+    /// Log index of the state.
+    index: u64,
+    verdict: Verdict,
+    /// Others who own what the answer shows, each with a directory.
+    owned: Vec<(u64, u64)>,
+}
+
+#[derive(Default)]
+struct State {
+    waiting: Vec<Ask>,
+    /// A follower's answers that are too new to be sent.
+    early: Vec<(Arc<Outbox>, pb::Response)>,
+    early_bytes: usize,
+    round: bool,
+}
+
+pub struct ReadGate {
+    node: Arc<RaftNode>,
+    fatal: Fatal,
+    sealing: Arc<Sealing>,
+    hub: Arc<Hub>,
+    leases: Arc<Leases>,
+    owners: Arc<Owners>,
+    leader: LeaderIndex,
+    state: Mutex<State>,
+}
+
+impl ReadGate {
+    pub fn new(
+        node: Arc<RaftNode>,
+        fatal: Fatal,
+        sealing: Arc<Sealing>,
+        Clients { hub, leases, owners }: Clients,
+        leader: LeaderIndex,
+    ) -> Arc<ReadGate> {
+        Arc::new(ReadGate { node, fatal, sealing, hub, leases, owners, leader, state: Mutex::new(State::default()) })
+    }
+
+    /// Answers queries whose shape was checked, now or after a quorum round.
+    pub async fn ask(self: &Arc<Self>, asks: Vec<Ask>) {
+        if asks.is_empty() {
+            return;
+        }
+        if self.node.tenure_is_sure() || faults::planted(Bug::StaleReads) {
+            return self.answer_all(asks, ALL).await;
+        }
+        if !self.node.leadership().is_self && !asks.iter().all(|ask| ask.outbox.only_reads()) {
+            return self.fail_all(asks, || status::not_leader(&self.node));
+        }
+        self.queue(asks);
+    }
+
+    /// The log index for `LeaderIndex`, on the leader.
+    ///
+    /// # Errors
+    /// This node does not lead, or no quorum answered in time.
+    pub async fn undisputed(&self) -> Result<u64, ReadError> {
+        if !self.node.tenure_is_sure() {
+            self.node.read_index().await?;
+        }
+        let applied = self.node.store().view(crate::raft::state::state_machine::applied_index);
+        applied.map(|applied| self.leases.undisputed(applied)).map_err(|error| {
+            self.fatal.raise(format!("read the applied log index: {error}"));
+            ReadError::NoQuorum
+        })
+    }
+
+    fn queue(self: &Arc<Self>, asks: Vec<Ask>) {
+        let mut state = self.state.lock();
+        if state.waiting.len() + asks.len() > WAITING_MAX {
+            drop(state);
+            let busy = || status::failure(pb::FailureCode::Unavailable, String::new(), "too many queries wait");
+            return self.fail_all(asks, busy);
+        }
+        state.waiting.extend(asks);
+        self.begin_rounds(&mut state);
+    }
+
+    fn begin_rounds(self: &Arc<Self>, state: &mut State) {
+        if !std::mem::replace(&mut state.round, true) {
+            let this = self.clone();
+            tokio::spawn(async move { this.rounds().await });
+        }
+    }
+
+    /// Makes rounds until nothing waits. A round serves only what waited before it began.
+    async fn rounds(self: Arc<Self>) {
+        loop {
+            let (asks, early) = {
+                let mut state = self.state.lock();
+                let State { waiting, early, early_bytes, round } = &mut *state;
+                (*round, *early_bytes) = (!waiting.is_empty() || !early.is_empty(), 0);
+                (std::mem::take(waiting), std::mem::take(early))
+            };
+            if asks.is_empty() && early.is_empty() {
+                return;
+            }
+            metrics::counter!(crate::metrics::READ_INDEX_ROUNDS).increment(1);
+            match self.round().await {
+                Ok(undisputed) => {
+                    let is_stuck = asks.is_empty() && early.iter().all(|(_, answer)| answer.log_index > undisputed);
+                    early.into_iter().for_each(|(outbox, response)| self.send(&outbox, vec![response], undisputed));
+                    self.answer_by_stream(asks, undisputed);
+                    if is_stuck {
+                        tokio::time::sleep(SILENCE_PAUSE).await;
+                    }
+                }
+                Err(error) => {
+                    let failure = || status::of_read_error(&self.node, &error);
+                    early.into_iter().for_each(|(outbox, late)| outbox.respond([status::failed(late.id, failure())]));
+                    self.fail_all(asks, failure);
+                }
+            }
+        }
+    }
+
+    /// Makes sure that this node's state is new enough. Returns up to which log index answers may be sent.
+    async fn round(&self) -> Result<u64, ReadError> {
+        if self.node.leadership().is_self {
+            self.node.read_index().await.map(|()| ALL)
+        } else {
+            self.leader.reach().await
+        }
+    }
+
+    /// Starts one task for each stream, so that a client that reads no answers does not hold up the others.
+    fn answer_by_stream(self: &Arc<Self>, asks: Vec<Ask>, undisputed: u64) {
+        let mut asks = asks.into_iter().peekable();
+        while let Some(first) = asks.next() {
+            let outbox = first.outbox.clone();
+            let mut run = vec![first];
+            while let Some(next) = asks.next_if(|ask| Arc::ptr_eq(&ask.outbox, &outbox)) {
+                run.push(next);
+            }
+            let this = self.clone();
+            tokio::spawn(async move { this.answer_all(run, undisputed).await });
+        }
+    }
+
+    async fn answer_all(self: &Arc<Self>, asks: Vec<Ask>, undisputed: u64) {
+        metrics::counter!(crate::metrics::READS).increment(asks.len() as u64);
+        let mut started = Instant::now();
+        let mut last = started;
+        let mut answered: Option<(Arc<Outbox>, Vec<pb::Response>)> = None;
+        for ask in asks {
+            let response = match self.answer(&ask.query) {
+                Ok(Answered { volume, owned, .. }) if !owned.is_empty() => {
+                    self.park(ask, volume, owned);
+                    continue;
+                }
+                Ok(Answered { volume, index, verdict, .. }) => {
+                    let lease = self.lease(&ask, volume, index, &verdict);
+                    pb::Response { lease, ..status::response(ask.request, index, status::of_verdict(verdict)) }
+                }
+                Err(error) => {
+                    tracing::error!(%error, "a query found damaged data; this node stops");
+                    self.fatal.raise(format!("answer a query: {error}"));
+                    let unknown = status::failure(pb::FailureCode::Unavailable, String::new(), "this node stops");
+                    status::failed(ask.request, unknown)
+                }
+            };
+            let now = Instant::now();
+            let name = ask.query.ask.as_ref().map_or("none", ask_name);
+            recorder::record(crate::metrics::QUERY_SECONDS, name, now - std::mem::replace(&mut last, now));
+            match &mut answered {
+                Some((outbox, responses)) if Arc::ptr_eq(outbox, &ask.outbox) => responses.push(response),
+                _ => {
+                    self.flush(answered.replace((ask.outbox.clone(), vec![response])), undisputed);
+                }
+            }
+            if started.elapsed() > ANSWER_BUDGET {
+                self.flush(answered.take(), undisputed);
+                ask.outbox.wait_for_sending().await;
+                tokio::task::yield_now().await;
+                started = Instant::now();
+                last = started;
+            }
+        }
+        self.flush(answered, undisputed);
+    }
+
+    /// An answer that another session's work may change waits for that work. A follower leaves it to the leader.
+    fn park(self: &Arc<Self>, ask: Ask, volume: u32, owned: Vec<(u64, u64)>) {
+        if !self.node.leadership().is_self {
+            return self.fail_all(vec![ask], || status::not_leader(&self.node));
+        }
+        let this = self.clone();
+        tokio::spawn(async move {
+            this.owners.returned((volume, ask.query.session), &owned).await;
+            this.queue(vec![ask]);
+        });
+    }
+
+    /// Answers one query from one state.
+    fn answer(&self, query: &pb::Query) -> Result<Answered, StoreError> {
+        self.node.store().view(|view| {
+            let index = crate::raft::state::state_machine::applied_index(view)?;
+            let volume = read::session(view, query.session)?.map_or(0, |session| session.volume);
+            let verdict = query::answer_with(view, query, &|storage| self.sealing.open(storage))?;
+            let owned = query::owned::in_the_way(view, query, &verdict)?;
+            Ok(Answered { volume, index, verdict: self.with_unsaved(query, verdict), owned })
+        })
+    }
+
+    /// Adds to the status of a volume what only its clients have. The state does not know that.
+    fn with_unsaved(&self, query: &pb::Query, verdict: Verdict) -> Verdict {
+        let status = match (&query.ask, &verdict) {
+            (Some(pb::query::Ask::Volume(ask)), Verdict::Reply(reply)) if !ask.without_sessions => {
+                pb::VolumeStatusReply::decode(reply.clone()).ok()
+            }
+            _ => None,
+        };
+        let Some(mut status) = status else { return verdict };
+        let volume = status.settings.as_ref().map_or(0, |settings| settings.id);
+        status.unsaved = unsaved::of_volume(&self.hub.unsaved.all(), volume);
+        Verdict::Reply(status.encode_to_vec().into())
+    }
+
+    /// Leases the directories that cover an answer. Returns the lease's generation; 0: none.
+    fn lease(&self, ask: &Ask, volume: u32, index: u64, verdict: &Verdict) -> u32 {
+        if !ask.outbox.can_lease() {
+            return 0;
+        }
+        let dirs = ask.query.ask.as_ref().and_then(|ask| query::leased::dirs(ask, verdict)).unwrap_or_default();
+        let dirs: Vec<_> = dirs.into_iter().map(|dir| (volume, dir)).collect();
+        self.leases.grant(&ask.outbox, &dirs, index)
+    }
+
+    fn flush(self: &Arc<Self>, answered: Option<(Arc<Outbox>, Vec<pb::Response>)>, undisputed: u64) {
+        if let Some((outbox, responses)) = answered {
+            self.send(&outbox, responses, undisputed);
+        }
+    }
+
+    /// Sends answers up to the log index `undisputed`. The others wait for a further round.
+    fn send(self: &Arc<Self>, outbox: &Arc<Outbox>, responses: Vec<pb::Response>, undisputed: u64) {
+        let (go, early): (Vec<_>, Vec<_>) =
+            responses.into_iter().partition(|response| response.log_index <= undisputed);
+        self.leases.answer(outbox, go);
+        if !early.is_empty() {
+            let mut state = self.state.lock();
+            state.early_bytes += early.iter().map(response_bytes).sum::<usize>();
+            if state.early_bytes > EARLY_BYTES_MAX {
+                drop(state);
+                let much = || status::failure(pb::FailureCode::Unavailable, String::new(), "too many answers wait");
+                return outbox.respond(early.into_iter().map(|response| status::failed(response.id, much())));
+            }
+            state.early.extend(early.into_iter().map(|response| (outbox.clone(), response)));
+            self.begin_rounds(&mut state);
+        }
+    }
+
+    fn fail_all(&self, asks: Vec<Ask>, failure: impl Fn() -> pb::Failure) {
+        for ask in asks {
+            ask.outbox.respond([status::failed(ask.request, failure())]);
+        }
+    }
+}

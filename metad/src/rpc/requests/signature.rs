@@ -1,0 +1,72 @@
+//! Writes the caller's identity into each request, whatever the client put there, and encrypts credentials.
+
+use crate::rpc::connections::principal::Principal;
+use crate::sealing::Sealing;
+use holdfast_proto::pb::{self, mutation::Op, request};
+use holdfast_proto::session_key;
+use std::sync::Arc;
+
+/// The owner of the requests on a stream.
+pub struct Signature {
+    /// Empty without TLS.
+    pub identity: String,
+    sealing: Arc<Sealing>,
+}
+
+impl Signature {
+    pub fn new(principal: &Principal, sealing: Arc<Sealing>) -> Signature {
+        Signature { identity: principal.identity(), sealing }
+    }
+
+    /// The value that the state stores as the key of a session that this client opens with `key`.
+    pub fn bind(&self, key: u64) -> u64 {
+        session_key::bound(key, &self.identity)
+    }
+
+    pub fn sign(&self, body: &mut request::Body) {
+        match body {
+            request::Body::Mutation(mutation) => {
+                mutation.key = if mutation.session == 0 { 0 } else { self.bind(mutation.key) };
+                match &mut mutation.op {
+                    Some(Op::OpenSession(op)) => op.identity.clone_from(&self.identity),
+                    Some(Op::FormatVolume(op)) => self.seal(op.settings.as_mut().and_then(|new| new.storage.as_mut())),
+                    Some(Op::ConfigVolume(op)) => self.seal(op.storage.as_mut()),
+                    _ => {}
+                }
+            }
+            request::Body::Query(query) if query.session == 0 => query.identity.clone_from(&self.identity),
+            request::Body::Query(query) => query.key = self.bind(query.key),
+        }
+    }
+
+    /// Encrypts credentials before they enter the log.
+    fn seal(&self, storage: Option<&mut pb::Storage>) {
+        if let Some(storage) = storage {
+            self.sealing.seal(storage);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_a_client_says_of_itself_is_overwritten() {
+        let signature = Signature { identity: "client/a".into(), sealing: Arc::default() };
+        let op = pb::OpenSessionOp { identity: "admin/root".into(), ..Default::default() };
+        let mut open =
+            request::Body::Mutation(pb::Mutation { op: Some(Op::OpenSession(op)), key: 5, ..Default::default() });
+        signature.sign(&mut open);
+        let request::Body::Mutation(pb::Mutation { op: Some(Op::OpenSession(op)), key: 0, .. }) = open else {
+            panic!("{open:?}")
+        };
+        assert_eq!(op.identity, "client/a");
+        let mut list = request::Body::Query(pb::Query { identity: "admin/root".into(), ..Default::default() });
+        signature.sign(&mut list);
+        assert!(matches!(list, request::Body::Query(query) if query.identity == "client/a"));
+        let mut ask = request::Body::Query(pb::Query { session: 1, key: 7, ..Default::default() });
+        signature.sign(&mut ask);
+        assert!(matches!(ask, request::Body::Query(query) if query.key == session_key::bound(7, "client/a")));
+    }
+}

@@ -1,0 +1,241 @@
+//! Access control: what a certificate's owner may do by the cluster's grants, and what a session may do by its record.
+//!
+//! - Until grants are enforced, the cluster is open: every certificate of its authority may do everything.
+//! - Nodes and administrators may always do everything. A node has the whole state anyway.
+//! - A client may do what it is granted in the volume. Without such a grant, its grant for all volumes counts.
+//! - A monitor may only read metrics.
+
+use crate::apply::context::Ruling;
+use crate::apply::tree::home;
+use crate::store::records::{Access, Session};
+use crate::store::{KvRead, StoreError, keys, read};
+use holdfast_daemon::certificate::{Identity, Role};
+use holdfast_proto::op::{Impact, op_impact};
+use holdfast_proto::pb::{mutation::Op, query::Ask};
+use holdfast_proto::{FsErrno, ROOT_INO, limits, pb};
+
+pub const ALL: Access = Access { root: ROOT_INO, read_only: false };
+
+/// Whether everybody may do everything, because grants are not enforced.
+pub fn is_open(view: &dyn KvRead) -> Result<bool, StoreError> {
+    Ok(view.get(&keys::closed())?.is_none())
+}
+
+/// Who asks, as far as the rules differ.
+enum Who {
+    /// A node or an administrator.
+    Trusted,
+    /// By name. Empty without TLS, which proves no name.
+    Client(String),
+    Monitor,
+}
+
+fn who(identity: &str) -> Who {
+    match Identity::parse(identity) {
+        Some(Identity { role: Role::Node | Role::Admin, .. }) => Who::Trusted,
+        Some(Identity { role: Role::Client, name }) => Who::Client(name),
+        Some(Identity { role: Role::Monitor, .. }) => Who::Monitor,
+        None => Who::Client(String::new()),
+    }
+}
+
+/// Whether `identity` may change the cluster, its volumes and its grants.
+pub fn may_administer(view: &dyn KvRead, identity: &str) -> Result<bool, StoreError> {
+    match who(identity) {
+        Who::Trusted => Ok(true),
+        Who::Client(name) => Ok(is_open(view)? || read::grant(view, &name, "")?.is_some_and(|grant| grant.admin)),
+        Who::Monitor => Ok(false),
+    }
+}
+
+/// Whether `identity` may read the nodes' metrics, which contain names of volumes.
+pub fn may_monitor(view: &dyn KvRead, identity: &str) -> Result<bool, StoreError> {
+    Ok(matches!(who(identity), Who::Monitor) || may_administer(view, identity)?)
+}
+
+/// What `identity` may do in a volume. None: nothing.
+pub fn of(view: &dyn KvRead, identity: &str, volume: &str) -> Result<Option<Access>, StoreError> {
+    match who(identity) {
+        Who::Client(_) if is_open(view)? => Ok(Some(ALL)),
+        _ => granted(view, identity, volume),
+    }
+}
+
+/// What `identity` may do in a volume once grants are enforced. None: nothing.
+pub fn granted(view: &dyn KvRead, identity: &str, volume: &str) -> Result<Option<Access>, StoreError> {
+    if matches!(who(identity), Who::Trusted) {
+        return Ok(Some(ALL));
+    }
+    let granted = grant_of(view, identity, volume)?;
+    let (Some(granted), Some(volume)) = (granted, read::volume_named(view, volume)?) else { return Ok(None) };
+    let root = find(view, volume, &granted.path)?.ok();
+    Ok(root.map(|root| Access { root, read_only: granted.read_only }))
+}
+
+/// The grant that counts for a client in a volume.
+fn grant_of(view: &dyn KvRead, identity: &str, volume: &str) -> Result<Option<pb::Grant>, StoreError> {
+    let Who::Client(client) = who(identity) else { return Ok(None) };
+    match read::grant(view, &client, volume)? {
+        None => read::grant(view, &client, ""),
+        own => Ok(own),
+    }
+}
+
+/// Path of the directory to which a client is limited in a volume. Empty: it is not.
+pub fn path_of(view: &dyn KvRead, identity: &str, volume: &str) -> Result<String, StoreError> {
+    let granted = if is_open(view)? { None } else { grant_of(view, identity, volume)? };
+    Ok(granted.map(|granted| granted.path).unwrap_or_default())
+}
+
+/// Why a client has no access to a volume: ENOTDIR if it has a grant, but not the directory that the grant names.
+pub fn refusal(view: &dyn KvRead, identity: &str, volume: &str) -> Result<FsErrno, StoreError> {
+    let granted = grant_of(view, identity, volume)?;
+    let is_lost = granted.is_some() && read::volume_named(view, volume)?.is_some();
+    Ok(if is_lost { FsErrno::NotDir } else { FsErrno::Access })
+}
+
+/// Says why a grant gives nothing now: its directory is not there. A grant for all volumes may fit some of them.
+pub fn misses_directory(view: &dyn KvRead, grant: &pb::Grant) -> Result<Option<String>, StoreError> {
+    let pb::Grant { volume, path, .. } = grant;
+    if volume.is_empty() || path.is_empty() {
+        return Ok(None);
+    }
+    let Some(id) = read::volume_named(view, volume)? else {
+        return Ok(Some(format!("there is no volume \"{volume}\"")));
+    };
+    Ok(find(view, id, path)?.err().map(|part| format!("\"{part}\" is no directory of the volume \"{volume}\"")))
+}
+
+/// Inode of the directory at a path. Err: the first part of the path that is no directory.
+fn find(view: &dyn KvRead, volume: u32, path: &str) -> Result<Result<u64, String>, StoreError> {
+    let (mut ino, mut part) = (ROOT_INO, String::new());
+    for name in path.split('/').filter(|name| !name.is_empty()) {
+        part = format!("{part}/{name}");
+        match read::dentry(view, volume, ino, name.as_bytes())? {
+            Some(dentry) if dentry.kind == pb::FileKind::Directory => ino = dentry.ino,
+            _ => return Ok(Err(part)),
+        }
+    }
+    Ok(Ok(ino))
+}
+
+/// EINVAL for a grant with a bad name or path, or for an administrator's grant that is limited to a part.
+pub fn check_grant(grant: &pb::Grant) -> Ruling<()> {
+    let path_ok = grant.path.len() <= limits::SYMLINK_BYTES_MAX
+        && grant.path.split('/').all(|name| name != "." && name != ".." && !name.contains('\0'));
+    let volume_ok = grant.volume.is_empty() || limits::volume_name_ok(&grant.volume);
+    // An administrator could grant himself the rest.
+    let admin_ok = !grant.admin || (grant.volume.is_empty() && grant.path.is_empty() && !grant.read_only);
+    let sound = Identity::new(Role::Client, &grant.client).is_ok() && path_ok && volume_ok && admin_ok;
+    if sound { Ok(()) } else { Err(FsErrno::Inval.into()) }
+}
+
+/// Whether a session may use an inode: the inode is below the session's root, or the session holds it open as an
+/// orphan.
+pub fn reaches(view: &dyn KvRead, (id, session): (u64, &Session), ino: u64) -> Result<bool, StoreError> {
+    let root = session.access.root;
+    Ok(root == ROOT_INO
+        || home::is_below(view, session.volume, ino, root)?
+        || view.get(&keys::hold(session.volume, ino, id))?.is_some())
+}
+
+fn check_reaches(view: &dyn KvRead, session: (u64, &Session), inos: &[u64]) -> Ruling<()> {
+    for ino in inos.iter().filter(|ino| **ino != 0) {
+        if !reaches(view, session, *ino)? {
+            return Err(FsErrno::Access.into());
+        }
+    }
+    Ok(())
+}
+
+/// Refuses an operation with EROFS or EACCES where the session may not do it.
+pub fn check_op(view: &dyn KvRead, session: (u64, &Session), op: &Op) -> Ruling<()> {
+    let Access { root, read_only } = session.1.access;
+    if read_only && op_impact(op) != Impact::Keeps {
+        return Err(FsErrno::ROFs.into());
+    }
+    if root == ROOT_INO {
+        return Ok(());
+    }
+    let check = |inos: &[u64]| check_reaches(view, session, inos);
+    match op {
+        Op::Create(op) => check(&[op.parent]),
+        Op::Mkdir(op) => check(&[op.parent]),
+        Op::Mknod(op) => check(&[op.parent]),
+        Op::Symlink(op) => check(&[op.parent]),
+        Op::Unlink(op) => check(&[op.parent]),
+        Op::UnlinkMany(op) => check(&[op.parent]),
+        Op::Rmdir(op) => check(&[op.parent]),
+        Op::Link(op) => check(&[op.ino, op.new_parent]),
+        Op::Rename(op) => check(&[op.parent, op.new_parent]),
+        Op::Setattr(op) => check(&[op.ino]),
+        Op::CommitWrite(op) => check(&[op.ino]),
+        Op::Fallocate(op) => check(&[op.ino]),
+        Op::CopyFileRange(op) => check(&[op.ino_in, op.ino_out]),
+        Op::SetXattr(op) => check(&[op.ino]),
+        Op::RemoveXattr(op) => check(&[op.ino]),
+        Op::SetLock(op) => check(&[op.ino]),
+        Op::TouchAtimes(op) => op.reads.iter().try_for_each(|read| check(&[read.ino])),
+        // These only give up what the session has, except for a question. ops/hold checks each inode itself.
+        Op::DropLocks(op) if op.owners.is_empty() => check(&[op.ino]),
+        Op::CancelLock(_) | Op::DropLocks(_) | Op::ReturnLocks(_) => Ok(()),
+        Op::Hold(_) | Op::Release(_) | Op::CloseSession(_) => Ok(()),
+        Op::Own(op) => check(&[op.ino]),
+        Op::BeginClone(op) => check(&[op.ino, op.parent]),
+        Op::FinishClone(op) => check(&[op.parent]),
+        Op::RemoveSnapshot(op) => check(&[op.parent]),
+        // Only for a clone that the session has begun.
+        Op::ContinueClone(_) | Op::CancelClone(_) => Ok(()),
+        // Only in directories that the session owns.
+        Op::Ahead(_) => Ok(()),
+        // The pieces of a file follow each other.
+        Op::Pack(op) => {
+            let mut inos: Vec<u64> = op.pieces.iter().map(|piece| piece.key.unwrap_or_default().ino).collect();
+            inos.dedup();
+            check(&inos)
+        }
+        // The whole volume.
+        Op::PurgeSlices(_) | Op::SetQuota(_) | Op::JoinQuota(_) | Op::Relink(_) => denied(),
+        // No session sends these (holdfast_proto::op).
+        Op::OpenSession(_) | Op::ExpireSessions(_) | Op::Reclaim(_) | Op::EmptyTrash(_) | Op::Repair(_) => denied(),
+        Op::FormatVolume(_) | Op::ConfigVolume(_) | Op::RestoreVolume(_) | Op::RemoveVolume(_) => denied(),
+        Op::Found(_) | Op::AddNode(_) | Op::RemoveNode(_) | Op::JoinNode(_) | Op::AdmitNode(_) => denied(),
+        Op::RaiseLevel(_) | Op::Seize(_) | Op::Sweep(_) | Op::CountQuotas(_) => denied(),
+        Op::GrantAccess(_) | Op::RevokeAccess(_) | Op::EnforceAccess(_) | Op::NoteBackup(_) => denied(),
+    }
+}
+
+fn denied() -> Ruling<()> {
+    Err(FsErrno::Access.into())
+}
+
+/// Refuses a question with EACCES where the session may not see the answer.
+pub fn check_ask(view: &dyn KvRead, session: (u64, &Session), ask: &Ask) -> Ruling<()> {
+    if session.1.access.root == ROOT_INO {
+        return Ok(());
+    }
+    let ino = match ask {
+        Ask::Lookup(ask) => ask.parent,
+        Ask::Getattr(ask) => ask.ino,
+        Ask::Open(ask) => ask.ino,
+        Ask::Readlink(ask) => ask.ino,
+        Ask::Readdir(ask) => ask.ino,
+        Ask::GetXattr(ask) => ask.ino,
+        Ask::ListXattr(ask) => ask.ino,
+        Ask::GetLock(ask) => ask.ino,
+        Ask::ReadSlices(ask) => ask.ino,
+        Ask::Lseek(ask) => ask.ino,
+        Ask::Statfs(ask) => ask.ino,
+        Ask::LockWait(_) => 0,
+        Ask::Owned(ask) => ask.ino,
+        Ask::ScanSlices(ask) if ask.ino != 0 => ask.ino,
+        // These show the whole volume, or the cluster.
+        Ask::DeletedSlices(_) | Ask::Quotas(_) | Ask::Inline(_) | Ask::ScanSlices(_) => return denied(),
+        Ask::Volume(_) | Ask::ListVolumes(_) => return denied(),
+    };
+    check_reaches(view, session, &[ino])
+}
+
+#[cfg(test)]
+#[path = "access_test.rs"]
+mod tests;

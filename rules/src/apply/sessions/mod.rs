@@ -1,0 +1,7 @@
+//! What belongs to a client's session: its rights, the stored answers to its retries, and its file locks. All of it
+//! ends with the session.
+
+pub mod access;
+pub(super) mod dedup;
+pub(crate) mod lock;
+pub(super) mod session;

@@ -1,0 +1,139 @@
+//! Removes names. An inode that loses its last name goes to the trash, if the volume has one with room. Otherwise it
+//! becomes an orphan. Any other name leaves a note in the trash.
+
+use super::trash_notes::{self, Entry};
+use super::{dir, home, orphan, trash};
+use crate::apply::attributes::{inode, xattr};
+use crate::apply::context::{Context, Ruling};
+use crate::apply::quotas::quota;
+use crate::store::inode_record::Inode;
+use crate::store::records::Usage;
+use crate::store::{StoreError, keys, read, txn::Txn};
+use bytes::Bytes;
+use holdfast_proto::pb::{self, FileKind};
+use holdfast_proto::version::Feature;
+use holdfast_proto::{FsErrno, Name, TRASH_INO};
+
+/// unlink(2) and rmdir(2): removes the entry, then decides what its inode becomes. `check` refuses inodes of the wrong
+/// kind.
+pub fn remove(
+    txn: &mut Txn<'_>,
+    cx: &mut Context<'_>,
+    (parent, bytes): (u64, &Bytes),
+    check: impl FnOnce(&Inode) -> Result<(), FsErrno>,
+) -> Ruling<pb::RemovedReply> {
+    let name = dir::name(bytes)?;
+    let mut dir = dir::load(txn, cx, parent)?;
+    let victim = dir::find_inode(txn, cx, &dir, &name)?;
+    dir::check_sticky(cx, &dir, &victim)?;
+    trash::check_removes(victim.ino)?;
+    check(&victim)?;
+    dir::remove_entry(txn, cx, &mut dir, &name, &victim);
+    let orphaned = lose_name(txn, cx, (parent, &name), victim)?;
+    Ok(pb::RemovedReply { ino: victim.ino, orphaned, attrs: vec![dir.to_attr()] })
+}
+
+/// Decides what an inode becomes whose entry `name` in `parent` is gone already. True where it became an orphan.
+pub fn lose_name(
+    txn: &mut Txn<'_>,
+    cx: &mut Context<'_>,
+    (parent, name): (u64, &Name),
+    mut victim: Inode,
+) -> Result<bool, StoreError> {
+    if trash::is_own(victim.ino) {
+        // An empty hour directory. Usage does not count it, and a later removal may make it again under the same
+        // number.
+        txn.delete(&keys::inode(cx.volume, victim.ino));
+        if cx.has(Feature::TrashNotes) {
+            xattr::delete_all(txn, cx.volume, victim.ino)?;
+        }
+        cx.changed_inode(&victim);
+        return Ok(false);
+    }
+    let is_last = victim.is_dir() || victim.nlink <= 1;
+    if !is_last {
+        home::lose(txn, cx.volume, &mut victim, parent)?;
+    }
+    if trash::is_own(parent) || !(is_last || cx.has(Feature::TrashNotes)) {
+        return orphan::lose_name(txn, cx, victim);
+    }
+    if !has_trash(cx, &read::usage(txn, cx.volume)?) {
+        skip_trash(txn, cx, parent)?;
+        return orphan::lose_name(txn, cx, victim);
+    }
+    let removed = Entry { parent, ino: victim.ino, note: None, name: name.as_bytes() };
+    let stored = removed.stored();
+    let has_note = cx.has(Feature::TrashNotes) && (!is_last || trash_notes::may_be_cut(&stored));
+    if cx.rehearses() {
+        return rehearse(txn, cx, victim, (is_last, has_note));
+    }
+    // The state is damaged. fsck reports it where something is in the trash.
+    let Some(mut hour) = this_hour(txn, cx)? else { return orphan::lose_name(txn, cx, victim) };
+    if has_note {
+        let now = cx.now;
+        trash_notes::add(txn, cx, &mut hour, (removed, now))?;
+    }
+    if !is_last {
+        return orphan::lose_name(txn, cx, victim);
+    }
+    let victim = put_into(txn, cx, hour.ino, victim)?;
+    dir::add_entry(txn, cx, &mut hour, &trash::stored_name(stored)?, &victim);
+    Ok(false)
+}
+
+/// The part of a removal that a mount does ahead. It knows nothing of the trash's directories.
+fn rehearse(
+    txn: &mut Txn<'_>,
+    cx: &mut Context<'_>,
+    victim: Inode,
+    (is_last, has_note): (bool, bool),
+) -> Result<bool, StoreError> {
+    if has_note {
+        let usage = read::usage(txn, cx.volume)?;
+        txn.put(&keys::usage(cx.volume), &Usage { used_inodes: usage.used_inodes + 1, ..usage });
+    }
+    if !is_last {
+        return orphan::lose_name(txn, cx, victim);
+    }
+    put_into(txn, cx, trash::hour_ino(cx.now.sec), victim)?;
+    Ok(false)
+}
+
+fn has_trash(cx: &Context<'_>, usage: &Usage) -> bool {
+    usage.trash_days > 0 && !cx.tight && !quota::is_nearly_full(usage)
+}
+
+/// Something is removed from `parent` for good. If the volume has a trash, records that it cannot come back.
+pub fn skip_trash(txn: &mut Txn<'_>, cx: &mut Context<'_>, parent: u64) -> Result<(), StoreError> {
+    if !cx.has(Feature::TrashNotes) || cx.rehearses() || read::usage(txn, cx.volume)?.trash_days == 0 {
+        return Ok(());
+    }
+    this_hour(txn, cx)?.map_or(Ok(()), |mut hour| trash_notes::skip(txn, cx, &mut hour, parent))
+}
+
+/// The directory of this hour. The caller saves it. None: the volume has no trash.
+fn this_hour(txn: &mut Txn<'_>, cx: &mut Context<'_>) -> Result<Option<Inode>, StoreError> {
+    let Some(mut trash) = read::inode(txn, cx.volume, TRASH_INO)? else { return Ok(None) };
+    let ino = trash::hour_ino(cx.now.sec);
+    if let Some(hour) = read::inode(txn, cx.volume, ino)? {
+        return Ok(Some(hour));
+    }
+    let hour = inode::blank(cx, ino, (FileKind::Directory, trash::MODE), (0, 0), TRASH_INO);
+    let name = trash::stored_name(trash::hour_name(ino).unwrap_or_default().into_bytes())?;
+    dir::add_entry(txn, cx, &mut trash, &name, &hour);
+    Ok(Some(hour))
+}
+
+/// Makes an inode part of an hour of the trash. The caller adds its entry there.
+fn put_into(txn: &mut Txn<'_>, cx: &mut Context<'_>, hour: u64, mut victim: Inode) -> Result<Inode, StoreError> {
+    victim.ctime = cx.now;
+    if !(quota::has_own(&victim) && cx.has(Feature::TrashKeepsQuotas)) {
+        quota::leave(txn, cx.volume, &mut victim)?;
+    }
+    if !victim.is_dir() {
+        victim.entries = victim.parent;
+    }
+    victim.parent = hour;
+    inode::save(txn, cx, &victim);
+    Ok(victim)
+}

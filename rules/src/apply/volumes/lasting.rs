@@ -1,0 +1,213 @@
+//! Pure: the part of a volume's state that a backup contains. It belongs to the files, and not to the cluster or its
+//! sessions, so another cluster can restore it.
+
+use crate::apply::clone::workshop;
+use crate::store::codec::Record;
+use crate::store::inode_record::{Inode, SlicePiece};
+use crate::store::keys::{self, DentryKey, PieceKey, SETTLED, kind};
+use crate::store::quota_record::Quota;
+use crate::store::records::{Deleted, Dentry, HomeNames, SliceRefs, Symlink, Usage, Xattr};
+use bytes::Bytes;
+use holdfast_proto::account::Account;
+use holdfast_proto::{pb, slice_id};
+
+/// Replaces log indexes of the old cluster, which mean nothing in another one. It is older than everything that happens
+/// there.
+const LONG_AGO: u64 = 1;
+
+/// Whether a backup contains a volume's keys of this kind.
+pub fn lasts(kind: u8) -> bool {
+    use kind::*;
+    let of_files = matches!(kind, USAGE | INODE | DENTRY | SLICE | SYMLINK | XATTR | HOME | QUOTA);
+    of_files || matches!(kind, ORPHAN | DELETED | SLICE_REFS | OVERHANG)
+}
+
+/// A stored pair as a backup has it: without the volume. None if backups do not contain it.
+pub fn strip(key: &[u8], value: &Bytes) -> Option<pb::StatePair> {
+    let (_, kind) = keys::volume_and_kind(key)?;
+    let key = Bytes::copy_from_slice(keys::without_volume(key)?);
+    lasts(kind).then(|| pb::StatePair { key, value: value.clone() })
+}
+
+/// A pair of a backup, converted for this cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Adopted {
+    /// Key and value.
+    Pair(Bytes, Bytes),
+    /// A waiting piece (apply/data/chunk) has no order: it needs a new one.
+    Piece { ino: u64, chunk: u32, order: Option<u64>, piece: SlicePiece },
+}
+
+/// Converts a pair of a backup for the volume that is restored. None for a pair that no sound state has: it could stop
+/// a node later.
+pub fn adopt(volume: u32, pair: &pb::StatePair) -> Option<Adopted> {
+    let key = keys::in_volume(volume, &pair.key);
+    let (_, kind) = keys::volume_and_kind(&key)?;
+    let number = || keys::parse_number(&key).ok();
+    let value = &pair.value[..];
+    let (wanted, value) = match kind {
+        kind::USAGE => (keys::usage(volume), Usage::decode(value).ok()?.encode()),
+        kind::INODE => {
+            let ino = number()?;
+            (keys::inode(volume, ino), adopt_inode(Inode::from_stored(ino, value).ok()?).encode())
+        }
+        kind::DENTRY => {
+            let DentryKey { parent, name, .. } = keys::parse_dentry(&key).ok()?;
+            (keys::dentry(volume, parent, sound_name(name)?), Dentry::decode(value).ok()?.encode())
+        }
+        kind::SLICE => return adopt_piece(volume, &key, SlicePiece::decode(value).ok()?),
+        kind::SYMLINK => (keys::symlink(volume, number()?), Symlink::decode(value).ok()?.encode()),
+        kind::XATTR => {
+            let (ino, name) = keys::parse_xattr(&key).ok()?;
+            (keys::xattr(volume, ino, sound_name(name)?), Xattr::decode(value).ok()?.encode())
+        }
+        kind::HOME => {
+            let (ino, dir) = keys::parse_home(&key).ok()?;
+            (keys::home(volume, ino, dir), HomeNames::decode(value).ok()?.encode())
+        }
+        kind::QUOTA => (keys::quota(volume, number()?), Quota::decode(value).ok()?.encode()),
+        kind::SLICE_REFS => (keys::slice_refs(volume, number()?), SliceRefs::decode(value).ok()?.encode()),
+        kind::OVERHANG => (keys::overhang(volume, number()?), pair.value.clone()),
+        kind::ORPHAN => {
+            let (_, ino) = keys::parse_orphan(&key).ok()?;
+            let key = keys::orphan(volume, LONG_AGO, ino);
+            return Some(Adopted::Pair(key.to_bytes(), pair.value.clone()));
+        }
+        kind::DELETED => {
+            let deleted = Deleted { index: LONG_AGO, ..Deleted::decode(value).ok()? };
+            (keys::deleted(volume, number()?), deleted.encode())
+        }
+        _ => return None,
+    };
+    (wanted[..] == key[..]).then(|| Adopted::Pair(wanted.to_bytes(), value))
+}
+
+/// Whether a step of a restoration has a part of a snapshot, an unfinished clone, or the quota of a user or group.
+pub fn needs_level_1(op: &pb::RestoreVolumeOp) -> bool {
+    let in_pair = |pair: &pb::StatePair| {
+        let key = keys::in_volume(0, &pair.key);
+        match (keys::volume_and_kind(&key), keys::parse_number(&key)) {
+            (Some((_, kind::INODE)), Ok(workshop::INO)) => true,
+            (Some((_, kind::INODE)), _) => Inode::decode(&pair.value).is_ok_and(|inode| inode.read_only),
+            (Some((_, kind::QUOTA)), Ok(number)) => Account::of(number).is_some(),
+            _ => false,
+        }
+    };
+    let in_record = |record: &pb::DumpRecord| match &record.record {
+        Some(pb::dump_record::Record::Inode(attr)) => attr.read_only || attr.ino == workshop::INO,
+        Some(pb::dump_record::Record::Quota(quota)) => Account::of(quota.ino).is_some(),
+        _ => false,
+    };
+    op.pairs.iter().any(in_pair) || op.records.iter().any(in_record)
+}
+
+/// The values of all pairs of one kind.
+fn values_of(pairs: &[pb::StatePair], wanted: u8) -> impl Iterator<Item = &[u8]> {
+    pairs.iter().filter(move |pair| pair.key.first() == Some(&wanted)).map(|pair| &pair.value[..])
+}
+
+/// Whether the pairs of a backup have a part of a snapshot that counts in no quota of a user or group.
+pub fn has_uncharged(pairs: &[pb::StatePair]) -> bool {
+    values_of(pairs, kind::INODE).any(|value| Inode::decode(value).is_ok_and(|inode| inode.uncharged))
+}
+
+/// The newest session that has written a piece among the pairs of a backup. 0: there is none.
+pub fn last_session(pairs: &[pb::StatePair]) -> u64 {
+    let pieces = values_of(pairs, kind::SLICE).filter_map(|value| SlicePiece::decode(value).ok());
+    pieces.map(|piece| slice_id::session(piece.slice_id)).max().unwrap_or(0)
+}
+
+/// The pieces of files that need objects, among the pairs of a backup. They come without checksums.
+pub fn pieces_with_objects(pairs: &[pb::StatePair]) -> Vec<pb::FilePiece> {
+    let piece = |pair: &pb::StatePair| {
+        let key = keys::in_volume(0, &pair.key);
+        keys::volume_and_kind(&key).filter(|(_, kind)| *kind == kind::SLICE)?;
+        let PieceKey { ino, chunk, order } = keys::parse_slice(&key).ok()?;
+        let piece = SlicePiece::decode(&pair.value).ok().filter(SlicePiece::has_objects)?;
+        let slice = SlicePiece { block_crc32c: Vec::new(), ..piece }.into_wire(chunk);
+        Some(pb::FilePiece { key: Some(pb::PieceKey { ino, chunk, order }), slice: Some(slice) })
+    };
+    pairs.iter().filter_map(piece).collect()
+}
+
+/// None for a name of 0 or more than 255 bytes.
+fn sound_name(name: &[u8]) -> Option<&[u8]> {
+    (1..=255).contains(&name.len()).then_some(name)
+}
+
+fn adopt_inode(inode: Inode) -> Inode {
+    let orphaned_at = if inode.orphaned_at == 0 { 0 } else { LONG_AGO };
+    Inode { data_version: LONG_AGO, orphaned_at, owner: 0, ..inode }
+}
+
+fn adopt_piece(volume: u32, key: &[u8], piece: SlicePiece) -> Option<Adopted> {
+    let PieceKey { ino, chunk, order } = keys::parse_slice(key).ok()?;
+    let wanted = keys::slice(volume, ino, chunk, order);
+    if wanted[..] != key[..] {
+        return None;
+    }
+    // The order of a waiting piece contains a log index, by which newer pieces hide older ones.
+    let order = (order & SETTLED != 0).then_some(order);
+    Some(Adopted::Piece { ino, chunk, order, piece })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::keys::Key;
+
+    fn pair(key: &Key, value: Bytes) -> pb::StatePair {
+        strip(key, &value).expect("lasts")
+    }
+
+    #[test]
+    fn names_and_data_last_and_sessions_do_not() {
+        for key in [keys::hold(1, 2, 3), keys::lock(1, 2), keys::settings(1), keys::backups(1), keys::repaired(1)] {
+            assert_eq!(strip(&key, &Bytes::new()), None);
+        }
+        let value = Dentry { ino: 7, kind: pb::FileKind::Regular }.encode();
+        let stripped = pair(&keys::dentry(1, 2, b"name"), value.clone());
+        assert_eq!(adopt(5, &stripped), Some(Adopted::Pair(keys::dentry(5, 2, b"name").to_bytes(), value)));
+    }
+
+    #[test]
+    fn what_no_state_has_is_refused() {
+        let value = Dentry { ino: 7, kind: pb::FileKind::Regular }.encode();
+        let good = pair(&keys::dentry(1, 2, b"name"), value);
+        let of = |key: Vec<u8>, value: Bytes| adopt(1, &pb::StatePair { key: key.into(), value });
+        assert!(of(good.key.to_vec(), good.value.clone()).is_some());
+        let mut hash = good.key.to_vec();
+        hash[12] ^= 1;
+        assert_eq!(of(hash, good.value.clone()), None);
+        assert_eq!(of(good.key[..5].to_vec(), good.value.clone()), None);
+        assert_eq!(of(good.key.to_vec(), Bytes::from_static(b"\x01x")), None);
+        assert_eq!(of(Vec::new(), Bytes::new()), None);
+        let longer = [&keys::inode(1, 2)[4..], &[0]].concat();
+        assert_eq!(of(longer, Bytes::new()), None);
+    }
+
+    #[test]
+    fn only_pieces_with_objects_need_objects() {
+        let shown = SlicePiece { slice_id: 7 << 32, slice_len: 50, block_crc32c: vec![1], ..SlicePiece::hole(0, 10) };
+        let inline = SlicePiece { slice_id: 8 << 32, data: Bytes::from_static(b"inline"), ..SlicePiece::hole(10, 6) };
+        let pieces = [shown, inline, SlicePiece::hole(16, 4)];
+        let mut pairs =
+            pieces.map(|piece| pair(&keys::settled(1, 2, 3, piece.chunk_offset + 10), piece.encode())).to_vec();
+        pairs.push(pair(&keys::symlink(1, 2), Bytes::from_static(b"target")));
+        let found = pieces_with_objects(&pairs);
+        let [pb::FilePiece { key: Some(key), slice: Some(slice) }] = &found[..] else { panic!("{found:?}") };
+        assert_eq!((key.ino, slice.chunk, slice.slice_id, slice.slice_len, slice.len), (2, 3, 7 << 32, 50, 10));
+        assert!(slice.block_crc32c.is_empty());
+        assert_eq!((last_session(&pairs), last_session(&[])), (8, 0));
+    }
+
+    #[test]
+    fn what_waits_gets_a_new_number_and_what_is_settled_stays() {
+        let piece = SlicePiece::hole(0, 10);
+        let waiting = pair(&keys::slice(1, 2, 3, 77), piece.encode());
+        let adopted = |order| Some(Adopted::Piece { ino: 2, chunk: 3, order, piece: piece.clone() });
+        assert_eq!(adopt(1, &waiting), adopted(None));
+        let settled = pair(&keys::settled(1, 2, 3, 10), piece.encode());
+        assert_eq!(adopt(1, &settled), adopted(Some(SETTLED | 10)));
+    }
+}

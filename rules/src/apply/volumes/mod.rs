@@ -1,0 +1,5 @@
+//! Whole volumes: what a new one begins with, which records a backup contains, and how a dump is loaded.
+
+pub mod lasting;
+pub(super) mod load;
+pub(super) mod volume;
