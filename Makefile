@@ -21,7 +21,7 @@ help:
 	@echo 'make unit        the unit tests of metad and holdfast; needs neither root nor a mount'
 	@echo 'make test        the gate: everything that .ci/run runs, half an hour (root)'
 	@echo 'make soak [HOURS=N]  everything at full size, beside your work (root)'
-	@echo 'make verify      formatting, clippy, tidy; writes nothing'
+	@echo 'make verify      formatting, clippy, tidy, ruff and mypy; writes nothing'
 	@echo 'make fix         formats, and applies what clippy can fix by itself'
 	@echo 'make manual      writes the generated tables of docs/reference, and checks all links'
 	@echo 'make bench       benchmarks of the demo'"'"'s mount and cluster'
@@ -53,6 +53,7 @@ verify:
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets -- -D warnings
 	cargo test --workspace --test tidy
+	tests/python.sh
 
 fix:
 	cargo fmt --all

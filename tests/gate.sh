@@ -43,6 +43,7 @@ step build cargo build --workspace --bins --example s3_server
 export HOLDFAST_BIN_DIR=$PWD/target/$PROFILE HOLDFAST_SIM_SEEDS=300
 # The suites need only the programs. Meanwhile the tests are built at low priority.
 later build-tests nice tests/build.sh tests faults
+later python tests/python.sh
 later jepsen target/debug/jepsen matrix --short
 later pjdfstest sh -c 'tests/suites/pjdfstest.sh plain && MOUNT_OPTIONS=writeback tests/suites/pjdfstest.sh plain'
 later realwork env BIG_FILE_MIB=300 SQLITE_KILLS=3 tests/suites/realwork.sh git sqlite bigfile tar vim mmap flock

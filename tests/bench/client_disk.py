@@ -317,4 +317,9 @@ def measure(base: Path, arguments: argparse.Namespace) -> dict[str, Rows]:
     for step in arguments.disk_steps.split(","):
         say(f"disk: {step} took {timed(getattr(bench, step)):.0f} s")
     store.stop()
-    return {Holdfast.name: bench.ours, JuiceFS.name: bench.theirs, "local disk": bench.local, "through bindfs": bench.bound}
+    return {
+        Holdfast.name: bench.ours,
+        JuiceFS.name: bench.theirs,
+        "local disk": bench.local,
+        "through bindfs": bench.bound,
+    }

@@ -1,5 +1,5 @@
-"""Prints a token that gives access to a container of Azure until 2100: make-sas.py ACCOUNT CONTAINER, with the key of the
-account in AZURE_STORAGE_ACCOUNT_KEY.
+"""Prints a token that gives access to a container of Azure until 2100: make-sas.py ACCOUNT CONTAINER, with the key of
+the account in AZURE_STORAGE_ACCOUNT_KEY.
 """
 import base64
 import hashlib
