@@ -92,6 +92,8 @@ pub const DEADLOCK_OWNERS_MAX: usize = 256;
 pub const NODES_MAX: usize = 9;
 /// Longest time that a volume keeps removed files, days.
 pub const TRASH_DAYS_MAX: u32 = 3650;
+/// Backups keep the objects of deleted slices for so long after the newest backup, seconds.
+pub const BACKUP_KEEPS_OBJECTS_S: i64 = 3 * 86_400;
 /// Longest volume name, bytes: [a-z0-9-], starting with a letter.
 pub const VOLUME_NAME_BYTES_MAX: usize = 63;
 

@@ -13,8 +13,6 @@ use std::ops::ControlFlow;
 
 /// Keys that one query looks at. Slices that a backup needs are skipped, and may be many.
 const KEYS_MAX: usize = 16_384;
-/// Seconds after which backups no longer keep objects, if no newer backup was made.
-const STALE_S: i64 = 3 * 86_400;
 
 pub fn answer(view: &View<'_>, query: &pb::DeletedSlicesQuery) -> Ruling<pb::DeletedSlicesReply> {
     let count_max = (query.count_max as usize).min(limits::BACKGROUND_BATCH_MAX);
@@ -57,14 +55,14 @@ pub(super) fn ownership(view: &dyn KvRead, volume: u32) -> Result<Ownership, Sto
 fn needed_after(view: &View<'_>) -> Result<u64, StoreError> {
     let now = read::clock(view.kv)?.sec;
     let backups = read::backups(view.kv, view.volume)?;
-    let fresh = backups.filter(|backups| now.saturating_sub(backups.noted.sec) < STALE_S);
+    let fresh = backups.filter(|backups| now.saturating_sub(backups.noted.sec) < limits::BACKUP_KEEPS_OBJECTS_S);
     Ok(fresh.map_or(u64::MAX, |backups| backups.oldest).min(clone::needs_deleted_after(view.kv, view.volume)?))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::STALE_S;
     use crate::apply::test_fs::TestFs;
+    use holdfast_proto::limits::BACKUP_KEEPS_OBJECTS_S;
     use holdfast_proto::pb;
 
     #[test]
@@ -101,7 +99,7 @@ mod tests {
         fs.unsessioned(note.clone()).expect("notes");
         delete_one(&mut fs);
         assert_eq!((listed(&fs, true), listed(&fs, false)), (1, 2));
-        fs.pass_hours(STALE_S / 3600);
+        fs.pass_hours(BACKUP_KEEPS_OBJECTS_S / 3600);
         fs.create("later", 0o600).expect("creates");
         assert_eq!(listed(&fs, true), 2);
         let ahead = pb::NoteBackupOp { newest_index: u64::MAX, ..note };
