@@ -41,6 +41,35 @@ fn sessions_of_the_state_get_a_full_timeout_and_others_are_forgotten() {
     assert_eq!(hub.reconcile(&[info(1), info(2)]), Vec::<u64>::new());
 }
 
+/// Moves all times of the sessions into the past.
+fn pass(hub: &Hub, time: Duration) {
+    for member in hub.members.lock().values_mut() {
+        (member.expires, member.left) = (member.expires - time, member.left.map(|left| left - time));
+    }
+}
+
+#[test]
+fn a_dead_gateway_keeps_its_short_timeout_when_all_timeouts_are_renewed() {
+    let hub = Hub::new(Duration::from_secs(3600));
+    let mut state = [info(1), info(2), info(3)];
+    state[..2].iter_mut().for_each(|known| known.info.mountpoint = gateway_name::of("s3", "host:9000"));
+    let [dead, living, mount] = [1, 2, 3].map(|session| {
+        let outbox = Arc::new(Outbox::default());
+        hub.attach(session, (1, ALL), &outbox);
+        outbox
+    });
+    hub.detach(&dead);
+    hub.detach(&mount);
+    // The gateway could not connect while this process stood still, so its short timeout begins again.
+    pass(&hub, GATEWAY_TIMEOUT);
+    let renewed = Instant::now();
+    hub.renew_all();
+    assert!(hub.members.lock()[&1].left >= Some(renewed));
+    pass(&hub, GATEWAY_TIMEOUT);
+    assert_eq!(hub.reconcile(&state), [1]);
+    assert!(hub.is_attached(living.session()));
+}
+
 #[test]
 fn a_session_opened_after_the_state_was_listed_keeps_its_stream() {
     let hub = Hub::new(LEASE);
