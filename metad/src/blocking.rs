@@ -4,7 +4,8 @@
 use std::cell::Cell;
 use std::io;
 use std::time::Duration;
-use tokio::sync::oneshot;
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 thread_local! {
@@ -50,6 +51,18 @@ pub fn spawn_unhurried<T: Send + 'static>(
         }
     }
     Ok(result)
+}
+
+/// Sends from within spawned work, and waits for room. Work in place cannot wait, so its channel must have room.
+///
+/// # Errors
+/// BrokenPipe: the receiver is gone.
+pub fn send<T>(sender: &mpsc::Sender<T>, value: T) -> io::Result<()> {
+    let is_sent = match sender.try_send(value) {
+        Err(TrySendError::Full(value)) => sender.blocking_send(value).is_ok(),
+        tried => tried.is_ok(),
+    };
+    if is_sent { Ok(()) } else { Err(io::ErrorKind::BrokenPipe.into()) }
 }
 
 #[cfg(test)]

@@ -134,7 +134,7 @@ fn read_part(file: &File, request: &pb::DumpRequest, frames: &mpsc::Sender<Frame
     let (counters, named) = (keys::counters(), keys::volume_name(&request.volume));
     let (mut volume, mut bytes) = (None, 0);
     let mut frame = pb::DumpFrame { index: reader.head.index, ..Default::default() };
-    let send = |frame| frames.blocking_send(Ok(frame)).map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe));
+    let send = |frame| crate::blocking::send(frames, Ok(frame));
     while let Some((key, value)) = reader.next_pair()? {
         if key[..] == counters[..] {
             frame.next_session = Counters::decode(&value).map_err(|error| damaged(&error))?.next_session;
