@@ -1,20 +1,21 @@
 //! A client that works ahead of the cluster in directories that it owns. The engine is that of real mounts
 //! (client/src/meta/ahead/engine.rs). Here it has a client that does one thing after the other.
 
-use crate::client::{Answer, Answered, Client, Key};
+use crate::client::{Client, VOLUME_ID};
+use crate::history::{Answer, Answered, Key};
 use crate::tally;
 use holdfast::meta::ahead::TRUST;
 use holdfast::meta::ahead::engine::{Asked, Engine, Tried};
 use holdfast_proto::pb::{self, mutation, query, request};
 use holdfast_proto::places::places;
+use holdfast_proto::version::Feature;
+use holdfast_rules::apply::EVERY_DIR;
 use holdfast_rules::store::records::Stamp;
 use prost::Message;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// The first volume of a cluster.
-const VOLUME: u32 = 1;
 /// Idle for so long, every directory is returned.
 const FOREVER: Duration = Duration::from_secs(3600);
 const LATER: Duration = Duration::from_millis(10);
@@ -74,6 +75,11 @@ impl Client {
         began + Duration::from_millis(self.now())
     }
 
+    /// Whether other clients have steps that the cluster has not confirmed.
+    pub fn others_are_ahead(&self) -> bool {
+        self.crowd.history.lock().unsent() > self.ahead.as_ref().map_or(0, |ahead| ahead.waiting.len())
+    }
+
     /// Whether others wait for a directory, and this client can do something about it.
     pub fn is_asked_for_more(&self) -> bool {
         let is_asked = self.line.as_ref().is_some_and(|line| !line.recalled.is_empty());
@@ -98,6 +104,10 @@ impl Client {
         let dirs = self.line.as_mut().map(|line| std::mem::take(&mut line.recalled)).unwrap_or_default();
         if dirs.is_empty() || self.ahead.is_none() {
             return;
+        }
+        if dirs.contains(&EVERY_DIR) {
+            let unsent = self.ours().waiting.len();
+            self.crowd.tally.count_many(tally::REPAIR_RECALLED, unsent);
         }
         let now = self.instant();
         let dirs = self.engine().recalled(&dirs, now);
@@ -146,7 +156,8 @@ impl Client {
         self.crowd.tally.count(tally::SEIZED);
         self.crowd.history.lock().robbed.push(owner);
         self.engine().lose();
-        self.ours().waiting.clear();
+        let lost = std::mem::take(&mut self.ours().waiting).len();
+        self.crowd.history.lock().lost += lost;
         self.ours().since.clear();
     }
 
@@ -154,7 +165,7 @@ impl Client {
     pub async fn work_ahead(&mut self, op: mutation::Op) -> Answer {
         if self.engine().session() != self.session {
             let session = self.session;
-            self.engine().set_volume(VOLUME);
+            self.engine().set_volume(VOLUME_ID);
             self.engine().begin(session);
         }
         let mut owned = None;
@@ -243,7 +254,9 @@ impl Client {
         }
         self.flush().await;
         let (asked, answered) = self.mutate(mutation::Op::Own(pb::OwnOp { ino: dir }), 0).await;
-        let (level, now) = (self.line.as_ref().map_or(1, |line| line.level.max(1)), self.instant());
+        // The cluster may have raised its level after the welcome.
+        let level = self.line.as_ref().map_or(0, |line| line.level).max(Feature::Owners.level());
+        let now = self.instant();
         let is_granted = match answered.answer {
             Answer::Reply(reply) => self.engine().granted(pb::OwnReply::decode(reply).expect("decodes"), level, now),
             Answer::Errno(_) => false,

@@ -2,9 +2,10 @@
 //! next, so a seed gives the same run alone and in a batch.
 
 use crate::os;
+use crate::plan::Plan;
 use crate::planted::Planted;
 use crate::tally::{self, Tally};
-use crate::world::{Outcome, Plan, run};
+use crate::world::{Outcome, run};
 use metad::error::Fatal;
 use metad::raft::log_store::{LogStore, LogStoreOptions};
 use std::io::Write;

@@ -2,8 +2,9 @@
 //! operation with the same (session, slot, seq) until it has an answer. Questions and answers go into the history. Some
 //! clients work ahead of the cluster (ahead.rs), and all do some upkeep (upkeep.rs).
 
-use crate::ahead::{Ahead, OwnRead, Step};
+use crate::ahead::Ahead;
 use crate::carry::Port;
+use crate::history::{Answer, Answered, History, Key, Mutated, ReadBack};
 use crate::net::address;
 use crate::planted::Planted;
 use crate::tally::{self, Tally};
@@ -28,6 +29,9 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
 const PATIENCE: Duration = Duration::from_millis(900);
+/// Pauses between turns. No fault slows the clients of a calm run, which would do much more work than others.
+const PAUSE_MS_MAX: u64 = 30;
+const CALM_PAUSE_MS_MAX: u64 = 150;
 const BURST_MAX: u32 = 12;
 /// One time in so many, a client that works ahead stands still until its directories may have been taken.
 const STOPS: u32 = 50;
@@ -35,53 +39,18 @@ const STOPPED: Duration = Duration::from_millis(2_500);
 const ROOT: u64 = 1;
 const NAMES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 pub const VOLUME: &str = "sim";
+/// The first volume of a cluster.
+pub const VOLUME_ID: u32 = 1;
 
-/// The answer to a mutation or query.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
-    Reply(Bytes),
-    Errno(u32),
-}
-
-/// (session, slot, seq).
-pub type Key = (u64, u32, u64);
-
-#[derive(Clone, Debug)]
-pub struct Mutated {
-    /// Client, and number of the operation. Each operation must take effect once.
-    pub meant: (u64, u64),
-    /// Usually one key. A planted bug may have sent the operation with several.
-    pub keys: Vec<Key>,
-    /// Directories and files that it names.
-    pub inos: Vec<u64>,
-    pub answered: Option<Answered>,
-}
-
-#[derive(Clone, Debug)]
-pub struct Answered {
-    pub at: u64,
-    pub index: u64,
-    pub answer: Answer,
-}
-
-#[derive(Clone, Debug)]
-pub struct ReadBack {
-    pub client: u64,
-    /// Time at which the answered request was sent.
-    pub asked: u64,
-    pub query: pb::Query,
-    pub answered: Answered,
-}
-
-#[derive(Default)]
-pub struct History {
-    pub mutated: Vec<Mutated>,
-    pub reads: Vec<ReadBack>,
-    pub steps: Vec<Step>,
-    pub own_reads: Vec<OwnRead>,
-    /// Owners that have lost what they had not sent.
-    pub robbed: Vec<u64>,
-    pub wrong: Vec<String>,
+pub fn volume_settings() -> pb::VolumeSettings {
+    let storage = pb::Storage { kind: "file".into(), url: "/none".into(), ..Default::default() };
+    pb::VolumeSettings {
+        name: VOLUME.into(),
+        uuid: vec![7; 16].into(),
+        storage: Some(storage),
+        block_size: holdfast_proto::limits::BLOCK_BYTES_DEFAULT,
+        ..Default::default()
+    }
 }
 
 /// Shared by all clients.
@@ -92,6 +61,8 @@ pub struct Crowd {
     pub tally: Tally,
     pub history: Mutex<History>,
     pub planted: Planted,
+    /// Nothing fails in this run, and no client stands still.
+    pub is_calm: bool,
     /// For a planted bug: reads go directly to any of these nodes.
     pub nodes: Mutex<BTreeMap<u64, Arc<RaftNode>>>,
 }
@@ -153,6 +124,7 @@ pub struct Client {
     files: Vec<u64>,
     /// Only if it works ahead.
     pub ahead: Option<Ahead>,
+    pub home: Option<u64>,
 }
 
 impl Client {
@@ -176,17 +148,22 @@ impl Client {
             dirs: vec![ROOT],
             files: Vec::new(),
             ahead,
+            home: None,
         }
     }
 
     pub async fn run(mut self) {
         if self.begin().await.is_some() {
             while !self.crowd.stop.load(Ordering::SeqCst) {
-                let pause = Duration::from_millis(self.rng.random_range(0..30));
+                let pause_max = if self.crowd.is_calm { CALM_PAUSE_MS_MAX } else { PAUSE_MS_MAX };
+                let pause = Duration::from_millis(self.rng.random_range(0..pause_max));
                 self.maybe_keep_up().await;
                 if self.ahead.is_some() {
-                    self.turn_ahead().await;
-                    match self.rng.random_ratio(1, STOPS) {
+                    match self.home.is_none() || self.rng.random() {
+                        true => self.work_at_home().await,
+                        false => self.turn_ahead().await,
+                    }
+                    match self.rng.random_ratio(1, STOPS) && !self.crowd.is_calm {
                         true => tokio::time::sleep(STOPPED).await,
                         false => self.listen(pause).await,
                     }
@@ -233,15 +210,7 @@ impl Client {
 
     /// Formats the volume (each client tries) and opens a session. None: the server refused the session.
     async fn begin(&mut self) -> Option<()> {
-        let storage = pb::Storage { kind: "file".into(), url: "/none".into(), ..Default::default() };
-        let settings = pb::VolumeSettings {
-            name: VOLUME.into(),
-            uuid: vec![7; 16].into(),
-            storage: Some(storage),
-            block_size: holdfast_proto::limits::BLOCK_BYTES_DEFAULT,
-            ..Default::default()
-        };
-        let format = mutation::Op::FormatVolume(pb::FormatVolumeOp { settings: Some(settings), root: None });
+        let format = mutation::Op::FormatVolume(pb::FormatVolumeOp { settings: Some(volume_settings()), root: None });
         self.ask(|_| request::Body::Mutation(pb::Mutation { op: Some(format.clone()), ..Default::default() })).await;
         // The key is the first half of the uuid, and 0 for all clients.
         let uuid = u128::from(self.id + 1).to_be_bytes().to_vec();
@@ -336,7 +305,10 @@ impl Client {
                 mutation::Op::Rename(pb::RenameOp { parent, name, new_parent, new_name, ..Default::default() })
             }
             8 => mutation::Op::Link(pb::LinkOp { ino: self.some_ino(), new_parent: parent, new_name: name }),
-            9..12 => self.some_write(),
+            9..12 => {
+                let ino = self.some_ino();
+                self.write_to(ino)
+            }
             _ => {
                 let mode = Some(self.rng.random_range(0..0o1000));
                 mutation::Op::Setattr(pb::SetattrOp { ino: self.some_ino(), mode, ..Default::default() })

@@ -6,10 +6,12 @@ use crate::disk::{Crash, Disk, Lengths};
 use crate::net::{Net, address};
 use crate::os;
 use crate::planted::Planted;
+use crate::repair;
 use holdfast_proto::limits::FRAME_BYTES_MAX;
 use holdfast_proto::pb::admin_server::AdminServer as AdminRpc;
 use holdfast_proto::pb::meta_server::MetaServer as MetaRpc;
 use holdfast_proto::pb::raft_server::RaftServer as RaftRpc;
+use holdfast_proto::pb::upkeep_server::UpkeepServer as UpkeepRpc;
 use holdfast_rules::store::node_record::StoreId;
 use metad::boot::{Host, Node};
 use metad::config::{Config, LogFormat};
@@ -148,6 +150,7 @@ impl Machine {
             disk: disk.clone(),
             fatal: fatal.clone(),
             forgets: self.forgets(),
+            planted: self.planted,
             booted: booted.clone(),
         };
         let (outcome, started) = (booted.clone(), runtime.block_on(async { Instant::now() }));
@@ -264,6 +267,7 @@ struct Boot {
     disk: Arc<Disk>,
     fatal: Fatal,
     forgets: bool,
+    planted: Planted,
     booted: Arc<Mutex<Booted>>,
 }
 
@@ -313,17 +317,18 @@ impl Boot {
         }
         let mut tasks = JoinSet::new();
         node.begin(&self.config, self.dial(), self.fatal.clone(), &mut tasks);
-        serve(self.port.net.clone(), *id, node.peer_service(&self.dial()), node.parts.clone()).await;
+        serve(self.port.net.clone(), *id, node.peer_service(&self.dial()), node.parts.clone(), self.planted).await;
         Ok(())
     }
 }
 
-async fn serve(net: Arc<Net>, id: u64, peers: RaftService, parts: Parts) {
+async fn serve(net: Arc<Net>, id: u64, peers: RaftService, parts: Parts, planted: Planted) {
     let raft = RaftRpc::new(PeerServer(Arc::new(peers)))
         .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX);
     let meta = MetaRpc::new(parts.meta).max_decoding_message_size(FRAME_BYTES_MAX);
     let admin = AdminRpc::new(parts.admin);
+    let upkeep = UpkeepRpc::new(parts.upkeep);
     let mut door = net.open_door(id);
     while let Some(incoming) = door.recv().await {
         let net = net.clone();
@@ -331,6 +336,11 @@ async fn serve(net: Arc<Net>, id: u64, peers: RaftService, parts: Parts) {
             tokio::spawn(answer(net, raft.clone(), incoming));
         } else if incoming.uri.path().contains("Admin/") {
             tokio::spawn(answer(net, admin.clone(), incoming));
+        } else if incoming.uri.path().contains("Upkeep/") {
+            if planted == Planted::HastyRepair && incoming.uri.path().ends_with("/Repair") {
+                tokio::spawn(repair::hastily(parts.node.clone(), parts.proposer.clone()));
+            }
+            tokio::spawn(answer(net, upkeep.clone(), incoming));
         } else {
             tokio::spawn(answer(net, meta.clone(), incoming));
         }

@@ -6,30 +6,37 @@
 //! and processes that stop. It also avoids HTTP/2 for each message: a short run takes about a third of a second in a
 //! debug build.
 
+mod admin;
 mod ahead;
+mod backup;
 mod batch;
 mod carry;
 mod checks;
 mod client;
 mod disk;
 mod faults;
+mod history;
+mod home;
 mod machine;
 mod members;
 mod net;
 mod operator;
 mod oracle;
 mod os;
+mod plan;
 mod planted;
 mod promises;
+mod repair;
 mod tally;
 mod trace;
 mod upkeep;
+mod users;
 mod world;
 
 use batch::{Settings, run_in_child};
+use plan::{LONG_EVERY, Plan};
 use planted::Planted;
 use tally::Tally;
-use world::{LONG_EVERY, Plan};
 
 #[test]
 fn the_same_seed_gives_the_same_run() {
@@ -101,6 +108,16 @@ fn a_checkpoint_without_the_answers_of_sessions_is_caught() {
 #[test]
 fn a_node_that_goes_on_after_it_has_lost_its_disk_is_caught() {
     caught(Planted::ForgottenDisk, &["durability", "safety", "completeness"]);
+}
+
+#[test]
+fn a_repair_that_does_not_wait_for_owners_is_caught() {
+    caught(Planted::HastyRepair, &["steps were lost"]);
+}
+
+#[test]
+fn a_backup_that_keeps_removed_records_is_caught() {
+    caught(Planted::ForgottenRemovals, &["is not the state of"]);
 }
 
 /// Seeds that once failed. 8: a torn log was taken for a damaged one. 163: entries replaced by a

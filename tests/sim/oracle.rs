@@ -4,13 +4,16 @@
 #[path = "owners.rs"]
 mod owners;
 
-use crate::client::{Answer, Answered, History, Key, Mutated, ReadBack};
+use crate::backup::Backup;
+use crate::client::VOLUME_ID;
+use crate::history::{Answer, Answered, History, Key, Mutated, ReadBack};
 use bytes::Bytes;
 use holdfast_proto::pb::{self, mutation};
-use holdfast_rules::apply::{Verdict, apply_entry};
+use holdfast_rules::apply::writeback::owner;
+use holdfast_rules::apply::{Verdict, apply_entry, invariants};
 use holdfast_rules::query;
 use holdfast_rules::store::mem_store::MemStore;
-use holdfast_rules::store::{KvCommit, StoreError};
+use holdfast_rules::store::{KvCommit, KvRead, StoreError, read};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,6 +35,7 @@ struct Replay<'a> {
     store: MemStore,
     done: BTreeMap<Key, Done>,
     reads: Vec<&'a ReadBack>,
+    backups: Vec<&'a Backup>,
     /// Owners from whom the leader took everything.
     seized: BTreeSet<u64>,
     wrong: Vec<String>,
@@ -41,8 +45,10 @@ struct Replay<'a> {
 pub fn judge(history: &History, log: &BTreeMap<u64, Bytes>) -> Result<(Vec<String>, MemStore), StoreError> {
     let mut reads: Vec<&ReadBack> = history.reads.iter().collect();
     reads.sort_by_key(|read| std::cmp::Reverse(read.answered.index));
+    let mut backups: Vec<&Backup> = history.backups.iter().collect();
+    backups.sort_by_key(|backup| std::cmp::Reverse(backup.index));
     let (store, done, seized, wrong) = (MemStore::default(), BTreeMap::new(), BTreeSet::new(), history.wrong.clone());
-    let mut replay = Replay { store, done, reads, seized, wrong };
+    let mut replay = Replay { store, done, reads, backups, seized, wrong };
     for (index, command) in log {
         replay.read_before(*index)?;
         replay.entry(*index, command)?;
@@ -64,20 +70,39 @@ impl Replay<'_> {
             return Ok(());
         };
         let applied = self.store.view(|view| apply_entry(view, index, &entry))?;
+        let mut has_repaired = false;
         for (mutation, outcome) in entry.mutations.iter().zip(&applied.outcomes) {
             let (key, answer) = ((mutation.session, mutation.slot, mutation.seq), answer_of(&outcome.verdict));
             if let Some(mutation::Op::Seize(op)) = &mutation.op {
                 self.seized.insert(op.owner);
             }
+            if let (Some(mutation::Op::Repair(_)), Verdict::Reply(reply)) = (&mutation.op, &outcome.verdict) {
+                let reply = pb::RepairOpReply::decode(reply.clone()).expect("decodes");
+                has_repaired |= reply.usage_done || reply.done.contains(&true);
+            }
             if mutation.session != 0 && answer.is_some() {
                 self.done.entry(key).or_insert(Done { index, answer });
             }
         }
-        self.store.commit(index, applied.batch)
+        if has_repaired {
+            // A repair must not hide what a bug has done.
+            let problems = self.store.view(invariants::check)?;
+            if problems.len() != 1 {
+                self.wrong.push(format!("the volume had one damage, and {problems:?} before the repair at {index}"));
+            }
+        }
+        self.store.commit(index, applied.batch)?;
+        if has_repaired {
+            self.seized.extend(self.store.view(former_owners)?);
+        }
+        Ok(())
     }
 
-    /// Checks the reads that were answered from a state before entry `index`.
+    /// Checks the reads and backups that were answered from a state before entry `index`.
     fn read_before(&mut self, index: u64) -> Result<(), StoreError> {
+        while let Some(backup) = self.backups.pop_if(|backup| backup.index < index) {
+            self.wrong.extend(self.store.view(|view| backup.judge(view))?);
+        }
         while self.reads.last().is_some_and(|read| read.answered.index < index) {
             let Some(read) = self.reads.pop() else { break };
             let verdict = self.store.view(|view| query::answer(view, &read.query))?;
@@ -110,6 +135,15 @@ impl Replay<'_> {
             Some(_) => {}
         }
     }
+}
+
+/// The ids that all owners had before a repair. It gives each the next one.
+fn former_owners(view: &dyn KvRead) -> Result<Vec<u64>, StoreError> {
+    let mut ids = Vec::new();
+    for session in owner::in_volume(view, VOLUME_ID)? {
+        ids.extend(read::owner(view, session)?.map(|owner| owner.id - 1));
+    }
+    Ok(ids)
 }
 
 /// Linearizability (Raft, section 8): a read must see everything that was acknowledged before it was sent. So its index

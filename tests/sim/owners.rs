@@ -2,7 +2,7 @@
 
 use super::Done;
 use crate::ahead::Step;
-use crate::client::{Answer, History, Key};
+use crate::history::{Answer, History, Key};
 use holdfast_proto::pb::query::Ask;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,7 +66,7 @@ fn outdated(history: &History, done: &BTreeMap<Key, Done>) -> impl Iterator<Item
 #[test]
 fn each_kind_of_lie_is_noticed() {
     use crate::ahead::OwnRead;
-    use crate::client::{Answered, Mutated, ReadBack};
+    use crate::history::{Answered, Mutated, ReadBack};
     let at = |at, index| Answered { at, index, answer: Answer::Reply(bytes::Bytes::new()) };
     let ask = Some(Ask::Getattr(holdfast_proto::pb::GetattrQuery { ino: 7 }));
     let query = holdfast_proto::pb::Query { ask, ..Default::default() };

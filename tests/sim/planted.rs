@@ -18,4 +18,8 @@ pub enum Planted {
     ForgottenAnswers,
     /// A node that has lost its log goes on with its old identity.
     ForgottenDisk,
+    /// A leader repairs at once, without waiting for the owners.
+    HastyRepair,
+    /// A backup that follows a volume keeps the records that were removed.
+    ForgottenRemovals,
 }

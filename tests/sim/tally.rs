@@ -24,9 +24,17 @@ pub const RELEASED: &str = "orphans given up for the leader to reclaim";
 pub const CLONED: &str = "trees cloned";
 pub const LIMITED: &str = "quotas set or removed";
 pub const TRASH: &str = "switches of the trash";
+pub const REPACKED: &str = "slices of which little was left repacked";
+pub const JOB_BESIDE_OWNER: &str = "jobs ended while another client had unsent steps";
+pub const REPAIRED: &str = "problems repaired";
+pub const REPAIR_VOID: &str = "fixes skipped because a client had changed the record";
+pub const REPAIR_RECALLED: &str = "unsent steps when a repair recalled their owner";
+pub const BACKED_UP: &str = "backups read from a checkpoint";
+pub const BACKUP_FOLLOWED: &str = "backups brought up to date";
+pub const BACKUP_BESIDE_OWNER: &str = "backups complete while an owner had unsent steps";
 
 /// Events that a large batch must have.
-pub const ALL: [&str; 20] = [
+pub const ALL: [&str; 28] = [
     CHECKPOINT,
     FED,
     RESUMED,
@@ -47,6 +55,14 @@ pub const ALL: [&str; 20] = [
     CLONED,
     LIMITED,
     TRASH,
+    REPACKED,
+    JOB_BESIDE_OWNER,
+    REPAIRED,
+    REPAIR_VOID,
+    REPAIR_RECALLED,
+    BACKED_UP,
+    BACKUP_FOLLOWED,
+    BACKUP_BESIDE_OWNER,
 ];
 
 #[derive(Clone, Default)]
@@ -54,7 +70,11 @@ pub struct Tally(Arc<Mutex<BTreeMap<String, u64>>>);
 
 impl Tally {
     pub fn count(&self, what: &str) {
-        *self.0.lock().entry(what.to_owned()).or_default() += 1;
+        self.count_many(what, 1);
+    }
+
+    pub fn count_many(&self, what: &str, count: usize) {
+        *self.0.lock().entry(what.to_owned()).or_default() += count as u64;
     }
 
     pub fn of(&self, what: &str) -> u64 {

@@ -1,10 +1,14 @@
-//! What changes records without owning them: packing, deleting objects, orphans, clones, quotas and the trash. Clients
-//! begin these jobs, and the leader's background tasks do their part. No owner's step may get another result by that.
+//! What changes records without owning them: packing, repacking, deleting objects, orphans, clones, quotas and the
+//! trash. Clients begin these jobs, and the leader's background tasks do their part. No owner's step may get another
+//! result by that.
 
-use crate::client::{Answer, Client, VOLUME};
+use crate::client::{Client, VOLUME};
+use crate::history::Answer;
 use crate::tally;
 use holdfast_proto::account::Account;
+use holdfast_proto::limits::PACK_PIECES_MAX;
 use holdfast_proto::pb::{self, mutation, request};
+use holdfast_proto::version::Feature;
 use holdfast_proto::{Ask, Op};
 use prost::Message;
 use rand::Rng;
@@ -16,26 +20,31 @@ const PIECES_A_PACK: u32 = 16;
 impl Client {
     pub async fn maybe_keep_up(&mut self) {
         // The first leader of a cluster raises its level a moment after it begins to serve.
-        if !self.rng.random_ratio(1, TURNS_A_JOB) || self.line.as_ref().is_none_or(|line| line.level == 0) {
+        let has_jobs = |level| Feature::Clones.is_at(level) && Feature::AccountQuotas.is_at(level);
+        if !self.rng.random_ratio(1, TURNS_A_JOB) || !self.line.as_ref().is_some_and(|line| has_jobs(line.level)) {
             return;
         }
-        let (event, done) = match self.rng.random_range(0..6) {
+        let (event, done) = match self.rng.random_range(0..7) {
             0 => (tally::PACKED, self.pack().await),
             1 => (tally::PURGED, self.purge().await),
             2 => (tally::RELEASED, self.give_up_orphans().await),
             3 => (tally::CLONED, self.clone_tree().await),
             4 => (tally::LIMITED, self.set_quota().await),
+            5 => (tally::REPACKED, self.repack().await),
             _ => (tally::TRASH, self.switch_trash().await),
         };
         if done.is_some() {
             self.crowd.tally.count(event);
+            if self.others_are_ahead() {
+                self.crowd.tally.count(tally::JOB_BESIDE_OWNER);
+            }
         }
     }
 
-    pub fn some_write(&mut self) -> mutation::Op {
+    pub fn write_to(&mut self, ino: u64) -> mutation::Op {
         let (chunk_offset, len) = (self.rng.random_range(0..100), self.rng.random_range(1..100));
         let slices = vec![pb::Piece { chunk_offset, len, ..self.new_slice(len) }];
-        pb::CommitWriteOp { ino: self.some_ino(), slices, ..Default::default() }.into_wire()
+        pb::CommitWriteOp { ino, slices, ..Default::default() }.into_wire()
     }
 
     /// The simulation has no objects.
@@ -61,9 +70,23 @@ impl Client {
     async fn pack(&mut self) -> Option<()> {
         let after = Some(pb::PieceKey { ino: self.some_ino(), ..Default::default() });
         let pieces = self.asks(pb::ScanSlicesQuery { after, count_max: PIECES_A_PACK, ..Default::default() }).await?;
-        let bytes = pieces.slices.iter().filter_map(|piece| Some(piece.slice.as_ref()?.len)).sum();
+        self.rewrite(pieces.slices).await
+    }
+
+    /// Moves the pieces that show only a part of their slice, in all files. That frees whole slices.
+    async fn repack(&mut self) -> Option<()> {
+        let count_max = PACK_PIECES_MAX as u32;
+        let all = self.asks(pb::ScanSlicesQuery { count_max, count_pieces: true, ..Default::default() }).await?;
+        let parts = all.slices.into_iter().zip(all.piece_counts).filter(|(_, count)| *count > 0);
+        let parts: Vec<_> = parts.map(|(piece, _)| piece).collect();
+        parts.first()?;
+        self.rewrite(parts).await
+    }
+
+    async fn rewrite(&mut self, pieces: Vec<pb::FilePiece>) -> Option<()> {
+        let bytes = pieces.iter().filter_map(|piece| Some(piece.slice.as_ref()?.len)).sum();
         let slice = Some(self.new_slice(bytes));
-        self.does(pb::PackOp { slice, pieces: pieces.slices }).await.map(drop)
+        self.does(pb::PackOp { slice, pieces }).await.map(drop)
     }
 
     async fn purge(&mut self) -> Option<()> {

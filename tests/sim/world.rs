@@ -2,19 +2,23 @@
 
 use crate::carry::Port;
 use crate::checks::{self, Checks};
-use crate::client::{Client, Crowd, History};
+use crate::client::Crowd;
 use crate::disk::Crash;
 use crate::faults::Faults;
+use crate::history::History;
 use crate::machine::{Machine, paused_runtime};
 use crate::members::Members;
 use crate::net::{Net, Toward, Weather, address};
 use crate::operator::{Ask, operate};
 use crate::oracle;
 use crate::os;
+use crate::plan::Plan;
 use crate::planted::Planted;
 use crate::promises::Said;
+use crate::repair::Progress;
 use crate::tally::{self, Tally};
 use crate::trace::Trace;
+use crate::users::{self, CLIENTS};
 use holdfast_rules::store::node_record::{NodeRecord, StoreId};
 use holdfast_rules::store::{Batch, KvCommit, StoreError, keys, read};
 use metad::raft::node::RaftNode;
@@ -24,7 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
@@ -32,33 +36,17 @@ use tokio::time::Instant;
 /// Step of the clock, and shortest delay between two machines, milliseconds.
 pub const TICK: u64 = 2;
 /// Number of machines. The first ones create the cluster.
-const MACHINES: u64 = 4;
-const FOUNDERS: u64 = 3;
-const CLIENTS: u64 = 3;
-/// Clients have addresses in the network too.
-const FIRST_CLIENT: u64 = 100;
+pub const MACHINES: u64 = 4;
+pub const FOUNDERS: u64 = 3;
+/// The operator's address in the network.
 const OPERATOR: u64 = 200;
 const FOUNDED_WITHIN: u64 = 20_000;
 const ANSWERED_WITHIN: u64 = 20_000;
 const EQUAL_WITHIN: u64 = 10_000;
 const SETTLED_WITHIN: u64 = 20_000;
+const REPAIRED_WITHIN: u64 = 20_000;
 /// Limit on starts of machines. Usually there are a few dozen in a run.
 const STARTS_MAX: u64 = 600;
-
-pub struct Plan {
-    pub seed: u64,
-    pub planted: Planted,
-}
-
-/// One seed in this many makes a long run, with seconds of faults.
-pub const LONG_EVERY: u64 = 20;
-
-impl Plan {
-    /// Most runs are short: most bugs need only a few faults at the right moments.
-    pub fn is_long(&self) -> bool {
-        self.seed.is_multiple_of(LONG_EVERY)
-    }
-}
 
 /// The result of a run.
 pub struct Outcome {
@@ -87,6 +75,8 @@ pub struct World {
     /// Nodes that acknowledged entries in the last step, with the last acknowledged index.
     pub acknowledged: BTreeMap<u64, u64>,
     crowd: Arc<Crowd>,
+    /// Only in a run with a repair.
+    repair: Option<Arc<Progress>>,
     clients: Runtime,
     clients_began: Instant,
     pub wrong: Vec<String>,
@@ -113,13 +103,10 @@ impl World {
             done: 0.into(),
             history: History::default().into(),
             planted: plan.planted,
+            is_calm: plan.is_calm(),
             nodes: BTreeMap::new().into(),
         });
-        for id in 0..CLIENTS {
-            let port = Arc::new(Port { net: net.clone(), id: FIRST_CLIENT + id });
-            let rng = StdRng::seed_from_u64(rng.random());
-            clients.spawn(Client::new(id, port, (1..=MACHINES).collect(), crowd.clone(), rng).run());
-        }
+        let repair = users::start(plan, &clients, &net, &crowd, &mut rng);
         World {
             now: 0,
             rng,
@@ -134,6 +121,7 @@ impl World {
             checks: Checks::default(),
             acknowledged: BTreeMap::new(),
             crowd,
+            repair,
             clients,
             clients_began,
             wrong: Vec::new(),
@@ -195,7 +183,7 @@ impl World {
     /// Moves the clock by one step.
     pub fn step(&mut self) {
         self.now += TICK;
-        self.crowd.now.store(self.now, std::sync::atomic::Ordering::SeqCst);
+        self.crowd.now.store(self.now, Ordering::SeqCst);
         self.net.deliver(self.now);
         for machine in self.machines.values_mut() {
             machine.step(self.now, TICK, &mut self.rng);
@@ -352,7 +340,7 @@ impl World {
         }
         let mut faults = Faults::new(&mut self.rng, self.now, self.is_long);
         let mut members = Members::new(self, self.is_long);
-        while self.wrong.is_empty() && !faults.is_over(self.now) {
+        while self.wrong.is_empty() && !self.crowd.is_calm && !faults.is_over(self.now) {
             faults.strike(self);
             members.step(self, true);
             self.step();
@@ -366,17 +354,26 @@ impl World {
         if self.wrong.is_empty() && !members.are_settled() {
             self.wrong.push(format!("liveness: the members did not become {:?}", self.members));
         }
+        self.wait_for_repair(|repair| &repair.has_had_a_round);
         self.until(if self.is_long { 1_000 } else { 100 }, |_| false);
-        self.crowd.stop.store(true, std::sync::atomic::Ordering::SeqCst);
-        let answered = |world: &World| world.crowd.done.load(std::sync::atomic::Ordering::SeqCst) == CLIENTS;
+        self.crowd.stop.store(true, Ordering::SeqCst);
+        let answered = |world: &World| world.crowd.done.load(Ordering::SeqCst) == CLIENTS;
         if !self.until(ANSWERED_WITHIN, answered) && self.wrong.is_empty() {
             self.wrong
                 .push(format!("liveness: some requests had no answer {ANSWERED_WITHIN} ms after all faults had ended"));
         }
+        self.wait_for_repair(|repair| &repair.is_sound);
         if self.wrong.is_empty() {
             self.finish()?;
         }
         Ok(())
+    }
+
+    fn wait_for_repair(&mut self, stage: impl Fn(&Progress) -> &AtomicBool) {
+        let Some(repair) = self.repair.clone() else { return };
+        if !self.until(REPAIRED_WITHIN, |_| stage(&repair).load(Ordering::SeqCst)) && self.wrong.is_empty() {
+            self.wrong.push(format!("liveness: a repair did not end {REPAIRED_WITHIN} ms after all faults had ended"));
+        }
     }
 
     /// All nodes must reach the same state. It must be sound, and equal to a replay of the log.
@@ -404,6 +401,13 @@ impl World {
         self.wrong.append(&mut self.checks.wrong);
         let (wrong, replayed) = oracle::judge(&self.crowd.history.lock(), &self.checks.commands)?;
         self.wrong.extend(wrong);
+        let (lost, unsent) = {
+            let history = self.crowd.history.lock();
+            (history.lost, history.unsent())
+        };
+        if unsent > 0 || (lost > 0 && self.crowd.is_calm) {
+            self.wrong.push(format!("{lost} acknowledged steps were lost, and {unsent} were never sent"));
+        }
         let expected = replayed.view(checks::made_by_commands)?;
         for node in nodes(self) {
             if node.store().view(checks::made_by_commands)? != expected {

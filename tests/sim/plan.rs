@@ -1,0 +1,39 @@
+//! Pure: which kind of run a seed makes.
+
+use crate::planted::Planted;
+use crate::repair::Damage;
+
+pub struct Plan {
+    pub seed: u64,
+    pub planted: Planted,
+}
+
+/// One seed in this many makes a long run, with seconds of faults.
+pub const LONG_EVERY: u64 = 20;
+/// A repair waits two seconds for the owners, so it doubles the cost of a run.
+const CALM_EVERY: u64 = 40;
+const LONG_REPAIR_EVERY: u64 = 4 * LONG_EVERY;
+const BACKUP_EVERY: u64 = 5;
+
+impl Plan {
+    /// Most runs are short: most bugs need only a few faults at the right moments.
+    pub fn is_long(&self) -> bool {
+        self.seed.is_multiple_of(LONG_EVERY)
+    }
+
+    /// Nothing fails, so the repair of this run must not cost any step.
+    pub fn is_calm(&self) -> bool {
+        // These seeds have a backup too.
+        self.seed % CALM_EVERY == BACKUP_EVERY
+    }
+
+    /// What the volume begins with. Calm runs have a repair, and so has some long ones.
+    pub fn damage(&self) -> Option<Damage> {
+        let damage = if (self.seed / CALM_EVERY) % 3 == 2 { Damage::RootLinks } else { Damage::Usage };
+        (self.is_calm() || self.seed.is_multiple_of(LONG_REPAIR_EVERY)).then_some(damage)
+    }
+
+    pub fn has_backup(&self) -> bool {
+        self.seed.is_multiple_of(BACKUP_EVERY)
+    }
+}
