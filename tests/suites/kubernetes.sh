@@ -161,8 +161,11 @@ made["metadata"] = {"name": "tenant"}
 secret = "csi.storage.k8s.io/node-publish-secret-"
 made["parameters"] = {secret + "name": "holdfast", secret + "namespace": "${pvc.namespace}", "directory": "/tenants"}
 print(json.dumps(made))' | kubectl apply -f - && claim_text own 10Mi | sed 's/: holdfast/: tenant/' | kubectl apply -f - &&
-    pod tenant own 'echo hello >/v/f; sleep 100000' && running tenant && in_pod tenant 'grep hello /v/f'
+    pod_text tenant own 'echo started >>/v/f; sleep 100000' | sed 's/restartPolicy: Never/restartPolicy: Always/' |
+    kubectl apply -f - && running tenant && within 10 tenant_has_started 1
 }
+# tenant_has_started TIMES: its volume has a line of each start.
+tenant_has_started() { in_pod tenant "[ \$(grep -c started /v/f) = $1 ]"; }
 two_clients() { in_cluster status data | grep -c 'csi.holdfast.io/mounts' | grep -qx 2; }
 
 # Nothing is left of pods and claims: volumes, directories, objects, mounts, processes.
@@ -223,6 +226,7 @@ check "pods do not notice that either" within 20 goes_on writer
 check "metadata nodes are replaced one by one, and no write fails" without_an_error restart_metad
 check "the machine reboots" node reboot
 check "its metadata nodes come back" within 120 cluster_verified
+check "a pod with a certificate of its own comes back, and has its files" within 120 tenant_has_started 2
 check "pods are removed while they write" kubectl delete pod writer reader --timeout=60s
 check "a new pod" pod after shared 'sleep 100000'
 check "it runs" running after
