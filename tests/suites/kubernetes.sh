@@ -192,6 +192,14 @@ gateways() {
       --set gateway.resources.requests.cpu=10m,webdav.resources.requests.cpu=10m &&
     kubectl -n holdfast wait --for=condition=Available deploy/holdfast-gateway deploy/holdfast-webdav --timeout=120s
 }
+# A rollout ends only when the new pods pass their probes.
+gateways_with_https() {
+  local files=$work/holdfast-setup/authority
+  kubectl -n holdfast create secret tls holdfast-https --cert="$files/tenant.pem" --key="$files/tenant.key" &&
+    helm upgrade holdfast "$root/deploy/kubernetes/holdfast" -n holdfast --reset-then-reuse-values \
+      --set gateway.httpsSecret=holdfast-https,webdav.httpsSecret=holdfast-https >/dev/null &&
+    kubectl -n holdfast rollout status deploy/holdfast-gateway deploy/holdfast-webdav --timeout=120s
+}
 
 cluster_verified() { in_cluster cluster verify data; }
 
@@ -235,4 +243,5 @@ check "it has the files" in_pod after 'grep -q : /v/log && [ -s /v/big ]'
 check "nothing is left" nothing_is_left
 [ "${1:-}" = short ] || run_stage
 [ "${1:-}" = short ] || check "both gateways join the volume, without privileges" gateways
+[ "${1:-}" = short ] || check "both pass their probes with HTTPS, too" gateways_with_https
 finish

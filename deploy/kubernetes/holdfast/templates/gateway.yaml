@@ -45,7 +45,15 @@ spec:
           env: {{- include "holdfast.env" $ | nindent 12 }}
             {{- include "holdfast.keyEnv" $key | nindent 12 }}
           ports: [{name: clients, containerPort: {{ $port }}}, {name: metrics, containerPort: 9568}]
-          readinessProbe: {tcpSocket: {port: clients}}
+          {{- $scheme := or $own.httpsSecret (contains "--cert-file" (toString $own.flags)) | empty | ternary "HTTP" "HTTPS" }}
+          readinessProbe:
+            httpGet: {path: /.s3/health/ready, port: clients, scheme: {{ $scheme }}}
+            timeoutSeconds: 5
+          livenessProbe:
+            httpGet: {path: /.s3/health/live, port: clients, scheme: {{ $scheme }}}
+            timeoutSeconds: 5
+            # A restart ends all requests, so a busy gateway gets two minutes.
+            failureThreshold: 12
           resources: {{- toYaml $own.resources | nindent 12 }}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           volumeMounts:
