@@ -1,22 +1,8 @@
-//! fuse: a thin adapter between the kernel and vfs. It decodes, runs and replies. Rules of the filesystem live in vfs.
+//! Serves a volume to the kernel. `adapter` answers the kernel's requests, and `mount` is the life of a mount from its
+//! checks to its unmount. Commands talk to a running mount through `control`. Rules of the filesystem live in vfs.
 
 pub mod adapter;
-mod call;
-mod callbacks;
-pub mod capabilities;
 pub mod control;
-mod direct;
-pub mod drive;
-mod entries;
-mod ioctl;
-pub mod lock;
 pub mod mount;
-pub mod names;
-pub mod notify;
-pub mod options;
-mod permits;
-pub mod reply;
-mod space;
-mod thread;
-pub mod view;
-mod xattr;
+
+pub use mount::table;

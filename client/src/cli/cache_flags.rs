@@ -1,8 +1,9 @@
 //! The flags that mounts and gateways share: their caches, and their limits of speed.
 
-use crate::cli::mount_plan::seconds;
-use crate::cli::mount_sizes::{CACHE_MIN, memory_bytes};
-use crate::cli::{mount_cache_dirs, size};
+use crate::cli::mount::cache_dirs;
+use crate::cli::mount::plan::seconds;
+use crate::cli::mount::sizes::{CACHE_MIN, memory_bytes};
+use crate::cli::size;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::units;
 use holdfast_volume::layers::{DiskSetup, Setup};
@@ -48,7 +49,7 @@ impl CacheFlags {
     /// # Errors
     /// Usage: a directory cannot be used, or the size cannot be meant.
     pub fn without_mount(&self, volume: &str) -> Result<CacheFlags, ClientError> {
-        let cache_dir = mount_cache_dirs::find(&self.cache_dir, None, volume)?;
+        let cache_dir = cache_dirs::find(&self.cache_dir, None, volume)?;
         let why = match self.cache_size.unwrap_or_default() {
             bytes @ 1..CACHE_MIN => format!("--cache-size {bytes} would be bytes, and hold no block: write {bytes}MiB"),
             bytes if cache_dir.is_empty() && bytes > memory_bytes() => {

@@ -4,7 +4,6 @@ mod by_key;
 
 pub use holdfast_admin::tree;
 pub use holdfast_common::{error, metrics};
-pub use holdfast_fuse as fuse;
 pub use holdfast_vfs::{self as vfs, access_log};
 
 pub mod cache {
@@ -14,6 +13,12 @@ pub mod cache {
 pub mod config {
     pub use crate::cli::tls::TlsFlags;
     pub use holdfast_meta::config::*;
+}
+
+pub mod fuse {
+    pub use holdfast_fuse::adapter::{self, capabilities, drive, lock, names, notify, reply, view};
+    pub use holdfast_fuse::control;
+    pub use holdfast_fuse::mount::{self, options};
 }
 
 pub mod meta {

@@ -8,10 +8,11 @@ use super::mounts::{Entry, Mounts, TLS_FILES, Wanted};
 use super::stage;
 use crate::cli::stop::Stop;
 use crate::cli::tls::TlsFlags;
-use crate::cli::{mount_ask, mount_daemon, mount_guard};
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_fuse::control;
+use holdfast_fuse::mount::process;
+use holdfast_fuse::mount::{ask, guard};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
@@ -185,7 +186,7 @@ fn leave(entry: &Entry, known: &mut Known, certificate: &Certificate) -> Result<
 /// Whether a mount says that it has no staged blocks and no unsent operations.
 fn is_saved(entry: &Entry) -> bool {
     let dir = entry.mount_point();
-    let totals = mount_ask::within(ASK_DEADLINE, move || control::ask_mount(&dir, control::TOTALS_XATTR));
+    let totals = ask::within(ASK_DEADLINE, move || control::ask_mount(&dir, control::TOTALS_XATTR));
     totals.is_some_and(|totals| {
         let mut values = totals.lines().filter_map(|line| line.split_once(' '));
         values.all(|(name, value)| ![metrics::STAGED_BLOCKS, metrics::UNSENT_COUNT].contains(&name) || value == "0")
@@ -207,7 +208,7 @@ fn renew(entry: &Entry, known: &mut Known, certificate: &Certificate) {
 
 /// Waits for a mount's process, which is about to end. This process is its parent, and it would stay a zombie.
 fn reap(known: &mut Known) {
-    mount_guard::reap();
+    guard::reap();
     let Some(pid) = known.pid.take() else { return };
     let deadline = Instant::now() + END_DEADLINE;
     while waitpid(Pid::from_raw(pid), Some(WaitPidFlag::WNOHANG)) == Ok(WaitStatus::StillAlive)
@@ -221,7 +222,7 @@ fn reap(known: &mut Known) {
 /// may be busy.
 fn has_ended(entry: &Entry, known: &mut Known) -> bool {
     let dir = entry.mount_point();
-    let said = mount_ask::within(ASK_DEADLINE, move || match control::ask_mount(&dir, control::DAEMON_XATTR) {
+    let said = ask::within(ASK_DEADLINE, move || match control::ask_mount(&dir, control::DAEMON_XATTR) {
         Err(error) if error.raw_os_error() == Some(libc::ENOTCONN) => Ok(String::new()),
         said => said,
     });
@@ -233,7 +234,7 @@ fn has_ended(entry: &Entry, known: &mut Known) -> bool {
 
 fn holdfast(words: &[&str], entry: &Entry) -> Result<(), ClientError> {
     let failed = |error: std::io::Error| ClientError::Failed(format!("cannot start holdfast: {error}"));
-    let mut command = mount_daemon::this_program().map_err(failed)?;
+    let mut command = process::this_program().map_err(failed)?;
     command.args(words).arg(entry.mount_point()).env(stage::BY_DRIVER, "1").stdin(Stdio::null()).stdout(Stdio::null());
     let done = command.output().map_err(failed)?;
     if done.status.success() {

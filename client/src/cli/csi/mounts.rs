@@ -9,9 +9,9 @@
 //! DIR/<key>/error          why that failed last
 //! ```
 
-use crate::cli::mount_table::{self, MountEntry};
 use crate::cli::show::hex;
 use holdfast_common::error::ClientError;
+use holdfast_fuse::table::{self, MountEntry};
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -92,7 +92,7 @@ pub fn remove(path: &Path) -> io::Result<()> {
 pub fn device_at(table: &[MountEntry], place: &Path) -> Option<(u32, u32)> {
     // The table has paths without symbolic links, and the kubelet's directory may be one.
     let real = place.parent()?.canonicalize().ok()?.join(place.file_name()?);
-    mount_table::find(table, &real).map(|entry| entry.device)
+    table::find(table, &real).map(|entry| entry.device)
 }
 
 /// The directory.
@@ -139,7 +139,7 @@ impl Entry {
     /// # Errors
     /// /proc cannot be read.
     pub fn device(&self) -> Result<Option<(u32, u32)>, ClientError> {
-        Ok(device_at(&mount_table::read()?, &self.mount_point()))
+        Ok(device_at(&table::read()?, &self.mount_point()))
     }
 
     /// Why it could not be mounted last.

@@ -1,9 +1,9 @@
 //! The stage of a mount that the driver makes must be on a disk of the machine. Anything else ends with the pod of the
 //! mounts, or with the machine's power, and takes closed files with it.
 
-use crate::cli::mount_table::{self, MountEntry};
 use holdfast_blocks::staging::disk::DiskStage;
 use holdfast_common::error::ClientError;
+use holdfast_fuse::table::{self, MountEntry};
 use std::path::Path;
 
 /// The keeper sets it for its mounts. They check themselves, because only they know what their options come to.
@@ -19,7 +19,7 @@ pub fn check(stage: &DiskStage) -> Result<(), ClientError> {
     if std::env::var_os(BY_DRIVER).is_none() || !stage.takes_blocks() {
         return Ok(());
     }
-    let (table, in_pod) = (mount_table::read()?, std::env::var_os(IN_POD).is_some());
+    let (table, in_pod) = (table::read()?, std::env::var_os(IN_POD).is_some());
     for dir in stage.dirs() {
         let real = dir.ancestors().find_map(|dir| dir.canonicalize().ok()).unwrap_or_default();
         if let Some(place) = fleeting(&table, &real, in_pod) {

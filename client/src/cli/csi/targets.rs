@@ -2,7 +2,7 @@
 //! what belongs there, so that it can be put there again when its mount had to be made anew.
 
 use super::mounts::{self, Mounts, device_at};
-use crate::cli::mount_table;
+use holdfast_fuse::table;
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, open, openat2};
 use nix::mount::{MntFlags, umount2};
@@ -90,7 +90,7 @@ impl Targets {
     /// # Errors
     /// The directory or /proc cannot be read.
     pub fn look_after(&self, mounts: &Mounts) -> io::Result<Vec<Target>> {
-        let table = mount_table::read().map_err(io::Error::other)?;
+        let table = table::read().map_err(io::Error::other)?;
         let device = |path: &Path| device_at(&table, path);
         let mut left = Vec::new();
         for target in self.all()? {
@@ -139,7 +139,7 @@ pub fn give_to(group: u32, target: &Target, mounts: &Mounts) -> io::Result<()> {
 }
 
 fn is_mounted(path: &Path) -> io::Result<bool> {
-    Ok(device_at(&mount_table::read().map_err(io::Error::other)?, path).is_some())
+    Ok(device_at(&table::read().map_err(io::Error::other)?, path).is_some())
 }
 
 /// The directory that belongs at a place. Its path is one in the volume, so it leads nowhere else: pods can put links

@@ -1,8 +1,8 @@
 //! The directories that `--cache-dir` names. As in JuiceFS, `memory` is none, and a name may have wildcards. No cache
 //! lies in the volume that it caches.
 
-use super::mount_table;
 use holdfast_common::error::ClientError;
+use holdfast_fuse::table;
 use std::ffi::{CStr, CString, OsStr};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
@@ -52,7 +52,7 @@ pub fn find(given: &[PathBuf], mount_point: Option<&Path>, volume: &str) -> Resu
     if is_none(given) {
         return Ok(dirs);
     }
-    let table = mount_table::read()?;
+    let table = table::read()?;
     for named in given {
         let refuse = |why: String| Err(ClientError::Usage(format!("--cache-dir {}: {why}", named.display())));
         if named.as_os_str() == MEMORY {
@@ -63,7 +63,7 @@ pub fn find(given: &[PathBuf], mount_point: Option<&Path>, volume: &str) -> Resu
             return refuse("no directory matches".into());
         }
         for dir in matches.iter().map(|dir| resolve(dir, &mut 0)) {
-            let above = dir.ancestors().find_map(|above| mount_table::find(&table, above));
+            let above = dir.ancestors().find_map(|above| table::find(&table, above));
             let of_volume =
                 above.filter(|entry| entry.is_holdfast() && entry.source.rsplit('/').next() == Some(volume));
             if let Some(mount) = mount_point.filter(|point| dir.starts_with(point)).or(of_volume.map(|of| &*of.dir)) {

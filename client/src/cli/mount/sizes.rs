@@ -3,9 +3,10 @@
 //!
 //! The result is written into the command line, so the background process and fstab get sizes with their units.
 
-use super::mount_flags::Args;
-use super::mount_line::Line;
-use super::{mount_cache_dirs, size};
+use super::cache_dirs;
+use super::flags::Args;
+use super::line::Line;
+use crate::cli::size;
 use holdfast_common::error::ClientError;
 
 const MIB: u64 = 1 << 20;
@@ -29,12 +30,12 @@ pub fn settle(line: &mut Line, given: &Args) -> Result<Vec<String>, ClientError>
     let bytes = in_mib.or(given.cache.cache_size).unwrap_or_default();
     let (cache, machine) = (size::show(bytes), size::show(memory));
     if dirs.is_empty() && (in_mib.is_some() || bytes > memory) {
-        let dir = mount_cache_dirs::default()?;
+        let dir = cache_dirs::default()?;
         let why = in_mib.map_or_else(|| format!("the machine has {machine} of memory"), |_| "as in JuiceFS".to_owned());
         let place = dir.display();
         notes.push(format!("the cache of {cache} is on disk in {place} ({why}); --cache-dir chooses another place"));
         line.set("cache-dir", dir);
-    } else if mount_cache_dirs::is_none(dirs) && bytes > memory {
+    } else if cache_dirs::is_none(dirs) && bytes > memory {
         let why = format!("a cache of {cache} does not fit into {machine} of memory");
         return Err(ClientError::Usage(format!("{why}: lower --cache-size, or name a directory with --cache-dir")));
     }

@@ -1,8 +1,8 @@
 //! Lock: locks between the kernel and vfs. flock(2) and fcntl(2) lock different things: neither sees the other's locks.
 
-use crate::adapter::Adapter;
-use crate::drive::Needs;
-use crate::view::View;
+use super::Adapter;
+use super::drive::Needs;
+use super::view::View;
 use fuser::{Errno, FileHandle, LockFlags, LockOwner, ReplyEmpty, ReplyLock, Request};
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;

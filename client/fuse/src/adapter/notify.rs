@@ -1,7 +1,7 @@
 //! Notify: sends invalidations to the kernel, from a thread of its own. The kernel locks a directory to invalidate a
 //! name in it, and an application may hold that lock while it waits for our reply. So no thread that replies may do it.
 
-use crate::reply::InoMap;
+use super::reply::InoMap;
 use fuser::Notifier;
 use holdfast_vfs::orphans::KernelUse;
 use holdfast_vfs::pushes::{KernelCache, LastByte};

@@ -1,18 +1,18 @@
 //! Callbacks: fuser::Filesystem over Vfs. A callback decodes, runs and replies, without logic. Requests that this
 //! filesystem does not serve (poll, bmap) get ENOSYS. The kernel remembers that, and does not ask again.
 
-use crate::adapter::{Adapter, bytes};
-use crate::capabilities;
+use super::capabilities;
+use super::direct::WriteAt;
+use super::drive::Needs;
+use super::entries::{self, Page};
+use super::ioctl::Ioctl;
+use super::lock::RawLock;
+use super::reply;
+use super::space;
+use super::view::{View, open_flags};
+use super::xattr;
+use super::{Adapter, bytes};
 use crate::control;
-use crate::direct::WriteAt;
-use crate::drive::Needs;
-use crate::entries::{self, Page};
-use crate::ioctl::Ioctl;
-use crate::lock::RawLock;
-use crate::reply;
-use crate::space;
-use crate::view::{View, open_flags};
-use crate::xattr;
 use bytes::Bytes;
 use fuser::{Errno, FileHandle, Filesystem, FopenFlags, INodeNo, KernelConfig, LockFlags, LockOwner};
 use fuser::{OpenFlags, Request};

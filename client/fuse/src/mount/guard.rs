@@ -2,6 +2,7 @@
 //! kernel for the mount itself, for ever (docs/internals/kernel.md). Nobody who uses the directory gets an answer
 //! then, and systemd does not even notice the death. The guard ends such a mount, and everything goes on as usual.
 
+use super::process::is_alive;
 use holdfast_common::error::ClientError;
 use holdfast_vfs::process::Status;
 use nix::mount::{MntFlags, umount2};
@@ -11,11 +12,11 @@ use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 use std::ffi::CString;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitCode, Stdio};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// Name of the subcommand.
+/// The program must have this subcommand, with the arguments of `watch`.
 pub const NAME: &str = "mount-guard";
 /// Name of the process.
 const TITLE: &str = "holdfast-guard";
@@ -24,15 +25,6 @@ const ORPHANED: Signal = Signal::SIGUSR1;
 /// A killed process usually ends within milliseconds.
 const GRACE: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(20);
-
-#[derive(Clone, Debug, clap::Args)]
-pub struct Args {
-    /// Id of the mount's process
-    process: u32,
-    /// Minor number of the mount's device, which is also the number of its FUSE connection
-    device: u32,
-    dir: PathBuf,
-}
 
 /// The guard, as long as the mount ends in order. It must not be left to whoever adopts orphans: a zombie stays then.
 #[derive(Debug)]
@@ -77,44 +69,42 @@ pub fn reap() {
     }
 }
 
+/// The work of the guard's process. `device` is the minor number of the mount's device.
+///
 /// # Errors
 /// Failed: the kernel does not tell when the mount's process ends.
-pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
+pub fn watch(process: u32, device: u32, dir: &Path) -> Result<(), ClientError> {
     let failed = |error: nix::Error| ClientError::Failed(format!("{NAME}: {error}"));
     // systemd and terminals send signals to the guard, too. It must outlive the mount's process.
     SigSet::all().thread_block().map_err(failed)?;
     prctl::set_pdeathsig(ORPHANED).map_err(failed)?;
     // For `ps`. Not the name of the program, by which people look for mounts.
     prctl::set_name(&CString::new(TITLE).unwrap_or_default()).map_err(failed)?;
-    if is_running(args.process) {
+    if is_alive(process) {
         SigSet::from(ORPHANED).wait().map_err(failed)?;
     }
     let died = Instant::now();
-    while hangs(args.process) {
+    while hangs(process) {
         if died.elapsed() > GRACE {
-            end(args);
+            end(device, dir);
             break;
         }
         std::thread::sleep(POLL);
     }
-    Ok(ExitCode::SUCCESS)
-}
-
-fn is_running(process: u32) -> bool {
-    Status::read(process).is_ok_and(|status| !matches!(status.state(), Some('Z' | 'X')))
+    Ok(())
 }
 
 /// Whether the main thread has ended, and others have not. As long as one is left, the mount's numbers belong to it.
 fn hangs(process: u32) -> bool {
     let threads = std::fs::read_dir(format!("/proc/{process}/task"));
-    threads.is_ok_and(|threads| threads.count() > 1) && !is_running(process)
+    threads.is_ok_and(|threads| threads.count() > 1) && !is_alive(process)
 }
 
 /// Aborts the connection between the kernel and the mount's process. All who wait for it get an error.
-fn end(args: &Args) {
-    let connection = format!("/sys/fs/fuse/connections/{}/abort", args.device);
+fn end(device: u32, dir: &Path) {
+    let connection = format!("/sys/fs/fuse/connections/{device}/abort");
     if std::fs::write(connection, "1").is_err() {
         // It may also unmount the directory. Without that filesystem in /sys, there is no other way.
-        let _ = umount2(&args.dir, MntFlags::MNT_FORCE);
+        let _ = umount2(dir, MntFlags::MNT_FORCE);
     }
 }

@@ -2,8 +2,8 @@
 //! current TLS files for new connections, and the volume's current limits of speed. File access is not interrupted.
 //! Warns when the certificate is about to end.
 
+use super::plan::Plan;
 use crate::cli::logging::LogFile;
-use crate::cli::mount_plan::Plan;
 use crate::cli::tls::TlsFlags;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::tls;

@@ -1,7 +1,7 @@
 //! View: turns values of vfs into replies: inode numbers and ids as the kernel knows them, cache timeouts, open flags.
 
-use crate::names;
-use crate::reply::{self, InoMap};
+use super::names;
+use super::reply::{self, InoMap};
 use bytes::Bytes;
 use fuser::{Errno, FileAttr, FileHandle, FopenFlags, Generation, INodeNo, StatxAttr};
 use fuser::{ReplyAttr, ReplyCreate, ReplyData, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyStatx};

@@ -1,6 +1,6 @@
 //! Space: converts the arguments and results of lseek and copy_file_range between the kernel and vfs.
 
-use crate::view::View;
+use super::view::View;
 use fuser::{CopyFileRangeFlags, ReplyLseek, ReplyWrite};
 use holdfast_common::error::ClientError;
 use holdfast_proto::FsErrno;

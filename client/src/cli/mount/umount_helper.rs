@@ -3,9 +3,9 @@
 //!
 //! umount(8) itself still unmounts: all its flags, messages and exit codes stay as they are.
 
-use crate::cli::mount_table;
-use crate::cli::mount_verdict::Watch;
 use holdfast_daemon::journal;
+use holdfast_fuse::mount::verdict::Watch;
+use holdfast_fuse::table;
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use std::process::{Command, ExitCode};
@@ -36,8 +36,8 @@ fn unmount(args: &[OsString]) -> Result<ExitCode, String> {
     let dir = dir.ok_or_else(|| format!("usage: {NAME} /DIR [-flnrv] [-N NAMESPACE]"))?;
     // The callers of -l and -f do not want to wait. With -N, the directory is not the one that this process sees.
     let waits = !args.iter().any(|arg| ["-l", "-f", "-N"].iter().any(|flag| arg == flag));
-    let table = mount_table::read().unwrap_or_default();
-    let entry = mount_table::find(&table, dir).filter(|_| waits);
+    let table = table::read().unwrap_or_default();
+    let entry = table::find(&table, dir).filter(|_| waits);
     let watched = entry.and_then(|entry| Some((entry.device, Watch::connect(entry.device, entry.owner)?)));
     let program = PROGRAMS.into_iter().find(|program| Path::new(program).exists()).unwrap_or("umount");
     let status = Command::new(program).args(["--internal-only", "--no-canonicalize"]).args(args).status();
@@ -48,7 +48,7 @@ fn unmount(args: &[OsString]) -> Result<ExitCode, String> {
     let Some((device, mut watch)) = watched else { return Ok(ExitCode::SUCCESS) };
     // A mount goes on while a bind mount or a container has it. Its number may also belong to a new mount by now.
     let ends = watch.ends_within(Duration::from_millis(200))
-        || (mount_table::users_of(device).next().is_none() && watch.ends_within(END_DEADLINE));
+        || (table::users_of(device).next().is_none() && watch.ends_within(END_DEADLINE));
     if ends {
         watch.verdict().map_err(|problem| format!("{} is unmounted, but {problem}", dir.display()))?;
     }

@@ -2,10 +2,10 @@
 //! `mount.holdfast META DIR [-sfnv] [-o options] [-t type]`.
 
 use holdfast_common::error::ClientError;
+use holdfast_fuse::mount::HELPER;
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
-pub(super) const NAME: &str = "mount.holdfast";
 /// Options for mount(8), fstab or systemd. We ignore them.
 const NOT_OURS: [&str; 10] =
     ["defaults", "auto", "noauto", "nofail", "_netdev", "user", "nouser", "users", "owner", "loud"];
@@ -16,7 +16,7 @@ const NOT_OURS: [&str; 10] =
 /// Usage, for a call that mount(8) does not make.
 pub fn rewrite(args: Vec<OsString>) -> Result<Option<Vec<OsString>>, ClientError> {
     let called = args.first().and_then(|arg| Path::new(arg).file_name());
-    if called != Some(OsStr::new(NAME)) {
+    if called != Some(OsStr::new(HELPER)) {
         return Ok(Some(args));
     }
     let mut places: Vec<OsString> = Vec::new();
@@ -61,7 +61,7 @@ fn is_ours(option: &str) -> bool {
 }
 
 fn usage() -> ClientError {
-    ClientError::Usage(format!("usage: {NAME} META DIR [-sfnv] [-o OPTIONS]"))
+    ClientError::Usage(format!("usage: {HELPER} META DIR [-sfnv] [-o OPTIONS]"))
 }
 
 #[cfg(test)]

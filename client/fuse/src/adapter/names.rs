@@ -5,7 +5,7 @@
 //! which is late on a busy machine. So a recall is done when each thread that got such a reply has run since, and the
 //! time has passed after that.
 
-use crate::thread::{self, Answered};
+use super::thread::{self, Answered};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_meta::NameCache;

@@ -1,13 +1,28 @@
 //! Adapter: runs the work of a FUSE callback on the right runtime, and replies with its value or its errno.
 
-use crate::call::{Asked, Call};
-use crate::direct::PageReads;
-use crate::drive::{Needs, Runtimes};
-use crate::names::KernelNames;
-use crate::permits::Permits;
-use crate::reply;
-use crate::thread;
-use crate::view::View;
+mod call;
+mod callbacks;
+pub mod capabilities;
+mod direct;
+pub mod drive;
+mod entries;
+mod ioctl;
+pub mod lock;
+pub mod names;
+pub mod notify;
+mod permits;
+pub mod reply;
+mod space;
+mod thread;
+pub mod view;
+mod xattr;
+
+use self::call::{Asked, Call};
+use self::direct::PageReads;
+use self::drive::{Needs, Runtimes};
+use self::names::KernelNames;
+use self::permits::Permits;
+use self::view::View;
 use bytes::Bytes;
 use fuser::{Errno, INodeNo, Request};
 use fuser::{
@@ -53,7 +68,7 @@ impl<M: MetaApi> Adapter<M> {
     pub fn new(vfs: Arc<Vfs<M>>, runtimes: Runtimes, view: View, ended: oneshot::Sender<()>) -> Self {
         // With --entry-cache, the kernel caches all names. With root_squash, each lookup checks permissions.
         let names = KernelNames::new(view.ttl.entry.is_zero() && view.ids.squash.is_none() && thread::are_visible());
-        vfs.meta.set_name_cache(Box::new(crate::names::Recalls(names.clone())));
+        vfs.meta.set_name_cache(Box::new(names::Recalls(names.clone())));
         Adapter {
             vfs,
             runtimes,

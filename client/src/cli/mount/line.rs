@@ -1,13 +1,14 @@
 //! The command line of a mount. `--NAME VALUE` and `-o NAME=VALUE` mean the same, and the background process and fstab
-//! get what the user gave. All of that is derived from mount_flags.rs, so no other file lists the options.
+//! get what the user gave. All of that is derived from flags.rs, so no other file lists the options.
 
+use super::cache_dirs;
+use super::flags::Args;
 use crate::cli::juicefs_table::{self, Kind};
-use crate::cli::mount_flags::Args;
-use crate::cli::{mount_cache_dirs, switches};
+use crate::cli::switches;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args as _, Command, FromArgMatches, ValueHint};
 use holdfast_common::error::ClientError;
-use holdfast_fuse::options::{MountOptions, OptionError};
+use holdfast_fuse::mount::options::{MountOptions, OptionError};
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 
@@ -38,7 +39,7 @@ fn joined<'a>(flag: &Arg, values: impl Iterator<Item = &'a OsStr>) -> OsString {
     let is_path = flag.get_value_hint() == ValueHint::AnyPath;
     let full = |value: &OsStr| {
         let path = match flag.get_long() {
-            Some("cache-dir") => mount_cache_dirs::absolute(value.as_ref()),
+            Some("cache-dir") => cache_dirs::absolute(value.as_ref()),
             _ => std::path::absolute(value),
         };
         path.ok().filter(|_| is_path).map_or_else(|| value.to_owned(), OsString::from)

@@ -1,13 +1,15 @@
 //! Checks the arguments of a mount, before anything is started.
 
-use crate::cli::mount_flags::Args;
-use crate::cli::mount_line::Line;
-use crate::cli::{mount_cache_dirs, mount_sizes, mount_table, show};
+use super::flags::Args;
+use super::line::Line;
+use super::{cache_dirs, sizes};
+use crate::cli::show;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::units;
-use holdfast_fuse::options::MountOptions;
-use holdfast_fuse::view::CacheTtl;
+use holdfast_fuse::adapter::view::CacheTtl;
+use holdfast_fuse::mount::checks;
+use holdfast_fuse::mount::options::MountOptions;
 use holdfast_meta::config::{CALL_DEADLINE, MetaConfig};
 use holdfast_meta::url::MetaUrl;
 use holdfast_proto::pb;
@@ -35,10 +37,10 @@ impl Plan {
     pub fn new(mut line: Line) -> Result<Plan, ClientError> {
         let given = line.parse()?.0;
         // The stage may be the only copy of data, so its place is never a default.
-        if given.stage_size > Some(0) && (!given.writeback || mount_cache_dirs::is_none(&given.cache.cache_dir)) {
+        if given.stage_size > Some(0) && (!given.writeback || cache_dirs::is_none(&given.cache.cache_dir)) {
             return Err(ClientError::Usage("--stage-size needs --writeback and --cache-dir".into()));
         }
-        let notes = mount_sizes::settle(&mut line, &given)?;
+        let notes = sizes::settle(&mut line, &given)?;
         let (mut args, mut options) = line.parse()?;
         options.read_only |= args.read_only;
         if args.writeback && args.no_leases {
@@ -57,9 +59,9 @@ impl Plan {
         };
         let meta = MetaUrl::from_arg_or_env(meta.as_deref())?;
         let volume = meta.volume()?.to_owned();
-        mount_table::check_fuse()?;
-        let dir = mount_table::check_mount_point(dir)?;
-        args.cache.cache_dir = mount_cache_dirs::find(&args.cache.cache_dir, Some(&dir), &volume)?;
+        checks::check_fuse()?;
+        let dir = checks::check_mount_point(dir)?;
+        args.cache.cache_dir = cache_dirs::find(&args.cache.cache_dir, Some(&dir), &volume)?;
         args.cache.apply(&mut Setup::new(MetaConfig::new(&meta, None), &volume, "", Purpose::Files))?;
         let ttl = CacheTtl {
             attr: seconds("attr-cache", args.attr_cache)?,
@@ -129,7 +131,7 @@ impl Plan {
 
 /// # Errors
 /// Usage, if the time is negative or too large.
-pub(super) fn seconds(name: &str, given: Option<f64>) -> Result<Duration, ClientError> {
+pub fn seconds(name: &str, given: Option<f64>) -> Result<Duration, ClientError> {
     let given = given.unwrap_or_default();
     Duration::try_from_secs_f64(given).map_err(|_| {
         let why = if given > 0.0 { "is too large" } else { "is not a time" };

@@ -1,17 +1,18 @@
 //! Starts a mount in the background, and reports its start to whoever waits: the parent process, systemd or a terminal.
-//! Also writes /etc/fstab.
 
-use crate::cli::mount_plan::Plan;
-use crate::cli::{logging, mount_scope, mount_table};
+use super::plan::Plan;
+use crate::cli::logging;
 use holdfast_common::error::ClientError;
+use holdfast_fuse::mount::process::this_program;
+use holdfast_fuse::mount::{checks, scope};
 use sd_notify::NotifyState;
 use std::ffi::OsString;
-use std::fs::{File, OpenOptions};
+use std::fs::OpenOptions;
 use std::io::{BufRead, BufReader, Write};
 use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 /// The child writes this line to stdout when the mount is ready.
 const READY: &str = "ready";
@@ -29,7 +30,8 @@ pub(crate) fn start(plan: &Plan) -> Result<(), ClientError> {
         Some(path) => Stdio::from(logging::open(path)?),
         None => Stdio::null(),
     };
-    let scoped = std::env::current_exe().ok().and_then(|program| mount_scope::command(&program, &plan.dir));
+    let is_kept = std::env::var_os(crate::cli::csi::stage::BY_DRIVER).is_some();
+    let scoped = std::env::current_exe().ok().and_then(|program| scope::command(&program, &plan.dir, is_kept));
     let mut command = scoped.map_or_else(this_program, Ok).map_err(|error| failed("find this program", error))?;
     command.args(child_args(plan, log.as_deref())).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(stderr);
     // Its own process group, so that Ctrl-C in the terminal does not end the mount.
@@ -40,26 +42,15 @@ pub(crate) fn start(plan: &Plan) -> Result<(), ClientError> {
         last_word(lines.into_iter().flatten()).map_err(|error| failed("read from the mount's process", error))?;
     match said.trim() {
         // This process asks the mounted directory, and never the child itself: see `mount::announce`.
-        READY if !mount_table::is_dead(&plan.dir) => Ok(()),
+        READY if !checks::is_dead(&plan.dir) => Ok(()),
         READY | "" => {
             let status = child.wait().map_or_else(|error| error.to_string(), |status| status.to_string());
-            mount_table::take_away_if_dead(&plan.dir)?;
+            checks::take_away_if_dead(&plan.dir)?;
             let see = log.map(|path| format!("; see {}", path.display())).unwrap_or_default();
             Err(ClientError::Unavailable(format!("the mount's process ended before it was ready ({status}){see}")))
         }
         error => Err(ClientError::Failed(error.to_owned())),
     }
-}
-
-/// A command that starts this program again. If its file was replaced meanwhile, as by an upgrade, that is the new one.
-pub(crate) fn this_program() -> std::io::Result<Command> {
-    let path = std::env::current_exe()?;
-    // Linux says so of a file that has lost its name.
-    let now = PathBuf::from(path.to_string_lossy().trim_end_matches(" (deleted)"));
-    let mut command = Command::new(if now.exists() { &*now } else { Path::new("/proc/self/exe") });
-    // People search for it in the list of processes.
-    command.arg0(now);
-    Ok(command)
 }
 
 /// Prints what the child waits for, whenever that changes. Returns its last line, or "" if it ended without one.
@@ -169,67 +160,4 @@ fn log_path(plan: &Plan) -> Option<PathBuf> {
         usable.then_some(path)
     };
     plan.args.log.clone().or_else(default)
-}
-
-/// Adds the mount to fstab, or replaces the line that mounts on the same directory.
-pub(crate) fn update_fstab(plan: &Plan, fstab: &Path) -> Result<(), ClientError> {
-    let failed = |error: std::io::Error| ClientError::Failed(format!("cannot update {}: {error}", fstab.display()));
-    let old = match std::fs::read_to_string(fstab) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
-        read => read.map_err(failed)?,
-    };
-    let new = with_line(&old, &fstab_line(plan), &escape(&plan.dir.to_string_lossy()));
-    if new == old {
-        return Ok(());
-    }
-    // Write a new file and rename it: a machine that stops half-way must still boot.
-    let beside = fstab.with_extension("holdfast-new");
-    let mut file = File::create(&beside).map_err(failed)?;
-    file.write_all(new.as_bytes()).and_then(|()| file.sync_all()).map_err(failed)?;
-    if let Ok(metadata) = std::fs::metadata(fstab) {
-        file.set_permissions(metadata.permissions()).map_err(failed)?;
-    }
-    std::fs::rename(&beside, fstab).map_err(failed)
-}
-
-/// Options for fstab. At boot the mount waits for the cluster, and the boot does not wait for the mount.
-const FOR_BOOT: [&str; 3] = ["_netdev", "nofail", "x-systemd.mount-timeout=infinity"];
-
-fn fstab_line(plan: &Plan) -> String {
-    let mut options: Vec<String> = FOR_BOOT.map(str::to_owned).into();
-    options.extend(plan.line.clone().or("connect-timeout", Some("infinity".into())).fstab_options());
-    format!("{} {} holdfast {} 0 0", plan.meta, escape(&plan.dir.to_string_lossy()), escape(&options.join(",")))
-}
-
-/// Escapes blanks within a field, see fstab(5).
-fn escape(field: &str) -> String {
-    field.replace(' ', "\\040").replace('\t', "\\011")
-}
-
-fn with_line(fstab: &str, line: &str, dir: &str) -> String {
-    let same_place = |old: &str| {
-        let mut fields = old.split_ascii_whitespace();
-        let (source, target, kind) = (fields.next(), fields.next(), fields.next());
-        !source.is_some_and(|source| source.starts_with('#')) && target == Some(dir) && kind == Some("holdfast")
-    };
-    let mut lines: Vec<&str> = fstab.lines().filter(|old| !same_place(old)).collect();
-    lines.push(line);
-    lines.join("\n") + "\n"
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_line_of_the_same_place_is_replaced_and_all_others_stay() {
-        let old =
-            "# c\n/dev/a / ext4 defaults 0 1\nholdfast://old:1/v /mnt holdfast ro 0 0\nx /mnt/b holdfast ro 0 0\n";
-        let new = with_line(old, "holdfast://new:1/v /mnt holdfast rw 0 0", "/mnt");
-        assert_eq!(
-            new,
-            "# c\n/dev/a / ext4 defaults 0 1\nx /mnt/b holdfast ro 0 0\nholdfast://new:1/v /mnt holdfast rw 0 0\n"
-        );
-        assert_eq!(with_line("", "line", "/mnt"), "line\n");
-    }
 }

@@ -17,8 +17,9 @@ const AFTER_NODE: &str = "After=metad.service";
 const VERBATIM: [&[&str]; 2] = [&["--expand-environment=no"], &[]];
 
 /// A command that becomes `program` in a new scope. None: start it where this process is.
-pub fn command(program: &Path, dir: &Path) -> Option<Command> {
-    if !program.exists() || !wants_scope() {
+/// `is_kept`: the caller's parent looks after the mount, as a service does.
+pub fn command(program: &Path, dir: &Path, is_kept: bool) -> Option<Command> {
+    if !program.exists() || !wants_scope(is_kept) {
         return None;
     }
     let scope = |flags: &[&str]| {
@@ -42,18 +43,18 @@ pub fn command(program: &Path, dir: &Path) -> Option<Command> {
 }
 
 /// A service that runs `holdfast mount -d` keeps the process: its limits and its order are meant for the mount.
-fn wants_scope() -> bool {
+fn wants_scope(is_kept: bool) -> bool {
     // A container may see the machine's /run, or its processes.
     let has_systemd = Path::new("/run/systemd/system").is_dir()
         && std::fs::read_to_string("/proc/1/comm").is_ok_and(|name| name.trim() == "systemd");
     // A mount in a namespace of its own ends with the unit that has made the namespace.
     let namespace = |process: &str| std::fs::read_link(format!("/proc/{process}/ns/mnt")).ok();
     let is_of_machine = nix::unistd::geteuid().is_root() && has_systemd && namespace("self") == namespace("1");
-    let is_kept = ["INVOCATION_ID", super::csi::stage::BY_DRIVER].iter().any(|name| std::env::var_os(name).is_some());
+    let is_kept = is_kept || std::env::var_os("INVOCATION_ID").is_some();
     is_of_machine && (is_helper() || !is_kept)
 }
 
 /// Whether mount(8) has started this process.
 fn is_helper() -> bool {
-    std::env::args_os().next().is_some_and(|called| Path::new(&called).ends_with(super::mount_helper::NAME))
+    std::env::args_os().next().is_some_and(|called| Path::new(&called).ends_with(super::HELPER))
 }

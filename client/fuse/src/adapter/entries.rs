@@ -1,8 +1,8 @@
 //! Entries: replies that give the kernel names with attributes. It may cache them for a moment if leases cover them.
 
-use crate::adapter::Refuse;
-use crate::names::{KernelNames, Sending};
-use crate::view::View;
+use super::Refuse;
+use super::names::{KernelNames, Sending};
+use super::view::View;
 use fuser::{Errno, ReplyDirectoryPlus, ReplyEntry};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;

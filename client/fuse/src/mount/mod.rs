@@ -1,12 +1,23 @@
-//! Mount: mounts a Vfs on a directory, and unmounts it.
+//! The life of a mount. This file mounts a Vfs on a directory, and unmounts it.
 
+pub mod ask;
+pub mod checks;
+pub mod end;
+pub mod fstab;
+pub mod guard;
+pub mod options;
+pub mod process;
+pub mod scope;
+pub mod table;
+pub mod verdict;
+
+use self::options::MountOptions;
 use crate::adapter::Adapter;
-use crate::capabilities::REQUEST_BYTES_MAX;
-use crate::drive::Runtimes;
-use crate::notify::KernelNotifier;
-use crate::options::MountOptions;
-use crate::reply::InoMap;
-use crate::view::{CacheTtl, View};
+use crate::adapter::capabilities::REQUEST_BYTES_MAX;
+use crate::adapter::drive::Runtimes;
+use crate::adapter::notify::KernelNotifier;
+use crate::adapter::reply::InoMap;
+use crate::adapter::view::{CacheTtl, View};
 use fuser::{BackgroundSession, Config, MountOption, Session, SessionACL};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -20,6 +31,8 @@ use tokio::sync::oneshot;
 
 /// The mount table shows the type "fuse.holdfast".
 pub const SUBTYPE: &str = "holdfast";
+/// mount(8) calls the program by this name.
+pub const HELPER: &str = "mount.holdfast";
 /// Threads that read requests. More than cores, so that a lookup does not wait while others copy large writes.
 const THREAD_COUNT: usize = 4;
 

@@ -2,9 +2,9 @@
 //! write when it begins. If the write is asynchronous (libaio, io_uring), the kernel does not do so again at its end
 //! (Linux 6.18), and a reader may have brought old data back meanwhile. So the mount drops the pages before it replies.
 
-use crate::adapter::Adapter;
-use crate::drive::Needs;
-use crate::view::View;
+use super::Adapter;
+use super::drive::Needs;
+use super::view::View;
 use bytes::Bytes;
 use fuser::{LockOwner, ReplyWrite, Request, WriteFlags};
 use holdfast_meta::MetaApi;

@@ -1,4 +1,4 @@
-//! The flags of `holdfast mount`. A field here is also an option of `-o` and of fstab (mount_line.rs).
+//! The flags of `holdfast mount`. A field here is also an option of `-o` and of fstab (line.rs).
 
 use crate::cli::cache_flags::{CacheFlags, RateFlags};
 use crate::cli::size;

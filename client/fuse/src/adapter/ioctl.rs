@@ -1,10 +1,10 @@
 //! Ioctl: requests through an open file or directory: reports for `holdfast info`, and the file flags of lsattr(1) and
 //! chattr(1). Files have no flags, and none can be set.
 
-use crate::adapter::Adapter;
+use super::Adapter;
+use super::drive::Needs;
+use super::view::View;
 use crate::control;
-use crate::drive::Needs;
-use crate::view::View;
 use bytes::Bytes;
 use fuser::{Errno, ReplyIoctl, Request};
 use holdfast_meta::MetaApi;

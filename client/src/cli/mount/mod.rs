@@ -1,21 +1,35 @@
 //! `holdfast mount`: joins the cluster, mounts a volume and serves it until it is unmounted. It ends only when all data
-//! is uploaded. `mount_daemon` starts it in the background.
+//! is uploaded. `background` starts it in the background.
 
-use crate::cli::logging::LogFile;
-use crate::cli::mount_daemon::{self, Starter};
-use crate::cli::mount_guard::Guard;
-use crate::cli::mount_line::Line;
-use crate::cli::mount_plan::Plan;
-use crate::cli::mount_reload::Reload;
-use crate::cli::mount_verdict::Watchers;
+mod background;
+pub(super) mod cache_dirs;
+mod flags;
+pub(super) mod guard;
+pub mod helper;
+pub(super) mod line;
+mod metrics_port;
+pub(super) mod plan;
+mod reload;
+pub(super) mod sizes;
+pub mod umount;
+pub(super) mod umount_helper;
+
+use self::background::Starter;
+use self::line::Line;
+use self::plan::Plan;
+use self::reload::Reload;
+use crate::cli::csi;
+use crate::cli::logging::{self, LogFile};
 use crate::cli::stop::Stop;
-use crate::cli::{csi, logging, mount_guard, mount_metrics, mount_table};
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_daemon::core_dump;
-use holdfast_fuse::drive::Runtimes;
-use holdfast_fuse::mount::{self, MountConfig, Mounted};
-use holdfast_fuse::options::MountOptions;
+use holdfast_fuse::adapter::drive::Runtimes;
+use holdfast_fuse::mount::guard::Guard;
+use holdfast_fuse::mount::options::MountOptions;
+use holdfast_fuse::mount::verdict::Watchers;
+use holdfast_fuse::mount::{self, MountConfig, Mounted, fstab};
+use holdfast_fuse::table;
 use holdfast_meta::MetaApi;
 use holdfast_meta::config::CALL_DEADLINE;
 use holdfast_proto::ROOT_INO;
@@ -44,11 +58,11 @@ pub fn run(line: Line) -> Result<ExitCode, ClientError> {
             // A closed terminal must not stop the mount.
             let _ = writeln!(std::io::stderr(), "holdfast: {note}");
         }
-        if plan.args.background && !child { mount_daemon::start(&plan) } else { serve(&plan) }
+        if plan.args.background && !child { background::start(&plan) } else { serve(&plan) }
     });
     if child && let Err(error) = &done {
         // The parent prints the error. Once the mount is ready, the parent is gone, but the log has the error.
-        mount_daemon::tell_failure(error);
+        background::tell_failure(error);
     }
     done.map(|()| ExitCode::SUCCESS)
 }
@@ -94,7 +108,7 @@ async fn serve_until_ended(
     let reload = Reload::listen(plan, logs)?;
     metrics::install(&plan.volume, &plan.dir.to_string_lossy())?;
     if let Some(addr) = &plan.args.metrics {
-        tokio::spawn(mount_metrics::serve(mount_metrics::listen(addr).await?));
+        tokio::spawn(metrics_port::serve(metrics_port::listen(addr).await?));
     }
     let mut starter = Starter::new(plan);
     let volume = tokio::select! {
@@ -178,15 +192,16 @@ async fn announce<M: MetaApi>(
     if let Err(error) = vfs.statfs(Caller::ROOT, vfs.root()).await {
         return Err(ClientError::Failed(format!("{} is mounted but does not answer: {error}", plan.dir.display())));
     }
-    let watched = match mount_table::find(&mount_table::read()?, &plan.dir) {
+    let watched = match table::find(&table::read()?, &plan.dir) {
         Some(entry) => {
             mount::raise_readahead(entry.device);
-            (mount_guard::start(entry.device, &plan.dir), Watchers::listen(entry.device).await)
+            (mount::guard::start(entry.device, &plan.dir), Watchers::listen(entry.device).await)
         }
         None => (None, Watchers::default()),
     };
     if plan.args.update_fstab {
-        mount_daemon::update_fstab(plan, Path::new("/etc/fstab"))?;
+        let options = plan.line.clone().or("connect-timeout", Some("infinity".into())).fstab_options();
+        fstab::update(Path::new("/etc/fstab"), &plan.meta.to_string(), &plan.dir, &options)?;
     }
     tracing::info!(dir = %plan.dir.display(), meta = %plan.meta, "mounted");
     starter.ready(plan);

@@ -1,0 +1,68 @@
+//! The line of a mount in fstab(5). All other lines stay as they are.
+
+use holdfast_common::error::ClientError;
+use std::fs::File;
+use std::io::Write;
+use std::path::Path;
+
+/// Options for fstab. At boot the mount waits for the cluster, and the boot does not wait for the mount.
+const FOR_BOOT: [&str; 3] = ["_netdev", "nofail", "x-systemd.mount-timeout=infinity"];
+
+/// Adds the mount to fstab, or replaces the line that mounts on the same directory.
+///
+/// # Errors
+/// Failed, naming the file.
+pub fn update(fstab: &Path, source: &str, dir: &Path, options: &[String]) -> Result<(), ClientError> {
+    let failed = |error: std::io::Error| ClientError::Failed(format!("cannot update {}: {error}", fstab.display()));
+    let old = match std::fs::read_to_string(fstab) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
+        read => read.map_err(failed)?,
+    };
+    let options: Vec<&str> = FOR_BOOT.into_iter().chain(options.iter().map(String::as_str)).collect();
+    let (dir, options) = (escape(&dir.to_string_lossy()), escape(&options.join(",")));
+    let new = with_line(&old, &format!("{source} {dir} holdfast {options} 0 0"), &dir);
+    if new == old {
+        return Ok(());
+    }
+    // Write a new file and rename it: a machine that stops half-way must still boot.
+    let beside = fstab.with_extension("holdfast-new");
+    let mut file = File::create(&beside).map_err(failed)?;
+    file.write_all(new.as_bytes()).and_then(|()| file.sync_all()).map_err(failed)?;
+    if let Ok(metadata) = std::fs::metadata(fstab) {
+        file.set_permissions(metadata.permissions()).map_err(failed)?;
+    }
+    std::fs::rename(&beside, fstab).map_err(failed)
+}
+
+/// Escapes blanks within a field, see fstab(5).
+fn escape(field: &str) -> String {
+    field.replace(' ', "\\040").replace('\t', "\\011")
+}
+
+fn with_line(fstab: &str, line: &str, dir: &str) -> String {
+    let same_place = |old: &str| {
+        let mut fields = old.split_ascii_whitespace();
+        let (source, target, kind) = (fields.next(), fields.next(), fields.next());
+        !source.is_some_and(|source| source.starts_with('#')) && target == Some(dir) && kind == Some("holdfast")
+    };
+    let mut lines: Vec<&str> = fstab.lines().filter(|old| !same_place(old)).collect();
+    lines.push(line);
+    lines.join("\n") + "\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_line_of_the_same_place_is_replaced_and_all_others_stay() {
+        let old =
+            "# c\n/dev/a / ext4 defaults 0 1\nholdfast://old:1/v /mnt holdfast ro 0 0\nx /mnt/b holdfast ro 0 0\n";
+        let new = with_line(old, "holdfast://new:1/v /mnt holdfast rw 0 0", "/mnt");
+        assert_eq!(
+            new,
+            "# c\n/dev/a / ext4 defaults 0 1\nx /mnt/b holdfast ro 0 0\nholdfast://new:1/v /mnt holdfast rw 0 0\n"
+        );
+        assert_eq!(with_line("", "line", "/mnt"), "line\n");
+    }
+}
