@@ -12,11 +12,13 @@ use std::sync::Arc;
 use tracing_subscriber::EnvFilter;
 
 const LOG_ENV: &str = "HOLDFAST_LOG";
-const MOVED: [(&str, &str); 7] = [
+const MOVED: [(&str, &str); 9] = [
     ("holdfast::meta", "holdfast_meta"),
     ("holdfast::data", "holdfast_data"),
     ("holdfast::vfs", "holdfast_vfs"),
     ("holdfast::fuse", "holdfast_fuse"),
+    ("holdfast::fuse", "holdfast_fuse::adapter"),
+    ("holdfast::cli::csi", "holdfast_csi"),
     ("holdfast::object", "holdfast_blocks"),
     ("holdfast::cache", "holdfast_blocks::cache"),
     ("holdfast::cli::mount", "holdfast_volume"),

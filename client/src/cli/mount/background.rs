@@ -30,7 +30,7 @@ pub(crate) fn start(plan: &Plan) -> Result<(), ClientError> {
         Some(path) => Stdio::from(logging::open(path)?),
         None => Stdio::null(),
     };
-    let is_kept = std::env::var_os(crate::cli::csi::stage::BY_DRIVER).is_some();
+    let is_kept = std::env::var_os(holdfast_csi::stage::BY_DRIVER).is_some();
     let scoped = std::env::current_exe().ok().and_then(|program| scope::command(&program, &plan.dir, is_kept));
     let mut command = scoped.map_or_else(this_program, Ok).map_err(|error| failed("find this program", error))?;
     command.args(child_args(plan, log.as_deref())).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(stderr);

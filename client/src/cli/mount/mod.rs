@@ -18,7 +18,6 @@ use self::background::Starter;
 use self::line::Line;
 use self::plan::Plan;
 use self::reload::Reload;
-use crate::cli::csi;
 use crate::cli::logging::{self, LogFile};
 use crate::cli::stop::Stop;
 use holdfast_common::error::ClientError;
@@ -165,7 +164,7 @@ async fn attach(
         let why = "this client may use only one directory of the volume, and gets no invalidations";
         return Err(ClientError::Usage(format!("{why}: mount without --attr-cache and --entry-cache")));
     }
-    layers.stores.blocks.disk_stage.as_deref().map_or(Ok(()), csi::stage::check)?;
+    layers.stores.blocks.disk_stage.as_deref().map_or(Ok(()), holdfast_csi::stage::check)?;
     let read_only = plan.options.read_only || layers.session.read_only;
     if !plan.args.no_internal_files {
         layers.vfs.internal.turn_on(plan.describe(&layers.settings, read_only));

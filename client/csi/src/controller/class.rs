@@ -1,7 +1,7 @@
 //! Pure: what the parameters of a StorageClass say about its volumes.
 
-use super::mounts::digest;
-use super::place::Place;
+use crate::mounts::digest;
+use crate::volume_id::VolumeId;
 use holdfast_proto::limits::volume_name_ok;
 use std::collections::BTreeMap;
 
@@ -146,19 +146,19 @@ impl Class {
         Ok(class)
     }
 
-    /// The place of the volume that is asked for under this name.
+    /// The id of the volume that is asked for under this name.
     ///
     /// # Errors
     /// The directory's path is too long or invalid.
-    pub fn place(&self, name: &str, parameters: &Parameters) -> Result<Place, String> {
+    pub fn volume_id(&self, name: &str, parameters: &Parameters) -> Result<VolumeId, String> {
         let directory = fill(&self.directory, parameters)?;
         let above = if directory.is_empty() { String::new() } else { format!("{directory}/") };
         let room = ID_BYTES_MAX.saturating_sub(self.volume.len() + 1 + above.len());
         let whole = file_name(name);
         let short = if whole.len() <= room { whole } else { shortened(&whole, room) };
-        let place = Place { volume: self.volume.clone(), path: format!("{above}{short}") };
-        match Place::parse(&place.to_string()) {
-            Some(same) if same == place => Ok(place),
+        let id = VolumeId { volume: self.volume.clone(), path: format!("{above}{short}") };
+        match VolumeId::parse(&id.to_string()) {
+            Some(same) if same == id => Ok(id),
             _ => Err(format!("directory \"{directory}\" is invalid or too long")),
         }
     }
@@ -195,7 +195,7 @@ mod tests {
     fn every_name_has_a_place_of_its_own() {
         let class = class(&[("volume", "other"), ("directory", "/a/b/"), ("mode", "0750")]).expect("parses");
         assert_eq!(class.mode, 0o750);
-        let id = |name: &str| class.place(name, &Parameters::new()).expect("a place").to_string();
+        let id = |name: &str| class.volume_id(name, &Parameters::new()).expect("an id").to_string();
         assert_eq!(id("../x y"), "other/a/b/%2e%2e%2fx%20y");
         let long = "n".repeat(128);
         assert_eq!((id(&long).len(), id(&long) == id(&format!("{long}n"))), (ID_BYTES_MAX, false));
@@ -205,11 +205,11 @@ mod tests {
     fn a_directory_may_have_the_names_of_the_claim() {
         let class = class(&[("directory", "/teams/${pvc.namespace}/${pvc.name}")]).expect("parses");
         let mut parameters = Parameters::new();
-        assert!(class.place("pvc-1", &parameters).expect_err("no names").contains("--extra-create-metadata"));
+        assert!(class.volume_id("pvc-1", &parameters).expect_err("no names").contains("--extra-create-metadata"));
         add_claim(&mut parameters, "red".into(), "vectors".into(), "pvc-1".into());
-        assert_eq!(class.place("pvc-1", &parameters).expect("a place").to_string(), "data/teams/red/vectors/pvc-1");
+        assert_eq!(class.volume_id("pvc-1", &parameters).expect("an id").to_string(), "data/teams/red/vectors/pvc-1");
         add_claim(&mut parameters, "..".into(), "vectors".into(), "pvc-1".into());
-        assert!(class.place("pvc-1", &parameters).is_err());
+        assert!(class.volume_id("pvc-1", &parameters).is_err());
     }
 
     #[test]
@@ -230,7 +230,7 @@ mod tests {
         }
         assert!(Class::parse(&Parameters::new(), None).expect_err("no volume").contains("missing"));
         let outside = class(&[("directory", "a/../b")]).expect("parses");
-        assert!(outside.place("x", &Parameters::new()).is_err());
+        assert!(outside.volume_id("x", &Parameters::new()).is_err());
     }
 
     #[test]

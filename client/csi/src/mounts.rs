@@ -9,8 +9,8 @@
 //! DIR/<key>/error          why that failed last
 //! ```
 
-use crate::cli::show::hex;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::show::hex;
 use holdfast_fuse::table::{self, MountEntry};
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};

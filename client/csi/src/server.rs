@@ -21,3 +21,9 @@ pub fn listen(path: &Path) -> Result<UnixListenerStream, ClientError> {
     fs::set_permissions(path, fs::Permissions::from_mode(0o600)).map_err(failed)?;
     Ok(UnixListenerStream::new(listener))
 }
+
+/// # Errors
+/// The server has failed.
+pub async fn serve(server: impl Future<Output = Result<(), tonic::transport::Error>>) -> Result<(), ClientError> {
+    server.await.map_err(|error| ClientError::Failed(format!("cannot serve: {error}")))
+}

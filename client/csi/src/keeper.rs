@@ -3,11 +3,9 @@
 //!
 //! Invariant: an entry stays, and is mounted, for as long as this machine has data of it that nobody else has.
 
-use super::certificate::Certificate;
-use super::mounts::{Entry, Mounts, TLS_FILES, Wanted};
-use super::stage;
-use crate::cli::stop::Stop;
-use crate::cli::tls::TlsFlags;
+use crate::certificate::{Certificate, TlsFiles};
+use crate::mounts::{Entry, Mounts, TLS_FILES, Wanted};
+use crate::stage;
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_fuse::control;
@@ -18,6 +16,8 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 use std::collections::HashMap;
 use std::fs;
+use std::path::Path;
+use std::pin::pin;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
@@ -48,15 +48,16 @@ struct Known {
     is_kept_for_data: bool,
 }
 
-/// Keeps the mounts until a signal comes. Then unmounts them, and waits until their data is uploaded.
+/// Keeps the mounts until `stop` gives the name of a signal. Then unmounts them, and waits for their uploads.
 ///
 /// # Errors
 /// The directory cannot be used.
-pub async fn run(mounts: &Mounts, tls: TlsFlags) -> Result<(), ClientError> {
+pub async fn run(kubelet_dir: &Path, tls: TlsFiles, stop: impl Future<Output = &str>) -> Result<(), ClientError> {
+    let mounts = Mounts(crate::own_dir(kubelet_dir).join("mounts"));
     let failed = |error: std::io::Error| ClientError::Failed(format!("{}: {error}", mounts.0.display()));
     fs::create_dir_all(&mounts.0).map_err(failed)?;
     adopt_mounts();
-    let mut stop = Stop::listen()?;
+    let mut stop = pin!(stop);
     let mut certificate = Certificate::new(tls);
     // None while a thread looks after the entry: one that hangs delays no other.
     let mut known: HashMap<String, Option<Known>> = HashMap::new();
@@ -82,7 +83,7 @@ pub async fn run(mounts: &Mounts, tls: TlsFlags) -> Result<(), ClientError> {
             });
         }
         tokio::select! {
-            name = stop.told() => {
+            name = &mut stop => {
                 tracing::info!(signal = name, "unmounting all");
                 break;
             }
@@ -246,12 +247,12 @@ fn holdfast(words: &[&str], entry: &Entry) -> Result<(), ClientError> {
 }
 
 /// Mounts, in place of a dead mount if there is one.
-fn mount(entry: &Entry, wanted: &Wanted, own: &TlsFlags) -> Result<(), ClientError> {
+fn mount(entry: &Entry, wanted: &Wanted, own: &TlsFiles) -> Result<(), ClientError> {
     let options = wanted.options.join(",");
     let mut words = vec!["mount", "--background", "--options", &options];
     // The mount writes where this process does.
     let log = format!("/proc/{}/fd/2", std::process::id());
-    if crate::cli::logging::open(log.as_ref()).is_ok() {
+    if fs::OpenOptions::new().append(true).open(&log).is_ok() {
         words.extend(["--log", &log]);
     }
     let files = match wanted.certificate.as_str() {

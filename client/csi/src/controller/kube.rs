@@ -1,5 +1,5 @@
-//! The API of a Kubernetes cluster: the few calls that claims need. The crate `kube` would add 45 others, of which one
-//! takes as long to compile as this whole client.
+//! The API of a Kubernetes cluster: the few calls that claims need. Each first build would pay for the crate `kube`:
+//! version 5.3 adds 28 crates, or 44 with its watcher, and k8s-openapi alone takes 16 s of a core without optimisation.
 
 use futures::StreamExt;
 use holdfast_common::error::{ClientError, with_causes};
@@ -18,18 +18,13 @@ const PAGE: u32 = 500;
 const WATCH_S: u64 = 300;
 const PAUSE: Duration = Duration::from_secs(1);
 
-#[derive(Clone, Debug, clap::Args)]
-#[command(next_help_heading = "Kubernetes")]
-pub struct KubeFlags {
-    /// Address of the API [default: the cluster in which this runs]
-    #[arg(long, value_name = "URL")]
-    pub kube_api: Option<String>,
-    /// File with a token for the API [default: that of the pod]
-    #[arg(long, value_name = "FILE")]
-    pub kube_token: Option<PathBuf>,
-    /// Certificate of the API's authority (PEM file) [default: that of the pod]
-    #[arg(long, value_name = "FILE")]
-    pub kube_ca: Option<PathBuf>,
+/// Where the API is. None: as Kubernetes has set it up for this pod.
+#[derive(Clone, Debug, Default)]
+pub struct ApiAccess {
+    pub url: Option<String>,
+    pub token: Option<PathBuf>,
+    /// The certificate of the API's authority.
+    pub ca: Option<PathBuf>,
 }
 
 pub struct Kube {
@@ -70,17 +65,17 @@ pub enum Send {
 
 impl Kube {
     /// # Errors
-    /// Usage: this does not run in a pod, and the flags do not say where the API is.
-    pub fn new(flags: &KubeFlags) -> Result<Kube, ClientError> {
+    /// Usage: this does not run in a pod, and `access` does not say where the API is.
+    pub fn new(access: &ApiAccess) -> Result<Kube, ClientError> {
         let variable = |name: &str| std::env::var(name).ok();
         let own = || {
             Some(format!("https://{}:{}", variable("KUBERNETES_SERVICE_HOST")?, variable("KUBERNETES_SERVICE_PORT")?))
         };
-        let url = flags.kube_api.clone().or_else(own).ok_or_else(|| {
+        let url = access.url.clone().or_else(own).ok_or_else(|| {
             ClientError::Usage("this is no pod of Kubernetes: say where its API is with --kube-api".to_owned())
         })?;
         let file = |given: &Option<PathBuf>, name| given.clone().unwrap_or_else(|| Path::new(ACCOUNT).join(name));
-        let (token, ca) = (file(&flags.kube_token, "token"), file(&flags.kube_ca, "ca.crt"));
+        let (token, ca) = (file(&access.token, "token"), file(&access.ca, "ca.crt"));
         let wrong = |error: &dyn std::fmt::Display| ClientError::Usage(format!("{}: {error}", ca.display()));
         let pem = std::fs::read(&ca).map_err(|error| wrong(&error))?;
         let authorities = reqwest::Certificate::from_pem_bundle(&pem).map_err(|error| wrong(&error))?;

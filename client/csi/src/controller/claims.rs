@@ -1,22 +1,23 @@
 //! Claims: makes a volume for each PersistentVolumeClaim of our StorageClasses, enlarges it when the claim grows, and
-//! deletes it after the claim. `claims_work` decides what there is to do. Each step can be repeated, so a controller
+//! deletes it after the claim. `jobs` decides what there is to do. Each step can be repeated, so a controller
 //! that ended half-way, or a second one beside it, does no harm.
 
-use super::DRIVER;
-use super::claims_work::{
+use super::class::{self, Parameters};
+use super::jobs::{
     Job, capacity, is_our_claim, is_our_volume, jobs, name_of, requested, volume_for, without_finalizer,
 };
-use super::class::{self, Parameters};
-use super::controller::Volumes;
 use super::kube::{Kube, Refusal, Seen, Send, text};
-use super::spec::volume_capability::{AccessMode, AccessType, MountVolume, access_mode::Mode};
-use super::spec::{CapacityRange, CreateVolumeRequest, VolumeCapability};
+use super::volumes::Volumes;
+use crate::DRIVER;
+use crate::spec::volume_capability::access_mode::Mode;
+use crate::spec::volume_capability::{AccessMode, AccessType, MountVolume};
+use crate::spec::{CapacityRange, CreateVolumeRequest, VolumeCapability};
 use holdfast_proto::date::rfc3339;
 use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::fmt::Display;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 use tokio::task::JoinSet;
 
 const CLAIMS: &str = "/api/v1/persistentvolumeclaims";
@@ -178,7 +179,8 @@ impl Provisioner {
     /// Shows a failure where `kubectl describe` finds it.
     async fn tell(&self, about: &Value, why: &str) {
         let metadata = &about["metadata"];
-        let (name, now) = (text(&metadata["name"]), rfc3339(crate::cli::now()));
+        let seconds = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs() as i64);
+        let (name, now) = (text(&metadata["name"]), rfc3339(seconds));
         let namespace = metadata["namespace"].as_str().unwrap_or("default");
         let kind = if metadata["namespace"].is_null() { "PersistentVolume" } else { "PersistentVolumeClaim" };
         let event = json!({

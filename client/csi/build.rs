@@ -1,7 +1,7 @@
 //! Compiles the interfaces that a CSI driver serves (vendor/csi).
 use std::error::Error;
 
-const DIRECTORY: &str = "../vendor/csi";
+const DIRECTORY: &str = "../../vendor/csi";
 const FILES: [&str; 2] = ["csi.proto", "pluginregistration.proto"];
 
 fn main() -> Result<(), Box<dyn Error>> {

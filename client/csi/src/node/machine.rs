@@ -1,18 +1,18 @@
 //! The node service: puts volumes at the places where the kubelet wants them. All volumes of a machine with the same
 //! options share one mount, which `keeper` serves.
 
-use super::claims_work::SECRET_ATTRIBUTE;
-use super::controller::check_abilities;
-use super::mounts::{Entry, Mounts, Wanted};
-use super::place::Place;
-use super::registration::registration_server::Registration;
-use super::registration::{InfoRequest, PluginInfo, RegistrationStatus, RegistrationStatusResponse};
-use super::spec::node_server::Node;
-use super::spec::node_service_capability::{Rpc, Type, rpc};
-use super::spec::volume_capability::{AccessType, access_mode::Mode};
-use super::spec::*;
-use super::stage;
 use super::targets::{self, Target, Targets};
+use crate::controller::{SECRET_ATTRIBUTE, check_abilities};
+use crate::mounts::{Entry, Mounts, Wanted};
+use crate::registration::registration_server::Registration;
+use crate::registration::{InfoRequest, PluginInfo, RegistrationStatus, RegistrationStatusResponse};
+use crate::spec::node_server::Node;
+use crate::spec::node_service_capability::{Rpc, Type, rpc};
+use crate::spec::volume_capability::AccessType;
+use crate::spec::volume_capability::access_mode::Mode;
+use crate::spec::*;
+use crate::stage;
+use crate::volume_id::VolumeId;
 use holdfast_common::error::ClientError;
 use holdfast_meta::url::MetaUrl;
 use std::collections::HashMap;
@@ -95,7 +95,7 @@ impl Machine {
         let path = PathBuf::from(given("target path", &request.target_path)?);
         let ability = request.volume_capability.ok_or_else(|| Status::invalid_argument("no capability is given"))?;
         check_abilities(std::slice::from_ref(&ability))?;
-        let place = Place::parse(id).ok_or_else(|| Status::not_found(format!("there is no volume \"{id}\"")))?;
+        let id = VolumeId::parse(id).ok_or_else(|| Status::not_found(format!("there is no volume \"{id}\"")))?;
         let mode = ability.access_mode.unwrap_or_default().mode();
         let (mut options, group) = match ability.access_type {
             Some(AccessType::Mount(mount)) => (mount.mount_flags, mount.volume_mount_group),
@@ -106,7 +106,7 @@ impl Machine {
         let read_only = request.readonly || reads_only || options.iter().any(|option| option == "ro");
         // One mount serves those who write and those who only read.
         options.retain(|option| option != "ro" && option != "rw");
-        let meta = self.url.with_volume(&place.volume);
+        let meta = self.url.with_volume(&id.volume);
         if let Some(secret) = request.volume_context.get(SECRET_ATTRIBUTE).filter(|_| request.secrets.is_empty()) {
             return Err(Status::invalid_argument(format!("the Secret {secret} is empty")));
         }
@@ -119,7 +119,7 @@ impl Machine {
             entry
         };
         wait_for(&entry).await?;
-        let target = Target { path, mount: entry.key.clone(), directory: place.path, read_only };
+        let target = Target { path, mount: entry.key.clone(), directory: id.path.clone(), read_only };
         let mut stays = self.turn.lock().await;
         stays.insert(entry.key, Instant::now() + IDLE);
         match self.targets.get(&target.path).map_err(failed)? {
@@ -243,7 +243,7 @@ impl Registration for Arc<Machine> {
     async fn get_info(&self, _: Request<InfoRequest>) -> Answer<PluginInfo> {
         Ok(Response::new(PluginInfo {
             r#type: "CSIPlugin".to_owned(),
-            name: super::DRIVER.to_owned(),
+            name: crate::DRIVER.to_owned(),
             endpoint: self.socket.to_string_lossy().into_owned(),
             supported_versions: vec!["1.0.0".to_owned()],
         }))

@@ -1,12 +1,12 @@
 //! The controller service: makes, enlarges and deletes volumes. A volume is a directory with its own quota.
 
-use super::certificate::Certificate;
 use super::class::{Class, Parameters};
-use super::place::Place;
-use super::spec::controller_server::Controller;
-use super::spec::controller_service_capability::{Rpc, Type, rpc};
-use super::spec::volume_capability::{AccessType, access_mode};
-use super::spec::*;
+use crate::certificate::Certificate;
+use crate::spec::controller_server::Controller;
+use crate::spec::controller_service_capability::{Rpc, Type, rpc};
+use crate::spec::volume_capability::{AccessType, access_mode};
+use crate::spec::*;
+use crate::volume_id::VolumeId;
 use holdfast_admin::tree::Tree;
 use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
@@ -123,14 +123,14 @@ impl Volumes {
     }
 
     /// The volume with this id. None: there is none.
-    async fn find(&self, id: &str) -> Result<Option<(Arc<Tree>, Place, u64)>, Status> {
-        let Some(place) = Place::parse(id) else { return Ok(None) };
-        let tree = match self.tree(&place.volume).await {
+    async fn find(&self, id: &str) -> Result<Option<(Arc<Tree>, VolumeId, u64)>, Status> {
+        let Some(id) = VolumeId::parse(id) else { return Ok(None) };
+        let tree = match self.tree(&id.volume).await {
             Err(status) if status.code() == tonic::Code::NotFound => return Ok(None),
             tree => tree?,
         };
-        match tree.find(&place.path).await {
-            Ok(ino) => Ok(Some((tree, place, ino))),
+        match tree.find(&id.path).await {
+            Ok(ino) => Ok(Some((tree, id, ino))),
             Err(ClientError::Refused(_)) => Ok(None),
             Err(error) => Err(status(error)),
         }
@@ -148,10 +148,10 @@ impl Volumes {
             return Err(Status::invalid_argument(why));
         }
         let class = self.class(&request.parameters)?;
-        let place = class.place(&request.name, &request.parameters).map_err(Status::invalid_argument)?;
+        let id = class.volume_id(&request.name, &request.parameters).map_err(Status::invalid_argument)?;
         let (wanted, most) = sizes(request.capacity_range)?;
-        let tree = self.tree(&place.volume).await?;
-        let (ino, _) = tree.make_dirs(&place.path, class.mode).await.map_err(status)?;
+        let tree = self.tree(&id.volume).await?;
+        let (ino, _) = tree.make_dirs(&id.path, class.mode).await.map_err(status)?;
         let found = tree.quota(ino).await.map_err(status)?.limits.unwrap_or_default().capacity_bytes;
         let fits = found >= wanted && (most == 0 || found <= most);
         let capacity = match found {
@@ -166,7 +166,7 @@ impl Volumes {
             found if fits => found,
             found => return Err(Status::already_exists(format!("the volume exists, with {found} bytes"))),
         };
-        Ok(Volume { capacity_bytes: capacity as i64, volume_id: place.to_string(), ..Default::default() })
+        Ok(Volume { capacity_bytes: capacity as i64, volume_id: id.to_string(), ..Default::default() })
     }
 
     /// Deletes a volume with all its files. Returns when they are gone. If it is interrupted, the next call goes on.
@@ -174,15 +174,15 @@ impl Volumes {
     /// # Errors
     /// The cluster does not answer, or the directory was not made by this driver.
     pub async fn delete(&self, id: &str) -> Result<(), Status> {
-        let Some((tree, place, ino)) = self.find(id).await? else { return Ok(()) };
-        check_is_part(&place)?;
+        let Some((tree, id, ino)) = self.find(id).await? else { return Ok(()) };
+        check_is_part(&id)?;
         if !tree.has_quota(ino).await.map_err(status)? {
-            let why = format!("directory {} of volume {} has no quota of its own", place.path, place.volume);
+            let why = format!("directory {} of volume {} has no quota of its own", id.path, id.volume);
             return Err(Status::failed_precondition(format!(
                 "{why}, so this driver has not made it: delete it by hand"
             )));
         }
-        tree.remove(&place.path).await.map_err(status)
+        tree.remove(&id.path).await.map_err(status)
     }
 
     /// Returns the new size.
@@ -191,8 +191,8 @@ impl Volumes {
     /// There is no such volume.
     pub async fn expand(&self, id: &str, range: Option<CapacityRange>) -> Result<u64, Status> {
         let (wanted, _) = sizes(range)?;
-        let Some((tree, place, ino)) = self.find(id).await? else { return Err(no_volume(id)) };
-        check_is_part(&place)?;
+        let Some((tree, id, ino)) = self.find(id).await? else { return Err(no_volume(id)) };
+        check_is_part(&id)?;
         let found = tree.quota(ino).await.map_err(status)?.limits.unwrap_or_default().capacity_bytes;
         if found >= wanted {
             return Ok(found);
@@ -207,11 +207,11 @@ fn capacity(bytes: u64) -> pb::QuotaLimits {
 }
 
 /// Only people delete or limit a whole Holdfast volume.
-fn check_is_part(place: &Place) -> Result<(), Status> {
-    if !place.is_whole() {
+fn check_is_part(id: &VolumeId) -> Result<(), Status> {
+    if !id.is_whole() {
         return Ok(());
     }
-    let name = &place.volume;
+    let name = &id.volume;
     Err(Status::failed_precondition(format!(
         "{name} is a whole Holdfast volume: see `holdfast destroy` and `holdfast quota`"
     )))

@@ -1,7 +1,7 @@
 //! Targets: the places at which the kubelet wants volumes. Each is a bind mount of a directory. A file for each says
 //! what belongs there, so that it can be put there again when its mount had to be made anew.
 
-use super::mounts::{self, Mounts, device_at};
+use crate::mounts::{self, Mounts, device_at};
 use holdfast_fuse::table;
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, open, openat2};

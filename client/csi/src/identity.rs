@@ -1,9 +1,9 @@
 //! The identity service: name, version and abilities of the driver.
 
-use super::DRIVER;
-use super::spec::identity_server::Identity;
-use super::spec::plugin_capability::{Service, Type, VolumeExpansion, service, volume_expansion};
-use super::spec::{
+use crate::DRIVER;
+use crate::spec::identity_server::Identity;
+use crate::spec::plugin_capability::{Service, Type, VolumeExpansion, service, volume_expansion};
+use crate::spec::{
     GetPluginCapabilitiesRequest, GetPluginCapabilitiesResponse, GetPluginInfoRequest, GetPluginInfoResponse,
     PluginCapability, ProbeRequest, ProbeResponse,
 };

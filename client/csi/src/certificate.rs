@@ -1,23 +1,44 @@
 //! The driver's own certificate: notices when Kubernetes has put a renewed one into its files.
 
-use super::mounts::digest;
-use crate::cli::tls::TlsFlags;
+use crate::mounts::digest;
+use holdfast_daemon::pem_file::{self, Wanted};
 use holdfast_meta::config::TlsConfig;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// A change of a Secret is on all machines within two minutes.
 const LOOKS_EVERY: Duration = Duration::from_secs(5);
 
+/// The PEM files for mutual TLS with the metadata cluster.
+#[derive(Clone, Debug, Default)]
+pub struct TlsFiles {
+    pub ca: Option<PathBuf>,
+    pub cert: Option<PathBuf>,
+    pub key: Option<PathBuf>,
+}
+
+impl TlsFiles {
+    /// None, unless all three can be read.
+    fn read(&self) -> Option<TlsConfig> {
+        let read = |file: &Option<PathBuf>, wanted| Some(pem_file::read(file.as_ref()?, wanted).ok()?.into_bytes());
+        Some(TlsConfig {
+            ca_pem: read(&self.ca, Wanted::Certificate)?,
+            cert_pem: read(&self.cert, Wanted::Certificate)?,
+            key_pem: read(&self.key, Wanted::Key)?,
+        })
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct Certificate {
-    pub files: TlsFlags,
+    pub files: TlsFiles,
     /// Of the files' text. Empty: there are none.
     pub digest: String,
     looked: Instant,
 }
 
 impl Certificate {
-    pub fn new(files: TlsFlags) -> Certificate {
+    pub fn new(files: TlsFiles) -> Certificate {
         let mut certificate = Certificate { files, digest: String::new(), looked: Instant::now() };
         certificate.read();
         certificate
@@ -34,7 +55,7 @@ impl Certificate {
 
     fn read(&mut self) -> Option<TlsConfig> {
         // Files that cannot be read are just being replaced.
-        let tls = self.files.load().ok()??;
+        let tls = self.files.read()?;
         let text = [&tls.ca_pem, &tls.cert_pem, &tls.key_pem].map(|pem| String::from_utf8_lossy(pem));
         let found = digest(&text.join("\0"));
         let is_new = found != self.digest;
@@ -56,7 +77,7 @@ mod tests {
             format!("-----BEGIN {label}-----\n{text}\n-----END {label}-----\n")
         };
         let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), pem(name, text)).expect("writes");
-        let mut certificate = Certificate::new(TlsFlags { ca, cert, key });
+        let mut certificate = Certificate::new(TlsFiles { ca, cert, key });
         assert!(certificate.digest.is_empty() && certificate.read().is_none());
         write("ca", "");
         write("key", "");

@@ -2,7 +2,8 @@
 
 use super::class::Secret;
 use super::kube::uid;
-use super::{DRIVER, quantity};
+use super::quantity;
+use crate::DRIVER;
 use serde_json::{Value, json};
 use std::collections::HashMap;
 

@@ -1,0 +1,44 @@
+//! The process that the kubelet of a machine calls. `machine` answers it, and `targets` binds directories into pods.
+
+mod machine;
+mod targets;
+
+use self::machine::Machine;
+use crate::DRIVER;
+use crate::identity::Driver;
+use crate::registration::registration_server::RegistrationServer;
+use crate::server::{listen, serve};
+use crate::spec::identity_server::IdentityServer;
+use crate::spec::node_server::NodeServer;
+use holdfast_common::error::ClientError;
+use holdfast_meta::url::MetaUrl;
+use std::path::Path;
+use std::sync::Arc;
+use tonic::transport::Server;
+
+/// Serves until `stop` resolves. `name` is the machine's name in Kubernetes.
+///
+/// # Errors
+/// The kubelet's directory cannot be used.
+pub async fn run(url: MetaUrl, name: String, kubelet_dir: &Path, stop: impl Future) -> Result<(), ClientError> {
+    let machine = Arc::new(Machine::new(name, url, &crate::own_dir(kubelet_dir)));
+    machine.make_dirs()?;
+    let services = Server::builder()
+        .add_service(IdentityServer::new(Driver))
+        .add_service(NodeServer::new(machine.clone()))
+        .serve_with_incoming(listen(&machine.socket)?);
+    // The kubelet looks for sockets here, and calls the other one when it has found this. It sends the socket's path as
+    // the name of the host, with %2F for each slash, which our HTTP library takes for a mistake. But before an @, such
+    // text is a user's name.
+    let registry = kubelet_dir.join("plugins_registry").join(format!("{DRIVER}@registration.sock"));
+    let registration =
+        Server::builder().add_service(RegistrationServer::new(machine.clone())).serve_with_incoming(listen(&registry)?);
+    let ended = tokio::select! {
+        ended = serve(services) => ended,
+        ended = serve(registration) => ended,
+        () = machine.keep_targets() => Ok(()),
+        _ = stop => Ok(()),
+    };
+    let _ = std::fs::remove_file(&registry);
+    ended
+}
