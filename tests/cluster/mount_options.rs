@@ -44,6 +44,32 @@ fn ro_noexec_nosuid_and_nodev_are_obeyed_by_the_mount_that_has_them() {
     }
 }
 
+/// The commas between the nodes must survive the options of fusermount3.
+#[test]
+fn a_user_mounts_without_root_and_the_mount_table_names_all_nodes() {
+    const NOBODY: u32 = 65_534;
+    let (meta, dir) = (shared::meta(), tempfile::tempdir().unwrap());
+    assert!(meta.contains(','), "{meta}");
+    std::os::unix::fs::chown(dir.path(), Some(NOBODY), Some(NOBODY)).unwrap();
+    let leftover = process::Leftover::Mount(dir.path().to_owned());
+    process::register(leftover.clone());
+    let holdfast = |words: &[&str]| {
+        let mut command = std::process::Command::new("setpriv");
+        command.args([format!("--reuid={NOBODY}"), format!("--regid={NOBODY}")]).arg("--clear-groups");
+        // The program and the bucket may lie in root's home.
+        command.args(["--inh-caps=+dac_override", "--ambient-caps=+dac_override"]);
+        process::copy_env(&process::command("holdfast"), &mut command);
+        command.arg(process::bin("holdfast")).args(words).arg(dir.path());
+        process::run(command).ok(words[0]);
+    };
+    holdfast(&["mount", "-d", &meta]);
+    let mounts = fs::read_to_string("/proc/self/mounts").unwrap();
+    holdfast(&["umount"]);
+    process::unregister(&leftover);
+    let line = mounts.lines().find(|line| line.contains(dir.path().to_str().unwrap())).unwrap();
+    assert!(line.starts_with(&format!("{meta} ")) && line.contains(&format!("user_id={NOBODY}")), "{line}");
+}
+
 #[test]
 fn a_mount_becomes_read_only_and_writable_again_by_remount() {
     let (_, mount) = shared::own_volume();

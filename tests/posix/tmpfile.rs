@@ -1,4 +1,4 @@
-//! O_TMPFILE: the FUSE library does not offer it. It must fail at once, with the errno at which programs fall back.
+//! O_TMPFILE: metad makes no file without a name. It must fail at once, with the errno at which programs fall back.
 
 use holdfast_tests::shared;
 use std::os::unix::fs::OpenOptionsExt;

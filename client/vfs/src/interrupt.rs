@@ -1,4 +1,4 @@
-//! Whether a thread that waits for a lock has a pending signal. fuser drops the kernel's message about it
+//! Whether a thread that waits for a lock has a pending signal. The mount declines the kernel's message about it
 //! (FUSE_INTERRUPT), so this asks /proc.
 
 use crate::process::Status;

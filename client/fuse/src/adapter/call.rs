@@ -10,6 +10,11 @@ use tracing::Span;
 /// A request, the name of its operation, and the inode that it is about. A name is about its directory.
 pub(super) type Asked<'a> = (&'a Request, &'static str, u64);
 
+/// User and group of the caller. An id that the mount's user namespace does not know is -1, as the kernel sends it.
+pub(super) fn ids(request: &Request) -> (u32, u32) {
+    (request.uid().unwrap_or(u32::MAX), request.gid().unwrap_or(u32::MAX))
+}
+
 pub(super) struct Call {
     pub op: &'static str,
     /// Everything that the request causes is logged within it. Costs nothing below the level `debug`.
@@ -23,8 +28,9 @@ pub(super) struct Call {
 
 impl Call {
     pub fn begin((request, op, ino): Asked<'_>) -> Call {
-        let span = tracing::debug_span!("request", op, ino, unique = request.unique().0);
-        Call { op, span, ino, uid: request.uid(), gid: request.gid(), pid: request.pid(), began: Instant::now() }
+        let span = tracing::debug_span!("request", op, ino, unique = request.request_id().0);
+        let (uid, gid) = ids(request);
+        Call { op, span, ino, uid, gid, pid: request.pid(), began: Instant::now() }
     }
 
     /// Call it before the reply: afterwards the application goes on.

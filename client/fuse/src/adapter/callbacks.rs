@@ -1,5 +1,8 @@
 //! Callbacks: fuser::Filesystem over Vfs. A callback decodes, runs and replies, without logic. Requests that this
-//! filesystem does not serve (poll, bmap) get ENOSYS. The kernel remembers that, and does not ask again.
+//! filesystem does not serve (poll, bmap, tmpfile, interrupt) get ENOSYS, without fuser's warning. The kernel remembers
+//! that, and does not ask again.
+//!
+//! Long, because it is one trait, and a trait has one impl.
 
 use super::capabilities;
 use super::direct::WriteAt;
@@ -14,8 +17,8 @@ use super::xattr;
 use super::{Adapter, bytes};
 use crate::control;
 use bytes::Bytes;
-use fuser::{Errno, FileHandle, Filesystem, FopenFlags, INodeNo, KernelConfig, LockFlags, LockOwner};
-use fuser::{OpenFlags, Request};
+use fuser::{Errno, FileHandle, Filesystem, FopenFlags, INodeNo, KernelConfig, LockOwner};
+use fuser::{OpenFlags, Owner, Request};
 use fuser::{
     ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl,
 };
@@ -24,6 +27,7 @@ use holdfast_meta::MetaApi;
 use holdfast_proto::lease::covering;
 use holdfast_proto::limits::NAME_BYTES_MAX;
 use holdfast_proto::pb;
+use holdfast_vfs::locks::LockKind;
 use holdfast_vfs::ops::statfs::STATFS_BLOCK_BYTES;
 use holdfast_vfs::{Access, AskedMode, DirItem, Fh, FsUsage, Opened, Place, SetattrRequest, Spot, Vfs};
 use std::ffi::OsStr;
@@ -39,9 +43,9 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         Ok(())
     }
 
-    fn destroy(&mut self) {
+    fn destroy(&self) {
         // Nobody listens if the mount failed.
-        let _ = self.ended.take().map(|ended| ended.send(()));
+        let _ = self.ended.lock().take().map(|ended| ended.send(()));
     }
 
     fn lookup(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
@@ -117,14 +121,24 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         self.run(Needs::Names, (req, "readlink", ino), reply, work, done);
     }
 
-    fn mknod(&self, req: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, rdev: u32, reply: ReplyEntry) {
+    fn mknod(
+        &self,
+        req: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        umask: u32,
+        rdev: u32,
+        _: Owner,
+        reply: ReplyEntry,
+    ) {
         let (caller, parent, name, asked) =
             (self.caller(req), self.ino(parent), bytes(name), AskedMode { mode, umask });
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.mknod(caller, parent, name, asked, rdev).await };
         self.run(Needs::Names, (req, "mknod", parent), reply, work, View::entry);
     }
 
-    fn mkdir(&self, req: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, reply: ReplyEntry) {
+    fn mkdir(&self, req: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, _: Owner, reply: ReplyEntry) {
         let (caller, parent, name, asked) =
             (self.caller(req), self.ino(parent), bytes(name), AskedMode { mode, umask });
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.mkdir(caller, parent, name, asked).await };
@@ -143,7 +157,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         self.run(Needs::Names, (req, "rmdir", parent), reply, work, View::empty);
     }
 
-    fn symlink(&self, req: &Request, parent: INodeNo, name: &OsStr, target: &Path, reply: ReplyEntry) {
+    fn symlink(&self, req: &Request, parent: INodeNo, name: &OsStr, target: &Path, _: Owner, reply: ReplyEntry) {
         let (caller, parent, name, target) =
             (self.caller(req), self.ino(parent), bytes(name), bytes(target.as_os_str()));
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.symlink(caller, parent, name, target).await };
@@ -158,6 +172,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         newparent: INodeNo,
         newname: &OsStr,
         flags: fuser::RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         let from = Place { parent: self.ino(parent), name: bytes(name) };
@@ -205,6 +220,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         umask: u32,
         flags: i32,
         _kill_suid_gid: bool,
+        _: Owner,
         reply: ReplyCreate,
     ) {
         let (caller, parent, name, asked) =
@@ -284,10 +300,9 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         end: u64,
         typ: i32,
         pid: u32,
-        flags: LockFlags,
         reply: ReplyLock,
     ) {
-        match (RawLock { fh, owner, start, end, typ, pid, flags }).request() {
+        match (RawLock { fh, owner, start, end, typ, pid, kind: LockKind::Range }).request() {
             Ok(lock) => self.run(
                 Needs::Names,
                 (req, "get_lock", self.ino(ino)),
@@ -309,14 +324,27 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         end: u64,
         typ: i32,
         pid: u32,
-        flags: LockFlags,
         sleep: bool,
         reply: ReplyEmpty,
     ) {
-        match (RawLock { fh, owner, start, end, typ, pid, flags }).request() {
-            Ok(lock) => self.set_lock((req, self.ino(ino)), lock, sleep, reply),
-            Err(errno) => reply.error(errno),
-        }
+        let lock = RawLock { fh, owner, start, end, typ, pid, kind: LockKind::Range };
+        self.set_lock((req, self.ino(ino)), lock, sleep, reply);
+    }
+
+    fn flock(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        owner: LockOwner,
+        typ: i32,
+        pid: u32,
+        sleep: bool,
+        reply: ReplyEmpty,
+    ) {
+        // The range that the kernel sends for the whole file.
+        let lock = RawLock { fh, owner, start: 0, end: i64::MAX as u64, typ, pid, kind: LockKind::Flock };
+        self.set_lock((req, self.ino(ino)), lock, sleep, reply);
     }
 
     fn opendir(&self, req: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
@@ -470,6 +498,15 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
 
     fn bmap(&self, _: &Request, _: INodeNo, _: u32, _: u64, reply: fuser::ReplyBmap) {
         reply.error(Errno::ENOSYS);
+    }
+
+    fn tmpfile(&self, _: &Request, _: INodeNo, _: u32, _: u32, _: i32, _: bool, _: Owner, reply: ReplyCreate) {
+        reply.error(Errno::ENOSYS);
+    }
+
+    // Requests that may wait for long look for their caller's signals in /proc.
+    fn interrupt(&self, _: &Request, _: fuser::RequestId) -> Result<(), Errno> {
+        Err(Errno::ENOSYS)
     }
 
     fn copy_file_range(

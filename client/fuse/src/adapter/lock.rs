@@ -3,7 +3,7 @@
 use super::Adapter;
 use super::drive::Needs;
 use super::view::View;
-use fuser::{Errno, FileHandle, LockFlags, LockOwner, ReplyEmpty, ReplyLock, Request};
+use fuser::{Errno, FileHandle, LockOwner, ReplyEmpty, ReplyLock, Request};
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use holdfast_vfs::locks::LockKind;
@@ -20,7 +20,7 @@ pub struct RawLock {
     pub end: u64,
     pub typ: i32,
     pub pid: u32,
-    pub flags: LockFlags,
+    pub kind: LockKind,
 }
 
 impl RawLock {
@@ -33,16 +33,18 @@ impl RawLock {
             libc::F_UNLCK => pb::LockMode::Unlock,
             _ => return Err(Errno::EINVAL),
         };
-        let is_flock = self.flags.contains(LockFlags::FUSE_LK_FLOCK);
-        let kind = if is_flock { LockKind::Flock } else { LockKind::Range };
-        let (fh, owner) = (Fh(self.fh.0), self.owner.0);
+        let (fh, owner, kind) = (Fh(self.fh.0), self.owner.0, self.kind);
         Ok(LockRequest { fh, owner, kind, mode, first: self.start, last: self.end, pid: self.pid })
     }
 }
 
 impl<M: MetaApi> Adapter<M> {
     /// Runs on the runtime for data: an unlock first commits what was written under the lock.
-    pub(super) fn set_lock(&self, asked: (&Request, u64), lock: LockRequest, waits: bool, reply: ReplyEmpty) {
+    pub(super) fn set_lock(&self, asked: (&Request, u64), lock: RawLock, waits: bool, reply: ReplyEmpty) {
+        let lock = match lock.request() {
+            Ok(lock) => lock,
+            Err(errno) => return reply.error(errno),
+        };
         let (request, ino) = asked;
         let caller = self.caller(request);
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.set_lock(caller, lock, waits).await };
@@ -57,21 +59,5 @@ impl View {
         let range = held.range.unwrap_or_default();
         let typ = if held.mode() == pb::LockMode::Exclusive { libc::F_WRLCK } else { libc::F_RDLCK };
         reply.locked(range.first, range.last, typ, held.pid);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn flock_is_told_from_fcntl_by_its_flag() {
-        let kind = |flags| {
-            let (fh, owner) = (FileHandle(1), LockOwner(2));
-            let lock = RawLock { fh, owner, start: 3, end: 4, typ: libc::F_WRLCK, pid: 6, flags };
-            lock.request().expect("a lock").kind
-        };
-        assert!(matches!(kind(LockFlags::FUSE_LK_FLOCK), LockKind::Flock));
-        assert!(matches!(kind(LockFlags::empty()), LockKind::Range));
     }
 }

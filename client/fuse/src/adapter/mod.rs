@@ -32,6 +32,7 @@ use fuser::{ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrit
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_vfs::{Caller, Vfs};
+use parking_lot::Mutex;
 use std::ffi::OsStr;
 use std::future::Future;
 use std::os::unix::ffi::OsStrExt;
@@ -51,7 +52,7 @@ pub struct Adapter<M: MetaApi> {
     /// Sources of clones. Nobody may clone what he cannot open.
     pub(super) sources: Permits,
     /// Fires when the kernel has ended the connection.
-    pub(super) ended: Option<oneshot::Sender<()>>,
+    pub(super) ended: Mutex<Option<oneshot::Sender<()>>>,
 }
 
 /// Replies that can carry an errno.
@@ -77,7 +78,7 @@ impl<M: MetaApi> Adapter<M> {
             page_reads: Arc::default(),
             permits: Permits::default(),
             sources: Permits::default(),
-            ended: Some(ended),
+            ended: Mutex::new(Some(ended)),
         }
     }
 
@@ -131,7 +132,8 @@ impl<M: MetaApi> Adapter<M> {
     }
 
     pub(super) fn caller(&self, req: &Request) -> Caller {
-        Caller::local(req.uid(), req.gid(), req.pid(), self.view.ids)
+        let (uid, gid) = call::ids(req);
+        Caller::local(uid, gid, req.pid(), self.view.ids)
     }
 
     pub(super) fn ino(&self, ino: INodeNo) -> u64 {

@@ -78,10 +78,8 @@ pub fn mount<M: MetaApi>(vfs: &Arc<Vfs<M>>, runtimes: Runtimes, config: &MountCo
 
 fn fuser_config(config: &MountConfig) -> Config {
     let root = nix::unistd::geteuid().is_root();
-    // Other users than root mount through fusermount3, which needs a backslash before a comma.
-    let source = if root { config.source.clone() } else { config.source.replace(',', "\\,") };
     let mut options = vec![
-        MountOption::FSName(source),
+        MountOption::FSName(config.source.clone()),
         MountOption::CUSTOM(format!("subtype={SUBTYPE}")),
         MountOption::DefaultPermissions,
     ];
