@@ -71,8 +71,9 @@ impl Unmount<'_> {
                     let name = std::fs::read_to_string(format!("/proc/{user}/comm")).unwrap_or_default();
                     let name = name.trim();
                     return Err(ClientError::Failed(format!(
-                        "{shown} is unmounted here, but process {user} ({name}) still has it in its own mount namespace, \
-                     perhaps in a container: stop that process, or run `kill {pid}` to end the mount there too"
+                        "{shown} is unmounted here, but process {user} ({name}) still has it in its own mount \
+                         namespace, perhaps in a container: stop that process, or run `kill {pid}` to end the mount \
+                         there too"
                     )));
                 }
                 (self.waiting)(pid);
