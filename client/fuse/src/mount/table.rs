@@ -1,0 +1,135 @@
+//! The mount table (/proc/self/mountinfo).
+
+use super::SUBTYPE;
+use holdfast_common::error::ClientError;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
+
+/// The fields that we need of one line of mountinfo, see proc(5).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MountEntry {
+    pub device: (u32, u32),
+    /// The directory of the filesystem that is mounted.
+    pub root: PathBuf,
+    pub dir: PathBuf,
+    pub kind: String,
+    pub source: String,
+    /// The user who has made a FUSE mount. Else 0.
+    pub owner: u32,
+}
+
+impl MountEntry {
+    pub fn is_holdfast(&self) -> bool {
+        self.kind.strip_prefix("fuse.") == Some(SUBTYPE)
+    }
+
+    /// `36 35 98:0 /root /dir rw,noatime shared:1 - ext3 /dev/root rw`
+    fn parse(line: &str) -> Option<MountEntry> {
+        let (left, right) = line.split_once(" - ")?;
+        let mut fields = left.split(' ').skip(2);
+        let (major, minor) = fields.next()?.split_once(':')?;
+        let (root, dir) = (PathBuf::from(unescape(fields.next()?)), PathBuf::from(unescape(fields.next()?)));
+        let mut fields = right.split(' ');
+        let kind = fields.next()?.to_owned();
+        let source = unescape(fields.next()?).to_string_lossy().into_owned();
+        let mut options = fields.next().unwrap_or_default().split(',');
+        let owner = options.find_map(|option| option.strip_prefix("user_id=")?.parse().ok()).unwrap_or(0);
+        Some(MountEntry { device: (major.parse().ok()?, minor.parse().ok()?), root, dir, kind, source, owner })
+    }
+}
+
+/// Decodes `\040` and the like, which stand for bytes that would break the line.
+fn unescape(field: &str) -> OsString {
+    let mut bytes = Vec::with_capacity(field.len());
+    let mut rest = field.as_bytes();
+    while let Some((&byte, tail)) = rest.split_first() {
+        let octal = tail.get(..3).filter(|_| byte == b'\\').and_then(|code| std::str::from_utf8(code).ok());
+        match octal.and_then(|code| u8::from_str_radix(code, 8).ok()) {
+            Some(decoded) => {
+                bytes.push(decoded);
+                rest = &tail[3..];
+            }
+            None => {
+                bytes.push(byte);
+                rest = tail;
+            }
+        }
+    }
+    OsString::from_vec(bytes)
+}
+
+/// All mounts, oldest first.
+///
+/// # Errors
+/// Failed, if /proc cannot be read.
+pub fn read() -> Result<Vec<MountEntry>, ClientError> {
+    read_of("self").map_err(|error| ClientError::Failed(format!("cannot read /proc/self/mountinfo: {error}")))
+}
+
+fn read_of(process: &str) -> std::io::Result<Vec<MountEntry>> {
+    let text = std::fs::read(format!("/proc/{process}/mountinfo"))?;
+    Ok(String::from_utf8_lossy(&text).lines().filter_map(MountEntry::parse).collect())
+}
+
+/// Processes that have the filesystem in their mount namespaces.
+pub fn users_of(device: (u32, u32)) -> impl Iterator<Item = u32> {
+    let entries = std::fs::read_dir("/proc").into_iter().flatten();
+    let pids = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
+    // The link ns/mnt would tell which processes share a table. But reading it may wait for a process that hangs.
+    pids.filter(move |pid: &u32| {
+        read_of(&pid.to_string()).is_ok_and(|table| table.iter().any(|entry| entry.device == device))
+    })
+}
+
+/// The topmost mount on exactly this directory.
+pub fn find<'a>(table: &'a [MountEntry], dir: &Path) -> Option<&'a MountEntry> {
+    table.iter().rev().find(|entry| entry.dir == dir)
+}
+
+/// The absolute path without symbolic links. Works for a dead mount point too: then only its parents are resolved.
+///
+/// # Errors
+/// Failed, naming the path.
+pub fn resolve(dir: &Path) -> Result<PathBuf, ClientError> {
+    let unresolved = |error: std::io::Error| ClientError::Failed(format!("{}: {error}", dir.display()));
+    match dir.canonicalize() {
+        Ok(resolved) => Ok(resolved),
+        Err(error) if is_dead_mount(&error) => {
+            let absolute = std::path::absolute(dir).map_err(unresolved)?;
+            match (absolute.parent().map(Path::canonicalize), absolute.file_name()) {
+                (Some(Ok(parent)), Some(name)) => Ok(parent.join(name)),
+                _ => Ok(absolute),
+            }
+        }
+        Err(error) => Err(unresolved(error)),
+    }
+}
+
+pub(super) fn is_dead_mount(error: &std::io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::ENOTCONN | libc::ECONNABORTED | libc::EIO | libc::ESTALE))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LINE: &str =
+        "36 35 0:42 / /mnt/a\\040b rw,nosuid shared:1 - fuse.holdfast holdfast://h:1,i:2/vol rw,user_id=0";
+
+    #[test]
+    fn a_line_gives_device_directory_type_and_source() {
+        let entry = MountEntry::parse(LINE).expect("parses");
+        assert_eq!((entry.device, entry.dir.as_path()), ((0, 42), Path::new("/mnt/a b")));
+        assert!(entry.is_holdfast());
+        assert_eq!(entry.source, "holdfast://h:1,i:2/vol");
+        assert_eq!(MountEntry::parse("nonsense"), None);
+    }
+
+    #[test]
+    fn the_topmost_of_stacked_mounts_counts() {
+        let below = MountEntry::parse(LINE).expect("parses");
+        let above = MountEntry { kind: "tmpfs".into(), ..below.clone() };
+        assert_eq!(find(&[below, above.clone()], Path::new("/mnt/a b")), Some(&above));
+    }
+}
