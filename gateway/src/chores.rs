@@ -1,7 +1,7 @@
 //! What a gateway does unasked: it removes what dead gateways and old uploads have left, keeps the directories of its
 //! accounts, and notices when it can never work again.
 
-use crate::about;
+use crate::object_info;
 use crate::secrets::Secrets;
 use crate::tree::{Tree, session_of_temporary};
 use bytes::Bytes;
@@ -91,7 +91,10 @@ impl Tree {
             let Some(dir) = self.own(name).await?.filter(|_| !self.read_only) else { continue };
             let mut entries = pin!(self.entries(dir, true));
             while let Some(entry) = entries.try_next().await? {
-                if entry.attr.is_some_and(|attr| about::time(attr.mtime).elapsed().is_ok_and(|age| age > LEFT_MAX)) {
+                if entry
+                    .attr
+                    .is_some_and(|attr| object_info::time(attr.mtime).elapsed().is_ok_and(|age| age > LEFT_MAX))
+                {
                     self.remove_all(dir, &entry.name).await?;
                 }
             }

@@ -8,7 +8,7 @@ use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::locks::LockKind;
 use holdfast_vfs::ops::set_lock::LockRequest;
-use holdfast_vfs::{Access, Caller, Fh, Place, Spot, Vfs};
+use holdfast_vfs::{Access, Caller, Fh, NameInDir, Spot, Vfs};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub struct File {
     /// The session that opened it. Its locks and its hidden name end with that session.
     session: u64,
     /// Its name while no client sees it.
-    hidden: Option<Place>,
+    hidden: Option<NameInDir>,
 }
 
 impl File {
@@ -36,7 +36,7 @@ impl File {
     }
 
     /// Opens a name for writing, and makes the file if there is none.
-    pub async fn create(tree: &Tree, owner: Caller, at: Place) -> Result<File, ClientError> {
+    pub async fn create(tree: &Tree, owner: Caller, at: NameInDir) -> Result<File, ClientError> {
         let (flags, session) = (libc::O_WRONLY | libc::O_CREAT, tree.meta.session());
         let (attr, opened) = tree.vfs.create(owner, at.parent, at.name, FILE_MODE.into(), flags).await?;
         Ok(File { vfs: tree.vfs.clone(), meta: tree.meta.clone(), ino: attr.ino, fh: opened.fh, session, hidden: None })
@@ -104,7 +104,7 @@ impl File {
     ///
     /// # Errors
     /// EEXIST. EISDIR: a directory has the name.
-    pub async fn publish(&mut self, to: Place, is_new: bool) -> Result<(), ClientError> {
+    pub async fn publish(&mut self, to: NameInDir, is_new: bool) -> Result<(), ClientError> {
         let Some(from) = self.hidden.clone() else { return Ok(()) };
         self.check_session()?;
         self.vfs.rename(CALLER, from, to, if is_new { libc::RENAME_NOREPLACE } else { 0 }).await?;
@@ -113,7 +113,7 @@ impl File {
     }
 
     /// The same for an object. It also replaces a directory without files, because S3 knows no directories.
-    pub async fn publish_object(&mut self, tree: &Tree, to: Place, is_new: bool) -> Result<(), ClientError> {
+    pub async fn publish_object(&mut self, tree: &Tree, to: NameInDir, is_new: bool) -> Result<(), ClientError> {
         match self.publish(to.clone(), is_new).await {
             Err(ClientError::Refused(FsErrno::IsDir | FsErrno::Exist)) if tree.clear(&to).await? => {
                 self.publish(to, is_new).await

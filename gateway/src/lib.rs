@@ -3,7 +3,6 @@
 //!
 //! main -> server -> {front -> service -> ops, dav} -> {tree, file} -> holdfast_vfs
 
-pub mod about;
 pub mod accounts;
 pub mod asked;
 pub mod body;
@@ -23,11 +22,15 @@ pub mod keys;
 pub mod listing;
 pub mod metrics;
 pub mod names;
+pub mod object_info;
 pub mod ops;
 pub mod prefix;
+mod released;
 pub mod secrets;
 pub mod server;
 pub mod service;
 pub mod signature;
 pub mod token;
 pub mod tree;
+
+pub use released::about;

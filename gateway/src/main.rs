@@ -172,8 +172,7 @@ async fn run(args: Args) -> Result<(), ClientError> {
         }
     };
     let chores = Chores::start(&tree, &secrets, &name).await;
-    let server =
-        Arc::new(Server { tree: tree.clone(), secrets: secrets.clone(), protocol, health: Default::default() });
+    let server = Arc::new(Server { tree: tree.clone(), secrets: secrets.clone(), protocol });
     let served = tokio::select! {
         served = serve(server, address) => served,
         why = chores::dead_end(&tree) => return Err(why),

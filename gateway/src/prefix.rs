@@ -1,8 +1,8 @@
 //! Directories as prefixes of S3. A client that deletes every key that it was shown sees nothing more of the prefix:
 //! each directory is an object itself, or goes with its last object, or has no keys and is not shown.
 
-use crate::about::About;
 use crate::keys::Key;
+use crate::object_info::ObjectInfo;
 use crate::tree::{CALLER, Tree, or_none, place};
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, FileKind};
-use holdfast_vfs::Place;
+use holdfast_vfs::NameInDir;
 use std::pin::pin;
 
 /// Entries that one look below a directory reads. A larger tree counts as one with keys.
@@ -19,7 +19,7 @@ const SEEN_MAX: usize = 100_000;
 const REPLACED_MAX: usize = 10_000;
 
 /// The directories of a path, from the top, as far as they exist.
-type Path = Vec<(Place, pb::Attr)>;
+type Path = Vec<(NameInDir, pb::Attr)>;
 
 /// Whether somebody has prepared this directory for files to come: it has a quota, or the sticky bit of a shared one.
 fn is_prepared(dir: &pb::Attr) -> bool {
@@ -29,16 +29,16 @@ fn is_prepared(dir: &pb::Attr) -> bool {
 impl Tree {
     /// Whether a directory is an object also while it has entries. It stays until a client deletes that object.
     pub async fn is_object(&self, dir: &pb::Attr) -> Result<bool, ClientError> {
-        let about = self.about(dir).await?;
-        Ok(about.is_object || (is_prepared(dir) && !about.is_deleted))
+        let info = self.info(dir).await?;
+        Ok(info.is_object || (is_prepared(dir) && !info.is_deleted))
     }
 
     /// Makes the directory at a path an object, so that it stays without its last file. False: there is none.
     pub async fn keep(&self, names: &[Bytes]) -> Result<bool, ClientError> {
         let path = self.path(self.root(), names).await?;
         let Some(&(_, dir)) = path.last().filter(|_| path.len() == names.len()) else { return Ok(names.is_empty()) };
-        if !self.about(&dir).await?.is_object {
-            self.tell(dir.ino, &About { is_object: true, ..About::default() }).await?;
+        if !self.info(&dir).await?.is_object {
+            self.tell(dir.ino, &ObjectInfo { is_object: true, ..ObjectInfo::default() }).await?;
         }
         Ok(true)
     }
@@ -105,7 +105,10 @@ impl Tree {
                     return Ok(());
                 }
                 // From here on, it is there only for the others. The last of them may have gone meanwhile.
-                or_none(self.tell(dir.ino, &About { is_implied: true, is_deleted: true, ..About::default() }).await)?;
+                or_none(
+                    self.tell(dir.ino, &ObjectInfo { is_implied: true, is_deleted: true, ..ObjectInfo::default() })
+                        .await,
+                )?;
                 path.push((place(parent, &key.name), dir));
                 self.remove_empty(path, true).await
             }
@@ -131,7 +134,7 @@ impl Tree {
             // Another request may just have deleted its object, which gives it its first extended attribute.
             let fresh = if is_prepared(&dir) { self.attr(dir.ino).await? } else { Some(dir) };
             let Some(dir) = fresh else { break };
-            if self.is_object(&dir).await? || !(has_emptied || self.about(&dir).await?.is_implied) {
+            if self.is_object(&dir).await? || !(has_emptied || self.info(&dir).await?.is_implied) {
                 break;
             }
             match self.vfs.rmdir(CALLER, at.parent, at.name).await {
@@ -144,7 +147,7 @@ impl Tree {
 
     /// Makes room for a file where a directory is that has only empty directories in it. Returns whether one was there
     /// and is gone. A file that arrives meanwhile stays, because only empty directories can be removed.
-    pub async fn clear(&self, at: &Place) -> Result<bool, ClientError> {
+    pub async fn clear(&self, at: &NameInDir) -> Result<bool, ClientError> {
         let (mut dirs, mut next) = (vec![at.clone()], 0);
         while let Some(at) = dirs.get(next) {
             let found = self.lookup(at.parent, &at.name).await?;

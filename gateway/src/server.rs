@@ -37,7 +37,6 @@ pub struct Server {
     pub tree: Arc<Tree>,
     pub secrets: Arc<Secrets>,
     pub protocol: Protocol,
-    pub health: Health,
 }
 
 /// Whether requests with this method change nothing.
@@ -75,10 +74,10 @@ impl Server {
     }
 
     async fn accept(self: Arc<Self>, listener: TcpListener, connections: &GracefulShutdown) {
-        let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        let (places, health) = (Arc::new(Semaphore::new(CONNECTIONS_MAX)), Arc::<Health>::default());
         while let Ok(place) = places.clone().acquire_owned().await {
             let connection = match listener.accept().await {
-                Ok((socket, _)) => self.clone().greet(socket, connections.watcher()),
+                Ok((socket, _)) => self.clone().greet(socket, connections.watcher(), health.clone()),
                 Err(error) => {
                     // Mostly too many open files. Some connections will end.
                     tracing::warn!(%error, "cannot accept a connection");
@@ -97,31 +96,33 @@ impl Server {
         }
     }
 
-    async fn greet(self: Arc<Self>, socket: TcpStream, watcher: Watcher) -> io::Result<()> {
+    async fn greet(self: Arc<Self>, socket: TcpStream, watcher: Watcher, health: Arc<Health>) -> io::Result<()> {
         set_up(&socket, SILENCE_MAX)?;
         match self.secrets.tls() {
-            Some(tls) => self.talk(tokio::time::timeout(HANDSHAKE_DEADLINE, tls.accept(socket)).await??, watcher).await,
-            None => self.talk(socket, watcher).await,
+            Some(tls) => {
+                self.talk(tokio::time::timeout(HANDSHAKE_DEADLINE, tls.accept(socket)).await??, watcher, health).await
+            }
+            None => self.talk(socket, watcher, health).await,
         }
     }
 
-    async fn talk<S>(self: Arc<Self>, socket: S, watcher: Watcher) -> io::Result<()>
+    async fn talk<S>(self: Arc<Self>, socket: S, watcher: Watcher, health: Arc<Health>) -> io::Result<()>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let is_s3 = matches!(self.protocol, Protocol::S3(_));
         // In a task of its own, a request is not dropped half-way when its client hangs up.
-        let answer = move |request| tokio::spawn(self.clone().answer(Watched::request(request, is_s3)));
+        let answer = move |request| tokio::spawn(self.clone().answer(Watched::request(request, is_s3), health.clone()));
         let mut builder = http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(SILENCE_MAX).max_buf_size(READ_BYTES_MAX);
         let connection = builder.serve_connection(TokioIo::new(socket), hyper::service::service_fn(answer));
         watcher.watch(connection).await.map_err(io::Error::other)
     }
 
-    async fn answer(self: Arc<Self>, request: Request<Watched>) -> Response<Body> {
+    async fn answer(self: Arc<Self>, request: Request<Watched>, health: Arc<Health>) -> Response<Body> {
         let is_s3 = matches!(self.protocol, Protocol::S3(_));
         if let Some(probe) = Probe::of(&request, is_s3) {
-            return self.health.answer(probe, &self.tree).await;
+            return health.answer(probe, &self.tree).await;
         }
         let (began, method, losses) = (Instant::now(), request.method().clone(), self.tree.meta.losses());
         let held = Held::default();

@@ -1,8 +1,8 @@
 //! Tree: the files of a volume by path. Everything is done through the same layers as on a mount.
 
-use crate::about::{self, About, METADATA_PREFIX, XATTR};
 use crate::file::File;
 use crate::keys::{KEY_BYTES_MAX, Key, OWN};
+use crate::object_info::{self, METADATA_PREFIX, ObjectInfo, XATTR};
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt, stream};
 use holdfast_blocks::codec::key::KeyFile;
@@ -12,7 +12,7 @@ use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::{FsErrno, ROOT_INO};
 use holdfast_vfs::path::Follow;
-use holdfast_vfs::{Caller, Place, Vfs};
+use holdfast_vfs::{Caller, NameInDir, Vfs};
 use holdfast_volume::Volume;
 use holdfast_volume::layers::{Purpose, Setup};
 use parking_lot::Mutex;
@@ -47,8 +47,8 @@ pub fn or_none<T>(found: Result<T, ClientError>) -> Result<Option<T>, ClientErro
     }
 }
 
-pub fn place(parent: u64, name: &Bytes) -> Place {
-    Place { parent, name: name.clone() }
+pub fn place(parent: u64, name: &Bytes) -> NameInDir {
+    NameInDir { parent, name: name.clone() }
 }
 
 /// A name that nobody else has.
@@ -192,7 +192,7 @@ impl Tree {
     }
 
     /// Returns the directory, and whether this call has made it.
-    pub async fn make_dir(&self, owner: Caller, at: Place, mode: u32) -> Result<(u64, bool), ClientError> {
+    pub async fn make_dir(&self, owner: Caller, at: NameInDir, mode: u32) -> Result<(u64, bool), ClientError> {
         loop {
             match self.lookup(at.parent, &at.name).await? {
                 Some(found) if found.kind() == FileKind::Directory => return Ok((found.ino, false)),
@@ -215,7 +215,7 @@ impl Tree {
             let is_new;
             (dir, is_new) = self.make_dir(owner, place(dir, name), DIR_MODE).await?;
             if is_new {
-                let implied = About { is_implied: true, ..About::default() }.encode().into();
+                let implied = ObjectInfo { is_implied: true, ..ObjectInfo::default() }.encode().into();
                 match self.vfs.set_xattr(CALLER, dir, XATTR.into(), implied, libc::XATTR_CREATE as u32).await {
                     // Meanwhile a client has put the directory itself.
                     Err(ClientError::Refused(FsErrno::Exist)) => {}
@@ -247,28 +247,28 @@ impl Tree {
     }
 
     /// What S3 knows of a file, without the metadata of users.
-    pub async fn about(&self, attr: &pb::Attr) -> Result<About, ClientError> {
-        Ok(About::parse(&or_none(self.xattr(attr, XATTR.into()).await)?.flatten().unwrap_or_default()))
+    pub async fn info(&self, attr: &pb::Attr) -> Result<ObjectInfo, ClientError> {
+        Ok(ObjectInfo::parse(&or_none(self.xattr(attr, XATTR.into()).await)?.flatten().unwrap_or_default()))
     }
 
     /// The same with that metadata.
     ///
     /// # Errors
     /// ESTALE: the file is gone.
-    pub async fn all_about(&self, attr: &pb::Attr) -> Result<About, ClientError> {
+    pub async fn all_info(&self, attr: &pb::Attr) -> Result<ObjectInfo, ClientError> {
         let (value, xattrs) =
             futures::try_join!(self.xattr(attr, XATTR.into()), self.xattrs(attr, METADATA_PREFIX.as_bytes()))?;
-        let mut about = About::parse(&value.unwrap_or_default());
-        about.metadata.extend(about::metadata(&xattrs));
-        about.drop_outdated(attr);
-        Ok(about)
+        let mut info = ObjectInfo::parse(&value.unwrap_or_default());
+        info.metadata.extend(object_info::metadata(&xattrs));
+        info.drop_outdated(attr);
+        Ok(info)
     }
 
-    pub async fn tell(&self, ino: u64, about: &About) -> Result<(), ClientError> {
-        for (name, value) in &about.metadata {
+    pub async fn tell(&self, ino: u64, info: &ObjectInfo) -> Result<(), ClientError> {
+        for (name, value) in &info.metadata {
             self.vfs.set_xattr(CALLER, ino, format!("{METADATA_PREFIX}{name}").into(), value.clone().into(), 0).await?;
         }
-        self.vfs.set_xattr(CALLER, ino, XATTR.into(), about.encode().into(), 0).await
+        self.vfs.set_xattr(CALLER, ino, XATTR.into(), info.encode().into(), 0).await
     }
 
     /// The entries of a directory, in no useful order. A directory that is gone has none.

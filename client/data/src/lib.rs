@@ -400,7 +400,7 @@ impl<M: MetaApi> Data<M> {
         let mut state = inode.state.lock();
         state.forget_slices();
         (state.version, state.own_since) = (0, 0);
-        state.loss.record(holdfast_meta::ahead::lost());
+        state.loss.record(holdfast_meta::writeback::lost());
     }
 
     /// Memory of written data, bytes.

@@ -25,7 +25,7 @@ use holdfast_proto::lease::covering;
 use holdfast_proto::limits::NAME_BYTES_MAX;
 use holdfast_proto::pb;
 use holdfast_vfs::ops::statfs::STATFS_BLOCK_BYTES;
-use holdfast_vfs::{Access, AskedMode, DirItem, Fh, FsUsage, Opened, Place, SetattrRequest, Spot, Vfs};
+use holdfast_vfs::{Access, AskedMode, DirItem, Fh, FsUsage, NameInDir, Opened, SetattrRequest, Spot, Vfs};
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -46,7 +46,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
 
     fn lookup(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let (caller, parent, name) = (self.caller(req), self.ino(parent), bytes(name));
-        let (names, thread, place) = (self.names.clone(), req.pid(), Place { parent, name: name.clone() });
+        let (names, thread, place) = (self.names.clone(), req.pid(), NameInDir { parent, name: name.clone() });
         let work = move |vfs: Arc<Vfs<M>>| async move {
             vfs.lookup_for_kernel(caller, parent, name).await.map(|attr| (vfs, attr))
         };
@@ -160,8 +160,8 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         flags: fuser::RenameFlags,
         reply: ReplyEmpty,
     ) {
-        let from = Place { parent: self.ino(parent), name: bytes(name) };
-        let to = Place { parent: self.ino(newparent), name: bytes(newname) };
+        let from = NameInDir { parent: self.ino(parent), name: bytes(name) };
+        let to = NameInDir { parent: self.ino(newparent), name: bytes(newname) };
         let (caller, flags, parent) = (self.caller(req), flags.bits(), from.parent);
         let names = self.names.clone();
         let work = move |vfs: Arc<Vfs<M>>| async move {

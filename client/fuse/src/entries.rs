@@ -7,7 +7,7 @@ use fuser::{Errno, ReplyDirectoryPlus, ReplyEntry};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
-use holdfast_vfs::{Access, Caller, DirItem, Opened, Place, Vfs};
+use holdfast_vfs::{Access, Caller, DirItem, NameInDir, Opened, Vfs};
 use std::sync::Arc;
 
 /// So many names in one reply may be cached. The kernel takes them in less time than `thread::Answered` allows.
@@ -16,7 +16,7 @@ const CACHED_MAX: usize = 1_024;
 /// Replies to a thread that looked up a directory.
 pub fn dir<M: MetaApi>(
     (vfs, names): (&Vfs<M>, &Arc<KernelNames>),
-    (thread, place): (u32, Place),
+    (thread, place): (u32, NameInDir),
     view: View,
     reply: ReplyEntry,
     dir: pb::Attr,

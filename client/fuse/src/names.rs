@@ -9,7 +9,7 @@ use crate::thread::{self, Answered};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_meta::NameCache;
-use holdfast_vfs::Place;
+use holdfast_vfs::NameInDir;
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
@@ -48,7 +48,7 @@ impl Entry {
         dirs.iter().any(|dir| self.parents.contains(dir) || self.dirs.contains(dir))
     }
 
-    fn has(&self, place: &Place) -> bool {
+    fn has(&self, place: &NameInDir) -> bool {
         self.parents.contains(&place.parent) && self.name.as_ref().is_none_or(|name| *name == place.name)
     }
 }
@@ -154,7 +154,7 @@ impl Table {
     }
 
     /// Each of two names may lead now to what the other led to. Returns whether the kernel may have cached any of them.
-    fn rename(&mut self, from: &Place, to: &Place) -> bool {
+    fn rename(&mut self, from: &NameInDir, to: &NameInDir) -> bool {
         let mut is_cached = false;
         for entry in self.entries().filter(|entry| entry.has(from) || entry.has(to)) {
             entry.parents.extend([from.parent, to.parent]);
@@ -255,7 +255,7 @@ impl KernelNames {
 
     /// Call it after a rename, before the reply. The kernel then renames its cache entries, and they keep their time. A
     /// directory without a lease may change unnoticed, so this waits until the kernel has no entry in it.
-    pub async fn renamed(self: &Arc<Self>, (from, to): (&Place, &Place), has_lease: impl Fn(u64) -> bool) {
+    pub async fn renamed(self: &Arc<Self>, (from, to): (&NameInDir, &NameInDir), has_lease: impl Fn(u64) -> bool) {
         if self.table.lock().rename(from, to) {
             let unleased: Vec<u64> = [from.parent, to.parent].into_iter().filter(|dir| !has_lease(*dir)).collect();
             if !unleased.is_empty() {

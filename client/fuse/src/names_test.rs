@@ -5,8 +5,8 @@ use super::*;
 const PARENT: u64 = 5;
 const DIR: u64 = 7;
 
-fn place(parent: u64, name: &'static str) -> Place {
-    Place { parent, name: name.into() }
+fn place(parent: u64, name: &'static str) -> NameInDir {
+    NameInDir { parent, name: name.into() }
 }
 
 /// A thread that sleeps until the tests end.

@@ -1,7 +1,7 @@
 //! Admin calls to single nodes, as plain unary gRPC.
 
-use super::channel::{self, describe, refused};
 use crate::config::MetaConfig;
+use crate::transport::channel::{self, describe, refused};
 use futures::future::join_all;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;

@@ -1,17 +1,18 @@
-//! MetaClient: puts each operation into the link's queue and waits for its answer. The driver in stream.rs follows the
-//! leader, retries, and replaces lost sessions.
+//! MetaClient: puts each operation into the link's queue and waits for its answer. The driver in `connection` follows
+//! the leader, retries, and replaces lost sessions.
 
-use super::ahead::Ahead;
-use super::core::{Effects, closed};
-use super::flight::{Answered, Limits, Outcome};
-use super::leases::{self, Known, LEFT_FOR_KERNEL, Leases};
-use super::link::Link;
-use super::reader::Reader;
-use super::session::{Owner, State};
-use super::stream::drive;
-use super::wire::Wire;
-use super::{Answer, MetaApi, NameCache};
 use crate::config::{MetaConfig, TlsConfig};
+use crate::connection::link::Link;
+use crate::connection::reader::Reader;
+use crate::connection::stream::drive;
+use crate::connection::wire::Wire;
+use crate::leases::{self, Known, LEFT_FOR_KERNEL, Leases};
+use crate::outcome::{Answered, AnsweredBy, Limits, Outcome};
+use crate::requests::core::{Effects, OwnedDirs, closed};
+use crate::requests::session::{Opener, State};
+use crate::transport::channel;
+use crate::writeback::Writeback;
+use crate::{Answer, MetaApi, NameCache};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
@@ -36,6 +37,8 @@ const CLOSE_DEADLINE: Duration = Duration::from_secs(2);
 const OUTCOME_POLL: Duration = Duration::from_millis(50);
 /// Directories of which all names are asked for at once: about 200 entries.
 const NAMES_BYTES_MAX: u32 = 32 << 10;
+/// `Answer::log_index` of an answer that the cluster has not given.
+const NO_LOG_INDEX: u64 = 0;
 
 /// A client of the metadata cluster. Create it within a tokio runtime. Dropping it stops the driver.
 #[derive(Debug)]
@@ -43,7 +46,7 @@ pub struct MetaClient {
     link: Arc<Link>,
     leases: Option<Arc<Leases>>,
     wire: Wire,
-    ahead: Option<Arc<Ahead>>,
+    writeback: Option<Arc<Writeback>>,
     reader: Option<Reader>,
     pushes: Mutex<Option<mpsc::UnboundedReceiver<pb::Push>>>,
     losses: Mutex<Option<mpsc::UnboundedReceiver<Vec<u64>>>>,
@@ -57,23 +60,23 @@ impl MetaClient {
     /// address.
     pub async fn connect(config: MetaConfig) -> Result<MetaClient, ClientError> {
         for addr in &config.nodes {
-            super::channel::endpoint(addr, config.tls.as_ref())?;
+            channel::endpoint(addr, config.tls.as_ref())?;
         }
         let (deadline, reader) = (config.call_deadline, Reader::new(&config));
         let (sender, pushes) = mpsc::unbounded_channel();
-        let writeback = config.writeback;
+        let has_writeback = config.writeback;
         let link = Link::new(config, sender);
         let leases = link.core.lock().leases.clone();
         let wire = Wire { link: link.clone(), leases: leases.clone() };
-        let (ahead, losses) = (writeback && leases.is_some()).then(Ahead::new).unzip();
-        link.core.lock().ahead.clone_from(&ahead);
+        let (writeback, losses) = (has_writeback && leases.is_some()).then(Writeback::new).unzip();
+        link.core.lock().owned_dirs = writeback.clone().map(|writeback| writeback as Arc<dyn OwnedDirs>);
         tokio::spawn(drive(link.clone()));
-        if let Some(ahead) = ahead.clone() {
-            tokio::spawn(ahead.clone().watch());
-            tokio::spawn(ahead.run(wire.clone()));
+        if let Some(writeback) = writeback.clone() {
+            tokio::spawn(writeback.clone().watch());
+            tokio::spawn(writeback.run(wire.clone()));
         }
         let (pushes, losses) = (Mutex::new(Some(pushes)), Mutex::new(losses));
-        let client = MetaClient { link, leases, wire, ahead, reader, pushes, losses };
+        let client = MetaClient { link, leases, wire, writeback, reader, pushes, losses };
         let mut leader = client.link.leader.subscribe();
         match tokio::time::timeout(deadline, leader.wait_for(Option::is_some)).await {
             Ok(Ok(_)) => Ok(client),
@@ -94,16 +97,16 @@ impl MetaClient {
         host: &str,
         mountpoint: &str,
     ) -> Result<pb::OpenSessionReply, ClientError> {
-        let owner = Owner { volume: volume.to_owned(), host: host.to_owned(), mountpoint: mountpoint.to_owned() };
-        let (op, key) = owner.open_op();
+        let opener = Opener { volume: volume.to_owned(), host: host.to_owned(), mountpoint: mountpoint.to_owned() };
+        let (op, key) = opener.open_op();
         let answer = self.mutate_unbound(op).await?;
         let session = answer.reply.session;
         if session == 0 || session > u64::from(u32::MAX) {
             return Err(ClientError::Protocol(format!("session number {session} is out of bounds")));
         }
-        self.ahead.iter().for_each(|ahead| ahead.set_volume(answer.reply.volume));
+        self.writeback.iter().for_each(|writeback| writeback.set_volume(answer.reply.volume));
         self.link.step(&mut Effects::default(), |core, effects| {
-            core.set_owner(owner);
+            core.set_opener(opener);
             core.session.volume = Some(answer.reply.volume);
             core.install(session, key, Instant::now());
             effects.waker = core.waker.take();
@@ -179,7 +182,7 @@ impl MetaClient {
     /// Usage, if a file is invalid. Then the old ones stay in use.
     pub fn renew_tls(&self, tls: Option<TlsConfig>) -> Result<(), ClientError> {
         for addr in &self.link.config.nodes {
-            super::channel::endpoint(addr, tls.as_ref())?;
+            channel::endpoint(addr, tls.as_ref())?;
         }
         self.reader.iter().for_each(|reader| reader.renew_tls(tls.clone()));
         *self.link.tls.write() = tls;
@@ -231,8 +234,10 @@ impl MetaClient {
             return answer;
         }
         if let Some(reader) = self.reader.as_ref().filter(|_| bound) {
-            let session = self.link.core.lock().session.for_query().unwrap_or_default();
-            if let Some(answered) = reader.ask(session, creds, &ask, leased.is_some()).await {
+            let session = self.link.core.lock().session.live();
+            if let Some(session) = session
+                && let Some(answered) = reader.ask(session, creds, &ask, leased.is_some()).await
+            {
                 return finish(Q::NAME, limits.began, Ok(answered));
             }
         }
@@ -308,17 +313,17 @@ impl MetaClient {
             Known::Page(page) => Box::new(page),
             Known::Refused(errno) => return Some(Err(ClientError::Refused(errno))),
         };
-        Some(Ok(Answer { reply: *reply.downcast().ok()?, log_index: 0 }))
+        Some(Ok(Answer { reply: *reply.downcast().ok()?, log_index: NO_LOG_INDEX }))
     }
 
     /// Numbers the objects that metadata waits for. None: an object is stored before metadata names it.
     pub fn uploads(&self) -> Option<Uploads> {
-        self.ahead.as_ref().map(|ahead| ahead.uploads.clone())
+        self.writeback.as_ref().map(|writeback| writeback.uploads.clone())
     }
 
     /// Operations that the cluster does not have yet, and how long the first one has waited.
     pub fn unsent(&self) -> (usize, Duration) {
-        self.ahead.as_ref().map(|ahead| ahead.waiting()).unwrap_or_default()
+        self.writeback.as_ref().map(|writeback| writeback.waiting()).unwrap_or_default()
     }
 
     /// Tells the leader what only this client has.
@@ -327,22 +332,22 @@ impl MetaClient {
     }
 
     /// None: the cluster decides each operation.
-    fn ahead(&self) -> Option<&Ahead> {
+    fn writeback(&self) -> Option<&Writeback> {
         // With a higher level than this build knows, the nodes have other rules.
-        self.ahead.as_deref().filter(|_| (Feature::Owners.level()..=levels().newest).contains(&self.level()))
+        self.writeback.as_deref().filter(|_| (Feature::Owners.level()..=levels().newest).contains(&self.level()))
     }
 }
 
 impl MetaApi for MetaClient {
     async fn mutate<O: Op>(&self, creds: &pb::Creds, op: O) -> Result<Answer<O::Reply>, ClientError> {
         let (op, limits) = (op.into_wire(), Limits { began: Instant::now(), wait: self.link.config.op_deadline });
-        let outcome = match self.ahead() {
-            Some(ahead) => ahead.mutate(&self.wire, creds, op, limits).await,
+        let outcome = match self.writeback() {
+            Some(writeback) => writeback.mutate(&self.wire, creds, op, limits).await,
             None => {
-                if let Some(ahead) = &self.ahead {
-                    ahead.stored(&op, limits).await?;
+                if let Some(writeback) = &self.writeback {
+                    writeback.stored(&op, limits).await?;
                 }
-                self.wire.mutate(creds, op, limits).await
+                self.wire.mutate(creds, op, limits).await.map(AnsweredBy::Cluster)
             }
         };
         finish(O::NAME, limits.began, outcome)
@@ -350,31 +355,29 @@ impl MetaApi for MetaClient {
 
     async fn query<Q: Ask>(&self, creds: &pb::Creds, ask: Q) -> Result<Answer<Q::Reply>, ClientError> {
         let (ask, limits) = (ask.into_wire(), Limits { began: Instant::now(), wait: self.link.config.op_deadline });
-        let Some(ahead) = self.ahead() else { return self.query_within::<Q>(true, creds, ask, limits).await };
-        loop {
-            if let Some(answered) = ahead.answer(&self.wire, creds, &ask, limits).await? {
-                return finish(Q::NAME, limits.began, Ok(answered));
-            }
-            let mut answer = Box::pin(self.query_within::<Q>(true, creds, ask.clone(), limits)).await?;
-            if ahead.correct(&mut answer.reply, limits).await? {
-                return Ok(answer);
-            }
+        let Some(writeback) = self.writeback() else { return self.query_within::<Q>(true, creds, ask, limits).await };
+        let ask_cluster = || self.query_within::<Q>(true, creds, ask.clone(), limits);
+        match writeback.query(&self.wire, creds, &ask, limits, ask_cluster).await? {
+            AnsweredBy::Cluster(answer) => Ok(answer),
+            AnsweredBy::Writeback(reply) => finish(Q::NAME, limits.began, Ok(AnsweredBy::Writeback(reply))),
         }
     }
 
     fn forget_slices(&self, ino: u64) {
-        self.ahead.iter().for_each(|ahead| ahead.forget_slices(ino));
+        self.writeback.iter().for_each(|writeback| writeback.forget_slices(ino));
     }
 
     async fn barrier(&self) -> Result<(), ClientError> {
-        match &self.ahead {
-            Some(ahead) => ahead.barrier(Limits { began: Instant::now(), wait: self.link.config.op_deadline }).await,
+        match &self.writeback {
+            Some(writeback) => {
+                writeback.barrier(Limits { began: Instant::now(), wait: self.link.config.op_deadline }).await
+            }
             None => Ok(()),
         }
     }
 
     fn losses(&self) -> u64 {
-        self.ahead.as_ref().map_or(0, |ahead| ahead.losses())
+        self.writeback.as_ref().map_or(0, |writeback| writeback.losses())
     }
 
     fn take_losses(&self) -> Option<mpsc::UnboundedReceiver<Vec<u64>>> {
@@ -406,16 +409,16 @@ impl MetaApi for MetaClient {
     }
 
     fn has_lease(&self, dir: u64) -> bool {
-        let is_owned = || self.ahead().is_some_and(|ahead| ahead.owns_for(dir, LEFT_FOR_KERNEL));
+        let is_owned = || self.writeback().is_some_and(|writeback| writeback.owns_for(dir, LEFT_FOR_KERNEL));
         self.leases.as_ref().is_some_and(|leases| leases.has_lease(dir)) || is_owned()
     }
 
     fn leased_attr(&self, parent: u64, name: &Bytes) -> Option<pb::Attr> {
         let leased = || self.leases.as_ref()?.leased_attr(parent, name);
-        match self.ahead() {
-            Some(ahead) if ahead.knows(parent) => ahead.attr_for(parent, name, LEFT_FOR_KERNEL),
+        match self.writeback() {
+            Some(writeback) if writeback.knows(parent) => writeback.attr_for(parent, name, LEFT_FOR_KERNEL),
             // The lease does not know what was done ahead.
-            Some(ahead) => ahead.correct_for(leased()?, LEFT_FOR_KERNEL),
+            Some(writeback) => writeback.correct_for(leased()?, LEFT_FOR_KERNEL),
             None => leased(),
         }
     }
@@ -439,15 +442,18 @@ impl Drop for MetaClient {
 fn finish<R: Message + Default>(
     name: &'static str,
     began: Instant,
-    outcome: Outcome,
+    outcome: Result<impl Into<AnsweredBy>, ClientError>,
 ) -> Result<Answer<R>, ClientError> {
-    // Without a log index, this client has answered by itself.
-    let is_own = outcome.as_ref().is_ok_and(|answered| answered.log_index == 0);
-    let answer = outcome.and_then(|Answered { reply, log_index, .. }| match R::decode(reply?) {
+    let (label, answered) = match outcome.map(Into::into) {
+        Ok(AnsweredBy::Cluster(Answered { reply, log_index, .. })) => (name, Ok((reply, log_index))),
+        Ok(AnsweredBy::Writeback(reply)) => ("ahead", Ok((reply, NO_LOG_INDEX))),
+        Err(error) => (name, Err(error)),
+    };
+    let answer = answered.and_then(|(reply, log_index)| match R::decode(reply?) {
         Ok(reply) => Ok(Answer { reply, log_index }),
         Err(error) => Err(ClientError::Protocol(format!("the reply to {name} does not decode: {error}"))),
     });
-    metrics::record(metrics::META_SECONDS, if is_own { "ahead" } else { name }, began.elapsed());
+    metrics::record(metrics::META_SECONDS, label, began.elapsed());
     match &answer {
         Ok(answer) => debug!(op = name, log_index = answer.log_index, took = ?began.elapsed(), "meta"),
         Err(error) => debug!(op = name, %error, took = ?began.elapsed(), "meta"),

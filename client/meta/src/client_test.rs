@@ -1,6 +1,6 @@
 //! Tests of MetaClient with the fake cluster: operations while the transport or the server misbehaves.
 
-use super::core::{Core, Effects};
+use super::requests::core::{Core, Effects};
 use super::test_fake::{Fault, Node, Shared, start};
 use super::{MetaApi, MetaClient};
 use crate::config::MetaConfig;
@@ -266,7 +266,7 @@ fn time_in_which_the_client_itself_did_not_run_is_not_counted() {
         &pb::Creds::default(),
         (&mut op, &mut None),
         waiter,
-        super::flight::Limits { began, wait: Duration::from_secs(60) },
+        super::outcome::Limits { began, wait: Duration::from_secs(60) },
     )
     .unwrap();
     let stopped_for = Duration::from_secs(75);

@@ -1,32 +1,24 @@
 //! The client's side of the metadata cluster. vfs and data use only the trait `MetaApi`. `MetaClient` implements it;
 //! tests have another implementation, on metad's own state machine.
+//!
+//! client -> writeback -> connection -> requests -> {leases, transport} -> outcome
 
 pub mod admin;
-pub mod ahead;
-pub mod channel;
 pub mod client;
 #[cfg(test)]
 mod client_test;
-pub mod clock;
-pub mod codec;
 pub mod config;
-mod core;
-pub mod flight;
-pub mod leader;
+pub mod connection;
 pub mod leases;
-pub mod link;
-mod reader;
-mod reopen;
-pub mod retry;
-pub mod session;
-pub mod slots;
-pub mod stream;
+pub mod outcome;
+pub mod requests;
 #[cfg(test)]
 mod test_fake;
+pub mod transport;
 pub mod upkeep;
 pub mod url;
 pub mod verify;
-mod wire;
+pub mod writeback;
 
 pub use client::MetaClient;
 
@@ -45,6 +37,7 @@ use tokio::sync::mpsc;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer<R> {
     pub reply: R,
+    /// 0 if a lease or writeback has answered, without the cluster.
     pub log_index: u64,
 }
 
@@ -79,7 +72,7 @@ pub trait MetaApi: Send + Sync + 'static {
 
     /// What the cluster's clock showed at a moment.
     fn time_at(&self, moment: Instant) -> pb::TimeSpec {
-        clock::ClusterClock::default().at(moment)
+        requests::clock::ClusterClock::default().at(moment)
     }
 
     /// Whether this client has a lease on a directory.

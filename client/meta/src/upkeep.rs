@@ -1,9 +1,9 @@
 //! Calls to the leader for fsck, gc, backup and restore, as plain gRPC. They are retried while the leader changes, or
 //! is busy with another such call.
 
-use super::admin::{NodeView, cluster_status, leader_of, no_leader};
-use super::channel::{self, describe};
+use crate::admin::{NodeView, cluster_status, leader_of, no_leader};
 use crate::config::MetaConfig;
+use crate::transport::channel::{self, describe};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_proto::limits::{GARBAGE_SLICES_MAX, UPKEEP_MESSAGE_BYTES_MAX};

@@ -1,8 +1,8 @@
 //! Verifies a whole cluster: every node checks its own state at the same log index, and the states are compared.
 
-use super::admin::{NodeView, cluster_status, connect, no_leader};
-use super::channel::describe;
+use crate::admin::{NodeView, cluster_status, connect, no_leader};
 use crate::config::MetaConfig;
+use crate::transport::channel::describe;
 use futures::future::join_all;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;

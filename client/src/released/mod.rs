@@ -1,11 +1,13 @@
 //! The public modules of version 0.2, at their old paths. Nothing in the client uses these.
 
 mod by_key;
+pub mod meta;
+pub mod vfs;
 
 pub use holdfast_admin::tree;
 pub use holdfast_common::{error, metrics};
 pub use holdfast_fuse as fuse;
-pub use holdfast_vfs::{self as vfs, access_log};
+pub use holdfast_vfs::access_log;
 
 pub mod cache {
     pub use holdfast_blocks::cache::{BlockCache, BlockId, memory as mem};
@@ -14,15 +16,6 @@ pub mod cache {
 pub mod config {
     pub use crate::cli::tls::TlsFlags;
     pub use holdfast_meta::config::*;
-}
-
-pub mod meta {
-    pub use holdfast_meta::*;
-
-    pub mod ahead {
-        pub use holdfast_common::uploads;
-        pub use holdfast_meta::ahead::*;
-    }
 }
 
 pub mod data {

@@ -1,5 +1,7 @@
 //! Pure: the table of open files and directories of one mount, by handle number.
 
+pub use crate::fh::Fh;
+
 use crate::dir_stream::DirStream;
 use crate::inodes::NewPages;
 use holdfast_data::OpenFile;
@@ -9,9 +11,17 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// Number of an open file or directory, as the kernel keeps it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Fh(pub u64);
+/// An open file, for the kernel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Opened {
+    pub fh: Fh,
+    /// The kernel's pages of the file are up to date.
+    pub keep_cache: bool,
+    /// The kernel sends each write(2) as it is, and does not use its pages.
+    pub bypasses_pages: bool,
+    /// The open counts as a read, and has moved the access time.
+    pub is_read: bool,
+}
 
 /// How a file was opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,10 +5,8 @@ pub mod access_log;
 pub mod atimes;
 mod attributes;
 pub mod caller;
-mod closing;
-mod delegation;
 pub mod dir_stream;
-mod file_locks;
+mod fh;
 pub mod generations;
 pub mod handles;
 pub mod ids;
@@ -35,13 +33,13 @@ mod vfs_test;
 
 pub use caller::{AskedMode, Caller};
 pub use dir_stream::DirItem;
-pub use handles::{Access, DirHandle, Fh, FileHandle};
+pub use fh::Fh;
+pub use handles::{Access, DirHandle, FileHandle, Opened};
 pub use ops::copy_file_range::Spot;
 pub use ops::lseek::Seek;
-pub use ops::open::Opened;
-pub use ops::rename::Place;
 pub use ops::setattr::SetattrRequest;
 pub use ops::statfs::FsUsage;
+pub use path::NameInDir;
 
 use atimes::AtimePolicy;
 use bytes::Bytes;

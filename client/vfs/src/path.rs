@@ -10,6 +10,13 @@ use holdfast_proto::pb::{self, FileKind};
 /// Symbolic links in one path, as in Linux.
 const LINKS_MAX: u32 = 40;
 
+/// Where an entry is, or will be.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NameInDir {
+    pub parent: u64,
+    pub name: Bytes,
+}
+
 /// Which symbolic links of a path are followed. An absolute one begins where the path does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Follow {

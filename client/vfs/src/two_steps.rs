@@ -1,6 +1,6 @@
 //! `Bug::TwoStepRename`, planted for the checkers of jepsen: a rename is a link and an unlink.
 
-use crate::ops::rename::Place;
+use crate::path::NameInDir;
 use crate::{Caller, Vfs, attr_of, wire_name};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -12,7 +12,12 @@ pub fn are_planted() -> bool {
 }
 
 impl<M: MetaApi> Vfs<M> {
-    pub(super) async fn rename_in_two_steps(&self, caller: Caller, from: Place, to: Place) -> Result<(), ClientError> {
+    pub(super) async fn rename_in_two_steps(
+        &self,
+        caller: Caller,
+        from: NameInDir,
+        to: NameInDir,
+    ) -> Result<(), ClientError> {
         let ask = pb::LookupQuery { parent: from.parent, name: wire_name(from.name.clone())? };
         let ino = attr_of(self.meta.query(&caller.creds(), ask).await?.reply)?.ino;
         self.link(caller, ino, to.parent, to.name).await?;

@@ -250,7 +250,7 @@ async fn a_read_only_mount_asks_nobody_before_it_refuses() {
     let meta = FakeMeta::new(|_| refuse(FsErrno::Io));
     let vfs = vfs(&meta, VfsConfig { read_only: true, ..VfsConfig::default() });
     let (root, name) = (Caller::ROOT, || Bytes::from_static(b"f"));
-    let place = || Place { parent: 1, name: name() };
+    let place = || NameInDir { parent: 1, name: name() };
     let refused = Err(ClientError::Refused(FsErrno::ROFs));
     assert_eq!(vfs.mkdir(root, 1, name(), 0.into()).await.map(drop), refused);
     assert_eq!(vfs.create(root, 1, name(), 0.into(), 0).await.map(drop), refused);
@@ -276,7 +276,7 @@ async fn bounds_are_checked_before_anybody_is_asked() {
     assert_eq!(vfs.symlink(root, 1, Bytes::from_static(b"l"), Bytes::from(vec![b't'; 4096])).await.map(drop), too_long);
     let huge = SetattrRequest { size: Some(u64::MAX), ..SetattrRequest::default() };
     assert_eq!(vfs.setattr(root, 1, huge).await.map(drop), Err(FsErrno::FBig.into()));
-    let place = || Place { parent: 1, name: Bytes::from_static(b"f") };
+    let place = || NameInDir { parent: 1, name: Bytes::from_static(b"f") };
     for flags in [3, 6, 8] {
         assert_eq!(vfs.rename(root, place(), place(), flags).await, Err(FsErrno::Inval.into()));
     }

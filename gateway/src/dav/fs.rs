@@ -3,7 +3,7 @@
 use super::open::Open;
 use crate::file::File;
 use crate::tree::{CALLER, DIR_MODE, Tree, or_none, place};
-use crate::{about, keys};
+use crate::{keys, object_info};
 use bytes::Bytes;
 use dav_server::davpath::DavPath;
 use dav_server::fs::*;
@@ -12,7 +12,7 @@ use futures::{FutureExt, StreamExt, TryStreamExt};
 use holdfast_common::error::ClientError;
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, FileKind};
-use holdfast_vfs::{Caller, Place};
+use holdfast_vfs::{Caller, NameInDir};
 use hyper::StatusCode;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
@@ -81,12 +81,12 @@ impl View {
         work.map(|done| done.map_err(|error| self.error(error))).boxed()
     }
 
-    pub async fn place(&self, names: Vec<Bytes>) -> Result<Place, ClientError> {
+    pub async fn place(&self, names: Vec<Bytes>) -> Result<NameInDir, ClientError> {
         let (name, dirs) = names.split_last().filter(|_| keys::is_served(&names)).ok_or(FsErrno::Access)?;
         Ok(place(self.tree.walk(self.root, dirs).await?.ok_or(FsErrno::NoEnt)?, name))
     }
 
-    pub async fn at(&self, at: &Place) -> Result<Option<pb::Attr>, ClientError> {
+    pub async fn at(&self, at: &NameInDir) -> Result<Option<pb::Attr>, ClientError> {
         Ok(self.tree.lookup(at.parent, &at.name).await?.filter(|attr| is_shown(attr.kind())))
     }
 
@@ -237,15 +237,15 @@ impl DavMetaData for Meta {
     }
 
     fn modified(&self) -> FsResult<SystemTime> {
-        Ok(about::time(self.attr.mtime))
+        Ok(object_info::time(self.attr.mtime))
     }
 
     fn accessed(&self) -> FsResult<SystemTime> {
-        Ok(about::time(self.attr.atime))
+        Ok(object_info::time(self.attr.atime))
     }
 
     fn created(&self) -> FsResult<SystemTime> {
-        Ok(about::time(self.attr.btime))
+        Ok(object_info::time(self.attr.btime))
     }
 
     fn etag(&self) -> Option<String> {

@@ -10,14 +10,14 @@ use futures::FutureExt;
 use futures::future::ready;
 use holdfast_common::error::ClientError;
 use holdfast_proto::{FsErrno, pb};
-use holdfast_vfs::{Place, SetattrRequest};
+use holdfast_vfs::{NameInDir, SetattrRequest};
 use hyper::StatusCode;
 use std::fmt;
 use std::io::SeekFrom;
 
 pub struct Open {
     view: View,
-    place: Place,
+    place: NameInDir,
     options: OpenOptions,
     file: File,
     attr: pb::Attr,
@@ -25,7 +25,7 @@ pub struct Open {
 }
 
 impl Open {
-    pub async fn new(view: &View, place: Place, options: OpenOptions) -> Result<Open, ClientError> {
+    pub async fn new(view: &View, place: NameInDir, options: OpenOptions) -> Result<Open, ClientError> {
         let flags = if options.write { libc::O_WRONLY } else { libc::O_RDONLY };
         for _ in 0..ATTEMPTS_MAX {
             let old = view.at(&place).await?;

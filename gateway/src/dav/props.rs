@@ -1,7 +1,7 @@
 //! The properties that clients of WebDAV give a file. One extended attribute has them all, so a patch is one step.
 
 use super::fs::{View, names};
-use crate::about;
+use crate::object_info;
 use crate::tree::CALLER;
 use dav_server::davpath::DavPath;
 use dav_server::fs::DavProp;
@@ -62,8 +62,10 @@ impl View {
     /// Copies the extended attributes whose names begin with `prefix`, without what S3 knows of the contents.
     pub async fn copy_xattrs(&self, from: &pb::Attr, to: u64, prefix: &[u8]) -> Result<(), ClientError> {
         for (name, value) in self.tree.xattrs(from, prefix).await? {
-            let metadata = name.strip_prefix(about::METADATA_PREFIX.as_bytes());
-            if name != about::XATTR && !about::OF_CONTENTS.iter().any(|one| Some(one.as_bytes()) == metadata) {
+            let metadata = name.strip_prefix(object_info::METADATA_PREFIX.as_bytes());
+            if name != object_info::XATTR
+                && !object_info::OF_CONTENTS.iter().any(|one| Some(one.as_bytes()) == metadata)
+            {
                 self.tree.vfs.set_xattr(CALLER, to, name, value, 0).await?;
             }
         }

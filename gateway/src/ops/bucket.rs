@@ -1,9 +1,9 @@
 //! Buckets: the directory of an account, or each directory in it.
 
 use super::failure;
-use crate::about;
 use crate::keys::Key;
 use crate::listing::{self, Ask};
+use crate::object_info;
 use crate::service::Gateway;
 use crate::token::Token;
 use crate::tree::{CALLER, DIR_MODE, place};
@@ -17,7 +17,11 @@ use s3s::{S3Result, s3_error};
 const BUCKETS_MAX: i32 = 10_000;
 
 fn shown(name: &str, attr: &pb::Attr) -> Bucket {
-    Bucket { creation_date: Some(about::time(attr.btime).into()), name: Some(name.to_owned()), ..Bucket::default() }
+    Bucket {
+        creation_date: Some(object_info::time(attr.btime).into()),
+        name: Some(name.to_owned()),
+        ..Bucket::default()
+    }
 }
 
 impl Gateway<'_> {

@@ -1,9 +1,9 @@
 //! Copy: the new object shares the data of the old one.
 
-use super::{Conditions, about_of, failure};
-use crate::about::About;
+use super::{Conditions, failure, info_of};
 use crate::file::File;
 use crate::keys::Key;
+use crate::object_info::ObjectInfo;
 use crate::ops::get::Found;
 use crate::service::Gateway;
 use s3s::dto::*;
@@ -42,23 +42,23 @@ impl Gateway<'_> {
             if_modified_since: input.copy_source_if_modified_since,
             if_unmodified_since: input.copy_source_if_unmodified_since,
         };
-        let Found { attr, about, file } = self.source(&input.copy_source, &conditions).await?;
+        let Found { attr, about: info, file } = self.source(&input.copy_source, &conditions).await?;
         let replaces =
             input.metadata_directive.is_some_and(|how| how.as_str().eq_ignore_ascii_case(MetadataDirective::REPLACE));
         let there = self.tree.find(bucket, &key).await.map_err(failure)?;
         if !replaces && there.is_some_and(|there| there.ino == attr.ino) {
             return Err(s3_error!(InvalidRequest, "a copy of an object to itself must change its metadata"));
         }
-        let etag = about.etag_of(&attr).value().to_owned();
+        let etag = info.etag_of(&attr).value().to_owned();
         let tags = match input.tagging_directive {
             Some(how) if how.as_str().eq_ignore_ascii_case(TaggingDirective::REPLACE) => {
                 super::tags::parse(input.tagging.as_deref())?
             }
-            _ => about.tags.clone(),
+            _ => info.tags.clone(),
         };
-        let about = About { etag, tags, upload: None, ..if replaces { about_of!(input)? } else { about } };
+        let info = ObjectInfo { etag, tags, upload: None, ..if replaces { info_of!(input)? } else { info } };
         let file = self.copy_of(file, 0..attr.size).await?;
-        let etag = self.publish(file, (bucket, &key), about).await?;
+        let etag = self.publish(file, (bucket, &key), info).await?;
         let last_modified = Some(std::time::SystemTime::now().into());
         let result = CopyObjectResult { e_tag: Some(etag), last_modified, ..CopyObjectResult::default() };
         Ok(CopyObjectOutput { copy_object_result: Some(result), ..CopyObjectOutput::default() })

@@ -1,8 +1,8 @@
 //! Delete: it is no error if there is nothing.
 
 use super::failure;
-use crate::about;
 use crate::keys::Key;
+use crate::object_info;
 use crate::ops::get::Found;
 use crate::service::Gateway;
 use futures::{StreamExt, stream};
@@ -29,10 +29,10 @@ impl Gateway<'_> {
         let turn;
         if only != Only::default() {
             turn = self.tree.turn(&parsed.name).await.map_err(failure)?;
-            let Some(Found { attr, about, .. }) = self.found(bucket, &parsed).await? else { return Ok(()) };
-            let is_etag = only.etag.is_none_or(|etag| super::is_named(&etag, &about.etag_of(&attr)));
+            let Some(Found { attr, about: info, .. }) = self.found(bucket, &parsed).await? else { return Ok(()) };
+            let is_etag = only.etag.is_none_or(|etag| super::is_named(&etag, &info.etag_of(&attr)));
             let is_size = only.size.is_none_or(|size| u64::try_from(size) == Ok(attr.size));
-            let is_time = only.modified.is_none_or(|time| time == about::modified(&attr));
+            let is_time = only.modified.is_none_or(|time| time == object_info::modified(&attr));
             if !(is_etag && is_size && is_time) {
                 return Err(s3_error!(PreconditionFailed));
             }

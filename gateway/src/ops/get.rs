@@ -1,9 +1,9 @@
 //! Get and head: an object with its headers, or a part of it. Both belong to one file, also while others replace it.
 
 use super::{ATTEMPTS_MAX, Conditions, failure};
-use crate::about::{self, About};
 use crate::file::File;
 use crate::keys::Key;
+use crate::object_info::{self, ObjectInfo};
 use crate::service::Gateway;
 use crate::tree::or_none;
 use holdfast_common::error::ClientError;
@@ -22,7 +22,7 @@ type Span = std::ops::Range<u64>;
 /// What a request is about.
 pub struct Found {
     pub attr: pb::Attr,
-    pub about: About,
+    pub about: ObjectInfo,
     /// None: a directory, whose size counts as 0.
     pub file: Option<File>,
 }
@@ -36,22 +36,22 @@ macro_rules! headers {
             if_modified_since: $input.if_modified_since,
             if_unmodified_since: $input.if_unmodified_since,
         };
-        let Found { attr, about, file } = $gateway.found_if(&$input.bucket, &$input.key, &conditions).await?;
-        let range = $gateway.range(($input.range, $input.part_number), &attr, &about)?;
+        let Found { attr, about: info, file } = $gateway.found_if(&$input.bucket, &$input.key, &conditions).await?;
+        let range = $gateway.range(($input.range, $input.part_number), &attr, &info)?;
         let part = range.clone().unwrap_or(0..attr.size);
         let output = $output {
             accept_ranges: Some("bytes".to_owned()),
             content_length: i64::try_from(part.end - part.start).ok(),
             content_range: range.map(|part| format!("bytes {}-{}/{}", part.start, part.end - 1, attr.size)),
-            e_tag: Some(about.etag_of(&attr)),
-            last_modified: Some(about::modified(&attr)),
-            content_type: $input.response_content_type.or(about.content_type).or_else(|| Some(type_of(&$input.key))),
-            content_encoding: $input.response_content_encoding.or(about.content_encoding),
-            content_disposition: $input.response_content_disposition.or(about.content_disposition),
-            content_language: $input.response_content_language.or(about.content_language),
-            cache_control: $input.response_cache_control.or(about.cache_control),
-            expires: $input.response_expires.or(about.expires),
-            metadata: Some(about.metadata.into_iter().collect()),
+            e_tag: Some(info.etag_of(&attr)),
+            last_modified: Some(object_info::modified(&attr)),
+            content_type: $input.response_content_type.or(info.content_type).or_else(|| Some(type_of(&$input.key))),
+            content_encoding: $input.response_content_encoding.or(info.content_encoding),
+            content_disposition: $input.response_content_disposition.or(info.content_disposition),
+            content_language: $input.response_content_language.or(info.content_language),
+            cache_control: $input.response_cache_control.or(info.cache_control),
+            expires: $input.response_expires.or(info.expires),
+            metadata: Some(info.metadata.into_iter().collect()),
             ..$output::default()
         };
         (output, file, part)
@@ -79,8 +79,8 @@ impl Gateway<'_> {
 
     async fn open(&self, attr: pb::Attr, key: &Key) -> Result<Found, ClientError> {
         let file = if key.is_dir { None } else { Some(File::open(self.tree, attr.ino, libc::O_RDONLY).await?) };
-        let about = self.tree.all_about(&attr).await?;
-        Ok(Found { attr: pb::Attr { size: if key.is_dir { 0 } else { attr.size }, ..attr }, about, file })
+        let info = self.tree.all_info(&attr).await?;
+        Ok(Found { attr: pb::Attr { size: if key.is_dir { 0 } else { attr.size }, ..attr }, about: info, file })
     }
 
     /// An object that meets the conditions of a reader.
@@ -90,16 +90,16 @@ impl Gateway<'_> {
     pub(super) async fn found_if(&self, bucket: &str, key: &str, conditions: &Conditions) -> S3Result<Found> {
         let (bucket, key) = (self.bucket(bucket).await?, Key::parse(key).map_err(|_| s3_error!(NoSuchKey))?);
         let found = self.found(bucket, &key).await?.ok_or_else(|| s3_error!(NoSuchKey))?;
-        conditions.check_read(&found.about.etag_of(&found.attr), &about::modified(&found.attr))?;
+        conditions.check_read(&found.about.etag_of(&found.attr), &object_info::modified(&found.attr))?;
         Ok(found)
     }
 
     /// The bytes that a request asks for, by a range or by the number of a part. None: all, without a Content-Range.
-    fn range(&self, asked: (Option<Range>, Option<i32>), attr: &pb::Attr, about: &About) -> S3Result<Option<Span>> {
+    fn range(&self, asked: (Option<Range>, Option<i32>), attr: &pb::Attr, info: &ObjectInfo) -> S3Result<Option<Span>> {
         // RFC 9110, 13.1.5: who resumes the download of an object that has changed gets all of the new one.
         let is_current = |known: &str| match Timestamp::parse(TimestampFormat::HttpDate, known) {
-            Ok(time) => time == about::modified(attr),
-            Err(_) => ETag::parse_http_header(known.as_bytes()).is_ok_and(|etag| etag.strong_cmp(&about.etag_of(attr))),
+            Ok(time) => time == object_info::modified(attr),
+            Err(_) => ETag::parse_http_header(known.as_bytes()).is_ok_and(|etag| etag.strong_cmp(&info.etag_of(attr))),
         };
         let range = match asked {
             (Some(_), Some(_)) => return Err(s3_error!(InvalidRequest, "ask for a range or for a part, not for both")),

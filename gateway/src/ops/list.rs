@@ -1,8 +1,8 @@
 //! List: objects in both versions of the request.
 
 use super::failure;
-use crate::about;
 use crate::listing::{self, Ask};
+use crate::object_info;
 use crate::service::Gateway;
 use crate::token::Token;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -60,12 +60,12 @@ impl Gateway<'_> {
     }
 
     async fn object(&self, key: String, attr: pb::Attr) -> S3Result<Object> {
-        let about = self.tree.about(&attr).await.map_err(failure)?;
+        let info = self.tree.info(&attr).await.map_err(failure)?;
         let size = if attr.kind() == FileKind::Regular { attr.size } else { 0 };
         Ok(Object {
-            e_tag: Some(about.etag_of(&attr)),
+            e_tag: Some(info.etag_of(&attr)),
             key: Some(key),
-            last_modified: Some(about::modified(&attr)),
+            last_modified: Some(object_info::modified(&attr)),
             size: i64::try_from(size).ok(),
             storage_class: Some(ObjectStorageClass::from_static(ObjectStorageClass::STANDARD)),
             ..Object::default()

@@ -12,7 +12,7 @@ pub mod rename;
 pub mod sums;
 pub mod tags;
 
-use crate::about::{About, METADATA_BYTES_MAX, METADATA_PREFIX};
+use crate::object_info::{METADATA_BYTES_MAX, METADATA_PREFIX, ObjectInfo};
 use holdfast_common::error::ClientError;
 use holdfast_proto::limits::XATTR_NAME_BYTES_MAX;
 use holdfast_proto::{FsErrno, pb};
@@ -24,9 +24,9 @@ use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 pub const ATTEMPTS_MAX: usize = 32;
 
 /// The headers of a request that are stored with its object. s3s has several types with these fields.
-macro_rules! about_of {
+macro_rules! info_of {
     ($input:ident) => {
-        super::to_store(About {
+        super::to_store(ObjectInfo {
             content_type: $input.content_type,
             content_encoding: $input.content_encoding,
             content_disposition: $input.content_disposition,
@@ -35,7 +35,7 @@ macro_rules! about_of {
             expires: $input.expires,
             metadata: $input.metadata.unwrap_or_default().into_iter().collect(),
             tags: super::tags::parse($input.tagging.as_deref())?,
-            ..About::default()
+            ..ObjectInfo::default()
         })
     };
 }
@@ -54,18 +54,18 @@ macro_rules! with_sums {
     };
 }
 
-use {about_of, with_sums};
+use {info_of, with_sums};
 
 /// Checks the size of the metadata, and drops the encoding that only says how a body is sent.
-fn to_store(about: About) -> S3Result<About> {
-    let bytes: usize = about.metadata.iter().map(|(name, value)| name.len() + value.len()).sum();
+fn to_store(info: ObjectInfo) -> S3Result<ObjectInfo> {
+    let bytes: usize = info.metadata.iter().map(|(name, value)| name.len() + value.len()).sum();
     let is_long = |name: &String| METADATA_PREFIX.len() + name.len() > XATTR_NAME_BYTES_MAX;
-    if bytes > METADATA_BYTES_MAX || about.metadata.keys().any(is_long) {
+    if bytes > METADATA_BYTES_MAX || info.metadata.keys().any(is_long) {
         return Err(s3_error!(MetadataTooLarge));
     }
-    let said = about.content_encoding.iter().flat_map(|said| said.split(','));
+    let said = info.content_encoding.iter().flat_map(|said| said.split(','));
     let stored: Vec<&str> = said.map(str::trim).filter(|one| *one != "aws-chunked").collect();
-    Ok(About { content_encoding: (!stored.is_empty()).then(|| stored.join(", ")), ..about })
+    Ok(ObjectInfo { content_encoding: (!stored.is_empty()).then(|| stored.join(", ")), ..info })
 }
 
 fn not_modified(etag: &ETag) -> S3Error {
@@ -141,8 +141,8 @@ impl Conditions {
     ///
     /// # Errors
     /// PreconditionFailed, NoSuchKey.
-    pub fn check_write(&self, found: Option<(&pb::Attr, &About)>) -> S3Result<bool> {
-        let etag = found.map(|(attr, about)| about.etag_of(attr));
+    pub fn check_write(&self, found: Option<(&pb::Attr, &ObjectInfo)>) -> S3Result<bool> {
+        let etag = found.map(|(attr, info)| info.etag_of(attr));
         let is_same = |condition: &ETagCondition| etag.as_ref().is_some_and(|etag| is_named(condition, etag));
         if self.if_match.is_some() && found.is_none() {
             return Err(s3_error!(NoSuchKey));
@@ -179,12 +179,10 @@ mod tests {
         assert_eq!(check(Conditions { if_none_match: is("\"a\""), ..Conditions::default() }), same);
         assert_eq!(check(Conditions { if_modified_since: Some(at(100)), ..Conditions::default() }), same);
 
-        let (attr, about) = (pb::Attr::default(), About { etag: "a".into(), ..About::default() });
+        let (attr, info) = (pb::Attr::default(), ObjectInfo { etag: "a".into(), ..ObjectInfo::default() });
         let new = Conditions { if_none_match: is("*"), ..Conditions::default() };
-        assert!(matches!(new.check_write(None), Ok(true)) && new.check_write(Some((&attr, &about))).is_err());
+        assert!(matches!(new.check_write(None), Ok(true)) && new.check_write(Some((&attr, &info))).is_err());
         let replaces = Conditions { if_match: is("\"a\""), ..Conditions::default() };
-        assert!(
-            matches!(replaces.check_write(Some((&attr, &about))), Ok(false)) && replaces.check_write(None).is_err()
-        );
+        assert!(matches!(replaces.check_write(Some((&attr, &info))), Ok(false)) && replaces.check_write(None).is_err());
     }
 }

@@ -1,10 +1,10 @@
 //! Uploads in parts. Each has a directory, and each part is a file there. The whole object shares their data.
 
-use super::{Conditions, about_of, failure, with_sums};
-use crate::about::{self, About};
+use super::{Conditions, failure, info_of, with_sums};
 use crate::digest::{Algorithm, Said, hex, unhex};
 use crate::file::File;
 use crate::keys::Key;
+use crate::object_info::{self, ObjectInfo};
 use crate::ops::get::Found;
 use crate::service::Gateway;
 use crate::tree::{CALLER, fresh_name, place};
@@ -35,7 +35,7 @@ fn part_name(number: i32) -> S3Result<Bytes> {
 pub(super) struct Part {
     pub number: i32,
     pub attr: pb::Attr,
-    pub about: About,
+    pub info: ObjectInfo,
 }
 
 impl Gateway<'_> {
@@ -47,12 +47,12 @@ impl Gateway<'_> {
     pub async fn begin_upload(&self, input: CreateMultipartUploadInput) -> S3Result<CreateMultipartUploadOutput> {
         self.bucket(&input.bucket).await?;
         Key::parse(&input.key)?;
-        let about =
-            About { key: Some(format!("{}/{}", input.bucket, input.key)), root: self.scope(), ..about_of!(input)? };
-        let about = self.with_checksum(about)?;
+        let info =
+            ObjectInfo { key: Some(format!("{}/{}", input.bucket, input.key)), root: self.scope(), ..info_of!(input)? };
+        let info = self.with_checksum(info)?;
         let (all, id) = (self.tree.make_own("uploads").await.map_err(failure)?, fresh_name());
         let dir = self.tree.vfs.mkdir(CALLER, all, id.clone().into(), 0o700.into()).await.map_err(failure)?;
-        self.tree.tell(dir.ino, &about).await.map_err(failure)?;
+        self.tree.tell(dir.ino, &info).await.map_err(failure)?;
         Ok(CreateMultipartUploadOutput {
             bucket: Some(input.bucket),
             key: Some(input.key),
@@ -62,16 +62,16 @@ impl Gateway<'_> {
     }
 
     /// The directory of an upload, and what was said at its beginning.
-    async fn upload(&self, id: &str, bucket: &str, key: &str) -> S3Result<(u64, About)> {
+    async fn upload(&self, id: &str, bucket: &str, key: &str) -> S3Result<(u64, ObjectInfo)> {
         let is_id = id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
         let found = match self.tree.own("uploads").await.map_err(failure)? {
             Some(all) if is_id => self.tree.lookup(all, &id.to_owned().into()).await.map_err(failure)?,
             _ => None,
         };
         let attr = found.ok_or_else(|| s3_error!(NoSuchUpload))?;
-        let about = self.tree.all_about(&attr).await.map_err(failure)?;
-        let is_same = about.root == self.scope() && about.key.as_deref() == Some(&format!("{bucket}/{key}"));
-        if is_same { Ok((attr.ino, about)) } else { Err(s3_error!(NoSuchUpload)) }
+        let info = self.tree.all_info(&attr).await.map_err(failure)?;
+        let is_same = info.root == self.scope() && info.key.as_deref() == Some(&format!("{bucket}/{key}"));
+        if is_same { Ok((attr.ino, info)) } else { Err(s3_error!(NoSuchUpload)) }
     }
 
     pub async fn put_part(&self, input: UploadPartInput) -> S3Result<UploadPartOutput> {
@@ -81,8 +81,12 @@ impl Gateway<'_> {
         said.wanted.extend(upload.checksum_algorithm.as_deref().and_then(Algorithm::named));
         let (file, digested) = self.receive(input.body, input.content_length, said).await?;
         let etag = digested.etag();
-        self.keep_part(file, (dir, &name), About { etag: etag.clone(), sums: digested.all, ..About::default() })
-            .await?;
+        self.keep_part(
+            file,
+            (dir, &name),
+            ObjectInfo { etag: etag.clone(), sums: digested.all, ..ObjectInfo::default() },
+        )
+        .await?;
         Ok(UploadPartOutput { e_tag: Some(ETag::Strong(etag)), ..with_sums!(UploadPartOutput, digested.sums) })
     }
 
@@ -107,16 +111,16 @@ impl Gateway<'_> {
         // Its data is not read, so this is no MD5.
         let etag = format!("{:016x}{:016x}", attr.ino ^ range.start, attr.data_version ^ range.end);
         let file = self.copy_of(file, range).await?;
-        self.keep_part(file, (dir, &name), About { etag: etag.clone(), ..About::default() }).await?;
+        self.keep_part(file, (dir, &name), ObjectInfo { etag: etag.clone(), ..ObjectInfo::default() }).await?;
         let last_modified = Some(std::time::SystemTime::now().into());
         let result = CopyPartResult { e_tag: Some(ETag::Strong(etag)), last_modified, ..CopyPartResult::default() };
         Ok(UploadPartCopyOutput { copy_part_result: Some(result), ..UploadPartCopyOutput::default() })
     }
 
     /// Gives a part its place in the upload.
-    async fn keep_part(&self, mut file: File, (dir, name): (u64, &Bytes), about: About) -> S3Result<()> {
+    async fn keep_part(&self, mut file: File, (dir, name): (u64, &Bytes), info: ObjectInfo) -> S3Result<()> {
         file.written().await.map_err(failure)?;
-        self.tree.tell(file.ino, &about).await.map_err(failure)?;
+        self.tree.tell(file.ino, &info).await.map_err(failure)?;
         file.publish(place(dir, name), false).await.map_err(failure)
     }
 
@@ -124,7 +128,7 @@ impl Gateway<'_> {
         let parts = self.tree.entries(dir, true).map_ok(|entry| async move {
             let number = std::str::from_utf8(&entry.name).ok().and_then(|name| name.parse().ok()).unwrap_or(0);
             let attr = entry.attr.unwrap_or_default();
-            Ok(Part { number, attr, about: self.tree.about(&attr).await? })
+            Ok(Part { number, attr, info: self.tree.info(&attr).await? })
         });
         let mut parts: Vec<Part> = parts.try_buffered(ETAGS_MAX).try_collect().await.map_err(failure)?;
         parts.sort_by_key(|part| part.number);
@@ -140,8 +144,8 @@ impl Gateway<'_> {
         let is_truncated = parts.len() > max;
         parts.truncate(max);
         let shown = parts.iter().map(|part| s3s::dto::Part {
-            e_tag: Some(ETag::Strong(part.about.etag.clone())),
-            last_modified: Some(about::modified(&part.attr)),
+            e_tag: Some(ETag::Strong(part.info.etag.clone())),
+            last_modified: Some(object_info::modified(&part.attr)),
             part_number: Some(part.number),
             size: i64::try_from(part.attr.size).ok(),
             ..s3s::dto::Part::default()
@@ -167,12 +171,12 @@ impl Gateway<'_> {
             e_tag: Some(etag),
             ..CompleteMultipartUploadOutput::default()
         };
-        let (dir, about) = match self.upload(&input.upload_id, &input.bucket, &input.key).await {
+        let (dir, info) = match self.upload(&input.upload_id, &input.bucket, &input.key).await {
             Ok(upload) => upload,
             // The first answer was lost.
             Err(error) => match self.found(bucket, &key).await? {
-                Some(Found { attr, about, .. }) if about.upload.as_ref() == Some(&input.upload_id) => {
-                    return Ok(done(about.etag_of(&attr)));
+                Some(Found { attr, about: info, .. }) if info.upload.as_ref() == Some(&input.upload_id) => {
+                    return Ok(done(info.etag_of(&attr)));
                 }
                 _ => return Err(error),
             },
@@ -188,24 +192,24 @@ impl Gateway<'_> {
                 return Err(s3_error!(InvalidPartOrder));
             }
             let found = parts.binary_search_by_key(&number, |found| found.number).ok().map(|at| &parts[at]);
-            let is_it = |found: &&Part| part.e_tag.as_ref().is_none_or(|etag| etag.value() == found.about.etag);
+            let is_it = |found: &&Part| part.e_tag.as_ref().is_none_or(|etag| etag.value() == found.info.etag);
             chosen.push(found.filter(is_it).ok_or_else(|| s3_error!(InvalidPart))?);
         }
         if chosen.iter().rev().skip(1).any(|part| part.attr.size < PART_BYTES_MIN) {
             return Err(s3_error!(EntityTooSmall));
         }
-        self.check_sums(&about, &wanted, &chosen).await?;
-        let about = About { checksum_algorithm: None, checksum_type: None, ..about };
+        self.check_sums(&info, &wanted, &chosen).await?;
+        let info = ObjectInfo { checksum_algorithm: None, checksum_type: None, ..info };
         let mut md5 = Md5::new();
-        chosen.iter().for_each(|part| md5.update(&unhex(&part.about.etag)));
+        chosen.iter().for_each(|part| md5.update(&unhex(&part.info.etag)));
         let (file, mut at) = (File::hidden(self.tree, self.owner).await.map_err(failure)?, 0);
         for part in &chosen {
             let source = File::open(self.tree, part.attr.ino, libc::O_RDONLY).await.map_err(failure)?;
             at = file.copy(at, &source, 0..part.attr.size).await.map_err(failure)?;
         }
         let etag = format!("{}-{}", hex(&md5.finalize()), chosen.len());
-        let about = About { etag, key: None, root: 0, upload: Some(input.upload_id.clone()), ..about };
-        let etag = self.publish(file, (bucket, &key), about).await?;
+        let info = ObjectInfo { etag, key: None, root: 0, upload: Some(input.upload_id.clone()), ..info };
+        let etag = self.publish(file, (bucket, &key), info).await?;
         if let Err(error) = self.drop_upload(&input.upload_id).await {
             tracing::warn!(%error, "cannot remove the parts of an upload: they stay for a week");
         }
@@ -232,13 +236,13 @@ impl Gateway<'_> {
             let mut entries = pin!(self.tree.entries(all, true));
             while let Some(entry) = entries.try_next().await.map_err(failure)? {
                 let (attr, id) = (entry.attr.unwrap_or_default(), String::from_utf8_lossy(&entry.name).into_owned());
-                let about = self.tree.about(&attr).await.map_err(failure)?;
-                let Some((bucket, key)) = about.key.as_ref().and_then(|key| key.split_once('/')) else { continue };
+                let info = self.tree.info(&attr).await.map_err(failure)?;
+                let Some((bucket, key)) = info.key.as_ref().and_then(|key| key.split_once('/')) else { continue };
                 let is_asked = bucket == input.bucket && key.starts_with(input.prefix.as_deref().unwrap_or_default());
                 // A common prefix is an entry without an id.
                 let (key, id) = common_prefix(key, &input).map_or((key, id), |prefix| (prefix, String::new()));
-                if is_asked && about.root == self.scope() && (key, id.as_str()) > after {
-                    found.insert((key.to_owned(), id), about::time(attr.btime));
+                if is_asked && info.root == self.scope() && (key, id.as_str()) > after {
+                    found.insert((key.to_owned(), id), object_info::time(attr.btime));
                 }
                 if found.len() > max as usize {
                     is_truncated = found.pop_last().is_some();

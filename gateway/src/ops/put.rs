@@ -1,10 +1,10 @@
 //! Put: an object appears whole, with its headers, or not at all. Of several puts with the same condition, one wins.
 
-use super::{ATTEMPTS_MAX, about_of, failure, with_sums};
-use crate::about::{About, exact_mtime};
+use super::{ATTEMPTS_MAX, failure, info_of, with_sums};
 use crate::digest::{Digest, Digested, Said};
 use crate::file::File;
 use crate::keys::Key;
+use crate::object_info::{ObjectInfo, exact_mtime};
 use crate::service::Gateway;
 use crate::tree::{or_none, place};
 use futures::StreamExt;
@@ -22,14 +22,14 @@ impl Gateway<'_> {
     }
 
     /// Gives a written file its name and headers.
-    pub(super) async fn publish(&self, mut file: File, (bucket, key): (u64, &Key), about: About) -> S3Result<ETag> {
+    pub(super) async fn publish(&self, mut file: File, (bucket, key): (u64, &Key), info: ObjectInfo) -> S3Result<ETag> {
         let attr = file.written().await.map_err(failure)?;
         if key.is_dir && attr.size > 0 {
             return Err(s3_error!(InvalidArgument, "a key that ends with a slash is a directory, which has no data"));
         }
         let (version, mtime) = (attr.data_version, exact_mtime(&attr));
-        let about = About { version, mtime, is_implied: false, is_object: key.is_dir, ..about };
-        self.tree.tell(file.ino, &about).await.map_err(failure)?;
+        let info = ObjectInfo { version, mtime, is_implied: false, is_object: key.is_dir, ..info };
+        self.tree.tell(file.ino, &info).await.map_err(failure)?;
         let _turn = match self.conditions.if_match {
             Some(_) => Some(self.tree.turn(&key.name).await.map_err(failure)?),
             None => None,
@@ -42,10 +42,10 @@ impl Gateway<'_> {
                     return file.publish_object(self.tree, place(parent, &key.name), is_new).await;
                 }
                 let dir = self.tree.make_dirs(self.owner, parent, std::slice::from_ref(&key.name)).await?;
-                self.tree.tell(dir, &about).await
+                self.tree.tell(dir, &info).await
             };
             match or_none(named.await) {
-                Ok(Some(())) => return Ok(about.etag_of(&attr)),
+                Ok(Some(())) => return Ok(info.etag_of(&attr)),
                 // A directory has just gone with its last object.
                 Ok(None) => {}
                 Err(error) => {
@@ -83,10 +83,10 @@ impl Gateway<'_> {
     }
 
     pub async fn put(&self, input: PutObjectInput) -> S3Result<PutObjectOutput> {
-        let (bucket, key, about) = (self.bucket(&input.bucket).await?, Key::parse(&input.key)?, about_of!(input)?);
+        let (bucket, key, info) = (self.bucket(&input.bucket).await?, Key::parse(&input.key)?, info_of!(input)?);
         let said = Said::of(self.asked)?;
         let (file, digested) = self.receive(input.body, input.content_length, said).await?;
-        let etag = self.publish(file, (bucket, &key), About { etag: digested.etag(), ..about }).await?;
+        let etag = self.publish(file, (bucket, &key), ObjectInfo { etag: digested.etag(), ..info }).await?;
         Ok(PutObjectOutput { e_tag: Some(etag), ..with_sums!(PutObjectOutput, digested.sums) })
     }
 }

@@ -3,10 +3,10 @@
 
 use super::get::Found;
 use super::{ATTEMPTS_MAX, failure, is_named};
-use crate::about;
 use crate::digest::hex;
 use crate::file::File;
 use crate::keys::Key;
+use crate::object_info;
 use crate::service::Gateway;
 use crate::tree::{CALLER, Tree, or_none, place};
 use bytes::Bytes;
@@ -88,7 +88,7 @@ async fn remove_old_records(tree: &Tree) -> Result<(), ClientError> {
     let Some(all) = tree.own(TOKENS).await? else { return Ok(()) };
     let mut entries = pin!(tree.entries(all, true));
     while let Some(entry) = entries.try_next().await? {
-        if entry.attr.is_some_and(|attr| about::time(attr.mtime).elapsed().is_ok_and(|age| age > TOKEN_AGE_MAX)) {
+        if entry.attr.is_some_and(|attr| object_info::time(attr.mtime).elapsed().is_ok_and(|age| age > TOKEN_AGE_MAX)) {
             or_none(tree.vfs.rmdir(CALLER, all, entry.name).await)?;
         }
     }
@@ -166,7 +166,7 @@ impl Gateway<'_> {
     /// The first condition that an object does not meet. `prefix`: what their headers begin with.
     fn unmet(&self, prefix: &str, object: Option<&Found>) -> S3Result<Option<Unmet>> {
         let etag = object.map(|found| found.about.etag_of(&found.attr));
-        let modified = object.map(|found| about::modified(&found.attr));
+        let modified = object.map(|found| object_info::modified(&found.attr));
         for condition in CONDITIONS {
             let name = format!("{prefix}{}", condition.to_ascii_lowercase());
             let Some(value) = self.asked.headers.get(&name) else { continue };

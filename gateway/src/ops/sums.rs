@@ -3,9 +3,9 @@
 
 use super::failure;
 use super::multipart::Part;
-use crate::about::About;
 use crate::digest::{Algorithm, claims};
 use crate::file::File;
+use crate::object_info::ObjectInfo;
 use crate::service::Gateway;
 use crc_fast::CrcAlgorithm;
 use holdfast_blocks::codec::base64;
@@ -22,7 +22,7 @@ fn combined((kind, len): (CrcAlgorithm, usize), sums: &[Vec<u8>], parts: &[&Part
 
 impl Gateway<'_> {
     async fn sum_of(&self, part: &Part, algorithm: Algorithm) -> S3Result<Vec<u8>> {
-        if let Some(stored) = part.about.sums.get(algorithm.name()).and_then(|sum| base64::decode(sum)) {
+        if let Some(stored) = part.info.sums.get(algorithm.name()).and_then(|sum| base64::decode(sum)) {
             return Ok(stored);
         }
         let file = File::open(self.tree, part.attr.ino, libc::O_RDONLY).await.map_err(failure)?;
@@ -40,7 +40,12 @@ impl Gateway<'_> {
     ///
     /// # Errors
     /// InvalidPart: a part has another checksum. BadDigest: the object has. InvalidRequest: it has another size.
-    pub(super) async fn check_sums(&self, upload: &About, listed: &[CompletedPart], parts: &[&Part]) -> S3Result<()> {
+    pub(super) async fn check_sums(
+        &self,
+        upload: &ObjectInfo,
+        listed: &[CompletedPart],
+        parts: &[&Part],
+    ) -> S3Result<()> {
         let size: u64 = parts.iter().map(|part| part.attr.size).sum();
         if let Some(said) = self.asked.header("x-amz-mp-object-size").filter(|said| said.parse() != Ok(size)) {
             return Err(s3_error!(InvalidRequest, "the parts have {size} bytes, and not {said}"));
@@ -95,13 +100,13 @@ impl Gateway<'_> {
     ///
     /// # Errors
     /// InvalidRequest: the checksums of the parts would not give that of the object.
-    pub(super) fn with_checksum(&self, about: About) -> S3Result<About> {
+    pub(super) fn with_checksum(&self, info: ObjectInfo) -> S3Result<ObjectInfo> {
         let algorithm = self.asked.header("x-amz-checksum-algorithm").and_then(Algorithm::named);
         let kind = self.checksum_type();
         if kind == Some(ChecksumType::FULL_OBJECT) && algorithm.is_some_and(|algorithm| algorithm.crc().is_none()) {
             return Err(s3_error!(InvalidRequest, "the checksum type FULL_OBJECT needs a CRC"));
         }
         let checksum_algorithm = algorithm.map(|algorithm| algorithm.name().to_owned());
-        Ok(About { checksum_algorithm, checksum_type: kind.map(str::to_owned), ..about })
+        Ok(ObjectInfo { checksum_algorithm, checksum_type: kind.map(str::to_owned), ..info })
     }
 }

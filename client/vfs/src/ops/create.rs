@@ -1,7 +1,7 @@
 //! open(2) with O_CREAT of a name that the kernel did not find. One commit makes the file and opens it.
 
+use crate::Opened;
 use crate::ops::access::{R_OK, W_OK, X_OK};
-use crate::ops::open::Opened;
 use crate::{Access, AskedMode, Caller, SetattrRequest, Vfs, attr_of, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;

@@ -22,6 +22,6 @@ impl<M: MetaApi> Vfs<M> {
         let dir = self.handles.dir(fh)?;
         let ended = self.meta.barrier().await.and(self.data.drain_stage(Some(dir.ino)).await);
         let losses = self.meta.losses();
-        if dir.losses.swap(losses, Ordering::AcqRel) == losses { ended } else { Err(holdfast_meta::ahead::lost()) }
+        if dir.losses.swap(losses, Ordering::AcqRel) == losses { ended } else { Err(holdfast_meta::writeback::lost()) }
     }
 }

@@ -1,7 +1,7 @@
 //! F_GETLK: which lock keeps a range from being locked.
 
 use crate::Vfs;
-use crate::delegation::Way;
+use crate::locks::delegation::Way;
 use crate::ops::set_lock::{LockRequest, Patience};
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};

@@ -3,23 +3,11 @@
 
 use crate::atimes::clock;
 use crate::ops::access::{R_OK, W_OK};
-use crate::{Access, Caller, Fh, FileHandle, Vfs, attr_of, internal};
+use crate::{Access, Caller, Fh, FileHandle, Opened, Vfs, attr_of, internal};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
 use std::time::Instant;
-
-/// An open file, for the kernel.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Opened {
-    pub fh: Fh,
-    /// The kernel's pages of the file are up to date.
-    pub keep_cache: bool,
-    /// The kernel sends each write(2) as it is, and does not use its pages.
-    pub bypasses_pages: bool,
-    /// The open counts as a read, and has moved the access time.
-    pub is_read: bool,
-}
 
 impl<M: MetaApi> Vfs<M> {
     /// The kernel has checked permissions. It sends O_TRUNC later, as a setattr of size 0.

@@ -2,26 +2,18 @@
 
 use crate::ops::access::{W_OK, X_OK};
 use crate::two_steps;
-use crate::{Caller, Vfs, wire_name};
-use bytes::Bytes;
+use crate::{Caller, NameInDir, Vfs, wire_name};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
 
 const FLAGS_KNOWN: u32 = libc::RENAME_NOREPLACE | libc::RENAME_EXCHANGE | libc::RENAME_WHITEOUT;
 
-/// A name in a directory.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
-    pub parent: u64,
-    pub name: Bytes,
-}
-
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// ENOENT, EEXIST (NOREPLACE), ENOTEMPTY, EISDIR, ENOTDIR, EINVAL (a directory into itself, or unknown or
     /// contradictory flags), EPERM or EACCES (sticky directory), EROFS, ENAMETOOLONG.
-    pub async fn rename(&self, caller: Caller, from: Place, to: Place, flags: u32) -> Result<(), ClientError> {
+    pub async fn rename(&self, caller: Caller, from: NameInDir, to: NameInDir, flags: u32) -> Result<(), ClientError> {
         self.writable()?;
         let exchanges = flags & libc::RENAME_EXCHANGE != 0;
         if flags & !FLAGS_KNOWN != 0 || (exchanges && flags != libc::RENAME_EXCHANGE) {
@@ -44,11 +36,11 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// A file that only this machine's disk has must not replace another one: that disk could take both with it.
-    async fn store_replacement(&self, caller: Caller, from: &Place, to: &Place) -> Result<(), ClientError> {
+    async fn store_replacement(&self, caller: Caller, from: &NameInDir, to: &NameInDir) -> Result<(), ClientError> {
         if self.data.busy_stage().is_none() {
             return Ok(());
         }
-        let find = async |place: &Place| match self.lookup(caller, place.parent, place.name.clone()).await {
+        let find = async |place: &NameInDir| match self.lookup(caller, place.parent, place.name.clone()).await {
             // The rename gives the right refusal.
             Err(ClientError::Refused(_)) => Ok(None),
             found => found.map(|attr| Some(attr.ino)),

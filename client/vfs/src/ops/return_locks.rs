@@ -2,8 +2,8 @@
 //! nobody has used them for a moment. If this client died with it, others would wait until its session ends. A close
 //! takes the delegation back.
 
-use crate::delegation::Way;
 use crate::locks::Locks;
+use crate::locks::delegation::Way;
 use crate::ops::set_lock::DROP_PAUSE;
 use crate::{Fh, Vfs};
 use holdfast_common::error::ClientError;

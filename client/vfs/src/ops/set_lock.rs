@@ -5,8 +5,8 @@
 //! As on NFS, locks order data. Written data is committed before a lock is released. The next holder sees it, also
 //! through descriptors that were open before.
 
-use crate::delegation::{Asking, Decided, Way, range_of};
 use crate::interrupt::interrupted;
+use crate::locks::delegation::{Asking, Decided, Way, range_of};
 use crate::locks::{Dropping, LockKind, Took, WaitState, Waiting};
 use crate::pushes::LastByte;
 use crate::{Caller, Fh, FileHandle, Vfs};

@@ -1,39 +1,17 @@
 //! Pure: the table of requests in flight, by request id. An id has the place in the table and a counter. So a lookup is
 //! an index and a comparison, and an answer that comes twice finds nothing.
 
-use super::leases::Changing;
 use super::slots::Ticket;
+use crate::leases::Changing;
+use crate::outcome::Waiter;
 use bytes::Bytes;
-use holdfast_common::error::ClientError;
-use holdfast_proto::FsErrno;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tokio::sync::oneshot;
-
-/// When an operation began, and how long its caller waits.
-#[derive(Clone, Copy, Debug)]
-pub struct Limits {
-    pub began: Instant,
-    pub wait: Duration,
-}
 
 /// Maximum number of requests in flight, queries and mutations together.
 pub const FLIGHTS_MAX: usize = 8192;
 const PLACE_BITS: u32 = 16;
 const _: () = assert!(FLIGHTS_MAX < 1 << PLACE_BITS);
-
-/// What the leader answered.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answered {
-    /// The encoded reply, or a refusal.
-    pub reply: Result<Bytes, FsErrno>,
-    /// At which it was applied or read.
-    pub log_index: u64,
-    /// The lease that covers it (`Leases::lease`); 0: none.
-    pub lease: u64,
-}
-
-pub type Outcome = Result<Answered, ClientError>;
-pub type Waiter = oneshot::Sender<Outcome>;
 
 /// How a request belongs to the session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! Queues requests in the link, and waits for their answers.
 
-use super::core::{Core, NotTaken, closed};
-use super::flight::{Limits, Outcome, Waiter};
-use super::leases::{Changing, Leases, Unsent};
 use super::link::Link;
+use crate::leases::{Changing, Leases, Unsent};
+use crate::outcome::{Limits, Outcome, Waiter};
+use crate::requests::core::{Core, NotTaken, closed};
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 use std::pin::pin;
@@ -27,10 +27,10 @@ impl Wire {
     }
 
     /// Sends what was done ahead of the cluster in these directories, under the session in which it was done.
-    pub async fn send_ahead(&self, session: u64, op: pb::mutation::Op, dirs: &[u64], limits: Limits) -> Outcome {
+    pub async fn send_steps(&self, session: u64, op: pb::mutation::Op, dirs: &[u64], limits: Limits) -> Outcome {
         let changing: Option<Changing> = self.leases.as_ref().map(|leases| leases.changing_dirs(dirs));
         let unsent = Unsent::of(self.leases.as_deref(), changing);
-        self.send(session, &super::own_creds(), op, unsent, limits).await
+        self.send(session, &crate::own_creds(), op, unsent, limits).await
     }
 
     async fn send(

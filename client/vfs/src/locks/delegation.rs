@@ -2,7 +2,8 @@
 //! mount (docs/internals/locks.md). Here is who decides about a file, and the locks that the mount has granted by
 //! itself.
 
-use super::locks::Locks;
+use super::Locks;
+use crate::inodes::file_locks::{Authority, Delegated};
 use holdfast_common::error::ClientError;
 use holdfast_proto::delegated_locks::DelegatedLocks;
 use holdfast_proto::limits::DELEGATED_LOCKS_MAX;
@@ -18,26 +19,6 @@ const MOVES_MAX: Duration = Duration::from_secs(60);
 /// two commits more than it saves.
 const SHARED_FOR: Duration = Duration::from_secs(3);
 const SHARED_FILES_MAX: usize = 1024;
-
-/// Who decides about the locks of a file.
-#[derive(Debug, Default)]
-pub(super) enum Authority {
-    #[default]
-    Cluster,
-    /// A delegation is asked for, or returned. Until then all requests wait.
-    Moves,
-    Mount(Delegated),
-}
-
-/// The locks of a file that this mount decides about.
-#[derive(Debug)]
-pub struct Delegated {
-    session: u64,
-    /// Names the delegation: the log index at which it was given.
-    since: u64,
-    locks: DelegatedLocks,
-    used: Instant,
-}
 
 /// What became of a request that this mount decides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! The driver of the stream to the leader. This single task reads answers, follows the leader and checks deadlines. No
-//! request has its own task or timer. All decisions are in core.rs.
+//! request has its own task or timer. `Core` makes all decisions.
 
-use super::core::Effects;
 use super::leader::{self, Attached, Suspect};
 use super::link::Link;
+use crate::requests::core::Effects;
 use futures::future::{BoxFuture, OptionFuture};
 use holdfast_proto::limits::KEEP_ALIVE_MS;
 use holdfast_proto::pb;
@@ -152,7 +152,7 @@ impl<'a> Run<'a> {
                         }
                     }
                     Ok(None) => return self.lost("the node ended the stream"),
-                    Err(status) => return self.lost(&super::channel::describe(&status)),
+                    Err(status) => return self.lost(&crate::transport::channel::describe(&status)),
                 },
                 () = &mut timer => {
                     let at = self.on_timer();

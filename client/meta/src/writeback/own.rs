@@ -1,9 +1,9 @@
 //! Gets a directory with its records, so that this client can decide in it.
 
-use super::{Ahead, decode};
-use crate::flight::Limits;
+use super::{Writeback, decode};
+use crate::connection::wire::Wire;
+use crate::outcome::Limits;
 use crate::own_creds;
-use crate::wire::Wire;
 use holdfast_common::error::ClientError;
 use holdfast_proto::{Ask, Op, pb};
 use std::sync::atomic::Ordering;
@@ -12,7 +12,7 @@ use std::time::Instant;
 /// Records of one directory.
 const PAIRS_MAX: usize = 50_000;
 
-impl Ahead {
+impl Writeback {
     /// Asks for a directory and its records. If that fails, the cluster goes on to decide there.
     pub(super) async fn own(&self, wire: &Wire, dir: u64, limits: Limits) {
         if !self.state.lock().engine.starts_loading(dir, Instant::now()) {

@@ -2,10 +2,10 @@
 //! leader's (metad/src/rpc/read_gate.rs), but nobody tells this client when they change. So the follower is asked only
 //! what no lease answers. If it fails, the caller asks the leader.
 
-use super::flight::{Answered, Limits};
 use super::link::Link;
 use super::stream::drive;
 use crate::config::{MetaConfig, ReadFrom, TlsConfig};
+use crate::outcome::{Answered, Limits};
 use holdfast_proto::pb::{self, query::Ask};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -52,15 +52,15 @@ fn may_ask(ask: &Ask) -> bool {
 }
 
 /// The inode that a question names, if a lease may answer it.
-fn subject(ask: &Ask) -> u64 {
-    match ask {
+fn subject(ask: &Ask) -> Option<u64> {
+    Some(match ask {
         Ask::Lookup(lookup) => lookup.parent,
         Ask::Getattr(pb::GetattrQuery { ino }) | Ask::Open(pb::OpenQuery { ino }) => *ino,
         Ask::Readdir(listing) => listing.ino,
         Ask::GetXattr(asked) => asked.ino,
         Ask::ListXattr(asked) => asked.ino,
-        _ => 0,
-    }
+        _ => return None,
+    })
 }
 
 impl Reader {
@@ -89,8 +89,8 @@ impl Reader {
     /// leader must be asked.
     pub async fn ask(&self, session: (u64, u64), creds: &pb::Creds, ask: &Ask, leasable: bool) -> Option<Answered> {
         let now = Instant::now();
-        let is_leased = leasable && !self.is_refused(subject(ask));
-        if session.0 == 0 || !may_ask(ask) || is_leased || self.rests(now) {
+        let is_leased = leasable && !subject(ask).is_some_and(|ino| self.is_refused(ino));
+        if !may_ask(ask) || is_leased || self.rests(now) {
             return None;
         }
         let (waiter, outcome) = oneshot::channel();
@@ -109,7 +109,8 @@ impl Reader {
 
     /// Notes whether the leader gave a lease with its answer.
     pub fn note(&self, ask: &Ask, is_leased: bool) {
-        let (ino, mut refused) = (subject(ask), self.refused.lock());
+        let Some(ino) = subject(ask) else { return };
+        let mut refused = self.refused.lock();
         if is_leased {
             refused.remove(&ino);
             return;

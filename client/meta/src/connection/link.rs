@@ -1,11 +1,11 @@
 //! Link: what all parts of a client share, and the outbound half of its stream. That half puts all queued requests into
-//! one frame whenever the transport has room. All decisions are in core.rs.
+//! one frame whenever the transport has room. `Core` makes all decisions.
 
-use super::NameCache;
-use super::codec::OutFrame;
-use super::core::{Core, Effects, NotTaken};
-use super::leader::{Nodes, Way};
+use super::nodes::{Nodes, Way};
+use crate::NameCache;
 use crate::config::{MetaConfig, TlsConfig};
+use crate::requests::core::{Core, Effects, NotTaken};
+use crate::transport::codec::OutFrame;
 use futures::Stream;
 use holdfast_common::metrics;
 use holdfast_proto::limits::{FRAME_BYTES_MAX, FRAME_REQUESTS_MAX};
@@ -125,7 +125,7 @@ impl Link {
     }
 
     /// Confirms the recall of these directories when the kernel's cache has no entry for them.
-    fn clear_names(self: &Arc<Self>, dirs: Vec<u64>, stream: u64) {
+    fn clear_names(self: &Arc<Self>, dirs: Vec<u64>, stream: Option<u64>) {
         let Some(cleared) = self.name_cache.get().and_then(|cache| cache.recalled(&dirs)) else {
             return self.send_frame(|core| core.recall_done(stream));
         };
@@ -138,12 +138,12 @@ impl Link {
 
     /// Returns directories that this client owns when the kernel's cache has no entry for them.
     pub fn clear_owned(self: &Arc<Self>, dirs: Vec<u64>) {
-        let Some(ahead) = self.core.lock().ahead.clone() else { return };
+        let Some(owned) = self.core.lock().owned_dirs.clone() else { return };
         match self.name_cache.get().and_then(|cache| cache.recalled(&dirs)) {
-            None => ahead.forgotten(&dirs),
+            None => owned.forgotten(&dirs),
             Some(cleared) => drop(tokio::spawn(async move {
                 cleared.await;
-                ahead.forgotten(&dirs);
+                owned.forgotten(&dirs);
             })),
         }
     }
@@ -211,7 +211,7 @@ impl Stream for Outbound {
             }
         }
         let mut core = self.link.core.lock();
-        if core.active_stream != self.id {
+        if core.active_stream != Some(self.id) {
             return Poll::Ready(None);
         }
         if core.outbox.is_empty() && core.keep_alive == 0 && !core.owes_frame {

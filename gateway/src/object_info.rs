@@ -21,7 +21,7 @@ const SECONDS_MAX: i64 = 253_402_300_799;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct About {
+pub struct ObjectInfo {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub etag: String,
     /// The data version to which the ETag belongs. A mount may have written since.
@@ -79,9 +79,9 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-impl About {
+impl ObjectInfo {
     /// What somebody else has written there counts as nothing.
-    pub fn parse(value: &[u8]) -> About {
+    pub fn parse(value: &[u8]) -> ObjectInfo {
         serde_json::from_slice(value).unwrap_or_default()
     }
 
@@ -141,11 +141,11 @@ mod tests {
 
     #[test]
     fn an_etag_belongs_to_the_data_that_it_was_made_of() {
-        let about = About { etag: "abc".into(), version: 7, ..About::default() };
-        let about = About::parse(&about.encode());
+        let info = ObjectInfo { etag: "abc".into(), version: 7, ..ObjectInfo::default() };
+        let info = ObjectInfo::parse(&info.encode());
         let attr = |data_version| pb::Attr { ino: 5, data_version, ..pb::Attr::default() };
-        assert_eq!(about.etag_of(&attr(7)), ETag::Strong("abc".into()));
-        assert_ne!(about.etag_of(&attr(8)), about.etag_of(&attr(9)));
-        assert_eq!(About::parse(b"nonsense"), About::default());
+        assert_eq!(info.etag_of(&attr(7)), ETag::Strong("abc".into()));
+        assert_ne!(info.etag_of(&attr(8)), info.etag_of(&attr(9)));
+        assert_eq!(ObjectInfo::parse(b"nonsense"), ObjectInfo::default());
     }
 }

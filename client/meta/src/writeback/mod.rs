@@ -1,5 +1,5 @@
-//! Ahead: with `--writeback`, a mount answers operations by itself in directories that its session owns, and sends them
-//! to the cluster in order, many at a time. `engine` decides and keeps them. This file waits and sends.
+//! Writeback: a client answers operations by itself in directories that its session owns, and sends them to the cluster
+//! in order, many at a time. `engine` decides and keeps them. This file waits, and `send` sends.
 //!
 //! - What the engine cannot do goes to the cluster, after everything that waits.
 //! - The engine answers only while the leader cannot have taken the directories away (`is_sure`).
@@ -11,9 +11,13 @@ pub mod queue;
 mod room;
 mod send;
 mod worth;
+#[cfg(test)]
+mod writeback_test;
 
-use super::flight::{Answered, Limits, Outcome};
-use super::wire::Wire;
+use crate::Answer;
+use crate::connection::wire::Wire;
+use crate::outcome::{Answered, AnsweredBy, Limits, Outcome};
+use crate::requests::core::OwnedDirs;
 use bytes::Bytes;
 use engine::{Asked, Engine, Tried};
 use holdfast_common::error::ClientError;
@@ -51,7 +55,7 @@ struct State {
 }
 
 #[derive(Debug)]
-pub struct Ahead {
+pub struct Writeback {
     state: Mutex<State>,
     /// There is something to send.
     work: Notify,
@@ -65,15 +69,15 @@ pub struct Ahead {
     lost: mpsc::UnboundedSender<Vec<u64>>,
 }
 
-impl Ahead {
+impl Writeback {
     /// Also returns where it reports the inodes of what is lost.
-    pub fn new() -> (Arc<Ahead>, mpsc::UnboundedReceiver<Vec<u64>>) {
+    pub fn new() -> (Arc<Writeback>, mpsc::UnboundedReceiver<Vec<u64>>) {
         let (lost, losses) = mpsc::unbounded_channel();
         let state =
             Mutex::new(State { engine: Engine::default(), heard: None, is_doubtful: false, wants_proof: false });
         let (work, urgent, progress) = (Notify::new(), Notify::new(), Notify::new());
         let uploads = Uploads::default();
-        (Arc::new(Ahead { state, work, urgent, progress, uploads, losses: AtomicU64::new(0), lost }), losses)
+        (Arc::new(Writeback { state, work, urgent, progress, uploads, losses: AtomicU64::new(0), lost }), losses)
     }
 
     // ---- called by the link ------------------------------------------------------------------------------------
@@ -163,7 +167,13 @@ impl Ahead {
     }
 
     /// Does an operation, ahead of the cluster where it can.
-    pub async fn mutate(&self, wire: &Wire, creds: &pb::Creds, op: mutation::Op, limits: Limits) -> Outcome {
+    pub(crate) async fn mutate(
+        &self,
+        wire: &Wire,
+        creds: &pb::Creds,
+        op: mutation::Op,
+        limits: Limits,
+    ) -> Result<AnsweredBy, ClientError> {
         if let mutation::Op::TouchAtimes(op) = op {
             return Box::pin(self.touch_atimes(wire, creds, op, limits)).await;
         }
@@ -171,15 +181,15 @@ impl Ahead {
         // What waits is boxed, so that nothing large is moved for each operation that does not.
         loop {
             match self.attempt(wire, creds, &op) {
-                Some(Tried::Done(reply)) => return answered(Ok(reply)),
-                Some(Tried::Refused(errno)) => return answered(Err(errno)),
+                Some(Tried::Done(reply)) => return Ok(AnsweredBy::Writeback(Ok(reply))),
+                Some(Tried::Refused(errno)) => return Ok(AnsweredBy::Writeback(Err(errno))),
                 Some(Tried::Full) => Box::pin(self.until(limits, |state| !state.engine.queue.is_full())).await?,
                 Some(Tried::Own(dir)) if owned != Some(dir) => {
                     owned = Some(dir);
                     Box::pin(self.own(wire, dir, limits)).await;
                 }
                 Some(Tried::Own(_) | Tried::Unsure) => {
-                    return Box::pin(self.ask_cluster(wire, creds, op, limits)).await;
+                    return Box::pin(self.ask_cluster(wire, creds, op, limits)).await.map(AnsweredBy::Cluster);
                 }
                 None => Box::pin(self.prove(wire, limits)).await?,
             }
@@ -217,7 +227,13 @@ impl Ahead {
     }
 
     /// Reads of files that this client decides about are noted here, and others by the cluster.
-    async fn touch_atimes(&self, wire: &Wire, creds: &pb::Creds, op: pb::TouchAtimesOp, limits: Limits) -> Outcome {
+    async fn touch_atimes(
+        &self,
+        wire: &Wire,
+        creds: &pb::Creds,
+        op: pb::TouchAtimesOp,
+        limits: Limits,
+    ) -> Result<AnsweredBy, ClientError> {
         let (own, others): (Vec<_>, Vec<_>) = op.reads.into_iter().partition(|read| self.knows(read.ino));
         for reads in [own, others].into_iter().filter(|reads| !reads.is_empty()) {
             let op = pb::TouchAtimesOp { reads }.into_wire();
@@ -225,14 +241,14 @@ impl Ahead {
                 self.ask_cluster(wire, creds, op, limits).await?;
             }
         }
-        answered(Ok(Bytes::new()))
+        Ok(AnsweredBy::Writeback(Ok(Bytes::new())))
     }
 
     /// Sends an operation to the cluster, after everything that was done before.
     async fn ask_cluster(&self, wire: &Wire, creds: &pb::Creds, op: mutation::Op, limits: Limits) -> Outcome {
         let moved = self.directories_behind(wire, &op, limits).await;
         self.until(limits, |state| state.engine.begins(&op, &moved, Instant::now())).await?;
-        let mut ending = Ending { ahead: self, op: &op, moved: &moved, attr: None };
+        let mut ending = Ending { writeback: self, op: &op, moved: &moved, attr: None };
         self.flush(limits).await?;
         self.stored(&op, limits).await?;
         let outcome = wire.mutate(creds, op.clone(), limits).await;
@@ -331,15 +347,35 @@ impl Ahead {
         self.state.lock().engine.ask(creds, ask)
     }
 
-    /// What this client knows by itself. None: ask the cluster, which has done everything from before this call that
-    /// the answer depends on. Later operations are not waited for: a busy mount always has some.
-    pub async fn answer(
+    /// Answers a query here, or else with `ask_cluster`. Asks again while this client changes files of the answer.
+    pub(crate) async fn query<R: 'static, F: Future<Output = Result<Answer<R>, ClientError>>>(
         &self,
         wire: &Wire,
         creds: &pb::Creds,
         ask: &query::Ask,
         limits: Limits,
-    ) -> Result<Option<Answered>, ClientError> {
+        ask_cluster: impl Fn() -> F,
+    ) -> Result<AnsweredBy<Answer<R>>, ClientError> {
+        loop {
+            if let Some(reply) = self.answer(wire, creds, ask, limits).await? {
+                return Ok(AnsweredBy::Writeback(reply));
+            }
+            let mut answer = Box::pin(ask_cluster()).await?;
+            if self.correct(&mut answer.reply, limits).await? {
+                return Ok(AnsweredBy::Cluster(answer));
+            }
+        }
+    }
+
+    /// What this client knows by itself. None: ask the cluster, which has done everything from before this call that
+    /// the answer depends on. Later operations are not waited for: a busy mount always has some.
+    async fn answer(
+        &self,
+        wire: &Wire,
+        creds: &pb::Creds,
+        ask: &query::Ask,
+        limits: Limits,
+    ) -> Result<Option<Result<Bytes, FsErrno>>, ClientError> {
         loop {
             let (asked, is_sure) = {
                 let state = self.state.lock();
@@ -347,7 +383,7 @@ impl Ahead {
             };
             match asked {
                 Asked::Known(_) if !is_sure => Box::pin(self.prove(wire, limits)).await?,
-                Asked::Known(reply) => return answered(reply).map(Some),
+                Asked::Known(reply) => return Ok(Some(reply)),
                 Asked::Flush if matches!(ask, query::Ask::Statfs(_)) => {
                     let _ = Box::pin(self.flush(Limits { wait: USAGE_WAIT, ..limits })).await;
                     return Ok(None);
@@ -359,6 +395,9 @@ impl Ahead {
     }
 
     /// Brings an answer of the cluster up to what was done here since. False: ask again.
+    ///
+    /// # Errors
+    /// Unavailable: the answer is outdated, and the time for another one is over.
     pub async fn correct<R: 'static>(&self, reply: &mut R, limits: Limits) -> Result<bool, ClientError> {
         let is_correct = {
             let state = self.state.lock();
@@ -373,9 +412,36 @@ impl Ahead {
             }
         };
         if !is_correct {
+            if limits.began.elapsed() >= limits.wait {
+                let seconds = limits.wait.as_secs();
+                let why = format!("for {seconds} s, this client has changed the files of each answer before it came");
+                return Err(ClientError::Unavailable(why));
+            }
             Box::pin(self.flush(limits)).await?;
         }
         Ok(is_correct)
+    }
+}
+
+impl OwnedDirs for Writeback {
+    fn session_began(&self, session: u64) {
+        self.begin(session);
+    }
+
+    fn session_ended(&self) {
+        self.begin(0);
+    }
+
+    fn heard(&self, sent: Instant) {
+        Writeback::heard(self, sent);
+    }
+
+    fn recalled(&self, dirs: &[u64]) -> Vec<u64> {
+        Writeback::recalled(self, dirs)
+    }
+
+    fn forgotten(&self, dirs: &[u64]) {
+        Writeback::forgotten(self, dirs);
     }
 }
 
@@ -392,7 +458,7 @@ impl State {
 
 /// An operation of the cluster that is under way.
 struct Ending<'a> {
-    ahead: &'a Ahead,
+    writeback: &'a Writeback,
     op: &'a mutation::Op,
     moved: &'a [u64],
     /// Of the file or directory that it has made or changed.
@@ -401,13 +467,9 @@ struct Ending<'a> {
 
 impl Drop for Ending<'_> {
     fn drop(&mut self) {
-        self.ahead.state.lock().engine.ended(self.op, self.moved, self.attr.as_ref(), Instant::now());
-        self.ahead.progress.notify_waiters();
+        self.writeback.state.lock().engine.ended(self.op, self.moved, self.attr.as_ref(), Instant::now());
+        self.writeback.progress.notify_waiters();
     }
-}
-
-fn answered(reply: Result<Bytes, FsErrno>) -> Outcome {
-    Ok(Answered { reply, log_index: 0, lease: 0 })
 }
 
 fn decode<R: Message + Default>(reply: Bytes) -> Result<R, ClientError> {

@@ -2,8 +2,10 @@
 //! `Inodes` (`opening`, `received`, `changed_here`, `wrote`, ...), and the record keeps its parts in step.
 //! The bytes of open files are in `data`.
 
-use crate::file_locks::FileLocks;
+pub(crate) mod file_locks;
+
 use crate::generations::{Generations, InUse};
+use file_locks::FileLocks;
 use holdfast_proto::pb;
 use holdfast_proto::xattr::{ACL_ACCESS, ACL_DEFAULT, CAPABILITY, is_absent};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};

@@ -165,7 +165,7 @@ impl Filesystem for Plain {
     }
 }
 
-/// A mount that works ahead. It does what `Ahead` does, without waiting for anything.
+/// A mount that works ahead. It does what `Writeback` does, without waiting for anything.
 struct Mount {
     cluster: Rc<RefCell<Cluster>>,
     sender: Sender,

@@ -2,31 +2,52 @@
 //! the driver share it under one lock, which is held only for microseconds. So there is no await and no I/O in this
 //! file.
 //! A caller queues its request and wakes the outbound stream. The driver hands each answer to its caller.
+//!
+//! Long, because it is one state machine: an answer can end the session, and the end of a session fails requests.
 
-use super::ahead::Ahead;
 use super::clock::ClusterClock;
-use super::codec::{check_size, encode};
-use super::flight::{Answered, Flight, Flights, Kind, Limits, Outcome, Waiter};
-use super::leases::{Changing, Leases};
+use super::flight::{Flight, Flights, Kind};
 use super::retry::{self, Decision, Progress, SlotFate, Trouble};
-use super::session::{Session, State};
+use super::session::{Live, Opener, Session, State};
+use super::slots::Slots;
 use crate::config::MetaConfig;
+use crate::leases::{Changing, Leases};
+use crate::outcome::{Answered, Limits, Outcome, Waiter};
+use crate::transport::codec::{check_size, encode};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_proto::{FsErrno, pb};
 use pb::push::Event;
 use pb::request::Body;
 use pb::response::Result as Wire;
+use prost::Message;
 use std::collections::VecDeque;
+use std::fmt::Debug;
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::{Duration, Instant};
-use tracing::{debug, error};
+use tracing::{debug, error, info, warn};
 
 /// Maximum time between two ticks while requests are in flight. After a longer gap, this process itself was stopped.
 const TICK_GAP_MAX: Duration = Duration::from_secs(2);
 /// The deadline of a request for which no caller waits.
-pub(super) const FOREVER: Duration = Duration::MAX;
+const FOREVER: Duration = Duration::MAX;
+/// Pause before the next request for a session, after access was refused.
+const BARRED_PAUSE: Duration = Duration::from_secs(2);
+
+/// What writeback must hear of the session and of the leader. No method may take the lock of `Core`, because the caller
+/// may hold it.
+pub trait OwnedDirs: Debug + Send + Sync {
+    /// The new session owns nothing yet.
+    fn session_began(&self, session: u64);
+    /// What the session had not sent is lost.
+    fn session_ended(&self);
+    /// The leader has answered a frame that was sent at this moment.
+    fn heard(&self, sent: Instant);
+    /// Others ask for directories. Returns which: call `forgotten` when the kernel has no names of them.
+    fn recalled(&self, dirs: &[u64]) -> Vec<u64>;
+    fn forgotten(&self, dirs: &[u64]);
+}
 
 /// Why a request was not queued.
 #[derive(Debug)]
@@ -66,8 +87,8 @@ pub struct Core {
     pub session: Session,
     /// Session to name in the next frame. 0: none.
     pub keep_alive: u64,
-    /// The outbound stream that may take requests from the outbox. 0: none.
-    pub active_stream: u64,
+    /// The outbound stream that may take requests from the outbox.
+    pub active_stream: Option<u64>,
     pub waker: Option<Waker>,
     /// Number of callers that wait for room.
     pub waiting_count: u32,
@@ -80,8 +101,8 @@ pub struct Core {
     pub clock: ClusterClock,
     /// None: this client holds none.
     pub leases: Option<Arc<Leases>>,
-    /// None: this client does nothing ahead of the cluster.
-    pub ahead: Option<Arc<Ahead>>,
+    /// None: this client has no writeback.
+    pub owned_dirs: Option<Arc<dyn OwnedDirs>>,
     /// Log index up to which all recalls are confirmed.
     pub recalled: u64,
     /// Log index of the newest recall.
@@ -93,7 +114,7 @@ pub struct Core {
     /// The leader waits for a frame: it has recalled something, or a promise runs out.
     pub owes_frame: bool,
     ticked: Instant,
-    pub(super) slot_count: u32,
+    slot_count: u32,
     suspicion: Duration,
     resend_after: Duration,
 }
@@ -105,7 +126,7 @@ impl Core {
             flights: Flights::default(),
             session: Session::default(),
             keep_alive: 0,
-            active_stream: 0,
+            active_stream: None,
             waker: None,
             waiting_count: 0,
             taken_count: 0,
@@ -113,7 +134,7 @@ impl Core {
             stopped: false,
             clock: ClusterClock::default(),
             leases: config.leases.then(Arc::default),
-            ahead: None,
+            owned_dirs: None,
             recalled: 0,
             newest_recall: 0,
             open_recalls: 0,
@@ -227,7 +248,7 @@ impl Core {
         self.flights.next_id().ok_or(NotTaken::Full)
     }
 
-    pub(super) fn launch(
+    fn launch(
         &mut self,
         id: u64,
         kind: Kind,
@@ -248,7 +269,7 @@ impl Core {
 
     /// A new stream is open. All unanswered requests are sent again, in order, with the same ids.
     pub fn begin_stream(&mut self, stream: u64, now: Instant) {
-        self.active_stream = stream;
+        self.active_stream = Some(stream);
         self.leases.iter().for_each(|leases| leases.void());
         (self.recalled, self.newest_recall, self.open_recalls, self.recalled_at) = (0, 0, 0, None);
         self.outbox.clear();
@@ -264,7 +285,7 @@ impl Core {
 
     /// The stream is gone. The outcome of the requests in flight is unknown.
     pub fn end_stream(&mut self) {
-        self.active_stream = 0;
+        self.active_stream = None;
         self.outbox.clear();
         for id in self.flights.ids() {
             match self.flights.get_mut(id) {
@@ -305,7 +326,7 @@ impl Core {
                     effects.recalls.push(recall.dirs.clone());
                 }
                 Some(Event::RecallOwned(recall)) => {
-                    effects.owned_recalls.extend(self.ahead.iter().map(|ahead| ahead.recalled(&recall.dirs)));
+                    effects.owned_recalls.extend(self.owned_dirs.iter().map(|owned| owned.recalled(&recall.dirs)));
                 }
                 Some(_) => effects.pushes.push(push),
                 None => debug!("a push without an event"),
@@ -313,13 +334,13 @@ impl Core {
         }
         if let (Some(leases), Some(promise)) = (&self.leases, frame.promise) {
             leases.promised(&promise);
-            self.ahead.iter().for_each(|ahead| ahead.heard(leases.moment_of(&promise)));
+            self.owned_dirs.iter().for_each(|owned| owned.heard(leases.moment_of(&promise)));
         }
         self.note_wakeups(effects);
     }
 
     /// No cache has entries for the directories of one recall. The last one that is done confirms all.
-    pub fn recall_done(&mut self, stream: u64) {
+    pub fn recall_done(&mut self, stream: Option<u64>) {
         if stream != self.active_stream {
             return;
         }
@@ -396,7 +417,7 @@ impl Core {
     }
 
     /// Fails a request. If the server may still execute it, the request stays in flight until its slot is resolved.
-    pub(super) fn fail(&mut self, id: u64, trouble: &Trouble, error: ClientError, now: Instant, effects: &mut Effects) {
+    fn fail(&mut self, id: u64, trouble: &Trouble, error: ClientError, now: Instant, effects: &mut Effects) {
         let Some(flight) = self.flights.get_mut(id) else { return };
         let waiter = flight.waiter.take();
         let unresolved = matches!(error, ClientError::Unavailable(_)) && matches!(flight.kind, Kind::Bound { .. });
@@ -471,7 +492,7 @@ impl Core {
                 }
             }
             let request = flight.repeat(now);
-            if self.active_stream != 0 {
+            if self.active_stream.is_some() {
                 self.outbox.push_back(request);
             }
         }
@@ -484,6 +505,167 @@ impl Core {
         if !self.outbox.is_empty() || self.keep_alive != 0 || self.owes_frame {
             effects.waker = self.waker.take();
         }
+    }
+}
+
+// A lost session is replaced. This decides what happens to the requests that were in flight.
+impl Core {
+    fn on_session_lost_answer(&mut self, id: u64, now: Instant, effects: &mut Effects) {
+        let Some(kind) = self.flights.get_mut(id).map(|flight| flight.kind) else { return };
+        match kind {
+            Kind::Bound { session, .. } => {
+                self.lose_session(session, now, effects);
+                // Does nothing if `lose_session` has failed it already.
+                let lost = Trouble::Garbled(String::new());
+                self.fail(id, &lost, ClientError::SessionLost, now, effects);
+            }
+            Kind::Query { session } => {
+                self.lose_session(session, now, effects);
+                self.ask_again(id, now);
+            }
+            Kind::Unbound | Kind::UnboundQuery | Kind::Read | Kind::Reopen => {
+                let error = ClientError::Protocol(
+                    "a request without a session got the answer that its session is lost".to_owned(),
+                );
+                self.fail(id, &Trouble::Garbled(String::new()), error, now, effects);
+            }
+        }
+    }
+
+    /// The server ended the session. Its mutations fail, its queries wait, and a new session is requested.
+    pub fn lose_session(&mut self, session: u64, now: Instant, effects: &mut Effects) {
+        if !self.session.is_live(session) {
+            return;
+        }
+        // The new session may be allowed less.
+        self.leases.iter().for_each(|leases| leases.void());
+        self.owned_dirs.iter().for_each(|owned| owned.session_ended());
+        let closing = self.session.closing;
+        self.session.state = if closing { State::Over(closed()) } else { State::Lost };
+        self.keep_alive = 0;
+        for id in self.flights.ids() {
+            match self.flights.get_mut(id).map(|flight| flight.kind) {
+                Some(Kind::Bound { .. }) => {
+                    let waiter = self.flights.remove(id).and_then(|flight| flight.waiter);
+                    effects.done.extend(waiter.map(|waiter| (waiter, Err(ClientError::SessionLost))));
+                }
+                Some(Kind::Query { .. }) => self.ask_again(id, now),
+                Some(Kind::Unbound | Kind::UnboundQuery | Kind::Read | Kind::Reopen) | None => {}
+            }
+        }
+        effects.room = true;
+        if closing {
+            return;
+        }
+        warn!(session, "the metadata cluster ended the session; its operations fail, and a new session is opened");
+        effects.pushes.push(pb::Push { event: Some(Event::SessionLost(pb::SessionLost { session })) });
+        self.reopen(now);
+    }
+
+    /// Requests a session again, if the last request was refused some time ago.
+    fn ask_again_if_due(&mut self, now: Instant) {
+        if self.session.ask_again.is_some_and(|at| now >= at) {
+            self.session.ask_again = None;
+            self.reopen(now);
+        }
+    }
+
+    fn reopen(&mut self, now: Instant) {
+        let Some(opener) = &self.session.owner else { return };
+        let (op, key) = opener.open_op();
+        self.session.next_key = key;
+        let Some(id) = self.flights.next_id() else {
+            self.session.state = State::Over(ClientError::SessionLost);
+            return;
+        };
+        let body = pb::Mutation {
+            creds: Some(pb::Creds::default()),
+            op: Some(pb::mutation::Op::OpenSession(op)),
+            ..Default::default()
+        };
+        let request = encode(id, Body::Mutation(body));
+        self.launch(id, Kind::Reopen, request, None, Limits { began: now, wait: FOREVER }, true);
+    }
+
+    fn on_reopened(&mut self, outcome: Outcome, now: Instant, effects: &mut Effects) {
+        if let (Some(leases), Ok(answered)) = (&self.leases, &outcome) {
+            leases.restart(answered.log_index);
+        }
+        let reply = outcome.and_then(|answered| answered.reply.map_err(ClientError::Refused)).and_then(|reply| {
+            pb::OpenSessionReply::decode(reply).map_err(|error| ClientError::Protocol(format!("open_session: {error}")))
+        });
+        // What this client knows of inodes, keys and objects is wrong for another volume.
+        let reply = reply.and_then(|reply| match self.session.volume.is_none_or(|volume| volume == reply.volume) {
+            true => Ok(reply),
+            false => Err(ClientError::Failed("another volume has its name now".to_owned())),
+        });
+        match reply {
+            Ok(reply) => self.install(reply.session, self.session.next_key, now),
+            // An administrator may grant access again.
+            Err(reason @ ClientError::Refused(FsErrno::Access)) => {
+                if !matches!(self.session.state, State::Over(_)) {
+                    warn!("this client has no access to the volume any more: all operations fail until a new grant");
+                }
+                self.session.ask_again = Some(now + BARRED_PAUSE);
+                self.session.state = State::Over(reason);
+                self.fail_waiting_queries(effects);
+            }
+            Err(reason) => {
+                error!(%reason, "cannot replace the lost session");
+                // Another kind of error, because ENOENT for the volume must not look like ENOENT for a file.
+                let reason = format!("the session was lost and cannot be replaced: {reason}");
+                self.session.state = State::Over(ClientError::Failed(reason));
+                self.fail_waiting_queries(effects);
+            }
+        }
+    }
+
+    fn fail_waiting_queries(&mut self, effects: &mut Effects) {
+        let State::Over(reason) = &self.session.state else { return };
+        let reason = reason.clone();
+        for id in self.flights.ids() {
+            if self.flights.get_mut(id).is_some_and(|f| matches!(f.kind, Kind::Query { .. })) {
+                let waiter = self.flights.remove(id).and_then(|flight| flight.waiter);
+                effects.done.extend(waiter.map(|waiter| (waiter, Err(reason.clone()))));
+            }
+        }
+    }
+
+    /// A session was opened. New mutations use it, and queries that waited for it are sent.
+    pub fn install(&mut self, session: u64, key: u64, now: Instant) {
+        info!(session, "session open");
+        self.owned_dirs.iter().for_each(|owned| owned.session_began(session));
+        self.session.state = State::Live(Live { id: session, key, slots: Slots::new(self.slot_count) });
+        // Named at once, so that the server knows which session this stream belongs to.
+        self.keep_alive = session;
+        for id in self.flights.ids() {
+            if self.flights.get_mut(id).is_some_and(|f| f.kind == Kind::Query { session: 0 }) {
+                self.ask_again(id, now);
+            }
+        }
+    }
+
+    pub fn set_opener(&mut self, opener: Opener) {
+        self.session.owner = Some(opener);
+    }
+
+    /// Sends a query again under the live session. Without one, the query waits for the next session.
+    fn ask_again(&mut self, id: u64, now: Instant) {
+        let (session, key) = (self.session.id(), self.session.key());
+        let Some(flight) = self.flights.get_mut(id) else { return };
+        flight.kind = Kind::Query { session };
+        flight.due = None;
+        if session == 0 {
+            return;
+        }
+        // These are our own bytes, so they decode.
+        let Ok(mut request) = pb::Request::decode(flight.request.clone()) else { return };
+        if let Some(Body::Query(query)) = &mut request.body {
+            (query.session, query.key) = (session, key);
+        }
+        flight.request = request.encode_to_vec().into();
+        flight.sent = now;
+        self.outbox.push_back(flight.request.clone());
     }
 }
 

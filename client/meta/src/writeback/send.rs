@@ -1,8 +1,8 @@
 //! Sends what was done ahead, and returns directories. Tells everybody concerned what is lost.
 
-use super::{Ahead, decode};
-use crate::flight::Limits;
-use crate::wire::Wire;
+use super::{Writeback, decode};
+use crate::connection::wire::Wire;
+use crate::outcome::Limits;
 use holdfast_common::metrics;
 use holdfast_proto::{Op, pb};
 use std::pin::pin;
@@ -24,7 +24,7 @@ const WATCH_EVERY: Duration = Duration::from_millis(500);
 /// A step waits for the cluster as long as its session lives.
 const NO_DEADLINE: Duration = Duration::MAX;
 
-impl Ahead {
+impl Writeback {
     /// Sends what was done, until the link is stopped.
     pub async fn run(self: Arc<Self>, wire: Wire) {
         let mut stopped = pin!(wire.link.stop.clone().cancelled_owned());
@@ -106,7 +106,7 @@ impl Ahead {
             (state.engine.batch(), state.engine.session())
         };
         let limits = Limits { began: Instant::now(), wait: NO_DEADLINE };
-        let outcome = wire.send_ahead(session, batch.op.clone().into_wire(), &batch.dirs, limits).await;
+        let outcome = wire.send_steps(session, batch.op.clone().into_wire(), &batch.dirs, limits).await;
         metrics::record(metrics::META_SECONDS, "sent_ahead", limits.began.elapsed());
         let reply = outcome.and_then(|answered| decode::<pb::AheadReply>(answered.reply?));
         match reply {

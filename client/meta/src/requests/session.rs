@@ -9,13 +9,13 @@ use std::time::Instant;
 
 /// Who opens sessions, and for which volume.
 #[derive(Clone, Debug)]
-pub struct Owner {
+pub struct Opener {
     pub volume: String,
     pub host: String,
     pub mountpoint: String,
 }
 
-impl Owner {
+impl Opener {
     /// A request for a session, and the key of that session. It can be repeated, because the same uuid means the same
     /// session.
     pub fn open_op(&self) -> (pb::OpenSessionOp, u64) {
@@ -56,11 +56,11 @@ pub enum State {
     Over(ClientError),
 }
 
-/// The session and its owner.
+/// The session, and how to open the next one.
 #[derive(Debug, Default)]
 pub struct Session {
     pub state: State,
-    pub owner: Option<Owner>,
+    pub owner: Option<Opener>,
     /// Id of the volume of the first session. Another volume may get its name.
     pub volume: Option<u32>,
     /// We are closing the session, so it is not replaced.
@@ -85,6 +85,11 @@ impl Session {
     /// Key of the live session, else 0.
     pub fn key(&self) -> u64 {
         if let State::Live(live) = &self.state { live.key } else { 0 }
+    }
+
+    /// Id and key of the live session.
+    pub fn live(&self) -> Option<(u64, u64)> {
+        if let State::Live(live) = &self.state { Some((live.id, live.key)) } else { None }
     }
 
     /// Whether `id` is the live one.
@@ -123,8 +128,8 @@ mod tests {
 
     #[test]
     fn every_request_for_a_session_has_its_own_uuid() {
-        let owner = Owner { volume: "v".into(), host: "h".into(), mountpoint: "/m".into() };
-        let ((first, key), (second, other_key)) = (owner.open_op(), owner.open_op());
+        let opener = Opener { volume: "v".into(), host: "h".into(), mountpoint: "/m".into() };
+        let ((first, key), (second, other_key)) = (opener.open_op(), opener.open_op());
         assert_eq!(first.uuid.len(), 16);
         assert!(first.uuid != second.uuid && key != other_key);
     }

@@ -2,10 +2,12 @@
 //! its place, knows who holds a lock. With it the close of a file without locks costs nothing, a lost session reaches
 //! the descriptors that held locks, and a grant finds its waiting thread.
 
+mod closing;
+pub(crate) mod delegation;
+
 use crate::Fh;
-use crate::delegation::Authority;
-use crate::file_locks::{FileLocks, Mark, OwnerLocks};
 use crate::inodes::Inodes;
+use crate::inodes::file_locks::{Authority, FileLocks, Mark, OwnerLocks};
 use holdfast_proto::pb;
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashMap};
@@ -52,11 +54,11 @@ pub enum WaitState {
 
 #[derive(Debug)]
 pub struct Locks {
-    pub(super) inodes: Arc<Inodes>,
+    pub(crate) inodes: Arc<Inodes>,
     /// A close has released locks, or a delegation has moved.
-    pub(super) changed: Notify,
+    changed: Notify,
     /// Files that other clients lock, too, and since when.
-    pub(super) shared: Mutex<HashMap<u64, Instant>>,
+    shared: Mutex<HashMap<u64, Instant>>,
     waits: Mutex<HashMap<u64, Arc<watch::Sender<WaitState>>>>,
     next_wait: AtomicU64,
     next_request: AtomicU64,
@@ -207,7 +209,7 @@ impl Locks {
 
     /// Whether a close has released locks of the file since `begun` had done so, or does so now. A record that was
     /// forgotten meanwhile counts from 0 again, which is a change as well.
-    pub(super) fn dropped_since(&self, ino: u64, begun: u64) -> bool {
+    pub(crate) fn dropped_since(&self, ino: u64, begun: u64) -> bool {
         let (drops, now) = self.inodes.with_locks(ino, |file| (file.drops, file.drops_begun)).unwrap_or_default();
         drops > 0 || now != begun
     }
@@ -263,7 +265,7 @@ fn unsure(wait: &watch::Sender<WaitState>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::closing::RELEASE_LAG;
+    use crate::locks::closing::RELEASE_LAG;
     use std::time::Duration;
 
     const FILE: u64 = 5;

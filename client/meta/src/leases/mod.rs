@@ -7,7 +7,7 @@
 mod holes;
 mod own_changes;
 
-use super::flight::Answered;
+use crate::outcome::Answered;
 use bytes::Bytes;
 use holdfast_proto::faults::{self, Bug};
 use holdfast_proto::lease::covering;

@@ -93,13 +93,13 @@ impl Decoder for FrameCodec {
 }
 
 /// A request as it goes into a frame.
-pub(super) fn encode(id: u64, body: Body) -> Bytes {
+pub(crate) fn encode(id: u64, body: Body) -> Bytes {
     pb::Request { id, body: Some(body) }.encode_to_vec().into()
 }
 
 /// # Errors
 /// It is larger than a node takes.
-pub(super) fn check_size(request: &Bytes) -> Result<(), ClientError> {
+pub(crate) fn check_size(request: &Bytes) -> Result<(), ClientError> {
     if request.len() <= REQUEST_BYTES_MAX {
         return Ok(());
     }

@@ -2,10 +2,9 @@
 //! close(2) waits for a message that every descriptor sends, but not for the one that says which was the last: the
 //! release. So whoever finds a lock in the way first waits for releases that may be on their way.
 
+use super::{LockKind, Locks};
 use crate::Fh;
-use crate::delegation::Authority;
-use crate::file_locks::FileLocks;
-use crate::locks::{LockKind, Locks};
+use crate::inodes::file_locks::{Authority, FileLocks};
 use holdfast_proto::pb;
 use std::time::Duration;
 use tokio::time::Instant;

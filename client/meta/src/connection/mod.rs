@@ -1,0 +1,9 @@
+//! Connection: the tasks that find the leader and move requests and answers. Every decision about a request is made in
+//! `requests`.
+
+pub mod leader;
+pub mod link;
+pub mod nodes;
+pub(crate) mod reader;
+pub mod stream;
+pub(crate) mod wire;

@@ -1,0 +1,8 @@
+//! The requests of a client and its session, as state under one lock (`core`). Nothing here waits or uses the network.
+
+pub mod clock;
+pub(crate) mod core;
+pub mod flight;
+pub mod retry;
+pub mod session;
+pub mod slots;

@@ -1,0 +1,4 @@
+//! Transport: gRPC connections to single nodes, and the bytes on them. Nothing here knows a session or a leader.
+
+pub mod channel;
+pub mod codec;
