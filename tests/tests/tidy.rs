@@ -1,6 +1,9 @@
 //! Tidy: the shape of the code that ARCHITECTURE.md and CONTRIBUTING.md ask for. Reads the sources as text, and runs
 //! nothing.
 
+#[path = "tidy/circles.rs"]
+mod circles;
+
 use std::path::{Path, PathBuf};
 
 const FILE_LINES_MAX: usize = 500;
