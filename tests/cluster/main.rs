@@ -26,6 +26,7 @@ mod fstab;
 mod gateway;
 mod gateway_access;
 mod gateway_browsers;
+mod gateway_cache;
 mod gateway_checksums;
 mod gateway_faults;
 mod gateway_prefixes;

@@ -65,7 +65,7 @@ has 1 'gid: "2000000"' "a class has text only"
 
 made=$(make --show-only templates/gateway.yaml <<'END'
 gateway: {enabled: true, replicas: 3, httpsSecret: s3-https, tlsSecret: s3-client, flags: [--multi-buckets]}
-webdav: {enabled: true, volume: desks}
+webdav: {enabled: true, volume: desks, cacheSize: 20GiB}
 END
 )
 has 2 'kind: Service' "each gateway has an address"
@@ -77,6 +77,8 @@ has 1 'secretName: s3-client' "a gateway's own certificate"
 has 1 '--multi-buckets' "flags"
 has 2 'prometheus.io/port: "9568"' "metrics of gateways"
 has 0 'privileged' "gateways need no FUSE"
+has 1 '--cache-size=20GiB' "only WebDAV has a cache on disk"
+has 2 '{name: cache, ' "that cache has a directory that it can write to"
 
 made=$(make <<<'{encryptSecret: main-key, gateway: {enabled: true}, webdav: {enabled: true, volume: desks}}')
 has 2 'secretName: "main-key"' "the mounts and the gateway of that volume have its key"

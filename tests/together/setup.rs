@@ -16,6 +16,7 @@ pub struct Setup {
     pub has_limits: bool,
     /// The programs run on the first one.
     pub mounts: [MountSetup; 2],
+    pub gateway_has_cache: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -37,7 +38,12 @@ impl Setup {
             MountSetup { writeback, has_cache, has_stage: writeback && has_cache && has(0.7) }
         });
         let (is_encrypted, has_trash, has_limits) = (has(0.5), has(0.5), has(0.5));
-        Setup { seed, block_size, inline_max, compress, is_encrypted, has_trash, has_limits, mounts }
+        let gateway_has_cache = has(0.6);
+        Setup { seed, block_size, inline_max, compress, is_encrypted, has_trash, has_limits, mounts, gateway_has_cache }
+    }
+
+    pub fn gateway_flags(&self, cache_dir: &str) -> String {
+        if self.gateway_has_cache { format!("--cache-size 4MiB {}", cache_flags(cache_dir)) } else { String::new() }
     }
 
     pub fn format_flags(&self) -> String {
@@ -53,7 +59,7 @@ impl Setup {
 impl MountSetup {
     /// The caches are smaller than the files, so that reads reach the store. The model does not count reads (noatime).
     pub fn flags(&self, cache_dir: &str) -> String {
-        let cache = format!("--cache-dir {cache_dir} --free-space-ratio 0.001 --cache-timeout 60");
+        let cache = cache_flags(cache_dir);
         let flags = [
             (true, "--settle-eagerly --cache-size 4MiB -o noatime"),
             (self.writeback, "--writeback"),
@@ -62,4 +68,8 @@ impl MountSetup {
         ];
         flags.iter().filter(|(is_on, _)| *is_on).map(|(_, flags)| *flags).collect::<Vec<_>>().join(" ")
     }
+}
+
+fn cache_flags(dir: &str) -> String {
+    format!("--cache-dir {dir} --free-space-ratio 0.001 --cache-timeout 60")
 }

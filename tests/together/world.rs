@@ -45,7 +45,8 @@ impl World {
                 command
             })
         });
-        let gateway = Gateway::s3(&meta, &words(&key));
+        let flags = setup.gateway_flags(&dir.join("cache-gateway").to_string_lossy());
+        let gateway = Gateway::s3(&meta, &words(&format!("{flags} {key}")));
         World { setup, gateway, mounts, cluster, meta, dir, happened: Mutex::default() }
     }
 

@@ -67,6 +67,8 @@ gateway:
   tlsSecret: ""
   # Secret with the key of its volume. Empty: encryptSecret above, if the gateway serves the volume above.
   encryptSecret: ""
+  # Size of a cache on the disk of each pod (emptyDir), such as 20GiB. Empty: only in memory.
+  cacheSize: ""
   # For instance [--multi-buckets, --read-only].
   flags: []
   serviceType: ClusterIP
@@ -83,6 +85,7 @@ webdav:
   httpsSecret: ""
   tlsSecret: ""
   encryptSecret: ""
+  cacheSize: ""
   flags: []
   serviceType: ClusterIP
   nodeSelector: {}

@@ -39,6 +39,10 @@ spec:
             - --cert-file=/etc/gateway/https/tls.crt
             - --key-file=/etc/gateway/https/tls.key
             {{- end }}
+            {{- if $own.cacheSize }}
+            - --cache-dir=/var/cache/holdfast
+            - --cache-size={{ $own.cacheSize }}
+            {{- end }}
             {{- range $own.flags }}
             - {{ quote . }}
             {{- end }}
@@ -53,12 +57,18 @@ spec:
             {{- if $own.httpsSecret }}
             - {name: https, mountPath: /etc/gateway/https, readOnly: true}
             {{- end }}
+            {{- if $own.cacheSize }}
+            - {name: cache, mountPath: /var/cache/holdfast}
+            {{- end }}
             {{- include "holdfast.tlsMount" $ | nindent 12 }}
             {{- include "holdfast.keyMount" $key | nindent 12 }}
       volumes:
         - {name: accounts, secret: {secretName: {{ $own.accountsSecret }}, defaultMode: 0440}}
         {{- if $own.httpsSecret }}
         - {name: https, secret: {secretName: {{ $own.httpsSecret }}, defaultMode: 0440}}
+        {{- end }}
+        {{- if $own.cacheSize }}
+        - {name: cache, emptyDir: {}}
         {{- end }}
         {{- if $.Values.tlsSecret }}
         - {name: tls, secret: {secretName: {{ $own.tlsSecret | default $.Values.tlsSecret }}, defaultMode: 0440}}
