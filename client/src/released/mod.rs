@@ -1,10 +1,12 @@
 //! The public modules of version 0.2, at their old paths. Nothing in the client uses these.
 
 mod by_key;
+pub mod meta;
+pub mod vfs;
 
 pub use holdfast_admin::tree;
 pub use holdfast_common::{error, metrics};
-pub use holdfast_vfs::{self as vfs, access_log};
+pub use holdfast_vfs::access_log;
 
 pub mod cache {
     pub use holdfast_blocks::cache::{BlockCache, BlockId, memory as mem};
@@ -19,15 +21,6 @@ pub mod fuse {
     pub use holdfast_fuse::adapter::{self, capabilities, drive, lock, names, notify, reply, view};
     pub use holdfast_fuse::control;
     pub use holdfast_fuse::mount::{self, options};
-}
-
-pub mod meta {
-    pub use holdfast_meta::*;
-
-    pub mod ahead {
-        pub use holdfast_common::uploads;
-        pub use holdfast_meta::ahead::*;
-    }
 }
 
 pub mod data {
