@@ -1,6 +1,6 @@
 //! The command lines of JuiceFS's guide do what their writer meant, or say what to type.
 
-use holdfast::cli::store_names::{Bucket, bucket};
+use holdfast_admin::storage::names::{Bucket, bucket};
 use holdfast_tests::process::{self, Ended};
 use holdfast_tests::s3::{ACCESS_KEY, S3Server, SECRET_KEY};
 use holdfast_tests::shared;

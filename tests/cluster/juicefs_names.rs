@@ -1,7 +1,7 @@
 //! Each command and flag in the help of JuiceFS is taken or answered, and the manual says the same.
 
+use holdfast::cli::juicefs::table::{COMMANDS, IGNORED_FLAGS, OTHER_FLAGS, Row};
 use holdfast::cli::juicefs_names::{IGNORED, SAME, look_up};
-use holdfast::cli::juicefs_table::{COMMANDS, IGNORED_FLAGS, OTHER_FLAGS, Row};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::{process, shared};
 
@@ -29,7 +29,7 @@ fn the_tables_of_the_page_are_those_of_the_program() {
     if std::env::var_os("HOLDFAST_WRITE_DOCS").is_some() {
         return std::fs::write(PAGE, made).expect("writes the page");
     }
-    assert!(made == page, "{PAGE} differs from juicefs_table.rs: run this test with HOLDFAST_WRITE_DOCS=1");
+    assert!(made == page, "{PAGE} differs from juicefs/table.rs: run this test with HOLDFAST_WRITE_DOCS=1");
 }
 
 /// What the program says of words that it does not know. With --help at the end, no command runs.

@@ -1,7 +1,7 @@
 //! The files and words that an operator writes: their encoding, lines NAME=VALUE, PEM, and the URLs of buckets.
 
 use crate::records::number;
-use holdfast::cli::store_names;
+use holdfast_admin::storage::names as store_names;
 use holdfast_daemon::pem_file::{self, Wanted};
 use holdfast_daemon::{env_file, text_file};
 use holdfast_tests::fuzz::{Decoder, Law};

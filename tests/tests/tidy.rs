@@ -274,6 +274,21 @@ fn each_foreign_crate_is_named_in_one_place() {
 }
 
 #[test]
+fn the_work_of_commands_neither_reads_arguments_nor_prints() {
+    let mut complaints = Vec::new();
+    let is_work = |source: &&Source| ["client/admin/", "client/bench/"].iter().any(|dir| source.path.starts_with(dir));
+    for source in sources().iter().filter(is_work) {
+        for (number, line) in source.code() {
+            let words = ["clap::", "indicatif::", "print!", "println!", "io::stdout", "io::stderr"];
+            if let Some(word) = words.iter().find(|word| line.contains(*word)) {
+                complaints.push(format!("{}:{number}: {word} belongs to client/src/cli", source.path));
+            }
+        }
+    }
+    report(&complaints);
+}
+
+#[test]
 fn pure_files_know_no_clock_no_files_and_no_hash_order() {
     let mut complaints = Vec::new();
     let mut count = 0;

@@ -1,3 +1,33 @@
-//! What commands do to a volume without a mount.
+//! What administrators do to volumes and clusters without a mount. Nothing here reads arguments or prints: the work
+//! takes plain options, returns a report, and speaks to an [`Operator`] on its way.
 
+pub mod authority;
+pub mod backup;
+pub mod check;
+pub mod create;
+pub mod destroy;
+pub mod dump;
+pub mod import;
+pub mod inspection;
+mod objects;
+pub mod operator;
+pub mod reconfigure;
+pub mod restore;
+pub mod setup;
+pub mod storage;
+pub mod time;
 pub mod tree;
+
+pub use operator::Operator;
+
+use holdfast_meta::config::MetaConfig;
+use holdfast_meta::upkeep::Upkeep;
+use std::time::Duration;
+
+/// How long to wait for a leader.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The calls for the upkeep of the volume with this id. 0: the volume does not exist yet.
+pub fn upkeep(config: MetaConfig, volume: u32) -> Upkeep {
+    Upkeep { config, volume, patience: PATIENCE }
+}

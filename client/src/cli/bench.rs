@@ -1,28 +1,48 @@
-//! `holdfast bench`: measures a directory on any filesystem with plain system calls: one large file, small files, and
-//! operations on names, each by several workers at once. Leaves nothing behind. `bench_run` does the measuring.
+//! `holdfast bench`: measures a directory on any filesystem.
 
-use crate::cli::bench_run::{Args, Bench, Result as Row, Unit};
-use crate::cli::{print_json, print_line};
+use super::terminal::Shown;
+use super::{print_json, print_line, size};
 use comfy_table::{CellAlignment, Table, presets};
+use holdfast_bench::files::{Measurement, Options, Unit, measure};
 use holdfast_common::error::ClientError;
-use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
+use std::path::PathBuf;
 use std::process::ExitCode;
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct Args {
+    /// Directory to measure; the test files go to a new directory in it, which is removed afterwards
+    pub dir: PathBuf,
+    /// Print JSON
+    #[arg(long)]
+    pub json: bool,
+    /// Size of the large file; 0 skips its tests
+    #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = size::parse)]
+    pub size: u64,
+    /// Number of files in each test, for all workers together
+    #[arg(long, value_name = "COUNT", default_value_t = 4000)]
+    pub small_files: usize,
+    /// Numbers of parallel workers to measure
+    #[arg(long, value_name = "COUNTS", default_value = "1,4,16", value_delimiter = ',')]
+    pub procs: Vec<usize>,
+    /// Empty the kernel's caches before each test that reads (root only; slows down the whole machine)
+    #[arg(long)]
+    pub drop_caches: bool,
+}
+
+impl Args {
+    fn options(&self) -> Options {
+        let Args { dir, size, small_files, procs, drop_caches, json: _ } = self.clone();
+        Options { dir, size, small_files, procs, drop_caches }
+    }
+}
 
 /// # Errors
 /// Usage, or Failed if an operation fails.
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
-    check(&args)?;
-    let progress = ProgressBar::new(Bench::steps(&args) as u64);
-    if let Ok(style) = ProgressStyle::with_template("{pos}/{len} {bar:30} {msg}") {
-        progress.set_style(style);
-    }
-    let bench = Bench::new(&args, &progress)?;
-    let rows = bench.run();
-    progress.finish_and_clear();
-    // Remove the files before the output, which may go to the filesystem that was measured.
-    drop(bench);
-    let rows = rows?;
+    // The files are removed before the output, which may go to the filesystem that was measured.
+    let options = args.options();
+    let rows = measure(&options, &Shown::styled(options.steps(), "{pos}/{len} {bar:30} {msg}"))?;
     if args.json {
         print_json(&json_of(&args, &rows));
     } else {
@@ -31,23 +51,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn check(args: &Args) -> Result<(), ClientError> {
-    if !args.dir.is_dir() {
-        return Err(ClientError::Failed(format!("{} is not a directory", args.dir.display())));
-    }
-    if args.procs.is_empty() || args.procs.iter().any(|count| *count == 0 || *count > 256) {
-        return Err(ClientError::Usage("--procs must be a list of numbers from 1 to 256, e.g. 1,4,16".into()));
-    }
-    if args.small_files < args.procs.iter().copied().max().unwrap_or(1) {
-        return Err(ClientError::Usage("--small-files must be at least the number of workers".into()));
-    }
-    if args.drop_caches && !nix::unistd::geteuid().is_root() {
-        return Err(ClientError::Usage("only root can use --drop-caches".into()));
-    }
-    Ok(())
-}
-
-fn json_of(args: &Args, rows: &[Row]) -> serde_json::Value {
+fn json_of(args: &Args, rows: &[Measurement]) -> serde_json::Value {
     let rows: Vec<_> = rows
         .iter()
         .map(|row| {
@@ -68,7 +72,7 @@ fn json_of(args: &Args, rows: &[Row]) -> serde_json::Value {
     })
 }
 
-fn table_of(rows: &[Row]) -> Table {
+fn table_of(rows: &[Measurement]) -> Table {
     let mut table = Table::new();
     table.load_style(presets::UTF8_HORIZONTAL_ONLY);
     table.set_header(["test", "workers", "rate", "p50", "p95", "p99", "max"]);
@@ -110,23 +114,12 @@ mod tests {
     fn a_run_measures_every_test_and_leaves_nothing_behind() {
         let dir = tempfile::tempdir().expect("a directory");
         let args = args(dir.path());
-        let progress = ProgressBar::hidden();
-        let bench = Bench::new(&args, &progress).expect("starts");
-        let rows = bench.run().expect("runs");
-        drop(bench);
+        let rows = measure(&args.options(), &Shown::styled(0, "")).expect("runs");
         assert_eq!(std::fs::read_dir(dir.path()).expect("lists").count(), 0);
-        assert_eq!(rows.len(), Bench::steps(&args));
+        assert_eq!(rows.len(), args.options().steps());
         assert!(rows.iter().all(|row| row.count > 0 && row.rate() > 0.0), "{rows:?}");
         let json = json_of(&args, &rows);
         assert!(json["results"][0]["mib_per_second"].as_f64().is_some(), "{json}");
         assert_eq!(table_of(&rows).row_iter().count(), rows.len());
-    }
-
-    #[test]
-    fn what_cannot_be_meant_is_refused() {
-        let dir = tempfile::tempdir().expect("a directory");
-        assert!(check(&Args { procs: vec![0], ..args(dir.path()) }).is_err());
-        assert!(check(&Args { small_files: 2, ..args(dir.path()) }).is_err());
-        assert!(check(&args(&dir.path().join("missing"))).is_err());
     }
 }

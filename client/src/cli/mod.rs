@@ -1,58 +1,14 @@
-//! The command line: one file for each subcommand, with its `Args` and `run`. An error is one line on stderr that says
-//! what to do. Exit codes: 0 done, 1 failed, 2 wrong usage.
+//! The command line: one file or folder for each subcommand, with its `Args` and `run`. An error is one line on stderr
+//! that says what to do. Exit codes: 0 done, 1 failed, 2 wrong usage.
 
-pub mod access;
-pub mod backup;
-mod backup_follow;
-mod backup_make;
-mod backup_names;
-mod backup_time;
-mod backups;
 pub mod bench;
 pub mod bench_meta;
-mod bench_run;
 pub mod cache_flags;
-pub mod cert;
-mod changes;
-mod clone;
 pub mod cluster;
-mod cluster_checkpoint;
-mod cluster_members;
-mod cluster_verify;
-mod cluster_wait;
-mod compact;
-pub mod config;
-mod config_place;
-pub mod credentials;
-mod credentials_file;
 pub mod csi;
-mod debug;
-pub mod destroy;
-mod dump;
-mod dump_census;
-mod dump_lines;
-mod dump_path;
-mod files;
-pub mod format;
-pub mod fsck;
-mod fsck_objects;
+mod flags;
 mod gateway;
-pub mod gc;
-pub mod info;
-mod juicefs;
-mod juicefs_binary;
-pub mod juicefs_names;
-mod juicefs_records;
-pub mod juicefs_table;
-mod juicefs_tree;
-pub mod load;
-pub mod load_input;
-mod load_keys;
-mod load_owns;
-mod load_pieces;
-pub mod load_sink;
-pub mod logging;
-pub mod machine;
+pub mod juicefs;
 mod manual;
 pub mod mount;
 mod mount_ask;
@@ -69,45 +25,34 @@ mod mount_scope;
 mod mount_sizes;
 mod mount_table;
 mod mount_verdict;
-mod objects_exist;
-mod owner;
-mod profile;
-mod quota;
-pub mod restore;
-mod restore_copies;
-mod restore_steps;
-mod rmr;
-mod same_objects;
-pub mod setup;
-pub mod size;
-pub mod stats;
-pub mod status;
-mod stop;
-pub mod store_names;
-mod summary;
-mod switches;
-pub mod tls;
+mod mounted;
+mod process;
+mod released;
+mod terminal;
+mod trust;
 pub mod umount;
 mod umount_helper;
-mod untrash;
-mod untrash_hours;
-mod volume;
-mod warmup;
-mod warmup_walk;
+mod volumes;
 
+pub use flags::{size, tls};
+pub use holdfast_admin::time::now;
 pub use holdfast_daemon::show;
 pub use holdfast_meta::config::host;
+pub use process::{logging, machine};
+pub use released::*;
 
 use crate::cli::tls::TlsFlags;
 use clap::{Parser, Subcommand};
+use flags::owner;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::journal;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::url::MetaUrl;
+use juicefs::{switches, table as juicefs_table};
+use process::stop;
 use std::ffi::OsString;
 use std::future::Future;
 use std::process::ExitCode;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 const EXAMPLES: &str = "\
 META says where a volume is: holdfast://host1:port,host2:port,host3:port/volume. The default is $HOLDFAST_META.
@@ -135,61 +80,61 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Create a volume on an object store
-    Format(format::Args),
+    Format(volumes::format::Args),
     /// Show a volume's settings, usage and sessions as JSON
-    Status(status::Args),
+    Status(volumes::status::Args),
     /// Mount a volume on a directory
     Mount(mount_line::Line),
     /// Unmount a volume
     Umount(umount::Args),
     /// Show how a file is stored: inode, chunks, slices, objects
-    Info(info::Args),
+    Info(mounted::info::Args),
     /// Rewrite files that random writes have left in many small pieces
-    Compact(compact::Args),
+    Compact(mounted::compact::Args),
     /// Copy a tree as it is at one moment, without copying its data
-    Clone(clone::Args),
+    Clone(mounted::clone::Args),
     /// Remove directories with all that is in them, much faster than rm -r
-    Rmr(rmr::Args),
+    Rmr(mounted::rmr::Args),
     /// Bring back from the trash what was removed
-    Untrash(untrash::Args),
+    Untrash(mounted::untrash::Args),
     /// Show the size of a tree, and of its largest parts
-    Summary(summary::Args),
+    Summary(mounted::summary::Args),
     /// Read files into the cache of a mount, or see how much of them is there
-    Warmup(warmup::Args),
+    Warmup(mounted::warmup::Args),
     /// Show the current load of a mount
-    Stats(stats::Args),
+    Stats(mounted::stats::Args),
     /// Show which process asks a mount for what, and how long that takes
-    Profile(profile::Args),
+    Profile(mounted::profile::Args),
     /// Collect logs, metrics and settings of a mount in one archive, to report a problem
-    Debug(debug::Args),
+    Debug(mounted::debug::Args),
     /// Show or change a volume's settings
-    Config(config::Args),
+    Config(volumes::config::Args),
     /// Limit what a directory, user or group may have
-    Quota(quota::Args),
+    Quota(volumes::quota::Args),
     /// Check a volume's metadata and objects, and repair them
-    Fsck(fsck::Args),
+    Fsck(volumes::fsck::Args),
     /// Find objects that nothing needs, and delete them
-    Gc(gc::Args),
+    Gc(volumes::gc::Args),
     /// Back up a volume's metadata to its bucket, or list the backups
-    Backup(backup::Args),
+    Backup(volumes::backup::Args),
     /// Restore a volume from a backup in its bucket
-    Restore(restore::Args),
+    Restore(volumes::restore::Args),
     /// Write the metadata of all files of a volume as JSON
-    Dump(dump::Args),
+    Dump(volumes::dump::Args),
     /// Make a volume from a dump of Holdfast or JuiceFS, with its data in place
-    Load(load::Args),
+    Load(volumes::load::Args),
     /// Delete a volume with all its files
-    Destroy(destroy::Args),
+    Destroy(volumes::destroy::Args),
     /// Measure the speed of a directory on any filesystem
-    Bench(bench_run::Args),
+    Bench(bench::Args),
     /// Measure the speed of the metadata cluster, without a mount
     BenchMeta(bench_meta::Args),
     /// Show, check, add or remove metadata nodes, or move their leadership
     Cluster(cluster::Args),
     /// Control which client may do what
-    Access(access::Args),
+    Access(trust::access::Args),
     /// Create, renew and show certificates
-    Cert(cert::Args),
+    Cert(trust::cert::Args),
     /// Serve a volume to programs that speak S3, without a mount
     Gateway(gateway::Args),
     /// Serve a volume to desktops by WebDAV, without a mount
@@ -197,7 +142,7 @@ enum Command {
     /// Give pods of Kubernetes volumes
     Csi(csi::Args),
     /// Create certificates and configurations for the machines of a new cluster
-    Setup(setup::Args),
+    Setup(trust::setup::Args),
     /// Write man pages and shell completions, for packages
     #[command(hide = true)]
     Manual(manual::Args),
@@ -209,38 +154,38 @@ enum Command {
 impl Command {
     fn run(self) -> Result<ExitCode, ClientError> {
         match self {
-            Command::Format(args) => format::run(args),
-            Command::Status(args) => status::run(args),
+            Command::Format(args) => volumes::format::run(args),
+            Command::Status(args) => volumes::status::run(args),
             Command::Mount(line) => mount::run(line),
             Command::Umount(args) => umount::run(args),
-            Command::Info(args) => info::run(args),
-            Command::Compact(args) => compact::run(&args),
-            Command::Clone(args) => clone::run(&args),
-            Command::Rmr(args) => rmr::run(&args),
-            Command::Untrash(args) => untrash::run(&args),
-            Command::Summary(args) => summary::run(&args),
-            Command::Warmup(args) => warmup::run(&args),
-            Command::Stats(args) => stats::run(&args),
-            Command::Profile(args) => profile::run(&args),
-            Command::Debug(args) => debug::run(&args),
-            Command::Config(args) => config::run(args),
-            Command::Quota(args) => quota::run(args),
-            Command::Fsck(args) => fsck::run(&args),
-            Command::Gc(args) => gc::run(&args),
-            Command::Backup(args) => backup::run(&args),
-            Command::Restore(args) => restore::run(&args),
-            Command::Dump(args) => dump::run(&args),
-            Command::Load(args) => load::run(&args),
-            Command::Destroy(args) => destroy::run(&args),
+            Command::Info(args) => mounted::info::run(args),
+            Command::Compact(args) => mounted::compact::run(&args),
+            Command::Clone(args) => mounted::clone::run(&args),
+            Command::Rmr(args) => mounted::rmr::run(&args),
+            Command::Untrash(args) => mounted::untrash::run(&args),
+            Command::Summary(args) => mounted::summary::run(&args),
+            Command::Warmup(args) => mounted::warmup::run(&args),
+            Command::Stats(args) => mounted::stats::run(&args),
+            Command::Profile(args) => mounted::profile::run(&args),
+            Command::Debug(args) => mounted::debug::run(&args),
+            Command::Config(args) => volumes::config::run(args),
+            Command::Quota(args) => volumes::quota::run(args),
+            Command::Fsck(args) => volumes::fsck::run(&args),
+            Command::Gc(args) => volumes::gc::run(&args),
+            Command::Backup(args) => volumes::backup::run(&args),
+            Command::Restore(args) => volumes::restore::run(&args),
+            Command::Dump(args) => volumes::dump::run(&args),
+            Command::Load(args) => volumes::load::run(&args),
+            Command::Destroy(args) => volumes::destroy::run(&args),
             Command::Bench(args) => bench::run(args),
             Command::BenchMeta(args) => bench_meta::run(args),
             Command::Cluster(args) => cluster::run(args),
-            Command::Access(args) => access::run(args),
-            Command::Cert(args) => cert::run(args),
+            Command::Access(args) => trust::access::run(args),
+            Command::Cert(args) => trust::cert::run(args),
             Command::Gateway(args) => gateway::run(&[], args),
             Command::Webdav(args) => gateway::run(&["--webdav"], args),
             Command::Csi(args) => csi::run(args),
-            Command::Setup(args) => setup::run(&args),
+            Command::Setup(args) => trust::setup::run(&args),
             Command::Manual(args) => manual::run(&args),
             Command::MountGuard(args) => mount_guard::run(&args),
         }
@@ -296,7 +241,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
 
 /// The arguments of a command. Help, version and wrong usage end the process.
 pub fn parse<P: Parser>(args: Vec<OsString>, command: &str) -> P {
-    juicefs_names::parse(args, command).unwrap_or_else(|(error, advice)| refuse_usage(&error, advice))
+    juicefs::names::parse(args, command).unwrap_or_else(|(error, advice)| refuse_usage(&error, advice))
 }
 
 /// Prints help and version as clap does. Prints wrong usage as one line.
@@ -333,11 +278,6 @@ pub fn block_on<T>(call: impl Future<Output = Result<T, ClientError>>) -> Result
     let result = runtime.block_on(call);
     runtime.shutdown_background();
     result
-}
-
-/// Seconds since 1970.
-pub fn now() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64)
 }
 
 /// Prints indented JSON. A closed pipe is no error.

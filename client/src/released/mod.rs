@@ -2,7 +2,7 @@
 
 mod by_key;
 
-pub use holdfast_admin::tree;
+pub use holdfast_admin::{authority, tree};
 pub use holdfast_common::{error, metrics};
 pub use holdfast_fuse as fuse;
 pub use holdfast_vfs::{self as vfs, access_log};

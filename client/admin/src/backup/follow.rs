@@ -1,0 +1,211 @@
+//! Makes a backup every hour, and adds all changes in between within seconds, until it is stopped.
+//! Each backup follows the state by itself. The old one goes on until the new one is ready, so no change is missed.
+
+use super::changes::{Arriving, Changes};
+use super::store::{Backup, Backups};
+use super::{Job, PART_BYTES, keep, make};
+use crate::time::now;
+use futures::FutureExt;
+use holdfast_blocks::codec::formats::options_of;
+use holdfast_common::error::ClientError;
+use holdfast_proto::pb;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, oneshot};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, MissedTickBehavior};
+use tonic::Streaming;
+
+/// Time between two backups.
+const EVERY: Duration = Duration::from_secs(3600);
+/// How often changes are written to the bucket.
+const INTERVAL: Duration = Duration::from_secs(2);
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// After a signal, changes are taken until none has come for this time.
+const REST_SILENCE: Duration = Duration::from_secs(1);
+/// Longest time to take changes after a signal.
+const REST_MAX: Duration = Duration::from_secs(10);
+/// A new backup is due early when the changes are larger than this and than the backup: a restore holds them in memory.
+const CHANGES_BYTES_MIN: u64 = 64 << 20;
+
+impl Job {
+    /// Runs until `stop` is ready, and then writes the changes that are on their way.
+    pub async fn follow(self, stop: impl Future) {
+        tokio::task::LocalSet::new().run_until(run(Arc::new(self), stop)).await;
+    }
+
+    async fn settings_now(&self) -> Result<pb::VolumeSettings, ClientError> {
+        let ask = pb::VolumeQuery { name: self.settings.name.clone(), without_sessions: true };
+        Ok(self.meta.query_unbound(ask).await?.reply.settings.unwrap_or_default())
+    }
+
+    /// Returns when the volume has another key, format or bucket. A backup has those of its beginning.
+    async fn until_changed(&self, old: &pb::Storage) {
+        loop {
+            tokio::time::sleep(RETRY_PAUSE).await;
+            let new = self.settings_now().await.ok().and_then(|settings| settings.storage);
+            if new.is_some_and(|new| new.url != old.url || options_of(&new) != options_of(old)) {
+                return;
+            }
+        }
+    }
+}
+
+/// A backup that follows the state.
+struct Running {
+    ready: oneshot::Receiver<Backup>,
+    due: Arc<Notify>,
+    stop: Arc<Notify>,
+    task: JoinHandle<Result<(), ClientError>>,
+}
+
+impl Running {
+    fn start(job: &Arc<Job>) -> Running {
+        let (made, ready) = oneshot::channel();
+        let (due, stop) = (Arc::<Notify>::default(), Arc::<Notify>::default());
+        let task = tokio::task::spawn_local(follow(job.clone(), made, due.clone(), stop.clone()));
+        Running { ready, due, stop, task }
+    }
+
+    /// Returns when all known changes are in the bucket.
+    async fn stop(self) {
+        self.stop.notify_one();
+        say_end(self.task.await);
+    }
+}
+
+fn say_end(ended: Result<Result<(), ClientError>, tokio::task::JoinError>) {
+    match ended {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => tracing::warn!("{error}; making a new backup"),
+        Err(error) => tracing::warn!(%error, "the task of a backup failed"),
+    }
+}
+
+async fn run(job: Arc<Job>, stop: impl Future) {
+    let mut stop = pin!(stop);
+    let mut current: Option<Running> = None;
+    loop {
+        let mut next = Running::start(&job);
+        let made = tokio::select! {
+            made = &mut next.ready => made,
+            _ = &mut stop => {
+                next.task.abort();
+                break;
+            }
+        };
+        let pause = match made {
+            Ok(made) => {
+                job.operator.tell(&format!("backup of {}; following all changes", made.made()));
+                if let Some(before) = current.replace(next) {
+                    before.stop().await;
+                }
+                EVERY
+            }
+            Err(_) => {
+                say_end(next.task.await);
+                RETRY_PAUSE
+            }
+        };
+        tokio::select! {
+            () = tokio::time::sleep(pause) => {}
+            () = until_needed(&mut current) => tokio::time::sleep(RETRY_PAUSE).await,
+            _ = &mut stop => break,
+        }
+    }
+    if let Some(last) = current {
+        last.stop().await;
+    }
+}
+
+/// Returns when the current backup has ended, or has so many changes that a new one is due.
+async fn until_needed(current: &mut Option<Running>) {
+    let Some(running) = current else { return std::future::pending().await };
+    tokio::select! {
+        ended = &mut running.task => {
+            say_end(ended);
+            *current = None;
+        }
+        () = running.due.notified() => {}
+    }
+}
+
+async fn follow(
+    job: Arc<Job>,
+    ready: oneshot::Sender<Backup>,
+    due: Arc<Notify>,
+    stop: Arc<Notify>,
+) -> Result<(), ClientError> {
+    let settings = job.settings_now().await?;
+    let storage = settings.storage.clone().unwrap_or_default();
+    let backups = Backups::open(&storage, &job.settings.name, job.keys.clone())?;
+    backups.prepare().await?;
+    let (backup, mut frames) = make(&job.upkeep, &backups, &settings, true, &*job.operator).await?;
+    // A busy volume has more than one backup an hour. They must not push out those of the last day.
+    let since = backup.made - (EVERY.as_secs() * job.keep as u64) as i64;
+    keep(&job.upkeep, &backups, &backup, (job.keep, since)).await?;
+    // The receiver is gone if a signal came.
+    let _ = ready.send(backup.clone());
+    let mut written = Written { backups: &backups, backup: &backup, count: 0, bytes: 0 };
+    let (mut arriving, mut changes) = (Arriving::default(), Changes::default());
+    let mut ticks = tokio::time::interval(INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut changed = pin!(job.until_changed(&storage).fuse());
+    let ended = loop {
+        tokio::select! {
+            frame = frames.message() => match frame {
+                Ok(Some(frame)) => arriving.take(frame, &mut changes),
+                Ok(None) => break Err("the node has ended".to_owned()),
+                Err(status) => break Err(status.message().to_owned()),
+            },
+            _ = ticks.tick() => written.add(&mut changes).await?,
+            () = &mut changed => due.notify_one(),
+            () = stop.notified() => {
+                take_rest(&mut frames, arriving, &mut changes).await;
+                break Ok(());
+            }
+        }
+        if changes.bytes() >= PART_BYTES {
+            written.add(&mut changes).await?;
+        }
+        if written.bytes > backup.bytes.max(CHANGES_BYTES_MIN) {
+            due.notify_one();
+            written.bytes = 0;
+        }
+    };
+    // Write all known changes, also after an error.
+    written.add(&mut changes).await?;
+    ended.map_err(|why| ClientError::Unavailable(format!("the stream of changes ended: {why}")))
+}
+
+/// Takes the changes that are still on their way.
+async fn take_rest(frames: &mut Streaming<pb::DumpFrame>, mut arriving: Arriving, changes: &mut Changes) {
+    let until = Instant::now() + REST_MAX;
+    while Instant::now() < until
+        && let Ok(Ok(Some(frame))) = tokio::time::timeout(REST_SILENCE, frames.message()).await
+    {
+        arriving.take(frame, changes);
+    }
+}
+
+/// Counts the changes of a backup that are in the bucket.
+struct Written<'a> {
+    backups: &'a Backups,
+    backup: &'a Backup,
+    count: u64,
+    bytes: u64,
+}
+
+impl Written<'_> {
+    async fn add(&mut self, changes: &mut Changes) -> Result<(), ClientError> {
+        if changes.is_empty() {
+            return Ok(());
+        }
+        self.backups.add_changes(self.backup, (now(), self.count), changes).await?;
+        self.count += 1;
+        self.bytes += changes.bytes() as u64;
+        *changes = Changes::default();
+        Ok(())
+    }
+}

@@ -1,0 +1,426 @@
+//! Reads and writes the backups of a volume's metadata, in the volume's own bucket. Each is a directory:
+//!
+//! ```text
+//!   backup-VOLUME/<seconds since 1970>-<8 digits of the volume's uuid>/
+//!     part-<number>_<crc32c>    pb::DumpFrame: pairs of the state, in order; compressed
+//!     whole.json                written last: without it, the backup is incomplete
+//!     changes-<seconds since 1970>-<number>_<crc32c>    pb::DumpFrame: later changes, in the order of their names
+//!     held-<seconds since 1970>-<random>    a restoration reads the backup, so it is kept until then
+//! ```
+
+use super::changes::Changes;
+use crate::objects::listing::REQUESTS_MAX;
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt};
+use holdfast_blocks::codec::formats;
+use holdfast_blocks::codec::sums::crc32c;
+use holdfast_blocks::keys::PREFIX;
+use holdfast_blocks::object::{self, ObjectError, ObjectStore};
+use holdfast_common::error::ClientError;
+use holdfast_daemon::key_ring::KeyRing;
+use holdfast_proto::date::rfc3339;
+use holdfast_proto::ownership::OWNS;
+use holdfast_proto::pb;
+use prost::Message;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+/// Before the volume's name, in the bucket.
+pub const BACKUPS_PREFIX: &str = "backup-";
+pub const WHOLE: &str = "whole.json";
+const CHANGES: &str = "changes-";
+const HELD: &str = "held-";
+const VERSION: u32 = 2;
+/// The version without `formats`, which older programs know.
+const PLAIN_VERSION: u32 = 1;
+
+/// A restoration skips so many session numbers, because later sessions than those of the backup have written objects,
+/// too. No object name is used twice.
+pub const SESSIONS_SKIPPED: u64 = 1 << 20;
+
+/// The contents of `whole.json`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Backup {
+    pub version: u32,
+    pub volume: String,
+    /// 32 hex digits.
+    pub uuid: String,
+    pub block_size: u32,
+    pub capacity_bytes: u64,
+    pub inodes_max: u64,
+    pub trash_days: u32,
+    #[serde(default)]
+    pub inline_max: u32,
+    /// Seconds since 1970.
+    pub created: i64,
+    pub made: i64,
+    /// Log index of the state, in the log of its cluster.
+    pub log_index: u64,
+    pub next_session: u64,
+    pub parts: Vec<String>,
+    pub bytes: u64,
+    /// Prefix of the volume's objects, if it is not the usual one.
+    #[serde(default)]
+    pub prefix: Option<String>,
+    /// Which objects below that prefix the volume may delete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owns: Option<String>,
+    /// How the volume's objects are stored, as options of its storage.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub formats: BTreeMap<String, String>,
+    /// By the key of `--key`, except for this file.
+    #[serde(default)]
+    pub is_encrypted: bool,
+    /// Time of the newest changes that are stored beside the backup.
+    #[serde(skip)]
+    pub changes_until: Option<i64>,
+    /// The backup is kept until then.
+    #[serde(skip)]
+    pub held_until: Option<i64>,
+}
+
+impl Backup {
+    /// A new backup, without parts.
+    pub fn of(settings: &pb::VolumeSettings, made: i64) -> Backup {
+        let formats = settings.storage.as_ref().map(formats::options_of).unwrap_or_default();
+        Backup {
+            version: if formats.is_empty() { PLAIN_VERSION } else { VERSION },
+            volume: settings.name.clone(),
+            uuid: settings.uuid.iter().map(|byte| format!("{byte:02x}")).collect(),
+            block_size: settings.block_size,
+            capacity_bytes: settings.capacity_bytes,
+            inodes_max: settings.inodes_max,
+            trash_days: settings.trash_days,
+            inline_max: settings.inline_max,
+            created: settings.created.map_or(0, |time| time.sec),
+            made,
+            log_index: 0,
+            next_session: 0,
+            parts: Vec::new(),
+            bytes: 0,
+            prefix: settings.storage.as_ref().and_then(|storage| storage.options.get(PREFIX)).cloned(),
+            owns: settings.storage.as_ref().and_then(|storage| storage.options.get(OWNS)).cloned(),
+            formats,
+            is_encrypted: false,
+            changes_until: None,
+            held_until: None,
+        }
+    }
+
+    /// Name of its directory.
+    fn name(&self) -> String {
+        format!("{:012}-{}", self.made, self.uuid.get(..8).unwrap_or_default())
+    }
+
+    pub fn made(&self) -> String {
+        rfc3339(self.made)
+    }
+
+    /// Time of the newest state that it can give back.
+    pub fn until(&self) -> i64 {
+        self.changes_until.unwrap_or(self.made).max(self.made)
+    }
+
+    /// The first session number after a restoration that leaves this backup in use.
+    pub fn session_after_restore(&self) -> u64 {
+        (self.next_session + SESSIONS_SKIPPED).min(u32::MAX.into())
+    }
+
+    /// Whether the volume was restored after this backup. Then its log indexes are those of another log, and its
+    /// objects may be unknown to the metadata. `next_session`: of the volume's cluster, after the backup. Only a
+    /// restoration skips so many numbers, or a dump that is loaded: then more objects are kept than necessary.
+    pub fn is_before_restore(&self, next_session: u64) -> bool {
+        next_session >= self.next_session + SESSIONS_SKIPPED / 2
+    }
+
+    /// The volume's settings, on the store where its objects are now.
+    pub fn settings(&self, mut storage: pb::Storage) -> pb::VolumeSettings {
+        storage.options.extend(self.formats.clone());
+        storage.options.extend(self.prefix.clone().map(|prefix| (PREFIX.to_owned(), prefix)));
+        storage.options.extend(self.owns.clone().map(|owns| (OWNS.to_owned(), owns)));
+        let digits = |at: usize| self.uuid.get(at..at + 2).and_then(|two| u8::from_str_radix(two, 16).ok());
+        pb::VolumeSettings {
+            name: self.volume.clone(),
+            uuid: (0..32).step_by(2).filter_map(digits).collect(),
+            storage: Some(storage),
+            block_size: self.block_size,
+            capacity_bytes: self.capacity_bytes,
+            inodes_max: self.inodes_max,
+            trash_days: self.trash_days,
+            inline_max: self.inline_max,
+            created: Some(pb::TimeSpec { sec: self.created, nsec: 0 }),
+            ..Default::default()
+        }
+    }
+}
+
+/// The keys of backups in a file. Without a file, backups are not encrypted.
+///
+/// # Errors
+/// Usage, if the file has no key.
+pub fn load_keys(file: Option<&Path>) -> Result<KeyRing, ClientError> {
+    file.map_or(Ok(KeyRing::default()), KeyRing::load).map_err(ClientError::Usage)
+}
+
+/// All backups of one volume.
+#[derive(Debug)]
+pub struct Backups {
+    store: Arc<dyn ObjectStore>,
+    /// Empty: backups are not encrypted.
+    keys: Arc<KeyRing>,
+}
+
+impl Backups {
+    /// # Errors
+    /// The settings of the store are wrong.
+    pub fn open(storage: &pb::Storage, volume: &str, keys: impl Into<Arc<KeyRing>>) -> Result<Backups, ClientError> {
+        Ok(Backups {
+            store: object::open(storage, &format!("{BACKUPS_PREFIX}{volume}/"), Arc::default())?,
+            keys: keys.into(),
+        })
+    }
+
+    /// Creates the place for backups.
+    ///
+    /// # Errors
+    /// The store refuses it.
+    pub async fn prepare(&self) -> Result<(), ClientError> {
+        self.store.prepare().await.map_err(of_store)
+    }
+
+    /// All complete backups, oldest first.
+    ///
+    /// # Errors
+    /// The store does not answer, or a backup is of a newer version.
+    pub async fn list(&self) -> Result<Vec<Backup>, ClientError> {
+        let listed = self.store.list("").await.map_err(of_store)?;
+        let mut found = Vec::new();
+        for (key, _) in listed.iter().filter(|(key, _)| key.ends_with(WHOLE)) {
+            let text = self.store.get(key).await.map_err(of_store)?;
+            let backup: Backup =
+                serde_json::from_slice(&text).map_err(|error| ClientError::Damaged(format!("{key}: {error}")))?;
+            if backup.version > VERSION {
+                let version = backup.version;
+                return Err(ClientError::Failed(format!(
+                    "{key} has version {version}, this program knows only {VERSION}: upgrade it"
+                )));
+            }
+            let newest = |kind| listed.iter().filter_map(|(key, _)| time_in(&backup, kind, key)).max();
+            let (changes_until, held_until) = (newest(CHANGES), newest(HELD));
+            found.push(Backup { changes_until, held_until, ..backup });
+        }
+        found.sort_by_key(|backup| backup.made);
+        Ok(found)
+    }
+
+    /// # Errors
+    /// The store refuses it.
+    pub async fn add_part(&self, backup: &mut Backup, pairs: Vec<pb::StatePair>) -> Result<(), ClientError> {
+        let name = format!("part-{:05}", backup.parts.len());
+        backup.is_encrypted = !self.keys.is_empty();
+        let body = self.pack(&backup.name(), &name, &pb::DumpFrame { pairs, ..Default::default() })?;
+        let part = format!("{name}_{:08x}", crc32c(&body));
+        backup.bytes += body.len() as u64;
+        self.store.put(&format!("{}/{part}", backup.name()), body).await.map_err(of_store)?;
+        backup.parts.push(part);
+        Ok(())
+    }
+
+    /// Completes the backup. Only now it counts.
+    ///
+    /// # Errors
+    /// The store refuses it.
+    pub async fn finish(&self, backup: &Backup) -> Result<(), ClientError> {
+        let text = serde_json::to_vec_pretty(backup).map_err(|error| ClientError::Failed(error.to_string()))?;
+        self.store.put(&format!("{}/{WHOLE}", backup.name()), text.into()).await.map_err(of_store)
+    }
+
+    /// # Errors
+    /// The part cannot be read, or is damaged.
+    pub async fn part(&self, backup: &Backup, part: &str) -> Result<Vec<pb::StatePair>, ClientError> {
+        self.frame(&format!("{}/{part}", backup.name())).await.map(|frame| frame.pairs)
+    }
+
+    /// Adds changes since the backup. `at`: their time, and how many were added before.
+    ///
+    /// # Errors
+    /// The store refuses it.
+    pub async fn add_changes(&self, backup: &Backup, at: (i64, u64), changes: &Changes) -> Result<(), ClientError> {
+        let name = format!("{CHANGES}{:012}-{:08}", at.0, at.1);
+        let body = self.pack(&backup.name(), &name, &changes.to_frame())?;
+        let key = format!("{}/{name}_{:08x}", backup.name(), crc32c(&body));
+        self.store.put(&key, body).await.map_err(of_store)
+    }
+
+    /// The changes of a backup whose time satisfies `until`.
+    ///
+    /// # Errors
+    /// They cannot be read, or are damaged.
+    pub async fn changes(&self, backup: &Backup, until: impl Fn(i64) -> bool) -> Result<Changes, ClientError> {
+        let listed = self.store.list(&backup.name()).await.map_err(of_store)?;
+        let wanted = |key: &String| time_in(backup, CHANGES, key).is_some_and(&until);
+        let mut keys: Vec<String> = listed.into_iter().map(|(key, _)| key).filter(wanted).collect();
+        keys.sort();
+        // An hour may have 1800 objects, so read many at once.
+        let mut frames = futures::stream::iter(&keys).map(|key| self.frame(key)).buffered(REQUESTS_MAX);
+        let mut changes = Changes::default();
+        while let Some(frame) = frames.try_next().await? {
+            changes.take(frame);
+        }
+        Ok(changes)
+    }
+
+    /// # Errors
+    /// Usage, if a key is missing or must not be given.
+    pub fn check_key(&self, backup: &Backup) -> Result<(), ClientError> {
+        let why = match (backup.is_encrypted, self.keys.is_empty()) {
+            (true, true) => "is encrypted: name the file with its key (--key)",
+            (false, false) => "is not encrypted: leave out --key and HOLDFAST_BACKUP_KEY",
+            _ => return Ok(()),
+        };
+        Err(ClientError::Usage(format!("the backup of {} {why}", backup.made())))
+    }
+
+    /// Compressed, and encrypted if there is a key. An object that is moved to another place does not decrypt.
+    fn pack(&self, backup: &str, name: &str, frame: &pb::DumpFrame) -> Result<Bytes, ClientError> {
+        let failed = |why: &str| ClientError::Failed(format!("cannot make {backup}/{name}: {why}"));
+        let packed = zstd::bulk::compress(&frame.encode_to_vec(), zstd::DEFAULT_COMPRESSION_LEVEL);
+        let packed = packed.map_err(|error| failed(&error.to_string()))?;
+        if self.keys.is_empty() {
+            return Ok(packed.into());
+        }
+        let sealed = self.keys.seal(&format!("{backup}/{name}"), &packed);
+        sealed.map(Bytes::from).ok_or_else(|| failed("it cannot be encrypted"))
+    }
+
+    /// Reads an object whose name ends with its checksum.
+    async fn frame(&self, key: &str) -> Result<pb::DumpFrame, ClientError> {
+        let body = self.store.get(key).await.map_err(of_store)?;
+        if !key.ends_with(&format!("_{:08x}", crc32c(&body))) {
+            return Err(ClientError::Damaged(format!("{key}: the checksum does not match the name")));
+        }
+        let damaged = |error: &dyn std::fmt::Display| ClientError::Damaged(format!("{key}: {error}"));
+        let place = key.rsplit_once('_').map_or(key, |(place, _)| place);
+        let packed = match self.keys.is_empty() {
+            true => body.to_vec(),
+            false => self.keys.open(place, &body).ok_or_else(|| damaged(&"the key does not decrypt it"))?,
+        };
+        let frame = zstd::stream::decode_all(&packed[..]).map_err(|error| damaged(&error))?;
+        pb::DumpFrame::decode(&frame[..]).map_err(|error| damaged(&error))
+    }
+
+    /// Keeps a backup until some time, whatever `holdfast backup --keep` says. Returns what `release` needs.
+    ///
+    /// # Errors
+    /// The store refuses it.
+    pub async fn hold(&self, backup: &Backup, until: i64) -> Result<String, ClientError> {
+        let key = format!("{}/{HELD}{until:012}-{:08x}", backup.name(), rand::random::<u32>());
+        self.store.put(&key, Bytes::from_static(b"A restoration reads this backup.\n")).await.map_err(of_store)?;
+        Ok(key)
+    }
+
+    /// # Errors
+    /// The store refuses it. Then the backup is kept until the time that `hold` was given.
+    pub async fn release(&self, held: &str) -> Result<(), ClientError> {
+        self.store.delete(held).await.map_err(of_store)
+    }
+
+    /// Deletes all backups of this volume before `oldest`, and the remains of incomplete ones. Another cluster may have
+    /// a volume of the same name in this bucket: its backups stay.
+    ///
+    /// # Errors
+    /// The store refuses it.
+    pub async fn forget_before(&self, oldest: &Backup) -> Result<(), ClientError> {
+        let kept = oldest.name();
+        let volume = kept.split_once('-').map_or("", |(_, volume)| volume);
+        let listed = self.store.list("").await.map_err(of_store)?;
+        let (mut whole, parts): (Vec<_>, Vec<_>) = listed
+            .into_iter()
+            .map(|(key, _)| key)
+            .filter(|key| key.as_str() < kept.as_str())
+            .filter(|key| key.split_once('/').and_then(|(dir, _)| dir.split_once('-')).is_some_and(|at| at.1 == volume))
+            .partition(|key| key.ends_with(WHOLE));
+        // `whole.json` goes first: if this is interrupted, no half backup counts.
+        whole.extend(parts);
+        for key in whole {
+            self.store.delete(&key).await.map_err(of_store)?;
+        }
+        Ok(())
+    }
+}
+
+/// The time in the name of an object of this kind. None for other objects.
+fn time_in(backup: &Backup, kind: &str, key: &str) -> Option<i64> {
+    let name = key.strip_prefix(&backup.name())?.strip_prefix('/')?.strip_prefix(kind)?;
+    name.split('-').next()?.parse().ok()
+}
+
+fn of_store(error: ObjectError) -> ClientError {
+    ClientError::Object(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings() -> pb::VolumeSettings {
+        pb::VolumeSettings {
+            name: "photos".into(),
+            uuid: Bytes::from_static(b"0123456789abcdef"),
+            block_size: 4 << 20,
+            trash_days: 7,
+            inline_max: 4096,
+            created: Some(pb::TimeSpec { sec: 5, nsec: 0 }),
+            ..Default::default()
+        }
+    }
+
+    fn pair(key: &'static [u8]) -> pb::StatePair {
+        pb::StatePair { key: Bytes::from_static(key), value: Bytes::from_static(b"value") }
+    }
+
+    #[tokio::test]
+    async fn only_whole_backups_count_and_old_ones_go() {
+        let dir = tempfile::tempdir().expect("directory");
+        let storage =
+            pb::Storage { kind: "file".into(), url: dir.path().to_string_lossy().into(), ..Default::default() };
+        let backups = Backups::open(&storage, "photos", KeyRing::default()).expect("opens");
+        backups.prepare().await.expect("prepares");
+        for made in [100, 200, 300, 400] {
+            let mut backup = Backup::of(&settings(), made);
+            backups.add_part(&mut backup, vec![pair(b"a"), pair(b"b")]).await.expect("adds");
+            if made != 200 {
+                backups.finish(&backup).await.expect("finishes");
+            }
+        }
+        let found = backups.list().await.expect("lists");
+        assert_eq!(found.iter().map(|backup| backup.made).collect::<Vec<_>>(), [100, 300, 400]);
+        let restored = found[0].settings(storage.clone());
+        assert_eq!(restored, pb::VolumeSettings { storage: Some(storage), ..settings() });
+        assert_eq!(backups.part(&found[1], &found[1].parts[0]).await.expect("reads"), [pair(b"a"), pair(b"b")]);
+        let mut changes = Changes::default();
+        for (number, key) in [b"a", b"b", b"c"].into_iter().enumerate() {
+            changes.take(pb::DumpFrame { pairs: vec![pair(key)], ..Default::default() });
+            backups.add_changes(&found[1], (310 + number as i64, number as u64), &changes).await.expect("adds");
+        }
+        assert_eq!(backups.list().await.expect("lists")[1].changes_until, Some(312));
+        assert_eq!(backups.changes(&found[1], |_| true).await.expect("reads").rest().len(), 3);
+        assert_eq!(backups.changes(&found[1], |at| at < 311).await.expect("reads").rest(), [pair(b"a")]);
+        let held = backups.hold(&found[2], 9000).await.expect("holds");
+        assert_eq!(backups.list().await.expect("lists")[2].held_until, Some(9000));
+        backups.release(&held).await.expect("releases");
+        assert_eq!(backups.list().await.expect("lists")[2].held_until, None);
+        let namesake = pb::VolumeSettings { uuid: Bytes::from_static(b"another cluster."), ..settings() };
+        backups.finish(&Backup::of(&namesake, 150)).await.expect("finishes");
+        backups.forget_before(&found[1]).await.expect("forgets");
+        assert_eq!(backups.list().await.expect("lists").iter().map(|at| at.made).collect::<Vec<_>>(), [150, 300, 400]);
+        assert_eq!(backups.store.list("").await.expect("lists").len(), 8);
+
+        let part = dir.path().join("backup-photos").join(found[2].name()).join(&found[2].parts[0]);
+        std::fs::write(part, b"other bytes").expect("writes");
+        let damaged = backups.part(&found[2], &found[2].parts[0]).await.expect_err("damaged");
+        assert!(damaged.to_string().contains("checksum"), "{damaged}");
+    }
+}

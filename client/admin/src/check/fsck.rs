@@ -1,0 +1,98 @@
+//! Checks a volume's metadata against the invariants, and its objects against the metadata. A repair does what needs
+//! no guess.
+
+use super::blocks::{Damages, Looked, ObjectCheck};
+use crate::inspection::Inspection;
+use bytes::Bytes;
+use holdfast_common::error::ClientError;
+use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::{FsErrno, ROOT_INO, pb};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum number of rounds. A round finds problems that earlier rounds have uncovered or not reached.
+const ROUNDS_MAX: usize = 1000;
+
+/// Maximum number of rounds in a row that repair nothing, because clients change the data first.
+const VAIN_ROUNDS_MAX: usize = 5;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Options {
+    /// Read every object, and compare its checksum.
+    pub deep: bool,
+    pub repair: bool,
+}
+
+/// What was found, what was repaired, and what is left.
+#[derive(Debug, Default)]
+pub struct Report {
+    pub index: u64,
+    pub repaired: Vec<pb::Finding>,
+    /// Number of problems left in the metadata. `left` has only the first ones.
+    pub left_count: u64,
+    pub left: Vec<pb::Finding>,
+    pub looked: Looked,
+    pub damages: Damages,
+    /// Of the files with damaged objects, by inode.
+    pub paths: BTreeMap<u64, Vec<String>>,
+}
+
+/// # Errors
+/// The cluster or the store does not answer, or the nodes differ before a repair. Problems are no error.
+pub async fn examine(volume: &Inspection<'_>, options: Options) -> Result<Report, ClientError> {
+    let mut report = Report::default();
+    if options.repair {
+        repair(volume, &mut report).await?;
+    }
+    let waiting = volume.operator.stage("checking metadata", None);
+    let found = volume.upkeep.check().await;
+    drop(waiting);
+    let found = found?;
+    (report.index, report.left_count, report.left) = (found.index, found.count, found.findings);
+    let listing = volume.list().await?;
+    let mut check = ObjectCheck::new(volume, listing, options.deep);
+    check.run().await?;
+    (report.looked, report.damages) = (check.looked, check.damages);
+    let inos: BTreeSet<u64> = report.damages.values().flat_map(|damage| damage.shown.keys().copied()).collect();
+    if !inos.is_empty() {
+        for path in volume.upkeep.paths(&inos.into_iter().collect::<Vec<_>>()).await? {
+            report.paths.entry(path.ino).or_default().push(String::from_utf8_lossy(&path.path).into_owned());
+        }
+    }
+    Ok(report)
+}
+
+/// Repairs in rounds, until nothing is left that can be repaired.
+async fn repair(volume: &Inspection<'_>, report: &mut Report) -> Result<(), ClientError> {
+    let found = volume.upkeep.check().await?;
+    if found.findings.iter().all(|finding| finding.repair.is_empty()) {
+        return Ok(());
+    }
+    volume.compare_nodes("repaired").await?;
+    let mut vain_count = 0;
+    for _ in 0..ROUNDS_MAX {
+        let round = volume.upkeep.repair().await?;
+        if round.needs_lost_found && round.done.is_empty() {
+            make_lost_found(volume).await?;
+        } else if round.done.is_empty() && round.changed_count == 0 {
+            return Ok(());
+        }
+        vain_count = if round.done.is_empty() { vain_count + 1 } else { 0 };
+        if vain_count > VAIN_ROUNDS_MAX {
+            return Ok(());
+        }
+        report.repaired.extend(round.done);
+    }
+    Ok(())
+}
+
+async fn make_lost_found(volume: &Inspection<'_>) -> Result<(), ClientError> {
+    let name = Bytes::from_static(b"lost+found");
+    let op = pb::MkdirOp { parent: ROOT_INO, name, mode: 0o700, umask: 0 };
+    match volume.meta.mutate(&own_creds(), op).await {
+        Ok(_) => Ok(()),
+        Err(ClientError::Refused(FsErrno::Exist)) => {
+            Err(ClientError::Failed("/lost+found is not a directory: rename it, and repair again".to_owned()))
+        }
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,5 @@
+//! Compares the metadata of a volume with its objects: for what is missing or damaged, and for what nothing needs.
+
+pub mod blocks;
+pub mod fsck;
+pub mod gc;

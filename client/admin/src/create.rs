@@ -1,0 +1,109 @@
+//! Tests the object store, then creates a volume. Writes nothing to the cluster before the test has passed, and never
+//! changes an existing volume.
+
+use crate::Operator;
+use crate::storage::credentials::usual_region;
+use crate::storage::{BucketOptions, compressed, prove};
+use bytes::Bytes;
+use holdfast_blocks::codec::formats::Compression;
+use holdfast_blocks::codec::key;
+use holdfast_common::error::ClientError;
+use holdfast_daemon::key_ring::KeyRing;
+use holdfast_meta::MetaClient;
+use holdfast_meta::config::MetaConfig;
+use holdfast_proto::{FsErrno, pb};
+use std::path::PathBuf;
+
+#[derive(Clone, Debug)]
+pub struct Options {
+    pub bucket: BucketOptions,
+    /// Most bytes of an object.
+    pub block_size: u32,
+    /// Most bytes of all files. 0: no limit.
+    pub capacity: u64,
+    /// Most files and directories. 0: no limit.
+    pub inodes: u64,
+    pub trash_days: u32,
+    /// Files and writes of up to so many bytes go to the metadata first.
+    pub inline_max: u32,
+    pub compress: Option<Compression>,
+    /// Has the key that encrypts the contents of files.
+    pub encrypt_key: Option<PathBuf>,
+    pub root: pb::RootDirectory,
+}
+
+/// Returns the settings as the cluster has them.
+///
+/// # Errors
+/// One line that names what to do.
+pub async fn create(
+    config: MetaConfig,
+    name: &str,
+    options: &Options,
+    operator: &dyn Operator,
+) -> Result<pb::VolumeSettings, ClientError> {
+    let meta = MetaClient::connect(config).await?;
+    refuse_existing(&meta, name).await?;
+    let mut settings = pb::VolumeSettings {
+        uuid: Bytes::copy_from_slice(&rand::random::<[u8; 16]>()),
+        storage: Some(new_storage(options, operator)?),
+        block_size: options.block_size,
+        capacity_bytes: options.capacity,
+        inodes_max: options.inodes,
+        trash_days: options.trash_days,
+        inline_max: options.inline_max,
+        name: name.to_owned(),
+        ..Default::default()
+    };
+    prove_new(&mut settings, operator).await?;
+    send(&meta, settings, options.root).await
+}
+
+fn new_storage(options: &Options, operator: &dyn Operator) -> Result<pb::Storage, ClientError> {
+    let mut storage = compressed(options.bucket.storage(operator)?, options.compress)?;
+    if let Some(file) = &options.encrypt_key {
+        key::begin(&mut storage, &KeyRing::load(file).map_err(ClientError::Usage)?)?;
+    }
+    Ok(storage)
+}
+
+/// # Errors
+/// There is a volume with this name, or the cluster does not answer.
+pub async fn refuse_existing(meta: &MetaClient, name: &str) -> Result<(), ClientError> {
+    match meta.query_unbound(pb::VolumeQuery { name: name.to_owned(), without_sessions: true }).await {
+        Ok(_) => Err(exists(name)),
+        Err(ClientError::Refused(FsErrno::NoEnt)) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+fn exists(name: &str) -> ClientError {
+    ClientError::Failed(format!(
+        "volume \"{name}\" exists already and was not changed; choose another name (`holdfast status` shows the volume)"
+    ))
+}
+
+/// `prove`, for a new volume. The region may come from the environment, unless that is the region of other buckets.
+async fn prove_new(settings: &mut pb::VolumeSettings, operator: &dyn Operator) -> Result<(), ClientError> {
+    let region = settings.storage.as_ref().and_then(usual_region);
+    let (Some(region), Some(storage)) = (region, &mut settings.storage) else { return prove(settings, operator).await };
+    storage.options.insert("region".to_owned(), region);
+    let Err(error) = prove(settings, operator).await else { return Ok(()) };
+    settings.storage.get_or_insert_default().options.remove("region");
+    prove(settings, operator).await.map_err(|_| error)
+}
+
+async fn send(
+    meta: &MetaClient,
+    settings: pb::VolumeSettings,
+    root: pb::RootDirectory,
+) -> Result<pb::VolumeSettings, ClientError> {
+    let name = settings.name.clone();
+    match meta.mutate_unbound(pb::FormatVolumeOp { settings: Some(settings), root: Some(root) }).await {
+        Ok(answer) => {
+            answer.reply.settings.ok_or_else(|| ClientError::Protocol("format: a reply without settings".into()))
+        }
+        Err(ClientError::Refused(FsErrno::Exist)) => Err(exists(&name)),
+        Err(error) => Err(error),
+    }
+}

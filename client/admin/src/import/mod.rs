@@ -1,0 +1,255 @@
+//! Makes a volume from a dump of Holdfast or JuiceFS. The objects stay where they are.
+
+mod census;
+pub mod input;
+mod juicefs;
+mod keys;
+mod lines;
+mod pieces;
+pub mod sink;
+
+pub use keys::Keys;
+
+use crate::create::refuse_existing;
+use crate::objects::listing::Listing;
+use crate::objects::owners::Takeover;
+use crate::objects::search::Search;
+use crate::objects::sharing;
+use crate::storage::prove;
+use crate::{Operator, upkeep};
+use bytes::Bytes;
+use holdfast_blocks::Bucket;
+use holdfast_blocks::codec::formats;
+use holdfast_blocks::codec::key;
+use holdfast_blocks::keys::PREFIX;
+use holdfast_blocks::object::ObjectStore;
+use holdfast_common::error::ClientError;
+use holdfast_meta::config::MetaConfig;
+use holdfast_meta::upkeep::Upkeep;
+use holdfast_meta::{MetaApi, MetaClient};
+use holdfast_proto::account::Account;
+use holdfast_proto::ownership::OWNS;
+use holdfast_proto::pb::{self, dump_record::Record};
+use holdfast_proto::version::Feature;
+use holdfast_proto::{FsErrno, slice_id};
+use prost::Message;
+use sink::{Head, Item, Sink};
+use std::path::PathBuf;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+
+/// One step of the cluster. It must not hold up others, so it is bounded.
+const STEP_BYTES: usize = 256 << 10;
+const STEP_RECORDS: usize = 1024;
+const OTHER_VOLUME: &str = "to load it again, remove the other volume first (`holdfast destroy --keep-objects`)";
+const OLDER_NODES: &str = "nodes before version 0.3 let mounts delete the old objects of files that are removed or \
+                           compacted: upgrade all nodes before you mount the volume for writing";
+const MISSING: &str = "is this the bucket of the dumped volume? If JuiceFS was mounted with --writeback, mount it \
+                       again, unmount it with `juicefs umount --flush`, and dump again. --incomplete loads it as it is";
+/// A dump of JuiceFS is read recursively, a directory in a directory. Only the part in use takes memory.
+const STACK_BYTES: usize = 1 << 30;
+
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// The dump. "-" is standard input.
+    pub file: PathBuf,
+    /// The bucket of the dumped volume.
+    pub storage: pb::Storage,
+    pub keys: Keys,
+    /// Files may lack objects.
+    pub incomplete: bool,
+    /// The dumped volume is out of use, so the operator is not asked.
+    pub is_confirmed: bool,
+}
+
+/// Makes the volume `name`, and tells the operator what is different in it.
+///
+/// # Errors
+/// One line that says what to do: also if the volume exists, but has problems.
+pub async fn load(
+    config: MetaConfig,
+    name: &str,
+    options: &Options,
+    operator: &dyn Operator,
+) -> Result<(), ClientError> {
+    let (mut sink, mut items) = Sink::new(STEP_RECORDS);
+    let file = options.file.clone();
+    let reader = std::thread::Builder::new().name("dump".to_owned()).stack_size(STACK_BYTES);
+    let reader = reader.spawn(move || input::read(&file, &mut sink));
+    let reader = reader.map_err(|error| ClientError::Failed(format!("cannot start a thread: {error}")))?;
+    let meta = MetaClient::connect(config.clone()).await?;
+    refuse_existing(&meta, name).await?;
+    let Some(Item::Head(head)) = items.recv().await else { return Err(ended(reader)) };
+    let mut settings = settings(name, options.storage.clone(), &head);
+    options.keys.add_to(settings.storage.get_or_insert_default())?;
+    prove(&settings, operator).await?;
+    sharing::refuse(&meta, &settings, OTHER_VOLUME).await?;
+    if !options.is_confirmed && !operator.confirm("is the dumped volume out of use, on all machines?")? {
+        return Err(ClientError::Failed("nothing was changed".to_owned()));
+    }
+    let mut upkeep = upkeep(config, 0);
+    upkeep.remove_volume(name, &Bytes::new()).await?;
+    let mut loading = Loading::start(&upkeep, &settings, head.next_session, options, operator).await?;
+    loading.take(&mut items, meta.level(), operator).await?;
+    if loading.search.found.incomplete > 0 && !options.incomplete {
+        upkeep.remove_volume(name, &Bytes::new()).await?;
+        return Err(ClientError::Failed(format!("nothing was loaded: {}; {MISSING}", loading.search.found)));
+    }
+    // A dump that ends early must not become a volume.
+    reader.join().unwrap_or_else(|_| Err(ClientError::Failed("the dump cannot be read".to_owned())))?;
+    loading.end(head.formats.contains_key(formats::DATA_KEY), meta.level()).await?;
+    let mut notes = loading.notes;
+    if loading.search.found.incomplete > 0 {
+        notes.push(loading.search.found.to_string());
+    }
+    notes.extend(make_trash(&meta, &settings).await?);
+    let there = meta.volume(name).await?;
+    upkeep.volume = there.settings.unwrap_or_default().id;
+    operator.tell(&format!("volume \"{name}\" has {} files and directories", there.used_inodes));
+    notes.iter().for_each(|note| operator.tell(&format!("note: {note}")));
+    match upkeep.check().await?.count {
+        0 => Ok(()),
+        problems => Err(ClientError::Failed(format!("it has {problems} problems: see `holdfast fsck {name}`"))),
+    }
+}
+
+/// Sends a dump to the cluster, and looks for the objects that it names.
+struct Loading<'a> {
+    upkeep: &'a Upkeep,
+    op: pb::RestoreVolumeOp,
+    store: Arc<dyn ObjectStore>,
+    search: Search,
+    takeover: Takeover,
+    /// The newest session that has written a piece of the dump.
+    last_session: u64,
+    /// The bucket is empty, so the first file with data is enough to know that it is the wrong one.
+    is_empty: bool,
+    notes: Vec<String>,
+}
+
+impl Loading<'_> {
+    async fn start<'a>(
+        upkeep: &'a Upkeep,
+        settings: &pb::VolumeSettings,
+        next_session: u64,
+        options: &Options,
+        operator: &dyn Operator,
+    ) -> Result<Loading<'a>, ClientError> {
+        let bucket = Bucket::open(settings, &options.keys.file(), Arc::default())?;
+        let store = bucket.objects().clone();
+        let waiting = operator.stage("listing objects", None);
+        let listed = bucket.list().await?;
+        drop(waiting);
+        options.keys.prove(&bucket, &listed).await?;
+        let listing = Listing::new(listed);
+        let takeover = Takeover::new(&*store, &listing, next_session).await?;
+        let (settings_sent, next_session) = (Some(settings.clone().into()), takeover.first_session);
+        let op = pb::RestoreVolumeOp { settings: settings_sent, next_session, ..Default::default() };
+        let is_empty = listing.blocks.is_empty() && !options.incomplete;
+        let search = Search::new(listing, settings.block_size);
+        Ok(Loading { upkeep, op, store, search, takeover, last_session: 0, is_empty, notes: Vec::new() })
+    }
+
+    async fn take(
+        &mut self,
+        items: &mut mpsc::Receiver<Item>,
+        level: u32,
+        operator: &dyn Operator,
+    ) -> Result<(), ClientError> {
+        let waiting = operator.stage("loading", None);
+        while let Some(item) = items.recv().await {
+            match item {
+                Item::Head(_) => {}
+                Item::Note(note) => self.notes.push(note),
+                Item::Extent(extent) => self.takeover.extent = extent,
+                Item::Record(Record::Quota(quota))
+                    if !Feature::AccountQuotas.is_at(level) && Account::of(quota.ino).is_some() =>
+                {
+                    let note = |account| format!("the quota of {account} is not taken over: it needs feature level 1");
+                    self.notes.extend(Account::of(quota.ino).map(note));
+                }
+                Item::Record(record) => {
+                    if let Record::Piece(piece) = &record {
+                        self.search.look(piece);
+                        let id = piece.slice.as_ref().map_or(0, |slice| slice.slice_id);
+                        self.takeover.name(id);
+                        self.last_session = self.last_session.max(slice_id::session(id));
+                    }
+                    self.op.records.push(pb::DumpRecord { record: Some(record) });
+                }
+            }
+            if self.is_empty && self.search.found.incomplete > 0 {
+                break;
+            }
+            if self.op.records.len() == STEP_RECORDS || self.op.encoded_len() >= STEP_BYTES {
+                self.step().await?;
+            }
+        }
+        drop(waiting);
+        Ok(())
+    }
+
+    /// `shares_key`: the dumped volume has encrypted data with the same data key.
+    async fn end(&mut self, shares_key: bool, level: u32) -> Result<(), ClientError> {
+        self.step().await?;
+        let (owns, note) = self.takeover.end(&*self.store).await?;
+        self.notes.extend(note.map(str::to_owned));
+        if !owns.has_named && !Feature::ObjectOwnership.is_at(level) {
+            self.notes.push(OLDER_NODES.to_owned());
+        }
+        let storage = self.op.settings.get_or_insert_default().storage.get_or_insert_default();
+        storage.options.insert(OWNS.to_owned(), owns.to_string());
+        if shares_key {
+            self.op.next_session = self.op.next_session.max(self.last_session + 1);
+            key::renew_streams(storage, self.op.next_session)?;
+        }
+        self.op.is_end = true;
+        self.step().await
+    }
+
+    async fn step(&mut self) -> Result<(), ClientError> {
+        self.upkeep.restore_volume(self.op.clone()).await?;
+        self.op.records.clear();
+        self.op.step += 1;
+        Ok(())
+    }
+}
+
+/// Makes the trash of a volume that keeps removed files: the dump may have none, as that of one directory. Returns why
+/// it could not.
+async fn make_trash(meta: &MetaClient, settings: &pb::VolumeSettings) -> Result<Option<String>, ClientError> {
+    let config =
+        |days| pb::ConfigVolumeOp { name: settings.name.clone(), trash_days: Some(days), ..Default::default() };
+    if settings.trash_days == 0 {
+        return Ok(None);
+    }
+    match meta.mutate_unbound(config(settings.trash_days)).await {
+        Err(ClientError::Refused(FsErrno::Exist)) => {
+            meta.mutate_unbound(config(0)).await?;
+            Ok(Some("the volume has no trash, because a file has the name .trash; see `holdfast config`".to_owned()))
+        }
+        done => done.map(|_| None),
+    }
+}
+
+/// Why the reader found nothing.
+fn ended(reader: std::thread::JoinHandle<Result<(), ClientError>>) -> ClientError {
+    let why = reader.join().ok().and_then(Result::err);
+    why.unwrap_or_else(|| ClientError::Failed("the dump is empty".to_owned()))
+}
+
+fn settings(name: &str, mut storage: pb::Storage, head: &Head) -> pb::VolumeSettings {
+    storage.options.extend(head.formats.clone());
+    storage.options.insert(PREFIX.to_owned(), head.prefix.clone());
+    pb::VolumeSettings {
+        name: name.to_owned(),
+        uuid: Bytes::copy_from_slice(&rand::random::<[u8; 16]>()),
+        storage: Some(storage),
+        block_size: head.block_size,
+        capacity_bytes: head.capacity_bytes,
+        inodes_max: head.inodes_max,
+        trash_days: head.trash_days,
+        inline_max: head.inline_max,
+        ..Default::default()
+    }
+}

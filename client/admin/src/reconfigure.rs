@@ -1,0 +1,167 @@
+//! Changes a volume's settings: limits, how to reach the store, and where it is. The block size can never change.
+
+use crate::Operator;
+use crate::storage::credentials::{StoreOptions, gather, warn_if_they_end};
+use crate::storage::{compressed, names, prove, read_bucket, relocate};
+use holdfast_blocks::codec::formats::Compression;
+use holdfast_blocks::codec::key;
+use holdfast_common::error::ClientError;
+use holdfast_daemon::key_ring::KeyRing;
+use holdfast_meta::client::explain_volume;
+use holdfast_meta::config::MetaConfig;
+use holdfast_meta::{MetaApi, MetaClient};
+use holdfast_proto::{FsErrno, pb};
+use holdfast_volume::layers::limits;
+use std::path::PathBuf;
+
+/// What to change. None leaves a setting as it is, and a limit of 0 means no limit.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    pub capacity: Option<u64>,
+    pub inodes: Option<u64>,
+    pub trash_days: Option<u32>,
+    pub inline_max: Option<u32>,
+    pub compress: Option<Compression>,
+    /// Has the new key in its first line, and the old one below.
+    pub encrypt_key: Option<PathBuf>,
+    /// Bytes a second, for each mount.
+    pub upload_limit: Option<u64>,
+    pub download_limit: Option<u64>,
+    /// The URL to which all objects were copied.
+    pub bucket: Option<String>,
+    /// The kind of the store at `bucket`, as it was typed.
+    pub kind: Option<String>,
+    pub update_credentials: bool,
+    pub store: StoreOptions,
+}
+
+impl Options {
+    fn changes_storage(&self) -> bool {
+        let store = &self.store;
+        let rates = self.upload_limit.is_some() || self.download_limit.is_some();
+        rates
+            || self.bucket.is_some()
+            || self.compress.is_some()
+            || self.encrypt_key.is_some()
+            || self.renews_credentials()
+            || !store.options.is_empty()
+            || store.region.is_some()
+    }
+
+    fn renews_credentials(&self) -> bool {
+        let store = &self.store;
+        let named = store.machine_credentials
+            || store.credentials_file.is_some()
+            || store.access_key_env.is_some()
+            || store.secret_key_env.is_some();
+        self.update_credentials || named
+    }
+}
+
+/// Returns the settings as they are afterwards.
+///
+/// # Errors
+/// One line that names what to do.
+pub async fn reconfigure(
+    config: MetaConfig,
+    name: &str,
+    options: &Options,
+    operator: &dyn Operator,
+) -> Result<pb::VolumeSettings, ClientError> {
+    let meta = MetaClient::connect(config.clone()).await?;
+    let status = meta.volume(name).await?;
+    if options.compress.is_some_and(|chosen| chosen.0.is_some()) {
+        refuse_older_mounts(&status.sessions)?;
+    }
+    if options.bucket.is_some() {
+        relocate::needs_level(meta.level())?;
+    }
+    let mut current = status.settings.unwrap_or_default();
+    let storage =
+        if options.changes_storage() { Some(changed_storage(&current, options, operator).await?) } else { None };
+    if options.capacity.is_none()
+        && options.inodes.is_none()
+        && options.trash_days.is_none()
+        && options.inline_max.is_none()
+        && storage.is_none()
+    {
+        return Ok(current);
+    }
+    if options.bucket.is_some() {
+        current.storage = storage.clone();
+        relocate::check(config, &current, &status.sessions, operator).await?;
+    }
+    let op = pb::ConfigVolumeOp {
+        moves: options.bucket.is_some(),
+        name: name.to_owned(),
+        capacity_bytes: options.capacity,
+        inodes_max: options.inodes,
+        storage,
+        trash_days: options.trash_days,
+        inline_max: options.inline_max,
+    };
+    let answer = meta.mutate_unbound(op).await.map_err(|error| explain(error, name))?;
+    Ok(answer.reply.settings.unwrap_or_default())
+}
+
+fn explain(error: ClientError, name: &str) -> ClientError {
+    match error {
+        ClientError::Refused(FsErrno::Exist) => ClientError::Failed(
+            "nothing was changed: the trash needs the name .trash in the volume's root, but a file has that name; \
+             rename it first"
+                .to_owned(),
+        ),
+        ClientError::Refused(FsErrno::Busy) => relocate::in_use(&[]),
+        error => explain_volume(error, name),
+    }
+}
+
+/// They cannot read compressed data.
+fn refuse_older_mounts(sessions: &[pb::SessionInfo]) -> Result<(), ClientError> {
+    let is_old = |session: &&pb::SessionInfo| {
+        let mut numbers = session.version.split('.').map_while(|number| number.parse::<u32>().ok());
+        (numbers.next(), numbers.next()) < (Some(0), Some(2))
+    };
+    let Some(old) = sessions.iter().find(is_old) else { return Ok(()) };
+    let pb::SessionInfo { host, mountpoint, version, .. } = old;
+    Err(ClientError::Failed(format!(
+        "{mountpoint} on {host} is served by version {version}, which cannot read compressed data: upgrade it first"
+    )))
+}
+
+/// The changed storage settings. They are tested first: a typing error must not cut the volume off from its store.
+async fn changed_storage(
+    current: &pb::VolumeSettings,
+    options: &Options,
+    operator: &dyn Operator,
+) -> Result<pb::Storage, ClientError> {
+    let mut settings = current.clone();
+    let mut storage = settings.storage.take().unwrap_or_default();
+    let old_kind = storage.kind.clone();
+    if let Some(bucket) = &options.bucket {
+        storage = relocate::storage_at(storage, bucket, options.kind.as_deref().and_then(names::kind_of));
+    }
+    if options.renews_credentials() || storage.kind != old_kind {
+        storage.secrets.clear();
+        gather(&mut storage, &options.store, operator)?;
+        warn_if_they_end(&storage, operator);
+    } else {
+        let kept = storage.secrets.clone();
+        gather(&mut storage, &options.store, operator)?;
+        storage.secrets = kept;
+    }
+    if options.bucket.is_some() {
+        let name = options.kind.clone().unwrap_or_else(|| storage.kind.clone());
+        read_bucket(&mut storage, &name, &options.store, operator)?;
+    }
+    let mut storage = compressed(storage, options.compress)?;
+    if let Some(file) = &options.encrypt_key {
+        key::change_key(&mut storage, &KeyRing::load(file).map_err(ClientError::Usage)?)?;
+    }
+    for (name, limit) in [(limits::UPLOAD, options.upload_limit), (limits::DOWNLOAD, options.download_limit)] {
+        storage.options.extend(limit.map(|limit| (name.to_owned(), limit.to_string())));
+    }
+    settings.storage = Some(storage.clone());
+    prove(&settings, operator).await?;
+    Ok(storage)
+}

@@ -1,0 +1,115 @@
+//! Fills a volume from the backup that was chosen, and takes back what a failure leaves.
+
+use super::copies::Copies;
+use super::steps::{Needs, Steps};
+use crate::Operator;
+use crate::backup::store::{Backup, Backups};
+use crate::storage::prove;
+use crate::time::now;
+use bytes::Bytes;
+use holdfast_blocks::keys::PREFIX;
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_meta::upkeep::Upkeep;
+use holdfast_proto::ownership::OWNS;
+use holdfast_proto::pb;
+use holdfast_proto::version::Feature;
+
+/// Seconds for which a backup is kept while its objects are copied.
+const HOLD_S: i64 = 2 * 86_400;
+
+/// What to restore.
+pub struct Source<'a> {
+    pub upkeep: Upkeep,
+    pub backups: Backups,
+    pub backup: Backup,
+    pub at: Option<i64>,
+    /// Of the volume in the backup, where its objects are now.
+    pub settings: pb::VolumeSettings,
+    pub next_session: u64,
+    pub incomplete: bool,
+    /// The cluster's feature level.
+    pub level: u32,
+    /// A volume of this cluster uses the keystreams of the backup. The two never have the same session numbers.
+    pub shares_streams: bool,
+    pub operator: &'a dyn Operator,
+}
+
+impl Source<'_> {
+    /// The volume takes over the objects.
+    pub async fn restore(&self) -> Result<(), ClientError> {
+        prove(&self.settings, self.operator).await?;
+        let name = self.settings.name.clone();
+        let filled = self.fill(&self.settings).await;
+        if filled.is_err() {
+            self.upkeep.remove_volume(&name, &Bytes::new()).await?;
+        }
+        let is_atomic = Feature::RestoreKeepsBackups.is_at(self.level);
+        filled?.0.finish(self.next_session, is_atomic, true).await?;
+        if is_atomic {
+            return Ok(());
+        }
+        // Older backups need objects of slices that the restored state lists as deleted.
+        self.upkeep.note_backup(pb::NoteBackupOp { name, oldest_index: 0, newest_index: 0 }).await
+    }
+
+    /// The new volume gets copies of the objects.
+    pub async fn restore_beside(
+        &self,
+        name: &str,
+        interruption: impl Future<Output = ClientError>,
+    ) -> Result<(), ClientError> {
+        let mut storage = self.settings.storage.clone().unwrap_or_default();
+        storage.options.retain(|name, _| name != PREFIX && name != OWNS);
+        let new = pb::VolumeSettings {
+            name: name.to_owned(),
+            uuid: Bytes::copy_from_slice(&rand::random::<[u8; 16]>()),
+            storage: Some(storage),
+            created: Some(pb::TimeSpec { sec: now(), nsec: 0 }),
+            ..self.settings.clone()
+        };
+        prove(&new, self.operator).await?;
+        let copies = Copies::new(&self.settings, &new)?;
+        let held = self.backups.hold(&self.backup, now() + HOLD_S).await?;
+        let filled = tokio::select! {
+            filled = self.fill_and_copy(&new, &copies) => filled,
+            error = interruption => Err(error),
+        };
+        let released = self.backups.release(&held).await;
+        match filled {
+            // After an error of this step, the volume may exist. So its objects stay.
+            Ok(steps) => steps.finish(self.next_session, false, !self.shares_streams).await.and(released),
+            Err(error) => {
+                self.upkeep.remove_volume(name, &Bytes::new()).await?;
+                copies.delete().await?;
+                Err(error)
+            }
+        }
+    }
+
+    async fn fill_and_copy(&self, new: &pb::VolumeSettings, copies: &Copies) -> Result<Steps<'_>, ClientError> {
+        let (steps, needs) = self.fill(new).await?;
+        copies.make(&needs.slices()?, self.incomplete, self.operator).await?;
+        Ok(steps)
+    }
+
+    /// All steps except for the last one, which makes the volume visible.
+    async fn fill(&self, new: &pb::VolumeSettings) -> Result<(Steps<'_>, Needs), ClientError> {
+        self.upkeep.remove_volume(&new.name, &Bytes::new()).await?;
+        let changes = self.backups.changes(&self.backup, |changed| self.at.is_none_or(|at| changed <= at)).await?;
+        let mut needs = Needs::of(&self.settings, self.operator).await?;
+        let mut steps = Steps::new(&self.upkeep, new);
+        steps.send_all(&self.backups, &self.backup, changes, &mut needs, self.operator).await?;
+        match needs.missing() {
+            Some(missing) if !self.incomplete => Err(ClientError::Failed(format!(
+                "nothing was restored: {missing}. Objects are kept only for backups of the last days: choose a later \
+                 time (--at), or restore what is there (--incomplete)"
+            ))),
+            Some(missing) => {
+                self.operator.tell(&format!("{missing}; `holdfast fsck {}` will name them all", new.name));
+                Ok((steps, needs))
+            }
+            None => Ok((steps, needs)),
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! The file of `--credentials-file`: lines NAME=VALUE, a file of AWS's profiles, or a key of Google as it is.
+
+use crate::Operator;
+use holdfast_common::error::ClientError;
+use holdfast_daemon::env_file::{self, Setting};
+use holdfast_daemon::{environment, text_file};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+/// The settings of the file, or of one of its profiles.
+///
+/// # Errors
+/// Usage, with file, line and cause.
+pub fn read(path: &Path, operator: &dyn Operator) -> Result<Vec<Setting>, ClientError> {
+    let cannot = |error: std::io::Error| ClientError::Usage(format!("cannot read {}: {error}", path.display()));
+    let text = text_file::read(path).map_err(cannot)?;
+    let settings = parse(&text, environment::variable("AWS_PROFILE").as_deref())
+        .map_err(|why| ClientError::Usage(format!("{}, {why}", path.display())))?;
+    if std::fs::metadata(path).map_err(cannot)?.permissions().mode() & 0o077 != 0 {
+        operator.remark(&format!("warning: {} can be read by others; chmod 600 it", path.display()));
+    }
+    Ok(settings)
+}
+
+fn parse(text: &str, profile: Option<&str>) -> Result<Vec<Setting>, String> {
+    if text.trim_start().starts_with('{') {
+        let (name, value) = ("GOOGLE_SERVICE_ACCOUNT_KEY".to_owned(), text.to_owned());
+        return Ok(vec![Setting { line: 1, section: String::new(), name, value }]);
+    }
+    let all: Result<Vec<Setting>, _> = env_file::parse(text).collect();
+    let mut all = all.map_err(|mistake| mistake.to_string())?;
+    let Some(first) = all.iter().find(|setting| !setting.section.is_empty()).cloned() else { return Ok(all) };
+    let is_alone = all.iter().all(|setting| setting.section.is_empty() || setting.section == first.section);
+    let chosen = profile.unwrap_or(if is_alone { &first.section } else { "default" });
+    all.retain(|setting| setting.section.is_empty() || is_profile(&setting.section, chosen));
+    match all.iter().any(|setting| !setting.section.is_empty()) {
+        true => Ok(all),
+        false => Err(format!("line {}: no profile is [{chosen}]; name one of the file in AWS_PROFILE", first.line)),
+    }
+}
+
+/// ~/.aws/config has the word "profile" before the name.
+fn is_profile(section: &str, name: &str) -> bool {
+    section.strip_prefix("profile ").unwrap_or(section).trim() == name
+}

@@ -1,0 +1,154 @@
+//! Reads a time as people write it, and shows it so that nobody can mistake it.
+//!
+//! A time without an offset is local. A time that could mean two moments is refused.
+
+use chrono::{DateTime, Local, MappedLocalTime, NaiveDate, NaiveDateTime, NaiveTime, TimeZone};
+use holdfast_common::error::ClientError;
+use holdfast_proto::date::rfc3339;
+use std::fmt::Display;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+const WITH_OFFSET: [&str; 2] = ["%Y-%m-%d %H:%M:%S%.f %#z", "%Y-%m-%d %H:%M %#z"];
+const LOCAL: [&str; 2] = ["%Y-%m-%d %H:%M:%S%.f", "%Y-%m-%d %H:%M"];
+
+/// Seconds since 1970.
+///
+/// # Errors
+/// Usage: the text is no time, or could mean several.
+pub fn parse(text: &str) -> Result<i64, ClientError> {
+    parse_in(&Local, text).map_err(|why| ClientError::Usage(format!("--at \"{text}\" {why}")))
+}
+
+fn parse_in(zone: &impl TimeZone<Offset: Display>, text: &str) -> Result<i64, String> {
+    let text = text.trim();
+    let (date, time) = text.split_at_checked(10).unwrap_or((text, ""));
+    // Without this check, 22-12-20 would be a day of the year 22.
+    let is_date =
+        |date: &str| date.char_indices().all(|(at, c)| if matches!(at, 4 | 7) { c == '-' } else { c.is_ascii_digit() });
+    let unclear = || "is not a time: write it as \"2026-12-17 21:00\", or with an offset, 2026-12-17T21:00:00+01:00";
+    if date.len() != 10 || !is_date(date) {
+        return Err(unclear().to_owned());
+    }
+    let whole = format!("{date} {}", time.trim_start_matches(['T', 't']));
+    if let Some(time) = WITH_OFFSET.iter().find_map(|format| DateTime::parse_from_str(&whole, format).ok()) {
+        return Ok(time.timestamp());
+    }
+    let day = || NaiveDate::parse_from_str(date, "%Y-%m-%d").ok().filter(|_| time.is_empty());
+    let local = LOCAL.iter().find_map(|format| NaiveDateTime::parse_from_str(&whole, format).ok());
+    let local = local.or_else(|| day().map(|day| day.and_time(NaiveTime::MIN))).ok_or_else(unclear)?;
+    match zone.from_local_datetime(&local) {
+        MappedLocalTime::Single(time) => Ok(time.timestamp()),
+        MappedLocalTime::Ambiguous(first, second) => Err(format!(
+            "was twice here, because clocks were set back: add the offset, {} or {}",
+            first.offset(),
+            second.offset()
+        )),
+        MappedLocalTime::None => Err("never was here, because clocks were set forward: choose another time".to_owned()),
+    }
+}
+
+/// The time in UTC, as `holdfast backup --list` shows it, and the local time if that differs.
+pub fn show(seconds: i64) -> String {
+    show_in(&Local, seconds)
+}
+
+fn show_in(zone: &impl TimeZone<Offset: Display>, seconds: i64) -> String {
+    let utc = rfc3339(seconds);
+    match zone.timestamp_opt(seconds, 0).single() {
+        Some(local) if local.naive_local() != local.naive_utc() => {
+            format!("{utc} ({} here)", local.format("%Y-%m-%d %H:%M:%S %:z"))
+        }
+        _ => utc,
+    }
+}
+
+/// Seconds since 1970.
+pub fn now() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use chrono::{FixedOffset, Offset, Utc};
+
+    #[test]
+    fn a_time_is_read_as_people_write_it() {
+        let berlin = FixedOffset::east_opt(3600).expect("an offset");
+        let read = |text| parse_in(&berlin, text);
+        for text in [
+            "2026-12-22T20:41:48+01:00",
+            "2026-12-22T19:41:48Z",
+            "2026-12-22 19:41:48z",
+            "2026-12-22 19:41:48 +0000",
+            "2026-12-22 14:41:48.5 -05",
+            "2026-12-22 20:41:48",
+            " 2026-12-22T20:41:48 ",
+        ] {
+            assert_eq!(read(text).map(rfc3339), Ok("2026-12-22T19:41:48Z".to_owned()), "{text}");
+        }
+        assert_eq!(read("2026-12-22 20:41").map(rfc3339), Ok("2026-12-22T19:41:00Z".to_owned()));
+        assert_eq!(read("2026-12-22T20:41+02:00").map(rfc3339), Ok("2026-12-22T18:41:00Z".to_owned()));
+        assert_eq!(read("2026-12-22").map(rfc3339), Ok("2026-12-21T23:00:00Z".to_owned()));
+        for text in [
+            "22-12-2026",
+            "22-12-20",
+            "2026-22-12",
+            "12/22/2026",
+            "2026-02-30",
+            "2026-12-22T",
+            "2026-12-22 25:00",
+            "2026-12-22Z",
+            "2026-12-22 20:41:48 CET",
+            "2026-12-22 8pm",
+            "1766430000",
+            "yesterday",
+            "",
+            "äöüäöü",
+        ] {
+            assert!(read(text).is_err_and(|why| why.contains("write it as")), "{text}");
+        }
+    }
+
+    /// A zone in which clocks are set back from 03:00 to 02:00 on 2026-10-25, and forward on 2026-03-29.
+    #[derive(Clone, Copy, Debug)]
+    struct Changing;
+
+    impl TimeZone for Changing {
+        type Offset = FixedOffset;
+        fn from_offset(_: &FixedOffset) -> Changing {
+            Changing
+        }
+        fn offset_from_local_date(&self, _: &NaiveDate) -> MappedLocalTime<FixedOffset> {
+            MappedLocalTime::None
+        }
+        fn offset_from_local_datetime(&self, local: &NaiveDateTime) -> MappedLocalTime<FixedOffset> {
+            let offset = |hours| FixedOffset::east_opt(hours * 3600).expect("an offset");
+            match local.format("%m-%d %H").to_string().as_str() {
+                "10-25 02" => MappedLocalTime::Ambiguous(offset(2), offset(1)),
+                "03-29 02" => MappedLocalTime::None,
+                _ => MappedLocalTime::Single(offset(1)),
+            }
+        }
+        fn offset_from_utc_date(&self, _: &NaiveDate) -> FixedOffset {
+            Utc.fix()
+        }
+        fn offset_from_utc_datetime(&self, _: &NaiveDateTime) -> FixedOffset {
+            FixedOffset::east_opt(3600).expect("an offset")
+        }
+    }
+
+    #[test]
+    fn a_time_that_was_twice_or_never_is_refused() {
+        let twice = parse_in(&Changing, "2026-10-25 02:30").expect_err("twice");
+        assert!(twice.contains("+02:00 or +01:00"), "{twice}");
+        assert_eq!(parse_in(&Changing, "2026-10-25 02:30+02:00").map(rfc3339), Ok("2026-10-25T00:30:00Z".to_owned()));
+        assert!(parse_in(&Changing, "2026-03-29 02:30").is_err_and(|why| why.contains("never was")));
+    }
+
+    #[test]
+    fn a_time_is_shown_in_utc_and_here() {
+        assert_eq!(show_in(&Utc, 0), "1970-01-01T00:00:00Z");
+        assert_eq!(show_in(&Changing, 0), "1970-01-01T00:00:00Z (1970-01-01 01:00:00 +01:00 here)");
+    }
+}

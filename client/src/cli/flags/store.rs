@@ -1,0 +1,60 @@
+//! The flags that say where the objects of a volume are, and how to reach them.
+
+use holdfast_admin::storage::credentials::StoreOptions;
+use holdfast_admin::storage::{BucketOptions, names};
+use std::path::PathBuf;
+
+/// Flags that say where a volume's objects are.
+#[derive(Clone, Debug, clap::Args)]
+#[group(args = ["storage", "bucket"])]
+pub struct BucketFlags {
+    /// Kind of object store: s3, gs, azure, webdav or file; or a name of JuiceFS, such as minio, oss or wasb
+    #[arg(long, value_name = "KIND", value_parser = names::parse)]
+    pub storage: String,
+    /// Where the objects go: s3://bucket, http(s)://endpoint/bucket, gs://bucket, az://container, /directory
+    #[arg(long, value_name = "URL")]
+    pub bucket: String,
+    /// Do not sync objects to disk (file storage only, for tests)
+    #[arg(long)]
+    pub no_sync: bool,
+    #[command(flatten)]
+    pub store: StoreFlags,
+}
+
+impl BucketFlags {
+    pub fn options(&self) -> BucketOptions {
+        let BucketFlags { storage, bucket, no_sync, store } = self.clone();
+        BucketOptions { kind: storage, url: bucket, no_sync, store: store.into() }
+    }
+}
+
+/// Flags for the credentials and options of an object store.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct StoreFlags {
+    /// File with credentials: lines NAME=VALUE, with the names of the environment variables, or AWS's profiles
+    #[arg(long, value_name = "FILE")]
+    pub credentials_file: Option<PathBuf>,
+    /// Environment variable with the access key or user name
+    #[arg(long, value_name = "NAME")]
+    pub access_key_env: Option<String>,
+    /// Environment variable with the secret key or password
+    #[arg(long, value_name = "NAME")]
+    pub secret_key_env: Option<String>,
+    /// Option of the store, e.g. region=eu-west-1; no secrets; may be repeated
+    #[arg(long = "option", value_name = "NAME=VALUE")]
+    pub options: Vec<String>,
+    /// Keep no credentials in the cluster; each machine uses its own (environment, AWS profile or cloud role)
+    #[arg(long)]
+    pub machine_credentials: bool,
+    /// Region of the bucket (s3)
+    #[arg(long)]
+    pub region: Option<String>,
+}
+
+impl From<StoreFlags> for StoreOptions {
+    fn from(flags: StoreFlags) -> StoreOptions {
+        let StoreFlags { credentials_file, access_key_env, secret_key_env, options, machine_credentials, region } =
+            flags;
+        StoreOptions { credentials_file, access_key_env, secret_key_env, options, machine_credentials, region }
+    }
+}

@@ -1,0 +1,87 @@
+//! `holdfast clone`: copies a tree as it is at one moment, without its data. The mount asks the cluster for it, with
+//! the caller's rights.
+
+use super::files::{failed, open_above};
+use crate::cli::print_line;
+use crate::cli::terminal::spinner;
+use holdfast_common::error::ClientError;
+use holdfast_fuse::control;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+const EXAMPLES: &str = "\
+DST appears whole or not at all, and others may go on writing in SRC. Modes, times, links and extended attributes are
+kept. As with `cp -a`, only root keeps the owners. The clone counts in quotas like a copy. A snapshot that root makes
+counts in no quota of a user or group.
+
+Examples:
+  holdfast clone /mnt/data/checkout /mnt/data/build-17
+  holdfast clone --read-only /mnt/data/db /mnt/data/db-before-upgrade
+  holdfast rmr /mnt/data/db-before-upgrade
+
+Exit codes: 0 done; 1 failed; 2 wrong usage.";
+
+/// Pause while the volume has too many clones under way.
+const BUSY_PAUSE: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Args {
+    /// Directory or file on a mount
+    #[arg(value_name = "SRC")]
+    pub source: PathBuf,
+    /// New name on the same mount
+    #[arg(value_name = "DST")]
+    pub target: PathBuf,
+    /// Make a snapshot of a directory: nobody can change it, and `holdfast rmr` removes it
+    #[arg(long)]
+    pub read_only: bool,
+    /// JuiceFS's flag for what is always done here
+    #[arg(short, long, hide = true)]
+    pub preserve: bool,
+}
+
+/// # Errors
+/// Failed, with the reason.
+pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
+    // Opening a pipe would wait for a writer.
+    let source = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(&args.source);
+    let source = source.map_err(|error| failed(&args.source, &error))?;
+    let (dir, name) = open_above(&args.target).map_err(|error| failed(&args.target, &error))?;
+    let (mut id, progress) = (0, spinner("cloning"));
+    let outcome = loop {
+        match control::clone(&source, (&dir, name), args.read_only, id) {
+            Ok(reply) if reply.is_whole => break Ok(reply.count),
+            Ok(reply) => {
+                id = reply.id;
+                progress.set_message(format!("cloning: {} files and directories", reply.count));
+            }
+            Err(error) if error.raw_os_error() == Some(libc::EBUSY) => {
+                progress.set_message("waiting for other clones");
+                std::thread::sleep(BUSY_PAUSE);
+            }
+            Err(error) => break Err(explain(args, &error)),
+        }
+    };
+    progress.finish_and_clear();
+    print_line(&format!("{} files and directories are cloned", outcome?));
+    Ok(ExitCode::SUCCESS)
+}
+
+fn explain(args: &Args, error: &io::Error) -> ClientError {
+    let why = match error.raw_os_error().unwrap_or_default() {
+        libc::ENOTTY | libc::EXDEV => "both must be on the same holdfast mount",
+        libc::EOPNOTSUPP => "clones need feature level 1: upgrade all nodes, and see `holdfast cluster status`",
+        libc::EACCES => "permission denied: you must be able to read all of the source, and to make the new name",
+        libc::EPERM => "not permitted: only root clones devices, and nobody clones the trash or into it",
+        libc::ENOTDIR if args.read_only => "--read-only is for directories",
+        libc::ESTALE => "the clone was interrupted for too long, or its directory has changed: run the command again",
+        libc::ELOOP => "the tree is more than 4094 directories deep",
+        _ => &error.to_string(),
+    };
+    ClientError::Failed(format!("cannot clone {} to {}: {why}", args.source.display(), args.target.display()))
+}

@@ -1,0 +1,13 @@
+//! Commands that take a path, and ask the mount that has it.
+
+pub mod clone;
+pub mod compact;
+pub mod debug;
+mod files;
+pub mod info;
+pub mod profile;
+pub mod rmr;
+pub mod stats;
+pub mod summary;
+pub mod untrash;
+pub mod warmup;

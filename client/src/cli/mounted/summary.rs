@@ -1,0 +1,231 @@
+//! `holdfast summary`: how many files are in a tree, how large they are, and where the largest parts are.
+
+use super::files::failed;
+use crate::cli::terminal::spinner;
+use crate::cli::{print_json, print_line, size};
+use holdfast_common::error::ClientError;
+use indicatif::ProgressBar;
+use serde_json::{Value, json};
+use std::cmp::Reverse;
+use std::collections::HashSet;
+use std::fs::{self, Metadata};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+const EXAMPLES: &str = "\
+SIZE is the length of the files, and USED what they take, without their holes. A file with several names counts once.
+
+Examples:
+  holdfast summary /mnt/data
+  holdfast summary /mnt/data --depth 3 --entries 20
+
+Exit codes: 0 done; 1 failed; 2 wrong usage.";
+
+const BLOCK_BYTES: u64 = 512;
+
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Args {
+    /// Directory
+    #[arg(value_name = "PATH")]
+    pub path: PathBuf,
+    /// Show so many levels of directories
+    #[arg(short, long, default_value_t = 2)]
+    pub depth: u8,
+    /// Show so many entries of each directory, the largest first
+    #[arg(short, long, default_value_t = 10)]
+    pub entries: u32,
+    /// Threads that look
+    #[arg(short = 'p', long, value_name = "COUNT", default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=256))]
+    pub threads: u16,
+    /// Print JSON
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// A directory, with what is below it; or a file.
+#[derive(Clone, Debug, Default)]
+pub struct Part {
+    pub path: PathBuf,
+    pub files: u64,
+    pub dirs: u64,
+    /// Length of the files.
+    pub bytes: u64,
+    /// What they take.
+    pub used: u64,
+    parts: Vec<Part>,
+}
+
+impl Part {
+    fn add(&mut self, other: &Part) {
+        self.files += other.files;
+        self.dirs += other.dirs;
+        self.bytes += other.bytes;
+        self.used += other.used;
+    }
+
+    fn json(&self) -> Value {
+        let parts: Vec<Value> = self.parts.iter().map(Part::json).collect();
+        json!({
+            "path": self.path.to_string_lossy(), "files": self.files, "dirs": self.dirs, "bytes": self.bytes,
+            "used_bytes": self.used, "entries": parts,
+        })
+    }
+
+    fn lines(&self, out: &mut String) {
+        let slash = if self.dirs > 0 { "/" } else { "" };
+        let (bytes, used) = (size::show(self.bytes), size::show(self.used));
+        *out += &format!("{bytes:>12}{used:>12}{:>12}{:>10}  {}{slash}\n", self.files, self.dirs, self.path.display());
+        self.parts.iter().for_each(|part| part.lines(out));
+    }
+}
+
+/// What all threads share.
+struct Search<'a> {
+    device: u64,
+    entries: usize,
+    /// Files with several names that were counted.
+    seen: Mutex<HashSet<u64>>,
+    /// Threads that may still be started.
+    threads: AtomicUsize,
+    progress: &'a ProgressBar,
+}
+
+/// # Errors
+/// Failed: the path does not exist, or a directory is not readable.
+pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
+    let progress = spinner("looking");
+    let total = total(&args.path, args.depth, args.entries as usize, args.threads.into(), &progress);
+    progress.finish_and_clear();
+    let total = total?;
+    if args.json {
+        print_json(&total.json());
+    } else {
+        let mut text = format!("{:>12}{:>12}{:>12}{:>10}  PATH\n", "SIZE", "USED", "FILES", "DIRS");
+        total.lines(&mut text);
+        print_line(text.trim_end());
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Counts what is at a path, with the largest entries of so many levels.
+///
+/// # Errors
+/// Failed: the path does not exist, or a directory is not readable.
+pub fn total(
+    path: &Path,
+    depth: u8,
+    entries: usize,
+    threads: usize,
+    progress: &ProgressBar,
+) -> Result<Part, ClientError> {
+    let metadata = fs::symlink_metadata(path).map_err(|error| failed(path, &error))?;
+    let (seen, threads) = (Mutex::default(), AtomicUsize::new(threads.saturating_sub(1)));
+    let search = Search { device: metadata.dev(), entries, seen, threads, progress };
+    search.look(path, &metadata, depth)
+}
+
+impl Search<'_> {
+    fn look(&self, path: &Path, metadata: &Metadata, depth: u8) -> Result<Part, ClientError> {
+        let mut total = Part { path: path.to_owned(), ..Part::default() };
+        if !metadata.is_dir() {
+            let is_first = metadata.nlink() < 2
+                || self.seen.lock().unwrap_or_else(std::sync::PoisonError::into_inner).insert(metadata.ino());
+            total.files = 1;
+            if is_first {
+                (total.bytes, total.used) = (metadata.len(), metadata.blocks() * BLOCK_BYTES);
+            }
+            return Ok(total);
+        }
+        total.dirs = 1;
+        // Another filesystem is mounted there.
+        if metadata.dev() != self.device {
+            return Ok(total);
+        }
+        self.progress.set_message(path.display().to_string());
+        let below = depth.saturating_sub(1);
+        let (mut dirs, mut parts) = (Vec::new(), Vec::new());
+        for entry in fs::read_dir(path).map_err(|error| failed(path, &error))? {
+            let entry = entry.map_err(|error| failed(path, &error))?;
+            // Somebody may have removed it.
+            let Ok(metadata) = entry.metadata() else { continue };
+            if metadata.is_dir() {
+                dirs.push((entry.path(), metadata));
+            } else {
+                let file = self.look(&entry.path(), &metadata, 0)?;
+                total.add(&file);
+                self.keep(&mut parts, file, depth);
+            }
+        }
+        for dir in self.look_into(dirs, below)? {
+            total.add(&dir);
+            self.keep(&mut parts, dir, depth);
+        }
+        parts.sort_by_key(|part| Reverse(part.bytes));
+        parts.truncate(self.entries);
+        total.parts = parts;
+        Ok(total)
+    }
+
+    /// Remembers an entry if it may be shown.
+    fn keep(&self, parts: &mut Vec<Part>, part: Part, depth: u8) {
+        if depth == 0 {
+            return;
+        }
+        parts.push(part);
+        if parts.len() > 2 * self.entries + 1024 {
+            parts.sort_by_key(|part| Reverse(part.bytes));
+            parts.truncate(self.entries);
+        }
+    }
+
+    /// Looks into directories, with further threads while there are some.
+    fn look_into(&self, dirs: Vec<(PathBuf, Metadata)>, depth: u8) -> Result<Vec<Part>, ClientError> {
+        std::thread::scope(|scope| {
+            let (mut threads, mut found) = (Vec::new(), Vec::new());
+            for (path, metadata) in dirs {
+                let is_free = self.threads.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(1)).is_ok();
+                if is_free {
+                    threads.push(scope.spawn(move || {
+                        let part = self.look(&path, &metadata, depth);
+                        self.threads.fetch_add(1, Relaxed);
+                        part
+                    }));
+                } else {
+                    found.push(self.look(&path, &metadata, depth)?);
+                }
+            }
+            for thread in threads {
+                found.push(thread.join().unwrap_or_else(|_| Err(ClientError::Failed("a thread panicked".into())))?);
+            }
+            Ok(found)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tree_is_counted_once_with_its_largest_parts_first() {
+        let dir = tempfile::tempdir().expect("a directory");
+        for (name, len) in [("a/small", 10), ("a/b/large", 3_000), ("c", 500)] {
+            let path = dir.path().join(name);
+            fs::create_dir_all(path.parent().expect("above")).expect("makes");
+            fs::write(path, vec![1; len]).expect("writes");
+        }
+        fs::hard_link(dir.path().join("c"), dir.path().join("a/again")).expect("links");
+        for threads in [1, 4] {
+            let total = total(dir.path(), 2, 2, threads, &ProgressBar::hidden()).expect("counts");
+            assert_eq!((total.files, total.dirs, total.bytes), (4, 3, 3_510));
+            let names: Vec<_> = total.parts.iter().map(|part| part.path.file_name().expect("a name")).collect();
+            assert_eq!(names, ["a", "c"]);
+            assert_eq!(total.parts[0].parts[0].bytes, 3_000);
+            assert!(total.parts[0].parts[0].parts.is_empty(), "two levels");
+        }
+    }
+}

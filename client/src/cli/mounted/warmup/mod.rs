@@ -1,0 +1,218 @@
+//! `holdfast warmup`: reads files into the cache of a mount, before somebody waits for them.
+
+mod walk;
+
+use super::files::{Failures, failed, is_passed_over};
+use crate::cli::terminal::spinner;
+use crate::cli::{print_json, print_line, size};
+use holdfast_blocks::buffer::AlignedBuf;
+use holdfast_common::error::ClientError;
+use holdfast_data::Aim;
+use holdfast_fuse::control;
+use holdfast_proto::limits::CHUNK_BYTES;
+use indicatif::ProgressBar;
+use parking_lot::Mutex;
+use serde_json::json;
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::mpsc::{Receiver, sync_channel};
+use walk::Walk;
+
+const EXAMPLES: &str = "\
+With --cache-dir, the mount keeps what it has read across restarts. Without, it has only its memory.
+Symbolic links are followed if they lead to a holdfast mount. The result says what is in the cache at the end.
+
+Examples:
+  holdfast warmup /mnt/data/train
+  holdfast warmup --check /mnt/data/train       # how much of it is in the cache
+  holdfast warmup --evict /mnt/data/last-month
+
+Exit codes: 0 done; 1 a path failed, or the cache has not kept (--evict: dropped) everything; 2 wrong usage.";
+
+/// Bytes of one read.
+const READ_BYTES: usize = 4 << 20;
+/// Files that wait for a thread.
+const FILES_WAITING_MAX: usize = 1024;
+
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Args {
+    /// Files on a mount, or directories with such files
+    #[arg(value_name = "PATH", required_unless_present = "file")]
+    pub paths: Vec<PathBuf>,
+    /// Also take paths from this file, one a line
+    #[arg(short, long, value_name = "FILE")]
+    pub file: Option<PathBuf>,
+    /// Files that are read at the same time
+    #[arg(short = 'p', long, value_name = "COUNT", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=1024))]
+    pub threads: u16,
+    /// Only say how much is in the cache
+    #[arg(long, conflicts_with = "evict")]
+    pub check: bool,
+    /// Drop the files from the cache
+    #[arg(long)]
+    pub evict: bool,
+    /// Print JSON
+    #[arg(long)]
+    pub json: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Totals {
+    files: u64,
+    near: u64,
+    total: u64,
+    /// Links that lead to nothing that a mount could cache.
+    links_skipped: u64,
+}
+
+/// # Errors
+/// Failed: a path does not exist, is not readable, or is not on a Holdfast mount. Or the files do not fit.
+pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
+    let mut paths = args.paths.clone();
+    if let Some(list) = &args.file {
+        let text = fs::read(list).and_then(|bytes| Ok(holdfast_daemon::text_file::decode(&bytes)?));
+        let text = text.map_err(|error| failed(list, &error))?;
+        paths.extend(text.lines().map(str::trim).filter(|line| !line.is_empty()).map(PathBuf::from));
+    }
+    let aim = match (args.check, args.evict) {
+        (true, _) => Aim::Check,
+        (_, true) => Aim::Evict,
+        _ => Aim::Complete,
+    };
+    let (mut failures, pass) = (Failures::default(), Pass { paths: &paths, threads: args.threads, aim });
+    let mut totals = pass.run(Some(&mut failures))?;
+    if aim != Aim::Check {
+        // Later files may have evicted earlier ones, and a busy disk drops work. The first pass has named the paths
+        // that fail.
+        let now = Pass { aim: Aim::Check, ..pass }.run(failures.is_empty().then_some(&mut failures))?;
+        if let Some(left) = left_undone(aim, now) {
+            failures.add(ClientError::Failed(left));
+        }
+        totals = if aim == Aim::Complete { now } else { totals };
+    }
+    print(args, totals);
+    failures.end().map(|()| ExitCode::SUCCESS)
+}
+
+/// What the cache shows to be undone at the end.
+fn left_undone(aim: Aim, Totals { near, total, .. }: Totals) -> Option<String> {
+    match aim {
+        Aim::Complete if near < total => Some(format!(
+            "the cache has not kept {}: see --cache-size, --free-space-ratio and --cache-partial-only of the mount, \
+             and its log",
+            size::show(total - near)
+        )),
+        Aim::Evict if near > 0 => {
+            Some(format!("the cache still has {}: a program may be reading the files; try again", size::show(near)))
+        }
+        _ => None,
+    }
+}
+
+fn print(args: &Args, Totals { files, near, total, links_skipped }: Totals) {
+    if args.json {
+        let told = json!({ "files": files, "cached_bytes": near, "bytes": total, "skipped_links": links_skipped });
+        return print_json(&told);
+    }
+    let verb = if args.evict { "were" } else { "are" };
+    print_line(&format!("{files} files: {} of {} {verb} in the cache", size::show(near), size::show(total)));
+    if links_skipped > 0 {
+        print_line(&format!(
+            "{links_skipped} symbolic links were skipped: they lead nowhere, to a directory above them, or out of \
+             holdfast"
+        ));
+    }
+}
+
+/// One visit of all files.
+#[derive(Clone, Copy)]
+struct Pass<'a> {
+    paths: &'a [PathBuf],
+    threads: u16,
+    aim: Aim,
+}
+
+impl Pass<'_> {
+    /// Threads take the files that one finds. A path that fails does not stop the others.
+    fn run(self, failures: Option<&mut Failures>) -> Result<Totals, ClientError> {
+        let mut walk = Walk::new()?;
+        let progress = spinner(if self.aim == Aim::Complete { "warming up" } else { "looking into the cache" });
+        let (files, queue) = sync_channel::<PathBuf>(FILES_WAITING_MAX);
+        let (queue, totals, failures) = (Mutex::new(queue), Mutex::new(Totals::default()), Mutex::new(failures));
+        let fail = |error| {
+            if let Some(failures) = failures.lock().as_mut() {
+                progress.suspend(|| failures.add(error));
+            }
+        };
+        std::thread::scope(|scope| {
+            for _ in 0..self.threads {
+                scope.spawn(|| self.visit_files(&queue, &totals, &progress, &fail));
+            }
+            // The queue outlives the sender, so nothing is refused.
+            walk.run(self.paths, &mut |found| found.map_or_else(&fail, |path| drop(files.send(path))));
+            drop(files);
+        });
+        progress.finish_and_clear();
+        Ok(Totals { links_skipped: walk.links_skipped, ..totals.into_inner() })
+    }
+
+    fn visit_files(
+        self,
+        queue: &Mutex<Receiver<PathBuf>>,
+        totals: &Mutex<Totals>,
+        progress: &ProgressBar,
+        fail: &impl Fn(ClientError),
+    ) {
+        loop {
+            let next = queue.lock().recv();
+            let Ok(path) = next else { return };
+            match visit(&path, self.aim) {
+                Ok((near, total)) => {
+                    let mut totals = totals.lock();
+                    totals.files += 1;
+                    totals.near += near;
+                    totals.total += total;
+                    progress.set_message(format!("{} files, {}", totals.files, size::show(totals.total)));
+                }
+                Err(error) if is_passed_over(&error) => {}
+                Err(error) => fail(failed(&path, &error)),
+            }
+        }
+    }
+}
+
+/// Returns the bytes of a file that are in the cache, and those that could be.
+fn visit(path: &Path, aim: Aim) -> io::Result<(u64, u64)> {
+    let file = open(path, 0)?;
+    // Past the kernel's pages, which the mount would not hear of.
+    let direct = (aim == Aim::Complete).then(|| open(path, libc::O_DIRECT)).transpose()?;
+    let (mut from, mut near, mut total) = (Some(0), 0, 0);
+    while let Some(at) = from {
+        direct.iter().try_for_each(|file| read(file, at..at + u64::from(CHUNK_BYTES)))?;
+        let part = control::near(&file, at, aim)?;
+        (from, near, total) = (part.0, near + part.1, total + part.2);
+    }
+    Ok((near, total))
+}
+
+/// Only the owner of a file may leave the time of its last read as it is.
+fn open(path: &Path, flags: i32) -> io::Result<File> {
+    let open = |more| OpenOptions::new().read(true).custom_flags(libc::O_NOFOLLOW | flags | more).open(path);
+    open(libc::O_NOATIME).or_else(|_| open(0))
+}
+
+fn read(file: &File, mut range: Range<u64>) -> io::Result<()> {
+    let mut buffer = AlignedBuf::for_reading(READ_BYTES);
+    while !range.is_empty() {
+        match file.read_at(buffer.as_mut_slice(), range.start)? {
+            0 => break,
+            len => range.start += len as u64,
+        }
+    }
+    Ok(())
+}

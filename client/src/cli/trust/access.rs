@@ -1,0 +1,255 @@
+//! `holdfast access`: which client may do what. The cluster stores the grants, and checks each operation.
+
+use crate::cli::flags::split;
+use crate::cli::terminal::confirmed;
+use crate::cli::tls::TlsFlags;
+use crate::cli::{ClusterFlags, block_on, print_json, print_line};
+use comfy_table::{ContentArrangement, Table, presets};
+use holdfast_common::error::ClientError;
+use holdfast_meta::admin::{Change, ask_leader, change};
+use holdfast_proto::pb;
+use serde_json::json;
+use std::process::ExitCode;
+
+const EXAMPLES: &str = "\
+CLIENT is the name in the client's certificate (`holdfast cert client NAME`). Until you enforce grants, every
+certificate of the cluster's authority may do everything. Nodes and administrators always may.
+
+Examples (with HOLDFAST_META):
+  holdfast access grant ci-farm                          # the whole volume
+  holdfast access grant viewer --read-only --subdir /reports
+  holdfast access grant backup --read-only --all-volumes
+  holdfast access list                                   # also shows sessions without a grant
+  holdfast access enforce
+  holdfast access revoke ci-farm
+
+A change ends the affected sessions within seconds. Their mounts open new sessions by themselves, with the new rights.
+
+--subdir names a directory by its path. If it is renamed, the mounts that have it keep it, and new ones are refused
+until you grant the new path.
+
+--subdir protects names, attributes and changes, but not data: every client with a grant gets the credentials of the
+volume's object store, and could read all objects there. If that matters, give each client its own volume.
+
+Exit codes: 0 done, 1 failed, 2 wrong usage.";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Args {
+    #[command(subcommand)]
+    what: What,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum What {
+    /// Set what a client may do in the volume; replaces its old grant there
+    Grant(GrantArgs),
+    /// Remove a client's grant for the volume
+    Revoke(RevokeArgs),
+    /// Show all grants, and the sessions without a grant
+    List {
+        #[command(flatten)]
+        cluster: ClusterFlags,
+        /// Print JSON instead of a table
+        #[arg(long)]
+        json: bool,
+    },
+    /// Enforce grants: from now on, clients may do only what is granted
+    Enforce {
+        #[command(flatten)]
+        cluster: ClusterFlags,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Stop enforcing grants: every certificate may do everything
+    Open {
+        #[command(flatten)]
+        cluster: ClusterFlags,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+#[command(override_usage = "holdfast access grant [OPTIONS] [META] <CLIENT>")]
+struct GrantArgs {
+    /// META [default: $HOLDFAST_META], and the client's name
+    #[arg(value_name = "META> <CLIENT", num_args = 1..=2, required = true)]
+    words: Vec<String>,
+    /// Allow reading only
+    #[arg(long)]
+    read_only: bool,
+    /// Allow only this directory of the volume, and everything below it
+    #[arg(long, value_name = "DIR", default_value = "", hide_default_value = true)]
+    subdir: String,
+    /// Grant all volumes, also future ones; a grant for a single volume wins over this one
+    #[arg(long)]
+    all_volumes: bool,
+    /// Allow everything that administrators may do
+    #[arg(long, conflicts_with_all = ["read_only", "subdir", "all_volumes"])]
+    admin: bool,
+    #[command(flatten)]
+    tls: TlsFlags,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(override_usage = "holdfast access revoke [OPTIONS] [META] <CLIENT>")]
+struct RevokeArgs {
+    /// META [default: $HOLDFAST_META], and the client's name
+    #[arg(value_name = "META> <CLIENT", num_args = 1..=2, required = true)]
+    words: Vec<String>,
+    /// Remove all grants of the client, for all volumes
+    #[arg(long)]
+    all: bool,
+    #[command(flatten)]
+    tls: TlsFlags,
+}
+
+/// # Errors
+/// One line that names what to do.
+pub fn run(args: Args) -> Result<ExitCode, ClientError> {
+    match args.what {
+        What::Grant(args) => grant(&args)?,
+        What::Revoke(args) => revoke(&args)?,
+        What::List { cluster, json } => list(&cluster, json)?,
+        What::Enforce { cluster, yes } => enforce(&cluster, yes)?,
+        What::Open { cluster } => {
+            let (_, config) = cluster.load()?;
+            block_on(change(&config, Change::Enforce(false)))?;
+            print_line("open: every certificate may do everything");
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn in_words(grant: &pb::Grant) -> String {
+    if grant.admin {
+        return "everything, as an administrator".to_owned();
+    }
+    let what = if grant.read_only { "read" } else { "read and write" };
+    let below = if grant.path.is_empty() { "all of".to_owned() } else { format!("{} of", grant.path) };
+    let volume = if grant.volume.is_empty() { "every volume" } else { &grant.volume };
+    format!("{what} {below} {volume}")
+}
+
+fn grant(args: &GrantArgs) -> Result<(), ClientError> {
+    let (meta, client) = split(&args.words);
+    let (url, config) = ClusterFlags { meta, tls: args.tls.clone() }.load()?;
+    let volume = if args.all_volumes || args.admin { String::new() } else { url.volume()?.to_owned() };
+    let (client, path) = (client.to_owned(), args.subdir.clone());
+    let grant = pb::Grant { client, volume, path, read_only: args.read_only, admin: args.admin };
+    let listed = block_on(async {
+        change(&config, Change::Grant(grant.clone())).await?;
+        ask_leader(&config, async |mut admin| admin.list_access(pb::ListAccessRequest {}).await).await
+    })?;
+    print_line(&format!("{} may {}", grant.client, in_words(&grant)));
+    if !listed.enforced {
+        print_line("grants are not enforced yet: see `holdfast access list`, then run `holdfast access enforce`");
+    }
+    Ok(())
+}
+
+fn revoke(args: &RevokeArgs) -> Result<(), ClientError> {
+    let (meta, client) = split(&args.words);
+    let (url, config) = ClusterFlags { meta, tls: args.tls.clone() }.load()?;
+    let volume = if args.all { None } else { Some(url.volume()?.to_owned()) };
+    block_on(change(&config, Change::Revoke { client: client.to_owned(), volume }))?;
+    print_line(&format!("{client}: revoked"));
+    Ok(())
+}
+
+fn enforce(cluster: &ClusterFlags, yes: bool) -> Result<(), ClientError> {
+    let (_, config) = cluster.load()?;
+    let ask = async |mut admin: holdfast_meta::admin::Admin| admin.list_access(pb::ListAccessRequest {}).await;
+    let listed = block_on(ask_leader(&config, ask))?;
+    if !listed.enforced && listed.foreign_count > 0 && !yes {
+        print_line(&foreign(&listed));
+        if !confirmed("enforce grants, and end these sessions?")? {
+            return Err(ClientError::Failed("nothing was changed".to_owned()));
+        }
+    }
+    block_on(change(&config, Change::Enforce(true)))?;
+    print_line("enforced: only what is granted is allowed");
+    Ok(())
+}
+
+fn foreign(listed: &pb::ListAccessReply) -> String {
+    let mut lines = vec![format!("{} sessions have no grant:", listed.foreign_count)];
+    let who = |identity: &str| if identity.is_empty() { "no certificate".to_owned() } else { identity.to_owned() };
+    lines.extend(listed.foreign.iter().map(|session| {
+        let pb::ForeignSession { session, identity, host, volume } = session;
+        format!("  {session}: {} on {host}, volume {volume}", who(identity))
+    }));
+    lines.join("\n")
+}
+
+fn list(cluster: &ClusterFlags, json: bool) -> Result<(), ClientError> {
+    let (_, config) = cluster.load()?;
+    let ask = async |mut admin: holdfast_meta::admin::Admin| admin.list_access(pb::ListAccessRequest {}).await;
+    let listed = block_on(ask_leader(&config, ask))?;
+    if json {
+        print_json(&as_json(&listed));
+        return Ok(());
+    }
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
+    table.set_header(["CLIENT", "MAY"]);
+    for grant in &listed.grants {
+        let lost = if listed.lost.contains(grant) { ": nothing, because there is no such directory now" } else { "" };
+        table.add_row([grant.client.clone(), format!("{}{lost}", in_words(grant))]);
+    }
+    if !listed.grants.is_empty() {
+        print_line(&table.trim_fmt());
+    }
+    match listed.enforced {
+        true => print_line("enforced: everybody else may do nothing, except nodes and administrators"),
+        false => print_line("not enforced: every certificate may do everything"),
+    }
+    if listed.foreign_count > 0 {
+        print_line(&foreign(&listed));
+    }
+    Ok(())
+}
+
+fn as_json(listed: &pb::ListAccessReply) -> serde_json::Value {
+    let grant = |grant: &pb::Grant| {
+        json!({
+            "client": grant.client,
+            "volume": Some(&grant.volume).filter(|volume| !volume.is_empty()),
+            "subdir": Some(&grant.path).filter(|path| !path.is_empty()),
+            "read_only": grant.read_only,
+            "admin": grant.admin,
+            "subdir_missing": listed.lost.contains(grant),
+        })
+    };
+    let session = |session: &pb::ForeignSession| {
+        json!({
+            "session": session.session,
+            "identity": Some(&session.identity).filter(|identity| !identity.is_empty()),
+            "host": session.host,
+            "volume": session.volume,
+        })
+    };
+    json!({
+        "enforced": listed.enforced,
+        "grants": listed.grants.iter().map(grant).collect::<Vec<_>>(),
+        "sessions_without_grant": listed.foreign.iter().map(session).collect::<Vec<_>>(),
+        "sessions_without_grant_count": listed.foreign_count,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_grant_reads_as_a_sentence() {
+        let grant = |volume: &str, path: &str, read_only| pb::Grant {
+            volume: volume.into(),
+            path: path.into(),
+            read_only,
+            ..Default::default()
+        };
+        assert_eq!(in_words(&grant("photos", "", false)), "read and write all of photos");
+        assert_eq!(in_words(&grant("", "/reports", true)), "read /reports of every volume");
+    }
+}

@@ -1,0 +1,155 @@
+//! `holdfast cert`: a certificate authority for clusters whose operators have none.
+
+use crate::cli::{print_json, print_line};
+use holdfast_admin::authority::{self, Authority, read};
+use holdfast_common::error::ClientError;
+use holdfast_daemon::certificate::{self, Identity, Role};
+use holdfast_daemon::tls;
+use serde_json::json;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+const EXAMPLES: &str = "\
+Nodes, clients and administrators prove their identity with certificates of one authority. `holdfast access` says what
+clients may do.
+
+Examples:
+  holdfast cert authority                      # once; copy ca.pem to every machine, and ca.key to none
+  holdfast cert node meta1.example.net         # the name under which others reach the node, as in [peers]
+  holdfast cert client ci-farm
+  holdfast cert admin alice
+  holdfast cert monitor prometheus             # may only read metrics
+  holdfast cert show ci-farm.pem
+
+Each command writes NAME.pem and its key, NAME.key. Run it again to renew the certificate; the key stays the same.
+Then copy NAME.pem to the machine. Nodes load it within a minute, and mounts when they are reloaded.
+
+Exit codes: 0 done, 1 failed, 2 wrong usage.";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Args {
+    #[command(subcommand)]
+    what: What,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum What {
+    /// Create the authority of a new cluster
+    Authority {
+        /// Days until the authority expires, and all its certificates with it
+        #[arg(long, default_value_t = 3650, value_parser = days)]
+        days: u32,
+        #[command(flatten)]
+        place: Place,
+    },
+    /// Create or renew the certificate of a metadata node
+    Node {
+        /// Name or address under which others reach the node
+        host: String,
+        /// More names and addresses of the node
+        more_hosts: Vec<String>,
+        #[command(flatten)]
+        issue: Issue,
+    },
+    /// Create or renew the certificate of a client
+    Client {
+        /// Name of the client, as in `holdfast access grant NAME`
+        name: String,
+        #[command(flatten)]
+        issue: Issue,
+    },
+    /// Create or renew the certificate of an administrator, who may do everything
+    Admin {
+        /// Name of the administrator
+        name: String,
+        #[command(flatten)]
+        issue: Issue,
+    },
+    /// Create or renew the certificate of a program that may only read metrics
+    Monitor {
+        /// Name of the program
+        name: String,
+        #[command(flatten)]
+        issue: Issue,
+    },
+    /// Print a new key: for `secrets-key` in metad.toml, which encrypts credentials of object stores, or for backups
+    SealingKey,
+    /// Show the owner and the last day of a certificate
+    Show {
+        /// Certificate (PEM file)
+        file: PathBuf,
+        /// Print JSON instead of text
+        #[arg(long)]
+        json: bool,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+struct Place {
+    /// Directory of the authority
+    #[arg(long, default_value = ".")]
+    dir: PathBuf,
+}
+
+fn days(text: &str) -> Result<u32, String> {
+    crate::cli::flags::volume::days(text, 1..=36_500)
+}
+
+#[derive(Debug, clap::Args)]
+struct Issue {
+    /// Days until the certificate expires
+    #[arg(long, default_value_t = 825, value_parser = days)]
+    days: u32,
+    #[command(flatten)]
+    place: Place,
+}
+
+/// # Errors
+/// One line that names what to do.
+pub fn run(args: Args) -> Result<ExitCode, ClientError> {
+    match args.what {
+        What::Authority { days, place } => {
+            let made = Authority { dir: place.dir }.found(days)?;
+            print_line(&format!("{}, until {}", made.display(), last_day(&made)?));
+        }
+        What::Node { host, mut more_hosts, issue } => {
+            more_hosts.insert(0, host.clone());
+            make(Role::Node, &host, &more_hosts, issue)?;
+        }
+        What::Client { name, issue } => make(Role::Client, &name, &[], issue)?,
+        What::Admin { name, issue } => make(Role::Admin, &name, &[], issue)?,
+        What::Monitor { name, issue } => make(Role::Monitor, &name, &[], issue)?,
+        What::SealingKey => {
+            print_line(authority::new_sealing_key().trim_end());
+        }
+        What::Show { file, json } => show(&file, json)?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn make(role: Role, name: &str, hosts: &[String], Issue { days, place }: Issue) -> Result<(), ClientError> {
+    let identity = Identity::new(role, name).map_err(ClientError::Usage)?;
+    let made = Authority { dir: place.dir }.issue(&identity, hosts, days)?;
+    print_line(&format!("{}: {identity}, until {}", made.display(), last_day(&made)?));
+    Ok(())
+}
+
+fn last_day(file: &Path) -> Result<String, ClientError> {
+    let unreadable = || ClientError::Failed(format!("{}: cannot read when the certificate expires", file.display()));
+    Ok(tls::day(certificate::ends(&read(file)?).ok_or_else(unreadable)?.as_secs()))
+}
+
+fn show(file: &Path, json: bool) -> Result<(), ClientError> {
+    let identity = Identity::of(&read(file)?);
+    let until = last_day(file)?;
+    if json {
+        print_json(&json!({ "identity": identity.as_ref().ok().map(ToString::to_string), "until": until }));
+        return Ok(());
+    }
+    match identity {
+        Ok(identity) => print_line(&format!("{identity}, until {until}")),
+        Err(why) => print_line(&format!("until {until}; it {why}")),
+    }
+    Ok(())
+}

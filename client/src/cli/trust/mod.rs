@@ -1,0 +1,5 @@
+//! Commands that say who may use a cluster: certificates and grants.
+
+pub mod access;
+pub mod cert;
+pub mod setup;

@@ -1,0 +1,95 @@
+//! `holdfast backup`: copies a volume's metadata to its bucket, from which `holdfast restore` restores the volume.
+
+use crate::cli::flags::backup_key::KeyFlag;
+use crate::cli::stop::Stop;
+use crate::cli::terminal::Terminal;
+use crate::cli::{ClusterFlags, block_on, print_json, print_line, size};
+use holdfast_admin::backup::{self, Backup, Job, Options};
+use holdfast_common::error::ClientError;
+use holdfast_proto::date::rfc3339;
+use serde_json::json;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Instant;
+
+const EXAMPLES: &str = "\
+The contents of files are in the bucket anyway. A backup adds names, attributes, and which objects belong to which file.
+While a backup is kept, the objects that it needs are not deleted. With one backup an hour and --keep 24, you can
+restore any hour of the last day, and the bucket keeps deleted data for a day.
+
+Examples:
+  $ holdfast backup photos
+  backup of 2026-12-17T21:00:03Z: 38 MiB, 1.2 s; 24 are kept, since 2026-12-16T22:00:02Z
+  $ holdfast backup photos --list
+  $ holdfast backup photos --follow                 # every hour, and all changes in between
+  $ systemctl enable --now holdfast-backup@photos   # the same, as a service, on one machine
+
+Whoever can read the bucket can read the contents of files. With --key, backups are encrypted, so the names of files and
+whose contents these are stay secret.
+
+Exit codes: 0 done, 1 failed, 2 wrong usage.";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Args {
+    #[command(flatten)]
+    cluster: ClusterFlags,
+    #[command(flatten)]
+    key: KeyFlag,
+    /// Number of backups to keep, with their objects; with --follow, at least those of the last COUNT hours
+    #[arg(long, value_name = "COUNT", default_value_t = 24, value_parser = clap::value_parser!(u32).range(1..))]
+    keep: u32,
+    /// Keep running: copy all changes within seconds, and make a new backup every hour
+    #[arg(long, conflicts_with_all = ["list", "json"])]
+    follow: bool,
+    /// List the backups, and make none
+    #[arg(long)]
+    list: bool,
+    /// Print JSON instead of text
+    #[arg(long)]
+    json: bool,
+}
+
+/// # Errors
+/// One line that names what to do.
+pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
+    let (url, config) = args.cluster.load()?;
+    let name = url.volume()?;
+    block_on(async {
+        let key_file = args.key.backup_key.clone();
+        if args.list {
+            show(&backup::list(config, name, key_file.as_deref()).await?, args.json);
+            return Ok(ExitCode::SUCCESS);
+        }
+        let options = Options { key_file, keep: args.keep as usize };
+        let job = Job::begin(config, name, &options, Arc::new(Terminal)).await?;
+        if args.follow {
+            job.follow(Stop::listen()?.told()).await;
+            return Ok(ExitCode::SUCCESS);
+        }
+        let began = Instant::now();
+        let (made, kept) = job.once().await?;
+        if args.json {
+            show(&[made], true);
+        } else {
+            let (when, bytes, seconds) = (made.made(), size::show(made.bytes), began.elapsed().as_secs_f64());
+            // A store may list the new backup late.
+            let (count, since) = (kept.len().max(1), kept.first().unwrap_or(&made).made());
+            print_line(&format!("backup of {when}: {bytes}, {seconds:.1} s; {count} are kept, since {since}"));
+        }
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+fn show(backups: &[Backup], as_json: bool) {
+    for backup in backups {
+        let (made, bytes, changes_until) = (backup.made(), backup.bytes, backup.changes_until.map(rfc3339));
+        if as_json {
+            let index = backup.log_index;
+            print_json(&json!({"made": made, "changes_until": changes_until, "log_index": index, "bytes": bytes}));
+        } else {
+            let until = changes_until.map(|until| format!(", and all changes until {until}")).unwrap_or_default();
+            print_line(&format!("{made}  {}{until}", size::show(bytes)));
+        }
+    }
+}

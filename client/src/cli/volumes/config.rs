@@ -1,0 +1,90 @@
+//! `holdfast config`: shows or changes a volume's settings.
+
+use crate::cli::flags::store::StoreFlags;
+use crate::cli::flags::volume::{inline_max, trash_days};
+use crate::cli::terminal::Terminal;
+use crate::cli::{ClusterFlags, block_on, print_json, show, size};
+use holdfast_admin::reconfigure::{Options, reconfigure};
+use holdfast_admin::storage::names;
+use holdfast_blocks::codec::formats::Compression;
+use holdfast_common::error::ClientError;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+const EXAMPLES: &str = "\
+Examples:
+  holdfast config                           # shows the settings
+  holdfast config --capacity 20T --inodes 0
+  holdfast config --trash-days 7            # keeps removed files for a week
+  holdfast config --update-credentials      # from the environment, --credentials-file or a prompt
+  holdfast config --bucket http://new-host:9000/bucket      # after all objects were copied there
+
+Mounts use new limits at once. They use new credentials and another compression after they are mounted again.";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Args {
+    #[command(flatten)]
+    pub cluster: ClusterFlags,
+    /// Maximum size of the volume; 0 means no limit
+    #[arg(long, value_name = "SIZE", value_parser = size::parse_capacity)]
+    pub capacity: Option<u64>,
+    /// Maximum number of files and directories; 0 means no limit
+    #[arg(long, value_name = "COUNT")]
+    pub inodes: Option<u64>,
+    /// Days to keep removed files in /.trash; 0 deletes them at once
+    #[arg(long, value_name = "DAYS", value_parser = trash_days)]
+    pub trash_days: Option<u32>,
+    /// Store files and writes of up to this size in the metadata first; 0 writes an object for each
+    #[arg(long, value_name = "SIZE", value_parser = inline_max)]
+    pub inline_max: Option<u64>,
+    /// Compress new data: lz4, zstd, zstd:LEVEL or none; what is there stays as it is
+    #[arg(long, value_name = "CODEC")]
+    pub compress: Option<Compression>,
+    /// Use another key for an encrypted volume. The file has it in the first line, and the old one below
+    #[arg(long, value_name = "FILE")]
+    pub encrypt_key: Option<PathBuf>,
+    /// Most bytes a second that each mount sends to the object store; 0: no limit. Mounts follow within a minute
+    #[arg(long, value_name = "SIZE", value_parser = size::parse_rate)]
+    pub upload_limit: Option<u64>,
+    /// The same for what it reads
+    #[arg(long, value_name = "SIZE", value_parser = size::parse_rate)]
+    pub download_limit: Option<u64>,
+    /// Where all objects of the volume are from now on. Copy them first, and unmount the volume everywhere
+    #[arg(long, value_name = "URL")]
+    pub bucket: Option<String>,
+    /// Kind of the store at --bucket [default: the same as before]
+    #[arg(long, value_name = "KIND", requires = "bucket", value_parser = names::parse)]
+    pub storage: Option<String>,
+    /// Replace the stored credentials, if the new ones work
+    #[arg(long)]
+    pub update_credentials: bool,
+    #[command(flatten)]
+    pub store: StoreFlags,
+    /// Accepted for scripts: the output is always JSON
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// # Errors
+/// One line that names what to do.
+pub fn run(args: Args) -> Result<ExitCode, ClientError> {
+    let (url, config) = args.cluster.load()?;
+    let name = url.volume()?;
+    let options = Options {
+        capacity: args.capacity,
+        inodes: args.inodes,
+        trash_days: args.trash_days,
+        inline_max: args.inline_max.map(|bytes| bytes as u32),
+        compress: args.compress,
+        encrypt_key: args.encrypt_key,
+        upload_limit: args.upload_limit,
+        download_limit: args.download_limit,
+        bucket: args.bucket,
+        kind: args.storage,
+        update_credentials: args.update_credentials,
+        store: args.store.into(),
+    };
+    print_json(&show::settings(&block_on(reconfigure(config, name, &options, &Terminal))?));
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,81 @@
+//! `holdfast destroy`: deletes a volume and the objects that it owns, or the volume alone.
+
+use crate::cli::terminal::Terminal;
+use crate::cli::{ClusterFlags, block_on, print_line};
+use holdfast_admin::destroy::{Destroyed, Destruction};
+use holdfast_common::error::ClientError;
+use std::io::{BufRead, IsTerminal, Write};
+use std::process::ExitCode;
+
+const EXAMPLES: &str = "\
+Refused while the volume is mounted anywhere. The volume's backups stay in the bucket (backup-VOLUME), but they are
+useless without its objects. A loaded volume leaves the objects that files outside of its dump may need; to delete those
+too, run `holdfast gc --adopt` first.
+
+With --keep-objects, only the cluster forgets the volume. Use it to undo `holdfast load`: then the volume that the dump
+came from still has its data, except for files that were removed or overwritten here.
+
+Examples:
+  holdfast destroy photos                       # asks for the name again
+  holdfast destroy photos --confirm photos      # for scripts
+  holdfast destroy myjfs --keep-objects         # after a trial, to go on with JuiceFS
+
+Exit codes: 0 deleted, 1 failed, 2 wrong usage.";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Args {
+    #[command(flatten)]
+    cluster: ClusterFlags,
+    /// Delete the volume only if it has this UUID, which `holdfast status` shows
+    #[arg(value_name = "UUID")]
+    uuid: Option<String>,
+    /// Confirm with the volume's name, instead of a question
+    #[arg(long, value_name = "VOLUME")]
+    confirm: Option<String>,
+    /// Keep all objects in the bucket
+    #[arg(long)]
+    keep_objects: bool,
+}
+
+/// # Errors
+/// One line that names what to do.
+pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
+    let (url, config) = args.cluster.load()?;
+    let name = url.volume()?;
+    let Destroyed { url, prefix, deleted, kept } = block_on(async {
+        let destruction = Destruction::plan(config, name, args.uuid.as_deref(), args.keep_objects).await?;
+        check_name(name, destruction.files, args)?;
+        destruction.run(&Terminal).await
+    })?;
+    match deleted {
+        None => print_line(&format!("volume \"{name}\" is gone; its objects stay in {url} below {prefix}")),
+        Some(deleted) => print_line(&format!("volume \"{name}\" is gone, with {deleted} objects")),
+    }
+    if kept > 0 {
+        print_line(&format!("{kept} objects stay in {url} below {prefix}: other files may need them"));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn check_name(name: &str, files: u64, args: &Args) -> Result<(), ClientError> {
+    let mut typed = String::new();
+    let said = match args.confirm.as_deref() {
+        Some(confirmed) => confirmed,
+        None if !std::io::stdin().is_terminal() => {
+            return Err(ClientError::Usage(format!("there is no terminal to ask on: confirm with --confirm {name}")));
+        }
+        None => {
+            let what = if args.keep_objects { "forget them, and keep their objects" } else { "delete them for good" };
+            eprint!("volume \"{name}\" has {files} files and directories. To {what}, type its name: ");
+            let _ = std::io::stderr().flush();
+            // No answer is a wrong name.
+            let _ = std::io::stdin().lock().read_line(&mut typed);
+            typed.trim()
+        }
+    };
+    if said == name {
+        return Ok(());
+    }
+    Err(ClientError::Failed(format!("nothing was changed: \"{said}\" is not the volume's name")))
+}

@@ -1,0 +1,129 @@
+//! `holdfast gc`: counts the objects that nothing needs. With `--delete`, deletes them.
+
+use crate::cli::terminal::Terminal;
+use crate::cli::{ClusterFlags, block_on, print_json, print_line, size};
+use holdfast_admin::check::gc::{Report, Tally, adopt, collect};
+use holdfast_admin::inspection::Inspection;
+use holdfast_common::error::ClientError;
+use serde_json::{Value, json};
+use std::process::ExitCode;
+
+const EXAMPLES: &str = "\
+Lists all objects of the volume and reads all its slices. Needs memory for all objects. Clients may write meanwhile.
+Without --delete and --adopt, nothing is changed. The output has these kinds of objects:
+
+  pending         of removed files; mounts delete them by themselves
+  not committed   uploads in progress, or of a client that died less than a minute ago
+  for backups     of an older state, before the volume was restored; kept until those backups are gone
+  of others       in a loaded volume: files that its dump did not have may need them; kept until --adopt
+  leaked          needed by nothing; --delete deletes them
+
+Objects with names that are not Holdfast's are never deleted. Nothing is deleted while fsck finds problems in the
+metadata, or the nodes differ.
+
+Examples (with HOLDFAST_META):
+  holdfast gc
+  holdfast gc --delete
+  holdfast gc --adopt --delete    # after a load, if nobody needs anything of the dumped volume any more
+
+Exit codes: 0 done, whatever was found; 1 failed; 2 wrong usage.";
+
+/// Maximum number of foreign names to print.
+const FOREIGN_SHOWN_MAX: usize = 10;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Args {
+    #[command(flatten)]
+    pub cluster: ClusterFlags,
+    /// Delete leaked objects, instead of only counting them
+    #[arg(long)]
+    pub delete: bool,
+    /// Let a loaded volume own all objects below its prefix, for good. Files that its dump did not have lose their data
+    #[arg(long)]
+    pub adopt: bool,
+    /// Print JSON instead of a table
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// # Errors
+/// One line that names what to do.
+pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
+    let (url, config) = args.cluster.load()?;
+    let report = block_on(async {
+        let mut volume = Inspection::open(config, url.volume()?, "gc", &Terminal).await?;
+        let report = async {
+            if args.adopt {
+                adopt(&mut volume).await?;
+            }
+            collect(&volume, args.delete).await
+        };
+        let report = report.await;
+        volume.close().await;
+        report
+    })?;
+    match args.json {
+        true => print_json(&as_json(&report)),
+        false => print_line(&text(&report, args.delete)),
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn text(report: &Report, delete: bool) -> String {
+    let row = |name: &str, tally: Tally| format!("{name:<42} {:>9} {:>11}", tally.objects, size::show(tally.bytes));
+    let mut lines = vec![
+        row("objects", report.all),
+        row("pending: of removed files", report.pending),
+        row("not committed, of live sessions", report.uncommitted),
+        row("for backups from before a restore", report.for_backups),
+        row("leaked", report.leaked),
+    ];
+    if report.of_others.objects > 0 {
+        lines.push(row("of others: kept until --adopt", report.of_others));
+    }
+    if !report.foreign.is_empty() {
+        lines.push(format!("{} names are not Holdfast's and stay:", report.foreign.len()));
+        lines.extend(report.foreign.iter().take(FOREIGN_SHOWN_MAX).map(|name| format!("  {name}")));
+    }
+    lines.push(match (report.leaked.objects, delete) {
+        (0, _) => "nothing is leaked".to_owned(),
+        (_, true) => row("deleted", report.deleted),
+        (_, false) => "nothing was changed; --delete deletes what is leaked".to_owned(),
+    });
+    lines.join("\n")
+}
+
+fn as_json(report: &Report) -> Value {
+    let tally = |tally: Tally| json!({ "objects": tally.objects, "bytes": tally.bytes });
+    json!({
+        "all": tally(report.all),
+        "pending": tally(report.pending),
+        "uncommitted": tally(report.uncommitted),
+        "for_backups": tally(report.for_backups),
+        "of_others": tally(report.of_others),
+        "leaked": tally(report.leaked),
+        "deleted": tally(report.deleted),
+        "foreign": report.foreign,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_table_says_what_is_leaked_and_what_was_done() {
+        let leaked = Tally { objects: 2, bytes: 5 << 20 };
+        let found = Report { leaked, foreign: vec!["chunks/x".into()], ..Report::default() };
+        let text = text(&found, false);
+        assert!(
+            text.contains("--delete deletes") && text.contains("5.0 MiB") && text.contains("\n  chunks/x\n"),
+            "{text}"
+        );
+        let done = text(&Report { leaked, deleted: leaked, ..Report::default() }, true);
+        assert!(done.lines().last().is_some_and(|line| line.starts_with("deleted ")), "{done}");
+        assert!(text(&Report::default(), true).ends_with("nothing is leaked"));
+        assert_eq!(as_json(&found)["leaked"], json!({ "objects": 2, "bytes": 5 << 20 }));
+    }
+}

@@ -1,0 +1,13 @@
+//! Commands that work on a volume through the cluster, without a mount. `holdfast_admin` does the work.
+
+pub mod backup;
+pub mod config;
+pub mod destroy;
+pub mod dump;
+pub mod format;
+pub mod fsck;
+pub mod gc;
+pub mod load;
+pub mod quota;
+pub mod restore;
+pub mod status;

@@ -1,0 +1,92 @@
+//! `holdfast restore`: makes a volume from a backup in its bucket.
+
+use crate::cli::flags::backup_key::KeyFlag;
+use crate::cli::flags::store::BucketFlags;
+use crate::cli::stop::Stop;
+use crate::cli::terminal::Terminal;
+use crate::cli::{ClusterFlags, block_on};
+use holdfast_admin::restore::{Options, restore};
+use holdfast_admin::time;
+use holdfast_common::error::ClientError;
+use std::process::ExitCode;
+
+const EXAMPLES: &str = "\
+To get back what was deleted or overwritten in a volume that is in use, make a second volume of an earlier state. Mount
+it, and copy the files from there. The first volume is not touched. When you are done, `holdfast destroy` deletes the
+second one.
+
+  holdfast restore photos --as photos-monday --at '2026-12-14 18:00'
+
+The second volume gets copies of all objects that it needs. The store makes them by itself. They take space, except with
+--storage file.
+
+If the metadata nodes are lost, or the volume is, name its bucket. Start a new cluster if you need one (`holdfast
+setup`). What was written after the backup is lost; `holdfast gc` finds its objects. Only one cluster may use the
+volume: two would delete each other's objects.
+
+  holdfast restore photos --storage s3 --bucket s3://my-bucket --region eu-west-1
+  holdfast restore photos --storage file --bucket /srv/objects --at 2026-12-17T21:00:00Z --yes
+
+A time without an offset is local. A date alone means the beginning of the day.
+
+Exit codes: 0 the volume is restored and sound; 1 failed, or the volume has problems; 2 wrong usage.";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+#[command(mut_arg("storage", |storage| storage.required(false).required_unless_present_any(["beside", "hours"]).requires("bucket")))]
+#[command(mut_arg("bucket", |bucket| bucket.required(false).required_unless_present_any(["beside", "hours"]).requires("storage")))]
+pub struct Args {
+    #[command(flatten)]
+    cluster: ClusterFlags,
+    /// JuiceFS's command of this name takes hours of the trash.
+    #[arg(hide = true)]
+    hours: Vec<String>,
+    #[command(flatten)]
+    place: Option<BucketFlags>,
+    #[command(flatten)]
+    key: KeyFlag,
+    /// Restore the volume as it was at this time, e.g. '2026-12-17 21:00' or 2026-12-17T21:00:00Z [default: the newest
+    /// state]
+    #[arg(long, value_name = "TIME")]
+    at: Option<String>,
+    /// Make a new volume of this name, and leave the old one as it is
+    #[arg(long = "as", value_name = "NAME")]
+    beside: Option<String>,
+    /// Restore the volume even if files lack objects; `holdfast fsck` names them
+    #[arg(long)]
+    incomplete: bool,
+    /// Do not ask whether another cluster still uses the volume
+    #[arg(long)]
+    yes: bool,
+}
+
+/// # Errors
+/// One line that names what to do.
+pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
+    if let Some(hour) = args.hours.first() {
+        return Err(ClientError::Usage(format!(
+            "unexpected argument '{hour}': `holdfast untrash PATH` brings files back from the trash, and `restore --at \
+             TIME` makes a volume from a backup"
+        )));
+    }
+    let (url, config) = args.cluster.load()?;
+    let name = url.volume()?;
+    let options = Options {
+        bucket: args.place.as_ref().map(BucketFlags::options),
+        key_file: args.key.backup_key.clone(),
+        at: args.at.as_deref().map(time::parse).transpose()?,
+        beside: args.beside.clone(),
+        incomplete: args.incomplete,
+        is_confirmed: args.yes,
+    };
+    block_on(restore(config, name, &options, &Terminal, interruption()))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Waits for a signal. Until this is first polled, signals end the process.
+async fn interruption() -> ClientError {
+    match Stop::listen() {
+        Ok(mut stop) => ClientError::Failed(format!("{}: nothing was restored", stop.told().await)),
+        Err(error) => error,
+    }
+}
