@@ -4,7 +4,7 @@ mod by_key;
 pub mod meta;
 pub mod vfs;
 
-pub use holdfast_admin::tree;
+pub use holdfast_admin::{authority, tree};
 pub use holdfast_common::{error, metrics};
 pub use holdfast_vfs::access_log;
 

@@ -6,7 +6,7 @@ use holdfast_common::error::ClientError;
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_vfs::ops::access::R_OK;
 use holdfast_vfs::path::{self, Follow};
-use holdfast_vfs::{AskedMode, Place, SetattrRequest};
+use holdfast_vfs::{AskedMode, NameInDir, SetattrRequest};
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
@@ -81,7 +81,7 @@ impl Volume {
         let mut parent = self.find_dir(&[]).await?;
         for (count, name) in (1..).zip(&names) {
             parent = match self.find_dir(&names[..count]).await {
-                Err(Error::Refused(Errno::NoEnt)) => match self.make_dir(Place { parent, name: name.clone() }).await {
+                Err(Error::Refused(Errno::NoEnt)) => match self.make_dir(NameInDir { parent, name: name.clone() }).await {
                     Ok(()) | Err(Error::Refused(Errno::Exist)) => self.find_dir(&names[..count]).await?,
                     Err(error) => return Err(error),
                 },
@@ -191,7 +191,7 @@ impl Volume {
         }
     }
 
-    async fn make_dir(&self, at: Place) -> Result<()> {
+    async fn make_dir(&self, at: NameInDir) -> Result<()> {
         let mode = AskedMode { mode: 0o777, umask: UMASK };
         Ok(self.vfs().mkdir(self.caller(), at.parent, at.name, mode).await.map(drop)?)
     }
@@ -211,15 +211,15 @@ impl Volume {
     ///
     /// # Errors
     /// EINVAL: the path is the root, or ends in `.` or `..`. Nobody means to remove or replace those.
-    pub(crate) async fn last_name(&self, path: &Path) -> Result<Place> {
+    pub(crate) async fn last_name(&self, path: &Path) -> Result<NameInDir> {
         let last = bytes(path).rsplit(|byte| *byte == b'/').find(|name| !name.is_empty());
         let mut names = path::names(bytes(path));
         let name = names.pop().filter(|_| !matches!(last, Some(b"." | b".."))).ok_or(Errno::Inval)?;
-        Ok(Place { parent: self.find_dir(&names).await?, name })
+        Ok(NameInDir { parent: self.find_dir(&names).await?, name })
     }
 
     /// The same for a name that goes away: with a slash behind it, it must be a directory's.
-    async fn existing_name(&self, path: &Path) -> Result<Place> {
+    async fn existing_name(&self, path: &Path) -> Result<NameInDir> {
         if names_a_dir(path) {
             self.find(path, Follow::AllButLast).await?;
         }

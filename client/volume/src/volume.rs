@@ -75,7 +75,7 @@ impl Volume {
         if self.0.losses_told.swap(losses, SeqCst) == losses {
             Ok(())
         } else {
-            Err(holdfast_meta::ahead::lost().into())
+            Err(holdfast_meta::writeback::lost().into())
         }
     }
 
