@@ -1,7 +1,7 @@
 //! `holdfast-gateway`, which `holdfast gateway` and `holdfast webdav` start: serves a volume without a mount.
 
 use clap::{ArgAction, CommandFactory, Parser};
-use holdfast::cli::cache_flags::{CacheFlags, RateFlags};
+use holdfast::cli::flags::cache::{CacheFlags, RateFlags};
 use holdfast::cli::tls::TlsFlags;
 use holdfast::cli::{ClusterFlags, logging};
 use holdfast_blocks::codec::key::KeyFile;

@@ -1,5 +1,5 @@
 //! A client that works ahead of the cluster in directories that it owns. The engine is that of real mounts
-//! (client/meta/src/ahead/engine.rs). Here it has a client that does one thing after the other.
+//! (client/meta/src/writeback/engine.rs). Here it has a client that does one thing after the other.
 
 use crate::client::{Client, VOLUME_ID};
 use crate::history::{Answer, Answered, Key};

@@ -3,6 +3,7 @@
 //! From the top: `read` verifies blocks and keeps them in memory. `BlockStore` finds a block in the cache on disk, on a
 //! stage or in the bucket. `Bucket` gives it its name and its format there. `object` moves plain objects.
 
+mod body;
 mod bucket;
 pub mod buffer;
 pub mod cache;

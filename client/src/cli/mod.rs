@@ -3,10 +3,9 @@
 
 pub mod bench;
 pub mod bench_meta;
-pub mod cache_flags;
 pub mod cluster;
 pub mod csi;
-mod flags;
+pub mod flags;
 mod gateway;
 pub mod juicefs;
 mod manual;
@@ -33,7 +32,6 @@ use holdfast_common::error::ClientError;
 use holdfast_daemon::journal;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::url::MetaUrl;
-use juicefs::{switches, table as juicefs_table};
 use process::stop;
 use std::ffi::OsString;
 use std::future::Future;

@@ -81,10 +81,12 @@ impl Volume {
         let mut parent = self.find_dir(&[]).await?;
         for (count, name) in (1..).zip(&names) {
             parent = match self.find_dir(&names[..count]).await {
-                Err(Error::Refused(Errno::NoEnt)) => match self.make_dir(NameInDir { parent, name: name.clone() }).await {
-                    Ok(()) | Err(Error::Refused(Errno::Exist)) => self.find_dir(&names[..count]).await?,
-                    Err(error) => return Err(error),
-                },
+                Err(Error::Refused(Errno::NoEnt)) => {
+                    match self.make_dir(NameInDir { parent, name: name.clone() }).await {
+                        Ok(()) | Err(Error::Refused(Errno::Exist)) => self.find_dir(&names[..count]).await?,
+                        Err(error) => return Err(error),
+                    }
+                }
                 found => found?,
             };
         }

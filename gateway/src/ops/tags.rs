@@ -15,7 +15,7 @@ const VALUE_MAX: usize = 256;
 ///
 /// # Errors
 /// InvalidTag.
-pub(super) fn parse(header: Option<&str>) -> S3Result<BTreeMap<String, String>> {
+pub fn parse(header: Option<&str>) -> S3Result<BTreeMap<String, String>> {
     let mut tags = BTreeMap::new();
     for (key, value) in url::form_urlencoded::parse(header.unwrap_or_default().as_bytes()).into_owned() {
         let fits = (1..=KEY_MAX).contains(&key.chars().count()) && value.chars().count() <= VALUE_MAX;

@@ -4,14 +4,6 @@
 use super::{Source, report, sources};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Circles that are still there. Add none: move the shared type down, or let the caller pass it in.
-const KNOWN: &[&str] = &[
-    "client/blocks/src: codec object",
-    "client/blocks/src/object: kinds open",
-    "client/fuse/src: adapter direct",
-    "client/src/cli: cache_flags juicefs_names juicefs_table mount_flags mount_line mount_plan mount_sizes switches",
-];
-
 /// The source folder of a crate, and the names below it.
 type Module = Vec<String>;
 /// The paths that each module imports. They begin with the source folder, too.
@@ -114,11 +106,8 @@ fn circles(sources: &[Source]) -> BTreeSet<String> {
 fn modules_of_the_client_import_in_no_circle() {
     let mut sources = sources();
     sources.retain(|source| source.path.starts_with("client/"));
-    let found = circles(&sources);
-    let new = found.iter().filter(|circle| !KNOWN.contains(&circle.as_str()));
-    let gone = KNOWN.iter().filter(|circle| !found.contains(**circle));
-    let new = new.map(|circle| format!("these modules import each other: {circle}"));
-    report(&new.chain(gone.map(|circle| format!("remove from KNOWN: {circle}"))).collect::<Vec<_>>());
+    let advice = "move the shared type down, or let the caller pass it in";
+    report(&circles(&sources).iter().map(|circle| format!("{circle} import each other: {advice}")).collect::<Vec<_>>());
 }
 
 #[test]

@@ -23,8 +23,6 @@ use tonic::Streaming;
 
 /// Approximate size of a backup's objects.
 const PART_BYTES: usize = 8 << 20;
-/// The cluster keeps objects for backups for so long after the newest one, seconds.
-const KEPT_S: i64 = 3 * 86_400;
 
 /// The backups of a volume, oldest first.
 ///
@@ -98,7 +96,7 @@ impl Job {
 /// # Errors
 /// The cluster does not answer.
 async fn keep_objects(upkeep: &Upkeep, volume: &str, backed_up: Option<pb::TimeSpec>) -> Result<(), ClientError> {
-    if backed_up.is_some_and(|time| now() - time.sec < KEPT_S) {
+    if backed_up.is_some_and(|time| now() - time.sec < holdfast_proto::limits::BACKUP_KEEPS_OBJECTS_S) {
         return Ok(());
     }
     upkeep.note_backup(pb::NoteBackupOp { name: volume.to_owned(), oldest_index: 0, newest_index: 0 }).await

@@ -10,9 +10,9 @@
 //!   get other keys for counter mode, from a random salt. The slices of older sessions keep theirs.
 
 use super::juicefs_key::JuicefsKey;
+use crate::body::Body;
 use crate::buffer::AlignedBuf;
 use crate::keys::BlockName;
-use crate::object::Body;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::cipher::{AES_256, EncryptingKey, EncryptionContext, UnboundCipherKey};
 use aws_lc_rs::hkdf::{HKDF_SHA256, Prk, Salt};

@@ -11,8 +11,8 @@
 
 use super::cipher::{Cipher, ObjectKey, SALT_BYTES, TAG_BYTES};
 use super::sums::{PART_BYTES, crc32c, tail_len};
+use crate::body::Body;
 use crate::keys::BlockName;
-use crate::object::Body;
 use bytes::Bytes;
 use std::borrow::Cow;
 use std::fmt;

@@ -1,7 +1,7 @@
 //! Pure: checksums of the parts of a block, which are stored behind its bytes. With them, a client reads and checks one
 //! part alone. Together they give the checksum of the block, which metadata has, so a wrong one is found as well.
 
-use crate::object::Body;
+use crate::body::Body;
 use bytes::Bytes;
 use crc_fast::CrcAlgorithm::Crc32Iscsi;
 use std::sync::LazyLock;

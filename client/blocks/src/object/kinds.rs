@@ -1,7 +1,7 @@
 //! Builds the client of each kind of object store, from a volume's storage settings (listed in `open`).
 
 use super::machine;
-use super::open::{BucketUrl, MACHINE, Opened, Settings, bucket_url};
+use super::settings::{BucketUrl, MACHINE, Opened, Settings, bucket_url};
 use super::wire::CONNECT_MAX;
 use crate::codec::base64;
 use holdfast_common::error::ClientError;

@@ -23,13 +23,16 @@ pub mod rates;
 mod refusing;
 mod remote;
 pub mod retry;
+mod settings;
 mod verify;
 mod wire;
 
+pub use crate::body::Body;
 pub use local::LocalStore;
-pub use open::{MACHINE, open, with_bucket_in_host};
+pub use open::{open, with_bucket_in_host};
 pub use prove::prove;
 pub use refusing::refusing;
+pub use settings::MACHINE;
 
 /// Why an object operation failed, after the retries that this layer does.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -57,29 +60,6 @@ impl From<ObjectError> for ClientError {
 pub const DELETE_ALL_MAX: usize = 256;
 /// Parallel deletions of a store that deletes one object at a time. Few, because this is a background job.
 const DELETES_MAX: usize = 8;
-
-/// The content of an object that is put: `bytes`, with `tail` behind them.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Body {
-    pub bytes: Bytes,
-    pub tail: Bytes,
-}
-
-impl From<Bytes> for Body {
-    fn from(bytes: Bytes) -> Body {
-        Body { bytes, tail: Bytes::new() }
-    }
-}
-
-impl Body {
-    pub fn len(&self) -> usize {
-        self.bytes.len() + self.tail.len()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-}
 
 /// For work that takes milliseconds, in which a thread of the runtime would do nothing else.
 pub(crate) async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ObjectError> {

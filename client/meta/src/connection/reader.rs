@@ -1,5 +1,5 @@
 //! Reader: asks a follower, so that the leader has less to do (`--read-from any`). The answers are as new as the
-//! leader's (metad/src/rpc/read_gate.rs), but nobody tells this client when they change. So the follower is asked only
+//! leader's (metad/src/rpc/requests/read_gate.rs), but nobody tells this client when they change. So the follower is asked only
 //! what no lease answers. If it fails, the caller asks the leader.
 
 use super::link::Link;

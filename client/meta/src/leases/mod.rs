@@ -1,5 +1,5 @@
 //! Leases: what this client may answer by itself. The leader recalls a directory before anybody can see a change of it
-//! (metad/src/rpc/leases.rs). Until then, and as long as its promise lasts, the answers that it gave are true.
+//! (metad/src/rpc/clients/leases.rs). Until then, and as long as its promise lasts, the answers that it gave are true.
 //!
 //! What this client changes itself, it forgets before it sends the operation. Answers that were read before the change
 //! may still arrive later, so everything here knows from which log index on an answer counts.

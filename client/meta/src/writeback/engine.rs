@@ -1,5 +1,5 @@
 //! Pure: does operations ahead of the cluster, with the records of directories that this session owns. They wait in
-//! order until the cluster has done them, too. The rules are those of the nodes (rules/src/apply/ahead.rs).
+//! order until the cluster has done them, too. The rules are those of the nodes (rules/src/apply/writeback/ahead.rs).
 //!
 //! Invariants:
 //! - What is answered here depends only on records that nobody else can change. The exception is where the bytes of a

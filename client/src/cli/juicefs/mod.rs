@@ -2,4 +2,3 @@
 
 pub mod names;
 pub mod switches;
-pub mod table;

@@ -1,19 +1,19 @@
 //! Pure: what people type who come from JuiceFS. Flags that ask for nothing are left out, and the others are answered
-//! with what does the same here. table.rs is the only list of them.
+//! with what does the same here. juicefs_table.rs is the only list of them.
 
 use super::switches;
-use super::table::{self, Kind};
+use crate::cli::flags::juicefs_table::{self, Kind};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use std::ffi::OsString;
 
-/// What the table says of a word that exists here.
-pub const SAME: &str = "the same";
-/// How it begins for a flag that is left out.
+pub use juicefs_table::SAME;
+
+/// How its text begins for a flag that is left out.
 pub const IGNORED: &str = "ignored";
 
 /// What the table says of a flag of a command, and whether a value follows an ignored flag. "": of the command itself.
 pub fn look_up(command: &str, flag: &str) -> Option<(&'static str, bool)> {
-    table::find(command, flag).map(|(row, has_value)| (row.here, has_value))
+    juicefs_table::find(command, flag).map(|(row, has_value)| (row.here, has_value))
 }
 
 /// The command or flag that clap does not know.
@@ -39,7 +39,7 @@ pub fn parse<P: clap::Parser>(args: Vec<OsString>, command: &str) -> Result<P, (
             Err(error) => error,
         };
         let Some(word) = unknown_word(&error) else { return Err((error, None)) };
-        let found = table::find(command, if word == command { "" } else { word });
+        let found = juicefs_table::find(command, if word == command { "" } else { word });
         let Some((row, has_value)) = found.filter(|(row, _)| row.kind != Kind::Same) else { return Err((error, None)) };
         let place = args.iter().position(|arg| arg.to_string_lossy().split('=').next() == Some(word));
         let value = |at: usize| args[at].to_str()?.split_once('=').map(|(_, value)| value);

@@ -1,17 +1,9 @@
 //! Pure: switches with a value, as programs in Go take them: `--writeback=true`, `--writeback=false`, `-d=true`.
 
-use crate::cli::mount_line;
+use crate::cli::flags::truth;
+use crate::cli::mount::line;
 use clap::{Arg, ArgAction, Command};
 use std::ffi::OsString;
-
-/// The value of a switch. None: it is neither on nor off.
-pub fn truth(text: &str) -> Option<bool> {
-    match text.to_ascii_lowercase().as_str() {
-        "true" | "t" | "1" => Some(true),
-        "false" | "f" | "0" => Some(false),
-        _ => None,
-    }
-}
 
 /// The arguments as clap takes them: a switch that is on has no value, and one that is off is left out. The last word
 /// about a switch counts.
@@ -35,7 +27,7 @@ pub fn without_values(mut args: Vec<OsString>, program: impl FnOnce() -> Command
         if is_on {
             words.push(word.into());
         } else if command.get_name() == "mount" {
-            off.extend(switch.get_long().and_then(mount_line::turning_off));
+            off.extend(switch.get_long().and_then(line::turning_off));
         }
     }
     [words, off, rest].concat()

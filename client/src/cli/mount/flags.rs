@@ -1,6 +1,6 @@
 //! The flags of `holdfast mount`. A field here is also an option of `-o` and of fstab (line.rs).
 
-use crate::cli::cache_flags::{CacheFlags, RateFlags};
+use crate::cli::flags::cache::{CacheFlags, RateFlags};
 use crate::cli::size;
 use crate::cli::tls::TlsFlags;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};

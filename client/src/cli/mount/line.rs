@@ -1,10 +1,10 @@
 //! The command line of a mount. `--NAME VALUE` and `-o NAME=VALUE` mean the same, and the background process and fstab
 //! get what the user gave. All of that is derived from flags.rs, so no other file lists the options.
 
-use super::cache_dirs;
 use super::flags::Args;
-use crate::cli::juicefs_table::{self, Kind};
-use crate::cli::switches;
+use crate::cli::flags::cache_dirs;
+use crate::cli::flags::juicefs_table::{self, Kind};
+use crate::cli::flags::truth;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args as _, Command, FromArgMatches, ValueHint};
 use holdfast_common::error::ClientError;
@@ -124,7 +124,7 @@ impl Line {
 
     fn add_option(&mut self, command: &Command, option: &str) {
         let (name, value) = option.split_once('=').map_or((option, None), |(name, value)| (name, Some(value)));
-        let is_on = value.and_then(switches::truth);
+        let is_on = value.and_then(truth);
         match own_options(command).find(|(own, _)| *own == name) {
             Some((_, flag)) if is_on.is_some() && !flag.get_action().takes_values() => {
                 self.flags.remove(name);

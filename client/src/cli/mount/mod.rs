@@ -2,15 +2,14 @@
 //! is uploaded. `background` starts it in the background.
 
 mod background;
-pub(super) mod cache_dirs;
 mod flags;
 pub(super) mod guard;
 pub mod helper;
 pub(super) mod line;
 mod metrics_port;
-pub(super) mod plan;
+mod plan;
 mod reload;
-pub(super) mod sizes;
+mod sizes;
 pub mod umount;
 pub(super) mod umount_helper;
 

@@ -2,7 +2,9 @@
 
 use super::flags::Args;
 use super::line::Line;
-use super::{cache_dirs, sizes};
+use super::sizes;
+use crate::cli::flags::cache_dirs;
+use crate::cli::flags::seconds;
 use crate::cli::show;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
@@ -127,16 +129,6 @@ impl Plan {
         setup.disks.iter_mut().for_each(|disks| disks.stage_bytes = args.stage_size.unwrap_or_default());
         Ok(setup)
     }
-}
-
-/// # Errors
-/// Usage, if the time is negative or too large.
-pub fn seconds(name: &str, given: Option<f64>) -> Result<Duration, ClientError> {
-    let given = given.unwrap_or_default();
-    Duration::try_from_secs_f64(given).map_err(|_| {
-        let why = if given > 0.0 { "is too large" } else { "is not a time" };
-        ClientError::Usage(format!("--{name} must be a number of seconds, 0 or more: {given:?} {why}"))
-    })
 }
 
 /// Parses `--connect-timeout`.

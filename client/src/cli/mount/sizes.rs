@@ -3,15 +3,14 @@
 //!
 //! The result is written into the command line, so the background process and fstab get sizes with their units.
 
-use super::cache_dirs;
 use super::flags::Args;
 use super::line::Line;
+use crate::cli::flags::cache::{CACHE_MIN, memory_bytes};
+use crate::cli::flags::cache_dirs;
 use crate::cli::size;
 use holdfast_common::error::ClientError;
 
 const MIB: u64 = 1 << 20;
-/// A smaller cache holds no block of the default size, bytes.
-pub const CACHE_MIN: u64 = 4 * MIB;
 const STAGE_MIN: u64 = MIB;
 /// Two blocks of the smallest size.
 const BUFFER_MIN: u64 = 128 << 10;
@@ -60,9 +59,4 @@ fn add_unit(line: &mut Line, flag: &str, bytes_min: u64, notes: &mut Vec<String>
     notes.push(format!("{flag}={text} has no unit, and is taken as {with_unit} ({})", size::show(bytes)));
     line.set(flag, with_unit);
     Some(bytes)
-}
-
-/// The memory of this machine. If that is unknown, every size fits.
-pub fn memory_bytes() -> u64 {
-    nix::sys::sysinfo::sysinfo().map_or(u64::MAX, |machine| machine.ram_total())
 }

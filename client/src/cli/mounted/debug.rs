@@ -1,9 +1,11 @@
 //! `holdfast debug`: collects the versions, settings, metrics and logs of a mount, and the state of its cluster, in one
 //! archive.
 
-use crate::cli::{host, mount_ask, mount_table, now, print_line};
+use crate::cli::{host, now, print_line};
 use holdfast_common::error::ClientError;
 use holdfast_fuse::control;
+use holdfast_fuse::mount::ask;
+use holdfast_fuse::table;
 use holdfast_proto::date::rfc3339;
 use std::ffi::CStr;
 use std::fs::{DirBuilder, File, OpenOptions};
@@ -38,9 +40,9 @@ pub struct Args {
 /// # Errors
 /// Nothing is mounted there, or the archive cannot be written.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
-    let dir = mount_table::resolve(&args.dir)?;
-    let table = mount_table::read()?;
-    let mount = mount_table::find(&table, &dir).filter(|mount| mount.is_holdfast());
+    let dir = table::resolve(&args.dir)?;
+    let table = table::read()?;
+    let mount = table::find(&table, &dir).filter(|mount| mount.is_holdfast());
     let mount =
         mount.ok_or_else(|| ClientError::Failed(format!("no holdfast volume is mounted on {}", args.dir.display())))?;
     let time = rfc3339(now()).replace(':', "");
@@ -62,7 +64,7 @@ fn failed(what: &Path, error: &std::io::Error) -> ClientError {
 /// The answer of the mount's process. None if it does not answer.
 fn ask(dir: &Path, attribute: &'static CStr) -> Option<String> {
     let dir = dir.to_owned();
-    mount_ask::within(ASK_DEADLINE, move || control::ask_mount(&dir, attribute))
+    ask::within(ASK_DEADLINE, move || control::ask_mount(&dir, attribute))
 }
 
 /// The last LOG_BYTES_MAX bytes of a file.

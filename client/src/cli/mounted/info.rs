@@ -2,9 +2,10 @@
 //! another user may have started.
 
 use crate::cli::mounted::summary;
-use crate::cli::{mount_table, print_json, print_line};
+use crate::cli::{print_json, print_line};
 use holdfast_common::error::ClientError;
 use holdfast_fuse::control;
+use holdfast_fuse::table;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use std::fs::{Metadata, OpenOptions};
@@ -50,7 +51,7 @@ fn report(path: &Path) -> Result<Value, ClientError> {
     let usage = |error: std::io::Error| ClientError::Failed(format!("{}: {error}", path.display()));
     let metadata = std::fs::symlink_metadata(path).map_err(usage)?;
     let device = (libc::major(metadata.dev()), libc::minor(metadata.dev()));
-    let table = mount_table::read()?;
+    let table = table::read()?;
     let Some(mount) = table.iter().rev().find(|entry| entry.device == device && entry.is_holdfast()) else {
         return Err(ClientError::Failed(format!("{} is not on a holdfast mount", path.display())));
     };

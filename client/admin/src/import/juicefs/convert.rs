@@ -114,7 +114,7 @@ impl DumpedAcl {
 }
 
 /// The inode of a directory of the trash, by its name: 2026-11-22-02, UTC. Holdfast numbers them by the hour
-/// (rules/src/apply/trash.rs), and JuiceFS one after the other.
+/// (rules/src/apply/tree/trash.rs), and JuiceFS one after the other.
 fn hour_ino(name: &[u8]) -> Option<u64> {
     let minute = format!("{}:00", std::str::from_utf8(name).ok()?);
     let seconds = NaiveDateTime::parse_from_str(&minute, "%Y-%m-%d-%H:%M").ok()?.and_utc().timestamp();

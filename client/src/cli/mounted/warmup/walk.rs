@@ -1,9 +1,9 @@
 //! The files that `holdfast warmup` visits: those below its paths, and those to which symbolic links there lead. No
 //! path is visited twice, however many links lead to it.
 
-use crate::cli::mount_table;
 use crate::cli::mounted::files::{failed, is_passed_over};
 use holdfast_common::error::ClientError;
+use holdfast_fuse::table;
 use std::collections::{HashMap, VecDeque};
 use std::fs::{self, Metadata};
 use std::io::{self, ErrorKind};
@@ -34,7 +34,7 @@ impl Walk {
     /// # Errors
     /// Failed, if /proc cannot be read.
     pub fn new() -> Result<Walk, ClientError> {
-        let ours = mount_table::read()?.into_iter().filter(mount_table::MountEntry::is_holdfast);
+        let ours = table::read()?.into_iter().filter(table::MountEntry::is_holdfast);
         let mounts = ours.map(|entry| libc::makedev(entry.device.0, entry.device.1)).collect();
         Ok(Walk { mounts, tops: HashMap::new(), waiting: VecDeque::new(), links_skipped: 0 })
     }

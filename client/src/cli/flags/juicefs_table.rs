@@ -1,7 +1,8 @@
 //! Pure: each command and flag of JuiceFS, with what it is here. The test `cluster/juicefs_names` makes the manual's
 //! tables from these rows.
 
-use super::names::SAME;
+/// What the table says of a word that exists here.
+pub const SAME: &str = "the same";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {

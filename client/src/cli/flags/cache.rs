@@ -1,13 +1,15 @@
 //! The flags that mounts and gateways share: their caches, and their limits of speed.
 
-use crate::cli::mount::cache_dirs;
-use crate::cli::mount::plan::seconds;
-use crate::cli::mount::sizes::{CACHE_MIN, memory_bytes};
+use crate::cli::flags::cache_dirs;
+use crate::cli::flags::seconds;
 use crate::cli::size;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::units;
 use holdfast_volume::layers::{DiskSetup, Setup};
 use std::path::PathBuf;
+
+/// A smaller cache holds no block of the default size, bytes.
+pub const CACHE_MIN: u64 = 4 << 20;
 
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct CacheFlags {
@@ -83,6 +85,11 @@ impl RateFlags {
     pub fn apply(&self, setup: &mut Setup) {
         (setup.upload_limit, setup.download_limit) = (self.upload_limit, self.download_limit);
     }
+}
+
+/// The memory of this machine. If that is unknown, every size fits.
+pub fn memory_bytes() -> u64 {
+    nix::sys::sysinfo::sysinfo().map_or(u64::MAX, |machine| machine.ram_total())
 }
 
 fn ratio(text: &str) -> Result<f64, String> {
