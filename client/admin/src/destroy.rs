@@ -15,7 +15,6 @@ use holdfast_meta::config::MetaConfig;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::ownership::Ownership;
 use holdfast_proto::{pb, slice_id};
-use std::io::{BufRead, IsTerminal, Write};
 
 /// How the names of objects begin that Holdfast and JuiceFS put below a volume's prefix. A dump chooses the prefix of a
 /// loaded volume, so anything else there may be somebody's own.
