@@ -217,6 +217,7 @@ mod tests {
     use super::*;
     use crate::dump::lines::{Lines, head};
     use holdfast_blocks::keys::volume_prefix;
+    use holdfast_proto::pb::FileKind;
 
     #[test]
     fn what_was_written_is_read_again() {

@@ -9,7 +9,6 @@ use crate::time::now;
 use bytes::Bytes;
 use holdfast_blocks::keys::PREFIX;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use holdfast_meta::upkeep::Upkeep;
 use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb;

@@ -116,10 +116,10 @@ mod tests {
     fn the_table_says_what_is_leaked_and_what_was_done() {
         let leaked = Tally { objects: 2, bytes: 5 << 20 };
         let found = Report { leaked, foreign: vec!["chunks/x".into()], ..Report::default() };
-        let text = text(&found, false);
+        let table = text(&found, false);
         assert!(
-            text.contains("--delete deletes") && text.contains("5.0 MiB") && text.contains("\n  chunks/x\n"),
-            "{text}"
+            table.contains("--delete deletes") && table.contains("5.0 MiB") && table.contains("\n  chunks/x\n"),
+            "{table}"
         );
         let done = text(&Report { leaked, deleted: leaked, ..Report::default() }, true);
         assert!(done.lines().last().is_some_and(|line| line.starts_with("deleted ")), "{done}");
