@@ -105,11 +105,12 @@ fn licence_expressions_are_understood() {
     assert!(!met("GPL-3.0") && !met("MIT AND X") && !met("(MIT OR ISC) AND X") && !met(""));
 }
 
-/// Crates that `metad` and `holdfast` need, and MiB of the compiled library of each. The time of the first build
+/// Crates of others that `metad` and `holdfast` need, and MiB of each compiled library. The time of the first build
 /// follows them, and should stay under five minutes on two cores. Measure `make demo` before you raise one.
-const CRATES_MAX: usize = 350;
+const CRATES_MAX: usize = 345;
 const LIBRARY_MIB_MAX: u64 = 20;
-const LARGE_LIBRARIES: [(&str, u64); 3] = [("holdfast", 120), ("metad", 85), ("object_store", 30)];
+const LARGE_LIBRARIES: [(&str, u64); 4] =
+    [("holdfast", 55), ("holdfast_admin", 25), ("metad", 85), ("object_store", 30)];
 
 #[test]
 fn the_first_build_does_not_grow() {
@@ -119,7 +120,8 @@ fn the_first_build_does_not_grow() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let text = String::from_utf8(output.stdout).expect("text");
     let crates: BTreeSet<_> = text.lines().filter_map(|line| line.trim_end_matches(" (*)").split_once(' ')).collect();
-    assert!(crates.len() <= CRATES_MAX, "{} crates, and {CRATES_MAX} are allowed", crates.len());
+    let count = crates.iter().filter(|(_, package)| !package.starts_with("holdfast-")).count();
+    assert!(count <= CRATES_MAX, "{count} crates, and {CRATES_MAX} are allowed");
 
     // The smallest build of each library counts: others may have debug information.
     let mut sizes = BTreeMap::<&str, u64>::new();

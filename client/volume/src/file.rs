@@ -1,7 +1,8 @@
 //! File: opens, reads, writes and closes. stream.rs adds a position.
 
+mod stream;
+
 use crate::paths::{UMASK, names_a_dir, while_stale};
-use crate::stream::Stream;
 use crate::{Errno, Error, Metadata, Result, Volume};
 use bytes::{Buf, Bytes};
 use holdfast_proto::pb::FileKind;
@@ -11,9 +12,10 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use stream::Stream;
 
 /// Bytes of one read or write of the layers below, which hold all of them in memory at once.
-pub(crate) const STEP_BYTES: usize = 4 << 20;
+const STEP_BYTES: usize = 4 << 20;
 
 /// How a file is opened, as with [`std::fs::OpenOptions`].
 #[derive(Clone, Copy, Debug, Default)]
@@ -108,12 +110,12 @@ impl OpenOptions {
 /// # Ok(()) });
 /// ```
 pub struct File {
-    pub(crate) open: Arc<Open>,
-    pub(crate) stream: Stream,
+    open: Arc<Open>,
+    stream: Stream,
 }
 
 /// What a file shares with the tasks that work for it. It is closed when the last of them has ended.
-pub(crate) struct Open {
+struct Open {
     pub volume: Volume,
     pub ino: u64,
     pub fh: Fh,

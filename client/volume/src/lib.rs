@@ -36,7 +36,6 @@ mod listing;
 mod metadata;
 mod options;
 mod paths;
-mod stream;
 mod volume;
 
 pub use error::{Error, Result, Unsaved};

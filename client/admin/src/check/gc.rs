@@ -19,9 +19,9 @@
 //! Deleting is idempotent, so it can be interrupted and repeated.
 
 use crate::backup::store::{Backup, Backups, SESSIONS_SKIPPED};
+use crate::import::owners::Authors;
 use crate::inspection::Inspection;
 use crate::objects::listing::{Listing, REQUESTS_MAX, StoredBlock};
-use crate::objects::owners::Authors;
 use crate::objects::sharing;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::BlockError;

@@ -5,14 +5,15 @@ pub mod input;
 mod juicefs;
 mod keys;
 mod lines;
+pub mod owners;
 mod pieces;
 pub mod sink;
 
 pub use keys::Keys;
 
 use crate::create::refuse_existing;
+use crate::import::owners::Takeover;
 use crate::objects::listing::Listing;
-use crate::objects::owners::Takeover;
 use crate::objects::search::Search;
 use crate::objects::sharing;
 use crate::storage::prove;

@@ -1,6 +1,6 @@
 //! Reader: asks a follower, so that the leader has less to do (`--read-from any`). The answers are as new as the
-//! leader's (metad/src/rpc/requests/read_gate.rs), but nobody tells this client when they change. So the follower is asked only
-//! what no lease answers. If it fails, the caller asks the leader.
+//! leader's (metad/src/rpc/requests/read_gate.rs), but nobody tells this client when they change. So the follower is
+//! asked only what no lease answers. If it fails, the caller asks the leader.
 
 use super::link::Link;
 use super::stream::drive;

@@ -1,6 +1,7 @@
 //! `holdfast untrash`: brings back what was removed, also whole trees. The trash has each file and directory by itself,
-//! and its name there begins with the inode number of its former directory (rules/src/apply/tree/trash.rs). These numbers do
-//! not change, so a tree grows again from its top. Whatever cannot come back is named, and makes the command fail.
+//! and its name there begins with the inode number of its former directory (rules/src/apply/tree/trash.rs). These
+//! numbers do not change, so a tree grows again from its top. Whatever cannot come back is named, and makes the command
+//! fail.
 
 mod hours;
 

@@ -1,7 +1,7 @@
 //! A file as a stream, with tokio's traits. Each step runs in a task, because a caller may stop polling at any time,
 //! and a write that stood still would keep others waiting. One step runs at a time.
 
-use crate::file::{File, Open, STEP_BYTES};
+use super::{File, Open, STEP_BYTES};
 use crate::{Errno, Error, Result};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite, ReadBuf};
 use tokio::task::JoinHandle;
 
 #[derive(Default)]
-pub(crate) struct Stream {
+pub(super) struct Stream {
     position: u64,
     /// A seek that is not complete yet.
     seek: Option<SeekFrom>,
