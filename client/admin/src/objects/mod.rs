@@ -1,4 +1,4 @@
-//! The objects in the bucket of a volume: which there are, which are missing, and whose they are.
+//! The objects in the bucket of a volume: which there are, which are missing, and who else has them.
 
 pub mod listing;
 pub mod search;
