@@ -46,13 +46,13 @@ fn attributes_of_objects() {
 
 #[test]
 fn tags_of_objects() {
+    let escaped = |text: &str| text.bytes().map(|byte| format!("%{byte:02x}")).collect::<String>();
     let read = |text: &str| {
         let tags = holdfast_gateway::ops::tags::parse(Some(text)).ok()?;
         assert!(tags.len() <= 10 && !tags.keys().any(String::is_empty));
-        let escaped = |text: &str| text.bytes().map(|byte| format!("%{byte:02x}")).collect::<String>();
         Some(tags.iter().map(|(key, value)| escaped(key) + "=" + &escaped(value)).collect::<Vec<_>>().join("&"))
     };
-    texts("gateway_tags", |number| format!("team=a+b&run={number}&empty="), read);
+    texts("gateway_tags", |number| format!("%61=&%62={}", escaped(&format!("run {number}"))), read);
 }
 
 #[test]

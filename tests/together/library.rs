@@ -17,19 +17,19 @@ pub fn run(world: &World, round: u64) {
     let mount = &world.mounts[round as usize % 2];
     let work = async {
         let volume = Volume::open(options).await?;
-        volume.create_dir_all("library").await?;
+        volume.create_dir_all("work/library").await?;
         if round > 0 {
-            assert!(volume.read("library/by-mount").await? == data(round - 1));
-            assert!(volume.read("library/by-library").await? == data(round - 1));
+            assert!(volume.read("work/library/by-mount").await? == data(round - 1));
+            assert!(volume.read("work/library/by-library").await? == data(round - 1));
         }
-        let file = volume.create("library/new").await?;
+        let file = volume.create("work/library/new").await?;
         // Many small pieces, for compaction.
         for (number, piece) in data(round).chunks(30_000).enumerate().rev() {
             file.write_at(number as u64 * 30_000, piece.to_vec()).await?;
             file.sync().await?;
         }
         file.close().await?;
-        volume.rename("library/new", "library/by-library").await?;
+        volume.rename("work/library/new", "work/library/by-library").await?;
         volume.close().await
     };
     tokio::runtime::Builder::new_current_thread()
@@ -38,6 +38,6 @@ pub fn run(world: &World, round: u64) {
         .expect("a runtime")
         .block_on(work)
         .expect("works");
-    assert!(fs::read(mount.path("library/by-library")).expect("reads") == data(round));
-    fs::write(mount.path("library/by-mount"), data(round)).expect("writes");
+    assert!(fs::read(mount.path("work/library/by-library")).expect("reads") == data(round));
+    fs::write(mount.path("work/library/by-mount"), data(round)).expect("writes");
 }
