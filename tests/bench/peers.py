@@ -12,7 +12,8 @@ Parts:
   gateway      large and small objects by 16 clients, through S3 and through a mount; objects in a local directory
   rclone       from a bucket into a volume and back, both ways; objects in a local directory
   far          small files, synced writes and random reads; the object store answers after --delay-ms
-  pgbench      PostgreSQL, with the same store
+  cold         models, columns and data sets, read cold from a store that also gives only 90 MB/s a transfer
+  pgbench      PostgreSQL, with the store of `far`
   trees        a clone of --files beside writers; rmr and rm -r; objects in a local directory
   disk         the cache on disk, the stage, compression and encryption, with the same store; uses bindfs if it is there
 
@@ -30,6 +31,7 @@ from functools import partial
 from pathlib import Path
 
 import client_disk
+import cold
 import gateway
 import trees
 import work
@@ -39,7 +41,7 @@ from systems import (
 )
 
 BASE = ROOT / "target/peers"
-PARTS = ["operations", "everyday", "sqlite", "far", "pgbench", "trees", "disk", "gateway", "rclone"]
+PARTS = ["operations", "everyday", "sqlite", "far", "pgbench", "trees", "disk", "gateway", "rclone", "cold"]
 
 
 def parse_arguments():
@@ -48,7 +50,7 @@ def parse_arguments():
     parser.add_argument("--delay-ms", type=int, default=20, help="distance of the store (default: 20)")
     parser.add_argument("--distance-us", type=int, default=0,
                         help="time that a packet takes between clients and metadata (default: 0)")
-    parser.add_argument("--rounds", type=int, default=3, help="how often `everyday` does everything (default: 3)")
+    parser.add_argument("--rounds", type=int, default=3, help="rounds of `everyday` and `cold` (default: 3)")
     parser.add_argument("--package-rounds", type=int, default=5, help="most rounds with pip and npm (default: 5)")
     parser.add_argument("--systems", help="only those whose name contains one of these words, as in `local,writeback`")
     parser.add_argument("--files", type=int, default=100_000, help="files in `far` and `trees` (default: 100000)")
@@ -74,7 +76,7 @@ def prepare():
         sys.exit("mounting for all users needs root")
     told = run("bash", "-c", f'. {demo}; echo "$HOLDFAST_META"; echo "$PATH"; dirname "$(command -v holdfast)"')
     os.environ["HOLDFAST_META"], os.environ["PATH"], os.environ["BIN"] = told.splitlines()
-    needed = {"redis-server": "redis-server", "ip": "iproute2", "nft": "nftables", "bindfs": "bindfs"}
+    needed = {"redis-server": "redis-server", "ip": "iproute2", "nft": "nftables", "bindfs": "bindfs", "curl": "curl"}
     if not shutil.which("juicefs"):
         needed["pip"] = "python3-pip"
     missing = [package for program, package in needed.items() if not shutil.which(program)]
@@ -98,6 +100,10 @@ def measure(part, arguments):
     """Prints a table with a column for each system."""
     if part == "disk":
         print_table(part, client_disk.measure(BASE, arguments))
+        return
+    words = (arguments.systems or "").lower().split(",")
+    if part == "cold":
+        print_table(part, cold.measure(BASE, arguments.delay_ms, arguments.rounds, words))
         return
     store = None
     if part in ("far", "pgbench"):
@@ -129,7 +135,6 @@ def measure(part, arguments):
         "trees": [Holdfast, HoldfastOne],
         "sqlite": [Ext4, Holdfast, HoldfastOne],
     }.get(part, [Holdfast])
-    words = (arguments.systems or "").lower().split(",")
     kinds = [kind for kind in [*kinds, JuiceFS] if any(word in kind.name.lower() for word in words)]
     for number, kind in enumerate(kinds):
         say(f"{part}: {kind.name}")

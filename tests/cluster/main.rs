@@ -60,6 +60,7 @@ mod pods;
 mod poison;
 mod random_reads;
 mod rates;
+mod read_ahead;
 mod readers;
 mod recovery;
 mod restart;

@@ -15,6 +15,12 @@ pub const OBJECT_BYTES: &str = "holdfast_mount_object_bytes_total";
 pub const OBJECT_FAILURES: &str = "holdfast_mount_object_failures_total";
 pub const CACHE_HITS: &str = "holdfast_mount_cache_hits_total";
 pub const CACHE_MISSES: &str = "holdfast_mount_cache_misses_total";
+/// Bytes that were fetched before a program asked for them, and what has become of them.
+pub const AHEAD_BYTES: &str = "holdfast_mount_read_ahead_bytes_total";
+pub const AHEAD_USED: &str = "holdfast_mount_read_ahead_used_bytes_total";
+pub const AHEAD_WASTED: &str = "holdfast_mount_read_ahead_wasted_bytes_total";
+pub const AHEAD_HELD: &str = "holdfast_mount_read_ahead_held_bytes";
+pub const HEDGES: &str = "holdfast_mount_object_hedges_total";
 /// With `--cache-dir`.
 pub const DISK_HITS: &str = "holdfast_mount_disk_cache_hits_total";
 pub const DISK_MISSES: &str = "holdfast_mount_disk_cache_misses_total";
@@ -41,7 +47,7 @@ pub fn install(volume: &str, dir: &str) -> Result<(), ClientError> {
     let labels = [("version", holdfast_proto::version::BUILD), ("volume", volume), ("dir", dir)];
     metrics::gauge!(BUILD_INFO, &labels.map(|(name, value)| (name, value.to_owned()))).set(1.0);
     // Start at 0: Prometheus sees no increase if a counter first appears with the value 1.
-    for name in [FAILURES, OBJECT_FAILURES, PACKED_BYTES, LOSSES] {
+    for name in [FAILURES, OBJECT_FAILURES, PACKED_BYTES, LOSSES, AHEAD_BYTES, AHEAD_USED, AHEAD_WASTED, HEDGES] {
         metrics::counter!(name).absolute(0);
     }
     RECORDER.get_or_init(|| handle);
@@ -70,6 +76,11 @@ fn describe() {
     );
     describe_counter!(OBJECT_BYTES, "Bytes written to and read from the object store");
     describe_counter!(OBJECT_FAILURES, "Object store requests without an answer; most are retried");
+    describe_counter!(HEDGES, "Reads from the object store that were late, and were sent a second time");
+    describe_counter!(AHEAD_BYTES, "Bytes that read-ahead has fetched from the object store or the cache on disk");
+    describe_counter!(AHEAD_USED, "Those of the blocks, or parts of blocks, that a program has read afterwards");
+    describe_counter!(AHEAD_WASTED, "Those that were dropped from memory unread");
+    describe_gauge!(AHEAD_HELD, Unit::Bytes, "Memory of read-ahead that is under way or unread");
     describe_counter!(CACHE_HITS, "Blocks read from the memory cache");
     describe_counter!(DISK_HITS, "Objects, or parts of them, read from the cache on disk");
     describe_counter!(DISK_MISSES, "The same that the cache on disk did not have");

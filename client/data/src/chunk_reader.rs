@@ -7,6 +7,7 @@ use super::read_plan::{SliceMap, Source, Span, overlay};
 use super::{Data, OpenFile};
 use bytes::Bytes;
 use futures::future::try_join_all;
+use holdfast_blocks::read::Manner;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::limits::CHUNK_BYTES;
@@ -26,14 +27,8 @@ impl<M: MetaApi> Data<M> {
         let inode = &file.inode;
         let (plan, size) = self.plan(inode, offset, u64::from(len)).await?;
         let Some(end) = plan.last().map(|piece| piece.range.end) else { return Ok(Vec::new()) };
-        let (ahead, is_random) = {
-            let mut readahead = file.readahead.lock();
-            (readahead.on_read(offset, end - offset, size), readahead.is_random(offset))
-        };
-        if let Some(range) = ahead {
-            self.read_ahead(inode, range);
-        }
-        match self.gather(plan, is_random).await {
+        let manner = self.read_ahead(file, offset..end, size);
+        match self.gather(plan, manner).await {
             Err(ClientError::Damaged(reason)) => {
                 let ino = inode.ino;
                 tracing::warn!(ino, offset, reason, "a block is damaged or gone, asking metadata for the newest list");
@@ -51,7 +46,7 @@ impl<M: MetaApi> Data<M> {
         let result = loop {
             self.forget_slices(inode.ino);
             let (plan, _) = self.plan(inode, offset, u64::from(len)).await?;
-            match self.gather(plan, false).await {
+            match self.gather(plan, Manner::Whole).await {
                 Err(error) if patience.tries_again(&error).await => {}
                 result => break result,
             }
@@ -100,7 +95,7 @@ impl<M: MetaApi> Data<M> {
     ///
     /// # Errors
     /// The first offset whose slices are unknown.
-    fn plan_now(&self, state: &State, offset: u64, len: u64) -> Result<(Vec<Span>, u64), u64> {
+    pub(super) fn plan_now(&self, state: &State, offset: u64, len: u64) -> Result<(Vec<Span>, u64), u64> {
         let size = state.size_now();
         let end = offset.saturating_add(len).min(size);
         if offset >= end {
@@ -130,7 +125,7 @@ impl<M: MetaApi> Data<M> {
             return false;
         }
         let bytes = async |slices| {
-            Ok::<_, ClientError>(self.gather(self.plan_of(range.clone(), slices)?, true).await?.concat())
+            Ok::<_, ClientError>(self.gather(self.plan_of(range.clone(), slices)?, Manner::Sparing).await?.concat())
         };
         matches!((bytes(reply.slices.clone()).await, bytes(vec![slice.clone()]).await), (Ok(a), Ok(b)) if a == b)
     }
@@ -143,47 +138,26 @@ impl<M: MetaApi> Data<M> {
         Ok(plan)
     }
 
-    /// Fetches all blocks of a plan at once, and returns the wanted parts without copying them. A random read fetches
-    /// no more than it needs.
-    pub(super) async fn gather(&self, plan: Vec<Span>, is_random: bool) -> Result<Vec<Bytes>, ClientError> {
-        let fetches = plan.iter().map(|piece| {
-            let len = (piece.range.end - piece.range.start) as usize;
-            async move {
-                Ok::<Vec<Bytes>, ClientError>(match &piece.source {
-                    Source::Hole => zeros(len),
-                    Source::Memory(bytes) => vec![bytes.clone()],
-                    Source::Part(block, from) | Source::Block(block, from) if is_random => {
-                        self.parts.get_alone(*block, *from..from + len as u32).await?
-                    }
-                    Source::Part(block, from) => self.parts.get(*block, *from..from + len as u32).await?,
-                    Source::Block(block, offset) => {
-                        let bytes = self.blocks.get(*block).await?;
-                        vec![bytes.slice(*offset as usize..*offset as usize + len)]
-                    }
-                })
-            }
-        });
-        if let [piece] = plan.as_slice()
-            && let Source::Memory(bytes) = &piece.source
-        {
-            return Ok(vec![bytes.clone()]);
+    /// Fetches all blocks of a plan at once, and returns the wanted parts without copying them.
+    pub(super) async fn gather(&self, plan: Vec<Span>, manner: Manner) -> Result<Vec<Bytes>, ClientError> {
+        if let [span] = plan.as_slice() {
+            return Box::pin(self.bytes_of(span, manner)).await;
         }
-        Ok(try_join_all(fetches).await?.into_iter().flatten().collect())
+        Ok(try_join_all(plan.iter().map(|span| self.bytes_of(span, manner))).await?.into_iter().flatten().collect())
     }
 
-    /// Fetches the blocks of a range into the cache, in the background. After a failure the read itself tries again.
-    fn read_ahead(&self, inode: &Arc<Inode>, range: Range<u64>) {
-        let Some(data) = self.me.upgrade() else { return };
-        let inode = inode.clone();
-        tokio::spawn(async move {
-            let Ok((plan, _)) = data.plan(&inode, range.start, range.end - range.start).await else { return };
-            let blocks = plan.iter().filter_map(|piece| match &piece.source {
-                Source::Block(block, _) => Some(data.blocks.get(*block)),
-                // Small parts are mostly random, and each costs a request.
-                Source::Part(..) | Source::Hole | Source::Memory(_) => None,
+    async fn bytes_of(&self, span: &Span, reader: Manner) -> Result<Vec<Bytes>, ClientError> {
+        let Some((block, range, manner)) = span.in_block(reader) else {
+            return Ok(match &span.source {
+                Source::Memory(bytes) => vec![bytes.clone()],
+                _ => zeros((span.range.end - span.range.start) as usize),
             });
-            futures::future::join_all(blocks).await;
-        });
+        };
+        match self.guesser.guesses.take(block, range.clone()).await? {
+            Some(bytes) => Ok(vec![bytes]),
+            None if reader == Manner::Sparing => self.parts.get_alone(block, range).await,
+            None => self.parts.get_as(block, range, manner).await,
+        }
     }
 }
 

@@ -9,6 +9,7 @@ use super::layout::{chunk_of, chunk_start, len_of, range_of};
 use super::pack::Pack;
 use super::patience::Patience;
 use super::repack::Scope;
+use holdfast_blocks::read::Manner;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::limits::{CHUNK_BYTES, PACK_PIECES_MAX};
@@ -102,7 +103,7 @@ impl<M: MetaApi> Data<M> {
         for slice in pieces.iter().filter_map(|piece| piece.slice.clone()) {
             plan.extend(self.plan_of(range_of(&slice), vec![slice])?);
         }
-        let bytes = self.gather(plan, true).await?.concat();
+        let bytes = self.gather(plan, Manner::Sparing).await?.concat();
         pieces.iter_mut().filter_map(|piece| piece.slice.as_mut()).for_each(|slice| slice.data.clear());
         let mut moved = BTreeMap::<u64, u64>::new();
         for piece in &pieces {

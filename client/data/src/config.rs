@@ -1,6 +1,6 @@
 //! The settings of the data path, with their defaults.
 
-use holdfast_blocks::codec::cipher::Cipher;
+use holdfast_blocks::codec::cipher::{Cipher, Kept};
 use holdfast_blocks::codec::formats;
 use holdfast_blocks::staging::disk::DiskStage;
 use holdfast_common::error::ClientError;
@@ -17,6 +17,9 @@ pub struct DataConfig {
     pub buffer_bytes_max: usize,
     /// Bound for the block cache, bytes.
     pub cache_bytes_max: u64,
+    /// Bound for bytes that are fetched before a program reads them. 0: none are. They borrow at most three quarters
+    /// of the block cache.
+    pub read_ahead_max: u64,
     /// Uploaded blocks stay in that cache.
     pub caches_uploads: bool,
     /// Parallel uploads.
@@ -50,6 +53,19 @@ impl DataConfig {
         let has_frames = settings.storage.as_ref().is_some_and(formats::has_frames);
         DataConfig { block_bytes: settings.block_size, inline_max: settings.inline_max, has_frames, cipher, ..self }
     }
+
+    /// Memory for bytes that are fetched before a program reads them.
+    pub fn read_ahead_budget(&self) -> u64 {
+        self.read_ahead_max.min(self.cache_bytes_max / 4 * 3)
+    }
+
+    /// Inline data as the cluster has it, or the other way round.
+    pub(crate) fn crypt_inline<'a>(&self, slices: impl IntoIterator<Item = &'a mut pb::Piece>) {
+        let Some(cipher) = &self.cipher else { return };
+        for slice in slices.into_iter().filter(|slice| slice.is_inline()) {
+            slice.data = cipher.crypt(Kept::Inline, (slice.slice_id, 0), slice.slice_offset.into(), &slice.data);
+        }
+    }
 }
 
 impl Default for DataConfig {
@@ -58,8 +74,9 @@ impl Default for DataConfig {
             block_bytes: holdfast_proto::limits::BLOCK_BYTES_DEFAULT,
             buffer_bytes_max: 256 << 20,
             cache_bytes_max: 512 << 20,
+            read_ahead_max: u64::MAX,
             caches_uploads: true,
-            uploads_max: 16,
+            uploads_max: 32,
             inline_max: 0,
             has_frames: false,
             cipher: None,

@@ -25,6 +25,11 @@ const MAPS_KEPT_MAX: usize = 1024;
 /// The same for slices of own commits that were added to the lists, in bytes of memory.
 const ADDED_BYTES_MAX: usize = 1 << 20;
 
+/// Memory of a slice in a list.
+pub fn bytes_of(slice: &pb::Piece) -> usize {
+    size_of::<pb::Piece>() + 4 * slice.block_crc32c.len() + slice.data.len()
+}
+
 pub struct Inode {
     pub ino: u64,
     pub state: Mutex<State>,
@@ -184,7 +189,6 @@ impl State {
         }
         self.version = attr.data_version;
         let old_size = std::mem::replace(&mut self.size, attr.size);
-        let bytes_of = |slice: &pb::Piece| size_of::<pb::Piece>() + 4 * slice.block_crc32c.len() + slice.data.len();
         self.added_bytes += slices.iter().map(bytes_of).sum::<usize>();
         if self.added_bytes > ADDED_BYTES_MAX {
             return self.forget_slices();
@@ -223,6 +227,13 @@ impl State {
         }
         self.maps.insert(from, Arc::new(SliceMap::new(from..reply.end, reply.slices, block_bytes)?));
         Ok(())
+    }
+
+    /// Takes slices of this data version that were asked for before the open.
+    pub fn adopt(&mut self, map: SliceMap) {
+        if self.maps.is_empty() {
+            self.maps.insert(map.range().start, Arc::new(map));
+        }
     }
 
     /// The list that knows the byte at this offset.

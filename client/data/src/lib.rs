@@ -12,15 +12,14 @@ use buffer_pool::BufferPool;
 use bytes::Bytes;
 use holdfast_blocks::BlockStore;
 use holdfast_blocks::cache::memory::MemCache;
-use holdfast_blocks::codec::cipher::Kept;
 use holdfast_blocks::object::ObjectStore;
-use holdfast_blocks::read::{Blocks, Parts};
+use holdfast_blocks::read::{Blocks, Guesses, Parts};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use inode::Inode;
 use parking_lot::Mutex;
-use readahead::{Readahead, WINDOW_BYTES_MAX};
+use read_ahead::{Bounds, Planner};
 use std::collections::HashMap;
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -28,10 +27,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 use tokio::sync::Semaphore;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 pub use config::{DataConfig, Tuning};
 pub use inode::Times;
 pub use near::{Aim, Near};
+pub use read_ahead::{Guesser, Reading};
 pub use shown::Shown;
 
 mod buffer_pool;
@@ -47,8 +48,8 @@ pub mod memory_meta;
 mod near;
 mod pack;
 mod patience;
+mod read_ahead;
 mod read_plan;
-mod readahead;
 mod reclaim;
 mod repack;
 mod shown;
@@ -76,7 +77,9 @@ pub enum End {
 pub struct OpenFile {
     pub ino: u64,
     inode: Arc<Inode>,
-    readahead: Mutex<Readahead>,
+    /// The directory of the file at the open. 0: it has names in several.
+    dir: u64,
+    read_bytes: AtomicU64,
     /// Losses that this handle has reported.
     losses_told: AtomicU64,
     /// Losses that it has reported to an fsync.
@@ -113,7 +116,11 @@ pub struct Data<M: MetaApi> {
     config: DataConfig,
     tuning: Tuning,
     blocks: Arc<Blocks>,
-    parts: Parts,
+    parts: Arc<Parts>,
+    began: Instant,
+    planner: Mutex<Planner>,
+    guesser: Arc<Guesser<M>>,
+    _ends_guesses: DropGuard,
     pool: BufferPool,
     upload_places: Semaphore,
     /// Running uploads.
@@ -146,12 +153,25 @@ impl<M: MetaApi> Data<M> {
         // At least two blocks, so that one can be uploaded while another is written.
         let pool = BufferPool::new(config.buffer_bytes_max.max(2 * config.block_bytes as usize));
         let part_max = (pool.bytes_max() / 2).min(config.block_bytes as usize) as u32;
-        let blocks = Arc::new(Blocks::new(store, cache));
+        let (disk, blocks) = (store.disk_cache.clone(), Arc::new(Blocks::new(store, cache)));
+        let (parts, stop) = (Arc::new(Parts::new(blocks.clone())), CancellationToken::new());
+        let bounds = Bounds {
+            block_bytes: config.block_bytes.into(),
+            cache_bytes: config.cache_bytes_max,
+            budget_bytes: config.read_ahead_budget(),
+            has_disk: disk.is_some(),
+        };
+        let guesses = Guesses::new(blocks.clone(), parts.clone(), bounds.budget_bytes, stop.clone());
+        let guesser = Guesser::new((meta.clone(), config.clone()), (guesses, disk), stop.clone());
         Arc::new_cyclic(|me| Data {
             me: me.clone(),
             meta,
             tuning,
-            parts: Parts::new(blocks.clone()),
+            parts,
+            began: Instant::now(),
+            planner: Planner::new(bounds).into(),
+            guesser,
+            _ends_guesses: stop.drop_guard(),
             blocks,
             pool,
             upload_places: Semaphore::new(config.uploads_max.max(1)),
@@ -179,14 +199,16 @@ impl<M: MetaApi> Data<M> {
             state.handles += 1;
             state.quota = attr.quota;
             state.observe(attr);
+            if let Some(map) = self.guesser.take_slices(attr.ino, state.version) {
+                state.adopt(map);
+            }
             state.loss.sample()
         };
-        let window_max = WINDOW_BYTES_MAX.min(self.config.cache_bytes_max / 4);
-        let readahead = Mutex::new(Readahead::new(self.config.block_bytes, window_max));
         Arc::new(OpenFile {
             ino: attr.ino,
             inode,
-            readahead,
+            dir: attr.parent,
+            read_bytes: AtomicU64::new(0),
             losses_told: AtomicU64::new(losses),
             losses_synced: AtomicU64::new(losses),
             wrote: false.into(),
@@ -272,10 +294,7 @@ impl<M: MetaApi> Data<M> {
 
     /// Inline data as the cluster has it, or the other way round.
     pub(crate) fn crypt_inline<'a>(&self, slices: impl IntoIterator<Item = &'a mut pb::Piece>) {
-        let Some(cipher) = &self.config.cipher else { return };
-        for slice in slices.into_iter().filter(|slice| slice.is_inline()) {
-            slice.data = cipher.crypt(Kept::Inline, (slice.slice_id, 0), slice.slice_offset.into(), &slice.data);
-        }
+        self.config.crypt_inline(slices);
     }
 
     /// Size with uncommitted writes. None if there are none.
@@ -347,6 +366,8 @@ impl<M: MetaApi> Data<M> {
             return;
         }
         let result = self.flush_inode(inode).await;
+        self.planner.lock().closed(inode.ino);
+        self.guesser.guesses.closed(inode.ino);
         self.compact_after(inode, 0, true);
         let mut inodes = self.inodes.lock();
         let mut state = inode.state.lock();
@@ -363,6 +384,7 @@ impl<M: MetaApi> Data<M> {
     /// The next read of the file asks the cluster for its slices, which may have been packed into other objects.
     pub fn forget_slices(&self, ino: u64) {
         self.meta.forget_slices(ino);
+        self.guesser.take_slices(ino, 0);
         if let Some(inode) = self.inode(ino) {
             inode.state.lock().forget_slices();
         }

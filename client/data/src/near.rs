@@ -71,6 +71,7 @@ impl<M: MetaApi> Data<M> {
             let is_near = if store.disk_cache.is_some() { on_disk } else { self.parts.has(block, &parts) };
             found.near += if is_near { len } else { 0 };
             if aim == Aim::Evict {
+                self.guesser.guesses.forget(block.id);
                 self.parts.forget(block);
                 store.forget(block.name());
             }

@@ -3,7 +3,7 @@
 use super::layout::{overlap, range_of};
 use bytes::Bytes;
 use holdfast_blocks::cache::BlockId;
-use holdfast_blocks::read::Block;
+use holdfast_blocks::read::{Block, Manner};
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::overlay::Overlay;
 use holdfast_proto::pb;
@@ -40,6 +40,18 @@ impl Source {
 pub struct Span {
     pub range: Range<u64>,
     pub source: Source,
+}
+
+impl Span {
+    /// Its block, its place in that, and how a reader of this manner fetches it. None: it needs no block.
+    pub fn in_block(&self, manner: Manner) -> Option<(Block, Range<u32>, Manner)> {
+        let (block, from, manner) = match (&self.source, manner) {
+            (Source::Part(block, from), Manner::Whole) => (*block, *from, Manner::Sparing),
+            (Source::Part(block, from) | Source::Block(block, from), _) => (*block, *from, manner),
+            (Source::Hole | Source::Memory(_), _) => return None,
+        };
+        Some((block, from..from + (self.range.end - self.range.start) as u32, manner))
+    }
 }
 
 /// A visible part of one slice, in the file.

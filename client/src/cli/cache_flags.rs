@@ -8,6 +8,9 @@ use holdfast_daemon::units;
 use holdfast_volume::layers::{DiskSetup, Setup};
 use std::path::PathBuf;
 
+/// The smallest block, bytes.
+const READ_AHEAD_MIN: u64 = holdfast_proto::limits::BLOCK_BYTES_MIN as u64;
+
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct CacheFlags {
     /// Cache data in this directory, also across mounts; several with a colon in between, or with * in a name;
@@ -18,6 +21,10 @@ pub struct CacheFlags {
     /// number without a unit is MiB on disk, as in JuiceFS
     #[arg(long, value_name = "SIZE", value_parser = size::parse)]
     pub cache_size: Option<u64>,
+    /// Most bytes that are fetched before programs read them; 0: none. Less than 384MiB also leaves data sets
+    /// unfetched [default: three quarters of the cache in memory]
+    #[arg(long, value_name = "SIZE", value_parser = read_ahead)]
+    pub read_ahead: Option<u64>,
     /// Share of the cache's disk that stays free [default: 0.1]
     #[arg(long, value_name = "RATIO", value_parser = ratio)]
     pub free_space_ratio: Option<f64>,
@@ -69,6 +76,11 @@ impl CacheFlags {
         if self.stage_wait.is_some() {
             setup.data.stage_wait = seconds("stage-wait", self.stage_wait)?;
         }
+        if let Some(bytes) = self.read_ahead {
+            setup.data.read_ahead_max = bytes;
+            // Unless --cache-size says how much memory there is.
+            setup.data.cache_bytes_max = setup.data.cache_bytes_max.max(bytes.div_ceil(3).saturating_mul(4));
+        }
         let size = if self.cache_dir.is_empty() { &mut setup.data.cache_bytes_max } else { &mut disks.cache.bytes_max };
         *size = self.cache_size.unwrap_or(*size);
         disks.cache.free_ratio = self.free_space_ratio.unwrap_or(disks.cache.free_ratio);
@@ -81,6 +93,14 @@ impl CacheFlags {
 impl RateFlags {
     pub fn apply(&self, setup: &mut Setup) {
         (setup.upload_limit, setup.download_limit) = (self.upload_limit, self.download_limit);
+    }
+}
+
+fn read_ahead(text: &str) -> Result<u64, String> {
+    match size::parse(text)? {
+        bytes @ 1..READ_AHEAD_MIN => Err(format!("{bytes} bytes hold no block: write 0, or a size such as 32MiB")),
+        bytes if bytes > memory_bytes() / 4 * 3 => Err(format!("{} do not fit into memory", size::show(bytes))),
+        bytes => Ok(bytes),
     }
 }
 

@@ -228,9 +228,10 @@ pub const IGNORED_FLAGS: &[Row] = &[
         "ignored: the cluster watches sessions and hands out work",
     ),
     ignored("any", "--check-storage", "ignored: `format` and `config` test the store"),
+    ignored("any", "--max-readahead= --prefetch=", "ignored: read-ahead adapts by itself, and --read-ahead limits it"),
     ignored(
         "any",
-        "--max-readahead= --prefetch= --max-fuse-io= --open-cache-limit= --cache-scan-interval= \
+        "--max-fuse-io= --open-cache-limit= --cache-scan-interval= \
          --refresh-iam-interval= --skip-dir-nlink= --skip-dir-mtime= --fast-statfs --disable-transparent-hugepage",
         "ignored: it tunes only JuiceFS",
     ),

@@ -42,7 +42,7 @@ pub struct Args {
     /// Memory for written data that is not uploaded yet [default: 256MiB]
     #[arg(long, value_name = "SIZE", value_parser = size::parse)]
     pub buffer_size: Option<u64>,
-    /// Maximum number of parallel uploads [default: 16]
+    /// Maximum number of parallel uploads [default: 32]
     #[arg(long, value_name = "COUNT")]
     pub max_uploads: Option<usize>,
     /// How long the kernel may cache attributes; 0 shows changes by other clients at once [default: 0]

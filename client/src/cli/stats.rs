@@ -3,8 +3,9 @@
 use super::{print_json, print_line, size};
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics::{
-    CACHE_HITS, CACHE_MISSES, DISK_HITS, DISK_LATE, DISK_MISSES, FAILURES, LOSSES, META_SECONDS, OBJECT_BYTES,
-    OBJECT_FAILURES, OBJECT_SECONDS, REQUEST_SECONDS, STAGED_BLOCKS, STAGED_BYTES, UNSENT_COUNT, UNSENT_SECONDS,
+    AHEAD_BYTES, AHEAD_HELD, AHEAD_USED, AHEAD_WASTED, CACHE_HITS, CACHE_MISSES, DISK_HITS, DISK_LATE, DISK_MISSES,
+    FAILURES, HEDGES, LOSSES, META_SECONDS, OBJECT_BYTES, OBJECT_FAILURES, OBJECT_SECONDS, REQUEST_SECONDS,
+    STAGED_BLOCKS, STAGED_BYTES, UNSENT_COUNT, UNSENT_SECONDS,
 };
 use holdfast_daemon::units;
 use holdfast_fuse::control;
@@ -42,7 +43,7 @@ pub struct Args {
 const TIMED: [(&str, &str); 3] =
     [("requests", REQUEST_SECONDS), ("metadata", META_SECONDS), ("objects", OBJECT_SECONDS)];
 
-const GAUGES: [&str; 4] = [UNSENT_COUNT, UNSENT_SECONDS, STAGED_BLOCKS, STAGED_BYTES];
+const GAUGES: [&str; 5] = [AHEAD_HELD, UNSENT_COUNT, UNSENT_SECONDS, STAGED_BLOCKS, STAGED_BYTES];
 
 /// # Errors
 /// The directory is not on a mount, or the interval is invalid.
@@ -132,6 +133,14 @@ impl Totals {
             "disk_late": plain(DISK_LATE),
         });
         report.insert("cache".into(), cache);
+        let read_ahead = json!({
+            "bytes": plain(AHEAD_BYTES),
+            "used_bytes": plain(AHEAD_USED),
+            "wasted_bytes": plain(AHEAD_WASTED),
+            "held_bytes": plain(AHEAD_HELD),
+            "hedges": plain(HEDGES),
+        });
+        report.insert("read_ahead".into(), read_ahead);
         report.insert("failures".into(), json!({"requests": plain(FAILURES), "objects": plain(OBJECT_FAILURES)}));
         let unsent = json!({
             "operations": plain(UNSENT_COUNT),
@@ -164,6 +173,11 @@ impl Totals {
         let (hits, misses) = (self.value(DISK_HITS, ""), self.value(DISK_MISSES, ""));
         if hits + misses > 0.0 {
             report += &format!("{hits:.0} of {:.0} others were read from the cache on disk\n", hits + misses);
+        }
+        let ahead = [AHEAD_BYTES, AHEAD_USED, AHEAD_WASTED].map(|name| self.value(name, "") as u64);
+        if ahead != [0; 3] {
+            let [fetched, used, wasted] = ahead.map(size::show);
+            report += &format!("read-ahead: {fetched} fetched, {used} used, {wasted} wasted\n");
         }
         let (unsent, age) = (self.value(UNSENT_COUNT, ""), self.value(UNSENT_SECONDS, ""));
         if unsent > 0.0 {

@@ -18,6 +18,7 @@ mod interrupt;
 #[cfg(test)]
 mod lock_test;
 pub mod locks;
+mod neighbours;
 pub mod ops;
 pub mod orphans;
 pub mod path;
@@ -112,6 +113,7 @@ pub struct Vfs<M: MetaApi> {
     /// The same for the quotas of users and groups, by `uid << 32 | gid`.
     pub(crate) owners_room: Room,
     pub(crate) shared_memory: SharedMemory,
+    pub(crate) neighbours: Arc<neighbours::Neighbours<M>>,
     pub config: VfsConfig,
     kernel: OnceLock<Box<dyn KernelCache>>,
     /// Messages to `pushes::run`.
@@ -124,6 +126,7 @@ impl<M: MetaApi> Vfs<M> {
         let (uses, uses_rx) = mpsc::unbounded_channel();
         let inodes = Arc::new(Inodes::new(config.open_cache));
         Arc::new(Vfs {
+            neighbours: neighbours::Neighbours::new(meta.clone(), &data, config.root),
             meta,
             data,
             handles: Handles::default(),

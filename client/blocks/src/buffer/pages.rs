@@ -65,7 +65,8 @@ impl Drop for Pages {
         let mut spare = SPARE.lock();
         spare.extend(self.0.take());
         let mut oldest = Vec::new();
-        while spare.iter().map(|map| map.len()).sum::<usize>() > SPARE_BYTES_MAX {
+        // The last huge page of a mapping is hardly touched.
+        while spare.iter().map(|map| map.len() - HUGE_BYTES).sum::<usize>() > SPARE_BYTES_MAX {
             oldest.push(spare.remove(0));
         }
         // To unmap them takes time.

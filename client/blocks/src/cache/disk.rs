@@ -87,6 +87,14 @@ impl DiskCache {
         Arc::new(DiskCache { disks, only_parts: config.only_parts })
     }
 
+    /// How many bytes of whole blocks the disks can keep, with those that they have. Waits for the disks.
+    pub async fn capacity(&self) -> u64 {
+        let usable = self.disks.iter().filter(|disk| !self.only_parts && !disk.directory.rests());
+        let directories: Vec<_> = usable.map(|disk| disk.directory.clone()).collect();
+        let sum = move || directories.iter().map(|directory| directory.room.capacity()).sum();
+        tokio::task::spawn_blocking(sum).await.unwrap_or_default()
+    }
+
     /// Each object has its disk. If one is taken away, the others keep theirs.
     fn disk(&self, name: BlockName) -> Option<&Disk> {
         let weight = |(number, _): &(usize, &Disk)| {

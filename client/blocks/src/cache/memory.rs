@@ -1,5 +1,4 @@
-//! A cache of blocks in memory, with a fixed maximum size. The least recently used block goes first. A general cache
-//! with an admission policy would not do: it could drop blocks that were read ahead before anybody uses them.
+//! A cache of blocks in memory, with a fixed maximum size. The least recently used block goes first.
 
 use super::{BlockCache, BlockId};
 use bytes::Bytes;
@@ -21,6 +20,7 @@ struct State {
     uses: BTreeMap<u64, BlockId>,
     use_next: u64,
     bytes: u64,
+    lent_bytes: u64,
 }
 
 fn cost(block: &Bytes) -> u64 {
@@ -43,6 +43,16 @@ impl State {
         self.bytes -= cost(&block);
         Some(block)
     }
+
+    /// Returns the evicted blocks. They are freed outside the lock, because freeing megabytes takes time.
+    fn shrink(&mut self, bytes_max: u64) -> Vec<Bytes> {
+        let mut out = Vec::new();
+        while self.bytes + self.lent_bytes > bytes_max {
+            let Some((_, oldest)) = self.uses.pop_first() else { break };
+            out.extend(self.remove(oldest));
+        }
+        out
+    }
 }
 
 impl MemCache {
@@ -60,20 +70,22 @@ impl BlockCache for MemCache {
         if cost(&block) > self.bytes_max {
             return;
         }
-        // Freed outside the lock, because freeing megabytes takes time.
-        let mut out = Vec::new();
         let mut state = self.state.lock();
-        out.extend(state.remove(id));
+        let old = state.remove(id);
         state.bytes += cost(&block);
         let used = state.use_next;
         state.use_next += 1;
         state.uses.insert(used, id);
         state.blocks.insert(id, (block, used));
-        while state.bytes > self.bytes_max {
-            let Some((_, oldest)) = state.uses.pop_first() else { break };
-            out.extend(state.remove(oldest));
-        }
-        drop(state);
+        let out = state.shrink(self.bytes_max);
+        drop((state, old, out));
+    }
+
+    fn lend(&self, bytes: u64) {
+        let mut state = self.state.lock();
+        state.lent_bytes = bytes;
+        let out = state.shrink(self.bytes_max);
+        drop((state, out));
     }
 
     fn remove(&self, id: BlockId) {
@@ -104,6 +116,9 @@ mod tests {
         cache.insert(id(3), block(1000));
         let left: Vec<bool> = (0..4).map(|index| cache.get(id(index)).is_some()).collect();
         assert_eq!(left, [true, false, true, true]);
+        cache.lend(2000);
+        let left: Vec<bool> = (0..4).map(|index| cache.get(id(index)).is_some()).collect();
+        assert_eq!(left, [false, false, false, true]);
     }
 
     #[test]

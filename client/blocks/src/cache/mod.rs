@@ -31,4 +31,6 @@ pub trait BlockCache: Send + Sync + 'static {
     fn get(&self, id: BlockId) -> Option<Bytes>;
     fn insert(&self, id: BlockId, block: Bytes);
     fn remove(&self, id: BlockId);
+    /// From now on, so many of the cache's bytes hold guesses, outside of it.
+    fn lend(&self, _bytes: u64) {}
 }

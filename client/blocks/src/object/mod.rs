@@ -13,9 +13,11 @@ use std::time::Duration;
 pub mod fault;
 mod habits;
 mod kinds;
+mod line;
 mod local;
 mod machine;
 mod open;
+mod pace;
 mod progress;
 mod prove;
 mod puts;
@@ -26,6 +28,7 @@ pub mod retry;
 mod verify;
 mod wire;
 
+pub(crate) use line::as_guess;
 pub use local::LocalStore;
 pub use open::{MACHINE, open, with_bucket_in_host};
 pub use prove::prove;
@@ -137,6 +140,10 @@ pub trait ObjectStore: Debug + Send + Sync + 'static {
     /// Whether puts are under way, and the last attempt has not failed. Then the store is only slow.
     fn is_uploading(&self) -> bool {
         false
+    }
+    /// How long a read of `len` bytes takes on a free line, as far as it was measured.
+    fn read_time(&self, _len: u64) -> Option<Duration> {
+        None
     }
     /// What this store does with objects that costs money or loses data, as far as its replies have told. One sentence
     /// for each.

@@ -17,8 +17,10 @@ pub struct Rates {
 pub struct Rate {
     /// 0: no limit.
     a_second: AtomicU64,
-    /// When the next transfer may begin.
+    /// When the next transfer may begin that is no guess.
     next: Mutex<Option<Instant>>,
+    /// When the next guess may begin. All transfers count here.
+    spare: Mutex<Option<Instant>>,
 }
 
 impl Rate {
@@ -26,6 +28,7 @@ impl Rate {
     pub fn set(&self, a_second: u64) {
         if self.a_second.swap(a_second, Relaxed) != a_second {
             *self.next.lock() = None;
+            *self.spare.lock() = None;
         }
     }
 
@@ -44,14 +47,34 @@ impl Rate {
     /// A transfer was so much shorter than it had said.
     pub fn give_back(&self, bytes: u64) {
         let Some(time) = self.time_of(bytes) else { return };
+        let mut spare = self.spare.lock();
+        *spare = spare.and_then(|spare| spare.checked_sub(time));
+        // If it was a guess, `next` has not counted it, and is earlier already.
         let mut next = self.next.lock();
-        *next = next.and_then(|next| next.checked_sub(time));
+        *next = (*next).min(*spare);
+    }
+
+    /// Takes the turn of a guess, if all earlier transfers have had their time. So guesses exceed the limit by one
+    /// object at most.
+    ///
+    /// # Errors
+    /// How long those still need.
+    pub fn take_spare(&self, bytes: u64) -> Result<(), Duration> {
+        let Some(time) = self.time_of(bytes) else { return Ok(()) };
+        let (mut spare, now) = (self.spare.lock(), Instant::now());
+        if let Some(later) = spare.filter(|spare| *spare > now) {
+            return Err(later - now);
+        }
+        *spare = now.checked_add(time);
+        Ok(())
     }
 
     /// Waits for the turn of a transfer.
     pub async fn wait(&self, bytes: u64) {
         let Some(time) = self.time_of(bytes) else { return };
         let turn = {
+            let mut spare = self.spare.lock();
+            *spare = spare.unwrap_or_else(Instant::now).max(Instant::now()).checked_add(time);
             let mut next = self.next.lock();
             let turn = next.unwrap_or_else(Instant::now).max(Instant::now());
             *next = turn.checked_add(time);

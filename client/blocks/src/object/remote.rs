@@ -5,9 +5,10 @@ use super::habits::Habits;
 use super::progress::Progress;
 use super::wire::sending;
 use super::{Body, ObjectError, ObjectStore, one_by_one};
+use crate::buffer::AlignedBuf;
 use crate::codec::sums;
 use async_trait::async_trait;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_common::error::with_causes;
 use holdfast_proto::limits::BLOCK_BYTES_MAX;
@@ -187,11 +188,11 @@ fn known(error: &object_store::Error) -> Option<&ObjectError> {
 async fn received(got: GetResult) -> object_store::Result<Bytes> {
     let progress = Progress::current();
     let size = got.range.end.saturating_sub(got.range.start).min(OBJECT_BYTES_MAX);
-    let mut bytes = BytesMut::with_capacity(size as usize);
+    let mut bytes = AlignedBuf::with_capacity(size as usize);
     let mut pieces = got.into_stream();
     while let Some(piece) = pieces.try_next().await? {
         progress.moved();
-        bytes.extend_from_slice(&piece);
+        bytes.extend(&piece, 2 * bytes.len());
     }
     Ok(bytes.freeze())
 }

@@ -3,6 +3,7 @@
 //!
 //! Time counts only while nothing moves, so a slow line does not cut off a request.
 
+use super::line::Line;
 use super::progress::Progress;
 use super::puts::Puts;
 use super::rates::Rates;
@@ -136,6 +137,7 @@ pub struct RetryStore {
     inner: Arc<dyn ObjectStore>,
     policy: RetryPolicy,
     places: Semaphore,
+    line: Line,
     puts: Puts,
     rates: Arc<Rates>,
 }
@@ -143,7 +145,14 @@ pub struct RetryStore {
 impl RetryStore {
     pub fn new(inner: Arc<dyn ObjectStore>, policy: RetryPolicy, requests_max: usize) -> Self {
         let places = Semaphore::new(requests_max.clamp(1, Semaphore::MAX_PERMITS));
-        RetryStore { inner, policy, places, puts: Puts::default(), rates: Arc::default() }
+        RetryStore {
+            inner,
+            policy,
+            places,
+            line: Line::new(requests_max),
+            puts: Puts::default(),
+            rates: Arc::default(),
+        }
     }
 
     /// Keeps to these rates, together with the other stores that have them.
@@ -157,13 +166,28 @@ impl RetryStore {
         what: &'static str,
         key: &str,
         object_len: u64,
-        attempt_once: F,
+        mut attempt_once: F,
     ) -> Result<T, ObjectError>
     where
         F: FnMut() -> Fut + Send,
         Fut: Future<Output = Result<T, ObjectError>> + Send,
     {
-        self.policy.persist(Some(&self.places), (what, key), object_len, attempt_once).await
+        let _under_way = self.line.enter();
+        self.policy.persist(Some(&self.places), (what, key), object_len, || self.line.attempt(attempt_once())).await
+    }
+
+    /// The same for a read of about `len` bytes, which may be a guess.
+    async fn read<F, Fut>(&self, key: &str, len: u64, request: F) -> Result<Bytes, ObjectError>
+    where
+        F: Fn() -> Fut + Send + Sync,
+        Fut: Future<Output = Result<Bytes, ObjectError>> + Send,
+    {
+        let (places, rate) = (&self.places, &self.rates.downloads);
+        let _under_way = self.line.admit(rate, len).await;
+        let attempt_once = || self.line.attempt(self.line.hedged((places, rate), len, &request));
+        let body = self.policy.persist(Some(places), ("get", key), len, attempt_once).await?;
+        metrics::moved("get", body.len());
+        Ok(body)
     }
 }
 
@@ -189,20 +213,18 @@ impl ObjectStore for RetryStore {
     }
 
     async fn get_sized(&self, key: &str, len: u64) -> Result<Bytes, ObjectError> {
-        self.rates.downloads.wait(len).await;
-        let body = self.run("get", key, len, || self.inner.get(key)).await?;
+        let body = self.read(key, len, || self.inner.get(key)).await?;
         // A compressed object is shorter than its block.
         self.rates.downloads.give_back(len.saturating_sub(body.len() as u64));
-        metrics::moved("get", body.len());
         Ok(body)
     }
 
     async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
-        let len = range.end.saturating_sub(range.start);
-        self.rates.downloads.wait(len).await;
-        let body = self.run("get", key, len, || self.inner.get_range(key, range.clone())).await?;
-        metrics::moved("get", body.len());
-        Ok(body)
+        self.read(key, range.end.saturating_sub(range.start), || self.inner.get_range(key, range.clone())).await
+    }
+
+    fn read_time(&self, len: u64) -> Option<Duration> {
+        self.line.read_time(len)
     }
 
     async fn copy(&self, from: &str, to: &str) -> Result<(), ObjectError> {

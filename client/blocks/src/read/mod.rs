@@ -1,9 +1,13 @@
 //! Verified reads of blocks, whole or in parts, through the cache in memory. No byte leaves here without the checksum
 //! that metadata has.
 
+mod guesses;
+mod ledger;
 mod parts;
 mod whole;
 
+pub use guesses::{Guesses, Outcome};
+pub use ledger::Bet;
 pub use parts::Parts;
 pub use whole::Blocks;
 
@@ -17,6 +21,17 @@ pub struct Block {
     pub len: u32,
     /// None for a slice of JuiceFS.
     pub crc32c: Option<u32>,
+}
+
+/// How much is fetched for a range of a block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Manner {
+    /// All of the block, because its reader goes on.
+    Whole,
+    /// The parts around the range, until so many were fetched that the rest seems to be needed too.
+    Sparing,
+    /// Never more than those parts.
+    Exact,
 }
 
 impl Block {

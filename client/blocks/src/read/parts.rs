@@ -1,10 +1,11 @@
 //! Reads a part of a block, for random reads: the store sends a few parts of 64 KiB, and their checksums, in place of
 //! the whole block. Whenever something is missing or wrong, the whole block is read, and judged by its own checksum.
 
-use super::{Block, Blocks};
+use super::{Block, Blocks, Manner};
 use crate::BlockError;
 use crate::cache::BlockId;
 use crate::codec::sums::{PART_BYTES, Sums, tail_len};
+use crate::object::ObjectError;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics::{CACHE_HITS, CACHE_MISSES};
@@ -39,6 +40,15 @@ fn part_id(block: BlockId, part: u32) -> BlockId {
     BlockId { index: (part + 1) << 16 | block.index, ..block }
 }
 
+/// The whole parts that contain a range of a block.
+fn around(block: Block, range: &Range<u32>) -> Range<u32> {
+    range.start / PART_BYTES * PART_BYTES..range.end.next_multiple_of(PART_BYTES).min(block.len)
+}
+
+fn is_much(block: &Block, parts_count: u32) -> bool {
+    parts_count > block.len.div_ceil(PART_BYTES) / WHOLE_FROM
+}
+
 impl Parts {
     pub fn new(blocks: Arc<Blocks>) -> Parts {
         Parts { blocks, known: Mutex::default() }
@@ -56,17 +66,30 @@ impl Parts {
         (0..block.len.div_ceil(PART_BYTES)).for_each(|part| self.blocks.cache.remove(part_id(block.id, part)));
     }
 
-    /// The checksums, if they are known. None if the whole block should be read now.
-    async fn begin(&self, block: &Block, count: u32) -> Option<Option<Arc<Sums>>> {
+    /// Counts a read of parts. False: the whole block should be read now.
+    async fn begin(&self, block: &Block, count: u32) -> bool {
         let Known { sums, fetched } = self.count(block.id, |fetched| fetched.saturating_add(count));
-        if fetched > block.len.div_ceil(PART_BYTES) / WHOLE_FROM {
+        if is_much(block, fetched) {
             // A local disk has no price for each request, so the whole block would only make this reader wait.
             if sums.is_none() || !self.is_near(block).await {
-                return None;
+                return false;
             }
             self.count(block.id, |_| 0);
         }
-        Some(sums)
+        true
+    }
+
+    /// What to fetch for a range of a block: whole parts, or all of it.
+    pub(super) fn worth_fetching(&self, block: Block, range: Range<u32>, manner: Manner) -> Range<u32> {
+        let parts = around(block, &range);
+        let count = (parts.len() as u32).div_ceil(PART_BYTES);
+        let is_whole = match manner {
+            _ if tail_len(block.len) == 0 || block.crc32c.is_none() => true,
+            Manner::Whole => true,
+            Manner::Sparing => is_much(&block, self.count(block.id, |fetched| fetched.saturating_add(count)).fetched),
+            Manner::Exact => self.count(block.id, |fetched| fetched).fetched == u32::MAX,
+        };
+        if is_whole { 0..block.len } else { parts }
     }
 
     fn count(&self, id: BlockId, change: impl FnOnce(u32) -> u32) -> Known {
@@ -98,20 +121,27 @@ impl Parts {
     /// # Errors
     /// Those of `Blocks::get`.
     pub async fn get(&self, block: Block, range: Range<u32>) -> Result<Vec<Bytes>, ClientError> {
+        self.get_as(block, range, Manner::Sparing).await
+    }
+
+    /// The same in any manner.
+    ///
+    /// # Errors
+    /// Those of `Blocks::get`.
+    pub async fn get_as(&self, block: Block, range: Range<u32>, manner: Manner) -> Result<Vec<Bytes>, ClientError> {
         let parts = range.start / PART_BYTES..range.end.div_ceil(PART_BYTES);
-        if !self.blocks.has(block)
-            && tail_len(block.len) > 0
-            && let Some(crc32c) = block.crc32c
-        {
+        if manner != Manner::Whole && !self.blocks.has(block) && tail_len(block.len) > 0 && block.crc32c.is_some() {
             if let Some(cached) = parts.clone().map(|part| self.blocks.cache.get(part_id(block.id, part))).collect() {
                 metrics::counter!(CACHE_HITS).increment(1);
                 return Ok(cut(cached, parts.start, range));
             }
-            if let Some(sums) = self.begin(&block, parts.len() as u32).await
-                && let Some(found) = self.read_parts(block, crc32c, parts.clone(), sums).await?
-            {
+            let in_parts = match manner {
+                Manner::Exact => self.worth_fetching(block, range.clone(), manner).len() < block.len as usize,
+                _ => self.begin(&block, parts.len() as u32).await,
+            };
+            if in_parts && let Some(bytes) = self.fetch(block, around(block, &range)).await? {
                 metrics::counter!(CACHE_MISSES).increment(1);
-                return Ok(cut(found, parts.start, range));
+                return Ok(cut(self.keep(block.id, parts.start * PART_BYTES, &bytes), parts.start, range));
             }
         }
         Ok(vec![self.blocks.get(block).await?.slice(range.start as usize..range.end as usize)])
@@ -134,37 +164,30 @@ impl Parts {
         self.get(block, range).await
     }
 
-    /// None if the parts cannot be verified.
-    async fn read_parts(
-        &self,
-        block: Block,
-        crc32c: u32,
-        parts: Range<u32>,
-        sums: Option<Arc<Sums>>,
-    ) -> Result<Option<Vec<Bytes>>, ClientError> {
-        let end = (parts.end * PART_BYTES).min(block.len);
-        let read = self.blocks.store.get_range(block.name(), u64::from(parts.start * PART_BYTES)..u64::from(end));
-        let (bytes, sums) = match sums {
+    /// A range of whole parts, past the cache in memory. None if they cannot be verified.
+    pub(super) async fn fetch(&self, block: Block, range: Range<u32>) -> Result<Option<Bytes>, ObjectError> {
+        let Some(crc32c) = block.crc32c else { return Ok(None) };
+        let read = self.blocks.store.get_range(block.name(), range.start.into()..range.end.into());
+        let (bytes, sums) = match self.count(block.id, |fetched| fetched).sums {
             Some(sums) => (read.await, Some(sums)),
             None => tokio::join!(read, self.read_sums(&block, crc32c)),
         };
         let bytes = match bytes {
             Ok(bytes) => bytes,
             Err(BlockError::Flawed(..)) => return Ok(None),
-            Err(error) => return Err(error.into()),
+            Err(BlockError::Store(error)) => return Err(error),
         };
-        let len = (end - parts.start * PART_BYTES) as usize;
-        if bytes.len() != len || !sums.is_some_and(|sums| sums.fit(parts.start, &bytes)) {
-            return Ok(None);
+        let fits = bytes.len() == range.len() && sums.is_some_and(|sums| sums.fit(range.start / PART_BYTES, &bytes));
+        Ok(fits.then_some(bytes))
+    }
+
+    /// Puts verified parts into the cache, and returns them. They begin at `start` of the block.
+    pub(super) fn keep(&self, id: BlockId, start: u32, bytes: &Bytes) -> Vec<Bytes> {
+        let found: Vec<Bytes> = bytes.chunks(PART_BYTES as usize).map(|part| bytes.slice_ref(part)).collect();
+        for (part, bytes) in (start / PART_BYTES..).zip(&found) {
+            self.blocks.cache.insert(part_id(id, part), bytes.clone());
         }
-        let found: Vec<Bytes> = (0..len)
-            .step_by(PART_BYTES as usize)
-            .map(|from| bytes.slice(from..(from + PART_BYTES as usize).min(len)))
-            .collect();
-        for (part, bytes) in parts.zip(&found) {
-            self.blocks.cache.insert(part_id(block.id, part), bytes.clone());
-        }
-        Ok(Some(found))
+        found
     }
 
     /// Asks for the last byte of the block, too: an object without checksums has nothing behind it, and stores refuse a

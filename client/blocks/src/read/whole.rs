@@ -28,7 +28,9 @@ impl Blocks {
 
     /// Whether the whole block is here, or on its way.
     pub(super) fn has(&self, block: Block) -> bool {
-        self.cache.get(block.id).is_some() || self.fetches.lock().contains_key(&block.id)
+        // In this order, because a fetch ends after its block is in the cache.
+        let is_coming = self.fetches.lock().contains_key(&block.id);
+        is_coming || self.cache.get(block.id).is_some()
     }
 
     /// A whole block, verified.

@@ -28,6 +28,7 @@ impl<M: MetaApi> Vfs<M> {
         if counts && !self.config.read_only {
             self.inodes.read(handle.ino, Instant::now(), clock());
         }
+        self.neighbours.on_read(&self.data, &handle.file, offset, len);
         self.data.read(&handle.file, offset, len).await
     }
 }

@@ -127,6 +127,7 @@ impl Layers {
     pub async fn abandon(&self) {
         let mut tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.shutdown().await;
+        self.vfs.data.guesser().stop();
         self.stores.stop();
         end_session(&self.meta).await;
     }

@@ -80,6 +80,12 @@ impl Room {
         !self.waits() && self.lacks(0) > 0
     }
 
+    /// The size of the cache, or less if the disk cannot spare that.
+    pub fn capacity(&self) -> u64 {
+        let coming = self.bytes_max.saturating_sub(self.used().unwrap_or_default());
+        self.bytes_max.saturating_sub(self.lacks(coming))
+    }
+
     /// Whether room can be made for a file of this size.
     pub fn takes(&self, bytes: u64) -> bool {
         bytes <= self.bytes_max && (!self.waits() || self.lacks(bytes) == 0)

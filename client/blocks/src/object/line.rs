@@ -1,0 +1,187 @@
+//! Line: who may send a request to the store now. A program's own request goes at once. A guess waits until places and
+//! bandwidth are spare, or until a program wants its bytes. So no program waits behind a guess.
+
+use super::ObjectError;
+use super::pace::Pace;
+use super::rates::Rate;
+use bytes::Bytes;
+use holdfast_common::metrics::HEDGES;
+use parking_lot::Mutex;
+use std::future::Future;
+use std::time::Duration;
+use tokio::sync::{Notify, Semaphore};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// A guess that waits for bandwidth looks again after this time, because the limit may have changed.
+const RATE_PAUSE_MAX: Duration = Duration::from_secs(1);
+
+tokio::task_local! {
+    static WANTED: CancellationToken;
+}
+
+/// Runs work whose reads are guesses, until `wanted` is cancelled.
+pub fn as_guess<T>(wanted: CancellationToken, work: impl Future<Output = T>) -> impl Future<Output = T> {
+    WANTED.scope(wanted, work)
+}
+
+/// Ends when a program waits for the requests of this task.
+async fn wanted() {
+    if let Ok(wanted) = WANTED.try_with(Clone::clone) {
+        wanted.cancelled().await;
+    }
+}
+
+#[derive(Debug)]
+pub struct Line {
+    began: Instant,
+    pace: Mutex<Pace>,
+    /// Guesses go in the order in which they came.
+    turn: tokio::sync::Mutex<()>,
+    freed: Notify,
+}
+
+/// An operation that is under way, with its retries.
+pub struct UnderWay<'a>(&'a Line);
+
+impl Drop for UnderWay<'_> {
+    fn drop(&mut self) {
+        self.0.pace.lock().under_way -= 1;
+        self.0.freed.notify_one();
+    }
+}
+
+impl Line {
+    pub fn new(requests_max: usize) -> Line {
+        Line { began: Instant::now(), pace: Pace::new(requests_max).into(), turn: ().into(), freed: Notify::new() }
+    }
+
+    pub fn enter(&self) -> UnderWay<'_> {
+        self.pace.lock().under_way += 1;
+        UnderWay(self)
+    }
+
+    /// Waits for the turn of a read of `len` bytes.
+    pub async fn admit(&self, rate: &Rate, len: u64) -> UnderWay<'_> {
+        tokio::select! {
+            biased;
+            () = wanted() => {}
+            under_way = self.admit_guess(rate, len) => return under_way,
+        }
+        rate.wait(len).await;
+        self.enter()
+    }
+
+    async fn admit_guess(&self, rate: &Rate, len: u64) -> UnderWay<'_> {
+        let _turn = self.turn.lock().await;
+        loop {
+            while !self.pace.lock().has_spare_place() {
+                self.freed.notified().await;
+            }
+            match rate.take_spare(len) {
+                Ok(()) => return self.enter(),
+                Err(pause) => tokio::time::sleep(pause.min(RATE_PAUSE_MAX)).await,
+            }
+        }
+    }
+
+    /// As `Pace::best`.
+    pub fn read_time(&self, len: u64) -> Option<Duration> {
+        self.pace.lock().best(len)
+    }
+
+    /// Runs one attempt, and learns whether the store is busy.
+    pub async fn attempt<T>(&self, request: impl Future<Output = Result<T, ObjectError>>) -> Result<T, ObjectError> {
+        let answer = request.await;
+        match &answer {
+            Err(ObjectError::Busy { .. }) => self.pace.lock().slow_down(self.began.elapsed()),
+            Err(_) => {}
+            Ok(_) => self.pace.lock().speed_up(),
+        }
+        answer
+    }
+
+    /// One attempt to read about `len` bytes. If a program waits for it much longer than usual, the request is sent a
+    /// second time, and the first answer counts.
+    pub async fn hedged<F>(
+        &self,
+        (places, rate): (&Semaphore, &Rate),
+        len: u64,
+        request: impl Fn() -> F,
+    ) -> Result<Bytes, ObjectError>
+    where
+        F: Future<Output = Result<Bytes, ObjectError>>,
+    {
+        let (start, patience) = (Instant::now(), self.pace.lock().patience(len));
+        let second = async {
+            tokio::time::sleep(patience?).await;
+            wanted().await;
+            let _place = places.try_acquire().ok()?;
+            self.pace.lock().take_hedge(self.began.elapsed()).then_some(())?;
+            rate.take_spare(len).ok()?;
+            metrics::counter!(HEDGES).increment(1);
+            self.attempt(request()).await.ok()
+        };
+        let bytes = tokio::select! {
+            biased;
+            first = request() => first?,
+            Some(bytes) = second => bytes,
+        };
+        self.pace.lock().measured(len, start.elapsed());
+        Ok(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt;
+    use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_guess_leaves_places_to_programs_and_goes_at_once_when_it_is_wanted() {
+        let (line, rate, wanted) = (Line::new(8), Rate::default(), CancellationToken::new());
+        let guess = || as_guess(wanted.clone(), line.admit(&rate, 1)).boxed();
+        let mut running: Vec<_> = std::iter::from_fn(|| guess().now_or_never()).collect();
+        assert_eq!(running.len(), 6);
+        assert!(line.admit(&rate, 1).now_or_never().is_some());
+        running.pop();
+        running.push(guess().await);
+        let mut waiting = guess();
+        assert!((&mut waiting).now_or_never().is_none());
+        wanted.cancel();
+        assert!(waiting.now_or_never().is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn under_a_limit_a_program_goes_before_guesses_and_the_limit_holds() {
+        let (line, rate, start) = (Line::new(64), Rate::default(), Instant::now());
+        rate.set(1000);
+        let guess = || as_guess(CancellationToken::new(), line.admit(&rate, 1000)).map(|_| start.elapsed().as_secs());
+        let own = async {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            line.admit(&rate, 2000).map(|_| start.elapsed().as_millis()).await
+        };
+        assert_eq!(tokio::join!(futures::future::join_all([guess(), guess(), guess()]), own), (vec![0, 3, 4], 100));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_slow_read_among_many_is_sent_again_and_a_slow_store_is_not_flooded() {
+        let (line, places, rate, sent) = (Line::new(8), Semaphore::new(8), Rate::default(), AtomicU32::new(0));
+        let read = async |is_slow: fn(u32) -> bool| {
+            let request = || {
+                let time = Duration::from_millis(if is_slow(sent.fetch_add(1, Relaxed)) { 10_000 } else { 20 });
+                tokio::time::sleep(time).map(|()| Ok(Bytes::new()))
+            };
+            let start = Instant::now();
+            line.hedged((&places, &rate), 1000, request).await.expect("reads");
+            start.elapsed()
+        };
+        for _ in 0..200 {
+            assert!(read(|number| number == 150).await < Duration::from_millis(300));
+        }
+        assert_eq!(sent.swap(0, Relaxed), 201);
+        futures::future::join_all((0..200).map(|_| read(|_| true))).await;
+        assert!(sent.load(Relaxed) <= 210);
+    }
+}

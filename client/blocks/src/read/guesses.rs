@@ -1,0 +1,246 @@
+//! Guesses: fetches blocks, or parts of them, before a program asks, and keeps them until it does. Their memory is
+//! borrowed from the cache. A guess is verified like every read. One that fails says nothing: the program's own read
+//! will try again, and report.
+
+use super::ledger::{Bet, Key, Ledger, len_of};
+use super::{Block, Blocks, Manner, Parts};
+use crate::cache::BlockId;
+use crate::object::{ObjectError, as_guess};
+use crate::{BlockError, Flaw};
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared};
+use holdfast_common::error::ClientError;
+use holdfast_common::metrics::{AHEAD_BYTES, AHEAD_HELD, AHEAD_USED, AHEAD_WASTED, CACHE_HITS, CACHE_MISSES};
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+const SWEEP_EVERY: Duration = Duration::from_secs(5);
+/// Lost guesses that are kept for `outcome`.
+const LOST_MAX: usize = 4096;
+/// Guesses on disk whose use is counted.
+const ON_DISK_MAX: usize = 1 << 18;
+/// Bytes on their way to the disk. Its queue takes them all.
+const TO_DISK_BYTES_MAX: u32 = 48 << 20;
+
+/// None: the bytes are missing or damaged, or the guess was given up.
+type Fetched = Result<Option<Bytes>, ObjectError>;
+type Fetch = Shared<BoxFuture<'static, Fetched>>;
+
+struct Flight {
+    block: Block,
+    fetch: Fetch,
+    bytes: Option<Bytes>,
+    wanted: CancellationToken,
+    _ends_task: DropGuard,
+}
+
+/// What has become of guesses.
+#[derive(Debug, Default)]
+pub struct Outcome {
+    pub used_bytes: u64,
+    /// Dropped unused, with the bytes that were fetched for each.
+    pub lost: Vec<(Bet, u64)>,
+}
+
+struct State {
+    ledger: Ledger<Flight>,
+    outcome: Outcome,
+    on_disk: HashMap<BlockId, u32>,
+    is_swept: bool,
+}
+
+pub struct Guesses {
+    blocks: Arc<Blocks>,
+    parts: Arc<Parts>,
+    began: Instant,
+    state: Mutex<State>,
+    to_disk: Semaphore,
+    stop: CancellationToken,
+}
+
+impl Guesses {
+    /// `bytes_max`: the budget, which must be less than the cache. `stop` ends all tasks.
+    pub fn new(blocks: Arc<Blocks>, parts: Arc<Parts>, bytes_max: u64, stop: CancellationToken) -> Arc<Guesses> {
+        let ledger = Ledger::new(bytes_max);
+        let state = State { ledger, outcome: Outcome::default(), on_disk: HashMap::new(), is_swept: false }.into();
+        let to_disk = Semaphore::new(TO_DISK_BYTES_MAX as usize);
+        Arc::new(Guesses { blocks, parts, began: Instant::now(), state, to_disk, stop })
+    }
+
+    /// Begins to fetch a range of a block, unless it is here or on its way. False: the budget has no room.
+    pub fn begin(self: &Arc<Self>, block: Block, range: Range<u32>, manner: Manner, bet: Bet) -> bool {
+        let (mut state, now) = (self.state.lock(), self.began.elapsed());
+        if state.ledger.find(block.id, &range).is_some() || self.parts.has(block, &range) {
+            return true;
+        }
+        let range = self.parts.worth_fetching(block, range, manner);
+        let key = (block.id, range.start, range.end);
+        let Some(gone) = state.ledger.room_for(len_of(key), now) else { return false };
+        gone.into_iter().for_each(|key| state.give_up(key));
+        state.ledger.insert(key, bet, now, |number| self.launch(block, key, number));
+        self.borrow_memory(&state);
+        if !std::mem::replace(&mut state.is_swept, true) {
+            tokio::spawn(self.stop.clone().run_until_cancelled_owned(sweep(Arc::downgrade(self))));
+        }
+        true
+    }
+
+    /// A range of a block, if a guess has it or is fetching it. From then on it is in the cache.
+    ///
+    /// # Errors
+    /// `Object`: the store did not answer.
+    pub async fn take(&self, block: Block, range: Range<u32>) -> Result<Option<Bytes>, ClientError> {
+        let Some((start, fetch)) = self.want(block, &range) else { return Ok(None) };
+        Ok(fetch.await?.map(|bytes| bytes.slice((range.start - start) as usize..(range.end - start) as usize)))
+    }
+
+    /// Tells that a reader is at work, and returns what has happened to all guesses since the last call.
+    pub fn outcome(&self, reader: u64) -> Outcome {
+        let mut state = self.state.lock();
+        state.ledger.note(reader, Some(self.began.elapsed()));
+        std::mem::take(&mut state.outcome)
+    }
+
+    /// The guesses of this reader may make room for others.
+    pub fn closed(&self, reader: u64) {
+        self.state.lock().ledger.note(reader, None);
+    }
+
+    pub fn forget(&self, id: BlockId) {
+        let mut state = self.state.lock();
+        state.ledger.keys_of(id).into_iter().for_each(|key| state.give_up(key));
+        self.borrow_memory(&state);
+    }
+
+    /// Fetches a block into the cache on disk, unless it is there. Returns when the disk has it, or has failed.
+    pub async fn bring_to_disk(self: &Arc<Self>, block: Block, bet: Bet) {
+        let (store, whole) = (&self.blocks.store, 0..block.len);
+        let Ok(_share) = self.to_disk.acquire_many(block.len.min(TO_DISK_BYTES_MAX)).await else { return };
+        if store.is_on_disk(block.name(), 0..block.len.into()).await {
+            return;
+        }
+        let is_known = self.state.lock().ledger.find(block.id, &whole).is_some();
+        if is_known || !self.begin(block, whole, Manner::Whole, bet) {
+            return;
+        }
+        let key = (block.id, 0, block.len);
+        let Some(fetch) = self.state.lock().ledger.get(key).map(|entry| entry.value.fetch.clone()) else { return };
+        if !matches!(fetch.await, Ok(Some(_))) || store.catch_up().await.is_err() {
+            return;
+        }
+        let mut state = self.state.lock();
+        if state.on_disk.len() >= ON_DISK_MAX {
+            state.on_disk.clear();
+        }
+        if state.ledger.remove(key).is_some() {
+            state.on_disk.insert(block.id, block.len);
+            self.borrow_memory(&state);
+        }
+    }
+
+    fn want(&self, block: Block, range: &Range<u32>) -> Option<(u32, Fetch)> {
+        let mut state = self.state.lock();
+        if let Some(len) = state.on_disk.remove(&block.id) {
+            metrics::counter!(AHEAD_USED).increment(len.into());
+        }
+        let key = state.ledger.find(block.id, range)?;
+        let flight = &state.ledger.want(key, self.began.elapsed())?.value;
+        flight.wanted.cancel();
+        let Some(bytes) = flight.bytes.clone() else {
+            metrics::counter!(CACHE_MISSES).increment(1);
+            return Some((key.1, flight.fetch.clone()));
+        };
+        metrics::counter!(CACHE_HITS).increment(1);
+        self.hand_over(&mut state, key, &bytes);
+        Some((key.1, std::future::ready(Ok(Some(bytes))).boxed().shared()))
+    }
+
+    fn launch(self: &Arc<Self>, block: Block, key: Key, number: u64) -> Flight {
+        let (this, wanted, stop) = (self.clone(), CancellationToken::new(), self.stop.child_token());
+        let (is_wanted, _ends_task) = (wanted.clone(), stop.clone().drop_guard());
+        let task = tokio::spawn(async move {
+            let fetch = as_guess(is_wanted, this.fetch(block, key.1..key.2));
+            let fetched = stop.run_until_cancelled(fetch).await.unwrap_or(Ok(None));
+            this.arrived(key, number, fetched.clone().ok().flatten());
+            fetched
+        });
+        let fetch = task.map(|joined| joined.unwrap_or(Ok(None))).boxed().shared();
+        Flight { block, fetch, bytes: None, wanted, _ends_task }
+    }
+
+    async fn fetch(&self, block: Block, range: Range<u32>) -> Fetched {
+        let fetched = match range.len() == block.len as usize {
+            true => self.blocks.store.get(block.name()).await,
+            false => return self.parts.fetch(block, range).await,
+        };
+        match fetched {
+            Ok(object) => Ok(Flaw::check(block.name(), block.crc32c, &object).ok()),
+            Err(BlockError::Flawed(..)) => Ok(None),
+            Err(BlockError::Store(error)) => Err(error),
+        }
+    }
+
+    fn arrived(&self, key: Key, number: u64, bytes: Option<Bytes>) {
+        let mut state = self.state.lock();
+        let Some(entry) = state.ledger.get(key).filter(|entry| entry.number == number) else { return };
+        let Some(bytes) = bytes else {
+            state.ledger.remove(key);
+            return self.borrow_memory(&state);
+        };
+        metrics::counter!(AHEAD_BYTES).increment(len_of(key));
+        match entry.is_wanted {
+            true => self.hand_over(&mut state, key, &bytes),
+            false => entry.value.bytes = Some(bytes),
+        }
+    }
+
+    /// Moves a guess into the cache. That is one step for readers, which look here first.
+    fn hand_over(&self, state: &mut State, key: Key, bytes: &Bytes) {
+        let Some(entry) = state.ledger.remove(key) else { return };
+        state.outcome.used_bytes += len_of(key);
+        metrics::counter!(AHEAD_USED).increment(len_of(key));
+        self.borrow_memory(state);
+        match bytes.len() == entry.value.block.len as usize {
+            true => self.blocks.cache.insert(key.0, bytes.clone()),
+            false => drop(self.parts.keep(key.0, key.1, bytes)),
+        }
+    }
+
+    fn borrow_memory(&self, state: &State) {
+        self.blocks.cache.lend(state.ledger.bytes());
+        metrics::gauge!(AHEAD_HELD).set(state.ledger.bytes() as f64);
+    }
+}
+
+impl State {
+    fn give_up(&mut self, key: Key) {
+        let Some(entry) = self.ledger.remove(key) else { return };
+        let wasted = entry.value.bytes.map_or(0, |bytes| bytes.len() as u64);
+        metrics::counter!(AHEAD_WASTED).increment(wasted);
+        if self.outcome.lost.len() < LOST_MAX {
+            self.outcome.lost.push((entry.bet, wasted));
+        }
+    }
+}
+
+/// Drops the guesses that nobody comes for. Ends when there are none left.
+async fn sweep(guesses: Weak<Guesses>) {
+    loop {
+        tokio::time::sleep(SWEEP_EVERY).await;
+        let Some(guesses) = guesses.upgrade() else { return };
+        let mut state = guesses.state.lock();
+        state.ledger.expired(guesses.began.elapsed()).into_iter().for_each(|key| state.give_up(key));
+        guesses.borrow_memory(&state);
+        if state.ledger.bytes() == 0 {
+            state.is_swept = false;
+            return;
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! Guesser: fetches files that no program has opened yet. It is no open, and moves no access time. The slices that it
+//! learns serve a later open only if that finds the same data version, so close-to-open holds.
+
+use crate::config::DataConfig;
+use crate::read_plan::{SliceMap, Source, Span};
+use futures::StreamExt;
+use holdfast_blocks::cache::disk::DiskCache;
+use holdfast_blocks::read::{Bet, Guesses, Manner};
+use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::pb;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+/// The readers of guesses that belong to no open file. No inode has these numbers.
+const NEIGHBOURS: u64 = 0;
+const DATA_SETS: u64 = u64::MAX;
+/// Files whose slices are being asked for.
+const ASKING_MAX: usize = 512;
+/// Lists of slices that wait for an open: their memory, and how long. The objects of an old list may be gone.
+const LISTS_BYTES_MAX: usize = 16 << 20;
+const LISTS_FOR: Duration = Duration::from_secs(30);
+/// Blocks of one file that go to the disk at once.
+const TO_DISK_MAX: usize = 8;
+
+struct List {
+    version: u64,
+    map: SliceMap,
+    bytes: usize,
+    at: Instant,
+}
+
+#[derive(Default)]
+struct Lists {
+    by_ino: HashMap<u64, List>,
+    bytes: usize,
+}
+
+pub struct Guesser<M> {
+    meta: Arc<M>,
+    config: DataConfig,
+    pub(crate) guesses: Arc<Guesses>,
+    disk: Option<Arc<DiskCache>>,
+    lists: Mutex<Lists>,
+    asking: Arc<Semaphore>,
+    stop: CancellationToken,
+}
+
+impl<M: MetaApi> Guesser<M> {
+    pub(crate) fn new(
+        (meta, config): (Arc<M>, DataConfig),
+        (guesses, disk): (Arc<Guesses>, Option<Arc<DiskCache>>),
+        stop: CancellationToken,
+    ) -> Arc<Self> {
+        let asking = Arc::new(Semaphore::new(ASKING_MAX));
+        Arc::new(Guesser { meta, config, guesses, disk, lists: Mutex::default(), asking, stop })
+    }
+
+    /// Memory for all guesses, bytes. 0: nothing is guessed.
+    pub fn budget(&self) -> u64 {
+        self.config.read_ahead_budget()
+    }
+
+    pub fn block_bytes(&self) -> u64 {
+        self.config.block_bytes.into()
+    }
+
+    /// Whether whole data sets may be fetched: there is a cache on disk, and nobody has turned guessing down.
+    pub fn takes_data_sets(&self) -> bool {
+        self.disk.is_some() && self.budget() >= DataConfig::default().read_ahead_budget()
+    }
+
+    /// Bytes that the cache on disk can keep.
+    pub async fn disk_bytes(&self) -> u64 {
+        match &self.disk {
+            Some(disk) => disk.capacity().await,
+            None => 0,
+        }
+    }
+
+    /// Runs work in the background, until it ends or guessing does.
+    pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        tokio::spawn(self.stop.clone().run_until_cancelled_owned(work));
+    }
+
+    /// Ends all guessing, for good.
+    pub fn stop(&self) {
+        self.stop.cancel();
+    }
+
+    /// Begins to fetch the first `len` bytes of a file into memory.
+    pub fn begin(self: &Arc<Self>, ino: u64, len: u64) {
+        let (this, Ok(place)) = (self.clone(), self.asking.clone().try_acquire_owned()) else { return };
+        self.spawn(async move {
+            let Some((list, spans)) = this.slices(ino, 0, len).await else { return };
+            this.begin_spans(NEIGHBOURS, &spans, Manner::Whole);
+            this.keep(ino, list);
+            drop(place);
+        });
+    }
+
+    /// Fetches a file into the cache on disk.
+    pub async fn bring_to_disk(&self, ino: u64, size: u64) {
+        let mut from = 0;
+        while from < size
+            && let Some((list, spans)) = self.slices(ino, from, size).await
+        {
+            let fetches = futures::stream::iter(spans).for_each_concurrent(TO_DISK_MAX, |span| async move {
+                if let Source::Block(block, _) | Source::Part(block, _) = span.source {
+                    self.guesses.bring_to_disk(block, Bet { reader: DATA_SETS, range: span.range }).await;
+                }
+            });
+            fetches.await;
+            from = list.map.range().end;
+        }
+    }
+
+    /// Returns the first span that had no room.
+    pub(crate) fn begin_spans<'a>(
+        &self,
+        reader: u64,
+        spans: impl IntoIterator<Item = &'a Span>,
+        manner: Manner,
+    ) -> Option<&'a Span> {
+        spans.into_iter().find(|span| {
+            let Some((block, range, manner)) = span.in_block(manner) else { return false };
+            !self.guesses.begin(block, range, manner, Bet { reader, range: span.range.clone() })
+        })
+    }
+
+    /// Takes the slices that were learnt of a file, if they are of this data version.
+    pub(crate) fn take_slices(&self, ino: u64, version: u64) -> Option<SliceMap> {
+        let mut lists = self.lists.lock();
+        let list = lists.by_ino.remove(&ino)?;
+        lists.bytes -= list.bytes;
+        (list.version == version && list.at.elapsed() < LISTS_FOR).then_some(list.map)
+    }
+
+    fn keep(&self, ino: u64, list: List) {
+        // Version 0 is unknown. So is one that this mount has decided ahead of the cluster.
+        if list.version == 0 {
+            return;
+        }
+        let mut lists = self.lists.lock();
+        if lists.bytes + list.bytes > LISTS_BYTES_MAX {
+            *lists = Lists::default();
+        }
+        lists.bytes += list.bytes;
+        lists.bytes -= lists.by_ino.insert(ino, list).map_or(0, |old| old.bytes);
+    }
+
+    /// What one answer of the cluster says about a range of a file. None: it has failed.
+    async fn slices(&self, ino: u64, from: u64, to: u64) -> Option<(List, Vec<Span>)> {
+        let answer = self.meta.query(&own_creds(), pb::ReadSlicesQuery { ino, from, to, ahead: to }).await.ok()?;
+        let (mut reply, block_bytes) = (answer.reply, self.config.block_bytes);
+        let attr = reply.attr.filter(|_| reply.end > from)?;
+        self.config.crypt_inline(&mut reply.slices);
+        let bytes = size_of::<List>() + reply.slices.iter().map(crate::inode::bytes_of).sum::<usize>();
+        let (map, mut spans) = (SliceMap::new(from..reply.end, reply.slices, block_bytes).ok()?, Vec::new());
+        map.pieces(from..reply.end.min(to).min(attr.size).max(from), block_bytes, &mut spans);
+        let version = if answer.log_index >= attr.data_version { attr.data_version } else { 0 };
+        Some((List { version, map, bytes, at: Instant::now() }, spans))
+    }
+}

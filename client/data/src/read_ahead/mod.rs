@@ -1,0 +1,87 @@
+//! Read-ahead: tells the planner of each read, and begins the guesses that it advises. Only immutable blocks are
+//! fetched, by their names, so no guess can give an old byte. docs/internals/read-ahead.md has the design.
+
+mod guesser;
+mod pattern;
+mod planner;
+#[cfg(test)]
+mod planner_test;
+mod ranges;
+mod runs;
+
+pub use guesser::Guesser;
+pub(crate) use planner::{Bounds, Planner};
+
+use crate::read_plan::Span;
+use crate::{Data, OpenFile};
+use holdfast_blocks::read::Manner;
+use holdfast_meta::MetaApi;
+use planner::File;
+use std::ops::Range;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+/// How long a store takes for a block, until that is measured: as a cloud's does.
+const FETCH_TIME: Duration = Duration::from_millis(60);
+
+/// How far one handle has come with its file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reading {
+    /// The directory of the file. 0: it has names in several.
+    pub dir: u64,
+    /// This is its first read, and begins the file.
+    pub begins: bool,
+    /// The size of the file, if this read completes it.
+    pub completes: Option<u64>,
+}
+
+impl<M: MetaApi> Data<M> {
+    pub fn guesser(&self) -> &std::sync::Arc<Guesser<M>> {
+        &self.guesser
+    }
+
+    /// Counts a read of a handle.
+    pub fn count_read(&self, file: &OpenFile, offset: u64, len: u32) -> Reading {
+        let size = self.size(file);
+        let len = size.saturating_sub(offset).min(len.into());
+        let before = file.read_bytes.fetch_add(len, Relaxed);
+        let completes = (before < size && before + len >= size).then_some(size);
+        Reading { dir: file.dir, begins: before == 0 && offset == 0 && len > 0, completes }
+    }
+
+    /// Begins the guesses that follow from a read. Returns how the read itself fetches.
+    pub(crate) fn read_ahead(&self, file: &OpenFile, read: Range<u64>, size: u64) -> Manner {
+        let (ino, version) = (file.ino, file.inode.state.lock().own_since);
+        let fetch_time = self.blocks.store.bucket.objects().read_time(self.config.block_bytes.into());
+        let (about, outcome) = (File { ino, dir: file.dir, size, version }, self.guesser.guesses.outcome(ino));
+        let advice = {
+            let mut planner = self.planner.lock();
+            planner.learn(outcome);
+            planner.on_read(about, read.clone(), self.began.elapsed(), fetch_time.unwrap_or(FETCH_TIME))
+        };
+        for range in advice.guesses {
+            let is_backward = range.end <= read.start;
+            let known = self.plan_now(&file.inode.state.lock(), range.start, range.end - range.start);
+            if let Ok((spans, _)) = known {
+                self.guess(ino, spans, advice.manner, is_backward);
+            } else if let Some(data) = self.me.upgrade() {
+                let inode = file.inode.clone();
+                self.guesser.spawn(async move {
+                    let Ok((spans, _)) = data.plan(&inode, range.start, range.end - range.start).await else { return };
+                    data.guess(ino, spans, advice.manner, is_backward);
+                });
+            }
+        }
+        advice.manner
+    }
+
+    fn guess(&self, ino: u64, mut spans: Vec<Span>, manner: Manner, is_backward: bool) {
+        if is_backward {
+            spans.reverse();
+        }
+        if let (Some(first), Some(last)) = (self.guesser.begin_spans(ino, &spans, manner), spans.last()) {
+            let (first, last) = (&first.range, &last.range);
+            self.planner.lock().refused(ino, &(first.start.min(last.start)..first.end.max(last.end)));
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! Pure: what was read of one file, through all its handles, and which of its bytes come next. No byte is guessed twice,
+//! and guesses that stay unread are a debt that makes the next ones smaller.
+
+use super::ranges::Ranges;
+use super::runs::{LONG_BYTES, Run, Runs, Stride};
+use holdfast_blocks::read::Manner;
+use std::ops::Range;
+use std::time::Duration;
+
+/// The window of a slow reader or a near store, bytes.
+pub const WINDOW_BYTES_MIN: u64 = 32 << 20;
+/// The window has what the reader takes in the time of so many fetches.
+const WINDOW_FETCHES: f64 = 4.0;
+/// The reader's speed is an average over the time of so many.
+const SPEED_FETCHES: f64 = 2.0;
+/// Separate ranges that are remembered. With more, a file begins again from none.
+const RANGES_MAX: usize = 512;
+/// Runs of a stride that are fetched ahead.
+const STRIDES_MAX: u64 = 64;
+/// A reader loads the file if it has read so many bytes in one piece, and if that is a large share of all that it has
+/// read, or `LOADS_SURELY_BYTES`.
+const LOADS_BYTES: u64 = 12 << 20;
+const LOADS_SURELY_BYTES: u64 = 128 << 20;
+/// After a neighbour was loaded, a file is taken for the same until so much of it is read.
+const TRUST_BYTES: u64 = 64 << 20;
+/// Up to this size, a file is fetched whole when a quarter of it was read in several places.
+const SMALL_BYTES: u64 = 64 << 20;
+
+/// What the mount allows one file now.
+#[derive(Clone, Copy, Debug)]
+pub struct Terms {
+    pub block_bytes: u64,
+    /// The file's part of the budget, bytes.
+    pub share: u64,
+    /// Bytes that are guessed for each byte of evidence.
+    pub stake: u64,
+    /// How long the store takes for a block.
+    pub fetch_time: Duration,
+}
+
+/// What to do about a read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Advice {
+    /// For the read itself, and for the guesses.
+    pub manner: Manner,
+    /// The most urgent one first.
+    pub guesses: Vec<Range<u64>>,
+}
+
+#[derive(Debug, Default)]
+pub struct Pattern {
+    pub size: u64,
+    runs: Runs,
+    read: Ranges,
+    /// The longest range in `read`.
+    longest: u64,
+    /// Guessed, and not read yet.
+    guessed: Ranges,
+    /// Bytes that were dropped unread.
+    wasted: u64,
+    /// Bytes that were read lately: older ones fade.
+    recent: f64,
+    pub read_at: Duration,
+    is_trusted: bool,
+    /// Its last read was followed by whole blocks, and was not the end.
+    pub is_streaming: bool,
+}
+
+impl Pattern {
+    /// For a file that is read after `loaded`, and beside it.
+    pub fn after(loaded: &Pattern) -> Pattern {
+        Pattern { recent: loaded.recent, read_at: loaded.read_at, is_trusted: true, ..Pattern::default() }
+    }
+
+    /// Whether it is large, and nearly all of it was read.
+    pub fn is_loaded(&self) -> bool {
+        self.size >= TRUST_BYTES && self.read.bytes() >= self.size / 8 * 7
+    }
+
+    pub fn on_read(&mut self, read: Range<u64>, now: Duration, terms: Terms) -> Advice {
+        self.note(&read, now, terms);
+        let run = self.runs.add(&read);
+        let window = ((self.recent * WINDOW_FETCHES / SPEED_FETCHES) as u64).max(WINDOW_BYTES_MIN);
+        let (manner, wanted) = if let Some(evidence) = self.loading(&run) {
+            (Manner::Whole, around(&run, window.min(evidence * terms.stake), terms))
+        } else if let Some(stride) = run.stride() {
+            (Manner::Exact, strides(&run, stride, window.min(terms.share), terms.stake))
+        } else if run.is_stream() || (read.end - read.start >= LONG_BYTES && self.runs.usual_bytes() > 2 * LONG_BYTES) {
+            let window = window.min(terms.share / self.runs.streams().max(1));
+            (Manner::Whole, vec![beyond(&run, self.earned(&run, window, terms), run.is_backward, terms)])
+        } else {
+            (if read.start == 0 { Manner::Whole } else { Manner::Sparing }, Vec::new())
+        };
+        self.is_streaming = manner == Manner::Whole && self.size > terms.block_bytes && self.read.bytes() < self.size;
+        Advice { manner, guesses: self.take_new(wanted) }
+    }
+
+    /// A guess was not made after all, or was dropped with so many fetched bytes.
+    pub fn lost(&mut self, range: &Range<u64>, wasted: u64) {
+        self.guessed.remove(range);
+        self.wasted += wasted;
+    }
+
+    fn note(&mut self, read: &Range<u64>, now: Duration, terms: Terms) {
+        let len = read.end - read.start;
+        let fetches = now.saturating_sub(self.read_at).as_secs_f64() / terms.fetch_time.as_secs_f64().max(1e-4);
+        (self.recent, self.read_at) = (self.recent * (-fetches / SPEED_FETCHES).exp() + len as f64, now);
+        // Bytes that are read again were not kept by the reader. So it may want the others again as well.
+        if self.read.bytes_in(read) == len || self.read.count().max(self.guessed.count()) >= RANGES_MAX {
+            (self.read, self.guessed) = Default::default();
+            (self.longest, self.wasted, self.runs.have_met) = (0, 0, false);
+        }
+        self.guessed.remove(read);
+        self.longest = self.longest.max(self.read.insert(read.clone()));
+    }
+
+    /// If the reader seems to want all of the file, in any order: how many bytes say so.
+    fn loading(&self, run: &Run) -> Option<u64> {
+        let read = self.read.bytes();
+        let is_solid = self.longest >= LOADS_BYTES.max(read / 4).min(LOADS_SURELY_BYTES);
+        if self.wasted > read / 2 {
+            None
+        } else if self.is_trusted && (2 * LONG_BYTES..TRUST_BYTES).contains(&read) {
+            Some(TRUST_BYTES)
+        } else if self.runs.have_met && is_solid {
+            Some(read)
+        } else {
+            let is_mostly_read = self.size <= SMALL_BYTES && read >= self.size / 4 && self.runs.count > 2;
+            (is_mostly_read && run.stride().is_none()).then_some(self.size)
+        }
+    }
+
+    /// How far to read ahead of a run. Its length earns that, and so does the length of the runs before it.
+    fn earned(&self, run: &Run, window: u64, terms: Terms) -> u64 {
+        let own = self.guessed.bytes_in(&beyond(run, window, run.is_backward, terms));
+        let debt = (self.guessed.bytes() - own + self.wasted).saturating_sub(self.read.bytes() / 4);
+        let by_length = (run.bytes * terms.stake).saturating_sub(debt).max(run.bytes.min(terms.block_bytes) / 2);
+        by_length.max(self.runs.usual_bytes().saturating_sub(run.bytes)).min(window)
+    }
+
+    /// What is in the file, and neither read nor guessed.
+    fn take_new(&mut self, wanted: Vec<Range<u64>>) -> Vec<Range<u64>> {
+        let mut new = Vec::new();
+        for range in wanted.into_iter().filter(|range| range.start < range.end.min(self.size)) {
+            let unread = self.read.gaps(range.start..range.end.min(self.size));
+            let gaps: Vec<_> = unread.into_iter().flat_map(|gap| self.guessed.gaps(gap)).collect();
+            for gap in gaps {
+                self.guessed.insert(gap.clone());
+                new.push(gap);
+            }
+        }
+        new
+    }
+}
+
+/// About `bytes` before or behind a run. It ends at a multiple of the block size, so most reads add no guess.
+fn beyond(run: &Run, bytes: u64, is_backward: bool, terms: Terms) -> Range<u64> {
+    let block = terms.block_bytes;
+    match is_backward {
+        _ if bytes == 0 => 0..0,
+        true => run.range.start.saturating_sub(bytes) / block * block..run.range.start,
+        false => run.range.end..(run.range.end + bytes).next_multiple_of(block),
+    }
+}
+
+/// Both sides of a run, the nearest bytes first. A loader moves towards the end of the file, whichever way it copies.
+fn around(run: &Run, window: u64, terms: Terms) -> Vec<Range<u64>> {
+    let after = window.min(terms.share / 3 * 2);
+    let before = (after / 2).max(run.bytes.min(after) * u64::from(run.is_backward));
+    let next = beyond(run, before.min(WINDOW_BYTES_MIN), run.is_backward, terms);
+    vec![next, beyond(run, after, false, terms), beyond(run, before, true, terms)]
+}
+
+/// The rest of a run, and the next runs of its stride.
+fn strides(run: &Run, stride: Stride, window: u64, stake: u64) -> Vec<Range<u64>> {
+    let count = (u64::from(stride.steps - 1) * stake).min(window / stride.len).min(STRIDES_MAX);
+    let margin = if stride.is_exact { 0 } else { 8 << 10 };
+    let starts = (1..=count).map(|number| run.first as f64 + number as f64 * stride.step);
+    let next = starts.take_while(|start| *start >= 0.0).map(|start| start as u64);
+    let rest = run.range.end..(run.first + stride.len).min(run.range.end + window);
+    [rest].into_iter().chain(next.map(|start| start.saturating_sub(margin)..start + stride.len + margin)).collect()
+}

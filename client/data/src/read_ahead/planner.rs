@@ -1,0 +1,131 @@
+//! Pure: decides for all files of a mount what is fetched ahead. It divides the budget among the files that are being
+//! read, and lowers the stake when guesses are wasted.
+
+use super::pattern::{Advice, Pattern, Terms};
+use holdfast_blocks::read::{Manner, Outcome};
+use std::collections::HashMap;
+use std::ops::Range;
+use std::time::Duration;
+
+/// Files that are remembered. With more, the older half is forgotten.
+const FILES_MAX: usize = 1024;
+/// A file takes a share of the budget for so long after a read.
+const ACTIVE_FOR: Duration = Duration::from_secs(3);
+const COUNTED_EVERY: Duration = Duration::from_millis(20);
+/// Old outcomes count half after so many bytes of new ones.
+const OUTCOME_BYTES: u64 = 512 << 20;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Bounds {
+    pub block_bytes: u64,
+    /// Memory for blocks, with the budget.
+    pub cache_bytes: u64,
+    /// Memory for guesses.
+    pub budget_bytes: u64,
+    /// A block that is evicted from memory need not be fetched from the store again.
+    pub has_disk: bool,
+}
+
+/// A file at the moment of a read.
+#[derive(Clone, Copy, Debug)]
+pub struct File {
+    pub ino: u64,
+    pub dir: u64,
+    pub size: u64,
+    /// Changes when others change the data.
+    pub version: u64,
+}
+
+#[derive(Debug)]
+pub struct Planner {
+    bounds: Bounds,
+    files: HashMap<u64, (u64, Pattern)>,
+    /// The last file that was loaded, and its directory.
+    loaded: Option<(u64, u64)>,
+    /// Files that are streamed, and when they were counted.
+    streams: (u64, Duration),
+    used: u64,
+    wasted: u64,
+}
+
+impl Planner {
+    pub fn new(bounds: Bounds) -> Planner {
+        Planner { bounds, files: HashMap::new(), loaded: None, streams: (0, Duration::ZERO), used: 0, wasted: 0 }
+    }
+
+    /// `fetch_time`: how long the store takes for a block.
+    pub fn on_read(&mut self, file: File, read: Range<u64>, now: Duration, fetch_time: Duration) -> Advice {
+        let Bounds { block_bytes, cache_bytes, budget_bytes, has_disk } = self.bounds;
+        let streams = self.count_streams(now).max(1);
+        // The blocks that are being read come first.
+        let share = budget_bytes.min(cache_bytes.saturating_sub(2 * streams * block_bytes)) / streams;
+        let terms = Terms { block_bytes, share, stake: self.stake(), fetch_time };
+        let pattern = self.pattern(file, now);
+        let was_streaming = pattern.is_streaming;
+        let mut advice = pattern.on_read(read, now, terms);
+        let (has_begun, is_loaded) = (pattern.is_streaming && !was_streaming, pattern.is_loaded());
+        self.streams.0 += u64::from(has_begun);
+        if is_loaded {
+            self.loaded = Some((file.ino, file.dir));
+        }
+        // So many readers would evict each other's blocks before they have read them.
+        if advice.manner == Manner::Whole && !has_disk && streams > 1 && streams * block_bytes > cache_bytes / 3 * 2 {
+            advice.manner = Manner::Exact;
+        }
+        advice
+    }
+
+    /// Readers of guesses are named by their inodes.
+    pub fn learn(&mut self, outcome: Outcome) {
+        self.used += outcome.used_bytes;
+        for (bet, wasted) in outcome.lost {
+            self.wasted += wasted;
+            self.files.entry(bet.reader).and_modify(|(_, pattern)| pattern.lost(&bet.range, wasted));
+        }
+        while self.used + self.wasted > 2 * OUTCOME_BYTES {
+            (self.used, self.wasted) = (self.used / 2, self.wasted / 2);
+        }
+    }
+
+    /// A guess had no room. A later read may bring it again.
+    pub fn refused(&mut self, ino: u64, range: &Range<u64>) {
+        self.files.entry(ino).and_modify(|(_, pattern)| pattern.lost(range, 0));
+    }
+
+    /// Its pattern stays: a gateway opens a file anew for each range.
+    pub fn closed(&mut self, ino: u64) {
+        self.files.entry(ino).and_modify(|(_, pattern)| pattern.is_streaming = false);
+    }
+
+    fn stake(&self) -> u64 {
+        match self.wasted {
+            wasted if wasted <= self.used / 4 => 4,
+            wasted if wasted <= self.used => 2,
+            _ => 1,
+        }
+    }
+
+    fn count_streams(&mut self, now: Duration) -> u64 {
+        if now >= self.streams.1 + COUNTED_EVERY {
+            let is_active = |pattern: &Pattern| pattern.is_streaming && now < pattern.read_at + ACTIVE_FOR;
+            self.streams = (self.files.values().filter(|(_, pattern)| is_active(pattern)).count() as u64, now);
+        }
+        self.streams.0
+    }
+
+    fn pattern(&mut self, file: File, now: Duration) -> &mut Pattern {
+        if self.files.get(&file.ino).is_none_or(|(version, _)| *version != file.version) {
+            if self.files.len() >= FILES_MAX {
+                let mut ages: Vec<_> = self.files.iter().map(|(ino, (_, pattern))| (pattern.read_at, *ino)).collect();
+                ages.sort_unstable();
+                ages[..FILES_MAX / 2].iter().for_each(|(_, ino)| drop(self.files.remove(ino)));
+            }
+            let loaded = self.loaded.filter(|(_, dir)| *dir == file.dir).and_then(|(ino, _)| self.files.get(&ino));
+            let loaded = loaded.map(|(_, pattern)| pattern).filter(|loaded| now < loaded.read_at + ACTIVE_FOR);
+            self.files.insert(file.ino, (file.version, loaded.map(Pattern::after).unwrap_or_default()));
+        }
+        let (_, pattern) = self.files.entry(file.ino).or_default();
+        pattern.size = file.size;
+        pattern
+    }
+}

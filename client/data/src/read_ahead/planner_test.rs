@@ -1,0 +1,204 @@
+//! Replays traces of readers. Each read of bytes that nobody has fetched is a miss, and takes the time of a fetch.
+
+use super::planner::{Bounds, File, Planner};
+use super::ranges::Ranges;
+use holdfast_blocks::read::{Bet, Manner, Outcome};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use std::collections::HashMap;
+use std::ops::Range;
+use std::time::Duration;
+
+const MIB: u64 = 1 << 20;
+const BLOCK: u64 = 4 * MIB;
+const FETCH_TIME: Duration = Duration::from_millis(60);
+const BOUNDS: Bounds = Bounds { block_bytes: BLOCK, cache_bytes: 512 * MIB, budget_bytes: 384 * MIB, has_disk: false };
+
+struct Replay {
+    planner: Planner,
+    size: u64,
+    now: Duration,
+    /// What the reader does with a MiB takes so long.
+    pause: Duration,
+    fetched: HashMap<u64, Ranges>,
+    misses: u64,
+    read: u64,
+    guessed: u64,
+    /// Most bytes that were fetched and not read.
+    unread_max: u64,
+}
+
+impl Replay {
+    fn new(size_mib: u64) -> Replay {
+        let (planner, size, pause) = (Planner::new(BOUNDS), size_mib * MIB, Duration::from_millis(1));
+        let (now, fetched) = Default::default();
+        Replay { planner, size, now, pause, fetched, misses: 0, read: 0, guessed: 0, unread_max: 0 }
+    }
+
+    fn read(&mut self, ino: u64, offset: u64, len: u64) -> Manner {
+        let (file, read) = (File { ino, dir: 1, size: self.size, version: 1 }, offset..offset + len);
+        let advice = self.planner.on_read(file, read.clone(), self.now, FETCH_TIME);
+        let unit = if advice.manner == Manner::Whole { BLOCK } else { 64 << 10 };
+        let fetched = self.fetched.entry(ino).or_default();
+        if fetched.bytes_in(&read) < len {
+            (self.misses, self.now) = (self.misses + 1, self.now + FETCH_TIME);
+        }
+        self.guessed += advice.guesses.iter().map(|range| range.end - range.start).sum::<u64>();
+        for Range { start, end } in advice.guesses.into_iter().chain([read]) {
+            fetched.insert(start / unit * unit..end.next_multiple_of(unit).min(self.size));
+        }
+        (self.read, self.now) = (self.read + len, self.now + self.pause.mul_f64(len as f64 / MIB as f64));
+        self.unread_max = self.unread_max.max(self.fetched_bytes().saturating_sub(self.read));
+        advice.manner
+    }
+
+    fn forwards(&mut self, ino: u64, mib: Range<u64>) {
+        for at in mib {
+            self.read(ino, at * MIB, MIB);
+        }
+    }
+
+    /// As the faults of a mapping come.
+    fn backwards(&mut self, ino: u64, mib: Range<u64>) {
+        for at in (2 * mib.start..2 * mib.end).rev() {
+            self.read(ino, at * MIB / 2, MIB / 2);
+        }
+    }
+
+    fn fetched_bytes(&self) -> u64 {
+        self.fetched.values().map(Ranges::bytes).sum()
+    }
+
+    #[track_caller]
+    fn assert(&self, misses_max: u64, fetched_percent_max: u64) {
+        let percent = 100 * self.fetched_bytes() / self.read;
+        assert!(self.misses <= misses_max && percent <= fetched_percent_max, "{} misses, {percent} %", self.misses);
+    }
+}
+
+/// The tensors of a model in the order of its layers, MiB. They lie in the order of their names.
+fn tensors() -> impl Iterator<Item = Range<u64>> {
+    let layers = [0, 1, 4, 5, 6, 7, 8, 9, 10, 11, 2, 3];
+    let parts = [54..62, 44..46, 84..86, 46..54, 22..44, 62..84, 0..22];
+    layers.into_iter().flat_map(move |layer| parts.clone().map(|part| 86 * layer + part.start..86 * layer + part.end))
+}
+
+#[test]
+fn streams_in_both_directions_and_side_by_side_wait_only_at_first() {
+    for walk in [Replay::forwards, Replay::backwards] {
+        let mut replay = Replay::new(1024);
+        walk(&mut replay, 1, 0..1024);
+        replay.assert(3, 100);
+        assert!(replay.unread_max > 128 * MIB);
+    }
+    let mut replay = Replay::new(1024);
+    for at in 0..256 {
+        (0..4).for_each(|rank| replay.forwards(1, 256 * rank + at..256 * rank + at + 1));
+    }
+    replay.assert(9, 100);
+}
+
+#[test]
+fn requests_out_of_order_are_one_run_and_a_slow_reader_has_a_small_window() {
+    let mut replay = Replay { pause: Duration::from_millis(100), ..Replay::new(512) };
+    for at in 0..512 {
+        replay.read(1, (at ^ 1) * MIB, MIB);
+    }
+    replay.assert(2, 100);
+    assert!(replay.unread_max <= 40 * MIB, "{}", replay.unread_max);
+}
+
+#[test]
+fn a_model_is_fetched_around_its_loader_and_the_next_file_from_the_start() {
+    for walk in [Replay::forwards, Replay::backwards] {
+        let mut replay = Replay::new(12 * 86);
+        tensors().for_each(|tensor| walk(&mut replay, 1, tensor));
+        replay.assert(12, 100);
+        replay.misses = 0;
+        tensors().for_each(|tensor| walk(&mut replay, 2, tensor));
+        replay.assert(6, 100);
+    }
+}
+
+#[test]
+fn strides_are_fetched_without_the_bytes_between_them() {
+    for (step, len) in [(8 * MIB, MIB), (3 * MIB + 777, 4096), (12 * MIB + 123_456, 2 * MIB)] {
+        let mut replay = Replay::new(4096);
+        for start in (0..300).map(|number| number * step / 4096 * 4096) {
+            (0..len).step_by(MIB as usize).for_each(|at| _ = replay.read(1, start + at, len.min(MIB)));
+        }
+        replay.assert(8, if len == 4096 { 2600 } else { 135 });
+    }
+    let mut replay = Replay::new(1024);
+    for row in (1..100).rev() {
+        [0, 5].into_iter().for_each(|column| replay.forwards(1, 9 * row + column..9 * row + column + 1));
+    }
+    replay.assert(8, 110);
+}
+
+#[test]
+fn columns_of_varying_size_cost_little_more_than_their_bytes() {
+    let (mut replay, mut random) = (Replay::new(8192), StdRng::seed_from_u64(1));
+    for group in 0..80 {
+        let start = 100 * group + random.random_range(0..20);
+        replay.forwards(1, start..start + random.random_range(20..24));
+    }
+    replay.assert(90, 135);
+}
+
+#[test]
+fn random_reads_bring_no_guesses_also_beside_a_stream() {
+    let (mut replay, mut random) = (Replay::new(2048), StdRng::seed_from_u64(1));
+    for _ in 0..5000 {
+        assert_eq!(replay.read(1, random.random_range(1..1 << 19) * 4096, 4096), Manner::Sparing);
+    }
+    assert_eq!(replay.guessed, 0);
+    let mut stream_misses = 0;
+    for at in 0..256 {
+        (0..8).for_each(|_| _ = replay.read(2, random.random_range(1 << 18..1 << 19) * 4096, 4096));
+        let before = replay.misses;
+        replay.forwards(2, at..at + 1);
+        stream_misses += replay.misses - before;
+    }
+    assert!(stream_misses <= 2 && replay.guessed <= 320 * MIB, "{stream_misses} {}", replay.guessed);
+}
+
+#[test]
+fn many_readers_share_the_budget_and_too_many_read_only_their_own_bytes() {
+    for (readers, manner) in [(20, Manner::Whole), (200, Manner::Exact)] {
+        let mut replay = Replay::new(128);
+        for at in 0..100 {
+            for ino in 0..readers {
+                assert!(replay.read(ino, at * MIB, MIB) == manner || at < 2);
+            }
+        }
+        assert!(replay.unread_max <= BOUNDS.cache_bytes, "{}", replay.unread_max);
+    }
+}
+
+#[test]
+fn the_stake_falls_with_waste_and_rises_with_use() {
+    let mut replay = Replay::new(1024);
+    let mut head = |ino, outcome| {
+        replay.planner.learn(outcome);
+        replay.guessed = 0;
+        replay.forwards(ino, 0..8);
+        replay.guessed / MIB
+    };
+    let first = head(1, Outcome::default());
+    let lost = vec![(Bet { reader: 1, range: 8 * MIB..40 * MIB }, 32 * MIB)];
+    assert!(head(2, Outcome { used_bytes: 8 * MIB, lost }) < first / 2);
+    assert_eq!(head(3, Outcome { used_bytes: 500 * MIB, lost: Vec::new() }), first);
+}
+
+#[test]
+fn a_second_pass_and_a_refused_guess_are_fetched_again() {
+    let mut replay = Replay::new(256);
+    replay.forwards(1, 0..256);
+    (replay.fetched, replay.misses) = Default::default();
+    replay.forwards(1, 0..100);
+    replay.planner.refused(1, &(108 * MIB..256 * MIB));
+    replay.fetched.entry(1).or_default().remove(&(108 * MIB..256 * MIB));
+    replay.forwards(1, 100..256);
+    assert_eq!(replay.misses, 1);
+}

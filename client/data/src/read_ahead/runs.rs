@@ -1,0 +1,141 @@
+//! Pure: sorts the reads of one file into runs, forwards or backwards, and finds runs at equal distances: strides.
+
+use std::ops::Range;
+
+/// Runs that are remembered.
+const RUNS_MAX: usize = 24;
+/// The kernel sends the requests of one reader in parallel. They still belong to one run if they are out of order by so
+/// many of their own length, and by at most so many bytes.
+const DISORDER_REQUESTS: u64 = 8;
+const DISORDER_BYTES: u64 = 2 << 20;
+/// The kernel reads whole pages, so equal distances differ by this much.
+const PAGE_BYTES: u64 = 4096;
+/// A shorter run is a random read that spans some pages.
+const STREAM_BYTES_MIN: u64 = 128 << 10;
+/// Runs of this length are no accident.
+pub const LONG_BYTES: u64 = 1 << 20;
+/// A run is alive if it has had one of the file's last so many reads.
+const ALIVE_READS: u64 = 16;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Stride {
+    /// Distance between the starts of two runs, on average.
+    pub step: f64,
+    /// Equal distances so far.
+    pub steps: u32,
+    /// Length of the run before.
+    pub len: u64,
+    /// All distances were the same to the byte.
+    pub is_exact: bool,
+}
+
+#[derive(Clone, Debug)]
+pub struct Run {
+    pub range: Range<u64>,
+    /// Where its first read began.
+    pub first: u64,
+    pub bytes: u64,
+    pub is_backward: bool,
+    stride: Option<Stride>,
+    reads: u32,
+    /// Number of its last read among those of the file.
+    last_read: u64,
+}
+
+impl Run {
+    pub fn is_stream(&self) -> bool {
+        self.reads > 1 && self.bytes >= STREAM_BYTES_MIN
+    }
+
+    /// The stride that it keeps. Small random reads line up by accident, so they must do it once more.
+    pub fn stride(&self) -> Option<Stride> {
+        let is_sure = |stride: &Stride| stride.steps > 2 || stride.len >= STREAM_BYTES_MIN;
+        self.stride.filter(|stride| is_sure(stride) && self.bytes <= 2 * stride.len && !self.is_backward)
+    }
+
+    /// Takes a read at one of its ends.
+    fn takes(&mut self, read: &Range<u64>) -> bool {
+        let slack = ((read.end - read.start) * DISORDER_REQUESTS).min(DISORDER_BYTES);
+        if read.start.abs_diff(self.range.end) > slack && read.end.abs_diff(self.range.start) > slack {
+            return false;
+        }
+        if (read.end > self.range.end) != (read.start < self.range.start) {
+            self.is_backward = read.start < self.range.start;
+        }
+        self.range = self.range.start.min(read.start)..self.range.end.max(read.end);
+        // Bytes that are read again and again make no run longer.
+        self.bytes = (self.bytes + read.end - read.start).min(self.range.end - self.range.start);
+        self.reads = self.reads.saturating_add(1);
+        true
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Runs {
+    /// The one with the newest read is last.
+    runs: Vec<Run>,
+    reads: u64,
+    /// Runs that have begun.
+    pub count: u64,
+    /// A long run has reached another one: the reader fills the gaps that it has left.
+    pub have_met: bool,
+}
+
+impl Runs {
+    /// Returns the run of a read.
+    pub fn add(&mut self, read: &Range<u64>) -> Run {
+        self.reads += 1;
+        let mut run = match self.runs.iter_mut().rposition(|run| run.takes(read)) {
+            Some(at) => self.runs.remove(at),
+            None => self.begin(read),
+        };
+        run.last_read = self.reads;
+        let meets = |other: &Run| match run.is_backward {
+            true => other.range.start < read.start && read.start <= other.range.end,
+            false => other.range.start <= read.end && read.end < other.range.end,
+        };
+        self.have_met |=
+            run.bytes > LONG_BYTES && self.runs.iter().any(|other| other.bytes >= LONG_BYTES && meets(other));
+        self.runs.push(run.clone());
+        run
+    }
+
+    fn begin(&mut self, read: &Range<u64>) -> Run {
+        self.count += 1;
+        let (stride, bytes) = (self.stride_to(read.start), read.end - read.start);
+        if self.runs.len() >= RUNS_MAX {
+            // Random reads beside a stream must not make it forgotten.
+            let oldest = self.runs[..RUNS_MAX / 2].iter().position(|run| run.bytes <= LONG_BYTES);
+            self.runs.remove(oldest.unwrap_or_default());
+        }
+        Run { range: read.clone(), first: read.start, bytes, is_backward: false, stride, reads: 1, last_read: 0 }
+    }
+
+    /// The stride that a new run at this offset continues, or begins as its third one.
+    fn stride_to(&self, offset: u64) -> Option<Stride> {
+        let from = |run: &Run, step: f64, steps: u32, is_exact: bool| {
+            let (found, len) = (offset as f64 - run.first as f64, run.range.end - run.range.start);
+            let error = found - step;
+            let step = step + error / f64::from(steps + 1);
+            let stride = Stride { step, steps: steps + 1, len, is_exact: is_exact && error == 0.0 };
+            (error.abs() <= PAGE_BYTES as f64 && found.abs() > len as f64).then_some(stride)
+        };
+        let continued = |run: &Run| run.stride.and_then(|old| from(run, old.step, old.steps, old.is_exact));
+        let begun = |(at, run): (usize, &Run)| {
+            self.runs[..at].iter().rev().find_map(|before| from(run, run.first as f64 - before.first as f64, 1, true))
+        };
+        let longest = self.runs.iter().filter_map(continued).max_by_key(|stride| stride.steps);
+        longest.or_else(|| self.runs.iter().enumerate().rev().find_map(begun))
+    }
+
+    /// Streams that are being read side by side.
+    pub fn streams(&self) -> u64 {
+        self.runs.iter().filter(|run| run.is_stream() && run.last_read + ALIVE_READS > self.reads).count() as u64
+    }
+
+    /// The length that each of the three runs before the newest one has reached.
+    pub fn usual_bytes(&self) -> u64 {
+        let before = self.runs.len().checked_sub(4).map_or(&[][..], |from| &self.runs[from..from + 3]);
+        before.iter().map(|run| run.bytes).min().unwrap_or_default()
+    }
+}

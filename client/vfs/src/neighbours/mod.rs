@@ -1,0 +1,124 @@
+//! Neighbours: read-ahead from one file to the next. It lists directories and fetches files in the background, as the
+//! client itself: no program sees its answers or its failures. docs/internals/read-ahead.md has the design.
+
+mod data_set;
+mod directories;
+mod listing;
+mod walks;
+#[cfg(test)]
+mod walks_test;
+
+use data_set::{DataSet, Turn};
+use futures::StreamExt;
+use holdfast_data::{Data, Guesser, OpenFile};
+use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::pb;
+use listing::Listing;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use walks::{Steps, Walks};
+
+/// Size of a page of a listing, bytes.
+const PAGE_BYTES: u32 = 128 << 10;
+/// Files of a data set that are fetched at once.
+const TO_DISK_MAX: usize = 96;
+/// How often a data set that waits for its readers looks again.
+const WAIT_PAUSE: Duration = Duration::from_millis(50);
+
+pub(crate) struct Neighbours<M> {
+    meta: Arc<M>,
+    guesser: Arc<Guesser<M>>,
+    /// Nothing above it is listed.
+    root: u64,
+    began: Instant,
+    walks: Mutex<Walks>,
+    data_set: Mutex<DataSet>,
+}
+
+impl<M: MetaApi> Neighbours<M> {
+    pub fn new(meta: Arc<M>, data: &Data<M>, root: u64) -> Arc<Self> {
+        let guesser = data.guesser().clone();
+        let walks = Walks::new(guesser.block_bytes(), guesser.budget() / 3).into();
+        Arc::new(Neighbours { meta, guesser, root, began: Instant::now(), walks, data_set: Mutex::default() })
+    }
+
+    /// Call it before each read.
+    pub fn on_read(self: &Arc<Self>, data: &Data<M>, file: &OpenFile, offset: u64, len: u32) {
+        let (reading, now) = (data.count_read(file, offset, len), self.began.elapsed());
+        if reading.dir == 0 || self.guesser.budget() == 0 {
+            return;
+        }
+        if reading.begins {
+            let steps = self.walks.lock().on_read(reading.dir, file.ino, now);
+            self.take(steps);
+        }
+        let Some(size) = reading.completes else { return };
+        let is_unordered = self.walks.lock().on_whole(file.ino, size);
+        if is_unordered && self.guesser.takes_data_sets() && self.data_set.lock().on_whole(reading.dir, size, now) {
+            self.guesser.spawn(self.clone().fetch_data_set());
+        }
+    }
+
+    fn take(self: &Arc<Self>, steps: Steps) {
+        for (ino, len) in steps.fetch {
+            self.guesser.begin(ino, len);
+        }
+        for (dir, count) in steps.list {
+            let this = self.clone();
+            self.guesser.spawn(async move {
+                let listing = this.list(dir, count).await.unwrap_or_default();
+                let steps = this.walks.lock().on_listing(dir, listing, this.began.elapsed());
+                this.take(steps);
+            });
+        }
+    }
+
+    /// About the first `count` entries of a directory.
+    async fn list(&self, dir: u64, count: usize) -> Option<Listing> {
+        let creds = own_creds();
+        let (first, about) = futures::join!(self.page(dir, 0), self.meta.query(&creds, pb::GetattrQuery { ino: dir }));
+        let parent = Some(about.ok()?.reply.attr?.parent).filter(|_| dir != self.root).unwrap_or_default();
+        let (mut entries, mut next) = first?;
+        while let Some(after) = next.filter(|_| entries.len() < count) {
+            let (more, behind) = self.page(dir, after).await?;
+            entries.extend(more);
+            next = behind;
+        }
+        // Sorting many names takes long.
+        tokio::task::spawn_blocking(move || Listing::new(parent, entries, next.is_some())).await.ok()
+    }
+
+    /// The entries after a cookie, and the cookie of the next page.
+    async fn page(&self, ino: u64, after: u64) -> Option<(Vec<pb::DirEntry>, Option<u64>)> {
+        let ask = pb::ReaddirQuery { ino, after, bytes_max: PAGE_BYTES, with_attrs: true };
+        let page = self.meta.query(&own_creds(), ask).await.ok()?.reply;
+        let next = page.entries.last().filter(|_| !page.end).map(|last| last.cookie);
+        Some((page.entries, next))
+    }
+
+    async fn fetch_data_set(self: Arc<Self>) {
+        let (this, cache_bytes) = (&*self, self.guesser.disk_bytes().await);
+        let dirs = futures::stream::iter(std::iter::from_fn(|| this.data_set.lock().next_dir()).fuse());
+        let files = dirs.flat_map(|dir| this.files_to_fetch(dir, cache_bytes).boxed());
+        files.for_each_concurrent(TO_DISK_MAX, |(ino, size)| this.guesser.bring_to_disk(ino, size)).await;
+    }
+
+    /// The files of a directory with their sizes, each when its turn has come.
+    fn files_to_fetch(&self, dir: u64, cache_bytes: u64) -> impl futures::Stream<Item = (u64, u64)> + Send {
+        let pages = futures::stream::unfold(Some(0), move |after| async move { self.page(dir, after?).await });
+        let sized = |entry: pb::DirEntry| Some((entry.ino, listing::size_of(&entry)?));
+        let files = pages.flat_map(move |entries| futures::stream::iter(entries.into_iter().filter_map(sized)));
+        files.take_while(move |&(_, size)| self.has_turn(size, cache_bytes))
+    }
+
+    async fn has_turn(&self, size: u64, cache_bytes: u64) -> bool {
+        loop {
+            let turn = self.data_set.lock().turn(size, cache_bytes, self.began.elapsed());
+            if turn != Turn::Wait {
+                return turn == Turn::Go;
+            }
+            tokio::time::sleep(WAIT_PAUSE).await;
+        }
+    }
+}
