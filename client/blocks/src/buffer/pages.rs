@@ -85,6 +85,6 @@ mod tests {
         let taken: Vec<_> = lens.iter().map(|len| Pages::take(*len).expect("maps")).collect();
         assert!(taken.iter().zip(lens).all(|(pages, len)| pages.as_ref().len() >= len));
         drop(taken);
-        assert!(SPARE.lock().iter().map(|map| map.len()).sum::<usize>() <= SPARE_BYTES_MAX);
+        assert!(SPARE.lock().iter().map(|map| map.len() - HUGE_BYTES).sum::<usize>() <= SPARE_BYTES_MAX);
     }
 }

@@ -64,10 +64,6 @@ impl<M: MetaApi> Guesser<M> {
         self.config.read_ahead_budget()
     }
 
-    pub fn block_bytes(&self) -> u64 {
-        self.config.block_bytes.into()
-    }
-
     /// Whether whole data sets may be fetched: there is a cache on disk, and nobody has turned guessing down.
     pub fn takes_data_sets(&self) -> bool {
         self.disk.is_some() && self.budget() >= DataConfig::default().read_ahead_budget()

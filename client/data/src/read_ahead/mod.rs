@@ -31,8 +31,9 @@ pub struct Reading {
     pub dir: u64,
     /// This is its first read, and begins the file.
     pub begins: bool,
-    /// The size of the file, if this read completes it.
-    pub completes: Option<u64>,
+    /// What it has read, with this read. None: it had read as much as the file has.
+    pub bytes: Option<u64>,
+    pub is_whole: bool,
 }
 
 impl<M: MetaApi> Data<M> {
@@ -45,8 +46,9 @@ impl<M: MetaApi> Data<M> {
         let size = self.size(file);
         let len = size.saturating_sub(offset).min(len.into());
         let before = file.read_bytes.fetch_add(len, Relaxed);
-        let completes = (before < size && before + len >= size).then_some(size);
-        Reading { dir: file.dir, begins: before == 0 && offset == 0 && len > 0, completes }
+        let (begins, bytes) =
+            (before == 0 && offset == 0 && len > 0, (before < size).then_some(size.min(before + len)));
+        Reading { dir: file.dir, begins, bytes, is_whole: before + len >= size }
     }
 
     /// Begins the guesses that follow from a read. Returns how the read itself fetches.

@@ -133,7 +133,7 @@ impl Pattern {
     /// How far to read ahead of a run. Its length earns that, and so does the length of the runs before it.
     fn earned(&self, run: &Run, window: u64, terms: Terms) -> u64 {
         let own = self.guessed.bytes_in(&beyond(run, window, run.is_backward, terms));
-        let debt = (self.guessed.bytes() - own + self.wasted).saturating_sub(self.read.bytes() / 4);
+        let debt = (self.guessed.bytes() - own + self.wasted).saturating_sub(self.read.bytes() / 8);
         let by_length = (run.bytes * terms.stake).saturating_sub(debt).max(run.bytes.min(terms.block_bytes) / 2);
         by_length.max(self.runs.usual_bytes().saturating_sub(run.bytes)).min(window)
     }

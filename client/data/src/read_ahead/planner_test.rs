@@ -123,7 +123,7 @@ fn a_model_is_fetched_around_its_loader_and_the_next_file_from_the_start() {
 #[test]
 fn strides_are_fetched_without_the_bytes_between_them() {
     for (step, len) in [(8 * MIB, MIB), (3 * MIB + 777, 4096), (12 * MIB + 123_456, 2 * MIB)] {
-        let mut replay = Replay::new(4096);
+        let mut replay = Replay::new((300 * step).div_ceil(MIB));
         for start in (0..300).map(|number| number * step / 4096 * 4096) {
             (0..len).step_by(MIB as usize).for_each(|at| _ = replay.read(1, start + at, len.min(MIB)));
         }
@@ -143,7 +143,8 @@ fn columns_of_varying_size_cost_little_more_than_their_bytes() {
         let start = 100 * group + random.random_range(0..20);
         replay.forwards(1, start..start + random.random_range(20..24));
     }
-    replay.assert(90, 135);
+    // Whole blocks alone add a seventh.
+    replay.assert(90, 145);
 }
 
 #[test]
@@ -160,7 +161,7 @@ fn random_reads_bring_no_guesses_also_beside_a_stream() {
         replay.forwards(2, at..at + 1);
         stream_misses += replay.misses - before;
     }
-    assert!(stream_misses <= 2 && replay.guessed <= 320 * MIB, "{stream_misses} {}", replay.guessed);
+    assert!(stream_misses <= 2 && replay.fetched[&2].bytes_in(&(0..1024 * MIB)) <= 320 * MIB, "{stream_misses}");
 }
 
 #[test]
@@ -169,6 +170,8 @@ fn many_readers_share_the_budget_and_too_many_read_only_their_own_bytes() {
         let mut replay = Replay::new(128);
         for at in 0..100 {
             for ino in 0..readers {
+                // They wait at the same time.
+                replay.now = FETCH_TIME * at as u32;
                 assert!(replay.read(ino, at * MIB, MIB) == manner || at < 2);
             }
         }

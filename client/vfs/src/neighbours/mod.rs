@@ -39,7 +39,7 @@ pub(crate) struct Neighbours<M> {
 impl<M: MetaApi> Neighbours<M> {
     pub fn new(meta: Arc<M>, data: &Data<M>, root: u64) -> Arc<Self> {
         let guesser = data.guesser().clone();
-        let walks = Walks::new(guesser.block_bytes(), guesser.budget() / 3).into();
+        let walks = Walks::new(guesser.budget() / 3).into();
         Arc::new(Neighbours { meta, guesser, root, began: Instant::now(), walks, data_set: Mutex::default() })
     }
 
@@ -53,9 +53,9 @@ impl<M: MetaApi> Neighbours<M> {
             let steps = self.walks.lock().on_read(reading.dir, file.ino, now);
             self.take(steps);
         }
-        let Some(size) = reading.completes else { return };
-        let is_unordered = self.walks.lock().on_whole(file.ino, size);
-        if is_unordered && self.guesser.takes_data_sets() && self.data_set.lock().on_whole(reading.dir, size, now) {
+        let Some(bytes) = reading.bytes else { return };
+        let is_sample = self.walks.lock().on_progress(file.ino, bytes, reading.is_whole) && reading.is_whole;
+        if is_sample && self.guesser.takes_data_sets() && self.data_set.lock().on_whole(reading.dir, bytes, now) {
             self.guesser.spawn(self.clone().fetch_data_set());
         }
     }

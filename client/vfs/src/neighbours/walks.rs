@@ -9,6 +9,7 @@ use std::time::Duration;
 
 /// So many files in order begin a walk.
 const CHAIN_MIN: u32 = 3;
+const CHAIN_MAX: u32 = MARKED_READS as u32;
 /// Files that are fetched ahead of one walk.
 const AHEAD_MAX: u32 = 256;
 /// A file continues one of the mount's last so many, which is at most `BACK_MAX` entries before it.
@@ -23,6 +24,8 @@ const MARKED_READS: u64 = 4096;
 const STEPS_MAX: usize = 2048;
 /// A directory that is not listed yet counts as so many files.
 const UNLISTED_FILES: u32 = 8;
+/// What a fetch of a few bytes brings.
+const FETCH_BYTES_MIN: u64 = 64 << 10;
 /// Most bytes of one file. The rest follows when it is read.
 const HEAD_BYTES_MAX: u64 = 32 << 20;
 
@@ -34,15 +37,18 @@ struct Chain {
     only: Option<u32>,
     /// It has gone from one directory to another.
     has_crossed: bool,
-    /// Size of the file before, if that was read whole.
-    whole_bytes: u64,
+    /// The most bytes that were read of one of its last files.
+    reach: u64,
+    /// The file before was read whole.
+    is_whole: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Read {
     tick: u64,
     chains: [Chain; ORDERS],
-    whole_bytes: u64,
+    bytes: u64,
+    is_whole: bool,
 }
 
 /// What to do after a read.
@@ -55,7 +61,6 @@ pub struct Steps {
 }
 
 pub struct Walks {
-    block_bytes: u64,
     /// Bytes ahead of one walk.
     window: u64,
     dirs: Directories,
@@ -86,18 +91,9 @@ impl Look {
 }
 
 impl Walks {
-    pub fn new(block_bytes: u64, window: u64) -> Walks {
+    pub fn new(window: u64) -> Walks {
         let (reads, guessed, best) = Default::default();
-        Walks {
-            block_bytes,
-            window,
-            dirs: Directories::default(),
-            tick: 0,
-            reads,
-            guessed,
-            best,
-            credit: 2 * CHAIN_MIN,
-        }
+        Walks { window, dirs: Directories::default(), tick: 0, reads, guessed, best, credit: 2 * CHAIN_MIN }
     }
 
     /// A program begins to read a file.
@@ -116,10 +112,10 @@ impl Walks {
         steps
     }
 
-    /// A program has read all of a file. Returns whether the file was in no order with others.
-    pub fn on_whole(&mut self, ino: u64, size: u64) -> bool {
+    /// A program has read so many bytes of a file, or all. Returns whether the file was in no order with others.
+    pub fn on_progress(&mut self, ino: u64, bytes: u64, is_whole: bool) -> bool {
         let Some(read) = self.reads.get_mut(&ino) else { return false };
-        read.whole_bytes = size;
+        (read.bytes, read.is_whole) = (bytes, is_whole);
         read.chains.iter().all(|chain| chain.len < 2)
     }
 
@@ -169,7 +165,7 @@ impl Walks {
         let suffix = listing.at(order, place).suffix;
         let crossed = |skipped: u32| match self.crossing(order, now) {
             from if from.len >= 2 && skipped == 0 => {
-                Chain { len: (from.len + 1).min(AHEAD_MAX), has_crossed: true, ..from }
+                Chain { len: (from.len + 1).min(CHAIN_MAX), has_crossed: true, ..from }
             }
             _ => alone,
         };
@@ -179,9 +175,10 @@ impl Walks {
                 Some(before) if before.tick + RECENT_READS >= self.tick => {
                     let (chain, is_alike) = (before.chains[order], entry.suffix == suffix);
                     let skipped = if is_alike { alike } else { alike + others };
-                    let len = (chain.len.max(1) + 1).saturating_sub(2 * skipped).clamp(1, AHEAD_MAX);
+                    let len = (chain.len.max(1) + 1).saturating_sub(2 * skipped).clamp(1, CHAIN_MAX);
                     let only = (is_alike && (others > 0 || chain.only.is_some())).then_some(suffix);
-                    return Chain { len, only, whole_bytes: before.whole_bytes, ..chain };
+                    let reach = before.bytes.max(chain.reach / 16 * 15);
+                    return Chain { len, only, reach, is_whole: before.is_whole, ..chain };
                 }
                 // The walk is back from a subdirectory.
                 Some(_) if has_dirs => return crossed(alike),
@@ -195,30 +192,29 @@ impl Walks {
     }
 
     fn look_at_files(&mut self, listing: &Listing, from: usize, look: &mut Look) {
+        // Earlier reads belong to an earlier pass.
+        let since = u64::from(look.chain.len).max(RECENT_READS);
         for place in from..listing.len() {
             if look.is_over() {
                 return;
             }
             look.entries -= 1;
             let Entry { ino, size: Some(size), suffix } = listing.at(look.order, place) else { continue };
-            let is_read = self.reads.get(&ino).is_some_and(|read| read.tick + u64::from(AHEAD_MAX) > self.tick);
+            let is_read = self.reads.get(&ino).is_some_and(|read| read.tick + since > self.tick);
             if is_read || look.chain.only.is_some_and(|only| only != suffix) {
                 continue;
             }
-            // The first read of a file fetches a block in any case.
-            let head = size.min(look.chain.whole_bytes.min(HEAD_BYTES_MAX).max(self.block_bytes));
-            let on_the_way = if look.chain.whole_bytes > self.block_bytes { size } else { head };
-            if head > self.window {
-                look.bytes = 0;
-                return;
-            }
+            // A program that reads only the beginning of each file gets no more than that.
+            let Chain { reach, is_whole, .. } = look.chain;
+            let head = size.min(if is_whole { 4 * reach } else { reach }).clamp(1, HEAD_BYTES_MAX);
+            let on_the_way = if is_whole { size } else { head.max(size.min(FETCH_BYTES_MIN)) };
             (look.files, look.bytes) = (look.files - 1, look.bytes.saturating_sub(on_the_way));
             let is_new =
                 self.guessed.get(&ino).is_none_or(|at| self.reads.get(&ino).is_some_and(|read| read.tick > *at));
             if is_new && self.credit > 0 {
                 self.credit -= 1;
                 self.guessed.insert(ino, self.tick);
-                look.steps.fetch.push((ino, head));
+                look.steps.fetch.push((ino, head.min(self.window)));
             }
         }
     }

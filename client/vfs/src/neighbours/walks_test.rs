@@ -23,7 +23,7 @@ struct Replay {
 
 impl Replay {
     fn new() -> Replay {
-        let (walks, dirs) = (Walks::new(4 << 20, 128 << 20), [(ROOT, (0, Vec::new()))].into());
+        let (walks, dirs) = (Walks::new(128 << 20), [(ROOT, (0, Vec::new()))].into());
         Replay { walks, dirs, last_ino: ROOT, guessed: HashSet::new(), reads: 0, misses: 0, listed: 0 }
     }
 
@@ -73,7 +73,7 @@ impl Replay {
         for ino in files {
             (self.reads, self.misses) = (self.reads + 1, self.misses + usize::from(!self.guessed.remove(&ino)));
             let steps = self.walks.on_read(dir, ino, Duration::ZERO);
-            self.walks.on_whole(ino, SIZE);
+            self.walks.on_progress(ino, SIZE, true);
             self.take(steps);
         }
     }
@@ -119,7 +119,7 @@ fn a_walk_is_followed_through_a_tree_of_small_directories() {
         let mut replay = Replay::new();
         replay.tree(ROOT, 4);
         replay.walk(ROOT, files_first);
-        replay.assert(replay.reads / 10, 0);
+        replay.assert(10, 0);
     }
 }
 
