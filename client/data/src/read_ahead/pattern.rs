@@ -174,7 +174,7 @@ fn around(run: &Run, window: u64, terms: Terms) -> Vec<Range<u64>> {
 /// The rest of a run, and the next runs of its stride.
 fn strides(run: &Run, stride: Stride, window: u64, stake: u64) -> Vec<Range<u64>> {
     let count = (u64::from(stride.steps - 1) * stake).min(window / stride.len).min(STRIDES_MAX);
-    let margin = if stride.is_exact { 0 } else { 8 << 10 };
+    let margin = (2.0 * stride.error) as u64;
     let starts = (1..=count).map(|number| run.first as f64 + number as f64 * stride.step);
     let next = starts.take_while(|start| *start >= 0.0).map(|start| start as u64);
     let rest = run.range.end..(run.first + stride.len).min(run.range.end + window);

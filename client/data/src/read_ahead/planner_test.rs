@@ -134,6 +134,11 @@ fn strides_are_fetched_without_the_bytes_between_them() {
         [0, 5].into_iter().for_each(|column| replay.forwards(1, 9 * row + column..9 * row + column + 1));
     }
     replay.assert(8, 110);
+    let (mut replay, mut random) = (Replay::new(2600), StdRng::seed_from_u64(1));
+    for group in 0..100 {
+        replay.read(1, 26 * MIB * group + 4096 * random.random_range(0..8), MIB);
+    }
+    replay.assert(10, 130);
 }
 
 #[test]

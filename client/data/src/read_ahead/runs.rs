@@ -9,7 +9,9 @@ const RUNS_MAX: usize = 24;
 const DISORDER_REQUESTS: u64 = 8;
 const DISORDER_BYTES: u64 = 2 << 20;
 /// The kernel reads whole pages, so equal distances differ by this much.
-const PAGE_BYTES: u64 = 4096;
+const PAGE_BYTES: f64 = 4096.0;
+/// Those of long runs may differ by this share of a run, as the columns of compressed row groups do.
+const ERROR_SHARE: f64 = 0.125;
 /// A shorter run is a random read that spans some pages.
 const STREAM_BYTES_MIN: u64 = 128 << 10;
 /// Runs of this length are no accident.
@@ -25,8 +27,8 @@ pub struct Stride {
     pub steps: u32,
     /// Length of the run before.
     pub len: u64,
-    /// All distances were the same to the byte.
-    pub is_exact: bool,
+    /// By how many bytes the last distances have differed from the average.
+    pub error: f64,
 }
 
 #[derive(Clone, Debug)]
@@ -47,9 +49,10 @@ impl Run {
         self.reads > 1 && self.bytes >= STREAM_BYTES_MIN
     }
 
-    /// The stride that it keeps. Small random reads line up by accident, so they must do it once more.
+    /// The stride that it keeps. Random reads may line up by accident, so small and inexact ones must do it once more.
     pub fn stride(&self) -> Option<Stride> {
-        let is_sure = |stride: &Stride| stride.steps > 2 || stride.len >= STREAM_BYTES_MIN;
+        let is_sure =
+            |stride: &Stride| stride.steps > 2 || (stride.len >= STREAM_BYTES_MIN && stride.error <= PAGE_BYTES);
         self.stride.filter(|stride| is_sure(stride) && self.bytes <= 2 * stride.len && !self.is_backward)
     }
 
@@ -113,16 +116,16 @@ impl Runs {
 
     /// The stride that a new run at this offset continues, or begins as its third one.
     fn stride_to(&self, offset: u64) -> Option<Stride> {
-        let from = |run: &Run, step: f64, steps: u32, is_exact: bool| {
+        let from = |run: &Run, step: f64, steps: u32, errors: f64| {
             let (found, len) = (offset as f64 - run.first as f64, run.range.end - run.range.start);
             let error = found - step;
             let step = step + error / f64::from(steps + 1);
-            let stride = Stride { step, steps: steps + 1, len, is_exact: is_exact && error == 0.0 };
-            (error.abs() <= PAGE_BYTES as f64 && found.abs() > len as f64).then_some(stride)
+            let stride = Stride { step, steps: steps + 1, len, error: error.abs().max(errors * 0.9) };
+            (error.abs() <= PAGE_BYTES.max(len as f64 * ERROR_SHARE) && found.abs() > len as f64).then_some(stride)
         };
-        let continued = |run: &Run| run.stride.and_then(|old| from(run, old.step, old.steps, old.is_exact));
+        let continued = |run: &Run| run.stride.and_then(|old| from(run, old.step, old.steps, old.error));
         let begun = |(at, run): (usize, &Run)| {
-            self.runs[..at].iter().rev().find_map(|before| from(run, run.first as f64 - before.first as f64, 1, true))
+            self.runs[..at].iter().rev().find_map(|before| from(run, run.first as f64 - before.first as f64, 1, 0.0))
         };
         let longest = self.runs.iter().filter_map(continued).max_by_key(|stride| stride.steps);
         longest.or_else(|| self.runs.iter().enumerate().rev().find_map(begun))

@@ -24,6 +24,8 @@ const MARKED_READS: u64 = 4096;
 const STEPS_MAX: usize = 2048;
 /// A directory that is not listed yet counts as so many files.
 const UNLISTED_FILES: u32 = 8;
+/// Beyond its directory, a walk gets a quarter of the bytes that it has read, or so many.
+const BEYOND_BYTES_MIN: u64 = 2 << 20;
 /// What a fetch of a few bytes brings.
 const FETCH_BYTES_MIN: u64 = 64 << 10;
 /// Most bytes of one file. The rest follows when it is read.
@@ -39,6 +41,8 @@ struct Chain {
     has_crossed: bool,
     /// The most bytes that were read of one of its last files.
     reach: u64,
+    /// The bytes that were read of all.
+    bytes: u64,
     /// The file before was read whole.
     is_whole: bool,
 }
@@ -148,6 +152,7 @@ impl Walks {
         if chain.has_crossed {
             // The end of the walk may be the end of any directory.
             look.files = look.files.saturating_sub(files / 2);
+            look.bytes = look.bytes.min((chain.bytes / 4).max(BEYOND_BYTES_MIN));
             self.look_beyond(dir, listing, place, now, &mut look);
         }
         look.steps
@@ -177,8 +182,9 @@ impl Walks {
                     let skipped = if is_alike { alike } else { alike + others };
                     let len = (chain.len.max(1) + 1).saturating_sub(2 * skipped).clamp(1, CHAIN_MAX);
                     let only = (is_alike && (others > 0 || chain.only.is_some())).then_some(suffix);
+                    let bytes = chain.bytes.saturating_add(before.bytes);
                     let reach = before.bytes.max(chain.reach / 16 * 15);
-                    return Chain { len, only, reach, is_whole: before.is_whole, ..chain };
+                    return Chain { len, only, reach, bytes, is_whole: before.is_whole, ..chain };
                 }
                 // The walk is back from a subdirectory.
                 Some(_) if has_dirs => return crossed(alike),
@@ -207,6 +213,10 @@ impl Walks {
             // A program that reads only the beginning of each file gets no more than that.
             let Chain { reach, is_whole, .. } = look.chain;
             let head = size.min(if is_whole { 4 * reach } else { reach }).clamp(1, HEAD_BYTES_MAX);
+            if head > look.bytes && look.bytes < self.window {
+                look.bytes = 0;
+                return;
+            }
             let on_the_way = if is_whole { size } else { head.max(size.min(FETCH_BYTES_MIN)) };
             (look.files, look.bytes) = (look.files - 1, look.bytes.saturating_sub(on_the_way));
             let is_new =
