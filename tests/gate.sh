@@ -43,15 +43,18 @@ step build cargo build --workspace --bins --example s3_server
 export HOLDFAST_BIN_DIR=$PWD/target/$PROFILE HOLDFAST_SIM_SEEDS=300
 # The suites need only the programs. Meanwhile the tests are built at low priority.
 later build-tests nice tests/build.sh tests faults
+later python tests/python.sh
 later jepsen target/debug/jepsen matrix --short
 later pjdfstest sh -c 'tests/suites/pjdfstest.sh plain && MOUNT_OPTIONS=writeback tests/suites/pjdfstest.sh plain'
-later realwork env BIG_FILE_MIB=300 SQLITE_KILLS=3 tests/suites/realwork.sh git sqlite bigfile tar vim mmap flock
+later realwork env BIG_FILE_MIB=300 SQLITE_KILLS=3 GIT_COMMITS=50 \
+  tests/suites/realwork.sh git sqlite bigfile tar vim mmap flock
 later machines tests/suites/machines.sh short
 later fsx env FSX_OPS=4000 tests/suites/fsx.sh
 # To build Kubernetes takes too long for the gate, so this runs where the soak has done it.
 if [ -x "${XDG_CACHE_HOME:-$HOME/.cache}/holdfast/tools/kubernetes/bin/kubelet" ]; then
   later kubernetes tests/suites/kubernetes.sh short
 fi
+later library nice tests/suites/library.sh
 later demo tests/demo-test.sh
 later install-stores tests/build.sh stores
 side_by_side "$width" $((minutes_max * 60))
@@ -67,6 +70,7 @@ rust posix --test-threads=1
 later posix-writeback env MOUNT_OPTIONS=writeback \
   cargo test --workspace --test posix --no-fail-fast -- mount:: --test-threads=1
 later unit cargo test --workspace --lib --bins --no-fail-fast
+later examples cargo test --workspace --doc
 rust fuzz
 rust core_model
 rust node_cluster

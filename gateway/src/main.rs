@@ -1,7 +1,7 @@
 //! `holdfast-gateway`, which `holdfast gateway` and `holdfast webdav` start: serves a volume without a mount.
 
 use clap::{ArgAction, CommandFactory, Parser};
-use holdfast::cli::cache_flags::{CacheFlags, RateFlags};
+use holdfast::cli::flags::cache::{CacheFlags, RateFlags};
 use holdfast::cli::tls::TlsFlags;
 use holdfast::cli::{ClusterFlags, logging};
 use holdfast_blocks::codec::key::KeyFile;
@@ -172,8 +172,7 @@ async fn run(args: Args) -> Result<(), ClientError> {
         }
     };
     let chores = Chores::start(&tree, &secrets, &name).await;
-    let server =
-        Arc::new(Server { tree: tree.clone(), secrets: secrets.clone(), protocol, health: Default::default() });
+    let server = Arc::new(Server { tree: tree.clone(), secrets: secrets.clone(), protocol });
     let served = tokio::select! {
         served = serve(server, address) => served,
         why = chores::dead_end(&tree) => return Err(why),

@@ -161,8 +161,11 @@ made["metadata"] = {"name": "tenant"}
 secret = "csi.storage.k8s.io/node-publish-secret-"
 made["parameters"] = {secret + "name": "holdfast", secret + "namespace": "${pvc.namespace}", "directory": "/tenants"}
 print(json.dumps(made))' | kubectl apply -f - && claim_text own 10Mi | sed 's/: holdfast/: tenant/' | kubectl apply -f - &&
-    pod tenant own 'echo hello >/v/f; sleep 100000' && running tenant && in_pod tenant 'grep hello /v/f'
+    pod_text tenant own 'echo started >>/v/f; sleep 100000' | sed 's/restartPolicy: Never/restartPolicy: Always/' |
+    kubectl apply -f - && running tenant && within 10 tenant_has_started 1
 }
+# tenant_has_started TIMES: its volume has a line of each start.
+tenant_has_started() { in_pod tenant "[ \$(grep -c started /v/f) = $1 ]"; }
 two_clients() { in_cluster status data | grep -c 'csi.holdfast.io/mounts' | grep -qx 2; }
 
 # Nothing is left of pods and claims: volumes, directories, objects, mounts, processes.
@@ -188,6 +191,14 @@ gateways() {
       --set gateway.enabled=true,gateway.replicas=1,webdav.enabled=true \
       --set gateway.resources.requests.cpu=10m,webdav.resources.requests.cpu=10m &&
     kubectl -n holdfast wait --for=condition=Available deploy/holdfast-gateway deploy/holdfast-webdav --timeout=120s
+}
+# A rollout ends only when the new pods pass their probes.
+gateways_with_https() {
+  local files=$work/holdfast-setup/authority
+  kubectl -n holdfast create secret tls holdfast-https --cert="$files/tenant.pem" --key="$files/tenant.key" &&
+    helm upgrade holdfast "$root/deploy/kubernetes/holdfast" -n holdfast --reset-then-reuse-values \
+      --set gateway.httpsSecret=holdfast-https,webdav.httpsSecret=holdfast-https >/dev/null &&
+    kubectl -n holdfast rollout status deploy/holdfast-gateway deploy/holdfast-webdav --timeout=120s
 }
 
 cluster_verified() { in_cluster cluster verify data; }
@@ -223,6 +234,7 @@ check "pods do not notice that either" within 20 goes_on writer
 check "metadata nodes are replaced one by one, and no write fails" without_an_error restart_metad
 check "the machine reboots" node reboot
 check "its metadata nodes come back" within 120 cluster_verified
+check "a pod with a certificate of its own comes back, and has its files" within 120 tenant_has_started 2
 check "pods are removed while they write" kubectl delete pod writer reader --timeout=60s
 check "a new pod" pod after shared 'sleep 100000'
 check "it runs" running after
@@ -231,4 +243,5 @@ check "it has the files" in_pod after 'grep -q : /v/log && [ -s /v/big ]'
 check "nothing is left" nothing_is_left
 [ "${1:-}" = short ] || run_stage
 [ "${1:-}" = short ] || check "both gateways join the volume, without privileges" gateways
+[ "${1:-}" = short ] || check "both pass their probes with HTTPS, too" gateways_with_https
 finish

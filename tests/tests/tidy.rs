@@ -1,6 +1,9 @@
 //! Tidy: the shape of the code that ARCHITECTURE.md and CONTRIBUTING.md ask for. Reads the sources as text, and runs
 //! nothing.
 
+#[path = "tidy/circles.rs"]
+mod circles;
+
 use std::path::{Path, PathBuf};
 
 const FILE_LINES_MAX: usize = 500;
@@ -267,6 +270,21 @@ fn each_foreign_crate_is_named_in_one_place() {
             }
             for (number, line) in source.code().filter(|(_, line)| names(line, name)) {
                 complaints.push(format!("{}:{number}: {name} belongs to {place}: {}", source.path, line.trim()));
+            }
+        }
+    }
+    report(&complaints);
+}
+
+#[test]
+fn the_work_of_commands_neither_reads_arguments_nor_prints() {
+    let mut complaints = Vec::new();
+    let is_work = |source: &&Source| ["client/admin/", "client/bench/"].iter().any(|dir| source.path.starts_with(dir));
+    for source in sources().iter().filter(is_work) {
+        for (number, line) in source.code() {
+            let words = ["clap::", "indicatif::", "print!", "println!", "io::stdout", "io::stderr"];
+            if let Some(word) = words.iter().find(|word| line.contains(*word)) {
+                complaints.push(format!("{}:{number}: {word} belongs to client/src/cli", source.path));
             }
         }
     }

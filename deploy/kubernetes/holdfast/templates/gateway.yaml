@@ -39,13 +39,25 @@ spec:
             - --cert-file=/etc/gateway/https/tls.crt
             - --key-file=/etc/gateway/https/tls.key
             {{- end }}
+            {{- if $own.cacheSize }}
+            - --cache-dir=/var/cache/holdfast
+            - --cache-size={{ $own.cacheSize }}
+            {{- end }}
             {{- range $own.flags }}
             - {{ quote . }}
             {{- end }}
           env: {{- include "holdfast.env" $ | nindent 12 }}
             {{- include "holdfast.keyEnv" $key | nindent 12 }}
           ports: [{name: clients, containerPort: {{ $port }}}, {name: metrics, containerPort: 9568}]
-          readinessProbe: {tcpSocket: {port: clients}}
+          {{- $scheme := or $own.httpsSecret (contains "--cert-file" (toString $own.flags)) | empty | ternary "HTTP" "HTTPS" }}
+          readinessProbe:
+            httpGet: {path: /.s3/health/ready, port: clients, scheme: {{ $scheme }}}
+            timeoutSeconds: 5
+          livenessProbe:
+            httpGet: {path: /.s3/health/live, port: clients, scheme: {{ $scheme }}}
+            timeoutSeconds: 5
+            # A restart ends all requests, so a busy gateway gets two minutes.
+            failureThreshold: 12
           resources: {{- toYaml $own.resources | nindent 12 }}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           volumeMounts:
@@ -53,12 +65,18 @@ spec:
             {{- if $own.httpsSecret }}
             - {name: https, mountPath: /etc/gateway/https, readOnly: true}
             {{- end }}
+            {{- if $own.cacheSize }}
+            - {name: cache, mountPath: /var/cache/holdfast}
+            {{- end }}
             {{- include "holdfast.tlsMount" $ | nindent 12 }}
             {{- include "holdfast.keyMount" $key | nindent 12 }}
       volumes:
         - {name: accounts, secret: {secretName: {{ $own.accountsSecret }}, defaultMode: 0440}}
         {{- if $own.httpsSecret }}
         - {name: https, secret: {secretName: {{ $own.httpsSecret }}, defaultMode: 0440}}
+        {{- end }}
+        {{- if $own.cacheSize }}
+        - {name: cache, emptyDir: {}}
         {{- end }}
         {{- if $.Values.tlsSecret }}
         - {name: tls, secret: {secretName: {{ $own.tlsSecret | default $.Values.tlsSecret }}, defaultMode: 0440}}

@@ -1,0 +1,5 @@
+//! The objects in the bucket of a volume: which there are, which are missing, and who else has them.
+
+pub mod listing;
+pub mod search;
+pub mod sharing;

@@ -1,0 +1,282 @@
+//! The keeper: mounts what `mounts` says, mounts again what has died, and unmounts what nobody wants any more. Each
+//! mount is a process in the background, so a new keeper finds the mounts of the old one at work.
+//!
+//! Invariant: an entry stays, and is mounted, for as long as this machine has data of it that nobody else has.
+
+use crate::certificate::{Certificate, TlsFiles};
+use crate::mounts::{Entry, Mounts, TLS_FILES, Wanted};
+use crate::stage;
+use holdfast_common::error::ClientError;
+use holdfast_common::metrics;
+use holdfast_fuse::control;
+use holdfast_fuse::mount::process;
+use holdfast_fuse::mount::{ask, guard};
+use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::unistd::Pid;
+use std::collections::HashMap;
+use std::fs;
+use std::path::Path;
+use std::pin::pin;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+use tokio::task::JoinSet;
+
+const LOOKS_EVERY: Duration = Duration::from_millis(100);
+/// A live mount is asked this often whether it is alive.
+const ASKS_EVERY: Duration = Duration::from_secs(1);
+/// A mount process that does not answer within this time hangs, or waits for a processor. It is left alone.
+const ASK_DEADLINE: Duration = Duration::from_secs(5);
+/// A process that no longer serves its mount has ended within this time.
+const END_DEADLINE: Duration = Duration::from_secs(5);
+/// Pause after a mount that failed. It doubles each time.
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// What is known of an entry.
+#[derive(Debug, Default)]
+struct Known {
+    /// Of the mount's process.
+    pid: Option<i32>,
+    /// When it was last known to be mounted.
+    asked: Option<Instant>,
+    pause: Duration,
+    tries_at: Option<Instant>,
+    /// Digest of the driver's certificate that the mount uses, if it uses that.
+    certificate: Option<String>,
+    /// The log says that it stays for its data.
+    is_kept_for_data: bool,
+}
+
+/// Keeps the mounts until `stop` gives the name of a signal. Then unmounts them, and waits for their uploads.
+///
+/// # Errors
+/// The directory cannot be used.
+pub async fn run(kubelet_dir: &Path, tls: TlsFiles, stop: impl Future<Output = &str>) -> Result<(), ClientError> {
+    let mounts = Mounts(crate::own_dir(kubelet_dir).join("mounts"));
+    let failed = |error: std::io::Error| ClientError::Failed(format!("{}: {error}", mounts.0.display()));
+    fs::create_dir_all(&mounts.0).map_err(failed)?;
+    adopt_mounts();
+    let mut stop = pin!(stop);
+    let mut certificate = Certificate::new(tls);
+    // None while a thread looks after the entry: one that hangs delays no other.
+    let mut known: HashMap<String, Option<Known>> = HashMap::new();
+    let mut threads = JoinSet::new();
+    loop {
+        while let Some(Ok((key, state))) = threads.try_join_next() {
+            known.insert(key, Some(state));
+        }
+        certificate.renewed();
+        let entries = mounts.entries().map_err(failed)?;
+        known.retain(|key, state| state.is_none() || entries.iter().any(|entry| entry.key == *key));
+        for entry in entries {
+            let Some(mut state) = known.entry(entry.key.clone()).or_insert_with(|| Some(Known::default())).take()
+            else {
+                continue;
+            };
+            let certificate = certificate.clone();
+            threads.spawn_blocking(move || {
+                if let Err(error) = look_after(&entry, &mut state, &certificate) {
+                    tracing::error!(mount = entry.key, %error, "cannot mount or unmount");
+                }
+                (entry.key, state)
+            });
+        }
+        tokio::select! {
+            name = &mut stop => {
+                tracing::info!(signal = name, "unmounting all");
+                break;
+            }
+            () = tokio::time::sleep(LOOKS_EVERY) => {}
+        }
+    }
+    while threads.join_next().await.is_some() {}
+    for entry in mounts.entries().map_err(failed)? {
+        threads.spawn_blocking(move || {
+            end(&entry);
+            (entry.key, Known::default())
+        });
+    }
+    while threads.join_next().await.is_some() {}
+    Ok(())
+}
+
+/// Unmounts, and waits for the mount's process: the end of the keeper is that of its container, and kills all in it.
+fn end(entry: &Entry) {
+    let mut known = Known::default();
+    let lives = entry.device().is_ok_and(|device| device.is_some()) && !has_ended(entry, &mut known);
+    if let Err(error) = unmount(entry, &mut known, true) {
+        tracing::error!(mount = entry.key, %error, "the unmount has failed, or has left data");
+    }
+    if let Some(pid) = known.pid.filter(|_| lives && entry.device().is_ok_and(|device| device.is_none())) {
+        // Fails for the mount of an earlier keeper, which does not end with this one.
+        let _ = waitpid(Pid::from_raw(pid), None);
+    }
+}
+
+/// Makes the processes of mounts children of this one when they go to the background, so that it can wait for their
+/// end. In a pid namespace of its own it would be their parent anyway.
+fn adopt_mounts() {
+    // SAFETY: it only sets a flag of this process.
+    if unsafe { libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1) } != 0 {
+        tracing::warn!(error = %std::io::Error::last_os_error(), "cannot become the parent of mounts");
+    }
+}
+
+/// Does what an entry needs now. After a failure it gets a pause.
+fn look_after(entry: &Entry, known: &mut Known, certificate: &Certificate) -> Result<(), ClientError> {
+    if known.tries_at.is_some_and(|at| at > Instant::now()) {
+        return Ok(());
+    }
+    let done = match entry.wanted() {
+        Ok(wanted) => keep(entry, &wanted, known, certificate),
+        Err(_) => leave(entry, known, certificate),
+    };
+    known.pause = if done.is_ok() { Duration::ZERO } else { (known.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX) };
+    known.tries_at = done.is_err().then(|| Instant::now() + known.pause);
+    done
+}
+
+fn keep(entry: &Entry, wanted: &Wanted, known: &mut Known, certificate: &Certificate) -> Result<(), ClientError> {
+    if known.asked.is_some_and(|at| at.elapsed() < ASKS_EVERY) {
+        return Ok(());
+    }
+    known.asked = None;
+    if entry.device()?.is_some() {
+        if !has_ended(entry, known) {
+            known.asked = Some(Instant::now());
+            if wanted.certificate.is_empty() {
+                renew(entry, known, certificate);
+            }
+            return note_staging(entry, wanted);
+        }
+        tracing::error!(mount = entry.key, "the mount's process has ended: mounting again");
+    }
+    reap(known);
+    known.certificate = Some(certificate.digest.clone());
+    let done = mount(entry, wanted, &certificate.files);
+    let error = done.as_ref().err().map(ToString::to_string);
+    entry.set_error(error.as_deref()).map_err(|error| ClientError::Failed(error.to_string()))?;
+    done.and_then(|()| note_staging(entry, wanted))
+}
+
+fn note_staging(entry: &Entry, wanted: &Wanted) -> Result<(), ClientError> {
+    entry.note_staging(wanted).map_err(|error| ClientError::Failed(format!("{}: {error}", entry.dir.display())))
+}
+
+/// Removes an entry that no pod wants, when its data is saved. If its mount has ended before that, it is made again.
+fn leave(entry: &Entry, known: &mut Known, certificate: &Certificate) -> Result<(), ClientError> {
+    if known.asked.is_some_and(|at| at.elapsed() < ASKS_EVERY) {
+        return Ok(());
+    }
+    let staging = entry.staging();
+    if let Some(wanted) = &staging {
+        keep(entry, wanted, known, certificate)?;
+    }
+    let has_mount = staging.is_some() || (entry.device()?.is_some() && !has_ended(entry, known));
+    if !has_mount || is_saved(entry) {
+        return remove(entry, known);
+    }
+    known.asked = Some(Instant::now());
+    if !std::mem::replace(&mut known.is_kept_for_data, true) {
+        tracing::warn!(mount = entry.key, "no pod uses this mount, but it stays until its data is uploaded");
+    }
+    Ok(())
+}
+
+/// Whether a mount says that it has no staged blocks and no unsent operations.
+fn is_saved(entry: &Entry) -> bool {
+    let dir = entry.mount_point();
+    let totals = ask::within(ASK_DEADLINE, move || control::ask_mount(&dir, control::TOTALS_XATTR));
+    totals.is_some_and(|totals| {
+        let mut values = totals.lines().filter_map(|line| line.split_once(' '));
+        values.all(|(name, value)| ![metrics::STAGED_BLOCKS, metrics::UNSENT_COUNT].contains(&name) || value == "0")
+    })
+}
+
+/// Lets a mount read its certificate again if that is a new one.
+fn renew(entry: &Entry, known: &mut Known, certificate: &Certificate) {
+    let Some(pid) = known.pid else { return };
+    if certificate.digest.is_empty() || known.certificate.as_ref() == Some(&certificate.digest) {
+        return;
+    }
+    match kill(Pid::from_raw(pid), Signal::SIGHUP) {
+        Ok(()) => tracing::info!(mount = entry.key, "the driver has a new certificate: the mount reads it"),
+        Err(error) => tracing::error!(mount = entry.key, %error, "cannot tell a mount of its new certificate"),
+    }
+    known.certificate = Some(certificate.digest.clone());
+}
+
+/// Waits for a mount's process, which is about to end. This process is its parent, and it would stay a zombie.
+fn reap(known: &mut Known) {
+    guard::reap();
+    let Some(pid) = known.pid.take() else { return };
+    let deadline = Instant::now() + END_DEADLINE;
+    while waitpid(Pid::from_raw(pid), Some(WaitPidFlag::WNOHANG)) == Ok(WaitStatus::StillAlive)
+        && Instant::now() < deadline
+    {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+/// Whether nobody serves a mount any more. Otherwise notes the number of its process. One that does not answer in time
+/// may be busy.
+fn has_ended(entry: &Entry, known: &mut Known) -> bool {
+    let dir = entry.mount_point();
+    let said = ask::within(ASK_DEADLINE, move || match control::ask_mount(&dir, control::DAEMON_XATTR) {
+        Err(error) if error.raw_os_error() == Some(libc::ENOTCONN) => Ok(String::new()),
+        said => said,
+    });
+    let Some(said) = said else { return false };
+    let pid = said.parse().ok();
+    known.pid = pid.or(known.pid);
+    pid.is_none()
+}
+
+fn holdfast(words: &[&str], entry: &Entry) -> Result<(), ClientError> {
+    let failed = |error: std::io::Error| ClientError::Failed(format!("cannot start holdfast: {error}"));
+    let mut command = process::this_program().map_err(failed)?;
+    command.args(words).arg(entry.mount_point()).env(stage::BY_DRIVER, "1").stdin(Stdio::null()).stdout(Stdio::null());
+    let done = command.output().map_err(failed)?;
+    if done.status.success() {
+        return Ok(());
+    }
+    let said = String::from_utf8_lossy(&done.stderr);
+    let line = said.trim().lines().last().unwrap_or("holdfast ended without a message");
+    Err(ClientError::Failed(line.trim_start_matches("holdfast: ").to_owned()))
+}
+
+/// Mounts, in place of a dead mount if there is one.
+fn mount(entry: &Entry, wanted: &Wanted, own: &TlsFiles) -> Result<(), ClientError> {
+    let options = wanted.options.join(",");
+    let mut words = vec!["mount", "--background", "--options", &options];
+    // The mount writes where this process does.
+    let log = format!("/proc/{}/fd/2", std::process::id());
+    if fs::OpenOptions::new().append(true).open(&log).is_ok() {
+        words.extend(["--log", &log]);
+    }
+    let files = match wanted.certificate.as_str() {
+        "" => [&own.ca, &own.cert, &own.key].map(Clone::clone),
+        _ => TLS_FILES.map(|name| Some(entry.dir.join(name))),
+    };
+    let files = files.map(|file| file.map(|file| file.to_string_lossy().into_owned()));
+    let flags = ["--tls-ca", "--tls-cert", "--tls-key"].into_iter().zip(&files);
+    words.extend(flags.filter_map(|(flag, file)| Some([flag, file.as_deref()?])).flatten());
+    words.push(&wanted.meta);
+    holdfast(&words, entry)
+}
+
+/// Unmounts, and waits until all data is uploaded.
+fn unmount(entry: &Entry, known: &mut Known, by_force: bool) -> Result<(), ClientError> {
+    if entry.device()?.is_none() {
+        return Ok(());
+    }
+    let by_force = by_force || has_ended(entry, known);
+    holdfast(if by_force { &["umount", "--force"] } else { &["umount"] }, entry)
+}
+
+fn remove(entry: &Entry, known: &mut Known) -> Result<(), ClientError> {
+    unmount(entry, known, false)?;
+    reap(known);
+    entry.discard().map_err(|error| ClientError::Failed(error.to_string()))
+}

@@ -1,0 +1,110 @@
+//! The guard: a small process beside each mount. When the mount's process is killed, one of its threads may wait in the
+//! kernel for the mount itself, for ever (docs/internals/kernel.md). Nobody who uses the directory gets an answer
+//! then, and systemd does not even notice the death. The guard ends such a mount, and everything goes on as usual.
+
+use super::process::is_alive;
+use holdfast_common::error::ClientError;
+use holdfast_vfs::process::Status;
+use nix::mount::{MntFlags, umount2};
+use nix::sys::prctl;
+use nix::sys::signal::{SigSet, Signal};
+use nix::sys::wait::{WaitPidFlag, waitpid};
+use nix::unistd::Pid;
+use std::ffi::CString;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+/// The program must have this subcommand, with the arguments of `watch`.
+pub const NAME: &str = "mount-guard";
+/// Name of the process.
+const TITLE: &str = "holdfast-guard";
+/// The kernel sends it to the guard when the main thread of the mount's process ends.
+const ORPHANED: Signal = Signal::SIGUSR1;
+/// A killed process usually ends within milliseconds.
+const GRACE: Duration = Duration::from_secs(1);
+const POLL: Duration = Duration::from_millis(20);
+
+/// The guard, as long as the mount ends in order. It must not be left to whoever adopts orphans: a zombie stays then.
+#[derive(Debug)]
+pub struct Guard(Child);
+
+impl Drop for Guard {
+    fn drop(&mut self) {
+        // Both fail only if it has ended.
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+/// Starts the guard of the mount on `dir`. Call it on the main thread: the guard notices the end of the thread that
+/// started it.
+pub fn start(device: (u32, u32), dir: &Path) -> Option<Guard> {
+    // This name stays right when an upgrade replaces the program.
+    let mut command = Command::new("/proc/self/exe");
+    command.arg(NAME).arg(std::process::id().to_string()).arg(device.1.to_string()).arg(dir);
+    command
+        .env_clear()
+        .current_dir("/")
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .process_group(0);
+    let complain = |error: &std::io::Error| {
+        tracing::warn!(%error, "cannot start the guard: if this process is killed, `holdfast umount --force` may be needed");
+    };
+    command.spawn().inspect_err(complain).ok().map(Guard)
+}
+
+/// Waits for guards that have ended after their mounts were killed, if this process has adopted them.
+pub fn reap() {
+    let tasks = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
+    let children = tasks.filter_map(|task| std::fs::read_to_string(task.path().join("children")).ok());
+    for child in children.collect::<String>().split_whitespace().filter_map(|child| child.parse::<u32>().ok()) {
+        let has_ended = Status::read(child).is_ok_and(|status| status.is_called(TITLE) && status.state() == Some('Z'));
+        if has_ended {
+            // Nobody else waits for it.
+            let _ = waitpid(Pid::from_raw(child as i32), Some(WaitPidFlag::WNOHANG));
+        }
+    }
+}
+
+/// The work of the guard's process. `device` is the minor number of the mount's device.
+///
+/// # Errors
+/// Failed: the kernel does not tell when the mount's process ends.
+pub fn watch(process: u32, device: u32, dir: &Path) -> Result<(), ClientError> {
+    let failed = |error: nix::Error| ClientError::Failed(format!("{NAME}: {error}"));
+    // systemd and terminals send signals to the guard, too. It must outlive the mount's process.
+    SigSet::all().thread_block().map_err(failed)?;
+    prctl::set_pdeathsig(ORPHANED).map_err(failed)?;
+    // For `ps`. Not the name of the program, by which people look for mounts.
+    prctl::set_name(&CString::new(TITLE).unwrap_or_default()).map_err(failed)?;
+    if is_alive(process) {
+        SigSet::from(ORPHANED).wait().map_err(failed)?;
+    }
+    let died = Instant::now();
+    while hangs(process) {
+        if died.elapsed() > GRACE {
+            end(device, dir);
+            break;
+        }
+        std::thread::sleep(POLL);
+    }
+    Ok(())
+}
+
+/// Whether the main thread has ended, and others have not. As long as one is left, the mount's numbers belong to it.
+fn hangs(process: u32) -> bool {
+    let threads = std::fs::read_dir(format!("/proc/{process}/task"));
+    threads.is_ok_and(|threads| threads.count() > 1) && !is_alive(process)
+}
+
+/// Aborts the connection between the kernel and the mount's process. All who wait for it get an error.
+fn end(device: u32, dir: &Path) {
+    let connection = format!("/sys/fs/fuse/connections/{device}/abort");
+    if std::fs::write(connection, "1").is_err() {
+        // It may also unmount the directory. Without that filesystem in /sys, there is no other way.
+        let _ = umount2(dir, MntFlags::MNT_FORCE);
+    }
+}

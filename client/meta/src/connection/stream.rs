@@ -1,0 +1,253 @@
+//! The driver of the stream to the leader. This single task reads answers, follows the leader and checks deadlines. No
+//! request has its own task or timer. `Core` makes all decisions.
+
+use super::leader::{self, Attached, Suspect};
+use super::link::Link;
+use crate::requests::core::Effects;
+use futures::future::{BoxFuture, OptionFuture};
+use holdfast_proto::limits::KEEP_ALIVE_MS;
+use holdfast_proto::pb;
+use holdfast_proto::pb::push::Event;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tracing::{info, warn};
+
+/// How often the driver checks deadlines and silence while requests are in flight.
+const TICK: Duration = Duration::from_millis(50);
+const KEEP_ALIVE: Duration = Duration::from_millis(KEEP_ALIVE_MS);
+/// Minimum number of keep-alives within the timeout of a session.
+const KEEP_ALIVES_A_TIMEOUT: u32 = 4;
+/// Pause after each stream that ended without an answer. It grows with their number.
+const FRUITLESS_PAUSE_MS: u64 = 10;
+const FRUITLESS_PAUSE_MS_MAX: u64 = 500;
+/// Pause between two warnings that the nodes' disks are nearly full.
+const TIGHT_PAUSE: Duration = Duration::from_secs(60);
+
+/// Why a stream ended.
+enum End {
+    Stopped,
+    Lost,
+    Redirect(Option<String>),
+    /// There is a better stream.
+    Switched(Box<Attached>),
+}
+
+/// Runs until the link is stopped.
+pub async fn drive(link: Arc<Link>) {
+    let mut hint = None;
+    let mut next = None;
+    let mut fruitless_count = 0u32;
+    loop {
+        let attached = match next.take() {
+            Some(attached) => attached,
+            None => match detached(&link, hint.take(), fruitless_count).await {
+                Some(attached) => attached,
+                None => break,
+            },
+        };
+        let mut run = Run::new(&link, attached);
+        let end = run.run().await;
+        let fruitful = run.frame_count > 0;
+        run.finish();
+        fruitless_count = if fruitful { 0 } else { fruitless_count.saturating_add(1) };
+        match end {
+            End::Stopped => break,
+            End::Lost => {}
+            End::Redirect(to) => hint = to,
+            End::Switched(attached) => next = Some(*attached),
+        }
+    }
+    link.core.lock().stop();
+    link.room.notify_waiters();
+}
+
+/// Finds the leader, and checks deadlines meanwhile. None if the link was stopped.
+async fn detached(link: &Arc<Link>, hint: Option<String>, fruitless_count: u32) -> Option<Attached> {
+    let pause = Duration::from_millis((FRUITLESS_PAUSE_MS * u64::from(fruitless_count)).min(FRUITLESS_PAUSE_MS_MAX));
+    let mut find = pin!(async {
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
+        }
+        leader::find(link, None, hint).await
+    });
+    let mut effects = Effects::default();
+    let mut ticks = tokio::time::interval(TICK);
+    loop {
+        tokio::select! {
+            attached = &mut find => return Some(attached),
+            _ = ticks.tick() => link.tick(&mut effects),
+            () = link.stop.cancelled() => return None,
+        }
+    }
+}
+
+/// The driver's state for one stream.
+struct Run<'a> {
+    link: &'a Arc<Link>,
+    addr: String,
+    relayed: bool,
+    inbound: tonic::Streaming<pb::ServerFrame>,
+    effects: Effects,
+    /// Searches another leader while this one is silent.
+    probe: OptionFuture<BoxFuture<'a, Attached>>,
+    probing: bool,
+    /// Behind a relay: tries to reach the leader directly.
+    direct: OptionFuture<BoxFuture<'a, Attached>>,
+    /// No request is in flight. The timer is far off, and the next caller wakes the driver.
+    idle: bool,
+    /// How often the session is named, to keep it alive.
+    keep_alive: Duration,
+    keep_alive_at: Instant,
+    taken_count: u64,
+    frame_count: u64,
+    /// When the log was last told that the nodes' disks are nearly full.
+    told_tight: Option<Instant>,
+}
+
+impl<'a> Run<'a> {
+    fn new(link: &'a Arc<Link>, attached: Attached) -> Run<'a> {
+        let now = Instant::now();
+        link.core.lock().begin_stream(attached.stream, now);
+        // If the outbound half is gone already, the inbound half reports it.
+        let _ = attached.gate.send(());
+        let relayed_to = attached.relayed_to;
+        link.leader.send_replace(Some(relayed_to.clone().unwrap_or_else(|| attached.addr.clone())));
+        // Pushes to the old stream may be lost. This one makes callers that wait for locks ask again.
+        let _ = link.pushes.send(pb::Push { event: Some(Event::LockGranted(pb::LockGranted::default())) });
+        let keep_alive = KEEP_ALIVE.min(attached.session_timeout / KEEP_ALIVES_A_TIMEOUT);
+        Run {
+            link,
+            addr: attached.addr,
+            relayed: relayed_to.is_some(),
+            inbound: attached.inbound,
+            effects: Effects::default(),
+            probe: OptionFuture::default(),
+            probing: false,
+            direct: relayed_to
+                .map(|leader| -> BoxFuture<'a, _> { Box::pin(leader::reach_directly(link, leader)) })
+                .into(),
+            idle: false,
+            keep_alive,
+            keep_alive_at: now + keep_alive,
+            taken_count: 0,
+            frame_count: 0,
+            told_tight: None,
+        }
+    }
+
+    async fn run(&mut self) -> End {
+        let link = self.link;
+        let mut stopped = pin!(link.stop.cancelled());
+        let mut timer = pin!(tokio::time::sleep(TICK));
+        loop {
+            tokio::select! {
+                frame = self.inbound.message() => match frame {
+                    Ok(Some(frame)) => {
+                        if let Some(end) = self.on_frame(frame) {
+                            return end;
+                        }
+                        if let Some(due) = self.effects.due.take() && due < timer.deadline().into_std() {
+                            timer.as_mut().reset(due.into());
+                        }
+                    }
+                    Ok(None) => return self.lost("the node ended the stream"),
+                    Err(status) => return self.lost(&crate::transport::channel::describe(&status)),
+                },
+                () = &mut timer => {
+                    let at = self.on_timer();
+                    timer.as_mut().reset(at.into());
+                }
+                () = link.poke.notified(), if self.idle => {
+                    self.idle = false;
+                    timer.as_mut().reset((Instant::now() + TICK).into());
+                }
+                Some(attached) = &mut self.probe => {
+                    let (silent, to) = (&self.addr, &attached.addr);
+                    warn!(silent, to, relayed_to = attached.relayed_to, "the node is silent: using another stream");
+                    return End::Switched(Box::new(attached));
+                }
+                Some(attached) = &mut self.direct => {
+                    info!(relay = self.addr, leader = attached.addr, "the leader can be reached directly again");
+                    return End::Switched(Box::new(attached));
+                }
+                () = &mut stopped => return End::Stopped,
+            }
+        }
+    }
+
+    fn lost(&self, why: &str) -> End {
+        info!(addr = self.addr, why, "the stream is lost");
+        End::Lost
+    }
+
+    fn on_frame(&mut self, frame: pb::ServerFrame) -> Option<End> {
+        self.frame_count += 1;
+        // Only failures need a random number.
+        let failed = frame.responses.iter().any(|r| matches!(r.result, Some(pb::response::Result::Failure(_))));
+        if frame.responses.iter().any(|response| response.tight) {
+            self.tell_tight(Instant::now());
+        }
+        let jitter = if failed { rand::random() } else { 0.0 };
+        let resigned = frame.welcome.as_ref().is_some_and(|w| !w.is_leader).then(|| frame.welcome.clone()).flatten();
+        self.link.step(&mut self.effects, |core, effects| core.on_frame(frame, Instant::now(), jitter, effects));
+        if let Some(to) = self.effects.redirect.take() {
+            info!(addr = self.addr, to, "this node does not lead any more");
+            return Some(End::Redirect(to));
+        }
+        resigned.map(|welcome| End::Redirect((!welcome.leader.is_empty()).then_some(welcome.leader)))
+    }
+
+    /// Applications only see ENOSPC, while `df` shows free space.
+    fn tell_tight(&mut self, now: Instant) {
+        if self.told_tight.is_none_or(|told| now.saturating_duration_since(told) >= TIGHT_PAUSE) {
+            self.told_tight = Some(now);
+            warn!(
+                "no space left (ENOSPC) on the metadata nodes, whatever df shows: `holdfast cluster status` names the \
+                 nodes whose disks are nearly full; files can still be removed"
+            );
+        }
+    }
+
+    /// Checks deadlines and the session's keep-alive. Returns when to check again.
+    fn on_timer(&mut self) -> Instant {
+        self.link.tick(&mut self.effects);
+        let now = Instant::now();
+        if !self.effects.suspicious {
+            self.probe = OptionFuture::default();
+        } else if !self.probing {
+            let (link, suspect) = (self.link, Suspect { addr: self.addr.clone(), relayed: self.relayed });
+            let find: BoxFuture<'a, Attached> = Box::pin(leader::find(link, Some(suspect), None));
+            self.probe = OptionFuture::from(Some(find));
+        }
+        self.probing = self.effects.suspicious;
+        let mut core = self.link.core.lock();
+        if now >= self.keep_alive_at {
+            self.keep_alive_at = now + self.keep_alive;
+            core.keep_alive = core.session.id();
+        }
+        self.idle = core.flights.is_empty() && core.taken_count == self.taken_count;
+        self.taken_count = core.taken_count;
+        core.driver_idle = self.idle;
+        let waker = if core.keep_alive == 0 { None } else { core.waker.take() };
+        drop(core);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+        let tick = if self.idle { self.keep_alive_at } else { now + TICK };
+        self.effects.due.take().map_or(tick, |due| due.min(tick))
+    }
+
+    /// Leaves the stream, and wakes its outbound half, so that it ends.
+    fn finish(self) {
+        self.link.nodes.heard_ours();
+        self.link.leader.send_replace(None);
+        let mut core = self.link.core.lock();
+        core.end_stream();
+        let waker = core.waker.take();
+        drop(core);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+    }
+}

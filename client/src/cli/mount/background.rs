@@ -1,0 +1,163 @@
+//! Starts a mount in the background, and reports its start to whoever waits: the parent process, systemd or a terminal.
+
+use super::plan::Plan;
+use crate::cli::logging;
+use holdfast_common::error::ClientError;
+use holdfast_fuse::mount::process::this_program;
+use holdfast_fuse::mount::{checks, scope};
+use sd_notify::NotifyState;
+use std::ffi::OsString;
+use std::fs::OpenOptions;
+use std::io::{BufRead, BufReader, Write};
+use std::os::fd::AsFd;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+
+/// The child writes this line to stdout when the mount is ready.
+const READY: &str = "ready";
+/// Prefix of a line that says what the child waits for. Any other line is the error that ended the mount.
+const WAITING: &str = "waiting for the metadata cluster";
+
+/// Starts the child and waits until its mount is ready.
+///
+/// # Errors
+/// The error that the child reported.
+pub(crate) fn start(plan: &Plan) -> Result<(), ClientError> {
+    let failed = |what: &str, error: std::io::Error| ClientError::Failed(format!("cannot {what}: {error}"));
+    let log = log_path(plan);
+    let stderr = match &log {
+        Some(path) => Stdio::from(logging::open(path)?),
+        None => Stdio::null(),
+    };
+    let is_kept = std::env::var_os(holdfast_csi::stage::BY_DRIVER).is_some();
+    let scoped = std::env::current_exe().ok().and_then(|program| scope::command(&program, &plan.dir, is_kept));
+    let mut command = scoped.map_or_else(this_program, Ok).map_err(|error| failed("find this program", error))?;
+    command.args(child_args(plan, log.as_deref())).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(stderr);
+    // Its own process group, so that Ctrl-C in the terminal does not end the mount.
+    command.process_group(0);
+    let mut child = command.spawn().map_err(|error| failed("start the mount's process", error))?;
+    let lines = child.stdout.take().map(|stdout| BufReader::new(stdout).lines());
+    let said =
+        last_word(lines.into_iter().flatten()).map_err(|error| failed("read from the mount's process", error))?;
+    match said.trim() {
+        // This process asks the mounted directory, and never the child itself: see `mount::announce`.
+        READY if !checks::is_dead(&plan.dir) => Ok(()),
+        READY | "" => {
+            let status = child.wait().map_or_else(|error| error.to_string(), |status| status.to_string());
+            checks::take_away_if_dead(&plan.dir)?;
+            let see = log.map(|path| format!("; see {}", path.display())).unwrap_or_default();
+            Err(ClientError::Unavailable(format!("the mount's process ended before it was ready ({status}){see}")))
+        }
+        error => Err(ClientError::Failed(error.to_owned())),
+    }
+}
+
+/// Prints what the child waits for, whenever that changes. Returns its last line, or "" if it ended without one.
+fn last_word(lines: impl Iterator<Item = std::io::Result<String>>) -> std::io::Result<String> {
+    let mut printed = String::new();
+    for line in lines {
+        let line = line?;
+        if !line.starts_with(WAITING) {
+            return Ok(line);
+        }
+        if line != printed {
+            eprintln!("holdfast: {line}");
+            printed = line;
+        }
+    }
+    Ok(String::new())
+}
+
+/// Who started this mount.
+pub(crate) enum Starter {
+    /// A parent process that reads our stdout, a pipe.
+    Parent,
+    /// A terminal or systemd. Holds the line that was printed last.
+    Foreground(String),
+}
+
+impl Starter {
+    pub fn new(plan: &Plan) -> Starter {
+        if plan.args.background_child { Starter::Parent } else { Starter::Foreground(String::new()) }
+    }
+
+    /// Reports why the mount is not ready yet.
+    ///
+    /// # Errors
+    /// Failed, if the parent has ended: then nobody wants the mount any more.
+    pub fn waiting(&mut self, why: &str) -> Result<(), ClientError> {
+        let line = format!("{WAITING}; last error: {}", why.replace('\n', " "));
+        match self {
+            Starter::Parent => writeln!(std::io::stdout(), "{line}")
+                .and_then(|()| std::io::stdout().flush())
+                .map_err(|_| ClientError::Failed("the process that started this mount has ended".into())),
+            Starter::Foreground(printed) => {
+                if *printed != line {
+                    eprintln!("holdfast: {line}");
+                    notify(&[NotifyState::Status(&line)]);
+                    *printed = line;
+                }
+                Ok(())
+            }
+        }
+    }
+
+    /// Reports that the mount is ready.
+    pub fn ready(self, plan: &Plan) {
+        match self {
+            Starter::Parent => say_last(READY),
+            Starter::Foreground(_) => {
+                let (meta, dir) = (&plan.meta, plan.dir.display());
+                eprintln!("{meta} is mounted on {dir}; `holdfast umount {dir}` or Ctrl-C unmounts it");
+                notify(&[NotifyState::Ready, NotifyState::Status(&format!("{meta} is mounted on {dir}"))]);
+            }
+        }
+    }
+}
+
+/// Reports to the parent why the mount failed.
+pub(crate) fn tell_failure(error: &ClientError) {
+    say_last(&error.to_string().replace('\n', " "));
+}
+
+fn notify(state: &[NotifyState<'_>]) {
+    // Without systemd this fails, which does not matter.
+    if let Err(error) = sd_notify::notify(state) {
+        tracing::debug!(%error, "notify systemd");
+    }
+}
+
+/// Writes the last line to the parent, and closes the pipe.
+fn say_last(line: &str) {
+    // The parent may have been killed; the mount goes on without it.
+    let _ = writeln!(std::io::stdout(), "{line}").and_then(|()| std::io::stdout().flush());
+    // Closes the pipe. What is printed later must not fail because of it.
+    if let Ok(null) = OpenOptions::new().write(true).open("/dev/null") {
+        let _ = nix::unistd::dup2_stdout(null.as_fd());
+    }
+    // Do not keep the caller's working directory busy.
+    let _ = std::env::set_current_dir("/");
+}
+
+/// The arguments of `holdfast mount` for the child, even if mount(8) called us with its own syntax.
+fn child_args(plan: &Plan, log: Option<&Path>) -> Vec<OsString> {
+    // An absolute path stays as it was given: people search for it in the list of processes.
+    let dir = plan.args.places.last().filter(|dir| dir.is_absolute()).unwrap_or(&plan.dir);
+    let mut line = plan.line.clone().or("background-child", None);
+    if let Some(log) = log {
+        line = line.or("log", Some(log.into()));
+    }
+    ["mount".into(), plan.meta.to_string().into(), dir.into()].into_iter().chain(line.arguments()).collect()
+}
+
+/// The log file of the background process: `--log`, else one in /var/log for root, else none.
+fn log_path(plan: &Plan) -> Option<PathBuf> {
+    let default = || {
+        let path = PathBuf::from(format!("/var/log/holdfast-{}.log", plan.volume));
+        let usable =
+            nix::unistd::geteuid().is_root() && OpenOptions::new().create(true).append(true).open(&path).is_ok();
+        usable.then_some(path)
+    };
+    plan.args.log.clone().or_else(default)
+}

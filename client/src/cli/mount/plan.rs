@@ -1,0 +1,168 @@
+//! Checks the arguments of a mount, before anything is started.
+
+use super::flags::Args;
+use super::line::Line;
+use super::sizes;
+use crate::cli::flags::cache_dirs;
+use crate::cli::flags::seconds;
+use crate::cli::show;
+use holdfast_blocks::codec::key::KeyFile;
+use holdfast_common::error::ClientError;
+use holdfast_daemon::units;
+use holdfast_fuse::adapter::view::CacheTtl;
+use holdfast_fuse::mount::checks;
+use holdfast_fuse::mount::options::MountOptions;
+use holdfast_meta::config::{CALL_DEADLINE, MetaConfig};
+use holdfast_meta::url::MetaUrl;
+use holdfast_proto::pb;
+use holdfast_volume::layers::{Purpose, Setup};
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Checked arguments.
+#[derive(Clone, Debug)]
+pub(crate) struct Plan {
+    pub meta: MetaUrl,
+    pub volume: String,
+    pub dir: PathBuf,
+    pub line: Line,
+    pub args: Args,
+    pub options: MountOptions,
+    pub ttl: CacheTtl,
+    pub open_cache: Duration,
+    pub connect_timeout: Duration,
+    /// How options were understood that have another meaning in JuiceFS. For the terminal.
+    pub notes: Vec<String>,
+}
+
+impl Plan {
+    pub fn new(mut line: Line) -> Result<Plan, ClientError> {
+        let given = line.parse()?.0;
+        // The stage may be the only copy of data, so its place is never a default.
+        if given.stage_size > Some(0) && (!given.writeback || cache_dirs::is_none(&given.cache.cache_dir)) {
+            return Err(ClientError::Usage("--stage-size needs --writeback and --cache-dir".into()));
+        }
+        let notes = sizes::settle(&mut line, &given)?;
+        let (mut args, mut options) = line.parse()?;
+        options.read_only |= args.read_only;
+        if args.writeback && args.no_leases {
+            return Err(ClientError::Usage("writeback needs leases: leave out --no-leases".into()));
+        }
+        if args.writeback && options.waits() {
+            return Err(ClientError::Usage("writeback contradicts the mount options sync and dirsync".into()));
+        }
+        if let Some(option) = line.fstab_options().iter().find(|option| args.update_fstab && option.contains(',')) {
+            return Err(ClientError::Usage(format!("fstab cannot hold {option}: choose a value without a comma")));
+        }
+        let (meta, dir) = match &args.places[..] {
+            [dir] => (None, dir),
+            [meta, dir, ..] => (Some(meta.to_string_lossy().into_owned()), dir),
+            [] => return Err(ClientError::Usage("the directory to mount on is missing".into())),
+        };
+        let meta = MetaUrl::from_arg_or_env(meta.as_deref())?;
+        let volume = meta.volume()?.to_owned();
+        checks::check_fuse()?;
+        let dir = checks::check_mount_point(dir)?;
+        args.cache.cache_dir = cache_dirs::find(&args.cache.cache_dir, Some(&dir), &volume)?;
+        args.cache.apply(&mut Setup::new(MetaConfig::new(&meta, None), &volume, "", Purpose::Files))?;
+        let ttl = CacheTtl {
+            attr: seconds("attr-cache", args.attr_cache)?,
+            entry: seconds("entry-cache", args.entry_cache)?,
+        };
+        if options.ids.squash.is_some() && ttl.any() {
+            let why = "root_squash cannot be combined with --attr-cache and --entry-cache: it checks each lookup";
+            return Err(ClientError::Usage(why.into()));
+        }
+        let open_cache = seconds("open-cache", args.open_cache)?;
+        let connect_timeout = connect_timeout(args.connect_timeout.as_deref())?;
+        Ok(Plan { meta, volume, dir, line, args, options, ttl, open_cache, connect_timeout, notes })
+    }
+
+    /// The text of `.config`, without secrets. The keys are those of JuiceFS.
+    pub fn describe(&self, settings: &pb::VolumeSettings, read_only: bool) -> String {
+        let (storage, args) = (settings.storage.clone().unwrap_or_default(), &self.args);
+        let cache_dirs: Vec<_> = args.cache.cache_dir.iter().map(|dir| dir.to_string_lossy()).collect();
+        let config = serde_json::json!({
+            "Version": holdfast_proto::version::BUILD,
+            "Pid": std::process::id(),
+            "Meta": {
+                "Url": self.meta.to_string(),
+                "MountPoint": self.dir.to_string_lossy(),
+                "Subdir": args.subdir.as_deref().unwrap_or_default(),
+                "ReadOnly": read_only,
+            },
+            "Format": {
+                "Name": settings.name,
+                "UUID": show::hex(&settings.uuid),
+                "Storage": storage.kind,
+                "Bucket": storage.url,
+                "BlockSize": settings.block_size >> 10,
+                "Capacity": settings.capacity_bytes,
+                "Inodes": settings.inodes_max,
+                "TrashDays": settings.trash_days,
+            },
+            "Chunk": {"CacheDir": cache_dirs.join(":"), "Writeback": args.writeback},
+        });
+        format!("{config:#}\n")
+    }
+
+    /// How the volume is opened. Reads the TLS files.
+    pub fn setup(&self) -> Result<Setup, ClientError> {
+        let (args, options) = (&self.args, &self.options);
+        let meta = MetaConfig {
+            quiet: !self.ttl.any() && self.open_cache.is_zero(),
+            leases: !args.no_leases,
+            writeback: args.writeback && !options.read_only,
+            read_from: args.read_from.unwrap_or_default(),
+            ..MetaConfig::new(&self.meta, args.tls.load()?)
+        };
+        let mut setup = Setup::new(meta, &self.volume, &self.dir.to_string_lossy(), Purpose::Files);
+        (setup.key, setup.subdir) = (KeyFile::or_variable(args.encrypt_key.as_deref()), args.subdir.clone());
+        (setup.vfs.read_only, setup.vfs.atime) = (options.read_only, options.atime);
+        (setup.vfs.kernel_caches, setup.vfs.open_cache) = (self.ttl.any(), self.open_cache);
+        let data = &mut setup.data;
+        data.buffer_bytes_max = args.buffer_size.map_or(data.buffer_bytes_max, |size| size as usize);
+        data.uploads_max = args.max_uploads.unwrap_or(data.uploads_max).max(1);
+        data.pack_eagerly = args.pack_eagerly;
+        args.rates.apply(&mut setup);
+        args.cache.apply(&mut setup)?;
+        setup.disks.iter_mut().for_each(|disks| disks.stage_bytes = args.stage_size.unwrap_or_default());
+        Ok(setup)
+    }
+}
+
+/// Parses `--connect-timeout`.
+///
+/// # Errors
+/// Usage, if it is not a number of seconds.
+fn connect_timeout(given: Option<&str>) -> Result<Duration, ClientError> {
+    let Some(text) = given else { return Ok(CALL_DEADLINE) };
+    if text == "infinity" {
+        return Ok(Duration::MAX);
+    }
+    let seconds = units::seconds(text).ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    seconds.ok_or_else(|| {
+        ClientError::Usage(format!("connect-timeout must be a time such as 30s, or \"infinity\", not \"{text}\""))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nothing_is_cached_for_a_negative_time() {
+        assert!(seconds("attr-cache", Some(-1.0)).is_err());
+    }
+
+    #[test]
+    fn the_cluster_is_waited_for_as_long_as_somebody_says() {
+        assert_eq!(connect_timeout(None), Ok(CALL_DEADLINE));
+        assert_eq!(connect_timeout(Some("0.5")), Ok(Duration::from_millis(500)));
+        assert_eq!(connect_timeout(Some("5m")), Ok(Duration::from_secs(300)));
+        assert_eq!(connect_timeout(Some("infinity")), Ok(Duration::MAX));
+        for wrong in ["soon", "-1", "", "NaN"] {
+            assert!(matches!(connect_timeout(Some(wrong)), Err(ClientError::Usage(_))), "{wrong}");
+        }
+    }
+}
