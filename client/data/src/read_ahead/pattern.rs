@@ -120,7 +120,7 @@ impl Pattern {
         let is_solid = self.longest >= LOADS_BYTES.max(read / 4).min(LOADS_SURELY_BYTES);
         if self.wasted > read / 2 {
             None
-        } else if self.is_trusted && (2 * LONG_BYTES..TRUST_BYTES).contains(&read) {
+        } else if self.is_trusted && (LONG_BYTES / 2..TRUST_BYTES).contains(&read) {
             Some(TRUST_BYTES)
         } else if self.runs.have_met && is_solid {
             Some(read)
