@@ -65,8 +65,7 @@ def write(path: Path, size: int) -> int:
     path.parent.mkdir(parents=True, exist_ok=True)
     piece = memoryview(os.urandom(min(size, 16 * MIB)))
     with open(path, "wb", buffering=0) as file:
-        for at in range(0, size, len(piece)):
-            file.write(piece[: size - at])
+        file.writelines(piece[: size - at] for at in range(0, size, len(piece)))
         os.fsync(file.fileno())
     return size
 
@@ -139,7 +138,7 @@ def once(system: Holdfast | JuiceFS, store: FarStore, name: str, cache: Path) ->
 def measure(base: Path, delay_ms: int, rounds: int, words: list[str]) -> dict[str, dict[str, str]]:
     """A column for each system whose name has one of the words."""
     table: dict[str, dict[str, str]] = {}
-    kinds: list[type[Holdfast] | type[JuiceFS]] = [Holdfast, JuiceFS]
+    kinds: list[type[Holdfast | JuiceFS]] = [Holdfast, JuiceFS]
     for kind in (kind for kind in kinds if any(word in kind.name.lower() for word in words)):
         store = FarStore(delay_ms)
         system = kind(base, store, "cold")
@@ -152,7 +151,7 @@ def measure(base: Path, delay_ms: int, rounds: int, words: list[str]) -> dict[st
         for name in WORKS:
             say(f"cold: {kind.name}: {name}")
             runs = [once(system, store, name, base / "cold-cache") for _ in range(rounds)]
-            seconds, fetched = map(statistics.median, zip(*runs))
+            seconds, fetched = map(statistics.median, zip(*runs, strict=True))
             column[name] = f"{seconds:.2f} s" + (f", {fetched:.2f} x bytes" if fetched > 0.1 else "")
         system.end()
         store.stop()

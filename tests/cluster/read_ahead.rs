@@ -1,7 +1,8 @@
 //! A mount fetches early what its readers will want, and little else. These tests count requests and bytes, not time.
 
-use crate::disk_cache::{json, mount_with};
+use crate::disk_cache::{cached, json, mount_with};
 use crate::encryption::{format, new_key};
+use holdfast_tests::files::files_below;
 use holdfast_tests::mapping::Mapping;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, wait_for};
@@ -11,6 +12,7 @@ use rand::seq::SliceRandom;
 use rand::{Rng, RngCore, SeedableRng};
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
 
 const MIB: usize = 1 << 20;
 const SMALL_BYTES: usize = 70_000;
@@ -118,7 +120,7 @@ fn random_reads_heads_and_a_database_stay_cheap() {
     fs::write(writer.path("f"), &bytes).expect("writes");
     fs::create_dir(writer.path("d")).expect("makes");
     (0..12).for_each(|number| fs::write(writer.path(&format!("d/{number:02}")), &bytes[..4 * MIB]).expect("writes"));
-    let (local, sql) = (process::scratch_dir("ahead").join("db"), |path: &std::path::Path, text: &str| {
+    let (local, sql) = (process::scratch_dir("ahead").join("db"), |path: &Path, text: &str| {
         let mut sqlite = std::process::Command::new("sqlite3");
         sqlite.arg(path).arg(text);
         process::run(sqlite).ok("sqlite3").stdout
@@ -198,7 +200,7 @@ fn a_shuffled_data_set_is_fetched_to_the_disk_unless_guessing_is_turned_down() {
         let mut dd = std::process::Command::new("dd");
         dd.arg(format!("if={}", name.display())).args(["iflag=direct", "bs=1M", "of=/dev/null"]);
         process::run(dd).ok("dd");
-        Some(counts(&mount)).filter(|counts| counts.gets >= 400 && counts.held == 0)
+        (cached(&mount.dir, "--check").0 == 400 * SMALL_BYTES as u64).then_some(())
     });
     let before = counts(&mount).gets;
     check_small(&mount, order[200..].iter().copied());
@@ -219,14 +221,21 @@ fn compressed_and_encrypted_blocks_are_guessed_and_a_lost_one_fails_only_its_own
     (1..16).for_each(|number| check_at(&file, &bytes, number * 2 * MIB, 128 << 10));
     assert_guessed(&mount, 15 * (128 << 10), 70);
 
-    let objects = holdfast_tests::files::files_below(&shared::bucket_of(&meta));
-    let lost = objects.iter().find(|path| path.to_string_lossy().ends_with(&format!("_24_{MIB}")));
-    fs::remove_file(lost.expect("block 24")).expect("removes");
+    // Their names have the slice, the block and its length. A flush may have ended a slice anywhere.
+    let numbers = |path: PathBuf| {
+        let name = path.file_name()?.to_str()?.to_owned();
+        Some((name.split('_').map(|number| number.parse().ok()).collect::<Option<Vec<usize>>>()?, name, path))
+    };
+    let mut objects: Vec<_> = files_below(&shared::bucket_of(&meta)).into_iter().filter_map(numbers).collect();
+    objects.sort();
+    let lost = objects.len() - 3;
+    let lost_at: usize = objects[..lost].iter().map(|(numbers, ..)| numbers[2]).sum();
+    fs::remove_file(&objects[lost].2).expect("removes");
     let mount = Mount::start_with(&meta, &with_key);
     let file = File::open(mount.path("f")).expect("opens");
     (0..18).for_each(|at| check_at(&file, &bytes, at * MIB, MIB));
-    wait_for("the other blocks", || (counts(&mount).gets >= 32).then_some(()));
-    assert!(counts(&mount).used >= 15 * MIB && !mount.log_text().contains("_24_"), "{}", mount.log_text());
-    assert!(file.read_exact_at(&mut [0; 10], 24 * MIB as u64).is_err());
-    check_at(&file, &bytes, 28 * MIB, MIB);
+    wait_for("the other blocks", || (counts(&mount).gets >= objects.len()).then_some(()));
+    assert!(counts(&mount).used >= 15 * MIB && !mount.log_text().contains(&objects[lost].1), "{}", mount.log_text());
+    assert!(file.read_exact_at(&mut [0; 10], lost_at as u64).is_err());
+    check_at(&file, &bytes, 22 * MIB, MIB);
 }

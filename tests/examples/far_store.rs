@@ -1,6 +1,6 @@
-//! An S3 server for benchmarks that behaves like a distant store, and costs almost no processor time: each request waits
-//! before its answer, and each transfer has a limited speed. Objects are files, which the kernel sends by itself. It
-//! checks no signature and syncs nothing. `GET /_counts` tells the reads and their bytes since the last such request.
+//! An S3 server for benchmarks that behaves like a distant store, and costs almost no processor time: each request
+//! waits before its answer, and each transfer has a limited speed. Objects are files, which the kernel sends by itself.
+//! It checks no signature and syncs nothing. `GET /_counts` tells the reads and their bytes since the last such call.
 //!
 //!     far_store ADDRESS DIRECTORY DELAY_MS MB_A_SECOND
 

@@ -1,5 +1,5 @@
-//! Pure: what was read of one file, through all its handles, and which of its bytes come next. No byte is guessed twice,
-//! and guesses that stay unread are a debt that makes the next ones smaller.
+//! Pure: what was read of one file, through all its handles, and which of its bytes come next. No byte is guessed
+//! twice, and guesses that stay unread are a debt that makes the next ones smaller.
 
 use super::ranges::Ranges;
 use super::runs::{LONG_BYTES, Run, Runs, Stride};
@@ -62,6 +62,8 @@ pub struct Pattern {
     recent: f64,
     pub read_at: Duration,
     is_trusted: bool,
+    /// It stays so when the processes that load a file drift apart, and leave gaps for a while.
+    has_loader: bool,
     /// Its last read was followed by whole blocks, and was not the end.
     pub is_streaming: bool,
 }
@@ -108,21 +110,22 @@ impl Pattern {
         // Bytes that are read again were not kept by the reader. So it may want the others again as well.
         if self.read.bytes_in(read) == len || self.read.count().max(self.guessed.count()) >= RANGES_MAX {
             (self.read, self.guessed) = Default::default();
-            (self.longest, self.wasted, self.runs.have_met) = (0, 0, false);
+            (self.longest, self.wasted, self.runs.have_met, self.has_loader) = (0, 0, false, false);
         }
         self.guessed.remove(read);
         self.longest = self.longest.max(self.read.insert(read.clone()));
     }
 
     /// If the reader seems to want all of the file, in any order: how many bytes say so.
-    fn loading(&self, run: &Run) -> Option<u64> {
+    fn loading(&mut self, run: &Run) -> Option<u64> {
         let read = self.read.bytes();
         let is_solid = self.longest >= LOADS_BYTES.max(read / 4).min(LOADS_SURELY_BYTES);
+        self.has_loader |= self.runs.have_met && is_solid;
         if self.wasted > read / 2 {
             None
         } else if self.is_trusted && (LONG_BYTES / 2..TRUST_BYTES).contains(&read) {
             Some(TRUST_BYTES)
-        } else if self.runs.have_met && is_solid {
+        } else if self.has_loader {
             Some(read)
         } else {
             let is_mostly_read = self.size <= SMALL_BYTES && read >= self.size / 4 && self.runs.count > 2;

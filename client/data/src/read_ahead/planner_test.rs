@@ -121,6 +121,17 @@ fn a_model_is_fetched_around_its_loader_and_the_next_file_from_the_start() {
 }
 
 #[test]
+fn a_process_that_runs_ahead_of_the_others_is_still_their_loader() {
+    let mut replay = Replay::new(12 * 86);
+    tensors().take(7).for_each(|tensor| replay.forwards(1, tensor));
+    replay.misses = 0;
+    for tensor in tensors().skip(7) {
+        replay.forwards(1, tensor.start..tensor.start + (tensor.end - tensor.start).div_ceil(4));
+    }
+    assert!(replay.misses <= 4, "{}", replay.misses);
+}
+
+#[test]
 fn strides_are_fetched_without_the_bytes_between_them() {
     for (step, len) in [(8 * MIB, MIB), (3 * MIB + 777, 4096), (12 * MIB + 123_456, 2 * MIB)] {
         let mut replay = Replay::new((300 * step).div_ceil(MIB));

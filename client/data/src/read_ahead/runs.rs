@@ -12,6 +12,7 @@ const DISORDER_BYTES: u64 = 2 << 20;
 const PAGE_BYTES: f64 = 4096.0;
 /// Those of long runs may differ by this share of a run, as the columns of compressed row groups do.
 const ERROR_SHARE: f64 = 0.125;
+const ERROR_BYTES_MAX: f64 = 262_144.0;
 /// A shorter run is a random read that spans some pages.
 const STREAM_BYTES_MIN: u64 = 128 << 10;
 /// Runs of this length are no accident.
@@ -121,7 +122,8 @@ impl Runs {
             let error = found - step;
             let step = step + error / f64::from(steps + 1);
             let stride = Stride { step, steps: steps + 1, len, error: error.abs().max(errors * 0.9) };
-            (error.abs() <= PAGE_BYTES.max(len as f64 * ERROR_SHARE) && found.abs() > len as f64).then_some(stride)
+            (error.abs() <= (len as f64 * ERROR_SHARE).clamp(PAGE_BYTES, ERROR_BYTES_MAX) && found.abs() > len as f64)
+                .then_some(stride)
         };
         let continued = |run: &Run| run.stride.and_then(|old| from(run, old.step, old.steps, old.error));
         let begun = |(at, run): (usize, &Run)| {
