@@ -23,6 +23,11 @@ const LOADS_BYTES: u64 = 12 << 20;
 const LOADS_SURELY_BYTES: u64 = 128 << 20;
 /// After a neighbour was loaded, a file is taken for the same until so much of it is read.
 const TRUST_BYTES: u64 = 64 << 20;
+/// Processes that load a file together leave holes of up to this size for each other.
+const HOLE_BYTES_MAX: u64 = 24 << 20;
+/// A process that has left so many bytes of holes behind is ahead of the others. After `ALONE_BYTES`, there are none.
+const LEADS_BYTES: u64 = 80 << 20;
+const ALONE_BYTES: u64 = 6 * LEADS_BYTES;
 /// Up to this size, a file is fetched whole when a quarter of it was read in several places.
 const SMALL_BYTES: u64 = 64 << 20;
 
@@ -84,7 +89,7 @@ impl Pattern {
         let run = self.runs.add(&read);
         let window = ((self.recent * WINDOW_FETCHES / SPEED_FETCHES) as u64).max(WINDOW_BYTES_MIN);
         let (manner, wanted) = if let Some(evidence) = self.loading(&run) {
-            (Manner::Whole, around(&run, window.min(evidence * terms.stake), terms))
+            (Manner::Whole, self.for_loader(&run, window.min(evidence * terms.stake), terms))
         } else if let Some(stride) = run.stride() {
             (Manner::Exact, strides(&run, stride, window.min(terms.share), terms.stake))
         } else if run.is_stream() || (read.end - read.start >= LONG_BYTES && self.runs.usual_bytes() > 2 * LONG_BYTES) {
@@ -121,7 +126,7 @@ impl Pattern {
         let read = self.read.bytes();
         let is_solid = self.longest >= LOADS_BYTES.max(read / 4).min(LOADS_SURELY_BYTES);
         self.has_loader |= self.runs.have_met && is_solid;
-        if self.wasted > read / 2 {
+        if self.wasted > read / 2 || (self.has_loader && self.holes(run).0 > ALONE_BYTES) {
             None
         } else if self.is_trusted && (LONG_BYTES / 2..TRUST_BYTES).contains(&read) {
             Some(TRUST_BYTES)
@@ -131,6 +136,23 @@ impl Pattern {
             let is_mostly_read = self.size <= SMALL_BYTES && read >= self.size / 4 && self.runs.count > 2;
             (is_mostly_read && run.stride().is_none()).then_some(self.size)
         }
+    }
+
+    fn holes(&self, run: &Run) -> (u64, u64) {
+        self.read.holes(HOLE_BYTES_MAX, run.range.start)
+    }
+
+    /// Keeps the processes of a loader together, so that a block is still in the cache when the last one comes.
+    fn for_loader(&mut self, run: &Run, window: u64, terms: Terms) -> Vec<Range<u64>> {
+        let (before, behind) = self.holes(run);
+        if before > LEADS_BYTES {
+            return vec![beyond(run, terms.block_bytes / 2, run.is_backward, terms)];
+        }
+        if behind > LEADS_BYTES {
+            // What was guessed for the others may be evicted by now.
+            self.guessed.remove(&beyond(run, window.min(LEADS_BYTES), false, terms));
+        }
+        around(run, window, terms)
     }
 
     /// How far to read ahead of a run. Its length earns that, and so does the length of the runs before it.

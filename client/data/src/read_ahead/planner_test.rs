@@ -121,14 +121,18 @@ fn a_model_is_fetched_around_its_loader_and_the_next_file_from_the_start() {
 }
 
 #[test]
-fn a_process_that_runs_ahead_of_the_others_is_still_their_loader() {
+fn a_process_that_runs_ahead_of_the_others_is_slowed_until_they_follow() {
     let mut replay = Replay::new(12 * 86);
-    tensors().take(7).for_each(|tensor| replay.forwards(1, tensor));
+    let middle = |tensor: &Range<u64>| tensor.start + (tensor.end - tensor.start) / 2;
+    tensors().take(21).for_each(|tensor| replay.forwards(1, tensor));
+    tensors().skip(21).take(21).for_each(|tensor| replay.forwards(1, tensor.start..middle(&tensor)));
+    let ahead = replay.fetched_bytes();
+    tensors().skip(42).take(7).for_each(|tensor| replay.forwards(1, tensor.start..middle(&tensor)));
+    assert!(replay.fetched_bytes() - ahead < 40 * MIB, "{} more", replay.fetched_bytes() - ahead);
     replay.misses = 0;
-    for tensor in tensors().skip(7) {
-        replay.forwards(1, tensor.start..tensor.start + (tensor.end - tensor.start).div_ceil(4));
-    }
-    assert!(replay.misses <= 4, "{}", replay.misses);
+    tensors().skip(21).take(28).for_each(|tensor| replay.forwards(1, middle(&tensor)..tensor.end));
+    tensors().skip(49).for_each(|tensor| replay.forwards(1, tensor));
+    replay.assert(2, 100);
 }
 
 #[test]

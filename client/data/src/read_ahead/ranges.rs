@@ -61,6 +61,15 @@ impl Ranges {
         gaps.into_iter().rev().filter(|gap| !gap.is_empty()).collect()
     }
 
+    /// The bytes of the gaps between ranges that are at most `len_max` long: before an offset, and behind it.
+    pub fn holes(&self, len_max: u64, offset: u64) -> (u64, u64) {
+        let gaps = self.ends.values().zip(self.ends.keys().skip(1)).filter(|(start, end)| *end - *start <= len_max);
+        gaps.fold((0, 0), |(before, behind), (start, end)| match *start < offset {
+            true => (before + end - start, behind),
+            false => (before, behind + end - start),
+        })
+    }
+
     /// How many bytes of `range` are in the set.
     pub fn bytes_in(&self, range: &Range<u64>) -> u64 {
         self.near(range).map(|near| near.end.min(range.end).saturating_sub(near.start.max(range.start))).sum()
