@@ -26,8 +26,8 @@ const TRUST_BYTES: u64 = 64 << 20;
 /// Processes that load a file together leave holes of up to this size for each other.
 const HOLE_BYTES_MAX: u64 = 24 << 20;
 /// A process that has left so many bytes of holes behind is ahead of the others. After `ALONE_BYTES`, there are none.
-const LEADS_BYTES: u64 = 80 << 20;
-const ALONE_BYTES: u64 = 6 * LEADS_BYTES;
+const LEADS_BYTES: u64 = 56 << 20;
+const ALONE_BYTES: u64 = 8 * LEADS_BYTES;
 /// Up to this size, a file is fetched whole when a quarter of it was read in several places.
 const SMALL_BYTES: u64 = 64 << 20;
 
@@ -148,6 +148,8 @@ impl Pattern {
         if before > LEADS_BYTES {
             return vec![beyond(run, terms.block_bytes / 2, run.is_backward, terms)];
         }
+        // Blocks with holes need the memory more than a long window does.
+        let window = if before + behind > LEADS_BYTES / 2 { window.min(2 * LEADS_BYTES) } else { window };
         if behind > LEADS_BYTES {
             // What was guessed for the others may be evicted by now.
             self.guessed.remove(&beyond(run, window.min(LEADS_BYTES), false, terms));

@@ -128,7 +128,8 @@ fn a_process_that_runs_ahead_of_the_others_is_slowed_until_they_follow() {
     tensors().skip(21).take(21).for_each(|tensor| replay.forwards(1, tensor.start..middle(&tensor)));
     let ahead = replay.fetched_bytes();
     tensors().skip(42).take(7).for_each(|tensor| replay.forwards(1, tensor.start..middle(&tensor)));
-    assert!(replay.fetched_bytes() - ahead < 40 * MIB, "{} more", replay.fetched_bytes() - ahead);
+    // It reads half of a layer of 86 MiB itself.
+    assert!(replay.fetched_bytes() - ahead < 50 * MIB, "{} more", replay.fetched_bytes() - ahead);
     replay.misses = 0;
     tensors().skip(21).take(28).for_each(|tensor| replay.forwards(1, middle(&tensor)..tensor.end));
     tensors().skip(49).for_each(|tensor| replay.forwards(1, tensor));
