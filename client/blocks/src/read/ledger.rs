@@ -192,7 +192,7 @@ mod tests {
         assert_eq!(ledger.room_for(1, at(0)), None);
         assert_eq!(ledger.room_for(1, at(2)), Some(vec![key(2)]));
         assert_eq!(ledger.expired(at(200)), [key(0), key(1), key(2)]);
-        (0..4).for_each(|index| drop(ledger.remove(key(index))));
+        assert!((0..4).all(|index| ledger.remove(key(index)).is_some()));
         assert!(ledger.bytes() == 0 && ledger.readers.is_empty());
     }
 }
