@@ -9,8 +9,6 @@ pub struct Habits {
     keeps_versions: AtomicBool,
     keeps_deleted: AtomicBool,
     deletes_by_age: AtomicBool,
-    /// Replies to puts have come with a CRC64, and without one.
-    confirms: [AtomicBool; 2],
 }
 
 impl Habits {
@@ -19,7 +17,6 @@ impl Habits {
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         match method {
             "PUT" => {
-                self.confirms[usize::from(text("x-amz-checksum-crc64nvme").is_none())].store(true, Relaxed);
                 self.deletes_by_age.fetch_or(text("x-amz-expiration").is_some(), Relaxed);
                 self.keeps_versions.fetch_or(text("x-ms-version-id").is_some(), Relaxed);
             }
@@ -29,11 +26,6 @@ impl Habits {
             }
             _ => {}
         }
-    }
-
-    /// Whether the store has confirmed the CRC64 of every put so far. A store that ignores ours confirms none.
-    pub fn confirms_checksums(&self) -> bool {
-        self.confirms[0].load(Relaxed) && !self.confirms[1].load(Relaxed)
     }
 
     /// Reads Azure's reply to many deletes.

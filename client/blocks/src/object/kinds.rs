@@ -47,8 +47,7 @@ pub fn s3(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     // store that a body was damaged on the way, and such damage would lose data.
     let tls = !plain_http(place.endpoint.as_deref());
     builder = builder.with_unsigned_payload(settings.flag_or("unsigned_payload", tls)?);
-    let checksum = s3_checksum(settings, &place)?;
-    if let Some(checksum) = checksum {
+    if let Some(checksum) = s3_checksum(settings, &place)? {
         builder = builder.with_checksum_algorithm(checksum);
     }
     if let Some(endpoint) = &place.endpoint {
@@ -75,13 +74,7 @@ pub fn s3(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
         true => None,
         false => Some(Arc::new(build(builder.clone().with_disable_bulk_delete(false))?)),
     };
-    let unsigned: Option<Arc<dyn object_store::ObjectStore>> = match (checksum, settings.get("unsigned_payload")) {
-        (Some(Checksum::CRC64NVME), None) if !tls => {
-            Some(Arc::new(build(builder.clone().with_unsigned_payload(true))?))
-        }
-        _ => None,
-    };
-    Ok(Opened { bulk, unsigned, ..Opened::new(build(builder)?, place.path) })
+    Ok(Opened { bulk, ..Opened::new(build(builder)?, place.path) })
 }
 
 /// Crate object_store panics if it cannot put one of these into a header. They may come from the environment.
@@ -167,7 +160,7 @@ pub fn azure(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> 
         builder = builder.with_config(AzureConfigKey::SasKey, token);
     }
     let bucket = Arc::new(builder.build().map_err(|error| settings.unusable(&error))?);
-    Ok(Opened { bucket: bucket.clone(), path: place.path, listed_below: None, bulk: Some(bucket), unsigned: None })
+    Ok(Opened { bucket: bucket.clone(), path: place.path, listed_below: None, bulk: Some(bucket) })
 }
 
 pub fn webdav(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {

@@ -35,8 +35,6 @@ pub struct RemoteStore {
     /// The same bucket, for requests that delete many objects.
     bulk: Option<Arc<dyn object_store::ObjectStore>>,
     bulk_failures: AtomicUsize,
-    /// The same bucket, for puts that only their CRC64 protects.
-    unsigned: Option<Arc<dyn object_store::ObjectStore>>,
     prefix: Path,
     /// The store lists one directory at a time, and puts this one before each path. Without slashes at the ends.
     levels_below: Option<String>,
@@ -84,7 +82,6 @@ impl RemoteStore {
             bucket,
             bulk: None,
             bulk_failures: AtomicUsize::new(0),
-            unsigned: None,
             prefix: Path::from(prefix),
             levels_below: None,
             storage_class: None,
@@ -96,11 +93,6 @@ impl RemoteStore {
     /// For a store that can delete many objects with one request.
     pub fn with_bulk(self, bulk: Option<Arc<dyn object_store::ObjectStore>>) -> Self {
         RemoteStore { bulk, ..self }
-    }
-
-    /// Puts go there while the store confirms their checksums. That spares a SHA-256 of each block.
-    pub fn with_unsigned(self, unsigned: Option<Arc<dyn object_store::ObjectStore>>) -> Self {
-        RemoteStore { unsigned, ..self }
     }
 
     /// What the replies tell about the store goes here.
@@ -214,18 +206,8 @@ impl ObjectStore for RemoteStore {
         if let Some(name) = &self.storage_class {
             attributes.insert(Attribute::StorageClass, name.clone().into());
         }
-        let put = async |bucket: &Arc<dyn object_store::ObjectStore>| {
-            let put = bucket.put_opts(&path, payload.clone(), attributes.clone().into());
-            sending(body.clone(), put).await.map(drop).map_err(|error| self.error(key, &error))
-        };
-        if let Some(unsigned) = self.unsigned.as_ref().filter(|_| self.habits.confirms_checksums()) {
-            put(unsigned).await?;
-            // Otherwise nothing may have checked this body.
-            if self.habits.confirms_checksums() {
-                return Ok(());
-            }
-        }
-        put(&self.bucket).await
+        let put = sending(body, self.bucket.put_opts(&path, payload, attributes.into())).await;
+        put.map(drop).map_err(|error| self.error(key, &error))
     }
 
     async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {
@@ -354,21 +336,6 @@ impl RemoteStore {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[tokio::test]
-    async fn a_body_is_unsigned_only_while_the_store_confirms_its_checksum() {
-        let [signed, unsigned] = [(); 2].map(|()| Arc::new(object_store::memory::InMemory::new()));
-        let store = RemoteStore::new(signed, "", Cleaner::default()).with_unsigned(Some(unsigned));
-        let confirmed =
-            [("x-amz-checksum-crc64nvme".parse().expect("a name"), "AAAAAAAAAAA=".parse().expect("a value"))];
-        let is_signed = async |key| store.put(key, Bytes::new()).await.is_ok() && store.head(key).await.is_ok();
-        assert!(is_signed("first").await);
-        store.habits.notice("PUT", &confirmed.clone().into_iter().collect());
-        assert!(!is_signed("second").await);
-        store.habits.notice("PUT", &object_store::HeaderMap::new());
-        store.habits.notice("PUT", &confirmed.into_iter().collect());
-        assert!(is_signed("third").await);
-    }
 
     #[test]
     fn messages_carry_neither_secrets_nor_query_strings() {

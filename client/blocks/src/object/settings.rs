@@ -25,13 +25,11 @@ pub struct Opened {
     pub listed_below: Option<String>,
     /// The same bucket, if one request can delete many of its objects.
     pub bulk: Option<Arc<dyn object_store::ObjectStore>>,
-    /// The same bucket, if its puts can have a CRC64 in place of a signed body.
-    pub unsigned: Option<Arc<dyn object_store::ObjectStore>>,
 }
 
 impl Opened {
     pub fn new(bucket: impl object_store::ObjectStore, path: String) -> Opened {
-        Opened { bucket: Arc::new(bucket), path, listed_below: None, bulk: None, unsigned: None }
+        Opened { bucket: Arc::new(bucket), path, listed_below: None, bulk: None }
     }
 }
 
@@ -89,8 +87,7 @@ impl Settings<'_> {
         let opened = build(self, url)?;
         let cleaner = Cleaner::new(self.storage.secrets.values().cloned());
         let prefix = format!("{}/{prefix}", opened.path);
-        let store =
-            RemoteStore::new(opened.bucket, &prefix, cleaner).with_bulk(opened.bulk).with_unsigned(opened.unsigned);
+        let store = RemoteStore::new(opened.bucket, &prefix, cleaner).with_bulk(opened.bulk);
         let store = store.with_habits(self.connector.habits.clone()).with_storage_class(self.get("storage_class"));
         Ok(Arc::new(match &opened.listed_below {
             Some(directory) => store.listed_by_level(directory),
