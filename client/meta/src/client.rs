@@ -413,6 +413,10 @@ impl MetaApi for MetaClient {
         self.leases.as_ref().is_some_and(|leases| leases.has_lease(dir)) || is_owned()
     }
 
+    fn owns(&self, dir: u64) -> bool {
+        self.writeback().is_some_and(|writeback| writeback.owns_for(dir, Duration::ZERO))
+    }
+
     fn leased_attr(&self, parent: u64, name: &Bytes) -> Option<pb::Attr> {
         let leased = || self.leases.as_ref()?.leased_attr(parent, name);
         match self.writeback() {

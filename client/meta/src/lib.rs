@@ -80,6 +80,11 @@ pub trait MetaApi: Send + Sync + 'static {
         false
     }
 
+    /// Whether this client decides about a directory by itself, with `--writeback`.
+    fn owns(&self, _dir: u64) -> bool {
+        false
+    }
+
     /// The attributes behind a name, if leases of this client cover both.
     fn leased_attr(&self, _parent: u64, _name: &Bytes) -> Option<pb::Attr> {
         None

@@ -46,7 +46,8 @@ impl<M: MetaApi> Neighbours<M> {
     /// Call it before each read.
     pub fn on_read(self: &Arc<Self>, data: &Data<M>, file: &OpenFile, offset: u64, len: u32) {
         let (reading, now) = (data.count_read(file, offset, len), self.began.elapsed());
-        if reading.dir == 0 || self.guesser.budget() == 0 {
+        // The files of a directory that this client owns are mostly those that it has just written, and still has.
+        if reading.dir == 0 || self.guesser.budget() == 0 || self.meta.owns(reading.dir) {
             return;
         }
         if reading.begins {
