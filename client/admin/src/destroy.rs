@@ -1,8 +1,8 @@
 //! Deletes a volume and the objects that it owns, or the volume alone.
 
 use crate::check::gc;
-use crate::import::owners::{self, Authors};
 use crate::inspection::Inspection;
+use crate::load::owners::{self, Authors};
 use crate::objects::listing::{REQUESTS_MAX, bucket_of};
 use crate::objects::sharing;
 use crate::{Operator, upkeep};

@@ -4,7 +4,7 @@ pub use super::juicefs::names as juicefs_names;
 pub use super::mounted::{info, stats};
 pub use super::trust::{access, cert};
 pub use super::volumes::{backup, config, destroy, fsck, gc, load, restore, status};
-pub use holdfast_admin::import::{input as load_input, sink as load_sink};
+pub use holdfast_admin::load::{input as load_input, sink as load_sink};
 
 pub mod setup {
     pub use crate::cli::trust::setup::*;

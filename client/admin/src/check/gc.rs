@@ -5,7 +5,7 @@
 //! - No file names its slice.
 //! - The slice is not listed as deleted. Mounts delete the objects of those slices.
 //! - The session that numbered the slice has ended. So nothing can name the slice any more.
-//! - The volume owns it. A loaded volume has written it, or has adopted all objects (import/owners.rs).
+//! - The volume owns it. A loaded volume has written it, or has adopted all objects (load/owners.rs).
 //!
 //! The leader decides this at one state (rules/src/query/upkeep.rs), for slices that are in the list of objects but
 //! were not found in the metadata. Garbage stays garbage for ever. So clients may write meanwhile, and the list may be
@@ -19,8 +19,8 @@
 //! Deleting is idempotent, so it can be interrupted and repeated.
 
 use crate::backup::store::{Backup, Backups, SESSIONS_SKIPPED};
-use crate::import::owners::Authors;
 use crate::inspection::Inspection;
+use crate::load::owners::Authors;
 use crate::objects::listing::{Listing, REQUESTS_MAX, StoredBlock};
 use crate::objects::sharing;
 use futures::{StreamExt, TryStreamExt};

@@ -1,4 +1,4 @@
-//! Pure: the lines of a dump, one JSON object for each record of a volume. import/lines.rs reads them.
+//! Pure: the lines of a dump, one JSON object for each record of a volume. load/lines.rs reads them.
 
 use holdfast_blocks::codec::base64;
 use holdfast_blocks::codec::formats;

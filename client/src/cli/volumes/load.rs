@@ -5,7 +5,7 @@ use crate::cli::flags::store::BucketFlags;
 use crate::cli::terminal::Terminal;
 use crate::cli::tls::TlsFlags;
 use crate::cli::{ClusterFlags, block_on};
-use holdfast_admin::import::{Keys, Options, load};
+use holdfast_admin::load::{Keys, Options, load};
 use holdfast_blocks::codec::key::KEY_VARIABLE;
 use holdfast_common::error::ClientError;
 use std::path::PathBuf;

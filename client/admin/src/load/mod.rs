@@ -12,7 +12,7 @@ pub mod sink;
 pub use keys::Keys;
 
 use crate::create::refuse_existing;
-use crate::import::owners::Takeover;
+use crate::load::owners::Takeover;
 use crate::objects::listing::Listing;
 use crate::objects::search::Search;
 use crate::objects::sharing;

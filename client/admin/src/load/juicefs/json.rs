@@ -2,7 +2,7 @@
 //! notes what becomes of things that Holdfast does not have. The tree is read as a stream: memory grows with its depth.
 
 use super::convert::{Attr, Begun, Converter, Dir, DumpedAcl, Position, Quota, Slice};
-use crate::import::sink::{Head, Sink};
+use crate::load::sink::{Head, Sink};
 use holdfast_blocks::codec::formats::{self, Formats};
 use holdfast_blocks::codec::juicefs_key;
 use holdfast_common::error::ClientError;
@@ -292,7 +292,7 @@ pub fn read(input: impl Read, sink: &mut Sink) -> Result<(), ClientError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::import::sink::Item;
+    use crate::load::sink::Item;
     use holdfast_proto::pb::{self, dump_record::Record};
 
     fn read_items(text: &str) -> Result<Vec<Item>, String> {

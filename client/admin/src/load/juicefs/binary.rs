@@ -5,7 +5,7 @@ use super::convert::{Attr, Converter, Dir, Position, Quota};
 use super::json::{REMOVED, Setting};
 use super::records;
 use super::records::{Acl, Chunk, DIRECTORY, Edge, Footer, Format, Limits, Node, Sustained, Symlink, Xattr};
-use crate::import::sink::Sink;
+use crate::load::sink::Sink;
 use bytes::{Buf, Bytes};
 use holdfast_common::error::ClientError;
 use holdfast_proto::account::Account;
@@ -329,7 +329,7 @@ pub fn read(mut input: impl BufRead, sink: &mut Sink) -> Result<(), ClientError>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::import::sink::Item;
+    use crate::load::sink::Item;
     use holdfast_proto::pb::dump_record::Record;
 
     fn segment(kind: u32, message: &[u8]) -> Vec<u8> {

@@ -1,8 +1,8 @@
 //! Turns the files of a dump of JuiceFS into records, whichever format the dump has. The readers bring the files in the
 //! order of the tree. Memory grows with the files that have several names.
 
-use crate::import::pieces::{self, Pieces};
-use crate::import::sink::{Extent, Head, Sink};
+use crate::load::pieces::{self, Pieces};
+use crate::load::sink::{Extent, Head, Sink};
 use bytes::Bytes;
 use chrono::NaiveDateTime;
 use holdfast_common::error::ClientError;

@@ -3,8 +3,8 @@
 //! Parts of one volume may be loaded into several clusters. So the load of a part leaves an empty object
 //! `loads/<first session>` below the prefix, and later loads take higher session numbers.
 
-use crate::import::sink::Extent;
 use crate::inspection::Inspection;
+use crate::load::sink::Extent;
 use crate::objects::listing::Listing;
 use bytes::Bytes;
 use holdfast_blocks::object::ObjectStore;
