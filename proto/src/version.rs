@@ -51,6 +51,12 @@ pub enum Feature {
     UnchargedSnapshots,
     /// No node lets a mount delete objects that a loaded volume does not own.
     ObjectOwnership,
+    /// A snapshot leaves out the snapshots that lie in its source.
+    SnapshotsSkipSnapshots,
+    /// Nodes send each other compressed checkpoints.
+    CompressedCheckpoints,
+    /// Files show objects of other buckets.
+    Imports,
 }
 
 impl Feature {
@@ -61,6 +67,7 @@ impl Feature {
             Owners | Clones | AccountQuotas | UnlinkMany | DistinctVersions => 1,
             MovedAppends | WriteTimes | MovedBuckets | RestoreKeepsBackups => 1,
             TrashNotes | TrashKeepsQuotas | UnchargedSnapshots | ObjectOwnership => 2,
+            SnapshotsSkipSnapshots | CompressedCheckpoints | Imports => 2,
         }
     }
 

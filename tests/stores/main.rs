@@ -3,8 +3,10 @@
 
 mod contract;
 mod credentials;
+mod export;
 mod faults;
 mod google;
 mod habits;
+mod import;
 mod mounts;
 mod slow;

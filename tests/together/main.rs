@@ -4,10 +4,14 @@
 //!
 //! HOLDFAST_SEEDS runs begin at HOLDFAST_SEED. Seed 0 has every feature. A seed repeats the setup, but not the timing.
 
+mod export;
+mod import;
 mod jobs;
 mod library;
 mod programs;
+mod remount;
 mod setup;
+mod snapshots;
 mod upkeep;
 mod world;
 
@@ -22,6 +26,12 @@ use world::World;
 
 /// Something that is done again and again, with its name. It gets the number of the round.
 type Work = (&'static str, fn(&World, u64));
+
+/// The works of a lane are done in turn, and the lanes side by side.
+fn lanes() -> impl Iterator<Item = &'static [Work]> {
+    let features = [export::LANE, import::LANE, remount::LANE, snapshots::LANE];
+    programs::ALL.chunks(1).chain(upkeep::LANES.iter().copied()).chain(features).filter(|lane| !lane.is_empty())
+}
 
 /// A run in which nothing that is still due happens for so long has failed.
 const PATIENCE: Duration = Duration::from_secs(240);
@@ -45,8 +55,7 @@ fn all_features_work_together() {
 /// Returns how often each thing has happened.
 fn run(world: &Arc<World>, rounds: u64) -> BTreeMap<&'static str, u64> {
     let stop = Arc::new(AtomicBool::new(false));
-    let lanes = programs::ALL.chunks(1).chain(upkeep::LANES.iter().copied());
-    let threads: Vec<_> = lanes.map(|lane| repeat(world, lane, &stop)).collect();
+    let threads: Vec<_> = lanes().map(|lane| repeat(world, lane, &stop)).collect();
     let (mut due, mut progress) = (u64::MAX, Instant::now());
     while due > 0 && progress.elapsed() < PATIENCE && !threads.iter().any(JoinHandle::is_finished) {
         std::thread::sleep(LOOK_EVERY);
@@ -64,8 +73,7 @@ fn run(world: &Arc<World>, rounds: u64) -> BTreeMap<&'static str, u64> {
 }
 
 fn counts(world: &World) -> BTreeMap<&'static str, u64> {
-    let all = programs::ALL.iter().chain(upkeep::LANES.iter().copied().flatten());
-    all.map(|(name, _)| (*name, world.count_of(name))).chain(jobs::counts(world)).collect()
+    lanes().flatten().map(|(name, _)| (*name, world.count_of(name))).chain(jobs::counts(world)).collect()
 }
 
 /// Does the works of a lane in turn, until it is told to stop.

@@ -7,6 +7,8 @@ pub mod check;
 pub mod create;
 pub mod destroy;
 pub mod dump;
+pub mod export;
+pub mod import;
 pub mod inspection;
 pub mod load;
 mod objects;

@@ -68,6 +68,8 @@ enum Command {
     Status(volumes::status::Args),
     /// Mount a volume on a directory
     Mount(mount::line::Line),
+    /// Hand a running mount to a new process, with new options if given
+    Remount(mount::remount::Args),
     /// Unmount a volume
     Umount(umount::Args),
     /// Show how a file is stored: inode, chunks, slices, objects
@@ -76,6 +78,8 @@ enum Command {
     Compact(mounted::compact::Args),
     /// Copy a tree as it is at one moment, without copying its data
     Clone(mounted::clone::Args),
+    /// Take a snapshot of a directory, and remove its oldest ones
+    Snapshot(mounted::snapshot::Args),
     /// Remove directories with all that is in them, much faster than rm -r
     Rmr(mounted::rmr::Args),
     /// Bring back from the trash what was removed
@@ -106,6 +110,10 @@ enum Command {
     Dump(volumes::dump::Args),
     /// Make a volume from a dump of Holdfast or JuiceFS, with its data in place
     Load(volumes::load::Args),
+    /// Make the objects of a bucket files of a volume, without copying them
+    Import(volumes::import::Args),
+    /// Write a tree as it is at one moment to a bucket, as plain objects
+    Export(volumes::export::Args),
     /// Delete a volume with all its files
     Destroy(volumes::destroy::Args),
     /// Measure the speed of a directory on any filesystem
@@ -140,10 +148,12 @@ impl Command {
             Command::Format(args) => volumes::format::run(args),
             Command::Status(args) => volumes::status::run(args),
             Command::Mount(line) => mount::run(line),
+            Command::Remount(args) => mount::remount::run(args),
             Command::Umount(args) => umount::run(args),
             Command::Info(args) => mounted::info::run(args),
             Command::Compact(args) => mounted::compact::run(&args),
             Command::Clone(args) => mounted::clone::run(&args),
+            Command::Snapshot(args) => mounted::snapshot::run(args),
             Command::Rmr(args) => mounted::rmr::run(&args),
             Command::Untrash(args) => mounted::untrash::run(&args),
             Command::Summary(args) => mounted::summary::run(&args),
@@ -159,6 +169,8 @@ impl Command {
             Command::Restore(args) => volumes::restore::run(&args),
             Command::Dump(args) => volumes::dump::run(&args),
             Command::Load(args) => volumes::load::run(&args),
+            Command::Import(args) => volumes::import::run(args),
+            Command::Export(args) => volumes::export::run(args),
             Command::Destroy(args) => volumes::destroy::run(&args),
             Command::Bench(args) => bench::run(args),
             Command::BenchMeta(args) => bench_meta::run(args),

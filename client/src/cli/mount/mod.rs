@@ -9,6 +9,7 @@ pub(super) mod line;
 mod metrics_port;
 mod plan;
 mod reload;
+pub(super) mod remount;
 mod sizes;
 pub mod umount;
 pub(super) mod umount_helper;

@@ -7,6 +7,7 @@ mod files;
 pub mod info;
 pub mod profile;
 pub mod rmr;
+pub mod snapshot;
 pub mod stats;
 pub mod summary;
 pub mod untrash;

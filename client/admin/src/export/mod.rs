@@ -1,0 +1,1 @@
+//! Writes a tree to a bucket, as plain objects.

@@ -1,0 +1,1 @@
+//! Nothing needs memory in proportion to the number of files.

@@ -1,0 +1,1 @@
+//! A mount goes on in a new process.

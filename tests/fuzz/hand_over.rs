@@ -1,0 +1,1 @@
+//! What hand_over reads.

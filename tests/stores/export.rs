@@ -1,0 +1,1 @@
+//! `holdfast export` on each kind of store.

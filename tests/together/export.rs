@@ -1,0 +1,5 @@
+//! The lane of export.
+
+use crate::Work;
+
+pub const LANE: &[Work] = &[];

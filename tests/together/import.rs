@@ -1,0 +1,5 @@
+//! The lane of import.
+
+use crate::Work;
+
+pub const LANE: &[Work] = &[];

@@ -1,0 +1,5 @@
+//! The lane of remount.
+
+use crate::Work;
+
+pub const LANE: &[Work] = &[];

@@ -1,0 +1,5 @@
+//! The lane of snapshots.
+
+use crate::Work;
+
+pub const LANE: &[Work] = &[];
