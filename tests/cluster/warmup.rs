@@ -75,6 +75,15 @@ fn links_are_followed_once_and_those_that_lead_elsewhere_are_counted() {
 }
 
 #[test]
+fn files_that_lie_beside_the_named_ones_are_not_fetched() {
+    let ((meta, writer), cache) = (shared::own_volume(), process::scratch_dir("cache"));
+    fill(&writer, "d", 10);
+    let mount = mount_with(&meta, &cache, &[]);
+    (0..7).for_each(|number| drop(warmup(&[&mount.path(&format!("d/{number}"))]).ok("warmup")));
+    assert_eq!(cached(&mount.path("d"), "--check"), (7 << 20, 10 << 20));
+}
+
+#[test]
 fn each_path_that_fails_is_named_once() {
     let (_, mount) = shared::own_volume();
     fill(&mount, "d", 1);

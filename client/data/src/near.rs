@@ -35,7 +35,8 @@ impl Aim {
 }
 
 impl<M: MetaApi> Data<M> {
-    /// Looks at one chunk of a file, from an offset on.
+    /// Looks at one chunk of a file, from an offset on. A warmup names each file that it wants, so what this handle
+    /// reads afterwards brings no neighbours.
     pub async fn near(&self, file: &OpenFile, from: u64, aim: Aim) -> Result<Near, ClientError> {
         let store = &self.blocks.store;
         if from == 0 {
@@ -43,6 +44,7 @@ impl<M: MetaApi> Data<M> {
             self.forget_slices(file.ino);
         }
         let (plan, size) = self.plan(&file.inode, from, u64::from(CHUNK_BYTES)).await?;
+        file.stop_counting(size);
         if let Some(disk) = store.disk_cache.as_ref().filter(|_| aim == Aim::Complete) {
             // Or the rest of the warmup would evict these blocks first, as data that nobody has read again.
             for piece in &plan {

@@ -36,6 +36,13 @@ pub struct Reading {
     pub is_whole: bool,
 }
 
+impl OpenFile {
+    /// From now on, the reads of this handle bring no other files.
+    pub(crate) fn stop_counting(&self, size: u64) {
+        self.read_bytes.fetch_max(size, Relaxed);
+    }
+}
+
 impl<M: MetaApi> Data<M> {
     pub fn guesser(&self) -> &std::sync::Arc<Guesser<M>> {
         &self.guesser

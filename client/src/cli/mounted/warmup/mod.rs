@@ -191,6 +191,10 @@ fn visit(path: &Path, aim: Aim) -> io::Result<(u64, u64)> {
     let file = open(path, 0)?;
     // Past the kernel's pages, which the mount would not hear of.
     let direct = (aim == Aim::Complete).then(|| open(path, libc::O_DIRECT)).transpose()?;
+    if let Some(direct) = &direct {
+        // Or the mount would take these reads for a walk, and fetch the files that come next in the directory.
+        control::near(direct, 0, Aim::Check)?;
+    }
     let (mut from, mut near, mut total) = (Some(0), 0, 0);
     while let Some(at) = from {
         direct.iter().try_for_each(|file| read(file, at..at + u64::from(CHUNK_BYTES)))?;
