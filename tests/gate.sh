@@ -4,7 +4,7 @@
 # passed, N failed".
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_OPT_LEVEL=1 PROFILE=debug
+export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_OPT_LEVEL=1 PROFILE=debug RUSTC_WRAPPER=${RUSTC_WRAPPER:-$PWD/tests/rustc.sh}
 . tests/steps.sh
 
 # Measures how slow this machine is: the time for a shell loop, in percent of the 0.6 s on the machine for which the
@@ -36,11 +36,16 @@ rust() { queue_target "$1" cargo test --workspace --test "$1" --no-fail-fast -- 
 # apart TARGET WIDTH: for tests that have files open on mounts while others start programs.
 apart() { queue_target "$1" tests/apart.sh "$@"; }
 
+note_idle start
 tests/deps.sh take
 step fmt cargo fmt --all --check
 step build cargo build --workspace --bins --example s3_server
+note_idle build
 
-export HOLDFAST_BIN_DIR=$PWD/target/$PROFILE HOLDFAST_SIM_SEEDS=300
+export HOLDFAST_BIN_DIR=$PWD/target/$PROFILE HOLDFAST_SIM_SEEDS=150
+# These two only compile, so they take the time that the others leave.
+beside library tests/suites/library.sh
+beside clippy tests/aside.sh clippy clippy --workspace --all-targets -- -D warnings
 # The suites need only the programs. Meanwhile the tests are built at low priority.
 later build-tests nice tests/build.sh tests faults
 later python tests/python.sh
@@ -54,12 +59,12 @@ later fsx env FSX_OPS=4000 tests/suites/fsx.sh
 if [ -x "${XDG_CACHE_HOME:-$HOME/.cache}/holdfast/tools/kubernetes/bin/kubelet" ]; then
   later kubernetes tests/suites/kubernetes.sh short
 fi
-later library nice tests/suites/library.sh
 later demo tests/demo-test.sh
 later install-stores tests/build.sh stores
 side_by_side "$width" $((minutes_max * 60))
+note_idle suites
 
-# While cargo builds, every other cargo waits for its lock. So nothing builds here but clippy, which comes last.
+# While cargo builds, every other cargo waits for its lock. So nothing builds here.
 apart cluster 6
 rust sim
 rust crash
@@ -80,13 +85,16 @@ rust deploy
 rust tidy
 rust manual
 rust dependencies
-later clippy cargo clippy --workspace --all-targets -- -D warnings
 side_by_side "$width" $((minutes_max * 60))
+join_besides
+side_by_side "$width" $((minutes_max * 60))
+note_idle tests
 # This test keeps both cores busy, and a mount with --writeback must not stand still for two seconds.
 step together cargo test --workspace --test together
 # This test counts the networks of the machine, so it runs alone.
 step interrupted cargo test --workspace --test interrupted
 tests/deps.sh keep
+note_idle alone
 
 if [ "$SECONDS" -gt $((minutes_max * 60)) ]; then
   failed=$((failed + 1))

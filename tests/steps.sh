@@ -6,7 +6,10 @@ failed=0
 failures=()
 reasons=()
 took=()
+idled=()
 queue=()
+# Names of the steps that run in the background, by process id: those of the queue, and those beside it.
+declare -A running=() besides=()
 mkdir -p "$log"
 
 # Adds up all numbers before this word.
@@ -115,11 +118,23 @@ show() {
   record "$1" "$status" "$seconds"
 }
 
+# beside NAME COMMAND...: begins a step that takes no place in the queue, and may outlast it.
+beside() {
+  run_in_background "$@" &
+  besides[$!]=$1
+}
+
+# Makes the next side_by_side wait for the steps that `beside` has begun.
+join_besides() {
+  local pid
+  for pid in "${!besides[@]}"; do running[$pid]=${besides[$pid]}; done
+  besides=()
+}
+
 # side_by_side WIDTH DEADLINE: runs the queued steps, WIDTH at a time. DEADLINE seconds after the start of the script it
 # ends those that still run, so that a test that hangs is known by name, and begins no more.
 side_by_side() {
   local next=0 pid alarm
-  local -A running=()
   sleep $(($2 > SECONDS ? $2 - SECONDS : 0)) &
   alarm=$!
   while [ "$next" -lt "${#queue[@]}" ] || [ "${#running[@]}" != 0 ]; do
@@ -130,17 +145,29 @@ side_by_side() {
       running[$!]=$2
       continue
     fi
-    wait -n -p pid || true
-    [ "$pid" != "$alarm" ] || break
-    show "${running[$pid]}"
-    unset "running[$pid]"
+    kill -0 "$alarm" 2>/dev/null || break
+    # `wait -n` does not report a step that had ended before it was called.
+    sleep 0.2
+    for pid in "${!running[@]}"; do
+      if kill -0 "$pid" 2>/dev/null; then continue; fi
+      show "${running[$pid]}"
+      unset "running[$pid]"
+    done
   done
   for pid in "${!running[@]}"; do
     give_up "${running[$pid]}" "$pid" "$SECONDS"
     show "${running[$pid]}"
   done
-  disown "$alarm" 2>/dev/null && kill "$alarm" || true
-  queue=()
+  disown "$alarm" 2>/dev/null && kill "$alarm" 2>/dev/null || true
+  queue=() running=()
+}
+
+# note_idle NAME: notes for the summary how long the cores have been idle since the last call, in core-seconds.
+note_idle() {
+  local idle
+  idle=$(awk '$1 == "cpu" {print int(($5 + $6) / 100)}' /proc/stat)
+  if [ -n "${idle_before:-}" ]; then idled+=("$1 $((idle - idle_before)) until $SECONDS"); fi
+  idle_before=$idle
 }
 
 # At any exit, ends running steps and removes what their tests left.
@@ -154,6 +181,7 @@ trap at_exit EXIT
 # Prints what was wrong, durations, failures, and at last the total.
 summary() {
   if [ ${#reasons[@]} != 0 ]; then printf '\n%s\n' "${reasons[@]}"; fi
+  if [ ${#idled[@]} != 0 ]; then printf '\nidle core-seconds:' && printf ' %s;' "${idled[@]}"; fi
   printf '\nseconds:'
   printf ' %s,' "${took[@]}"
   printf ' all %d' "$SECONDS"

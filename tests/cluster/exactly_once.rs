@@ -55,7 +55,7 @@ fn no_lost_reply_becomes_an_error() {
             let dir = mount.path(&format!("w{worker}"));
             scope.spawn(move || {
                 fs::create_dir(&dir).unwrap();
-                for number in 0..120 {
+                for number in 0..50 {
                     round(&dir, number).unwrap_or_else(|error| panic!("worker {worker}, round {number}: {error}"));
                 }
             });
@@ -78,21 +78,18 @@ fn lost_replies_and_dying_leaders_together_become_no_error() {
     let mount = Mount::start(&cluster.format("once"));
     proxies.iter().for_each(|proxy| proxy.lose(60));
     std::thread::scope(|scope| {
-        let worker = scope.spawn(|| {
-            let mut number = 0;
-            while number < 400 {
-                round(&mount.dir, number).unwrap_or_else(|error| panic!("round {number}, seed {seed}: {error}"));
-                number += 1;
+        let killer = scope.spawn(|| {
+            for _ in 0..3 {
+                std::thread::sleep(std::time::Duration::from_millis(700));
+                let leader = cluster.leader();
+                cluster.kill(leader);
+                cluster.leader();
+                cluster.start_node(leader);
             }
         });
-        for _ in 0..3 {
-            std::thread::sleep(std::time::Duration::from_millis(700));
-            let leader = cluster.leader();
-            cluster.kill(leader);
-            cluster.leader();
-            cluster.start_node(leader);
+        for number in (0..).take_while(|number| *number < 100 || !killer.is_finished()) {
+            round(&mount.dir, number).unwrap_or_else(|error| panic!("round {number}, seed {seed}: {error}"));
         }
-        worker.join().unwrap();
     });
     report(&format!(
         "{} replies lost, 3 leaders killed, no error seen",

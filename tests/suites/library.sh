@@ -8,12 +8,12 @@
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 page=$root/docs/use/library.md
 project=$(mktemp -d)
-# Its dependencies have other features than in the workspace, and are kept for the next run.
-built=$tools/library
 
 make_project() {
   mkdir "$project/src"
-  printf '[package]\nname = "tree"\nedition = "2024"\n\n[profile.dev]\ndebug = false\n\n' >"$project/Cargo.toml"
+  # With this profile, the libraries in C are those that the workspace has compiled.
+  printf '%s\n' '[package]' 'name = "tree"' 'edition = "2024"' '[profile.dev]' 'debug = false' \
+    'package."*".debug-assertions = false' 'package.zstd-sys.opt-level = 1' >"$project/Cargo.toml"
   sed -n '/^```toml/,/^```$/{/^```/!p}' "$page" | sed "s|git = \"[^\"]*\"|git = \"file://$root\"|" >>"$project/Cargo.toml"
   sed -n '/^```rust/,/^```$/{/^```/!p}' "$page" >"$project/src/main.rs"
   # The versions that are downloaded already.
@@ -21,11 +21,11 @@ make_project() {
   cmp "$project/src/main.rs" "$root/client/volume/examples/tree.rs" && [ "$(wc -l <"$project/src/main.rs")" -lt 40 ]
 }
 
-in_project() (cd "$project" && env -u CARGO_PROFILE_DEV_OPT_LEVEL CARGO_TARGET_DIR="$built" cargo "$@")
+in_project() (cd "$project" && env -u CARGO_PROFILE_DEV_OPT_LEVEL "$root/tests/aside.sh" library "$@")
 
 # Our own crates are built anew for each commit, so they are not kept.
 build() {
-  in_project build --quiet && cp "$built/debug/tree" "$project" || return
+  in_project build --quiet && cp "$root/target/aside/library/debug/tree" "$project" || return
   # shellcheck disable=SC2046
   in_project clean --quiet $(grep -oE '^name = "(holdfast-.*|tree)"' "$project/Cargo.lock" | sed 's/name = "\(.*\)"/-p \1/')
 }

@@ -1,0 +1,10 @@
+#!/usr/bin/env bash
+# What the gate gives cargo as RUSTC_WRAPPER. It leaves test programs unoptimised, which no profile can say: the unit
+# tests of metad are a second copy of it, which takes minutes to optimise and seconds to run.
+set -euo pipefail
+export MALLOC_CONF=thp:always,metadata_thp:always # huge pages make rustc a few percent faster
+more=()
+for argument; do
+  if [ "$argument" = --test ]; then more=(-C opt-level=0); fi
+done
+exec nice -n "${RUSTC_NICE:-0}" "$@" "${more[@]}"
