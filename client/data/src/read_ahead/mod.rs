@@ -60,6 +60,10 @@ impl<M: MetaApi> Data<M> {
 
     /// Begins the guesses that follow from a read. Returns how the read itself fetches.
     pub(crate) fn read_ahead(&self, file: &OpenFile, read: Range<u64>, size: u64) -> Manner {
+        // Most files are small, and leave nothing to guess.
+        if read.start == 0 && read.end >= size {
+            return Manner::Whole;
+        }
         let (ino, version) = (file.ino, file.inode.state.lock().own_since);
         let fetch_time = self.blocks.store.bucket.objects().read_time(self.config.block_bytes.into());
         let (about, outcome) = (File { ino, dir: file.dir, size, version }, self.guesser.guesses.outcome(ino));
