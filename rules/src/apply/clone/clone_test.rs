@@ -3,6 +3,8 @@
 use super::workshop;
 use crate::apply::Verdict;
 use crate::apply::test_fs::{TestFs, VOLUME};
+use crate::store::codec::Record;
+use crate::store::level_record::Level;
 use crate::store::{Batch, KvCommit, keys, read};
 use bytes::Bytes;
 use holdfast_proto::account::Account;
@@ -213,6 +215,62 @@ fn only_its_owner_removes_a_snapshot_and_only_as_a_whole() {
     fs.mutate(remove(ROOT_INO, "snap")).expect("removes");
     do_chores(&mut fs);
     assert!(is_tidy(&fs) && fs.usage().used_inodes == 3);
+}
+
+fn set_level(fs: &TestFs, level: u32) {
+    fs.store().commit(0, Batch([(keys::level().to_bytes(), Some(Level(level).encode()))].into())).expect("commits");
+}
+
+#[test]
+fn a_snapshot_leaves_out_the_snapshots_in_its_source_from_level_2_on() {
+    for (level, inodes) in [(1, 3 * 8), (2, 3 * 4)] {
+        let (mut fs, [source, sub, file]) = tree();
+        set_level(&fs, level);
+        let limits = Some(pb::QuotaLimits { capacity_bytes: 0, inodes_max: 100 });
+        fs.mutate(pb::SetQuotaOp { ino: source, limits }).expect("limits");
+        fs.mutate(pb::JoinQuotaOp { inos: vec![sub, file] }).expect("counts");
+        let inside = |name| pb::BeginCloneOp { parent: sub, ..begin(source, name, true) };
+        let tops = ["a", "b", "c"].map(|name| clone(&mut fs, inside(name)).expect("clones"));
+        let counted = fs.ask(pb::QuotasQuery { ino: source, after: 0 }).expect("answers").quotas[0].used_inodes;
+        assert_eq!((fs.usage().used_inodes, counted), (inodes, inodes - 1));
+        let inner = fs.lookup(tops[2], "sub").expect("finds").nlink;
+        assert_eq!(inner, if level == 1 { 4 } else { 2 });
+        set_level(&fs, 2);
+        // A snapshot of a snapshot has all of it, and a writable clone is like a copy.
+        for (ino, name, read_only) in [(tops[2], "again", true), (source, "copy", false)] {
+            let top = clone(&mut fs, begin(ino, name, read_only)).expect("clones");
+            assert_eq!(picture(&fs, top), picture(&fs, ino));
+        }
+    }
+}
+
+#[test]
+fn a_snapshot_during_which_the_level_rises_has_each_inner_one_whole_or_not_at_all() {
+    let mut counts = std::collections::BTreeSet::new();
+    for steps in 0.. {
+        let (mut fs, [source, sub, _]) = tree();
+        (0..20).for_each(|number| _ = file_in(&mut fs, sub, &number.to_string()));
+        let wanted = picture(&fs, sub);
+        let places = [source, sub];
+        for parent in places {
+            let inner = clone(&mut fs, pb::BeginCloneOp { parent, ..begin(sub, "inner", true) }).expect("clones");
+            assert_eq!(picture(&fs, inner), wanted);
+        }
+        set_level(&fs, 1);
+        fs.work_little(0, 2);
+        let id = fs.mutate(begin(source, "snap", true)).expect("begins").id;
+        let was_whole = (0..steps).any(|_| fs.mutate(pb::ContinueCloneOp { id }).expect("goes on").is_whole);
+        fs.unsessioned(pb::RaiseLevelOp { level: 2 }).expect("raises");
+        complete(&mut fs, finish(id, "snap")).expect("clones");
+        let copies = [id, fs.lookup(id, "sub").expect("finds").ino];
+        let inner: Vec<_> = copies.iter().filter_map(|dir| fs.lookup(*dir, "inner").ok().map(|top| top.ino)).collect();
+        assert!(inner.iter().all(|top| picture(&fs, *top) == wanted));
+        counts.insert(inner.len());
+        if was_whole {
+            break;
+        }
+    }
+    assert!(counts.contains(&0) && counts.contains(&2), "{counts:?}");
 }
 
 #[test]

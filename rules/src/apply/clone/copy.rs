@@ -95,7 +95,12 @@ impl Copier<'_, '_, '_> {
                 }
                 self.cx.work.spend(1 + value.len() / WORK_BYTES);
                 match kind {
-                    kind::DENTRY => self.name(copy, keys::parse_dentry(&key)?.name, Dentry::decode(&value)?, task)?,
+                    kind::DENTRY => {
+                        let child = self.moment.inode(Dentry::decode(&value)?.ino)?;
+                        if !self.leaves_out(source, &child) {
+                            self.name(copy, keys::parse_dentry(&key)?.name, &child, task)?;
+                        }
+                    }
                     kind::SLICE => self.piece(copy, keys::parse_slice(&key)?, SlicePiece::decode(&value)?)?,
                     _ => self.xattr(copy, keys::parse_xattr(&key)?.1, Xattr::decode(&value)?),
                 }
@@ -107,9 +112,16 @@ impl Copier<'_, '_, '_> {
         Ok(None)
     }
 
+    /// A snapshot leaves out the snapshots in its source. Only their tops are judged, so each is whole or absent, also
+    /// if the level rises during the clone.
+    fn leaves_out(&self, dir: &Inode, child: &Inode) -> bool {
+        let is_top = child.read_only && child.is_dir() && !dir.read_only;
+        is_top && self.job.read_only && self.cx.has(Feature::SnapshotsSkipSnapshots)
+    }
+
     /// Copies one entry of a directory. Names of one file stay names of one file.
-    fn name(&mut self, dir: &mut Inode, name: &[u8], entry: Dentry, of: &Task) -> Ruling<()> {
-        let (volume, source) = (self.cx.volume, self.moment.inode(entry.ino)?);
+    fn name(&mut self, dir: &mut Inode, name: &[u8], source: &Inode, of: &Task) -> Ruling<()> {
+        let volume = self.cx.volume;
         let link = keys::clone_note(volume, self.job, Note::Linked(source.ino));
         let has_links = !source.is_dir() && source.nlink > 1;
         let linked = if has_links { self.txn.get(&link)? } else { None };
@@ -121,7 +133,7 @@ impl Copier<'_, '_, '_> {
                 self.save(&copy);
                 copy.ino
             }
-            None => self.child(&source, dir.ino, of.depth + 1)?,
+            None => self.child(source, dir.ino, of.depth + 1)?,
         };
         if has_links {
             self.txn.put(&link, &Linked(ino));

@@ -109,7 +109,11 @@ fn run(seed: u64) -> usize {
     while begun < 3 || !running.is_empty() {
         if begun < 3 && world.random.random_ratio(1, 5) {
             begun += 1;
-            let (wanted, name, read_only) = (picture(&world.fs, ROOT_INO), format!("c{begun}"), world.random.random());
+            let (mut wanted, name) = (picture(&world.fs, ROOT_INO), format!("c{begun}"));
+            let read_only = world.random.random();
+            for (_, inner, _) in snapshots.iter().filter(|_| read_only) {
+                wanted.retain(|path, _| !path.starts_with(&format!("/b\"{inner}\"")));
+            }
             running.push((world.among_others(begin(ROOT_INO, &name, read_only)).id, name, wanted));
         }
         for (id, name, wanted) in std::mem::take(&mut running) {

@@ -10,6 +10,7 @@ use crate::store::codec::Record;
 use crate::store::records::Dentry;
 use crate::store::{keys, txn::Txn};
 use holdfast_proto::pb::{FailureCode, FileKind};
+use holdfast_proto::version::Feature;
 
 /// Work of reading one page of names.
 const PAGE_WORK: usize = 4;
@@ -28,6 +29,11 @@ pub fn begin(txn: &mut Txn<'_>, cx: &Context<'_>, job: &mut Job) -> Ruling<()> {
 pub fn step(txn: &mut Txn<'_>, cx: &mut Context<'_>, job: &mut Job) -> Ruling<()> {
     let (moment, mut dirs) = (Moment::of(txn, cx.volume, job), Vec::new());
     while let Some(task) = pop_task(txn, cx, job)? {
+        // Nobody owns a directory of a snapshot.
+        if cx.has(Feature::SnapshotsSkipSnapshots) && task.depth > 0 && moment.inode(task.source)?.read_only {
+            cx.work.spend(1);
+            continue;
+        }
         if task.from.is_empty() {
             dirs.push(if task.depth == 0 { owner::home(&moment.source()?) } else { task.source });
         }
