@@ -41,9 +41,7 @@ for program in metad holdfast; do
 done
 rm -r "$stage/made"
 
-for unit in metad.service holdfast@.service holdfast-backup@.service holdfast-gateway@.service holdfast-webdav@.service; do
-  put 644 "deploy/systemd/$unit" "lib/systemd/system/$unit"
-done
+for unit in deploy/systemd/*; do put 644 "$unit" "lib/systemd/system/${unit##*/}"; done
 put 644 deploy/config/holdfast.logrotate etc/logrotate.d/holdfast
 put 644 deploy/config/needrestart.conf etc/needrestart/conf.d/holdfast.conf
 for example in metad.example.toml holdfast.example.env; do

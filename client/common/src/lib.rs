@@ -1,6 +1,7 @@
-//! What all crates of the client share: their error, the names of their metrics, and the numbers by which metadata
-//! waits for uploads.
+//! What all crates of the client share: their error, the names of their metrics, the names of scheduled snapshots,
+//! and the numbers by which metadata waits for uploads.
 
 pub mod error;
 pub mod metrics;
+pub mod schedule;
 pub mod uploads;

@@ -16,7 +16,7 @@ use std::time::Duration;
 const EXAMPLES: &str = "\
 DST appears whole or not at all, and others may go on writing in SRC. Modes, times, links and extended attributes are
 kept. As with `cp -a`, only root keeps the owners. The clone counts in quotas like a copy. A snapshot that root makes
-counts in no quota of a user or group.
+counts in no quota of a user or group. A snapshot leaves out the snapshots that lie in SRC.
 
 Examples:
   holdfast clone /mnt/data/checkout /mnt/data/build-17
@@ -52,9 +52,19 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let source = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(&args.source);
     let source = source.map_err(|error| failed(&args.source, &error))?;
     let (dir, name) = open_above(&args.target).map_err(|error| failed(&args.target, &error))?;
+    let count = copy(&source, (&dir, name), args.read_only).map_err(|error| {
+        let (source, target, why) = (args.source.display(), args.target.display(), explain(&error, args.read_only));
+        ClientError::Failed(format!("cannot clone {source} to {target}: {why}"))
+    })?;
+    print_line(&format!("{count} files and directories are cloned"));
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Clones `source` to a name in a directory. Returns the number of files and directories.
+pub(super) fn copy(source: &File, target: (&File, &[u8]), read_only: bool) -> io::Result<u64> {
     let (mut id, progress) = (0, spinner("cloning"));
     let outcome = loop {
-        match control::clone(&source, (&dir, name), args.read_only, id) {
+        match control::clone(source, target, read_only, id) {
             Ok(reply) if reply.is_whole => break Ok(reply.count),
             Ok(reply) => {
                 id = reply.id;
@@ -64,24 +74,23 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
                 progress.set_message("waiting for other clones");
                 std::thread::sleep(BUSY_PAUSE);
             }
-            Err(error) => break Err(explain(args, &error)),
+            Err(error) => break Err(error),
         }
     };
     progress.finish_and_clear();
-    print_line(&format!("{} files and directories are cloned", outcome?));
-    Ok(ExitCode::SUCCESS)
+    outcome
 }
 
-fn explain(args: &Args, error: &io::Error) -> ClientError {
+pub(super) fn explain(error: &io::Error, read_only: bool) -> String {
     let why = match error.raw_os_error().unwrap_or_default() {
         libc::ENOTTY | libc::EXDEV => "both must be on the same holdfast mount",
         libc::EOPNOTSUPP => "clones need feature level 1: upgrade all nodes, and see `holdfast cluster status`",
         libc::EACCES => "permission denied: you must be able to read all of the source, and to make the new name",
         libc::EPERM => "not permitted: only root clones devices, and nobody clones the trash or into it",
-        libc::ENOTDIR if args.read_only => "--read-only is for directories",
+        libc::ENOTDIR if read_only => "--read-only is for directories",
         libc::ESTALE => "the clone was interrupted for too long, or its directory has changed: run the command again",
         libc::ELOOP => "the tree is more than 4094 directories deep",
         _ => &error.to_string(),
     };
-    ClientError::Failed(format!("cannot clone {} to {}: {why}", args.source.display(), args.target.display()))
+    why.to_owned()
 }

@@ -1,13 +1,158 @@
-//! `holdfast snapshot`.
+//! `holdfast snapshot`: takes a snapshot of a directory into its `.snapshots`, and then removes the oldest ones.
+//!
+//! Root runs it in directories of users. So it opens `.snapshots` once, follows no link there, and works only by that
+//! descriptor.
 
+use super::clone::{self, explain};
+use super::files::{Failures, failed};
+use crate::cli::{now, print_line};
 use holdfast_common::error::ClientError;
+use holdfast_common::schedule::{self, DIRECTORY, Label, MODE, NEEDS_LEVEL};
+use holdfast_fuse::control;
+use nix::errno::Errno;
+use nix::fcntl::{OFlag, openat};
+use nix::sys::stat::{Mode, mkdirat};
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
+
+const EXAMPLES: &str = "\
+The snapshot is DIR/.snapshots/LABEL-TIME, with the time in UTC. It leaves out the snapshots that lie in DIR.
+If root takes it, all files keep their owners and permissions, so users get their files back with cp.
+--keep removes only snapshots with such a name and this label, and none if the new one has failed.
+The timer holdfast-snapshot@VOLUME runs this command each day.
+
+Examples:
+  holdfast snapshot /mnt/data/home --label hourly --keep 24
+  cp -a /mnt/data/home/.snapshots/hourly-2026-12-25T140000Z/ann/thesis.tex ~
+
+Exit codes: 0 done; 1 failed for one or more directories; 2 wrong usage.";
+
+/// Seconds that are tried for a name, if other runs have taken them.
+const NAMES_MAX: u32 = 5;
 
 #[derive(Debug, clap::Args)]
-pub struct Args {}
+#[command(after_help = EXAMPLES)]
+pub struct Args {
+    /// Directories on a mount
+    #[arg(value_name = "DIR", required = true)]
+    pub dirs: Vec<PathBuf>,
+    /// Keep so many snapshots of this label, the new one included [default: all]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+    pub keep: Option<u32>,
+    /// First part of the snapshot's name. Each schedule of a directory has its own
+    #[arg(long, value_name = "LABEL", default_value = "manual", value_parser = Label::parse)]
+    pub label: Label,
+}
 
 /// # Errors
-/// One line that names what to do.
-pub fn run(_: Args) -> Result<ExitCode, ClientError> {
-    Err(ClientError::Failed("this build has no snapshot".into()))
+/// Failed, with the directory and the reason.
+pub fn run(args: Args) -> Result<ExitCode, ClientError> {
+    let mut failures = Failures::default();
+    for dir in &args.dirs {
+        if let Err(error) = take(dir, &args) {
+            failures.add(error);
+        }
+    }
+    failures.end().map(|()| ExitCode::SUCCESS)
+}
+
+fn take(dir: &Path, args: &Args) -> Result<(), ClientError> {
+    let source = open_on_mount(dir).map_err(|error| failed(dir, &error))?;
+    let place = dir.join(DIRECTORY);
+    let snapshots = open_snapshots(&source).map_err(|error| failed(&place, &error))?;
+    let earlier = list(&snapshots, &args.label).map_err(|error| failed(&place, &error))?;
+    let refused = |why: &str| ClientError::Failed(format!("cannot take a snapshot of {}: {why}", dir.display()));
+    let (name, count) = add(&source, &snapshots, &args.label).map_err(|error| refused(&explain(&error, true)))?;
+    if contains_any(&snapshots, &name, &earlier) {
+        remove(&snapshots, &name).map_err(|error| failed(&place.join(&name), &error))?;
+        return Err(refused(NEEDS_LEVEL));
+    }
+    print_line(&format!("made {} of {count} files and directories", place.join(name).display()));
+    for name in args.keep.map(|keep| schedule::expired(earlier, keep)).unwrap_or_default() {
+        remove(&snapshots, &name).map_err(|error| failed(&place.join(&name), &error))?;
+        print_line(&format!("removed {}", place.join(name).display()));
+    }
+    Ok(())
+}
+
+/// ENOTTY on another filesystem, such as the empty directory below a mount that has not started.
+fn open_on_mount(dir: &Path) -> io::Result<File> {
+    let dir = File::options().read(true).custom_flags(libc::O_DIRECTORY).open(dir)?;
+    control::ask(&dir, control::IOCTL_DAEMON)?;
+    Ok(dir)
+}
+
+fn open_in(dir: &File, name: &str) -> Result<File, Errno> {
+    let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
+    openat(dir, name, flags, Mode::empty()).map(File::from)
+}
+
+/// Makes the directory if it is missing. Only the caller may be able to change its names.
+fn open_snapshots(source: &File) -> io::Result<File> {
+    let is_new = match mkdirat(source, DIRECTORY, Mode::from_bits_truncate(MODE)) {
+        Err(Errno::EEXIST) => false,
+        made => made.map(|()| true)?,
+    };
+    let snapshots = open_in(source, DIRECTORY)?;
+    let (found, caller) = (snapshots.metadata()?, nix::unistd::geteuid().as_raw());
+    if found.uid() != caller || found.mode() & 0o022 != 0 {
+        let (uid, mode) = (found.uid(), found.mode() & 0o7777);
+        return Err(io::Error::other(format!(
+            "it must belong to user {caller}, and nobody else may write to it; it has user {uid} and mode {mode:o}"
+        )));
+    }
+    if is_new {
+        // The umask or a default ACL may have closed it to the users.
+        snapshots.set_permissions(Permissions::from_mode(MODE))?;
+    }
+    Ok(snapshots)
+}
+
+/// The snapshots of a schedule. Anything else with such a name is somebody's data.
+fn list(snapshots: &File, label: &Label) -> io::Result<Vec<String>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(format!("/proc/self/fd/{}", snapshots.as_raw_fd()))? {
+        let name = entry?.file_name();
+        found.extend(label.own(name.as_bytes()).filter(|name| is_snapshot(snapshots, name)).map(str::to_owned));
+    }
+    Ok(found)
+}
+
+/// No attribute shows that. But only a snapshot refuses its owner the mode that it has already.
+fn is_snapshot(snapshots: &File, name: &str) -> bool {
+    let Ok(top) = open_in(snapshots, name) else { return false };
+    let set = top.metadata().and_then(|found| top.set_permissions(found.permissions()));
+    set.is_err_and(|error| error.kind() == io::ErrorKind::ReadOnlyFilesystem)
+}
+
+/// Returns the name of the new snapshot, and how many files and directories it has.
+fn add(source: &File, snapshots: &File, label: &Label) -> io::Result<(String, u64)> {
+    for _ in 0..NAMES_MAX {
+        let name = label.name_at(now());
+        match clone::copy(source, (snapshots, name.as_bytes()), true) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => std::thread::sleep(Duration::from_secs(1)),
+            copied => return copied.map(|count| (name, count)),
+        }
+    }
+    Err(Errno::EEXIST.into())
+}
+
+/// Whether the cluster has copied earlier snapshots into the new one. A mount does not tell the feature level.
+fn contains_any(snapshots: &File, new: &str, earlier: &[String]) -> bool {
+    let inner = open_in(snapshots, new).and_then(|top| open_in(&top, DIRECTORY));
+    inner.is_ok_and(|inner| earlier.iter().any(|name| open_in(&inner, name).is_ok()))
+}
+
+/// A snapshot goes in one step. It is no error if another run has removed it.
+fn remove(snapshots: &File, name: &str) -> io::Result<()> {
+    match control::remove(snapshots, name.as_bytes()) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.map(drop),
+    }
 }
