@@ -168,7 +168,9 @@ spec:
   replicas: 1
   selector: {matchLabels: {app: holdfast-controller}}
   template:
-    metadata: {labels: {app: holdfast-controller}}
+    metadata:
+      labels: {app: holdfast-controller}
+      annotations: {kubectl.kubernetes.io/default-container: controller}
     spec:
       serviceAccountName: holdfast-controller
       containers:
@@ -185,8 +187,11 @@ spec:
             - {name: HOLDFAST_TLS_KEY, value: /etc/holdfast/client.key}
           resources: {requests: {cpu: 10m, memory: 32Mi}}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
-          volumeMounts: [{name: tls, mountPath: /etc/holdfast, readOnly: true}]
+          volumeMounts:
+            - {name: socket, mountPath: /csi}
+            - {name: tls, mountPath: /etc/holdfast, readOnly: true}
       volumes:
+        - {name: socket, emptyDir: {}}
         - name: tls
           secret: {secretName: holdfast-client, defaultMode: 0400}
 ---

@@ -24,16 +24,16 @@ use std::time::Duration;
 use tonic::transport::{Channel, Endpoint};
 
 /// The driver of one machine, and the controller.
-struct Driver {
+pub struct Driver {
     dir: PathBuf,
-    runtime: tokio::runtime::Runtime,
+    pub runtime: tokio::runtime::Runtime,
     controller: Child,
     node: Option<Child>,
     mounts: Child,
 }
 
 impl Driver {
-    fn start(meta: &str) -> Driver {
+    pub fn start(meta: &str) -> Driver {
         Driver::start_with(meta, &[])
     }
 
@@ -58,11 +58,17 @@ impl Driver {
         self.node = Some(start(&["node", meta, "--node-name", "n1", "--kubelet-dir", kubelet]));
     }
 
+    /// Kills the controller, and starts another one.
+    pub fn restart_controller(&mut self, meta: &str) {
+        self.controller.kill().and_then(|()| self.controller.wait()).expect("ends");
+        self.controller = start(&["controller", meta, "--listen", self.dir.join("controller.sock").to_str().unwrap()]);
+    }
+
     fn own_dir(&self) -> PathBuf {
         self.dir.join("plugins").join(DRIVER)
     }
 
-    fn ask<T>(
+    pub fn ask<T>(
         &self,
         call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     ) -> Result<T, tonic::Status> {
@@ -74,7 +80,7 @@ impl Driver {
         wait_for("the driver", || self.runtime.block_on(endpoint.connect()).ok())
     }
 
-    fn controller(&self) -> ControllerClient<Channel> {
+    pub fn controller(&self) -> ControllerClient<Channel> {
         ControllerClient::new(self.channel(&self.dir.join("controller.sock")))
     }
 
@@ -82,12 +88,12 @@ impl Driver {
         NodeClient::new(self.channel(&self.own_dir().join("csi.sock")))
     }
 
-    fn create(&self, name: &str, bytes: i64) -> Result<Volume, tonic::Status> {
+    pub fn create(&self, name: &str, bytes: i64) -> Result<Volume, tonic::Status> {
         self.create_in(&[], name, bytes)
     }
 
     /// Makes a volume of a class with these parameters.
-    fn create_in(&self, class: &[(&str, &str)], name: &str, bytes: i64) -> Result<Volume, tonic::Status> {
+    pub fn create_in(&self, class: &[(&str, &str)], name: &str, bytes: i64) -> Result<Volume, tonic::Status> {
         let request = CreateVolumeRequest {
             name: name.into(),
             capacity_range: Some(CapacityRange { required_bytes: bytes, limit_bytes: 0 }),
@@ -142,7 +148,7 @@ impl Driver {
         self.ask(self.node().node_unpublish_volume(request)).expect("unpublishes");
     }
 
-    fn delete(&self, volume: &str) -> Result<DeleteVolumeResponse, tonic::Status> {
+    pub fn delete(&self, volume: &str) -> Result<DeleteVolumeResponse, tonic::Status> {
         let request = DeleteVolumeRequest { volume_id: volume.into(), ..Default::default() };
         self.ask(self.controller().delete_volume(request))
     }
@@ -196,7 +202,7 @@ fn start_replaced(dir: &Path, args: &[&str]) -> Child {
     child
 }
 
-fn ability() -> VolumeCapability {
+pub fn ability() -> VolumeCapability {
     VolumeCapability {
         access_mode: Some(AccessMode { mode: Mode::MultiNodeMultiWriter.into() }),
         access_type: Some(AccessType::Mount(MountVolume::default())),

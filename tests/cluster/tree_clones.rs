@@ -21,18 +21,18 @@ const FILES: &str = r#"
     setfattr -n user.color -v green big d; chmod 2755 d/e; chown 1:2 sparse; touch -d 2001-02-03T04:05:06.789 sparse"#;
 
 /// Runs a script in the mounted directory, with `holdfast` as `$0`.
-fn bash(mount: &Mount, script: &str) -> Ended {
+pub fn bash(mount: &Mount, script: &str) -> Ended {
     let mut command = Command::new("bash");
     command.args(["-euc", script]).arg(process::bin("holdfast")).current_dir(&mount.dir).env("LC_ALL", "C");
     process::run(command)
 }
 
-fn inodes(mount: &Mount) -> u64 {
+pub fn inodes(mount: &Mount) -> u64 {
     let found = statvfs(&mount.dir).expect("statfs");
     found.files() - found.files_free()
 }
 
-fn wait_until_swept(mount: &Mount, left: u64) {
+pub fn wait_until_swept(mount: &Mount, left: u64) {
     process::wait_for("the leader to sweep", || (inodes(mount) == left).then_some(()));
 }
 
@@ -96,7 +96,7 @@ fn nobody_changes_a_snapshot_and_rmr_removes_it() {
 }
 
 /// Makes /src with 51 * 2^doublings inodes.
-fn grow(mount: &Mount, doublings: u32) {
+pub fn grow(mount: &Mount, doublings: u32) {
     let files = "mkdir src; for n in {1..50}; do echo $n >src/$n; done";
     bash(mount, &format!("{files}; for n in $(seq {doublings}); do $0 clone src src/d$n; done")).ok("grows");
 }

@@ -172,6 +172,8 @@ fn check_level_1(cluster: &Cluster, mount: &Mount) {
     for file in ["removed/file", "snapshot/ann/file"] {
         assert_eq!(fs::read_to_string(mount.path(file)).expect("reads"), "kept\n");
     }
+    let script = "mkdir daily; trap '$0 rmr daily' EXIT; $0 snapshot daily --label a; $0 snapshot daily --label a";
+    crate::tree_clones::bash(mount, script).refused(1, "feature level 2");
 }
 
 fn check_level_2(cluster: &Cluster, mount: &Mount) {

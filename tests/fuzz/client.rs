@@ -1,6 +1,7 @@
 //! Text that a client reads: names of objects in a bucket, command lines, fstab, and the settings of a volume.
 
 use crate::records::number;
+use holdfast::cli::csi::Label;
 use holdfast::cli::{mount_helper, size};
 use holdfast::fuse::options::MountOptions;
 use holdfast::meta::url::MetaUrl;
@@ -38,6 +39,19 @@ fn names_of_objects() {
     check("object-key", Law::Canonical, make, |text| {
         assert!(keys::block_len(text) <= u64::from(u32::MAX));
         BlockName::parse(text).map(|name| name.key()).ok_or_else(|| "not the name of a block".to_owned())
+    });
+}
+
+#[test]
+fn names_of_scheduled_snapshots() {
+    let make = |random: &mut StdRng| {
+        Label::parse(pick(random, &["auto", "a-1", "7_"])).expect("a label").name_at(random.random_range(0..1 << 33))
+    };
+    check("scheduled-snapshot", Law::Canonical, make, |text| {
+        let mut labels = text.match_indices('-').filter_map(|(at, _)| Label::parse(&text[..at]).ok());
+        let owner = labels.find_map(|label| label.own(text.as_bytes())).ok_or("no schedule owns it")?;
+        assert!(labels.all(|other| other.own(text.as_bytes()).is_none()) && !owner.contains('/'));
+        Ok(owner.to_owned())
     });
 }
 

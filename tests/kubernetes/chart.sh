@@ -38,6 +38,24 @@ has 1 'hostPID: true' "only the pod that keeps the mounts sees all processes"
 has 1 'kind: ResourceQuota' "some clusters want one for system-node-critical"
 has 0 'HOLDFAST_ENCRYPT_KEY' "no volume is encrypted unless somebody says so"
 has 0 'prometheus.io/scrape' "metrics are not open unless somebody says so"
+has 0 'snapshot' "a cluster may lack the snapshot CRDs, and there is no schedule unless somebody says so"
+
+crds=(--api-versions snapshot.storage.k8s.io/v1)
+for values_of in '{}' 'volumeSnapshots: null'; do
+  made=$(make "${crds[@]}" <<<"$values_of")
+  has 1 'kind: VolumeSnapshotClass' "the chart finds the CRDs"
+  has 1 'sig-storage/csi-snapshotter:' "the snapshotter"
+  has 2 '/csi/csi.sock' "it calls the controller"
+done
+made=$(make "${crds[@]}" <<<'volumeSnapshots: {enabled: false}')
+has 0 'snapshot' "VolumeSnapshots can be switched off"
+made=$(make <<<'volumeSnapshots: {enabled: true, deletionPolicy: Retain}')
+has 1 'deletionPolicy: Retain' "and on, where Helm cannot ask the cluster"
+made=$(make <<<'{snapshotSchedule: {cron: "@daily", keep: 30, selector: "tier in (a, b)"}, tlsSecret: ""}')
+has 1 'schedule: "@daily"' "a schedule"
+has 1 '--keep=30' "how many it keeps"
+has 1 '"--selector=tier in (a, b)"' "its claims"
+has 0 'snapshot.storage' "a schedule needs no CRD"
 
 made=$(make <<'END'
 imagePullSecrets: [{name: registry}]
@@ -96,9 +114,10 @@ has 1 'secretName: "main-key"' "and no other"
 made=$(make <<<'{encryptSecret: null, gateway: {enabled: true, encryptSecret: null}}') || wrong "$made"
 has 0 'HOLDFAST_ENCRYPT_KEY' "an upgrade adds no key"
 # `helm upgrade --reuse-values` from 0.1 has none of the newer defaults.
-made=$(make <<<'{controller: null, gateway: null, webdav: null, driver: {cacheSize: null}}') || wrong "$made"
+made=$(make <<<'{snapshotSchedule: null, controller: null, gateway: null, webdav: null, driver: {cacheSize: null}}') || wrong "$made"
 
 refuses cache-size <<<'{driver: {cacheDir: /ssd}, storageClass: {mountOptions: [cache-size=1G]}}'
+refuses keep <<<'snapshotSchedule: {keep: 0}'
 refuses replicas <<<'webdav: {replicas: 2}'
 refuses kubletDir <<<'driver: {kubletDir: /var/lib/kubelet}'
 refuses '0770' <<<'storageClass: {parameters: {mode: 0770}}'

@@ -36,7 +36,7 @@ digest = hashlib.sha256(layer).hexdigest()
 config = json.dumps({
     "architecture": "amd64",
     "os": "linux",
-    "config": {"Cmd": command, "Env": ["PATH=/bin"]},
+    "config": {"Entrypoint": command, "Env": ["PATH=/bin"]},
     "rootfs": {"type": "layers", "diff_ids": [f"sha256:{digest}"]},
 }).encode()
 config_name = hashlib.sha256(config).hexdigest() + ".json"

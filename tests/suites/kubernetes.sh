@@ -2,13 +2,16 @@
 # Holdfast on a real Kubernetes node, as docs/use/kubernetes.md installs it: the chart starts metadata nodes and the
 # driver, claims become volumes, and pods go on while things go wrong.
 #
-#   tests/suites/kubernetes.sh [short|stage]     stage: short, and an encrypted volume with a stage
+#   tests/suites/kubernetes.sh [short|stage|snapshots]
+#
+# stage: short, and an encrypted volume with a stage. snapshots: only the installation, snapshots and clones.
 #
 # Needs root. The first run builds Kubernetes and Helm with Go (10 minutes), unless PATH has their programs.
 # conda-forge's kubernetes-server, kubernetes-node and kubernetes-helm have them. Ends with "N passed, N failed".
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 . "$root/tests/machines/lib.sh"
 . "$root/tests/kubernetes/stage.sh"
+. "$root/tests/kubernetes/snapshots.sh"
 kube=${HOLDFAST_KUBERNETES:-$tools/kubernetes}
 helm_version=3.22.2
 store=10.89.7.1:9100
@@ -181,6 +184,8 @@ no_objects() { [ -z "$(find "$work/objects" -path '*/chunks/*' -type f)" ]; }
 
 at_end() {
   kill "$server" 2>/dev/null && kill -CONT "$server"
+  kill "${snapshot_controller:-}" 2>/dev/null
+  kubectl -n holdfast logs deploy/holdfast-controller --all-containers --tail=1000 >"$work/controller.log" 2>&1
   kubectl get pods -A >"$work/pods.log" 2>&1
   for i in node mounts; do kubectl -n holdfast logs "daemonset/holdfast-$i" --tail=1000; done >"$work/driver.log" 2>&1
   node down
@@ -215,6 +220,11 @@ check "three metadata nodes" kubectl -n holdfast rollout status statefulset/hold
 check "the driver" kubectl -n holdfast rollout status daemonset/holdfast-node --timeout=60s
 check "a Holdfast volume" within 30 format
 check "the manifests for clusters without Helm" manifests_are_current
+if [ "${1:-}" = snapshots ]; then
+  run_snapshots
+  finish
+  exit
+fi
 check "the example of the page" try_example
 check "a claim" claim shared 20Mi
 check "a pod" pod writer shared 'while true; do date >>/v/log; sleep 0.3; done'
@@ -241,6 +251,7 @@ check "it runs" running after
 check "it has the files" in_pod after 'grep -q : /v/log && [ -s /v/big ]'
 [ $# != 0 ] || check "100 claims and 50 pods" many
 check "nothing is left" nothing_is_left
+[ $# != 0 ] || run_snapshots
 [ "${1:-}" = short ] || run_stage
 [ "${1:-}" = short ] || check "both gateways join the volume, without privileges" gateways
 [ "${1:-}" = short ] || check "both pass their probes with HTTPS, too" gateways_with_https

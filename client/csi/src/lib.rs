@@ -1,7 +1,7 @@
 //! The CSI driver: gives pods of Kubernetes volumes that many of them can use at once. Each is a directory
 //! of a Holdfast volume, with a quota. Three processes share the work (deploy/kubernetes):
 //!
-//! - `controller` makes and deletes directories, for claims that it finds in the cluster's API.
+//! - `controller` makes, clones and deletes directories, for claims that it finds in the cluster's API.
 //! - `node` puts a directory at the place where the kubelet wants it. One runs on each machine.
 //! - `keeper` keeps the mounts of its machine. It is a process of its own, so pods go on when the driver ends.
 

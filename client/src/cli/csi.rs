@@ -1,14 +1,16 @@
-//! `holdfast csi`: the arguments of the CSI driver's three processes.
+//! `holdfast csi`: the arguments of the CSI driver's processes.
 
 use super::ClusterFlags;
 use super::stop::Stop;
 use crate::cli::tls::TlsFlags;
 use holdfast_common::error::ClientError;
-use holdfast_csi::controller::{self, ApiAccess, Requests};
+use holdfast_common::schedule::AUTOMATIC;
+use holdfast_csi::controller::{self, ApiAccess, Requests, Schedule};
 use holdfast_csi::{TlsFiles, keeper, node};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+pub use holdfast_common::schedule::Label;
 pub use holdfast_csi::{DRIVER, registration, spec};
 
 const EXAMPLES: &str = "\
@@ -35,6 +37,25 @@ enum What {
         /// Do not look for claims; serve the CSI controller on this socket, for Kubernetes' own provisioner
         #[arg(long, value_name = "SOCKET")]
         listen: Option<PathBuf>,
+        /// With --listen: look for claims nevertheless. The socket is then for Kubernetes' snapshotter
+        #[arg(long, requires = "listen")]
+        claims: bool,
+    },
+    /// Take a snapshot of each claim into its directory .snapshots, and remove its oldest ones
+    Snapshot {
+        #[command(flatten)]
+        cluster: ClusterFlags,
+        /// Keep so many snapshots of this label in each claim, the new one included
+        #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+        keep: u32,
+        /// First part of each snapshot's name
+        #[arg(long, value_name = "LABEL", default_value = AUTOMATIC, value_parser = Label::parse)]
+        label: Label,
+        /// Only claims with these labels, as for kubectl --selector [default: all claims]
+        #[arg(long, value_name = "SELECTOR")]
+        selector: Option<String>,
+        #[command(flatten)]
+        kube: KubeFlags,
     },
     /// Put volumes into pods; once on each machine
     Node {
@@ -76,6 +97,12 @@ struct KubeFlags {
     kube_ca: Option<PathBuf>,
 }
 
+impl From<KubeFlags> for ApiAccess {
+    fn from(flags: KubeFlags) -> ApiAccess {
+        ApiAccess { url: flags.kube_api, token: flags.kube_token, ca: flags.kube_ca }
+    }
+}
+
 /// # Errors
 /// One line that names what to do.
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
@@ -90,11 +117,18 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
 async fn serve(what: What) -> Result<(), ClientError> {
     let mut stop = Stop::listen()?;
     match what {
-        What::Controller { cluster, kube, listen } => {
+        What::Controller { cluster, kube, listen, claims } => {
             let (url, config) = cluster.load()?;
-            let api = ApiAccess { url: kube.kube_api, token: kube.kube_token, ca: kube.kube_ca };
-            let requests = listen.map_or(Requests::Claims(api), Requests::Socket);
+            let requests = match listen {
+                None => Requests::Claims(kube.into()),
+                Some(socket) if claims => Requests::Both(kube.into(), socket),
+                Some(socket) => Requests::Socket(socket),
+            };
             controller::run(url, config, files(cluster.tls), &requests, stop.told()).await
+        }
+        What::Snapshot { cluster, keep, label, selector, kube } => {
+            let schedule = Schedule { selector: selector.unwrap_or_default(), label, keep };
+            controller::take_snapshots(cluster.load()?, &kube.into(), &schedule, stop.told()).await
         }
         What::Node { cluster, node_name, kubelet } => {
             node::run(cluster.load()?.0, node_name, &kubelet.kubelet_dir, stop.told()).await

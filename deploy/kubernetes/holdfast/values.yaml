@@ -102,3 +102,22 @@ storageClass:
   parameters: {}
   # As for `holdfast mount -o`.
   mountOptions: []
+
+# VolumeSnapshots need Kubernetes' snapshot CRDs and its snapshot controller, which the chart does not install.
+volumeSnapshots:
+  # true, false, or auto: if the cluster has the CRDs when Helm runs.
+  enabled: auto
+  # Kubernetes' snapshotter, which runs beside the controller.
+  image: registry.k8s.io/sig-storage/csi-snapshotter:v8.4.0
+  # The VolumeSnapshotClass. It is the default one for this driver.
+  className: holdfast
+  deletionPolicy: Delete
+
+# Snapshots in the directory .snapshots of each claim, from which pods copy files back. They need no CRD.
+snapshotSchedule:
+  # When, as for a CronJob: "0 3 * * *". Empty: never.
+  cron: ""
+  # How many each claim keeps.
+  keep: 7
+  # Only claims with these labels, such as snapshots=daily. Empty: all claims of this driver.
+  selector: ""

@@ -1,1 +1,4 @@
-//! Snapshots on a schedule.
+//! Snapshots on a schedule, and snapshots and clones in the CSI driver.
+
+mod claims;
+mod schedule;

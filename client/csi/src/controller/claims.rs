@@ -7,6 +7,7 @@ use super::jobs::{
     Job, capacity, is_our_claim, is_our_volume, jobs, name_of, requested, volume_for, without_finalizer,
 };
 use super::kube::{Kube, Refusal, Seen, Send, text};
+use super::sources;
 use super::volumes::Volumes;
 use crate::DRIVER;
 use crate::spec::volume_capability::access_mode::Mode;
@@ -20,12 +21,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use tokio::task::JoinSet;
 
-const CLAIMS: &str = "/api/v1/persistentvolumeclaims";
-const VOLUMES: &str = "/api/v1/persistentvolumes";
+pub const CLAIMS: &str = "/api/v1/persistentvolumeclaims";
+pub const VOLUMES: &str = "/api/v1/persistentvolumes";
 const CLASSES: &str = "/apis/storage.k8s.io/v1/storageclasses";
-/// Jobs at the same time. Deletions may take long, so they get only a part.
+/// Jobs at the same time. Deletions and clones may take long, so they get only a part.
 const JOBS_MAX: usize = 32;
-const DELETIONS_MAX: usize = 8;
+const LONG_JOBS_MAX: usize = 8;
 /// Pause after a job that failed. It doubles each time.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(120);
@@ -53,28 +54,28 @@ pub async fn run(kube: Arc<Kube>, volumes: Arc<Volumes>) {
     }
     let provisioner = Arc::new(Provisioner { kube, volumes });
     let mut tried: HashMap<String, Tried> = HashMap::new();
-    let (mut running, mut deletions) = (JoinSet::new(), 0);
+    let (mut running, mut long_jobs) = (JoinSet::new(), 0);
     loop {
         let due = jobs(&seen[0].objects.lock(), &seen[1].objects.lock());
         tried.retain(|id, last| last.next.is_none() || due.iter().any(|job| job.id() == *id));
         for job in due {
-            let (id, deletes) = (job.id(), matches!(job, Job::Delete(_)));
+            let (id, is_long) = (job.id(), job.is_long());
             let last = tried.entry(id.clone()).or_insert(Tried { next: Some(Instant::now()), pause: Duration::ZERO });
             let is_due = last.next.is_some_and(|next| next <= Instant::now());
-            if !is_due || running.len() >= JOBS_MAX || (deletes && deletions >= DELETIONS_MAX) {
+            if !is_due || running.len() >= JOBS_MAX || (is_long && long_jobs >= LONG_JOBS_MAX) {
                 continue;
             }
             last.next = None;
-            deletions += usize::from(deletes);
+            long_jobs += usize::from(is_long);
             let provisioner = provisioner.clone();
-            running.spawn(async move { (id, deletes, provisioner.work(job).await) });
+            running.spawn(async move { (id, is_long, provisioner.work(job).await) });
         }
         tokio::select! {
             () = seen[0].changed.notified() => {}
             () = seen[1].changed.notified() => {}
             () = tokio::time::sleep(PAUSE_MIN) => {}
-            Some(Ok((id, deletes, done))) = running.join_next() => {
-                deletions -= usize::from(deletes);
+            Some(Ok((id, is_long, done))) = running.join_next() => {
+                long_jobs -= usize::from(is_long);
                 if let Some(last) = tried.get_mut(&id) {
                     last.pause = if done { Duration::ZERO } else { (last.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX) };
                     last.next = Some(Instant::now() + last.pause.max(SHOWS_WITHIN));
@@ -118,9 +119,6 @@ impl Provisioner {
         if claim["spec"]["volumeMode"] == "Block" {
             return Err("volumeMode Block is not supported".to_owned());
         }
-        if !claim["spec"]["dataSource"].is_null() || !claim["spec"]["dataSourceRef"].is_null() {
-            return Err("a claim cannot begin with the data of another one: copy it in a pod".to_owned());
-        }
         let wanted = requested(claim).and_then(|bytes| i64::try_from(bytes).ok()).ok_or("the claim names no size")?;
         let mode = AccessMode { mode: Mode::MultiNodeMultiWriter.into() };
         let ability =
@@ -130,6 +128,7 @@ impl Provisioner {
             capacity_range: Some(CapacityRange { required_bytes: wanted, limit_bytes: 0 }),
             volume_capabilities: vec![ability],
             parameters,
+            volume_content_source: sources::of(&self.kube, claim).await?,
             ..Default::default()
         };
         let made = self.volumes.create(request).await.map_err(|status| status.message().to_owned())?;

@@ -1,5 +1,6 @@
 //! Pure: what the parameters of a StorageClass say about its volumes.
 
+use super::dirs::OWN;
 use crate::mounts::digest;
 use crate::volume_id::VolumeId;
 use holdfast_proto::limits::volume_name_ok;
@@ -13,7 +14,7 @@ const MODE: u32 = 0o777;
 const PARAMETERS: &str = "volume, directory, mode, uid and gid";
 
 /// Parameters with this prefix have the same meaning for all drivers.
-const COMMON: &str = "csi.storage.k8s.io/";
+pub const COMMON: &str = "csi.storage.k8s.io/";
 /// Those that name the object for which a volume is made. Kubernetes' own provisioner adds them to those of the class,
 /// with --extra-create-metadata. A pattern may use them, as ${pvc.name}.
 const CLAIM: [(&str, &str); 3] =
@@ -152,15 +153,26 @@ impl Class {
     /// The directory's path is too long or invalid.
     pub fn volume_id(&self, name: &str, parameters: &Parameters) -> Result<VolumeId, String> {
         let directory = fill(&self.directory, parameters)?;
-        let above = if directory.is_empty() { String::new() } else { format!("{directory}/") };
-        let room = ID_BYTES_MAX.saturating_sub(self.volume.len() + 1 + above.len());
-        let whole = file_name(name);
-        let short = if whole.len() <= room { whole } else { shortened(&whole, room) };
-        let id = VolumeId { volume: self.volume.clone(), path: format!("{above}{short}") };
-        match VolumeId::parse(&id.to_string()) {
-            Some(same) if same == id => Ok(id),
-            _ => Err(format!("directory \"{directory}\" is invalid or too long")),
+        if directory.split('/').next() == Some(OWN) {
+            return Err(format!("directory \"{directory}\" is the driver's own: choose one outside of /{OWN}"));
         }
+        id_in(&self.volume, &directory, name)
+    }
+}
+
+/// The id of a volume or snapshot with this name in a directory.
+///
+/// # Errors
+/// The directory's path is too long or invalid.
+pub fn id_in(volume: &str, directory: &str, name: &str) -> Result<VolumeId, String> {
+    let above = if directory.is_empty() { String::new() } else { format!("{directory}/") };
+    let room = ID_BYTES_MAX.saturating_sub(volume.len() + 1 + above.len());
+    let whole = file_name(name);
+    let short = if whole.len() <= room { whole } else { shortened(&whole, room) };
+    let id = VolumeId { volume: volume.to_owned(), path: format!("{above}{short}") };
+    match VolumeId::parse(&id.to_string()) {
+        Some(same) if same == id => Ok(id),
+        _ => Err(format!("directory \"{directory}\" is invalid or too long")),
     }
 }
 

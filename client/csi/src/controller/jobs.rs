@@ -36,6 +36,14 @@ impl Job {
             Job::Delete(volume) | Job::Forget(volume) => uid(volume),
         }
     }
+
+    /// Whether its time grows with the number of files.
+    pub fn is_long(&self) -> bool {
+        match self {
+            Job::Make(claim) => !claim["spec"]["dataSourceRef"].is_null() || !claim["spec"]["dataSource"].is_null(),
+            job => matches!(job, Job::Delete(_)),
+        }
+    }
 }
 
 pub fn is_our_claim(claim: &Value) -> bool {

@@ -132,18 +132,35 @@ impl Kube {
         }
     }
 
+    /// The objects of one kind that fit a label selector and `keeps`, by uid. Also the version of that list.
+    ///
+    /// # Errors
+    /// Status 400: the selector is invalid.
+    pub async fn list(
+        &self,
+        path: &str,
+        selector: &str,
+        keeps: fn(&Value) -> bool,
+    ) -> Result<(HashMap<String, Value>, String), Refusal> {
+        let url = reqwest::Url::parse(&format!("{}{path}?limit={PAGE}", self.url));
+        let url = url.map_err(|error| Refusal { status: 0, message: error.to_string() })?;
+        let (mut all, mut next) = (HashMap::new(), String::new());
+        loop {
+            let mut url = url.clone();
+            url.query_pairs_mut().append_pair("labelSelector", selector).append_pair("continue", &next);
+            let page = self.value(self.http.get(url)).await?;
+            let objects = page["items"].as_array().into_iter().flatten().filter(|object| keeps(object));
+            all.extend(objects.map(|object| (uid(object), object.clone())));
+            next = text(&page["metadata"]["continue"]);
+            if next.is_empty() {
+                return Ok((all, text(&page["metadata"]["resourceVersion"])));
+            }
+        }
+    }
+
     /// Lists all objects, and then follows their changes, until the server has forgotten what came next.
     async fn follow_once(&self, path: &str, seen: &Seen) -> Result<(), Refusal> {
-        let (mut all, mut next) = (HashMap::new(), String::new());
-        let mut version = loop {
-            let page = self.get(&format!("{path}?limit={PAGE}&continue={next}")).await?;
-            let objects = page["items"].as_array().into_iter().flatten().filter(|object| (seen.keeps)(object));
-            all.extend(objects.map(|object| (uid(object), object.clone())));
-            next = page["metadata"]["continue"].as_str().unwrap_or_default().to_owned();
-            if next.is_empty() {
-                break text(&page["metadata"]["resourceVersion"]);
-            }
-        };
+        let (all, mut version) = self.list(path, "", seen.keeps).await?;
         *seen.objects.lock() = all;
         seen.changed.notify_one();
         loop {

@@ -1,14 +1,22 @@
-//! The process that makes, enlarges and deletes volumes. `volumes` does that, for `claims` or for callers of a socket.
+//! The process that makes, enlarges and deletes volumes and their snapshots. `volumes` does that, for `claims` and for
+//! callers of a socket.
 
 mod claims;
 mod class;
+mod clones;
+mod dirs;
 mod jobs;
 mod kube;
 mod quantity;
+mod schedule;
+mod snapshots;
+mod sources;
+mod turns;
 mod volumes;
 
 pub(crate) use jobs::SECRET_ATTRIBUTE;
 pub use kube::ApiAccess;
+pub use schedule::Schedule;
 pub(crate) use volumes::check_abilities;
 
 use self::kube::Kube;
@@ -33,6 +41,8 @@ pub enum Requests {
     Claims(ApiAccess),
     /// Kubernetes' own provisioner calls it on this socket.
     Socket(PathBuf),
+    /// It follows the claims, and Kubernetes' snapshotter calls it on the socket.
+    Both(ApiAccess, PathBuf),
 }
 
 /// Works until `stop` resolves, and then ends its sessions. A renewed certificate in `tls` replaces that of `config`.
@@ -48,21 +58,46 @@ pub async fn run(
 ) -> Result<(), ClientError> {
     let volumes = Arc::new(Volumes::new(url, config));
     tokio::spawn(volumes.clone().renew_certificate(Certificate::new(tls)));
-    match requests {
-        Requests::Socket(socket) => {
-            let server = Server::builder()
-                .add_service(IdentityServer::new(Driver))
-                .add_service(ControllerServer::new(volumes.clone()));
-            serve(server.serve_with_incoming_shutdown(listen(socket)?, stop.map(drop))).await?;
-        }
-        Requests::Claims(access) => {
-            let kube = Arc::new(Kube::new(access)?);
-            tokio::select! {
-                () = claims::run(kube, volumes.clone()) => {}
-                _ = stop => {}
-            }
-        }
+    let (access, socket) = match requests {
+        Requests::Claims(access) => (Some(access), None),
+        Requests::Socket(socket) => (None, Some(socket)),
+        Requests::Both(access, socket) => (Some(access), Some(socket)),
+    };
+    let (kube, socket) = (access.map(Kube::new).transpose()?, socket.map(|socket| listen(socket)).transpose()?);
+    let claims = async {
+        let Some(kube) = kube else { return std::future::pending().await };
+        claims::run(Arc::new(kube), volumes.clone()).await;
+    };
+    let calls = async {
+        let Some(socket) = socket else { return stop.map(|_| Ok(())).await };
+        let server = Server::builder()
+            .add_service(IdentityServer::new(Driver))
+            .add_service(ControllerServer::new(volumes.clone()));
+        serve(server.serve_with_incoming_shutdown(socket, stop.map(drop))).await
+    };
+    tokio::select! {
+        () = claims => {}
+        served = calls => served?,
     }
     volumes.close().await;
     Ok(())
+}
+
+/// Takes one scheduled snapshot of each claim, and removes its oldest ones.
+///
+/// # Errors
+/// The API cannot be used, a claim has failed, or `stop` has resolved before the end.
+pub async fn take_snapshots(
+    (url, config): (MetaUrl, MetaConfig),
+    access: &ApiAccess,
+    schedule: &Schedule,
+    stop: impl Future,
+) -> Result<(), ClientError> {
+    let (kube, volumes) = (Kube::new(access)?, Volumes::new(url, config));
+    let done = tokio::select! {
+        done = schedule::run(&kube, &volumes, schedule) => done,
+        _ = stop => Err(ClientError::Failed("stopped before each claim had its snapshot".to_owned())),
+    };
+    volumes.close().await;
+    done
 }

@@ -1,6 +1,9 @@
 //! The controller service: makes, enlarges and deletes volumes. A volume is a directory with its own quota.
 
 use super::class::{Class, Parameters};
+use super::clones;
+use super::dirs::{self, OWN, capacity};
+use super::turns::Turns;
 use crate::certificate::Certificate;
 use crate::spec::controller_server::Controller;
 use crate::spec::controller_service_capability::{Rpc, Type, rpc};
@@ -11,10 +14,10 @@ use holdfast_admin::tree::Tree;
 use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::url::MetaUrl;
-use holdfast_proto::{FsErrno, pb};
+use holdfast_proto::FsErrno;
 use holdfast_volume::Error;
 use holdfast_volume::layers::Purpose;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -30,11 +33,13 @@ pub struct Volumes {
     config: parking_lot::Mutex<MetaConfig>,
     /// A session in each Holdfast volume that was used.
     trees: Mutex<HashMap<String, Arc<Tree>>>,
+    pub(super) turns: Turns,
 }
 
-fn status(error: ClientError) -> Status {
+pub(super) fn status(error: ClientError) -> Status {
     match error {
         ClientError::Refused(FsErrno::NoSpc) => Status::resource_exhausted("the Holdfast volume is full"),
+        ClientError::Refused(FsErrno::DQuot) => Status::resource_exhausted("the quota of a user or group is full"),
         ClientError::Refused(errno @ (FsErrno::NoEnt | FsErrno::Stale)) => Status::not_found(errno.to_string()),
         ClientError::Refused(errno) => Status::failed_precondition(errno.to_string()),
         ClientError::Usage(why) => Status::invalid_argument(why),
@@ -74,7 +79,7 @@ fn sizes(range: Option<CapacityRange>) -> Result<(u64, u64), Status> {
 
 impl Volumes {
     pub fn new(url: MetaUrl, config: MetaConfig) -> Volumes {
-        Volumes { url, config: config.into(), trees: Mutex::default() }
+        Volumes { url, config: config.into(), trees: Mutex::default(), turns: Turns::default() }
     }
 
     async fn tree(&self, volume: &str) -> Result<Arc<Tree>, Status> {
@@ -122,8 +127,24 @@ impl Volumes {
         Class::parse(parameters, self.url.volume().ok()).map_err(Status::invalid_argument)
     }
 
-    /// The volume with this id. None: there is none.
-    async fn find(&self, id: &str) -> Result<Option<(Arc<Tree>, VolumeId, u64)>, Status> {
+    /// The default Holdfast volume, and all that were used.
+    pub(super) async fn known_volumes(&self) -> BTreeSet<String> {
+        self.trees.lock().await.keys().cloned().chain(self.url.volume().ok().map(str::to_owned)).collect()
+    }
+
+    /// A volume whose files may be copied. The controller reads everything, and a claim's own identity may not. So this
+    /// is never a whole Holdfast volume, or a directory that somebody else has made.
+    pub(super) async fn find_source(&self, id: &str) -> Result<(Arc<Tree>, u64), Status> {
+        let (tree, id, ino) = self.find(id).await?.ok_or_else(|| no_volume(id))?;
+        if id.is_whole() || id.path.split('/').next() == Some(OWN) || !tree.has_quota(ino).await.map_err(status)? {
+            let why = format!("this driver has not made the volume {id}: use `holdfast snapshot` on a mount");
+            return Err(Status::invalid_argument(why));
+        }
+        Ok((tree, ino))
+    }
+
+    /// The directory with this id. None: there is none.
+    pub(super) async fn find(&self, id: &str) -> Result<Option<(Arc<Tree>, VolumeId, u64)>, Status> {
         let Some(id) = VolumeId::parse(id) else { return Ok(None) };
         let tree = match self.tree(&id.volume).await {
             Err(status) if status.code() == tonic::Code::NotFound => return Ok(None),
@@ -143,15 +164,17 @@ impl Volumes {
             return Err(Status::invalid_argument("no name is given"));
         }
         check_abilities(&request.volume_capabilities)?;
-        if request.volume_content_source.is_some() {
-            let why = "clones and snapshots of claims are not supported: use `holdfast clone` on a mount";
-            return Err(Status::invalid_argument(why));
-        }
         let class = self.class(&request.parameters)?;
         let id = class.volume_id(&request.name, &request.parameters).map_err(Status::invalid_argument)?;
         let (wanted, most) = sizes(request.capacity_range)?;
+        if let Some(source) = request.volume_content_source {
+            return self.create_from(source, id, (wanted, most)).await;
+        }
         let tree = self.tree(&id.volume).await?;
-        let (ino, _) = tree.make_dirs(&id.path, class.mode).await.map_err(status)?;
+        let (ino, is_new) = tree.make_dirs(&id.path, class.mode).await.map_err(status)?;
+        if !is_new && dirs::note(&tree, ino).await.map_err(status)?.is_some() {
+            return Err(Status::already_exists("the volume exists, and has a source"));
+        }
         let found = tree.quota(ino).await.map_err(status)?.limits.unwrap_or_default().capacity_bytes;
         let fits = found >= wanted && (most == 0 || found <= most);
         let capacity = match found {
@@ -169,11 +192,41 @@ impl Volumes {
         Ok(Volume { capacity_bytes: capacity as i64, volume_id: id.to_string(), ..Default::default() })
     }
 
+    /// The volume keeps the owner and mode of its source.
+    async fn create_from(
+        &self,
+        from: VolumeContentSource,
+        id: VolumeId,
+        (wanted, most): (u64, u64),
+    ) -> Result<Volume, Status> {
+        let (volume_id, source_id) = (id.to_string(), clones::id_of(&from)?);
+        let turn = self.turns.take(&volume_id, Some(source_id))?;
+        // A repeated call succeeds also if the source is gone by now.
+        if let Some((tree, ..)) = self.find(&volume_id).await? {
+            clones::tidy(&tree, &id).await.map_err(status)?;
+        } else {
+            let source = self.source(&from, &id.volume).await?;
+            let bytes = if wanted == 0 { source.bytes } else { wanted };
+            if bytes < source.bytes {
+                return Err(clones::too_small(source_id, source.bytes, bytes));
+            }
+            turn.finish(clones::make(source, id, bytes)).await?;
+        }
+        let (tree, _, ino) = self.find(&volume_id).await?.ok_or_else(|| no_volume(&volume_id))?;
+        let (found, _) = dirs::room(&tree, ino).await.map_err(status)?;
+        let is_same = dirs::note(&tree, ino).await.map_err(status)?.as_deref() == Some(source_id);
+        if !is_same || found < wanted || (most != 0 && found > most) {
+            return Err(Status::already_exists(format!("the volume exists, with {found} bytes or another source")));
+        }
+        Ok(Volume { capacity_bytes: found as i64, volume_id, content_source: Some(from), ..Default::default() })
+    }
+
     /// Deletes a volume with all its files. Returns when they are gone. If it is interrupted, the next call goes on.
     ///
     /// # Errors
     /// The cluster does not answer, or the directory was not made by this driver.
     pub async fn delete(&self, id: &str) -> Result<(), Status> {
+        let _turn = self.turns.take(id, None)?;
         let Some((tree, id, ino)) = self.find(id).await? else { return Ok(()) };
         check_is_part(&id)?;
         if !tree.has_quota(ino).await.map_err(status)? {
@@ -202,10 +255,6 @@ impl Volumes {
     }
 }
 
-fn capacity(bytes: u64) -> pb::QuotaLimits {
-    pb::QuotaLimits { capacity_bytes: bytes, inodes_max: 0 }
-}
-
 /// Only people delete or limit a whole Holdfast volume.
 fn check_is_part(id: &VolumeId) -> Result<(), Status> {
     if !id.is_whole() {
@@ -217,7 +266,7 @@ fn check_is_part(id: &VolumeId) -> Result<(), Status> {
     )))
 }
 
-fn no_volume(id: &str) -> Status {
+pub(super) fn no_volume(id: &str) -> Status {
     Status::not_found(format!("there is no volume \"{id}\""))
 }
 
@@ -277,6 +326,22 @@ impl Controller for Arc<Volumes> {
         Ok(Response::new(ValidateVolumeCapabilitiesResponse { confirmed, message }))
     }
 
+    async fn create_snapshot(&self, request: Request<CreateSnapshotRequest>) -> Answer<CreateSnapshotResponse> {
+        let snapshot = Volumes::create_snapshot(self, request.into_inner()).await?;
+        Ok(Response::new(CreateSnapshotResponse { snapshot: Some(snapshot) }))
+    }
+
+    async fn delete_snapshot(&self, request: Request<DeleteSnapshotRequest>) -> Answer<DeleteSnapshotResponse> {
+        match request.get_ref().snapshot_id.as_str() {
+            "" => Err(Status::invalid_argument("no snapshot is given")),
+            id => Volumes::delete_snapshot(self, id).await.map(|()| Response::new(DeleteSnapshotResponse {})),
+        }
+    }
+
+    async fn list_snapshots(&self, request: Request<ListSnapshotsRequest>) -> Answer<ListSnapshotsResponse> {
+        Volumes::list_snapshots(self, request.into_inner()).await.map(Response::new)
+    }
+
     async fn get_capacity(&self, request: Request<GetCapacityRequest>) -> Answer<GetCapacityResponse> {
         let class = self.class(&request.get_ref().parameters)?;
         let free = self.tree(&class.volume).await?.free_bytes().await.map_err(status)?;
@@ -288,7 +353,14 @@ impl Controller for Arc<Volumes> {
         &self,
         _: Request<ControllerGetCapabilitiesRequest>,
     ) -> Answer<ControllerGetCapabilitiesResponse> {
-        let can = [rpc::Type::CreateDeleteVolume, rpc::Type::ExpandVolume, rpc::Type::GetCapacity];
+        let can = [
+            rpc::Type::CreateDeleteVolume,
+            rpc::Type::ExpandVolume,
+            rpc::Type::GetCapacity,
+            rpc::Type::CreateDeleteSnapshot,
+            rpc::Type::ListSnapshots,
+            rpc::Type::CloneVolume,
+        ];
         let ability = |ability: rpc::Type| ControllerServiceCapability {
             r#type: Some(Type::Rpc(Rpc { r#type: ability.into() })),
         };

@@ -65,6 +65,20 @@ tolerations: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end -}}
 
+{{- /* A container that needs little, and no privilege. */ -}}
+{{- define "holdfast.smallContainer" -}}
+resources: {requests: {cpu: 10m, memory: 32Mi}}
+securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+{{- end -}}
+
+{{- /* Empty if the driver serves no VolumeSnapshots. */ -}}
+{{- define "holdfast.hasVolumeSnapshots" -}}
+{{- $wanted := toString (dig "enabled" "auto" (.Values.volumeSnapshots | default dict)) -}}
+{{- if or (eq $wanted "true") (and (eq $wanted "auto") (.Capabilities.APIVersions.Has "snapshot.storage.k8s.io/v1")) -}}
+yes
+{{- end -}}
+{{- end -}}
+
 {{- /* Asks a metadata node how it is, on its own machine. */ -}}
 {{- define "holdfast.ask" -}}
 exec 3<>/dev/tcp/127.0.0.1/9470 && printf 'GET /{{ . }} HTTP/1.0\r\n\r\n' >&3 && head -n 1 <&3 | grep -q ' 200 '

@@ -19,6 +19,7 @@ metadata: {name: holdfast-controller}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: holdfast-controller}
 subjects: [{kind: ServiceAccount, name: holdfast-controller, namespace: {{ .Release.Namespace }}}]
 ---
+{{- $snapshots := include "holdfast.hasVolumeSnapshots" . }}
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: holdfast-controller}
@@ -26,7 +27,9 @@ spec:
   replicas: 1
   selector: {matchLabels: {app: holdfast-controller}}
   template:
-    metadata: {labels: {app: holdfast-controller}}
+    metadata:
+      labels: {app: holdfast-controller}
+      annotations: {kubectl.kubernetes.io/default-container: controller}
     spec:
       serviceAccountName: holdfast-controller
       {{- include "holdfast.pod" (dict "root" . "on" (.Values.controller | default dict)) | nindent 6 }}
@@ -34,9 +37,20 @@ spec:
         - name: controller
           image: {{ .Values.image }}
           imagePullPolicy: {{ .Values.imagePullPolicy }}
-          command: [holdfast, csi, controller]
+          command: [holdfast, csi, controller{{ if $snapshots }}, --claims, --listen, /csi/csi.sock{{ end }}]
           env: {{- include "holdfast.env" . | nindent 12 }}
-          resources: {requests: {cpu: 10m, memory: 32Mi}}
-          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
-          volumeMounts: [{{- if .Values.tlsSecret }}{name: tls, mountPath: /etc/holdfast, readOnly: true}{{ end }}]
-      volumes: {{- include "holdfast.tlsVolume" . | default "[]" | nindent 8 }}
+          {{- include "holdfast.smallContainer" . | nindent 10 }}
+          volumeMounts:
+            - {name: socket, mountPath: /csi}
+            {{- include "holdfast.tlsMount" . | nindent 12 }}
+        {{- if $snapshots }}
+        - name: snapshotter
+          image: {{ (.Values.volumeSnapshots | default dict).image | default "registry.k8s.io/sig-storage/csi-snapshotter:v8.4.0" }}
+          imagePullPolicy: {{ .Values.imagePullPolicy }}
+          args: [--csi-address=/csi/csi.sock]
+          {{- include "holdfast.smallContainer" . | nindent 10 }}
+          volumeMounts: [{name: socket, mountPath: /csi}]
+        {{- end }}
+      volumes:
+        - {name: socket, emptyDir: {}}
+        {{- include "holdfast.tlsVolume" . | nindent 8 }}

@@ -1,0 +1,88 @@
+//! Scheduled snapshots of claims: what `holdfast snapshot` does on a mount, for each claim and without one.
+//!
+//! A claim's `.snapshots` has a quota of its own, so snapshots take no room from the claim.
+
+use super::claims::{CLAIMS, VOLUMES};
+use super::dirs::{self, capacity};
+use super::jobs::{is_our_claim, is_our_volume};
+use super::kube::{Kube, text};
+use super::volumes::{Volumes, status};
+use holdfast_admin::time::now;
+use holdfast_admin::tree::Tree;
+use holdfast_common::error::ClientError;
+use holdfast_common::schedule::{self, DIRECTORY, Label, MODE, NEEDS_LEVEL};
+use holdfast_meta::MetaApi;
+use holdfast_proto::pb::Attr;
+use holdfast_proto::version::Feature;
+use std::collections::HashSet;
+
+/// Which claims get a snapshot, and how many each keeps.
+#[derive(Clone, Debug)]
+pub struct Schedule {
+    /// A label selector of Kubernetes. Empty: all claims of this driver.
+    pub selector: String,
+    pub label: Label,
+    pub keep: u32,
+}
+
+/// A claim that fails does not stop the others.
+pub async fn run(kube: &Kube, volumes: &Volumes, schedule: &Schedule) -> Result<(), ClientError> {
+    let list = async |path, selector, keeps| {
+        kube.list(path, selector, keeps)
+            .await
+            .map(|(all, _)| all)
+            .map_err(|error| ClientError::Failed(error.to_string()))
+    };
+    let claims = list(CLAIMS, schedule.selector.as_str(), is_our_claim as fn(&_) -> _).await?;
+    let staying = claims.iter().filter(|(_, claim)| claim["metadata"]["deletionTimestamp"].is_null());
+    let wanted: HashSet<&String> = staying.map(|(uid, _)| uid).collect();
+    let (mut count, mut failed) = (0, 0);
+    for volume in list(VOLUMES, "", is_our_volume).await?.values() {
+        let (claim, id) = (&volume["spec"]["claimRef"], text(&volume["spec"]["csi"]["volumeHandle"]));
+        if !wanted.contains(&text(&claim["uid"])) {
+            continue;
+        }
+        let claim = format!("{}/{}", text(&claim["namespace"]), text(&claim["name"]));
+        let taken = async {
+            let (tree, ino) = volumes.find_source(&id).await?;
+            take(&tree, ino, schedule).await.map_err(status)
+        };
+        count += 1;
+        match taken.await {
+            Ok(name) => tracing::info!(claim, name, "took a snapshot"),
+            Err(status) => {
+                tracing::error!(claim, why = status.message(), "cannot take a snapshot");
+                failed += 1;
+            }
+        }
+    }
+    if failed == 0 { Ok(()) } else { Err(ClientError::Failed(format!("{failed} of {count} claims have failed"))) }
+}
+
+/// Returns the name of the new snapshot.
+async fn take(tree: &Tree, ino: u64, schedule: &Schedule) -> Result<String, ClientError> {
+    if !Feature::SnapshotsSkipSnapshots.is_at(tree.meta.level()) {
+        return Err(ClientError::Failed(NEEDS_LEVEL.to_owned()));
+    }
+    let dir = dirs::make(tree, (ino, DIRECTORY), MODE).await?;
+    let entries = dirs::list(tree, dir).await?;
+    if !entries.is_empty() && !tree.has_quota(dir).await? {
+        return Err(ClientError::Failed(format!("the claim has a directory {DIRECTORY} of its own: rename it")));
+    }
+    let is_own = |(name, attr): &(String, Attr)| attr.read_only && schedule.label.own(name.as_bytes()).is_some();
+    let earlier = entries.into_iter().filter(is_own).map(|(name, _)| name).collect();
+    let (limit, used) = dirs::room(tree, ino).await?;
+    let name = schedule.label.name_at(now());
+    // The new one has room, also after `keep` was lowered. Afterwards a pod that writes there meets the usual limit.
+    let usual = limit.saturating_mul(u64::from(schedule.keep) + 1);
+    tree.set_limits(dir, capacity(usual)).await?;
+    let needed = dirs::room(tree, dir).await?.1.saturating_add(limit.max(used));
+    tree.set_limits(dir, capacity(if limit == 0 { 0 } else { usual.max(needed) })).await?;
+    let taken = dirs::clone(tree, ino, (dir, &name), true).await;
+    tree.set_limits(dir, capacity(usual)).await?;
+    taken?;
+    for name in schedule::expired(earlier, schedule.keep) {
+        dirs::remove_snapshot(tree, (dir, &name)).await?;
+    }
+    Ok(name)
+}

@@ -1,0 +1,103 @@
+//! `holdfast snapshot`: what it keeps, what it never removes, and who gets files back.
+
+use crate::tree_clones::{bash, inodes, wait_until_swept};
+use crate::trees::holdfast;
+use holdfast_tests::mount::Mount;
+use holdfast_tests::{process, shared};
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+pub fn names(dir: &Path) -> Vec<String> {
+    let entries = fs::read_dir(dir).expect("lists");
+    let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    names.sort();
+    names
+}
+
+#[test]
+fn the_tenth_snapshot_is_as_small_as_the_first_and_the_oldest_go() {
+    let (_, mount) = shared::own_volume();
+    bash(&mount, "mkdir d; touch d/{1..20}; for n in {1..10}; do $0 snapshot d --label l$n; done").ok("snapshots");
+    assert_eq!(inodes(&mount), 11 * 22);
+    let script =
+        "for n in 1 2 3; do echo $n >d/1; $0 snapshot d --label l1 --keep 2 >&2; done; cat d/.snapshots/l1-*/1";
+    assert_eq!(bash(&mount, script).ok("keeps two").stdout, "2\n3\n");
+    wait_until_swept(&mount, 12 * 22);
+    shared::check_invariants();
+}
+
+#[test]
+fn only_snapshots_of_the_schedule_are_removed_and_none_after_a_failure() {
+    let (meta, mount) = shared::own_volume();
+    let script = "mkdir -p d/sub; echo data >d/sub/f; mkdir -m 755 d/.snapshots; cd d/.snapshots
+        for name in a-2001-01-01T000000Z a-2999-01-01T000000Z a-b-2001-01-01T000000Z a-before-upgrade; do
+            $0 clone --read-only ../sub $name
+        done
+        mkdir a-2002-01-01T000000Z; touch a-2002-01-01T000000Z/f; ln -s a-before-upgrade a-2003-01-01T000000Z";
+    bash(&mount, script).ok("files");
+    let before = names(&mount.path("d/.snapshots"));
+    shared::cluster().holdfast(&["quota", "set", &meta, "/d", "--inodes", "15"]).ok("a quota");
+    bash(&mount, "$0 snapshot d --label a --keep 1").refused(1, "No space left");
+    assert_eq!(names(&mount.path("d/.snapshots")), before);
+    shared::cluster().holdfast(&["quota", "set", &meta, "/d/.snapshots", "--inodes", "100"]).ok("its own quota");
+    // A directory that fails does not stop the next one.
+    bash(&mount, "$0 snapshot missing d --label a --keep 1").refused(1, "missing: No such file");
+    let (old, new): (Vec<_>, Vec<_>) =
+        names(&mount.path("d/.snapshots")).into_iter().partition(|it| before.contains(it));
+    assert_eq!(old, ["a-2002-01-01T000000Z", "a-2003-01-01T000000Z", "a-b-2001-01-01T000000Z", "a-before-upgrade"]);
+    assert_eq!(new.len(), 1, "the new one stays, although the clock was set back");
+}
+
+#[test]
+fn a_user_copies_his_file_back_and_reads_no_more_than_before() {
+    let (meta, _) = shared::own_volume();
+    shared::cluster().holdfast(&["config", &meta, "--trash-days", "1"]).ok("a trash");
+    let mount = Mount::start_with(&meta, &["-o", "allow_other"]);
+    let script = "chmod 755 .; umask 077; mkdir ann; echo thesis >ann/f; chmod 640 ann/f; chown -R 1000:1000 ann
+        echo shared >acl; setfacl -m u:1001:r acl; $0 snapshot .; rm ann/f acl; test ! -e .snapshots/*/.trash";
+    bash(&mount, script).ok("a snapshot of the whole volume");
+    let run = |user: u32, script: &str| {
+        bash(&mount, &format!("setpriv --reuid {user} --regid {user} --clear-groups bash -ec '{script}'"))
+    };
+    let back = run(1000, "cp -a .snapshots/*/ann/f ann; echo more >>ann/f; stat -c %u:%a ann/f; cat ann/f");
+    assert_eq!(back.ok("cp").stdout, "1000:640\nthesis\nmore\n");
+    assert_eq!(run(1001, "cat .snapshots/*/acl").ok("by the ACL").stdout, "shared\n");
+    for (user, script) in [(1001, "ls .snapshots/*/ann"), (1000, "cat .snapshots/*/acl"), (1000, "mv .snapshots/* ann")]
+    {
+        assert!(run(user, script).stderr.contains("Permission denied"), "{script}");
+    }
+    let ann = mount.path("ann").display().to_string();
+    holdfast(&["snapshot", &ann, "--keep", "1"], 1000).ok("a user's own schedule");
+    assert!(holdfast(&["snapshot", &ann, "--keep", "1"], 1000).ok("again").stdout.contains("removed"));
+    holdfast(&["snapshot", &ann], 0).refused(1, "must belong to user 0");
+}
+
+#[test]
+fn nothing_is_written_to_a_wrong_place() {
+    let ((_, mount), local) = (shared::own_volume(), process::scratch_dir("unmounted"));
+    holdfast(&["snapshot", &local.display().to_string()], 0).refused(1, "not on a holdfast mount");
+    bash(&mount, "mkdir d other; ln -s ../other d/.snapshots; $0 snapshot d").refused(1, "d/.snapshots");
+    bash(&mount, "rm d/.snapshots; mkdir -m 777 d/.snapshots; $0 snapshot d").refused(1, "mode 777");
+    bash(&mount, "$0 snapshot other --keep 0").refused(2, "--keep");
+    bash(&mount, "$0 snapshot other --label ../x").refused(2, "a label");
+    assert!(names(&local).is_empty() && names(&mount.path("other")).is_empty());
+}
+
+/// Runs the service's command line with its own defaults. A shell expands these variables as systemd does.
+#[test]
+fn the_service_of_the_package_takes_snapshots_of_the_directories_that_its_file_names() {
+    let (_, mount) = shared::own_volume();
+    bash(&mount, "mkdir home projects").ok("directories");
+    let unit = include_str!("../../../deploy/systemd/holdfast-snapshot@.service").replace("\\\n", "");
+    let values = |key| unit.lines().filter_map(move |line| line.strip_prefix(key));
+    let line = values("ExecStart=").collect::<String>();
+    for dirs in [None, Some("home projects")] {
+        let mut shell = Command::new("sh");
+        shell.args(["-uc", &line.replace("/usr/bin/holdfast", &process::bin("holdfast").to_string_lossy())]);
+        shell.envs(values("Environment=").flat_map(str::split_whitespace).filter_map(|pair| pair.split_once('=')));
+        shell.env("HOLDFAST_MOUNTPOINT", &mount.dir).envs(dirs.map(|dirs| ("HOLDFAST_SNAPSHOT_DIRS", dirs)));
+        process::run(shell).ok("the service");
+    }
+    bash(&mount, "ls -d .snapshots/auto-*/home home/.snapshots/auto-* projects/.snapshots/auto-*").ok("snapshots");
+}
