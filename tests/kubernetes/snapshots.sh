@@ -89,7 +89,11 @@ told() {
     [ "$(kubectl -n "$1" get pvc "$2" -o jsonpath='{.status.phase}')" = Pending ]
 }
 
-too_small() { claim_from small 1Gi "$of_monday" | kubectl apply -f - && within 30 told default small 'at least'; }
+# Kubernetes deletes no snapshot for which a claim waits.
+too_small() {
+  claim_from small 1Gi "$of_monday" | kubectl apply -f - && within 30 told default small 'at least' &&
+    kubectl delete pvc small
+}
 
 other_namespace() {
   kubectl create namespace blue && claim_from theirs 10Gi "$of_monday" | kubectl -n blue apply -f - &&

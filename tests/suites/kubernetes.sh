@@ -174,9 +174,9 @@ two_clients() { in_cluster status data | grep -c 'csi.holdfast.io/mounts' | grep
 # Nothing is left of pods and claims: volumes, directories, objects, mounts, processes.
 nothing_is_left() {
   kubectl delete pod --all --wait --timeout=120s >/dev/null && kubectl delete pvc --all --timeout=60s >/dev/null || return
-  within 60 no_volumes && in_cluster quota list data | grep "^no directory has a quota" &&
-    within 60 no_mounts && within 150 no_objects
+  within 60 no_volumes && within 30 no_quotas && within 60 no_mounts && within 150 no_objects
 }
+no_quotas() { in_cluster quota list data | grep "^no directory has a quota"; }
 no_volumes() { ! kubectl get pv -o name | grep -v /disk-; }
 no_mounts() { ! grep "$kube/kubelet.*fuse.holdfast" /proc/mounts && ! own_mounts; }
 # Data that a killed mount had open stays until its session ends, after a minute.
