@@ -40,8 +40,8 @@ using() { pod "$1" "$1" 'sleep 100000' && running "$1" && in_pod "$1" "$2"; }
 page_manifest() { sed -n "/^    # $1\$/,/^\$/s/^    //p" "$root/docs/use/kubernetes.md"; }
 
 fill_claim() {
-  claim vectors 10Gi && using vectors 'echo monday >/v/f && chown 7:8 /v/f && dd if=/dev/urandom of=/v/big bs=1M count=5 &&
-    md5sum /v/big >/v/sum'
+  claim vectors 10Gi && using vectors 'echo monday >/v/f && chown 7:8 /v/f &&
+    dd if=/dev/urandom of=/v/big bs=1M count=5 && md5sum /v/big >/v/sum'
 }
 
 take_snapshot() {

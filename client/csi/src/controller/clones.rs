@@ -6,10 +6,10 @@
 
 use super::dirs::{self, Place, capacity, unless};
 use super::snapshots::FILES;
-use super::volumes::{Volumes, status};
+use super::volumes::{Volumes, no_volume, status};
 use crate::mounts::digest;
-use crate::spec::VolumeContentSource;
 use crate::spec::volume_content_source::Type;
+use crate::spec::{Volume, VolumeContentSource};
 use crate::volume_id::VolumeId;
 use holdfast_admin::time::now;
 use holdfast_admin::tree::Tree;
@@ -25,7 +25,7 @@ const ABANDONED_SEC: i64 = 24 * 3600;
 const ABOVE_MODE: u32 = 0o755;
 
 /// What a new volume begins with.
-pub struct Source {
+struct Source {
     tree: Arc<Tree>,
     id: String,
     /// From the root of the Holdfast volume.
@@ -33,11 +33,11 @@ pub struct Source {
     ino: u64,
     is_snapshot: bool,
     /// A new volume must be at least so large.
-    pub bytes: u64,
+    bytes: u64,
 }
 
 /// The id of the snapshot or volume.
-pub fn id_of(source: &VolumeContentSource) -> Result<&str, Status> {
+fn id_of(source: &VolumeContentSource) -> Result<&str, Status> {
     match &source.r#type {
         Some(Type::Snapshot(snapshot)) => Ok(&snapshot.snapshot_id),
         Some(Type::Volume(volume)) => Ok(&volume.volume_id),
@@ -46,8 +46,37 @@ pub fn id_of(source: &VolumeContentSource) -> Result<&str, Status> {
 }
 
 impl Volumes {
+    /// The volume keeps the owner and mode of its source.
+    pub(super) async fn create_from(
+        &self,
+        from: VolumeContentSource,
+        id: VolumeId,
+        (wanted, most): (u64, u64),
+    ) -> Result<Volume, Status> {
+        let (volume_id, source_id) = (id.to_string(), id_of(&from)?);
+        let turn = self.turns.take(&volume_id, Some(source_id))?;
+        // A repeated call succeeds also if the source is gone by now.
+        if let Some((tree, ..)) = self.find(&volume_id).await? {
+            tidy(&tree, &id).await.map_err(status)?;
+        } else {
+            let source = self.source(&from, &id.volume).await?;
+            let bytes = if wanted == 0 { source.bytes } else { wanted };
+            if bytes < source.bytes {
+                return Err(too_small(source_id, source.bytes, bytes));
+            }
+            turn.finish(make(source, id, bytes)).await?;
+        }
+        let (tree, _, ino) = self.find(&volume_id).await?.ok_or_else(|| no_volume(&volume_id))?;
+        let (found, _) = dirs::room(&tree, ino).await.map_err(status)?;
+        let is_same = dirs::note(&tree, ino).await.map_err(status)?.as_deref() == Some(source_id);
+        if !is_same || found < wanted || (most != 0 && found > most) {
+            return Err(Status::already_exists(format!("the volume exists, with {found} bytes or another source")));
+        }
+        Ok(Volume { capacity_bytes: found as i64, volume_id, content_source: Some(from), ..Default::default() })
+    }
+
     /// `volume`: the Holdfast volume that gets the clone.
-    pub(super) async fn source(&self, source: &VolumeContentSource, volume: &str) -> Result<Source, Status> {
+    async fn source(&self, source: &VolumeContentSource, volume: &str) -> Result<Source, Status> {
         let (id, is_snapshot) = (id_of(source)?.to_owned(), matches!(source.r#type, Some(Type::Snapshot(_))));
         let (tree, ino, bytes) = if is_snapshot {
             let missing = || Status::not_found(format!("there is no snapshot \"{id}\""));
@@ -69,7 +98,7 @@ impl Volumes {
 }
 
 /// Makes the volume `id`, with a limit of `bytes`. It is no error if another controller has made it meanwhile.
-pub async fn make(source: Source, id: VolumeId, bytes: u64) -> Result<(), Status> {
+async fn make(source: Source, id: VolumeId, bytes: u64) -> Result<(), Status> {
     let (tree, claim) = (&source.tree, digest(&id.path));
     let attempts = dirs::make_own(tree, ATTEMPTS).await.map_err(status)?;
     remove_attempts(tree, attempts, &claim).await.map_err(status)?;
@@ -108,14 +137,14 @@ async fn attempt(source: &Source, place: Place<'_>, id: &VolumeId, bytes: u64) -
 }
 
 /// A controller that died just after it had made the volume has left the snapshot of its source.
-pub async fn tidy(tree: &Tree, id: &VolumeId) -> Result<(), ClientError> {
+async fn tidy(tree: &Tree, id: &VolumeId) -> Result<(), ClientError> {
     match unless(FsErrno::NoEnt, tree.find(ATTEMPTS).await)? {
         Some(attempts) => remove_attempts(tree, attempts, &digest(&id.path)).await,
         None => Ok(()),
     }
 }
 
-pub fn too_small(source: &str, needed: u64, bytes: u64) -> Status {
+fn too_small(source: &str, needed: u64, bytes: u64) -> Status {
     Status::out_of_range(format!("{source} needs a claim of at least {needed} bytes, and this one has {bytes}"))
 }
 

@@ -9,6 +9,7 @@ mod jobs;
 mod kube;
 mod quantity;
 mod schedule;
+mod service;
 mod snapshots;
 mod sources;
 mod turns;

@@ -1,14 +1,11 @@
-//! The controller service: makes, enlarges and deletes volumes. A volume is a directory with its own quota.
+//! Finds, makes, enlarges and deletes volumes. A volume is a directory with its own quota.
 
 use super::class::{Class, Parameters};
-use super::clones;
 use super::dirs::{self, OWN, capacity};
 use super::turns::Turns;
 use crate::certificate::Certificate;
-use crate::spec::controller_server::Controller;
-use crate::spec::controller_service_capability::{Rpc, Type, rpc};
 use crate::spec::volume_capability::{AccessType, access_mode};
-use crate::spec::*;
+use crate::spec::{CapacityRange, Volume, VolumeCapability};
 use crate::volume_id::VolumeId;
 use holdfast_admin::tree::Tree;
 use holdfast_common::error::ClientError;
@@ -21,10 +18,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
-/// What `GetCapacity` says of a volume without a limit.
-const UNLIMITED_BYTES: i64 = 1 << 50;
 const LOOKS_EVERY: Duration = Duration::from_secs(1);
 
 /// Makes volumes in one metadata cluster.
@@ -68,7 +63,7 @@ pub fn check_abilities(wanted: &[VolumeCapability]) -> Result<(), Status> {
 }
 
 /// The size to make, and the largest one that will do. 0: no limit.
-fn sizes(range: Option<CapacityRange>) -> Result<(u64, u64), Status> {
+pub(super) fn sizes(range: Option<CapacityRange>) -> Result<(u64, u64), Status> {
     let CapacityRange { required_bytes, limit_bytes } = range.unwrap_or_default();
     match (u64::try_from(required_bytes), u64::try_from(limit_bytes)) {
         (Ok(0), Ok(limit)) => Ok((limit, limit)),
@@ -82,7 +77,7 @@ impl Volumes {
         Volumes { url, config: config.into(), trees: Mutex::default(), turns: Turns::default() }
     }
 
-    async fn tree(&self, volume: &str) -> Result<Arc<Tree>, Status> {
+    pub(super) async fn tree(&self, volume: &str) -> Result<Arc<Tree>, Status> {
         let mut trees = self.trees.lock().await;
         if let Some(tree) = trees.get(volume) {
             return Ok(tree.clone());
@@ -123,7 +118,7 @@ impl Volumes {
         }
     }
 
-    fn class(&self, parameters: &Parameters) -> Result<Class, Status> {
+    pub(super) fn class(&self, parameters: &Parameters) -> Result<Class, Status> {
         Class::parse(parameters, self.url.volume().ok()).map_err(Status::invalid_argument)
     }
 
@@ -157,19 +152,13 @@ impl Volumes {
         }
     }
 
-    /// # Errors
-    /// What the specification says for `CreateVolume`.
-    pub async fn create(&self, request: CreateVolumeRequest) -> Result<Volume, Status> {
-        if request.name.is_empty() {
-            return Err(Status::invalid_argument("no name is given"));
-        }
-        check_abilities(&request.volume_capabilities)?;
-        let class = self.class(&request.parameters)?;
-        let id = class.volume_id(&request.name, &request.parameters).map_err(Status::invalid_argument)?;
-        let (wanted, most) = sizes(request.capacity_range)?;
-        if let Some(source) = request.volume_content_source {
-            return self.create_from(source, id, (wanted, most)).await;
-        }
+    /// Makes a volume without files. `wanted` is its size, and `most` the largest one that will do.
+    pub(super) async fn create_empty(
+        &self,
+        class: &Class,
+        id: VolumeId,
+        (wanted, most): (u64, u64),
+    ) -> Result<Volume, Status> {
         let tree = self.tree(&id.volume).await?;
         let (ino, is_new) = tree.make_dirs(&id.path, class.mode).await.map_err(status)?;
         if !is_new && dirs::note(&tree, ino).await.map_err(status)?.is_some() {
@@ -190,35 +179,6 @@ impl Volumes {
             found => return Err(Status::already_exists(format!("the volume exists, with {found} bytes"))),
         };
         Ok(Volume { capacity_bytes: capacity as i64, volume_id: id.to_string(), ..Default::default() })
-    }
-
-    /// The volume keeps the owner and mode of its source.
-    async fn create_from(
-        &self,
-        from: VolumeContentSource,
-        id: VolumeId,
-        (wanted, most): (u64, u64),
-    ) -> Result<Volume, Status> {
-        let (volume_id, source_id) = (id.to_string(), clones::id_of(&from)?);
-        let turn = self.turns.take(&volume_id, Some(source_id))?;
-        // A repeated call succeeds also if the source is gone by now.
-        if let Some((tree, ..)) = self.find(&volume_id).await? {
-            clones::tidy(&tree, &id).await.map_err(status)?;
-        } else {
-            let source = self.source(&from, &id.volume).await?;
-            let bytes = if wanted == 0 { source.bytes } else { wanted };
-            if bytes < source.bytes {
-                return Err(clones::too_small(source_id, source.bytes, bytes));
-            }
-            turn.finish(clones::make(source, id, bytes)).await?;
-        }
-        let (tree, _, ino) = self.find(&volume_id).await?.ok_or_else(|| no_volume(&volume_id))?;
-        let (found, _) = dirs::room(&tree, ino).await.map_err(status)?;
-        let is_same = dirs::note(&tree, ino).await.map_err(status)?.as_deref() == Some(source_id);
-        if !is_same || found < wanted || (most != 0 && found > most) {
-            return Err(Status::already_exists(format!("the volume exists, with {found} bytes or another source")));
-        }
-        Ok(Volume { capacity_bytes: found as i64, volume_id, content_source: Some(from), ..Default::default() })
     }
 
     /// Deletes a volume with all its files. Returns when they are gone. If it is interrupted, the next call goes on.
@@ -268,102 +228,4 @@ fn check_is_part(id: &VolumeId) -> Result<(), Status> {
 
 pub(super) fn no_volume(id: &str) -> Status {
     Status::not_found(format!("there is no volume \"{id}\""))
-}
-
-fn id_of(id: &str) -> Result<&str, Status> {
-    if id.is_empty() { Err(Status::invalid_argument("no volume is given")) } else { Ok(id) }
-}
-
-type Answer<T> = Result<Response<T>, Status>;
-
-#[tonic::async_trait]
-impl Controller for Arc<Volumes> {
-    async fn create_volume(&self, request: Request<CreateVolumeRequest>) -> Answer<CreateVolumeResponse> {
-        let volume = self.create(request.into_inner()).await?;
-        Ok(Response::new(CreateVolumeResponse { volume: Some(volume) }))
-    }
-
-    async fn delete_volume(&self, request: Request<DeleteVolumeRequest>) -> Answer<DeleteVolumeResponse> {
-        self.delete(id_of(&request.get_ref().volume_id)?).await?;
-        Ok(Response::new(DeleteVolumeResponse {}))
-    }
-
-    async fn controller_expand_volume(
-        &self,
-        request: Request<ControllerExpandVolumeRequest>,
-    ) -> Answer<ControllerExpandVolumeResponse> {
-        let request = request.into_inner();
-        if request.capacity_range.is_none() {
-            return Err(Status::invalid_argument("no size is given"));
-        }
-        let capacity = self.expand(id_of(&request.volume_id)?, request.capacity_range).await?;
-        let (capacity_bytes, node_expansion_required) = (capacity as i64, false);
-        Ok(Response::new(ControllerExpandVolumeResponse { capacity_bytes, node_expansion_required }))
-    }
-
-    async fn validate_volume_capabilities(
-        &self,
-        request: Request<ValidateVolumeCapabilitiesRequest>,
-    ) -> Answer<ValidateVolumeCapabilitiesResponse> {
-        let request = request.into_inner();
-        let id = id_of(&request.volume_id)?;
-        if request.volume_capabilities.is_empty() {
-            return Err(Status::invalid_argument("no capability is given"));
-        }
-        if self.find(id).await?.is_none() {
-            return Err(no_volume(id));
-        }
-        let (confirmed, message) = match check_abilities(&request.volume_capabilities) {
-            Ok(()) => (true, String::new()),
-            Err(status) => (false, status.message().to_owned()),
-        };
-        let confirmed = confirmed.then_some(validate_volume_capabilities_response::Confirmed {
-            volume_context: request.volume_context,
-            volume_capabilities: request.volume_capabilities,
-            parameters: request.parameters,
-            mutable_parameters: request.mutable_parameters,
-        });
-        Ok(Response::new(ValidateVolumeCapabilitiesResponse { confirmed, message }))
-    }
-
-    async fn create_snapshot(&self, request: Request<CreateSnapshotRequest>) -> Answer<CreateSnapshotResponse> {
-        let snapshot = Volumes::create_snapshot(self, request.into_inner()).await?;
-        Ok(Response::new(CreateSnapshotResponse { snapshot: Some(snapshot) }))
-    }
-
-    async fn delete_snapshot(&self, request: Request<DeleteSnapshotRequest>) -> Answer<DeleteSnapshotResponse> {
-        match request.get_ref().snapshot_id.as_str() {
-            "" => Err(Status::invalid_argument("no snapshot is given")),
-            id => Volumes::delete_snapshot(self, id).await.map(|()| Response::new(DeleteSnapshotResponse {})),
-        }
-    }
-
-    async fn list_snapshots(&self, request: Request<ListSnapshotsRequest>) -> Answer<ListSnapshotsResponse> {
-        Volumes::list_snapshots(self, request.into_inner()).await.map(Response::new)
-    }
-
-    async fn get_capacity(&self, request: Request<GetCapacityRequest>) -> Answer<GetCapacityResponse> {
-        let class = self.class(&request.get_ref().parameters)?;
-        let free = self.tree(&class.volume).await?.free_bytes().await.map_err(status)?;
-        let available_capacity = free.map_or(UNLIMITED_BYTES, |free| i64::try_from(free).unwrap_or(i64::MAX));
-        Ok(Response::new(GetCapacityResponse { available_capacity, ..Default::default() }))
-    }
-
-    async fn controller_get_capabilities(
-        &self,
-        _: Request<ControllerGetCapabilitiesRequest>,
-    ) -> Answer<ControllerGetCapabilitiesResponse> {
-        let can = [
-            rpc::Type::CreateDeleteVolume,
-            rpc::Type::ExpandVolume,
-            rpc::Type::GetCapacity,
-            rpc::Type::CreateDeleteSnapshot,
-            rpc::Type::ListSnapshots,
-            rpc::Type::CloneVolume,
-        ];
-        let ability = |ability: rpc::Type| ControllerServiceCapability {
-            r#type: Some(Type::Rpc(Rpc { r#type: ability.into() })),
-        };
-        Ok(Response::new(ControllerGetCapabilitiesResponse { capabilities: can.map(ability).to_vec() }))
-    }
 }
