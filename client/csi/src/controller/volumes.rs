@@ -1,27 +1,25 @@
-//! The controller service: makes, enlarges and deletes volumes. A volume is a directory with its own quota.
+//! Finds, makes, enlarges and deletes volumes. A volume is a directory with its own quota.
 
 use super::class::{Class, Parameters};
+use super::dirs::{self, OWN, capacity};
+use super::turns::Turns;
 use crate::certificate::Certificate;
-use crate::spec::controller_server::Controller;
-use crate::spec::controller_service_capability::{Rpc, Type, rpc};
 use crate::spec::volume_capability::{AccessType, access_mode};
-use crate::spec::*;
+use crate::spec::{CapacityRange, Volume, VolumeCapability};
 use crate::volume_id::VolumeId;
 use holdfast_admin::tree::Tree;
 use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::url::MetaUrl;
-use holdfast_proto::{FsErrno, pb};
+use holdfast_proto::FsErrno;
 use holdfast_volume::Error;
 use holdfast_volume::layers::Purpose;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
-/// What `GetCapacity` says of a volume without a limit.
-const UNLIMITED_BYTES: i64 = 1 << 50;
 const LOOKS_EVERY: Duration = Duration::from_secs(1);
 
 /// Makes volumes in one metadata cluster.
@@ -30,11 +28,13 @@ pub struct Volumes {
     config: parking_lot::Mutex<MetaConfig>,
     /// A session in each Holdfast volume that was used.
     trees: Mutex<HashMap<String, Arc<Tree>>>,
+    pub(super) turns: Turns,
 }
 
-fn status(error: ClientError) -> Status {
+pub(super) fn status(error: ClientError) -> Status {
     match error {
         ClientError::Refused(FsErrno::NoSpc) => Status::resource_exhausted("the Holdfast volume is full"),
+        ClientError::Refused(FsErrno::DQuot) => Status::resource_exhausted("the quota of a user or group is full"),
         ClientError::Refused(errno @ (FsErrno::NoEnt | FsErrno::Stale)) => Status::not_found(errno.to_string()),
         ClientError::Refused(errno) => Status::failed_precondition(errno.to_string()),
         ClientError::Usage(why) => Status::invalid_argument(why),
@@ -63,7 +63,7 @@ pub fn check_abilities(wanted: &[VolumeCapability]) -> Result<(), Status> {
 }
 
 /// The size to make, and the largest one that will do. 0: no limit.
-fn sizes(range: Option<CapacityRange>) -> Result<(u64, u64), Status> {
+pub(super) fn sizes(range: Option<CapacityRange>) -> Result<(u64, u64), Status> {
     let CapacityRange { required_bytes, limit_bytes } = range.unwrap_or_default();
     match (u64::try_from(required_bytes), u64::try_from(limit_bytes)) {
         (Ok(0), Ok(limit)) => Ok((limit, limit)),
@@ -74,10 +74,10 @@ fn sizes(range: Option<CapacityRange>) -> Result<(u64, u64), Status> {
 
 impl Volumes {
     pub fn new(url: MetaUrl, config: MetaConfig) -> Volumes {
-        Volumes { url, config: config.into(), trees: Mutex::default() }
+        Volumes { url, config: config.into(), trees: Mutex::default(), turns: Turns::default() }
     }
 
-    async fn tree(&self, volume: &str) -> Result<Arc<Tree>, Status> {
+    pub(super) async fn tree(&self, volume: &str) -> Result<Arc<Tree>, Status> {
         let mut trees = self.trees.lock().await;
         if let Some(tree) = trees.get(volume) {
             return Ok(tree.clone());
@@ -118,12 +118,28 @@ impl Volumes {
         }
     }
 
-    fn class(&self, parameters: &Parameters) -> Result<Class, Status> {
+    pub(super) fn class(&self, parameters: &Parameters) -> Result<Class, Status> {
         Class::parse(parameters, self.url.volume().ok()).map_err(Status::invalid_argument)
     }
 
-    /// The volume with this id. None: there is none.
-    async fn find(&self, id: &str) -> Result<Option<(Arc<Tree>, VolumeId, u64)>, Status> {
+    /// The default Holdfast volume, and all that were used.
+    pub(super) async fn known_volumes(&self) -> BTreeSet<String> {
+        self.trees.lock().await.keys().cloned().chain(self.url.volume().ok().map(str::to_owned)).collect()
+    }
+
+    /// A volume whose files may be copied. The controller reads everything, and a claim's own identity may not. So this
+    /// is never a whole Holdfast volume, or a directory that somebody else has made.
+    pub(super) async fn find_source(&self, id: &str) -> Result<(Arc<Tree>, u64), Status> {
+        let (tree, id, ino) = self.find(id).await?.ok_or_else(|| no_volume(id))?;
+        if id.is_whole() || id.path.split('/').next() == Some(OWN) || !tree.has_quota(ino).await.map_err(status)? {
+            let why = format!("this driver has not made the volume {id}: use `holdfast snapshot` on a mount");
+            return Err(Status::invalid_argument(why));
+        }
+        Ok((tree, ino))
+    }
+
+    /// The directory with this id. None: there is none.
+    pub(super) async fn find(&self, id: &str) -> Result<Option<(Arc<Tree>, VolumeId, u64)>, Status> {
         let Some(id) = VolumeId::parse(id) else { return Ok(None) };
         let tree = match self.tree(&id.volume).await {
             Err(status) if status.code() == tonic::Code::NotFound => return Ok(None),
@@ -136,22 +152,18 @@ impl Volumes {
         }
     }
 
-    /// # Errors
-    /// What the specification says for `CreateVolume`.
-    pub async fn create(&self, request: CreateVolumeRequest) -> Result<Volume, Status> {
-        if request.name.is_empty() {
-            return Err(Status::invalid_argument("no name is given"));
-        }
-        check_abilities(&request.volume_capabilities)?;
-        if request.volume_content_source.is_some() {
-            let why = "clones and snapshots of claims are not supported: use `holdfast clone` on a mount";
-            return Err(Status::invalid_argument(why));
-        }
-        let class = self.class(&request.parameters)?;
-        let id = class.volume_id(&request.name, &request.parameters).map_err(Status::invalid_argument)?;
-        let (wanted, most) = sizes(request.capacity_range)?;
+    /// Makes a volume without files. `wanted` is its size, and `most` the largest one that will do.
+    pub(super) async fn create_empty(
+        &self,
+        class: &Class,
+        id: VolumeId,
+        (wanted, most): (u64, u64),
+    ) -> Result<Volume, Status> {
         let tree = self.tree(&id.volume).await?;
-        let (ino, _) = tree.make_dirs(&id.path, class.mode).await.map_err(status)?;
+        let (ino, is_new) = tree.make_dirs(&id.path, class.mode).await.map_err(status)?;
+        if !is_new && dirs::note(&tree, ino).await.map_err(status)?.is_some() {
+            return Err(Status::already_exists("the volume exists, and has a source"));
+        }
         let found = tree.quota(ino).await.map_err(status)?.limits.unwrap_or_default().capacity_bytes;
         let fits = found >= wanted && (most == 0 || found <= most);
         let capacity = match found {
@@ -174,6 +186,7 @@ impl Volumes {
     /// # Errors
     /// The cluster does not answer, or the directory was not made by this driver.
     pub async fn delete(&self, id: &str) -> Result<(), Status> {
+        let _turn = self.turns.take(id, None)?;
         let Some((tree, id, ino)) = self.find(id).await? else { return Ok(()) };
         check_is_part(&id)?;
         if !tree.has_quota(ino).await.map_err(status)? {
@@ -202,10 +215,6 @@ impl Volumes {
     }
 }
 
-fn capacity(bytes: u64) -> pb::QuotaLimits {
-    pb::QuotaLimits { capacity_bytes: bytes, inodes_max: 0 }
-}
-
 /// Only people delete or limit a whole Holdfast volume.
 fn check_is_part(id: &VolumeId) -> Result<(), Status> {
     if !id.is_whole() {
@@ -217,81 +226,6 @@ fn check_is_part(id: &VolumeId) -> Result<(), Status> {
     )))
 }
 
-fn no_volume(id: &str) -> Status {
+pub(super) fn no_volume(id: &str) -> Status {
     Status::not_found(format!("there is no volume \"{id}\""))
-}
-
-fn id_of(id: &str) -> Result<&str, Status> {
-    if id.is_empty() { Err(Status::invalid_argument("no volume is given")) } else { Ok(id) }
-}
-
-type Answer<T> = Result<Response<T>, Status>;
-
-#[tonic::async_trait]
-impl Controller for Arc<Volumes> {
-    async fn create_volume(&self, request: Request<CreateVolumeRequest>) -> Answer<CreateVolumeResponse> {
-        let volume = self.create(request.into_inner()).await?;
-        Ok(Response::new(CreateVolumeResponse { volume: Some(volume) }))
-    }
-
-    async fn delete_volume(&self, request: Request<DeleteVolumeRequest>) -> Answer<DeleteVolumeResponse> {
-        self.delete(id_of(&request.get_ref().volume_id)?).await?;
-        Ok(Response::new(DeleteVolumeResponse {}))
-    }
-
-    async fn controller_expand_volume(
-        &self,
-        request: Request<ControllerExpandVolumeRequest>,
-    ) -> Answer<ControllerExpandVolumeResponse> {
-        let request = request.into_inner();
-        if request.capacity_range.is_none() {
-            return Err(Status::invalid_argument("no size is given"));
-        }
-        let capacity = self.expand(id_of(&request.volume_id)?, request.capacity_range).await?;
-        let (capacity_bytes, node_expansion_required) = (capacity as i64, false);
-        Ok(Response::new(ControllerExpandVolumeResponse { capacity_bytes, node_expansion_required }))
-    }
-
-    async fn validate_volume_capabilities(
-        &self,
-        request: Request<ValidateVolumeCapabilitiesRequest>,
-    ) -> Answer<ValidateVolumeCapabilitiesResponse> {
-        let request = request.into_inner();
-        let id = id_of(&request.volume_id)?;
-        if request.volume_capabilities.is_empty() {
-            return Err(Status::invalid_argument("no capability is given"));
-        }
-        if self.find(id).await?.is_none() {
-            return Err(no_volume(id));
-        }
-        let (confirmed, message) = match check_abilities(&request.volume_capabilities) {
-            Ok(()) => (true, String::new()),
-            Err(status) => (false, status.message().to_owned()),
-        };
-        let confirmed = confirmed.then_some(validate_volume_capabilities_response::Confirmed {
-            volume_context: request.volume_context,
-            volume_capabilities: request.volume_capabilities,
-            parameters: request.parameters,
-            mutable_parameters: request.mutable_parameters,
-        });
-        Ok(Response::new(ValidateVolumeCapabilitiesResponse { confirmed, message }))
-    }
-
-    async fn get_capacity(&self, request: Request<GetCapacityRequest>) -> Answer<GetCapacityResponse> {
-        let class = self.class(&request.get_ref().parameters)?;
-        let free = self.tree(&class.volume).await?.free_bytes().await.map_err(status)?;
-        let available_capacity = free.map_or(UNLIMITED_BYTES, |free| i64::try_from(free).unwrap_or(i64::MAX));
-        Ok(Response::new(GetCapacityResponse { available_capacity, ..Default::default() }))
-    }
-
-    async fn controller_get_capabilities(
-        &self,
-        _: Request<ControllerGetCapabilitiesRequest>,
-    ) -> Answer<ControllerGetCapabilitiesResponse> {
-        let can = [rpc::Type::CreateDeleteVolume, rpc::Type::ExpandVolume, rpc::Type::GetCapacity];
-        let ability = |ability: rpc::Type| ControllerServiceCapability {
-            r#type: Some(Type::Rpc(Rpc { r#type: ability.into() })),
-        };
-        Ok(Response::new(ControllerGetCapabilitiesResponse { capabilities: can.map(ability).to_vec() }))
-    }
 }
