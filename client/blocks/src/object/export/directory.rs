@@ -1,0 +1,255 @@
+//! A local directory as a target. A file gets its name when it is whole and synced. The mark is an extended attribute,
+//! which outlasts a write, so it is sealed with the file's size and time.
+
+use super::mark::Seal;
+use super::{Content, Found, Keys, Mark, PART_BYTES, Target, folders, ranges, too_long, walk};
+use crate::object::{ObjectError, aside};
+use async_trait::async_trait;
+use futures::{StreamExt, TryFutureExt, TryStreamExt, stream};
+use std::ffi::{CStr, CString};
+use std::fs::{self, DirBuilder, File, Metadata};
+use std::io::{self, ErrorKind};
+use std::os::fd::AsRawFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+const MARK: &CStr = c"user.holdfast.export";
+/// PATH_MAX, without room for the name of a draft.
+const PATH_BYTES_MAX: usize = 4000;
+/// A run of so many zeros becomes a hole.
+static ZEROS: [u8; 1 << 20] = [0; 1 << 20];
+
+#[derive(Clone)]
+pub struct Directory(Arc<Shared>);
+
+struct Shared {
+    top: PathBuf,
+    syncs: bool,
+    seal: Seal,
+    keeps_marks: AtomicBool,
+}
+
+/// A file that is being written. It has no name if the filesystem can do that, so that `kill -9` leaves nothing.
+struct Draft {
+    file: File,
+    /// Beside the final name.
+    name: PathBuf,
+    has_name: bool,
+}
+
+impl Draft {
+    fn new(dir: &Path) -> io::Result<Draft> {
+        let name = dir.join(format!(".holdfast-draft-{:016x}", rand::random::<u64>()));
+        match File::options().write(true).custom_flags(libc::O_TMPFILE).open(dir) {
+            Ok(file) => Ok(Draft { file, name, has_name: false }),
+            Err(_) => Ok(Draft { file: File::create_new(&name)?, name, has_name: true }),
+        }
+    }
+
+    fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let runs = (offset..).step_by(ZEROS.len()).zip(bytes.chunks(ZEROS.len()));
+        runs.filter(|(_, run)| **run != ZEROS).try_for_each(|(offset, run)| self.file.write_all_at(run, offset))
+    }
+
+    fn publish(mut self, path: &Path) -> io::Result<()> {
+        if !self.has_name {
+            let (own, follow) =
+                (format!("/proc/self/fd/{}", self.file.as_raw_fd()), nix::fcntl::AtFlags::AT_SYMLINK_FOLLOW);
+            let link = |to| nix::unistd::linkat(nix::fcntl::AT_FDCWD, own.as_str(), nix::fcntl::AT_FDCWD, to, follow);
+            match link(path) {
+                // Only a rename replaces.
+                Err(nix::errno::Errno::EEXIST) => link(&self.name)?,
+                linked => return Ok(linked?),
+            }
+            self.has_name = true;
+        }
+        fs::rename(&self.name, path)?;
+        self.has_name = false;
+        Ok(())
+    }
+}
+
+impl Drop for Draft {
+    fn drop(&mut self) {
+        if self.has_name {
+            let _ = fs::remove_file(&self.name);
+        }
+    }
+}
+
+fn failed(path: &Path, error: &io::Error) -> ObjectError {
+    ObjectError::Refused(format!("{}: {error}", path.to_string_lossy().escape_debug()))
+}
+
+/// None: there is no such file.
+fn unless_missing<T>(answer: io::Result<T>) -> io::Result<Option<T>> {
+    match answer {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(None),
+        answer => answer.map(Some),
+    }
+}
+
+fn state(meta: &Metadata) -> String {
+    if meta.is_dir() { String::new() } else { format!("{} {} {}", meta.len(), meta.mtime(), meta.mtime_nsec()) }
+}
+
+impl Shared {
+    fn find(&self, key: &str, path: &Path) -> io::Result<Option<Found>> {
+        let Some(meta) = unless_missing(fs::symlink_metadata(path))? else { return Ok(None) };
+        let (name, mut text) = (CString::new(path.as_os_str().as_bytes())?, [0_u8; 256]);
+        // SAFETY: both names end with a zero, and the buffer has the length that is given.
+        let len = unsafe { libc::lgetxattr(name.as_ptr(), MARK.as_ptr(), text.as_mut_ptr().cast(), text.len()) };
+        let text = String::from_utf8_lossy(&text[..usize::try_from(len).unwrap_or_default()]);
+        Ok(Some(Found { size: meta.len(), mark: self.seal.mark(key, &state(&meta), &text) }))
+    }
+
+    fn set_mark(&self, key: &str, file: &File, mark: Mark) -> io::Result<()> {
+        let text = self.seal.text(key, &state(&file.metadata()?), mark);
+        // SAFETY: the file is open, the name ends with a zero, and the value has the length that is given.
+        if unsafe { libc::fsetxattr(file.as_raw_fd(), MARK.as_ptr(), text.as_ptr().cast(), text.len(), 0) } == 0 {
+            return Ok(());
+        }
+        let error = io::Error::last_os_error();
+        if error.raw_os_error() != Some(libc::EOPNOTSUPP) {
+            return Err(error);
+        }
+        self.keeps_marks.store(false, Relaxed);
+        Ok(())
+    }
+
+    /// Makes the folders of a key that are missing. Files lose their modes here, so only its owner enters a new top.
+    fn make_folders(&self, key: &str) -> io::Result<()> {
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.top)?;
+        for folder in folders(key).skip(1) {
+            let path = self.top.join(folder);
+            match fs::create_dir(&path) {
+                Ok(()) => self.set_mark(folder, &File::open(&path)?, Mark::default())?,
+                Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    fn draft(&self, key: &str, path: &Path) -> io::Result<Draft> {
+        let dir = path.parent().unwrap_or(&self.top);
+        Draft::new(dir).or_else(|_| self.make_folders(key).and_then(|()| Draft::new(dir)))
+    }
+}
+
+impl Directory {
+    pub fn new(top: PathBuf, syncs: bool, seal: Seal) -> Directory {
+        Directory(Arc::new(Shared { top, syncs, seal, keeps_marks: AtomicBool::new(true) }))
+    }
+
+    /// Does blocking work on the file of a key.
+    async fn with<T: Send + 'static>(
+        &self,
+        key: &str,
+        work: impl FnOnce(&Shared, &str, &Path) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, ObjectError> {
+        let (shared, key, path) = (self.0.clone(), key.to_owned(), self.0.top.join(key));
+        aside(move || work(&shared, &key, &path).map_err(|error| failed(&path, &error))).await?
+    }
+
+    /// A symbolic link is listed like an object, and never followed.
+    fn children(&self, folder: String) -> Keys<'static> {
+        let path = self.0.top.join(&folder);
+        let next = |(entries, folder): (Option<tokio::fs::ReadDir>, String)| async move {
+            let Some(mut entries) = entries else { return Ok(None) };
+            let Some(entry) = entries.next_entry().await? else { return Ok(None) };
+            let end = if entry.file_type().await?.is_dir() { "/" } else { "" };
+            Ok(Some((format!("{folder}{}{end}", entry.file_name().to_string_lossy()), (Some(entries), folder))))
+        };
+        let entries = tokio::fs::read_dir(path.clone())
+            .map_ok(Some)
+            .or_else(|error| async move { if error.kind() == ErrorKind::NotFound { Ok(None) } else { Err(error) } });
+        let keys = entries.map_ok(move |entries| stream::try_unfold((entries, folder), next)).try_flatten_stream();
+        keys.map_err(move |error| failed(&path, &error)).boxed()
+    }
+}
+
+#[async_trait]
+impl Target for Directory {
+    fn objection(&self, key: &str, _size: u64) -> Option<String> {
+        too_long(key, PATH_BYTES_MAX.saturating_sub(self.0.top.as_os_str().len()))
+    }
+
+    fn list<'a>(&'a self, folder: &str) -> Keys<'a> {
+        walk(folder, move |folder| self.children(folder))
+    }
+
+    async fn find(&self, key: &str) -> Result<Option<Found>, ObjectError> {
+        self.with(key, Shared::find).await
+    }
+
+    async fn put(&self, key: &str, content: Arc<dyn Content>, mark: Mark) -> Result<(), ObjectError> {
+        let (mut draft, size) = (self.with(key, Shared::draft).await?, content.size());
+        for range in ranges(size, PART_BYTES) {
+            let (offset, bytes) = (range.start, content.read(range).await?);
+            draft = self.with(key, move |_, _, _| draft.write(offset, &bytes).map(|()| draft)).await?;
+        }
+        let finish = move |shared: &Shared, key: &str, path: &Path| {
+            draft.file.set_len(size)?;
+            shared.set_mark(key, &draft.file, mark)?;
+            if shared.syncs {
+                draft.file.sync_all()?;
+            }
+            draft.publish(path)
+        };
+        self.with(key, finish).await
+    }
+
+    async fn put_folder(&self, key: &str) -> Result<(), ObjectError> {
+        self.with(key, |shared, key, _| shared.make_folders(key)).await
+    }
+
+    async fn delete(&self, key: &str) -> Result<bool, ObjectError> {
+        let delete = |_: &Shared, key: &str, path: &Path| match if key.ends_with('/') {
+            fs::remove_dir(path)
+        } else {
+            fs::remove_file(path)
+        } {
+            Err(error) if error.kind() == ErrorKind::DirectoryNotEmpty => Ok(false),
+            removed => unless_missing(removed).map(|_| true),
+        };
+        self.with(key, delete).await
+    }
+
+    async fn has(&self, key: &str, content: &dyn Content) -> Result<bool, ObjectError> {
+        if !self.with(key, |_, _, path| fs::symlink_metadata(path)).await?.is_file() {
+            return Ok(false);
+        }
+        for range in ranges(content.size(), PART_BYTES) {
+            let (offset, wanted) = (range.start, content.read(range).await?);
+            let compare = move |_: &Shared, _: &str, path: &Path| {
+                let mut found = vec![0; wanted.len()];
+                Ok(File::open(path).and_then(|file| file.read_exact_at(&mut found, offset)).is_ok() && found == wanted)
+            };
+            if !self.with(key, compare).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    async fn remark(&self, key: &str, mark: Mark) -> Result<(), ObjectError> {
+        self.with(key, move |shared, key, path| shared.set_mark(key, &File::open(path)?, mark)).await
+    }
+
+    fn keeps_marks(&self) -> bool {
+        self.0.keeps_marks.load(Relaxed)
+    }
+
+    /// The files are synced already, and this saves their names. It also makes the top of an empty tree.
+    async fn sync(&self) -> Result<(), ObjectError> {
+        let sync = |shared: &Shared, key: &str, top: &Path| {
+            shared.make_folders(key)?;
+            if shared.syncs { Ok(nix::unistd::syncfs(File::open(top)?)?) } else { Ok(()) }
+        };
+        self.with("", sync).await
+    }
+}

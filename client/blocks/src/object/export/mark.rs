@@ -1,0 +1,122 @@
+//! Pure: the mark that an export leaves on each object. It says which bytes the object has. Its seal fits only one
+//! volume, one key and one state of the object, so a copy or a changed object is not taken for the export's own.
+
+use aws_lc_rs::digest::{Context, SHA256};
+use std::fmt;
+
+/// Begins a mark as text. Three fingerprints of DIGITS each follow: layout, content and seal.
+const START: &str = "export1-";
+const DIGITS: usize = 32;
+
+/// The first half of a SHA-256. The default stands for none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Fingerprint(u128);
+
+impl Fingerprint {
+    pub fn of(bytes: &[u8]) -> Fingerprint {
+        Fingerprinter::default().with(bytes).finish()
+    }
+}
+
+impl fmt::Display for Fingerprint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:0DIGITS$x}", self.0)
+    }
+}
+
+/// Makes the fingerprint of a list of values.
+#[derive(Clone)]
+pub struct Fingerprinter(Context);
+
+impl Default for Fingerprinter {
+    fn default() -> Fingerprinter {
+        Fingerprinter(Context::new(&SHA256))
+    }
+}
+
+impl Fingerprinter {
+    #[must_use]
+    pub fn with(mut self, value: &[u8]) -> Fingerprinter {
+        self.0.update(&(value.len() as u64).to_be_bytes());
+        self.0.update(value);
+        self
+    }
+
+    pub fn finish(self) -> Fingerprint {
+        Fingerprint(self.0.finish().as_ref().iter().take(16).fold(0, |sum, byte| (sum << 8) | u128::from(*byte)))
+    }
+}
+
+/// The default is the mark of a folder.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Mark {
+    /// Of the file's size and pieces. Slices never change, so equal pieces show equal bytes.
+    pub layout: Fingerprint,
+    /// Of the bytes, if they were all known before the upload began.
+    pub content: Fingerprint,
+}
+
+/// Writes and reads the marks of one volume.
+#[derive(Clone)]
+pub struct Seal(Fingerprinter);
+
+impl Seal {
+    pub fn new(volume: &[u8]) -> Seal {
+        Seal(Fingerprinter::default().with(volume))
+    }
+
+    /// `state`: what the store changes when somebody writes the object, if the mark would outlast that.
+    pub fn text(&self, key: &str, state: &str, mark: Mark) -> String {
+        let open = format!("{START}{}{}", mark.layout, mark.content);
+        let seal = self.0.clone().with(key.as_bytes()).with(state.as_bytes()).with(open.as_bytes()).finish();
+        format!("{open}{seal}")
+    }
+
+    /// The mark in a text that may have more around it. None unless its seal fits.
+    pub fn mark(&self, key: &str, state: &str, text: &str) -> Option<Mark> {
+        text.match_indices(START).find_map(|(at, _)| {
+            let digits = |number: usize| text[at + START.len()..].get(number * DIGITS..(number + 1) * DIGITS);
+            let fingerprint = |number| u128::from_str_radix(digits(number)?, 16).ok().map(Fingerprint);
+            let mark = Mark { layout: fingerprint(0)?, content: fingerprint(1)? };
+            text[at..].starts_with(&self.text(key, state, mark)).then_some(mark)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sample() -> (Seal, Mark, String) {
+        let seal = Seal::new(b"volume");
+        let mark = Mark { layout: Fingerprint::of(b"pieces"), content: Fingerprint::of(b"bytes") };
+        let text = seal.text("a/b", "7", mark);
+        (seal, mark, text)
+    }
+
+    #[test]
+    fn a_mark_counts_only_for_its_volume_key_and_state() {
+        let (seal, mark, text) = sample();
+        assert_eq!(seal.mark("a/b", "7", &format!("<href>/export1-x</href><mark>{text}</mark>")), Some(mark));
+        assert_eq!(seal.mark("b", "7", &text), None);
+        assert_eq!(seal.mark("a/b", "8", &text), None);
+        assert_eq!(Seal::new(b"other").mark("a/b", "7", &text), None);
+    }
+
+    #[test]
+    fn marks_of_this_release_stay_valid() {
+        assert_eq!(sample().2, "PINNED");
+    }
+
+    #[test]
+    fn no_damaged_mark_counts() {
+        let (seal, _, text) = sample();
+        for at in 0..text.len() {
+            assert_eq!(seal.mark("a/b", "7", &text[..at]), None);
+            for other in ["", "0", "f", "F", "+", "\0", "é", "\u{10ffff}", START] {
+                let damaged = format!("{}{other}{}", &text[..at], &text[at + 1..]);
+                assert_eq!(seal.mark("a/b", "7", &damaged).is_some(), damaged.contains(&text), "{damaged}");
+            }
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! The target of an export: a prefix of any store, whose keys are exactly the paths of files. Unlike the objects of a
+//! volume, these are replaced, have any size, and lie among those of other people. So each one carries a `Mark`.
+//!
+//! A key that ends with a slash is a folder: a folder marker in a bucket, and a real directory elsewhere.
+
+mod directory;
+mod mark;
+mod place;
+mod remote;
+mod webdav;
+
+pub use mark::{Fingerprint, Fingerprinter, Mark};
+pub use place::Place;
+
+use super::retry::RetryPolicy;
+use super::settings::Settings;
+use super::wire::Connector;
+use super::{ObjectError, kinds};
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt};
+use holdfast_common::error::ClientError;
+use holdfast_proto::pb;
+use mark::Seal;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// Larger objects are written in parts, of at least this many bytes.
+pub const PART_BYTES: u64 = 8 << 20;
+
+pub type Keys<'a> = BoxStream<'a, Result<String, ObjectError>>;
+
+/// The bytes of a new object.
+pub trait Content: Send + Sync + 'static {
+    fn size(&self) -> u64;
+    /// All bytes of the range. A failure is `Refused`, so that no request is repeated for it.
+    fn read(&self, range: Range<u64>) -> BoxFuture<'_, Result<Bytes, ObjectError>>;
+}
+
+impl Content for Bytes {
+    fn size(&self) -> u64 {
+        self.len() as u64
+    }
+
+    fn read(&self, range: Range<u64>) -> BoxFuture<'_, Result<Bytes, ObjectError>> {
+        Box::pin(std::future::ready(Ok(self.slice(range.start as usize..range.end as usize))))
+    }
+}
+
+/// An object or folder of the target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Found {
+    pub size: u64,
+    /// None: no export of this volume has written it under this key, or somebody has changed it since.
+    pub mark: Option<Mark>,
+}
+
+#[async_trait]
+pub trait Target: Send + Sync + 'static {
+    /// Why this store cannot have such an object. The key is a path without control characters.
+    fn objection(&self, key: &str, size: u64) -> Option<String>;
+    /// The keys below a folder; "" is the top. A real directory comes after its contents. A bucket's listing does not
+    /// tell an empty object from a folder marker, so both keys come, and `find` knows which exists.
+    fn list<'a>(&'a self, folder: &str) -> Keys<'a>;
+    async fn find(&self, key: &str) -> Result<Option<Found>, ObjectError>;
+    /// Makes or replaces an object, with the directories above it.
+    async fn put(&self, key: &str, content: Arc<dyn Content>, mark: Mark) -> Result<(), ObjectError>;
+    async fn put_folder(&self, key: &str) -> Result<(), ObjectError>;
+    /// False: it is a directory that is not empty, and stays.
+    async fn delete(&self, key: &str) -> Result<bool, ObjectError>;
+    /// Whether an object has these bytes. A store that cannot `remark` does not look.
+    async fn has(&self, _key: &str, _content: &dyn Content) -> Result<bool, ObjectError> {
+        Ok(false)
+    }
+    /// Gives an object another mark, if the store can do that without writing it again.
+    async fn remark(&self, _key: &str, _mark: Mark) -> Result<(), ObjectError> {
+        Ok(())
+    }
+    /// False once the store has refused a mark.
+    fn keeps_marks(&self) -> bool {
+        true
+    }
+    /// Makes all changes durable.
+    async fn sync(&self) -> Result<(), ObjectError> {
+        Ok(())
+    }
+}
+
+/// Bounds the bytes that wait for their upload.
+#[derive(Clone, Debug)]
+pub struct Buffers {
+    kib: Arc<Semaphore>,
+    bytes_max: u64,
+}
+
+impl Buffers {
+    /// Has room for at least one part.
+    pub fn new(bytes_max: u64) -> Buffers {
+        let bytes_max = bytes_max.clamp(PART_BYTES, u64::from(u32::MAX));
+        Buffers { kib: Arc::new(Semaphore::new(bytes_max.div_ceil(1024) as usize)), bytes_max }
+    }
+
+    /// Waits for room. It is free again when the result is dropped.
+    pub async fn reserve(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
+        self.kib.clone().acquire_many_owned(bytes.min(self.bytes_max).div_ceil(1024) as u32).await.ok()
+    }
+}
+
+/// Opens a target, without any request. `volume`: the uuid of the volume whose marks count.
+///
+/// # Errors
+/// `Usage`, if a setting is wrong.
+pub fn open(storage: &pb::Storage, volume: &[u8], buffers: Buffers) -> Result<Arc<dyn Target>, ClientError> {
+    // Refuses the same settings and URLs as for a volume.
+    super::open(storage, "", Arc::default())?;
+    let (mut settings, seal) = (Settings { storage, connector: Connector::default() }, Seal::new(volume));
+    let usual = RetryPolicy::default().deadline.as_millis() as u64;
+    settings.connector.policy.deadline = Duration::from_millis(settings.number("retry_deadline_ms", usual)?);
+    let url = storage.url.trim();
+    let opened = match storage.kind.as_str() {
+        "file" => {
+            return Ok(Arc::new(directory::Directory::new(place::directory(url)?, !settings.flag("no_sync")?, seal)));
+        }
+        "webdav" => return Ok(Arc::new(webdav::Webdav::new(&settings, url, seal)?)),
+        "gs" => kinds::gs(&settings, url)?,
+        "azure" => kinds::azure(&settings, url)?,
+        _ => kinds::s3(&settings, url)?,
+    };
+    Ok(Arc::new(remote::Remote::new(&settings, opened, seal, buffers)?))
+}
+
+/// An object of `size` bytes in ranges of `step`.
+fn ranges(size: u64, step: u64) -> impl Iterator<Item = Range<u64>> + Send {
+    (0..size.div_ceil(step)).map(move |number| number * step..size.min((number + 1) * step))
+}
+
+/// The folders above a key, from the top ("") down. A folder's key is the last of them.
+fn folders(key: &str) -> impl Iterator<Item = &str> {
+    std::iter::once("").chain(key.match_indices('/').map(|(at, _)| &key[..=at]))
+}
+
+/// Lists a tree of real directories, each after its contents. `children` gives the keys in one folder.
+fn walk<'a>(top: &str, children: impl Fn(String) -> Keys<'a> + Copy + Send + 'a) -> Keys<'a> {
+    let next = move |mut open: Vec<(String, Keys<'a>)>| async move {
+        while let Some((_, keys)) = open.last_mut() {
+            match keys.try_next().await? {
+                Some(key) if key.ends_with('/') => open.push((key.clone(), children(key))),
+                Some(key) => return Ok(Some((key, open))),
+                None => return Ok(open.pop().filter(|_| !open.is_empty()).map(|(folder, _)| (folder, open))),
+            }
+        }
+        Ok(None)
+    };
+    stream::try_unfold(vec![(top.to_owned(), children(top.to_owned()))], next).boxed()
+}
+
+fn too_long(key: &str, bytes_max: usize) -> Option<String> {
+    (key.len() > bytes_max).then(|| format!("its key is too long: the target has room for {bytes_max} bytes"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ranges_cover_an_object_exactly() {
+        assert_eq!(ranges(0, 4).count(), 0);
+        assert_eq!(ranges(8, 4).collect::<Vec<_>>(), [0..4, 4..8]);
+        assert_eq!(ranges(9, 4).last(), Some(8..9));
+    }
+
+    #[tokio::test]
+    async fn a_directory_is_listed_after_its_contents() {
+        let children = |folder: String| {
+            let keys: &[&str] = match folder.as_str() {
+                "" => &["a/", "b"],
+                "a/" => &["a/empty/", "a/c"],
+                _ => &[],
+            };
+            stream::iter(keys).map(|key| Ok((*key).to_owned())).boxed()
+        };
+        let listed: Vec<String> = walk("", children).try_collect().await.expect("lists");
+        assert_eq!(listed, ["a/empty/", "a/c", "a/", "b"]);
+        assert_eq!(folders("a/empty/").collect::<Vec<_>>(), ["", "a/", "a/empty/"]);
+    }
+}

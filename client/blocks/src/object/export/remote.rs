@@ -1,0 +1,248 @@
+//! A prefix of a bucket of S3, Google or Azure as a target. The mark is user metadata of the object, so both appear in
+//! one step. A multipart upload that fails is aborted. No message of this file contains a credential.
+
+use super::mark::Seal;
+use super::place::decoded;
+use super::{Buffers, Content, Found, Keys, Mark, PART_BYTES, Target, ranges, too_long};
+use crate::object::ObjectError;
+use crate::object::progress::Progress;
+use crate::object::remote::Cleaner;
+use crate::object::retry::RetryPolicy;
+use crate::object::settings::{Opened, Settings};
+use crate::object::wire::sending;
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use holdfast_common::error::{ClientError, with_causes};
+use object_store::path::Path;
+use object_store::{Attribute, Attributes, GetOptions, MultipartUpload, ObjectStoreExt};
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Name of the metadata. Azure allows no hyphen, and proxies drop headers with an underscore.
+const MARK: &str = "holdfast";
+/// Limits of S3, which Google and Azure meet.
+const KEY_BYTES_MAX: usize = 1024;
+const PARTS_MAX: u64 = 10_000;
+/// Parts of one object that are sent at the same time.
+const PARTS_AT_ONCE: usize = 32;
+const UPLOAD_ATTEMPTS: u32 = 3;
+/// A store may take minutes to answer a large part, or to join the parts.
+const ANSWER_MAX: Duration = Duration::from_secs(300);
+
+pub struct Remote {
+    bucket: Arc<dyn object_store::ObjectStore>,
+    /// Empty, or ends with a slash.
+    prefix: String,
+    is_azure: bool,
+    storage_class: Option<String>,
+    policy: RetryPolicy,
+    cleaner: Cleaner,
+    seal: Seal,
+    buffers: Buffers,
+}
+
+/// Sorts an error of the crate into our kinds.
+pub fn failure(cleaner: &Cleaner, error: &object_store::Error) -> ObjectError {
+    let text = cleaner.clean(&with_causes(error));
+    let mut causes = std::iter::successors(Some(error as &(dyn Error + 'static)), |error| (*error).source());
+    let is_refused = ["400 Bad Request", "401 Unauthorized", "403 Forbidden"].iter().any(|code| text.contains(code));
+    match (causes.find_map(|cause| cause.downcast_ref::<ObjectError>()), error) {
+        (Some(&ObjectError::Busy { retry_after, .. }), _) => ObjectError::Busy { reason: text, retry_after },
+        (Some(ObjectError::Refused(_)), _) => ObjectError::Refused(text),
+        // S3 answers 400 to a body that came too slowly or was damaged on its way.
+        _ if ["RequestTimeout", "BadDigest", "SHA256Mismatch"].iter().any(|code| text.contains(code)) => {
+            ObjectError::Unavailable(text)
+        }
+        (_, object_store::Error::Generic { .. }) if !is_refused => ObjectError::Unavailable(text),
+        _ => ObjectError::Refused(text),
+    }
+}
+
+/// All parts but the last have this size, as some stores demand.
+fn part_bytes(size: u64) -> u64 {
+    size.div_ceil(PARTS_MAX).next_multiple_of(1 << 20).max(PART_BYTES)
+}
+
+impl Remote {
+    pub fn new(settings: &Settings<'_>, opened: Opened, seal: Seal, buffers: Buffers) -> Result<Remote, ClientError> {
+        let prefix = Path::parse(decoded(&opened.path));
+        let prefix = prefix.map_err(|error| ClientError::Usage(format!("the bucket URL has no prefix: {error}")))?;
+        Ok(Remote {
+            bucket: opened.bucket,
+            prefix: if prefix.is_root() { String::new() } else { format!("{prefix}/") },
+            is_azure: settings.storage.kind == "azure",
+            storage_class: settings.get("storage_class").map(str::to_owned),
+            policy: settings.connector.policy,
+            cleaner: Cleaner::new(settings.storage.secrets.values().cloned()),
+            seal,
+            buffers,
+        })
+    }
+
+    /// `Path::parse` keeps `%`, `#`, `?` and the like, which `Path::from` would encode. It drops the slash of a folder.
+    fn plain_path(&self, key: &str) -> Result<Path, ObjectError> {
+        Path::parse(format!("{}{key}", self.prefix)).map_err(|error| ObjectError::Refused(error.to_string()))
+    }
+
+    /// An empty part brings the slash of a folder back. The client for Azure drops one such part.
+    fn path(&self, key: &str) -> Result<Path, ObjectError> {
+        let slashes = usize::from(key.ends_with('/')) * (1 + usize::from(self.is_azure));
+        Ok((0..slashes).fold(self.plain_path(key)?, |path, _| path.join("")))
+    }
+
+    fn attributes(&self, key: &str, size: u64, mark: Mark) -> Attributes {
+        let mark = (Attribute::Metadata(MARK.into()), self.seal.text(key, &size.to_string(), mark));
+        let class = self.storage_class.clone().map(|name| (Attribute::StorageClass, name));
+        std::iter::once(mark).chain(class).collect()
+    }
+
+    /// None: there is no such object.
+    fn unless_missing<T>(&self, answer: object_store::Result<T>) -> Result<Option<T>, ObjectError> {
+        match answer {
+            Err(object_store::Error::NotFound { .. }) => Ok(None),
+            answer => answer.map(Some).map_err(|error| failure(&self.cleaner, &error)),
+        }
+    }
+
+    async fn head(&self, key: &str) -> Result<Option<Found>, ObjectError> {
+        let got = self.bucket.get_opts(&self.path(key)?, GetOptions { head: true, ..Default::default() }).await;
+        Ok(self.unless_missing(got)?.map(|got| {
+            let (size, text) = (got.meta.size, got.attributes.get(&Attribute::Metadata(MARK.into())));
+            Found { size, mark: text.and_then(|text| self.seal.mark(key, &size.to_string(), text)) }
+        }))
+    }
+
+    async fn put_whole(&self, key: &str, bytes: Bytes, mark: Mark) -> Result<(), ObjectError> {
+        let (path, size) = (self.path(key)?, bytes.size());
+        let once = || async {
+            let put = self.bucket.put_opts(&path, bytes.clone().into(), self.attributes(key, size, mark).into());
+            sending(bytes.clone().into(), put).await.map(drop).map_err(|error| failure(&self.cleaner, &error))
+        };
+        self.policy.persist(None, ("put", key), size, once).await
+    }
+
+    async fn put_parts(&self, key: &str, content: &dyn Content, mark: Mark) -> Result<(), ObjectError> {
+        let path = self.path(key)?;
+        let begin = || async {
+            let begun = self.bucket.put_multipart_opts(&path, self.attributes(key, content.size(), mark).into()).await;
+            begun.map_err(|error| failure(&self.cleaner, &error))
+        };
+        let mut upload = self.policy.persist(None, ("put", key), 0, begin).await?;
+        let sent = self.send_parts(&mut *upload, content).await;
+        if sent.is_err()
+            && let Err(error) = self.watched(upload.abort(), Duration::ZERO).await
+        {
+            tracing::warn!(?key, %error, "cannot abort a multipart upload: its parts stay in the bucket");
+        }
+        sent
+    }
+
+    /// Reads one part after the other, as read-ahead likes it, and sends them side by side.
+    async fn send_parts(&self, upload: &mut dyn MultipartUpload, content: &dyn Content) -> Result<(), ObjectError> {
+        let read = |range: std::ops::Range<u64>| async move {
+            let room = self.buffers.reserve(range.end - range.start).await;
+            Ok((content.read(range).await?, room))
+        };
+        let parts = stream::iter(ranges(content.size(), part_bytes(content.size()))).then(read);
+        let send = |(part, room): (Bytes, _)| {
+            let put = sending(part.clone().into(), upload.put_part(part.into()));
+            async move {
+                let _room = room;
+                self.watched(put, ANSWER_MAX).await
+            }
+        };
+        parts.try_for_each_concurrent(PARTS_AT_ONCE, send).boxed().await?;
+        self.watched(upload.complete(), ANSWER_MAX).await.map(drop)
+    }
+
+    /// Makes a request once. It is given up when nothing moves.
+    async fn watched<T>(
+        &self,
+        request: impl Future<Output = object_store::Result<T>>,
+        answer_max: Duration,
+    ) -> Result<T, ObjectError> {
+        let answer = Arc::new(Progress::default()).watch(self.policy.attempt_max, answer_max, request).await;
+        let answer = answer.ok_or_else(|| ObjectError::Unavailable("no answer in time".to_owned()))?;
+        answer.map_err(|error| failure(&self.cleaner, &error))
+    }
+}
+
+#[async_trait]
+impl Target for Remote {
+    fn objection(&self, key: &str, size: u64) -> Option<String> {
+        let needed = part_bytes(size);
+        if needed > self.buffers.bytes_max {
+            return Some(format!(
+                "it is too large: its {PARTS_MAX} parts need a --buffer-size of {} MiB",
+                needed >> 20
+            ));
+        }
+        if self.is_azure && (key.contains('\\') || key.trim_end_matches('/').ends_with('.')) {
+            return Some("Azure changes names that have a backslash or end with a dot".to_owned());
+        }
+        too_long(key, KEY_BYTES_MAX.saturating_sub(self.prefix.len()))
+    }
+
+    fn list<'a>(&'a self, folder: &str) -> Keys<'a> {
+        let listed = match self.plain_path(folder) {
+            Ok(path) => self.bucket.list(Some(&path)).map_err(|error| failure(&self.cleaner, &error)),
+            Err(error) => return stream::iter([Err(error)]).boxed(),
+        };
+        let keys = move |object: object_store::ObjectMeta| {
+            let key = object.location.as_ref().strip_prefix(&self.prefix).map(str::to_owned);
+            let marker = key.as_ref().filter(|_| object.size == 0).map(|key| format!("{key}/"));
+            stream::iter(key.into_iter().chain(marker).map(Ok))
+        };
+        listed.map_ok(keys).try_flatten().boxed()
+    }
+
+    async fn find(&self, key: &str) -> Result<Option<Found>, ObjectError> {
+        if !key.ends_with('/') {
+            return self.policy.persist(None, ("head", key), 0, || self.head(key)).await;
+        }
+        // Servers that keep objects in a filesystem fail here, or answer for a file of that name. Only a mark is proof.
+        let found = tokio::time::timeout(self.policy.attempt_max, self.head(key)).await;
+        Ok(found.ok().and_then(Result::ok).flatten().filter(|found| found.mark.is_some()))
+    }
+
+    async fn put(&self, key: &str, content: Arc<dyn Content>, mark: Mark) -> Result<(), ObjectError> {
+        if content.size() <= PART_BYTES {
+            return self.put_whole(key, content.read(0..content.size()).await?, mark).await;
+        }
+        for _ in 1..UPLOAD_ATTEMPTS {
+            match self.put_parts(key, &*content, mark).await {
+                Err(error @ (ObjectError::Unavailable(_) | ObjectError::Busy { .. })) => {
+                    tracing::warn!(?key, %error, "a multipart upload has failed, and begins again");
+                    tokio::time::sleep(self.policy.pause_max).await;
+                }
+                done => return done,
+            }
+        }
+        self.put_parts(key, &*content, mark).await
+    }
+
+    async fn put_folder(&self, key: &str) -> Result<(), ObjectError> {
+        self.put_whole(key, Bytes::new(), Mark::default()).await
+    }
+
+    async fn delete(&self, key: &str) -> Result<bool, ObjectError> {
+        let path = self.path(key)?;
+        let once = || async { self.unless_missing(self.bucket.delete(&path).await) };
+        self.policy.persist(None, ("delete", key), 0, once).await.map(|_| true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_object_has_more_parts_than_a_store_takes() {
+        for size in [PART_BYTES + 1, (5 << 30) + 1, PARTS_MAX * PART_BYTES, PARTS_MAX * PART_BYTES + 1, 5 << 40] {
+            assert!((2..=PARTS_MAX).contains(&(ranges(size, part_bytes(size)).count() as u64)), "{size}");
+        }
+        assert_eq!((part_bytes(5 << 30), part_bytes(5 << 40)), (PART_BYTES, 525 << 20));
+    }
+}

@@ -1,0 +1,279 @@
+//! A collection of a WebDAV server as a target. WebDAV has no parts, so a file streams through one PUT. The mark is a
+//! property, which outlasts a PUT, so it is sealed with the ETag. Crate object_store can do neither, and only lists.
+
+use super::mark::Seal;
+use super::place::decoded;
+use super::remote::failure;
+use super::{Content, Found, Keys, Mark, PART_BYTES, Target, folders, ranges, too_long, walk};
+use crate::object::progress::Progress;
+use crate::object::remote::Cleaner;
+use crate::object::retry::RetryPolicy;
+use crate::object::settings::Settings;
+use crate::object::wire::CONNECT_MAX;
+use crate::object::{ObjectError, kinds};
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::{StreamExt, TryFutureExt, TryStreamExt, stream};
+use holdfast_common::error::{ClientError, with_causes};
+use object_store::path::Path;
+use parking_lot::Mutex;
+use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG, LAST_MODIFIED, RANGE};
+use reqwest::{Method, RequestBuilder, Response, StatusCode};
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+use tokio::sync::OnceCell;
+use url::Url;
+
+/// With each byte encoded, a request line stays below the 8 KiB that servers take.
+const KEY_BYTES_MAX: usize = 2048;
+/// A body goes to the connection in pieces of this size, each of which is progress.
+const PIECE_BYTES: u64 = 64 << 10;
+/// Of a reply about one property.
+const REPLY_BYTES_MAX: usize = 64 << 10;
+const KNOWN_FOLDERS_MAX: usize = 4096;
+const PROPERTY: &str = r#"mark xmlns="urn:holdfast:export""#;
+
+pub struct Webdav {
+    http: reqwest::Client,
+    lister: Arc<dyn object_store::ObjectStore>,
+    /// Without a slash at its end.
+    url: Url,
+    user: Option<(String, String)>,
+    policy: RetryPolicy,
+    cleaner: Cleaner,
+    seal: Seal,
+    /// Folders that exist, or that a task is making.
+    folders: Mutex<HashMap<String, Arc<OnceCell<()>>>>,
+    keeps_marks: AtomicBool,
+}
+
+impl Webdav {
+    pub fn new(settings: &Settings<'_>, url: &str, seal: Seal) -> Result<Webdav, ClientError> {
+        let unusable = |error: &dyn std::error::Error| ClientError::Usage(format!("storage webdav: {error}"));
+        let url = url.trim_end_matches('/');
+        let password = settings.any(&["password", "secret_access_key"]).unwrap_or_default();
+        let http = reqwest::Client::builder().connect_timeout(CONNECT_MAX).https_only(url.starts_with("https:"));
+        Ok(Webdav {
+            http: http.http1_only().build().map_err(|error| unusable(&error))?,
+            lister: kinds::webdav(settings, url)?.bucket,
+            url: Url::parse(url).map_err(|error| unusable(&error))?,
+            user: settings.any(&["username", "user", "access_key_id"]).map(|user| (user.into(), password.into())),
+            policy: settings.connector.policy,
+            cleaner: Cleaner::new(settings.storage.secrets.values().cloned()),
+            seal,
+            folders: Mutex::default(),
+            keeps_marks: AtomicBool::new(true),
+        })
+    }
+
+    /// Makes a request until it has an answer. The answer is a success, or has one of the `expected` statuses.
+    async fn ask(
+        &self,
+        (method, key): (&'static str, &str),
+        expected: &[u16],
+        complete: impl Fn(RequestBuilder) -> RequestBuilder + Sync,
+    ) -> Result<Response, ObjectError> {
+        let mut url = self.url.clone();
+        _ = url.path_segments_mut().map(|mut path| _ = path.pop_if_empty().extend(key.split('/')));
+        let once = || async {
+            let mut request = self.http.request(Method::from_bytes(method.as_bytes()).unwrap_or_default(), url.clone());
+            if let Some((user, password)) = &self.user {
+                request = request.basic_auth(user, Some(password));
+            }
+            let reply = complete(request).send().await.map_err(|error| self.broken(error))?;
+            let (status, says) = (reply.status(), format!("the server answers {} to {method}", reply.status()));
+            match status.as_u16() {
+                code if status.is_success() || expected.contains(&code) => Ok(reply),
+                408 | 423 | 429 | 500 | 502..=504 => Err(ObjectError::Unavailable(says)),
+                _ => Err(ObjectError::Refused(says)),
+            }
+        };
+        self.policy.persist(None, (method, key), PART_BYTES, once).await
+    }
+
+    /// A request has failed on its way, or because its content could not be read.
+    fn broken(&self, error: reqwest::Error) -> ObjectError {
+        let error = error.without_url();
+        let mut causes = std::iter::successors(std::error::Error::source(&error), |cause| (*cause).source());
+        let of_content = causes.find_map(|cause| cause.downcast_ref::<ObjectError>()).cloned();
+        of_content.unwrap_or_else(|| ObjectError::Unavailable(self.cleaner.clean(&with_causes(&error))))
+    }
+
+    /// Up to about `bytes_max` of a reply.
+    async fn body(&self, mut reply: Response, bytes_max: usize) -> Result<Vec<u8>, ObjectError> {
+        let mut body = Vec::new();
+        while body.len() < bytes_max {
+            let piece = tokio::time::timeout(self.policy.attempt_max, reply.chunk()).await;
+            let piece = piece.map_err(|_| ObjectError::Unavailable("the server's reply has stopped".to_owned()))?;
+            let Some(piece) = piece.map_err(|error| self.broken(error))? else { break };
+            body.extend_from_slice(&piece);
+        }
+        Ok(body)
+    }
+
+    /// The size of an object, and the state with which its mark is sealed. A folder has neither.
+    async fn state(&self, key: &str) -> Result<Option<(u64, String)>, ObjectError> {
+        if key.ends_with('/') {
+            return Ok(Some((0, String::new())));
+        }
+        let reply = self.ask(("HEAD", key), &[404, 405], |request| request).await?;
+        let header = |name| reply.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let size = header(CONTENT_LENGTH).parse().unwrap_or_default();
+        // Apache's ETag is weak during the first second.
+        let state = format!("{size} {} {}", header(ETAG).trim_start_matches("W/"), header(LAST_MODIFIED));
+        Ok(reply.status().is_success().then_some((size, state)))
+    }
+
+    async fn set_mark(&self, key: &str, state: &str, mark: Mark) -> Result<(), ObjectError> {
+        if !self.keeps_marks() {
+            return Ok(());
+        }
+        let set = format!("<D:set><D:prop><{PROPERTY}>{}</mark></D:prop></D:set>", self.seal.text(key, state, mark));
+        let update = |request| xml(request, "propertyupdate", &set);
+        let reply = self.ask(("PROPPATCH", key), &[400, 403, 405, 501], update).await?;
+        let (status, body) = (reply.status(), self.body(reply, REPLY_BYTES_MAX).await?);
+        let is_kept = match status {
+            StatusCode::MULTI_STATUS => String::from_utf8_lossy(&body).contains("HTTP/1.1 200"),
+            status => status.is_success(),
+        };
+        self.keeps_marks.fetch_and(is_kept, Relaxed);
+        Ok(())
+    }
+
+    /// Makes the folders of a key that are missing.
+    async fn make_folders(&self, key: &str) -> Result<(), ObjectError> {
+        for folder in folders(key) {
+            let made = {
+                let mut known = self.folders.lock();
+                if known.len() >= KNOWN_FOLDERS_MAX {
+                    known.clear();
+                }
+                known.entry(folder.to_owned()).or_default().clone()
+            };
+            made.get_or_try_init(|| self.make_folder(folder)).await?;
+        }
+        Ok(())
+    }
+
+    async fn make_folder(&self, folder: &str) -> Result<(), ObjectError> {
+        // 405: it exists. The top may exist where this user makes nothing.
+        let expected: &[u16] = if folder.is_empty() { &[403, 405] } else { &[405] };
+        let is_new = self.ask(("MKCOL", folder), expected, |request| request).await?.status().is_success();
+        if is_new && !folder.is_empty() { self.set_mark(folder, "", Mark::default()).await } else { Ok(()) }
+    }
+
+    async fn children(&self, folder: String) -> Result<Vec<String>, ObjectError> {
+        let path = Path::parse(&folder).map_err(|error| ObjectError::Refused(error.to_string()))?;
+        let listed = self.lister.list_with_delimiter(Some(&path).filter(|path| !path.is_root())).await;
+        let listed = listed.map_err(|error| failure(&self.cleaner, &error))?;
+        // Listed paths begin at the server's root. A collection lists itself, and a server may list more levels.
+        let above = format!("{}/{folder}", decoded(self.url.path()));
+        let child = |path: &Path, end: &str| {
+            let name = path.as_ref().strip_prefix(above.trim_start_matches('/'))?;
+            (!name.is_empty() && !name.contains('/')).then(|| format!("{folder}{name}{end}"))
+        };
+        let objects = listed.objects.iter().filter_map(|object| child(&object.location, ""));
+        Ok(objects.chain(listed.common_prefixes.iter().filter_map(|path| child(path, "/"))).collect())
+    }
+}
+
+fn xml(request: RequestBuilder, element: &str, inside: &str) -> RequestBuilder {
+    let body = format!(r#"<?xml version="1.0" encoding="utf-8"?><D:{element} xmlns:D="DAV:">{inside}</D:{element}>"#);
+    request.header(CONTENT_TYPE, "application/xml").body(body)
+}
+
+/// The content as the body of this task's request. While the volume is slow, the server is not blamed for it.
+fn streamed(content: Arc<dyn Content>) -> reqwest::Body {
+    let (progress, sent) = (Progress::current(), Progress::current());
+    let steps = stream::iter(ranges(content.size(), PART_BYTES)).then(move |range| {
+        let (content, progress) = (content.clone(), progress.clone());
+        async move {
+            let mut read = content.read(range);
+            loop {
+                progress.moved();
+                if let Ok(step) = tokio::time::timeout(Duration::from_secs(1), &mut read).await {
+                    return step;
+                }
+            }
+        }
+    });
+    let pieces = steps.map_ok(|step: Bytes| {
+        let ranges = stream::iter(ranges(step.size(), PIECE_BYTES));
+        ranges.map(move |range| Ok::<_, ObjectError>(step.slice(range.start as usize..range.end as usize)))
+    });
+    reqwest::Body::wrap_stream(pieces.try_flatten().inspect(move |_| sent.moved()))
+}
+
+#[async_trait]
+impl Target for Webdav {
+    fn objection(&self, key: &str, _size: u64) -> Option<String> {
+        too_long(key, KEY_BYTES_MAX)
+    }
+
+    fn list<'a>(&'a self, folder: &str) -> Keys<'a> {
+        walk(folder, move |folder| {
+            self.children(folder).map_ok(|keys| stream::iter(keys).map(Ok)).try_flatten_stream().boxed()
+        })
+    }
+
+    async fn find(&self, key: &str) -> Result<Option<Found>, ObjectError> {
+        let Some((size, state)) = self.state(key).await? else { return Ok(None) };
+        let wanted = format!("<D:prop><{PROPERTY}/></D:prop>");
+        let find = |request: RequestBuilder| xml(request.header("depth", "0"), "propfind", &wanted);
+        let reply = self.ask(("PROPFIND", key), &[404], find).await?;
+        if reply.status() == StatusCode::NOT_FOUND {
+            return Ok(None);
+        }
+        let body = self.body(reply, REPLY_BYTES_MAX).await?;
+        Ok(Some(Found { size, mark: self.seal.mark(key, &state, &String::from_utf8_lossy(&body)) }))
+    }
+
+    async fn put(&self, key: &str, content: Arc<dyn Content>, mark: Mark) -> Result<(), ObjectError> {
+        self.make_folders(key).await?;
+        let size = content.size();
+        let put = |request: RequestBuilder| request.header(CONTENT_LENGTH, size).body(streamed(content.clone()));
+        self.ask(("PUT", key), &[], put).await?;
+        // Servers may report success for an object that they do not have.
+        match self.state(key).await? {
+            Some((stored, state)) if stored == size => self.set_mark(key, &state, mark).await,
+            _ => Err(ObjectError::Unavailable(format!("the server has taken {size} bytes, but does not have them"))),
+        }
+    }
+
+    async fn put_folder(&self, key: &str) -> Result<(), ObjectError> {
+        self.make_folders(key).await
+    }
+
+    async fn delete(&self, key: &str) -> Result<bool, ObjectError> {
+        // The server would delete a collection with all that is in it.
+        if key.ends_with('/') && !self.children(key.to_owned()).await?.is_empty() {
+            return Ok(false);
+        }
+        self.ask(("DELETE", key), &[404], |request| request).await.map(|_| true)
+    }
+
+    async fn has(&self, key: &str, content: &dyn Content) -> Result<bool, ObjectError> {
+        for range in ranges(content.size(), PART_BYTES) {
+            let asked = format!("bytes={}-{}", range.start, range.end - 1);
+            let reply = self.ask(("GET", key), &[404, 416], |request| request.header(RANGE, &asked)).await?;
+            let is_that_range = reply.status() == StatusCode::PARTIAL_CONTENT || content.size() <= PART_BYTES;
+            if !(reply.status().is_success() && is_that_range)
+                || self.body(reply, PART_BYTES as usize + 1).await? != content.read(range).await?
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    async fn remark(&self, key: &str, mark: Mark) -> Result<(), ObjectError> {
+        let Some((_, state)) = self.state(key).await? else { return Ok(()) };
+        self.set_mark(key, &state, mark).await
+    }
+
+    fn keeps_marks(&self) -> bool {
+        self.keeps_marks.load(Relaxed)
+    }
+}
