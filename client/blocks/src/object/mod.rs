@@ -9,6 +9,7 @@ use std::fmt::Debug;
 use std::ops::Range;
 use std::time::Duration;
 
+pub mod export;
 #[doc(hidden)]
 pub mod fault;
 mod habits;
