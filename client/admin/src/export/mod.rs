@@ -1,1 +1,198 @@
-//! Writes a tree to a bucket, as plain objects.
+//! Writes a tree to a bucket, as plain objects whose keys are the paths of its files. All that a later export needs to
+//! know is in the marks of these objects, so an export keeps no state, and needs no memory for each file.
+
+mod file;
+mod moment;
+mod overlap;
+mod run;
+mod sweep;
+mod walk;
+
+pub use run::{Event, Report, Run};
+
+use crate::Operator;
+use crate::storage::credentials::usual_region;
+use futures::TryStreamExt;
+use holdfast_blocks::codec::key::KeyFile;
+use holdfast_blocks::object::export::{self as target, Buffers, Target};
+use holdfast_common::error::ClientError;
+use holdfast_meta::config::MetaConfig;
+use holdfast_proto::pb;
+use holdfast_volume::Volume;
+use holdfast_volume::layers::{Purpose, Setup};
+use moment::Moment;
+use std::sync::Arc;
+use sweep::Survey;
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use walk::{Entry, Walk};
+
+/// Files of several parts that are read at the same time. They share the memory for read-ahead.
+const LARGE_FILES_MAX: usize = 4;
+
+#[derive(Clone)]
+pub struct Options {
+    /// In the volume.
+    pub directory: String,
+    /// With its credentials.
+    pub target: pb::Storage,
+    pub key: KeyFile,
+    /// Deletes the objects of earlier exports whose files are gone.
+    pub delete: bool,
+    /// Changes nothing, neither in the target nor in the volume.
+    pub dry_run: bool,
+    /// Takes no snapshot.
+    pub live: bool,
+    /// Files that are exported at the same time.
+    pub transfers: usize,
+    /// Bounds the bytes that wait for their upload, and again those that are read ahead.
+    pub buffer_bytes: u64,
+}
+
+/// What all steps of one export share.
+struct Job {
+    options: Options,
+    moment: Moment,
+    target: Arc<dyn Target>,
+    buffers: Buffers,
+    large_files: Arc<Semaphore>,
+    run: Arc<Run>,
+}
+
+/// Exports a tree. `run` has the report, also after an error. Files that fail or cannot be objects are no error.
+///
+/// # Errors
+/// The export could not begin, was stopped, or has given up. The next one goes on from there.
+pub async fn export(
+    config: MetaConfig,
+    volume: &str,
+    options: Options,
+    run: &Arc<Run>,
+    operator: &dyn Operator,
+) -> Result<(), ClientError> {
+    let mut setup = Setup::new(config, volume, "export", Purpose::Command);
+    (setup.key, setup.data.cache_bytes_max) = (options.key.clone(), options.buffer_bytes);
+    let volume = Volume::open(setup.into()).await?;
+    let done = export_from(&volume, options, run, operator).await;
+    volume.layers().abandon().await;
+    done
+}
+
+async fn export_from(
+    volume: &Volume,
+    options: Options,
+    run: &Arc<Run>,
+    operator: &dyn Operator,
+) -> Result<(), ClientError> {
+    let (layers, buffers) = (volume.layers(), Buffers::new(options.buffer_bytes));
+    layers.stores.unusable.clone().map_or(Ok(()), Err)?;
+    layers.stores.blocks.bucket.cipher()?;
+    let live = Moment::live(volume, &options.directory).await?;
+    let target = run.unless_stopped(open_target(&options.target, &layers.settings, &buffers)).await?;
+    run.unless_stopped(overlap::refuse_protected_places(&options.target, &*target, &layers.settings)).await?;
+    let tidies = !options.dry_run && !layers.session.read_only;
+    if tidies {
+        moment::remove_leftovers(volume, operator).await;
+    }
+    let work = async {
+        let moment = match options.live || options.dry_run {
+            true => live.clone(),
+            false => run.unless_stopped(live.freeze()).await?,
+        };
+        let large_files = Arc::new(Semaphore::new(LARGE_FILES_MAX));
+        Arc::new(Job { options, moment, target, buffers, large_files, run: run.clone() }).work(&live, operator).await
+    };
+    let done = work.await;
+    if tidies {
+        moment::remove_leftovers(volume, operator).await;
+    }
+    done
+}
+
+/// The region may come from the environment, unless that is the region of other buckets.
+async fn open_target(
+    storage: &pb::Storage,
+    volume: &pb::VolumeSettings,
+    buffers: &Buffers,
+) -> Result<Arc<dyn Target>, ClientError> {
+    if let Some(region) = usual_region(storage) {
+        let mut storage = storage.clone();
+        storage.options.insert("region".to_owned(), region);
+        let target = target::open(&storage, &volume.uuid, buffers.clone())?;
+        if target.list("").try_next().await.is_ok() {
+            return Ok(target);
+        }
+    }
+    target::open(storage, &volume.uuid, buffers.clone())
+}
+
+impl Job {
+    /// Deletes last, so that a file that was renamed is in the target at each moment.
+    async fn work(self: &Arc<Job>, live: &Moment, operator: &dyn Operator) -> Result<(), ClientError> {
+        self.run.begin("listing the target");
+        let survey = Arc::new(self.run.unless_stopped(sweep::survey(self)).await?);
+        self.run.begin("exporting");
+        let (written, named) =
+            tokio::join!(self.write_all(&survey), self.run.unless_stopped(self.name_snapshots(live)));
+        written.and(named)?;
+        self.moment.confirm().await?;
+        match (self.options.delete && survey.has_gone, self.run.report().failed) {
+            (true, 0) => {
+                self.run.begin("deleting");
+                self.run.unless_stopped(sweep::delete_gone(self)).await?;
+            }
+            (true, _) => operator.remark("objects whose files are gone were not deleted, because files have failed"),
+            (false, _) => self.run.keep(survey.gone_objects),
+        }
+        if !self.target.keeps_marks() {
+            operator.remark("this store keeps no marks: each export compares all bytes, and none deletes an object");
+        }
+        if !self.options.dry_run {
+            self.target.sync().await?;
+        }
+        Ok(())
+    }
+
+    /// Waits for the files under way also after an error, so that they can abort their uploads.
+    async fn write_all(self: &Arc<Job>, survey: &Arc<Survey>) -> Result<(), ClientError> {
+        let mut tasks = JoinSet::new();
+        if let Err(error) = self.start_each(survey, &mut tasks).await {
+            self.run.stop(error);
+        }
+        tasks.join_all().await;
+        self.run.go_on()
+    }
+
+    async fn start_each(self: &Arc<Job>, survey: &Arc<Survey>, tasks: &mut JoinSet<()>) -> Result<(), ClientError> {
+        let objection = |key: &str, size| survey.obstacle(key).or_else(|| self.target.objection(key, size));
+        let mut walk = Walk::new(&self.moment, &objection);
+        while let Some(entry) = walk.next().await? {
+            if tasks.len() >= self.options.transfers {
+                tasks.join_next().await.transpose().map_err(|error| ClientError::Failed(error.to_string()))?;
+            }
+            self.run.go_on()?;
+            let (job, may_exist) = (self.clone(), !survey.is_empty);
+            match entry {
+                Entry::File(key, attr) => _ = tasks.spawn(async move { job.file(key, attr, may_exist).await }),
+                Entry::EmptyDirectory(key) => _ = tasks.spawn(async move { job.empty_directory(key, may_exist).await }),
+                Entry::Skipped(path, reason) => self.run.tell(Event::Skipped { path, reason }),
+                Entry::Snapshot(path) => self.run.tell(Event::Snapshot { path }),
+            }
+        }
+        Ok(())
+    }
+
+    /// The export's own snapshot lacks the snapshots in the tree, so only the tree itself can name them.
+    async fn name_snapshots(&self, live: &Moment) -> Result<(), ClientError> {
+        if live.top == self.moment.top {
+            return Ok(());
+        }
+        let mut walk = Walk::new(live, &|_, _| None);
+        while let Some(entry) = walk.next().await? {
+            if let Entry::Snapshot(path) = entry {
+                self.run.tell(Event::Snapshot { path });
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,13 +1,202 @@
-//! `holdfast export`.
+//! `holdfast export`: writes a tree as it is at one moment to a bucket, as plain objects.
 
+use crate::cli::flags::split;
+use crate::cli::flags::store::BucketFlags;
+use crate::cli::stop::Stop;
+use crate::cli::terminal::{Terminal, spinner};
+use crate::cli::tls::TlsFlags;
+use crate::cli::{ClusterFlags, print_line, size};
+use holdfast_admin::Operator;
+use holdfast_admin::export::{Event, Options, Report, Run, export};
+use holdfast_blocks::codec::base64;
+use holdfast_blocks::codec::key::{KEY_VARIABLE, KeyFile};
+use holdfast_blocks::object::export::PART_BYTES;
 use holdfast_common::error::ClientError;
+use indicatif::ProgressBar;
+use serde_json::{Value, json};
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+const EXAMPLES: &str = "\
+Each file below DIR becomes an object whose key is its path. Run again, the command writes only what has changed, so it
+also goes on after an interruption. It reads a snapshot, which it removes at its end. Symbolic links, devices and names
+that cannot be keys are listed on stderr. Owners, modes and times are not exported, and the objects are not encrypted.
+
+The target's credentials are given as for `holdfast format`. The cluster never sees them.
+
+Examples (with HOLDFAST_META):
+  holdfast export /models --storage s3 --bucket s3://my-bucket/models --credentials-file keys.env
+  holdfast export /models --storage s3 --bucket s3://my-bucket/models --delete --dry-run
+  holdfast export / --storage file --bucket /srv/copy
+
+Exit codes: 0 all is exported; 1 something was skipped or has failed; 2 wrong usage.";
+
+const SHOW_EVERY: Duration = Duration::from_millis(200);
+const BUFFER_BYTES_MAX: u64 = 2 << 30;
 
 #[derive(Debug, clap::Args)]
-pub struct Args {}
+#[command(after_help = EXAMPLES)]
+pub struct Args {
+    /// META [default: $HOLDFAST_META], and the directory in the volume
+    #[arg(value_name = "META> <DIR", num_args = 1..=2, required = true)]
+    words: Vec<String>,
+    #[command(flatten)]
+    place: BucketFlags,
+    /// Delete objects whose files are gone, if an export of this volume has written them
+    #[arg(long)]
+    delete: bool,
+    /// Print what would be written and deleted, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Take no snapshot, and read each file as it is then: for a read-only grant or a full quota
+    #[arg(long)]
+    live: bool,
+    /// Files that are exported at the same time
+    #[arg(long, value_name = "COUNT", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=512))]
+    transfers: u16,
+    /// Memory for data that waits for its upload; as much again is read ahead
+    #[arg(long, value_name = "SIZE", value_parser = buffer_size, default_value = "256MiB")]
+    buffer_size: u64,
+    /// File with the key of an encrypted volume
+    #[arg(long, value_name = "FILE", env = KEY_VARIABLE)]
+    encrypt_key: Option<PathBuf>,
+    /// Print a line of JSON for each change and each problem, and one with the totals
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    tls: TlsFlags,
+}
+
+fn buffer_size(text: &str) -> Result<u64, String> {
+    let wrong = || format!("it must be from {} to {}", size::show(PART_BYTES), size::show(BUFFER_BYTES_MAX));
+    Some(size::parse(text)?).filter(|bytes| (PART_BYTES..=BUFFER_BYTES_MAX).contains(bytes)).ok_or_else(wrong)
+}
 
 /// # Errors
 /// One line that names what to do.
-pub fn run(_: Args) -> Result<ExitCode, ClientError> {
-    Err(ClientError::Failed("this build has no export".into()))
+pub fn run(args: Args) -> Result<ExitCode, ClientError> {
+    let (meta, directory) = split(&args.words);
+    if meta.is_none() && directory.starts_with("holdfast://") {
+        return Err(ClientError::Usage("name the directory behind META; / is the whole volume".to_owned()));
+    }
+    let (url, config) = ClusterFlags { meta, tls: args.tls }.load()?;
+    let Args { delete, dry_run, live, json, .. } = args;
+    let options = Options {
+        directory: directory.to_owned(),
+        target: args.place.options().storage(&Terminal)?,
+        key: KeyFile::or_variable(args.encrypt_key.as_deref()),
+        delete,
+        dry_run,
+        live,
+        transfers: args.transfers.into(),
+        buffer_bytes: args.buffer_size,
+    };
+    let (volume, progress) = (url.volume()?, spinner("preparing"));
+    let shown = progress.clone();
+    let run = Arc::new(Run::new(move |event| print(event, json, dry_run, &shown)));
+    let runtime = tokio::runtime::Runtime::new();
+    let runtime = runtime.map_err(|error| ClientError::Failed(format!("cannot start the runtime: {error}")))?;
+    let done = runtime.block_on(async {
+        tokio::select! {
+            done = export(config, volume, options, &run, &Terminal) => done,
+            error = watch(&run, &progress) => Err(error),
+        }
+    });
+    runtime.shutdown_background();
+    progress.finish_and_clear();
+    let report = run.report();
+    let is_complete = done.is_ok() && report.is_complete();
+    if done.is_ok() || report != Report::default() {
+        print_line(&if json { totals(&report, dry_run, is_complete).to_string() } else { summary(&report, dry_run) });
+    }
+    done.map(|()| if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Shows the progress, and passes a signal on. Ends only at a second signal.
+async fn watch(run: &Run, progress: &ProgressBar) -> ClientError {
+    let (mut signals, mut is_stopping) = match Stop::listen() {
+        Ok(signals) => (signals, false),
+        Err(error) => return error,
+    };
+    loop {
+        let Ok(signal) = tokio::time::timeout(SHOW_EVERY, signals.told()).await else {
+            let Report { written, unchanged, deleted, read_bytes, .. } = run.report();
+            let counts = format!("{written} written, {unchanged} unchanged, {deleted} deleted");
+            progress.set_message(format!("{}: {counts}, {} read", run.stage(), size::show(read_bytes)));
+            continue;
+        };
+        let error = ClientError::Failed(format!("stopped by {signal}: the same command goes on from here"));
+        if std::mem::replace(&mut is_stopping, true) {
+            return error;
+        }
+        run.stop(error);
+    }
+}
+
+fn print(event: &Event, json: bool, dry_run: bool, progress: &ProgressBar) {
+    let (what, path, reason) = match event {
+        Event::Written { path, .. } => ("write", path.as_bytes(), None),
+        Event::Deleted { path } => ("delete", path.as_bytes(), None),
+        Event::Skipped { path, reason } => ("skipped", &path[..], Some(reason.as_str())),
+        Event::Snapshot { path } => ("snapshot", &path[..], Some("it is left out; export it by itself")),
+        Event::Failed { path, reason } => ("failed", path.as_bytes(), Some(reason.as_str())),
+    };
+    let quoted = format!("{:?}", OsStr::from_bytes(path));
+    match reason {
+        _ if json => {
+            let mut line = json!({ "event": what });
+            match std::str::from_utf8(path) {
+                Ok(text) => line["path"] = text.into(),
+                Err(_) => line["path_base64"] = base64::encode(path).into(),
+            }
+            match (event, reason) {
+                (Event::Written { bytes, .. }, _) => line["bytes"] = (*bytes).into(),
+                (_, Some(reason)) => line["reason"] = reason.into(),
+                _ => {}
+            }
+            progress.suspend(|| print_line(&line.to_string()));
+        }
+        Some(reason) => {
+            let reason = reason.replace(char::is_control, " ");
+            progress.suspend(|| Terminal.remark(&format!("{what} {quoted}: {reason}")));
+        }
+        None if dry_run => progress.suspend(|| print_line(&format!("{what} {quoted}"))),
+        None => {}
+    }
+}
+
+fn summary(report: &Report, dry_run: bool) -> String {
+    let Report { written, unchanged, empty_directories, deleted, kept, skipped, failed, .. } = *report;
+    let mut parts = vec![format!("{written} files written ({})", size::show(report.written_bytes))];
+    let others = [
+        (unchanged, "unchanged"),
+        (empty_directories, "empty directories"),
+        (deleted, "objects deleted"),
+        (kept, "objects without a file kept"),
+        (skipped, "skipped"),
+        (failed, "failed"),
+    ];
+    parts.extend(others.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}")));
+    format!("{}{}", if dry_run { "dry run, nothing was changed: " } else { "" }, parts.join(", "))
+}
+
+fn totals(report: &Report, dry_run: bool, is_complete: bool) -> Value {
+    json!({
+        "event": "end",
+        "complete": is_complete,
+        "dry_run": dry_run,
+        "written": report.written,
+        "written_bytes": report.written_bytes,
+        "read_bytes": report.read_bytes,
+        "unchanged": report.unchanged,
+        "empty_directories": report.empty_directories,
+        "deleted": report.deleted,
+        "kept": report.kept,
+        "skipped": report.skipped,
+        "failed": report.failed,
+    })
 }

@@ -1,0 +1,178 @@
+//! Exports one file, unless its object has its bytes. Times play no part in that: a file is unchanged if it shows the
+//! same pieces as when its object was written, or else if its bytes are found to be the same.
+
+use super::{Event, Job};
+use bytes::Bytes;
+use futures::future::{BoxFuture, FutureExt};
+use holdfast_blocks::object::ObjectError;
+use holdfast_blocks::object::export::{Content, Fingerprint, Fingerprinter, Mark, PART_BYTES};
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_proto::{FsErrno, pb};
+use holdfast_vfs::{Access, Caller, Fh};
+use prost::Message;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Bytes of one read.
+const STEP_BYTES: u64 = 4 << 20;
+const READS: Access = Access { reads: true, writes: false, appends: false, keeps_atime: true };
+
+impl Job {
+    /// `may_exist`: the target was not empty.
+    pub(super) async fn file(self: Arc<Job>, key: String, attr: pb::Attr, may_exist: bool) {
+        match self.export_file(&key, attr, may_exist).await {
+            Ok(Some(bytes)) => self.run.tell(Event::Written { path: key, bytes }),
+            Ok(None) => self.run.count(|report| report.unchanged += 1),
+            // It was removed since its directory was listed, so it is no part of the tree.
+            Err(ClientError::Refused(FsErrno::Stale)) if !self.moment.is_frozen => {}
+            Err(error) => self.failed(key, &error).await,
+        }
+    }
+
+    pub(super) async fn empty_directory(self: Arc<Job>, key: String, may_exist: bool) {
+        let write = async {
+            let is_missing = !may_exist || self.target.find(&key).await?.is_none();
+            if is_missing && !self.options.dry_run {
+                self.target.put_folder(&key).await?;
+            }
+            Ok(is_missing)
+        };
+        match write.await {
+            Ok(true) => self.run.tell(Event::Written { path: key, bytes: 0 }),
+            Ok(false) => {}
+            Err(error) => return self.failed(key, &error).await,
+        }
+        self.run.count(|report| report.empty_directories += 1);
+    }
+
+    async fn failed(&self, path: String, error: &ClientError) {
+        match self.run.unless_stopped(self.moment.confirm()).await {
+            Ok(()) => {
+                // The text of `Object` would blame the store also for what could not be read.
+                let reason = if let ClientError::Object(why) = error { why.clone() } else { error.to_string() };
+                self.run.tell(Event::Failed { path, reason });
+            }
+            Err(error) => self.run.stop(error),
+        }
+    }
+
+    /// Returns the size of the new object. None: the old one is right.
+    async fn export_file(
+        self: &Arc<Job>,
+        key: &str,
+        listed: pb::Attr,
+        may_exist: bool,
+    ) -> Result<Option<u64>, ClientError> {
+        let attr = if self.moment.is_frozen { listed } else { self.attr(listed.ino).await? };
+        let found = if may_exist { self.target.find(key).await? } else { None };
+        let (found, layout) = (found.filter(|found| found.size == attr.size), self.layout(&attr).await?);
+        if found.and_then(|found| found.mark).is_some_and(|mark| mark.layout == layout) {
+            return Ok(None);
+        }
+        if found.is_none() && self.options.dry_run {
+            return Ok(Some(attr.size));
+        }
+        let _room = match attr.size {
+            ..=PART_BYTES => self.buffers.reserve(attr.size).await,
+            _ => self.large_files.clone().acquire_owned().await.ok(),
+        };
+        self.run.go_on()?;
+        let vfs = &self.moment.volume.layers().vfs;
+        let fh = vfs.open(Caller::ROOT, attr.ino, READS).await?.fh;
+        let source = Arc::new(Source { job: self.clone(), attr, fh });
+        let written = self.write(key, source, layout, found.map(|found| found.mark)).await;
+        vfs.release(fh).await?;
+        Ok(written?.then_some(attr.size))
+    }
+
+    /// `old`: the target has an object of the right size, with or without a mark. False: it has the right bytes, too.
+    async fn write(
+        &self,
+        key: &str,
+        source: Arc<Source>,
+        layout: Fingerprint,
+        old: Option<Option<Mark>>,
+    ) -> Result<bool, ObjectError> {
+        // Packing gives most small files other pieces soon after they are written. Their bytes tell that apart.
+        let (content, known): (Arc<dyn Content>, _) = match source.size() {
+            size @ ..=PART_BYTES => {
+                let bytes = source.read(0..size).await?;
+                let known = Fingerprint::of(&bytes);
+                (Arc::new(bytes), Some(known))
+            }
+            _ => (source, None),
+        };
+        let mark = Mark { layout, content: known.unwrap_or_default() };
+        let is_same = match (old, known) {
+            (None, _) => false,
+            (Some(Some(old)), Some(known)) => old.content == known,
+            _ => self.target.has(key, &*content).await?,
+        };
+        match (self.options.dry_run, is_same) {
+            (true, _) => {}
+            (false, true) => self.target.remark(key, mark).await?,
+            (false, false) => self.target.put(key, content, mark).await?,
+        }
+        Ok(!is_same)
+    }
+
+    async fn attr(&self, ino: u64) -> Result<pb::Attr, ClientError> {
+        let answer = self.moment.volume.layers().meta.query(&Caller::ROOT.creds(), pb::GetattrQuery { ino }).await?;
+        answer.reply.attr.ok_or_else(|| ClientError::Protocol("getattr: a reply without attributes".to_owned()))
+    }
+
+    /// Takes each piece with all its fields, so that it also tells apart the kinds of pieces that come later.
+    async fn layout(&self, attr: &pb::Attr) -> Result<Fingerprint, ClientError> {
+        let (mut all, mut from) = (Fingerprinter::default().with(&attr.size.to_be_bytes()), 0);
+        while from < attr.size {
+            let ask = pb::ReadSlicesQuery { ino: attr.ino, from, to: attr.size, ahead: 0 };
+            let reply = self.moment.volume.layers().meta.query(&Caller::ROOT.creds(), ask).await?.reply;
+            if reply.end <= from {
+                return Err(ClientError::Protocol("a list of pieces ends where it begins".to_owned()));
+            }
+            all = reply.slices.iter().fold(all, |all, piece| all.with(&piece.encode_to_vec()));
+            from = reply.end;
+        }
+        Ok(all.finish())
+    }
+}
+
+/// An open file of the tree.
+struct Source {
+    job: Arc<Job>,
+    attr: pb::Attr,
+    fh: Fh,
+}
+
+impl Source {
+    /// A file that has changed fails before its last bytes, so that no object has bytes of two versions.
+    async fn bytes(&self, range: Range<u64>) -> Result<Bytes, ClientError> {
+        let (Job { moment, options, run, .. }, len) = (&*self.job, (range.end - range.start) as usize);
+        let mut bytes = Vec::with_capacity(len);
+        for offset in range.clone().step_by(STEP_BYTES as usize) {
+            let step = STEP_BYTES.min(range.end - offset) as u32;
+            let pieces = moment.volume.layers().vfs.read(self.fh, offset, step, true).await?;
+            pieces.iter().for_each(|piece| bytes.extend_from_slice(piece));
+        }
+        run.count(|report| report.read_bytes += bytes.len() as u64);
+        let may_have_changed = !moment.is_frozen && range.end == self.attr.size;
+        let has_changed =
+            bytes.len() != len || (may_have_changed && self.job.attr(self.attr.ino).await?.ctime != self.attr.ctime);
+        if has_changed && !options.dry_run {
+            return Err(ClientError::Failed("it has changed meanwhile; run the export again".to_owned()));
+        }
+        Ok(bytes.into())
+    }
+}
+
+impl Content for Source {
+    fn size(&self) -> u64 {
+        self.attr.size
+    }
+
+    fn read(&self, range: Range<u64>) -> BoxFuture<'_, Result<Bytes, ObjectError>> {
+        let read = self.job.run.unless_stopped(self.bytes(range));
+        read.map(|read| read.map_err(|error| ObjectError::Refused(format!("cannot read it: {error}")))).boxed()
+    }
+}

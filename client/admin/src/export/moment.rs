@@ -1,0 +1,175 @@
+//! The tree that an export reads: a snapshot of the directory, or the directory itself.
+//!
+//! The snapshot is `/.holdfast-export-SESSION/tree`. Only root enters its holder, because the directories above the
+//! original may have kept people out. A holder whose session has ended is a leftover, which any export removes.
+
+use crate::Operator;
+use bytes::Bytes;
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_proto::FsErrno;
+use holdfast_proto::pb::{self, FileKind};
+use holdfast_proto::version::Feature;
+use holdfast_vfs::path::{self, Follow};
+use holdfast_vfs::{AskedMode, Caller};
+use holdfast_volume::{Errno, Error, Volume};
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+
+const HOLDER: &str = ".holdfast-export-";
+const HOLDER_MODE: u32 = 0o700;
+const SNAPSHOT: &str = "tree";
+/// Leftovers that one look finds.
+const LEFTOVERS_MAX: usize = 1000;
+/// A repair of the volume ends the clones that are under way.
+const SNAPSHOT_ATTEMPTS: u32 = 3;
+
+#[derive(Clone)]
+pub struct Moment {
+    pub volume: Volume,
+    /// From the root of the session.
+    names: Vec<Bytes>,
+    pub top: u64,
+    /// It is a snapshot, or a part of one.
+    pub is_frozen: bool,
+}
+
+/// The session that a holder is named after.
+fn session_of(name: &[u8]) -> Option<u64> {
+    std::str::from_utf8(name).ok()?.strip_prefix(HOLDER)?.parse().ok()
+}
+
+/// Whether an entry has the snapshot of an export.
+pub fn is_holder(name: &[u8], attr: &pb::Attr) -> bool {
+    session_of(name).is_some() && attr.kind() == FileKind::Directory && attr.mode & 0o777 == HOLDER_MODE
+}
+
+impl Moment {
+    /// The directory as it is. A client with a grant names it from the grant on, or else from the volume's root.
+    pub async fn live(volume: &Volume, directory: &str) -> Result<Moment, ClientError> {
+        let (names, granted) = (path::names(directory), path::names(&volume.layers().session.path));
+        let found = match (Moment::at(volume, &names).await, names.strip_prefix(&granted[..])) {
+            (Err(ClientError::Refused(_)), Some(rest)) => Moment::at(volume, rest).await,
+            (found, _) => found,
+        };
+        found.map_err(|error| match error {
+            ClientError::Refused(errno) => ClientError::Failed(format!(
+                "cannot export {directory:?}: {errno}; DIR is a directory of the volume, counted from the volume's root"
+            )),
+            error => error,
+        })
+    }
+
+    async fn at(volume: &Volume, names: &[Bytes]) -> Result<Moment, ClientError> {
+        let vfs = &volume.layers().vfs;
+        let attr = vfs.find(Caller::ROOT, vfs.root(), names, Follow::All).await?;
+        if attr.kind() != FileKind::Directory {
+            return Err(FsErrno::NotDir.into());
+        }
+        Ok(Moment { volume: volume.clone(), names: names.to_vec(), top: attr.ino, is_frozen: attr.read_only })
+    }
+
+    /// Takes a snapshot, unless this is one. `remove_leftovers` removes it.
+    pub async fn freeze(&self) -> Result<Moment, ClientError> {
+        if self.is_frozen {
+            return Ok(self.clone());
+        }
+        let holder = format!("{HOLDER}{}", self.volume.layers().session.session);
+        if let Err(error) = self.snapshot(&holder).await {
+            let why = match error {
+                Error::Refused(Errno::ROFs | Errno::Access) => "this client may only read".to_owned(),
+                Error::Refused(Errno::NoSpc | Errno::DQuot) => "it would exceed a quota of the volume".to_owned(),
+                Error::Refused(Errno::OpNotSupp) => "snapshots need feature level 1".to_owned(),
+                Error::Refused(errno) => errno.to_string(),
+                error => return Err(error.into()),
+            };
+            return Err(ClientError::Failed(format!(
+                "cannot take the snapshot that an export reads: {why}; export a snapshot that exists, or add --live"
+            )));
+        }
+        Moment::at(&self.volume, &[holder.into(), SNAPSHOT.into()]).await
+    }
+
+    async fn snapshot(&self, holder: &str) -> Result<(), Error> {
+        let (vfs, mode) = (&self.volume.layers().vfs, AskedMode { mode: HOLDER_MODE, umask: 0 });
+        vfs.mkdir(Caller::ROOT, vfs.root(), holder.to_owned().into(), mode).await?;
+        let from = self.names.join(&b'/');
+        let take = || self.volume.snapshot(OsStr::from_bytes(&from), format!("{holder}/{SNAPSHOT}"));
+        for _ in 1..SNAPSHOT_ATTEMPTS {
+            match take().await {
+                Err(Error::Refused(Errno::Stale)) => {}
+                taken => return taken.map(drop),
+            }
+        }
+        take().await.map(drop)
+    }
+
+    /// Fails unless the tree is still in its place. A snapshot that was removed loses one name after the other, and
+    /// none of those must be taken for a file that is gone.
+    pub async fn confirm(&self) -> Result<(), ClientError> {
+        match Moment::at(&self.volume, &self.names).await {
+            Ok(now) if now.top == self.top => Ok(()),
+            Ok(_) | Err(ClientError::Refused(_)) => Err(ClientError::Failed(format!(
+                "/{} was moved or removed during the export: run it again",
+                String::from_utf8_lossy(&self.names.join(&b'/')).escape_debug()
+            ))),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Whether an entry is a snapshot that a snapshot of this tree would leave out.
+    pub fn leaves_out(&self, attr: &pb::Attr) -> bool {
+        let is_top = attr.read_only && attr.kind() == FileKind::Directory && !self.is_frozen;
+        is_top && Feature::SnapshotsSkipSnapshots.is_at(self.volume.layers().meta.level())
+    }
+
+    /// None: it is not there, or no part of the export.
+    pub async fn lookup(&self, parent: u64, name: &str) -> Result<Option<pb::Attr>, ClientError> {
+        let ask = pb::LookupQuery { parent, name: name.to_owned().into() };
+        match self.volume.layers().meta.query(&Caller::ROOT.creds(), ask).await {
+            Ok(answer) => {
+                Ok(answer.reply.attr.filter(|attr| !is_holder(name.as_bytes(), attr) && !self.leaves_out(attr)))
+            }
+            Err(ClientError::Refused(FsErrno::NoEnt | FsErrno::Stale | FsErrno::NameTooLong)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Removes the snapshots of this session, and of sessions that have ended. A failure is only told.
+pub async fn remove_leftovers(volume: &Volume, operator: &dyn Operator) {
+    let holders = match leftovers(volume).await {
+        Ok(holders) => holders,
+        Err(error) => {
+            return operator.remark(&format!("cannot look for snapshots of exports, to remove them: {error}"));
+        }
+    };
+    for holder in holders {
+        match remove(volume, &holder).await {
+            Ok(()) | Err(Error::Refused(Errno::NoEnt | Errno::Stale | Errno::NotEmpty | Errno::NotDir)) => {}
+            Err(error) => operator.remark(&format!("cannot remove /{holder}, the snapshot of an export: {error}")),
+        }
+    }
+}
+
+/// Lists the names first, so that the session of each is known if it lives.
+async fn leftovers(volume: &Volume) -> Result<Vec<String>, ClientError> {
+    let (mut entries, mut sessions) = (volume.read_dir("/").await?, Vec::new());
+    while let Some(entry) = entries.next_entry().await?.filter(|_| sessions.len() < LEFTOVERS_MAX) {
+        sessions.extend(session_of(entry.name.as_bytes()));
+    }
+    let layers = volume.layers();
+    let alive = layers.meta.volume(volume.name()).await?.sessions;
+    sessions.retain(|session| *session == layers.session.session || alive.iter().all(|info| info.session != *session));
+    Ok(sessions.iter().map(|session| format!("{HOLDER}{session}")).collect())
+}
+
+/// Removes only a snapshot and an empty directory, whatever else has such a name.
+async fn remove(volume: &Volume, holder: &str) -> Result<(), Error> {
+    let snapshot = format!("{holder}/{SNAPSHOT}");
+    let is_dir = volume.symlink_metadata(holder).await?.is_dir();
+    if is_dir && volume.symlink_metadata(&snapshot).await.is_ok_and(|found| found.in_snapshot) {
+        volume.remove_dir_all(&snapshot).await?;
+    }
+    volume.remove_dir(holder).await
+}

@@ -1,0 +1,187 @@
+//! Compares the listing of the target with the tree, key by key, and deletes what has no file. Only an object with a
+//! mark is ever deleted, and only while the tree is known to be whole.
+
+use super::{Event, Job};
+use futures::{Stream, StreamExt, TryStreamExt};
+use holdfast_blocks::object::ObjectError;
+use holdfast_common::error::ClientError;
+use holdfast_proto::pb::FileKind;
+use std::collections::HashMap;
+use std::sync::{Mutex, PoisonError};
+
+const KNOWN_DIRECTORIES_MAX: usize = 4096;
+const OBSTACLES_MAX: usize = 10_000;
+const FOREIGN: &str = "the target has something in its place that no export has marked: remove that";
+const NOT_ASKED: &str = "the target has objects below this name, whose files are gone: --delete deletes them";
+
+/// What the target has before an export writes.
+#[derive(Default)]
+pub struct Survey {
+    pub is_empty: bool,
+    /// Objects or folders.
+    pub has_gone: bool,
+    pub gone_objects: u64,
+    /// Paths that cannot be written, without a slash at the end, and why.
+    obstacles: HashMap<String, String>,
+}
+
+impl Survey {
+    pub fn obstacle(&self, key: &str) -> Option<String> {
+        self.obstacles.get(key.trim_end_matches('/')).cloned()
+    }
+}
+
+/// What a key of the target is to the tree.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Standing {
+    Needed,
+    Gone,
+    /// The path of so many bytes at its beginning was a file and is a directory now, or the other way round.
+    InTheWay(usize),
+}
+
+/// What may be done with a key.
+enum Verdict {
+    Nothing,
+    Foreign,
+    Ours,
+}
+
+struct Sweep<'a> {
+    job: &'a Job,
+    /// Inodes of directories by their paths.
+    known: Mutex<HashMap<String, u64>>,
+}
+
+pub fn unlisted(error: ObjectError) -> ClientError {
+    ClientError::Object(format!("cannot list the target: {error}"))
+}
+
+/// Lists the target, and makes way where a name has changed between file and directory.
+pub async fn survey(job: &Job) -> Result<Survey, ClientError> {
+    let (sweep, mut survey) = (Sweep::new(job), Survey { is_empty: true, ..Survey::default() });
+    let judge = |key: String| async {
+        let standing = sweep.standing(&key).await?;
+        let verdict = if let Standing::InTheWay(_) = standing { sweep.verdict(&key).await? } else { Verdict::Nothing };
+        Ok((key, standing, verdict))
+    };
+    let mut judged = std::pin::pin!(sweep.each_key(judge));
+    while let Some((key, standing, verdict)) = judged.try_next().await? {
+        survey.is_empty = false;
+        survey.has_gone |= standing == Standing::Gone;
+        survey.gone_objects += u64::from(standing == Standing::Gone && !key.ends_with('/'));
+        let Standing::InTheWay(len) = standing else { continue };
+        // An object of the very name is replaced, as one of a file that has changed.
+        let is_allowed = job.options.delete || key.trim_end_matches('/').len() == len;
+        let why = match verdict {
+            Verdict::Nothing => continue,
+            Verdict::Foreign => FOREIGN,
+            Verdict::Ours if !is_allowed => NOT_ASKED,
+            Verdict::Ours if survey.obstacles.contains_key(&key[..len]) || sweep.delete(&key).await? => continue,
+            Verdict::Ours => "what the target has in its place could not be deleted",
+        };
+        survey.obstacles.entry(key[..len].to_owned()).or_insert_with(|| why.to_owned());
+        if survey.obstacles.len() > OBSTACLES_MAX {
+            return Err(ClientError::Failed(format!(
+                "more than {OBSTACLES_MAX} names are like {:?}: {why}",
+                &key[..len]
+            )));
+        }
+    }
+    Ok(survey)
+}
+
+/// Deletes the objects and folders of earlier exports whose files are gone.
+pub async fn delete_gone(job: &Job) -> Result<(), ClientError> {
+    let sweep = Sweep::new(job);
+    let delete_object = |key: String| async {
+        if sweep.standing(&key).await? != Standing::Gone {
+            return Ok(None);
+        }
+        match (sweep.verdict(&key).await?, key.ends_with('/')) {
+            (Verdict::Ours, true) => return Ok(Some(key)),
+            (Verdict::Ours, false) => _ = sweep.delete(&key).await?,
+            (Verdict::Foreign, false) if !job.target.keeps_marks() => {
+                let reason = "it is not deleted: this store keeps no marks, so its writer is unknown".to_owned();
+                job.run.tell(Event::Skipped { path: key.into(), reason });
+            }
+            (Verdict::Foreign, false) => job.run.keep(1),
+            _ => {}
+        }
+        Ok(None)
+    };
+    // Results come in the order of the listing, so the contents of a folder are deleted by then.
+    let mut folders = std::pin::pin!(sweep.each_key(delete_object));
+    while let Some(folder) = folders.try_next().await? {
+        if let Some(folder) = folder {
+            sweep.delete(&folder).await?;
+        }
+    }
+    Ok(())
+}
+
+impl<'a> Sweep<'a> {
+    fn new(job: &'a Job) -> Sweep<'a> {
+        Sweep { job, known: Mutex::default() }
+    }
+
+    fn each_key<T, F: Future<Output = Result<T, ClientError>>>(
+        &self,
+        work: impl Fn(String) -> F,
+    ) -> impl Stream<Item = Result<T, ClientError>> {
+        let keys = self.job.target.list("").map(|key| key.map_err(unlisted));
+        keys.map_ok(work).try_buffered(self.job.options.transfers)
+    }
+
+    async fn standing(&self, key: &str) -> Result<Standing, ClientError> {
+        let known = || self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let (mut parent, mut done) = (self.job.moment.top, 0);
+        for part in key.split_inclusive('/') {
+            let (name, is_folder) = (part.trim_end_matches('/'), part.ends_with('/'));
+            let path = &key[..done + name.len()];
+            done += part.len();
+            let directory = known().get(path).copied();
+            let found = match directory {
+                Some(ino) => Some((FileKind::Directory, ino)),
+                None => self.job.moment.lookup(parent, name).await?.map(|attr| (attr.kind(), attr.ino)),
+            };
+            match (found, is_folder) {
+                (Some((FileKind::Directory, ino)), true) => parent = ino,
+                (Some((FileKind::Regular, _)), false) => break,
+                (Some((FileKind::Directory | FileKind::Regular, _)), _) => return Ok(Standing::InTheWay(path.len())),
+                _ => return Ok(Standing::Gone),
+            }
+            if directory.is_none() {
+                let mut known = known();
+                if known.len() >= KNOWN_DIRECTORIES_MAX {
+                    known.clear();
+                }
+                known.insert(path.to_owned(), parent);
+            }
+        }
+        Ok(Standing::Needed)
+    }
+
+    async fn verdict(&self, key: &str) -> Result<Verdict, ClientError> {
+        Ok(match self.job.target.find(key).await? {
+            None => Verdict::Nothing,
+            Some(found) if found.mark.is_some() => Verdict::Ours,
+            Some(_) => Verdict::Foreign,
+        })
+    }
+
+    /// False: it stays.
+    async fn delete(&self, key: &str) -> Result<bool, ClientError> {
+        let Job { moment, target, options, run, .. } = self.job;
+        moment.confirm().await?;
+        let deleted = if options.dry_run { Ok(true) } else { target.delete(key).await };
+        match &deleted {
+            Ok(true) => run.tell(Event::Deleted { path: key.to_owned() }),
+            Ok(false) => {}
+            Err(error) => {
+                run.tell(Event::Failed { path: key.to_owned(), reason: format!("cannot delete it: {error}") })
+            }
+        }
+        Ok(deleted == Ok(true))
+    }
+}
