@@ -12,7 +12,7 @@ use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::{Access, Caller, Fh};
 use prost::Message;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// Bytes of one read.
 const STEP_BYTES: u64 = 4 << 20;
@@ -48,11 +48,7 @@ impl Job {
 
     async fn failed(&self, path: String, error: &ClientError) {
         match self.run.unless_stopped(self.moment.confirm()).await {
-            Ok(()) => {
-                // The text of `Object` would blame the store also for what could not be read.
-                let reason = if let ClientError::Object(why) = error { why.clone() } else { error.to_string() };
-                self.run.tell(Event::Failed { path, reason });
-            }
+            Ok(()) => self.run.fail(path, error),
             Err(error) => self.run.stop(error),
         }
     }
@@ -74,16 +70,21 @@ impl Job {
             return Ok(Some(attr.size));
         }
         let _room = match attr.size {
+            // An object without a mark is read, too, and compared.
+            ..=PART_BYTES if found.is_some_and(|found| found.mark.is_none()) => {
+                self.buffers.reserve(2 * attr.size).await
+            }
             ..=PART_BYTES => self.buffers.reserve(attr.size).await,
             _ => self.large_files.clone().acquire_owned().await.ok(),
         };
         self.run.go_on()?;
         let vfs = &self.moment.volume.layers().vfs;
         let fh = vfs.open(Caller::ROOT, attr.ino, READS).await?.fh;
-        let source = Arc::new(Source { job: self.clone(), attr, fh });
-        let written = self.write(key, source, layout, found.map(|found| found.mark)).await;
+        let source = Arc::new(Source { job: self.clone(), attr, fh, failure: OnceLock::new() });
+        let written = self.write(key, source.clone(), layout, found.map(|found| found.mark)).await;
         vfs.release(fh).await?;
-        Ok(written?.then_some(attr.size))
+        let is_written = written.map_err(|error| source.failure.get().cloned().unwrap_or_else(|| error.into()))?;
+        Ok(is_written.then_some(attr.size))
     }
 
     /// `old`: the target has an object of the right size, with or without a mark. False: it has the right bytes, too.
@@ -143,6 +144,8 @@ struct Source {
     job: Arc<Job>,
     attr: pb::Attr,
     fh: Fh,
+    /// Why a read has failed. The target hands back only a text.
+    failure: OnceLock<ClientError>,
 }
 
 impl Source {
@@ -173,6 +176,7 @@ impl Content for Source {
 
     fn read(&self, range: Range<u64>) -> BoxFuture<'_, Result<Bytes, ObjectError>> {
         let read = self.job.run.unless_stopped(self.bytes(range));
-        read.map(|read| read.map_err(|error| ObjectError::Refused(format!("cannot read it: {error}")))).boxed()
+        read.map(|read| read.map_err(|error| ObjectError::Refused(self.failure.get_or_init(|| error).to_string())))
+            .boxed()
     }
 }

@@ -89,7 +89,7 @@ async fn export_from(
     layers.stores.blocks.bucket.cipher()?;
     let live = Moment::live(volume, &options.directory).await?;
     let target = run.unless_stopped(open_target(&options.target, &layers.settings, &buffers)).await?;
-    run.unless_stopped(overlap::refuse_protected_places(&options.target, &*target, &layers.settings)).await?;
+    run.unless_stopped(overlap::refuse_protected_places(&options.target, &*target, layers)).await?;
     let tidies = !options.dry_run && !layers.session.read_only;
     if tidies {
         moment::remove_leftovers(volume, operator).await;

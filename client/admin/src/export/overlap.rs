@@ -1,38 +1,61 @@
-//! Keeps an export away from objects that the volume needs.
+//! Keeps an export away from objects that volumes need.
 
+use crate::backup::store::BACKUPS_PREFIX;
 use futures::TryStreamExt;
 use holdfast_blocks::keys::{BLOCKS_PREFIX, BlockName, volume_prefix};
+use holdfast_blocks::object::ObjectError;
 use holdfast_blocks::object::export::{Place, Target};
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
+use holdfast_volume::layers::Layers;
 
 /// Refuses a target that overlaps a place which no export may write. Every target passes here before its first change.
 pub async fn refuse_protected_places(
     storage: &pb::Storage,
     target: &dyn Target,
-    volume: &pb::VolumeSettings,
+    layers: &Layers,
 ) -> Result<(), ClientError> {
-    let (place, prefix) = (Place::of(storage, "")?, volume_prefix(volume));
-    let own = Place::of(&volume.storage.clone().unwrap_or_default(), &prefix)?;
-    if place.overlaps(&own) || has_blocks_of(target, &own, &prefix).await? {
-        return Err(ClientError::Usage(format!(
-            "--bucket {} overlaps the volume's own objects, which are below {}: choose a prefix beside them",
-            storage.url,
-            own.names.join("/")
-        )));
+    let overlaps = |what: &str, place: &Place| {
+        let (url, below) = (&storage.url, place.names.join("/"));
+        Err(ClientError::Usage(format!("--bucket {url} overlaps {what}, below {below}: choose a prefix beside that")))
+    };
+    let (place, own) = (Place::of(storage, "")?, &layers.settings);
+    if let Some((what, other)) = protected_places(layers).await?.iter().find(|(_, other)| place.overlaps(other)) {
+        return overlaps(what, other);
+    }
+    let (bucket, prefix) = (own.storage.clone().unwrap_or_default(), volume_prefix(own));
+    if has_blocks(target, &Place::of(&bucket, "")?, &prefix).await? {
+        return overlaps(&format!("the objects of the volume \"{}\"", own.name), &Place::of(&bucket, &prefix)?);
     }
     Ok(())
 }
 
-/// A bucket has many URLs, so this looks for the volume's blocks wherever the target could have them.
-async fn has_blocks_of(target: &dyn Target, own: &Place, prefix: &str) -> Result<bool, ClientError> {
-    let above_prefix = own.names.len() - prefix.split('/').filter(|name| !name.is_empty()).count();
-    for skipped in 0..=above_prefix {
-        let folder: String = own.names[skipped..].iter().map(|name| format!("{name}/")).collect();
+/// Each with what it has, for all volumes that this client may know.
+async fn protected_places(layers: &Layers) -> Result<Vec<(String, Place)>, ClientError> {
+    let mut places = Vec::new();
+    for volume in layers.meta.query_unbound(pb::ListVolumesQuery {}).await?.reply.volumes {
+        let (name, bucket) = (&volume.name, volume.storage.clone().unwrap_or_default());
+        for (what, prefix) in [("objects", volume_prefix(&volume)), ("backups", format!("{BACKUPS_PREFIX}{name}"))] {
+            // No target is in a bucket whose URL is none.
+            let place = Place::of(&bucket, &prefix).ok();
+            places.extend(place.map(|place| (format!("the {what} of the volume \"{name}\""), place)));
+        }
+    }
+    Ok(places)
+}
+
+/// A bucket has many URLs, so this looks for a volume's blocks wherever the target would have them if it began above.
+async fn has_blocks(target: &dyn Target, bucket: &Place, prefix: &str) -> Result<bool, ClientError> {
+    for above in 0..=bucket.names.len() {
+        let folder = bucket.names[above..].iter().map(|name| format!("{name}/")).collect::<String>() + prefix;
         let mut keys = target.list(&format!("{folder}{BLOCKS_PREFIX}/"));
-        while let Some(key) = keys.try_next().await.map_err(super::sweep::unlisted)? {
-            if key.strip_prefix(&folder).and_then(BlockName::parse).is_some() {
-                return Ok(true);
+        loop {
+            match keys.try_next().await {
+                Ok(Some(key)) if key.strip_prefix(&folder).and_then(BlockName::parse).is_some() => return Ok(true),
+                Ok(Some(_)) => {}
+                // A file may be on that way. If the whole target refuses, its listing will say so.
+                Ok(None) | Err(ObjectError::Refused(_)) => break,
+                Err(error) => return Err(error.into()),
             }
         }
     }

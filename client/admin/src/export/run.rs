@@ -4,7 +4,7 @@ use holdfast_common::error::ClientError;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
-/// After so many failures without a success between them, the cause is not in the files.
+/// After so many failures of a store or the cluster without a success between them, an export gives up.
 const FAILURES_IN_A_ROW_MAX: u32 = 32;
 
 /// Paths begin at the exported directory. Those of directories end with a slash.
@@ -124,6 +124,19 @@ impl Run {
         self.count(|report| report.kept += objects);
     }
 
+    /// Damage and changes are a file's own. However many files have those, the others must still be exported.
+    pub(super) fn fail(&self, path: String, error: &ClientError) {
+        self.tell(Event::Failed { path, reason: error.to_string() });
+        if matches!(error, ClientError::Damaged(_) | ClientError::NotUploaded(_) | ClientError::Failed(_)) {
+            return;
+        }
+        let mut state = self.state();
+        state.failures_in_a_row += 1;
+        if state.failures_in_a_row == FAILURES_IN_A_ROW_MAX {
+            self.stop(ClientError::Failed(format!("gave up after {FAILURES_IN_A_ROW_MAX} failures in a row: {error}")));
+        }
+    }
+
     pub(super) fn tell(&self, event: Event) {
         let mut state = self.state();
         match &event {
@@ -141,14 +154,7 @@ impl Run {
             Event::Snapshot { .. } => {}
             // It has failed because of the stop.
             Event::Failed { .. } if self.go_on().is_err() => return,
-            Event::Failed { reason, .. } => {
-                state.report.failed += 1;
-                state.failures_in_a_row += 1;
-                if state.failures_in_a_row == FAILURES_IN_A_ROW_MAX {
-                    let why = format!("gave up after {FAILURES_IN_A_ROW_MAX} failures in a row: {reason}");
-                    self.stop(ClientError::Failed(why));
-                }
-            }
+            Event::Failed { .. } => state.report.failed += 1,
         }
         drop(state);
         (self.listener)(&event);

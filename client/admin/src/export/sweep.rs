@@ -53,7 +53,7 @@ struct Sweep<'a> {
     known: Mutex<HashMap<String, u64>>,
 }
 
-pub fn unlisted(error: ObjectError) -> ClientError {
+fn unlisted(error: ObjectError) -> ClientError {
     ClientError::Object(format!("cannot list the target: {error}"))
 }
 
@@ -94,27 +94,17 @@ pub async fn survey(job: &Job) -> Result<Survey, ClientError> {
 /// Deletes the objects and folders of earlier exports whose files are gone.
 pub async fn delete_gone(job: &Job) -> Result<(), ClientError> {
     let sweep = Sweep::new(job);
-    let delete_object = |key: String| async {
-        if sweep.standing(&key).await? != Standing::Gone {
-            return Ok(None);
-        }
-        match (sweep.verdict(&key).await?, key.ends_with('/')) {
-            (Verdict::Ours, true) => return Ok(Some(key)),
-            (Verdict::Ours, false) => _ = sweep.delete(&key).await?,
-            (Verdict::Foreign, false) if !job.target.keeps_marks() => {
-                let reason = "it is not deleted: this store keeps no marks, so its writer is unknown".to_owned();
-                job.run.tell(Event::Skipped { path: key.into(), reason });
-            }
-            (Verdict::Foreign, false) => job.run.keep(1),
-            _ => {}
-        }
-        Ok(None)
+    let judge = |key: String| async {
+        let is_gone = sweep.standing(&key).await? == Standing::Gone;
+        let is_ours = is_gone && sweep.is_ours(&key).await?;
+        let stays = !is_ours || (!key.ends_with('/') && !sweep.delete(&key).await?);
+        Ok((key, stays))
     };
-    // Results come in the order of the listing, so the contents of a folder are deleted by then.
-    let mut folders = std::pin::pin!(sweep.each_key(delete_object));
-    while let Some(folder) = folders.try_next().await? {
-        if let Some(folder) = folder {
-            sweep.delete(&folder).await?;
+    // Results come in the order of the listing, so the contents of a directory are deleted by then.
+    let (mut judged, mut last_kept) = (std::pin::pin!(sweep.each_key(judge)), String::new());
+    while let Some((key, stays)) = judged.try_next().await? {
+        if stays || (key.ends_with('/') && (last_kept.starts_with(&key) || !sweep.delete(&key).await?)) {
+            last_kept = key;
         }
     }
     Ok(())
@@ -170,6 +160,21 @@ impl<'a> Sweep<'a> {
         })
     }
 
+    /// Whether a key without a file may be deleted. Counts the objects that may not.
+    async fn is_ours(&self, key: &str) -> Result<bool, ClientError> {
+        match self.verdict(key).await? {
+            Verdict::Ours => return Ok(true),
+            Verdict::Nothing => {}
+            Verdict::Foreign if key.ends_with('/') => {}
+            Verdict::Foreign if self.job.target.keeps_marks() => self.job.run.keep(1),
+            Verdict::Foreign => {
+                let reason = "it is not deleted: this store keeps no marks, so its writer is unknown".to_owned();
+                self.job.run.tell(Event::Skipped { path: key.into(), reason });
+            }
+        }
+        Ok(false)
+    }
+
     /// False: it stays.
     async fn delete(&self, key: &str) -> Result<bool, ClientError> {
         let Job { moment, target, options, run, .. } = self.job;
@@ -178,9 +183,7 @@ impl<'a> Sweep<'a> {
         match &deleted {
             Ok(true) => run.tell(Event::Deleted { path: key.to_owned() }),
             Ok(false) => {}
-            Err(error) => {
-                run.tell(Event::Failed { path: key.to_owned(), reason: format!("cannot delete it: {error}") })
-            }
+            Err(error) => run.fail(key.to_owned(), &ClientError::Object(format!("cannot delete it: {error}"))),
         }
         Ok(deleted == Ok(true))
     }

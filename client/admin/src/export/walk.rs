@@ -47,6 +47,9 @@ impl Directory {
                 }
                 answer => answer?.reply,
             };
+            if page.entries.is_empty() && !page.end {
+                return Err(ClientError::Protocol("a page of a directory is empty and not the last".to_owned()));
+            }
             self.after = page.entries.last().map(|last| last.cookie).filter(|_| !page.end);
             self.page = page.entries.into_iter();
         }

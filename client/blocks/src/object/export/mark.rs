@@ -105,7 +105,8 @@ mod tests {
 
     #[test]
     fn marks_of_this_release_stay_valid() {
-        assert_eq!(sample().2, "PINNED");
+        let open = "export1-9e4fba3cdf5801b7c372fd5a183c9d75613edf0b9369d568e4234af6f1adfbc3";
+        assert_eq!(sample().2, format!("{open}a81eb1b1c25b926a7578d1516cafb8a0"));
     }
 
     #[test]

@@ -120,17 +120,21 @@ pub fn open(storage: &pb::Storage, volume: &[u8], buffers: Buffers) -> Result<Ar
     let (mut settings, seal) = (Settings { storage, connector: Connector::default() }, Seal::new(volume));
     let usual = RetryPolicy::default().deadline.as_millis() as u64;
     settings.connector.policy.deadline = Duration::from_millis(settings.number("retry_deadline_ms", usual)?);
-    let url = storage.url.trim();
+    // The client for WebDAV would keep an empty name at the end of the URL.
+    let url = if storage.kind == "webdav" { storage.url.trim().trim_end_matches('/') } else { storage.url.trim() };
+    if storage.kind == "file" {
+        return Ok(Arc::new(directory::Directory::new(place::directory(url)?, !settings.flag("no_sync")?, seal)));
+    }
     let opened = match storage.kind.as_str() {
-        "file" => {
-            return Ok(Arc::new(directory::Directory::new(place::directory(url)?, !settings.flag("no_sync")?, seal)));
-        }
-        "webdav" => return Ok(Arc::new(webdav::Webdav::new(&settings, url, seal)?)),
+        "webdav" => kinds::webdav(&settings, url)?,
         "gs" => kinds::gs(&settings, url)?,
         "azure" => kinds::azure(&settings, url)?,
         _ => kinds::s3(&settings, url)?,
     };
-    Ok(Arc::new(remote::Remote::new(&settings, opened, seal, buffers)?))
+    Ok(match storage.kind.as_str() {
+        "webdav" => Arc::new(webdav::Webdav::new(&settings, opened, seal)?),
+        _ => Arc::new(remote::Remote::new(&settings, opened, seal, buffers)?),
+    })
 }
 
 /// An object of `size` bytes in ranges of `step`.

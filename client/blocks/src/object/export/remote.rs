@@ -118,7 +118,11 @@ impl Remote {
         let (path, size) = (self.path(key)?, bytes.size());
         let once = || async {
             let put = self.bucket.put_opts(&path, bytes.clone().into(), self.attributes(key, size, mark).into());
-            sending(bytes.clone().into(), put).await.map(drop).map_err(|error| failure(&self.cleaner, &error))
+            match sending(bytes.clone().into(), put).await {
+                // The crate says so after a success. Some servers give a folder no ETag.
+                Err(error) if key.ends_with('/') && error.to_string().contains("ETag Header missing") => Ok(()),
+                put => put.map(drop).map_err(|error| failure(&self.cleaner, &error)),
+            }
         };
         self.policy.persist(None, ("put", key), size, once).await
     }

@@ -5,12 +5,12 @@ use super::mark::Seal;
 use super::place::decoded;
 use super::remote::failure;
 use super::{Content, Found, Keys, Mark, PART_BYTES, Target, folders, ranges, too_long, walk};
+use crate::object::ObjectError;
 use crate::object::progress::Progress;
 use crate::object::remote::Cleaner;
 use crate::object::retry::RetryPolicy;
-use crate::object::settings::Settings;
+use crate::object::settings::{Opened, Settings};
 use crate::object::wire::CONNECT_MAX;
-use crate::object::{ObjectError, kinds};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, TryFutureExt, TryStreamExt, stream};
@@ -50,14 +50,14 @@ pub struct Webdav {
 }
 
 impl Webdav {
-    pub fn new(settings: &Settings<'_>, url: &str, seal: Seal) -> Result<Webdav, ClientError> {
+    pub fn new(settings: &Settings<'_>, opened: Opened, seal: Seal) -> Result<Webdav, ClientError> {
         let unusable = |error: &dyn std::error::Error| ClientError::Usage(format!("storage webdav: {error}"));
-        let url = url.trim_end_matches('/');
+        let url = settings.storage.url.trim().trim_end_matches('/');
         let password = settings.any(&["password", "secret_access_key"]).unwrap_or_default();
         let http = reqwest::Client::builder().connect_timeout(CONNECT_MAX).https_only(url.starts_with("https:"));
         Ok(Webdav {
             http: http.http1_only().build().map_err(|error| unusable(&error))?,
-            lister: kinds::webdav(settings, url)?.bucket,
+            lister: opened.bucket,
             url: Url::parse(url).map_err(|error| unusable(&error))?,
             user: settings.any(&["username", "user", "access_key_id"]).map(|user| (user.into(), password.into())),
             policy: settings.connector.policy,
