@@ -276,6 +276,9 @@ fn serve(mut client: TcpStream, target: u16, manner: Manner, shared: &Mutex<Shar
     let request = spoil_request(request, fault.as_ref());
     let Some(mut reply) = forward(&request, target) else { return };
     reply.set("connection", "close");
+    if manner.drop_authorization {
+        reply.head = reply.head.replace("x-amz-meta-", "x-goog-meta-");
+    }
     if fault == Some(Fault::ReplyLost) {
         reset(&client);
         return;
@@ -292,7 +295,8 @@ impl Manner {
     fn apply(&self, request: &mut Message) -> Option<Fault> {
         if self.drop_authorization {
             request.without("authorization");
-            // What Google calls this header.
+            // What Google calls these headers.
+            request.head = request.head.replace("x-goog-meta-", "x-amz-meta-");
             request.head = request.head.replace("x-goog-copy-source:", "x-amz-copy-source:");
         }
         if self.one_level && request.header("depth") == Some("infinity") {

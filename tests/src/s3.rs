@@ -7,7 +7,7 @@ use s3s::access::S3Access;
 use s3s::auth::SimpleAuth;
 use s3s::service::{S3Service, S3ServiceBuilder};
 use std::net::{SocketAddr, TcpListener};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use tokio::sync::oneshot;
 
 pub const ACCESS_KEY: &str = "HOLDFASTTESTACCESS";
@@ -17,7 +17,7 @@ pub const BUCKET: &str = "bucket";
 /// The server and its objects live until this is dropped.
 pub struct S3Server {
     address: SocketAddr,
-    _directory: tempfile::TempDir,
+    directory: tempfile::TempDir,
     stop: Option<oneshot::Sender<()>>,
     thread: Option<std::thread::JoinHandle<()>>,
 }
@@ -49,12 +49,17 @@ impl S3Server {
                 }
             });
         });
-        S3Server { address, _directory: directory, stop: Some(stop), thread: Some(thread) }
+        S3Server { address, directory, stop: Some(stop), thread: Some(thread) }
     }
 
     /// `--bucket` for `holdfast format --storage s3`.
     pub fn bucket_url(&self) -> String {
         format!("http://{}/{BUCKET}", self.address)
+    }
+
+    /// Has a file for each object, and a directory for each folder marker.
+    pub fn bucket_dir(&self) -> PathBuf {
+        self.directory.path().join(BUCKET)
     }
 
     pub fn port(&self) -> u16 {

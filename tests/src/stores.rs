@@ -5,6 +5,7 @@ use crate::process::{self, Leftover};
 use crate::s3::{ACCESS_KEY, S3Server, SECRET_KEY};
 use crate::{files, ports};
 use holdfast_proto::pb;
+use serde_json::Value;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -70,6 +71,60 @@ impl StoreConfig {
         command.envs(self.variables.iter().map(|(name, value)| (*name, value.as_str())));
         process::run(command)
     }
+
+    /// A prefix of this store.
+    pub fn below(&self, path: &str) -> StoreConfig {
+        StoreConfig { url: format!("{}/{path}", self.url), ..self.clone() }
+    }
+
+    /// `holdfast export META DIR` to this store, with its credentials in the environment.
+    pub fn export_command(&self, meta: &str, dir: &str, args: &[&str]) -> Command {
+        let mut command = process::command("holdfast");
+        command.args(["export", meta, dir, "--storage", self.kind, "--bucket", &self.url]).args(args);
+        command.envs(self.variables.iter().map(|(name, value)| (*name, value.as_str())));
+        command
+    }
+
+    /// Runs that with `--json`. It must end with `code`, and show no credential.
+    pub fn export(&self, meta: &str, dir: &str, args: &[&str], code: i32) -> Exported {
+        let ended = process::run(self.export_command(meta, dir, &[args, &["--json"]].concat()));
+        assert_eq!(ended.code, Some(code), "{ended:#?}");
+        for (variable, value) in self.variables.iter().filter(|(name, _)| *name != "AZURE_STORAGE_ACCOUNT") {
+            assert!(!ended.stdout.contains(value) && !ended.stderr.contains(value), "{variable} is shown");
+        }
+        let mut events: Vec<Value> = ended.stdout.lines().map(|line| line.parse().expect("JSON")).collect();
+        let totals = events.pop().expect("a line with the totals");
+        assert_eq!((&totals["event"], &totals["complete"]), (&"end".into(), &(code == 0).into()));
+        Exported { events, totals, stderr: ended.stderr }
+    }
+}
+
+/// What `holdfast export --json` has printed.
+#[derive(Debug)]
+pub struct Exported {
+    pub events: Vec<Value>,
+    pub totals: Value,
+    pub stderr: String,
+}
+
+impl Exported {
+    /// The paths of one kind of event, sorted.
+    pub fn paths(&self, event: &str) -> Vec<&str> {
+        let lines = self.events.iter().filter(|line| line["event"] == event);
+        let mut paths: Vec<&str> = lines.filter_map(|line| line["path"].as_str()).collect();
+        paths.sort_unstable();
+        paths
+    }
+
+    /// The same without folders.
+    pub fn files(&self, event: &str) -> Vec<&str> {
+        self.paths(event).into_iter().filter(|path| !path.ends_with('/')).collect()
+    }
+
+    pub fn reason(&self, path: &str) -> &str {
+        let line = self.events.iter().find(|line| line["path"] == path);
+        line.and_then(|line| line["reason"].as_str()).unwrap_or_else(|| panic!("no reason for {path:?}: {self:#?}"))
+    }
 }
 
 /// A process that serves a store. Killed when dropped.
@@ -105,12 +160,22 @@ impl StoreServer {
 
     /// Starts WsgiDAV with one empty collection.
     pub fn webdav() -> StoreServer {
+        StoreServer::webdav_as(false)
+    }
+
+    /// The same, but it keeps the properties that clients set.
+    pub fn webdav_with_properties() -> StoreServer {
+        StoreServer::webdav_as(true)
+    }
+
+    fn webdav_as(keeps_properties: bool) -> StoreServer {
         let (port, dir) = (ports::free_port(), process::scratch_dir("webdav"));
         std::fs::create_dir_all(dir.join("files/share")).expect("the collection");
         let config = serde_json::json!({
             "host": "127.0.0.1", "port": port, "server": "cheroot", "verbose": 1,
             // The default queue holds five connections; when it is full, further ones are dropped.
             "server_args": {"numthreads": 32, "request_queue_size": 256},
+            "property_manager": keeps_properties.then_some(true),
             "provider_mapping": {"/": dir.join("files")},
             "simple_dc": {"user_mapping": {"*": {DAV_USER: {"password": DAV_PASSWORD}}}},
             "http_authenticator": {"accept_basic": true, "accept_digest": false, "default_to_digest": false},

@@ -1,5 +1,19 @@
 //! The lane of export.
 
 use crate::Work;
+use crate::programs::{CHECK_DATABASE, assert_whole_database};
+use crate::world::World;
 
-pub const LANE: &[Work] = &[];
+pub const LANE: &[Work] = &[("export", export)];
+
+/// An exported database is what a power loss would have left. So its journal must come and go with it.
+fn export(world: &World, round: u64) {
+    let script = format!(
+        "out() {{ holdfast export $1 --storage file --no-sync --bucket exported/$2 --delete; }}
+        out /work/sqlite database >&2
+        rm -rf exported/copy; cp -r exported/database exported/copy; sqlite3 exported/copy/db {CHECK_DATABASE}
+        out /upkeep/still/below still >said-by-export; diff -r source/below exported/still
+        test $N = 0 || grep -q '^0 files written' said-by-export"
+    );
+    assert_whole_database(&world.sh(round, &script));
+}
