@@ -1,7 +1,7 @@
 //! Compiles the .proto files with protox, so that no protoc is needed on the machine.
 use std::error::Error;
 
-const FILES: [&str; 18] = [
+const FILES: [&str; 19] = [
     "types.proto",
     "namespace.proto",
     "inode.proto",
@@ -16,6 +16,7 @@ const FILES: [&str; 18] = [
     "volume.proto",
     "owner.proto",
     "clone.proto",
+    "import.proto",
     "meta.proto",
     "raft.proto",
     "admin.proto",
@@ -34,6 +35,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         .skip_debug(["holdfast.v1.Storage"])
         // All operations share one enum, which is as large as the largest.
         .boxed("holdfast.v1.RestoreVolumeOp.settings")
+        // Few pieces have one.
+        .boxed("holdfast.v1.Piece.origin")
         .compile_fds(descriptors)?;
     Ok(())
 }

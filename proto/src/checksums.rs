@@ -30,8 +30,16 @@ impl pb::Piece {
         self.slice_id != 0 && self.slice_len == 0
     }
 
+    /// Whether its bytes are in the volume's own bucket. Those of a hole, an inline or an imported piece are not.
+    pub fn has_objects(&self) -> bool {
+        self.slice_id != 0 && !self.is_inline() && self.origin.is_none()
+    }
+
     /// Whether each visible block has a checksum, or the slice is one that has none.
     pub fn is_checked(&self, block_bytes: u32) -> bool {
+        if let Some(origin) = &self.origin {
+            return self.block_crc32c.is_empty() && origin.has(self);
+        }
         let may_have_none = self.is_inline() || slice_id::is_foreign(self.slice_id);
         let has_none = may_have_none && self.block_crc32c.is_empty();
         has_none

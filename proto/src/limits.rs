@@ -65,6 +65,14 @@ pub const GARBAGE_SLICES_MAX: usize = 1 << 20;
 pub const BACKGROUND_BATCH_MAX: usize = 512;
 /// Most names that one operation unlinks.
 pub const UNLINKS_MAX: usize = 128;
+/// Most objects that one operation imports.
+pub const IMPORTS_MAX: usize = 256;
+/// Longest key of an imported object below the URL of its source, bytes: as in S3.
+pub const IMPORT_KEY_BYTES_MAX: usize = 1024;
+/// Longest ETag of an imported object, bytes.
+pub const IMPORT_VERSION_BYTES_MAX: usize = 255;
+/// Most buckets and prefixes from which one volume has imported files.
+pub const SOURCES_MAX: usize = 1024;
 /// Most clones that are under way in one volume. Each of them notes what others change.
 pub const CLONES_MAX: usize = 8;
 /// Most users and groups with a quota in one volume.

@@ -119,6 +119,8 @@ operations! {
     ReclaimOp => Reclaim, "reclaim", Empty, Leader, Changes;
     PurgeSlicesOp => PurgeSlices, "purge_slices", Empty, Session, Changes;
     PackOp => Pack, "pack", Empty, Session, Changes;
+    ImportOp => Import, "import", ImportReply, User, Grows;
+    SetSourceOp => SetSource, "set_source", Empty, Anyone, Changes;
     OpenSessionOp => OpenSession, "open_session", OpenSessionReply, Anyone, Keeps;
     CloseSessionOp => CloseSession, "close_session", Empty, Session, Keeps;
     ExpireSessionsOp => ExpireSessions, "expire_sessions", Empty, Leader, Keeps;
@@ -161,6 +163,8 @@ table! { Ask, query, Ask, ask_name, ask_sender:
     InlineQuery => Inline, "inline", InlineReply, Session;
     OwnedQuery => Owned, "owned", OwnedReply, Session;
     ScanSlicesQuery => ScanSlices, "scan_slices", ScanSlicesReply, Session;
+    SourceQuery => Source, "source", SourceReply, Session;
+    OccupantsQuery => Occupants, "occupants", OccupantsReply, Session;
     VolumeQuery => Volume, "volume", VolumeStatusReply, Anyone;
     ListVolumesQuery => ListVolumes, "list_volumes", ListVolumesReply, Anyone;
 }

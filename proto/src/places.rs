@@ -30,6 +30,7 @@ pub fn places(op: &Op) -> Vec<Place<'_>> {
         Op::TouchAtimes(op) => op.reads.iter().map(|read| (read.ino, None)).collect(),
         Op::SetLock(op) => vec![(op.ino, None)],
         Op::Own(op) => vec![(op.ino, None)],
+        Op::Import(op) => vec![(op.top, None)],
         Op::BeginClone(op) => vec![(op.ino, None), (op.parent, Some(&op.name))],
         Op::FinishClone(op) => vec![(op.parent, Some(&op.name))],
         Op::RemoveSnapshot(op) => vec![(op.parent, Some(&op.name))],
@@ -46,6 +47,6 @@ pub fn places(op: &Op) -> Vec<Place<'_>> {
         Op::FormatVolume(_) | Op::ConfigVolume(_) | Op::RestoreVolume(_) | Op::RemoveVolume(_) => Vec::new(),
         Op::NoteBackup(_) | Op::GrantAccess(_) | Op::RevokeAccess(_) | Op::EnforceAccess(_) => Vec::new(),
         Op::Found(_) | Op::AddNode(_) | Op::RemoveNode(_) | Op::JoinNode(_) | Op::AdmitNode(_) => Vec::new(),
-        Op::RaiseLevel(_) => Vec::new(),
+        Op::RaiseLevel(_) | Op::SetSource(_) => Vec::new(),
     }
 }

@@ -176,6 +176,7 @@ fn feature_of(op: &Op) -> Option<Feature> {
         Op::CountQuotas(_) => Some(Feature::AccountQuotas),
         Op::UnlinkMany(_) => Some(Feature::UnlinkMany),
         Op::Relink(_) => Some(Feature::TrashNotes),
+        Op::Import(_) | Op::SetSource(_) => Some(Feature::Imports),
         _ => None,
     }
 }
@@ -247,6 +248,8 @@ fn dispatch(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op) -> Ruling<Bytes> {
         Op::Reclaim(op) => reply(ops::reclaim::apply(txn, cx, op)),
         Op::PurgeSlices(op) => reply(ops::purge_slices::apply(txn, cx, op)),
         Op::Pack(op) => reply(ops::pack::apply(txn, cx, op)),
+        Op::Import(op) => reply(ops::import::apply(txn, cx, op)),
+        Op::SetSource(op) => reply(ops::set_source::apply(txn, cx, op)),
         Op::OpenSession(op) => reply(ops::open_session::apply(txn, cx, op)),
         Op::CloseSession(op) => reply(ops::close_session::apply(txn, cx, op)),
         Op::ExpireSessions(op) => reply(ops::expire_sessions::apply(txn, cx, op)),

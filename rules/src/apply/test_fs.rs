@@ -324,6 +324,7 @@ impl TestFs {
             slice_len: len,
             block_crc32c: vec![1; len.div_ceil(4 << 20) as usize],
             data: Bytes::new(),
+            origin: None,
         }
     }
     pub fn commit(&mut self, ino: u64, slices: Vec<pb::Piece>) -> Answer<Stat> {

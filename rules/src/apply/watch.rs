@@ -1,8 +1,9 @@
-//! Watches the operations of one log entry for the clones and the quotas of accounts in their volumes. A volume that
-//! has neither costs two lookups for each entry.
+//! Watches the operations of one log entry for the clones, the quotas of accounts and the sources of their volumes. A
+//! volume that has none of them costs three lookups for each entry.
 
 use super::clone::{moment, workshop};
 use super::context::{Context, Ruling};
+use super::data::imported;
 use super::dispatch;
 use super::quotas::account;
 use crate::store::{KvRead, StoreError, keys, txn::Txn};
@@ -60,6 +61,7 @@ impl Watch {
 
     /// Call it after the last operation.
     pub fn end(self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
+        self.0.keys().try_for_each(|volume| imported::count_changes(txn, *volume))?;
         self.0.into_iter().filter(|(_, has)| has.clones).try_for_each(|(volume, _)| moment::keep(txn, volume))
     }
 }

@@ -24,6 +24,7 @@ mod list_xattr;
 mod lock_wait;
 mod lookup;
 mod lseek;
+mod occupants;
 mod open;
 pub mod owned;
 pub mod path;
@@ -33,6 +34,7 @@ pub mod readable;
 mod readdir;
 mod readlink;
 mod scan_slices;
+mod source;
 mod statfs;
 pub mod upkeep;
 pub mod verify;
@@ -124,6 +126,8 @@ fn ask(kv: &dyn KvRead, query: &pb::Query, unseal: Unseal<'_>) -> Ruling<Vec<u8>
         Ask::Inline(query) => inline::answer(&view, query)?.encode_to_vec(),
         Ask::ScanSlices(query) => scan_slices::answer(&view, query)?.encode_to_vec(),
         Ask::Owned(ask) => owned::answer(&view, query.session, ask)?.encode_to_vec(),
+        Ask::Source(query) => source::answer(&view, query)?.encode_to_vec(),
+        Ask::Occupants(query) => occupants::answer(&view, query)?.encode_to_vec(),
         Ask::Volume(ask) => volume::answer(&view, &query.identity, ask)?.encode_to_vec(),
         Ask::ListVolumes(_) => list_volumes::answer(&view, &query.identity)?.encode_to_vec(),
     })

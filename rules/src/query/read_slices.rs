@@ -53,7 +53,7 @@ fn look(
         let chunk = Chunk { volume: view.volume, ino, number, block_bytes };
         let seen = chunk.seen(view.kv, (at - start) as u32..(end - start) as u32, left)?;
         at = start + u64::from(seen.reached);
-        inline_bytes += seen.pieces.iter().map(|piece| piece.data.len()).sum::<usize>();
+        inline_bytes += seen.pieces.iter().map(|piece| piece.carried_bytes()).sum::<usize>();
         found.extend(seen.pieces.into_iter().map(|piece| piece.into_wire(number)));
     }
     Ok((found, at))

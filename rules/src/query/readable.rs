@@ -7,6 +7,7 @@ use crate::store::inode_record::{Inode, SlicePiece};
 use crate::store::keys::{self, DentryKey, PieceKey, SETTLED, kind};
 use crate::store::quota_record::Quota;
 use crate::store::records::{Dentry, SliceRefs, Symlink, Xattr};
+use crate::store::source_record::Source;
 use bytes::Bytes;
 use holdfast_proto::pb::{self, dump_record};
 
@@ -45,6 +46,7 @@ pub fn record(key: &[u8], value: &[u8]) -> Result<Option<pb::DumpRecord>, StoreE
             dump_record::Record::Shared(pb::DumpShared { slice_id, pieces })
         }
         kind::QUOTA => dump_record::Record::Quota(Quota::decode(value)?.into_wire(keys::parse_number(key)?)),
+        kind::SOURCE => dump_record::Record::Source(Source::decode(value)?.0),
         _ => return Ok(None),
     };
     Ok(Some(pb::DumpRecord { record: Some(record) }))

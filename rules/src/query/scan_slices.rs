@@ -37,7 +37,7 @@ pub fn answer(view: &View<'_>, query: &pb::ScanSlicesQuery) -> Ruling<pb::ScanSl
         Ok(ControlFlow::Continue(()))
     })?;
     if query.count_pieces {
-        let count = |slice: &pb::Piece| match slice.len < slice.slice_len {
+        let count = |slice: &pb::Piece| match slice.len < slice.slice_len && slice.origin.is_none() {
             true => read::slice_refs(view.kv, view.volume, slice.slice_id),
             false => Ok(0),
         };

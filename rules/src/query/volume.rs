@@ -4,7 +4,8 @@
 use super::{View, background};
 use crate::apply::context::Ruling;
 use crate::apply::sessions::access;
-use crate::store::read;
+use crate::store::{read, source_record};
+use holdfast_proto::limits::SOURCES_MAX;
 use holdfast_proto::{FsErrno, pb};
 
 pub fn answer(view: &View<'_>, identity: &str, query: &pb::VolumeQuery) -> Ruling<pb::VolumeStatusReply> {
@@ -21,7 +22,16 @@ pub fn answer(view: &View<'_>, identity: &str, query: &pb::VolumeQuery) -> Rulin
     if let Some(storage) = &mut settings.storage {
         (view.unseal)(storage);
     }
+    let sources = source_record::sources(view.kv, volume, SOURCES_MAX)?;
+    let mut sources_without_credentials = Vec::new();
+    for source in sources.iter().filter(|source| source.needs_credentials) {
+        if source_record::secrets(view.kv, volume, source.id)?.is_none() {
+            sources_without_credentials.push(source.id);
+        }
+    }
     Ok(pb::VolumeStatusReply {
+        sources,
+        sources_without_credentials,
         settings: Some(settings),
         used_bytes: usage.used_bytes,
         used_inodes: usage.used_inodes,

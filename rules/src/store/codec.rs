@@ -7,10 +7,15 @@ use bytes::Bytes;
 pub trait Record: Sized {
     /// Kind byte of its key, for error messages.
     const KIND: u8;
-    /// Newest version. It is the one that is written.
+    /// Newest version.
     const VERSION: u8 = 1;
     /// Bytes to allocate for the encoding.
     const SIZE_HINT: usize;
+
+    /// The version that is written.
+    fn version(&self) -> u8 {
+        Self::VERSION
+    }
 
     fn write(&self, out: &mut Writer);
     /// # Errors
@@ -19,7 +24,7 @@ pub trait Record: Sized {
 
     fn encode(&self) -> Bytes {
         let mut out = Writer(Vec::with_capacity(Self::SIZE_HINT + 1));
-        out.u8(Self::VERSION);
+        out.u8(self.version());
         self.write(&mut out);
         out.0.into()
     }

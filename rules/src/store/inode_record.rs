@@ -5,6 +5,7 @@ use super::StoreError;
 use super::codec::{Reader, Record, Writer};
 use super::keys::kind;
 use super::records::{Stamp, read_kind};
+use super::source_record::{read_origin, write_origin};
 use bytes::Bytes;
 use holdfast_proto::checksums::{blocks_of, index_of};
 use holdfast_proto::pb::{self, FileKind};
@@ -221,6 +222,8 @@ pub struct SlicePiece {
     pub block_crc32c: Vec<u32>,
     /// The `len` bytes of an inline piece. Such a piece belongs to nobody else: a copy gets bytes of its own.
     pub data: Bytes,
+    /// Where the bytes of an imported piece are. Nothing counts such pieces, and no object goes with the last one.
+    pub origin: Option<Box<pb::Origin>>,
 }
 
 impl SlicePiece {
@@ -228,11 +231,17 @@ impl SlicePiece {
         self.slice_id != 0 && self.slice_len == 0
     }
 
-    /// Whether it shows a part of objects. A hole and an inline piece do not.
+    /// Whether it shows a part of the volume's own objects. A hole, an inline and an imported piece do not.
     pub fn has_objects(&self) -> bool {
-        self.slice_len != 0
+        self.slice_len != 0 && self.origin.is_none()
     }
 
+    /// Bytes that it has with it: inline data, or the name of its object.
+    pub fn carried_bytes(&self) -> usize {
+        self.data.len() + self.origin.as_ref().map_or(0, |origin| origin.text_bytes())
+    }
+
+    /// Without an origin, so that no write can make a file show a source.
     pub fn from_wire(slice: &pb::Piece) -> SlicePiece {
         SlicePiece {
             slice_id: slice.slice_id,
@@ -242,6 +251,7 @@ impl SlicePiece {
             slice_len: slice.slice_len,
             block_crc32c: slice.block_crc32c.clone(),
             data: slice.data.clone(),
+            origin: None,
         }
     }
 
@@ -255,12 +265,13 @@ impl SlicePiece {
             slice_len: self.slice_len,
             block_crc32c: self.block_crc32c,
             data: self.data,
+            origin: self.origin,
         }
     }
 
     pub fn hole(chunk_offset: u32, len: u32) -> SlicePiece {
         let (block_crc32c, data) = (Vec::new(), Bytes::new());
-        SlicePiece { slice_id: 0, chunk_offset, len, slice_offset: 0, slice_len: 0, block_crc32c, data }
+        SlicePiece { slice_id: 0, chunk_offset, len, slice_offset: 0, slice_len: 0, block_crc32c, data, origin: None }
     }
 
     fn checksum(&self, block: u32, block_bytes: u32) -> Option<u32> {
@@ -280,7 +291,8 @@ impl SlicePiece {
             true => self.data.slice(skipped as usize..(skipped + len) as usize),
             false => Bytes::new(),
         };
-        SlicePiece { slice_id, chunk_offset: range.start, len, slice_offset, slice_len, block_crc32c, data }
+        let origin = self.origin.clone();
+        SlicePiece { slice_id, chunk_offset: range.start, len, slice_offset, slice_len, block_crc32c, data, origin }
     }
 
     /// This piece and the next as one. Only valid if `goes_on_as` is true.
@@ -292,7 +304,7 @@ impl SlicePiece {
             false => Vec::new(),
         };
         let data = [&self.data[..], &next.data].concat().into();
-        SlicePiece { len, block_crc32c, data, ..*self }
+        SlicePiece { len, block_crc32c, data, origin: self.origin.clone(), ..*self }
     }
 
     /// Whether `next` follows directly, both in the slice and in the chunk.
@@ -310,12 +322,20 @@ impl SlicePiece {
 
 impl Record for SlicePiece {
     const KIND: u8 = kind::SLICE;
+    const VERSION: u8 = 2;
     const SIZE_HINT: usize = 24 + 8;
+
+    fn version(&self) -> u8 {
+        if self.origin.is_some() { 2 } else { 1 }
+    }
 
     fn write(&self, out: &mut Writer) {
         out.u64(self.slice_id);
         for field in [self.chunk_offset, self.len, self.slice_offset, self.slice_len] {
             out.u32(field);
+        }
+        if let Some(origin) = &self.origin {
+            return write_origin(origin, out);
         }
         for &crc in &self.block_crc32c {
             out.u32(crc);
@@ -332,7 +352,16 @@ impl Record for SlicePiece {
             slice_len: input.u32()?,
             block_crc32c: Vec::with_capacity(1),
             data: Bytes::new(),
+            origin: None,
         };
+        if input.version == 2 {
+            piece.origin = Some(read_origin(input)?.into());
+            return if piece.slice_len == 0 {
+                Err(input.damaged("an imported piece without a slice"))
+            } else {
+                Ok(piece)
+            };
+        }
         if piece.is_inline() {
             piece.data = Bytes::copy_from_slice(input.rest());
             let is_whole = piece.data.len() == piece.len as usize;
@@ -436,6 +465,7 @@ mod tests {
             slice_len: 5,
             block_crc32c: vec![6, 7],
             data: Bytes::new(),
+            origin: None,
         };
         round_trip(&piece);
         round_trip(&SlicePiece { slice_len: 0, block_crc32c: vec![], data: Bytes::from_static(b"abc"), ..piece });

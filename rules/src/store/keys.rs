@@ -46,6 +46,8 @@
 //!   vvvvvvvv 32 | ino u64                         QUOTA         limits and usage of a directory, user or group
 //!   vvvvvvvv 33                                   CLONES        the clones that are under way
 //!   vvvvvvvv 34 | id u64 | since u64 | note       CLONE_NOTE    note: 00 | key, 01 | task u64, or 02 | ino u64
+//!   vvvvvvvv 35 | id u64                          SOURCE        a bucket whose objects imported pieces show
+//!   vvvvvvvv 36 | id u64                          SOURCE_SECRETS  its credentials, which no backup has
 //!   vvvvvvvv 54                                   REPAIRED      log index of the last repair; older findings are void
 //! volume ffffffff belongs to the store itself (see sled_image) and is no part of the state.
 //! ```

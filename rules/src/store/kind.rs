@@ -51,6 +51,8 @@ kinds! {
     QUOTA = 0x32,
     CLONES = 0x33,
     CLONE_NOTE = 0x34,
+    SOURCE = 0x35,
+    SOURCE_SECRETS = 0x36,
     REPAIRED = 0x54,
     NODE = 0x50,
     FOUNDING = 0x51,

@@ -18,7 +18,7 @@ use holdfast_proto::pb;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-fn record<R: Record>(view: &dyn KvRead, key: &Key) -> Result<Option<R>, StoreError> {
+pub(super) fn record<R: Record>(view: &dyn KvRead, key: &Key) -> Result<Option<R>, StoreError> {
     view.get(key)?.map(|bytes| R::decode(&bytes)).transpose()
 }
 

@@ -27,7 +27,7 @@
 //! BACKUPS      oldest log index u64 | newest log index u64 | noted at i64, u32
 //! SLICE_REFS   pieces u64, 2 and up
 //! HOME         names u32
-//! QUOTA        see quota_record
+//! QUOTA        see quota_record; SOURCE, SOURCE_SECRETS and version 2 of SLICE: see source_record
 //! REPAIRED     log index u64
 //! OWNER        see owner_record; OWNERS: count u32
 //! NODE         see node_record; FOUNDING: nothing

@@ -28,7 +28,7 @@ pub struct Chunk {
     pub block_bytes: u32,
 }
 
-/// Where one look at a chunk ends: behind so many pieces, or so many inline bytes.
+/// Where one look at a chunk ends: behind so many pieces, or so many bytes that they have with them.
 #[derive(Clone, Copy, Debug)]
 pub struct Limit {
     pub pieces: usize,
@@ -178,7 +178,7 @@ impl Chunk {
                 reached = slice.piece.chunk_offset.max(range.start);
                 return ControlFlow::Break(());
             }
-            inline_bytes += slice.piece.data.len();
+            inline_bytes += slice.piece.carried_bytes();
             found.push(slice.piece);
             ControlFlow::Continue(())
         })?;

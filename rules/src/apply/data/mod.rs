@@ -2,6 +2,7 @@
 //! when its last piece goes.
 
 pub(crate) mod chunk;
+pub(crate) mod imported;
 pub(super) mod pieces;
 pub(crate) mod slices;
 pub(super) mod truncate;

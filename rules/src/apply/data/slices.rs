@@ -34,7 +34,7 @@ pub fn is_within_bounds(slice: &pb::Piece) -> bool {
     slice.len > 0 && within(slice.chunk_offset, CHUNK_BYTES) && within_slice
 }
 
-/// Counts one more piece of a slice that has one already. Holes and inline pieces are not counted.
+/// Counts one more piece of a slice that has one already. Holes, inline and imported pieces are not counted.
 pub fn add_name(txn: &mut Txn<'_>, volume: u32, piece: &SlicePiece) -> Result<(), StoreError> {
     if !piece.has_objects() {
         return Ok(());

@@ -80,7 +80,7 @@ impl Budget {
     /// False if the piece exceeds the budget. The first one never does.
     fn take(&mut self, piece: &SlicePiece) -> bool {
         self.pieces += 1;
-        self.bytes += 64 + 4 * piece.block_crc32c.len() + piece.data.len();
+        self.bytes += 64 + 4 * piece.block_crc32c.len() + piece.carried_bytes();
         self.pieces == 1 || (self.pieces <= self.pieces_max && self.bytes <= REQUEST_BYTES_MAX)
     }
 }

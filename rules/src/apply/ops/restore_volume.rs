@@ -36,6 +36,9 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RestoreVolumeOp) 
     if !cx.has(Feature::UnchargedSnapshots) && lasting::has_uncharged(&op.pairs) {
         return Err(FsErrno::Inval.into());
     }
+    if !cx.has(Feature::Imports) && lasting::has_imports(op) {
+        return Err(FsErrno::Inval.into());
+    }
     cx.orders.require(adopted.len())?;
     if op.is_end && !is_whole(txn, part.volume, &adopted)? {
         return Err(FsErrno::Inval.into());

@@ -196,6 +196,8 @@ pub fn check_op(view: &dyn KvRead, session: (u64, &Session), op: &Op) -> Ruling<
         }
         // The whole volume.
         Op::PurgeSlices(_) | Op::SetQuota(_) | Op::JoinQuota(_) | Op::Relink(_) => denied(),
+        // It could name any object of a source.
+        Op::Import(_) | Op::SetSource(_) => denied(),
         // No session sends these (holdfast_proto::op).
         Op::OpenSession(_) | Op::ExpireSessions(_) | Op::Reclaim(_) | Op::EmptyTrash(_) | Op::Repair(_) => denied(),
         Op::FormatVolume(_) | Op::ConfigVolume(_) | Op::RestoreVolume(_) | Op::RemoveVolume(_) => denied(),
@@ -229,6 +231,8 @@ pub fn check_ask(view: &dyn KvRead, session: (u64, &Session), ask: &Ask) -> Ruli
         Ask::LockWait(_) => 0,
         Ask::Owned(ask) => ask.ino,
         Ask::ScanSlices(ask) if ask.ino != 0 => ask.ino,
+        Ask::Source(ask) if ask.ino != 0 => ask.ino,
+        Ask::Source(_) | Ask::Occupants(_) => return denied(),
         // These show the whole volume, or the cluster.
         Ask::DeletedSlices(_) | Ask::Quotas(_) | Ask::Inline(_) | Ask::ScanSlices(_) => return denied(),
         Ask::Volume(_) | Ask::ListVolumes(_) => return denied(),

@@ -7,6 +7,7 @@ use crate::store::inode_record::{Inode, SlicePiece};
 use crate::store::keys::{self, DentryKey, PieceKey, SETTLED, kind};
 use crate::store::quota_record::Quota;
 use crate::store::records::{Deleted, Dentry, HomeNames, SliceRefs, Symlink, Usage, Xattr};
+use crate::store::source_record::Source;
 use bytes::Bytes;
 use holdfast_proto::account::Account;
 use holdfast_proto::{pb, slice_id};
@@ -19,7 +20,7 @@ const LONG_AGO: u64 = 1;
 pub fn lasts(kind: u8) -> bool {
     use kind::*;
     let of_files = matches!(kind, USAGE | INODE | DENTRY | SLICE | SYMLINK | XATTR | HOME | QUOTA);
-    of_files || matches!(kind, ORPHAN | DELETED | SLICE_REFS | OVERHANG)
+    of_files || matches!(kind, ORPHAN | DELETED | SLICE_REFS | OVERHANG | SOURCE)
 }
 
 /// A stored pair as a backup has it: without the volume. None if backups do not contain it.
@@ -67,6 +68,10 @@ pub fn adopt(volume: u32, pair: &pb::StatePair) -> Option<Adopted> {
         }
         kind::QUOTA => (keys::quota(volume, number()?), Quota::decode(value).ok()?.encode()),
         kind::SLICE_REFS => (keys::slice_refs(volume, number()?), SliceRefs::decode(value).ok()?.encode()),
+        kind::SOURCE => {
+            let source = Source::decode(value).ok()?;
+            (keys::numbered(volume, kind::SOURCE, source.0.id), source.encode())
+        }
         kind::OVERHANG => (keys::overhang(volume, number()?), pair.value.clone()),
         kind::ORPHAN => {
             let (_, ino) = keys::parse_orphan(&key).ok()?;
@@ -109,6 +114,18 @@ fn values_of(pairs: &[pb::StatePair], wanted: u8) -> impl Iterator<Item = &[u8]>
 /// Whether the pairs of a backup have a part of a snapshot that counts in no quota of a user or group.
 pub fn has_uncharged(pairs: &[pb::StatePair]) -> bool {
     values_of(pairs, kind::INODE).any(|value| Inode::decode(value).is_ok_and(|inode| inode.uncharged))
+}
+
+/// Whether a step of a restoration has a source or an imported piece.
+pub fn has_imports(op: &pb::RestoreVolumeOp) -> bool {
+    let in_record = |record: &pb::DumpRecord| match &record.record {
+        Some(pb::dump_record::Record::Piece(piece)) => piece.slice.as_ref().is_some_and(|slice| slice.origin.is_some()),
+        record => matches!(record, Some(pb::dump_record::Record::Source(_))),
+    };
+    let is_imported = |value| SlicePiece::decode(value).is_ok_and(|piece| piece.origin.is_some());
+    values_of(&op.pairs, kind::SOURCE).next().is_some()
+        || values_of(&op.pairs, kind::SLICE).any(is_imported)
+        || op.records.iter().any(in_record)
 }
 
 /// The newest session that has written a piece among the pairs of a backup. 0: there is none.

@@ -6,7 +6,7 @@ use crate::apply::attributes::xattr;
 use crate::apply::clone::workshop;
 use crate::apply::context::{Context, Ruling};
 use crate::apply::data::chunk::{Chunk, Limit};
-use crate::apply::data::{pieces, slices};
+use crate::apply::data::{imported, pieces, slices};
 use crate::apply::quotas::{account, quota};
 use crate::apply::tree::{home, trash};
 use crate::store::inode_record::{Inode, SlicePiece};
@@ -56,6 +56,7 @@ fn take_in(txn: &mut Txn<'_>, cx: &Context<'_>, usage: &mut Usage, record: &pb::
             Ok(())
         }
         Record::Shared(_) => Err(FsErrno::Inval.into()),
+        Record::Source(source) => Ok(imported::put_source(txn, cx.volume, source)?),
         Record::Quota(found) => put_limits(txn, cx, found),
     }
 }
@@ -155,7 +156,11 @@ fn put_piece(txn: &mut Txn<'_>, cx: &Context<'_>, usage: &mut Usage, found: &pb:
     }
     let chunk = Chunk { volume: cx.volume, ino, number: slice.chunk, block_bytes };
     sound(chunk.seen(txn, range.clone(), Limit::pieces(1))?.pieces.is_empty())?;
-    let piece = SlicePiece::from_wire(slice).part(range.clone(), block_bytes);
+    let whole = SlicePiece { origin: slice.origin.clone(), ..SlicePiece::from_wire(slice) };
+    let piece = whole.part(range.clone(), block_bytes);
+    if let Some(origin) = &piece.origin {
+        imported::count(txn, cx.volume, origin.source, piece.len.into())?;
+    }
     pieces::put(txn, usage, &keys::settled(cx.volume, ino, slice.chunk, range.end), &piece);
     Ok(())
 }
