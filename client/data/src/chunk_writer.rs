@@ -171,6 +171,7 @@ impl DirtySlice {
             slice_len: if self.inline().is_some() { 0 } else { place.slice_len },
             block_crc32c: block_crc32c.collect(),
             data: self.inline().cloned().unwrap_or_default(),
+            origin: None,
         }
     }
 

@@ -80,6 +80,7 @@ fn volumes(view: &dyn KvRead, unsaved: &[unsaved::Entry]) -> Result<Vec<pb::Volu
             backed_up: read::backups(view, settings.id)?.map(|backups| backups.noted.into()),
             unsaved: unsaved::of_volume(unsaved, settings.id),
             settings: Some(settings),
+            ..Default::default()
         })
     };
     background::volumes(view)?.into_iter().map(status).collect()

@@ -285,6 +285,7 @@ impl Generator {
             slice_len: if is_inline { 0 } else { len + u32::from(self.rng.random_bool(0.1)) },
             block_crc32c: if is_inline { Vec::new() } else { vec![self.id()] },
             data: vec![len as u8; if is_inline { len as usize } else { 0 }].into(),
+            origin: None,
         }
     }
 
