@@ -12,6 +12,7 @@ pub mod membership;
 pub mod orphan_reclaim;
 pub mod reach;
 pub mod reseal;
+mod reseal_sources;
 pub mod session_reaper;
 pub mod trash;
 pub mod unsaved_copy;

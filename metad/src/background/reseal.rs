@@ -18,6 +18,7 @@ pub async fn run(node: Arc<RaftNode>, proposer: Arc<Proposer>, sealing: Arc<Seal
         if !node.leadership().is_self {
             continue;
         }
+        super::reseal_sources::once(&node, &proposer, &sealing).await;
         match due(&node, &sealing) {
             Ok(due) => {
                 for op in due {

@@ -84,6 +84,7 @@ impl FileAudit {
                 Did::Volume(format!("format volume {}", op.settings.as_ref().map_or("", |settings| &settings.name)))
             }
             Op::ConfigVolume(op) => Did::Volume(changed_settings(op)),
+            Op::SetSource(op) => Did::Volume(format!("change a source of imports of volume {}", op.volume)),
             Op::Ahead(op) if self.lines.is_some() => {
                 let ops = op.steps.iter().filter_map(|step| step.mutation.as_ref()?.op.as_ref());
                 Did::Steps(ops.map(|op| Did::Files(op_name(op), places_of(op).unwrap_or_default())).collect())
