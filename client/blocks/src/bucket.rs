@@ -31,6 +31,8 @@ pub struct Bucket {
     /// None: the volume is not encrypted. Blocks can be listed and deleted without a key.
     cipher: Result<Option<Arc<Cipher>>, KeyError>,
     headers: Arc<Mutex<HashMap<BlockName, Arc<Header>>>>,
+    /// Sources of imports keep to them too.
+    pub(crate) rates: Arc<Rates>,
 }
 
 /// An object of a listing.
@@ -54,7 +56,7 @@ enum Kind {
 /// A bucket that neither compresses nor encrypts.
 impl From<Arc<dyn ObjectStore>> for Bucket {
     fn from(objects: Arc<dyn ObjectStore>) -> Bucket {
-        Bucket { objects, formats: None, cipher: Ok(None), headers: Arc::default() }
+        Bucket { objects, formats: None, cipher: Ok(None), headers: Arc::default(), rates: Arc::default() }
     }
 }
 
@@ -74,8 +76,9 @@ impl Bucket {
     /// `Usage`, if a setting is wrong. The message says how to write it.
     pub fn open(settings: &pb::VolumeSettings, key: &KeyFile, rates: Arc<Rates>) -> Result<Bucket, ClientError> {
         let storage = settings.storage.clone().unwrap_or_default();
-        let objects = object::open(&storage, &volume_prefix(settings), rates)?;
-        Ok(Bucket::new(objects, Formats::of(&storage).map_err(ClientError::Usage)?, Cipher::open(&storage, key)))
+        let objects = object::open(&storage, &volume_prefix(settings), rates.clone())?;
+        let formats = Formats::of(&storage).map_err(ClientError::Usage)?;
+        Ok(Bucket { rates, ..Bucket::new(objects, formats, Cipher::open(&storage, key)) })
     }
 
     /// All objects below the volume's prefix, as they are stored.

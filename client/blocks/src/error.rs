@@ -17,6 +17,11 @@ pub enum Flaw {
     /// None of its bytes may be used: a checksum is no protection against a forger.
     #[error("it cannot be decrypted or decompressed")]
     Undecodable,
+    /// Of an imported block.
+    #[error("it has changed since, or is gone")]
+    Changed,
+    #[error("it is imported, and its source is unknown")]
+    NoSource,
     #[error("it has {found} bytes instead of {wanted}")]
     Length { found: u64, wanted: u32 },
     #[error("its checksum is {found:08x} instead of {wanted:08x}")]

@@ -9,6 +9,7 @@ pub mod buffer;
 pub mod cache;
 pub mod codec;
 mod error;
+pub mod imports;
 pub mod keys;
 pub mod object;
 pub mod read;

@@ -1,10 +1,11 @@
 //! BlockStore: finds a block wherever it is. It asks the cache on disk, the stage in memory, the stage on disk and the
-//! bucket, in this order. Checksums are not checked here.
+//! bucket, in this order. An imported block is in the cache or in its source. Checksums are not checked here.
 
 use crate::bucket::Bucket;
 use crate::cache::disk::DiskCache;
 use crate::codec::cipher::{self, Cipher, Kept};
 use crate::error::BlockError;
+use crate::imports::Imports;
 use crate::keys::BlockName;
 use crate::object::{Body, ObjectError, ObjectStore, cut};
 use crate::staging::disk::DiskStage;
@@ -12,6 +13,7 @@ use crate::staging::memory::MemoryStage;
 use bytes::Bytes;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 #[derive(Clone)]
 pub struct BlockStore {
@@ -23,12 +25,15 @@ pub struct BlockStore {
     pub disk_stage: Option<Arc<DiskStage>>,
     /// Encrypts what is in the cache on disk.
     pub cipher: Option<Arc<Cipher>>,
+    /// Only reads go there.
+    pub imports: Arc<Imports>,
 }
 
 impl From<Bucket> for BlockStore {
     fn from(bucket: Bucket) -> BlockStore {
         let cipher = bucket.cipher().unwrap_or_default();
-        BlockStore { bucket, disk_cache: None, memory_stage: None, disk_stage: None, cipher }
+        let imports = Arc::new(Imports::new(bucket.rates.clone()));
+        BlockStore { bucket, disk_cache: None, memory_stage: None, disk_stage: None, cipher, imports }
     }
 }
 
@@ -71,10 +76,9 @@ impl BlockStore {
         {
             return Ok(self.crypt(name, range.start, bytes));
         }
-        let bytes = match self.staged(name).await {
-            // A copy, or a cached part would keep the memory of the whole block.
-            Some(whole) => Bytes::copy_from_slice(&cut(&whole, range.start as usize..range.end as usize)),
-            None => self.bucket.get_range(name, range.clone()).await?,
+        let bytes = match self.imports.get(name, range.clone()).await {
+            Some(imported) => imported?,
+            None => self.fetch_range(name, range.clone()).await?,
         };
         if let Some(disk) = &self.disk_cache {
             disk.put_range(name, &range, self.crypt(name, range.start, bytes.clone()));
@@ -92,6 +96,11 @@ impl BlockStore {
     pub async fn delete_all(&self, names: &[BlockName]) -> Result<(), ObjectError> {
         futures::future::join_all(names.iter().map(|name| self.withdraw(*name))).await;
         self.bucket.delete_all(names).await
+    }
+
+    /// As `ObjectStore::read_time`, of the bucket or of the slowest source.
+    pub fn read_time(&self, len: u64) -> Option<Duration> {
+        self.bucket.objects().read_time(len).max(self.imports.read_time(len))
     }
 
     /// As `ObjectStore::is_uploading`.
@@ -144,7 +153,18 @@ impl BlockStore {
         }
     }
 
+    async fn fetch_range(&self, name: BlockName, range: Range<u64>) -> Result<Bytes, BlockError> {
+        match self.staged(name).await {
+            // A copy, or a cached part would keep the memory of the whole block.
+            Some(whole) => Ok(Bytes::copy_from_slice(&cut(&whole, range.start as usize..range.end as usize))),
+            None => self.bucket.get_range(name, range).await,
+        }
+    }
+
     async fn fetch(&self, name: BlockName) -> Result<Bytes, BlockError> {
+        if let Some(imported) = self.imports.get(name, 0..name.len.into()).await {
+            return imported;
+        }
         match self.staged(name).await {
             Some(bytes) => Ok(bytes),
             None => self.bucket.get(name).await,

@@ -1,5 +1,7 @@
 //! Reads a range of a file: committed slices, with the dirty data of this mount over them.
 
+mod imported;
+
 use super::inode::{Inode, State};
 use super::layout::range_of;
 use super::patience::Patience;
@@ -28,7 +30,19 @@ impl<M: MetaApi> Data<M> {
         let (plan, size) = self.plan(inode, offset, u64::from(len)).await?;
         let Some(end) = plan.last().map(|piece| piece.range.end) else { return Ok(Vec::new()) };
         let manner = self.read_ahead(file, offset..end, size);
+        let attempt = self.imported_attempt(&plan);
         match self.gather(plan, manner).await {
+            Err(ClientError::Object(_))
+                if let Some(attempt) = &attempt
+                    && self.may_go_better(inode, attempt).await =>
+            {
+                self.read_again(inode, offset, len).await
+            }
+            Err(error @ ClientError::Object(_)) if attempt.is_some() => {
+                tracing::error!(ino = inode.ino, offset, %error, "cannot read an imported file");
+                Err(error)
+            }
+            Err(ClientError::Damaged(_)) if attempt.is_some() => self.read_again(inode, offset, len).await,
             Err(ClientError::Damaged(reason)) => {
                 let ino = inode.ino;
                 tracing::warn!(ino, offset, reason, "a block is damaged or gone, asking metadata for the newest list");
@@ -81,6 +95,7 @@ impl<M: MetaApi> Data<M> {
             let ask = pb::ReadSlicesQuery { ino: inode.ino, from, to, ahead: to + AHEAD_BYTES };
             let mut reply = self.meta.query(&own_creds(), ask).await?.reply;
             self.crypt_inline(&mut reply.slices);
+            self.reach_sources(inode.ino, &reply.slices).await?;
             if reply.end <= from {
                 return Err(ClientError::Protocol(format!("no slices of inode {} from {from} on", inode.ino)));
             }
@@ -107,6 +122,7 @@ impl<M: MetaApi> Data<M> {
         while at < known_to {
             let map = state.map_at(at).ok_or(at)?;
             let to = known_to.min(map.range().end);
+            self.blocks.store.imports.note(map.slices_in(at..to), self.config.block_bytes);
             map.pieces(at..to, self.config.block_bytes, &mut base);
             at = to;
         }
@@ -134,6 +150,7 @@ impl<M: MetaApi> Data<M> {
     pub(super) fn plan_of(&self, range: Range<u64>, slices: Vec<pb::Piece>) -> Result<Vec<Span>, ClientError> {
         let (mut plan, block_bytes) = (Vec::new(), self.config.block_bytes);
         let map = SliceMap::new(range.clone(), slices, block_bytes).map_err(ClientError::Protocol)?;
+        self.blocks.store.imports.note(map.slices_in(range.clone()), block_bytes);
         map.pieces(range, block_bytes, &mut plan);
         Ok(plan)
     }

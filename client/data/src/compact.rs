@@ -2,6 +2,8 @@
 //! left (repack.rs). The metadata exchanges the pieces like inline ones (pack.rs), and joins neighbours to one piece.
 //! Readers and writers go on meanwhile.
 
+mod copy_in;
+
 use super::Data;
 use super::effort::{ASKED, AT_REST, EAGER, Effort, THRIFTY};
 use super::inode::Inode;
@@ -100,7 +102,8 @@ impl<M: MetaApi> Data<M> {
     pub(super) async fn rewrite(&self, mut pieces: Vec<pb::FilePiece>) -> Result<(), ClientError> {
         self.crypt_inline(pieces.iter_mut().filter_map(|piece| piece.slice.as_mut()));
         let mut plan = Vec::new();
-        for slice in pieces.iter().filter_map(|piece| piece.slice.clone()) {
+        for (key, slice) in pieces.iter().filter_map(|piece| Some((piece.key?, piece.slice.clone()?))) {
+            self.reach_sources(key.ino, std::slice::from_ref(&slice)).await?;
             plan.extend(self.plan_of(range_of(&slice), vec![slice])?);
         }
         let bytes = self.gather(plan, Manner::Sparing).await?.concat();

@@ -3,6 +3,7 @@
 //! one of them gets each piece, and an object without pieces is deleted.
 
 use super::Data;
+use super::layout::len_of;
 use bytes::Bytes;
 use holdfast_blocks::codec::sums;
 use holdfast_blocks::keys::BlockName;
@@ -66,20 +67,37 @@ impl<M: MetaApi> Data<M> {
 
     /// Writes one slice, mostly one object, and exchanges the pieces for parts of it.
     pub(super) async fn store_pack(&self, pack: Pack) -> Result<(), ClientError> {
-        let (slice_id, slice_len) = (self.slice_id(self.meta.session()), pack.bytes.len() as u32);
-        let (bytes, mut block_crc32c) = (Bytes::from(pack.bytes), Vec::new());
+        let (slice_id, bytes) = (self.slice_id(self.meta.session()), Bytes::from(pack.bytes));
+        let mut block_crc32c = Vec::new();
         crash_point(Point::UploadBegin);
-        for (index, from) in (0..bytes.len()).step_by(self.config.block_bytes as usize).enumerate() {
-            let block = bytes.slice(from..bytes.len().min(from + self.config.block_bytes as usize));
-            let name = BlockName { slice_id, index: index as u32, len: block.len() as u32 };
-            let (body, crc32c) = sums::seal(block);
-            self.blocks.store.put(name, body).await?;
-            block_crc32c.push(crc32c);
+        for (index, block) in (0..).zip(bytes.chunks(self.config.block_bytes as usize)) {
+            block_crc32c.push(self.put_packed(slice_id, index, bytes.slice_ref(block)).await?);
         }
+        self.exchange(pack.pieces, slice_id, block_crc32c).await
+    }
+
+    /// Stores a block of a new slice, and returns its checksum.
+    pub(super) async fn put_packed(&self, slice_id: u64, index: u32, block: Bytes) -> Result<u32, ClientError> {
+        let name = BlockName { slice_id, index, len: block.len() as u32 };
+        let (body, crc32c) = sums::seal(block);
+        self.blocks.store.put(name, body).await?;
+        Ok(crc32c)
+    }
+
+    /// Exchanges pieces for parts of a stored slice that has their bytes, one after the other.
+    pub(super) async fn exchange(
+        &self,
+        mut pieces: Vec<pb::FilePiece>,
+        slice_id: u64,
+        block_crc32c: Vec<u32>,
+    ) -> Result<(), ClientError> {
+        let slice_len: u32 = pieces.iter().map(len_of).sum();
+        // The cluster knows a piece by its slice, and a thousand keys would make the request too large.
+        pieces.iter_mut().filter_map(|piece| piece.slice.as_mut()).for_each(|slice| slice.origin = None);
         crash_point(Point::UploadDone);
         metrics::counter!(PACKED_BYTES).increment(u64::from(slice_len));
         let slice = pb::Piece { slice_id, slice_len, block_crc32c, ..Default::default() };
-        let op = pb::PackOp { slice: Some(slice), pieces: pack.pieces };
+        let op = pb::PackOp { slice: Some(slice), pieces };
         self.meta.mutate(&own_creds(), op).await.map(drop)
     }
 }

@@ -83,6 +83,9 @@ impl SliceMap {
         for slice in slices.iter_mut().filter(|slice| slice.is_inline()) {
             slice.data = Bytes::copy_from_slice(&slice.data);
         }
+        for origin in slices.iter_mut().filter_map(|slice| slice.origin.as_mut()) {
+            origin.key = Bytes::copy_from_slice(&origin.key);
+        }
         for (index, slice) in slices.iter().enumerate() {
             check(slice, block_bytes)?;
             overlay.paint(range_of(slice), index);
@@ -132,6 +135,13 @@ impl SliceMap {
     /// The known range.
     pub fn range(&self) -> &Range<u64> {
         &self.range
+    }
+
+    /// The slices that are visible in a range.
+    pub fn slices_in(&self, range: Range<u64>) -> impl Iterator<Item = &pb::Piece> {
+        let first = self.extents.partition_point(|extent| extent.end <= range.start);
+        let visible = self.extents[first..].iter().take_while(move |extent| extent.start < range.end);
+        visible.map(|extent| &self.slices[extent.slice])
     }
 
     /// Appends the pieces of a part of the known range, without gaps.
@@ -239,6 +249,7 @@ mod tests {
             slice_len,
             block_crc32c,
             data: Bytes::new(),
+            origin: None,
         }
     }
 

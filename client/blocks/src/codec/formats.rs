@@ -24,6 +24,8 @@ pub const VERIFY: &str = "verify_puts";
 pub const GUARD: &str = "no: Holdfast reads the objects of this volume from version 0.2 on";
 /// Clients before 0.3 know only the first keystream of a volume (cipher.rs).
 pub const GUARD_STREAMS: &str = "no: Holdfast reads this restored volume from version 0.3 on";
+/// Clients before 0.3 would look for imported files in the volume's own bucket.
+pub const GUARD_IMPORTS: &str = "no: Holdfast reads this volume with imported files from version 0.3 on";
 /// What somebody has chosen for VERIFY.
 const VERIFY_CHOSEN: &str = "puts_verified";
 
@@ -105,6 +107,12 @@ pub fn guard(storage: &mut pb::Storage) {
     }
 }
 
+/// From here on, clients before 0.3 refuse the volume.
+pub fn guard_imports(storage: &mut pb::Storage) {
+    guard(storage);
+    storage.options.insert(VERIFY.to_owned(), GUARD_IMPORTS.to_owned());
+}
+
 /// The option that says whether puts are verified.
 pub fn verify_name(storage: &pb::Storage) -> &'static str {
     if is_guarded(storage) { VERIFY_CHOSEN } else { VERIFY }
@@ -125,7 +133,7 @@ pub fn has_frames(storage: &pb::Storage) -> bool {
 
 /// Whether clients before 0.2 cannot read the volume.
 pub fn is_guarded(storage: &pb::Storage) -> bool {
-    storage.options.get(VERIFY).is_some_and(|value| value == GUARD || value == GUARD_STREAMS)
+    storage.options.get(VERIFY).is_some_and(|value| [GUARD, GUARD_STREAMS, GUARD_IMPORTS].contains(&value.as_str()))
 }
 
 /// The options that belong to the objects, and go with them into backups and dumps.

@@ -30,7 +30,21 @@ fn client_options() -> ClientOptions {
     ClientOptions::new().with_connect_timeout(CONNECT_MAX).with_timeout_disabled()
 }
 
-pub fn s3(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
+/// The client of any kind of store but a directory.
+pub fn open(settings: &Settings<'_>) -> Result<Opened, ClientError> {
+    let build = match settings.storage.kind.as_str() {
+        "s3" => s3,
+        "gs" => gs,
+        "azure" => azure,
+        "webdav" => webdav,
+        other => {
+            return Err(ClientError::Usage(format!("storage kind {other:?} is none of s3, gs, azure, webdav, file")));
+        }
+    };
+    build(settings, settings.url()?)
+}
+
+fn s3(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     let place = bucket_url(url, "s3")?;
     let builder = if settings.flag(MACHINE)? { machine::s3() } else { AmazonS3Builder::new() };
     let mut builder = builder
@@ -74,7 +88,7 @@ pub fn s3(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
         true => None,
         false => Some(Arc::new(build(builder.clone().with_disable_bulk_delete(false))?)),
     };
-    Ok(Opened { bulk, ..Opened::new(build(builder)?, place.path) })
+    Ok(Opened { bulk, ..Opened::with_pages(build(builder)?, place.path) })
 }
 
 /// Crate object_store panics if it cannot put one of these into a header. They may come from the environment.
@@ -101,7 +115,7 @@ fn s3_checksum(settings: &Settings<'_>, place: &BucketUrl) -> Result<Option<Chec
     }
 }
 
-pub fn gs(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
+fn gs(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     let place = bucket_url(url, "gs")?;
     let mut builder = GoogleCloudStorageBuilder::new()
         .with_client_options(client_options().with_allow_http(plain_http(place.endpoint.as_deref())))
@@ -126,10 +140,10 @@ pub fn gs(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
         builder = builder.with_application_credentials(path);
     }
     let bucket = builder.build().map_err(|error| settings.unusable(&error))?;
-    Ok(Opened::new(bucket, place.path))
+    Ok(Opened::with_pages(bucket, place.path))
 }
 
-pub fn azure(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
+fn azure(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     let mut place = bucket_url(url, "az")?;
     let account = settings.any(&["account", "account_name", "access_key_id"]).map(str::to_string);
     // Emulators have the account as the first part of the path: http://host:port/account/container.
@@ -159,11 +173,11 @@ pub fn azure(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> 
     } else if let Some(token) = settings.get("sas_token") {
         builder = builder.with_config(AzureConfigKey::SasKey, token);
     }
-    let bucket = Arc::new(builder.build().map_err(|error| settings.unusable(&error))?);
-    Ok(Opened { bucket: bucket.clone(), path: place.path, listed_below: None, bulk: Some(bucket) })
+    let opened = Opened::with_pages(builder.build().map_err(|error| settings.unusable(&error))?, place.path);
+    Ok(Opened { bulk: Some(opened.bucket.clone()), ..opened })
 }
 
-pub fn webdav(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
+fn webdav(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     if !url.starts_with("http://") && !url.starts_with("https://") {
         return Err(ClientError::Usage(format!("bucket URL {url:?}: for webdav, write http(s)://host/path")));
     }
@@ -193,7 +207,7 @@ pub fn webdav(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError>
 }
 
 /// Decodes %XX in a URL's path. Returns the path itself if the result is not UTF-8.
-fn percent_decoded(path: &str) -> Cow<'_, str> {
+pub fn percent_decoded(path: &str) -> Cow<'_, str> {
     percent_decode_str(path).decode_utf8().unwrap_or(Cow::Borrowed(path))
 }
 

@@ -26,6 +26,7 @@ mod refusing;
 mod remote;
 pub mod retry;
 mod settings;
+pub mod source;
 mod verify;
 mod wire;
 

@@ -43,6 +43,21 @@ const REQUESTS_MAX: usize = 64;
 /// # Errors
 /// `Usage`, if a setting is wrong. The message says how to write it.
 pub fn open(storage: &pb::Storage, prefix: &str, rates: Arc<Rates>) -> Result<Arc<dyn ObjectStore>, ClientError> {
+    let (settings, requests_max) = settings_of(storage)?;
+    let backend: Arc<dyn ObjectStore> = match storage.kind.as_str() {
+        "file" => Arc::new(LocalStore::new(directory(&storage.url)?.join(prefix), !settings.flag("no_sync")?)),
+        _ => settings.remote(prefix, kinds::open(&settings)?),
+    };
+    // WebDAV servers may report success for an object that they do not have.
+    let backend = match settings.flag_or(formats::verify_name(storage), storage.kind == "webdav")? {
+        true => Arc::new(VerifyStore::new(backend)),
+        false => backend,
+    };
+    Ok(Arc::new(RetryStore::new(backend, settings.connector.policy, requests_max).with_rates(rates)))
+}
+
+/// The settings with their retries, and the number of requests in flight.
+pub(super) fn settings_of(storage: &pb::Storage) -> Result<(Settings<'_>, usize), ClientError> {
     let mut settings = Settings { storage, connector: Connector::default() };
     if !storage.sealed.is_empty() {
         let why = "the metadata nodes cannot decrypt the store's credentials, because their key is missing: see \
@@ -54,23 +69,8 @@ pub fn open(storage: &pb::Storage, prefix: &str, rates: Arc<Rates>) -> Result<Ar
         ..RetryPolicy::default()
     };
     settings.connector.policy = policy;
-    let backend: Arc<dyn ObjectStore> = match storage.kind.as_str() {
-        "file" => Arc::new(LocalStore::new(directory(&storage.url)?.join(prefix), !settings.flag("no_sync")?)),
-        "s3" => settings.remote(prefix, kinds::s3)?,
-        "gs" => settings.remote(prefix, kinds::gs)?,
-        "azure" => settings.remote(prefix, kinds::azure)?,
-        "webdav" => settings.remote(prefix, kinds::webdav)?,
-        other => {
-            return Err(ClientError::Usage(format!("storage kind {other:?} is none of s3, gs, azure, webdav, file")));
-        }
-    };
-    // WebDAV servers may report success for an object that they do not have.
-    let backend = match settings.flag_or(formats::verify_name(storage), storage.kind == "webdav")? {
-        true => Arc::new(VerifyStore::new(backend)),
-        false => backend,
-    };
     let requests_max = settings.number("requests_max", REQUESTS_MAX as u64)? as usize;
-    Ok(Arc::new(RetryStore::new(backend, policy, requests_max).with_rates(rates)))
+    Ok((settings, requests_max))
 }
 
 /// Puts the name of the bucket in front of the host, for stores that want it there: `https://endpoint/bucket/path`
@@ -97,7 +97,7 @@ fn has_a_bucket(host: &str) -> bool {
     (host.ends_with(".aliyuncs.com") && parts > 3) || (host.ends_with(".myqcloud.com") && parts > 4)
 }
 
-fn directory(url: &str) -> Result<PathBuf, ClientError> {
+pub(super) fn directory(url: &str) -> Result<PathBuf, ClientError> {
     let path = match url.strip_prefix("file://") {
         Some(_) => Url::parse(url).ok().and_then(|url| url.to_file_path().ok()),
         None => Some(PathBuf::from(url)),

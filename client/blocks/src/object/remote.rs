@@ -114,7 +114,14 @@ impl RemoteStore {
     }
 
     fn error(&self, key: &str, error: &object_store::Error) -> ObjectError {
-        let mut text = self.cleaner.clean(&with_causes(error));
+        self.cleaner.error(key, error)
+    }
+}
+
+impl Cleaner {
+    /// An error of the crate as one of ours.
+    pub fn error(&self, key: &str, error: &object_store::Error) -> ObjectError {
+        let mut text = self.clean(&with_causes(error));
         if text.contains("UnknownIssuer") {
             text.push_str(": this machine does not know the authority of the store's certificate (SSL_CERT_FILE)");
         }
@@ -123,8 +130,8 @@ impl RemoteStore {
                 return ObjectError::Busy { reason: text, retry_after: *retry_after };
             }
             // These say all by themselves.
-            Some(ObjectError::Refused(why)) => return ObjectError::Refused(self.cleaner.clean(why)),
-            Some(ObjectError::Unavailable(why)) => return ObjectError::Unavailable(self.cleaner.clean(why)),
+            Some(ObjectError::Refused(why)) => return ObjectError::Refused(self.clean(why)),
+            Some(ObjectError::Unavailable(why)) => return ObjectError::Unavailable(self.clean(why)),
             _ => {}
         }
         match kind(error, &text) {
@@ -185,7 +192,7 @@ fn known(error: &object_store::Error) -> Option<&ObjectError> {
 }
 
 /// Reads the body of a reply.
-async fn received(got: GetResult) -> object_store::Result<Bytes> {
+pub(super) async fn received(got: GetResult) -> object_store::Result<Bytes> {
     let progress = Progress::current();
     let size = got.range.end.saturating_sub(got.range.start).min(OBJECT_BYTES_MAX);
     let mut bytes = AlignedBuf::with_capacity(size as usize);

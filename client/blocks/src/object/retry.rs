@@ -135,33 +135,39 @@ fn last_max_on_slow_lines(object_len: u64) -> Duration {
 #[derive(Debug)]
 pub struct RetryStore {
     inner: Arc<dyn ObjectStore>,
-    policy: RetryPolicy,
-    places: Semaphore,
-    line: Line,
+    requests: Requests,
     puts: Puts,
-    rates: Arc<Rates>,
 }
 
 impl RetryStore {
     pub fn new(inner: Arc<dyn ObjectStore>, policy: RetryPolicy, requests_max: usize) -> Self {
-        let places = Semaphore::new(requests_max.clamp(1, Semaphore::MAX_PERMITS));
-        RetryStore {
-            inner,
-            policy,
-            places,
-            line: Line::new(requests_max),
-            puts: Puts::default(),
-            rates: Arc::default(),
-        }
+        RetryStore { inner, requests: Requests::new(policy, requests_max, Arc::default()), puts: Puts::default() }
     }
 
     /// Keeps to these rates, together with the other stores that have them.
-    pub fn with_rates(self, rates: Arc<Rates>) -> Self {
-        RetryStore { rates, ..self }
+    pub fn with_rates(mut self, rates: Arc<Rates>) -> Self {
+        self.requests.rates = rates;
+        self
+    }
+}
+
+/// The requests to one store: their retries, their number and their rates.
+#[derive(Debug)]
+pub(super) struct Requests {
+    policy: RetryPolicy,
+    places: Semaphore,
+    pub line: Line,
+    rates: Arc<Rates>,
+}
+
+impl Requests {
+    pub fn new(policy: RetryPolicy, requests_max: usize, rates: Arc<Rates>) -> Self {
+        let places = Semaphore::new(requests_max.clamp(1, Semaphore::MAX_PERMITS));
+        Requests { policy, places, line: Line::new(requests_max), rates }
     }
 
     /// `object_len`: bytes to transfer, if known.
-    async fn run<T, F, Fut>(
+    pub async fn run<T, F, Fut>(
         &self,
         what: &'static str,
         key: &str,
@@ -177,7 +183,7 @@ impl RetryStore {
     }
 
     /// The same for a read of about `len` bytes, which may be a guess.
-    async fn read<F, Fut>(&self, key: &str, len: u64, request: F) -> Result<Bytes, ObjectError>
+    pub async fn read<F, Fut>(&self, key: &str, len: u64, request: F) -> Result<Bytes, ObjectError>
     where
         F: Fn() -> Fut + Send + Sync,
         Fut: Future<Output = Result<Bytes, ObjectError>> + Send,
@@ -196,8 +202,10 @@ impl ObjectStore for RetryStore {
     async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
         let len = body.len();
         let put = async {
-            self.rates.uploads.wait(len as u64).await;
-            self.run("put", key, len as u64, || self.puts.attempt(self.inner.put_body(key, body.clone()))).await
+            self.requests.rates.uploads.wait(len as u64).await;
+            self.requests
+                .run("put", key, len as u64, || self.puts.attempt(self.inner.put_body(key, body.clone())))
+                .await
         };
         self.puts.whole(put).await?;
         metrics::moved("put", len);
@@ -213,42 +221,44 @@ impl ObjectStore for RetryStore {
     }
 
     async fn get_sized(&self, key: &str, len: u64) -> Result<Bytes, ObjectError> {
-        let body = self.read(key, len, || self.inner.get(key)).await?;
+        let body = self.requests.read(key, len, || self.inner.get(key)).await?;
         // A compressed object is shorter than its block.
-        self.rates.downloads.give_back(len.saturating_sub(body.len() as u64));
+        self.requests.rates.downloads.give_back(len.saturating_sub(body.len() as u64));
         Ok(body)
     }
 
     async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
-        self.read(key, range.end.saturating_sub(range.start), || self.inner.get_range(key, range.clone())).await
+        self.requests
+            .read(key, range.end.saturating_sub(range.start), || self.inner.get_range(key, range.clone()))
+            .await
     }
 
     fn read_time(&self, len: u64) -> Option<Duration> {
-        self.line.read_time(len)
+        self.requests.line.read_time(len)
     }
 
     async fn copy(&self, from: &str, to: &str) -> Result<(), ObjectError> {
-        self.run("copy", from, BLOCK_BYTES_MAX.into(), || self.inner.copy(from, to)).await
+        self.requests.run("copy", from, BLOCK_BYTES_MAX.into(), || self.inner.copy(from, to)).await
     }
 
     async fn head(&self, key: &str) -> Result<u64, ObjectError> {
-        self.run("head", key, 0, || self.inner.head(key)).await
+        self.requests.run("head", key, 0, || self.inner.head(key)).await
     }
 
     async fn delete(&self, key: &str) -> Result<(), ObjectError> {
-        self.run("delete", key, 0, || self.inner.delete(key)).await
+        self.requests.run("delete", key, 0, || self.inner.delete(key)).await
     }
 
     async fn delete_all(&self, keys: &[String]) -> Result<(), ObjectError> {
         let Some(first) = keys.first() else { return Ok(()) };
-        self.run("delete", first, 0, || self.inner.delete_all(keys)).await
+        self.requests.run("delete", first, 0, || self.inner.delete_all(keys)).await
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {
         if !self.inner.lists_patiently() {
-            return self.run("list", prefix, LISTING_BYTES, || self.inner.list(prefix)).await;
+            return self.requests.run("list", prefix, LISTING_BYTES, || self.inner.list(prefix)).await;
         }
-        let _place = self.places.acquire().await;
+        let _place = self.requests.places.acquire().await;
         self.inner.list(prefix).await
     }
 

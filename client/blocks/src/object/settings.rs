@@ -5,6 +5,7 @@ use super::remote::{Cleaner, RemoteStore};
 use super::wire::Connector;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
+use object_store::list::PaginatedListStore;
 use std::sync::Arc;
 use url::Url;
 
@@ -25,11 +26,18 @@ pub struct Opened {
     pub listed_below: Option<String>,
     /// The same bucket, if one request can delete many of its objects.
     pub bulk: Option<Arc<dyn object_store::ObjectStore>>,
+    /// The same bucket, if it lists its objects in pages.
+    pub pages: Option<Arc<dyn PaginatedListStore>>,
 }
 
 impl Opened {
     pub fn new(bucket: impl object_store::ObjectStore, path: String) -> Opened {
-        Opened { bucket: Arc::new(bucket), path, listed_below: None, bulk: None }
+        Opened { bucket: Arc::new(bucket), path, listed_below: None, bulk: None, pages: None }
+    }
+
+    pub fn with_pages(bucket: impl object_store::ObjectStore + PaginatedListStore, path: String) -> Opened {
+        let bucket = Arc::new(bucket);
+        Opened { bucket: bucket.clone(), path, listed_below: None, bulk: None, pages: Some(bucket) }
     }
 }
 
@@ -71,11 +79,9 @@ impl Settings<'_> {
         })
     }
 
-    pub fn remote(
-        &self,
-        prefix: &str,
-        build: impl Fn(&Settings<'_>, &str) -> Result<Opened, ClientError>,
-    ) -> Result<Arc<dyn ObjectStore>, ClientError> {
+    /// # Errors
+    /// The URL has credentials, which would be shown with it.
+    pub fn url(&self) -> Result<&str, ClientError> {
         let url = self.storage.url.trim();
         if url.contains('@')
             && Url::parse(url).ok().is_none_or(|url| !url.username().is_empty() || url.password().is_some())
@@ -84,20 +90,25 @@ impl Settings<'_> {
                 "the bucket URL has a user or a password: pass credentials by environment or file instead".into(),
             ));
         }
-        let opened = build(self, url)?;
-        let cleaner = Cleaner::new(self.storage.secrets.values().cloned());
+        Ok(url)
+    }
+
+    pub fn cleaner(&self) -> Cleaner {
+        Cleaner::new(self.storage.secrets.values().cloned())
+    }
+
+    pub fn remote(&self, prefix: &str, opened: Opened) -> Arc<dyn ObjectStore> {
         let prefix = format!("{}/{prefix}", opened.path);
-        let store = RemoteStore::new(opened.bucket, &prefix, cleaner).with_bulk(opened.bulk);
+        let store = RemoteStore::new(opened.bucket, &prefix, self.cleaner()).with_bulk(opened.bulk);
         let store = store.with_habits(self.connector.habits.clone()).with_storage_class(self.get("storage_class"));
-        Ok(Arc::new(match &opened.listed_below {
+        Arc::new(match &opened.listed_below {
             Some(directory) => store.listed_by_level(directory),
             None => store,
-        }))
+        })
     }
 
     pub fn unusable(&self, error: &object_store::Error) -> ClientError {
-        let cleaner = Cleaner::new(self.storage.secrets.values().cloned());
-        ClientError::Usage(format!("storage {}: {}", self.storage.kind, cleaner.clean(&error.to_string())))
+        ClientError::Usage(format!("storage {}: {}", self.storage.kind, self.cleaner().clean(&error.to_string())))
     }
 }
 

@@ -21,7 +21,7 @@ use object_store::client::{
 use object_store::{ClientConfigKey, ClientOptions, HeaderMap};
 use std::convert::Infallible;
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 const USER_AGENT: &str = concat!("holdfast/", env!("CARGO_PKG_VERSION"));
@@ -43,6 +43,16 @@ pub struct Garbled {
 
 tokio::task_local! {
     static SENT: Body;
+    static PAGE: Arc<OnceLock<Bytes>>;
+}
+
+/// Runs a request for one page of a listing, and returns the page as the store has sent it. The crate only signs the
+/// request: it would fail at a key that is none of its paths, and drops storage classes. None: the crate has taken a
+/// refusal for an empty page.
+pub async fn raw_page<T>(list: impl Future<Output = object_store::Result<T>>) -> object_store::Result<Option<Bytes>> {
+    let page = Arc::new(OnceLock::new());
+    let listed = PAGE.scope(page.clone(), list).await;
+    page.get().map_or(listed.map(|_| None), |page| Ok(Some(page.clone())))
 }
 
 /// Runs a put. Its body goes this way as well, because the crate shows nobody how much of one was sent.
@@ -147,6 +157,10 @@ impl Wire {
         while let Some(piece) = pieces.try_next().await.map_err(failed)? {
             progress.moved();
             page.extend_from_slice(&piece);
+        }
+        if status.is_success() {
+            // Outside of `raw_page`, nobody takes it.
+            let _ = PAGE.try_with(|taker| taker.set(page.split().freeze()));
         }
         Ok(HttpResponse::from_parts(head, HttpResponseBody::from(page.freeze())))
     }

@@ -1,5 +1,5 @@
 //! Verified reads of blocks, whole or in parts, through the cache in memory. No byte leaves here without the checksum
-//! that metadata has.
+//! that metadata has. An imported block has none; its source checks the version of its object.
 
 mod guesses;
 mod ledger;
@@ -19,7 +19,7 @@ use crate::keys::BlockName;
 pub struct Block {
     pub id: BlockId,
     pub len: u32,
-    /// None for a slice of JuiceFS.
+    /// None for an imported slice, and for one of JuiceFS.
     pub crc32c: Option<u32>,
 }
 

@@ -66,12 +66,17 @@ impl Parts {
         (0..block.len.div_ceil(PART_BYTES)).for_each(|part| self.blocks.cache.remove(part_id(block.id, part)));
     }
 
+    /// Whether parts of a block can be read alone. Those of an imported one have no checksums to wait for.
+    fn has_parts(&self, block: Block) -> bool {
+        tail_len(block.len) > 0 && (block.crc32c.is_some() || self.blocks.store.imports.has(block.id.slice_id))
+    }
+
     /// Counts a read of parts. False: the whole block should be read now.
     async fn begin(&self, block: &Block, count: u32) -> bool {
         let Known { sums, fetched } = self.count(block.id, |fetched| fetched.saturating_add(count));
         if is_much(block, fetched) {
             // A local disk has no price for each request, so the whole block would only make this reader wait.
-            if sums.is_none() || !self.is_near(block).await {
+            if (sums.is_none() && block.crc32c.is_some()) || !self.is_near(block).await {
                 return false;
             }
             self.count(block.id, |_| 0);
@@ -84,7 +89,7 @@ impl Parts {
         let parts = around(block, &range);
         let count = (parts.len() as u32).div_ceil(PART_BYTES);
         let is_whole = match manner {
-            _ if tail_len(block.len) == 0 || block.crc32c.is_none() => true,
+            _ if !self.has_parts(block) => true,
             Manner::Whole => true,
             Manner::Sparing => is_much(&block, self.count(block.id, |fetched| fetched.saturating_add(count)).fetched),
             Manner::Exact => self.count(block.id, |fetched| fetched).fetched == u32::MAX,
@@ -130,7 +135,7 @@ impl Parts {
     /// Those of `Blocks::get`.
     pub async fn get_as(&self, block: Block, range: Range<u32>, manner: Manner) -> Result<Vec<Bytes>, ClientError> {
         let parts = range.start / PART_BYTES..range.end.div_ceil(PART_BYTES);
-        if manner != Manner::Whole && !self.blocks.has(block) && tail_len(block.len) > 0 && block.crc32c.is_some() {
+        if manner != Manner::Whole && !self.blocks.has(block) && self.has_parts(block) {
             if let Some(cached) = parts.clone().map(|part| self.blocks.cache.get(part_id(block.id, part))).collect() {
                 metrics::counter!(CACHE_HITS).increment(1);
                 return Ok(cut(cached, parts.start, range));
@@ -166,19 +171,21 @@ impl Parts {
 
     /// A range of whole parts, past the cache in memory. None if they cannot be verified.
     pub(super) async fn fetch(&self, block: Block, range: Range<u32>) -> Result<Option<Bytes>, ObjectError> {
-        let Some(crc32c) = block.crc32c else { return Ok(None) };
+        if !self.has_parts(block) {
+            return Ok(None);
+        }
         let read = self.blocks.store.get_range(block.name(), range.start.into()..range.end.into());
-        let (bytes, sums) = match self.count(block.id, |fetched| fetched).sums {
-            Some(sums) => (read.await, Some(sums)),
-            None => tokio::join!(read, self.read_sums(&block, crc32c)),
+        let (bytes, sums) = match (self.count(block.id, |fetched| fetched).sums, block.crc32c) {
+            (None, Some(crc32c)) => tokio::join!(read, self.read_sums(&block, crc32c)),
+            (sums, _) => (read.await, sums),
         };
         let bytes = match bytes {
             Ok(bytes) => bytes,
             Err(BlockError::Flawed(..)) => return Ok(None),
             Err(BlockError::Store(error)) => return Err(error),
         };
-        let fits = bytes.len() == range.len() && sums.is_some_and(|sums| sums.fit(range.start / PART_BYTES, &bytes));
-        Ok(fits.then_some(bytes))
+        let fits = sums.map_or(block.crc32c.is_none(), |sums| sums.fit(range.start / PART_BYTES, &bytes));
+        Ok((fits && bytes.len() == range.len()).then_some(bytes))
     }
 
     /// Puts verified parts into the cache, and returns them. They begin at `start` of the block.

@@ -78,11 +78,13 @@ impl Blocks {
         let check =
             |object: Bytes| Flaw::check(name, block.crc32c, &object).map_err(|flaw| BlockError::Flawed(name, flaw));
         match self.store.get(name).await.and_then(check) {
-            Err(BlockError::Flawed(_, wrong)) if wrong != Flaw::NotUploaded => {
+            Err(BlockError::Flawed(_, wrong))
+                if !matches!(wrong, Flaw::NotUploaded | Flaw::Changed | Flaw::NoSource) =>
+            {
                 tracing::warn!(key = %name, %wrong, "a block came damaged from the object store, reading it again");
                 Ok(self.store.get_again(name).await.and_then(check)?)
             }
-            read => Ok(read?),
+            read => read.map_err(|error| self.store.imports.explain(error)),
         }
     }
 }

@@ -9,10 +9,21 @@ use holdfast_meta::MetaApi;
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::{FsErrno, pb};
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The report lists this many slices, and only counts the others.
 const SLICES_TOLD_MAX: usize = 1000;
+
+/// What is known of the slices of a file.
+#[derive(Default)]
+struct Slices {
+    count: usize,
+    /// The first ones.
+    told: Vec<pb::Piece>,
+    /// Bytes that are in sources, by URL.
+    imported: BTreeMap<String, u64>,
+}
 
 impl<M: MetaApi> Vfs<M> {
     /// The report about an open file. It is made at offset 0 and kept, so that its pieces fit together.
@@ -28,9 +39,10 @@ impl<M: MetaApi> Vfs<M> {
         }
         let attr = self.fresh_attr(&caller, handle.ino).await?;
         self.data.forget_slices(handle.ino);
-        let (slice_count, slices) = self.slices(&caller, &attr).await?;
-        let slices: Vec<_> = slices.iter().map(|slice| slice_report(slice, &self.data.object_keys(slice))).collect();
-        let mut report = report(&attr, slice_count, &slices);
+        let Slices { count, told, imported } = self.slices(&caller, &attr).await?;
+        let slices: Vec<_> = told.iter().map(|slice| self.slice_report(slice)).collect();
+        let mut report = report(&attr, count, &slices);
+        report["imported_bytes"] = json!(imported);
         report["compacted_bytes"] = self.data.compacted_bytes(&handle.file).into();
         let report: Arc<str> = report.to_string().into();
         *handle.info.lock() = Some(report.clone());
@@ -69,8 +81,8 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Counts the slices of the file, and returns the first ones. The file of a database has tens of thousands.
-    async fn slices(&self, caller: &Caller, attr: &pb::Attr) -> Result<(usize, Vec<pb::Piece>), ClientError> {
-        let (mut count, mut told, mut from) = (0, Vec::new(), 0);
+    async fn slices(&self, caller: &Caller, attr: &pb::Attr) -> Result<Slices, ClientError> {
+        let (mut found, mut from) = (Slices::default(), 0);
         while from < attr.size {
             let ask = pb::ReadSlicesQuery { ino: attr.ino, from, to: attr.size, ..Default::default() };
             let reply = self.meta.query(&caller.creds(), ask).await?.reply;
@@ -78,10 +90,30 @@ impl<M: MetaApi> Vfs<M> {
                 return Err(ClientError::Protocol(format!("no slices of inode {} from {from} on", attr.ino)));
             }
             from = reply.end;
-            count += reply.slices.len();
-            told.extend(reply.slices.into_iter().take(SLICES_TOLD_MAX.saturating_sub(told.len())));
+            self.data.reach_sources(attr.ino, &reply.slices).await?;
+            for (origin, len) in reply.slices.iter().filter_map(|slice| Some((slice.origin.as_ref()?, slice.len))) {
+                *found.imported.entry(self.source_of(origin)).or_default() += u64::from(len);
+            }
+            found.count += reply.slices.len();
+            found.told.extend(reply.slices.into_iter().take(SLICES_TOLD_MAX.saturating_sub(found.told.len())));
         }
-        Ok((count, told))
+        Ok(found)
+    }
+
+    fn source_of(&self, origin: &pb::Origin) -> String {
+        self.data.source_url(origin.source).unwrap_or_else(|| format!("unknown source {:016x}", origin.source))
+    }
+
+    fn slice_report(&self, slice: &pb::Piece) -> serde_json::Value {
+        let Some(origin) = &slice.origin else { return slice_report(slice, &self.data.object_keys(slice)) };
+        let mut report = slice_report(slice, &[]);
+        report["imported"] = json!({
+            "source": self.source_of(origin),
+            "key": String::from_utf8_lossy(&origin.key),
+            "version": origin.version,
+            "offset": origin.offset + u64::from(slice.slice_offset),
+        });
+        report
     }
 }
 

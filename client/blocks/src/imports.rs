@@ -1,0 +1,168 @@
+//! Imports: finds the blocks of imported slices in their sources. A block is known by its name alone, in caches as
+//! here. So a reader first notes the origins of the pieces that it is about to read.
+
+use crate::error::{BlockError, Flaw};
+use crate::keys::BlockName;
+use crate::object::ObjectError;
+use crate::object::rates::Rates;
+use crate::object::source::Source;
+use bytes::Bytes;
+use holdfast_common::error::ClientError;
+use holdfast_proto::pb;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Memory of the origins that were noted last. As many older ones are kept too.
+const NOTED_BYTES_MAX: usize = 16 << 20;
+const NOTE_BYTES: usize = 200;
+
+/// What people can do about an object that has changed.
+pub const REMEDY: &str = "put that version back, or run `holdfast import` again (with --delete for objects that are \
+                          gone; a file that was changed here must be removed first)";
+
+/// Where an imported slice is.
+struct Noted {
+    origin: pb::Origin,
+    block_bytes: u32,
+}
+
+struct Reached {
+    /// What the cluster has said of it, without its count of bytes.
+    told: pb::SourceReply,
+    source: Result<Arc<Source>, ObjectError>,
+    /// It has refused a request since, so the cluster may have other credentials.
+    is_doubtful: bool,
+}
+
+#[derive(Default)]
+struct State {
+    newer: HashMap<u64, Arc<Noted>>,
+    older: HashMap<u64, Arc<Noted>>,
+    newer_bytes: usize,
+    sources: HashMap<u64, Reached>,
+    renewals: u64,
+}
+
+pub struct Imports {
+    rates: Arc<Rates>,
+    state: Mutex<State>,
+}
+
+/// Opens a source as the cluster describes it.
+///
+/// # Errors
+/// Its credentials are missing, or a setting is wrong.
+pub fn open_source(told: &pb::SourceReply, rates: Arc<Rates>) -> Result<Source, ClientError> {
+    let source = told.source.clone().unwrap_or_default();
+    if source.needs_credentials && told.credentials.is_none() {
+        let pb::Source { kind, url, .. } = source;
+        return Err(ClientError::Failed(format!(
+            "the cluster has no credentials for {url}, because backups and dumps lack them: run `holdfast import \
+             --update-credentials --storage {kind} --bucket {url}`"
+        )));
+    }
+    Source::open(&source.storage(told.credentials.clone()), rates)
+}
+
+impl Imports {
+    pub fn new(rates: Arc<Rates>) -> Imports {
+        Imports { rates, state: Mutex::default() }
+    }
+
+    /// Remembers where the imported ones of these pieces are, for long enough to read them.
+    pub fn note<'a>(&self, pieces: impl IntoIterator<Item = &'a pb::Piece>, block_bytes: u32) {
+        for (slice_id, origin) in pieces.into_iter().filter_map(|piece| Some((piece.slice_id, piece.origin.as_ref()?)))
+        {
+            let mut state = self.state.lock();
+            if state.newer.contains_key(&slice_id) {
+                continue;
+            }
+            if state.newer_bytes >= NOTED_BYTES_MAX {
+                (state.older, state.newer_bytes) = (std::mem::take(&mut state.newer), 0);
+            }
+            state.newer_bytes += NOTE_BYTES + origin.text_bytes();
+            // A copy, because the key is a part of the whole answer, which would stay in memory.
+            let origin = pb::Origin { key: Bytes::copy_from_slice(&origin.key), ..(**origin).clone() };
+            state.newer.insert(slice_id, Arc::new(Noted { origin, block_bytes }));
+        }
+    }
+
+    /// Whether a slice was noted as imported.
+    pub fn has(&self, slice_id: u64) -> bool {
+        self.noted(slice_id).is_some()
+    }
+
+    /// Whether the cluster should be asked how to reach a source.
+    pub fn wants(&self, source: u64) -> bool {
+        self.state.lock().sources.get(&source).is_none_or(|known| known.is_doubtful || known.source.is_err())
+    }
+
+    /// Takes the cluster's answer.
+    pub fn reach(&self, id: u64, mut told: pb::SourceReply) {
+        told.source.get_or_insert_default().shown_bytes = 0;
+        if let Some(known) = self.state.lock().sources.get_mut(&id).filter(|known| known.told == told) {
+            known.is_doubtful = false;
+            return;
+        }
+        let opened = open_source(&told, self.rates.clone());
+        let source = opened.map(Arc::new).map_err(|error| ObjectError::Refused(error.to_string()));
+        let mut state = self.state.lock();
+        state.sources.insert(id, Reached { told, source, is_doubtful: false });
+        state.renewals += 1;
+    }
+
+    /// Grows whenever a source gets other settings or credentials.
+    pub fn renewals(&self) -> u64 {
+        self.state.lock().renewals
+    }
+
+    /// The URL of a source that was reached.
+    pub fn url(&self, source: u64) -> Option<String> {
+        Some(self.state.lock().sources.get(&source)?.told.source.as_ref()?.url.clone())
+    }
+
+    /// How long the slowest source takes for `len` bytes, as far as that was measured.
+    pub fn read_time(&self, len: u64) -> Option<Duration> {
+        self.state.lock().sources.values().filter_map(|known| known.source.as_ref().ok()?.read_time(len)).max()
+    }
+
+    /// A range of a block, without what is behind its end. None: the block is not imported.
+    pub(crate) async fn get(&self, name: BlockName, range: Range<u64>) -> Option<Result<Bytes, BlockError>> {
+        let noted = self.noted(name.slice_id)?;
+        let Some(source) = self.source(&noted) else { return Some(Err(BlockError::Flawed(name, Flaw::NoSource))) };
+        let start = noted.origin.offset + u64::from(name.index) * u64::from(noted.block_bytes);
+        let range = start + range.start..start + range.end.min(name.len.into());
+        let read = async { source?.read(&noted.origin, range).await }.await;
+        Some(read.map_err(|error| match error {
+            ObjectError::NotFound(_) => BlockError::Flawed(name, Flaw::Changed),
+            error => {
+                let mut state = self.state.lock();
+                state.sources.entry(noted.origin.source).and_modify(|known| known.is_doubtful = true);
+                BlockError::Store(error)
+            }
+        }))
+    }
+
+    /// An error that names the object of a block, if that is imported, and the remedy.
+    pub(crate) fn explain(&self, error: BlockError) -> ClientError {
+        let explained = || {
+            let BlockError::Flawed(name, flaw @ Flaw::Changed) = error else { return None };
+            let noted = self.noted(name.slice_id)?;
+            let (object, version) = (self.source(&noted)?.ok()?.name_of(&noted.origin.key), &noted.origin.version);
+            Some(ClientError::Damaged(format!("object {object}, imported as version {version}: {flaw}; {REMEDY}")))
+        };
+        explained().unwrap_or_else(|| error.into())
+    }
+
+    fn noted(&self, slice_id: u64) -> Option<Arc<Noted>> {
+        let state = self.state.lock();
+        state.newer.get(&slice_id).or_else(|| state.older.get(&slice_id)).cloned()
+    }
+
+    fn source(&self, noted: &Noted) -> Option<Result<Arc<Source>, ObjectError>> {
+        Some(self.state.lock().sources.get(&noted.origin.source)?.source.clone())
+    }
+}

@@ -1,0 +1,148 @@
+//! Source: a bucket, prefix or directory with objects that are not Holdfast's. It can be listed and read, and has no
+//! method that writes. Each read names a version, and gives bytes of that version or none.
+
+mod directory;
+pub mod pages;
+mod server;
+
+use super::open::{self, settings_of};
+use super::rates::Rates;
+use super::retry::Requests;
+use super::{ObjectError, aside, kinds};
+use bytes::Bytes;
+use holdfast_common::error::ClientError;
+use holdfast_proto::import::check_key;
+use holdfast_proto::pb;
+use server::Server;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub use pages::Entry;
+
+pub struct Source {
+    url: String,
+    place: Place,
+    requests: Requests,
+}
+
+enum Place {
+    Directory(Arc<Path>),
+    Server(Server),
+}
+
+/// A listing that is under way. Its memory does not grow with the objects that it has given.
+pub struct Listing<'a>(Walk<'a>);
+
+enum Walk<'a> {
+    /// None: at its end.
+    Directory(Option<directory::Walk>),
+    Server(server::Walk<'a>),
+}
+
+impl Source {
+    /// Opens it without any request.
+    ///
+    /// # Errors
+    /// `Usage`, if a setting is wrong. The message says how to write it.
+    pub fn open(storage: &pb::Storage, rates: Arc<Rates>) -> Result<Source, ClientError> {
+        let (settings, requests_max) = settings_of(storage)?;
+        let place = match storage.kind.as_str() {
+            "file" => Place::Directory(open::directory(&storage.url)?.into()),
+            _ => Place::Server(Server::new(kinds::open(&settings)?, settings.cleaner())),
+        };
+        let requests = Requests::new(settings.connector.policy, requests_max, rates);
+        Ok(Source { url: storage.url.clone(), place, requests })
+    }
+
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// The name of an object, for people. It has no control characters.
+    pub fn name_of(&self, key: &[u8]) -> String {
+        format!("{}/{}", self.url.trim_end_matches('/'), printable(key))
+    }
+
+    /// All bytes of a range of an object.
+    ///
+    /// # Errors
+    /// `NotFound`: the object has another version by now, or is gone.
+    pub async fn read(&self, origin: &pb::Origin, range: Range<u64>) -> Result<Bytes, ObjectError> {
+        checked(&origin.key)?;
+        let read = || async {
+            match &self.place {
+                Place::Server(server) => server.read(origin, range.clone()).await,
+                Place::Directory(top) => {
+                    let (top, origin, range) = (top.clone(), origin.clone(), range.clone());
+                    aside(move || directory::read(&top, &origin, range)).await?
+                }
+            }
+        };
+        self.requests.read(&self.name_of(&origin.key), range.end - range.start, read).await
+    }
+
+    /// The object that has this key now, without its bytes. None: there is none.
+    pub async fn look(&self, key: &Bytes) -> Result<Option<Entry>, ObjectError> {
+        checked(key)?;
+        let look = || async {
+            match &self.place {
+                Place::Server(server) => server.look(key).await,
+                Place::Directory(top) => {
+                    let (top, key) = (top.clone(), key.clone());
+                    aside(move || directory::look(&top, key)).await?
+                }
+            }
+        };
+        self.requests.run("head", &self.name_of(key), 0, look).await
+    }
+
+    /// Object stores list by the bytes of the keys. Directories and WebDAV have no order.
+    pub fn list(&self) -> Listing<'_> {
+        Listing(match &self.place {
+            Place::Directory(top) => Walk::Directory(Some(directory::Walk::new(top.clone()))),
+            Place::Server(server) => Walk::Server(server.walk()),
+        })
+    }
+
+    /// How long a read of `len` bytes takes on a free line, as far as it was measured.
+    pub fn read_time(&self, len: u64) -> Option<Duration> {
+        self.requests.line.read_time(len)
+    }
+}
+
+impl Listing<'_> {
+    /// The next objects, which may be none. None: the listing is complete.
+    pub async fn page(&mut self) -> Result<Option<Vec<Entry>>, ObjectError> {
+        match &mut self.0 {
+            Walk::Server(walk) => walk.page().await,
+            Walk::Directory(state) => {
+                let Some(mut walk) = state.take() else { return Ok(None) };
+                let (page, walk) = aside(move || (walk.page(), walk)).await?;
+                *state = (!walk.has_ended()).then_some(walk);
+                page.map(Some)
+            }
+        }
+    }
+}
+
+/// Keys come from the metadata, and must not lead out of the source.
+fn checked(key: &[u8]) -> Result<(), ObjectError> {
+    check_key(key).map_err(|why| ObjectError::Refused(format!("object {}: {why}", printable(key))))
+}
+
+/// A key as text on one line. Control characters, backslashes and bytes that are no UTF-8 are escaped.
+pub fn printable(key: &[u8]) -> String {
+    let mut text = String::with_capacity(key.len());
+    for chunk in key.utf8_chunks() {
+        for letter in chunk.valid().chars() {
+            match letter.is_control() || letter == '\\' {
+                true => text.extend(letter.escape_default()),
+                false => text.push(letter),
+            }
+        }
+        text.extend(chunk.invalid().escape_ascii().map(char::from));
+    }
+    text
+}

@@ -1,0 +1,165 @@
+//! S3, Google, Azure or WebDAV as a source. The version of an object is its ETag. A read asks for it (If-Match), and
+//! compares the ETag of the reply too, because some servers ignore the condition.
+
+use super::pages::{self, Entry, Page, bare_etag};
+use super::printable;
+use crate::object::ObjectError;
+use crate::object::kinds::percent_decoded;
+use crate::object::remote::{Cleaner, received};
+use crate::object::settings::Opened;
+use crate::object::wire::raw_page;
+use bytes::Bytes;
+use futures::future::try_join_all;
+use holdfast_proto::import::{check_key, split_key};
+use holdfast_proto::pb;
+use object_store::list::{PaginatedListOptions, PaginatedListStore};
+use object_store::path::Path;
+use object_store::{Error, GetOptions, GetRange, ObjectStoreExt};
+use std::ops::Range;
+
+/// Directories of WebDAV that are listed at once.
+const COLLECTIONS_MAX: usize = 8;
+const UNASKABLE: &str = "its key has a control character or is no UTF-8, so no request can name it";
+
+pub struct Server {
+    opened: Opened,
+    /// What the keys of the store have before ours. Empty, or with a slash at its end.
+    prefix: String,
+    cleaner: Cleaner,
+}
+
+/// What a listing asks for next.
+pub struct Walk<'a> {
+    server: &'a Server,
+    /// Tokens of pages, or keys of WebDAV's directories. Empty for the first request.
+    due: Vec<String>,
+}
+
+impl Server {
+    pub fn new(opened: Opened, cleaner: Cleaner) -> Server {
+        let prefix = with_slash(&percent_decoded(&opened.path));
+        Server { opened, prefix, cleaner }
+    }
+
+    pub fn walk(&self) -> Walk<'_> {
+        Walk { server: self, due: vec![String::new()] }
+    }
+
+    fn path(&self, key: &[u8]) -> Result<Path, ObjectError> {
+        let path = str::from_utf8(key).ok().and_then(|key| Path::parse(format!("{}{key}", self.prefix)).ok());
+        path.ok_or_else(|| ObjectError::Refused(format!("object {}: {UNASKABLE}", printable(key))))
+    }
+
+    fn error(&self, key: &[u8], error: &Error) -> ObjectError {
+        self.cleaner.error(&printable(key), error)
+    }
+
+    pub async fn look(&self, key: &Bytes) -> Result<Option<Entry>, ObjectError> {
+        let found = match self.opened.bucket.head(&self.path(key)?).await.map_err(|error| self.error(key, &error)) {
+            Err(ObjectError::NotFound(_)) => return Ok(None),
+            found => found?,
+        };
+        let version = bare_etag(&found.e_tag.unwrap_or_default()).to_owned();
+        let modified = pb::TimeSpec { sec: found.last_modified.timestamp(), nsec: 0 };
+        Ok(Some(Entry { key: key.clone(), size: found.size, version, modified, obstacle: None }))
+    }
+
+    pub async fn read(&self, origin: &pb::Origin, range: Range<u64>) -> Result<Bytes, ObjectError> {
+        let (key, len) = (&origin.key, range.end - range.start);
+        let changed = || ObjectError::NotFound(printable(key));
+        let (range, if_match) = (Some(GetRange::Bounded(range)), Some(format!("\"{}\"", origin.version)));
+        let got =
+            self.opened.bucket.get_opts(&self.path(key)?, GetOptions { range, if_match, ..Default::default() }).await;
+        let got = got.map_err(|error| match error {
+            Error::Precondition { .. } => changed(),
+            // The object has become shorter.
+            _ if error.to_string().contains("416 Range Not Satisfiable") => changed(),
+            _ => self.error(key, &error),
+        })?;
+        if (got.meta.e_tag.as_deref().map(bare_etag), got.meta.size) != (Some(&origin.version), origin.size) {
+            return Err(changed());
+        }
+        match received(got).await.map_err(|error| self.error(key, &error))? {
+            bytes if bytes.len() as u64 == len => Ok(bytes),
+            bytes => Err(ObjectError::Unavailable(format!("the reply has {} bytes instead of {len}", bytes.len()))),
+        }
+    }
+
+    fn parsed(&self, key: &str, page: object_store::Result<Option<Bytes>>) -> Result<Page, ObjectError> {
+        let page = page.map_err(|error| self.error(key.as_bytes(), &error))?;
+        let page = page.ok_or_else(|| ObjectError::NotFound(printable(key.as_bytes())))?;
+        pages::parse(&page).map_err(|why| ObjectError::Refused(format!("the store's listing cannot be read: {why}")))
+    }
+
+    /// A page of a bucket, and the token of the next one.
+    async fn page(
+        &self,
+        pages: &dyn PaginatedListStore,
+        token: &str,
+    ) -> Result<(Vec<Entry>, Vec<String>), ObjectError> {
+        let page_token = (!token.is_empty()).then(|| token.to_owned());
+        let prefix = Some(&*self.prefix).filter(|prefix| !prefix.is_empty());
+        let list = pages.list_paginated(prefix, PaginatedListOptions { page_token, ..Default::default() });
+        let Page { entries, next } = self.parsed("", raw_page(list).await)?;
+        if next.as_deref() == Some(token) {
+            return Err(ObjectError::Refused("the store lists the same page again and again".to_owned()));
+        }
+        Ok((self.below(&self.prefix, entries)?, next.into_iter().collect()))
+    }
+
+    /// A directory of WebDAV, and the directories in it.
+    async fn collection(&self, dir: &str) -> Result<(Vec<Entry>, Vec<String>), ObjectError> {
+        let path = self.path(dir.as_bytes())?;
+        let list = self.opened.bucket.list_with_delimiter(Some(&path).filter(|_| !dir.is_empty()));
+        let entries = match self.parsed(dir, raw_page(list).await) {
+            // Somebody has just removed it.
+            Err(ObjectError::NotFound(_)) if !dir.is_empty() => Vec::new(),
+            page => page?.entries,
+        };
+        let top = format!("/{}", with_slash(self.opened.listed_below.as_deref().unwrap_or_default()));
+        let mut entries = self.below(&top, entries)?;
+        // A directory also lists itself, and a server may list more than one level.
+        entries.retain(|entry| split_key(entry.key.strip_suffix(b"/").unwrap_or(&entry.key)).0 == dir.as_bytes());
+        let is_dir = |entry: &&Entry| entry.key.ends_with(b"/") && entry.obstacle.is_none();
+        let dirs = entries.iter().filter(is_dir).map(|entry| String::from_utf8_lossy(&entry.key).into()).collect();
+        Ok((entries, dirs))
+    }
+
+    /// The entries with their keys below a prefix, without the prefix itself.
+    fn below(&self, prefix: &str, mut entries: Vec<Entry>) -> Result<Vec<Entry>, ObjectError> {
+        entries.retain(|entry| entry.key != prefix);
+        for entry in &mut entries {
+            if !entry.key.starts_with(prefix.as_bytes()) {
+                let (key, prefix) = (printable(&entry.key), printable(prefix.as_bytes()));
+                return Err(ObjectError::Refused(format!("the store lists {key}, which is not below {prefix}")));
+            }
+            entry.key = entry.key.slice(prefix.len()..);
+            let is_askable = str::from_utf8(&entry.key).is_ok() && !entry.key.iter().any(u8::is_ascii_control);
+            entry.obstacle = entry.obstacle.or(check_key(&entry.key).err()).or((!is_askable).then_some(UNASKABLE));
+        }
+        Ok(entries)
+    }
+}
+
+impl Walk<'_> {
+    pub async fn page(&mut self) -> Result<Option<Vec<Entry>>, ObjectError> {
+        let (server, now) = (self.server, self.due.split_off(self.due.len().saturating_sub(COLLECTIONS_MAX)));
+        let list = async |due: &str| match &server.opened.pages {
+            Some(pages) => server.page(&**pages, due).await,
+            None => server.collection(due).await,
+        };
+        let mut page = Vec::new();
+        for (entries, due) in try_join_all(now.iter().map(|due| list(due))).await? {
+            page.extend(entries);
+            self.due.extend(due);
+        }
+        Ok((!now.is_empty()).then_some(page))
+    }
+}
+
+fn with_slash(path: &str) -> String {
+    match path.trim_matches('/') {
+        "" => String::new(),
+        path => format!("{path}/"),
+    }
+}

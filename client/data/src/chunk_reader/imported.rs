@@ -1,0 +1,61 @@
+//! What a reader of imported pieces needs beside them: how to reach their sources. The cluster is asked once for each
+//! source, and again after the source has failed, so new credentials need no new mount.
+
+use crate::Data;
+use crate::inode::Inode;
+use crate::read_plan::Span;
+use holdfast_blocks::read::Manner;
+use holdfast_common::error::ClientError;
+use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::{FsErrno, pb};
+use std::collections::HashSet;
+use std::sync::Arc;
+
+/// With what a read of imported blocks has begun.
+pub(super) struct Attempt {
+    plan: Vec<Span>,
+    renewals: u64,
+}
+
+impl<M: MetaApi> Data<M> {
+    /// Learns how to reach the sources of these pieces of a file.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn reach_sources(&self, ino: u64, pieces: &[pb::Piece]) -> Result<(), ClientError> {
+        let (imports, mut asked) = (&self.blocks.store.imports, HashSet::new());
+        for piece in pieces {
+            let Some(source) = piece.origin.as_ref().map(|origin| origin.source) else { continue };
+            if imports.wants(source) && asked.insert(source) {
+                match self.meta.query(&own_creds(), pb::SourceQuery { source, ino, chunk: piece.chunk }).await {
+                    Ok(answer) => imports.reach(source, answer.reply),
+                    // The piece is gone by now. A read of it fails, and asks for the newest ones.
+                    Err(ClientError::Refused(FsErrno::NoEnt | FsErrno::Access)) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The URL of a source that was reached.
+    pub fn source_url(&self, source: u64) -> Option<String> {
+        self.blocks.store.imports.url(source)
+    }
+
+    /// None: the plan has no imported block.
+    pub(super) fn imported_attempt(&self, plan: &[Span]) -> Option<Attempt> {
+        let imports = &self.blocks.store.imports;
+        let mut blocks = plan.iter().filter_map(|span| span.in_block(Manner::Whole));
+        let is_imported = blocks.any(|(block, ..)| block.crc32c.is_none() && imports.has(block.id.slice_id));
+        is_imported.then(|| Attempt { plan: plan.to_vec(), renewals: imports.renewals() })
+    }
+
+    /// After a source has failed: whether the bytes were copied into the volume meanwhile, or credentials are new.
+    pub(super) async fn may_go_better(&self, inode: &Arc<Inode>, attempt: &Attempt) -> bool {
+        let (Some(first), Some(last)) = (attempt.plan.first(), attempt.plan.last()) else { return false };
+        self.forget_slices(inode.ino);
+        let again = self.plan(inode, first.range.start, last.range.end - first.range.start).await;
+        again.is_ok_and(|(plan, _)| plan != attempt.plan || self.blocks.store.imports.renewals() != attempt.renewals)
+    }
+}
