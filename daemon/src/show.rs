@@ -37,7 +37,19 @@ pub fn status(status: &pb::VolumeStatusReply) -> Value {
     value["backed_up"] = status.backed_up.as_ref().map(time).into();
     value["sessions"] = status.sessions.iter().map(session).collect();
     value["unsaved"] = status.unsaved.iter().map(unsaved).collect();
+    value["sources"] = status.sources.iter().map(|of| source(of, &status.sources_without_credentials)).collect();
     value
+}
+
+/// A bucket from which files were imported.
+fn source(source: &pb::Source, without_credentials: &[u64]) -> Value {
+    json!({
+        "kind": source.kind,
+        "url": source.url,
+        "options": source.options,
+        "imported_bytes": source.shown_bytes,
+        "lacks_credentials": without_credentials.contains(&source.id),
+    })
 }
 
 fn unsaved(data: &pb::UnsavedData) -> Value {

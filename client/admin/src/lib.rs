@@ -3,6 +3,7 @@
 
 pub mod authority;
 pub mod backup;
+mod bits;
 pub mod check;
 pub mod create;
 pub mod destroy;

@@ -71,7 +71,7 @@ pub async fn reconfigure(
     let meta = MetaClient::connect(config.clone()).await?;
     let status = meta.volume(name).await?;
     if options.compress.is_some_and(|chosen| chosen.0.is_some()) {
-        refuse_older_mounts(&status.sessions)?;
+        refuse_older_mounts(&status.sessions, 2, "compressed data")?;
     }
     if options.bucket.is_some() {
         relocate::needs_level(meta.level())?;
@@ -116,16 +116,16 @@ fn explain(error: ClientError, name: &str) -> ClientError {
     }
 }
 
-/// They cannot read compressed data.
-fn refuse_older_mounts(sessions: &[pb::SessionInfo]) -> Result<(), ClientError> {
+/// Clients before version 0.`minor` cannot read `what`.
+pub(crate) fn refuse_older_mounts(sessions: &[pb::SessionInfo], minor: u32, what: &str) -> Result<(), ClientError> {
     let is_old = |session: &&pb::SessionInfo| {
         let mut numbers = session.version.split('.').map_while(|number| number.parse::<u32>().ok());
-        (numbers.next(), numbers.next()) < (Some(0), Some(2))
+        (numbers.next(), numbers.next()) < (Some(0), Some(minor))
     };
     let Some(old) = sessions.iter().find(is_old) else { return Ok(()) };
     let pb::SessionInfo { host, mountpoint, version, .. } = old;
     Err(ClientError::Failed(format!(
-        "{mountpoint} on {host} is served by version {version}, which cannot read compressed data: upgrade it first"
+        "{mountpoint} on {host} is served by version {version}, which cannot read {what}: upgrade it first"
     )))
 }
 

@@ -47,6 +47,12 @@ impl Shown {
 
 impl Stage for Shown {
     fn advance(&self, steps: u64) {
+        // A spinner shows a count once it has one.
+        if (self.0.length(), self.0.position()) == (None, 0)
+            && let Ok(style) = ProgressStyle::with_template("{spinner} {msg} {human_pos}")
+        {
+            self.0.set_style(style);
+        }
         self.0.inc(steps);
     }
 }

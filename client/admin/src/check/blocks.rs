@@ -11,6 +11,7 @@
 //! metadata still names it afterwards. Slices that are copied to a part that was already checked are left to the next
 //! fsck.
 
+use super::imported::ImportCheck;
 use crate::inspection::Inspection;
 use crate::objects::listing::{Listing, REQUESTS_MAX};
 use futures::{StreamExt, TryStreamExt};
@@ -36,6 +37,8 @@ pub struct Looked {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Damage {
     pub why: String,
+    /// None for an object of the volume's own.
+    pub remedy: Option<&'static str>,
     /// Ranges of bytes, by inode. None: the file has the slice, but does not show this part of it.
     pub shown: BTreeMap<u64, Vec<Option<RangeInclusive<u64>>>>,
 }
@@ -51,6 +54,7 @@ pub(super) struct ObjectCheck<'a> {
     seen: HashSet<BlockName>,
     /// Blocks that were read and are good.
     good: HashSet<BlockName>,
+    imports: ImportCheck,
     pub looked: Looked,
     pub damages: Damages,
 }
@@ -67,7 +71,7 @@ impl<'a> ObjectCheck<'a> {
     pub fn new(volume: &'a Inspection<'a>, listing: Listing, deep: bool) -> ObjectCheck<'a> {
         let (looked, damages) = (Looked::default(), Damages::new());
         let (seen, good) = (HashSet::new(), HashSet::new());
-        ObjectCheck { volume, listing, deep, seen, good, looked, damages }
+        ObjectCheck { volume, listing, deep, seen, good, imports: ImportCheck::default(), looked, damages }
     }
 
     /// # Errors
@@ -89,9 +93,13 @@ impl<'a> ObjectCheck<'a> {
 
     async fn check_page(&mut self, page: Vec<pb::FilePiece>) -> Result<(), ClientError> {
         let mut jobs: BTreeMap<BlockName, Job> = BTreeMap::new();
+        self.check_imported(&page).await?;
         for found in page {
             let Some(slice) = found.slice.as_ref().filter(|slice| slice.slice_id != 0) else { continue };
             self.looked.slices_count += 1;
+            if slice.origin.is_some() {
+                continue;
+            }
             for name in slice_blocks(slice.slice_id, slice.slice_len, self.volume.block_bytes) {
                 self.looked.objects_count += u64::from(self.seen.insert(name));
                 // A piece has only the checksums of the blocks that it shows. Other pieces have the others.
@@ -114,6 +122,19 @@ impl<'a> ObjectCheck<'a> {
         });
         let seen: Vec<(Job, Option<String>)> = looks.buffer_unordered(REQUESTS_MAX).try_collect().await?;
         self.take(seen);
+        Ok(())
+    }
+
+    async fn check_imported(&mut self, page: &[pb::FilePiece]) -> Result<(), ClientError> {
+        for stale in self.imports.check(self.volume, page, &mut self.looked.objects_count).await? {
+            let (ino, slice) = (stale.piece.key.unwrap_or_default().ino, stale.piece.slice.clone().unwrap_or_default());
+            if self.is_needed(stale.piece, slice.slice_id).await? {
+                let damage = self.damages.entry(stale.object).or_default();
+                (damage.why, damage.remedy) = (stale.why, Some(stale.remedy));
+                let start = u64::from(slice.chunk) * u64::from(CHUNK_BYTES) + u64::from(slice.chunk_offset);
+                damage.shown.entry(ino).or_default().push(Some(start..=start + u64::from(slice.len.max(1)) - 1));
+            }
+        }
         Ok(())
     }
 

@@ -3,3 +3,4 @@
 pub mod blocks;
 pub mod fsck;
 pub mod gc;
+mod imported;

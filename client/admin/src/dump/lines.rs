@@ -8,7 +8,9 @@ use holdfast_proto::pb::{self, FileKind, dump_record::Record};
 use serde_json::{Value, json};
 
 /// Format 1 had no inline data, and format 2 no quotas.
-pub const FORMAT: u32 = 4;
+pub const FORMAT: u32 = 5;
+/// The format without imported files.
+const UNIMPORTED_FORMAT: u32 = 4;
 /// The format without `formats`, which older programs know.
 const PLAIN_FORMAT: u32 = 3;
 
@@ -25,7 +27,7 @@ pub const KINDS: [(FileKind, &str); 7] = [
 /// The first line.
 pub fn head(settings: &pb::VolumeSettings, frame: &pb::DumpFrame) -> Value {
     let formats = settings.storage.as_ref().map(formats::options_of).unwrap_or_default();
-    let format = if formats.is_empty() { PLAIN_FORMAT } else { FORMAT };
+    let format = if formats.is_empty() { PLAIN_FORMAT } else { UNIMPORTED_FORMAT };
     let mut head = json!({
         "format": format, "volume": settings.name, "log_index": frame.index, "next_session": frame.next_session,
         "prefix": volume_prefix(settings), "block_size": settings.block_size, "capacity": settings.capacity_bytes,
@@ -65,6 +67,12 @@ impl Lines {
             }
             Record::Shared(shared) => vec![json!({"slice": shared.slice_id, "pieces": shared.pieces})],
             Record::Piece(slice) => self.pieces(slice),
+            Record::Source(pb::Source { id, kind, url, options, needs_credentials, .. }) => {
+                let source = json!({
+                    "id": id, "kind": kind, "url": url, "options": options, "needs_credentials": needs_credentials,
+                });
+                vec![json!({"source": source})]
+            }
             Record::Quota(pb::Quota { ino, limits, .. }) => {
                 let limits = limits.unwrap_or_default();
                 vec![json!({"ino": ino, "quota": ino, "capacity": limits.capacity_bytes, "inodes": limits.inodes_max})]
@@ -72,7 +80,7 @@ impl Lines {
         }
     }
 
-    /// One line for each object that has a part of the slice. A hole is one line without an object.
+    /// One line for each object that has a part of the slice. A hole or an imported piece is one line without one.
     fn pieces(&self, file_slice: pb::FilePiece) -> Vec<Value> {
         let (key, slice) = (file_slice.key.unwrap_or_default(), file_slice.slice.unwrap_or_default());
         let offset = u64::from(key.chunk) * u64::from(CHUNK_BYTES) + u64::from(slice.chunk_offset);
@@ -85,6 +93,15 @@ impl Lines {
             piece["inline"] = slice.slice_id.into();
             piece["from"] = slice.slice_offset.into();
             piece["data_base64"] = base64::encode(&slice.data).into();
+            return vec![piece];
+        }
+        if let Some(pb::Origin { source, key, version, size, offset }) = slice.origin.as_deref() {
+            let mut piece = line(0, slice.len);
+            piece["imported"] =
+                json!({"slice": slice.slice_id, "source": source, "version": version, "size": size, "offset": offset});
+            set_text(&mut piece["imported"], "key", key);
+            piece["from"] = slice.slice_offset.into();
+            piece["slice_len"] = slice.slice_len.into();
             return vec![piece];
         }
         let (mut pieces, mut done) = (Vec::new(), 0);

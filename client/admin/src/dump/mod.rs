@@ -31,7 +31,7 @@ pub struct Options {
 /// A volume that can be dumped.
 pub struct Dump {
     upkeep: Upkeep,
-    settings: pb::VolumeSettings,
+    volume: pb::VolumeStatusReply,
     options: Options,
 }
 
@@ -40,8 +40,9 @@ impl Dump {
     /// The cluster does not answer, or has no such volume.
     pub async fn open(config: MetaConfig, name: &str, options: Options) -> Result<Dump, ClientError> {
         let meta = MetaClient::connect(config.clone()).await?;
-        let settings = meta.volume(name).await?.settings.unwrap_or_default();
-        Ok(Dump { upkeep: upkeep(config, settings.id), settings, options })
+        let volume = meta.volume(name).await?;
+        let id = volume.settings.as_ref().map_or(0, |settings| settings.id);
+        Ok(Dump { upkeep: upkeep(config, id), volume, options })
     }
 
     /// Writes to a file, which appears when it is complete.
@@ -74,12 +75,12 @@ impl Dump {
 
     /// A directory is selected from a copy of the whole dump: names come after their inodes.
     async fn write_plain(&self, mut output: impl Write) -> Result<(), ClientError> {
-        let Dump { upkeep, settings, options } = self;
-        let Some(path) = &options.directory else { return write_all(upkeep, settings, true, output).await };
+        let Dump { upkeep, volume, options } = self;
+        let Some(path) = &options.directory else { return write_all(upkeep, volume, true, output).await };
         let mut unnamed = OpenOptions::new();
         unnamed.read(true).write(true).mode(0o600).custom_flags(libc::O_TMPFILE);
         let whole = unnamed.open(std::env::temp_dir()).map_err(failed)?;
-        write_all(upkeep, settings, path.bytes().all(|byte| byte == b'/'), BufWriter::new(&whole)).await?;
+        write_all(upkeep, volume, path.bytes().all(|byte| byte == b'/'), BufWriter::new(&whole)).await?;
         subtree::select(&whole, path, &mut output)?;
         output.flush().map_err(failed)
     }
@@ -106,12 +107,13 @@ async fn gzipped(
 /// `is_root`: the dump will have all files of the volume.
 async fn write_all(
     upkeep: &Upkeep,
-    settings: &pb::VolumeSettings,
+    volume: &pb::VolumeStatusReply,
     is_root: bool,
     mut output: impl Write,
 ) -> Result<(), ClientError> {
     let broken =
         |why: &str| ClientError::Unavailable(format!("the dump was interrupted: {why}; run the command again"));
+    let settings = &volume.settings.clone().unwrap_or_default();
     let lines = Lines { prefix: volume_prefix(settings), block_bytes: settings.block_size.max(1) };
     let request = pb::DumpRequest { volume: settings.name.clone(), readable: true, ..Default::default() };
     let mut frames = upkeep.dump(request).await?;
@@ -121,6 +123,9 @@ async fn write_all(
             let mut head = lines::head(settings, &frame);
             // A volume that was loaded from a part stays a part.
             head["whole"] = (is_root && Ownership::of(settings, frame.next_session).has_named).into();
+            if !volume.sources.is_empty() {
+                head["format"] = lines::FORMAT.into();
+            }
             writeln!(output, "{head}").map_err(failed)?;
         }
         for line in frame.records.into_iter().filter_map(|record| record.record).flat_map(|record| lines.of(record)) {

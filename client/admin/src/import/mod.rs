@@ -1,1 +1,178 @@
-//! Makes the objects of a bucket files of a volume.
+//! Makes the objects of a bucket files of a volume, without reading them (docs/internals/imports.md). An import keeps
+//! no state of its own: each run compares the listing with the volume, so an interrupted one is simply run again.
+
+mod batch;
+pub mod copy;
+mod decide;
+mod gone;
+pub mod keys;
+mod overlap;
+pub mod sources;
+mod walk;
+
+use crate::Operator;
+use crate::storage::BucketOptions;
+use crate::tree::Tree;
+use batch::Run;
+use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_blocks::object::source::{Entry, Listing};
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_meta::admin::check_admin;
+use holdfast_meta::config::MetaConfig;
+use holdfast_proto::limits::IMPORTS_MAX;
+use holdfast_proto::version::Feature;
+use holdfast_proto::{FsErrno, pb};
+use keys::{Clashes, Patterns};
+
+pub use holdfast_blocks::object::source::{pages, printable};
+
+/// Batches on their way to the cluster. So the next page is listed while the last one is imported.
+const BATCHES_MAX: usize = 8;
+
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// In the volume. It is made if it is missing.
+    pub directory: String,
+    pub bucket: BucketOptions,
+    /// User and group of what is new.
+    pub owner: (u32, u32),
+    pub file_mode: u32,
+    pub dir_mode: u32,
+    pub patterns: Patterns,
+    /// Remove files whose objects are gone.
+    pub delete: bool,
+    /// Change nothing, and tell what would change.
+    pub dry_run: bool,
+}
+
+/// Numbers of objects, without folder markers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Report {
+    pub new: u64,
+    pub changed: u64,
+    pub unchanged: u64,
+    pub removed: u64,
+    /// The file at the object's path was made or changed here, and stays.
+    pub kept: u64,
+    /// No file can show the object.
+    pub skipped: u64,
+    /// Of the new and the changed objects.
+    pub bytes: u64,
+}
+
+pub(crate) fn needs_level() -> ClientError {
+    let level = Feature::Imports.level();
+    ClientError::Failed(format!("imported files need feature level {level}: upgrade all metadata nodes first"))
+}
+
+/// Does work in a session of an administrator, which ends also if `interruption` is ready first.
+async fn in_session<T>(
+    config: MetaConfig,
+    name: &str,
+    interruption: impl Future<Output = ClientError>,
+    work: impl AsyncFnOnce(&Tree) -> Result<T, ClientError>,
+) -> Result<T, ClientError> {
+    check_admin(&config).await?;
+    let tree = Tree::open(config, name, "import").await?;
+    let done = match Feature::Imports.is_at(tree.meta.level()) {
+        false => Err(needs_level()),
+        true => tokio::select! {
+            done = work(&tree) => done,
+            error = interruption => Err(error),
+        },
+    };
+    tree.close().await;
+    done
+}
+
+/// Imports into the volume `name`. The operator hears of each object that is kept or skipped, and in a dry run of each
+/// change.
+///
+/// # Errors
+/// One line that names what to do. What was imported until then stays.
+pub async fn import(
+    config: MetaConfig,
+    name: &str,
+    options: &Options,
+    operator: &dyn Operator,
+    interruption: impl Future<Output = ClientError>,
+) -> Result<Report, ClientError> {
+    in_session(config, name, interruption, async |tree| run(tree, options, operator).await).await
+}
+
+async fn run(tree: &Tree, options: &Options, operator: &dyn Operator) -> Result<Report, ClientError> {
+    let chosen = sources::choose(tree, &options.bucket, operator).await?;
+    let source = chosen.open()?;
+    overlap::refuse_by_name(tree, &chosen.told).await?;
+    let mut listing = source.list();
+    let first = listing.page().await.map_err(|error| chosen.cannot_list(&error))?.unwrap_or_default();
+    let top = match tree.find(&options.directory).await {
+        Err(ClientError::Refused(FsErrno::NoEnt)) => None,
+        found => Some(found.map_err(|error| of_directory(&options.directory, error))?),
+    };
+    let mut run = Run::new(tree, (chosen.id(), &source), top, options, operator);
+    if !options.dry_run {
+        overlap::refuse_by_probe(tree, &source).await?;
+        sources::keep(tree, &chosen).await?;
+        if top.is_none() {
+            run.top = Some(make_top(tree, options).await.map_err(|error| of_directory(&options.directory, error))?);
+        }
+    }
+    let progress = operator.stage("importing", None);
+    let batches = chosen_pages(first, listing, &options.patterns)
+        .map_ok(|page| stream::iter(page.chunks(IMPORTS_MAX).map(|batch| Ok(batch.to_vec())).collect::<Vec<_>>()));
+    let import = async |batch: Vec<Entry>| {
+        let count = batch.len() as u64;
+        run.batch(batch).await.inspect(|()| progress.advance(count))
+    };
+    batches.try_flatten().try_for_each_concurrent(BATCHES_MAX, import).await?;
+    drop(progress);
+    if options.delete {
+        gone::remove(&run).await?;
+    }
+    Ok(run.report())
+}
+
+/// The chosen entries of a listing whose first page is there already.
+fn chosen_pages(
+    first: Vec<Entry>,
+    listing: Listing<'_>,
+    patterns: &Patterns,
+) -> impl stream::Stream<Item = Result<Vec<Entry>, ClientError>> {
+    let later = stream::try_unfold(listing, async |mut listing| Ok(listing.page().await?.map(|page| (page, listing))));
+    let mut clashes = Clashes::default();
+    let all = stream::iter([Ok(first)]).chain(later).map_ok(Some).chain(stream::iter([Ok(None)]));
+    all.map_ok(move |page| match page {
+        Some(page) => clashes.sift(page.into_iter().filter(|entry| patterns.choose(&entry.key))),
+        None => clashes.rest(),
+    })
+}
+
+async fn make_top(tree: &Tree, options: &Options) -> Result<u64, ClientError> {
+    let (ino, is_new) = tree.make_dirs(&options.directory, options.dir_mode).await?;
+    if is_new {
+        tree.set_owner(ino, options.owner, options.dir_mode).await?;
+    }
+    Ok(ino)
+}
+
+fn of_directory(path: &str, error: ClientError) -> ClientError {
+    match error {
+        ClientError::Refused(errno) => ClientError::Failed(format!("directory {path:?} of the volume: {errno}")),
+        error => error,
+    }
+}
+
+async fn mutate<O: holdfast_proto::Op>(tree: &Tree, op: O) -> Result<O::Reply, ClientError> {
+    Ok(tree.meta.mutate(&holdfast_meta::own_creds(), op).await?.reply)
+}
+
+async fn query<Q: holdfast_proto::Ask>(tree: &Tree, ask: Q) -> Result<Q::Reply, ClientError> {
+    Ok(tree.meta.query(&holdfast_meta::own_creds(), ask).await?.reply)
+}
+
+/// The settings and the sources of the volume, as they are now.
+async fn status(tree: &Tree) -> Result<pb::VolumeStatusReply, ClientError> {
+    tree.meta.volume(&tree.settings.name).await
+}

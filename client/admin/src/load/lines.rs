@@ -64,9 +64,32 @@ struct Line {
     crc32c: Option<u32>,
     inline: Option<u64>,
     data_base64: Option<String>,
+    imported: Option<Imported>,
+    source: Option<Source>,
     slice: Option<u64>,
     pieces: u64,
     end: bool,
+}
+
+/// Where an imported piece has its bytes.
+#[derive(Debug, Deserialize)]
+struct Imported {
+    slice: u64,
+    source: u64,
+    key: Option<String>,
+    key_base64: Option<String>,
+    version: String,
+    size: u64,
+    offset: u64,
+}
+
+#[derive(Debug, Deserialize)]
+struct Source {
+    id: u64,
+    kind: String,
+    url: String,
+    options: BTreeMap<String, String>,
+    needs_credentials: bool,
 }
 
 fn text(plain: Option<String>, coded: Option<String>) -> Option<Bytes> {
@@ -104,6 +127,13 @@ impl Line {
             let data = Bytes::from(base64::decode(self.data_base64.as_ref()?)?);
             return Some(pb::Piece { slice_id, slice_offset: self.from, data, ..hole });
         }
+        if let Some(Imported { slice, source, key, key_base64, version, size, offset }) = &self.imported {
+            let (key, version) = (text(key.clone(), key_base64.clone())?, version.clone());
+            let origin = Some(pb::Origin { source: *source, key, version, size: *size, offset: *offset }.into());
+            let piece =
+                pb::Piece { slice_id: *slice, slice_offset: self.from, slice_len: self.slice_len, origin, ..hole };
+            return piece.is_checked(head.block_size).then_some(piece);
+        }
         let Some(object) = &self.object else { return Some(hole) };
         let block = BlockName::parse(object.strip_prefix(&head.prefix)?)?;
         Some(pb::Piece {
@@ -115,10 +145,13 @@ impl Line {
         })
     }
 
-    /// Inode, name, quota, link or attribute.
+    /// Inode, name, quota, link, attribute or source.
     fn record(self) -> Option<Record> {
         if let Some(kind) = &self.kind {
             return self.attr(kind).map(Record::Inode);
+        }
+        if let Some(Source { id, kind, url, options, needs_credentials }) = self.source {
+            return Some(Record::Source(pb::Source { id, kind, url, options, needs_credentials, shown_bytes: 0 }));
         }
         let ino = self.ino;
         if let Some(parent) = self.parent {

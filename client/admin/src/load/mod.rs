@@ -17,7 +17,7 @@ use crate::objects::listing::Listing;
 use crate::objects::search::Search;
 use crate::objects::sharing;
 use crate::storage::prove;
-use crate::{Operator, upkeep};
+use crate::{Operator, import, upkeep};
 use bytes::Bytes;
 use holdfast_blocks::Bucket;
 use holdfast_blocks::codec::formats;
@@ -105,6 +105,7 @@ pub async fn load(
     }
     notes.extend(make_trash(&meta, &settings).await?);
     let there = meta.volume(name).await?;
+    notes.extend(import::sources::lacking(&there));
     upkeep.volume = there.settings.unwrap_or_default().id;
     operator.tell(&format!("volume \"{name}\" has {} files and directories", there.used_inodes));
     notes.iter().for_each(|note| operator.tell(&format!("note: {note}")));
@@ -169,8 +170,13 @@ impl Loading<'_> {
                     let note = |account| format!("the quota of {account} is not taken over: it needs feature level 1");
                     self.notes.extend(Account::of(quota.ino).map(note));
                 }
+                Item::Record(Record::Source(_)) if !Feature::Imports.is_at(level) => return Err(import::needs_level()),
                 Item::Record(record) => {
                     if let Record::Piece(piece) = &record {
+                        if !Feature::Imports.is_at(level) && piece.slice.as_ref().is_some_and(|it| it.origin.is_some())
+                        {
+                            return Err(import::needs_level());
+                        }
                         self.search.look(piece);
                         let id = piece.slice.as_ref().map_or(0, |slice| slice.slice_id);
                         self.takeover.name(id);

@@ -1,14 +1,13 @@
 //! Pure: turns the pieces of a chunk, of which later ones hide earlier ones, into pieces that do not overlap. Also
 //! counts the pieces of each slice, because metad needs the count of slices with several.
 
+use crate::bits::Bits;
 use bytes::Bytes;
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::overlay::Overlay;
 use holdfast_proto::pb::{self, dump_record::Record};
 use holdfast_proto::slice_id;
 use std::collections::{BTreeMap, HashMap};
-
-const PAGE_WORDS: usize = 512;
 
 #[derive(Debug)]
 pub struct Pieces {
@@ -24,27 +23,17 @@ pub struct Pieces {
 #[derive(Debug, Default)]
 struct Shares {
     counts: HashMap<u64, u64>,
-    /// A bit for each slice of JuiceFS that has a piece, in pages of 4 KiB. JuiceFS numbers its slices from 1, and does
-    /// not say which are shared.
-    seen: HashMap<u64, Box<[u64; PAGE_WORDS]>>,
+    /// The slices of JuiceFS that have a piece. JuiceFS numbers its slices from 1, and does not say which are shared.
+    seen: Bits,
 }
 
 impl Shares {
     fn count(&mut self, id: u64) {
         if let Some(count) = self.counts.get_mut(&id) {
             *count += 1;
-        } else if slice_id::is_foreign(id) && self.is_seen_again(id) {
+        } else if slice_id::is_foreign(id) && !self.seen.insert(id) {
             self.counts.insert(id, 2);
         }
-    }
-
-    fn is_seen_again(&mut self, id: u64) -> bool {
-        let (word, bit) = (id / 64, 1 << (id % 64));
-        let page = self.seen.entry(word / PAGE_WORDS as u64).or_insert_with(|| Box::new([0; PAGE_WORDS]));
-        let word = &mut page[word as usize % PAGE_WORDS];
-        let is_known = *word & bit != 0;
-        *word |= bit;
-        is_known
     }
 }
 
@@ -124,7 +113,7 @@ impl Pieces {
         let mut here: BTreeMap<u64, u64> = BTreeMap::new();
         visible
             .iter()
-            .filter(|slice| !slice.is_inline())
+            .filter(|slice| slice.has_objects())
             .for_each(|slice| *here.entry(slice.slice_id).or_default() += 1);
         for (id, count) in here {
             if count > 1 && !slice_id::is_foreign(id) {
@@ -158,6 +147,7 @@ mod tests {
             slice_len: 100,
             block_crc32c,
             data: Bytes::new(),
+            origin: None,
         }
     }
 

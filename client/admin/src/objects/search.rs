@@ -42,7 +42,7 @@ impl Search {
 
     /// Looks for the objects that a piece of a file shows.
     pub fn look(&mut self, piece: &pb::FilePiece) {
-        let has_objects = |slice: &&pb::Piece| slice.slice_id != 0 && !slice.is_inline() && slice.len > 0;
+        let has_objects = |slice: &&pb::Piece| slice.has_objects() && slice.len > 0;
         let Some(slice) = piece.slice.as_ref().filter(has_objects) else { return };
         let ino = piece.key.unwrap_or_default().ino;
         if ino != self.file.0 {

@@ -8,6 +8,7 @@ mod source;
 mod steps;
 
 use crate::backup::store::{Backup, Backups, load_keys};
+use crate::import::sources;
 use crate::objects::sharing;
 use crate::storage::BucketOptions;
 use crate::time::{self, now};
@@ -87,6 +88,9 @@ pub async fn restore(
     match options.beside {
         Some(_) => from.restore_beside(new_name, interruption).await?,
         None => from.restore().await?,
+    }
+    if uuid.is_some() {
+        sources::share_credentials(&meta, from.upkeep.config.clone(), (name, new_name)).await?;
     }
     report(&meta, from.upkeep, new_name, &state, operator).await
 }
@@ -169,6 +173,7 @@ async fn report(
     operator: &dyn Operator,
 ) -> Result<(), ClientError> {
     let there = meta.volume(name).await?;
+    sources::lacking(&there).for_each(|note| operator.remark(&note));
     upkeep.volume = there.settings.unwrap_or_default().id;
     let problems = upkeep.check().await?.count;
     let files = there.used_inodes;

@@ -6,7 +6,7 @@ use crate::backup::changes::Changes;
 use crate::backup::store::{Backup, Backups};
 use crate::objects::listing::{Listing, bucket_of};
 use crate::objects::search::Search;
-use holdfast_blocks::codec::key;
+use holdfast_blocks::codec::{formats, key};
 use holdfast_common::error::ClientError;
 use holdfast_meta::upkeep::Upkeep;
 use holdfast_proto::pb;
@@ -130,6 +130,10 @@ impl Steps<'_> {
     }
 
     async fn step(&mut self) -> Result<pb::RestoreVolumeReply, ClientError> {
+        // The first import may be in the changes of a backup, and then its settings do not say so.
+        if lasting::has_imports(&self.op) {
+            formats::guard_imports(self.op.settings.get_or_insert_default().storage.get_or_insert_default());
+        }
         let reply = self.upkeep.restore_volume(self.op.clone()).await?;
         self.op.pairs.clear();
         self.op.step += 1;

@@ -211,7 +211,7 @@ pub fn warn_if_they_end(storage: &pb::Storage, operator: &dyn Operator) {
     }
 }
 
-fn their_end(storage: &pb::Storage) -> Option<String> {
+pub(crate) fn their_end(storage: &pb::Storage) -> Option<String> {
     if storage.secrets.contains_key("session_token") {
         return Some("the credentials are temporary (AWS_SESSION_TOKEN is set)".to_owned());
     }

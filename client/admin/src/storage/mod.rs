@@ -59,6 +59,18 @@ pub(crate) fn read_bucket(
     given: &StoreOptions,
     operator: &dyn Operator,
 ) -> Result<(), ClientError> {
+    if let Some(remark) = read_bucket_quietly(storage, name, given)? {
+        operator.remark(&remark);
+    }
+    Ok(())
+}
+
+/// The same. Returns a remark if the URL has become another one.
+pub(crate) fn read_bucket_quietly(
+    storage: &mut pb::Storage,
+    name: &str,
+    given: &StoreOptions,
+) -> Result<Option<String>, ClientError> {
     let typed = std::mem::take(&mut storage.url);
     let bucket = names::bucket(name, &typed, storage.options.get("account").map(String::as_str));
     let bucket = bucket.map_err(|why| ClientError::Usage(format!("--bucket {typed}: {why}")))?;
@@ -70,12 +82,11 @@ pub(crate) fn read_bucket(
         storage.options.insert("virtual_hosted".to_owned(), "true".to_owned());
     }
     // A URL with a password is refused later, and never shown.
-    if bucket.url != typed && !typed.contains('@') {
-        operator.remark(&format!("--bucket {typed} is {} here", bucket.url));
-    }
+    let is_other = bucket.url != typed && !typed.contains('@');
+    let remark = is_other.then(|| format!("--bucket {typed} is {} here", bucket.url));
     storage.url = bucket.url;
     storage.url = full_url(storage)?;
-    Ok(())
+    Ok(remark)
 }
 
 /// The URL of a storage as the cluster keeps it.

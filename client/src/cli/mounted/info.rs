@@ -3,13 +3,13 @@
 
 use crate::cli::mounted::summary;
 use crate::cli::{print_json, print_line};
+use holdfast_blocks::object::source::printable;
 use holdfast_common::error::ClientError;
-use holdfast_fuse::control;
 use holdfast_fuse::table;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
-use std::fs::{Metadata, OpenOptions};
-use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
+use std::fs::Metadata;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -33,7 +33,7 @@ pub struct Args {
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let mut report = report(&args.path)?;
     if args.recursive {
-        let total = summary::total(&args.path, 0, 0, THREADS, &ProgressBar::hidden())?;
+        let total = summary::total(&args.path, (0, 0), THREADS, false, &ProgressBar::hidden())?;
         report["files"] = total.files.into();
         report["dirs"] = total.dirs.into();
         report["bytes"] = total.bytes.into();
@@ -62,10 +62,7 @@ fn report(path: &Path) -> Result<Value, ClientError> {
         "uid": metadata.uid(), "gid": metadata.gid(),
     });
     if metadata.is_file() {
-        let flags = libc::O_NONBLOCK | libc::O_NOFOLLOW;
-        let file = OpenOptions::new().read(true).custom_flags(flags).open(path).map_err(usage)?;
-        let said = control::ask(&file, control::IOCTL_INFO).map_err(usage)?;
-        let said: Value = serde_json::from_str(&said).map_err(|error| usage(error.into()))?;
+        let said = summary::info(path).map_err(usage)?;
         if let (Value::Object(report), Value::Object(said)) = (&mut report, said) {
             report.extend(said);
         }
@@ -111,6 +108,9 @@ fn text(report: &Value) -> String {
             lines += &format!("{:>13}: {}\n", name.replace('_', " "), plain(value));
         }
     }
+    for (url, bytes) in report["imported_bytes"].as_object().into_iter().flatten() {
+        lines += &format!("{:>13}: {bytes} bytes in {url}\n", "imported");
+    }
     let Some(slices) = report.get("slices").and_then(Value::as_array) else { return lines };
     let count = report.get("slice_count").and_then(Value::as_u64).unwrap_or(slices.len() as u64);
     lines += &format!("{:>13}: {count}\n", "slices");
@@ -120,6 +120,12 @@ fn text(report: &Value) -> String {
         let what = match number("slice_id") {
             0 => "a hole".to_owned(),
             _ if slice.get("inline") == Some(&Value::Bool(true)) => "inline, in the metadata".to_owned(),
+            _ if let Some(origin) = slice.get("imported") => {
+                let [source, key, version, offset] =
+                    ["source", "key", "version", "offset"].map(|name| plain(&origin[name]));
+                let (source, key) = (source.trim_end_matches('/'), printable(key.as_bytes()));
+                format!("imported, from byte {offset} of {source}/{key}, version {version}")
+            }
             id => format!("slice {id}, from {} of {}", number("slice_offset"), number("slice_len")),
         };
         lines += &format!("  chunk {chunk} [{start}, {}): {what}\n", start + len);

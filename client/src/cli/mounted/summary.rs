@@ -4,12 +4,14 @@ use super::files::failed;
 use crate::cli::terminal::spinner;
 use crate::cli::{print_json, print_line, size};
 use holdfast_common::error::ClientError;
+use holdfast_fuse::control;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
-use std::collections::HashSet;
-use std::fs::{self, Metadata};
-use std::os::unix::fs::MetadataExt;
+use std::collections::{BTreeMap, HashSet};
+use std::fs::{self, Metadata, OpenOptions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Mutex;
@@ -21,6 +23,7 @@ SIZE is the length of the files, and USED what they take, without their holes. A
 Examples:
   holdfast summary /mnt/data
   holdfast summary /mnt/data --depth 3 --entries 20
+  holdfast summary /mnt/data --sources
 
 Exit codes: 0 done; 1 failed; 2 wrong usage.";
 
@@ -41,6 +44,9 @@ pub struct Args {
     /// Threads that look
     #[arg(short = 'p', long, value_name = "COUNT", default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub threads: u16,
+    /// Also count the bytes that are still in the sources of imports; opens every file
+    #[arg(long)]
+    pub sources: bool,
     /// Print JSON
     #[arg(long)]
     pub json: bool,
@@ -56,6 +62,8 @@ pub struct Part {
     pub bytes: u64,
     /// What they take.
     pub used: u64,
+    /// Bytes in sources, by URL. None: they were not counted.
+    imported: Option<BTreeMap<String, u64>>,
     parts: Vec<Part>,
 }
 
@@ -65,20 +73,30 @@ impl Part {
         self.dirs += other.dirs;
         self.bytes += other.bytes;
         self.used += other.used;
+        for (url, bytes) in other.imported.iter().flatten() {
+            *self.imported.get_or_insert_default().entry(url.clone()).or_default() += bytes;
+        }
     }
 
     fn json(&self) -> Value {
         let parts: Vec<Value> = self.parts.iter().map(Part::json).collect();
-        json!({
+        let mut part = json!({
             "path": self.path.to_string_lossy(), "files": self.files, "dirs": self.dirs, "bytes": self.bytes,
             "used_bytes": self.used, "entries": parts,
-        })
+        });
+        if let Some(imported) = &self.imported {
+            part["imported_bytes"] = json!(imported);
+        }
+        part
     }
 
     fn lines(&self, out: &mut String) {
         let slash = if self.dirs > 0 { "/" } else { "" };
         let (bytes, used) = (size::show(self.bytes), size::show(self.used));
         *out += &format!("{bytes:>12}{used:>12}{:>12}{:>10}  {}{slash}\n", self.files, self.dirs, self.path.display());
+        for (url, bytes) in self.imported.iter().flatten() {
+            *out += &format!("{:>12}{:>36}  of it in {url}\n", size::show(*bytes), "");
+        }
         self.parts.iter().for_each(|part| part.lines(out));
     }
 }
@@ -87,6 +105,7 @@ impl Part {
 struct Search<'a> {
     device: u64,
     entries: usize,
+    counts_sources: bool,
     /// Files with several names that were counted.
     seen: Mutex<HashSet<u64>>,
     /// Threads that may still be started.
@@ -98,7 +117,7 @@ struct Search<'a> {
 /// Failed: the path does not exist, or a directory is not readable.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let progress = spinner("looking");
-    let total = total(&args.path, args.depth, args.entries as usize, args.threads.into(), &progress);
+    let total = total(&args.path, (args.depth, args.entries as usize), args.threads.into(), args.sources, &progress);
     progress.finish_and_clear();
     let total = total?;
     if args.json {
@@ -117,26 +136,49 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
 /// Failed: the path does not exist, or a directory is not readable.
 pub fn total(
     path: &Path,
-    depth: u8,
-    entries: usize,
+    (depth, entries): (u8, usize),
     threads: usize,
+    counts_sources: bool,
     progress: &ProgressBar,
 ) -> Result<Part, ClientError> {
     let metadata = fs::symlink_metadata(path).map_err(|error| failed(path, &error))?;
     let (seen, threads) = (Mutex::default(), AtomicUsize::new(threads.saturating_sub(1)));
-    let search = Search { device: metadata.dev(), entries, seen, threads, progress };
+    let search = Search { device: metadata.dev(), entries, counts_sources, seen, threads, progress };
     search.look(path, &metadata, depth)
+}
+
+/// What its mount says about a regular file.
+///
+/// # Errors
+/// The file cannot be opened, or is on another filesystem.
+pub fn info(path: &Path) -> io::Result<Value> {
+    let file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK | libc::O_NOFOLLOW).open(path)?;
+    Ok(serde_json::from_str(&control::ask(&file, control::IOCTL_INFO)?)?)
+}
+
+/// The bytes of a file that are in sources, by URL.
+fn imported(path: &Path) -> Result<BTreeMap<String, u64>, ClientError> {
+    match info(path) {
+        Ok(mut said) => Ok(serde_json::from_value(said["imported_bytes"].take()).unwrap_or_default()),
+        // Somebody has removed it.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeMap::new()),
+        Err(error) => Err(failed(path, &error)),
+    }
 }
 
 impl Search<'_> {
     fn look(&self, path: &Path, metadata: &Metadata, depth: u8) -> Result<Part, ClientError> {
-        let mut total = Part { path: path.to_owned(), ..Part::default() };
+        let mut total =
+            Part { path: path.to_owned(), imported: self.counts_sources.then(BTreeMap::new), ..Part::default() };
         if !metadata.is_dir() {
             let is_first = metadata.nlink() < 2
                 || self.seen.lock().unwrap_or_else(std::sync::PoisonError::into_inner).insert(metadata.ino());
             total.files = 1;
             if is_first {
                 (total.bytes, total.used) = (metadata.len(), metadata.blocks() * BLOCK_BYTES);
+            }
+            if is_first && self.counts_sources && metadata.is_file() && metadata.len() > 0 {
+                total.imported = Some(imported(path)?);
             }
             return Ok(total);
         }

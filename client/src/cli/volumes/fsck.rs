@@ -16,7 +16,7 @@ const EXAMPLES: &str = "\
 Checks the metadata of the leader (names, link counts, usage, slices, references, orphans, sessions, locks), and that
 every object of every file exists. --deep also reads all objects and compares their checksums: this transfers all data
 of the volume once. Clients may write meanwhile, even during a repair. The check needs memory for all objects here, and
-for all inodes on the leader: run it at a quiet hour.
+for all inodes on the leader: run it at a quiet hour. The source of each imported file is asked for its version.
 
 Without --repair, nothing is changed, and each problem says what --repair would do. If a repair would be a guess, you
 get advice instead. A repair never deletes possible data: a lost inode is rebuilt from what is left of it, and a file
@@ -29,6 +29,8 @@ Examples (with HOLDFAST_META):
   holdfast fsck --repair
 
 Exit codes: 0 sound, or all repaired; 1 problems are left, or the check failed; 2 wrong usage.";
+
+const REMEDY: &str = "put the object back from a backup of the bucket, or write these bytes again, or remove the file";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -88,11 +90,7 @@ fn lines(report: &Report, repair: bool) -> Vec<String> {
     for (object, damage) in &report.damages {
         lines.push(format!("object {object}: {}", damage.why));
         lines.extend(shown(report, damage).into_iter().map(|shown| format!("  {shown}")));
-        lines.push(
-            "  left to you: put the object back from a backup of the bucket, or write these bytes again, or remove \
-                 the file"
-                .to_owned(),
-        );
+        lines.push(format!("  left to you: {}", damage.remedy.unwrap_or(REMEDY)));
     }
     lines
 }
@@ -137,7 +135,10 @@ fn as_json(report: &Report) -> Value {
         let ranges: Vec<_> = ranges.iter().flatten().map(|range| json!([range.start(), range.end()])).collect();
         json!({ "ino": ino, "paths": report.paths.get(ino).cloned().unwrap_or_default(), "bytes": ranges })
     };
-    let damage = |(object, damage): (&String, &Damage)| json!({ "object": object, "why": damage.why, "files": damage.shown.iter().map(file).collect::<Vec<_>>() });
+    let damage = |(object, damage): (&String, &Damage)| {
+        let files: Vec<_> = damage.shown.iter().map(file).collect();
+        json!({ "object": object, "why": damage.why, "advice": damage.remedy.unwrap_or(REMEDY), "files": files })
+    };
     json!({
         "sound": verdict(report).is_ok(),
         "index": report.index,

@@ -1,13 +1,146 @@
-//! `holdfast import`.
+//! `holdfast import`: makes the objects of a bucket files of a volume, or later copies their bytes into the volume.
 
+use crate::cli::flags::store::BucketFlags;
+use crate::cli::owner::{self, Owner};
+use crate::cli::stop::Stop;
+use crate::cli::terminal::Terminal;
+use crate::cli::tls::TlsFlags;
+use crate::cli::{ClusterFlags, block_on, flags, print_line, size};
+use holdfast_admin::import::keys::{Pattern, Patterns};
+use holdfast_admin::import::{Options, Report, copy, import, sources};
 use holdfast_common::error::ClientError;
+use holdfast_meta::config::MetaConfig;
 use std::process::ExitCode;
 
+const EXAMPLES: &str = "\
+The objects stay where they are, and Holdfast never changes or deletes them. What programs write goes to the volume's
+own bucket. Run the command again to take new and changed objects, or to go on after an interruption. It never replaces
+a file that was changed here, and lists each object that it leaves out.
+
+Credentials come from the same places as for `holdfast format`, and need only list and read. The cluster keeps them.
+
+Examples (with HOLDFAST_META):
+  holdfast import /datasets --storage s3 --bucket s3://my-bucket/datasets
+  holdfast import /datasets --storage s3 --bucket s3://my-bucket/datasets --delete --dry-run
+  holdfast import /old --storage file --bucket /srv/old --owner alice:staff --exclude '*.tmp'
+  holdfast import --update-credentials --storage s3 --bucket s3://my-bucket/datasets
+  holdfast import /datasets --copy
+
+Exit codes: 0 done; 1 failed, or objects were skipped or not copied; 2 wrong usage.";
+
+/// What only a listing needs.
+const OF_LISTINGS: [&str; 6] = ["owner", "mode", "dir_mode", "include", "exclude", "delete"];
+
 #[derive(Debug, clap::Args)]
-pub struct Args {}
+#[command(after_help = EXAMPLES)]
+#[command(mut_arg("storage", |storage| storage.required(false).required_unless_present("copy").requires("bucket")))]
+#[command(mut_arg("bucket", |bucket| {
+    let help = "Where the objects are: s3://bucket/prefix, http(s)://endpoint/bucket, gs://bucket, az://container, /directory";
+    bucket.required(false).required_unless_present("copy").requires("storage").help(help)
+}))]
+#[command(mut_arg("no_sync", |no_sync| no_sync.hide(true)))]
+pub struct Args {
+    /// Volume [default: $HOLDFAST_META], and the directory in it
+    #[arg(value_name = "[META] DIR", num_args = 1..=2, required_unless_present = "update_credentials")]
+    words: Vec<String>,
+    #[command(flatten)]
+    tls: TlsFlags,
+    #[command(flatten)]
+    place: Option<BucketFlags>,
+    /// Owner of new files and directories, as names or numbers [default: you]
+    #[arg(long, value_name = "USER[:GROUP]", value_parser = owner::parse)]
+    owner: Option<Owner>,
+    /// Permissions of new files, in octal
+    #[arg(long, value_name = "MODE", value_parser = owner::parse_mode, default_value = "644")]
+    mode: u32,
+    /// Permissions of new directories, in octal
+    #[arg(long, value_name = "MODE", value_parser = owner::parse_mode, default_value = "755")]
+    dir_mode: u32,
+    /// Take only keys that match: a name such as '*.parquet', or a path such as 'logs/2026-*'; may be repeated
+    #[arg(long, value_name = "PATTERN")]
+    include: Vec<Pattern>,
+    /// Leave out keys that match; may be repeated
+    #[arg(long, value_name = "PATTERN")]
+    exclude: Vec<Pattern>,
+    /// Remove imported files whose objects are gone, unless they were changed here
+    #[arg(long)]
+    delete: bool,
+    /// Change nothing, and show what would happen
+    #[arg(long)]
+    dry_run: bool,
+    /// Copy the bytes of the imported files below DIR into the volume; with --bucket, only those of that source
+    #[arg(long, conflicts_with_all = OF_LISTINGS)]
+    copy: bool,
+    /// Only replace the source's stored credentials and options, if the new ones work; takes no DIR
+    #[arg(long, conflicts_with_all = OF_LISTINGS, conflicts_with_all = ["copy", "dry_run"])]
+    update_credentials: bool,
+}
 
 /// # Errors
 /// One line that names what to do.
-pub fn run(_: Args) -> Result<ExitCode, ClientError> {
-    Err(ClientError::Failed("this build has no import".into()))
+pub fn run(args: Args) -> Result<ExitCode, ClientError> {
+    let (meta, directory) = match (&args.words[..], args.update_credentials) {
+        ([_, _], true) => return Err(ClientError::Usage("--update-credentials takes no DIR".to_owned())),
+        (words, true) => (words.first().cloned(), ""),
+        (words, false) => flags::split(words),
+    };
+    if directory.contains("://") {
+        return Err(ClientError::Usage("name the directory of the volume behind META, e.g. /datasets".to_owned()));
+    }
+    let (url, config) = ClusterFlags { meta, tls: args.tls }.load()?;
+    let (name, directory, dry_run) = (url.volume()?, directory.to_owned(), args.dry_run);
+    let bucket = args.place.as_ref().map(BucketFlags::options);
+    if args.copy {
+        return copy_in(config, name, &copy::Options { directory, bucket, dry_run });
+    }
+    let bucket = bucket.unwrap_or_default();
+    if args.update_credentials {
+        let url = block_on(sources::update_credentials(config, name, &bucket, &Terminal))?;
+        print_line(&format!("the cluster has the new credentials of {url}"));
+        return Ok(ExitCode::SUCCESS);
+    }
+    let Owner { uid, gid } = args.owner.unwrap_or_else(Owner::of_this_process);
+    let (file_mode, dir_mode, delete) = (args.mode, args.dir_mode, args.delete);
+    let patterns = Patterns { include: args.include, exclude: args.exclude };
+    let options = Options { directory, bucket, owner: (uid, gid), file_mode, dir_mode, patterns, delete, dry_run };
+    let report = block_on(import(config, name, &options, &Terminal, interruption()))?;
+    let Report { new, changed, unchanged, removed, kept, skipped, bytes } = report;
+    print_line(&format!(
+        "{}{new} new, {changed} changed ({} together), {unchanged} unchanged, {removed} removed, {kept} kept, {skipped} \
+         skipped",
+        if dry_run { "dry run: " } else { "" },
+        size::show(bytes)
+    ));
+    match skipped {
+        0 => Ok(ExitCode::SUCCESS),
+        _ => Err(ClientError::Failed(format!(
+            "{skipped} objects cannot be files, and are listed above: change them in the source, or --exclude them"
+        ))),
+    }
+}
+
+fn copy_in(config: MetaConfig, name: &str, options: &copy::Options) -> Result<ExitCode, ClientError> {
+    let report = block_on(copy::copy(config, name, options, &Terminal, interruption()))?;
+    let did = if options.dry_run { "dry run: would copy" } else { "copied" };
+    print_line(&format!("{did} {}", size::show(report.copied_bytes)));
+    for url in &report.forgotten {
+        print_line(&format!("no file depends on {url} any more; older backups still do"));
+    }
+    for source in &report.sources {
+        print_line(&match source.shown_bytes {
+            0 => format!("a clone under way may still depend on {}: run this again", source.url),
+            bytes => format!("{} of files still depend on {}", size::show(bytes), source.url),
+        });
+    }
+    match report.left_bytes {
+        0 => Ok(ExitCode::SUCCESS),
+        bytes => Err(ClientError::Failed(format!("{} were not copied: see `holdfast fsck`", size::show(bytes)))),
+    }
+}
+
+async fn interruption() -> ClientError {
+    match Stop::listen() {
+        Ok(mut stop) => ClientError::Failed(format!("{}: run the command again to go on", stop.told().await)),
+        Err(error) => error,
+    }
 }

@@ -1,0 +1,199 @@
+//! The sources of a volume: which one a command means, and what the cluster keeps of it. Credentials that the cluster
+//! has are replaced only on request, so those of an administrator's shell never take the place of narrower ones.
+
+use super::{in_session, query, status};
+use crate::Operator;
+use crate::reconfigure::refuse_older_mounts;
+use crate::storage::credentials::{gather, their_end, usual_region};
+use crate::storage::{BucketOptions, names, read_bucket, read_bucket_quietly};
+use crate::tree::Tree;
+use holdfast_blocks::codec::formats;
+use holdfast_blocks::imports::open_source;
+use holdfast_blocks::object::ObjectError;
+use holdfast_blocks::object::source::Source;
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaClient;
+use holdfast_meta::config::MetaConfig;
+use holdfast_proto::limits::SOURCES_MAX;
+use holdfast_proto::{FsErrno, name, pb};
+use std::sync::Arc;
+
+pub(super) struct Chosen {
+    pub told: pb::SourceReply,
+    /// The cluster has it like this.
+    is_stored: bool,
+}
+
+impl Chosen {
+    pub fn id(&self) -> u64 {
+        self.told.source.as_ref().map_or(0, |source| source.id)
+    }
+
+    pub fn open(&self) -> Result<Source, ClientError> {
+        open_source(&self.told, Arc::default())
+    }
+
+    pub fn cannot_list(&self, error: &ObjectError) -> ClientError {
+        let source = self.told.source.clone().unwrap_or_default();
+        let advice = match self.is_stored && source.kind != "file" {
+            true => " (with the settings and credentials that the cluster has; --update-credentials replaces them)",
+            false => "",
+        };
+        let why =
+            if matches!(error, ObjectError::NotFound(_)) { "it does not exist".into() } else { error.to_string() };
+        ClientError::Failed(format!("nothing was changed: cannot list {}{advice}: {why}", source.url))
+    }
+}
+
+/// Follows from kind and URL, so a source that was forgotten or is in two dumps has the same id again.
+fn id_of(storage: &pb::Storage) -> u64 {
+    name::cookie(format!("{} {}", storage.kind, storage.url.trim_end_matches('/')).as_bytes())
+}
+
+fn bare(bucket: &BucketOptions) -> pb::Storage {
+    let kind = names::kind_of(&bucket.kind).unwrap_or(&bucket.kind).to_owned();
+    pb::Storage { kind, url: bucket.url.clone(), ..Default::default() }
+}
+
+/// The id of the source at a bucket, as far as that follows without credentials.
+pub(super) fn id_at(bucket: &BucketOptions) -> Result<u64, ClientError> {
+    let mut storage = bare(bucket);
+    read_bucket_quietly(&mut storage, &bucket.kind, &bucket.store)?;
+    Ok(id_of(&storage))
+}
+
+/// The source with the options and credentials that the operator gives.
+fn given(bucket: &BucketOptions, operator: &dyn Operator) -> Result<Chosen, ClientError> {
+    let mut storage = bare(bucket);
+    gather(&mut storage, &bucket.store, operator)?;
+    read_bucket(&mut storage, &bucket.kind, &bucket.store, operator)?;
+    storage.options.extend(usual_region(&storage).map(|region| ("region".to_owned(), region)));
+    if let Some(why) = their_end(&storage) {
+        operator.remark(&format!(
+            "warning: {why}. When they end, reads of the imported files fail with EIO, until `holdfast import \
+             --update-credentials` has stored new ones"
+        ));
+    }
+    let (id, needs_credentials) = (id_of(&storage), !storage.secrets.is_empty());
+    let pb::Storage { kind, url, options, secrets, .. } = storage;
+    let source = Some(pb::Source { id, kind, url, options, needs_credentials, shown_bytes: 0 });
+    let credentials = needs_credentials.then(|| pb::Storage { secrets, ..Default::default() });
+    Ok(Chosen { told: pb::SourceReply { source, credentials }, is_stored: false })
+}
+
+/// None: the cluster lacks the source or its credentials.
+async fn stored(tree: &Tree, id: u64) -> Result<Option<Chosen>, ClientError> {
+    let told = match query(tree, pb::SourceQuery { source: id, ..Default::default() }).await {
+        Err(ClientError::Refused(FsErrno::NoEnt)) => return Ok(None),
+        told => told?,
+    };
+    let is_whole =
+        |source: &pb::Source| !source.url.is_empty() && source.needs_credentials == told.credentials.is_some();
+    Ok(told.source.as_ref().is_some_and(is_whole).then_some(Chosen { told, is_stored: true }))
+}
+
+pub(super) async fn choose(
+    tree: &Tree,
+    bucket: &BucketOptions,
+    operator: &dyn Operator,
+) -> Result<Chosen, ClientError> {
+    if let Some(known) = stored(tree, id_at(bucket)?).await? {
+        return Ok(known);
+    }
+    let new = given(bucket, operator)?;
+    Ok(stored(tree, new.id()).await?.unwrap_or(new))
+}
+
+/// Makes the volume ready for files of a source.
+pub(super) async fn keep(tree: &Tree, chosen: &Chosen) -> Result<(), ClientError> {
+    let refuse_older = |status: &pb::VolumeStatusReply| refuse_older_mounts(&status.sessions, 3, "imported files");
+    let there = status(tree).await?;
+    refuse_older(&there)?;
+    let before = there.settings.and_then(|settings| settings.storage).unwrap_or_default();
+    let mut storage = before.clone();
+    formats::guard_imports(&mut storage);
+    if storage != before {
+        let name = tree.settings.name.clone();
+        tree.meta.mutate_unbound(pb::ConfigVolumeOp { name, storage: Some(storage), ..Default::default() }).await?;
+        // One may have begun in between.
+        refuse_older(&status(tree).await?)?;
+    }
+    if chosen.is_stored { Ok(()) } else { store(&tree.meta, &tree.settings.name, chosen.told.clone()).await }
+}
+
+async fn store(meta: &MetaClient, volume: &str, told: pb::SourceReply) -> Result<(), ClientError> {
+    let pb::SourceReply { source, credentials } = told;
+    let op = pb::SetSourceOp { volume: volume.to_owned(), source, credentials, removes: false };
+    meta.mutate_unbound(op).await.map(drop).map_err(|error| match error {
+        ClientError::Refused(FsErrno::NoSpc) => ClientError::Failed(format!(
+            "the volume has {SOURCES_MAX} sources already: `holdfast import --copy /` forgets them"
+        )),
+        ClientError::Refused(FsErrno::Exist | FsErrno::Inval) => ClientError::Failed(
+            "the cluster cannot keep this source: write its URL in another way, or with fewer options".to_owned(),
+        ),
+        error => error,
+    })
+}
+
+/// Replaces the options and credentials of a source, if the new ones can list it. Mounts take them when the old ones
+/// fail. Returns its URL.
+///
+/// # Errors
+/// The volume has no such source, or the source refuses them.
+pub async fn update_credentials(
+    config: MetaConfig,
+    name: &str,
+    bucket: &BucketOptions,
+    operator: &dyn Operator,
+) -> Result<String, ClientError> {
+    in_session(config, name, std::future::pending(), async |tree| {
+        let mut new = given(bucket, operator)?;
+        let known = status(tree).await?.sources.into_iter().find(|known| known.id == new.id());
+        let known = known.ok_or_else(|| unknown(&bucket.url))?;
+        if let Some(source) = new.told.source.as_mut().filter(|_| !known.url.is_empty()) {
+            source.url = known.url;
+            source.options = known.options.into_iter().filter(is_lasting).chain(source.options.clone()).collect();
+        }
+        let source = new.open()?;
+        source.list().page().await.map_err(|error| new.cannot_list(&error))?;
+        store(&tree.meta, name, new.told).await.map(|()| source.url().to_owned())
+    })
+    .await
+}
+
+/// Whether an option stays when credentials are replaced. Those that say where credentials come from do not.
+fn is_lasting((name, _): &(String, String)) -> bool {
+    name != holdfast_blocks::object::MACHINE && name != "skip_signature"
+}
+
+pub(super) fn unknown(url: &str) -> ClientError {
+    ClientError::Failed(format!("the volume has no source {url}: `holdfast status` lists its sources"))
+}
+
+/// Gives a volume that was restored beside another one the credentials of that one's sources.
+pub(crate) async fn share_credentials(
+    meta: &MetaClient,
+    config: MetaConfig,
+    (from, to): (&str, &str),
+) -> Result<(), ClientError> {
+    let lacking = meta.volume(to).await?.sources_without_credentials;
+    if lacking.is_empty() {
+        return Ok(());
+    }
+    in_session(config, from, std::future::pending(), async |tree| {
+        for id in lacking {
+            if let Some(known) = stored(tree, id).await? {
+                store(meta, to, known.told).await?;
+            }
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// A note for each source whose credentials the cluster lacks.
+pub(crate) fn lacking(status: &pb::VolumeStatusReply) -> impl Iterator<Item = String> {
+    let sources = status.sources.iter().filter(|source| status.sources_without_credentials.contains(&source.id));
+    let alone = |source: &pb::Source| pb::SourceReply { source: Some(source.clone()), credentials: None };
+    sources.filter_map(move |source| Some(open_source(&alone(source), Arc::default()).err()?.to_string()))
+}
