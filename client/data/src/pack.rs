@@ -3,7 +3,6 @@
 //! one of them gets each piece, and an object without pieces is deleted.
 
 use super::Data;
-use super::layout::len_of;
 use bytes::Bytes;
 use holdfast_blocks::codec::sums;
 use holdfast_blocks::keys::BlockName;
@@ -73,7 +72,7 @@ impl<M: MetaApi> Data<M> {
         for (index, block) in (0..).zip(bytes.chunks(self.config.block_bytes as usize)) {
             block_crc32c.push(self.put_packed(slice_id, index, bytes.slice_ref(block)).await?);
         }
-        self.exchange(pack.pieces, slice_id, block_crc32c).await
+        self.exchange(pack.pieces, (slice_id, bytes.len() as u32), block_crc32c).await
     }
 
     /// Stores a block of a new slice, and returns its checksum.
@@ -88,10 +87,9 @@ impl<M: MetaApi> Data<M> {
     pub(super) async fn exchange(
         &self,
         mut pieces: Vec<pb::FilePiece>,
-        slice_id: u64,
+        (slice_id, slice_len): (u64, u32),
         block_crc32c: Vec<u32>,
     ) -> Result<(), ClientError> {
-        let slice_len: u32 = pieces.iter().map(len_of).sum();
         // The cluster knows a piece by its slice, and a thousand keys would make the request too large.
         pieces.iter_mut().filter_map(|piece| piece.slice.as_mut()).for_each(|slice| slice.origin = None);
         crash_point(Point::UploadDone);

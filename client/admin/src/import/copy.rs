@@ -1,5 +1,7 @@
 //! `--copy`: moves the bytes of imported files into the volume's own bucket, while programs use the files. Then the
 //! cluster forgets each source that no file shows any more, with its credentials.
+//!
+//! Clones and snapshots keep sharing their bytes. For that, the pieces are taken by slice, one window after the other.
 
 use super::{in_session, of_directory, query, sources, status, walk};
 use crate::Operator;
@@ -12,9 +14,11 @@ use holdfast_meta::config::MetaConfig;
 use holdfast_proto::limits::PACK_PIECES_MAX;
 use holdfast_proto::{FsErrno, ROOT_INO, pb};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 const PAGE_PIECES: u32 = 4096;
+/// Pieces in memory, about 60 MiB. Each further window costs one more look at all pieces.
+const WINDOW_PIECES: usize = 100_000;
 /// Files whose pieces are asked for at once.
 const FILES_MAX: usize = 32;
 /// Slices that are written at once.
@@ -47,6 +51,12 @@ pub struct Report {
     pub sources: Vec<pb::Source>,
 }
 
+/// The bytes that a piece shows: slice, offset and length.
+type Shown = (u64, u32, u32);
+
+/// Pieces that show the same bytes. Never empty.
+type Twins = Vec<pb::FilePiece>;
+
 struct Copying<'a> {
     tree: &'a Tree,
     source: Option<u64>,
@@ -76,13 +86,16 @@ pub async fn copy(
         let (report, left, store_failures, copied_from) = Default::default();
         let copying = Copying { tree, source, operator, report, left, store_failures, copied_from };
         if options.dry_run {
-            let sum = async |sum, piece: pb::FilePiece| Ok(sum + u64::from(piece.slice.map_or(0, |slice| slice.len)));
-            let copied_bytes = copying.pieces(top).try_fold(0, sum).await?;
-            return Ok(Report { copied_bytes, ..Default::default() });
+            let count = async |group: Vec<Twins>| {
+                copying.report.borrow_mut().copied_bytes += bytes_of(&group);
+                Ok(())
+            };
+            copying.pass(top, count).await?;
+        } else {
+            tree.volume.layers().stores.blocks.bucket.cipher()?;
+            copying.passes(top).await?;
+            copying.forget_sources(top).await?;
         }
-        tree.volume.layers().stores.blocks.bucket.cipher()?;
-        copying.passes(top).await?;
-        copying.forget_sources(top).await?;
         Ok(copying.report.take())
     })
     .await
@@ -99,20 +112,34 @@ fn pieces_of(tree: &Tree, ino: u64) -> LocalBoxStream<'_, Result<pb::FilePiece, 
     pages.try_flatten().boxed_local()
 }
 
-fn len_of(piece: &pb::FilePiece) -> u32 {
-    piece.slice.as_ref().map_or(0, |slice| slice.len)
+fn shown(piece: &pb::FilePiece) -> Shown {
+    piece.slice.as_ref().map_or((0, 0, 0), |slice| (slice.slice_id, slice.slice_offset, slice.len))
 }
 
-/// Small pieces share an object, up to a block.
-fn groups(pieces: Vec<pb::FilePiece>, block_bytes: u32) -> Vec<Vec<pb::FilePiece>> {
-    let (mut groups, mut bytes) = (Vec::<Vec<_>>::new(), 0);
-    for piece in pieces {
-        bytes += len_of(&piece);
-        match groups.last_mut().filter(|_| bytes <= block_bytes) {
-            Some(group) => group.push(piece),
-            None => {
-                bytes = len_of(&piece);
-                groups.push(vec![piece]);
+/// A decoded key is a part of its whole page, which would stay in memory.
+fn detached(mut piece: pb::FilePiece) -> pb::FilePiece {
+    if let Some(origin) = piece.slice.as_mut().and_then(|slice| slice.origin.as_mut()) {
+        origin.key = origin.key.to_vec().into();
+    }
+    piece
+}
+
+fn bytes_of(group: &[Twins]) -> u64 {
+    group.iter().map(|twins| u64::from(shown(&twins[0]).2)).sum()
+}
+
+/// What becomes one slice each. Small pieces share an object, up to a block.
+fn groups(window: BTreeMap<Shown, Twins>, block_bytes: u32) -> Vec<Vec<Twins>> {
+    let (mut groups, mut bytes, mut count) = (Vec::<Vec<Twins>>::new(), 0, 0);
+    for ((.., len), all) in window {
+        for twins in all.chunks(PACK_PIECES_MAX) {
+            (bytes, count) = (bytes + len, count + twins.len());
+            match groups.last_mut().filter(|_| bytes <= block_bytes && count <= PACK_PIECES_MAX) {
+                Some(group) => group.push(twins.to_vec()),
+                None => {
+                    (bytes, count) = (len, twins.len());
+                    groups.push(vec![twins.to_vec()]);
+                }
             }
         }
     }
@@ -137,22 +164,54 @@ impl Copying<'_> {
         all.try_filter(move |piece| std::future::ready(piece.slice.as_ref().is_some_and(is_due))).boxed_local()
     }
 
+    /// The first pieces from `from` on, and where the next window begins.
+    async fn window(&self, top: u64, from: Shown) -> Result<(BTreeMap<Shown, Twins>, Option<Shown>), ClientError> {
+        let (mut window, mut next, mut count) = (BTreeMap::<Shown, Twins>::new(), None, 0);
+        let mut pieces = self.pieces(top);
+        while let Some(piece) = pieces.try_next().await? {
+            let at = shown(&piece);
+            if at < from || next.is_some_and(|next| at >= next) {
+                continue;
+            }
+            window.entry(at).or_insert_with(|| Vec::with_capacity(1)).push(detached(piece));
+            count += 1;
+            if count > WINDOW_PIECES
+                && window.len() > 1
+                && let Some((last, twins)) = window.pop_last()
+            {
+                (next, count) = (Some(last), count - twins.len());
+            }
+        }
+        Ok((window, next))
+    }
+
+    /// Visits all imported pieces once, in groups. Returns whether there were any.
+    async fn pass(
+        &self,
+        top: u64,
+        visit: impl AsyncFn(Vec<Twins>) -> Result<(), ClientError>,
+    ) -> Result<bool, ClientError> {
+        let (mut next, mut has_found) = (Some(Shown::default()), false);
+        while let Some(from) = next {
+            let window;
+            (window, next) = self.window(top, from).await?;
+            has_found |= !window.is_empty();
+            let groups = stream::iter(groups(window, self.tree.settings.block_size)).map(Ok);
+            groups.try_for_each_concurrent(COPIES_MAX, |group| visit(group)).await?;
+        }
+        Ok(has_found)
+    }
+
     async fn passes(&self, top: u64) -> Result<(), ClientError> {
-        let (progress, block_bytes) = (self.operator.stage("copying MiB", None), self.tree.settings.block_size);
-        let shown_mib = Cell::new(0);
+        let (progress, shown_mib) = (self.operator.stage("copying MiB", None), Cell::new(0));
+        let copy = async |group| {
+            self.group(group).await?;
+            let mib = self.report.borrow().copied_bytes >> 20;
+            progress.advance(mib - shown_mib.replace(mib));
+            Ok(())
+        };
         for _ in 0..PASSES_MAX {
-            let has_found = Cell::new(false);
-            let pages = self.pieces(top).try_chunks(PACK_PIECES_MAX).map_err(|failed| failed.1);
-            let groups = pages.map_ok(|page| stream::iter(groups(page, block_bytes)).map(Ok)).try_flatten();
-            let copy = async |group| {
-                has_found.set(true);
-                self.group(group).await?;
-                let mib = self.report.borrow().copied_bytes >> 20;
-                progress.advance(mib - shown_mib.replace(mib));
-                Ok::<_, ClientError>(())
-            };
-            groups.try_for_each_concurrent(COPIES_MAX, copy).await?;
-            if !has_found.get() {
+            if !self.pass(top, &copy).await? {
                 return Ok(());
             }
         }
@@ -160,12 +219,12 @@ impl Copying<'_> {
     }
 
     /// If a group fails, its pieces are tried alone, so that one changed object does not keep the others.
-    async fn group(&self, group: Vec<pb::FilePiece>) -> Result<(), ClientError> {
-        if group.len() > 1 && self.copy_in(group.clone()).await.is_ok() {
+    async fn group(&self, group: Vec<Twins>) -> Result<(), ClientError> {
+        if group.len() > 1 && self.copy_in(&group).await.is_ok() {
             return Ok(());
         }
-        let alone = async |piece: pb::FilePiece| {
-            let error = match self.copy_in(vec![piece.clone()]).await {
+        let alone = async |alone: &[Twins]| {
+            let error = match self.copy_in(alone).await {
                 Err(error @ (ClientError::Damaged(_) | ClientError::Object(_))) => error,
                 done => return done,
             };
@@ -173,20 +232,20 @@ impl Copying<'_> {
             if self.store_failures.get() >= STORE_FAILURES_MAX || self.left.borrow().len() >= LEFT_MAX {
                 return Err(error);
             }
-            self.report.borrow_mut().left_bytes += u64::from(len_of(&piece));
-            self.left.borrow_mut().extend(piece.slice.map(|slice| slice.slice_id));
+            let piece = &alone[0][0];
+            self.report.borrow_mut().left_bytes += bytes_of(alone);
+            self.left.borrow_mut().insert(shown(piece).0);
             self.operator.tell(&format!("not copied, inode {}: {error}", piece.key.unwrap_or_default().ino));
             Ok(())
         };
-        stream::iter(group).map(Ok).try_for_each_concurrent(COPIES_MAX, alone).await
+        stream::iter(group.chunks(1)).map(Ok).try_for_each_concurrent(COPIES_MAX, |one| alone(one)).await
     }
 
-    async fn copy_in(&self, pieces: Vec<pb::FilePiece>) -> Result<(), ClientError> {
-        let bytes: u32 = pieces.iter().map(len_of).sum();
-        let origins = pieces.iter().filter_map(|piece| piece.slice.as_ref()?.origin.as_ref());
+    async fn copy_in(&self, group: &[Twins]) -> Result<(), ClientError> {
+        let origins = group.iter().filter_map(|twins| twins[0].slice.as_ref()?.origin.as_ref());
         self.copied_from.borrow_mut().extend(origins.map(|origin| origin.source));
-        self.tree.volume.layers().vfs.data.copy_in(pieces).await?;
-        self.report.borrow_mut().copied_bytes += u64::from(bytes);
+        self.tree.volume.layers().vfs.data.copy_in(group).await?;
+        self.report.borrow_mut().copied_bytes += bytes_of(group);
         Ok(())
     }
 

@@ -3,6 +3,7 @@
 
 use crate::Data;
 use crate::layout::range_of;
+use crate::read_plan::Span;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_blocks::read::Manner;
@@ -14,24 +15,32 @@ use holdfast_proto::pb;
 const BLOCKS_MAX: usize = 4;
 
 impl<M: MetaApi> Data<M> {
-    /// Takes one piece of any size, or several that fill at most a block together. They become one slice.
+    /// Makes one slice of some pieces: of one of any size, or of several that fill at most a block together. Each comes
+    /// with its twins, which show the same bytes in clones, and share the copy.
     ///
     /// # Errors
     /// `Damaged`: an object has changed. Or a store or the cluster failed. The files are as they were.
-    pub async fn copy_in(&self, pieces: Vec<pb::FilePiece>) -> Result<(), ClientError> {
-        let [pb::FilePiece { key: Some(key), slice: Some(slice) }] = &pieces[..] else {
-            return self.rewrite(pieces).await;
-        };
-        self.reach_sources(key.ino, std::slice::from_ref(slice)).await?;
-        let (slice_id, range, block_bytes) =
-            (self.slice_id(self.meta.session()), range_of(slice), self.config.block_bytes);
-        let copy = async |(index, start): (u32, u64)| {
-            let plan = self.plan_of(start..range.end.min(start + u64::from(block_bytes)), vec![slice.clone()])?;
+    pub async fn copy_in(&self, twins: &[Vec<pb::FilePiece>]) -> Result<(), ClientError> {
+        let (block_bytes, mut blocks, mut slice_len) = (self.config.block_bytes, Vec::<Vec<Span>>::new(), 0);
+        for first in twins.iter().filter_map(|twins| twins.first()) {
+            let (ino, slice) = (first.key.unwrap_or_default().ino, first.slice.clone().unwrap_or_default());
+            self.reach_sources(ino, std::slice::from_ref(&slice)).await?;
+            let range = range_of(&slice);
+            for start in range.clone().step_by(block_bytes as usize) {
+                let plan = self.plan_of(start..range.end.min(start + u64::from(block_bytes)), vec![slice.clone()])?;
+                match blocks.last_mut().filter(|_| twins.len() > 1) {
+                    Some(only) => only.extend(plan),
+                    None => blocks.push(plan),
+                }
+            }
+            slice_len += slice.len;
+        }
+        let slice_id = self.slice_id(self.meta.session());
+        let copy = async |(index, plan)| {
             let block = self.gather(plan, Manner::Whole).await?.concat();
             self.put_packed(slice_id, index, Bytes::from(block)).await
         };
-        let starts = (0..).zip(range.clone().step_by(block_bytes as usize));
-        let block_crc32c = stream::iter(starts).map(copy).buffered(BLOCKS_MAX).try_collect().await?;
-        self.exchange(pieces, slice_id, block_crc32c).await
+        let block_crc32c = stream::iter((0..).zip(blocks)).map(copy).buffered(BLOCKS_MAX).try_collect().await?;
+        self.exchange(twins.concat(), (slice_id, slice_len), block_crc32c).await
     }
 }

@@ -4,6 +4,8 @@
 //!
 //! A piece is replaced only if it is the one that the client has read: same place, same part of the same slice. The
 //! bytes of a slice never change.
+//!
+//! Pieces of clones that follow each other may share their bytes in the new slice, as they did in the old one.
 
 use crate::apply::context::{Context, Ruling};
 use crate::apply::data::{pieces, slices};
@@ -14,6 +16,7 @@ use crate::store::{read, txn::Txn};
 use bytes::Bytes;
 use holdfast_proto::faults::{self, Bug};
 use holdfast_proto::limits::{CHUNK_BYTES, PACK_PIECES_MAX};
+use holdfast_proto::version::Feature;
 use holdfast_proto::{FsErrno, pb, slice_id};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::PackOp) -> Ruling<pb::Empty> {
@@ -22,9 +25,12 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::PackOp) -> Ruling
     let mut usage = read::usage(txn, cx.volume)?;
     let moves: Option<Vec<_>> = op.pieces.iter().map(|moved| Some((moved.key?, moved.slice.as_ref()?))).collect();
     let moves = moves.filter(|moves| is_sound(cx, &usage, &new, moves)).ok_or(FsErrno::Inval)?;
+    let offsets = offsets(&moves, false, &new)
+        .or_else(|| offsets(&moves, cx.has(Feature::Imports), &new))
+        .ok_or(FsErrno::Inval)?;
 
-    let (mut slice_offset, mut names, mut last) = (0, 0, None::<(pb::PieceKey, SlicePiece)>);
-    for (at, seen) in moves {
+    let (mut names, mut last) = (0, None::<(pb::PieceKey, SlicePiece)>);
+    for ((at, seen), slice_offset) in moves.into_iter().zip(offsets) {
         let key = keys::slice(cx.volume, at.ino, at.chunk, at.order);
         if let Some(found) = read::slice(txn, &key)?.filter(|found| is_same(found, seen)) {
             let part = new.part(slice_offset..slice_offset + found.len, usage.block_bytes);
@@ -42,7 +48,6 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::PackOp) -> Ruling
             pieces::put(txn, &mut usage, &key, &packed);
             last = Some((at, packed));
         }
-        slice_offset += seen.len;
     }
     match names {
         0 => {
@@ -57,15 +62,24 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::PackOp) -> Ruling
     Ok(pb::Empty {})
 }
 
-/// Whether the new slice is one of this session, and has exactly the bytes of these pieces.
+/// Where each piece has its bytes in the new slice. None: the slice does not have exactly their bytes.
+fn offsets(moves: &[(pb::PieceKey, &pb::Piece)], twins_share: bool, new: &SlicePiece) -> Option<Vec<u32>> {
+    let shown = |piece: &pb::Piece| (piece.slice_id, piece.slice_offset, piece.len);
+    let (mut offsets, mut end) = (Vec::with_capacity(moves.len()), 0_u32);
+    for twins in moves.chunk_by(|(_, a), (_, b)| twins_share && shown(a) == shown(b)) {
+        offsets.extend(twins.iter().map(|_| end));
+        end = end.checked_add(twins[0].1.len)?;
+    }
+    (end == new.slice_len).then_some(offsets)
+}
+
+/// Whether the new slice is one of this session, with its checksums.
 fn is_sound(cx: &Context<'_>, usage: &Usage, new: &SlicePiece, moves: &[(pb::PieceKey, &pb::Piece)]) -> bool {
-    let bytes: u64 = moves.iter().map(|(_, seen)| u64::from(seen.len)).sum();
     slice_id::session(new.slice_id) == cx.session
         && (1..=CHUNK_BYTES).contains(&new.slice_len)
         && new.block_crc32c.len() == new.slice_len.div_ceil(usage.block_bytes.max(1)) as usize
         && new.data == Bytes::new()
         && moves.len() <= PACK_PIECES_MAX
-        && bytes == u64::from(new.slice_len)
 }
 
 /// Settled pieces of one chunk. Only those are stored by where they end.
