@@ -24,6 +24,7 @@ use holdfast_proto::limits::IMPORTS_MAX;
 use holdfast_proto::version::Feature;
 use holdfast_proto::{FsErrno, pb};
 use keys::{Clashes, Patterns};
+use sources::Chosen;
 
 pub use holdfast_blocks::object::source::{pages, printable};
 
@@ -106,7 +107,7 @@ async fn run(tree: &Tree, options: &Options, operator: &dyn Operator) -> Result<
     let source = chosen.open()?;
     overlap::refuse_by_name(tree, &chosen.told).await?;
     let mut listing = source.list();
-    let first = listing.page().await.map_err(|error| chosen.cannot_list(&error))?.unwrap_or_default();
+    let first = first_page(&chosen, &mut listing).await?;
     let top = match tree.find(&options.directory).await {
         Err(ClientError::Refused(FsErrno::NoEnt)) => None,
         found => Some(found.map_err(|error| of_directory(&options.directory, error))?),
@@ -132,6 +133,21 @@ async fn run(tree: &Tree, options: &Options, operator: &dyn Operator) -> Result<
         gone::remove(&run).await?;
     }
     Ok(run.report())
+}
+
+/// Shows that the source can be listed, before anything is changed. A new one without objects is a typing error.
+async fn first_page(chosen: &Chosen, listing: &mut Listing<'_>) -> Result<Vec<Entry>, ClientError> {
+    loop {
+        match listing.page().await.map_err(|error| chosen.cannot_list(&error))? {
+            Some(page) if page.is_empty() => {}
+            Some(page) => return Ok(page),
+            None if chosen.is_stored => return Ok(Vec::new()),
+            None => {
+                let why = "has no objects below it; a prefix must end where the keys have a slash";
+                return Err(ClientError::Failed(format!("nothing was changed: {} {why}", chosen.url())));
+            }
+        }
+    }
 }
 
 /// The chosen entries of a listing whose first page is there already.

@@ -21,12 +21,16 @@ use std::sync::Arc;
 pub(super) struct Chosen {
     pub told: pb::SourceReply,
     /// The cluster has it like this.
-    is_stored: bool,
+    pub is_stored: bool,
 }
 
 impl Chosen {
     pub fn id(&self) -> u64 {
         self.told.source.as_ref().map_or(0, |source| source.id)
+    }
+
+    pub fn url(&self) -> &str {
+        self.told.source.as_ref().map_or("", |source| &source.url)
     }
 
     pub fn open(&self) -> Result<Source, ClientError> {

@@ -97,7 +97,7 @@ impl Source<'_> {
         self.upkeep.remove_volume(&new.name, &Bytes::new()).await?;
         let changes = self.backups.changes(&self.backup, |changed| self.at.is_none_or(|at| changed <= at)).await?;
         let mut needs = Needs::of(&self.settings, self.operator).await?;
-        let mut steps = Steps::new(&self.upkeep, new);
+        let mut steps = Steps::new(&self.upkeep, new, self.level);
         steps.send_all(&self.backups, &self.backup, changes, &mut needs, self.operator).await?;
         match needs.missing() {
             Some(missing) if !self.incomplete => Err(ClientError::Failed(format!(

@@ -1,15 +1,16 @@
 //! Sends the state in a backup to the cluster, in steps. Nobody sees the volume before the last one. The leader says
 //! which objects the state needs, because only nodes can read its records.
 
-use crate::Operator;
 use crate::backup::changes::Changes;
 use crate::backup::store::{Backup, Backups};
 use crate::objects::listing::{Listing, bucket_of};
 use crate::objects::search::Search;
+use crate::{Operator, import};
 use holdfast_blocks::codec::{formats, key};
 use holdfast_common::error::ClientError;
 use holdfast_meta::upkeep::Upkeep;
 use holdfast_proto::pb;
+use holdfast_proto::version::Feature;
 use holdfast_rules::apply::lasting;
 use std::collections::BTreeSet;
 
@@ -69,12 +70,14 @@ pub struct Steps<'a> {
     op: pb::RestoreVolumeOp,
     /// The newest session that has written a piece of the state.
     last_session: u64,
+    /// The cluster's feature level.
+    level: u32,
 }
 
 impl Steps<'_> {
-    pub fn new<'a>(upkeep: &'a Upkeep, settings: &pb::VolumeSettings) -> Steps<'a> {
+    pub fn new<'a>(upkeep: &'a Upkeep, settings: &pb::VolumeSettings, level: u32) -> Steps<'a> {
         let settings = Some(Box::new(settings.clone()));
-        Steps { upkeep, op: pb::RestoreVolumeOp { settings, ..Default::default() }, last_session: 0 }
+        Steps { upkeep, op: pb::RestoreVolumeOp { settings, ..Default::default() }, last_session: 0, level }
     }
 
     /// Sends the backup with its changes.
@@ -132,6 +135,7 @@ impl Steps<'_> {
     async fn step(&mut self) -> Result<pb::RestoreVolumeReply, ClientError> {
         // The first import may be in the changes of a backup, and then its settings do not say so.
         if lasting::has_imports(&self.op) {
+            Feature::Imports.is_at(self.level).then_some(()).ok_or_else(import::needs_level)?;
             formats::guard_imports(self.op.settings.get_or_insert_default().storage.get_or_insert_default());
         }
         let reply = self.upkeep.restore_volume(self.op.clone()).await?;

@@ -35,7 +35,7 @@ const OF_LISTINGS: [&str; 6] = ["owner", "mode", "dir_mode", "include", "exclude
 #[command(after_help = EXAMPLES)]
 #[command(mut_arg("storage", |storage| storage.required(false).required_unless_present("copy").requires("bucket")))]
 #[command(mut_arg("bucket", |bucket| {
-    let help = "Where the objects are: s3://bucket/prefix, http(s)://endpoint/bucket, gs://bucket, az://container, /directory";
+    let help = "The source: s3://bucket/prefix, http(s)://endpoint/bucket, gs://bucket, az://container, /directory";
     bucket.required(false).required_unless_present("copy").requires("storage").help(help)
 }))]
 #[command(mut_arg("no_sync", |no_sync| no_sync.hide(true)))]
@@ -106,8 +106,8 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let report = block_on(import(config, name, &options, &Terminal, interruption()))?;
     let Report { new, changed, unchanged, removed, kept, skipped, bytes } = report;
     print_line(&format!(
-        "{}{new} new, {changed} changed ({} together), {unchanged} unchanged, {removed} removed, {kept} kept, {skipped} \
-         skipped",
+        "{}{new} new, {changed} changed ({} together), {unchanged} unchanged, {removed} removed, {kept} kept, \
+         {skipped} skipped",
         if dry_run { "dry run: " } else { "" },
         size::show(bytes)
     ));

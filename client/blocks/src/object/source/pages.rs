@@ -188,7 +188,8 @@ mod tests {
         let xml = "<ListBucketResult><Name>bucket</Name><Contents><Key> a//b&amp;&#x0; </Key><Size>5</Size>\
             <ETag>&quot;e-2&quot;</ETag><LastModified>1970-01-01T00:01:00.500Z</LastModified></Contents>\
             <Contents><Key>cold</Key><Size>1</Size><StorageClass>DEEP_ARCHIVE</StorageClass></Contents>\
-            <Contents><Key>warm</Key><Size>1</Size><StorageClass>GLACIER_IR</StorageClass></Contents></ListBucketResult>";
+            <Contents><Key>warm</Key><Size>1</Size><StorageClass>GLACIER_IR</StorageClass></Contents>\
+            </ListBucketResult>";
         let plain = |key: &str, is_archived| (key.to_owned(), 1, String::new(), 0, is_archived);
         let first = (" a//b&\0 ".to_owned(), 5, "e-2".to_owned(), 60, false);
         assert_eq!(entries(xml), [first, plain("cold", true), plain("warm", false)]);
