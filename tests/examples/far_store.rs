@@ -1,6 +1,8 @@
 //! An S3 server for benchmarks that behaves like a distant store, and costs almost no processor time: each request
 //! waits before its answer, and each transfer has a limited speed. Objects are files, which the kernel sends by itself.
 //! It checks no signature and syncs nothing. `GET /_counts` tells the reads and their bytes since the last such call.
+//! A bucket named `many-N` lists N objects that do not exist, in pages. In `many-N` with a file `changed`, ten of them
+//! have another ETag.
 //!
 //!     far_store ADDRESS DIRECTORY DELAY_MS MB_A_SECOND
 
@@ -15,6 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 const BUFFER_BYTES: usize = 256 << 10;
+const PAGE_OBJECTS: u64 = 1000;
 const OBJECT_HEADERS: &str = "etag: \"0\"\r\nlast-modified: Thu, 01 Jan 2026 00:00:00 GMT\r\n";
 
 struct Store {
@@ -154,12 +157,16 @@ impl Store {
 /// Lists a bucket in one page, or deletes. Returns the answer.
 fn other(method: &str, request: &Request, path: &Path, body: &str) -> String {
     match method {
+        "GET" if let Some(Ok(count)) = request.path.strip_prefix("many-").map(str::parse) => {
+            let first = request.query.get("continuation-token").and_then(|token| token.parse().ok()).unwrap_or(0);
+            page_of_many(first, count, path.join("changed").exists())
+        }
         "GET" => {
             let prefix = request.query.get("prefix").map_or("", String::as_str);
             let entry = |file: &PathBuf| {
                 let key = file.strip_prefix(path).ok()?.to_str().filter(|key| key.starts_with(prefix))?;
                 let (size, time) = (file.metadata().ok()?.len(), "<LastModified>2026-01-01T00:00:00Z</LastModified>");
-                Some(format!("<Contents><Key>{key}</Key><Size>{size}</Size>{time}</Contents>"))
+                Some(format!("<Contents><Key>{key}</Key><Size>{size}</Size><ETag>0</ETag>{time}</Contents>"))
             };
             let files = if path.exists() { files_below(path) } else { Vec::new() };
             let entries: String = files.iter().filter_map(entry).collect();
@@ -179,6 +186,22 @@ fn other(method: &str, request: &Request, path: &Path, body: &str) -> String {
         "DELETE" => fs::remove_file(path).map(|()| String::new()).unwrap_or_default(),
         _ => String::new(),
     }
+}
+
+fn page_of_many(first: u64, count: u64, has_changed: bool) -> String {
+    let end = count.min(first + PAGE_OBJECTS);
+    let entry = |number: u64| {
+        let version = u8::from(has_changed && number.is_multiple_of(count.div_ceil(10)));
+        format!(
+            "<Contents><Key>pictures/{:06}/{number:09}.jpg</Key><LastModified>2026-01-01T00:00:00.000Z</LastModified>\
+             <ETag>&quot;{version}{number:031x}&quot;</ETag><Size>112640</Size><StorageClass>STANDARD</StorageClass>\
+             </Contents>",
+            number / 500
+        )
+    };
+    let next =
+        if end < count { format!("<NextContinuationToken>{end}</NextContinuationToken>") } else { String::new() };
+    format!("<ListBucketResult>{}{next}</ListBucketResult>", (first..end).map(entry).collect::<String>())
 }
 
 fn answer(mut to: &TcpStream, status: &str, body: &str) -> io::Result<()> {

@@ -85,6 +85,7 @@ fn slice(random: &mut StdRng, session: u64) -> pb::Piece {
         slice_len: if usual { len } else { small(random) },
         block_crc32c: vec![7; if usual { len.div_ceil(65_536).min(64) } else { random.random_range(0..4) } as usize],
         data: Bytes::new(),
+        origin: None,
     }
 }
 

@@ -106,6 +106,7 @@ fn inodes_and_what_they_name() {
         slice_len: small(random).max(1),
         block_crc32c: (0..random.random_range(0..5)).map(|_| random.random()).collect(),
         data: Bytes::new(),
+        origin: None,
     });
     check("record-slice-inline", Law::Canonical, |random| {
         let data = some_bytes(random);

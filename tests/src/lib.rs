@@ -25,6 +25,7 @@ pub mod process;
 pub mod proxy;
 pub mod relay;
 pub mod s3;
+pub mod scene;
 pub mod shared;
 pub mod shim;
 pub mod stores;

@@ -1,1 +1,91 @@
-//! `holdfast import` on each kind of store.
+//! `holdfast import` from each kind of store: its listing, its ranged reads, and its ETags.
+
+use crate::contract::{MORE_THAN_A_PAGE, open_bare};
+use crate::google::Google;
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use holdfast_tests::faulty_http::{Fault, FaultyHttp};
+use holdfast_tests::scene::{OpenBucket, Scene};
+use holdfast_tests::stores::{StoreConfig, StoreServer};
+use std::fs;
+
+/// Puts objects into the store, and the same as files below `source`.
+fn put(config: &StoreConfig, scene: &Scene, objects: &[(String, Vec<u8>)]) {
+    let store = open_bare(config);
+    let put = async |(key, bytes): &(String, Vec<u8>)| {
+        let path = scene.dir.join("source").join(key);
+        fs::create_dir_all(path.parent().expect("a directory")).and_then(|()| fs::write(path, bytes)).expect("writes");
+        store.put(key, Bytes::from(bytes.clone())).await.expect("puts");
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    // WebDAV makes directories on the way, which the first ones must not do at once.
+    let (first, rest) = objects.split_at(objects.len().min(8));
+    runtime.block_on(stream::iter(first).for_each(put));
+    runtime.block_on(stream::iter(rest).for_each_concurrent(16, put));
+}
+
+fn noise(len: usize) -> Vec<u8> {
+    (0..len).map(|_| rand::random()).collect()
+}
+
+fn imports(config: &StoreConfig) {
+    let mut scene = Scene::start("--block-size 256K");
+    scene.use_store(config);
+    scene.mount("");
+    let sizes = [("set/large", 700_000), ("set/a b/c+d&e", 3), ("set/empty", 0), ("set/shrinks", 9), ("settled", 1)];
+    put(config, &scene, &sizes.map(|(key, len)| (key.to_owned(), noise(len))));
+    scene.variables.push(("SET".to_owned(), format!("--storage {} --bucket {}/set", config.kind, config.url)));
+    scene.sh("
+        holdfast import /all $FROM; diff -r source $A/all
+        for top in set cold; do works holdfast import /$top $SET; says '4 new'; done
+        diff -r source/set $A/set; holdfast fsck");
+    put(config, &scene, &[("set/large".to_owned(), noise(700_001)), ("set/shrinks".to_owned(), Vec::new())]);
+    scene.sh("
+        unreadable $A/cold/large; unreadable $A/cold/shrinks; fails 1 holdfast fsck; says \"$URL/set/large: it was\"
+        works holdfast import /cold $SET; says '0 new, 2 changed'; says '2 unchanged'
+        holdfast import /cold --copy; diff -r source/set $A/cold");
+    assert!(scene.mounts[0].log_text().contains("set/shrinks, imported as version"), "{}", scene.mounts[0].log_text());
+}
+
+#[test]
+fn s3_is_a_source() {
+    let server = OpenBucket::start();
+    imports(&server.config);
+}
+
+#[test]
+fn google_is_a_source() {
+    let google = Google::start();
+    imports(&google.config);
+}
+
+#[test]
+fn azure_is_a_source() {
+    let server = StoreServer::azure();
+    imports(&server.config);
+}
+
+#[test]
+fn webdav_is_a_source() {
+    let server = StoreServer::webdav();
+    imports(&server.config);
+}
+
+/// This server ignores If-Match, and its listings have no ETags.
+#[test]
+fn a_listing_of_several_pages_and_reads_survive_faults_and_another_etag_is_noticed() {
+    let (server, mut scene) = (OpenBucket::start(), Scene::start(""));
+    let proxy = FaultyHttp::start(server.port, false);
+    scene.use_store(&server.config.through(proxy.port));
+    for number in 0..MORE_THAN_A_PAGE {
+        fs::write(server.dir.join(format!("{number:04}")), format!("{number:04}")).expect("writes");
+    }
+    proxy.inject("GET", "continuation-token", Fault::CutBody, 1);
+    proxy.inject("GET", "/0000", Fault::CutBody, 1);
+    proxy.inject("GET", "/0000", Fault::Status(503), 1);
+    scene.mount("");
+    scene.sh("holdfast import /data $FROM --include '?00?'; [ $(cat $A/data/0000 $A/data/1000) = 00001000 ]");
+    assert_eq!(proxy.count(&Fault::CutBody), 2);
+    fs::write(server.dir.join("0007"), "same").expect("writes");
+    scene.sh("unreadable $A/data/0007");
+}

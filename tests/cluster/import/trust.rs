@@ -1,0 +1,72 @@
+//! Who gets the credentials of a source, where they are kept, and which clients may use imported files.
+
+use super::scene;
+use crate::access::{certificates, format, tls_flags};
+use crate::tls::{holdfast, leader};
+use holdfast::config::MetaConfig;
+use holdfast::meta::MetaClient;
+use holdfast::meta::url::MetaUrl;
+use holdfast_proto::pb;
+use holdfast_tests::admin;
+use holdfast_tests::cluster::{Cluster, Shape};
+use holdfast_tests::files::files_below;
+use holdfast_tests::mount::Mount;
+use holdfast_tests::process::wait_for;
+use holdfast_tests::s3::{ACCESS_KEY, SECRET_KEY};
+use holdfast_tests::scene::OpenBucket;
+use holdfast_tests::tls::env_of_nodes;
+use std::fs;
+
+#[test]
+fn credentials_are_sealed_and_a_client_with_a_grant_reads_its_files_but_cannot_import() {
+    let (dir, server) = (certificates(&["team"]), OpenBucket::start());
+    let new_key = || holdfast(&dir, None, &["cert", "sealing-key"]).ok("a key").stdout;
+    let (old, new, key_file) = (new_key(), new_key(), dir.join("secrets.key"));
+    fs::write(&key_file, &old).expect("writes");
+    let mut env = env_of_nodes(&dir);
+    env.push(("HOLDFAST_METAD_SECRETS_KEY".to_owned(), key_file.display().to_string()));
+    let cluster = Cluster::prepare(Shape { node_count: 1, env, unverified: true, ..Shape::without_sync() });
+    cluster.start_node(1);
+    let (meta, url) = (cluster.meta("photos"), server.config.url.clone());
+    leader(&dir, &meta);
+    format(&dir, &cluster, "photos").ok("format");
+
+    let keys = dir.join("keys.env").display().to_string();
+    fs::write(&keys, format!("AWS_ACCESS_KEY_ID={ACCESS_KEY}\nAWS_SECRET_ACCESS_KEY={SECRET_KEY}\n")).expect("writes");
+    fs::write(server.dir.join("object"), b"shown").expect("writes");
+    let import = ["import", &meta, "/team", "--storage", "s3", "--bucket", &url, "--credentials-file", &keys];
+    let admin = |args: &[&str]| holdfast(&dir, Some("admin"), args).ok("an administrator's command");
+    admin(&import);
+    admin(&["access", "grant", &meta, "team", "--subdir", "/team"]);
+    admin(&["access", "enforce", &meta, "--yes"]);
+    holdfast(&dir, Some("team"), &import).refused(1, "no administrator");
+
+    for keys in [format!("{new}{old}"), new] {
+        cluster.terminate(1);
+        fs::write(&key_file, keys).expect("writes");
+        cluster.start_node(1);
+        wait_for("the new key", || cluster.node(1).log().contains("credentials of a source with the").then_some(()));
+    }
+    let flags = tls_flags(&dir, "team");
+    let team = Mount::start_with(&meta, &flags.iter().map(String::as_str).collect::<Vec<_>>());
+    assert_eq!(fs::read(team.path("object")).expect("reads"), b"shown");
+    assert!(!admin(&["status", &meta]).stdout.contains(SECRET_KEY));
+    for file in files_below(&cluster.node(1).dir) {
+        let bytes = fs::read(&file).unwrap_or_default();
+        assert!(!String::from_utf8_lossy(&bytes).contains(SECRET_KEY), "{} has the secret", file.display());
+    }
+}
+
+#[test]
+fn nothing_is_imported_while_an_older_client_uses_the_volume() {
+    let scene = scene("");
+    admin::runtime().block_on(async {
+        let url = MetaUrl::from_arg_or_env(Some(&scene.meta)).expect("META");
+        let client = MetaClient::connect(MetaConfig::new(&url, None)).await.expect("connects");
+        let (uuid, version) = (vec![1; 16].into(), "0.2.0".to_owned());
+        let open = pb::OpenSessionOp { uuid, volume: "vol".into(), version, ..Default::default() };
+        client.mutate_unbound(open).await.expect("opens");
+    });
+    scene.sh("fails 1 holdfast import /data $FROM; says 'version 0.2.0, which cannot read imported files'
+        holdfast status >said; says '\"used_inodes\": 0'; fails 1 grep verify_puts <(holdfast status)");
+}
