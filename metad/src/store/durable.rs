@@ -352,6 +352,8 @@ impl Shared {
         index: u64,
         pairs: &mut dyn Iterator<Item = std::io::Result<Pair>>,
     ) -> Result<(), StoreError> {
+        // The new image has a cache of its own.
+        gate.image.page_out()?;
         let next = gate.create_next()?;
         crash_point(Point::ImageCreated);
         for batches_count in 1.. {

@@ -29,6 +29,11 @@ const LEAF_PAIRS_MAX: usize = 256;
 /// A drain flushes by itself. This only limits how long sled keeps data of a failed drain.
 const FLUSH_EVERY_MS: usize = 10_000;
 
+/// Pairs in one batch of sled. It locks all their leaves, and may have to read each from the disk meanwhile.
+const LOCKED_PAIRS_MAX: usize = 64;
+/// Each flush costs several syncs, however small the cache is.
+const OVERDUE_BYTES_MIN: usize = 2 << 20;
+
 /// Idle handles that are kept.
 const HANDLES_MAX: usize = 32;
 
@@ -38,11 +43,15 @@ type Db = sled::Db<LEAF_PAIRS_MAX>;
 pub struct SledImage {
     handles: Mutex<Vec<Box<Db>>>,
     origin: Mutex<Db>,
+    /// A changed leaf cannot leave the cache before a flush. When this many bytes wait for that, a write flushes.
+    overdue_bytes_max: usize,
 }
 
 impl SledImage {
-    fn with_handles(db: Db) -> SledImage {
-        SledImage { handles: Mutex::default(), origin: Mutex::new(db) }
+    fn in_dir(dir: &Path, cache_bytes: usize) -> Result<SledImage, StoreError> {
+        let origin = Mutex::new(open_db(dir, cache_bytes)?);
+        let overdue_bytes_max = (cache_bytes / 8).max(OVERDUE_BYTES_MIN);
+        Ok(SledImage { handles: Mutex::default(), origin, overdue_bytes_max })
     }
 
     fn run<T>(&self, context: &str, run: impl FnOnce(&Db) -> std::io::Result<T>) -> Result<T, StoreError> {
@@ -61,7 +70,7 @@ impl SledImage {
     /// # Errors
     /// The directory cannot be written.
     pub fn create(dir: &Path, cache_bytes: usize) -> Result<SledImage, StoreError> {
-        let image = SledImage::with_handles(open_db(dir, cache_bytes)?);
+        let image = SledImage::in_dir(dir, cache_bytes)?;
         let mut batch = sled::Batch::default();
         batch.insert(FORMAT_KEY, FORMAT.to_le_bytes());
         batch.insert(INDEX_KEY, 0_u64.to_le_bytes());
@@ -78,7 +87,7 @@ impl SledImage {
         // The kernel reports lost writes only once, here, as EIO. That counts as damage (`image_dir::is_damage`), and
         // the image is rebuilt.
         sync_all(dir).map_err(|source| io("sync the image", source))?;
-        let image = SledImage::with_handles(open_db(dir, cache_bytes)?);
+        let image = SledImage::in_dir(dir, cache_bytes)?;
         let format = image.own_record(&FORMAT_KEY)?;
         if *format != FORMAT.to_le_bytes() {
             return Err(StoreError::Damaged { what: "image", detail: format!("format record is {format:02x?}") });
@@ -106,19 +115,35 @@ impl SledImage {
     /// # Errors
     /// sled failed.
     pub fn write_batch<'a>(&self, pairs: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>) -> Result<(), StoreError> {
-        let mut batch = sled::Batch::default();
-        let mut deleted = Vec::new();
-        for (key, value) in pairs {
-            match value {
-                Some(value) => batch.insert(key, value),
-                None => deleted.push(key),
+        let mut pairs = pairs.peekable();
+        while pairs.peek().is_some() {
+            let mut batch = sled::Batch::default();
+            let mut deleted = Vec::new();
+            for (key, value) in pairs.by_ref().take(LOCKED_PAIRS_MAX) {
+                match value {
+                    Some(value) => batch.insert(key, value),
+                    None => deleted.push(key),
+                }
             }
+            self.run("write to the image", |db| {
+                db.apply_batch(batch)?;
+                // Deleted one by one: a batch leaves emptied leaves for ever (sled 1.0.0-alpha.124), and each later
+                // scan walks over them.
+                deleted.into_iter().try_for_each(|key| db.remove(key).map(drop))?;
+                if db.overdue_bytes() > self.overdue_bytes_max { db.flush().map(drop) } else { Ok(()) }
+            })?;
         }
-        self.run("write to the image", |db| {
-            db.apply_batch(batch)?;
-            // Deleted one by one: a batch leaves emptied leaves for ever (sled 1.0.0-alpha.124), and each later scan
-            // walks over them.
-            deleted.into_iter().try_for_each(|key| db.remove(key).map(drop))
+        Ok(())
+    }
+
+    /// Empties the cache.
+    ///
+    /// # Errors
+    /// sled failed.
+    pub fn page_out(&self) -> Result<(), StoreError> {
+        self.run("empty the image's cache", |db| {
+            db.page_out_all();
+            Ok(())
         })
     }
 
@@ -221,6 +246,38 @@ mod tests {
         let before = looks(image);
         image.scan(&[0], &[9], &mut |_, _| ControlFlow::Break(())).expect("scans");
         looks(image) - before
+    }
+
+    fn resident_bytes(image: &SledImage) -> usize {
+        image.run("count", |db| Ok(db.resident_bytes())).expect("counts")
+    }
+
+    #[test]
+    fn what_was_written_leaves_the_memory_and_is_read_back() {
+        // sled keeps a leaf in each of 256 parts of its cache, however small that is.
+        const CACHE_BYTES: usize = 8 << 20;
+        const KEYS: u32 = 200_000;
+        let dir = tempfile::tempdir().expect("temp dir");
+        let image = SledImage::create(dir.path(), CACHE_BYTES).expect("creates");
+        let write = |numbers: &mut dyn Iterator<Item = u32>, value: &[u8]| {
+            let keys: Vec<[u8; 4]> = numbers.map(u32::to_be_bytes).collect();
+            for batch in keys.chunks(1024) {
+                image.write_batch(batch.iter().map(|key| (&key[..], Some(value)))).expect("writes");
+            }
+            let unflushed = resident_bytes(&image);
+            image.flush().expect("flushes");
+            let flushed = resident_bytes(&image);
+            assert!(flushed < CACHE_BYTES * 3 / 2 && unflushed < CACHE_BYTES * 2, "{flushed} and {unflushed} bytes");
+        };
+        write(&mut (0..KEYS), &[1; 120]);
+        // One key in each leaf.
+        write(&mut (0..KEYS).step_by(200), &[2; 120]);
+        for number in (0..KEYS).step_by(100) {
+            let value = image.get(&number.to_be_bytes()).expect("reads").expect("is there");
+            assert_eq!(value[0], if number % 200 == 0 { 2 } else { 1 });
+        }
+        image.page_out().expect("pages out");
+        assert!(resident_bytes(&image) < 100_000);
     }
 
     #[test]
