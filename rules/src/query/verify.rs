@@ -1,7 +1,7 @@
-//! Verify: counts the keys of one state, computes its digest, and checks the invariants. It reads every pair twice, and
-//! holds all inodes and entries of a volume in memory.
+//! Verify: counts the keys of one state, computes its digest, and checks the invariants. It reads every pair twice.
 
-use crate::apply::invariants;
+use crate::apply::invariants::sorter::{InMemory, Scratch};
+use crate::apply::invariants::{self, Bounds};
 use crate::store::{KvRead, StoreError, keys};
 use crc_fast::{CrcAlgorithm, Digest};
 use holdfast_proto::pb;
@@ -14,21 +14,56 @@ const PROBLEM_CHARS_MAX: usize = 500;
 /// Above the keys of all volumes. Keys from here on belong to the store and not to the state.
 const END: [u8; 4] = [0xff; 4];
 
-/// The report on this state. The caller adds node and log index. A state that cannot be read counts as one problem.
+/// The report on a state that is small enough to be sorted in memory.
 pub fn verify(view: &dyn KvRead) -> pb::VerifyReply {
     let mut reply = pb::VerifyReply::default();
-    let mut problems: Vec<String> = Vec::new();
-    let checked = digest(view, &mut reply).and_then(|()| {
-        problems = invariants::check(view)?.iter().map(ToString::to_string).collect();
-        Ok(())
-    });
-    if let Err(error) = checked {
-        problems.push(format!("the state cannot be read: {}", describe(&error)));
+    if let Err(error) = fill(view, &InMemory::default(), None, &mut reply) {
+        note_unreadable(&mut reply, &error);
     }
-    reply.problem_count = problems.len() as u64;
-    problems.truncate(PROBLEMS_TOLD_MAX);
-    reply.problems = problems.iter().map(|problem| shorten(problem)).collect();
     reply
+}
+
+/// The report on this state. The caller adds node and log index. A state that cannot be read counts as one problem. If
+/// the `known` report has the same digest, its problems are taken over.
+///
+/// # Errors
+/// The view or the scratch space gave up with `ErrorKind::Interrupted`, which says nothing about the state.
+pub fn verify_within(
+    view: &dyn KvRead,
+    scratch: &dyn Scratch,
+    known: Option<&pb::VerifyReply>,
+) -> Result<pb::VerifyReply, StoreError> {
+    let mut reply = pb::VerifyReply::default();
+    if let Err(error) = fill(view, scratch, known, &mut reply) {
+        if matches!(&error, StoreError::Io { source, .. } if source.kind() == std::io::ErrorKind::Interrupted) {
+            return Err(error);
+        }
+        note_unreadable(&mut reply, &error);
+    }
+    Ok(reply)
+}
+
+fn fill(
+    view: &dyn KvRead,
+    scratch: &dyn Scratch,
+    known: Option<&pb::VerifyReply>,
+    reply: &mut pb::VerifyReply,
+) -> Result<(), StoreError> {
+    digest(view, reply)?;
+    if let Some(known) = known.filter(|known| (known.digest, known.keys) == (reply.digest, reply.keys)) {
+        reply.problem_count = known.problem_count;
+        reply.problems = known.problems.iter().take(PROBLEMS_TOLD_MAX).map(|problem| shorten(problem)).collect();
+        return Ok(());
+    }
+    let report = invariants::check_within(view, Bounds { scratch, kept_max: PROBLEMS_TOLD_MAX, volume: None })?;
+    reply.problem_count = report.count;
+    reply.problems = report.problems.iter().take(PROBLEMS_TOLD_MAX).map(|found| shorten(&found.to_string())).collect();
+    Ok(())
+}
+
+fn note_unreadable(reply: &mut pb::VerifyReply, error: &StoreError) {
+    reply.problem_count = 1;
+    reply.problems = vec![shorten(&format!("the state cannot be read: {}", describe(error)))];
 }
 
 /// Lengths come before bytes, so that different states never digest the same sequence of bytes.
@@ -134,6 +169,17 @@ mod tests {
         let long = after(&fs, |txn| (10..1000).for_each(|ino| txn.put_bytes(&keys::orphan(VOLUME, 1, ino), "".into())));
         assert!(long.problems.iter().all(|problem| problem.len() < PROBLEM_CHARS_MAX + 8), "{:?}", long.problems);
         assert_eq!(shorten("sch\u{f6}n"), "sch\u{f6}n");
+    }
+
+    #[test]
+    fn the_report_of_another_node_counts_only_for_the_same_state() {
+        let fs = small_fs();
+        let known = pb::VerifyReply { problem_count: 7, ..after(&fs, |_| ()) };
+        let count_with = |known: &pb::VerifyReply| {
+            fs.store().view(|view| verify_within(view, &InMemory::default(), Some(known))).expect("ends").problem_count
+        };
+        assert_eq!(count_with(&known), 7);
+        assert_eq!(count_with(&pb::VerifyReply { digest: !known.digest, ..known }), 0);
     }
 
     #[test]

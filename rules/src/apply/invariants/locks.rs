@@ -1,23 +1,20 @@
 //! Checks the locks of a volume: no two held locks conflict, nobody waits for a free range, and no ended session holds
 //! or waits.
 
+use super::Volume;
 use super::problem::What;
 use crate::apply::sessions::lock;
 use crate::store::codec::Record;
 use crate::store::lock_record::{FileLocks, LockCount};
-use crate::store::{KvRead, StoreError, keys, read, records};
+use crate::store::{StoreError, keys, read, records};
 use bytes::Bytes;
 use holdfast_proto::range_lock::RangeLocks;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 /// All problems of the volume's locks.
-pub fn check(
-    view: &dyn KvRead,
-    volume: u32,
-    sessions: &BTreeSet<u64>,
-    is_file: impl Fn(u64) -> bool,
-) -> Result<Vec<What>, StoreError> {
+pub fn check(checked: &Volume<'_>, sessions: &BTreeSet<u64>) -> Result<Vec<What>, StoreError> {
+    let (view, volume) = (checked.view, checked.id);
     let mut problems = Vec::new();
     let mut counts: BTreeMap<u64, u64> = BTreeMap::new();
     // The keys of each session's locks must agree with the locks.
@@ -26,7 +23,7 @@ pub fn check(
     read::scan(view, &prefix, &prefix.end(), |key, value| {
         let ino = keys::parse_number(key)?;
         let locks = FileLocks::decode(value)?;
-        if locks.is_empty() || !is_file(ino) {
+        if locks.is_empty() || !checked.inode(ino)?.is_some_and(|inode| inode.is_regular()) {
             problems.push(What::LockRecord { ino });
         }
         check_file(ino, &locks, sessions, &mut problems);
