@@ -6,6 +6,7 @@ use crate::disk_room::DiskRoom;
 use crate::error::{Fatal, MetadError};
 use crate::identity::{ClusterId, Identity};
 use crate::log_throttle::LogThrottle;
+use crate::memory::Memory;
 use crate::parts::Parts;
 use crate::raft::node::peer_calls::PeerCalls;
 use crate::raft::node::start::{self, RaftOptions, RunningRaft};
@@ -37,8 +38,8 @@ pub trait Host: Send + Sync {
         None
     }
 
-    fn state_options(&self) -> DurableOptions {
-        DurableOptions::default()
+    fn state_options(&self, memory: Memory) -> DurableOptions {
+        memory.state_options()
     }
 
     /// A checkpoint is sent to a peer in pieces of this size.
@@ -132,7 +133,7 @@ async fn start_raft(
     }
     loop {
         let image = config.data_dir.join("image");
-        let state = NodeStore::open(&image, host.state_options());
+        let state = NodeStore::open(&image, host.state_options(config.memory));
         let state = Arc::new(state.map_err(|source| MetadError::OpenState { path: image, source })?);
         host.opened(&state);
         let open = Arc::downgrade(&state);

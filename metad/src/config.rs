@@ -4,6 +4,7 @@
 use crate::amount;
 use crate::certificates::TlsPaths;
 use crate::error::MetadError;
+use crate::memory::{MEMORY_MIB, MEMORY_MIB_RANGE, Memory};
 use crate::raft::node::timing::Timing;
 use crate::sealing::Sealing;
 use clap::Parser;
@@ -59,8 +60,11 @@ pub struct Flags {
     /// Threads that serve clients (default: half the cores, 1 to 4)
     #[arg(long, env = "HOLDFAST_METAD_RPC_THREADS")]
     pub rpc_threads: Option<usize>,
-    /// Make a checkpoint after this much new log, in MiB, or after as much as the last checkpoint took, if that is more
-    /// (default: 64)
+    /// Memory of this node, in MiB. Its cache and its buffers are sized to stay within it (default: 2048)
+    #[arg(long, env = "HOLDFAST_METAD_MEMORY_MIB", value_parser = units::mib)]
+    pub memory_mib: Option<u64>,
+    /// Least new log between two checkpoints, in MiB. The log on disk takes up to nine times this (default: 64, or 1/32
+    /// of the memory if that is less)
     #[arg(long, env = "HOLDFAST_METAD_CHECKPOINT_LOG_MIB", value_parser = units::mib)]
     pub checkpoint_log_mib: Option<u64>,
     /// Free space to keep on the data directory's disk, in MiB. With less, only operations that free space are allowed
@@ -137,6 +141,8 @@ struct ConfigFile {
     log_format: Option<LogFormat>,
     rpc_threads: Option<usize>,
     #[serde(default, deserialize_with = "amount::mib")]
+    memory_mib: Option<u64>,
+    #[serde(default, deserialize_with = "amount::mib")]
     checkpoint_log_mib: Option<u64>,
     #[serde(default, deserialize_with = "amount::mib")]
     reserve_mib: Option<u64>,
@@ -181,6 +187,7 @@ pub struct Config {
     pub admin_listen: Option<String>,
     pub log_format: LogFormat,
     pub rpc_threads: usize,
+    pub memory: Memory,
     pub checkpoint_log_bytes: u64,
     pub reserve_bytes: u64,
     pub session_lease: Duration,
@@ -314,8 +321,7 @@ impl Config {
         let secrets_key = flags.secrets_key.or(file.secrets_key).or_else(credential);
         let sealing = Arc::new(secrets_key.as_deref().map(Sealing::load).transpose()?.unwrap_or_default());
         let log_format = flags.log_format.or(file.log_format).unwrap_or_default();
-        let init = flags.init || file.init.unwrap_or(false);
-        let sync = !flags.no_sync;
+        let memory = memory(flags.memory_mib.or(file.memory_mib))?;
         Ok(Config {
             id,
             listen,
@@ -328,10 +334,11 @@ impl Config {
             reserve_bytes: flags.reserve_mib.or(file.reserve_mib).unwrap_or(RESERVE_MIB).saturating_mul(1 << 20),
             session_lease: session_lease(flags.session_lease_s.or(file.session_lease_s))?,
             upgrade_hold: Duration::from_secs(flags.upgrade_hold_s.or(file.upgrade_hold_s).unwrap_or(UPGRADE_HOLD_S)),
-            checkpoint_log_bytes: checkpoint_log_bytes(flags.checkpoint_log_mib.or(file.checkpoint_log_mib))?,
-            init,
+            checkpoint_log_bytes: checkpoint_log_bytes(flags.checkpoint_log_mib.or(file.checkpoint_log_mib), memory)?,
+            memory,
+            init: flags.init || file.init.unwrap_or(false),
             skip_entry: flags.skip_entry,
-            sync,
+            sync: !flags.no_sync,
             insecure: tls.is_none() && !is_loopback,
             tls,
             sealing,
@@ -347,8 +354,16 @@ fn credential() -> Option<PathBuf> {
     path.exists().then_some(path)
 }
 
-fn checkpoint_log_bytes(mib: Option<u64>) -> Result<u64, MetadError> {
-    match mib.unwrap_or(CHECKPOINT_LOG_MIB) {
+fn memory(mib: Option<u64>) -> Result<Memory, MetadError> {
+    let (least, most) = MEMORY_MIB_RANGE.into_inner();
+    match mib.unwrap_or(MEMORY_MIB) {
+        mib if MEMORY_MIB_RANGE.contains(&mib) => Ok(Memory(mib << 20)),
+        mib => refuse(format!("memory-mib must be {least} to {most}, and is {mib}")),
+    }
+}
+
+fn checkpoint_log_bytes(mib: Option<u64>, memory: Memory) -> Result<u64, MetadError> {
+    match mib.unwrap_or(CHECKPOINT_LOG_MIB.min(memory.log_mib())) {
         mib @ 1..=CHECKPOINT_LOG_MIB_MAX => Ok(mib << 20),
         _ => refuse(format!("checkpoint-log-mib must be 1 to {CHECKPOINT_LOG_MIB_MAX}")),
     }

@@ -24,6 +24,23 @@ fn file(text: &str) -> tempfile::NamedTempFile {
 const GOOD: [&str; 6] = ["--id", "1", "--peers", "1=127.0.0.1:7001,2=127.0.0.1:7002", "--data-dir", "/tmp/x"];
 
 #[test]
+fn the_memory_has_a_range_and_sizes_the_log_unless_that_is_set() {
+    let sizes = |memory_mib, checkpoint_log_mib| {
+        let (id, data_dir, listen) = (Some(1), Some("d".into()), Some("127.0.0.1:1".to_owned()));
+        let config = Config::load(Flags { id, data_dir, listen, memory_mib, checkpoint_log_mib, ..Flags::default() });
+        config
+            .map(|config| (config.memory.0 >> 20, config.checkpoint_log_bytes >> 20))
+            .map_err(|error| error.one_line())
+    };
+    assert_eq!(sizes(None, None), Ok((2048, 64)));
+    assert_eq!(sizes(Some(256), None), Ok((256, 8)));
+    assert_eq!(sizes(Some(256), Some(100)), Ok((256, 100)));
+    for wrong in [0, 255, u64::MAX] {
+        assert!(sizes(Some(wrong), None).is_err_and(|why| why.contains("memory-mib must be 256 to")));
+    }
+}
+
+#[test]
 fn peers_give_listen_and_advertise() {
     let config = Config::load(flags(&GOOD)).expect("good");
     assert_eq!((config.listen.as_str(), config.advertise.as_str()), ("127.0.0.1:7001", "127.0.0.1:7001"));

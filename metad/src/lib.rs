@@ -13,6 +13,7 @@ pub mod error;
 pub mod fitness;
 pub mod identity;
 pub mod log_throttle;
+pub mod memory;
 pub mod metrics;
 pub mod page;
 pub mod parts;

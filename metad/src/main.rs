@@ -51,8 +51,9 @@ fn run(flags: Flags) -> Result<(), MetadError> {
     start_logging(config.log_format);
     abort_on_panic();
     keep_to_ourselves();
-    // Before any thread starts, because threads inherit the priority.
+    // Before any thread starts, because threads inherit the priority, and each would get an arena.
     metad::priority::raise();
+    metad::memory::share_one_arena();
     if rustls::crypto::aws_lc_rs::default_provider().install_default().is_err() {
         return Err(MetadError::Tls("a provider is installed already".to_owned()));
     }

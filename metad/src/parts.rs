@@ -83,7 +83,8 @@ impl Parts {
             session_rate: SessionRate::default(),
             audit: audit.clone(),
         };
-        let (addr, verifier) = (config.advertise.clone(), Arc::new(Verifier::new(node.clone())));
+        let verifier = Arc::new(Verifier::new(node.clone(), room.clone(), config.memory));
+        let addr = config.advertise.clone();
         let upkeep = UpkeepService {
             owners: owners.clone(),
             node: node.clone(),

@@ -8,6 +8,8 @@ use metad::identity::{ClusterId, Identity};
 use metad::store::blocks::{BlockReader, BlockWriter};
 use metad::store::checkpoint::{self, Head, Reader};
 use metad::store::journal::{self, Journal, Span};
+use metad::store::packed::{Packer, Unpacker};
+use metad::store::run::Format;
 use rand::Rng;
 use rand::rngs::StdRng;
 use std::collections::BTreeMap;
@@ -24,15 +26,20 @@ fn changes(random: &mut StdRng) -> Changes {
     (0..random.random_range(0..6)).map(|_| change(random)).collect()
 }
 
+fn format(random: &mut StdRng) -> Format {
+    if random.random() { Format::Plain } else { Format::Compressed }
+}
+
 #[test]
 fn the_journal_of_a_drain() {
     let dir = scratch();
-    let write = |span, changes: &Changes| {
-        journal::write(dir.path(), span, changes).expect("writes");
+    let write = |span, format, changes: &Changes| {
+        journal::write(dir.path(), span, format, changes).expect("writes");
         fs::read(dir.path().join("journal")).expect("reads")
     };
-    let valid =
-        |random: &mut StdRng| write(Span { from_index: random.random(), to_index: random.random() }, &changes(random));
+    let valid = |random: &mut StdRng| {
+        write(Span { from_index: random.random(), to_index: random.random() }, format(random), &changes(random))
+    };
     let read = |bytes: &[u8]| {
         fs::write(dir.path().join("journal"), bytes).expect("writes");
         let found = Journal::find(dir.path()).map_err(|error| error.to_string())?.expect("it is there");
@@ -42,23 +49,24 @@ fn the_journal_of_a_drain() {
             Ok(())
         });
         all.map_err(|error| error.to_string())?;
-        Ok(write(found.span, &changes))
+        Ok(write(found.span, found.format, &changes))
     };
-    Decoder { name: "journal", law: Law::Guarded, cases: 250, valid: &valid, read: &read }.run();
+    Decoder { name: "journal", law: Law::Guarded, cases: 400, valid: &valid, read: &read }.run();
 }
 
 #[test]
 fn a_checkpoint() {
     let dir = scratch();
     let path = dir.path().join("c");
-    let write = |head: &Head, pairs: BTreeMap<Bytes, Bytes>| {
-        checkpoint::write(&path, head, pairs.into_iter().map(Ok), |_| {}).expect("writes");
+    let write = |head: &Head, format, pairs: BTreeMap<Bytes, Bytes>| {
+        checkpoint::write(&path, head, format, pairs.into_iter().map(Ok), |_| {}).expect("writes");
         fs::read(&path).expect("reads")
     };
     let valid = |random: &mut StdRng| {
         let head = Head { index: random.random(), meta: some_bytes(random) };
+        let format = format(random);
         let pairs = (0..random.random_range(0..6)).map(|_| (some_bytes(random), some_bytes(random)));
-        write(&head, pairs.collect())
+        write(&head, format, pairs.collect())
     };
     let read = |bytes: &[u8]| {
         fs::write(&path, bytes).expect("writes");
@@ -72,9 +80,36 @@ fn a_checkpoint() {
             pairs.insert(key, value);
         }
         assert_eq!((good, &reader.head), (bytes.len() as u64, &verified));
-        Ok(write(&verified, pairs))
+        Ok(write(&verified, reader.format, pairs))
     };
-    Decoder { name: "checkpoint", law: Law::Guarded, cases: 250, valid: &valid, read: &read }.run();
+    Decoder { name: "checkpoint", law: Law::Guarded, cases: 400, valid: &valid, read: &read }.run();
+}
+
+fn packer(changes: impl IntoIterator<Item = (Bytes, Option<Bytes>)>) -> Packer {
+    let mut packer = Packer::default();
+    changes.into_iter().for_each(|(key, value)| packer.push(&key, value.as_deref()));
+    packer
+}
+
+fn repacker(unpacker: std::io::Result<Unpacker>) -> Result<Packer, String> {
+    let mut unpacker = unpacker.map_err(|error| error.to_string())?;
+    let changes: Result<Vec<_>, _> = std::iter::from_fn(|| unpacker.next_change().transpose()).collect();
+    changes.map(packer).map_err(|error| error.to_string())
+}
+
+/// In a file, a checksum keeps damage from this decoder.
+#[test]
+fn a_compressed_block() {
+    let valid = |random: &mut StdRng| packer(changes(random)).take().expect("packs");
+    let read = |bytes: &[u8]| Ok(repacker(Unpacker::new(bytes))?.take().expect("packs"));
+    Decoder { name: "packed", law: Law::Normal, cases: 2000, valid: &valid, read: &read }.run();
+}
+
+#[test]
+fn the_content_of_a_compressed_block() {
+    let valid = |random: &mut StdRng| packer(changes(random)).take_content();
+    let read = |bytes: &[u8]| Ok(repacker(Unpacker::of_content(Bytes::copy_from_slice(bytes)))?.take_content());
+    Decoder { name: "packed-content", law: Law::Normal, cases: 2000, valid: &valid, read: &read }.run();
 }
 
 #[test]

@@ -17,6 +17,7 @@ use metad::boot::{Host, Node};
 use metad::config::{Config, LogFormat};
 use metad::error::Fatal;
 use metad::identity::Identity;
+use metad::memory::Memory;
 use metad::parts::Parts;
 use metad::raft::channel::PEER_MESSAGE_BYTES_MAX;
 use metad::raft::dial::Dial;
@@ -172,6 +173,7 @@ impl Machine {
             admin_listen: None,
             log_format: LogFormat::Human,
             rpc_threads: 1,
+            memory: Memory::default(),
             checkpoint_log_bytes: LOG_CHUNK_BYTES,
             reserve_bytes: 0,
             session_lease: Duration::from_secs(60),
@@ -284,7 +286,7 @@ impl Host for Boot {
         Some(self.disk.clone())
     }
 
-    fn state_options(&self) -> DurableOptions {
+    fn state_options(&self, _: Memory) -> DurableOptions {
         DurableOptions { cache_bytes: 4 << 20, ..DurableOptions::default() }
     }
 

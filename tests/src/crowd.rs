@@ -1,6 +1,8 @@
 //! Creates and removes very many files through the client library, without a mount: load for a cluster, and large
 //! states.
 
+pub mod varied;
+
 use crate::admin;
 use futures::StreamExt;
 use holdfast::config::MetaConfig;
@@ -19,13 +21,13 @@ pub fn name(number: usize) -> String {
 }
 
 /// Runs `work` with a client in a new session.
-fn with_client<F: Future<Output = ()>>(meta: &str, work: impl FnOnce(MetaClient) -> F) {
+pub fn with_client<F: Future>(meta: &str, work: impl FnOnce(MetaClient) -> F) -> F::Output {
     let url = MetaUrl::from_arg_or_env(Some(meta)).expect("META");
     admin::runtime().block_on(async {
         let client = MetaClient::connect(MetaConfig::new(&url, None)).await.expect("connects");
         client.open_session(url.volume().expect("volume"), "test", "none").await.expect("opens");
-        work(client).await;
-    });
+        work(client).await
+    })
 }
 
 /// Creates files with these numbers in a directory.

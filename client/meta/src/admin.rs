@@ -12,8 +12,9 @@ use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
-/// The node writes its whole state, at 64 MiB/s at most.
-const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// A checkpoint takes as long as the state needs. It is waited for until the node is silent for this long.
+const CHECKPOINT_SILENCE: Duration = Duration::from_secs(60);
+const CHECKPOINT_POLL: Duration = Duration::from_secs(1);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 const CHANGE_PAUSE: Duration = Duration::from_millis(200);
@@ -63,12 +64,37 @@ pub async fn cluster_status(config: &MetaConfig) -> Vec<NodeView> {
 /// # Errors
 /// The reason why it made none.
 pub async fn make_checkpoint(config: &MetaConfig, addr: &str) -> Result<pb::CheckpointReply, String> {
+    make_checkpoint_showing(config, addr, |_| {}).await
+}
+
+/// The same, with the node's status every second.
+///
+/// # Errors
+/// The reason why it made none.
+pub async fn make_checkpoint_showing(
+    config: &MetaConfig,
+    addr: &str,
+    show: impl Fn(&pb::NodeStatus),
+) -> Result<pb::CheckpointReply, String> {
     let asked = async {
         let mut admin = connect(config, addr).await?;
         let answer = admin.checkpoint(pb::CheckpointRequest {}).await.map_err(|status| refused(&status).to_string())?;
         Ok(answer.into_inner())
     };
-    tokio::time::timeout(CHECKPOINT_TIMEOUT, asked).await.unwrap_or_else(|_| Err("does not answer".to_owned()))
+    let silence = async {
+        let mut heard = Instant::now();
+        while heard.elapsed() < CHECKPOINT_SILENCE {
+            tokio::time::sleep(CHECKPOINT_POLL).await;
+            if let Ok(status) = ask(config, addr).await {
+                show(&status);
+                heard = Instant::now();
+            }
+        }
+    };
+    tokio::select! {
+        made = asked => made,
+        () = silence => Err("does not answer".to_owned()),
+    }
 }
 
 /// One row per node, sorted by id. Unreachable addresses come last.

@@ -1,20 +1,28 @@
 //! Verifies a whole cluster: every node checks its own state at the same log index, and the states are compared.
+//! All nodes hold their states at once, and then check them one after the other.
 
-use crate::admin::{NodeView, cluster_status, connect, no_leader};
+use crate::admin::{Admin, NodeView, cluster_status, connect, leader_of, no_leader};
 use crate::config::MetaConfig;
 use crate::transport::channel::describe;
+use futures::channel::mpsc;
 use futures::future::join_all;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
-use tonic::{Code, Response};
+use tonic::{Code, Response, Status, Streaming};
 
 /// How many entries ahead of the nodes the index of the comparison is. 0 fits an idle cluster. A busy cluster must
 /// reach the index after all nodes have begun to wait for it, and before they give up.
 const LEADS: [u64; 5] = [0, 16, 128, 1024, 8192];
 const PAUSE: Duration = Duration::from_millis(100);
+/// How long the nodes may take to meet at one log index, if the timeout is longer than twice this.
+const MEETING_MAX: Duration = Duration::from_secs(300);
+const LATE: &str = "has not finished in time; raise --timeout";
+
+/// Learns which node is checking its state, and how many records that node has read.
+pub type Show<'a> = &'a (dyn Fn(u64, u64) + Sync);
 
 /// A node, and the result of its own check.
 #[derive(Clone, Debug)]
@@ -44,43 +52,147 @@ pub enum Agreement {
 /// # Errors
 /// Unavailable, if no node answers. Failed, if this client may not verify them.
 pub async fn cluster_verify(config: &MetaConfig, timeout: Duration) -> Result<(Vec<Verified>, Agreement), ClientError> {
-    let deadline = Instant::now() + timeout;
+    cluster_verify_showing(config, timeout, &|_, _| {}).await
+}
+
+/// The same, with progress.
+///
+/// # Errors
+/// As `cluster_verify`.
+pub async fn cluster_verify_showing(
+    config: &MetaConfig,
+    timeout: Duration,
+    show: Show<'_>,
+) -> Result<(Vec<Verified>, Agreement), ClientError> {
+    let (deadline, meet_by) = (Instant::now() + timeout, Instant::now() + MEETING_MAX.min(timeout / 2));
+    let mut has_old_node = false;
     for lead in LEADS.iter().cycle() {
         let views = cluster_status(config).await;
         let newest =
             views.iter().filter_map(|view| view.status.as_ref().ok()).map(|s| s.applied.max(s.committed)).max();
         let Some(newest) = newest else { return Err(ClientError::Unavailable(no_leader(&views))) };
-        let nodes = join_all(views.iter().map(|view| ask(config, view, newest + lead, deadline))).await;
-        let nodes = nodes.into_iter().collect::<Result<Vec<_>, _>>()?;
-        let agreement = compare(&nodes);
-        if agreement != Agreement::Unknown || Instant::now() + PAUSE >= deadline {
-            return Ok((nodes, agreement));
+        let (at, is_last) = (newest + lead, Instant::now() >= meet_by);
+        let answers = if has_old_node {
+            Some(join_all(views.iter().map(|view| until(deadline, ask(config, view, at)))).await)
+        } else {
+            let held = join_all(views.iter().map(|view| until(deadline, hold(config, view, at)))).await;
+            has_old_node = held.iter().any(|held| has_code(held, Code::Unimplemented));
+            let is_refused = held.iter().any(|held| has_code(held, Code::PermissionDenied));
+            match !has_old_node && (is_last || is_refused || have_met(&views, &held)) {
+                true => Some(check_in_turn(&views, held, deadline, show).await),
+                false => None,
+            }
+        };
+        if let Some(answers) = answers {
+            let nodes = views.iter().zip(answers).map(verified).collect::<Result<Vec<_>, _>>()?;
+            let agreement = compare(&nodes);
+            if agreement != Agreement::Unknown || Instant::now() >= meet_by {
+                return Ok((nodes, agreement));
+            }
         }
         tokio::time::sleep(PAUSE).await;
     }
     unreachable!("a cycle has no end")
 }
 
-/// Err: the node refuses to be asked by this client.
-async fn ask(config: &MetaConfig, view: &NodeView, at: u64, deadline: Instant) -> Result<Verified, ClientError> {
-    let addr = view.addr.clone();
-    let status = match &view.status {
-        Ok(status) => status,
-        Err(why) => return Ok(Verified { addr, id: 0, reachable: false, answer: Err(why.clone()) }),
-    };
-    let asked = async {
-        let mut admin = connect(config, &addr).await?;
-        Ok(admin.verify(pb::VerifyRequest { at }).await)
-    };
-    let answer = match tokio::time::timeout_at(deadline, asked).await {
-        Ok(Ok(Err(status))) if status.code() == Code::PermissionDenied => {
-            return Err(ClientError::Failed(describe(&status)));
+fn has_code<T>(answer: &Result<T, Status>, code: Code) -> bool {
+    answer.as_ref().is_err_and(|status| status.code() == code)
+}
+
+async fn until<T>(deadline: Instant, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    tokio::time::timeout_at(deadline, call).await.unwrap_or_else(|_| Err(Status::deadline_exceeded(LATE)))
+}
+
+async fn reach(config: &MetaConfig, view: &NodeView) -> Result<Admin, Status> {
+    view.status.as_ref().map_err(Status::unavailable)?;
+    connect(config, &view.addr).await.map_err(Status::unavailable)
+}
+
+/// Nodes of version 0.2 hold and check their state in one call.
+async fn ask(config: &MetaConfig, view: &NodeView, at: u64) -> Result<pb::VerifyReply, Status> {
+    reach(config, view).await?.verify(pb::VerifyRequest { at }).await.map(Response::into_inner)
+}
+
+/// A node holds its state at one log index for as long as this lives.
+struct Held {
+    applied: u64,
+    steps: mpsc::UnboundedSender<pb::VerifyStep>,
+    progress: Streaming<pb::VerifyProgress>,
+}
+
+impl Held {
+    /// Sends a step, and returns the next message.
+    async fn step(&mut self, step: pb::VerifyStep) -> Result<pb::VerifyProgress, Status> {
+        // If the call has ended, the answer says why.
+        drop(self.steps.unbounded_send(step));
+        self.next().await
+    }
+
+    async fn next(&mut self) -> Result<pb::VerifyProgress, Status> {
+        self.progress.message().await?.ok_or_else(|| Status::unavailable("ended without a report"))
+    }
+
+    async fn check(mut self, known: Option<pb::VerifyReply>, show: impl Fn(u64)) -> Result<pb::VerifyReply, Status> {
+        show(0);
+        let mut progress = self.step(pb::VerifyStep { at: 0, known }).await?;
+        loop {
+            match progress.reply {
+                Some(reply) => return Ok(reply),
+                None => show(progress.read),
+            }
+            progress = self.next().await?;
         }
-        Ok(Ok(answer)) => answer.map(Response::into_inner).map_err(|status| describe(&status)),
-        Ok(Err(why)) => Err(why),
-        Err(_) => Err("has not finished in time; raise --timeout".to_owned()),
-    };
-    Ok(Verified { addr: addr.clone(), id: status.id, reachable: true, answer })
+    }
+}
+
+async fn hold(config: &MetaConfig, view: &NodeView, at: u64) -> Result<Held, Status> {
+    let (steps, sent) = mpsc::unbounded();
+    let progress = reach(config, view).await?.verify_in_turn(sent).await?.into_inner();
+    let mut held = Held { applied: 0, steps, progress };
+    held.applied = held.step(pb::VerifyStep { at, known: None }).await?.applied;
+    Ok(held)
+}
+
+/// Whether all reachable nodes hold the state of one log index.
+fn have_met(views: &[NodeView], held: &[Result<Held, Status>]) -> bool {
+    let reachable = views.iter().zip(held).filter(|(view, _)| view.status.is_ok());
+    let indexes: Option<BTreeSet<u64>> = reachable.map(|(_, held)| Some(held.as_ref().ok()?.applied)).collect();
+    indexes.is_some_and(|indexes| indexes.len() == 1)
+}
+
+/// Returns the answers in the order of `views`. Only the first node has to look for problems, if the others have its
+/// digest. So the leader comes last.
+async fn check_in_turn(
+    views: &[NodeView],
+    held: Vec<Result<Held, Status>>,
+    deadline: Instant,
+    show: Show<'_>,
+) -> Vec<Result<pb::VerifyReply, Status>> {
+    let id_of = |at: usize| views[at].status.as_ref().map_or(0, |status| status.id);
+    let mut turns: Vec<_> = held.into_iter().enumerate().collect();
+    turns.sort_by_key(|(at, _)| leader_of(views).is_some_and(|leader| leader.id == id_of(*at)));
+    let (mut answers, mut known) = (BTreeMap::new(), None);
+    for (at, held) in turns {
+        let answer = match held {
+            Ok(held) => until(deadline, held.check(known.clone(), |read| show(id_of(at), read))).await,
+            Err(status) => Err(status),
+        };
+        known = answer.as_ref().ok().filter(|reply| reply.problem_count == 0).cloned().or(known);
+        answers.insert(at, answer);
+    }
+    answers.into_values().collect()
+}
+
+/// Err: the node refuses to be asked by this client.
+fn verified((view, answer): (&NodeView, Result<pb::VerifyReply, Status>)) -> Result<Verified, ClientError> {
+    let addr = view.addr.clone();
+    match (&view.status, answer) {
+        (Err(why), _) => Ok(Verified { addr, id: 0, reachable: false, answer: Err(why.clone()) }),
+        (_, Err(status)) if status.code() == Code::PermissionDenied => Err(ClientError::Failed(describe(&status))),
+        (Ok(node), answer) => {
+            Ok(Verified { addr, id: node.id, reachable: true, answer: answer.map_err(|status| describe(&status)) })
+        }
+    }
 }
 
 /// Two different states at the same index are proof. Equality needs the answers of all reachable nodes.

@@ -1,28 +1,24 @@
-//! A checkpoint: the whole state at one log index, in one file of checksummed blocks.
+//! A checkpoint: the whole state at one log index, in one file. It is a run (run.rs) without deletions.
 //!
 //! ```text
-//!   block 0    "HFCKPT01" | index u64 LE | meta: opaque, raft's
-//!   blocks     01 | pairs: key len u32 LE | value len u32 LE | key | value         ascending, over the whole file
-//!   last block 02 | pairs u64 LE
+//!   head   "HFCKPT01" if plain, "HFCKPT02" if compressed | index u64 LE | meta: opaque, raft's
 //! ```
 
-use super::blocks::{BlockReader, BlockWriter, damaged};
-use bytes::{Buf, BufMut, Bytes};
+use super::blocks::damaged;
+use super::run::{self, Format};
+use bytes::{Buf, Bytes};
 use holdfast_proto::crash_points::{Point, crash_point};
 use std::fs::File;
-use std::io::{self, BufReader, Seek, SeekFrom};
+use std::io;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 
-const MAGIC: &[u8; 8] = b"HFCKPT01";
-const PAIRS: u8 = 1;
-const END: u8 = 2;
-/// A block ends when it has this many bytes.
-const BLOCK_BYTES: usize = 1 << 20;
-/// Bytes between two write-backs. The log shares the disk and the filesystem's journal, so its sync must never wait for
-/// more than this.
-const WRITE_BACK_BYTES: u64 = 1 << 20;
-const READ_BUFFER_BYTES: usize = 1 << 20;
+const fn magic(format: Format) -> &'static [u8; 8] {
+    match format {
+        Format::Plain => b"HFCKPT01",
+        Format::Compressed => b"HFCKPT02",
+    }
+}
 
 /// The head of a checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,57 +40,32 @@ pub type Pair = (Bytes, Bytes);
 pub fn write(
     path: &Path,
     head: &Head,
+    format: Format,
     pairs: impl Iterator<Item = io::Result<Pair>>,
     mut pace: impl FnMut(u64),
 ) -> io::Result<u64> {
     crash_point(Point::CheckpointWrite);
-    let mut out = BlockWriter::new(File::create(path)?);
-    out.put(&[&MAGIC[..], &head.index.to_le_bytes(), &head.meta].concat())?;
-    let (mut block, mut pair_count, mut written_back) = (vec![PAIRS], 0_u64, 0);
+    let head = [&magic(format)[..], &head.index.to_le_bytes(), &head.meta].concat();
+    let mut out = run::Writer::new(File::create(path)?, &head, format)?;
     for pair in pairs {
-        let (key, value) = pair?;
-        block.put_u32_le(key.len() as u32);
-        block.put_u32_le(value.len() as u32);
-        block.put_slice(&key);
-        block.put_slice(&value);
-        pair_count += 1;
-        if block.len() >= BLOCK_BYTES {
-            out.put(&block)?;
-            block.truncate(1);
-            if out.bytes - written_back >= WRITE_BACK_BYTES {
-                write_back(out.get_ref(), written_back, out.bytes)?;
-                written_back = out.bytes;
-                pace(written_back);
-            }
+        let ((key, value), before) = (pair?, out.written_back);
+        out.push(&key, Some(&value))?;
+        if out.written_back > before {
+            pace(out.written_back);
         }
     }
-    if block.len() > 1 {
-        out.put(&block)?;
-    }
-    out.put(&[&[END][..], &pair_count.to_le_bytes()].concat())?;
+    let (file, len) = out.finish()?;
     crash_point(Point::CheckpointWritten);
-    out.get_ref().sync_all()?;
+    file.sync_all()?;
     crash_point(Point::CheckpointSynced);
-    Ok(out.bytes)
-}
-
-/// Writes these bytes back to the disk and waits for it: sync_file_range(2). This makes nothing durable. But it does
-/// not commit the filesystem's journal, for which every writer of the disk would have to wait.
-pub fn write_back(file: &File, from: u64, to: u64) -> io::Result<()> {
-    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
-    // SAFETY: takes no pointers.
-    let done = unsafe { libc::sync_file_range(file.as_raw_fd(), from as i64, (to - from) as i64, flags) };
-    if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    Ok(len)
 }
 
 /// Reads pairs one by one. Each comes from a block with a correct checksum. Only the end proves that the file is whole.
 pub struct Reader {
-    blocks: BlockReader<BufReader<File>>,
+    run: run::Reader,
     pub head: Head,
-    block: Bytes,
-    pair_count: u64,
-    last_key: Option<Bytes>,
-    ended: bool,
+    pub format: Format,
 }
 
 impl Reader {
@@ -103,20 +74,16 @@ impl Reader {
     /// # Errors
     /// `InvalidData` if the file is no checkpoint or its head is damaged.
     pub fn open(file: &File) -> io::Result<Reader> {
-        let mut file = file.try_clone()?;
-        file.seek(SeekFrom::Start(0))?;
-        let mut blocks = BlockReader::new(BufReader::with_capacity(READ_BUFFER_BYTES, file));
-        let mut first = blocks.next_block()?.ok_or_else(|| damaged("the file is empty"))?;
-        if first.len() < MAGIC.len() + 8 || first.split_to(MAGIC.len())[..] != MAGIC[..] {
-            return Err(damaged("not a checkpoint of this version"));
-        }
-        let head = Head { index: first.get_u64_le(), meta: first };
-        Ok(Reader { blocks, head, block: Bytes::new(), pair_count: 0, last_key: None, ended: false })
+        let (mut head, run) = run::Reader::open(file)?;
+        let format = [Format::Plain, Format::Compressed].into_iter().find(|format| head.starts_with(magic(*format)));
+        let format = format.filter(|_| head.len() >= 16).ok_or_else(|| damaged("not a checkpoint of this version"))?;
+        head.advance(8);
+        Ok(Reader { run, head: Head { index: head.get_u64_le(), meta: head }, format })
     }
 
     /// Bytes read so far.
     pub fn bytes(&self) -> u64 {
-        self.blocks.bytes
+        self.run.bytes()
     }
 
     /// The next pair; None at the end.
@@ -124,46 +91,11 @@ impl Reader {
     /// # Errors
     /// `InvalidData` where it is damaged.
     pub fn next_pair(&mut self) -> io::Result<Option<Pair>> {
-        while self.block.is_empty() {
-            if self.ended {
-                return Ok(None);
-            }
-            let mut block = self.blocks.next_block()?.ok_or_else(|| damaged("the file ends early"))?;
-            match if block.is_empty() { 0 } else { block.get_u8() } {
-                PAIRS => self.block = block,
-                END => return self.check_end(block).map(|()| None),
-                kind => return Err(damaged(format!("a block of kind {kind}"))),
-            }
+        match self.run.next_change()? {
+            Some((_, None)) => Err(damaged("a checkpoint has no deletions")),
+            change => Ok(change.and_then(|(key, value)| Some((key, value?)))),
         }
-        let pair = take_pair(&mut self.block)?;
-        if self.last_key.as_ref().is_some_and(|last| *last >= pair.0) {
-            return Err(damaged("keys do not ascend"));
-        }
-        self.last_key = Some(pair.0.clone());
-        self.pair_count += 1;
-        Ok(Some(pair))
     }
-
-    fn check_end(&mut self, mut block: Bytes) -> io::Result<()> {
-        let whole = block.len() == 8 && block.get_u64_le() == self.pair_count;
-        if !whole || self.blocks.next_block()?.is_some() {
-            return Err(damaged("the end does not fit the file"));
-        }
-        self.ended = true;
-        Ok(())
-    }
-}
-
-fn take_pair(block: &mut Bytes) -> io::Result<Pair> {
-    let short = || damaged("a pair is cut");
-    if block.len() < 8 {
-        return Err(short());
-    }
-    let (key_len, value_len) = (block.get_u32_le() as usize, block.get_u32_le() as usize);
-    if block.len() < key_len.saturating_add(value_len) {
-        return Err(short());
-    }
-    Ok((block.split_to(key_len), block.split_to(value_len)))
 }
 
 /// Reads the whole file, from the disk if the kernel allows it.
@@ -184,9 +116,7 @@ pub fn verify(file: &File) -> io::Result<Head> {
 /// # Errors
 /// The disk failed.
 pub fn good_bytes(file: &File) -> io::Result<u64> {
-    let mut file = file.try_clone()?;
-    file.seek(SeekFrom::Start(0))?;
-    let mut blocks = BlockReader::new(BufReader::with_capacity(READ_BUFFER_BYTES, file));
+    let mut blocks = run::blocks_of(file)?;
     loop {
         match blocks.next_block() {
             Ok(Some(_)) => {}
@@ -211,18 +141,24 @@ mod tests {
         (0..count).map(|n| (Bytes::from(n.to_be_bytes().to_vec()), Bytes::from(vec![n as u8; n as usize]))).collect()
     }
 
-    fn written(dir: &Path, pairs: &BTreeMap<Bytes, Bytes>) -> PathBuf {
+    fn written(dir: &Path, format: Format, pairs: &BTreeMap<Bytes, Bytes>) -> PathBuf {
         let path = dir.join("c");
-        let len = write(&path, &head(), pairs.clone().into_iter().map(Ok), |_| {}).expect("writes");
+        let len = write(&path, &head(), format, pairs.clone().into_iter().map(Ok), |_| {}).expect("writes");
         assert_eq!(std::fs::metadata(&path).expect("is there").len(), len);
         path
     }
 
     #[test]
     fn what_is_written_is_read_back_over_many_blocks() {
+        let (plain, compressed) = (read_back(Format::Plain), read_back(Format::Compressed));
+        assert!(compressed < plain / 10, "{compressed} and {plain} bytes");
+    }
+
+    /// Returns the file's length.
+    fn read_back(format: Format) -> u64 {
         let dir = tempfile::tempdir().expect("temp dir");
         let pairs = pairs(3000);
-        let file = File::open(written(dir.path(), &pairs)).expect("opens");
+        let file = File::open(written(dir.path(), format, &pairs)).expect("opens");
         assert_eq!(verify(&file).expect("whole"), head());
         assert_eq!(good_bytes(&file).expect("reads"), file.metadata().expect("len").len());
         let mut reader = Reader::open(&file).expect("opens");
@@ -230,13 +166,18 @@ mod tests {
         while let Some((key, value)) = reader.next_pair().expect("whole") {
             read.insert(key, value);
         }
-        assert_eq!(read, pairs);
+        assert_eq!((read, reader.format), (pairs, format));
+        reader.bytes()
     }
 
     #[test]
     fn every_flipped_byte_and_every_cut_is_found() {
+        [Format::Plain, Format::Compressed].into_iter().for_each(finds_damage);
+    }
+
+    fn finds_damage(format: Format) {
         let dir = tempfile::tempdir().expect("temp dir");
-        let path = written(dir.path(), &pairs(6));
+        let path = written(dir.path(), format, &pairs(6));
         let whole = std::fs::read(&path).expect("reads");
         for at in 0..whole.len() {
             let mut bad = whole.clone();
@@ -255,7 +196,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("temp dir");
         let path = dir.path().join("c");
         let twice = [("b", "1"), ("b", "2")].map(|(key, value)| Ok((Bytes::from(key), Bytes::from(value))));
-        write(&path, &head(), twice.into_iter(), |_| {}).expect("writes");
+        write(&path, &head(), Format::Compressed, twice.into_iter(), |_| {}).expect("writes");
         assert!(verify(&File::open(&path).expect("opens")).is_err());
     }
 
@@ -264,7 +205,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("temp dir");
         let path = dir.path().join("c");
         let failing = std::iter::once(Err(damaged("the source")));
-        assert!(write(&path, &head(), failing, |_| {}).is_err());
+        assert!(write(&path, &head(), Format::Compressed, failing, |_| {}).is_err());
         assert!(verify(&File::open(&path).expect("opens")).is_err());
     }
 }

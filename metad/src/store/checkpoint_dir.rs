@@ -5,22 +5,25 @@
 //! damaged is the checkpoint copied from the image.
 //!
 //! ```text
-//!   <index>.ckpt         checkpoint.rs; verified before it got its name; the newest two are kept
-//!   <from>-<to>.redo     journal.rs: a drained generation, kept until a checkpoint contains it
+//!   <index>.ckpt         checkpoint.rs; verified before it got its name; the newest two at most are kept
+//!   <from>-<to>.redo     journal_chain.rs: drained generations, kept until a checkpoint contains them
 //!   *.part               being written or received
 //!   *.damaged            set aside
 //! ```
 
 use super::checkpoint::{self, Head, Pair, Reader};
 use super::image_dir::io_error;
-use super::journal::{Journal, Span, sync_dir};
+use super::journal::{Span, sync_dir};
+use super::journal_chain::{self, Chain, Kept};
 use super::merge::{Merge, Source};
+use super::run::Format;
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_rules::store::{KvRead, StoreError};
 use std::fs::{self, File};
 use std::io;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// Checkpoints that are kept. The older one is needed if the newest turns out to be damaged; the log is kept for it.
@@ -38,20 +41,22 @@ pub struct Stored {
 
 pub struct CheckpointDir {
     dir: PathBuf,
+    /// Bytes so far of the checkpoint that is being made. 0: none is.
+    pub written: AtomicU64,
+    /// A follower needs a newer checkpoint than there is.
+    pub is_wanted: AtomicBool,
 }
 
 impl CheckpointDir {
-    /// Opens the directory and removes what an earlier run left unfinished. Journals beyond the image's index belong to
-    /// a lost image, and are removed too.
+    /// Opens the directory and removes what an earlier run left unfinished.
     ///
     /// # Errors
     /// The directory cannot be read or written.
-    pub fn open(dir: &Path, image_index: u64) -> Result<CheckpointDir, StoreError> {
-        let this = CheckpointDir { dir: dir.to_path_buf() };
+    pub fn open(dir: &Path) -> Result<CheckpointDir, StoreError> {
+        let this = CheckpointDir { dir: dir.to_path_buf(), written: 0.into(), is_wanted: false.into() };
         for path in this.files()? {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
-            let stale_journal = Span::of_file_name(&name).is_some_and(|span| span.to_index > image_index);
-            if stale_journal || (name.ends_with(".part") && !name.starts_with("receive-")) {
+            if name.ends_with(".part") && !name.starts_with("receive-") {
                 remove(&path)?;
             }
         }
@@ -80,8 +85,7 @@ impl CheckpointDir {
         for path in self.files()? {
             let name = path.file_name().and_then(|name| name.to_str());
             let Some(index) = name.and_then(|name| name.strip_suffix(".ckpt")?.parse().ok()) else { continue };
-            let bytes = fs::metadata(&path).map_err(|e| io_error("look at", &path, e))?.len();
-            found.push(Stored { index, bytes, path });
+            found.extend(length_of(&path)?.map(|bytes| Stored { index, bytes, path }));
         }
         found.sort_by_key(|stored| stored.index);
         Ok(found)
@@ -97,20 +101,29 @@ impl CheckpointDir {
         fs::rename(&stored.path, &aside).and_then(|()| sync_dir(&self.dir)).map_err(|e| io_error("move", &aside, e))
     }
 
-    /// The journals between two log indexes, in order. None if one is missing.
-    fn chain(&self, from: u64, to: u64) -> Result<Option<Vec<PathBuf>>, StoreError> {
-        let files = self.files()?;
-        let mut spans: Vec<(Span, PathBuf)> =
-            files.into_iter().filter_map(|path| Some((span_of(&path)?, path))).collect();
-        spans.sort_by_key(|(span, _)| (span.from_index, span.to_index));
-        let (mut at, mut chain) = (from, Vec::new());
-        for (span, path) in spans {
-            if span.from_index == at && span.to_index <= to {
-                at = span.to_index;
-                chain.push(path);
-            }
+    fn journals(&self) -> Result<Vec<Kept>, StoreError> {
+        let mut found = Vec::new();
+        for path in self.files()? {
+            let Some(span) = span_of(&path) else { continue };
+            found.extend(length_of(&path)?.map(|bytes| Kept { span, bytes, path }));
         }
-        Ok((at == to).then_some(chain))
+        Ok(found)
+    }
+
+    /// The journals from one log index to another, as far as none is missing.
+    ///
+    /// # Errors
+    /// The directory cannot be read.
+    pub fn chain(&self, from: u64, to: u64) -> Result<Chain, StoreError> {
+        Ok(Chain::between(self.journals()?, from, to))
+    }
+
+    /// Removes the journals beyond the image. They belong to a lost image, and their drains will be done again.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn remove_journals_after(&self, image_index: u64) -> Result<(), StoreError> {
+        self.journals()?.iter().filter(|kept| kept.span.to_index > image_index).try_for_each(|kept| remove(&kept.path))
     }
 
     /// Makes the checkpoint of `head` from the last one and the journals since. False if a journal is missing or
@@ -118,7 +131,7 @@ impl CheckpointDir {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn merge(&self, head: &Head) -> Result<bool, StoreError> {
+    pub fn merge(&self, head: &Head, format: Format) -> Result<bool, StoreError> {
         let base = self.stored()?.pop();
         if base.as_ref().is_some_and(|stored| stored.index >= head.index) {
             return Ok(true);
@@ -128,9 +141,11 @@ impl CheckpointDir {
             // Both are 0. Nobody can tell whether the first log entry is in the image already.
             return Ok(false);
         }
-        let Some(chain) = self.chain(base_index, head.index)? else { return Ok(false) };
-        let merged = open_sources(base.as_ref(), &chain).and_then(Merge::new);
-        match merged.and_then(|pairs| self.write(head, pairs)) {
+        let chain = self.chain(base_index, head.index)?;
+        if chain.end != head.index {
+            return Ok(false);
+        }
+        match merged(base.as_ref(), &chain).and_then(|pairs| self.write(head, format, pairs)) {
             Ok(()) => Ok(true),
             Err(error) => self.give_up_base(base, error).map(|()| false),
         }
@@ -156,10 +171,11 @@ impl CheckpointDir {
     /// # Errors
     /// The disk failed, or the state cannot be read.
     pub fn copy(&self, head: &Head, view: &dyn KvRead) -> Result<(), StoreError> {
+        let format = Format::of(view)?;
         // A scan pushes pairs and a checkpoint pulls them, so a short queue connects the two.
-        let (send, receive) = std::sync::mpsc::sync_channel::<io::Result<Pair>>(4096);
+        let (send, receive) = std::sync::mpsc::sync_channel::<io::Result<Pair>>(256);
         std::thread::scope(|scope| {
-            let writer = scope.spawn(move || self.write(head, receive.into_iter()));
+            let writer = scope.spawn(move || self.write(head, format, receive.into_iter()));
             let scanned = view.scan(&[], &holdfast_rules::store::keys::STATE_END, &mut |key, value| {
                 let pair = (bytes::Bytes::copy_from_slice(key), bytes::Bytes::copy_from_slice(value));
                 if send.send(Ok(pair)).is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -176,9 +192,10 @@ impl CheckpointDir {
     }
 
     /// Writes a checkpoint, verifies it from the disk, and only then gives it its name.
-    fn write(&self, head: &Head, pairs: impl Iterator<Item = io::Result<Pair>>) -> io::Result<()> {
+    fn write(&self, head: &Head, format: Format, pairs: impl Iterator<Item = io::Result<Pair>>) -> io::Result<()> {
         let part = self.dir.join(format!("{:020}.part", head.index));
-        let written = self.write_part(&part, head, pairs);
+        let written = self.write_part(&part, head, format, pairs);
+        self.written.store(0, Ordering::Relaxed);
         if written.is_err() {
             // The file may have filled the disk. If it cannot be removed now, the next start does it.
             drop(fs::remove_file(&part));
@@ -186,13 +203,20 @@ impl CheckpointDir {
         written
     }
 
-    fn write_part(&self, part: &Path, head: &Head, pairs: impl Iterator<Item = io::Result<Pair>>) -> io::Result<()> {
+    fn write_part(
+        &self,
+        part: &Path,
+        head: &Head,
+        format: Format,
+        pairs: impl Iterator<Item = io::Result<Pair>>,
+    ) -> io::Result<()> {
         let started = Instant::now();
         let pace = |bytes: u64| {
+            self.written.store(bytes, Ordering::Relaxed);
             let due = Duration::from_secs_f64(bytes as f64 / WRITE_BYTES_A_SECOND as f64);
             std::thread::sleep(due.saturating_sub(started.elapsed()));
         };
-        checkpoint::write(part, head, pairs, pace)?;
+        checkpoint::write(part, head, format, pairs, pace)?;
         let found = checkpoint::verify(&File::open(part)?).map_err(io::Error::other)?;
         if found != *head {
             return Err(io::Error::other("the checkpoint that was written is another one"));
@@ -232,27 +256,44 @@ impl CheckpointDir {
         crash_point(Point::CheckpointRetired);
         Ok(())
     }
+
+    /// Removes the older checkpoint if the log no longer reaches back to it. Its journals are gone too.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn retire_before(&self, purged_index: u64) -> Result<(), StoreError> {
+        let stored = self.stored()?;
+        stored.iter().rev().skip(1).filter(|old| old.index < purged_index).try_for_each(|old| remove(&old.path))
+    }
 }
 
 fn span_of(path: &Path) -> Option<Span> {
     Span::of_file_name(path.file_name()?.to_str()?)
 }
 
-fn open_sources(base: Option<&Stored>, chain: &[PathBuf]) -> io::Result<Vec<Source<'static>>> {
-    let mut sources: Vec<Source<'static>> = Vec::with_capacity(chain.len() + 1);
+/// The state at the end of a chain that begins at `base`, or at the empty state.
+///
+/// # Errors
+/// `InvalidData`: a journal or the checkpoint's head is damaged.
+pub fn merged(base: Option<&Stored>, chain: &Chain) -> io::Result<Merge<'static>> {
+    let mut sources: Vec<Source<'static>> = Vec::new();
     if let Some(base) = base {
         let mut reader = Reader::open(&File::open(&base.path)?)?;
         let next = move || reader.next_pair().map(|pair| pair.map(|(key, value)| (key, Some(value)))).transpose();
         sources.push(Box::new(std::iter::from_fn(next)));
     }
-    for path in chain {
-        let damaged = |error| io::Error::new(io::ErrorKind::InvalidData, format!("{}: {error}", path.display()));
-        let journal = Journal::open(path.clone()).map_err(|error| damaged(error.to_string()))?;
-        sources.push(Box::new(journal.ok_or_else(|| damaged("is gone".to_owned()))?.pairs()?));
+    sources.extend(chain.sources()?);
+    Merge::new(sources)
+}
+
+/// None: another thread has just removed the file.
+fn length_of(path: &Path) -> Result<Option<u64>, StoreError> {
+    match fs::metadata(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        found => found.map(|found| Some(found.len())).map_err(|e| io_error("look at", path, e)),
     }
-    Ok(sources)
 }
 
 fn remove(path: &Path) -> Result<(), StoreError> {
-    fs::remove_file(path).map_err(|e| io_error("remove", path, e))
+    journal_chain::remove(path).map_err(|e| io_error("remove", path, e))
 }

@@ -10,9 +10,10 @@
 
 use super::image_dir::{BATCH_PAIRS, ImageDir};
 use super::journal::{self, Span};
+use super::run::Format;
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_rules::store::StoreError;
-use holdfast_rules::store::memtable::Memtable;
+use holdfast_rules::store::memtable::{Layered, Memtable};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Batches between two flushes of sled, so that a large generation does not end in one long flush.
@@ -39,20 +40,28 @@ impl Failpoint {
     }
 }
 
-/// Writes a generation that ends at log index `to_index`.
+/// Writes a generation that ends at log index `to_index`. Counts the pairs that have reached the image in `written`.
 ///
 /// # Errors
 /// The disk failed. The image may be incomplete, and the store must stop.
-pub fn run(dir: &ImageDir, to_index: u64, generation: &Memtable, failpoint: &Failpoint) -> Result<(), StoreError> {
+pub fn run(
+    dir: &ImageDir,
+    to_index: u64,
+    generation: &Memtable,
+    written: &AtomicUsize,
+    failpoint: &Failpoint,
+) -> Result<(), StoreError> {
     failpoint.step("write the journal")?;
     let span = Span { from_index: dir.image.index()?, to_index };
-    journal::write(&dir.path(), span, generation.changes())?;
+    let format = Format::of(&Layered { upper: generation.changes(), lower: &*dir.image })?;
+    journal::write(&dir.path(), span, format, generation.changes())?;
     let mut pairs = generation.changes().iter().map(|(key, value)| (&key[..], value.as_deref())).peekable();
     let mut batches_count = 0;
     while pairs.peek().is_some() {
         failpoint.step("write a batch")?;
         dir.image.write_batch(pairs.by_ref().take(BATCH_PAIRS))?;
         batches_count += 1;
+        written.store(batches_count * BATCH_PAIRS, Ordering::Relaxed);
         crash_point(Point::ImageBatch);
         if batches_count % FLUSH_BATCHES == 0 {
             dir.image.flush()?;

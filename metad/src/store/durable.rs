@@ -1,28 +1,28 @@
 //! DurableStore: the storage of a node's state machine. Reads look at the newest changes, then at those being drained,
 //! then at the image. Acknowledgements wait for nothing here: the log is durable, and is replayed from `image_index`
-//! on. Checkpoints are in durable_checkpoint.rs.
+//! on. Checkpoints are in durable_checkpoint.rs, and long reads in durable_still.rs.
 //!
 //! The caller puts Raft's applied log id and membership into each batch (keys::raft_applied, keys::raft_membership). So
 //! the image always has those of its own index.
 //!
 //! A frozen generation exists only while somebody holds the gate: a drain, or `still`, for which a commit freezes the
-//! changes at the requested index.
+//! changes at the requested index. Nobody holds the gate for longer than a drain, except to load a checkpoint.
 
 use super::checkpoint::Pair;
 use super::checkpoint_dir::CheckpointDir;
 use super::drain::{self, Failpoint};
 use super::image_dir::{BATCH_PAIRS, ImageDir, checkpoint_dir_of, is_damage, mark_suspect};
-use super::sled_image::SledImage;
+use super::sled_image::{LOCKED_PAIRS_MAX, SledImage};
+use super::undo::Undo;
 use bytes::Bytes;
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_rules::store::memtable::{Layered, Memtable};
 use holdfast_rules::store::{Batch, KvCommit, KvRead, StoreError, Visit};
 use parking_lot::{Condvar, Mutex, MutexGuard, RwLock};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
 
 #[derive(Clone, Debug)]
 pub struct DurableOptions {
@@ -33,7 +33,8 @@ pub struct DurableOptions {
     pub drain_writes: usize,
     /// Size of sled's cache.
     pub cache_bytes: usize,
-    /// During a drain, commits wait once the new changes exceed `drain_bytes` times this factor.
+    /// During a drain, commits wait once the new changes exceed `drain_bytes` times this factor. A caller that
+    /// asks `has_room` never gets that far.
     pub stall_factor: usize,
     /// For tests: the first drain stops for good before this step, as if killed.
     #[doc(hidden)]
@@ -46,7 +47,7 @@ impl Default for DurableOptions {
             drain_bytes: 64 << 20,
             drain_writes: 250_000,
             cache_bytes: 256 << 20,
-            stall_factor: 8,
+            stall_factor: 3,
             stop_after: None,
         }
     }
@@ -60,10 +61,15 @@ pub struct DurableStore {
 struct Shared {
     dir: PathBuf,
     checkpoints: CheckpointDir,
+    /// Held by whoever writes a checkpoint or joins journals. Taken before `gate`.
+    writing: Mutex<()>,
     options: DurableOptions,
     layers: RwLock<Layers>,
     /// Held by whoever writes to the image or needs it to stand still. Taken before `layers`, never after.
     gate: Mutex<ImageDir>,
+    /// One for each reader of a still state. Added to under the gate.
+    undos: Mutex<Vec<Weak<Undo>>>,
+    stills_count: AtomicU64,
     image_index: AtomicU64,
     signal: Mutex<Signal>,
     wake_drainer: Condvar,
@@ -94,6 +100,8 @@ struct Layers {
 struct Generation {
     table: Memtable,
     index: u64,
+    /// How many of them have reached the image.
+    written: AtomicUsize,
 }
 
 impl Layers {
@@ -104,7 +112,8 @@ impl Layers {
     /// Freezes the active changes as a generation.
     fn freeze(&mut self) -> Arc<Generation> {
         self.freeze_at = None;
-        let generation = Arc::new(Generation { table: std::mem::take(&mut self.active), index: self.index });
+        let table = std::mem::take(&mut self.active);
+        let generation = Arc::new(Generation { table, index: self.index, written: AtomicUsize::new(0) });
         self.frozen.insert(generation).clone()
     }
 
@@ -129,11 +138,14 @@ impl DurableStore {
         let layers = Layers::at(index, image);
         let shared = Arc::new(Shared {
             dir: dir.to_path_buf(),
-            checkpoints: CheckpointDir::open(&checkpoint_dir_of(dir), index)?,
+            checkpoints: CheckpointDir::open(&checkpoint_dir_of(dir))?,
+            writing: Mutex::default(),
             failpoint: Failpoint::after(options.stop_after),
             options,
             layers: RwLock::new(layers),
             gate: Mutex::new(image_dir),
+            undos: Mutex::default(),
+            stills_count: AtomicU64::new(0),
             image_index: AtomicU64::new(index),
             signal: Mutex::default(),
             wake_drainer: Condvar::new(),
@@ -164,18 +176,13 @@ impl DurableStore {
         self.shared.drain_all(&gate)
     }
 
-    /// Shows `read` the whole state at log index `at`. If that index has passed, or does not come within `wait`, `read`
-    /// sees the state of that moment. The state is drained into the image for this. Commits go on in memory, and only
-    /// draining waits until `read` returns.
-    ///
-    /// # Errors
-    /// The disk failed; the store is poisoned.
-    pub fn still<R>(&self, at: u64, wait: Duration, read: impl FnOnce(&dyn KvRead) -> R) -> Result<R, StoreError> {
-        let gate = self.shared.gate.lock();
-        self.shared.check_poison()?;
-        self.shared.freeze_at(at, wait);
-        self.shared.drain_all(&gate)?;
-        Ok(read(&StillView { shared: &self.shared, image: &gate.image }))
+    /// Whether the next commit may come. If changes arrive faster than they are drained, they get memory for one
+    /// generation, and for a second one as the drain goes on. So writers are slowed evenly, and never stopped for long.
+    pub fn has_room(&self) -> bool {
+        let layers = self.shared.layers.read();
+        let Some(frozen) = layers.frozen.as_ref().filter(|_| self.shared.poison.get().is_none()) else { return true };
+        let done = frozen.written.load(Ordering::Relaxed) as f64 / frozen.table.changes().len().max(1) as f64;
+        (layers.active.bytes() as f64) < self.shared.options.drain_bytes as f64 * (1.0 + done.min(1.0))
     }
 }
 
@@ -255,8 +262,7 @@ impl Shared {
         active.bytes() >= self.options.drain_bytes || active.writes_count() >= self.options.drain_writes
     }
 
-    /// Wakes the drain thread. Waits for it only if far too much has gathered. While the image is held still, nothing
-    /// can be drained and memory use grows.
+    /// Wakes the drain thread. Waits for it only if far too much has gathered.
     fn want_drain(&self, active_bytes: usize) -> Result<(), StoreError> {
         let mut signal = self.signal.lock();
         if !signal.wanted {
@@ -293,26 +299,6 @@ impl Shared {
         }
     }
 
-    /// Makes the commit of index `at` freeze the active changes, and waits for it. Waiting in vain is no error.
-    fn freeze_at(&self, at: u64, wait: Duration) {
-        {
-            let mut layers = self.layers.write();
-            if layers.index >= at {
-                return;
-            }
-            layers.freeze_at = Some(at);
-        }
-        let deadline = Instant::now() + wait;
-        let mut signal = self.signal.lock();
-        while self.layers.read().frozen.is_none() {
-            if self.froze.wait_until(&mut signal, deadline).timed_out() {
-                break;
-            }
-        }
-        drop(signal);
-        self.layers.write().freeze_at = None;
-    }
-
     fn drain_all(&self, gate: &MutexGuard<'_, ImageDir>) -> Result<(), StoreError> {
         let idle = {
             let layers = self.layers.read();
@@ -331,7 +317,8 @@ impl Shared {
             }
         };
         let index = generation.index;
-        self.poisoning(drain::run(gate, index, &generation.table, &self.failpoint))?;
+        self.undos().iter().for_each(|undo| undo.save(&gate.image, generation.table.changes()));
+        self.poisoning(drain::run(gate, index, &generation.table, &generation.written, &self.failpoint))?;
         // Dropped only after the lock is released, because freeing such a large tree takes time.
         let released = self.layers.write().frozen.take();
         self.image_index.store(index, Ordering::Release);
@@ -352,18 +339,21 @@ impl Shared {
         index: u64,
         pairs: &mut dyn Iterator<Item = std::io::Result<Pair>>,
     ) -> Result<(), StoreError> {
+        self.undos().iter().for_each(|undo| undo.lose("a checkpoint has replaced it".to_owned()));
         // The new image has a cache of its own.
         gate.image.page_out()?;
         let next = gate.create_next()?;
         crash_point(Point::ImageCreated);
-        for batches_count in 1.. {
-            let batch = pairs.take(BATCH_PAIRS).collect::<Result<Vec<Pair>, _>>();
+        let mut pairs_count = 0;
+        loop {
+            let batch = pairs.take(LOCKED_PAIRS_MAX).collect::<Result<Vec<Pair>, _>>();
             let batch = batch.map_err(|source| StoreError::Io { context: "read a checkpoint".into(), source })?;
             if batch.is_empty() {
                 break;
             }
             next.image.write_batch(batch.iter().map(|(key, value)| (&key[..], Some(&value[..]))))?;
-            if batches_count % drain::FLUSH_BATCHES == 0 {
+            pairs_count += batch.len();
+            if pairs_count % (drain::FLUSH_BATCHES * BATCH_PAIRS) == 0 {
                 next.image.flush()?;
             }
         }
@@ -412,24 +402,10 @@ impl KvRead for DurableView<'_> {
     }
 }
 
-/// The image while the gate is held: exactly the state at the image's index.
-struct StillView<'a> {
-    shared: &'a Shared,
-    image: &'a SledImage,
-}
-
-impl KvRead for StillView<'_> {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.shared.poisoning(self.image.get(key))
-    }
-
-    fn scan(&self, start: &[u8], end: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        self.shared.poisoning(self.image.scan(start, end, visit))
-    }
-}
-
 #[path = "durable_checkpoint.rs"]
 mod durable_checkpoint;
+#[path = "durable_still.rs"]
+mod durable_still;
 
 #[cfg(test)]
 #[path = "durable_checkpoint_test.rs"]

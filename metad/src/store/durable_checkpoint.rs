@@ -2,8 +2,10 @@
 
 use super::DurableStore;
 use crate::store::checkpoint::{self, Head, Reader};
-use crate::store::checkpoint_dir::CheckpointDir;
+use crate::store::checkpoint_dir::{self, CheckpointDir, Stored};
 use crate::store::image_dir::io_error;
+use crate::store::journal_chain::Chain;
+use crate::store::run::Format;
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_rules::store::{KvRead, StoreError};
 use std::fs::File;
@@ -19,16 +21,16 @@ impl DurableStore {
         &self.shared.checkpoints
     }
 
-    /// Makes a checkpoint of everything that was committed before the call, and returns its log index. Commits go on
-    /// meanwhile. Draining goes on too, unless the checkpoint must be copied from the image. `head` reads the
-    /// checkpoint's head from the state.
+    /// Makes a checkpoint of everything that was committed before the call, and returns its log index. Commits and
+    /// drains go on meanwhile. `head` reads the checkpoint's head from the state.
     ///
     /// # Errors
     /// The disk failed or is full. The existing checkpoints stay.
     pub fn checkpoint(&self, head: impl Fn(&dyn KvRead) -> Result<Head, StoreError>) -> Result<u64, StoreError> {
         let checkpoints = self.checkpoints();
-        let mut wanted = self.still(0, Duration::ZERO, &head)??;
-        if !checkpoints.merge(&wanted)? {
+        let _writing = self.shared.writing.lock();
+        let (mut wanted, format) = self.still(0, Duration::ZERO, |view| Ok((head(view)?, Format::of(view)?)))??;
+        if !checkpoints.merge(&wanted, format)? {
             wanted = self.still(0, Duration::ZERO, |view| {
                 let wanted = head(view)?;
                 checkpoints.copy(&wanted, view).map(|()| wanted)
@@ -38,24 +40,70 @@ impl DurableStore {
         Ok(wanted.index)
     }
 
+    /// The newest checkpoint, and the journals that lead from there towards the image.
+    ///
+    /// # Errors
+    /// The directory cannot be read.
+    pub fn chain(&self) -> Result<(Option<Stored>, Chain), StoreError> {
+        let newest = self.checkpoints().stored()?.pop();
+        let chain = self.checkpoints().chain(newest.as_ref().map_or(0, |newest| newest.index), u64::MAX)?;
+        Ok((newest, chain))
+    }
+
+    /// Makes one journal of several. Only for a state whose format is compressed. False: one of them is damaged.
+    ///
+    /// # Errors
+    /// The disk failed or is full. The existing journals stay.
+    pub fn join_journals(&self) -> Result<bool, StoreError> {
+        let (_writing, dir) = (self.shared.writing.lock(), self.checkpoints().path());
+        match self.chain()?.1.join_smallest(dir) {
+            Ok(()) => Ok(true),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(false),
+            Err(error) => Err(io_error("join journals in", dir, error)),
+        }
+    }
+
     /// Replaces a state that is too old, because its image or the log after it was lost, by the newest whole
-    /// checkpoint. False if no checkpoint is new enough.
+    /// checkpoint. If that is older than log index `needed`, its journals are added. False if they do not reach so far.
     ///
     /// # Errors
     /// The disk failed.
     pub fn recover(&self, needed: u64) -> Result<bool, StoreError> {
         let checkpoints = self.checkpoints();
         for stored in checkpoints.stored()?.into_iter().rev() {
-            if stored.index <= self.image_index() || stored.index < needed {
+            if stored.index <= self.image_index() && self.image_index() >= needed {
+                break;
+            }
+            let chain = checkpoints.chain(stored.index, u64::MAX)?.until(needed);
+            if chain.end < needed {
                 break;
             }
             match File::open(&stored.path).and_then(|file| checkpoint::verify(&file).map(|_| file)) {
-                Ok(file) => self.load(&file)?,
+                Ok(file) if chain.journals.is_empty() => self.load(&file)?,
+                Ok(_) => self.load_chain(&stored, &chain)?,
                 Err(why) if why.kind() == io::ErrorKind::InvalidData => checkpoints.set_aside(&stored, &why)?,
                 Err(why) => return Err(io_error("read", &stored.path, why)),
             }
         }
-        Ok(self.image_index() >= needed)
+        let is_recovered = self.image_index() >= needed;
+        if is_recovered {
+            checkpoints.remove_journals_after(self.image_index())?;
+        }
+        Ok(is_recovered)
+    }
+
+    /// Leaves the state as it is if a journal is damaged.
+    fn load_chain(&self, base: &Stored, chain: &Chain) -> Result<(), StoreError> {
+        let (index, journals) = (chain.end, chain.journals.len());
+        tracing::info!(index, journals, "loads the state from a checkpoint and its journals");
+        match checkpoint_dir::merged(Some(base), chain) {
+            Ok(mut pairs) => {
+                self.shared.poisoning(self.shared.replace(&mut self.shared.gate.lock(), index, &mut pairs))?
+            }
+            Err(why) if why.kind() == io::ErrorKind::InvalidData => tracing::error!(%why, "a journal is damaged"),
+            Err(why) => return Err(io_error("read the journals after", &base.path, why)),
+        }
+        Ok(())
     }
 
     /// Replaces the state by a received checkpoint, which was verified and synced.

@@ -3,6 +3,11 @@
 use super::tests::{Pairs, commit, copy_dir, dump, key, options};
 use super::*;
 use crate::store::checkpoint::{self, Head, Reader};
+use crate::store::journal::Journal;
+use crate::store::run::Format;
+use holdfast_rules::store::codec::Record;
+use holdfast_rules::store::keys;
+use holdfast_rules::store::level_record::Level;
 use std::fs::{self, File};
 use std::sync::atomic::AtomicBool;
 
@@ -216,4 +221,55 @@ fn commits_go_on_and_a_checkpoint_is_of_one_index_all_the_same() {
     stop.store(true, Ordering::Relaxed);
     writer.join().expect("writes on");
     assert!(last > 0);
+}
+
+fn set_level(store: &DurableStore, index: u64, level: u32) {
+    store.commit(index, Batch([(keys::level().to_bytes(), Some(Level(level).encode()))].into())).expect("commits");
+}
+
+#[test]
+fn files_are_compressed_only_from_the_level_on_that_all_nodes_read_them_at() {
+    let temp = tempfile::tempdir().expect("makes");
+    let store = open(temp.path());
+    let newest = |suffix| temp.path().join("checkpoint").join(names(temp.path(), suffix).pop().expect("is there"));
+    for (level, index, format) in [(1, 10, Format::Plain), (2, 20, Format::Compressed)] {
+        step(&store, index - 2);
+        store.drain_now().expect("drains");
+        set_level(&store, index * 2 - 2, level);
+        step(&store, index);
+        store.drain_now().expect("drains");
+        assert_eq!(Journal::open(newest(".redo")).expect("reads").expect("is there").format, format);
+        assert_eq!(checkpoint(&store), dump(&store));
+        assert_eq!(Reader::open(&File::open(newest(".ckpt")).expect("opens")).expect("reads").format, format);
+    }
+}
+
+#[test]
+fn joined_journals_and_their_checkpoint_bring_back_a_lost_image() {
+    let temp = tempfile::tempdir().expect("makes");
+    let store = open(temp.path());
+    set_level(&store, 1, 2);
+    step(&store, 2);
+    checkpoint(&store);
+    let mut states = Vec::new();
+    for index in 3..21 {
+        step(&store, index);
+        store.drain_now().expect("drains");
+        states.push(dump(&store));
+    }
+    assert!(store.join_journals().expect("joins"));
+    assert_eq!(names(temp.path(), ".redo").len(), 3);
+    drop(store);
+    let recovered = |needed| {
+        fs::remove_dir_all(temp.path().join("image")).expect("removes");
+        let store = open(temp.path());
+        store.recover(needed).expect("reads").then(|| (store.image_index(), dump(&store)))
+    };
+    assert_eq!(recovered(41), None);
+    assert_eq!(recovered(39), Some((40, states[17].clone())));
+    let (index, pairs) = recovered(5).expect("the journals reach so far");
+    assert!(index < 40 && pairs == states[index as usize / 2 - 3], "at {index}");
+    let journal = temp.path().join("checkpoint").join(names(temp.path(), ".redo").pop().expect("is there"));
+    fs::write(journal, b"nonsense").expect("writes");
+    assert_eq!(recovered(5), None);
 }

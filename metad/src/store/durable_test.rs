@@ -2,8 +2,10 @@
 
 use super::*;
 use crate::store::checkpoint::{self, Head};
+use crate::store::run::Format;
 use std::fs;
 use std::ops::ControlFlow;
+use std::time::Duration;
 
 pub(super) fn options(stop_after: Option<usize>) -> DurableOptions {
     DurableOptions { cache_bytes: 1 << 20, stop_after, ..DurableOptions::default() }
@@ -173,7 +175,7 @@ fn one_key_that_is_written_for_ever_is_drained_so_that_a_restart_need_not_apply_
     assert!(index >= 500, "{index}");
 }
 
-/// The state that `still` shows, and the image's index at that time.
+/// The state that `still` shows, and the newest index among its values.
 fn still(store: &DurableStore, at: u64, wait: Duration, mut during: impl FnMut(usize)) -> (u64, Pairs) {
     let read = |view: &dyn KvRead| {
         let mut pairs = Vec::new();
@@ -182,7 +184,8 @@ fn still(store: &DurableStore, at: u64, wait: Duration, mut during: impl FnMut(u
             collect(&mut pairs)(key, value)
         })
         .expect("scans");
-        (store.image_index(), pairs)
+        let index = |(_, value): &(Bytes, Bytes)| String::from_utf8_lossy(value).parse().expect("an index");
+        (pairs.iter().map(index).max().unwrap_or(0), pairs)
     };
     store.still(at, wait, read).expect("holds still")
 }
@@ -200,6 +203,48 @@ fn a_still_state_is_of_one_index_while_commits_go_on() {
     });
     assert_eq!(shown, (1, expected));
     assert_ne!(dump(&store).len(), 0);
+}
+
+#[test]
+fn drains_go_on_beside_a_still_state_which_stays_as_it_was() {
+    let temp = tempfile::tempdir().expect("makes");
+    let store = DurableStore::open(&temp.path().join("image"), options(None)).expect("opens");
+    commit(&store, 1, 500..3000).expect("commits");
+    let expected = dump(&store);
+    let shown = still(&store, 0, Duration::ZERO, |count| {
+        if count % 700 == 0 {
+            // Keys before and behind the reader change, come and go. Then whole leaves go.
+            let index = 2 + count as u64 / 100;
+            commit(&store, index, 0..3500).expect("commits");
+            store.commit(index + 1, Batch((1500..2500).map(|n| (key(n), None)).collect())).expect("commits");
+            store.drain_now().expect("drains");
+            assert!(store.shared.layers.read().active.is_empty());
+        }
+    });
+    assert_eq!(shown, (1, expected));
+    let before = dump(&store);
+    let got = store.still(0, Duration::ZERO, |view| {
+        commit(&store, 99, 0..4000).and_then(|()| store.drain_now()).expect("drains");
+        (0..4000).filter_map(|n| Some((key(n), view.get(&key(n)).expect("reads")?))).collect::<Pairs>()
+    });
+    assert_eq!(got.expect("holds still"), before);
+    assert_eq!(fs::read_dir(store.scratch_dir()).expect("lists").count(), 0);
+}
+
+#[test]
+fn new_changes_get_room_as_the_drain_goes_on() {
+    let temp = tempfile::tempdir().expect("makes");
+    let small = DurableOptions { drain_bytes: 100_000, ..options(None) };
+    let store = DurableStore::open(&temp.path().join("image"), small).expect("opens");
+    // The drain thread waits for this.
+    let _gate = store.shared.gate.lock();
+    commit(&store, 1, 0..1000).expect("commits");
+    let frozen = store.shared.layers.write().freeze();
+    assert!(store.has_room());
+    commit(&store, 2, 0..1500).expect("commits");
+    assert!(!store.has_room());
+    frozen.written.store(800, Ordering::Relaxed);
+    assert!(store.has_room());
 }
 
 #[test]
@@ -250,7 +295,7 @@ fn a_replacement_takes_the_place_of_everything_and_stays() {
     let new: Pairs = (0..3000).map(|n| (key(n * 2), Bytes::from_static(b"new"))).collect();
     let file = temp.path().join("a.part");
     let head = Head { index: 90, meta: Bytes::new() };
-    checkpoint::write(&file, &head, new.clone().into_iter().map(Ok), |_| {}).expect("writes");
+    checkpoint::write(&file, &head, Format::Plain, new.clone().into_iter().map(Ok), |_| {}).expect("writes");
     store.load(&fs::File::open(&file).expect("opens")).expect("loads");
     assert_eq!((dump(&store), store.image_index()), (new.clone(), 90));
     commit(&store, 91, 0..10).expect("commits");

@@ -7,6 +7,7 @@
 //!   <dir>/SUSPECT        the image failed while in use: the next start sets it aside
 //!   <dir>/<n>/sled/      the image
 //!   <dir>/<n>/journal    the redo journal of an unfinished drain
+//!   <dir>/scratch/       what long readers need for a while: undo.rs, scratch.rs; removed at each start
 //!   <dir>.damaged-<k>    an image that was set aside
 //!   <dir>/../checkpoint  checkpoints, and the journals of finished drains: checkpoint_dir.rs
 //! ```
@@ -68,6 +69,7 @@ impl ImageDir {
         }
         let found = found?;
         found.remove_others()?;
+        remove_dir_if_there(&scratch_dir_of(dir))?;
         Ok(Some(found))
     }
 
@@ -180,6 +182,11 @@ impl ImageDir {
 /// The directory for checkpoints of the image in `dir`.
 pub fn checkpoint_dir_of(dir: &Path) -> PathBuf {
     dir.with_file_name("checkpoint")
+}
+
+/// The directory for temporary files of the image in `dir`.
+pub fn scratch_dir_of(dir: &Path) -> PathBuf {
+    dir.join("scratch")
 }
 
 /// Marks an image that failed in use, so that the next start sets it aside. A failure here is only logged, as the store

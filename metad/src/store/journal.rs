@@ -2,11 +2,15 @@
 //! touched, so the next start can complete an interrupted drain. Later checkpoints are made from these journals, and
 //! not from the image.
 //!
+//! A compressed journal is a run (run.rs) with the head `"HFREDO02" | from index u64 | to index u64`. A plain one is:
+//!
 //! ```text
 //!   "HFREDO\0\1" | from index u64 | to index u64 | pair count u64 | pairs | crc32c of all before u32   (integers LE)
 //!   pair: key len u32 | value len u32 (ffffffff: delete) | key | value
 //! ```
 
+use super::merge::Source;
+use super::run::{self, Format};
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
 use holdfast_proto::crash_points::{Point, crash_point};
@@ -14,9 +18,11 @@ use holdfast_rules::store::StoreError;
 use holdfast_rules::store::memtable::Changes;
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 const MAGIC: [u8; 8] = *b"HFREDO\0\x01";
+const COMPRESSED_MAGIC: [u8; 8] = *b"HFREDO02";
 const DELETE: u32 = u32::MAX;
 /// Largest key or value. None comes near this, so a longer one is damage.
 const PART_BYTES_MAX: u32 = 64 << 20;
@@ -49,10 +55,16 @@ fn path_of(dir: &Path) -> PathBuf {
 ///
 /// # Errors
 /// The disk failed.
-pub fn write(dir: &Path, span: Span, changes: &Changes) -> Result<(), StoreError> {
+pub fn write(dir: &Path, span: Span, format: Format, changes: &Changes) -> Result<(), StoreError> {
     let unnamed = dir.join("journal.tmp");
     crash_point(Point::JournalWrite);
-    write_file(&unnamed, span, changes)
+    let written = match format {
+        Format::Plain => write_plain(&unnamed, span, changes),
+        Format::Compressed => {
+            write_compressed(&unnamed, span, changes.iter().map(|(key, value)| Ok((key, value.as_ref()))))
+        }
+    };
+    written
         .inspect(|()| crash_point(Point::JournalSynced))
         .and_then(|()| fs::rename(&unnamed, path_of(dir)))
         .inspect(|()| crash_point(Point::JournalNamed))
@@ -60,7 +72,25 @@ pub fn write(dir: &Path, span: Span, changes: &Changes) -> Result<(), StoreError
         .map_err(|source| StoreError::Io { context: format!("write {}", unnamed.display()), source })
 }
 
-fn write_file(path: &Path, span: Span, changes: &Changes) -> io::Result<()> {
+/// Writes and syncs a compressed journal of these ascending changes.
+///
+/// # Errors
+/// The disk failed, or `changes` did.
+pub fn write_compressed<B: AsRef<[u8]>>(
+    path: &Path,
+    span: Span,
+    changes: impl Iterator<Item = io::Result<(B, Option<B>)>>,
+) -> io::Result<()> {
+    let head = [COMPRESSED_MAGIC, span.from_index.to_le_bytes(), span.to_index.to_le_bytes()];
+    let mut out = run::Writer::new(File::create(path)?, head.as_flattened(), Format::Compressed)?;
+    for change in changes {
+        let (key, value) = change?;
+        out.push(key.as_ref(), value.as_ref().map(B::as_ref))?;
+    }
+    out.finish()?.0.sync_all()
+}
+
+fn write_plain(path: &Path, span: Span, changes: &Changes) -> io::Result<()> {
     let mut out = Summed { inner: BufWriter::with_capacity(BUFFER_BYTES, File::create(path)?), digest: digest() };
     out.write_all(&MAGIC)?;
     for number in [span.from_index, span.to_index, changes.len() as u64] {
@@ -113,7 +143,7 @@ pub type Pair = (Bytes, Option<Bytes>);
 pub struct Journal {
     path: PathBuf,
     pub span: Span,
-    pairs_count: u64,
+    pub format: Format,
 }
 
 impl Journal {
@@ -138,6 +168,17 @@ impl Journal {
     }
 
     fn verify(path: PathBuf, file: File) -> Result<Journal, StoreError> {
+        let mut magic = [0; 8];
+        file.read_exact_at(&mut magic, 0).map_err(|e| damaged(&path, &e))?;
+        if magic == MAGIC {
+            return Self::verify_plain(path, file);
+        }
+        let (span, mut run) = open_compressed(&file).map_err(|e| damaged(&path, &e))?;
+        while run.next_change().map_err(|e| damaged(&path, &e))?.is_some() {}
+        Ok(Journal { path, span, format: Format::Compressed })
+    }
+
+    fn verify_plain(path: PathBuf, file: File) -> Result<Journal, StoreError> {
         let mut input = Summed { inner: BufReader::with_capacity(BUFFER_BYTES, file), digest: digest() };
         let (span, pairs_count) = read_head(&mut input).map_err(|e| damaged(&path, &e))?;
         for _ in 0..pairs_count {
@@ -152,7 +193,7 @@ impl Journal {
         if file.read(&mut stored).map_err(|e| damaged(&path, &e))? > 0 {
             return Err(damaged(&path, &io::Error::other("something follows its end")));
         }
-        Ok(Journal { path, span, pairs_count })
+        Ok(Journal { path, span, format: Format::Plain })
     }
 
     /// All pairs, ascending.
@@ -171,11 +212,22 @@ impl Journal {
     ///
     /// # Errors
     /// The file cannot be read.
-    pub fn pairs(&self) -> io::Result<impl Iterator<Item = io::Result<Pair>> + use<>> {
-        let mut input = BufReader::with_capacity(BUFFER_BYTES, File::open(&self.path)?);
-        read_head(&mut input)?;
-        Ok((0..self.pairs_count).map(move |_| read_pair(&mut input)))
+    pub fn pairs(&self) -> io::Result<Source<'static>> {
+        let file = File::open(&self.path)?;
+        if self.format == Format::Compressed {
+            let (_, mut run) = open_compressed(&file)?;
+            return Ok(Box::new(std::iter::from_fn(move || run.next_change().transpose())));
+        }
+        let mut input = BufReader::with_capacity(BUFFER_BYTES, file);
+        let (_, pairs_count) = read_head(&mut input)?;
+        Ok(Box::new((0..pairs_count).map(move |_| read_pair(&mut input))))
     }
+}
+
+fn open_compressed(file: &File) -> io::Result<(Span, run::Reader)> {
+    let (head, run) = run::Reader::open(file)?;
+    let (&[COMPRESSED_MAGIC, from, to], []) = head.as_chunks() else { return Err(io::Error::other("not a journal")) };
+    Ok((Span { from_index: u64::from_le_bytes(from), to_index: u64::from_le_bytes(to) }, run))
 }
 
 fn read_head(input: &mut impl Read) -> io::Result<(Span, u64)> {
@@ -261,9 +313,13 @@ mod tests {
 
     #[test]
     fn a_journal_gives_back_what_was_written() {
+        [Format::Plain, Format::Compressed].into_iter().for_each(gives_back);
+    }
+
+    fn gives_back(format: Format) {
         let dir = tempfile::tempdir().expect("makes");
         assert!(Journal::find(dir.path()).expect("looks").is_none());
-        write(dir.path(), SPAN, &changes()).expect("writes");
+        write(dir.path(), SPAN, format, &changes()).expect("writes");
         let journal = Journal::find(dir.path()).expect("reads").expect("is there");
         let mut found = Changes::new();
         let mut keep = |(key, value)| {
@@ -283,8 +339,12 @@ mod tests {
 
     #[test]
     fn any_damage_is_found() {
+        [Format::Plain, Format::Compressed].into_iter().for_each(finds_damage);
+    }
+
+    fn finds_damage(format: Format) {
         let dir = tempfile::tempdir().expect("makes");
-        write(dir.path(), SPAN, &changes()).expect("writes");
+        write(dir.path(), SPAN, format, &changes()).expect("writes");
         let good = fs::read(path_of(dir.path())).expect("reads");
         for at in 0..good.len() {
             let mut bad = good.clone();

@@ -64,15 +64,24 @@ impl<'a> Merge<'a> {
         Ok(())
     }
 
-    fn step(&mut self) -> io::Result<Option<Pair>> {
+    /// The next key with its newest change, also if that is a deletion.
+    ///
+    /// # Errors
+    /// A source could not be read.
+    pub fn next_change(&mut self) -> io::Result<Option<Change>> {
         while let Some(Reverse(next)) = self.heap.pop() {
             self.pull(next.source)?;
-            let (key, value) = next.change;
             // All other changes of this key are older.
-            if self.last.as_ref() == Some(&key) {
-                continue;
+            if self.last.as_ref() != Some(&next.change.0) {
+                self.last = Some(next.change.0.clone());
+                return Ok(Some(next.change));
             }
-            self.last = Some(key.clone());
+        }
+        Ok(None)
+    }
+
+    fn step(&mut self) -> io::Result<Option<Pair>> {
+        while let Some((key, value)) = self.next_change()? {
             if let Some(value) = value {
                 return Ok(Some((key, value)));
             }

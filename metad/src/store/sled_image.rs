@@ -15,6 +15,7 @@ use holdfast_rules::store::{KvRead, StoreError, Visit};
 use parking_lot::Mutex;
 use std::fs::File;
 use std::io::ErrorKind;
+use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::thread::sleep;
@@ -30,7 +31,7 @@ const LEAF_PAIRS_MAX: usize = 256;
 const FLUSH_EVERY_MS: usize = 10_000;
 
 /// Pairs in one batch of sled. It locks all their leaves, and may have to read each from the disk meanwhile.
-const LOCKED_PAIRS_MAX: usize = 64;
+pub const LOCKED_PAIRS_MAX: usize = 64;
 /// Each flush costs several syncs, however small the cache is.
 const OVERDUE_BYTES_MIN: usize = 2 << 20;
 
@@ -45,6 +46,15 @@ pub struct SledImage {
     origin: Mutex<Db>,
     /// A changed leaf cannot leave the cache before a flush. When this many bytes wait for that, a write flushes.
     overdue_bytes_max: usize,
+}
+
+/// Pairs that were read at one moment.
+pub struct Leaf(Vec<(sled::InlineArray, sled::InlineArray)>);
+
+impl Leaf {
+    pub fn pairs(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.0.iter().map(|(key, value)| (&key[..], &value[..]))
+    }
 }
 
 impl SledImage {
@@ -136,6 +146,26 @@ impl SledImage {
         Ok(())
     }
 
+    /// Reads [start, end) leaf by leaf. `visit` gets the part of that range which a leaf covers, and its pairs there.
+    ///
+    /// # Errors
+    /// sled failed, or `visit` did.
+    pub fn scan_leaves(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        mut visit: impl FnMut((&[u8], &[u8]), Leaf) -> Result<ControlFlow<()>, StoreError>,
+    ) -> Result<(), StoreError> {
+        let end = end.min(&STATE_END);
+        let mut unread = (start < end).then(|| sled::InlineArray::from(start));
+        while let Some(from) = unread {
+            let (pairs, next) = self.run("scan the image", |db| db.range_in_leaf(&from, end))?;
+            let flow = visit((&from, next.as_deref().unwrap_or(end)), Leaf(pairs))?;
+            unread = next.filter(|_| flow.is_continue());
+        }
+        Ok(())
+    }
+
     /// Empties the cache.
     ///
     /// # Errors
@@ -172,21 +202,7 @@ impl KvRead for SledImage {
     }
 
     fn scan(&self, start: &[u8], end: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        let end = end.min(&STATE_END);
-        if start >= end {
-            return Ok(());
-        }
-        let mut from = sled::InlineArray::from(start);
-        loop {
-            let (pairs, next) = self.run("scan the image", |db| db.range_in_leaf(&from, end))?;
-            if pairs.iter().any(|(key, value)| visit(key, value).is_break()) {
-                return Ok(());
-            }
-            match next {
-                Some(next) => from = next,
-                None => return Ok(()),
-            }
-        }
+        self.scan_leaves(start, end, |_, leaf| Ok(leaf.pairs().try_for_each(|(key, value)| visit(key, value))))
     }
 }
 
@@ -233,7 +249,6 @@ fn io(context: &str, source: std::io::Error) -> StoreError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::ops::ControlFlow;
 
     /// How often leaves were looked at so far.
     fn looks(image: &SledImage) -> u64 {

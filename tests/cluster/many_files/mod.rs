@@ -1,1 +1,127 @@
-//! Nothing needs memory in proportion to the number of files.
+//! Nothing needs memory in proportion to the number of files, and a large state is not written again for each stretch
+//! of log. HOLDFAST_FILES sets the number of files.
+
+use crate::take_turn;
+use holdfast::meta::MetaApi;
+use holdfast_proto::pb::{self, admin_client::AdminClient};
+use holdfast_tests::cluster::{Cluster, Shape};
+use holdfast_tests::crowd::{self, varied::Tree};
+use holdfast_tests::{admin, process};
+use rand::rngs::StdRng;
+use rand::{RngCore, SeedableRng};
+
+const MIB: u64 = 1 << 20;
+const MEMORY_MIB: u64 = 256;
+const VALUE_BYTES: usize = 60_000;
+
+fn cluster(node_count: u64, setting: &str, value: u64) -> Cluster {
+    let env = vec![(format!("HOLDFAST_METAD_{setting}"), value.to_string())];
+    Cluster::start_as(Shape { node_count, env, ..Shape::without_sync() })
+}
+
+fn status(cluster: &Cluster, id: u64) -> pb::NodeStatus {
+    process::wait_for("the node's status", || cluster.status(id).ok())
+}
+
+/// Sets one large attribute for each number, of one of the first thousand inodes. Many bytes cost little time that way.
+fn set_attributes(meta: &str, numbers: impl Iterator<Item = usize>, mut fill: impl FnMut(&mut [u8])) {
+    crowd::with_client(meta, |client| async move {
+        for number in numbers {
+            let mut value = vec![0; VALUE_BYTES];
+            fill(&mut value);
+            let (ino, name) = (1 + number as u64 % 1000, format!("user.{number}").into());
+            let op = pb::SetXattrOp { ino, name, value: value.into(), flags: 0 };
+            client.mutate(&pb::Creds::default(), op).await.expect("sets");
+        }
+        client.close_session().await.expect("closes");
+    });
+}
+
+fn set_noise(meta: &str, numbers: impl Iterator<Item = usize>) {
+    let mut random = StdRng::seed_from_u64(1);
+    set_attributes(meta, numbers, |value| random.fill_bytes(value));
+}
+
+#[test]
+fn a_node_keeps_to_its_memory_and_its_checkpoint_is_small() {
+    let _turn = take_turn();
+    let files = process::env_number("HOLDFAST_FILES", 1000) as usize;
+    let cluster = cluster(1, "MEMORY_MIB", MEMORY_MIB);
+    let meta = cluster.format("v");
+    let tree = Tree::new(&meta, "made", files);
+    tree.make(0..files);
+    tree.clone_to("clone");
+    let bytes_a_file = admin::checkpoint(&cluster.node(1).addr()).0.bytes / (2 * files as u64);
+    assert!(bytes_a_file < 75, "a checkpoint takes {bytes_a_file} bytes a file");
+    // More bytes than the node has memory.
+    let heavy = 0..(MEMORY_MIB * MIB) as usize * 9 / 8 / VALUE_BYTES;
+    set_attributes(&meta, heavy, |_| ());
+    cluster.holdfast(&["cluster", "verify", &meta]).ok("verify");
+    tree.stat((0..files).step_by(files / 100));
+    let peak_mib = process::status_kib(cluster.pid(1).expect("runs"), "VmHWM:") >> 10;
+    assert!(peak_mib < MEMORY_MIB, "the node took {peak_mib} MiB");
+}
+
+/// Writes 1 MiB of log at a time, and hardly changes the state, until the logs of these nodes are cut beyond their
+/// checkpoints and beyond log index `past`.
+fn load_until_cut(cluster: &Cluster, meta: &str, ids: &[u64], past: u64) {
+    process::wait_for("logs that are cut", || {
+        let statuses: Vec<_> = ids.iter().map(|id| status(cluster, *id)).collect();
+        if statuses.iter().any(|status| status.log_bytes < 9 * MIB) {
+            set_noise(meta, [0; 17].into_iter());
+        }
+        statuses.iter().all(|status| status.purged > status.checkpoint.max(past)).then_some(())
+    });
+}
+
+#[test]
+fn journals_stand_in_for_the_log_of_a_large_state() {
+    let _turn = take_turn();
+    let cluster = cluster(3, "CHECKPOINT_LOG_MIB", 1);
+    let meta = cluster.format("v");
+    crowd::make(&meta, 1, 0..90);
+    // Large is more than four times `checkpoint-log-mib`.
+    set_noise(&meta, 0..90);
+    cluster.holdfast(&["cluster", "checkpoint", &meta]).ok("checkpoint");
+    load_until_cut(&cluster, &meta, &cluster.ids(), 0);
+    let node = cluster.follower();
+    let before = status(&cluster, node);
+    assert!(before.checkpoint_bytes > 4 * MIB, "{before:?}");
+
+    cluster.kill(node);
+    cluster.bring_back(&[node]);
+    assert_eq!(status(&cluster, node).checkpoint, before.checkpoint, "a start makes no checkpoint");
+
+    cluster.kill(node);
+    std::fs::remove_dir_all(cluster.node(node).data_dir().join("image")).expect("removes");
+    cluster.bring_back(&[node]);
+    cluster.verify();
+    let said = cluster.node(node).log();
+    assert!(said.contains("from a checkpoint and its journals") && !said.contains("joins again"), "{said}");
+
+    // No checkpoint reaches the leader's log, so the leader makes one for the node that was away.
+    cluster.kill(node);
+    let (others, away_at) = (cluster.running(), status(&cluster, cluster.leader()).last_log);
+    load_until_cut(&cluster, &meta, &others, away_at);
+    cluster.bring_back(&[node]);
+    assert!(status(&cluster, node).checkpoint > away_at);
+}
+
+#[test]
+fn a_node_lets_go_of_its_state_when_the_client_of_a_verification_leaves() {
+    let cluster = cluster(1, "MEMORY_MIB", MEMORY_MIB);
+    let meta = cluster.format("v");
+    admin::runtime().block_on(async {
+        let mut admin = AdminClient::connect(format!("http://{}", cluster.node(1).addr())).await.expect("connects");
+        let (steps, sent) = futures::channel::mpsc::unbounded();
+        steps.unbounded_send(pb::VerifyStep::default()).expect("sends");
+        let mut progress = admin.verify_in_turn(sent).await.expect("begins").into_inner();
+        let held = progress.message().await.expect("holds").expect("says so");
+        assert!(held.applied > 0 && held.reply.is_none());
+        assert!(admin.verify(pb::VerifyRequest::default()).await.is_err(), "one at a time");
+        // The image goes on beside the state that is held.
+        tokio::task::block_in_place(|| crowd::make(&meta, 1, 0..10));
+        assert!(admin.checkpoint(pb::CheckpointRequest {}).await.expect("makes one").get_ref().index > held.applied);
+    });
+    process::wait_for("the end of the verification", || cluster.node(1).log().find("its caller is gone"));
+}

@@ -1,13 +1,15 @@
 //! `holdfast cluster checkpoint`: makes every node write its whole state to a file and delete its older log.
 
+use crate::cli::terminal::spinner;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line, size};
 use holdfast_common::error::ClientError;
-use holdfast_meta::admin::{cluster_status, make_checkpoint};
+use holdfast_meta::admin::{cluster_status, make_checkpoint_showing};
+use holdfast_proto::pb;
 use serde_json::json;
 use std::process::ExitCode;
 
 const EXAMPLE: &str = "\
-Nodes make checkpoints by themselves, when the log has grown by the size of the last one (64 MiB at least).
+Nodes make checkpoints by themselves, when their changes have reached a share of the last one's size.
 Use this command before you copy a data directory, or to free disk space at once. Clients do not wait for it.
 
 Example:
@@ -35,7 +37,14 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let failed = block_on(async {
         let mut failed = Vec::new();
         for view in cluster_status(&config).await {
-            match make_checkpoint(&config, &view.addr).await {
+            let spinner = spinner("a checkpoint is being made");
+            let show = |status: &pb::NodeStatus| {
+                let (written, last) = (size::show(status.checkpoint_written), size::show(status.checkpoint_bytes));
+                spinner.set_message(format!("node {}: {written} written; the last checkpoint has {last}", status.id));
+            };
+            let made = make_checkpoint_showing(&config, &view.addr, show).await;
+            spinner.finish_and_clear();
+            match made {
                 Ok(made) if args.json => {
                     print_json(
                         &json!({ "id": made.id, "index": made.index, "bytes": made.bytes, "took_ms": made.took_ms }),

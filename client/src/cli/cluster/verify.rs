@@ -1,10 +1,11 @@
 //! `holdfast cluster verify`: checks the whole state of every node, and compares the states.
 
+use crate::cli::terminal::spinner;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line};
 use comfy_table::{ContentArrangement, Table, presets};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::units;
-use holdfast_meta::verify::{Agreement, Verified, cluster_verify};
+use holdfast_meta::verify::{Agreement, Verified, cluster_verify_showing};
 use serde_json::{Map, Value, json};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -12,8 +13,8 @@ use std::time::Duration;
 const EXAMPLE: &str = "\
 Each node checks its whole state against the invariants (links, sizes, usage, names, slices, references, locks)
 and computes a digest. Nodes at the same log index must have the same digest; only nodes of different versions
-may differ. Clients do not wait. But the check reads all metadata, and needs up to 1 KB of memory for each inode
-of a volume: run it at a quiet hour.
+may differ. Clients do not wait. The nodes take turns, and each reads all its metadata. A node stays within
+its memory-mib, and sorts on its disk. Ctrl-C ends the check on the nodes too.
 
 Example:
   $ holdfast cluster verify holdfast://10.0.0.1:9460,10.0.0.2:9460,10.0.0.3:9460
@@ -34,7 +35,7 @@ pub struct Args {
     #[arg(long)]
     pub json: bool,
     /// Maximum time for the whole check; nodes check a few 100 000 files per second
-    #[arg(long, value_name = "SECONDS", value_parser = units::whole_seconds, default_value = "300")]
+    #[arg(long, value_name = "SECONDS", value_parser = units::whole_seconds, default_value = "21600")]
     pub timeout: u64,
 }
 
@@ -42,7 +43,11 @@ pub struct Args {
 /// Failed: says what is wrong.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let (_, config) = args.cluster.load()?;
-    let (nodes, agreement) = block_on(cluster_verify(&config, Duration::from_secs(args.timeout)))?;
+    let spinner = spinner("the nodes meet at one log index");
+    let show = |id, read| spinner.set_message(format!("node {id} checks its state: {read} records read"));
+    let verified = block_on(cluster_verify_showing(&config, Duration::from_secs(args.timeout), &show));
+    spinner.finish_and_clear();
+    let (nodes, agreement) = verified?;
     let verdict = verdict(&nodes, &agreement);
     if args.json {
         print_json(&as_json(&nodes, &agreement));

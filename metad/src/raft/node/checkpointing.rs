@@ -1,15 +1,16 @@
-//! Decides when to make a checkpoint, and purges the log after it.
+//! Makes checkpoints and purges the log; due.rs says when. The log is purged only where the disk has a second copy of
+//! the state beside the image: a checkpoint, or a checkpoint and its journals.
 //!
-//! A checkpoint is due when the log has grown by the size of the last checkpoint, within bounds. So checkpoints cost no
-//! more writing than the log, and a start has a bounded amount of log to read. The log before the last checkpoint but
-//! one is purged, because the last one may turn out to be damaged.
+//! After a checkpoint, the log before the one before it is purged, because the new one may turn out to be damaged.
 
 use super::RaftNode;
+use super::due::OnDisk;
 use crate::error::MetadError;
-use crate::raft::state::state_machine::{NodeStore, checkpoint_head};
+use crate::raft::state::state_machine::{Fresh, NodeStore, checkpoint_head};
 use crate::raft::wal::log_store::LogStore;
 use crate::store::checkpoint_dir::Stored;
-use holdfast_rules::store::StoreError;
+use crate::store::run::Format;
+use holdfast_rules::store::{KvCommit, StoreError};
 use openraft::async_runtime::watch::WatchReceiver;
 use std::io;
 use std::sync::atomic::Ordering;
@@ -17,8 +18,6 @@ use std::time::{Duration, Instant};
 
 /// openraft only has to take note of a finished checkpoint.
 const ADOPT_DEADLINE: Duration = Duration::from_secs(60);
-/// Upper bound of the log between two checkpoints, in multiples of `log_bytes_min`.
-const LOG_FACTOR: u64 = 4;
 
 /// A finished checkpoint.
 #[derive(Clone, Copy, Debug)]
@@ -42,15 +41,26 @@ impl RaftNode {
         self.store.checkpoints().stored().ok()?.pop()
     }
 
-    /// Whether the log has grown enough since the last checkpoint.
-    ///
     /// # Errors
     /// The disk cannot be read.
-    pub fn is_checkpoint_due(&self, log_bytes_min: u64) -> Result<bool, StoreError> {
-        let last_bytes = self.store.checkpoints().stored()?.last().map_or(0, |stored| stored.bytes);
-        let grown = self.log.grown_bytes();
-        let since = grown.saturating_sub(self.checkpoints.grown_at_last.load(Ordering::Relaxed));
-        Ok(since >= last_bytes.clamp(log_bytes_min, log_bytes_min * LOG_FACTOR))
+    pub fn on_disk(&self, log_bytes_min: u64) -> Result<OnDisk, MetadError> {
+        // Read first, because a drain keeps its journal before it raises this index.
+        let image_index = self.store.image_index();
+        let (newest, chain) = self.store.chain().map_err(unreadable(&self.store))?;
+        let (checkpoint_index, checkpoint_bytes) = newest.map_or((0, 0), |newest| (newest.index, newest.bytes));
+        let grown_at_last = self.checkpoints.grown_at_last.load(Ordering::Relaxed);
+        Ok(OnDisk {
+            log_bytes_min,
+            has_feature: self.store.view(Format::of).map_err(unreadable(&self.store))? == Format::Compressed,
+            checkpoint_bytes,
+            journals_count: chain.journals.len(),
+            journals_bytes: chain.bytes(),
+            is_chain_broken: chain.end < image_index,
+            log_bytes: self.log.disk_bytes(),
+            log_grown_bytes: self.log.grown_bytes().saturating_sub(grown_at_last),
+            is_log_cut: self.log.purged_index() > checkpoint_index,
+            is_wanted: self.store.checkpoints().is_wanted.load(Ordering::Relaxed),
+        })
     }
 
     /// Makes a checkpoint now, and purges the part of the log that is no longer needed.
@@ -61,32 +71,82 @@ impl RaftNode {
         let _turn = self.checkpoints.turn.lock().await;
         let began = Instant::now();
         let grown = self.log.grown_bytes();
-        let index = self.write_checkpoint().await?;
+        let index = self.in_background("make a checkpoint", |store| store.checkpoint(checkpoint_head)).await?;
         self.checkpoints.grown_at_last.store(grown, Ordering::Relaxed);
-        self.checkpoints.fresh.set(index);
-        let stopped = |error: openraft::errors::Fatal<_>| MetadError::Raft(error.to_string());
-        self.raft.trigger().snapshot().await.map_err(stopped)?;
-        self.wait_adopted(index).await?;
+        self.store.checkpoints().is_wanted.store(false, Ordering::Relaxed);
+        self.adopt(index, Fresh::Checkpoint(index)).await?;
         let stored = self.store.checkpoints().stored().map_err(unreadable(&self.store))?;
         if let [.., older, _] = &stored[..] {
-            self.raft.trigger().purge_log(older.index).await.map_err(stopped)?;
+            self.purge(older.index).await?;
         }
         let bytes = stored.last().map_or(0, |newest| newest.bytes);
         Ok(Made { index, bytes, took: began.elapsed() })
     }
 
+    /// Makes one journal of several. If one is damaged, makes a checkpoint, which then comes from the image.
+    ///
+    /// # Errors
+    /// As `checkpoint`.
+    pub async fn join_journals(&self) -> Result<(), MetadError> {
+        match self.in_background("join journals", NodeStore::join_journals).await? {
+            true => Ok(()),
+            false => self.checkpoint().await.map(drop),
+        }
+    }
+
+    /// Purges the older part of a long log without a new checkpoint.
+    ///
+    /// # Errors
+    /// As `checkpoint`.
+    pub async fn cut_log_if_due(&self, log_bytes_min: u64) -> Result<(), MetadError> {
+        let disk = self.on_disk(log_bytes_min)?;
+        let Some(index) = self.log.last_index_before(disk.log_bytes_kept()) else { return Ok(()) };
+        let is_needed = self.member_view().is_some_and(|view| {
+            view.answering.iter().any(|id| *id != self.id && view.matched.get(id).is_none_or(|has| *has < index))
+        });
+        if !disk.is_cut_due(is_needed) {
+            return Ok(());
+        }
+        let drain = |store: &NodeStore| store.still(0, Duration::ZERO, checkpoint_head)?;
+        let head = self.in_background("write a journal", drain).await?;
+        let index = index.min(head.index);
+        self.adopt(head.index, Fresh::Journals(head)).await?;
+        self.purge(index).await
+    }
+
     /// Runs on a thread of its own with low priority.
-    async fn write_checkpoint(&self) -> Result<u64, MetadError> {
+    async fn in_background<T: Send + 'static>(
+        &self,
+        what: &str,
+        work: impl FnOnce(&NodeStore) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, MetadError> {
         let store = self.store.clone();
-        let made = crate::blocking::spawn_unhurried("checkpoint", move || store.checkpoint(checkpoint_head));
-        let made = made.map_err(|source| MetadError::Start { what: "checkpoint thread", source })?;
-        let made = made.await.map_err(|_| MetadError::Raft("the checkpoint's thread ended".to_owned()))?;
-        made.map_err(|source| {
-            if !is_full(&source) {
-                self.fatal.raise(format!("make a checkpoint: {source}"));
+        let done = crate::blocking::spawn_unhurried("checkpoint", move || work(&store));
+        let done = done.map_err(|source| MetadError::Start { what: "checkpoint thread", source })?;
+        let done = done.await.map_err(|_| MetadError::Raft("the checkpoint's thread ended".to_owned()))?;
+        done.map_err(|source| {
+            if !may_pass(&source) {
+                self.fatal.raise(format!("{what}: {source}"));
             }
             unreadable(&self.store)(source)
         })
+    }
+
+    /// Tells openraft of a copy of the state at `index`, unless it knows one that is as new.
+    async fn adopt(&self, index: u64, fresh: Fresh) -> Result<(), MetadError> {
+        let _adopting = self.checkpoints.adopting.lock().await;
+        if self.metrics.borrow_watched().snapshot.is_some_and(|id| id.index >= index) {
+            return Ok(());
+        }
+        self.checkpoints.fresh.set(fresh);
+        self.raft.trigger().snapshot().await.map_err(|error| MetadError::Raft(error.to_string()))?;
+        self.wait_adopted(index).await
+    }
+
+    async fn purge(&self, index: u64) -> Result<(), MetadError> {
+        self.raft.trigger().purge_log(index).await.map_err(|error| MetadError::Raft(error.to_string()))?;
+        let purged = index.max(self.log.purged_index());
+        self.in_background("remove a checkpoint", move |store| store.checkpoints().retire_before(purged)).await
     }
 
     /// Waits until openraft knows the checkpoint. Before that it purges no log.
@@ -109,7 +169,8 @@ pub(super) fn unreadable(store: &NodeStore) -> impl Fn(StoreError) -> MetadError
     move |source| MetadError::OpenState { path: path.clone(), source }
 }
 
-/// Whether the disk is full, which may pass.
-fn is_full(error: &StoreError) -> bool {
-    matches!(error, StoreError::Io { source, .. } if source.kind() == io::ErrorKind::StorageFull)
+/// Whether the disk is full, or a received checkpoint has replaced the state that was being read.
+fn may_pass(error: &StoreError) -> bool {
+    use io::ErrorKind::{Interrupted, StorageFull};
+    matches!(error, StoreError::Io { source, .. } if matches!(source.kind(), StorageFull | Interrupted))
 }

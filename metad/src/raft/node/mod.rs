@@ -3,6 +3,7 @@
 
 pub mod changes;
 pub mod checkpointing;
+pub mod due;
 pub mod election;
 pub mod members;
 pub mod peer_calls;
@@ -123,13 +124,16 @@ pub(super) struct Checkpointing {
     pub(super) fresh: FreshCheckpoint,
     /// One checkpoint at a time.
     pub(super) turn: tokio::sync::Mutex<()>,
+    /// openraft is told of one fresh checkpoint at a time.
+    pub(super) adopting: tokio::sync::Mutex<()>,
     /// `log.grown_bytes()` at the start of the last checkpoint.
     pub(super) grown_at_last: AtomicU64,
 }
 
 impl Checkpointing {
     pub fn new(fresh: FreshCheckpoint) -> Checkpointing {
-        Checkpointing { fresh, turn: tokio::sync::Mutex::default(), grown_at_last: AtomicU64::new(0) }
+        let (turn, adopting) = <_>::default();
+        Checkpointing { fresh, turn, adopting, grown_at_last: AtomicU64::new(0) }
     }
 }
 

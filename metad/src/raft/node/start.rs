@@ -124,7 +124,7 @@ async fn build(options: &RaftOptions, store: Arc<NodeStore>) -> Result<(RaftNode
     let narrowed = replay::narrowed_before(&log, store.image_index());
     let narrowed = narrowed.map_err(|source| LogStoreError::Open { path: options.dir.join("wal"), source })?;
     let machine = StateMachine::new(store.clone(), fresh.clone(), options.fatal.clone());
-    let machine = machine.skipping(options.skip_entry).narrowing(narrowed);
+    let machine = machine.beside(log.clone()).skipping(options.skip_entry).narrowing(narrowed);
     let history = Arc::<History>::default();
     let machine = machine.telling(history.clone(), options.witness.clone());
     let election_max = Duration::from_millis(options.timing.election_max_ms);

@@ -33,6 +33,7 @@ use openraft::{AnyError, BasicNode, OptionalSend};
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -164,6 +165,13 @@ impl PeerConnection {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let lost = |error: RpcError| StreamingError::Unreachable(Unreachable::from_string(error.to_string()));
         let mut client = self.client().map_err(lost)?;
+        // The log was cut beyond this checkpoint, or the file is damaged (`get_current_snapshot`). A new one takes long
+        // to make, so it is made only for a peer that answers.
+        if snapshot.snapshot.meta().ok().as_ref() != Some(&snapshot.meta) {
+            self.check_levels().await.map_err(lost)?;
+            self.state.checkpoints().is_wanted.store(true, Ordering::Relaxed);
+            return Err(lost(unreachable(format!("peer {} waits for a new checkpoint", self.target))));
+        }
         let data = convert::encode_snapshot_head(&vote, &snapshot.meta, snapshot.snapshot.bytes);
         let from = self.offer_snapshot(data.clone()).await.map_err(lost)?;
         tracing::info!(peer = self.target, bytes = snapshot.snapshot.bytes, from, "sends a checkpoint");

@@ -3,7 +3,7 @@
 
 use super::snapshot::{SnapshotFile, decode_meta};
 use crate::raft::types::SnapshotMeta;
-use crate::store::checkpoint;
+use crate::store::{checkpoint, run};
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::pb::RaftFrame;
 use std::fs::{File, OpenOptions};
@@ -93,7 +93,7 @@ impl SnapshotInbox {
             // Written back piece by piece, so that other writes to this disk do not wait for one large sync at the end.
             blocking(move || {
                 file.write_all(&frame.data)?;
-                checkpoint::write_back(&file, from, bytes)
+                run::write_back(&file, from, bytes)
             })
             .await?;
             crash_point(Point::InboxWritten);

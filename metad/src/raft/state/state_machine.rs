@@ -7,6 +7,7 @@ use super::steps::Steps;
 use crate::error::Fatal;
 use crate::raft::convert;
 use crate::raft::types::{Command, Entry, LogId, Payload, Replies, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::raft::wal::log_store::LogStore;
 use crate::store::checkpoint::Head;
 use bytes::BytesMut;
 use futures::{Stream, TryStreamExt};
@@ -30,6 +31,9 @@ pub type NodeStore = crate::store::durable::DurableStore;
 /// Entries are applied on Raft's own thread. After this time it lets heartbeats through.
 const APPLY_BUDGET: Duration = Duration::from_millis(3);
 
+/// Pause while the store has no memory for more changes. Heartbeats go on meanwhile.
+const ROOM_PAUSE: Duration = Duration::from_millis(2);
+
 /// Learns what each log entry changes, before anybody can see it.
 pub type Witness = Arc<dyn Fn(u64, &pb::LogEntry, &[Outcome]) + Send + Sync>;
 
@@ -37,6 +41,8 @@ pub type Witness = Arc<dyn Fn(u64, &pb::LogEntry, &[Outcome]) + Send + Sync>;
 pub struct StateMachine {
     store: Arc<NodeStore>,
     fresh: FreshCheckpoint,
+    /// Tells whether the log still reaches back to the newest checkpoint.
+    log: Option<LogStore>,
     /// Index of an entry that the operator told all nodes to skip, because none can apply it.
     skips: Option<u64>,
     /// Keyless entries were applied by today's rules before (raft/state/replay).
@@ -47,13 +53,21 @@ pub struct StateMachine {
     fatal: Fatal,
 }
 
-/// Index of a finished checkpoint. When openraft asks for a new checkpoint to be made, it gets this one.
+/// A second copy of the state, which lets the log before it be purged.
+pub enum Fresh {
+    /// The finished checkpoint of this log index.
+    Checkpoint(u64),
+    /// The newest checkpoint and its journals lead to this state.
+    Journals(Head),
+}
+
+/// When openraft asks for a new checkpoint to be made, it gets this one.
 #[derive(Clone, Default)]
-pub struct FreshCheckpoint(Arc<Mutex<Option<u64>>>);
+pub struct FreshCheckpoint(Arc<Mutex<Option<Fresh>>>);
 
 impl FreshCheckpoint {
-    pub fn set(&self, index: u64) {
-        *self.0.lock() = Some(index);
+    pub fn set(&self, fresh: Fresh) {
+        *self.0.lock() = Some(fresh);
     }
 }
 
@@ -61,7 +75,12 @@ impl StateMachine {
     pub fn new(store: Arc<NodeStore>, fresh: FreshCheckpoint, fatal: Fatal) -> StateMachine {
         let (steps, history) = <_>::default();
         let witness: Witness = Arc::new(|_, _, _| {});
-        StateMachine { store, fresh, skips: None, narrowed: false, steps, history, witness, fatal }
+        StateMachine { store, fresh, log: None, skips: None, narrowed: false, steps, history, witness, fatal }
+    }
+
+    /// For a node whose log may be cut beyond its newest checkpoint.
+    pub fn beside(self, log: LogStore) -> StateMachine {
+        StateMachine { log: Some(log), ..self }
     }
 
     /// Refuses all operations of this log entry instead of applying them. All nodes must skip the same entry.
@@ -171,6 +190,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     {
         let mut started = Instant::now();
         while let Some((entry, responder)) = entries.try_next().await? {
+            while !self.store.has_room() {
+                tokio::time::sleep(ROOM_PAUSE).await;
+            }
             let index = entry.log_id.index;
             let replies = self.apply_one(entry).map_err(|error| {
                 let why = format!("{error}. If all nodes stop at this entry, see --skip-entry");
@@ -196,12 +218,17 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         on_blocking_thread(move || this.install(&meta, received)).await
     }
 
-    /// Returns the newest checkpoint. The receiver verifies its contents.
+    /// Returns the newest checkpoint. The receiver verifies its contents. If the log was cut beyond it, it comes with
+    /// the metadata of the current state, because openraft wants no gap before the log. Such a pair is never sent.
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
         let stored = self.store.checkpoints().stored().map_err(|error| self.stop("look for checkpoints", error))?;
         let Some(newest) = stored.last() else { return Ok(None) };
         let snapshot = SnapshotFile::open(&newest.path)?;
         match snapshot.meta() {
+            Ok(_) if self.log.as_ref().is_some_and(|log| log.purged_index() > newest.index) => {
+                let (last_log_id, last_membership) = self.applied_state().await?;
+                Ok(Some(Snapshot { meta: SnapshotMeta { last_log_id, last_membership }, snapshot }))
+            }
             Ok(meta) => Ok(Some(Snapshot { meta, snapshot })),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 let aside = self.store.checkpoints().set_aside(newest, &error);
@@ -229,7 +256,17 @@ async fn on_blocking_thread<T: Send + 'static>(work: impl FnOnce() -> io::Result
 impl StateMachine {
     fn build(&self) -> io::Result<Snapshot> {
         let fresh = self.fresh.0.lock().take();
-        let made = fresh.map_or_else(|| self.store.checkpoint(checkpoint_head), Ok);
+        let newest = self.store.checkpoints().stored().map_err(|error| self.stop("look for checkpoints", error))?.pop();
+        let made = match (fresh, newest) {
+            (Some(Fresh::Journals(head)), Some(newest)) => {
+                return Ok(Snapshot {
+                    meta: snapshot::decode_meta(head)?,
+                    snapshot: SnapshotFile::open(&newest.path)?,
+                });
+            }
+            (Some(Fresh::Checkpoint(index)), _) => Ok(index),
+            _ => self.store.checkpoint(checkpoint_head),
+        };
         let index = made.map_err(|error| self.stop("make a checkpoint", error))?;
         let snapshot = SnapshotFile::open(&self.store.checkpoints().path_of(index))?;
         Ok(Snapshot { meta: snapshot.meta()?, snapshot })

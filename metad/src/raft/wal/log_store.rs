@@ -180,6 +180,14 @@ impl LogStore {
         self.state().log.on_disk_size()
     }
 
+    /// The last entry of the newest file that can be purged, if `kept_bytes` of the log are to stay.
+    pub fn last_index_before(&self, kept_bytes: u64) -> Option<u64> {
+        let stat = self.state().log.stat();
+        let file =
+            stat.closed_chunks.iter().rfind(|file| file.global_end + kept_bytes <= stat.open_chunk.global_end)?;
+        file.log_state.last().map(|id| LogId::from(id).index)
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.state.lock()
     }

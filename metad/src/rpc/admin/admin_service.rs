@@ -7,7 +7,7 @@ use crate::raft::node::RaftNode;
 use crate::raft::node::members::MemberView;
 use crate::raft::peers::channel::ClusterCell;
 use crate::raft::peers::dial::Dial;
-use crate::rpc::admin::verify::Verifier;
+use crate::rpc::admin::verify::{Progress, Verifier};
 use crate::rpc::audit;
 use crate::rpc::clients::push::Hub;
 use crate::rpc::connections::principal::Principal;
@@ -20,7 +20,7 @@ use holdfast_proto::pb::{
     AddNodeOp, AddNodeReply, AddNodeRequest, ChangeAccessReply, CheckpointReply, CheckpointRequest, EnforceAccessOp,
     EvictReply, EvictRequest, ExpireSessionsOp, Grant, GrantAccessOp, ListAccessReply, ListAccessRequest, Member,
     NodeAddr, NodeStatus, NodeStatusQuery, RemoveNodeOp, RemoveNodeReply, RemoveNodeRequest, RevokeAccessOp,
-    TransferLeaderReply, TransferLeaderRequest, VerifyReply, VerifyRequest,
+    TransferLeaderReply, TransferLeaderRequest, VerifyReply, VerifyRequest, VerifyStep,
 };
 use holdfast_rules::apply::sessions::access;
 use holdfast_rules::query::background;
@@ -28,8 +28,9 @@ use holdfast_rules::store::node_record::NodeRecord;
 use holdfast_rules::store::{KvCommit, StoreError, keys, read};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 const TRANSFER_DEADLINE: Duration = Duration::from_secs(5);
 /// Most sessions that one answer names.
@@ -74,6 +75,7 @@ impl AdminService {
         if let Some(newest) = self.node.newest_checkpoint() {
             (status.checkpoint, status.checkpoint_bytes) = (newest.index, newest.bytes);
         }
+        status.checkpoint_written = self.node.store().checkpoints().written.load(Ordering::Relaxed);
         status.free_bytes = self.room.free_bytes();
         status.tight = self.room.is_tight();
         status.log_bytes = self.node.log_disk_bytes();
@@ -272,6 +274,13 @@ impl Admin for AdminServer {
     async fn verify(&self, request: Request<VerifyRequest>) -> Result<Response<VerifyReply>, Status> {
         self.0.admit(&request)?;
         self.0.verifier.verify(request.into_inner().at).await.map(Response::new)
+    }
+
+    type VerifyInTurnStream = Progress;
+
+    async fn verify_in_turn(&self, request: Request<Streaming<VerifyStep>>) -> Result<Response<Progress>, Status> {
+        self.0.admit(&request)?;
+        self.0.verifier.clone().verify_in_turn(request.into_inner()).map(Response::new)
     }
 
     async fn checkpoint(&self, request: Request<CheckpointRequest>) -> Result<Response<CheckpointReply>, Status> {

@@ -15,7 +15,8 @@ use holdfast_proto::pb::upkeep_server::Upkeep;
 use holdfast_proto::version::Feature;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_rules::apply::Verdict;
-use holdfast_rules::apply::repair::{By, Told};
+use holdfast_rules::apply::invariants::{self, Bounds, sorter::Scratch};
+use holdfast_rules::apply::repair::{self, By, Plan, Told};
 use holdfast_rules::apply::volumes::lasting;
 use holdfast_rules::query::upkeep;
 use holdfast_rules::store::{KvCommit, KvRead, StoreError, read};
@@ -35,25 +36,34 @@ pub struct UpkeepService {
 pub struct UpkeepServer(pub Arc<UpkeepService>);
 
 impl UpkeepService {
-    /// Calls `look` with the newest state and its log index. Only one such call runs at a time.
+    /// Calls `look` with the newest state. Only one such call runs at a time.
     async fn newest<R: Send + 'static>(
         &self,
-        look: impl FnOnce(&dyn KvRead, u64) -> Result<R, StoreError> + Send + 'static,
+        look: impl FnOnce(&dyn KvRead, &dyn Scratch) -> Result<R, StoreError> + Send + 'static,
     ) -> Result<(R, Turn), Status> {
         let turn = self.verifier.turn()?;
         self.node.read_index().await.map_err(|error| {
             Status::failed_precondition(format!("this node does not lead: {error}; {}", self.node.leader_addr()))
         })?;
         let at = self.node.facts().applied;
-        self.verifier.still(at, turn, |view| look(view, applied_index(view)?)).await
+        self.verifier.still(at, turn, Arc::default(), look).await
+    }
+
+    /// The number of problems of one volume and the cluster, and the repair plan for the first ones.
+    async fn plan(&self, volume: u32) -> Result<((u64, Plan), Turn), Status> {
+        self.newest(move |view, scratch| {
+            let bounds = Bounds { scratch, kept_max: repair::PROBLEMS_MAX, volume: Some(volume) };
+            let report = invariants::check_within(view, bounds)?;
+            Ok((report.count, repair::plan(view, volume, applied_index(view)?, report.problems)?))
+        })
+        .await
     }
 
     async fn check(&self, volume: u32) -> Result<pb::CheckReply, Status> {
-        let look = move |view: &dyn KvRead, index| Ok((index, upkeep::check(view, volume, index)?));
-        let ((index, (count, plan)), _turn) = self.newest(look).await?;
+        let ((count, plan), _turn) = self.plan(volume).await?;
         Ok(pb::CheckReply {
-            index,
-            count: count as u64,
+            index: plan.op.found_index,
+            count,
             findings: plan.told.iter().map(finding).collect(),
             needs_lost_found: plan.needs_lost_found,
         })
@@ -61,8 +71,7 @@ impl UpkeepService {
 
     /// Runs one round of repairs, and waits for its outcome before the next question may start.
     async fn repair(&self, volume: u32) -> Result<pb::RepairReply, Status> {
-        let look = move |view: &dyn KvRead, index| upkeep::check(view, volume, index);
-        let ((_, plan), _turn) = self.newest(look).await?;
+        let ((_, plan), _turn) = self.plan(volume).await?;
         let refused_count = plan.told.iter().filter(|told| told.remedy.is_err()).count() as u64;
         let mut reply =
             pb::RepairReply { refused_count, needs_lost_found: plan.needs_lost_found, ..Default::default() };
@@ -145,7 +154,7 @@ impl Upkeep for UpkeepServer {
 
     async fn garbage(&self, request: Request<pb::GarbageRequest>) -> Result<Response<pb::GarbageReply>, Status> {
         let pb::GarbageRequest { volume, slice_ids } = request.into_inner();
-        let look = move |view: &dyn KvRead, _| upkeep::garbage(view, volume, &slice_ids);
+        let look = move |view: &dyn KvRead, _: &dyn Scratch| upkeep::garbage(view, volume, &slice_ids);
         let (slice_ids, _turn) = self.0.newest(look).await?;
         Ok(Response::new(pb::GarbageReply { slice_ids }))
     }
@@ -207,7 +216,7 @@ impl Upkeep for UpkeepServer {
 
     async fn paths(&self, request: Request<pb::PathsRequest>) -> Result<Response<pb::PathsReply>, Status> {
         let pb::PathsRequest { volume, inos } = request.into_inner();
-        let look = move |view: &dyn KvRead, _| upkeep::paths(view, volume, &inos);
+        let look = move |view: &dyn KvRead, _: &dyn Scratch| upkeep::paths(view, volume, &inos);
         let (paths, _turn) = self.0.newest(look).await?;
         Ok(Response::new(pb::PathsReply { paths }))
     }

@@ -1,30 +1,44 @@
-//! Verifies this node's state on request. It reads a frozen state on a thread of its own, so neither Raft nor commits
-//! wait.
+//! Verifies this node's state on request. It reads a still state on a thread of its own, so neither Raft nor commits
+//! wait. It sorts on the disk, so its memory does not grow with the state.
 
+use crate::disk_room::DiskRoom;
+use crate::memory::Memory;
 use crate::raft::node::RaftNode;
 use crate::raft::state::state_machine::applied_index;
+use crate::store::scratch::ScratchFile;
+use crate::store::undo::interrupted;
 use bytes::Bytes;
 use holdfast_proto::pb;
+use holdfast_proto::version::BUILD;
+use holdfast_rules::apply::invariants::sorter::Scratch;
 use holdfast_rules::query;
 use holdfast_rules::store::{KvRead, StoreError, Visit};
+use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tonic::Status;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Status, Streaming};
 
 /// How long to wait for the requested log index. The image is not updated meanwhile.
 const AT_WAIT: Duration = Duration::from_secs(2);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+type Told = Result<pb::VerifyProgress, Status>;
+pub type Progress = ReceiverStream<Told>;
 
 pub struct Verifier {
     node: Arc<RaftNode>,
+    room: Arc<DiskRoom>,
+    memory: Memory,
     turn: Arc<Semaphore>,
 }
 
 impl Verifier {
-    pub fn new(node: Arc<RaftNode>) -> Verifier {
-        Verifier { node, turn: Arc::new(Semaphore::new(1)) }
+    pub fn new(node: Arc<RaftNode>, room: Arc<DiskRoom>, memory: Memory) -> Verifier {
+        Verifier { node, room, memory, turn: Arc::new(Semaphore::new(1)) }
     }
 
     /// Reads and checks the whole state. Stops early if the caller is gone.
@@ -32,16 +46,60 @@ impl Verifier {
     /// # Errors
     /// ResourceExhausted: another verification is running. Internal: the store failed.
     pub async fn verify(&self, at: u64) -> Result<pb::VerifyReply, Status> {
-        let started = Instant::now();
-        let verify = |view: &dyn KvRead| {
-            let applied = applied_index(view)?;
-            Ok(pb::VerifyReply { applied, ..query::verify::verify(view) })
+        let id = self.node.id;
+        let verify = move |view: &dyn KvRead, scratch: &dyn Scratch| report(id, view, scratch, None);
+        Ok(self.still(at, self.turn()?, Arc::default(), verify).await?.0)
+    }
+
+    /// Holds the state at the client's first step, and checks it at the second. Ends when the client is gone.
+    ///
+    /// # Errors
+    /// ResourceExhausted: another verification is running.
+    pub fn verify_in_turn(self: Arc<Self>, steps: Streaming<pb::VerifyStep>) -> Result<Progress, Status> {
+        let (turn, (tell, progress)) = (self.turn()?, mpsc::channel(1));
+        tokio::spawn(async move {
+            let end = tokio::select! {
+                end = self.follow(steps, turn, &tell) => end,
+                () = tell.closed() => return,
+            };
+            let last =
+                |reply: pb::VerifyReply| pb::VerifyProgress { applied: reply.applied, read: 0, reply: Some(reply) };
+            // The client may be gone.
+            drop(tell.send(end.map(last)).await);
+        });
+        Ok(ReceiverStream::new(progress))
+    }
+
+    async fn follow(
+        &self,
+        mut steps: Streaming<pb::VerifyStep>,
+        turn: Turn,
+        tell: &mpsc::Sender<Told>,
+    ) -> Result<pb::VerifyReply, Status> {
+        let mut next_step = async || steps.message().await?.ok_or_else(|| Status::cancelled("the client has left"));
+        let (id, at, reading) = (self.node.id, next_step().await?.at, Arc::<Reading>::default());
+        let ((is_held, held), (start, started)) = (oneshot::channel(), oneshot::channel());
+        let verify = move |view: &dyn KvRead, scratch: &dyn Scratch| {
+            // If the client is gone, the wait ends too.
+            let _ = is_held.send(applied_index(view)?);
+            report(id, view, scratch, started.blocking_recv().map_err(|_| interrupted(GONE))?)
         };
-        let (mut reply, _turn) = self.still(at, self.turn()?, verify).await?;
-        reply.id = self.node.id;
-        reply.version = holdfast_proto::version::BUILD.to_owned();
-        log(&reply, started.elapsed());
-        Ok(reply)
+        let talk = async {
+            // If the state cannot be held, `still` says why.
+            let Ok(applied) = held.await else { return std::future::pending().await };
+            let progress =
+                || Ok(pb::VerifyProgress { applied, read: reading.read.load(Ordering::Relaxed), reply: None });
+            drop(tell.send(progress()).await);
+            drop(start.send(next_step().await?.known));
+            loop {
+                tokio::time::sleep(PROGRESS_INTERVAL).await;
+                drop(tell.send(progress()).await);
+            }
+        };
+        tokio::select! {
+            done = self.still(at, turn, reading.clone(), verify) => Ok(done?.0),
+            Err::<Infallible, Status>(status) = talk => Err(status),
+        }
     }
 
     /// Takes the turn to read a whole state. Only one reader has it at a time.
@@ -62,13 +120,16 @@ impl Verifier {
         &self,
         at: u64,
         turn: Turn,
-        look: impl FnOnce(&dyn KvRead) -> Result<R, StoreError> + Send + 'static,
+        reading: Arc<Reading>,
+        look: impl FnOnce(&dyn KvRead, &dyn Scratch) -> Result<R, StoreError> + Send + 'static,
     ) -> Result<(R, Turn), Status> {
-        let gone = Gone::default();
-        let (node, flag) = (self.node.clone(), gone.0.clone());
+        let _caller = Caller(reading.clone());
+        let (node, room, sort_bytes) = (self.node.clone(), self.room.clone(), self.memory.sort_bytes());
         let work = crate::blocking::spawn(move || {
-            let seen = node.store().still(at, AT_WAIT, |view| look(&Abandonable { view, gone: &flag }))?;
-            if flag.load(Ordering::Relaxed) {
+            let has_room = || !room.is_tight();
+            let scratch = ScratchFile::new(node.store().scratch_dir(), sort_bytes, &has_room);
+            let seen = node.store().still(at, AT_WAIT, |view| look(&Watched { view, reading: &reading }, &scratch))?;
+            if reading.check().is_err() {
                 tracing::info!("a verification was stopped, because its caller is gone");
             }
             seen.map(|seen| (seen, turn))
@@ -81,41 +142,69 @@ impl Verifier {
 /// Held while a whole state is read.
 pub type Turn = OwnedSemaphorePermit;
 
-fn log(reply: &pb::VerifyReply, took: Duration) {
-    let (applied, keys, problems, seconds) = (reply.applied, reply.keys, reply.problem_count, took.as_secs_f64());
+/// `known`: the report of another node.
+fn report(
+    id: u64,
+    view: &dyn KvRead,
+    scratch: &dyn Scratch,
+    known: Option<pb::VerifyReply>,
+) -> Result<pb::VerifyReply, StoreError> {
+    let (started, applied) = (Instant::now(), applied_index(view)?);
+    // Another version may look for other problems.
+    let known = known.filter(|known| known.version == BUILD);
+    let reply = query::verify::verify_within(view, scratch, known.as_ref())?;
+    let (keys, problems, seconds) = (reply.keys, reply.problem_count, started.elapsed().as_secs_f64());
     if let Some(first) = reply.problems.first() {
         tracing::error!(applied, keys, problems, seconds, first, "this node's state has problems");
     } else {
         tracing::info!(applied, keys, seconds, "verified this node's state");
     }
+    Ok(pb::VerifyReply { id, applied, version: BUILD.to_owned(), ..reply })
 }
 
-/// Set when the caller is gone, or this node stops.
-#[derive(Default)]
-struct Gone(Arc<AtomicBool>);
+const GONE: &str = "the caller is gone";
 
-impl Drop for Gone {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
+/// What the reading thread and its caller know of each other.
+#[derive(Default)]
+pub struct Reading {
+    /// Records that scans have visited.
+    read: AtomicU64,
+    is_gone: AtomicBool,
+}
+
+impl Reading {
+    fn check(&self) -> Result<(), StoreError> {
+        if self.is_gone.load(Ordering::Relaxed) { Err(interrupted(GONE)) } else { Ok(()) }
     }
 }
 
-/// A view whose scans end early when the caller is gone.
-struct Abandonable<'a> {
-    view: &'a dyn KvRead,
-    gone: &'a AtomicBool,
+/// Dropped when the caller is gone, or this node stops.
+struct Caller(Arc<Reading>);
+
+impl Drop for Caller {
+    fn drop(&mut self) {
+        self.0.is_gone.store(true, Ordering::Relaxed);
+    }
 }
 
-impl KvRead for Abandonable<'_> {
+/// A view that counts what is read, and fails when the caller is gone.
+struct Watched<'a> {
+    view: &'a dyn KvRead,
+    reading: &'a Reading,
+}
+
+impl KvRead for Watched<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        self.reading.check()?;
         self.view.get(key)
     }
 
     fn scan(&self, start: &[u8], end: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        self.view.scan(start, end, &mut |key, value| match self.gone.load(Ordering::Relaxed) {
-            true => ControlFlow::Break(()),
-            false => visit(key, value),
-        })
+        self.view.scan(start, end, &mut |key, value| {
+            self.reading.read.fetch_add(1, Ordering::Relaxed);
+            if self.reading.check().is_ok() { visit(key, value) } else { ControlFlow::Break(()) }
+        })?;
+        self.reading.check()
     }
 }
 
@@ -126,23 +215,22 @@ mod tests {
     use holdfast_rules::store::{Batch, KvCommit};
 
     #[test]
-    fn a_scan_ends_where_whoever_asked_has_gone() {
+    fn a_scan_fails_where_whoever_asked_has_gone() {
         let store = MemStore::default();
         let pair = |n: u8| (Bytes::from(vec![n]), Some(Bytes::from_static(b"x")));
         store.commit(1, Batch((0..10).map(pair).collect())).expect("commits");
-        let asked = Gone::default();
-        let flag = asked.0.clone();
-        let (mut asked, mut seen_count) = (Some(asked), 0);
+        let reading = Arc::<Reading>::default();
+        let (mut caller, mut seen_count) = (Some(Caller(reading.clone())), 0);
         store.view(|view| {
-            let view = Abandonable { view, gone: &flag };
+            let view = Watched { view, reading: &reading };
             let visit = &mut |_: &[u8], _: &[u8]| {
                 seen_count += 1;
                 if seen_count == 3 {
-                    asked.take();
+                    caller.take();
                 }
                 ControlFlow::Continue(())
             };
-            view.scan(&[], &[0xff], visit).expect("scans");
+            assert!(view.scan(&[], &[0xff], visit).is_err() && view.get(&[1]).is_err());
         });
         assert_eq!(seen_count, 3);
     }

@@ -1,0 +1,105 @@
+//! The file in which a check sorts what does not fit its memory. It has no name, so it is gone when the check ends, in
+//! whatever way. It is made when the first block comes.
+//!
+//! ```text
+//!   block   len u32 LE | zstd frame with a checksum
+//! ```
+
+use super::undo::interrupted;
+use holdfast_rules::apply::invariants::sorter::Scratch;
+use holdfast_rules::store::StoreError;
+use std::cell::{Cell, OnceCell};
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+use zstd::zstd_safe::CParameter;
+
+/// No block of a sorter is longer, compressed or not.
+const BLOCK_BYTES_MAX: usize = 1 << 20;
+
+pub struct ScratchFile<'a> {
+    dir: PathBuf,
+    run_bytes: usize,
+    /// Asked before each write. The log must not run into a full disk.
+    has_room: &'a dyn Fn() -> bool,
+    file: OnceCell<File>,
+    len: Cell<u64>,
+}
+
+impl<'a> ScratchFile<'a> {
+    pub fn new(dir: PathBuf, run_bytes: usize, has_room: &'a dyn Fn() -> bool) -> ScratchFile<'a> {
+        ScratchFile { dir, run_bytes, has_room, file: OnceCell::new(), len: Cell::new(0) }
+    }
+
+    fn file(&self) -> io::Result<&File> {
+        if let Some(file) = self.file.get() {
+            return Ok(file);
+        }
+        fs::create_dir_all(&self.dir)?;
+        let path = self.dir.join("sort");
+        let file = File::options().read(true).write(true).create(true).truncate(true).open(&path)?;
+        fs::remove_file(path)?;
+        Ok(self.file.get_or_init(|| file))
+    }
+
+    fn append(&self, block: &[u8]) -> io::Result<u64> {
+        if !(self.has_room)() {
+            return Err(io::Error::other("the disk is low on space; free some, and try again"));
+        }
+        let mut compressor = zstd::bulk::Compressor::new(1)?;
+        compressor.set_parameter(CParameter::ChecksumFlag(true))?;
+        let frame = compressor.compress(block)?;
+        let place = self.len.replace(self.len.get() + 4 + frame.len() as u64);
+        self.file()?.write_all_at(&[&(frame.len() as u32).to_le_bytes()[..], &frame].concat(), place)?;
+        Ok(place)
+    }
+
+    fn read(&self, place: u64) -> io::Result<Vec<u8>> {
+        let mut len = [0; 4];
+        self.file()?.read_exact_at(&mut len, place)?;
+        let mut frame = vec![0; (u32::from_le_bytes(len) as usize).min(BLOCK_BYTES_MAX)];
+        self.file()?.read_exact_at(&mut frame, place + 4)?;
+        zstd::bulk::decompress(&frame, BLOCK_BYTES_MAX)
+    }
+
+    fn failed(&self, error: &io::Error) -> StoreError {
+        interrupted(format!("sort in {}: {error}", self.dir.display()))
+    }
+}
+
+impl Scratch for ScratchFile<'_> {
+    fn run_bytes(&self) -> usize {
+        self.run_bytes
+    }
+
+    fn put(&self, block: &[u8]) -> Result<u64, StoreError> {
+        self.append(block).map_err(|error| self.failed(&error))
+    }
+
+    fn get(&self, place: u64) -> Result<Vec<u8>, StoreError> {
+        self.read(place).map_err(|error| self.failed(&error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn blocks_come_back_leave_no_file_and_never_fill_the_disk() {
+        let dir = tempfile::tempdir().expect("temp dir");
+        let is_roomy = Cell::new(true);
+        let has_room = || is_roomy.get();
+        let scratch = ScratchFile::new(dir.path().to_owned(), 0, &has_room);
+        let blocks = [vec![1; 40_000], vec![], b"three".to_vec()];
+        let places = blocks.each_ref().map(|block| scratch.put(block).expect("keeps"));
+        assert_eq!(places.map(|place| scratch.get(place).expect("reads")), blocks);
+        assert_eq!(fs::read_dir(dir.path()).expect("lists").count(), 0);
+        scratch.file().expect("is open").write_all_at(b"e", scratch.len.get() - 7).expect("damages");
+        scratch.file().expect("is open").write_all_at(b"x", scratch.len.get() - 8).expect("damages");
+        assert!(scratch.get(places[2]).is_err());
+        is_roomy.set(false);
+        assert!(scratch.put(b"more").is_err());
+    }
+}

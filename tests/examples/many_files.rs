@@ -1,0 +1,147 @@
+//! Measures what a number of files costs a node: memory, disk, bytes written, and the time of all that reads the whole
+//! state. Prints the rows of the table in docs/operate/sizing.md.
+//!
+//!   cargo build --release --workspace --bins --example many_files --features jemalloc
+//!   HOLDFAST_BIN_DIR=$PWD/target/release target/release/examples/many_files 10000000
+//!
+//! HOLDFAST_NODES=3 runs three nodes, and adds one that has lost its disk. HOLDFAST_CLONES=9 makes a tenth of the files
+//! by operations, and the others as nine clones. HOLDFAST_MEMORY_MIB is the nodes' `memory-mib`. The run fails if a node
+//! has taken more.
+
+use holdfast_tests::cluster::{Cluster, Shape};
+use holdfast_tests::crowd::varied::Tree;
+use holdfast_tests::process::{self, env_number};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+const LOOKUPS: usize = 2000;
+/// The generator keeps a time for each file of a round.
+const ROUND_FILES: usize = 1_000_000;
+const LONGEST: Duration = Duration::from_secs(24 * 3600);
+
+fn row(what: &str, figure: impl std::fmt::Display) {
+    println!("| {what} | {figure} |");
+}
+
+fn p99(mut took: Vec<Duration>) -> String {
+    took.sort_unstable();
+    format!("{:.1} ms", took[(took.len() - 1) * 99 / 100].as_secs_f64() * 1e3)
+}
+
+fn timed(work: impl FnOnce()) -> String {
+    let since = Instant::now();
+    work();
+    format!("{:.1} s", since.elapsed().as_secs_f64())
+}
+
+fn bytes_below(path: &Path) -> u64 {
+    match std::fs::read_dir(path) {
+        Ok(entries) => entries.flatten().map(|entry| bytes_below(&entry.path())).sum(),
+        Err(_) => path.metadata().map_or(0, |file| file.len()),
+    }
+}
+
+struct Bench {
+    cluster: Cluster,
+    meta: String,
+    files: u64,
+    peak_mib: u64,
+}
+
+impl Bench {
+    fn pid(&self, id: u64) -> u32 {
+        self.cluster.pid(id).expect("the node runs")
+    }
+
+    /// The most that a node has taken since its start.
+    fn memory(&mut self, after: &str) {
+        let peaks = self.cluster.ids().into_iter().map(|id| process::status_kib(self.pid(id), "VmHWM:") >> 10);
+        let mib = peaks.max().unwrap_or(0);
+        self.peak_mib = self.peak_mib.max(mib);
+        row(&format!("peak memory, {after}"), format!("{mib} MiB"));
+    }
+
+    fn disk(&self, when: &str) {
+        let dir = self.cluster.node(1).data_dir();
+        let [image, copies, log] = ["image", "checkpoint", "wal"].map(|part| bytes_below(&dir.join(part)));
+        let figure = format!("{} / {} bytes a file; {} MiB", image / self.files, copies / self.files, log >> 20);
+        row(&format!("disk {when}: image / checkpoints and journals; log"), figure);
+    }
+
+    /// Bytes that the first node has sent to its disk.
+    fn written(&self) -> u64 {
+        let counts = std::fs::read_to_string(format!("/proc/{}/io", self.pid(1))).expect("needs root");
+        counts.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok()).expect("a count")
+    }
+
+    fn run(&self, command: &[&str]) -> String {
+        let mut holdfast = process::command("holdfast");
+        holdfast.args(command).arg(&self.meta);
+        timed(|| drop(process::run_within(holdfast, LONGEST).ok(&command.join(" "))))
+    }
+
+    /// The second half of the files is measured.
+    fn make(&self, tree: &Tree, count: usize) {
+        let make = |from: usize, to: usize| {
+            (from..to)
+                .step_by(ROUND_FILES)
+                .map(|from| tree.make(from..to.min(from + ROUND_FILES)))
+                .fold(Vec::new(), |_, last| last)
+        };
+        make(0, count / 2);
+        let (before, since, measured) = (self.written(), Instant::now(), count - count / 2);
+        let took = make(count / 2, count);
+        let rate = measured as f64 / since.elapsed().as_secs_f64();
+        row("files made a second (2.5 operations each); p99 of a create", format!("{rate:.0}; {}", p99(took)));
+        row("bytes written for a file", (self.written() - before) / measured as u64);
+    }
+
+    /// Starts a node, and waits until it has applied all that the leader has.
+    fn start(&self, id: u64) -> String {
+        timed(|| {
+            self.cluster.start_node(id);
+            let applied = |id| self.cluster.status(id).ok().filter(|status| status.ready).map(|status| status.applied);
+            while self.cluster.leader_now().and_then(applied).is_none_or(|wanted| applied(id) < Some(wanted)) {
+                assert!(self.cluster.is_running(id), "node {id} has ended");
+                std::thread::sleep(Duration::from_millis(20));
+            }
+        })
+    }
+}
+
+fn main() {
+    let files: u64 = std::env::args().nth(1).map_or(100_000, |text| text.parse().expect("a number of files"));
+    let (nodes, clones) = (env_number("HOLDFAST_NODES", 1), env_number("HOLDFAST_CLONES", 0));
+    let memory_mib = env_number("HOLDFAST_MEMORY_MIB", 2048);
+    let env = vec![("HOLDFAST_METAD_MEMORY_MIB".to_owned(), memory_mib.to_string())];
+    let cluster = Cluster::start_as(Shape { node_count: nodes, env, unverified: true, ..Shape::default() });
+    let mut bench = Bench { meta: cluster.format("v"), cluster, files, peak_mib: 0 };
+    println!("| {files} files, {clones} clones, {nodes} nodes with {memory_mib} MiB | |\n|---|---|");
+
+    let made = (files / (clones + 1)) as usize;
+    let tree = Tree::new(&bench.meta, "made", made);
+    bench.make(&tree, made);
+    if clones > 0 {
+        row("the clones", timed(|| (0..clones).for_each(|number| tree.clone_to(&format!("clone-{number}")))));
+    }
+    bench.memory("making the files");
+    bench.disk("under load");
+
+    bench.cluster.kill(1);
+    row("serves again after `kill -9`", bench.start(1));
+    row("stat of random files after that, p99", p99(tree.stat((0..made).step_by(made.div_ceil(LOOKUPS)))));
+    bench.memory("after that restart");
+    row("`cluster checkpoint`", bench.run(&["cluster", "checkpoint"]));
+    let status = bench.cluster.status(1).expect("answers");
+    row("one checkpoint", format!("{} bytes a file", status.checkpoint_bytes / files));
+    bench.disk("after it");
+    row("`cluster verify`", bench.run(&["cluster", "verify"]));
+    bench.memory("with checkpoint and verify");
+    if nodes > 1 {
+        let id = bench.cluster.follower();
+        bench.cluster.wipe(id);
+        row("an empty node has caught up", bench.start(id));
+        bench.memory("with that");
+    }
+    assert!(bench.peak_mib <= memory_mib, "a node took {} MiB of {memory_mib}", bench.peak_mib);
+}
