@@ -296,6 +296,24 @@ mod tests {
     }
 
     #[test]
+    fn ascending_keys_fill_their_leaves_also_in_the_middle_of_the_tree() {
+        let dir = tempfile::tempdir().expect("temp dir");
+        let image = SledImage::create(dir.path(), 16 << 20).expect("creates");
+        for kind in [2, 1] {
+            let keys: Vec<[u8; 3]> = (0..10_000_u16).map(|n| [kind, (n >> 8) as u8, n as u8]).collect();
+            image.write_batch(keys.iter().map(|key| (&key[..], Some(&b"value"[..])))).expect("writes");
+        }
+        let (before, mut count) = (looks(&image), 0);
+        let mut visit = |_: &[u8], _: &[u8]| {
+            count += 1;
+            ControlFlow::Continue(())
+        };
+        image.scan(&[1], &[2], &mut visit).expect("scans");
+        let leaves = looks(&image) - before;
+        assert!(count == 10_000 && leaves < 50, "{count} pairs in {leaves} leaves");
+    }
+
+    #[test]
     fn what_was_deleted_is_not_walked_over() {
         let dir = tempfile::tempdir().expect("temp dir");
         let image = SledImage::create(dir.path(), 16 << 20).expect("creates");
