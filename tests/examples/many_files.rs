@@ -5,8 +5,8 @@
 //!   HOLDFAST_BIN_DIR=$PWD/target/release target/release/examples/many_files 10000000
 //!
 //! HOLDFAST_NODES=3 runs three nodes, and adds one that has lost its disk. HOLDFAST_CLONES=9 makes a tenth of the files
-//! by operations, and the others as nine clones. HOLDFAST_MEMORY_MIB is the nodes' `memory-mib`. The run fails if a node
-//! has taken more.
+//! by operations, and the others as nine clones. HOLDFAST_MEMORY_MIB is the nodes' `memory-mib`. The run fails if a
+//! node has taken more.
 
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::crowd::varied::Tree;

@@ -231,6 +231,39 @@ fn drains_go_on_beside_a_still_state_which_stays_as_it_was() {
     assert_eq!(fs::read_dir(store.scratch_dir()).expect("lists").count(), 0);
 }
 
+/// Large values make many leaves, which split, merge and leave the cache all the time. HOLDFAST_ROUNDS sets the length.
+#[test]
+fn a_state_far_larger_than_the_cache_stays_right_beside_readers() {
+    use rand::{Rng, SeedableRng, rngs::StdRng};
+    const KEYS: u32 = 6000;
+    let rounds = std::env::var("HOLDFAST_ROUNDS").map_or(8, |text| text.parse().expect("a number"));
+    let temp = tempfile::tempdir().expect("makes");
+    let open = || DurableStore::open(&temp.path().join("image"), options(None)).expect("opens");
+    let (store, mut model) = (open(), std::collections::BTreeMap::new());
+    let value = |n: u32, index: u64| Bytes::from([&key(n)[..], &[index as u8; 12_000]].concat());
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            let mut random = StdRng::seed_from_u64(1);
+            for index in 1..=rounds {
+                let (from, stays) = (random.random_range(0..KEYS), random.random_bool(0.7));
+                let numbers = (from..KEYS.min(from + 900)).step_by(if index % 3 == 0 { 7 } else { 1 });
+                let batch = Batch(numbers.map(|n| (key(n), stays.then(|| value(n, index)))).collect());
+                model.extend(batch.0.clone());
+                store.commit(index, batch).and_then(|()| store.drain_now()).expect("drains");
+            }
+        });
+        let mut random = StdRng::seed_from_u64(2);
+        while !writer.is_finished() {
+            let key = key(random.random_range(0..KEYS));
+            assert!(store.view(|view| view.get(&key)).expect("reads").is_none_or(|value| value.starts_with(&key)));
+        }
+    });
+    let expected: Pairs = model.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
+    assert!(dump(&store) == expected);
+    drop(store);
+    assert!(dump(&open()) == expected);
+}
+
 #[test]
 fn new_changes_get_room_as_the_drain_goes_on() {
     let temp = tempfile::tempdir().expect("makes");

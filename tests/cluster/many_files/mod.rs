@@ -53,12 +53,24 @@ fn a_node_keeps_to_its_memory_and_its_checkpoint_is_small() {
     tree.clone_to("clone");
     let bytes_a_file = admin::checkpoint(&cluster.node(1).addr()).0.bytes / (2 * files as u64);
     assert!(bytes_a_file < 75, "a checkpoint takes {bytes_a_file} bytes a file");
-    // More bytes than the node has memory.
-    let heavy = 0..(MEMORY_MIB * MIB) as usize * 9 / 8 / VALUE_BYTES;
-    set_attributes(&meta, heavy, |_| ());
-    cluster.holdfast(&["cluster", "verify", &meta]).ok("verify");
     tree.stat((0..files).step_by(files / 100));
+    verify_within_memory(&cluster, &meta);
+}
+
+#[test]
+fn a_node_holds_more_bytes_of_large_records_than_it_has_memory() {
+    let _turn = take_turn();
+    let cluster = cluster(1, "MEMORY_MIB", MEMORY_MIB);
+    let meta = cluster.format("v");
+    crowd::make(&meta, 1, 0..1000);
+    set_attributes(&meta, 0..(MEMORY_MIB * MIB) as usize * 9 / 8 / VALUE_BYTES, |_| ());
+    verify_within_memory(&cluster, &meta);
+}
+
+fn verify_within_memory(cluster: &Cluster, meta: &str) {
+    cluster.holdfast(&["cluster", "verify", meta]).ok("verify");
     let peak_mib = process::status_kib(cluster.pid(1).expect("runs"), "VmHWM:") >> 10;
+    process::report(&format!("the node took {peak_mib} MiB of {MEMORY_MIB}"));
     assert!(peak_mib < MEMORY_MIB, "the node took {peak_mib} MiB");
 }
 
@@ -124,4 +136,25 @@ fn a_node_lets_go_of_its_state_when_the_client_of_a_verification_leaves() {
         assert!(admin.checkpoint(pb::CheckpointRequest {}).await.expect("makes one").get_ref().index > held.applied);
     });
     process::wait_for("the end of the verification", || cluster.node(1).log().find("its caller is gone"));
+}
+
+#[test]
+fn many_small_journals_are_joined() {
+    let cluster = cluster(1, "MEMORY_MIB", MEMORY_MIB);
+    let meta = cluster.format("v");
+    let journals_count = || std::fs::read_dir(cluster.node(1).data_dir().join("checkpoint")).expect("lists").count();
+    for number in 0..70 {
+        crowd::make(&meta, 1, number..number + 1);
+        // It writes a journal.
+        cluster.verify();
+    }
+    process::wait_for("journals to be joined", || (journals_count() <= 64).then_some(()));
+    assert_eq!(status(&cluster, 1).checkpoint, 0);
+
+    admin::checkpoint(&cluster.node(1).addr());
+    cluster.kill(1);
+    std::fs::remove_dir_all(cluster.node(1).data_dir().join("image")).expect("removes");
+    cluster.bring_back(&[1]);
+    assert_eq!(crowd::count(&meta, 1), 70);
+    assert!(!cluster.node(1).log().contains("copies the image"), "the checkpoint comes from the journals");
 }
