@@ -108,6 +108,21 @@ points! {
     /// Client: `holdfast gc --delete`.
     GcDelete,
     GcDeleted,
+    /// Client: a mutation for a request of the kernel.
+    RequestSend,
+    RequestAnswered,
+    /// Client: the old process of a remount.
+    HandOverBegin,
+    HandOverStopped,
+    HandOverPacked,
+    /// Client: the process that takes over.
+    TakeOverPrepared,
+    TakeOverChecked,
+    TakeOverBegin,
+    TakeOverSettled,
+    TakeOverUnpacked,
+    TakeOverResumed,
+    TakeOverServed,
 }
 
 /// Kills the process if this is the chosen point.

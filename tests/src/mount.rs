@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+const TAKE_OVER: &str = "HOLDFAST_TAKE_OVER";
+
 /// A mounted volume. Unmounted when dropped.
 #[derive(Debug)]
 pub struct Mount {
@@ -26,6 +28,14 @@ impl Mount {
 
     pub fn start_with(meta: &str, args: &[&str]) -> Mount {
         Mount::start_as(meta, args, |command| command)
+    }
+
+    /// A mount that a new process takes over when its process dies, as users have it.
+    pub fn start_lasting(meta: &str, args: &[&str]) -> Mount {
+        Mount::start_as(meta, args, |mut command| {
+            command.env(TAKE_OVER, "on");
+            command
+        })
     }
 
     /// `wrap` changes the command before it runs, for example to run it in a network namespace.
@@ -57,7 +67,8 @@ impl Mount {
 
     fn command(&self, meta: &str, args: &[&str]) -> Command {
         let mut command = process::command("holdfast");
-        command.env(CRASH, self.trap());
+        // Most tests that kill a mount want it to stay dead.
+        command.env(CRASH, self.trap()).env(TAKE_OVER, "off");
         command.arg("mount").arg(meta).arg(&self.dir).arg("-d").arg("--log").arg(&self.log).args(args);
         // So that all tests can run on mounts with another option.
         if let Ok(options) = std::env::var("MOUNT_OPTIONS") {
@@ -79,6 +90,25 @@ impl Mount {
         let mut command = process::command("holdfast");
         command.arg("umount").arg(&self.dir);
         process::run(command)
+    }
+
+    pub fn remount(&self, args: &[&str]) -> Ended {
+        let mut command = process::command("holdfast");
+        command.arg("remount").arg(&self.dir).args(args);
+        process::run(command)
+    }
+
+    /// kill -9 of the process that serves. Returns when another one answers.
+    pub fn kill_and_wait(&self) {
+        let pid = self.serving_pid();
+        process::signal(pid, libc::SIGKILL);
+        process::wait_for("another process to serve", || (self.serving_pid() != pid).then_some(()));
+    }
+
+    /// What `.jfs.config` says. Waits until a process serves.
+    pub fn serving_pid(&self) -> u32 {
+        let config: Value = serde_json::from_slice(&std::fs::read(self.path(".jfs.config")).expect("reads")).expect("JSON");
+        config["Pid"].as_u64().expect("a number") as u32
     }
 
     /// `umount`, repeated while the mount is busy. When another test forks, the child has a copy of all open files
@@ -206,15 +236,16 @@ pub fn detach(dir: &Path) {
     }
 }
 
-/// The `holdfast mount` process that has this directory among its arguments.
+/// The `holdfast mount` process that has this directory among its arguments: the one that serves, or else its keeper.
 fn daemon_of(dir: &Path) -> Option<u32> {
-    std::fs::read_dir("/proc").ok()?.filter_map(Result::ok).find_map(|entry| {
+    let processes = std::fs::read_dir("/proc").ok()?.filter_map(Result::ok).filter_map(|entry| {
         let pid: u32 = entry.file_name().to_str()?.parse().ok()?;
         let line = std::fs::read(entry.path().join("cmdline")).ok()?;
         let mut args = line.split(|&byte| byte == 0);
         let program = args.next()?;
         let is_holdfast = program.ends_with(b"holdfast") || program.ends_with(b"holdfast-faulty");
         let is_ours = is_holdfast && args.any(|arg| arg == dir.as_os_str().as_bytes());
-        is_ours.then_some(pid)
-    })
+        is_ours.then(|| (args.any(|arg| arg.starts_with(b"--keeper=")), pid))
+    });
+    processes.max().map(|(_, pid)| pid)
 }

@@ -18,6 +18,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 mod batch;
+mod packing;
 mod sharing;
 
 pub use batch::Batch;

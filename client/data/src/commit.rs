@@ -7,7 +7,8 @@ use super::inode::{Inode, State};
 use super::layout::range_of;
 use holdfast_blocks::keys;
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::{Answer, MetaApi, own_creds};
+use holdfast_notes::kinds::COMMIT;
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::limits::FILE_BYTES_MAX;
 use holdfast_proto::version::Feature;
@@ -43,7 +44,10 @@ struct TimeChoice<'a>(&'a Inode);
 
 impl Drop for TimeChoice<'_> {
     fn drop(&mut self) {
-        self.0.state.lock().write_time.commit_ended();
+        self.0.change(|state| {
+            state.write_time.commit_ended();
+            state.in_commit.clear();
+        });
     }
 }
 
@@ -89,7 +93,7 @@ impl<M: MetaApi> Data<M> {
         let Err(error) = &flushed else { return flushed };
         // A running commit ends first: none of this data may arrive after the caller has the error.
         let _turn = inode.commits.lock().await;
-        let (bytes, unnamed) = inode.state.lock().lose_through(through, error.clone());
+        let (bytes, unnamed) = inode.change(|state| state.lose_through(through, error.clone()));
         if bytes > 0 {
             inode.progress.notify_waiters();
             tracing::error!(ino = inode.ino, bytes, %error, "closed or unlocked: data that could not be saved is lost");
@@ -126,6 +130,7 @@ impl<M: MetaApi> Data<M> {
                     let bytes = state.dirty.drop_foreign(session);
                     state.loss.record(ClientError::SessionLost);
                     drop(state);
+                    inode.change(|_| {});
                     inode.progress.notify_waiters();
                     tracing::error!(ino = inode.ino, bytes, "the session was lost: data written under it is lost");
                     return Err(ClientError::SessionLost);
@@ -139,7 +144,7 @@ impl<M: MetaApi> Data<M> {
             let op = self.commit_op(inode, &batch, kill_priv);
             let _choice = TimeChoice(inode);
             crash_point(Point::CommitBegin);
-            let committed = self.meta.mutate(&own_creds(), op).await.inspect(|_| crash_point(Point::CommitDone));
+            let committed = self.send_commit(op).await;
             match committed {
                 Ok(answer) => {
                     self.committed(inode, &batch, &answer.reply);
@@ -157,11 +162,19 @@ impl<M: MetaApi> Data<M> {
         }
     }
 
+    /// It is a request of its own, so the next process of the mount finds its answer by the inode.
+    async fn send_commit(&self, op: pb::CommitWriteOp) -> Result<Answer<pb::EntryReply>, ClientError> {
+        let request = self.notes.request(COMMIT + op.ino, false);
+        request
+            .run(async { self.meta.mutate(&own_creds(), op).await.inspect(|_| crash_point(Point::CommitDone)) })
+            .await
+    }
+
     fn commit_op(&self, inode: &Inode, batch: &Batch, kill_priv: bool) -> pb::CommitWriteOp {
-        let (written, found_version) = {
-            let mut state = inode.state.lock();
+        let (written, found_version) = inode.change(|state| {
+            state.in_commit.clone_from(&batch.seqs);
             (state.write_time.commit_begins(), state.version)
-        };
+        });
         let mut slices = batch.slices.clone();
         self.crypt_inline(&mut slices);
         match Feature::WriteTimes.is_at(self.meta.level()) {
@@ -189,17 +202,19 @@ impl<M: MetaApi> Data<M> {
     }
 
     fn committed(&self, inode: &Inode, batch: &Batch, reply: &pb::EntryReply) {
-        let mut state = inode.state.lock();
         // Under one lock, so that a read sees the slices as dirty or as committed, and never misses them.
-        if let Some(attr) = &reply.attr {
-            let end = batch.slices.last().map(|slice| range_of(slice).end);
-            let moved = batch.appended_at.is_some() && end != Some(attr.size);
-            state.commit(attr, (reply.found_version, moved), &batch.slices);
-        }
-        state.dirty.remove(&batch.seqs);
-        state.write_time.commit_ended();
-        state.kill_priv &= !state.dirty.is_empty();
-        state.dirty_since = if state.dirty.is_empty() { None } else { Some(Instant::now()) };
+        inode.change(|state| {
+            if let Some(attr) = &reply.attr {
+                let end = batch.slices.last().map(|slice| range_of(slice).end);
+                let moved = batch.appended_at.is_some() && end != Some(attr.size);
+                state.commit(attr, (reply.found_version, moved), &batch.slices);
+            }
+            state.dirty.remove(&batch.seqs);
+            state.in_commit.clear();
+            state.write_time.commit_ended();
+            state.kill_priv &= !state.dirty.is_empty();
+            state.dirty_since = if state.dirty.is_empty() { None } else { Some(Instant::now()) };
+        });
     }
 
     /// Finds out whether a commit without an answer has happened, because a slice must be committed only once. If the
@@ -245,7 +260,7 @@ impl<M: MetaApi> Data<M> {
             return Ok(Some(batch));
         }
         let error = ClientError::Unavailable("a commit had no answer, and the file was changed by others since".into());
-        let (bytes, _) = inode.state.lock().lose_all(error.clone());
+        let (bytes, _) = inode.change(|state| state.lose_all(error.clone()));
         inode.progress.notify_waiters();
         tracing::error!(ino = inode.ino, bytes, "{error}: written data may be lost");
         Err(error)
@@ -294,7 +309,7 @@ impl<M: MetaApi> Data<M> {
     async fn commit_failed(&self, inode: &Arc<Inode>, seqs: &[u64], error: ClientError) -> ClientError {
         match &error {
             ClientError::Refused(FsErrno::Stale | FsErrno::NoEnt) | ClientError::SessionLost => {
-                let (bytes, unnamed) = inode.state.lock().lose_all(error.clone());
+                let (bytes, unnamed) = inode.change(|state| state.lose_all(error.clone()));
                 inode.progress.notify_waiters();
                 tracing::error!(ino = inode.ino, bytes, %error, "written data can no longer be committed: it is lost");
                 if error != ClientError::SessionLost {

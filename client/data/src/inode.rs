@@ -5,7 +5,8 @@ use super::layout::{overlap, range_of};
 use super::read_plan::SliceMap;
 use super::write_time::WriteTime;
 use holdfast_common::error::ClientError;
-use holdfast_proto::pb;
+use holdfast_notes::{Edit, Notes, kinds};
+use holdfast_proto::{FsErrno, pb};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,6 +42,7 @@ pub struct Inode {
     pub appends: tokio::sync::Mutex<()>,
     /// Held while `State::times` are sent.
     pub times_turn: tokio::sync::Mutex<()>,
+    notes: Notes,
 }
 
 pub struct State {
@@ -80,6 +82,10 @@ pub struct State {
     pub compacted_bytes: u64,
     /// Blocks went to the stage on disk.
     pub has_staged: bool,
+    /// The slices of the commit that is under way.
+    pub in_commit: Vec<u64>,
+    /// What the notes say of the file.
+    pub noted: Option<kinds::File>,
 }
 
 /// Data that was dropped before its commit. Each handle gets the error once, as with Linux's errseq_t.
@@ -97,6 +103,12 @@ impl Default for Loss {
 }
 
 impl Loss {
+    pub fn of_note(note: &kinds::File) -> Loss {
+        let last = FsErrno::from_number(note.errno).filter(|errno| *errno != FsErrno::Io).map(ClientError::Refused);
+        let last = last.unwrap_or_else(|| ClientError::Failed("an earlier process of this mount has lost data".into()));
+        Loss { seq: note.losses, last, told: !note.is_untold || note.losses == 0 }
+    }
+
     pub fn record(&mut self, error: ClientError) {
         self.seq += 1;
         self.last = error;
@@ -141,7 +153,28 @@ impl State {
             compacting: false,
             compacted_bytes: 0,
             has_staged: false,
+            in_commit: Vec::new(),
+            noted: None,
         }
+    }
+
+    /// Whether something would be lost with this process.
+    pub fn is_dirty(&self) -> bool {
+        !self.dirty.is_empty() || self.times.is_some()
+    }
+
+    /// None: there is nothing to note.
+    fn to_note(&self) -> Option<kinds::File> {
+        let (is_dirty, Loss { seq: losses, last, told }) = (self.is_dirty(), &self.loss);
+        let is_in_commit = is_dirty && self.times.is_none() && self.in_commit.len() == self.dirty.count();
+        let errno = last.errno().number();
+        (is_dirty || *losses > 0).then_some(kinds::File {
+            is_dirty,
+            is_in_commit,
+            losses: *losses,
+            errno,
+            is_untold: !told,
+        })
     }
 
     /// A write sets the mtime anew.
@@ -250,6 +283,7 @@ impl State {
     /// The same for slices up to `through`.
     pub fn lose_through(&mut self, through: u64, error: ClientError) -> (u64, Vec<(u64, u32)>) {
         let lost = self.dirty.drop_through(through);
+        self.in_commit.clear();
         let had_times = self.times.take().is_some();
         if lost.0 > 0 || had_times {
             self.loss.record(error);
@@ -262,15 +296,39 @@ impl State {
 }
 
 impl Inode {
-    pub fn new(ino: u64, block_bytes: u32) -> Self {
+    pub fn new(ino: u64, block_bytes: u32, notes: Notes) -> Self {
         Inode {
             ino,
+            notes,
             state: Mutex::new(State::new(block_bytes)),
             progress: Notify::new(),
             commits: Arc::default(),
             appends: tokio::sync::Mutex::default(),
             times_turn: tokio::sync::Mutex::default(),
         }
+    }
+
+    /// Changes dirty data, times or losses. The notes follow under the same lock, so the next process of the mount
+    /// knows whether this one has died with data.
+    pub fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        self.change_with(None::<fn(&mut Edit)>, change)
+    }
+
+    /// The same, with a further note that takes effect at the same moment.
+    pub fn change_with<T>(&self, also: Option<impl FnOnce(&mut Edit)>, change: impl FnOnce(&mut State) -> T) -> T {
+        let mut state = self.state.lock();
+        let result = change(&mut state);
+        let note = state.to_note();
+        let has_changed = std::mem::replace(&mut state.noted, note) != note;
+        if has_changed || also.is_some() {
+            self.notes.edit(|edit| {
+                also.into_iter().for_each(|also| also(edit));
+                if has_changed {
+                    edit.set((self.ino, 0), note.as_ref());
+                }
+            });
+        }
+        result
     }
 
     /// Whether a background flush should begin: for old data, or for times whose data is committed already.

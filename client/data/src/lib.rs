@@ -16,6 +16,7 @@ use holdfast_blocks::object::ObjectStore;
 use holdfast_blocks::read::{Blocks, Guesses, Parts};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
+use holdfast_notes::{Notes, kinds};
 use holdfast_proto::pb;
 use inode::Inode;
 use parking_lot::Mutex;
@@ -42,6 +43,7 @@ mod commit;
 pub mod compact;
 mod config;
 mod effort;
+mod hand_over;
 mod inode;
 mod layout;
 pub mod memory_meta;
@@ -91,15 +93,16 @@ pub struct OpenFile {
 impl OpenFile {
     /// The error of a loss that is not reported yet. `end`: None at an fsync.
     fn loss(&self, end: Option<End>) -> Option<ClientError> {
-        let mut state = self.inode.state.lock();
-        let newest = state.loss.seq;
-        let told = self.losses_told.swap(newest, Relaxed);
-        let seen = match end {
-            None => self.losses_synced.swap(newest, Relaxed),
-            Some(End::Descriptor) => self.losses_synced.load(Relaxed),
-            Some(End::Lock | End::File) => told,
-        };
-        state.loss.since(seen)
+        self.inode.change(|state| {
+            let newest = state.loss.seq;
+            let told = self.losses_told.swap(newest, Relaxed);
+            let seen = match end {
+                None => self.losses_synced.swap(newest, Relaxed),
+                Some(End::Descriptor) => self.losses_synced.load(Relaxed),
+                Some(End::Lock | End::File) => told,
+            };
+            state.loss.since(seen)
+        })
     }
 }
 
@@ -129,6 +132,9 @@ pub struct Data<M: MetaApi> {
     part_max: u32,
     inodes: Mutex<HashMap<u64, Arc<Inode>>>,
     slice_next: AtomicU64,
+    /// What the notes say of `slice_next`.
+    slices_unused: Mutex<u64>,
+    notes: Notes,
     reclaiming: tokio::sync::Mutex<()>,
     packing: tokio::sync::Mutex<()>,
     compacting: tokio::sync::Mutex<()>,
@@ -165,6 +171,7 @@ impl<M: MetaApi> Data<M> {
         let guesser = Guesser::new((meta.clone(), config.clone()), (guesses, disk), stop.clone());
         Arc::new_cyclic(|me| Data {
             me: me.clone(),
+            notes: meta.notes(),
             meta,
             tuning,
             parts,
@@ -179,6 +186,7 @@ impl<M: MetaApi> Data<M> {
             part_max,
             inodes: Mutex::default(),
             slice_next: AtomicU64::new(1),
+            slices_unused: Mutex::default(),
             reclaiming: tokio::sync::Mutex::default(),
             packing: tokio::sync::Mutex::default(),
             compacting: tokio::sync::Mutex::default(),
@@ -192,7 +200,7 @@ impl<M: MetaApi> Data<M> {
     /// Makes a handle of `attr.ino`. `attr` must be fresh. Handles of one inode share dirty data.
     pub fn open(&self, attr: &pb::Attr) -> Arc<OpenFile> {
         let mut inodes = self.inodes.lock();
-        let new = || Arc::new(Inode::new(attr.ino, self.config.block_bytes));
+        let new = || Arc::new(Inode::new(attr.ino, self.config.block_bytes, self.notes.clone()));
         let inode = inodes.entry(attr.ino).or_insert_with(new).clone();
         let losses = {
             let mut state = inode.state.lock();
@@ -233,7 +241,7 @@ impl<M: MetaApi> Data<M> {
         }
         self.start_flusher();
         file.wrote.store(true, Relaxed);
-        self.take(&file.inode, (offset, false), &data, kill_priv).await
+        self.take(&file.inode, (offset, None), &data, kill_priv).await
     }
 
     /// Buffers `data` behind the end of the file (O_APPEND), where this mount knows it, and returns that offset. If
@@ -378,6 +386,9 @@ impl<M: MetaApi> Data<M> {
             let (bytes, _) = state.lose_all(error.clone());
             tracing::error!(ino = inode.ino, bytes, %error, "last close: data that could not be saved is lost");
         }
+        if state.noted.take().is_some() {
+            self.notes.remove::<kinds::File>((inode.ino, 0));
+        }
         inodes.remove(&inode.ino);
     }
 
@@ -403,11 +414,10 @@ impl<M: MetaApi> Data<M> {
     /// The session was lost. Drops its uncommitted data, and the next flush of each handle fails with EIO.
     pub fn fence(&self) {
         for inode in self.all_inodes() {
-            let (bytes, _) = {
-                let mut state = inode.state.lock();
+            let (bytes, _) = inode.change(|state| {
                 state.forget_slices();
                 state.lose_all(ClientError::SessionLost)
-            };
+            });
             inode.progress.notify_waiters();
             if bytes > 0 {
                 tracing::error!(ino = inode.ino, bytes, "the session was lost: data written under it is lost");
@@ -419,10 +429,11 @@ impl<M: MetaApi> Data<M> {
     /// gets an error.
     pub fn lost(&self, ino: u64) {
         let Some(inode) = self.inode(ino) else { return };
-        let mut state = inode.state.lock();
-        state.forget_slices();
-        (state.version, state.own_since) = (0, 0);
-        state.loss.record(holdfast_meta::writeback::lost());
+        inode.change(|state| {
+            state.forget_slices();
+            (state.version, state.own_since) = (0, 0);
+            state.loss.record(holdfast_meta::writeback::lost());
+        });
     }
 
     /// Memory of written data, bytes.

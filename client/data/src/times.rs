@@ -19,15 +19,16 @@ impl<M: MetaApi> Data<M> {
     /// Sets times with the next flush. False: there is no data that one commit can take, so set them now.
     pub fn set_times(&self, ino: u64, times: &Times) -> bool {
         let Some(inode) = self.inode(ino) else { return false };
-        let mut state = inode.state.lock();
-        let waits = self.is_one_commit(&state);
-        if waits {
-            let earlier = state.times.take();
-            let (atime, mtime) = earlier.map_or((None, None), |earlier| (earlier.atime, earlier.mtime));
-            let times = times.clone();
-            state.times = Some(Times { atime: times.atime.or(atime), mtime: times.mtime.or(mtime), ..times });
-        }
-        waits
+        inode.change(|state| {
+            let waits = self.is_one_commit(state);
+            if waits {
+                let earlier = state.times.take();
+                let (atime, mtime) = earlier.map_or((None, None), |earlier| (earlier.atime, earlier.mtime));
+                let times = times.clone();
+                state.times = Some(Times { atime: times.atime.or(atime), mtime: times.mtime.or(mtime), ..times });
+            }
+            waits
+        })
     }
 
     /// Whether there are times that wait.
@@ -69,13 +70,14 @@ impl<M: MetaApi> Data<M> {
             answer = set().await;
         }
         if matches!(answer, Ok(_) | Err(ClientError::Refused(_))) {
-            let mut state = inode.state.lock();
-            // Unless they were changed meanwhile.
-            state.times.take_if(|waiting| *waiting == times);
-            if let Err(error) = &answer {
-                // Nobody may hear of this flush. The program was told that the times are set.
-                state.loss.record(error.clone());
-            }
+            inode.change(|state| {
+                // Unless they were changed meanwhile.
+                state.times.take_if(|waiting| *waiting == times);
+                if let Err(error) = &answer {
+                    // Nobody may hear of this flush. The program was told that the times are set.
+                    state.loss.record(error.clone());
+                }
+            });
         }
         Ok(answer?.reply.attr.or(flushed))
     }

@@ -13,6 +13,7 @@ use holdfast_blocks::object::Body;
 use holdfast_blocks::staging::disk::{DiskStage, Staged};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
+use holdfast_notes::{Edit, kinds, request};
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::faults::{self, Bug};
 use holdfast_proto::limits::FILE_BYTES_MAX;
@@ -25,6 +26,8 @@ use std::time::{Duration, Instant};
 const RELIEF_PAUSE: Duration = Duration::from_millis(100);
 /// Slice ids that are left for writes that are running when a mount has used up the others.
 const SLICE_IDS_SPARE: u64 = 1 << 20;
+/// Slice ids are noted as used so many at a time. The next process of the mount skips the rest.
+const SLICE_IDS_NOTED: u64 = 256;
 
 /// Delay of `Bug::LateUpload`.
 const LATE: Duration = Duration::from_millis(300);
@@ -40,15 +43,17 @@ impl<M: MetaApi> Data<M> {
     ) -> Result<u64, ClientError> {
         let _turn = inode.appends.lock().await;
         let offset = inode.state.lock().size_now();
-        self.take(inode, (offset, true), data, kill_priv).await?;
-        Ok(offset)
+        // An earlier process of the mount may have taken it, or a part of it.
+        let taken = request::earlier::<kinds::Appended>(0).map_or(0, |earlier| data.len().min(earlier.len as usize));
+        self.take(inode, (offset, Some(taken)), &data.slice(taken..), kill_priv).await?;
+        Ok(offset.saturating_sub(taken as u64))
     }
 
-    /// Takes `data` into memory. `appends`: see `Writer`.
+    /// Takes `data` into memory. `appended`: with O_APPEND, the bytes of this write that were taken before.
     pub(super) async fn take(
         &self,
         inode: &Arc<Inode>,
-        (offset, appends): (u64, bool),
+        (offset, appended): (u64, Option<usize>),
         data: &Bytes,
         kill_priv: bool,
     ) -> Result<(), ClientError> {
@@ -60,15 +65,18 @@ impl<M: MetaApi> Data<M> {
         }
         for part in layout::split(offset, data.len(), self.part_max) {
             let memory = self.memory(part.len).await?;
-            let writer = Writer { session: self.meta.session(), appends };
+            let writer = Writer { session: self.meta.session(), appends: appended.is_some() };
             let bytes = &data[part.at..part.at + part.len as usize];
-            let jobs = {
-                let mut state = inode.state.lock();
+            let progress = appended.and_then(|before| {
+                let (key, len) = (request::key::<kinds::Appended>(0)?, (before + part.at + bytes.len()) as u64);
+                Some(move |edit: &mut Edit| edit.put(key, &kinds::Appended { len }))
+            });
+            let jobs = inode.change_with(progress, |state| {
                 state.dirty_since.get_or_insert_with(Instant::now);
                 state.kill_priv |= kill_priv;
                 state.wrote();
                 state.dirty.write(&part, bytes, memory, writer, || self.slice_id(writer.session))
-            };
+            });
             self.start_uploads(inode, jobs);
         }
         self.bound_slices(inode).await
@@ -78,7 +86,12 @@ impl<M: MetaApi> Data<M> {
     pub(super) fn slice_id(&self, session: u64) -> u64 {
         let format = if self.config.has_frames { slice_id::ENCODED } else { 0 };
         let staged = if self.open_stage().is_some() { slice_id::STAGED } else { 0 };
-        slice_id::new(session, self.slice_next.fetch_add(1, Relaxed) | format | staged)
+        let (counter, mut unused) = (self.slice_next.fetch_add(1, Relaxed), self.slices_unused.lock());
+        if counter >= *unused {
+            *unused = counter + SLICE_IDS_NOTED;
+            self.notes.put(kinds::ONLY, &kinds::SliceIds { unused: *unused });
+        }
+        slice_id::new(session, counter | format | staged)
     }
 
     /// Commits the many small slices of random writes before they become too many.

@@ -17,6 +17,15 @@ pub struct WriteTime {
 }
 
 impl WriteTime {
+    /// For data that another process has taken, and has `shown` this time for.
+    pub fn inherited(shown: Option<pb::TimeSpec>) -> WriteTime {
+        WriteTime { written: Some(Instant::now()), shown, is_open: false }
+    }
+
+    pub fn shown(&self) -> Option<pb::TimeSpec> {
+        self.shown
+    }
+
     pub fn wrote(&mut self, now: Instant) {
         (self.written, self.shown) = (Some(now), None);
     }

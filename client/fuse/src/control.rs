@@ -47,6 +47,9 @@ const NAME_AT: usize = 16;
 /// for names that begin with "system.", so it does not ask the cluster for attributes first.
 pub const DAEMON_XATTR: &CStr = c"system.holdfast.daemon";
 
+/// Extended attribute of the mounted directory: the process id of its keeper. Versions before 0.3 have none.
+pub const KEEPER_XATTR: &CStr = c"system.holdfast.keeper";
+
 /// Extended attribute of the mounted directory: the totals of the mount's metrics, as `metrics::totals` writes them.
 pub const TOTALS_XATTR: &CStr = c"system.holdfast.totals";
 /// Extended attribute of a directory. Setting it permits one ioctl that changes names there (permits.rs). The value

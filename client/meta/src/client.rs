@@ -1,6 +1,8 @@
 //! MetaClient: puts each operation into the link's queue and waits for its answer. The driver in `connection` follows
 //! the leader, retries, and replaces lost sessions.
 
+mod resume;
+
 use crate::config::{MetaConfig, TlsConfig};
 use crate::connection::link::Link;
 use crate::connection::reader::Reader;
@@ -8,6 +10,7 @@ use crate::connection::stream::drive;
 use crate::connection::wire::Wire;
 use crate::leases::{self, Known, LEFT_FOR_KERNEL, Leases};
 use crate::outcome::{Answered, AnsweredBy, Limits, Outcome};
+use crate::requests::answers;
 use crate::requests::core::{Effects, OwnedDirs, closed};
 use crate::requests::session::{Opener, State};
 use crate::transport::channel;
@@ -18,6 +21,7 @@ use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_common::uploads::Uploads;
 use holdfast_daemon::certificate;
+use holdfast_notes::Notes;
 use holdfast_proto::version::{Feature, levels};
 use holdfast_proto::{Ask, FsErrno, Op, pb};
 use parking_lot::Mutex;
@@ -66,9 +70,10 @@ impl MetaClient {
         let (sender, pushes) = mpsc::unbounded_channel();
         let has_writeback = config.writeback;
         let link = Link::new(config, sender);
+        let new_writeback = || Writeback::with_notes(link.config.notes.clone());
         let leases = link.core.lock().leases.clone();
         let wire = Wire { link: link.clone(), leases: leases.clone() };
-        let (writeback, losses) = (has_writeback && leases.is_some()).then(Writeback::new).unzip();
+        let (writeback, losses) = (has_writeback && leases.is_some()).then(new_writeback).unzip();
         link.core.lock().owned_dirs = writeback.clone().map(|writeback| writeback as Arc<dyn OwnedDirs>);
         tokio::spawn(drive(link.clone()));
         if let Some(writeback) = writeback.clone() {
@@ -341,6 +346,9 @@ impl MetaClient {
 impl MetaApi for MetaClient {
     async fn mutate<O: Op>(&self, creds: &pb::Creds, op: O) -> Result<Answer<O::Reply>, ClientError> {
         let (op, limits) = (op.into_wire(), Limits { began: Instant::now(), wait: self.link.config.op_deadline });
+        if let Some(earlier) = answers::earlier(&op) {
+            return finish(O::NAME, limits.began, earlier.map(|reply| AnsweredBy::Writeback(Ok(reply))));
+        }
         let outcome = match self.writeback() {
             Some(writeback) => writeback.mutate(&self.wire, creds, op, limits).await,
             None => {
@@ -425,6 +433,10 @@ impl MetaApi for MetaClient {
             Some(writeback) => writeback.correct_for(leased()?, LEFT_FOR_KERNEL),
             None => leased(),
         }
+    }
+
+    fn notes(&self) -> Notes {
+        self.link.config.notes.clone()
     }
 
     fn set_name_cache(&self, cache: Box<dyn NameCache>) {

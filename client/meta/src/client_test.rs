@@ -262,7 +262,7 @@ fn time_in_which_the_client_itself_did_not_run_is_not_counted() {
     let (waiter, mut outcome) = tokio::sync::oneshot::channel();
     let mut op = Some(pb::mutation::Op::Release(pb::ReleaseOp::default()));
     core.take_mutation(
-        1,
+        (1, None),
         &pb::Creds::default(),
         (&mut op, &mut None),
         waiter,

@@ -1,6 +1,7 @@
 //! Configuration of the client: where the cluster is, TLS files and timeouts. All defaults are here.
 
 use crate::url::MetaUrl;
+use holdfast_notes::Notes;
 use holdfast_proto::limits::SESSION_SLOTS_MAX;
 use std::time::Duration;
 
@@ -68,6 +69,8 @@ pub struct MetaConfig {
     pub read_from: ReadFrom,
     /// For `Reader`: only questions will be asked, and a follower answers them.
     pub only_reads: bool,
+    /// For the next process of a mount.
+    pub notes: Notes,
 }
 
 impl MetaConfig {
@@ -86,6 +89,7 @@ impl MetaConfig {
             writeback: false,
             read_from: ReadFrom::Leader,
             only_reads: false,
+            notes: Notes::default(),
         }
     }
 }

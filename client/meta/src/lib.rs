@@ -25,6 +25,7 @@ pub use client::MetaClient;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
+use holdfast_notes::Notes;
 use holdfast_proto::version::levels;
 use holdfast_proto::{Ask, Op, pb};
 use std::fmt::Debug;
@@ -110,6 +111,11 @@ pub trait MetaApi: Send + Sync + 'static {
     /// The directories and files of each such loss. Can be taken once.
     fn take_losses(&self) -> Option<mpsc::UnboundedReceiver<Vec<u64>>> {
         None
+    }
+
+    /// Where all layers note what the next process of a mount must know.
+    fn notes(&self) -> Notes {
+        Notes::default()
     }
 
     /// Sets the cache that recalls must clear. Call it once.

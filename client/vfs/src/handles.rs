@@ -5,6 +5,7 @@ pub use crate::fh::Fh;
 use crate::dir_stream::DirStream;
 use crate::inodes::NewPages;
 use holdfast_data::OpenFile;
+use holdfast_notes::request;
 use holdfast_proto::FsErrno;
 use parking_lot::{Mutex, RwLock};
 use std::collections::HashMap;
@@ -71,6 +72,8 @@ pub struct FileHandle {
     /// Session under which a process attached to shared memory with this handle (shared_memory.rs). 0: none.
     pub attached_session: AtomicU64,
     pub new_pages: NewPages,
+    /// An earlier process of the mount has opened the file, and this one has not asked for its size yet.
+    pub is_inherited: AtomicBool,
     /// The report of `info`, which the kernel fetches in pieces.
     pub info: Mutex<Option<Arc<str>>>,
 }
@@ -95,6 +98,7 @@ impl FileHandle {
             lock_session: AtomicU64::new(0),
             attached_session: AtomicU64::new(0),
             new_pages,
+            is_inherited: AtomicBool::new(false),
             info: Mutex::new(None),
         }
     }
@@ -132,15 +136,20 @@ pub struct Handles {
 }
 
 impl Handles {
+    /// In a mount, that is the number of the request. So an open that comes again in the next process finds its handle.
     fn fresh_fh(&self) -> Fh {
         // From 1, so that 0 in a trace always means "none".
-        Fh(self.next_fh.fetch_add(1, Ordering::Relaxed) + 1)
+        Fh(request::id().unwrap_or_else(|| self.next_fh.fetch_add(1, Ordering::Relaxed) + 1))
     }
 
     pub fn insert_file(&self, handle: FileHandle) -> Fh {
         let fh = self.fresh_fh();
-        self.files.write().insert(fh, Arc::new(handle));
+        self.put_file(fh, handle);
         fh
+    }
+
+    pub fn put_file(&self, fh: Fh, handle: FileHandle) {
+        self.files.write().insert(fh, Arc::new(handle));
     }
 
     /// # Errors
@@ -167,10 +176,13 @@ impl Handles {
 
     pub fn insert_dir(&self, ino: u64, access: Access, losses: u64) -> Fh {
         let fh = self.fresh_fh();
-        let (keeps_atime, losses) = (access.keeps_atime, AtomicU64::new(losses));
-        let dir = DirHandle { ino, keeps_atime, losses, stream: Default::default() };
-        self.dirs.write().insert(fh, Arc::new(dir));
+        self.put_dir(fh, ino, access.keeps_atime, losses);
         fh
+    }
+
+    pub fn put_dir(&self, fh: Fh, ino: u64, keeps_atime: bool, losses: u64) {
+        let dir = DirHandle { ino, keeps_atime, losses: AtomicU64::new(losses), stream: Default::default() };
+        self.dirs.write().insert(fh, Arc::new(dir));
     }
 
     /// # Errors

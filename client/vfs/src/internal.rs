@@ -7,6 +7,7 @@
 use crate::access_log::Follower;
 use crate::{Access, Caller, Fh, Opened, process};
 use bytes::Bytes;
+use holdfast_notes::{Found, Notes, kinds};
 use holdfast_proto::{FsErrno, pb};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -59,13 +60,30 @@ enum Content {
     Log(Arc<tokio::sync::Mutex<Follower>>),
 }
 
+impl Content {
+    /// None: the access log.
+    fn of(text: Option<Bytes>) -> Content {
+        text.map_or_else(|| Content::Log(Arc::new(Follower::begin().into())), Content::Text)
+    }
+}
+
 #[derive(Default)]
 pub struct Internal {
+    notes: Notes,
     config: OnceLock<Bytes>,
     open: Mutex<HashMap<u64, Content>>,
 }
 
 impl Internal {
+    pub(crate) fn new(notes: Notes) -> Internal {
+        Internal { notes, ..Internal::default() }
+    }
+
+    /// Opens what an earlier process of the mount had open.
+    pub(crate) fn resume(&self, found: &Found) {
+        self.open.lock().extend(found.all::<kinds::Internal>().map(|((fh, _), noted)| (fh, Content::of(noted.text))));
+    }
+
     /// From here on the files exist.
     pub fn turn_on(&self, config: String) {
         self.config.get_or_init(|| config.into());
@@ -91,15 +109,16 @@ impl Internal {
     /// EACCES. EBUSY: too many are open.
     pub fn open(&self, caller: &Caller, kind: Kind, access: Access) -> Result<Opened, FsErrno> {
         let config = self.config.get().filter(|_| !access.writes && kind.is_for(caller)).ok_or(FsErrno::Access)?;
-        let content = match kind {
-            Kind::Stats => Content::Text(holdfast_common::metrics::flat().into()),
-            Kind::Config => Content::Text(config.clone()),
-            Kind::AccessLog => Content::Log(Arc::new(Follower::begin().into())),
+        let text = match kind {
+            Kind::Stats => Some(holdfast_common::metrics::flat().into()),
+            Kind::Config => Some(config.clone()),
+            Kind::AccessLog => None,
         };
         let mut open = self.open.lock();
         let first = FIRST + kind as u64 * OPEN_MAX;
         let fh = (first..first + OPEN_MAX).find(|fh| !open.contains_key(fh)).ok_or(FsErrno::Busy)?;
-        open.insert(fh, content);
+        self.notes.put((fh, 0), &kinds::Internal { text: text.clone() });
+        open.insert(fh, Content::of(text));
         Ok(Opened { fh: Fh(fh), keep_cache: false, bypasses_pages: true, is_read: false })
     }
 
@@ -117,6 +136,7 @@ impl Internal {
     }
 
     pub fn release(&self, fh: Fh) {
+        self.notes.remove::<kinds::Internal>((fh.0, 0));
         self.open.lock().remove(&fh.0);
     }
 }

@@ -8,6 +8,7 @@ pub mod caller;
 pub mod dir_stream;
 mod fh;
 pub mod generations;
+mod hand_over;
 pub mod handles;
 pub mod ids;
 pub mod inodes;
@@ -35,6 +36,7 @@ mod vfs_test;
 pub use caller::{AskedMode, Caller};
 pub use dir_stream::DirItem;
 pub use fh::Fh;
+pub use hand_over::Resumed;
 pub use handles::{Access, DirHandle, FileHandle, Opened};
 pub use ops::copy_file_range::Spot;
 pub use ops::lseek::Seek;
@@ -48,6 +50,7 @@ use handles::Handles;
 use holdfast_common::error::ClientError;
 use holdfast_data::Data;
 use holdfast_meta::MetaApi;
+use holdfast_notes::Notes;
 use holdfast_proto::{FsErrno, Name, pb};
 use inodes::{Closed, Inodes};
 use locks::Locks;
@@ -113,6 +116,7 @@ pub struct Vfs<M: MetaApi> {
     pub(crate) shared_memory: SharedMemory,
     pub(crate) neighbours: Arc<neighbours::Neighbours<M>>,
     pub config: VfsConfig,
+    pub notes: Notes,
     kernel: OnceLock<Box<dyn KernelCache>>,
     /// Messages to `pushes::run`.
     pub(crate) uses: mpsc::UnboundedSender<Use>,
@@ -123,19 +127,21 @@ impl<M: MetaApi> Vfs<M> {
     pub fn new(meta: Arc<M>, data: Arc<Data<M>>, config: VfsConfig) -> Arc<Self> {
         let (uses, uses_rx) = mpsc::unbounded_channel();
         let inodes = Arc::new(Inodes::new(config.open_cache));
+        let notes = meta.notes();
         Arc::new(Vfs {
             neighbours: neighbours::Neighbours::new(meta.clone(), &data, config.root),
             meta,
             data,
             handles: Handles::default(),
-            locks: Arc::new(Locks::new(inodes.clone())),
+            locks: Arc::new(Locks::with_notes(inodes.clone(), notes.clone())),
             inodes,
             under_way: UnderWay::default(),
-            internal: internal::Internal::default(),
+            internal: internal::Internal::new(notes.clone()),
             room: Room::default(),
             owners_room: Room::default(),
             shared_memory: SharedMemory::default(),
             config,
+            notes,
             kernel: OnceLock::new(),
             uses,
             uses_rx: Mutex::new(Some(uses_rx)),

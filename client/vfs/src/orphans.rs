@@ -5,6 +5,7 @@
 use crate::{Caller, Vfs, attr_of};
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
+use holdfast_notes::kinds;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::{FsErrno, Op, pb};
 use std::collections::{BTreeMap, HashSet};
@@ -26,6 +27,8 @@ pub(crate) enum Use {
     Begins(u64, oneshot::Sender<Result<(), ClientError>>),
     /// A held orphan was closed for the last time.
     Ended(u64),
+    /// An earlier process of the mount has held this orphan. If it is not open, it is held while the kernel uses it.
+    Inherited(u64, kinds::Orphan),
 }
 
 /// Orphans that the kernel refers to.
@@ -77,6 +80,8 @@ impl<M: MetaApi> Keeper<M> {
     }
 
     async fn hold(&self, through_index: u64, inos: Vec<u64>) -> Result<(), ClientError> {
+        let note = |ino| kinds::Orphan { is_limited: self.used_by_kernel.get(ino) != Some(&None) };
+        self.vfs.notes.edit(|edit| inos.iter().for_each(|ino| edit.put((*ino, 0), &note(ino))));
         self.vfs.meta.mutate(&own_creds(), pb::HoldOp { through_index, inos }).await.map(drop)
     }
 
@@ -109,6 +114,9 @@ impl<M: MetaApi> Keeper<M> {
             match noted {
                 Use::Ended(ino) if self.used_by_kernel.contains_key(&ino) => {}
                 Use::Ended(ino) => ended.push(ino),
+                Use::Inherited(ino, note) => {
+                    self.used_by_kernel.insert(ino, note.is_limited.then(|| Instant::now() + REMOVED_ELSEWHERE_FOR));
+                }
                 Use::Begins(ino, held) => {
                     self.release(std::mem::take(&mut ended)).await;
                     // Marked first, so that a close during the request is seen.
@@ -148,6 +156,7 @@ impl<M: MetaApi> Keeper<M> {
             if let Err(error) = self.vfs.meta.mutate(&own_creds(), pb::ReleaseOp { inos: part.to_vec() }).await {
                 tracing::warn!(%error, "could not release removed files; their space returns when this mount ends");
             }
+            self.vfs.notes.edit(|edit| part.iter().for_each(|ino| edit.remove::<kinds::Orphan>((*ino, 0))));
         }
     }
 

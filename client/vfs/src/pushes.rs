@@ -7,6 +7,7 @@ use futures::FutureExt;
 use futures::future::OptionFuture;
 use holdfast_data::Data;
 use holdfast_meta::MetaApi;
+use holdfast_notes::kinds;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb::{self, push::Event};
 use std::sync::Arc;
@@ -142,9 +143,10 @@ pub fn work<M: MetaApi>(data: &Arc<Data<M>>, event: Event) {
 }
 
 /// What this mount had done in these directories and files is lost.
-fn lost<M: MetaApi>(vfs: &Arc<Vfs<M>>, inos: &[u64]) {
+pub(crate) fn lost<M: MetaApi>(vfs: &Vfs<M>, inos: &[u64]) {
     for ino in inos {
         vfs.data.lost(*ino);
+        vfs.notes.remove::<kinds::Lost>((*ino, 0));
         vfs.inodes.lost(*ino);
         vfs.kernel().inspect(|kernel| kernel.drop_inode(*ino));
     }

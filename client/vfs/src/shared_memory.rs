@@ -34,9 +34,16 @@ pub struct SharedMemory {
 impl SharedMemory {
     /// The kernel learns to which inode a name leads.
     pub fn note(&self, name: &[u8], ino: u64) {
-        if !name.ends_with(NAME_END) {
-            return;
+        if name.ends_with(NAME_END) {
+            self.add(ino);
         }
+    }
+
+    pub fn has(&self, ino: u64) -> bool {
+        self.files.lock().contains(&ino)
+    }
+
+    pub fn add(&self, ino: u64) {
         let mut files = self.files.lock();
         if files.len() >= FILES_MAX {
             files.clear();
@@ -48,7 +55,7 @@ impl SharedMemory {
     pub async fn turn_to_attach(&self, ino: u64, request: &LockRequest) -> Option<MutexGuard<'_, ()>> {
         let is_one_byte = (request.first, request.last) == (ATTACHED_BYTE, ATTACHED_BYTE);
         let is_attach = request.kind == LockKind::Range && request.mode == pb::LockMode::Shared && is_one_byte;
-        if is_attach && self.files.lock().contains(&ino) { Some(self.turn.lock().await) } else { None }
+        if is_attach && self.has(ino) { Some(self.turn.lock().await) } else { None }
     }
 }
 
@@ -72,6 +79,7 @@ impl<M: MetaApi> Vfs<M> {
         match self.is_attached_elsewhere(handle.ino, request).await {
             Ok(false) => {
                 handle.attached_session.store(session, Ordering::Relaxed);
+                self.note_handle(request.fh, handle);
                 Ok(())
             }
             refused => {

@@ -46,15 +46,27 @@ impl Volume {
     /// and [`Error::Key`].
     pub async fn open(options: Options) -> Result<Volume> {
         let setup = options.checked()?;
-        Ok(Volume(Arc::new(Shared {
-            caller: setup.caller,
-            layers: Layers::open(setup).await?,
+        let caller = setup.caller;
+        Ok(Volume::of(Layers::open(setup).await?, caller))
+    }
+
+    /// For layers that were taken over from another process.
+    #[cfg(feature = "layers")]
+    #[doc(hidden)]
+    pub fn taken_over(layers: Layers) -> Volume {
+        Volume::of(layers, Caller::ROOT)
+    }
+
+    fn of(layers: Layers, caller: Caller) -> Volume {
+        Volume(Arc::new(Shared {
+            caller,
+            layers,
             runtime: Handle::current(),
             is_closed: Arc::default(),
             closed: OnceCell::new(),
             has_lost_files: AtomicBool::new(false),
             losses_told: AtomicU64::new(0),
-        })))
+        }))
     }
 
     /// The name of the volume in its cluster.

@@ -21,7 +21,8 @@ pub use directory::Staged;
 use holdfast_common::metrics;
 use holdfast_proto::crash_points::{Point, crash_point};
 use parking_lot::Mutex;
-use std::path::PathBuf;
+use std::fs::File;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fmt, io};
@@ -69,7 +70,18 @@ impl fmt::Debug for DiskStage {
 impl DiskStage {
     /// Takes over the blocks of ended mounts, and uploads until `stop`.
     pub async fn start(bucket: impl Into<Bucket>, config: StageConfig) -> Arc<DiskStage> {
-        let disks = config.dirs.iter().map(|dir| StageDir::new(dir.clone(), config.free_ratio)).collect();
+        DiskStage::resume(bucket, config, Vec::new()).await
+    }
+
+    /// The same for the next process of a mount. It keeps what the last one has `locked`, so no other mount can take
+    /// blocks for which an fsync must wait here.
+    pub async fn resume(
+        bucket: impl Into<Bucket>,
+        config: StageConfig,
+        mut locked: Vec<(PathBuf, File)>,
+    ) -> Arc<DiskStage> {
+        let disks: Vec<_> = config.dirs.iter().map(|dir| StageDir::new(dir.clone(), config.free_ratio)).collect();
+        disks.iter().for_each(|disk| disk.inherit(&mut locked));
         let (bucket, backlog, changed) = (bucket.into(), Mutex::default(), Notify::new());
         let stage = Arc::new(DiskStage { config, bucket, disks, backlog, changed, stopped: CancellationToken::new() });
         let if_given_up = stage.stopped.clone().drop_guard();
@@ -99,6 +111,11 @@ impl DiskStage {
     /// The volume's directory on each disk.
     pub fn dirs(&self) -> &[PathBuf] {
         &self.config.dirs
+    }
+
+    /// The directories of this mount, with the descriptors that have their locks.
+    pub fn locked(&self) -> impl Iterator<Item = (&Path, &File)> {
+        self.disks.iter().filter_map(StageDir::locked)
     }
 
     /// The bytes that only these disks have, and the age of the oldest ones.

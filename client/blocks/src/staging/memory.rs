@@ -10,6 +10,7 @@ use crate::object::rates::{Rate, Rates};
 use crate::object::{Body, ObjectError};
 use bytes::Bytes;
 use holdfast_common::uploads::{MOVES_EVERY, Uploads};
+use holdfast_notes::{Found, Key, Notes, Parcel, kinds};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -60,10 +61,24 @@ pub struct MemoryStage {
     places: Semaphore,
     stored: Notify,
     stopped: CancellationToken,
+    notes: Notes,
+}
+
+fn key_of(name: BlockName) -> Key {
+    (name.slice_id, name.index.into())
 }
 
 impl MemoryStage {
     pub fn new(bucket: Bucket, rates: Arc<Rates>, uploads: Uploads, uploads_max: usize) -> Arc<MemoryStage> {
+        MemoryStage::with_notes(bucket, rates, (uploads, uploads_max), Notes::default())
+    }
+
+    pub fn with_notes(
+        bucket: Bucket,
+        rates: Arc<Rates>,
+        (uploads, uploads_max): (Uploads, usize),
+        notes: Notes,
+    ) -> Arc<MemoryStage> {
         Arc::new(MemoryStage {
             bucket,
             rates,
@@ -72,6 +87,7 @@ impl MemoryStage {
             places: Semaphore::new(uploads_max.max(1)),
             stored: Notify::new(),
             stopped: CancellationToken::new(),
+            notes,
         })
     }
 
@@ -86,15 +102,35 @@ impl MemoryStage {
         if !table.has_room(body.len(), now, &self.rates.uploads) {
             return false;
         }
+        self.add(&mut table, Put { name, body: body.clone(), since: now });
+        true
+    }
+
+    fn add(self: &Arc<Self>, table: &mut Table, put: Put) {
+        self.notes.put(key_of(put.name), &kinds::Unstored {});
         // Under the lock, so that what is stored is counted in order.
         let number = self.uploads.begin();
-        table.bytes += body.len();
-        table.numbers.insert(name, number);
-        table.waiting.insert(number, Put { name, body: body.clone(), since: now });
-        drop(table);
+        table.bytes += put.body.len();
+        table.numbers.insert(put.name, number);
+        table.waiting.insert(number, put);
         let me = self.clone();
         tokio::spawn(async move { me.stopped.run_until_cancelled(me.upload(number)).await });
-        true
+    }
+
+    /// Gives the blocks that wait to the next process of the mount.
+    pub fn pack(&self, parcel: &mut Parcel<'_>) {
+        for Put { name, body, .. } in self.table.lock().waiting.values() {
+            let Body { bytes, tail } = body.clone();
+            parcel.put(key_of(*name), &kinds::Block { len: name.len, bytes, tail });
+        }
+    }
+
+    pub fn unpack(self: &Arc<Self>, parcel: &Found) {
+        let mut table = self.table.lock();
+        for ((slice_id, index), kinds::Block { len, bytes, tail }) in parcel.all() {
+            let name = BlockName { slice_id, index: index as u32, len };
+            self.add(&mut table, Put { name, body: Body { bytes, tail }, since: Instant::now() });
+        }
     }
 
     async fn upload(&self, number: u64) {
@@ -111,6 +147,7 @@ impl MemoryStage {
         table.bytes -= body.len();
         if table.numbers.get(&name) == Some(&number) {
             table.numbers.remove(&name);
+            self.notes.remove::<kinds::Unstored>(key_of(name));
         }
         self.uploads.stored_before(table.waiting.keys().next().copied());
         drop(table);

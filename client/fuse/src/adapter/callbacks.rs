@@ -48,6 +48,15 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let _ = self.ended.lock().take().map(|ended| ended.send(()));
     }
 
+    fn before_read(&self) -> Option<Vec<u8>> {
+        self.gate.pass();
+        self.repeats.next_passed_on()
+    }
+
+    fn dispatched(&self, request: &[u8]) {
+        self.repeats.dispatched(request);
+    }
+
     fn lookup(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let (caller, parent, name) = (self.caller(req), self.ino(parent), bytes(name));
         let (names, thread, place) = (self.names.clone(), req.pid(), NameInDir { parent, name: name.clone() });

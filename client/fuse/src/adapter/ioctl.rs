@@ -3,10 +3,12 @@
 
 use super::Adapter;
 use super::drive::Needs;
+use super::repeats::id_of;
 use super::view::View;
 use crate::control;
 use bytes::Bytes;
 use fuser::{Errno, ReplyIoctl, Request};
+use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::ops::info::Aim;
@@ -42,7 +44,7 @@ impl<M: MetaApi> Adapter<M> {
             FS_IOC_GETFLAGS | FS_IOC_FSGETXATTR => return reply.ioctl(0, &vec![0; out_size as usize]),
             FS_IOC_SETFLAGS | FS_IOC_FSSETXATTR => return reply.error(Errno::EOPNOTSUPP),
             control::IOCTL_REMOVE | control::IOCTL_CLONE | control::IOCTL_RELINK
-                if !self.permits.take(ino, control::second_in(question)) =>
+                if !self.permits.take(ino, control::second_in(question), id_of(request)) =>
             {
                 return reply.error(Errno::EPERM);
             }
@@ -74,8 +76,14 @@ impl<M: MetaApi> Adapter<M> {
                     Ok([near.next.unwrap_or(control::AT_END), near.near, near.total].map(u64::to_le_bytes).concat())
                 }
                 control::IOCTL_REMOVE => {
-                    let removed = vfs.remove_tree(caller, ino, name.ok_or(FsErrno::Inval)?).await?;
-                    Ok([removed.count, u64::from(removed.is_done)].map(u64::to_le_bytes).concat())
+                    let (count, is_done) = match vfs.remove_tree(caller, ino, name.ok_or(FsErrno::Inval)?).await {
+                        // The last process of the mount has got to the end.
+                        Err(ClientError::Refused(FsErrno::NoEnt)) if holdfast_notes::request::is_repeated() => {
+                            (0, true)
+                        }
+                        removed => removed.map(|removed| (removed.count, removed.is_done))?,
+                    };
+                    Ok([count, u64::from(is_done)].map(u64::to_le_bytes).concat())
                 }
                 _ => Err(FsErrno::NoTty.into()),
             }
@@ -96,7 +104,7 @@ impl<M: MetaApi> Adapter<M> {
 
     fn answer_clone(&self, (request, parent): (&Request, u64), question: &[u8], reply: ReplyIoctl) {
         let (caller, order) = (self.caller(request), control::CloneOrder::of(question));
-        if !self.sources.take(order.source, order.proof) {
+        if !self.sources.take(order.source, order.proof, id_of(request)) {
             return reply.error(Errno::EXDEV);
         }
         let name = Bytes::copy_from_slice(control::name_in(question).unwrap_or_default());

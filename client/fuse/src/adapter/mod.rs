@@ -6,11 +6,13 @@ pub mod capabilities;
 mod direct;
 pub mod drive;
 mod entries;
+pub(crate) mod gate;
 mod ioctl;
 pub mod lock;
 pub mod names;
 pub mod notify;
 mod permits;
+pub(crate) mod repeats;
 pub mod reply;
 mod space;
 mod thread;
@@ -20,8 +22,10 @@ mod xattr;
 use self::call::{Asked, Call};
 use self::direct::PageReads;
 use self::drive::{Needs, Runtimes};
+use self::gate::Gate;
 use self::names::KernelNames;
 use self::permits::Permits;
+use self::repeats::Repeats;
 use self::view::View;
 use bytes::Bytes;
 use fuser::{Errno, INodeNo, Request};
@@ -31,6 +35,7 @@ use fuser::{
 use fuser::{ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
+use holdfast_notes::Found;
 use holdfast_vfs::{Caller, Vfs};
 use parking_lot::Mutex;
 use std::ffi::OsStr;
@@ -51,6 +56,8 @@ pub struct Adapter<M: MetaApi> {
     pub(super) permits: Permits,
     /// Sources of clones. Nobody may clone what he cannot open.
     pub(super) sources: Permits,
+    pub(super) repeats: Arc<Repeats>,
+    pub(super) gate: Arc<Gate>,
     /// Fires when the kernel has ended the connection.
     pub(super) ended: Mutex<Option<oneshot::Sender<()>>>,
 }
@@ -70,16 +77,26 @@ impl<M: MetaApi> Adapter<M> {
         // With --entry-cache, the kernel caches all names. With root_squash, each lookup checks permissions.
         let names = KernelNames::new(view.ttl.entry.is_zero() && view.ids.squash.is_none() && thread::are_visible());
         vfs.meta.set_name_cache(Box::new(names::Recalls(names.clone())));
+        let permits = |are_sources| Permits::new(vfs.notes.clone(), are_sources, &Found::default());
         Adapter {
+            permits: permits(false),
+            sources: permits(true),
+            repeats: Arc::new(Repeats::new(vfs.notes.clone())),
+            gate: Arc::default(),
             vfs,
             runtimes,
             view,
             names,
             page_reads: Arc::default(),
-            permits: Permits::default(),
-            sources: Permits::default(),
             ended: Mutex::new(Some(ended)),
         }
+    }
+
+    /// Goes on where an earlier process of the mount has ended.
+    pub(crate) fn after(self, found: &Found, parcel: Option<&Found>) -> Self {
+        let permits = |are_sources| Permits::new(self.vfs.notes.clone(), are_sources, found);
+        let repeats = Arc::new(Repeats::after(self.vfs.notes.clone(), parcel));
+        Adapter { permits: permits(false), sources: permits(true), repeats, ..self }
     }
 
     /// Runs `work`, then replies: with `done` on success, else with the errno.
@@ -97,7 +114,7 @@ impl<M: MetaApi> Adapter<M> {
     {
         let call = Call::begin(asked);
         let (work, view) = (work(self.vfs.clone()).instrument(call.span.clone()), self.view);
-        self.runtimes.drive(needs, async move {
+        self.repeats.drive((&self.runtimes, needs), (asked.0, asked.1), async move {
             match work.await {
                 Ok(value) => {
                     call.end(None);
@@ -120,7 +137,7 @@ impl<M: MetaApi> Adapter<M> {
     {
         let call = Call::begin(asked);
         let work = work(self.vfs.clone()).instrument(call.span.clone());
-        self.runtimes.drive(Needs::Names, async move {
+        self.repeats.drive((&self.runtimes, Needs::Names), (asked.0, asked.1), async move {
             match work.await {
                 (Ok(()), reply) => {
                     call.end(None);

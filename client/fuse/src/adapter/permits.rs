@@ -2,28 +2,51 @@
 //! which is all that a container may have. But it lets nobody set an attribute there. So who wants to change something
 //! first sets one (`control::PERMIT_XATTR`), on the same directory.
 
+use holdfast_notes::kinds::Permit;
+use holdfast_notes::{Found, Key, Notes};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 
-/// Each is used at once. Those of programs that were killed before are forgotten.
+/// Each is used at once. The oldest ones are forgotten.
 const PERMITS_MAX: usize = 1024;
 
 /// Directories, each with a random number that only the one who asked knows.
 #[derive(Debug, Default)]
-pub struct Permits(Mutex<VecDeque<(u64, u64)>>);
+pub struct Permits {
+    notes: Notes,
+    /// As `Permit::is_source`.
+    are_sources: bool,
+    given: Mutex<VecDeque<(Key, Permit)>>,
+}
 
 impl Permits {
-    pub fn give(&self, dir: u64, number: u64) {
-        let mut given = self.0.lock();
-        given.truncate(PERMITS_MAX - 1);
-        given.push_front((dir, number));
+    /// With those that an earlier process of the mount has given.
+    pub fn new(notes: Notes, are_sources: bool, found: &Found) -> Permits {
+        let mut given: Vec<_> = found.all::<Permit>().filter(|(_, permit)| permit.is_source == are_sources).collect();
+        given.sort_by_key(|(_, permit)| (permit.used_by != 0, std::cmp::Reverse(permit.used_by)));
+        Permits { notes, are_sources, given: Mutex::new(given.into()) }
     }
 
-    /// Whether there was one. It is good for one time.
-    pub fn take(&self, dir: u64, number: u64) -> bool {
-        let mut given = self.0.lock();
-        let found = given.iter().position(|permit| *permit == (dir, number));
-        found.and_then(|at| given.remove(at)).is_some()
+    pub fn give(&self, dir: u64, number: u64) {
+        let (mut given, permit) = (self.given.lock(), Permit { is_source: self.are_sources, used_by: 0 });
+        given.push_front(((dir, number), permit));
+        let kept = given.len().min(PERMITS_MAX);
+        self.notes.edit(|edit| {
+            given.range(kept..).for_each(|(key, _)| edit.remove::<Permit>(*key));
+            edit.put((dir, number), &permit);
+        });
+        given.truncate(kept);
+    }
+
+    /// Whether there was one. It is good for one request, which may come again in the next process.
+    pub fn take(&self, dir: u64, number: u64, request: u64) -> bool {
+        let mut given = self.given.lock();
+        let found =
+            given.iter_mut().find(|(key, permit)| *key == (dir, number) && [0, request].contains(&permit.used_by));
+        let Some((key, permit)) = found else { return false };
+        permit.used_by = request;
+        self.notes.put(*key, permit);
+        true
     }
 }
 
@@ -32,12 +55,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_permit_is_for_one_directory_and_one_time() {
+    fn a_permit_is_for_one_directory_and_one_request() {
         let permits = Permits::default();
         permits.give(3, 7);
-        assert!(!permits.take(4, 7) && !permits.take(3, 8));
-        assert!(permits.take(3, 7) && !permits.take(3, 7));
+        assert!(!permits.take(4, 7, 2) && !permits.take(3, 8, 2));
+        assert!(permits.take(3, 7, 2) && !permits.take(3, 7, 4) && permits.take(3, 7, 2));
         (0..2 * PERMITS_MAX as u64).for_each(|number| permits.give(3, number));
-        assert!(!permits.take(3, 0) && permits.take(3, PERMITS_MAX as u64));
+        assert!(!permits.take(3, 0, 6) && permits.take(3, PERMITS_MAX as u64, 6));
     }
 }

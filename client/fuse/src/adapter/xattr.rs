@@ -26,6 +26,7 @@ pub fn reply(reply: ReplyXattr, size: u32, value: &[u8]) {
 pub fn of_mount(name: &OsStr) -> Option<String> {
     match name.as_bytes() {
         name if name == control::DAEMON_XATTR.to_bytes() => Some(std::process::id().to_string()),
+        name if name == control::KEEPER_XATTR.to_bytes() => Some(std::os::unix::process::parent_id().to_string()),
         name if name == control::TOTALS_XATTR.to_bytes() => Some(metrics::totals()),
         _ => None,
     }

@@ -1,6 +1,7 @@
 //! The guard: a small process beside each mount. When the mount's process is killed, one of its threads may wait in the
 //! kernel for the mount itself, for ever (docs/internals/kernel.md). Nobody who uses the directory gets an answer
-//! then, and systemd does not even notice the death. The guard ends such a mount, and everything goes on as usual.
+//! then, and systemd does not even notice the death. The guard ends such a mount, unless its keeper lives: that starts
+//! a process which answers.
 
 use super::process::is_alive;
 use holdfast_common::error::ClientError;
@@ -16,7 +17,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// The program must have this subcommand, with the arguments of `watch`.
+/// The program must have this subcommand, with the arguments of `watch`, and then the keeper.
 pub const NAME: &str = "mount-guard";
 /// Name of the process.
 const TITLE: &str = "holdfast-guard";
@@ -43,6 +44,7 @@ pub fn start(device: (u32, u32), dir: &Path) -> Option<Guard> {
     // This name stays right when an upgrade replaces the program.
     let mut command = Command::new("/proc/self/exe");
     command.arg(NAME).arg(std::process::id().to_string()).arg(device.1.to_string()).arg(dir);
+    command.arg(std::os::unix::process::parent_id().to_string());
     command
         .env_clear()
         .current_dir("/")
@@ -74,6 +76,14 @@ pub fn reap() {
 /// # Errors
 /// Failed: the kernel does not tell when the mount's process ends.
 pub fn watch(process: u32, device: u32, dir: &Path) -> Result<(), ClientError> {
+    watch_beside(None, process, device, dir)
+}
+
+/// The same for a process that has a keeper.
+///
+/// # Errors
+/// As `watch`.
+pub fn watch_beside(keeper: Option<u32>, process: u32, device: u32, dir: &Path) -> Result<(), ClientError> {
     let failed = |error: nix::Error| ClientError::Failed(format!("{NAME}: {error}"));
     // systemd and terminals send signals to the guard, too. It must outlive the mount's process.
     SigSet::all().thread_block().map_err(failed)?;
@@ -85,7 +95,7 @@ pub fn watch(process: u32, device: u32, dir: &Path) -> Result<(), ClientError> {
     }
     let died = Instant::now();
     while hangs(process) {
-        if died.elapsed() > GRACE {
+        if died.elapsed() > GRACE && !keeper.is_some_and(is_alive) {
             end(device, dir);
             break;
         }

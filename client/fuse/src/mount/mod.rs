@@ -5,12 +5,14 @@ pub mod checks;
 pub mod end;
 pub mod fstab;
 pub mod guard;
+pub mod hand_over;
 pub mod options;
 pub mod process;
 pub mod scope;
 pub mod table;
 pub mod verdict;
 
+use self::hand_over::Threads;
 use self::options::MountOptions;
 use crate::adapter::Adapter;
 use crate::adapter::capabilities::REQUEST_BYTES_MAX;
@@ -18,13 +20,15 @@ use crate::adapter::drive::Runtimes;
 use crate::adapter::notify::KernelNotifier;
 use crate::adapter::reply::InoMap;
 use crate::adapter::view::{CacheTtl, View};
-use fuser::{BackgroundSession, Config, MountOption, Session, SessionACL};
+use fuser::{BackgroundSession, Config, InitFlags, MountOption, Session, SessionACL};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
+use holdfast_notes::kinds;
 use holdfast_vfs::Vfs;
 use nix::mount::{MntFlags, umount2};
 use std::io;
 use std::mem::ManuallyDrop;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -53,6 +57,10 @@ pub struct Mounted {
     /// Never dropped: fuser would unmount the directory, and by then a later mount may be there.
     _session: ManuallyDrop<BackgroundSession>,
     ended: oneshot::Receiver<()>,
+    /// The mount lives as long as some process has this open.
+    pub fuse: OwnedFd,
+    connection: kinds::Connection,
+    pub threads: Threads,
 }
 
 /// Mounts `vfs`, and begins to serve requests.
@@ -60,20 +68,71 @@ pub struct Mounted {
 /// # Errors
 /// Failed, with the message of the kernel or of fusermount3.
 pub fn mount<M: MetaApi>(vfs: &Arc<Vfs<M>>, runtimes: Runtimes, config: &MountConfig) -> Result<Mounted, ClientError> {
-    let map = InoMap { root: vfs.root() };
-    let (end, ended) = oneshot::channel();
+    mount_with(vfs, runtimes, config, true)
+}
+
+/// The same. Without `may_resend` it acts as on a kernel that cannot send requests again.
+///
+/// # Errors
+/// As `mount`.
+pub fn mount_with<M: MetaApi>(
+    vfs: &Arc<Vfs<M>>,
+    runtimes: Runtimes,
+    config: &MountConfig,
+    may_resend: bool,
+) -> Result<Mounted, ClientError> {
+    let (adapter, ended) = adapter(vfs, runtimes, config);
+    let (threads, failed) = (Threads::of(&adapter), |error| config.failure(&error));
+    let session = Session::new(adapter, &config.dir, &fuser_config(config)).map_err(failed)?;
+    let mut handshake = session.handshake_result();
+    if !may_resend {
+        handshake.kernel_capabilities.remove(InitFlags::FUSE_HAS_RESEND);
+    }
+    let device = table::find(&table::read()?, &config.dir).map(|entry| entry.device);
+    let connection = hand_over::connection(handshake, device.unwrap_or_default());
+    vfs.notes.put(kinds::ONLY, &connection);
+    serve((vfs, config), session, (threads, connection, ended), |_| Ok(())).map_err(failed)
+}
+
+fn adapter<M: MetaApi>(
+    vfs: &Arc<Vfs<M>>,
+    runtimes: Runtimes,
+    config: &MountConfig,
+) -> (Adapter<M>, oneshot::Receiver<()>) {
+    let (map, (end, ended)) = (InoMap { root: vfs.root() }, oneshot::channel());
     // A process has one mount, so this lives as long as the process anyway.
     let ids = Box::leak(Box::new(config.options.ids.clone()));
-    let adapter = Adapter::new(vfs.clone(), runtimes, View { map, ttl: config.ttl, ids }, end);
-    let failed = |error: io::Error| {
+    (Adapter::new(vfs.clone(), runtimes, View { map, ttl: config.ttl, ids }, end), ended)
+}
+
+/// Starts the threads. `first` runs when the kernel's cache is set, before the first request.
+fn serve<M: MetaApi>(
+    (vfs, config): (&Vfs<M>, &MountConfig),
+    session: Session<Adapter<M>>,
+    (threads, connection, ended): (Threads, kinds::Connection, oneshot::Receiver<()>),
+    first: impl FnOnce(&Session<Adapter<M>>) -> io::Result<()>,
+) -> io::Result<Mounted> {
+    if !hand_over::resends(&connection) {
+        threads.repeats.keep_copies();
+    }
+    vfs.set_kernel_cache(Box::new(KernelNotifier::start(session.notifier(), InoMap { root: vfs.root() })?));
+    first(&session)?;
+    let fuse = session.as_fd().try_clone_to_owned()?;
+    Ok(Mounted {
+        dir: config.dir.clone(),
+        _session: ManuallyDrop::new(session.spawn()?),
+        ended,
+        fuse,
+        connection,
+        threads,
+    })
+}
+
+impl MountConfig {
+    fn failure(&self, error: &io::Error) -> ClientError {
         let said = error.to_string();
-        ClientError::Failed(format!("cannot mount on {}: {}", config.dir.display(), said.trim_end().replace('\n', " ")))
-    };
-    let session = Session::new(adapter, &config.dir, &fuser_config(config)).map_err(failed)?;
-    let notifier = KernelNotifier::start(session.notifier(), map).map_err(failed)?;
-    vfs.set_kernel_cache(Box::new(notifier));
-    let session = ManuallyDrop::new(session.spawn().map_err(failed)?);
-    Ok(Mounted { dir: config.dir.clone(), _session: session, ended })
+        ClientError::Failed(format!("cannot mount on {}: {}", self.dir.display(), said.trim_end().replace('\n', " ")))
+    }
 }
 
 fn fuser_config(config: &MountConfig) -> Config {

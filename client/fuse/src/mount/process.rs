@@ -17,13 +17,17 @@ const ASK_DEADLINE: Duration = Duration::from_secs(2);
 /// # Errors
 /// /proc cannot be read.
 pub fn this_program() -> std::io::Result<Command> {
-    let path = std::env::current_exe()?;
-    // Linux says so of a file that has lost its name.
-    let now = PathBuf::from(path.to_string_lossy().trim_end_matches(" (deleted)"));
+    let now = installed()?;
     let mut command = Command::new(if now.exists() { &*now } else { Path::new("/proc/self/exe") });
     // People search for it in the list of processes.
     command.arg0(now);
     Ok(command)
+}
+
+/// Where this program was when it started.
+pub(crate) fn installed() -> std::io::Result<PathBuf> {
+    // Linux says so of a file that has lost its name.
+    Ok(std::env::current_exe()?.to_string_lossy().trim_end_matches(" (deleted)").into())
 }
 
 /// Id of the mount's process. None if it does not answer, or cannot be seen here.
@@ -52,6 +56,6 @@ fn serves_a_mount(pid: u32) -> bool {
     line.lines().any(|word| word == "mount" || word.ends_with(HELPER))
 }
 
-pub(super) fn is_alive(pid: u32) -> bool {
+pub(crate) fn is_alive(pid: u32) -> bool {
     Status::read(pid).is_ok_and(|status| !matches!(status.state(), Some('Z' | 'X')))
 }

@@ -4,13 +4,15 @@
 //! The mount writes one byte when the kernel has ended it, and then one line: `saved`, or what is not.
 
 use holdfast_common::error::ClientError;
+use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
 use nix::unistd::geteuid;
 use std::io::{self, ErrorKind, Read, Write};
-use std::os::fd::AsRawFd;
+use std::os::fd::OwnedFd;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::time::Duration;
 
+const KIND: &str = "mount";
 const ENDING: u8 = b'\n';
 const SAVED: &str = "saved";
 const LINE_BYTES_MAX: u64 = 4096;
@@ -21,8 +23,8 @@ const BIND_TRIES: u32 = 50;
 const BIND_PAUSE: Duration = Duration::from_millis(20);
 const ACCEPTS_EVERY: Duration = Duration::from_secs(1);
 
-fn address((major, minor): (u32, u32)) -> io::Result<SocketAddr> {
-    SocketAddr::from_abstract_name(format!("holdfast/mount/{major}:{minor}"))
+fn address(kind: &str, (major, minor): (u32, u32)) -> io::Result<SocketAddr> {
+    SocketAddr::from_abstract_name(format!("holdfast/{kind}/{major}:{minor}"))
 }
 
 /// The mount's end of the socket.
@@ -32,22 +34,46 @@ pub struct Watchers {
     streams: Vec<UnixStream>,
 }
 
+/// Listens on the abstract socket `holdfast/KIND/MAJOR:MINOR`. Waits a moment if the last mount with this device has it.
+pub(crate) fn bind(kind: &str, device: (u32, u32)) -> io::Result<UnixListener> {
+    let bind = || {
+        let listener = UnixListener::bind_addr(&address(kind, device)?)?;
+        listener.set_nonblocking(true).map(|()| listener)
+    };
+    let mut bound = bind();
+    for _ in 0..BIND_TRIES {
+        if bound.as_ref().is_err_and(|error| error.kind() == ErrorKind::AddrInUse) {
+            std::thread::sleep(BIND_PAUSE);
+            bound = bind();
+        }
+    }
+    bound
+}
+
+/// Connects to such a socket, and returns the id of its process. None: nobody listens, or neither root nor the owner.
+pub(crate) fn connect(kind: &str, device: (u32, u32), owner: u32) -> Option<(UnixStream, u32)> {
+    let stream = UnixStream::connect_addr(&address(kind, device).ok()?).ok()?;
+    let peer = getsockopt(&stream, PeerCredentials).ok()?;
+    // Anybody can take a free name.
+    [0, owner, geteuid().as_raw()].contains(&peer.uid()).then_some((stream, peer.pid() as u32))
+}
+
 impl Watchers {
     pub async fn listen(device: (u32, u32)) -> Watchers {
-        let bind = || {
-            let listener = UnixListener::bind_addr(&address(device)?)?;
-            listener.set_nonblocking(true).map(|()| listener)
-        };
-        let mut bound = bind();
-        for _ in 0..BIND_TRIES {
-            if bound.as_ref().is_err_and(|error| error.kind() == ErrorKind::AddrInUse) {
-                tokio::time::sleep(BIND_PAUSE).await;
-                bound = bind();
-            }
-        }
+        let bound =
+            tokio::task::spawn_blocking(move || bind(KIND, device)).await.unwrap_or_else(|error| Err(error.into()));
         let complain =
             |error: &io::Error| tracing::warn!(%error, "an unmount will not learn whether all data is saved");
         Watchers { listener: bound.inspect_err(complain).ok(), streams: Vec::new() }
+    }
+
+    /// With the `listener` of an earlier process of the mount.
+    pub fn inherit(listener: OwnedFd) -> Watchers {
+        Watchers { listener: Some(listener.into()), streams: Vec::new() }
+    }
+
+    pub fn listener(&self) -> Option<&UnixListener> {
+        self.listener.as_ref()
     }
 
     /// Keeps the socket's queue short: each unmount of a busy mount leaves a connection there. Never returns.
@@ -91,20 +117,14 @@ impl Watchers {
 #[derive(Debug)]
 pub struct Watch {
     stream: UnixStream,
-    /// Of the mount's process. 0: it is in a pid namespace that this process cannot see.
+    /// Of the mount's keeper, which ends last. 0: it is in a pid namespace that this process cannot see.
     pub pid: u32,
 }
 
 impl Watch {
     /// None: the mount's process is gone, of an older version, in another network namespace, or not the owner's.
     pub fn connect(device: (u32, u32), owner: u32) -> Option<Watch> {
-        let stream = UnixStream::connect_addr(&address(device).ok()?).ok()?;
-        let mut peer = libc::ucred { pid: 0, uid: u32::MAX, gid: 0 };
-        let (fd, mut len) = (stream.as_raw_fd(), size_of_val(&peer) as libc::socklen_t);
-        // SAFETY: the kernel writes at most `len` bytes, the size of `peer`. After a failure, `peer` names no user.
-        unsafe { libc::getsockopt(fd, libc::SOL_SOCKET, libc::SO_PEERCRED, (&raw mut peer).cast(), &raw mut len) };
-        // Anybody can take a free name.
-        [0, owner, geteuid().as_raw()].contains(&peer.uid).then_some(Watch { stream, pid: peer.pid as u32 })
+        connect(KIND, device, owner).map(|(stream, pid)| Watch { stream, pid })
     }
 
     /// Whether the mount begins to end within this time, or its process dies. After true, only `verdict` may follow.

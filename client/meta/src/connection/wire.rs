@@ -3,8 +3,11 @@
 use super::link::Link;
 use crate::leases::{Changing, Leases, Unsent};
 use crate::outcome::{Limits, Outcome, Waiter};
+use crate::requests::answers;
 use crate::requests::core::{Core, NotTaken, closed};
 use holdfast_common::error::ClientError;
+use holdfast_notes::Key;
+use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::pb;
 use std::pin::pin;
 use std::sync::Arc;
@@ -22,20 +25,30 @@ pub struct Wire {
 impl Wire {
     /// Sends a mutation of the session.
     pub async fn mutate(&self, creds: &pb::Creds, op: pb::mutation::Op, limits: Limits) -> Outcome {
-        let unsent = Unsent::new(self.leases.as_deref(), &op);
-        self.send(self.link.session.load(Ordering::Acquire), creds, op, unsent, limits).await
+        let (unsent, answer) = (Unsent::new(self.leases.as_deref(), &op), answers::key(&op));
+        answer.inspect(|_| crash_point(Point::RequestSend));
+        let outcome = self.send((self.link.session.load(Ordering::Acquire), answer), creds, op, unsent, limits).await;
+        answer.inspect(|_| crash_point(Point::RequestAnswered));
+        outcome
     }
 
     /// Sends what was done ahead of the cluster in these directories, under the session in which it was done.
-    pub async fn send_steps(&self, session: u64, op: pb::mutation::Op, dirs: &[u64], limits: Limits) -> Outcome {
+    /// `answer`: where the answer is noted.
+    pub async fn send_steps(
+        &self,
+        (session, answer): (u64, Key),
+        op: pb::mutation::Op,
+        dirs: &[u64],
+        limits: Limits,
+    ) -> Outcome {
         let changing: Option<Changing> = self.leases.as_ref().map(|leases| leases.changing_dirs(dirs));
         let unsent = Unsent::of(self.leases.as_deref(), changing);
-        self.send(session, &crate::own_creds(), op, unsent, limits).await
+        self.send((session, Some(answer)), &crate::own_creds(), op, unsent, limits).await
     }
 
     async fn send(
         &self,
-        session: u64,
+        under: (u64, Option<Key>),
         creds: &pb::Creds,
         op: pb::mutation::Op,
         mut unsent: Unsent<'_>,
@@ -43,7 +56,7 @@ impl Wire {
     ) -> Outcome {
         let mut op = Some(op);
         self.launch(limits, |core, waiter| {
-            core.take_mutation(session, creds, (&mut op, &mut unsent.changing), waiter, limits)
+            core.take_mutation(under, creds, (&mut op, &mut unsent.changing), waiter, limits)
         })
         .await
     }

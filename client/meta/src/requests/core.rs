@@ -5,17 +5,19 @@
 //!
 //! Long, because it is one state machine: an answer can end the session, and the end of a session fails requests.
 
+use super::answers;
 use super::clock::ClusterClock;
 use super::flight::{Flight, Flights, Kind};
 use super::retry::{self, Decision, Progress, SlotFate, Trouble};
 use super::session::{Live, Opener, Session, State};
-use super::slots::Slots;
+use super::slots::{Slots, Ticket};
 use crate::config::MetaConfig;
 use crate::leases::{Changing, Leases};
 use crate::outcome::{Answered, Limits, Outcome, Waiter};
 use crate::transport::codec::{check_size, encode};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
+use holdfast_notes::{Found, Key, Notes, kinds};
 use holdfast_proto::{FsErrno, pb};
 use pb::push::Event;
 use pb::request::Body;
@@ -26,6 +28,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::{Duration, Instant};
+use tokio::sync::oneshot;
 use tracing::{debug, error, info, warn};
 
 /// Maximum time between two ticks while requests are in flight. After a longer gap, this process itself was stopped.
@@ -113,6 +116,7 @@ pub struct Core {
     pub recalled_at: Option<Instant>,
     /// The leader waits for a frame: it has recalled something, or a promise runs out.
     pub owes_frame: bool,
+    notes: Notes,
     ticked: Instant,
     slot_count: u32,
     suspicion: Duration,
@@ -140,6 +144,7 @@ impl Core {
             open_recalls: 0,
             recalled_at: None,
             owes_frame: false,
+            notes: config.notes.clone(),
             ticked: Instant::now(),
             slot_count: config.slot_count,
             suspicion: config.suspicion,
@@ -148,12 +153,13 @@ impl Core {
     }
 
     /// Queues a mutation. `seen` is the session when the caller began: under another session it must not take effect.
+    /// `answer`: where its answer is noted.
     ///
     /// # Errors
     /// If the error is Full, `op` is still there for the next try.
     pub fn take_mutation(
         &mut self,
-        seen: u64,
+        (seen, answer): (u64, Option<Key>),
         creds: &pb::Creds,
         (op, changing): (&mut Option<pb::mutation::Op>, &mut Option<Changing>),
         waiter: Waiter,
@@ -173,11 +179,39 @@ impl Core {
             live.slots.not_recorded(ticket);
             return Err(NotTaken::Never(error));
         }
+        let (of_request, tag) = answer.unwrap_or_default();
+        self.notes.put((slot.into(), 0), &kinds::Slot { seq, is_open: true, request: of_request, tag });
         self.launch(id, Kind::Bound { session, ticket }, request, Some(waiter), limits, true);
         if let Some(flight) = self.flights.get_mut(id) {
-            flight.changing = changing.take();
+            (flight.changing, flight.answer) = (changing.take(), answer);
         }
         Ok(())
+    }
+
+    /// Goes on with the session of a process that has ended. Asks for the outcome of each mutation that it had under
+    /// way, and notes it. Returns what tells when that is done.
+    pub fn resume(&mut self, noted: kinds::Session, found: &Found, now: Instant) -> Vec<oneshot::Receiver<Outcome>> {
+        let kinds::Session { id: session, key } = noted;
+        let (mut slots, mut outcomes) = (Slots::new(self.slot_count), Vec::new());
+        for ((slot, _), last) in found.all::<kinds::Slot>() {
+            let (Some(ticket), Some(id)) = (slots.take_at(slot as u32, last.seq), self.flights.next_id()) else {
+                continue;
+            };
+            if !last.is_open {
+                slots.answered(ticket);
+                continue;
+            }
+            let (Ticket { slot, seq }, creds, op) = (ticket, Some(pb::Creds::default()), Some(answers::probe()));
+            let request = encode(id, Body::Mutation(pb::Mutation { session, slot, seq, creds, key, op }));
+            let ((waiter, outcome), limits) = (oneshot::channel(), Limits { began: now, wait: FOREVER });
+            self.launch(id, Kind::Bound { session, ticket }, request, Some(waiter), limits, true);
+            if let Some(flight) = self.flights.get_mut(id) {
+                flight.answer = (last.request != 0).then_some((last.request, last.tag));
+            }
+            outcomes.push(outcome);
+        }
+        self.begin_session(Live { id: session, key, slots }, now);
+        outcomes
     }
 
     /// Queues a mutation without a session.
@@ -262,8 +296,8 @@ impl Core {
         }
         self.taken_count += 1;
         let deadline = now.checked_add(wait);
-        let (attempts, due, changing) = (0, None, None);
-        let flight = Flight { kind, request, waiter, changing, submitted: now, sent: now, deadline, attempts, due };
+        let (attempts, due, changing, answer, submitted, sent) = (0, None, None, None, now, now);
+        let flight = Flight { kind, request, waiter, changing, answer, submitted, sent, deadline, attempts, due };
         self.flights.insert(id, flight);
     }
 
@@ -374,6 +408,7 @@ impl Core {
             return;
         };
         effects.room = true;
+        let answer = flight.answer_key();
         // Before the caller has the answer.
         if let (Some(leases), Some(changing), Ok(answered)) = (&self.leases, flight.changing, &outcome) {
             leases.changed(changing, answered);
@@ -382,6 +417,13 @@ impl Core {
             && live.id == session
         {
             live.slots.answered(ticket);
+            self.notes.edit(|edit| {
+                answers::note_settled(edit, ticket.slot, ticket.seq);
+                // A refusal has changed nothing.
+                if let Ok(Answered { reply: Ok(reply), .. }) = &outcome {
+                    answers::note(edit, answer, Some(reply));
+                }
+            });
         }
         match (flight.kind, flight.waiter) {
             (Kind::Reopen, _) => self.on_reopened(outcome, now, effects),
@@ -419,7 +461,10 @@ impl Core {
     /// Fails a request. If the server may still execute it, the request stays in flight until its slot is resolved.
     fn fail(&mut self, id: u64, trouble: &Trouble, error: ClientError, now: Instant, effects: &mut Effects) {
         let Some(flight) = self.flights.get_mut(id) else { return };
-        let waiter = flight.waiter.take();
+        let (answer, waiter) = (flight.answer_key(), flight.waiter.take());
+        if answer.is_some() {
+            self.notes.edit(|edit| answers::note(edit, answer, None));
+        }
         let unresolved = matches!(error, ClientError::Unavailable(_)) && matches!(flight.kind, Kind::Bound { .. });
         if unresolved {
             flight.deadline = None;
@@ -446,11 +491,16 @@ impl Core {
         match retry::slot_fate(trouble, flight.attempts) {
             SlotFate::NotRecorded => {
                 live.slots.not_recorded(ticket);
+                self.notes.edit(|edit| answers::note_settled(edit, ticket.slot, ticket.seq - 1));
                 if let (Some(leases), Some(changing)) = (&self.leases, &flight.changing) {
                     leases.unchanged(changing);
                 }
             }
-            SlotFate::Retire => live.slots.retire(ticket),
+            SlotFate::Retire => {
+                live.slots.retire(ticket);
+                let open = kinds::Slot { seq: ticket.seq, is_open: true, ..kinds::Slot::default() };
+                self.notes.put((ticket.slot.into(), 0), &open);
+            }
         }
         if live.slots.exhausted() {
             error!(session, "all slots are retired: replacing the session");
@@ -546,8 +596,9 @@ impl Core {
         for id in self.flights.ids() {
             match self.flights.get_mut(id).map(|flight| flight.kind) {
                 Some(Kind::Bound { .. }) => {
-                    let waiter = self.flights.remove(id).and_then(|flight| flight.waiter);
-                    effects.done.extend(waiter.map(|waiter| (waiter, Err(ClientError::SessionLost))));
+                    let Some(flight) = self.flights.remove(id) else { continue };
+                    self.notes.edit(|edit| answers::note(edit, flight.answer_key(), None));
+                    effects.done.extend(flight.waiter.map(|waiter| (waiter, Err(ClientError::SessionLost))));
                 }
                 Some(Kind::Query { .. }) => self.ask_again(id, now),
                 Some(Kind::Unbound | Kind::UnboundQuery | Kind::Read | Kind::Reopen) | None => {}
@@ -633,9 +684,18 @@ impl Core {
 
     /// A session was opened. New mutations use it, and queries that waited for it are sent.
     pub fn install(&mut self, session: u64, key: u64, now: Instant) {
+        self.notes.edit(|edit| {
+            (0..self.slot_count).for_each(|slot| edit.remove::<kinds::Slot>((slot.into(), 0)));
+            edit.put(kinds::ONLY, &kinds::Session { id: session, key });
+        });
+        self.begin_session(Live { id: session, key, slots: Slots::new(self.slot_count) }, now);
+    }
+
+    fn begin_session(&mut self, live: Live, now: Instant) {
+        let session = live.id;
         info!(session, "session open");
         self.owned_dirs.iter().for_each(|owned| owned.session_began(session));
-        self.session.state = State::Live(Live { id: session, key, slots: Slots::new(self.slot_count) });
+        self.session.state = State::Live(live);
         // Named at once, so that the server knows which session this stream belongs to.
         self.keep_alive = session;
         for id in self.flights.ids() {

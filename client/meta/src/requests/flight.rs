@@ -5,6 +5,7 @@ use super::slots::Ticket;
 use crate::leases::Changing;
 use crate::outcome::Waiter;
 use bytes::Bytes;
+use holdfast_notes::Key;
 use std::time::Instant;
 use tokio::sync::oneshot;
 
@@ -40,6 +41,8 @@ pub struct Flight {
     pub waiter: Option<Waiter>,
     /// What the request may change in the cache.
     pub changing: Option<Changing>,
+    /// Where its answer is noted.
+    pub answer: Option<Key>,
     pub submitted: Instant,
     pub sent: Instant,
     pub deadline: Option<Instant>,
@@ -50,6 +53,11 @@ pub struct Flight {
 }
 
 impl Flight {
+    /// Where its answer is noted, as long as the caller waits. The caller removes that note.
+    pub fn answer_key(&self) -> Option<Key> {
+        self.answer.filter(|_| self.waiter.as_ref().is_some_and(|waiter| !waiter.is_closed()))
+    }
+
     /// Returns the request, to send it once more.
     pub fn repeat(&mut self, now: Instant) -> Bytes {
         (self.sent, self.due) = (now, None);
@@ -140,6 +148,7 @@ mod tests {
             request: Bytes::new(),
             waiter: None,
             changing: None,
+            answer: None,
             submitted: now,
             sent: now,
             deadline: None,

@@ -59,6 +59,15 @@ impl Slots {
         Some(Ticket { slot, seq: last + 1 })
     }
 
+    /// Takes a free slot with the last seq that another process has used in it. None: there is no such slot.
+    pub fn take_at(&mut self, slot: u32, seq: u64) -> Option<Ticket> {
+        let index = slot as usize;
+        *self.slots.get_mut(index).filter(|state| matches!(state, Slot::Free { .. }) && seq > 0)? = Slot::Busy { seq };
+        self.free[index / 64] &= !(1 << (index % 64));
+        self.busy_count += 1;
+        Some(Ticket { slot, seq })
+    }
+
     /// The server has answered. The next mutation in this slot gets the next seq.
     pub fn answered(&mut self, ticket: Ticket) {
         self.put_back(ticket, Slot::Free { last: ticket.seq });

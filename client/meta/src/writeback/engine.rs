@@ -77,6 +77,9 @@ pub struct Engine {
     session: u64,
     known: Known,
     rehearsal: Option<Rehearsal>,
+    /// The rehearsal has only the owner's id, from an earlier process. That is enough to send steps and to return
+    /// directories.
+    is_inherited: bool,
     room: Room,
     pub queue: Queue,
     /// Directories that the kernel must forget before they can be returned.
@@ -109,6 +112,11 @@ impl Engine {
 
     pub fn session(&self) -> u64 {
         self.session
+    }
+
+    /// The id under which this session may own directories.
+    pub fn owner(&self) -> Option<u64> {
+        self.rehearsal.map(|rehearsal| rehearsal.owner.id)
     }
 
     pub fn has_work(&self) -> bool {
@@ -152,7 +160,7 @@ impl Engine {
                 return if may_own { Tried::Own(dir) } else { Tried::Unsure };
             }
         }
-        let Some(mut rehearsal) = self.rehearsal else { return Tried::Unsure };
+        let Some(mut rehearsal) = self.rehearsal.filter(|_| !self.is_inherited) else { return Tried::Unsure };
         if self.queue.is_full() {
             return Tried::Full;
         }
@@ -422,7 +430,7 @@ impl Engine {
         self.used.clear();
         self.written.clear();
         self.loading.values_mut().for_each(|loading| loading.is_given_up = true);
-        (self.rehearsal, self.known) = (None, Known::new(self.volume));
+        (self.rehearsal, self.is_inherited, self.known) = (None, false, Known::new(self.volume));
         lost
     }
 }

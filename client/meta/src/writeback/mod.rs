@@ -6,6 +6,7 @@
 //! - What the cluster does not take is lost. Everybody concerned hears of it.
 
 pub mod engine;
+mod noted;
 mod own;
 pub mod queue;
 mod room;
@@ -22,6 +23,7 @@ use bytes::Bytes;
 use engine::{Asked, Engine, Tried};
 use holdfast_common::error::ClientError;
 use holdfast_common::uploads::Uploads;
+use holdfast_notes::Notes;
 use holdfast_proto::faults::{Bug, planted};
 use holdfast_proto::limits::OWNER_ANSWER_MS;
 use holdfast_proto::pb::{self, mutation, query};
@@ -67,17 +69,22 @@ pub struct Writeback {
     pub uploads: Uploads,
     losses: AtomicU64,
     lost: mpsc::UnboundedSender<Vec<u64>>,
+    notes: Notes,
 }
 
 impl Writeback {
     /// Also returns where it reports the inodes of what is lost.
     pub fn new() -> (Arc<Writeback>, mpsc::UnboundedReceiver<Vec<u64>>) {
-        let (lost, losses) = mpsc::unbounded_channel();
+        Writeback::with_notes(Notes::default())
+    }
+
+    pub fn with_notes(notes: Notes) -> (Arc<Writeback>, mpsc::UnboundedReceiver<Vec<u64>>) {
+        let (lost, told) = mpsc::unbounded_channel();
         let state =
             Mutex::new(State { engine: Engine::default(), heard: None, is_doubtful: false, wants_proof: false });
         let (work, urgent, progress) = (Notify::new(), Notify::new(), Notify::new());
-        let uploads = Uploads::default();
-        (Arc::new(Writeback { state, work, urgent, progress, uploads, losses: AtomicU64::new(0), lost }), losses)
+        let (uploads, losses) = (Uploads::default(), AtomicU64::new(0));
+        (Arc::new(Writeback { state, work, urgent, progress, uploads, losses, lost, notes }), told)
     }
 
     // ---- called by the link ------------------------------------------------------------------------------------
@@ -211,10 +218,11 @@ impl Writeback {
             self.work.notify_one();
             return Some(Tried::Unsure);
         }
-        let had_work = state.has_work();
+        let (had_work, count) = (state.has_work(), state.engine.queue.count());
         let tried = state.engine.attempt(creds, op, time.into(), now);
-        if matches!(tried, Tried::Done(_)) {
+        if let Tried::Done(reply) = &tried {
             state.engine.queue.last_names(self.uploads.named_by(op));
+            self.note_step(&state, count, op, reply);
         }
         // Where there are limits, the next operation needs a new word of the cluster.
         state.wants_proof |= matches!(tried, Tried::Unsure) && state.engine.wants_room(now);

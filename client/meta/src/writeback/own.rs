@@ -35,7 +35,13 @@ impl Writeback {
         let creds = own_creds();
         let owned = wire.mutate(&creds, pb::OwnOp { ino: dir }.into_wire(), limits).await?.reply?;
         let (owned, level) = (decode::<pb::OwnReply>(owned)?, wire.link.level.load(Ordering::Acquire));
-        if !self.state.lock().engine.granted(owned, level, Instant::now()) {
+        let is_granted = {
+            let mut state = self.state.lock();
+            let is_granted = state.engine.granted(owned, level, Instant::now());
+            self.note_owner(&state);
+            is_granted
+        };
+        if !is_granted {
             return Err(ClientError::Unavailable("the leader has taken the directories of this mount".to_owned()));
         }
         let (mut pairs, mut after) = (Vec::new(), 0);

@@ -73,6 +73,11 @@ impl Queue {
         self.since.get_or_insert(now);
     }
 
+    /// The last step with its number, and what it changes.
+    pub fn last(&self) -> Option<(u64, &pb::Step, &[u64])> {
+        self.waiting.back().map(|last| (self.count(), &last.step, &last.changed[..]))
+    }
+
     /// The last step may name objects up to this number.
     pub fn last_names(&mut self, uploads: u64) {
         if let Some(last) = self.waiting.back_mut() {

@@ -1,9 +1,11 @@
 //! Sends what was done ahead, and returns directories. Tells everybody concerned what is lost.
 
+use super::engine::Engine;
 use super::{Writeback, decode};
 use crate::connection::wire::Wire;
 use crate::outcome::Limits;
 use holdfast_common::metrics;
+use holdfast_notes::kinds::STEPS;
 use holdfast_proto::{Op, pb};
 use std::pin::pin;
 use std::sync::Arc;
@@ -100,13 +102,14 @@ impl Writeback {
         if self.is_store_lost() {
             return self.lose("others wait, and the store takes nothing");
         }
-        let (batch, session) = {
+        let (batch, session, sent_before) = {
             let mut state = self.state.lock();
             state.wants_proof = false;
-            (state.engine.batch(), state.engine.session())
+            (state.engine.batch(), state.engine.session(), state.engine.queue.done)
         };
         let limits = Limits { began: Instant::now(), wait: NO_DEADLINE };
-        let outcome = wire.send_steps(session, batch.op.clone().into_wire(), &batch.dirs, limits).await;
+        let answer = (STEPS, sent_before);
+        let outcome = wire.send_steps((session, answer), batch.op.clone().into_wire(), &batch.dirs, limits).await;
         metrics::record(metrics::META_SECONDS, "sent_ahead", limits.began.elapsed());
         let reply = outcome.and_then(|answered| decode::<pb::AheadReply>(answered.reply?));
         match reply {
@@ -115,7 +118,10 @@ impl Writeback {
                 let is_same = {
                     let mut state = self.state.lock();
                     (state.heard, state.is_doubtful) = (Some(limits.began), false);
-                    state.engine.confirmed(&batch.op, reply, Instant::now())
+                    let before = state.engine.queue.done;
+                    let is_same = state.engine.confirmed(&batch.op, reply, Instant::now());
+                    self.note_confirmed(before..state.engine.queue.done, answer);
+                    is_same
                 };
                 if !is_same {
                     let step = batch.op.steps.get(done as usize);
@@ -125,29 +131,40 @@ impl Writeback {
                     tokio::time::sleep(LATER).await;
                 }
             }
-            Err(error) => self.lose(&error.to_string()),
+            Err(error) => {
+                self.lose(&error.to_string());
+                self.note_confirmed(0..0, answer);
+            }
         }
         self.progress.notify_waiters();
     }
 
     fn lose(&self, why: &str) {
+        self.give_up(Engine::lose, why);
+    }
+
+    /// `lose` drops all steps, and returns the inodes concerned.
+    fn give_up(&self, lose: impl FnOnce(&mut Engine) -> Vec<u64>, why: &str) {
         let lost = {
             let mut state = self.state.lock();
             (state.heard, state.is_doubtful) = (None, false);
-            state.engine.lose()
+            let before = state.engine.queue.done;
+            let lost = lose(&mut state.engine);
+            self.note_lost(before..state.engine.queue.done, &lost);
+            lost
         };
         if !lost.is_empty() {
-            self.report(lost, why);
+            self.count_loss(&lost, why);
+            // Nobody listens after the unmount.
+            drop(self.lost.send(lost));
         }
     }
 
-    fn report(&self, lost: Vec<u64>, why: &str) {
+    pub(super) fn count_loss(&self, lost: &[u64], why: &str) {
         let files = lost.len();
         tracing::error!(files, why, "what this mount had done and not sent is lost: fsync and close fail with EIO");
         self.losses.fetch_add(1, Ordering::AcqRel);
         metrics::failed(metrics::LOSSES);
-        // Nobody listens after the unmount.
-        drop(self.lost.send(lost));
     }
 
     pub fn set_volume(&self, volume: u32) {
@@ -156,14 +173,7 @@ impl Writeback {
 
     /// A session begins, and owns nothing yet. 0: the last one has ended.
     pub fn begin(&self, session: u64) {
-        let lost = {
-            let mut state = self.state.lock();
-            (state.heard, state.is_doubtful) = (None, false);
-            state.engine.begin(session)
-        };
-        if !lost.is_empty() {
-            self.report(lost, "the session has ended");
-        }
+        self.give_up(|engine| engine.begin(session), "the session has ended");
         self.progress.notify_waiters();
     }
 }

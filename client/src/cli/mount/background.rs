@@ -3,6 +3,7 @@
 use super::plan::Plan;
 use crate::cli::logging;
 use holdfast_common::error::ClientError;
+use holdfast_fuse::keeper;
 use holdfast_fuse::mount::process::this_program;
 use holdfast_fuse::mount::{checks, scope};
 use sd_notify::NotifyState;
@@ -41,7 +42,7 @@ pub(crate) fn start(plan: &Plan) -> Result<(), ClientError> {
     let said =
         last_word(lines.into_iter().flatten()).map_err(|error| failed("read from the mount's process", error))?;
     match said.trim() {
-        // This process asks the mounted directory, and never the child itself: see `mount::announce`.
+        // This process asks the mounted directory, and never the child itself: see `serve::attach`.
         READY if !checks::is_dead(&plan.dir) => Ok(()),
         READY | "" => {
             let status = child.wait().map_or_else(|error| error.to_string(), |status| status.to_string());
@@ -69,49 +70,51 @@ fn last_word(lines: impl Iterator<Item = std::io::Result<String>>) -> std::io::R
     Ok(String::new())
 }
 
-/// Who started this mount.
-pub(crate) enum Starter {
-    /// A parent process that reads our stdout, a pipe.
-    Parent,
-    /// A terminal or systemd. Holds the line that was printed last.
-    Foreground(String),
+/// Who started this mount: a parent process that reads our stdout, a pipe. Or a terminal, or systemd.
+pub(crate) struct Starter<'a> {
+    plan: &'a Plan,
+    /// The last line about waiting.
+    printed: String,
+    /// The log that stderr goes to.
+    log: Option<&'a Path>,
 }
 
-impl Starter {
-    pub fn new(plan: &Plan) -> Starter {
-        if plan.args.background_child { Starter::Parent } else { Starter::Foreground(String::new()) }
+impl Starter<'_> {
+    pub fn new(plan: &Plan) -> Starter<'_> {
+        let log = plan.args.log.as_deref().filter(|log| plan.args.background_child && !plan.covers(log));
+        Starter { plan, printed: String::new(), log }
     }
+}
 
-    /// Reports why the mount is not ready yet.
-    ///
-    /// # Errors
-    /// Failed, if the parent has ended: then nobody wants the mount any more.
-    pub fn waiting(&mut self, why: &str) -> Result<(), ClientError> {
+impl keeper::Starter for Starter<'_> {
+    fn waiting(&mut self, why: &str) -> Result<(), ClientError> {
         let line = format!("{WAITING}; last error: {}", why.replace('\n', " "));
-        match self {
-            Starter::Parent => writeln!(std::io::stdout(), "{line}")
+        if self.plan.args.background_child {
+            return writeln!(std::io::stdout(), "{line}")
                 .and_then(|()| std::io::stdout().flush())
-                .map_err(|_| ClientError::Failed("the process that started this mount has ended".into())),
-            Starter::Foreground(printed) => {
-                if *printed != line {
-                    eprintln!("holdfast: {line}");
-                    notify(&[NotifyState::Status(&line)]);
-                    *printed = line;
-                }
-                Ok(())
-            }
+                .map_err(|_| ClientError::Failed("the process that started this mount has ended".into()));
         }
+        if self.printed != line {
+            eprintln!("holdfast: {line}");
+            notify(&[NotifyState::Status(&line)]);
+            self.printed = line;
+        }
+        Ok(())
     }
 
-    /// Reports that the mount is ready.
-    pub fn ready(self, plan: &Plan) {
-        match self {
-            Starter::Parent => say_last(READY),
-            Starter::Foreground(_) => {
-                let (meta, dir) = (&plan.meta, plan.dir.display());
-                eprintln!("{meta} is mounted on {dir}; `holdfast umount {dir}` or Ctrl-C unmounts it");
-                notify(&[NotifyState::Ready, NotifyState::Status(&format!("{meta} is mounted on {dir}"))]);
-            }
+    fn ready(&mut self) {
+        if self.plan.args.background_child {
+            return say_last(READY);
+        }
+        let (meta, dir) = (&self.plan.meta, self.plan.dir.display());
+        eprintln!("{meta} is mounted on {dir}; `holdfast umount {dir}` or Ctrl-C unmounts it");
+        notify(&[NotifyState::Ready, NotifyState::Status(&format!("{meta} is mounted on {dir}"))]);
+    }
+
+    fn hung_up(&mut self) {
+        // The server reports it if the log cannot be opened.
+        if let Some(Ok(log)) = self.log.map(logging::open) {
+            let _ = nix::unistd::dup2_stderr(log);
         }
     }
 }
@@ -132,6 +135,10 @@ fn notify(state: &[NotifyState<'_>]) {
 fn say_last(line: &str) {
     // The parent may have been killed; the mount goes on without it.
     let _ = writeln!(std::io::stdout(), "{line}").and_then(|()| std::io::stdout().flush());
+    leave_parent();
+}
+
+pub(crate) fn leave_parent() {
     // Closes the pipe. What is printed later must not fail because of it.
     if let Ok(null) = OpenOptions::new().write(true).open("/dev/null") {
         let _ = nix::unistd::dup2_stdout(null.as_fd());
@@ -140,15 +147,12 @@ fn say_last(line: &str) {
     let _ = std::env::set_current_dir("/");
 }
 
-/// The arguments of `holdfast mount` for the child, even if mount(8) called us with its own syntax.
 fn child_args(plan: &Plan, log: Option<&Path>) -> Vec<OsString> {
-    // An absolute path stays as it was given: people search for it in the list of processes.
-    let dir = plan.args.places.last().filter(|dir| dir.is_absolute()).unwrap_or(&plan.dir);
     let mut line = plan.line.clone().or("background-child", None);
     if let Some(log) = log {
         line = line.or("log", Some(log.into()));
     }
-    ["mount".into(), plan.meta.to_string().into(), dir.into()].into_iter().chain(line.arguments()).collect()
+    ["mount".into()].into_iter().chain(plan.arguments(&line)).collect()
 }
 
 /// The log file of the background process: `--log`, else one in /var/log for root, else none.

@@ -80,12 +80,24 @@ pub struct Args {
     /// Leave out .stats, .accesslog and .config, for programs that must not find these names in the root
     #[arg(long)]
     pub no_internal_files: bool,
+    /// Let the mount end when its process dies, as $HOLDFAST_TAKE_OVER=off does; otherwise a new one takes over
+    #[arg(long)]
+    pub no_take_over: bool,
     /// For tests: pack and compact after each commit
     #[arg(long = "settle-eagerly", hide = true)]
     pub pack_eagerly: bool,
     /// Set by -d for the process in the background
     #[arg(long, hide = true)]
     pub background_child: bool,
+    /// Set by the keeper for the process that serves: the descriptor of their socket
+    #[arg(long = holdfast_fuse::keeper::FLAG, hide = true, value_name = "FD")]
+    pub keeper: Option<i32>,
+    /// Do not mount, but go on with the mount whose spare comes from this Unix socket
+    #[arg(long, hide = true, value_name = "SOCKET")]
+    pub adopt: Option<PathBuf>,
+    /// For tests: act as on a kernel before Linux 6.9
+    #[arg(long, hide = true)]
+    pub no_resend: bool,
 }
 
 fn read_from() -> impl TypedValueParser<Value = ReadFrom> {

@@ -14,10 +14,12 @@ pub struct Args {
     /// Minor number of the mount's device, which is also the number of its FUSE connection
     device: u32,
     dir: PathBuf,
+    /// Id of the mount's keeper
+    keeper: Option<u32>,
 }
 
 /// # Errors
 /// Failed: the kernel does not tell when the mount's process ends.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
-    guard::watch(args.process, args.device, &args.dir).map(|()| ExitCode::SUCCESS)
+    guard::watch_beside(args.keeper, args.process, args.device, &args.dir).map(|()| ExitCode::SUCCESS)
 }

@@ -22,6 +22,8 @@ pub struct Line {
     flags: BTreeMap<String, Option<OsString>>,
     /// Words of `-o` that are no flags.
     options: Vec<String>,
+    /// Switches that `-o NAME=false` has turned off.
+    turned_off: Vec<String>,
 }
 
 fn command() -> Command {
@@ -60,6 +62,47 @@ pub fn turning_off(switch: &str) -> Option<OsString> {
 }
 
 impl Line {
+    /// # Errors
+    /// Usage: these are no arguments of `holdfast mount`.
+    pub fn of(args: &[OsString]) -> Result<Line, ClientError> {
+        let line = command().try_get_matches_from(args).and_then(|matches| Line::from_arg_matches(&matches));
+        let first_line = |error: clap::Error| error.to_string().lines().next().unwrap_or_default().to_owned();
+        line.map_err(|error| ClientError::Usage(format!("options of the running mount: {}", first_line(error))))
+    }
+
+    /// The volume, if it was given, and the directory.
+    pub fn places(&self) -> &[OsString] {
+        &self.places
+    }
+
+    /// This line with the flags and options of another one, and without these flags.
+    ///
+    /// # Errors
+    /// Usage: one of `unset` is no option.
+    pub fn changed(mut self, by: &Line, unset: &[String]) -> Result<Line, ClientError> {
+        if let Some(name) = unset.iter().find(|name| own_options(&command()).all(|(own, _)| own != *name)) {
+            return Err(ClientError::Usage(format!(
+                "--unset {name}: a mount has no such option; name one like metrics"
+            )));
+        }
+        self.flags.retain(|name, _| !unset.contains(name) && !by.turned_off.contains(name));
+        self.flags.extend(by.flags.clone());
+        self.options.retain(|option| !by.turned_off.contains(option) && !by.options.contains(option));
+        self.options.extend(by.options.iter().cloned());
+        Ok(self)
+    }
+
+    #[must_use]
+    pub fn without(mut self, flags: &[&str]) -> Line {
+        self.flags.retain(|name, _| !flags.contains(&name.as_str()));
+        self
+    }
+
+    /// The words of `-o` that are no flags.
+    pub fn options(&self) -> &[String] {
+        &self.options
+    }
+
     /// The value of a flag, as the user wrote it.
     pub fn value(&self, flag: &str) -> Option<&str> {
         self.flags.get(flag)?.as_deref()?.to_str()
@@ -125,6 +168,7 @@ impl Line {
     fn add_option(&mut self, command: &Command, option: &str) {
         let (name, value) = option.split_once('=').map_or((option, None), |(name, value)| (name, Some(value)));
         let is_on = value.and_then(truth);
+        self.turned_off.extend((is_on == Some(false)).then(|| name.to_owned()));
         match own_options(command).find(|(own, _)| *own == name) {
             Some((_, flag)) if is_on.is_some() && !flag.get_action().takes_values() => {
                 self.flags.remove(name);

@@ -4,6 +4,7 @@ use axum::Router;
 use axum::routing::get;
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
+use holdfast_fuse::keeper::held::{self, Held};
 use tokio::net::TcpListener;
 
 /// # Errors
@@ -19,6 +20,25 @@ pub async fn listen(addr: &str) -> Result<TcpListener, ClientError> {
     }
     let failed = |error: std::io::Error| ClientError::Failed(format!("--metrics {addr}: {error}"));
     TcpListener::bind(&found[..]).await.map_err(failed)
+}
+
+/// The port of a mount: that of its last process, or a new one. It is added to `held`.
+///
+/// # Errors
+/// As `listen`.
+pub async fn of_mount(
+    addr: Option<&str>,
+    inherited: &mut Held,
+    held: &mut Held,
+) -> Result<Option<TcpListener>, ClientError> {
+    let Some(addr) = addr else { return Ok(None) };
+    let failed = |error: std::io::Error| ClientError::Failed(format!("--metrics {addr}: {error}"));
+    let name = format!("{}metrics {addr}", held::SOCKET);
+    let port = match inherited.take(&name) {
+        Some(port) => TcpListener::from_std(port.into()).map_err(failed)?,
+        None => listen(addr).await?,
+    };
+    held.add(name, &port).map_err(failed).map(|()| Some(port))
 }
 
 /// Serves until the process ends.

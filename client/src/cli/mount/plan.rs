@@ -4,20 +4,23 @@ use super::flags::Args;
 use super::line::Line;
 use super::sizes;
 use crate::cli::flags::cache_dirs;
-use crate::cli::flags::seconds;
+use crate::cli::flags::{seconds, truth};
 use crate::cli::show;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::units;
 use holdfast_fuse::adapter::view::CacheTtl;
-use holdfast_fuse::mount::checks;
 use holdfast_fuse::mount::options::MountOptions;
+use holdfast_fuse::mount::{MountConfig, checks, fstab};
 use holdfast_meta::config::{CALL_DEADLINE, MetaConfig};
 use holdfast_meta::url::MetaUrl;
 use holdfast_proto::pb;
 use holdfast_volume::layers::{Purpose, Setup};
-use std::path::PathBuf;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
+
+const TAKE_OVER: &str = "HOLDFAST_TAKE_OVER";
 
 /// Checked arguments.
 #[derive(Clone, Debug)]
@@ -36,7 +39,12 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    pub fn new(mut line: Line) -> Result<Plan, ClientError> {
+    pub fn new(line: Line) -> Result<Plan, ClientError> {
+        Plan::on(line, None)
+    }
+
+    /// `checked`: the directory, if another process has checked it. The volume may be mounted there.
+    pub fn on(mut line: Line, checked: Option<PathBuf>) -> Result<Plan, ClientError> {
         let given = line.parse()?.0;
         // The stage may be the only copy of data, so its place is never a default.
         if given.stage_size > Some(0) && (!given.writeback || cache_dirs::is_none(&given.cache.cache_dir)) {
@@ -61,8 +69,12 @@ impl Plan {
         };
         let meta = MetaUrl::from_arg_or_env(meta.as_deref())?;
         let volume = meta.volume()?.to_owned();
-        checks::check_fuse()?;
-        let dir = checks::check_mount_point(dir)?;
+        let dir = match checked {
+            Some(dir) => dir,
+            // Nobody answers there now.
+            None if args.adopt.is_some() => std::path::absolute(dir).unwrap_or_else(|_| dir.clone()),
+            None => checks::check_fuse().and_then(|()| checks::check_mount_point(dir))?,
+        };
         args.cache.cache_dir = cache_dirs::find(&args.cache.cache_dir, Some(&dir), &volume)?;
         args.cache.apply(&mut Setup::new(MetaConfig::new(&meta, None), &volume, "", Purpose::Files))?;
         let ttl = CacheTtl {
@@ -76,6 +88,30 @@ impl Plan {
         let open_cache = seconds("open-cache", args.open_cache)?;
         let connect_timeout = connect_timeout(args.connect_timeout.as_deref())?;
         Ok(Plan { meta, volume, dir, line, args, options, ttl, open_cache, connect_timeout, notes })
+    }
+
+    /// As arguments of `holdfast mount`, even if mount(8) called us with its own syntax.
+    pub fn arguments(&self, line: &Line) -> Vec<OsString> {
+        // An absolute path stays as it was given: people search for it in the list of processes.
+        let dir = self.args.places.last().filter(|dir| dir.is_absolute()).unwrap_or(&self.dir);
+        [self.meta.to_string().into(), dir.into()].into_iter().chain(line.arguments()).collect()
+    }
+
+    /// Whether the mount covers this path. Its processes would wait for themselves if they opened it.
+    pub fn covers(&self, file: &Path) -> bool {
+        covers(&self.dir, file)
+    }
+
+    pub fn mount_config(&self, read_only: bool) -> MountConfig {
+        let options = MountOptions { read_only, ..self.options.clone() };
+        MountConfig { dir: self.dir.clone(), source: self.meta.to_string(), options, ttl: self.ttl }
+    }
+
+    /// Whether a new process takes over when the one that serves has died.
+    pub fn takes_over(&self) -> bool {
+        let by_variable =
+            std::env::var(TAKE_OVER).ok().is_none_or(|value| value != "off" && truth(&value) != Some(false));
+        by_variable && !self.args.no_take_over
     }
 
     /// The text of `.config`, without secrets. The keys are those of JuiceFS.
@@ -129,6 +165,19 @@ impl Plan {
         setup.disks.iter_mut().for_each(|disks| disks.stage_bytes = args.stage_size.unwrap_or_default());
         Ok(setup)
     }
+}
+
+/// Whether a mount on `dir` covers the file.
+pub fn covers(dir: &Path, file: &Path) -> bool {
+    // From the root on, so that nothing below the directory is asked for.
+    let above: Vec<_> = file.ancestors().collect();
+    above.iter().rev().any(|above| above.canonicalize().is_ok_and(|above| above.starts_with(dir)))
+}
+
+/// Writes a mount to /etc/fstab.
+pub fn update_fstab(line: &Line, source: &str, dir: &Path) -> Result<(), ClientError> {
+    let options = line.clone().or("connect-timeout", Some("infinity".into())).fstab_options();
+    fstab::update(Path::new("/etc/fstab"), source, dir, &options)
 }
 
 /// Parses `--connect-timeout`.

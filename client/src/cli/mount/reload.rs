@@ -89,8 +89,7 @@ fn warn_of_end(meta: &MetaClient) {
 /// The mount would write a log below its own directory through itself, and wait for itself. So it keeps the file that
 /// it has opened before.
 fn unless_covered(plan: &Plan, path: &Option<PathBuf>, log: Option<Arc<LogFile>>) -> Option<Arc<LogFile>> {
-    let file = path.as_deref().and_then(|path| path.canonicalize().ok());
-    let is_covered = file.is_some_and(|file| file.starts_with(&plan.dir));
+    let is_covered = path.as_deref().is_some_and(|path| plan.covers(path));
     if is_covered {
         let (log, dir) = (path.as_deref().unwrap_or(Path::new("")).display(), plan.dir.display());
         tracing::warn!(%log, "SIGHUP does not open this log again, because {dir} will be mounted over it");

@@ -30,11 +30,16 @@ pub(crate) struct OwnerLocks {
     pub(crate) closed: Option<Instant>,
     /// Waits that may stand in the cluster's queue although no thread waits any more: there was no answer.
     pub(crate) abandoned: BTreeSet<u64>,
+    /// The kernel's requests that are under way. Each waits under its own number.
+    pub(crate) requests: BTreeSet<u64>,
+    /// Those of an earlier process of the mount that have not come again yet. Only a close cancels their waits.
+    pub(crate) inherited: BTreeSet<u64>,
 }
 
 impl OwnerLocks {
     pub(crate) fn is_idle(&self) -> bool {
-        self.marks.iter().all(|mark| mark.pending == 0 && !mark.may_hold) && self.abandoned.is_empty()
+        let has_waits = !self.abandoned.is_empty() || !self.inherited.is_empty();
+        self.marks.iter().all(|mark| mark.pending == 0 && !mark.may_hold) && !has_waits
     }
 }
 

@@ -388,9 +388,9 @@ impl Inodes {
         self.table.lock().inodes.get_mut(ino)?.locks.as_deref_mut().map(visit)
     }
 
-    pub fn each_locks(&self, visit: impl FnMut(&mut FileLocks)) {
+    pub fn each_locks(&self, visit: impl FnMut((u64, &mut FileLocks))) {
         let mut table = self.table.lock();
-        table.inodes.iter_mut().filter_map(|(_, inode)| inode.locks.as_deref_mut()).for_each(visit);
+        table.inodes.iter_mut().filter_map(|(ino, inode)| Some((ino, inode.locks.as_deref_mut()?))).for_each(visit);
     }
 }
 

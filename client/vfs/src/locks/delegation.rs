@@ -78,7 +78,10 @@ impl Asking {
     pub fn received(self, session: u64, delegation: &pb::Delegation) {
         let Some(locks) = DelegatedLocks::from_wire(session, &delegation.locks) else { return };
         let delegated = Delegated { session, since: delegation.since, locks, used: Instant::now() };
-        self.locks.inodes.with_locks(self.ino, |file| file.authority = Authority::Mount(delegated));
+        self.locks.inodes.with_locks(self.ino, |file| {
+            self.locks.note_delegation(self.ino, Some(&delegated));
+            file.authority = Authority::Mount(delegated);
+        });
     }
 }
 
@@ -96,6 +99,7 @@ impl Drop for Asking {
 
 impl Drop for Returning {
     fn drop(&mut self) {
+        self.locks.note_delegation(self.ino, None);
         self.locks.inodes.with_locks(self.ino, |file| file.authority = Authority::Cluster);
         self.locks.changed.notify_waiters();
     }
@@ -176,6 +180,14 @@ impl Locks {
         found.flatten()
     }
 
+    fn change_delegated<R>(&self, ino: u64, change: impl FnOnce(&mut Delegated) -> R) -> Option<R> {
+        self.with_delegated(ino, |delegated| {
+            let changed = change(delegated);
+            self.note_delegation(ino, Some(delegated));
+            changed
+        })
+    }
+
     /// Takes a lock, if this mount decides. The session must have been alive after the request came.
     pub fn take_here(&self, session: u64, op: &pb::SetLockOp) -> Decided {
         let (Some(range), Some(mode)) = (range_of(op), Mode::from_wire(op.mode())) else { return Decided::NotHere };
@@ -184,12 +196,12 @@ impl Locks {
             true => delegated.take(op.kind(), wanted),
             false => Decided::NotHere,
         };
-        self.with_delegated(op.ino, take).unwrap_or(Decided::NotHere)
+        self.change_delegated(op.ino, take).unwrap_or(Decided::NotHere)
     }
 
     /// None: this mount does not decide.
     pub fn unlock_here(&self, op: &pb::SetLockOp, range: Range) -> Option<()> {
-        self.with_delegated(op.ino, |delegated| {
+        self.change_delegated(op.ino, |delegated| {
             let owner = Owner { session: delegated.session, number: op.owner };
             delegated.locks.of_mut(op.kind()).unlock(owner, range);
         })
@@ -198,7 +210,7 @@ impl Locks {
     /// None: this mount does not decide.
     pub fn drop_here(&self, ino: u64, owners: &[u64]) -> Option<()> {
         let gone = |owner: Owner| owners.contains(&owner.number);
-        self.with_delegated(ino, |delegated| {
+        self.change_delegated(ino, |delegated| {
             delegated.locks.flocks.drop_owners(gone);
             delegated.locks.ranges.drop_owners(gone);
         })

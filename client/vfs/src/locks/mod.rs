@@ -4,10 +4,12 @@
 
 mod closing;
 pub(crate) mod delegation;
+mod noted;
 
 use crate::Fh;
 use crate::inodes::Inodes;
 use crate::inodes::file_locks::{Authority, FileLocks, Mark, OwnerLocks};
+use holdfast_notes::{Notes, request};
 use holdfast_proto::pb;
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashMap};
@@ -62,6 +64,7 @@ pub struct Locks {
     waits: Mutex<HashMap<u64, Arc<watch::Sender<WaitState>>>>,
     next_wait: AtomicU64,
     next_request: AtomicU64,
+    notes: Notes,
 }
 
 /// Owners whose locks of a file are being released. New requests for the file wait while this lives.
@@ -76,7 +79,10 @@ pub struct Dropping {
 
 impl Drop for Dropping {
     fn drop(&mut self) {
-        self.locks.inodes.with_locks(self.ino, |file| file.drops -= 1);
+        self.locks.inodes.with_locks(self.ino, |file| {
+            file.drops -= 1;
+            self.owners.iter().for_each(|owner| self.locks.note_owner(self.ino, *owner, file));
+        });
         self.locks.changed.notify_waiters();
     }
 }
@@ -97,8 +103,13 @@ impl Drop for Waiting<'_> {
 
 impl Locks {
     pub fn new(inodes: Arc<Inodes>) -> Locks {
+        Locks::with_notes(inodes, Notes::default())
+    }
+
+    pub fn with_notes(inodes: Arc<Inodes>, notes: Notes) -> Locks {
         Locks {
             inodes,
+            notes,
             changed: Notify::default(),
             shared: Mutex::default(),
             waits: Mutex::default(),
@@ -110,13 +121,18 @@ impl Locks {
     /// Call it before a request for a lock is sent, and `end` after the answer.
     pub fn begin(&self, ino: u64, owner: u64, kind: LockKind, fh: Fh) {
         let mut file = self.inodes.locks(ino);
-        let owner = file.owners.entry(owner).or_default();
-        owner.fhs.insert(fh);
-        let mark = &mut owner.marks[kind as usize];
+        let locks = file.owners.entry(owner).or_default();
+        locks.fhs.insert(fh);
+        if let Some(id) = request::id() {
+            locks.inherited.remove(&id);
+            locks.requests.insert(id);
+        }
+        let mark = &mut locks.marks[kind as usize];
         mark.mode = None;
         mark.overlaps = mark.pending > 0;
         mark.pending += 1;
         mark.newest = self.next_request.fetch_add(1, Ordering::Relaxed) + 1;
+        self.note_owner(ino, owner, &file);
     }
 
     pub fn end(&self, ino: u64, owner: u64, kind: LockKind, fh: Fh, took: Took) {
@@ -124,6 +140,7 @@ impl Locks {
         // A close may have removed the owner meanwhile.
         let locks = file.owners.entry(owner).or_default();
         locks.fhs.insert(fh);
+        request::id().inspect(|id| _ = locks.requests.remove(id));
         let mark = &mut locks.marks[kind as usize];
         mark.pending = mark.pending.saturating_sub(1);
         mark.may_hold |= took != Took::No;
@@ -132,14 +149,18 @@ impl Locks {
             mark.mode = Some(mode).filter(|_| mark.pending == 0 && !mark.overlaps);
         }
         file.remove_if_idle(owner);
+        self.note_owner(ino, owner, &file);
     }
 
     /// Call it before an unlock is sent. Returns the newest request of an owner that may hold a lock of this kind.
     pub fn begin_unlock(&self, ino: u64, owner: u64, kind: LockKind) -> Option<u64> {
         let begin = |file: &mut FileLocks| {
             let mark = &mut file.owners.get_mut(&owner)?.marks[kind as usize];
-            mark.mode = None;
-            (mark.may_hold || mark.pending > 0).then_some(mark.newest)
+            let newest = (mark.may_hold || mark.pending > 0).then_some(mark.newest);
+            if mark.mode.take().is_some() && kind == LockKind::Flock {
+                self.note_owner(ino, owner, file);
+            }
+            newest
         };
         self.inodes.with_locks(ino, begin).flatten()
     }
@@ -153,6 +174,7 @@ impl Locks {
                 *mark = Mark::default();
             }
             file.remove_if_idle(owner);
+            self.note_owner(ino, owner, file);
         });
     }
 
@@ -187,7 +209,7 @@ impl Locks {
             let begins = u32::from(!gone.is_empty());
             file.drops += begins;
             file.drops_begun += u64::from(begins);
-            let waits = gone.iter().flat_map(|(_, locks)| locks.abandoned.iter().copied()).collect();
+            let waits = gone.iter().flat_map(|(_, locks)| locks.abandoned.union(&locks.inherited).copied()).collect();
             (gone.iter().map(|(owner, _)| *owner).collect::<Vec<_>>(), waits)
         })?;
         (!owners.is_empty()).then(|| Dropping { locks: self.clone(), ino, owners, waits })
@@ -214,9 +236,10 @@ impl Locks {
         drops > 0 || now != begun
     }
 
-    /// A new number to wait under.
+    /// A new number to wait under. In a mount it is that of the request, which so keeps its place in the cluster's queue
+    /// if it comes again in the next process.
     pub fn wait(&self) -> Waiting<'_> {
-        let number = self.next_wait.fetch_add(1, Ordering::Relaxed) + 1;
+        let number = request::id().unwrap_or_else(|| self.next_wait.fetch_add(1, Ordering::Relaxed) + 1);
         let (sender, state) = watch::channel(WaitState::Waits);
         self.waits.lock().insert(number, Arc::new(sender));
         Waiting { locks: self, number, state }
@@ -239,7 +262,8 @@ impl Locks {
             wait.send_replace(WaitState::Lost);
         });
         let mut lost = BTreeSet::new();
-        self.inodes.each_locks(|file| {
+        self.inodes.each_locks(|(ino, file)| {
+            self.note_gone(ino, file);
             if matches!(file.authority, Authority::Mount(_)) {
                 file.authority = Authority::Cluster;
             }

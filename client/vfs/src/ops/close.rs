@@ -15,7 +15,11 @@ impl<M: MetaApi> Vfs<M> {
         if !handle.writable {
             return Ok(());
         }
+        let losses = handle.file.losses_synced();
         let flushed = self.data.flush(&handle.file).await;
+        if let (Err(error), true) = (&flushed, handle.file.losses_synced() != losses) {
+            self.note_reported(fh, &self.note_of(&handle), error);
+        }
         self.flushed(&handle, flushed)
     }
 

@@ -6,6 +6,7 @@ use crate::ops::access::{R_OK, W_OK};
 use crate::{Access, Caller, Fh, FileHandle, Opened, Vfs, attr_of, internal};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
+use holdfast_notes::kinds;
 use holdfast_proto::{FsErrno, pb};
 use std::time::Instant;
 
@@ -49,6 +50,9 @@ impl<M: MetaApi> Vfs<M> {
 
     /// Makes the handle of an open that is counted already. `is_new`: it has made the file.
     pub(crate) fn opened(&self, attr: &pb::Attr, access: Access, is_new: bool) -> Opened {
+        if let Some(opened) = self.opened_earlier(attr) {
+            return opened;
+        }
         let file = self.data.open(attr);
         let mut shown = *attr;
         self.inodes.received(&mut shown, Instant::now());
@@ -58,8 +62,10 @@ impl<M: MetaApi> Vfs<M> {
         let is_read = due && keep_cache && !access.keeps_atime && self.note_read(&shown);
         let new_pages = self.inodes.new_pages((!keep_cache).then_some(attr.data_version));
         let handle = FileHandle::new(file, (attr.uid, attr.gid), access, is_new, due, new_pages);
-        let bypasses_pages = handle.bypasses_pages;
-        Opened { fh: self.handles.insert_file(handle), keep_cache, bypasses_pages, is_read }
+        let (bypasses_pages, note) = (handle.bypasses_pages, self.note_of(&handle));
+        let fh = self.handles.insert_file(handle);
+        self.notes.put((fh.0, 0), &note);
+        Opened { fh, keep_cache, bypasses_pages, is_read }
     }
 
     /// Sends no request: the kernel has just looked the directory up, and the server is asked for each page of a
@@ -69,10 +75,14 @@ impl<M: MetaApi> Vfs<M> {
     /// EACCES for a squashed root.
     pub async fn opendir(&self, caller: Caller, ino: u64, access: Access) -> Result<Fh, ClientError> {
         self.admit(&caller, ino, R_OK).await?;
-        Ok(self.handles.insert_dir(ino, access, self.meta.losses()))
+        let losses = self.meta.losses();
+        let fh = self.handles.insert_dir(ino, access, losses);
+        self.notes.put((fh.0, 0), &kinds::Dir { ino, keeps_atime: access.keeps_atime, losses });
+        Ok(fh)
     }
 
     pub fn releasedir(&self, fh: Fh) {
         self.handles.remove_dir(fh);
+        self.notes.remove::<kinds::Dir>((fh.0, 0));
     }
 }

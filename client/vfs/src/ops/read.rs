@@ -18,7 +18,7 @@ impl<M: MetaApi> Vfs<M> {
         if self.internal.has(fh) {
             return Ok(vec![self.internal.read(fh, offset, len).await?]);
         }
-        let handle = self.file(fh)?;
+        let handle = self.known_file(fh).await?;
         let counts = match self.config.atime {
             _ if keeps_atime => false,
             AtimePolicy::Noatime => false,

@@ -5,6 +5,7 @@ use crate::{Fh, Vfs};
 use holdfast_common::error::ClientError;
 use holdfast_data::End;
 use holdfast_meta::MetaApi;
+use holdfast_notes::kinds;
 
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
@@ -28,6 +29,7 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(()); // an unmount has taken it
         }
         self.data.release(handle.file.clone()).await;
+        self.notes.remove::<kinds::Handle>((fh.0, 0));
         self.closed(handle.ino);
         Ok(())
     }

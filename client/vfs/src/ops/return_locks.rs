@@ -3,7 +3,7 @@
 //! takes the delegation back.
 
 use crate::locks::Locks;
-use crate::locks::delegation::Way;
+use crate::locks::delegation::{Returning, Way};
 use crate::ops::set_lock::DROP_PAUSE;
 use crate::{Fh, Vfs};
 use holdfast_common::error::ClientError;
@@ -21,6 +21,14 @@ impl<M: MetaApi> Vfs<M> {
     /// Returns when the cluster decides about the file's locks.
     pub(crate) async fn return_locks(&self, ino: u64) {
         give_back(&*self.meta, &self.locks, ino).await;
+    }
+
+    /// Requests about the file's locks wait from here on, until the cluster decides.
+    pub(crate) fn begin_to_return_locks(&self, ino: u64) {
+        if let Some(returning) = self.locks.begin_return(ino) {
+            let meta = self.meta.clone();
+            tokio::spawn(async move { send_back(&*meta, returning).await });
+        }
     }
 
     /// Another client asks for a lock of the file.
@@ -86,8 +94,13 @@ impl<M: MetaApi> Vfs<M> {
 }
 
 async fn give_back<M: MetaApi>(meta: &M, locks: &Arc<Locks>, ino: u64) {
-    let Some(returning) = locks.begin_return(ino) else { return };
-    let mut delegation = returning.delegation.clone();
+    if let Some(returning) = locks.begin_return(ino) {
+        send_back(meta, returning).await;
+    }
+}
+
+async fn send_back<M: MetaApi>(meta: &M, returning: Returning) {
+    let (ino, mut delegation) = (returning.ino, returning.delegation.clone());
     if faults::planted(Bug::KeptLock) {
         delegation.locks.clear();
     }

@@ -133,15 +133,24 @@ impl<M: MetaApi> Vfs<M> {
         };
         self.locks.end(handle.ino, owner, kind, fh, took);
         match taken? {
-            Attempt::Granted(attr) => self.locked(caller, handle, session, attr).await,
+            Attempt::Granted(attr) => {
+                self.set_lock_session(fh, handle, session);
+                self.locked(caller, handle, attr).await
+            }
             Attempt::Held | Attempt::Open => Err(FsErrno::Again.into()),
+        }
+    }
+
+    fn set_lock_session(&self, fh: Fh, handle: &FileHandle, session: u64) {
+        if handle.lock_session.swap(session, Ordering::Relaxed) != session {
+            self.note_handle(fh, handle);
         }
     }
 
     pub(crate) async fn unlock(&self, handle: &FileHandle, request: &LockRequest) -> Result<(), ClientError> {
         let LockRequest { owner, kind, .. } = *request;
         if request.is_whole() || handle.check_locks(self.meta.session()).is_err() {
-            handle.lock_session.store(0, Ordering::Relaxed);
+            self.set_lock_session(request.fh, handle, 0);
         }
         let Some(newest) = self.locks.begin_unlock(handle.ino, owner, kind) else { return Ok(()) };
         let saved = match handle.writable {
@@ -317,14 +326,7 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// The caller has the lock. Makes the kernel see what others have committed before.
-    async fn locked(
-        &self,
-        caller: Caller,
-        handle: &FileHandle,
-        session: u64,
-        attr: Option<pb::Attr>,
-    ) -> Result<(), ClientError> {
-        handle.lock_session.store(session, Ordering::Relaxed);
+    async fn locked(&self, caller: Caller, handle: &FileHandle, attr: Option<pb::Attr>) -> Result<(), ClientError> {
         let seen = match attr {
             Some(attr) => self.checked_attr(&caller, attr).await,
             None => self.fresh_attr(&caller, handle.ino).await,
@@ -373,6 +375,7 @@ impl<M: MetaApi> Vfs<M> {
         let asked = drop_once(&*self.meta, &dropping).await;
         if let Err(error @ ClientError::Unavailable(_)) = &asked {
             tracing::warn!(ino = dropping.ino, %error, "locks of a closed file are not released yet");
+            dropping.note_closed();
             tokio::spawn(drop_later(self.meta.clone(), dropping));
         } else if let Err(error) = asked {
             tracing::warn!(ino = dropping.ino, %error, "locks of a closed file stay until the session ends");

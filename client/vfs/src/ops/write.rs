@@ -26,7 +26,7 @@ impl<M: MetaApi> Vfs<M> {
         data: Bytes,
         unprivileged: Option<Caller>,
     ) -> Result<u32, ClientError> {
-        let handle = self.file(fh)?;
+        let handle = self.known_file(fh).await?;
         if !handle.writable {
             return Err(FsErrno::BadF.into());
         }

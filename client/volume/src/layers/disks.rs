@@ -7,11 +7,14 @@ use holdfast_blocks::staging::disk::{DiskStage, StageConfig};
 use holdfast_daemon::show;
 use holdfast_data::DataConfig;
 use holdfast_proto::pb;
+use std::fs::File;
+use std::path::PathBuf;
 
-/// Also a client without a stage uploads what earlier ones have staged, unless it is read-only.
+/// Also a client without a stage uploads what earlier ones have staged, unless it is read-only. `locked`: as
+/// `DiskStage::resume`.
 pub async fn start(
     store: &mut BlockStore,
-    setup: &DiskSetup,
+    (setup, locked): (&DiskSetup, Vec<(PathBuf, File)>),
     settings: &pb::VolumeSettings,
     data: &DataConfig,
     read_only: bool,
@@ -31,6 +34,6 @@ pub async fn start(
     };
     store.disk_cache = Some(cache);
     if !stage.dirs.is_empty() {
-        store.disk_stage = Some(DiskStage::start(store.bucket.clone(), stage).await);
+        store.disk_stage = Some(DiskStage::resume(store.bucket.clone(), stage, locked).await);
     }
 }

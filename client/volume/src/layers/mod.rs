@@ -2,10 +2,13 @@
 //! together and takes them apart.
 
 mod disks;
+mod hand_over;
 pub mod limits;
 mod setup;
 mod unsaved;
 
+#[cfg(feature = "layers")]
+pub use hand_over::{Inherited, Standby};
 pub use setup::{DiskSetup, Purpose, Setup};
 
 use crate::error::Error;
@@ -16,12 +19,15 @@ use holdfast_blocks::{BlockStore, Bucket, object};
 use holdfast_common::error::ClientError;
 use holdfast_data::{Data, DataConfig, Tuning};
 use holdfast_meta::{MetaApi, MetaClient};
+use holdfast_notes::kinds;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::path::{self, Follow};
 use holdfast_vfs::pushes::{self, Jobs};
 use holdfast_vfs::{Caller, Vfs, VfsConfig, atimes};
 use limits::Limits;
 use parking_lot::Mutex;
+use std::fs::File;
+use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
@@ -60,60 +66,31 @@ impl Drop for Stores {
 impl Layers {
     /// If this future is dropped half-way, a session may stay open until its timeout.
     pub(crate) async fn open(setup: Setup) -> Result<Layers, Error> {
-        let runtime = setup.meta_runtime.clone().unwrap_or_else(tokio::runtime::Handle::current);
-        let connected = runtime.spawn(MetaClient::connect(setup.meta.clone())).await;
-        let meta = Arc::new(connected.map_err(|error| Error::Failed(format!("thread: {error}")))??);
-        let refused = |error| Error::of_volume(error, &setup.volume);
-        let ask = pb::VolumeQuery { name: setup.volume.clone(), without_sessions: true };
-        let settings = meta.query_unbound(ask).await.map_err(refused)?.reply.settings;
-        let settings = settings.ok_or_else(|| Error::Protocol("a volume came without its settings".to_owned()))?;
+        let (meta, settings) = connect(&setup).await?;
         let host = holdfast_meta::config::host();
-        let session = meta.open_session(&setup.volume, &host, &setup.label).await.map_err(refused)?;
-        let layers = Layers::assemble(&setup, meta.clone(), settings, session).await;
+        let opened = meta.open_session(&setup.volume, &host, &setup.label).await;
+        let session = opened.map_err(|error| Error::of_volume(error, &setup.volume))?;
+        let layers = async {
+            let layers = Parts::new(&setup, meta.clone(), settings)?.assemble(&setup, session, None).await?;
+            layers.start(&setup);
+            Ok(layers)
+        };
+        let layers = layers.await;
         if layers.is_err() {
             end_session(&meta).await;
         }
         layers
     }
 
-    async fn assemble(
-        setup: &Setup,
-        meta: Arc<MetaClient>,
-        settings: pb::VolumeSettings,
-        session: pb::OpenSessionReply,
-    ) -> Result<Layers, Error> {
-        let (rates, read_only) = (Arc::<Rates>::default(), setup.vfs.read_only || session.read_only);
-        let mut stores = match Bucket::open(&settings, &setup.key, rates.clone()) {
-            Ok(bucket) => Stores { blocks: bucket.into(), unusable: None },
-            Err(error) if setup.purpose == Purpose::Files => return Err(error.into()),
-            Err(error) => Stores { blocks: object::refusing(error.to_string()).into(), unusable: Some(error) },
-        };
-        let jobs = jobs(setup.purpose, &stores)?;
-        let data = setup.data.clone().for_volume(&settings, stores.blocks.cipher.clone());
-        if let Some(disks) = &setup.disks {
-            disks::start(&mut stores.blocks, disks, &settings, &data, read_only).await;
-        }
-        if let Some(uploads) = meta.uploads().filter(|_| setup.stages_in_memory) {
-            let bucket = stores.blocks.bucket.clone();
-            stores.blocks.memory_stage = Some(MemoryStage::new(bucket, rates.clone(), uploads, data.uploads_max));
-        }
-        let data = DataConfig { stage: stores.blocks.disk_stage.clone(), ..data };
-        let data = Data::on(meta.clone(), stores.blocks.clone(), data, Tuning::default());
-        let below =
-            |root| Vfs::new(meta.clone(), data.clone(), VfsConfig { root, read_only, jobs, ..setup.vfs.clone() });
-        let vfs = match &setup.subdir {
-            Some(path) => below(find_subdir(&below(session.root), &session.path, path).await?),
-            None => below(session.root),
-        };
-        let (limits, mut tasks) = (Arc::new(Limits::new(rates, meta.clone(), &settings)), JoinSet::new());
-        tasks.spawn(pushes::run(vfs.clone()));
+    /// Starts the tasks.
+    fn start(&self, setup: &Setup) {
+        let mut tasks = self.tasks.lock();
+        tasks.spawn(pushes::run(self.vfs.clone()));
         if setup.purpose == Purpose::Files {
-            limits.apply(setup.upload_limit, setup.download_limit);
-            tasks.spawn(limits.clone().follow());
-            tasks.spawn(unsaved::report(meta.clone(), stores.blocks.disk_stage.clone()));
-            tasks.spawn(atimes::run(vfs.clone()));
+            tasks.spawn(self.limits.clone().follow());
+            tasks.spawn(unsaved::report(self.meta.clone(), self.stores.blocks.disk_stage.clone()));
+            tasks.spawn(atimes::run(self.vfs.clone()));
         }
-        Ok(Layers { meta, vfs, settings, session, limits, stores, tasks: tasks.into() })
     }
 
     /// Saves what only this client has, while its session lives. Then ends everything.
@@ -130,6 +107,70 @@ impl Layers {
         self.vfs.data.guesser().stop();
         self.stores.stop();
         end_session(&self.meta).await;
+    }
+}
+
+async fn connect(setup: &Setup) -> Result<(Arc<MetaClient>, pb::VolumeSettings), Error> {
+    let runtime = setup.meta_runtime.clone().unwrap_or_else(tokio::runtime::Handle::current);
+    let connected = runtime.spawn(MetaClient::connect(setup.meta.clone())).await;
+    let meta = Arc::new(connected.map_err(|error| Error::Failed(format!("thread: {error}")))??);
+    let ask = pb::VolumeQuery { name: setup.volume.clone(), without_sessions: true };
+    let settings =
+        meta.query_unbound(ask).await.map_err(|error| Error::of_volume(error, &setup.volume))?.reply.settings;
+    Ok((meta, settings.ok_or_else(|| Error::Protocol("a volume came without its settings".to_owned()))?))
+}
+
+/// What needs no session.
+struct Parts {
+    meta: Arc<MetaClient>,
+    settings: pb::VolumeSettings,
+    rates: Arc<Rates>,
+    stores: Stores,
+    jobs: Jobs,
+}
+
+impl Parts {
+    fn new(setup: &Setup, meta: Arc<MetaClient>, settings: pb::VolumeSettings) -> Result<Parts, Error> {
+        let rates = Arc::<Rates>::default();
+        let stores = match Bucket::open(&settings, &setup.key, rates.clone()) {
+            Ok(bucket) => Stores { blocks: bucket.into(), unusable: None },
+            Err(error) if setup.purpose == Purpose::Files => return Err(error.into()),
+            Err(error) => Stores { blocks: object::refusing(error.to_string()).into(), unusable: Some(error) },
+        };
+        Ok(Parts { jobs: jobs(setup.purpose, &stores)?, meta, settings, rates, stores })
+    }
+
+    /// `earlier`: the root and the locked directories of the stage, if another process has had the session.
+    async fn assemble(
+        self,
+        setup: &Setup,
+        session: pb::OpenSessionReply,
+        earlier: Option<(u64, Vec<(PathBuf, File)>)>,
+    ) -> Result<Layers, Error> {
+        let Parts { meta, settings, rates, mut stores, jobs } = self;
+        let (read_only, (root, locked)) = (setup.vfs.read_only || session.read_only, earlier.unzip());
+        let limits = Arc::new(Limits::new(rates.clone(), meta.clone(), &settings));
+        if setup.purpose == Purpose::Files {
+            limits.apply(setup.upload_limit, setup.download_limit);
+        }
+        let data = setup.data.clone().for_volume(&settings, stores.blocks.cipher.clone());
+        if let Some(disks) = &setup.disks {
+            disks::start(&mut stores.blocks, (disks, locked.unwrap_or_default()), &settings, &data, read_only).await;
+        }
+        if let Some(uploads) = meta.uploads().filter(|_| setup.stages_in_memory) {
+            let (bucket, uploads) = (stores.blocks.bucket.clone(), (uploads, data.uploads_max));
+            stores.blocks.memory_stage = Some(MemoryStage::with_notes(bucket, rates, uploads, meta.notes()));
+        }
+        let data = DataConfig { stage: stores.blocks.disk_stage.clone(), ..data };
+        let data = Data::on(meta.clone(), stores.blocks.clone(), data, Tuning::default());
+        let below =
+            |root| Vfs::new(meta.clone(), data.clone(), VfsConfig { root, read_only, jobs, ..setup.vfs.clone() });
+        let root = match (root, &setup.subdir) {
+            (None, Some(path)) => find_subdir(&below(session.root), &session.path, path).await?,
+            (known, _) => known.unwrap_or(session.root),
+        };
+        meta.notes().put(kinds::ONLY, &kinds::Volume { uuid: settings.uuid.clone(), opened: session.clone(), root });
+        Ok(Layers { vfs: below(root), meta, settings, session, limits, stores, tasks: Mutex::default() })
     }
 }
 

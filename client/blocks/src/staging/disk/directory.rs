@@ -81,13 +81,25 @@ pub struct StageDir {
     root: PathBuf,
     free_ratio: f64,
     own: OnceLock<Locked>,
+    inherited: Mutex<Option<Locked>>,
     /// The last failure since a block was written.
     failed: Mutex<Option<Instant>>,
 }
 
 impl StageDir {
     pub fn new(root: PathBuf, free_ratio: f64) -> StageDir {
-        StageDir { root, free_ratio, own: OnceLock::new(), failed: Mutex::default() }
+        StageDir { root, free_ratio, own: OnceLock::new(), inherited: Mutex::default(), failed: Mutex::default() }
+    }
+
+    /// The numbered directory of this mount, with the descriptor that has its lock.
+    pub fn locked(&self) -> Option<(&Path, &File)> {
+        self.own.get().map(|own| (&*own.path, &own.dir))
+    }
+
+    /// Goes on in a directory that an earlier process of this mount has `locked`, if it is on this disk.
+    pub fn inherit(&self, locked: &mut Vec<(PathBuf, File)>) {
+        let own = locked.extract_if(.., |(path, _)| path.parent() == Some(&self.root)).next();
+        *self.inherited.lock() = own.map(|(path, dir)| Locked { path, dir });
     }
 
     pub fn rests(&self) -> bool {
@@ -110,6 +122,9 @@ impl StageDir {
 
     /// Locks the first free directory. Directories are never removed, so two mounts cannot lock the same name.
     fn claim(&self) -> io::Result<Locked> {
+        if let Some(inherited) = self.inherited.lock().take() {
+            return Ok(inherited);
+        }
         let mut number = 0_u32;
         loop {
             let path = self.root.join(number.to_string());

@@ -39,11 +39,22 @@ impl Engine {
     pub fn granted(&mut self, reply: pb::OwnReply, level: u32, now: Instant) -> bool {
         let owner = Owner { id: reply.owner, since: reply.since, inos: <_>::default() };
         let first = Rehearsal { volume: self.volume, session: self.session, level, owner, order: reply.since };
+        // The steps of the earlier process were sent before this request.
+        if std::mem::take(&mut self.is_inherited) && self.owner() == Some(owner.id) {
+            self.rehearsal = None;
+        }
         let is_same = self.rehearsal.get_or_insert(first).owner.id == owner.id;
         if is_same {
             self.allow(reply.allowance.unwrap_or_default(), false, now);
         }
         is_same
+    }
+
+    /// An earlier process of this session has owned directories under this id.
+    pub fn inherit(&mut self, id: u64) {
+        let owner = Owner { id, since: 0, inos: <_>::default() };
+        self.rehearsal = Some(Rehearsal { volume: self.volume, session: self.session, level: 0, owner, order: 0 });
+        self.is_inherited = true;
     }
 
     /// Ends the loading, with the records if they have come. False: the directory is given up, so call `forgotten`.

@@ -1,0 +1,81 @@
+//! Dirty slices on their way to the next process of a mount. They keep their ids and their bytes, so a block that the
+//! last process has uploaded after all is only uploaded once more.
+
+use super::sharing::Shared;
+use super::{BUFFER_BYTES_MIN, Dirty, DirtyBlock, DirtySlice};
+use crate::buffer_pool::BufferPool;
+use bytes::Bytes;
+use holdfast_blocks::buffer::AlignedBuf;
+use holdfast_common::error::ClientError;
+use holdfast_notes::kinds;
+use holdfast_proto::pb;
+
+impl DirtyBlock {
+    fn pack(&self) -> kinds::DirtyBlock {
+        let of = |bytes: &Bytes| kinds::DirtyBlock { bytes: bytes.clone(), ..Default::default() };
+        match self {
+            DirtyBlock::Open { buffer, .. } => {
+                kinds::DirtyBlock { is_open: true, ..of(&Bytes::copy_from_slice(buffer.as_slice())) }
+            }
+            DirtyBlock::Uploading { bytes } | DirtyBlock::Failed { bytes, .. } => of(bytes),
+            DirtyBlock::Inline { bytes, .. } => kinds::DirtyBlock { is_inline: true, ..of(bytes) },
+            &DirtyBlock::Stored { len, crc32c } => kinds::DirtyBlock { len, crc32c, ..Default::default() },
+        }
+    }
+
+    /// A block that was on its way counts as failed, so the next flush uploads it. What does not fit into a smaller
+    /// pool is kept all the same.
+    fn unpack(block: kinds::DirtyBlock, pool: &BufferPool) -> DirtyBlock {
+        let kinds::DirtyBlock { bytes, len, crc32c, is_open, is_inline } = block;
+        if bytes.is_empty() {
+            return DirtyBlock::Stored { len, crc32c };
+        }
+        let memory = pool.try_take(bytes.len() as u32);
+        if is_open {
+            let mut buffer = AlignedBuf::with_capacity(0);
+            buffer.extend(&bytes, bytes.len().max(BUFFER_BYTES_MIN));
+            return DirtyBlock::Open { buffer, memory };
+        }
+        let error = ClientError::Object("the upload was left to this process".into());
+        if is_inline { DirtyBlock::Inline { bytes, memory } } else { DirtyBlock::Failed { bytes, memory, error } }
+    }
+}
+
+impl Dirty {
+    /// Each slice with its number.
+    pub fn pack(&self) -> impl Iterator<Item = (u64, kinds::DirtySlice)> {
+        self.slices.iter().map(|slice| {
+            let DirtySlice { seq, slice_id, chunk, chunk_offset, len, appended, sealed, doubt, .. } = *slice;
+            // As after a failed upload, slices share only an object that is stored.
+            let shared = slice.shared.filter(|_| slice.is_ready()).map(|Shared { slice_id, offset, slice_len }| {
+                pb::Piece { slice_id, slice_offset: offset, slice_len, ..Default::default() }
+            });
+            let blocks = slice.blocks.iter().map(DirtyBlock::pack).collect();
+            (seq, kinds::DirtySlice { slice_id, chunk, chunk_offset, len, appended, sealed, doubt, shared, blocks })
+        })
+    }
+
+    /// Call it in the order of the numbers.
+    pub fn unpack(&mut self, seq: u64, slice: kinds::DirtySlice, pool: &BufferPool) {
+        let kinds::DirtySlice { slice_id, chunk, chunk_offset, len, appended, sealed, doubt, shared, blocks } = slice;
+        let shared = shared.map(|place| Shared {
+            slice_id: place.slice_id,
+            offset: place.slice_offset,
+            slice_len: place.slice_len,
+        });
+        let blocks = blocks.into_iter().map(|block| DirtyBlock::unpack(block, pool)).collect();
+        self.slices.push_back(DirtySlice {
+            seq,
+            slice_id,
+            chunk,
+            chunk_offset,
+            len,
+            appended,
+            sealed,
+            doubt,
+            shared,
+            blocks,
+        });
+        self.seq_next = seq + 1;
+    }
+}

@@ -1,0 +1,352 @@
+//! The keeper: the process that was started to mount. It serves no request. It holds the mount's descriptors, starts
+//! the process that serves, replaces it, passes signals on, and ends with its result (docs/internals/hand-over.md).
+//!
+//! Invariant: a server changes the notes or uses the session only after all earlier servers are silent.
+
+pub mod channel;
+pub mod held;
+pub mod remote;
+mod server;
+
+pub use server::FLAG;
+
+use crate::mount::{checks, guard, process, verdict};
+use channel::{Channel, Kind, Word};
+use held::{Held, Role};
+use holdfast_common::error::ClientError;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::prctl;
+use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signalfd::{SfdFlags, SignalFd};
+use nix::sys::socket::{Backlog, getsockopt, listen, sockopt::PeerCredentials};
+use server::{LOOKS_EVERY, Program, Server};
+use std::ffi::OsString;
+use std::os::fd::AsFd;
+use std::os::unix::net::UnixListener;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+/// Servers begin with these blocked, so none is lost before they listen.
+pub const SIGNALS: [Signal; 4] = [Signal::SIGHUP, Signal::SIGINT, Signal::SIGTERM, Signal::SIGCHLD];
+/// Programs wait so long for a server after a death, as when the cluster is away. Then they get errors.
+const TAKE_OVER_DEADLINE: Duration = Duration::from_secs(120);
+/// The mount ends when so many servers in a row have not served for `LIFE_MIN`.
+const SHORT_LIVES_MAX: u32 = 8;
+const LIFE_MIN: Duration = Duration::from_secs(1);
+/// After a server that has failed to start.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// For the steps of a remount during which the old server serves.
+const PREPARE_DEADLINE: Duration = Duration::from_secs(30);
+/// For those during which it is stopped, and for the words of whoever asks.
+const STEP_DEADLINE: Duration = Duration::from_secs(10);
+/// A process that has said its last word, or was killed, ends within this time unless it hangs.
+const EXIT_GRACE: Duration = Duration::from_secs(1);
+
+/// Whoever has started the mount.
+pub trait Starter {
+    /// # Errors
+    /// Nobody wants the mount any more.
+    fn waiting(&mut self, why: &str) -> Result<(), ClientError>;
+    fn ready(&mut self);
+    /// SIGHUP has come.
+    fn hung_up(&mut self);
+}
+
+struct Keeper {
+    dir: PathBuf,
+    program: Program,
+    server: Server,
+    /// Servers that were killed, and are not reaped yet.
+    former: Vec<Server>,
+    held: Held,
+    /// None: the mount has not begun, or ends.
+    control: Option<UnixListener>,
+    takes_over: bool,
+    /// Since when the server serves.
+    since: Option<Instant>,
+    short_lives: u32,
+    /// SIGTERM or SIGINT has come.
+    stop: Option<Signal>,
+    /// The last word of the server.
+    result: Option<Result<(), ClientError>>,
+}
+
+/// Keeps a mount until it has ended. `args`: those of `holdfast mount`. `adopted`: what another keeper has held.
+/// Call it while the process has one thread.
+///
+/// # Errors
+/// Why the volume was not mounted, why the mount has ended early, or what was not saved at its end.
+pub fn run(
+    dir: PathBuf,
+    args: Vec<OsString>,
+    adopted: Option<Held>,
+    starter: &mut impl Starter,
+) -> Result<(), ClientError> {
+    let failed = |error: std::io::Error| ClientError::Failed(format!("cannot keep the mount: {error}"));
+    let signals = SigSet::from_iter(SIGNALS);
+    let signals = signals
+        .thread_block()
+        .and_then(|()| SignalFd::with_flags(&signals, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC));
+    let signals = signals.map_err(|errno| failed(errno.into()))?;
+    // The guard of each server outlives it, and a container may have nobody else who reaps it.
+    let _ = prctl::set_child_subreaper(true);
+    // Not the name of the program, by which people look for the process that serves.
+    let _ = prctl::set_name(c"holdfast-keeper");
+    let path = process::installed().map_err(failed)?;
+    let file = (!path.exists()).then(|| std::fs::File::open("/proc/self/exe")).transpose().map_err(failed)?;
+    adopted.iter().try_for_each(claim)?;
+    let program = Program { path, file, args };
+    let mut keeper = Keeper {
+        dir,
+        server: Server::start(&program)?,
+        program,
+        former: Vec::new(),
+        held: Held::default(),
+        control: None,
+        takes_over: false,
+        since: None,
+        short_lives: 0,
+        stop: None,
+        result: None,
+    };
+    match adopted {
+        Some(held) => {
+            keeper.held = held;
+            keeper.bring_up("it has died with its keeper", Instant::now() + TAKE_OVER_DEADLINE)?;
+            starter.ready();
+        }
+        None => keeper.server.channel.say(keeper.order(Kind::Mount)).map_err(failed)?,
+    }
+    keeper.keep(&signals, starter)
+}
+
+/// Makes sure that the last keeper and its server have ended.
+fn claim(held: &Held) -> Result<(), ClientError> {
+    if !held.lock(Role::Keeper) {
+        return Err(ClientError::Failed("this mount has a keeper that lives".into()));
+    }
+    // It is killed with its keeper. If it is still there after this time, it waits for the mount itself.
+    let deadline = Instant::now() + EXIT_GRACE;
+    while held.is_locked(Role::Server) && Instant::now() < deadline {
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    Ok(())
+}
+
+impl Keeper {
+    fn keep(&mut self, signals: &SignalFd, starter: &mut impl Starter) -> Result<(), ClientError> {
+        loop {
+            let ends = [signals.as_fd(), self.server.channel.0.as_fd()]
+                .into_iter()
+                .chain(self.control.as_ref().map(AsFd::as_fd));
+            let mut ends: Vec<_> = ends.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
+            // Whatever ends the wait, everything is looked at.
+            let _ = poll(&mut ends, PollTimeout::try_from(5 * LOOKS_EVERY).unwrap_or(PollTimeout::MAX));
+            while let Some(signal) = signals.read_signal().ok().flatten() {
+                Signal::try_from(signal.ssi_signo as i32).into_iter().for_each(|signal| self.pass_on(signal, starter));
+            }
+            // Asked first, so that its last words are heard.
+            let has_ended = self.server.has_ended();
+            let is_gone = !self.hear(starter)? || has_ended;
+            if is_gone && !self.takes_over {
+                return self.end();
+            } else if is_gone {
+                let why = self.server.end(Duration::ZERO);
+                self.take_over(why)?;
+            } else if let Some((asker, _)) = self.control.as_ref().and_then(|control| control.accept().ok()) {
+                self.answer(&Channel(asker))?;
+            }
+        }
+    }
+
+    fn pass_on(&mut self, signal: Signal, starter: &mut impl Starter) {
+        match signal {
+            Signal::SIGCHLD => {
+                self.former.retain_mut(|server| !server.is_reaped());
+                return guard::reap();
+            }
+            Signal::SIGHUP => starter.hung_up(),
+            _ => self.stop = Some(signal),
+        }
+        self.server.signal(signal);
+    }
+
+    /// Takes the words that the server has said by itself. False: it has closed its channel.
+    fn hear(&mut self, starter: &mut impl Starter) -> Result<bool, ClientError> {
+        loop {
+            let (word, held) = match self.server.channel.hear_within(Duration::ZERO) {
+                Ok(Some(heard)) => heard,
+                none => return Ok(none.is_ok()),
+            };
+            match word.kind() {
+                Kind::Waiting => starter.waiting(&word.text)?,
+                Kind::Serving => {
+                    self.serves(&word, held);
+                    starter.ready();
+                }
+                Kind::Ending => self.let_go(),
+                Kind::Done => self.result = Some(Ok(())),
+                // Otherwise it is the late answer to a step of a remount.
+                Kind::Failed if self.since.is_none() || self.server.is_ending => self.result = Some(Err(word.error())),
+                _ => {}
+            }
+        }
+    }
+
+    fn serves(&mut self, word: &Word, held: Held) {
+        // Whoever connects learns the id of the last process that has called listen(2), and waits for its end.
+        let _ = held.get(held::VERDICT).map(|socket| listen(&socket, Backlog::MAXCONN));
+        (self.takes_over, self.since, self.result) = (word.takes_over, Some(Instant::now()), None);
+        self.program.file = self.server.program_file();
+        self.hold(held);
+        if let (None, &[major, minor]) = (&self.control, &word.device[..]) {
+            // Without it, `holdfast remount` says that it finds no keeper.
+            self.control = verdict::bind(remote::KIND, (major, minor)).ok();
+        }
+        self.stop.inspect(|signal| self.server.signal(*signal));
+    }
+
+    /// If no server follows a death, the mount ends with its process, and frees its stage and its ports at once.
+    fn hold(&mut self, mut held: Held) {
+        held.0.retain(|(name, _)| self.takes_over || name == held::NOTES);
+        self.held = held;
+        self.held.lock(Role::Keeper);
+    }
+
+    /// The mount ends, and its device may go to another one.
+    fn let_go(&mut self) {
+        (self.takes_over, self.control, self.server.is_ending) = (false, None, true);
+        self.held.0.retain(|(name, _)| name == held::NOTES);
+    }
+
+    fn end(&mut self) -> Result<(), ClientError> {
+        self.let_go();
+        let how = self.server.end(if self.result.is_some() { STEP_DEADLINE } else { EXIT_GRACE });
+        guard::reap();
+        self.result.take().unwrap_or_else(|| match self.since {
+            Some(_) => Err(ClientError::Failed(format!("the mount's process has died ({how})"))),
+            None => {
+                checks::take_away_if_dead(&self.dir)?;
+                Err(ClientError::Failed(format!("the mount's process ended before it was ready ({how})")))
+            }
+        })
+    }
+
+    /// Starts servers until one serves. They run the same file with the same arguments as the last one that did.
+    fn take_over(&mut self, mut why: String) -> Result<(), ClientError> {
+        let deadline = Instant::now() + TAKE_OVER_DEADLINE;
+        loop {
+            self.server.silence(deadline)?;
+            let has_served = self.since.take().is_some_and(|since| since.elapsed() >= LIFE_MIN);
+            self.short_lives = if has_served { 0 } else { self.short_lives + 1 };
+            if self.short_lives >= SHORT_LIVES_MAX || Instant::now() > deadline {
+                let dir = self.dir.display();
+                return Err(ClientError::Failed(format!(
+                    "no process can serve {dir}, so it has ended; the last one: {why}"
+                )));
+            }
+            let started = Server::start(&self.program).map(|next| self.replace(next));
+            match started.and_then(|()| self.bring_up(&why, deadline)) {
+                Ok(()) => return Ok(()),
+                Err(error) => why = error.to_string(),
+            }
+            std::thread::sleep(RETRY_PAUSE);
+        }
+    }
+
+    fn replace(&mut self, next: Server) {
+        self.former.push(std::mem::replace(&mut self.server, next));
+    }
+
+    /// Leads a new server through all steps, when no other one is left.
+    fn bring_up(&mut self, why: &str, deadline: Instant) -> Result<(), ClientError> {
+        self.server.ask((self.order(Kind::Prepare).with_text(why), &self.held), Kind::Prepared, deadline)?;
+        self.server.tell(Kind::Check, Kind::Checked, deadline)?;
+        self.server.tell(Kind::Go, Kind::Serving, deadline).map(|(word, held)| self.serves(&word, held))
+    }
+
+    /// The first word to a server.
+    fn order(&self, kind: Kind) -> Word {
+        Word::new(kind).with_args(&[self.dir.clone().into()])
+    }
+
+    /// Serves one who asks. Others wait in the socket's queue, so remounts come one after the other.
+    ///
+    /// # Errors
+    /// The mount has ended.
+    fn answer(&mut self, asker: &Channel) -> Result<(), ClientError> {
+        let hear = || asker.hear_within(STEP_DEADLINE).ok().flatten().map(|(word, _)| word);
+        let refuse = |why: &str| Word::of(&Err(ClientError::Failed(why.to_owned())));
+        let owners = [0, nix::unistd::geteuid().as_raw()];
+        let is_owner = getsockopt(&asker.0, PeerCredentials).is_ok_and(|peer| owners.contains(&peer.uid()));
+        // The asker may be gone, so errors of the socket do not count.
+        let _ = match is_owner.then(hear).map(|word| word.map(|word| word.kind())) {
+            None => asker.say(refuse("only root and the user who has mounted it may do that")),
+            Some(Some(Kind::Lend)) if self.takes_over => {
+                asker.give(Word::new(Kind::Lent).with_args(&self.program.args), &self.held)
+            }
+            Some(Some(Kind::Lend)) => asker.say(refuse("this mount ends with its process")),
+            Some(Some(Kind::Remount)) => {
+                let asked =
+                    asker.say(Word::new(Kind::Current).with_args(&self.program.args)).ok().and_then(|()| hear());
+                let Some(order) = asked.filter(|word| word.kind() == Kind::Replace) else { return Ok(()) };
+                let path = if order.text.is_empty() { self.program.path.clone() } else { order.text.clone().into() };
+                let done = self.remount(Program { path, file: None, args: order.args() });
+                let _ = asker.say(Word::of(&done.clone().and_then(|done| done)));
+                return done.map(drop);
+            }
+            Some(_) => Ok(()),
+        };
+        Ok(())
+    }
+
+    /// The inner error: the mount goes on with its old program and options. The outer one: it has ended.
+    fn remount(&mut self, program: Program) -> Result<Result<(), ClientError>, ClientError> {
+        let mut next = match self.lend().and_then(|()| Server::start(&program)) {
+            Ok(next) => next,
+            Err(error) => return Ok(Err(self.go_on(error))),
+        };
+        if let Err(error) = self.stop_for(&mut next) {
+            next.signal(Signal::SIGKILL);
+            self.former.push(next);
+            return Ok(Err(self.go_on(error)));
+        }
+        let deadline = Instant::now() + TAKE_OVER_DEADLINE;
+        self.server.silence(deadline)?;
+        self.replace(next);
+        match self.server.tell(Kind::Go, Kind::Serving, deadline) {
+            Ok((word, held)) => {
+                (self.program, self.short_lives) = (program, 0);
+                self.serves(&word, held);
+                Ok(Ok(()))
+            }
+            Err(error) => self.take_over(error.to_string()).map(|()| Err(error)),
+        }
+    }
+
+    fn lend(&mut self) -> Result<(), ClientError> {
+        self.held = self.server.tell(Kind::Lend, Kind::Lent, Instant::now() + STEP_DEADLINE)?.1;
+        self.held.lock(Role::Keeper);
+        Ok(())
+    }
+
+    /// The steps of a remount after which the old server can still go on.
+    fn stop_for(&mut self, next: &mut Server) -> Result<(), ClientError> {
+        next.ask((self.order(Kind::Prepare), &self.held), Kind::Prepared, Instant::now() + PREPARE_DEADLINE)?;
+        let deadline = Instant::now() + STEP_DEADLINE;
+        self.server.tell(Kind::Stop, Kind::Stopped, deadline)?;
+        next.tell(Kind::Check, Kind::Checked, deadline).map(drop)
+    }
+
+    /// After a remount that has failed in time.
+    fn go_on(&mut self, error: ClientError) -> ClientError {
+        // If it has died, that is noticed next.
+        let _ = self.server.channel.say(Word::new(Kind::Continue));
+        match self.server.is_ending {
+            true => self.let_go(),
+            false if !self.takes_over => self.held.0.retain(|(name, _)| name == held::NOTES),
+            false => {}
+        }
+        error
+    }
+}

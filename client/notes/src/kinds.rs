@@ -1,0 +1,365 @@
+//! Pure: every kind of note, with its key. The next release reads them: numbers of kinds and fields never change.
+
+use crate::log::{Flaw, Note};
+use bytes::Bytes;
+use holdfast_proto::pb;
+use prost::Message;
+
+macro_rules! kinds {
+    ($($number:literal $kind:ident,)*) => {
+        $(impl Note for $kind { const KIND: u8 = $number; })*
+
+        /// A kind that this program does not know is a flaw: it may be the only record of somebody's data.
+        pub(crate) fn check(kind: u8, value: &Bytes) -> Result<(), Flaw> {
+            let decoded = match kind {
+                $($number => $kind::decode(value.clone()).map(drop),)*
+                _ => return Err(Flaw::Damaged(format!("kind {kind} is unknown, perhaps from a later release"))),
+            };
+            decoded.map_err(|error| Flaw::Damaged(error.to_string()))
+        }
+    };
+}
+
+kinds! {
+    1 Connection, 2 Volume, 3 Session, 4 Slot, 5 Owner, 6 Step, 7 Losses, 8 Lost, 9 Unstored, 10 SliceIds, 11 File,
+    12 Handle, 13 Dir, 14 Internal, 15 LockOwner, 16 Delegation, 17 Orphan, 18 Permit, 19 Parcel,
+    64 Answer, 65 Appended, 66 Failed, 67 Tries,
+    128 DirtyFile, 129 DirtySlice, 130 Block, 131 Request,
+}
+
+/// Kinds whose key begins with the number of a request. They go when the request ends.
+pub(crate) const OF_REQUESTS: std::ops::Range<u8> = 64..128;
+/// The key of a kind that has one note.
+pub const ONLY: (u64, u64) = (0, 0);
+/// In place of the number of a request: plus an inode, the commit of its data.
+pub const COMMIT: u64 = 1 << 63;
+/// In place of the number of a request: the batch of steps that is being sent.
+pub const STEPS: u64 = COMMIT;
+
+/// What the kernel and the first process have agreed on (FUSE_INIT).
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct Connection {
+    #[prost(uint32, tag = 1)]
+    pub major: u32,
+    #[prost(uint32, tag = 2)]
+    pub minor: u32,
+    #[prost(uint64, tag = 3)]
+    pub offered: u64,
+    #[prost(uint64, tag = 4)]
+    pub agreed: u64,
+    /// Of the mount's device.
+    #[prost(uint32, tag = 5)]
+    pub device_major: u32,
+    #[prost(uint32, tag = 6)]
+    pub device_minor: u32,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct Volume {
+    #[prost(bytes = "bytes", tag = 1)]
+    pub uuid: Bytes,
+    /// Of the first session.
+    #[prost(message, required, tag = 2)]
+    pub opened: pb::OpenSessionReply,
+    /// Inode of the mounted directory.
+    #[prost(uint64, tag = 3)]
+    pub root: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct Session {
+    #[prost(uint64, tag = 1)]
+    pub id: u64,
+    #[prost(fixed64, tag = 2)]
+    pub key: u64,
+}
+
+/// By slot: its last mutation.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct Slot {
+    #[prost(uint64, tag = 1)]
+    pub seq: u64,
+    /// Nobody knows yet whether the cluster has it.
+    #[prost(bool, tag = 2)]
+    pub is_open: bool,
+    /// The key for its `Answer`. Request 0: none.
+    #[prost(uint64, tag = 3)]
+    pub request: u64,
+    #[prost(fixed64, tag = 4)]
+    pub tag: u64,
+}
+
+/// The id under which the session owns directories.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct Owner {
+    #[prost(uint64, tag = 1)]
+    pub id: u64,
+}
+
+/// By its number: a step of `--writeback` that the cluster has not confirmed.
+#[derive(Clone, PartialEq, Message)]
+pub struct Step {
+    #[prost(message, required, tag = 1)]
+    pub step: pb::Step,
+    /// Directories and files.
+    #[prost(uint64, repeated, tag = 2)]
+    pub changed: Vec<u64>,
+}
+
+/// How often steps were lost.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct Losses {
+    #[prost(uint64, tag = 1)]
+    pub count: u64,
+}
+
+/// By inode: its steps are lost, and its handles do not know yet.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct Lost {}
+
+/// By slice and index: a block that steps may name, and that is only in the memory of the process.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct Unstored {}
+
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct SliceIds {
+    /// No slice has this counter, or a higher one.
+    #[prost(uint64, tag = 1)]
+    pub unused: u64,
+}
+
+/// By inode: an open file that has uncommitted data, or has lost some.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct File {
+    #[prost(bool, tag = 1)]
+    pub is_dirty: bool,
+    /// One commit is under way, and has all of that data.
+    #[prost(bool, tag = 2)]
+    pub is_in_commit: bool,
+    #[prost(uint64, tag = 3)]
+    pub losses: u64,
+    /// Of the last loss.
+    #[prost(uint32, tag = 4)]
+    pub errno: u32,
+    /// No handle has reported the last loss.
+    #[prost(bool, tag = 5)]
+    pub is_untold: bool,
+}
+
+/// By handle: an open file.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct Handle {
+    #[prost(uint64, tag = 1)]
+    pub ino: u64,
+    #[prost(uint32, tag = 2)]
+    pub uid: u32,
+    #[prost(uint32, tag = 3)]
+    pub gid: u32,
+    #[prost(bool, tag = 4)]
+    pub writes: bool,
+    #[prost(bool, tag = 5)]
+    pub appends: bool,
+    #[prost(bool, tag = 6)]
+    pub bypasses_pages: bool,
+    /// Losses of the file that it has reported to an fsync.
+    #[prost(uint64, tag = 7)]
+    pub losses: u64,
+    #[prost(uint64, tag = 8)]
+    pub lock_session: u64,
+    #[prost(uint64, tag = 9)]
+    pub attached_session: u64,
+    #[prost(bool, tag = 10)]
+    pub is_shared_memory: bool,
+    #[prost(uint64, tag = 11)]
+    pub parent: u64,
+}
+
+/// By handle: an open directory. The kernel keeps the position.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct Dir {
+    #[prost(uint64, tag = 1)]
+    pub ino: u64,
+    #[prost(bool, tag = 2)]
+    pub keeps_atime: bool,
+    #[prost(uint64, tag = 3)]
+    pub losses: u64,
+}
+
+/// By handle: an open internal file.
+#[derive(Clone, PartialEq, Message)]
+pub struct Internal {
+    /// None: the access log.
+    #[prost(bytes = "bytes", optional, tag = 1)]
+    pub text: Option<Bytes>,
+}
+
+/// By inode and owner: somebody who may hold locks, or wait for some.
+#[derive(Clone, PartialEq, Message)]
+pub struct LockOwner {
+    #[prost(uint64, repeated, tag = 1)]
+    pub handles: Vec<u64>,
+    /// What may stand in the cluster's queue.
+    #[prost(uint64, repeated, tag = 2)]
+    pub waits: Vec<u64>,
+    /// The `pb::LockMode` of its flock(2) lock, where that is certain.
+    #[prost(int32, optional, tag = 3)]
+    pub flock: Option<i32>,
+    /// A close has returned, and could not release the locks yet.
+    #[prost(bool, tag = 4)]
+    pub is_closed: bool,
+}
+
+/// By inode: locks that the mount has granted by itself.
+#[derive(Clone, PartialEq, Message)]
+pub struct Delegation {
+    #[prost(message, required, tag = 1)]
+    pub delegation: pb::Delegation,
+}
+
+/// By inode: an orphan that the session may hold.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct Orphan {
+    /// It is held for a limited time, unless it is open.
+    #[prost(bool, tag = 1)]
+    pub is_limited: bool,
+}
+
+/// By inode and random number: the permit for one ioctl.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct Permit {
+    /// It proves that the source of a clone is open.
+    #[prost(bool, tag = 1)]
+    pub is_source: bool,
+    /// The request that has used it. 0: none.
+    #[prost(uint64, tag = 2)]
+    pub used_by: u64,
+}
+
+/// The process has stopped, and has left what was only in its memory: a log of the kinds from 128 on.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct Parcel {
+    #[prost(uint64, tag = 1)]
+    pub len: u64,
+}
+
+/// By request and a hash of the operation: a mutation that has taken effect.
+#[derive(Clone, PartialEq, Message)]
+pub struct Answer {
+    /// None: nobody can tell whether it has.
+    #[prost(bytes = "bytes", optional, tag = 1)]
+    pub reply: Option<Bytes>,
+}
+
+/// By request: the bytes of a write with O_APPEND that the file has got.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct Appended {
+    #[prost(uint64, tag = 1)]
+    pub len: u64,
+}
+
+/// By request: an fsync that has taken the error of its handle.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct Failed {
+    #[prost(uint32, tag = 1)]
+    pub errno: u32,
+}
+
+/// By request: one that was sent again.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct Tries {
+    /// Processes that have died without answering it.
+    #[prost(uint32, tag = 1)]
+    pub deaths: u32,
+    /// A thread works on it.
+    #[prost(bool, tag = 2)]
+    pub is_running: bool,
+}
+
+/// In a parcel, by inode: a file with uncommitted data.
+#[derive(Clone, PartialEq, Message)]
+pub struct DirtyFile {
+    /// What is committed.
+    #[prost(uint64, tag = 1)]
+    pub size: u64,
+    #[prost(uint64, tag = 2)]
+    pub version: u64,
+    #[prost(uint64, tag = 3)]
+    pub quota: u64,
+    #[prost(bool, tag = 4)]
+    pub kill_priv: bool,
+    #[prost(bool, tag = 5)]
+    pub has_staged: bool,
+    /// The mtime that programs have seen.
+    #[prost(message, optional, tag = 6)]
+    pub shown: Option<pb::TimeSpec>,
+    /// Who has set the next two. They wait for the data.
+    #[prost(message, optional, tag = 7)]
+    pub creds: Option<pb::Creds>,
+    #[prost(message, optional, tag = 8)]
+    pub atime: Option<pb::TimeSpec>,
+    #[prost(message, optional, tag = 9)]
+    pub mtime: Option<pb::TimeSpec>,
+    /// The slices of the commit that is under way.
+    #[prost(uint64, repeated, tag = 10)]
+    pub in_commit: Vec<u64>,
+}
+
+/// In a parcel, by inode and the order of its slices.
+#[derive(Clone, PartialEq, Message)]
+pub struct DirtySlice {
+    #[prost(uint64, tag = 1)]
+    pub slice_id: u64,
+    #[prost(uint32, tag = 2)]
+    pub chunk: u32,
+    #[prost(uint32, tag = 3)]
+    pub chunk_offset: u32,
+    #[prost(uint32, tag = 4)]
+    pub len: u32,
+    #[prost(bool, tag = 5)]
+    pub appended: bool,
+    #[prost(bool, tag = 6)]
+    pub sealed: bool,
+    #[prost(uint64, optional, tag = 7)]
+    pub doubt: Option<u64>,
+    /// Its place in an object that it shares.
+    #[prost(message, optional, tag = 8)]
+    pub shared: Option<pb::Piece>,
+    #[prost(message, repeated, tag = 9)]
+    pub blocks: Vec<DirtyBlock>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct DirtyBlock {
+    /// Empty: the block is stored.
+    #[prost(bytes = "bytes", tag = 1)]
+    pub bytes: Bytes,
+    /// Of a stored block.
+    #[prost(uint32, tag = 2)]
+    pub len: u32,
+    #[prost(fixed32, tag = 3)]
+    pub crc32c: u32,
+    /// It takes further writes.
+    #[prost(bool, tag = 4)]
+    pub is_open: bool,
+    #[prost(bool, tag = 5)]
+    pub is_inline: bool,
+}
+
+/// In a parcel, by slice and index: the bytes of an `Unstored` block.
+#[derive(Clone, PartialEq, Message)]
+pub struct Block {
+    #[prost(uint32, tag = 1)]
+    pub len: u32,
+    #[prost(bytes = "bytes", tag = 2)]
+    pub bytes: Bytes,
+    /// Its checksums.
+    #[prost(bytes = "bytes", tag = 3)]
+    pub tail: Bytes,
+}
+
+/// In a parcel, by its number: a request without a reply, if the kernel cannot send it again.
+#[derive(Clone, PartialEq, Message)]
+pub struct Request {
+    #[prost(bytes = "bytes", tag = 1)]
+    pub bytes: Bytes,
+}

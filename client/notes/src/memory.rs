@@ -1,0 +1,131 @@
+//! The shared memory of the notes: a file without a name (memfd), which has only the pages that were written.
+//!
+//! | page | log 0 | log 1 | parcel |. The page has `MAGIC`, the version and the tip: which log counts, and its length.
+//!
+//! Invariant: bytes are written before the tip names them, and the tip changes in one store. So the notes are whole
+//! whenever their process dies.
+
+use crate::log::{self, Edit, Flaw};
+use bytes::Bytes;
+use memmap2::{MmapMut, MmapOptions};
+use nix::fcntl::{FallocateFlags, fallocate};
+use nix::sys::memfd::{MFdFlags, memfd_create};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// It changes only if a release writes what the release before would misread. New fields and their defaults do not.
+pub const VERSION: u32 = 1;
+const MAGIC: &[u8; 8] = b"holdfast";
+const VERSION_AT: usize = 8;
+const TIP_AT: usize = 16;
+const PAGE_BYTES: usize = 4096;
+/// Room for about three million open files.
+const LOG_BYTES: usize = 256 << 20;
+pub(crate) const PARCEL_AT: u64 = (PAGE_BYTES + 2 * LOG_BYTES) as u64;
+/// A log is compacted when it has grown by its live entries, and by so much.
+const SLACK_BYTES: usize = 256 << 10;
+const SECOND_LOG: u64 = 1 << 63;
+/// The tip of notes that miss a change.
+const OVERFLOWN: u64 = u64::MAX;
+
+#[derive(Debug)]
+pub(crate) struct Memory {
+    map: MmapMut,
+    /// The length at which the log is compacted.
+    len_max: usize,
+    pub edit: Edit,
+}
+
+/// Where the log of a tip begins, and its length.
+fn place(tip: u64) -> Result<(usize, usize), Flaw> {
+    let (start, len) = (PAGE_BYTES + usize::from(tip & SECOND_LOG != 0) * LOG_BYTES, tip & !SECOND_LOG);
+    if len > LOG_BYTES as u64 { Err(Flaw::Overflow) } else { Ok((start, len as usize)) }
+}
+
+pub(crate) fn new_file() -> io::Result<File> {
+    let file = File::from(memfd_create(c"holdfast-notes", MFdFlags::MFD_CLOEXEC)?);
+    file.set_len(PARCEL_AT)?;
+    file.write_all_at(&[&MAGIC[..], &VERSION.to_le_bytes()].concat(), 0)?;
+    Ok(file)
+}
+
+pub(crate) fn read(file: &File, at: u64, len: u64) -> Result<Bytes, Flaw> {
+    let failed = |error: io::Error| Flaw::Damaged(error.to_string());
+    if at.saturating_add(len) > file.metadata().map_err(failed)?.len() {
+        return Err(Flaw::Damaged(format!("{len} bytes at {at} are beyond their end")));
+    }
+    let mut bytes = vec![0; len as usize];
+    file.read_exact_at(&mut bytes, at).map_err(failed)?;
+    Ok(bytes.into())
+}
+
+/// The tip, after a check of the page.
+fn tip_of(file: &File) -> Result<u64, Flaw> {
+    let page = read(file, 0, TIP_AT as u64 + 8).map_err(|_| Flaw::Foreign)?;
+    let version = page[VERSION_AT..].first_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes));
+    match (page.starts_with(MAGIC), version) {
+        (false, _) => Err(Flaw::Foreign),
+        (true, VERSION) => Ok(page[TIP_AT..].first_chunk().map_or(OVERFLOWN, |bytes| u64::from_ne_bytes(*bytes))),
+        (true, other) => Err(Flaw::Version(other)),
+    }
+}
+
+/// The log that counts. No other process may write meanwhile.
+pub(crate) fn read_log(file: &File) -> Result<Bytes, Flaw> {
+    let (start, len) = place(tip_of(file)?)?;
+    read(file, start as u64, len as u64)
+}
+
+impl Memory {
+    pub fn map(file: &File) -> Result<Memory, Flaw> {
+        tip_of(file)?;
+        read(file, PARCEL_AT, 0)?;
+        // SAFETY: the file never becomes shorter, and the keeper lets only one process at a time use it.
+        let map = unsafe { MmapOptions::new().len(PARCEL_AT as usize).map_mut(file) };
+        let map = map.map_err(|error| Flaw::Damaged(error.to_string()))?;
+        Ok(Memory { map, len_max: SLACK_BYTES, edit: Edit::default() })
+    }
+
+    fn tip(&mut self) -> &AtomicU64 {
+        // SAFETY: the mapping begins at a page, so these eight bytes of it are aligned. They are used in no other way.
+        unsafe { AtomicU64::from_ptr(self.map.as_mut_ptr().add(TIP_AT).cast()) }
+    }
+
+    /// Adds `self.edit` to the log.
+    pub fn append(&mut self, file: &File) {
+        if place(self.tip().load(Ordering::Relaxed)).is_ok_and(|(_, len)| len > self.len_max) {
+            self.compact(file);
+        }
+        let (tip, more) = (self.tip().load(Ordering::Relaxed), self.edit.0.len());
+        let Ok((start, len)) = place(tip) else { return };
+        if len + more > LOG_BYTES {
+            tracing::error!("{}: no other process can take it over", Flaw::Overflow);
+            return self.tip().store(OVERFLOWN, Ordering::Release);
+        }
+        self.map[start + len..][..more].copy_from_slice(&self.edit.0);
+        self.tip().store(tip + more as u64, Ordering::Release);
+    }
+
+    /// Copies the entries that count to the other log.
+    fn compact(&mut self, file: &File) {
+        let tip = self.tip().load(Ordering::Relaxed);
+        let other = (tip ^ SECOND_LOG) & SECOND_LOG;
+        let (Ok((from, old_len)), Ok((to, mut len))) = (place(tip), place(other)) else { return };
+        let Ok(entries) = log::live(&self.map[from..from + old_len]) else { return };
+        for entry in entries.into_values() {
+            self.map.copy_within(from + entry.start..from + entry.end, to + len);
+            len += entry.len();
+        }
+        self.tip().store(other | len as u64, Ordering::Release);
+        self.len_max = (2 * len + SLACK_BYTES).min(len.midpoint(LOG_BYTES));
+        if old_len > 2 * self.len_max {
+            let hole = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
+            // If this fails, the memory stays in use.
+            for (start, kept) in [(from, 0), (to, len)] {
+                let _ = fallocate(file, hole, (start + kept) as i64, (LOG_BYTES - kept) as i64);
+            }
+        }
+    }
+}

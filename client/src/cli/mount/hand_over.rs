@@ -1,0 +1,154 @@
+//! The keeper as its server sees it. While the mount is served, a thread answers the keeper: it stops all others, and
+//! leaves a parcel for the next process.
+
+use holdfast_common::error::ClientError;
+use holdfast_fuse::keeper::channel::{Channel, Kind, Word};
+use holdfast_fuse::keeper::held::{self, Held, Role};
+use holdfast_fuse::mount::Mounted;
+use holdfast_fuse::mount::hand_over::{Stopped, Threads};
+use holdfast_proto::crash_points::{Point, crash_point};
+use holdfast_volume::Volume;
+use holdfast_volume::layers::Layers;
+use nix::fcntl::{FcntlArg, FdFlag, fcntl};
+use nix::sys::prctl;
+use nix::sys::signal::Signal;
+use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
+use parking_lot::Mutex;
+use std::ffi::{CString, OsString};
+use std::io;
+use std::os::fd::{BorrowedFd, FromRawFd, RawFd};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::sync::Arc;
+
+pub struct Keeper {
+    channel: Channel,
+    /// None: the mount has not begun, or ends. Locked while the threads are stopped, so it cannot end meanwhile.
+    held: Mutex<Option<Held>>,
+}
+
+fn gone(error: io::Error) -> ClientError {
+    ClientError::Failed(format!("the keeper of the mount is gone: {error}"))
+}
+
+/// Adds what the next process needs of this one.
+pub fn to_hold(
+    mut all: Held,
+    layers: &Layers,
+    mounted: &Mounted,
+    verdict: Option<BorrowedFd<'_>>,
+) -> Result<Held, ClientError> {
+    let mut add = || {
+        all.add(held::FUSE, &mounted.fuse)?;
+        layers.vfs.notes.file().iter().try_for_each(|notes| all.add(held::NOTES, notes))?;
+        verdict.iter().try_for_each(|socket| all.add(held::VERDICT, socket))?;
+        let mut stage = layers.stores.blocks.disk_stage.iter().flat_map(|stage| stage.locked());
+        stage.try_for_each(|(path, dir)| {
+            all.add([held::STAGE.as_ref(), path.as_os_str()].into_iter().collect::<OsString>(), dir)
+        })
+    };
+    add().map_err(|error| ClientError::Failed(format!("cannot copy descriptors for the keeper: {error}")))?;
+    Ok(all)
+}
+
+impl Keeper {
+    /// From now on this process is killed when the keeper ends: that is the process which others know and watch.
+    pub fn connect(fd: RawFd) -> Result<Arc<Keeper>, ClientError> {
+        let no_keeper = || ClientError::Usage("--keeper is only for the keeper of a mount".into());
+        // SAFETY: the calls fail if the descriptor is not open.
+        let socket = (fd > 2).then(|| unsafe { BorrowedFd::borrow_raw(fd) }).ok_or_else(no_keeper)?;
+        fcntl(socket, FcntlArg::F_SETFD(FdFlag::FD_CLOEXEC)).map_err(|_| no_keeper())?;
+        prctl::set_pdeathsig(Signal::SIGKILL).map_err(|errno| gone(errno.into()))?;
+        let peer = getsockopt(&socket, PeerCredentials).map_err(|_| no_keeper())?;
+        if peer.pid() as u32 != std::os::unix::process::parent_id() {
+            return Err(no_keeper());
+        }
+        // After a death, the keeper starts the program by a descriptor, whose number would be its name.
+        let program = std::env::args_os().next().unwrap_or_default();
+        let name = Path::new(&program).file_name().and_then(|name| CString::new(name.as_bytes()).ok());
+        let _ = name.map(|name| prctl::set_name(&name));
+        // SAFETY: the keeper has opened it for this process, and nothing else here knows it.
+        Ok(Arc::new(Keeper { channel: Channel(unsafe { UnixStream::from_raw_fd(fd) }), held: Mutex::default() }))
+    }
+
+    /// If the keeper is gone, this process is about to be killed.
+    pub fn say(&self, word: Word) {
+        let _ = self.channel.say(word);
+    }
+
+    pub fn hear(&self) -> Result<(Word, Held), ClientError> {
+        self.channel.hear().map_err(gone)
+    }
+
+    /// Says that one step is done, and waits for the next one.
+    pub fn step(&self, done: Kind, next: Kind) -> Result<(), ClientError> {
+        self.say(Word::new(done));
+        while self.hear()?.0.kind() != next {}
+        Ok(())
+    }
+
+    pub fn serving(
+        self: &Arc<Self>,
+        held: Held,
+        volume: &Volume,
+        mounted: &Mounted,
+        takes_over: bool,
+    ) -> Result<(), ClientError> {
+        if takes_over && !mounted.survives_death() {
+            tracing::info!("if this process dies, the mount ends: taking over needs Linux 6.9");
+        }
+        let mut word = Word::new(Kind::Serving);
+        word.takes_over = takes_over && mounted.survives_death() && volume.layers().vfs.notes.are_on();
+        word.device = mounted.device().map(|(major, minor)| vec![major, minor]).unwrap_or_default();
+        // The last process may still have the lock, in a thread that hangs. Then it is as good as ours.
+        held.lock(Role::Server);
+        self.channel.give(word, self.held.lock().insert(held)).map_err(gone)?;
+        let (keeper, volume, threads) = (self.clone(), volume.clone(), mounted.threads.clone());
+        let answer = move || keeper.answer(volume.layers(), &threads);
+        let started = std::thread::Builder::new().name("keeper".into()).spawn(answer);
+        started.map(drop).map_err(|error| ClientError::Failed(format!("cannot start a thread: {error}")))
+    }
+
+    /// No other process takes over from here on.
+    pub fn ending(&self) {
+        let mut held = self.held.lock();
+        *held = None;
+        self.say(Word::new(Kind::Ending));
+    }
+
+    fn answer(&self, layers: &Layers, threads: &Threads) {
+        while let Ok((word, _)) = self.hear() {
+            let held = self.held.lock();
+            match (word.kind(), &*held) {
+                (Kind::Lend, Some(held)) => drop(self.channel.give(Word::new(Kind::Lent), held)),
+                (Kind::Stop, Some(_)) => {
+                    let stopped = stop(layers, threads);
+                    match &stopped {
+                        // If the next process serves, this one is killed here.
+                        Ok(_) => drop(self.step(Kind::Stopped, Kind::Continue)),
+                        Err(error) => self.say(Word::of(&Err(error.clone()))),
+                    }
+                    layers.vfs.notes.take_parcel_away();
+                    drop(stopped);
+                    tracing::warn!("a remount has failed: this process goes on");
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+fn stop(layers: &Layers, threads: &Threads) -> Result<Stopped, ClientError> {
+    tracing::info!("handing the mount over");
+    crash_point(Point::HandOverBegin);
+    let stopped = threads.stop()?;
+    crash_point(Point::HandOverStopped);
+    let left = layers.vfs.notes.leave_parcel(|parcel| {
+        layers.pack(parcel);
+        threads.pack(&stopped, parcel);
+    });
+    left.map_err(|error| ClientError::Failed(format!("cannot pass unsaved data on: {error}")))?;
+    crash_point(Point::HandOverPacked);
+    Ok(stopped)
+}

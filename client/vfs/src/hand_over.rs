@@ -1,0 +1,157 @@
+//! Handles, locks and orphans from one process of a mount to the next. Taking them over asks nothing about open files,
+//! so its time does not depend on their number: each asks for its size at its first read or write.
+
+use crate::inodes::NewPages;
+use crate::orphans::Use;
+use crate::{Access, Fh, FileHandle, Opened, Vfs, attr_of, pushes};
+use holdfast_common::error::ClientError;
+use holdfast_meta::{MetaApi, own_creds};
+use holdfast_notes::{Found, Note, kinds, request};
+use holdfast_proto::{FsErrno, pb};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
+
+/// # Errors
+/// The one that this fsync has taken from its handle in an earlier process.
+pub(crate) fn reported_earlier() -> Result<(), FsErrno> {
+    request::earlier::<kinds::Failed>(0)
+        .map_or(Ok(()), |noted| Err(FsErrno::from_number(noted.errno).unwrap_or(FsErrno::Io)))
+}
+
+impl<M: MetaApi> Vfs<M> {
+    pub(crate) fn note_of(&self, handle: &FileHandle) -> kinds::Handle {
+        kinds::Handle {
+            ino: handle.ino,
+            uid: handle.owners.0,
+            gid: handle.owners.1,
+            writes: handle.writable,
+            appends: handle.appends,
+            bypasses_pages: handle.bypasses_pages,
+            losses: handle.file.losses_synced(),
+            lock_session: handle.lock_session.load(Relaxed),
+            attached_session: handle.attached_session.load(Relaxed),
+            is_shared_memory: self.shared_memory.has(handle.ino),
+            parent: handle.file.parent(),
+        }
+    }
+
+    pub(crate) fn note_handle(&self, fh: Fh, handle: &FileHandle) {
+        self.notes.put((fh.0, 0), &self.note_of(handle));
+    }
+
+    /// An fsync has taken the error of a handle. If it comes again in the next process, it must fail again.
+    pub(crate) fn note_reported(&self, fh: Fh, handle: &impl Note, error: &ClientError) {
+        let key = request::key::<kinds::Failed>(0);
+        self.notes.edit(|edit| {
+            edit.put((fh.0, 0), handle);
+            key.into_iter().for_each(|key| edit.put(key, &kinds::Failed { errno: error.errno().number() }));
+        });
+    }
+
+    /// The handle that an earlier process has made for this open. The open is counted twice then, so one count ends.
+    pub(crate) fn opened_earlier(&self, attr: &pb::Attr) -> Option<Opened> {
+        let fh = Fh(request::is_repeated().then(request::id)??);
+        let handle = self.handles.file(fh).ok().filter(|handle| handle.ino == attr.ino)?;
+        self.closed(attr.ino);
+        Some(Opened { fh, keep_cache: false, bypasses_pages: handle.bypasses_pages, is_read: false })
+    }
+
+    /// An open file whose size is known.
+    ///
+    /// # Errors
+    /// EBADF, or the cluster does not answer.
+    pub(crate) async fn known_file(&self, fh: Fh) -> Result<Arc<FileHandle>, ClientError> {
+        let handle = self.file(fh)?;
+        if handle.is_inherited.load(Relaxed) {
+            let asked = Box::pin(async { self.meta.query(&own_creds(), pb::GetattrQuery { ino: handle.ino }).await });
+            let mut attr = attr_of(asked.await?.reply)?;
+            self.data.learn(&handle.file, &attr);
+            self.inodes.received(&mut attr, Instant::now());
+            handle.is_inherited.store(false, Relaxed);
+        }
+        Ok(handle)
+    }
+
+    /// Takes over what an earlier process has noted, and the data in its parcel. Sends nothing, so the parcel stays
+    /// true. Call `go_on` next.
+    pub fn resume(&self, found: &Found, parcel: Option<&Found>) -> Resumed {
+        let mut stale = Vec::new();
+        for ((fh, _), noted) in found.all::<kinds::Handle>() {
+            self.reopen(Fh(fh), &noted);
+            // A message that the kernel shall drop misplaced appends may have died with the process.
+            stale.extend((noted.appends && !noted.bypasses_pages).then_some(noted.ino));
+        }
+        stale.extend(self.data.resume(found, parcel));
+        let files = found.all::<kinds::Handle>().filter_map(|((fh, _), _)| self.handles.file(Fh(fh)).ok());
+        files.for_each(|handle| self.data.may_have_written(&handle.file));
+        for ((fh, _), kinds::Dir { ino, keeps_atime, losses }) in found.all() {
+            self.handles.put_dir(Fh(fh), ino, keeps_atime, losses);
+        }
+        self.internal.resume(found);
+        for ((ino, _), noted) in found.all() {
+            // Fails only after an unmount.
+            let _ = self.uses.send(Use::Inherited(ino, noted));
+        }
+        let closed = found.all::<kinds::LockOwner>().filter(|(_, owner)| owner.is_closed).map(|(key, _)| key).collect();
+        let lost = found.all::<kinds::Lost>().map(|((ino, _), _)| ino).collect();
+        Resumed { stale, lost, closed, delegated: self.locks.resume(found, self.meta.session()) }
+    }
+
+    fn reopen(&self, fh: Fh, noted: &kinds::Handle) {
+        self.inodes.opening(noted.ino);
+        if noted.is_shared_memory {
+            self.shared_memory.add(noted.ino);
+        }
+        let access = Access { reads: true, writes: noted.writes, appends: noted.appends, keeps_atime: false };
+        let handle = FileHandle {
+            bypasses_pages: noted.bypasses_pages,
+            lock_session: noted.lock_session.into(),
+            attached_session: noted.attached_session.into(),
+            is_inherited: true.into(),
+            ..FileHandle::new(
+                self.data.reopen(noted),
+                (noted.uid, noted.gid),
+                access,
+                false,
+                false,
+                NewPages::default(),
+            )
+        };
+        self.handles.put_file(fh, handle);
+    }
+
+    /// Begins the work that the earlier process has left. Call it when the parcel is gone and the kernel's cache is
+    /// set, before the first request.
+    pub fn go_on(self: &Arc<Self>, Resumed { stale, lost, closed, delegated }: Resumed) {
+        pushes::lost(self, &lost);
+        self.kernel().inspect(|kernel| stale.iter().for_each(|ino| kernel.drop_inode(*ino)));
+        self.data.save_inherited();
+        delegated.into_iter().for_each(|ino| self.begin_to_return_locks(ino));
+        for dropping in closed.into_iter().filter_map(|(ino, owner)| self.locks.close_of(ino, owner)) {
+            let vfs = self.clone();
+            tokio::spawn(async move { vfs.drop_locks(dropping).await });
+        }
+    }
+}
+
+/// What is left to do after `Vfs::resume`.
+#[derive(Debug)]
+#[must_use]
+pub struct Resumed {
+    /// Files of which the kernel may have wrong pages.
+    stale: Vec<u64>,
+    /// Files and directories whose steps are lost.
+    lost: Vec<u64>,
+    /// Files and owners whose locks a close has ended.
+    closed: Vec<(u64, u64)>,
+    delegated: Vec<u64>,
+}
+
+impl Resumed {
+    /// The steps of further inodes are lost.
+    pub fn with_lost(mut self, inos: Vec<u64>) -> Resumed {
+        self.lost.extend(inos);
+        self
+    }
+}

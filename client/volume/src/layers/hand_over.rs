@@ -1,0 +1,93 @@
+//! The layers of a mount from one process to the next. What may fail is done while the old process still serves.
+
+use super::{Layers, Parts, Setup, connect};
+use crate::error::Error;
+use holdfast_meta::MetaApi;
+use holdfast_meta::requests::session::Opener;
+use holdfast_notes::{Flaw, Found, Parcel, kinds};
+use holdfast_proto::crash_points::{Point, crash_point};
+use holdfast_vfs::Resumed;
+use std::collections::HashSet;
+use std::fs::File;
+use std::path::PathBuf;
+
+/// A process that has joined the cluster and opened the store, and has no session yet.
+pub struct Standby {
+    setup: Setup,
+    parts: Parts,
+}
+
+/// What is left to do when the kernel is attached.
+#[must_use]
+pub struct Inherited {
+    setup: Setup,
+    resumed: Resumed,
+}
+
+fn flawed(flaw: Flaw) -> Error {
+    Error::Failed(flaw.to_string())
+}
+
+impl Standby {
+    /// # Errors
+    /// As `Volume::open`.
+    pub async fn new(setup: Setup) -> Result<Standby, Error> {
+        let (meta, settings) = connect(&setup).await?;
+        Ok(Standby { parts: Parts::new(&setup, meta, settings)?, setup })
+    }
+
+    /// # Errors
+    /// The notes are of another volume.
+    pub fn check(&self, found: &Found) -> Result<kinds::Volume, Error> {
+        let other =
+            || Error::Failed(format!("\"{}\" of this cluster is not the volume that is mounted", self.setup.volume));
+        found.get::<kinds::Volume>(kinds::ONLY).filter(|noted| noted.uuid == self.parts.settings.uuid).ok_or_else(other)
+    }
+
+    /// Goes on where a process has ended. `locked`: the directories of its stage. The parcel is gone afterwards.
+    ///
+    /// # Errors
+    /// The notes are damaged.
+    pub async fn take_over(
+        self,
+        (found, parcel): (&Found, Option<&Found>),
+        locked: Vec<(PathBuf, File)>,
+    ) -> Result<(Layers, Inherited), Error> {
+        let kinds::Volume { opened, root, .. } = self.check(found)?;
+        let (Standby { setup, parts }, host) = (self, holdfast_meta::config::host());
+        let (meta, notes) = (parts.meta.clone(), parts.meta.notes());
+        let opener = Opener { volume: setup.volume.clone(), host, mountpoint: setup.label.clone() };
+        meta.resume_session(opener, opened.volume, found).await?;
+        crash_point(Point::TakeOverSettled);
+        let layers = parts.assemble(&setup, opened, Some((root, locked))).await?;
+        // With the answers that have just come.
+        let found = notes.read().map_err(flawed)?;
+        // An upload may end from here on, and remove its note.
+        let unstored = found.all::<kinds::Unstored>().map(|(key, _)| key);
+        let lost: Vec<_> =
+            unstored.filter(|key| parcel.and_then(|parcel| parcel.get::<kinds::Block>(*key)).is_none()).collect();
+        layers.stores.blocks.memory_stage.iter().zip(parcel).for_each(|(stage, parcel)| stage.unpack(parcel));
+        let resumed = layers.vfs.resume(&found, parcel);
+        notes.take_parcel_away();
+        crash_point(Point::TakeOverUnpacked);
+        notes.inherit_requests(&found);
+        let lost_slices: HashSet<u64> = lost.iter().map(|(slice_id, _)| *slice_id).collect();
+        let lost_inos = meta.resume_steps(&found, |slice_id| lost_slices.contains(&slice_id));
+        notes.edit(|edit| lost.iter().for_each(|key| edit.remove::<kinds::Unstored>(*key)));
+        Ok((layers, Inherited { setup, resumed: resumed.with_lost(lost_inos) }))
+    }
+}
+
+impl Layers {
+    /// Leaves what only the memory of this process has to the next one. Nothing else may run meanwhile, or afterwards.
+    pub fn pack(&self, parcel: &mut Parcel<'_>) {
+        self.vfs.data.pack_dirty(parcel);
+        self.stores.blocks.memory_stage.iter().for_each(|stage| stage.pack(parcel));
+    }
+
+    /// Call it when the kernel's cache is set, before the first request.
+    pub fn go_on(&self, inherited: Inherited) {
+        self.vfs.go_on(inherited.resumed);
+        self.start(&inherited.setup);
+    }
+}
