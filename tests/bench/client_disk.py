@@ -222,7 +222,8 @@ class Bench:
         row = f"{mib} MiB written, store at 50 MB/s, MiB/s"
         self.local[row] = f"{write(self.base / 'burst', mib, os.O_DIRECT):.0f}"
         (self.base / "burst").unlink()
-        system = self.holdfast("stage", "--writeback", "--stage-size", "1T", "--upload-limit", "50000000")
+        options = ["--writeback", "--stage-size", "1T", "--upload-limit", "50000000", "--no-take-over"]
+        system = self.holdfast("stage", *options)
         pid, path = pid_of(system), system.mount_point / "burst"
         self.ours[row] = f"{write(path, mib):.0f}"
         os.kill(pid, signal.SIGKILL)

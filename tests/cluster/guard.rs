@@ -8,37 +8,57 @@ use holdfast_tests::mount::Mount;
 use holdfast_tests::process;
 use std::fs;
 use std::io::Write;
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+
+/// A mount with a thread that waits for the mount itself.
+pub struct Stuck {
+    pub pid: u32,
+    pub reader: Child,
+    pub locker: Child,
+    blocks: Vec<PathBuf>,
+}
+
+impl Stuck {
+    /// The mounts are of the volume `v`.
+    pub fn new(cluster: &Cluster, mount: &Mount, other: &Mount) -> Stuck {
+        fs::write(other.path("f"), vec![7; 1 << 20]).expect("writes");
+        let blocks = objects(cluster, "v");
+        assert!(!blocks.is_empty());
+        // Whoever opens a fifo waits for a writer.
+        for block in &blocks {
+            fs::rename(block, block.with_extension("away")).expect("renames");
+            nix::unistd::mkfifo(block, nix::sys::stat::Mode::S_IRWXU).expect("makes a fifo");
+        }
+        // Opens the file, and locks it when told to.
+        let script = "import fcntl, sys; f = open(sys.argv[1]); input(); fcntl.flock(f, fcntl.LOCK_SH)";
+        let mut locker = start(Command::new("python3").args(["-c", script]).arg(mount.path("f")));
+        process::wait_for("the locker to open the file", || (mount.request_count("open") > 0).then_some(()));
+        let reader = start(Command::new("cat").arg(mount.path("f")));
+        process::wait_for("the reader to wait for a page", || threads(reader.id()).contains("cat D").then_some(()));
+        let mut file = fs::File::options().write(true).open(other.path("f")).expect("opens");
+        file.write_all(b"changed").expect("writes");
+        drop(file);
+        // A lock makes the kernel drop the pages of a changed file. It waits for the reader's page.
+        locker.stdin.take().expect("a pipe").write_all(b"\n").expect("tells");
+        let pid = mount.pid().expect("runs");
+        process::wait_for("the thread that waits for the reader", || threads(pid).contains("notify D").then_some(()));
+        Stuck { pid, reader, locker, blocks }
+    }
+
+    /// New reads succeed. The one that waits goes on waiting.
+    pub fn mend_store(&self) {
+        self.blocks.iter().for_each(|block| fs::rename(block.with_extension("away"), block).expect("renames"));
+    }
+}
 
 #[test]
 fn a_killed_mount_ends_although_the_object_store_does_not_answer_a_reader() {
     let _turn = take_turn();
     let cluster = Cluster::start_as(Shape { node_count: 1, ..Shape::without_sync() });
     let meta = cluster.format("v");
-    let other = Mount::start(&meta);
-    fs::write(other.path("f"), vec![7; 1 << 20]).expect("writes");
-    let blocks = objects(&cluster, "v");
-    assert!(!blocks.is_empty());
-    // Whoever opens a fifo waits for a writer.
-    for block in blocks {
-        fs::remove_file(&block).expect("removes");
-        nix::unistd::mkfifo(&block, nix::sys::stat::Mode::S_IRWXU).expect("makes a fifo");
-    }
-
-    let mount = Mount::start(&meta);
-    // Opens the file, and locks it when told to.
-    let script = "import fcntl, sys; f = open(sys.argv[1]); input(); fcntl.flock(f, fcntl.LOCK_SH)";
-    let mut locker = start(Command::new("python3").args(["-c", script]).arg(mount.path("f")));
-    process::wait_for("the locker to open the file", || (mount.request_count("open") > 0).then_some(()));
-    let mut reader = start(Command::new("cat").arg(mount.path("f")));
-    process::wait_for("the reader to wait for a page", || threads(reader.id()).contains("cat D").then_some(()));
-    let mut file = fs::File::options().write(true).open(other.path("f")).expect("opens");
-    file.write_all(b"changed").expect("writes");
-    drop(file);
-    // A lock makes the kernel drop the pages of a file that another mount has changed. It waits for the reader's page.
-    locker.stdin.take().expect("a pipe").write_all(b"\n").expect("tells");
-    let pid = mount.pid().expect("runs");
-    process::wait_for("the thread that waits for the reader", || threads(pid).contains("notify D").then_some(()));
+    let (mount, other) = (Mount::start(&meta), Mount::start(&meta));
+    let Stuck { pid, mut reader, mut locker, .. } = Stuck::new(&cluster, &mount, &other);
     process::signal(pid, libc::SIGKILL);
     process::wait_for("the mount's process to end", || (threads(pid).lines().count() <= 1).then_some(()));
     assert!(!reader.wait().expect("ends").success(), "the reader got data from nowhere");
@@ -52,7 +72,7 @@ fn start(command: &mut Command) -> Child {
 }
 
 /// A line for each thread: its name and its state.
-fn threads(pid: u32) -> String {
+pub fn threads(pid: u32) -> String {
     let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     let status = threads.filter_map(|thread| fs::read_to_string(thread.path().join("status")).ok());
     let field = |status: &str, name: &str| {

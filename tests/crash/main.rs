@@ -2,6 +2,7 @@
 //! come back with everything that was acknowledged. A point that is never reached fails the test. Needs the binaries
 //! built with faults, and root.
 
+mod hand_over;
 mod load;
 mod long_lease;
 mod mounts;

@@ -213,7 +213,8 @@ fn a_client_that_dies_at_any_step_of_its_data_loses_nothing_and_leaves_nothing()
             Way::Write => world.crash_writing(point),
             Way::Stage => world.crash_staging(point),
             Way::Reclaim => world.crash_reclaiming(point),
-            _ => world.crash_gc(point),
+            Way::Gc => world.crash_gc(point),
+            _ => continue,
         }
         process::report(&format!("{point:?} {:.1?}", started.elapsed()));
     }

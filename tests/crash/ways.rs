@@ -36,6 +36,10 @@ pub enum Way {
     Reclaim,
     /// `holdfast gc --delete` reaches it.
     Gc,
+    /// A mount reaches it when a program changes a name.
+    Request,
+    /// The old or the new process of a remount reaches it.
+    Remount,
 }
 
 impl Way {
@@ -64,12 +68,15 @@ impl Way {
             StageWritten | StageNamed | StageUpload | StageUploaded => Way::Stage,
             ReclaimBegin | ReclaimDeleted | ReclaimDone => Way::Reclaim,
             GcDelete | GcDeleted => Way::Gc,
+            RequestSend | RequestAnswered => Way::Request,
+            HandOverBegin | HandOverStopped | HandOverPacked | TakeOverPrepared | TakeOverChecked => Way::Remount,
+            TakeOverBegin | TakeOverSettled | TakeOverUnpacked | TakeOverResumed | TakeOverServed => Way::Remount,
         }
     }
 
     /// Whether nodes reach the point, and not clients.
     pub fn is_of_nodes(self) -> bool {
-        !matches!(self, Way::Write | Way::Stage | Way::Reclaim | Way::Gc)
+        !matches!(self, Way::Write | Way::Stage | Way::Reclaim | Way::Gc | Way::Request | Way::Remount)
     }
 
     /// The times at which the process shall die when it gets to a point repeatedly.

@@ -1,1 +1,114 @@
-//! What hand_over reads.
+//! What one process of a mount leaves to the next: its notes, and the words between a keeper and its servers. The
+//! fixture is what version 1 writes. Every later release must read it.
+
+use crate::records::number;
+use bytes::Bytes;
+use holdfast_fuse::keeper::channel::{Channel, Kind, Word};
+use holdfast_notes::kinds::{self, ONLY};
+use holdfast_notes::{Found, Notes};
+use holdfast_proto::pb;
+use holdfast_tests::fuzz::{Decoder, Law};
+use rand::Rng;
+use rand::rngs::StdRng;
+use std::io::{Read, Write};
+use std::os::unix::fs::FileExt;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+
+/// Where the first log begins in the shared memory.
+const LOG_AT: usize = 4096;
+
+/// One note of each kind, and no field with its default. All numbers follow from `n`.
+fn fill(notes: &Notes, n: u64) {
+    let (small, key, bytes) = (n as u32 | 1, (n, 2), Bytes::from_static(b"bytes"));
+    let (time, piece) = (Some(pb::TimeSpec { sec: 3, nsec: 4 }), pb::Piece { slice_id: n, ..Default::default() });
+    let opened = pb::OpenSessionReply { session: n, volume: 5, root: 6, read_only: true, path: "/d".into() };
+    let (yes, list) = (true, vec![n, 7]);
+    notes.edit(|edit| {
+        edit.put(ONLY, &kinds::Connection { major: 7, minor: small, offered: n, agreed: 8, device_major: 9, device_minor: 10 });
+        edit.put(ONLY, &kinds::Volume { uuid: bytes.clone(), opened, root: n });
+        edit.put(ONLY, &kinds::Session { id: n, key: 11 });
+        edit.put(key, &kinds::Slot { seq: n, is_open: yes, request: 12, tag: 13 });
+        edit.put(ONLY, &kinds::Owner { id: n });
+        edit.put(key, &kinds::Step { step: pb::Step { time, ..Default::default() }, changed: list.clone() });
+        edit.put(ONLY, &kinds::Losses { count: n });
+        edit.put(key, &kinds::Lost {});
+        edit.put(key, &kinds::Unstored {});
+        edit.put(ONLY, &kinds::SliceIds { unused: n });
+        edit.put(key, &kinds::File { is_dirty: yes, is_in_commit: yes, losses: n, errno: 5, is_untold: yes, by_death: 1 });
+        edit.put(key, &kinds::Unsynced {});
+        let (ino, uid, gid, losses, lock_session, attached_session, parent) = (n, 14, 15, 16, 17, 18, 19);
+        let (writes, appends, bypasses_pages, is_shared_memory) = (yes, yes, yes, yes);
+        #[rustfmt::skip]
+        edit.put(key, &kinds::Handle {
+            ino, uid, gid, writes, appends, bypasses_pages, losses, lock_session, attached_session, is_shared_memory, parent,
+        });
+        edit.put(key, &kinds::Dir { ino, keeps_atime: yes, losses });
+        edit.put(key, &kinds::Internal { text: Some(bytes.clone()) });
+        edit.put(key, &kinds::LockOwner { handles: list.clone(), waits: vec![20], flock: Some(2), is_closed: yes });
+        edit.put(key, &kinds::Delegation { delegation: pb::Delegation { since: n, locks: Vec::new() } });
+        edit.put(key, &kinds::Orphan { is_limited: yes });
+        edit.put(key, &kinds::Permit { is_source: yes, used_by: n });
+        edit.put(ONLY, &kinds::Parcel { len: n });
+        edit.put(key, &kinds::Answer { reply: Some(bytes.clone()) });
+        edit.put(key, &kinds::Appended { len: n });
+        edit.put(key, &kinds::Failed { errno: small });
+        edit.put(key, &kinds::Tries { deaths: small, is_running: yes });
+        let (size, version, quota, creds) = (n, 21, 22, Some(pb::Creds { uid, gid, groups: Vec::new() }));
+        let (kill_priv, has_staged, shown, atime, mtime, in_commit) = (yes, yes, time, time, time, list);
+        edit.put(key, &kinds::DirtyFile { size, version, quota, kill_priv, has_staged, shown, creds, atime, mtime, in_commit });
+        let blocks = vec![kinds::DirtyBlock { bytes: bytes.clone(), len: 23, crc32c: 24, is_open: yes, is_inline: yes }];
+        let (slice_id, chunk, chunk_offset, len, appended, sealed) = (n, 25, 26, 27, yes, yes);
+        let (doubt, shared) = (Some(28), Some(piece));
+        edit.put(key, &kinds::DirtySlice { slice_id, chunk, chunk_offset, len, appended, sealed, doubt, shared, blocks });
+        edit.put(key, &kinds::Block { len, bytes: bytes.clone(), tail: bytes.slice(1..) });
+        edit.put(key, &kinds::Request { bytes });
+    });
+}
+
+fn filled(n: u64) -> Notes {
+    let notes = Notes::create().expect("memory");
+    fill(&notes, n);
+    notes
+}
+
+#[test]
+fn notes_of_a_mount() {
+    let valid = |random: &mut StdRng| filled(number(random)).read().expect("reads").to_log();
+    let read =
+        |bytes: &[u8]| Ok(Found::parse(&Bytes::copy_from_slice(bytes)).map_err(|flaw| flaw.to_string())?.to_log());
+    Decoder { name: "notes", law: Law::Normal, cases: 1000, valid: &valid, read: &read }.run();
+}
+
+#[test]
+fn the_notes_of_version_1_are_read_and_mean_the_same() {
+    let (path, today) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/notes-1"), filled(99));
+    if !path.exists() {
+        let mut bytes = vec![0; LOG_AT + today.read().expect("reads").to_log().len()];
+        today.file().expect("a file").read_exact_at(&mut bytes, 0).expect("reads");
+        std::fs::write(&path, bytes).expect("writes");
+        panic!("{} was missing: commit it", path.display());
+    }
+    let file = Notes::create().expect("memory").file().expect("a file").try_clone().expect("copies");
+    file.write_all_at(&std::fs::read(path).expect("reads"), 0).expect("writes");
+    assert_eq!(Notes::open(file).and_then(|notes| notes.read()), today.read());
+}
+
+#[test]
+fn words_of_a_keeper() {
+    let sent = |word: Word| {
+        let ((ours, mut theirs), mut bytes) = (UnixStream::pair().expect("a socket"), Vec::new());
+        Channel(ours).say(word).and_then(|()| theirs.read_to_end(&mut bytes)).expect("is sent");
+        bytes
+    };
+    let valid = |random: &mut StdRng| {
+        let kind = Kind::try_from(random.random_range(1..20)).expect("a kind");
+        sent(Word::new(kind).with_text(number(random).to_string()).with_args(&["/mnt".into(), "--writeback".into()]))
+    };
+    let read = |bytes: &[u8]| {
+        let (ours, mut theirs) = UnixStream::pair().expect("a socket");
+        theirs.write_all(bytes).map(|()| drop(theirs)).expect("fits");
+        Channel(ours).hear().map(|(word, _)| sent(word)).map_err(|error| error.to_string())
+    };
+    Decoder { name: "keeper-word", law: Law::Normal, cases: 500, valid: &valid, read: &read }.run();
+}

@@ -1,5 +1,7 @@
 //! A real FUSE mount, made and removed by the `holdfast` binary.
 
+pub mod once;
+
 use crate::process::{self, Ended, Leftover};
 use holdfast_proto::crash_points::CRASH;
 use serde_json::Value;
@@ -107,8 +109,14 @@ impl Mount {
 
     /// What `.jfs.config` says. Waits until a process serves.
     pub fn serving_pid(&self) -> u32 {
-        let config: Value = serde_json::from_slice(&std::fs::read(self.path(".jfs.config")).expect("reads")).expect("JSON");
+        let config: Value =
+            serde_json::from_slice(&std::fs::read(self.path(".jfs.config")).expect("reads")).expect("JSON");
         config["Pid"].as_u64().expect("a number") as u32
+    }
+
+    /// The process that was started to mount. Those that serve are its children.
+    pub fn keeper_pid(&self) -> u32 {
+        parent_of(self.serving_pid())
     }
 
     /// `umount`, repeated while the mount is busy. When another test forks, the child has a copy of all open files
@@ -198,6 +206,11 @@ impl Drop for Mount {
         }
         process::unregister(&Leftover::Mount(self.dir.clone()));
     }
+}
+
+pub fn parent_of(pid: u32) -> u32 {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
+    status.lines().find_map(|line| line.strip_prefix("PPid:")?.trim().parse().ok()).expect("a parent")
 }
 
 fn gone_within(pid: u32, deadline: Duration) -> bool {

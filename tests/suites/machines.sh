@@ -177,7 +177,8 @@ run_killed() {
   check "mount(8) mounts again" inside client2 mount "$mount"
   check "the volume is there" is_mounted client2
 }
-kill_mount() { inside "$1" pkill -KILL -x holdfast; }
+# With its keeper, which would start another process.
+kill_mount() { inside "$1" pkill -KILL -x 'holdfast|holdfast-keeper'; }
 
 # ---- logrotate -------------------------------------------------------------------------------------------------------
 

@@ -7,14 +7,25 @@ use super::{Data, OpenFile};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_notes::kinds::{self, COMMIT, ONLY};
-use holdfast_notes::{Found, Parcel};
+use holdfast_notes::{Edit, Found, Parcel};
 use holdfast_proto::pb;
 use prost::Message;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
+fn died() -> ClientError {
+    ClientError::Failed("written data has died with a process of the mount".into())
+}
+
 impl OpenFile {
+    /// # Errors
+    /// Data has died that this handle may have written, and no fsync of it has reported that. A read would show older
+    /// bytes.
+    pub fn check_death(&self) -> Result<(), ClientError> {
+        if self.losses_synced() < self.inode.state.lock().loss.by_death { Err(died()) } else { Ok(()) }
+    }
+
     /// Losses of the file that this handle has reported to an fsync.
     pub fn losses_synced(&self) -> u64 {
         self.losses_synced.load(Relaxed)
@@ -59,8 +70,8 @@ impl<M: MetaApi> Data<M> {
         state.observe(attr);
     }
 
-    /// Call it after each handle is reopened. Returns the files that have ever lost data.
-    pub fn resume(&self, found: &Found, parcel: Option<&Found>) -> Vec<u64> {
+    /// Call it after each handle is reopened. Returns the files that have ever lost data, and whether just now.
+    pub fn resume(&self, found: &Found, parcel: Option<&Found>) -> Vec<(u64, bool)> {
         self.slice_next.store(found.get::<kinds::SliceIds>(ONLY).map_or(1, |ids| ids.unused), Relaxed);
         let mut damaged = Vec::new();
         for ((ino, _), noted) in found.all::<kinds::File>() {
@@ -72,20 +83,18 @@ impl<M: MetaApi> Data<M> {
             };
             let commit = found.get::<kinds::Answer>((COMMIT + ino, 0)).and_then(|answer| answer.reply);
             let commit = commit.and_then(|reply| pb::EntryReply::decode(reply).ok());
-            inode.change(|state| {
+            let has_died = packed.is_none() && noted.is_dirty && !(noted.is_in_commit && commit.is_some());
+            let unsynced = has_died.then_some(|edit: &mut Edit| edit.put((ino, 0), &kinds::Unsynced {}));
+            inode.change_with(unsynced, |state| {
                 (state.noted, state.loss) = (Some(noted), Loss::of_note(&noted));
-                match packed {
-                    Some((parcel, file)) => self.unpack(state, (ino, file), parcel, commit),
-                    None if noted.is_dirty && !(noted.is_in_commit && commit.is_some()) => {
-                        tracing::error!(
-                            ino,
-                            "written data has died with the last process: fsync and close fail with EIO"
-                        );
-                        state.loss.record(ClientError::Failed("the process of the mount has died with data".into()));
-                    }
-                    None => {}
+                if let Some((parcel, file)) = packed {
+                    self.unpack(state, (ino, file), parcel, commit);
+                } else if has_died {
+                    tracing::error!(ino, "written data has died with the last process: fsync and close fail with EIO");
+                    state.loss.record(died());
+                    state.loss.by_death = state.loss.seq;
                 }
-                damaged.extend((state.loss.seq > 0).then_some(ino));
+                damaged.extend((state.loss.seq > 0).then_some((ino, has_died)));
             });
         }
         damaged

@@ -94,11 +94,13 @@ pub struct Loss {
     pub seq: u64,
     last: ClientError,
     told: bool,
+    /// `seq` of the last data that has died with a process of the mount.
+    pub by_death: u64,
 }
 
 impl Default for Loss {
     fn default() -> Self {
-        Loss { seq: 0, last: ClientError::SessionLost, told: true }
+        Loss { seq: 0, last: ClientError::SessionLost, told: true, by_death: 0 }
     }
 }
 
@@ -106,7 +108,7 @@ impl Loss {
     pub fn of_note(note: &kinds::File) -> Loss {
         let last = FsErrno::from_number(note.errno).filter(|errno| *errno != FsErrno::Io).map(ClientError::Refused);
         let last = last.unwrap_or_else(|| ClientError::Failed("an earlier process of this mount has lost data".into()));
-        Loss { seq: note.losses, last, told: !note.is_untold || note.losses == 0 }
+        Loss { seq: note.losses, last, told: !note.is_untold || note.losses == 0, by_death: note.by_death }
     }
 
     pub fn record(&mut self, error: ClientError) {
@@ -165,7 +167,7 @@ impl State {
 
     /// None: there is nothing to note.
     fn to_note(&self) -> Option<kinds::File> {
-        let (is_dirty, Loss { seq: losses, last, told }) = (self.is_dirty(), &self.loss);
+        let (is_dirty, Loss { seq: losses, last, told, by_death }) = (self.is_dirty(), &self.loss);
         let is_in_commit = is_dirty && self.times.is_none() && self.in_commit.len() == self.dirty.count();
         let errno = last.errno().number();
         (is_dirty || *losses > 0).then_some(kinds::File {
@@ -174,6 +176,7 @@ impl State {
             losses: *losses,
             errno,
             is_untold: !told,
+            by_death: *by_death,
         })
     }
 

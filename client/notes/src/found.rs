@@ -1,7 +1,7 @@
 //! Pure: the notes that a process has left. Each of them was checked, so none fails to decode later.
 
 use crate::kinds;
-use crate::log::{self, Flaw, HEAD_BYTES, Key, Name, Note};
+use crate::log::{self, Edit, Flaw, HEAD_BYTES, Key, Name, Note};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -19,6 +19,16 @@ impl Found {
             found.0.insert(name, value);
         }
         Ok(found)
+    }
+
+    /// A log of these notes.
+    pub fn to_log(&self) -> Vec<u8> {
+        let mut edit = Edit::default();
+        for (name, value) in &self.0 {
+            edit.head(*name, value.len() as u32);
+            edit.0.extend_from_slice(value);
+        }
+        edit.0
     }
 
     pub fn get<T: Note>(&self, key: Key) -> Option<T> {

@@ -23,6 +23,7 @@ macro_rules! kinds {
 kinds! {
     1 Connection, 2 Volume, 3 Session, 4 Slot, 5 Owner, 6 Step, 7 Losses, 8 Lost, 9 Unstored, 10 SliceIds, 11 File,
     12 Handle, 13 Dir, 14 Internal, 15 LockOwner, 16 Delegation, 17 Orphan, 18 Permit, 19 Parcel,
+    20 Unsynced,
     64 Answer, 65 Appended, 66 Failed, 67 Tries,
     128 DirtyFile, 129 DirtySlice, 130 Block, 131 Request,
 }
@@ -144,7 +145,14 @@ pub struct File {
     /// No handle has reported the last loss.
     #[prost(bool, tag = 5)]
     pub is_untold: bool,
+    /// Number of the last loss that a death has caused.
+    #[prost(uint64, tag = 6)]
+    pub by_death: u64,
 }
+
+/// By inode, open or not: it has lost something in a death, and no fsync has reported that.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct Unsynced {}
 
 /// By handle: an open file.
 #[derive(Clone, Copy, PartialEq, Message)]

@@ -59,7 +59,7 @@ impl Edit {
         self.head(name, REMOVED);
     }
 
-    fn head(&mut self, (kind, (first, second)): Name, len: u32) {
+    pub(crate) fn head(&mut self, (kind, (first, second)): Name, len: u32) {
         self.0.put_u8(kind);
         self.0.put_u64_le(first);
         self.0.put_u64_le(second);

@@ -12,6 +12,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
+/// Beyond so many `kinds::Unsynced`, those of the oldest inodes are forgotten.
+const UNSYNCED_MAX: usize = 64 * 1024;
+
 /// # Errors
 /// The one that this fsync has taken from its handle in an earlier process.
 pub(crate) fn reported_earlier() -> Result<(), FsErrno> {
@@ -49,6 +52,30 @@ impl<M: MetaApi> Vfs<M> {
         });
     }
 
+    /// A close may have told of a loss, but nobody hears the close at the end of a process. A database that opens the
+    /// file again to sync it must hear of it, as on a local disk.
+    ///
+    /// # Errors
+    /// EIO, once.
+    pub(crate) fn take_unsynced(&self, ino: u64) -> Result<(), ClientError> {
+        if !self.unsynced.lock().remove(&ino) {
+            return Ok(());
+        }
+        let key = request::key::<kinds::Failed>(0);
+        self.notes.edit(|edit| {
+            edit.remove::<kinds::Unsynced>((ino, 0));
+            key.into_iter().for_each(|key| edit.put(key, &kinds::Failed { errno: FsErrno::Io.number() }));
+        });
+        Err(FsErrno::Io.into())
+    }
+
+    /// A file was truncated to nothing, so it misses nothing any more.
+    pub(crate) fn emptied(&self, ino: u64) {
+        if self.unsynced.lock().remove(&ino) {
+            self.notes.remove::<kinds::Unsynced>((ino, 0));
+        }
+    }
+
     /// The handle that an earlier process has made for this open. The open is counted twice then, so one count ends.
     pub(crate) fn opened_earlier(&self, attr: &pb::Attr) -> Option<Opened> {
         let fh = Fh(request::is_repeated().then(request::id)??);
@@ -82,7 +109,10 @@ impl<M: MetaApi> Vfs<M> {
             // A message that the kernel shall drop misplaced appends may have died with the process.
             stale.extend((noted.appends && !noted.bypasses_pages).then_some(noted.ino));
         }
-        stale.extend(self.data.resume(found, parcel));
+        let damaged = self.data.resume(found, parcel);
+        stale.extend(damaged.iter().map(|(ino, _)| ino));
+        let unsynced = found.all::<kinds::Unsynced>().map(|((ino, _), _)| ino);
+        self.unsynced.lock().extend(unsynced.chain(damaged.iter().filter(|(_, is_new)| *is_new).map(|(ino, _)| *ino)));
         let files = found.all::<kinds::Handle>().filter_map(|((fh, _), _)| self.handles.file(Fh(fh)).ok());
         files.for_each(|handle| self.data.may_have_written(&handle.file));
         for ((fh, _), kinds::Dir { ino, keeps_atime, losses }) in found.all() {
@@ -124,6 +154,14 @@ impl<M: MetaApi> Vfs<M> {
     /// Begins the work that the earlier process has left. Call it when the parcel is gone and the kernel's cache is
     /// set, before the first request.
     pub fn go_on(self: &Arc<Self>, Resumed { stale, lost, closed, delegated }: Resumed) {
+        let mut unsynced = self.unsynced.lock();
+        unsynced.extend(&lost);
+        self.notes.edit(|edit| {
+            lost.iter().for_each(|ino| edit.put((*ino, 0), &kinds::Unsynced {}));
+            let oldest = (UNSYNCED_MAX..unsynced.len()).map_while(|_| unsynced.pop_first());
+            oldest.for_each(|ino| edit.remove::<kinds::Unsynced>((ino, 0)));
+        });
+        drop(unsynced);
         pushes::lost(self, &lost);
         self.kernel().inspect(|kernel| stale.iter().for_each(|ino| kernel.drop_inode(*ino)));
         self.data.save_inherited();

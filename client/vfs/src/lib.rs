@@ -59,6 +59,7 @@ use parking_lot::Mutex;
 use pushes::{Jobs, KernelCache};
 use room::Room;
 use shared_memory::SharedMemory;
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -117,6 +118,8 @@ pub struct Vfs<M: MetaApi> {
     pub(crate) neighbours: Arc<neighbours::Neighbours<M>>,
     pub config: VfsConfig,
     pub notes: Notes,
+    /// As `kinds::Unsynced`.
+    unsynced: Mutex<BTreeSet<u64>>,
     kernel: OnceLock<Box<dyn KernelCache>>,
     /// Messages to `pushes::run`.
     pub(crate) uses: mpsc::UnboundedSender<Use>,
@@ -142,6 +145,7 @@ impl<M: MetaApi> Vfs<M> {
             shared_memory: SharedMemory::default(),
             config,
             notes,
+            unsynced: Mutex::default(),
             kernel: OnceLock::new(),
             uses,
             uses_rx: Mutex::new(Some(uses_rx)),

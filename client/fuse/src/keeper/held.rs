@@ -51,20 +51,22 @@ impl Held {
         dirs.map(|(name, fd)| (OsStr::from_bytes(&name.as_bytes()[STAGE.len()..]).into(), fd.into())).collect()
     }
 
-    /// False: another process has this role. The lock ends when this process closes any descriptor of the notes.
+    /// False: another process is the keeper. The lock ends when this process closes any descriptor of the notes.
     pub fn lock(&self, role: Role) -> bool {
-        self.get(NOTES).is_some_and(|notes| fcntl(notes, FcntlArg::F_SETLK(&byte_of(role))).is_ok())
+        // The last server may not have ended yet.
+        let lock = byte_of(role, if matches!(role, Role::Server) { libc::F_RDLCK } else { libc::F_WRLCK });
+        self.get(NOTES).is_some_and(|notes| fcntl(notes, FcntlArg::F_SETLK(&lock)).is_ok())
     }
 
     /// Whether another process has this role.
     pub(super) fn is_locked(&self, role: Role) -> bool {
-        let mut lock = byte_of(role);
+        let mut lock = byte_of(role, libc::F_WRLCK);
         let is_known = self.get(NOTES).is_some_and(|notes| fcntl(notes, FcntlArg::F_GETLK(&mut lock)).is_ok());
         is_known && i32::from(lock.l_type) != libc::F_UNLCK
     }
 }
 
-fn byte_of(role: Role) -> libc::flock {
-    let (l_type, l_whence) = (libc::F_WRLCK as _, libc::SEEK_SET as _);
+fn byte_of(role: Role, mode: i32) -> libc::flock {
+    let (l_type, l_whence) = (mode as _, libc::SEEK_SET as _);
     libc::flock { l_type, l_whence, l_start: role as _, l_len: 1, l_pid: 0 }
 }

@@ -188,6 +188,10 @@ impl Keeper {
                 Kind::Done => self.result = Some(Ok(())),
                 // Otherwise it is the late answer to a step of a remount.
                 Kind::Failed if self.since.is_none() || self.server.is_ending => self.result = Some(Err(word.error())),
+                Kind::Lent => {
+                    drop(held);
+                    self.held.lock(Role::Keeper);
+                }
                 _ => {}
             }
         }

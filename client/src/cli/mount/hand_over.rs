@@ -101,7 +101,6 @@ impl Keeper {
         let mut word = Word::new(Kind::Serving);
         word.takes_over = takes_over && mounted.survives_death() && volume.layers().vfs.notes.are_on();
         word.device = mounted.device().map(|(major, minor)| vec![major, minor]).unwrap_or_default();
-        // The last process may still have the lock, in a thread that hangs. Then it is as good as ours.
         held.lock(Role::Server);
         self.channel.give(word, self.held.lock().insert(held)).map_err(gone)?;
         let (keeper, volume, threads) = (self.clone(), volume.clone(), mounted.threads.clone());

@@ -13,7 +13,8 @@ impl<M: MetaApi> Vfs<M> {
     /// As `flush`. EIO: a lock was lost, or operations that the mount had answered.
     pub async fn fsync(&self, fh: Fh) -> Result<(), ClientError> {
         reported_earlier()?;
-        self.flush(fh).await?;
+        let flushed = self.flush(fh).await;
+        flushed.and(self.take_unsynced(self.file(fh)?.ino))?;
         self.meta.barrier().await?;
         self.data.drain_stage(Some(self.file(fh)?.ino)).await?;
         Ok(self.file(fh)?.check_locks(self.meta.session())?)
@@ -25,7 +26,7 @@ impl<M: MetaApi> Vfs<M> {
         reported_earlier()?;
         let dir = self.handles.dir(fh)?;
         let ended = self.meta.barrier().await.and(self.data.drain_stage(Some(dir.ino)).await);
-        let losses = self.meta.losses();
+        let (ended, losses) = (ended.and(self.take_unsynced(dir.ino)), self.meta.losses());
         if dir.losses.swap(losses, Ordering::AcqRel) == losses {
             return ended;
         }

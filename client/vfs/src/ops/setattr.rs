@@ -99,6 +99,9 @@ impl<M: MetaApi> Vfs<M> {
         if let Some(stage) = self.data.busy_stage().filter(|_| resizes && attr.size == 0) {
             stage.emptied(ino);
         }
+        if resizes && attr.size == 0 {
+            self.emptied(ino);
+        }
         if resizes && lacks_fsetid {
             self.drop_set_id(&caller, &mut attr).await?;
         }
