@@ -98,7 +98,8 @@ fn the_notes_of_version_1_are_read_and_mean_the_same() {
 fn words_of_a_keeper() {
     let sent = |word: Word| {
         let ((ours, mut theirs), mut bytes) = (UnixStream::pair().expect("a socket"), Vec::new());
-        Channel(ours).say(word).and_then(|()| theirs.read_to_end(&mut bytes)).expect("is sent");
+        Channel(ours).say(word).expect("is sent");
+        theirs.read_to_end(&mut bytes).expect("reads");
         bytes
     };
     let valid = |random: &mut StdRng| {

@@ -9,6 +9,7 @@ use crate::log::{self, Edit, Flaw};
 use bytes::Bytes;
 use memmap2::{MmapMut, MmapOptions};
 use nix::fcntl::{FallocateFlags, fallocate};
+use nix::libc;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use std::fs::File;
 use std::io;
@@ -45,6 +46,13 @@ fn place(tip: u64) -> Result<(usize, usize), Flaw> {
 }
 
 pub(crate) fn new_file() -> io::Result<File> {
+    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
+    // SAFETY: the structure lives as long as the call.
+    unsafe { libc::getrlimit(libc::RLIMIT_FSIZE, &raw mut limit) };
+    // The kernel kills a process that exceeds it.
+    if limit.rlim_cur != libc::RLIM_INFINITY {
+        return Err(io::Error::other("the size of files is limited (ulimit -f)"));
+    }
     let file = File::from(memfd_create(c"holdfast-notes", MFdFlags::MFD_CLOEXEC)?);
     file.set_len(PARCEL_AT)?;
     file.write_all_at(&[&MAGIC[..], &VERSION.to_le_bytes()].concat(), 0)?;

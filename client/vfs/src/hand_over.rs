@@ -88,7 +88,7 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// EBADF, or the cluster does not answer.
-    pub(crate) async fn known_file(&self, fh: Fh) -> Result<Arc<FileHandle>, ClientError> {
+    pub async fn known_file(&self, fh: Fh) -> Result<Arc<FileHandle>, ClientError> {
         let handle = self.file(fh)?;
         if handle.is_inherited.load(Relaxed) {
             let asked = Box::pin(async { self.meta.query(&own_creds(), pb::GetattrQuery { ino: handle.ino }).await });

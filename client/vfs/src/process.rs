@@ -50,6 +50,11 @@ impl Status {
     }
 }
 
+/// Whether /proc has the numbers of this process's pid namespace.
+pub fn has_own_proc() -> bool {
+    fs::read_link("/proc/self").is_ok_and(|pid| pid.to_string_lossy() == std::process::id().to_string())
+}
+
 /// The words of a process's command line. Call it only where waiting does no harm: the process may hang.
 pub fn command_line(process: u32) -> io::Result<Vec<String>> {
     let text = fs::read(format!("/proc/{process}/cmdline"))?;

@@ -38,7 +38,10 @@ fn files_go_on(how: How) {
             mapping.bytes()[round * 5_000] = 7;
             log.write_all(b"line\n").expect("appends");
             // Only a process that stops passes its dirty data on.
-            (how == How::Kill).then(|| log.sync_all().expect("syncs"));
+            if how == How::Kill {
+                mapping.sync();
+                log.sync_all().expect("syncs");
+            }
             ready.send(()).expect("the test waits");
             told.recv().expect("the test goes on")
         }

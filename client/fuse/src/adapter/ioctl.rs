@@ -61,6 +61,12 @@ impl<M: MetaApi> Adapter<M> {
         let name = control::name_in(question).filter(|_| command == control::IOCTL_REMOVE).map(Bytes::copy_from_slice);
         let is_root = ino == self.view.map.root;
         let work = move |vfs: Arc<Vfs<M>>| async move {
+            // These need the size of a file. EBADF: it is a directory.
+            if [control::IOCTL_INFO, control::IOCTL_COMPACT, control::IOCTL_NEAR].contains(&command)
+                && let Some(error) = vfs.known_file(fh).await.err().filter(|error| *error != FsErrno::BadF.into())
+            {
+                return Err(error);
+            }
             match command {
                 control::IOCTL_INFO => Ok(control::answer(&vfs.info(caller, fh, offset).await?, offset)),
                 control::IOCTL_DAEMON => Ok(control::answer(&std::process::id().to_string(), offset)),

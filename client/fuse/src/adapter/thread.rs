@@ -1,7 +1,6 @@
 //! Thread: whether a thread has run since it got a reply, and the length of the kernel's clock ticks.
 
 use holdfast_vfs::process::{self, Status};
-use std::fs;
 use std::io::ErrorKind;
 use std::time::Duration;
 
@@ -21,8 +20,7 @@ pub struct Answered {
 
 /// Whether /proc shows all threads, under the numbers that the kernel gives for them.
 pub fn are_visible() -> bool {
-    let own = fs::read_link("/proc/self").is_ok_and(|pid| pid.to_string_lossy() == std::process::id().to_string());
-    own && Status::read(1).is_ok() && process::ran_ns(std::process::id()).is_some()
+    process::has_own_proc() && Status::read(1).is_ok() && process::ran_ns(std::process::id()).is_some()
 }
 
 /// One tick of the kernel's clock.

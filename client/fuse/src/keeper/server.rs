@@ -4,7 +4,7 @@ use super::channel::{Channel, Kind, Word};
 use super::held::Held;
 use crate::mount::process::is_alive;
 use holdfast_common::error::ClientError;
-use holdfast_vfs::process::Status;
+use holdfast_vfs::process::{Status, has_own_proc};
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -60,7 +60,7 @@ impl Server {
     }
 
     pub fn program_file(&self) -> Option<File> {
-        File::open(format!("/proc/{}/exe", self.child.id())).ok()
+        has_own_proc().then(|| File::open(format!("/proc/{}/exe", self.child.id())).ok())?
     }
 
     pub fn signal(&mut self, signal: Signal) {
@@ -76,14 +76,7 @@ impl Server {
 
     /// Some of its threads may be left.
     pub fn has_ended(&mut self) -> bool {
-        // /proc may be that of another pid namespace.
-        let id = self.child.id();
-        self.is_reaped() || (self.is_visible() && !is_alive(id))
-    }
-
-    fn is_visible(&self) -> bool {
-        let is_ours = |status: Status| status.field("PPid") == Some(&std::process::id().to_string());
-        Status::read(self.child.id()).is_ok_and(is_ours)
+        self.is_reaped() || (!is_alive(self.child.id()) && has_own_proc())
     }
 
     /// How it has ended. Waits so long for its last thread.
@@ -111,7 +104,7 @@ impl Server {
             let threads = std::fs::read_dir(&tasks).into_iter().flatten().flatten();
             let mut threads =
                 threads.filter_map(|thread| Status::read(thread.file_name().to_str()?.parse().ok()?).ok());
-            if self.is_visible() && threads.all(|thread| is_silent(&thread)) {
+            if has_own_proc() && threads.all(|thread| is_silent(&thread)) {
                 break;
             }
             if Instant::now() > deadline {

@@ -17,7 +17,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// The program must have this subcommand, with the arguments of `watch`, and then the keeper.
+/// The program must have this subcommand, with the arguments of `watch`.
 pub const NAME: &str = "mount-guard";
 /// Name of the process.
 const TITLE: &str = "holdfast-guard";
@@ -75,15 +75,7 @@ pub fn reap() {
 ///
 /// # Errors
 /// Failed: the kernel does not tell when the mount's process ends.
-pub fn watch(process: u32, device: u32, dir: &Path) -> Result<(), ClientError> {
-    watch_beside(None, process, device, dir)
-}
-
-/// The same for a process that has a keeper.
-///
-/// # Errors
-/// As `watch`.
-pub fn watch_beside(keeper: Option<u32>, process: u32, device: u32, dir: &Path) -> Result<(), ClientError> {
+pub fn watch(process: u32, device: u32, dir: &Path, keeper: u32) -> Result<(), ClientError> {
     let failed = |error: nix::Error| ClientError::Failed(format!("{NAME}: {error}"));
     // systemd and terminals send signals to the guard, too. It must outlive the mount's process.
     SigSet::all().thread_block().map_err(failed)?;
@@ -95,7 +87,7 @@ pub fn watch_beside(keeper: Option<u32>, process: u32, device: u32, dir: &Path) 
     }
     let died = Instant::now();
     while hangs(process) {
-        if died.elapsed() > GRACE && !keeper.is_some_and(is_alive) {
+        if died.elapsed() > GRACE && !is_alive(keeper) {
             end(device, dir);
             break;
         }

@@ -26,6 +26,7 @@ pub fn check(old_line: &Line, new_line: &Line) -> Result<(), ClientError> {
     if !are_same(&old_options, &new_options) {
         let (old, new) = (old_line.options(), new_line.options());
         let differing = old.iter().chain(new).filter(|option| old.contains(option) != new.contains(option));
+        let differing = differing.filter(|option| !["ro", "rw"].contains(&option.as_str()));
         let count = names.len();
         names.extend(differing.map(String::as_str));
         // Only their order has changed.

@@ -15,11 +15,11 @@ pub struct Args {
     device: u32,
     dir: PathBuf,
     /// Id of the mount's keeper
-    keeper: Option<u32>,
+    keeper: u32,
 }
 
 /// # Errors
 /// Failed: the kernel does not tell when the mount's process ends.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
-    guard::watch_beside(args.keeper, args.process, args.device, &args.dir).map(|()| ExitCode::SUCCESS)
+    guard::watch(args.process, args.device, &args.dir, args.keeper).map(|()| ExitCode::SUCCESS)
 }

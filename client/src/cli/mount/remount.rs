@@ -16,6 +16,7 @@ const UPDATE_FSTAB: &str = "update-fstab";
 
 #[derive(Debug, clap::Args)]
 #[command(
+    override_usage = "holdfast remount [OPTIONS] [META] DIR",
     mut_arg("places", |arg| arg.help("The mounted directory; before it the volume, if its addresses have changed")),
     mut_arg("background", |arg| arg.hide(true)),
     after_help = "Options that are not given stay as they are. Exit code 3: the mount is of version 0.2, and goes on."
