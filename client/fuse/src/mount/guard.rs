@@ -1,6 +1,7 @@
 //! The guard: a small process beside each mount. When the mount's process is killed, one of its threads may wait in the
 //! kernel for the mount itself, for ever (docs/internals/kernel.md). Nobody who uses the directory gets an answer
-//! then, and systemd does not even notice the death. The guard ends such a mount, and everything goes on as usual.
+//! then, and systemd does not even notice the death. The guard ends such a mount, unless its keeper lives: that starts
+//! a process which answers.
 
 use super::process::is_alive;
 use holdfast_common::error::ClientError;
@@ -43,6 +44,7 @@ pub fn start(device: (u32, u32), dir: &Path) -> Option<Guard> {
     // This name stays right when an upgrade replaces the program.
     let mut command = Command::new("/proc/self/exe");
     command.arg(NAME).arg(std::process::id().to_string()).arg(device.1.to_string()).arg(dir);
+    command.arg(std::os::unix::process::parent_id().to_string());
     command
         .env_clear()
         .current_dir("/")
@@ -73,7 +75,7 @@ pub fn reap() {
 ///
 /// # Errors
 /// Failed: the kernel does not tell when the mount's process ends.
-pub fn watch(process: u32, device: u32, dir: &Path) -> Result<(), ClientError> {
+pub fn watch(process: u32, device: u32, dir: &Path, keeper: u32) -> Result<(), ClientError> {
     let failed = |error: nix::Error| ClientError::Failed(format!("{NAME}: {error}"));
     // systemd and terminals send signals to the guard, too. It must outlive the mount's process.
     SigSet::all().thread_block().map_err(failed)?;
@@ -85,7 +87,7 @@ pub fn watch(process: u32, device: u32, dir: &Path) -> Result<(), ClientError> {
     }
     let died = Instant::now();
     while hangs(process) {
-        if died.elapsed() > GRACE {
+        if died.elapsed() > GRACE && !is_alive(keeper) {
             end(device, dir);
             break;
         }
