@@ -158,7 +158,8 @@ fn a_multipart_upload_outlasts_a_failed_part_and_is_aborted_after_a_refused_one(
     assert!(proxy.seen().iter().any(|seen| is_abort(&seen.method, &seen.target)));
     assert_eq!(on_disk(&server.bucket_dir(), "large"), None);
 
-    proxy.inject("PUT", "partNumber=2", Fault::Status(500), 1);
+    proxy.inject("PUT", "partNumber=2", Fault::Status(500), 3);
     target.export(&meta, "/", &[], 0);
+    assert_eq!(proxy.seen().iter().filter(|seen| seen.target.contains("?uploads")).count(), 2, "one for each export");
     assert!(on_disk(&server.bucket_dir(), "large") == Some(large()));
 }

@@ -1,6 +1,6 @@
 //! The HTTP connections below crate object_store, which does three things worse:
 //! - Bodies of puts are sent in pieces, so that their progress is seen.
-//! - A page of a listing that fails is asked for again. The crate would begin with the first page.
+//! - A page of a listing, or a part of an upload, is repeated if it fails. The crate would begin with the first one.
 //! - Replies are read before the crate drops their headers: Retry-After, with which a busy store asks for a pause, the
 //!   checksum in the reply to a put, which says what the store received, and `habits`.
 
@@ -62,7 +62,7 @@ pub fn sending<T>(body: Body, put: impl Future<Output = T>) -> impl Future<Outpu
 
 #[derive(Clone, Debug, Default)]
 pub struct Connector {
-    /// For the pages of listings.
+    /// For the pages of listings, and the parts of uploads.
     pub policy: RetryPolicy,
     pub habits: Arc<Habits>,
 }
@@ -91,10 +91,20 @@ struct Wire {
 #[async_trait]
 impl HttpService for Wire {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let (method, query) = (request.method().clone(), request.uri().query().unwrap_or_default().to_owned());
-        if method.as_str() == "PROPFIND" || query.contains("list-type=2") || query.contains("comp=list") {
+        let (method, query) = (request.method().as_str(), request.uri().query().unwrap_or_default());
+        if method == "PROPFIND" || query.contains("list-type=2") || query.contains("comp=list") {
             return self.page(request).await.map_err(known);
         }
+        if query.contains("partNumber=") || query.contains("blockid=") {
+            return self.part(request).await.map_err(known);
+        }
+        self.once(request).await
+    }
+}
+
+impl Wire {
+    async fn once(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let (method, query) = (request.method().clone(), request.uri().query().unwrap_or_default().to_owned());
         // A put to WebDAV also makes the directories above the object.
         let sent = SENT.try_with(Body::clone).ok().filter(|_| method.as_str() == "PUT");
         let response = match &sent {
@@ -123,9 +133,17 @@ impl HttpService for Wire {
         }
         Ok(response)
     }
-}
 
-impl Wire {
+    async fn part(&self, request: HttpRequest) -> Result<HttpResponse, ObjectError> {
+        let (place, len) = (request.uri().path().to_owned(), request.body().content_length() as u64);
+        let failed = |error: HttpError| {
+            let cause = std::error::Error::source(&error).and_then(|cause| cause.downcast_ref().cloned());
+            cause.unwrap_or_else(|| ObjectError::Unavailable(with_causes(&error)))
+        };
+        let once = || async { not_failed(self.once(request.clone()).await.map_err(failed)?).await };
+        self.own.policy.persist(None, ("put", &place), len, once).await
+    }
+
     async fn put(&self, request: HttpRequest, body: Body) -> Result<HttpResponse, HttpError> {
         let failed = |error: reqwest::Error| HttpError::new(HttpErrorKind::Request, error.without_url());
         let url = request.uri().to_string();
@@ -147,10 +165,7 @@ impl Wire {
     async fn page_once(&self, request: HttpRequest) -> Result<HttpResponse, ObjectError> {
         let failed = |error: HttpError| ObjectError::Unavailable(with_causes(&error));
         let response = not_busy(self.inner.execute(request).await.map_err(failed)?).await?;
-        let status = response.status();
-        if (status.is_server_error() && status.as_u16() != 501) || status.as_u16() == 408 {
-            return Err(ObjectError::Unavailable(format!("the store answers {status}{}", says(response).await)));
-        }
+        let (status, response) = (response.status(), not_failed(response).await?);
         let (head, body) = response.into_parts();
         let (progress, mut page) = (Progress::current(), BytesMut::new());
         let mut pieces = body.bytes_stream();
@@ -176,6 +191,15 @@ fn too_large(len: usize) -> ObjectError {
         "the store, or a proxy in front of it, takes no bodies of {len} bytes (413): raise its limit \
          (client_max_body_size of nginx), or make the volume with a smaller block size"
     ))
+}
+
+/// Err: another attempt may succeed.
+async fn not_failed(response: HttpResponse) -> Result<HttpResponse, ObjectError> {
+    let status = response.status();
+    if (status.is_server_error() && status.as_u16() != 501) || status.as_u16() == 408 {
+        return Err(ObjectError::Unavailable(format!("the store answers {status}{}", says(response).await)));
+    }
+    Ok(response)
 }
 
 /// Err: the store is busy. It may ask for a pause.

@@ -12,9 +12,7 @@ mod webdav;
 pub use mark::{Fingerprint, Fingerprinter, Mark};
 pub use place::Place;
 
-use super::retry::RetryPolicy;
-use super::settings::Settings;
-use super::wire::Connector;
+use super::open::settings_of;
 use super::{ObjectError, kinds};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -26,7 +24,6 @@ use holdfast_proto::pb;
 use mark::Seal;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Larger objects are written in parts, of at least this many bytes.
@@ -115,22 +112,17 @@ impl Buffers {
 /// # Errors
 /// `Usage`, if a setting is wrong.
 pub fn open(storage: &pb::Storage, volume: &[u8], buffers: Buffers) -> Result<Arc<dyn Target>, ClientError> {
-    // Refuses the same settings and URLs as for a volume.
-    super::open(storage, "", Arc::default())?;
-    let (mut settings, seal) = (Settings { storage, connector: Connector::default() }, Seal::new(volume));
-    let usual = RetryPolicy::default().deadline.as_millis() as u64;
-    settings.connector.policy.deadline = Duration::from_millis(settings.number("retry_deadline_ms", usual)?);
-    // The client for WebDAV would keep an empty name at the end of the URL.
-    let url = if storage.kind == "webdav" { storage.url.trim().trim_end_matches('/') } else { storage.url.trim() };
-    if storage.kind == "file" {
-        return Ok(Arc::new(directory::Directory::new(place::directory(url)?, !settings.flag("no_sync")?, seal)));
+    let mut storage = storage.clone();
+    if storage.kind == "webdav" {
+        // Its client would keep an empty name at the end of the URL.
+        storage.url = storage.url.trim().trim_end_matches('/').to_owned();
     }
-    let opened = match storage.kind.as_str() {
-        "webdav" => kinds::webdav(&settings, url)?,
-        "gs" => kinds::gs(&settings, url)?,
-        "azure" => kinds::azure(&settings, url)?,
-        _ => kinds::s3(&settings, url)?,
-    };
+    let ((settings, _), seal) = (settings_of(&storage)?, Seal::new(volume));
+    if storage.kind == "file" {
+        let top = place::directory(&storage.url)?;
+        return Ok(Arc::new(directory::Directory::new(top, !settings.flag("no_sync")?, seal)));
+    }
+    let opened = kinds::open(&settings)?;
     Ok(match storage.kind.as_str() {
         "webdav" => Arc::new(webdav::Webdav::new(&settings, opened, seal)?),
         _ => Arc::new(remote::Remote::new(&settings, opened, seal, buffers)?),

@@ -51,9 +51,7 @@ pub(super) fn decoded(path: &str) -> String {
 
 /// The directory that a URL names, without symbolic links and "..". Its last parts need not exist.
 pub(super) fn directory(url: &str) -> Result<PathBuf, ClientError> {
-    let path = Url::parse(url).map_or(Ok(PathBuf::from(url)), |url| url.to_file_path());
-    let path = path.map_err(|()| ClientError::Usage(format!("bucket {url:?} is no directory")))?;
-    Ok(path.components().fold(PathBuf::new(), |mut real, part| {
+    Ok(crate::object::open::directory(url)?.components().fold(PathBuf::new(), |mut real, part| {
         match part {
             Component::ParentDir => _ = real.pop(),
             _ => real.push(part),

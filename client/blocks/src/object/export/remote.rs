@@ -28,7 +28,7 @@ const PARTS_MAX: u64 = 10_000;
 /// Parts of one object that are sent at the same time.
 const PARTS_AT_ONCE: usize = 32;
 const UPLOAD_ATTEMPTS: u32 = 3;
-/// A store may take minutes to answer a large part, or to join the parts.
+/// A store may take minutes to join the parts.
 const ANSWER_MAX: Duration = Duration::from_secs(300);
 
 pub struct Remote {
@@ -75,7 +75,7 @@ impl Remote {
             is_azure: settings.storage.kind == "azure",
             storage_class: settings.get("storage_class").map(str::to_owned),
             policy: settings.connector.policy,
-            cleaner: Cleaner::new(settings.storage.secrets.values().cloned()),
+            cleaner: settings.cleaner(),
             seal,
             buffers,
         })
@@ -154,7 +154,8 @@ impl Remote {
             let put = sending(part.clone().into(), upload.put_part(part.into()));
             async move {
                 let _room = room;
-                self.watched(put, ANSWER_MAX).await
+                // `wire` watches and repeats each part.
+                put.await.map_err(|error| failure(&self.cleaner, &error))
             }
         };
         parts.try_for_each_concurrent(PARTS_AT_ONCE, send).boxed().await?;

@@ -52,7 +52,7 @@ pub struct Webdav {
 impl Webdav {
     pub fn new(settings: &Settings<'_>, opened: Opened, seal: Seal) -> Result<Webdav, ClientError> {
         let unusable = |error: &dyn std::error::Error| ClientError::Usage(format!("storage webdav: {error}"));
-        let url = settings.storage.url.trim().trim_end_matches('/');
+        let url = settings.url()?;
         let password = settings.any(&["password", "secret_access_key"]).unwrap_or_default();
         let http = reqwest::Client::builder().connect_timeout(CONNECT_MAX).https_only(url.starts_with("https:"));
         Ok(Webdav {
@@ -61,7 +61,7 @@ impl Webdav {
             url: Url::parse(url).map_err(|error| unusable(&error))?,
             user: settings.any(&["username", "user", "access_key_id"]).map(|user| (user.into(), password.into())),
             policy: settings.connector.policy,
-            cleaner: Cleaner::new(settings.storage.secrets.values().cloned()),
+            cleaner: settings.cleaner(),
             seal,
             folders: Mutex::default(),
             keeps_marks: AtomicBool::new(true),
