@@ -1,6 +1,7 @@
 //! `holdfast export`, mostly to a directory. tests/stores/export.rs has the other kinds of store.
 
 mod changes;
+mod imports;
 mod moment;
 mod refusals;
 

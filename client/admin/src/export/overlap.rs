@@ -1,4 +1,4 @@
-//! Keeps an export away from objects that volumes need.
+//! Keeps an export away from objects that volumes need: their own, their backups, and those that they have imported.
 
 use crate::backup::store::BACKUPS_PREFIX;
 use futures::TryStreamExt;
@@ -6,7 +6,7 @@ use holdfast_blocks::keys::{BLOCKS_PREFIX, BlockName, volume_prefix};
 use holdfast_blocks::object::ObjectError;
 use holdfast_blocks::object::export::{Place, Target};
 use holdfast_common::error::ClientError;
-use holdfast_proto::pb;
+use holdfast_proto::{FsErrno, pb};
 use holdfast_volume::layers::Layers;
 
 /// Refuses a target that overlaps a place which no export may write. Every target passes here before its first change.
@@ -40,6 +40,14 @@ async fn protected_places(layers: &Layers) -> Result<Vec<(String, Place)>, Clien
             let place = Place::of(&bucket, &prefix).ok();
             places.extend(place.map(|place| (format!("the {what} of the volume \"{name}\""), place)));
         }
+        let ask = pb::VolumeQuery { name: name.clone(), without_sessions: true };
+        let sources = match layers.meta.query_unbound(ask).await {
+            // The volume was destroyed meanwhile.
+            Err(ClientError::Refused(FsErrno::NoEnt)) => Vec::new(),
+            answer => answer?.reply.sources,
+        };
+        let imported = sources.iter().filter_map(|source| Place::of(&source.storage(None), "").ok());
+        places.extend(imported.map(|place| (format!("objects that the volume \"{name}\" has imported"), place)));
     }
     Ok(places)
 }

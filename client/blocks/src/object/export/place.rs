@@ -41,7 +41,11 @@ impl Place {
     /// Whether this place lies in the other one, or has it inside. A server has many names, so a place with the other's
     /// whole bucket and prefix counts as inside of it on any server.
     pub fn overlaps(&self, other: &Place) -> bool {
-        self.names.starts_with(&other.names) || (self.server == other.server && other.names.starts_with(&self.names))
+        let is_inside = self.names.starts_with(&other.names);
+        match self.server == other.server {
+            true => is_inside || other.names.starts_with(&self.names),
+            false => is_inside && !other.names.is_empty(),
+        }
     }
 }
 
