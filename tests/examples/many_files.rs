@@ -139,6 +139,7 @@ fn main() {
     bench.memory("with checkpoint and verify");
     if nodes > 1 {
         let id = bench.cluster.follower();
+        bench.cluster.kill(id);
         bench.cluster.wipe(id);
         row("an empty node has caught up", bench.start(id));
         bench.memory("with that");
