@@ -18,57 +18,95 @@ use std::path::Path;
 /// Where the first log begins in the shared memory.
 const LOG_AT: usize = 4096;
 
-/// One note of each kind, and no field with its default. All numbers follow from `n`.
-fn fill(notes: &Notes, n: u64) {
+fn fill_session(notes: &Notes, n: u64) {
     let (small, key, bytes) = (n as u32 | 1, (n, 2), Bytes::from_static(b"bytes"));
-    let (time, piece) = (Some(pb::TimeSpec { sec: 3, nsec: 4 }), pb::Piece { slice_id: n, ..Default::default() });
+    let time = Some(pb::TimeSpec { sec: 3, nsec: 4 });
     let opened = pb::OpenSessionReply { session: n, volume: 5, root: 6, read_only: true, path: "/d".into() };
     let (yes, list) = (true, vec![n, 7]);
     notes.edit(|edit| {
-        edit.put(ONLY, &kinds::Connection { major: 7, minor: small, offered: n, agreed: 8, device_major: 9, device_minor: 10 });
-        edit.put(ONLY, &kinds::Volume { uuid: bytes.clone(), opened, root: n });
+        edit.put(
+            ONLY,
+            &kinds::Connection { major: 7, minor: small, offered: n, agreed: 8, device_major: 9, device_minor: 10 },
+        );
+        edit.put(ONLY, &kinds::Volume { uuid: bytes, opened, root: n });
         edit.put(ONLY, &kinds::Session { id: n, key: 11 });
         edit.put(key, &kinds::Slot { seq: n, is_open: yes, request: 12, tag: 13 });
         edit.put(ONLY, &kinds::Owner { id: n });
-        edit.put(key, &kinds::Step { step: pb::Step { time, ..Default::default() }, changed: list.clone() });
+        edit.put(key, &kinds::Step { step: pb::Step { time, ..Default::default() }, changed: list });
         edit.put(ONLY, &kinds::Losses { count: n });
         edit.put(key, &kinds::Lost {});
         edit.put(key, &kinds::Unstored {});
         edit.put(ONLY, &kinds::SliceIds { unused: n });
-        edit.put(key, &kinds::File { is_dirty: yes, is_in_commit: yes, losses: n, errno: 5, is_untold: yes, by_death: 1 });
+        edit.put(
+            key,
+            &kinds::File { is_dirty: yes, is_in_commit: yes, losses: n, errno: 5, is_untold: yes, by_death: 1 },
+        );
         edit.put(key, &kinds::Unsynced {});
+    });
+}
+
+fn fill_handles(notes: &Notes, n: u64) {
+    let (small, key, bytes, yes, list) = (n as u32 | 1, (n, 2), Bytes::from_static(b"bytes"), true, vec![n, 7]);
+    notes.edit(|edit| {
         let (ino, uid, gid, losses, lock_session, attached_session, parent) = (n, 14, 15, 16, 17, 18, 19);
         let (writes, appends, bypasses_pages, is_shared_memory) = (yes, yes, yes, yes);
-        #[rustfmt::skip]
-        edit.put(key, &kinds::Handle {
-            ino, uid, gid, writes, appends, bypasses_pages, losses, lock_session, attached_session, is_shared_memory, parent,
-        });
+        edit.put(
+            key,
+            &kinds::Handle {
+                ino,
+                uid,
+                gid,
+                writes,
+                appends,
+                bypasses_pages,
+                losses,
+                lock_session,
+                attached_session,
+                is_shared_memory,
+                parent,
+            },
+        );
         edit.put(key, &kinds::Dir { ino, keeps_atime: yes, losses });
         edit.put(key, &kinds::Internal { text: Some(bytes.clone()) });
-        edit.put(key, &kinds::LockOwner { handles: list.clone(), waits: vec![20], flock: Some(2), is_closed: yes });
+        edit.put(key, &kinds::LockOwner { handles: list, waits: vec![20], flock: Some(2), is_closed: yes });
         edit.put(key, &kinds::Delegation { delegation: pb::Delegation { since: n, locks: Vec::new() } });
         edit.put(key, &kinds::Orphan { is_limited: yes });
         edit.put(key, &kinds::Permit { is_source: yes, used_by: n });
         edit.put(ONLY, &kinds::Parcel { len: n });
-        edit.put(key, &kinds::Answer { reply: Some(bytes.clone()) });
+        edit.put(key, &kinds::Answer { reply: Some(bytes) });
         edit.put(key, &kinds::Appended { len: n });
         edit.put(key, &kinds::Failed { errno: small });
         edit.put(key, &kinds::Tries { deaths: small, is_running: yes });
-        let (size, version, quota, creds) = (n, 21, 22, Some(pb::Creds { uid, gid, groups: Vec::new() }));
+    });
+}
+
+fn fill_parcel(notes: &Notes, n: u64) {
+    let (key, bytes, yes, list) = ((n, 2), Bytes::from_static(b"bytes"), true, vec![n, 7]);
+    let (time, piece) = (Some(pb::TimeSpec { sec: 3, nsec: 4 }), pb::Piece { slice_id: n, ..Default::default() });
+    notes.edit(|edit| {
+        let (size, version, quota, creds) = (n, 21, 22, Some(pb::Creds { uid: 14, gid: 15, groups: Vec::new() }));
         let (kill_priv, has_staged, shown, atime, mtime, in_commit) = (yes, yes, time, time, time, list);
-        edit.put(key, &kinds::DirtyFile { size, version, quota, kill_priv, has_staged, shown, creds, atime, mtime, in_commit });
-        let blocks = vec![kinds::DirtyBlock { bytes: bytes.clone(), len: 23, crc32c: 24, is_open: yes, is_inline: yes }];
+        edit.put(
+            key,
+            &kinds::DirtyFile { size, version, quota, kill_priv, has_staged, shown, creds, atime, mtime, in_commit },
+        );
+        let blocks =
+            vec![kinds::DirtyBlock { bytes: bytes.clone(), len: 23, crc32c: 24, is_open: yes, is_inline: yes }];
         let (slice_id, chunk, chunk_offset, len, appended, sealed) = (n, 25, 26, 27, yes, yes);
         let (doubt, shared) = (Some(28), Some(piece));
-        edit.put(key, &kinds::DirtySlice { slice_id, chunk, chunk_offset, len, appended, sealed, doubt, shared, blocks });
+        edit.put(
+            key,
+            &kinds::DirtySlice { slice_id, chunk, chunk_offset, len, appended, sealed, doubt, shared, blocks },
+        );
         edit.put(key, &kinds::Block { len, bytes: bytes.clone(), tail: bytes.slice(1..) });
         edit.put(key, &kinds::Request { bytes });
     });
 }
 
+/// One note of each kind, and no field with its default. All numbers follow from `n`.
 fn filled(n: u64) -> Notes {
     let notes = Notes::create().expect("memory");
-    fill(&notes, n);
+    [fill_session, fill_handles, fill_parcel].iter().for_each(|fill| fill(&notes, n));
     notes
 }
 

@@ -53,7 +53,8 @@ prepare_postgres() {
   install -d -o postgres -m 700 "$dir/pg" &&
     as_postgres initdb -D "$dir/pg" --data-checksums --auth=trust --no-locale -E UTF8 >/dev/null &&
     printf 'shared_buffers = 8MB\ncheckpoint_timeout = 30s\n' >>"$dir/pg/postgresql.conf" &&
-    pg_start && as_postgres pgbench -i -q -s 1 2>/dev/null && as_postgres psql -qc 'CREATE EXTENSION amcheck' -c CHECKPOINT
+    pg_start && as_postgres pgbench -i -q -s 1 2>/dev/null &&
+    as_postgres psql -qc 'CREATE EXTENSION amcheck' -c CHECKPOINT
 }
 
 # An EIO makes PostgreSQL recover. If the next one hits the recovery, it ends, and its service would start it again.
@@ -78,7 +79,8 @@ postgres_is_whole() {
     FROM pgbench_accounts) AND sum(delta) = (SELECT sum(bbalance) FROM pgbench_branches) FROM pgbench_history')
   say "pgbench: $acked acknowledged, $found found, interrupted $broken times"
   [ "$sums" = t ] && [ "$found" -ge "$acked" ] && [ "$found" -le $((acked + clients * broken)) ] &&
-    as_postgres pg_amcheck --heapallindexed postgres && pg_stop && as_postgres pg_checksums -D "$dir/pg" --check >/dev/null
+    as_postgres pg_amcheck --heapallindexed postgres && pg_stop &&
+    as_postgres pg_checksums -D "$dir/pg" --check >/dev/null
 }
 
 # fsx hardly syncs. It may fail only if the mount has said that data of its file has died.
@@ -87,13 +89,15 @@ run_fsx() {
   while goes_on; do
     seed=$((seed + 1))
     "$tools/bin/fsx" -P "$work" -S "$seed" -N 2000 "$dir/fsx$seed" ||
-      { [ "$how" = kill ] && grep "has died with the last process.* ino=$(stat -c %i "$dir/fsx$seed")$" "$log"; } || return
+      { [ "$how" = kill ] && grep "data has died.* ino=$(stat -c %i "$dir/fsx$seed")$" "$log"; } || return
     rm "$dir/fsx$seed"
   done
 }
 
 # A build that reports no error makes the same files as on a local disk.
-build() { for source in "$root"/tests/{src/shim,realwork/mmap}.c; do cc -O1 -c -o "$1/${source##*/}.o" "$source" || return; done; }
+build() {
+  for source in "$root"/tests/{src/shim,realwork/mmap}.c; do cc -c -o "$1/${source##*/}.o" "$source" || return; done
+}
 run_build() {
   mkdir "$top/build" && build "$top/build" || return
   while goes_on; do
@@ -104,14 +108,17 @@ run_build() {
   done
 }
 
-# The caches fill at first. So the last third is compared with the one before it.
+# The caches fill at first. So the last third is compared with the time before it.
 does_not_grow() {
   awk '{for (i = 1; i <= 5; i++) at[NR, i] = $i} END {
     split("server KiB,server descriptors,keeper KiB,keeper descriptors,notes KiB", names, ",")
     split("65536 16 512 0 1024", slack, " ")
     for (i = 1; i <= 5; i++) {
       early = late = 0
-      for (n = 1; n <= NR; n++) if (3 * n > 2 * NR) { if (at[n, i] > late) late = at[n, i] } else if (at[n, i] > early) early = at[n, i]
+      for (n = 1; n <= NR; n++) {
+        if (3 * n > 2 * NR && at[n, i] > late) late = at[n, i]
+        if (3 * n <= 2 * NR && at[n, i] > early) early = at[n, i]
+      }
       printf "%s: at most %d, and %d in the last third\n", names[i], early, late
       grows += late > early + slack[i]
     }

@@ -34,7 +34,7 @@ pub struct Watchers {
     streams: Vec<UnixStream>,
 }
 
-/// Listens on the abstract socket `holdfast/KIND/MAJOR:MINOR`. Waits a moment if the last mount with this device has it.
+/// Listens on the abstract socket `holdfast/KIND/MAJOR:MINOR`. Waits a moment if an earlier mount still has it.
 pub(crate) fn bind(kind: &str, device: (u32, u32)) -> io::Result<UnixListener> {
     let bind = || {
         let listener = UnixListener::bind_addr(&address(kind, device)?)?;

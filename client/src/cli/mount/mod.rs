@@ -1,5 +1,5 @@
 //! `holdfast mount`: mounts a volume, and ends when it is unmounted and all data is uploaded. The process that was
-//! started becomes the mount's keeper, and its child serves (`serve`). `background` starts the keeper in the background.
+//! started becomes the mount's keeper, and its child serves (`serve`). `background` starts it in the background.
 
 mod background;
 mod fixed;

@@ -246,7 +246,8 @@ impl Server {
             layers.go_on(inherited)
         })?;
         crash_point(Point::TakeOverServed);
-        tracing::info!(dir = %self.plan.dir.display(), meta = %self.plan.meta, version = holdfast_proto::version::BUILD, "taken over");
+        let version = holdfast_proto::version::BUILD;
+        tracing::info!(dir = %self.plan.dir.display(), meta = %self.plan.meta, version, "taken over");
         Ok((Volume::taken_over(layers), mounted))
     }
 }

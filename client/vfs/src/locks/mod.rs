@@ -236,8 +236,8 @@ impl Locks {
         drops > 0 || now != begun
     }
 
-    /// A new number to wait under. In a mount it is that of the request, which so keeps its place in the cluster's queue
-    /// if it comes again in the next process.
+    /// A new number to wait under. In a mount it is that of the request. So the request keeps its place in the
+    /// cluster's queue if it comes again in the next process.
     pub fn wait(&self) -> Waiting<'_> {
         let number = request::id().unwrap_or_else(|| self.next_wait.fetch_add(1, Ordering::Relaxed) + 1);
         let (sender, state) = watch::channel(WaitState::Waits);
