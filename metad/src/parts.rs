@@ -83,7 +83,7 @@ impl Parts {
             session_rate: SessionRate::default(),
             audit: audit.clone(),
         };
-        let verifier = Arc::new(Verifier::new(node.clone(), room.clone(), config.memory));
+        let verifier = Arc::new(Verifier::new(node.clone()).within(room.clone(), config.memory));
         let addr = config.advertise.clone();
         let upkeep = UpkeepService {
             owners: owners.clone(),

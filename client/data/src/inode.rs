@@ -28,7 +28,8 @@ const ADDED_BYTES_MAX: usize = 1 << 20;
 
 /// Memory of a slice in a list.
 pub fn bytes_of(slice: &pb::Piece) -> usize {
-    size_of::<pb::Piece>() + 4 * slice.block_crc32c.len() + slice.data.len()
+    let origin = slice.origin.as_ref().map_or(0, |origin| size_of::<pb::Origin>() + origin.text_bytes());
+    size_of::<pb::Piece>() + 4 * slice.block_crc32c.len() + slice.data.len() + origin
 }
 
 pub struct Inode {

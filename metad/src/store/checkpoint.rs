@@ -4,6 +4,9 @@
 //!   head   "HFCKPT01" if plain, "HFCKPT02" if compressed | index u64 LE | meta: opaque, raft's
 //! ```
 
+pub use super::released::write_checkpoint as write;
+pub use super::run::write_back;
+
 use super::blocks::damaged;
 use super::run::{self, Format};
 use bytes::{Buf, Bytes};
@@ -37,7 +40,7 @@ pub type Pair = (Bytes, Bytes);
 ///
 /// # Errors
 /// The disk failed, or `pairs` did.
-pub fn write(
+pub fn write_as(
     path: &Path,
     head: &Head,
     format: Format,
@@ -143,7 +146,7 @@ mod tests {
 
     fn written(dir: &Path, format: Format, pairs: &BTreeMap<Bytes, Bytes>) -> PathBuf {
         let path = dir.join("c");
-        let len = write(&path, &head(), format, pairs.clone().into_iter().map(Ok), |_| {}).expect("writes");
+        let len = write_as(&path, &head(), format, pairs.clone().into_iter().map(Ok), |_| {}).expect("writes");
         assert_eq!(std::fs::metadata(&path).expect("is there").len(), len);
         path
     }
@@ -196,7 +199,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("temp dir");
         let path = dir.path().join("c");
         let twice = [("b", "1"), ("b", "2")].map(|(key, value)| Ok((Bytes::from(key), Bytes::from(value))));
-        write(&path, &head(), Format::Compressed, twice.into_iter(), |_| {}).expect("writes");
+        write_as(&path, &head(), Format::Compressed, twice.into_iter(), |_| {}).expect("writes");
         assert!(verify(&File::open(&path).expect("opens")).is_err());
     }
 
@@ -205,7 +208,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("temp dir");
         let path = dir.path().join("c");
         let failing = std::iter::once(Err(damaged("the source")));
-        assert!(write(&path, &head(), Format::Compressed, failing, |_| {}).is_err());
+        assert!(write_as(&path, &head(), Format::Compressed, failing, |_| {}).is_err());
         assert!(verify(&File::open(&path).expect("opens")).is_err());
     }
 }

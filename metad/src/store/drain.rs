@@ -8,6 +8,8 @@
 //! 3. The index is written and sled is flushed.
 //! 4. The journal is kept for the next checkpoint.
 
+pub use super::released::run_drain as run;
+
 use super::image_dir::{BATCH_PAIRS, ImageDir};
 use super::journal::{self, Span};
 use super::run::Format;
@@ -44,7 +46,7 @@ impl Failpoint {
 ///
 /// # Errors
 /// The disk failed. The image may be incomplete, and the store must stop.
-pub fn run(
+pub fn run_counted(
     dir: &ImageDir,
     to_index: u64,
     generation: &Memtable,
@@ -54,7 +56,7 @@ pub fn run(
     failpoint.step("write the journal")?;
     let span = Span { from_index: dir.image.index()?, to_index };
     let format = Format::of(&Layered { upper: generation.changes(), lower: &*dir.image })?;
-    journal::write(&dir.path(), span, format, generation.changes())?;
+    journal::write_as(&dir.path(), span, format, generation.changes())?;
     let mut pairs = generation.changes().iter().map(|(key, value)| (&key[..], value.as_deref())).peekable();
     let mut batches_count = 0;
     while pairs.peek().is_some() {

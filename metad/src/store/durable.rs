@@ -138,7 +138,7 @@ impl DurableStore {
         let layers = Layers::at(index, image);
         let shared = Arc::new(Shared {
             dir: dir.to_path_buf(),
-            checkpoints: CheckpointDir::open(&checkpoint_dir_of(dir))?,
+            checkpoints: CheckpointDir::open_with_journals(&checkpoint_dir_of(dir))?,
             writing: Mutex::default(),
             failpoint: Failpoint::after(options.stop_after),
             options,
@@ -318,7 +318,7 @@ impl Shared {
         };
         let index = generation.index;
         self.undos().iter().for_each(|undo| undo.save(&gate.image, generation.table.changes()));
-        self.poisoning(drain::run(gate, index, &generation.table, &generation.written, &self.failpoint))?;
+        self.poisoning(drain::run_counted(gate, index, &generation.table, &generation.written, &self.failpoint))?;
         // Dropped only after the lock is released, because freeing such a large tree takes time.
         let released = self.layers.write().frozen.take();
         self.image_index.store(index, Ordering::Release);

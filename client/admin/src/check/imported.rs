@@ -9,7 +9,7 @@ use holdfast_blocks::object::source::{Entry, Source};
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::{FsErrno, pb};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, hash_map};
 use std::sync::Arc;
 
 const LOOKS_MAX: usize = 64;
@@ -46,9 +46,8 @@ impl ImportCheck {
         for (piece, origin) in pieces.iter().filter_map(|piece| Some((piece, piece.slice.as_ref()?.origin.as_deref()?)))
         {
             objects.entry((origin.source, &origin.key)).or_default().push((piece, origin));
-            if !self.sources.contains_key(&origin.source) {
-                let opened = open(volume, origin.source).await?;
-                self.sources.insert(origin.source, opened);
+            if let hash_map::Entry::Vacant(unopened) = self.sources.entry(origin.source) {
+                unopened.insert(open(volume, origin.source).await?);
             }
         }
         *objects_count += objects.len() as u64;

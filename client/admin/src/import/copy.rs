@@ -238,7 +238,7 @@ impl Copying<'_> {
             self.operator.tell(&format!("not copied, inode {}: {error}", piece.key.unwrap_or_default().ino));
             Ok(())
         };
-        stream::iter(group.chunks(1)).map(Ok).try_for_each_concurrent(COPIES_MAX, |one| alone(one)).await
+        stream::iter(group.chunks(1)).map(Ok).try_for_each_concurrent(COPIES_MAX, &alone).await
     }
 
     async fn copy_in(&self, group: &[Twins]) -> Result<(), ClientError> {

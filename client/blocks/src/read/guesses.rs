@@ -74,6 +74,11 @@ impl Guesses {
         Arc::new(Guesses { blocks, parts, began: Instant::now(), state, to_disk, stop })
     }
 
+    /// Guesses of imported blocks need the origins of their pieces.
+    pub fn note(&self, pieces: &[holdfast_proto::pb::Piece], block_bytes: u32) {
+        self.blocks.store.imports.note(pieces, block_bytes);
+    }
+
     /// Begins to fetch a range of a block, unless it is here or on its way. False: the budget has no room.
     pub fn begin(self: &Arc<Self>, block: Block, range: Range<u32>, manner: Manner, bet: Bet) -> bool {
         let (mut state, now) = (self.state.lock(), self.began.elapsed());

@@ -154,6 +154,7 @@ impl<M: MetaApi> Guesser<M> {
         let (mut reply, block_bytes) = (answer.reply, self.config.block_bytes);
         let attr = reply.attr.filter(|_| reply.end > from)?;
         self.config.crypt_inline(&mut reply.slices);
+        self.guesses.note(&reply.slices, block_bytes);
         let bytes = size_of::<List>() + reply.slices.iter().map(crate::inode::bytes_of).sum::<usize>();
         let (map, mut spans) = (SliceMap::new(from..reply.end, reply.slices, block_bytes).ok()?, Vec::new());
         map.pieces(from..reply.end.min(to).min(attr.size).max(from), block_bytes, &mut spans);

@@ -65,7 +65,7 @@ impl<M: MetaApi> Data<M> {
             return Manner::Whole;
         }
         let (ino, version) = (file.ino, file.inode.state.lock().own_since);
-        let fetch_time = self.blocks.store.bucket.objects().read_time(self.config.block_bytes.into());
+        let fetch_time = self.blocks.store.read_time(self.config.block_bytes.into());
         let (about, outcome) = (File { ino, dir: file.dir, size, version }, self.guesser.guesses.outcome(ino));
         let advice = {
             let mut planner = self.planner.lock();

@@ -262,7 +262,7 @@ mod tests {
         }
         fs::hard_link(dir.path().join("c"), dir.path().join("a/again")).expect("links");
         for threads in [1, 4] {
-            let total = total(dir.path(), 2, 2, threads, &ProgressBar::hidden()).expect("counts");
+            let total = total(dir.path(), (2, 2), threads, false, &ProgressBar::hidden()).expect("counts");
             assert_eq!((total.files, total.dirs, total.bytes), (4, 3, 3_510));
             let names: Vec<_> = total.parts.iter().map(|part| part.path.file_name().expect("a name")).collect();
             assert_eq!(names, ["a", "c"]);

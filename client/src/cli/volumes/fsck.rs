@@ -180,7 +180,8 @@ mod tests {
     #[test]
     fn a_damaged_object_is_told_of_with_the_bytes_of_the_files_that_show_it() {
         let shown = BTreeMap::from([(3, vec![Some(10..=19)]), (4, vec![None])]);
-        let damages = Damages::from([("chunks/x".to_owned(), Damage { why: "it is missing".into(), shown })]);
+        let damages =
+            Damages::from([("chunks/x".to_owned(), Damage { why: "it is missing".into(), remedy: None, shown })]);
         let paths = BTreeMap::from([(3, vec!["/d/f".to_owned(), "/g".to_owned()])]);
         let report = Report { damages, paths, ..Report::default() };
         let text = lines(&report, false).join("\n");

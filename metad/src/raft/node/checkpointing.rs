@@ -4,7 +4,7 @@
 //! After a checkpoint, the log before the one before it is purged, because the new one may turn out to be damaged.
 
 use super::RaftNode;
-use super::due::OnDisk;
+use super::due::{Due, OnDisk};
 use crate::error::MetadError;
 use crate::raft::state::state_machine::{Fresh, NodeStore, checkpoint_head};
 use crate::raft::wal::log_store::LogStore;
@@ -43,15 +43,25 @@ impl RaftNode {
 
     /// # Errors
     /// The disk cannot be read.
+    pub fn is_checkpoint_due(&self, log_bytes_min: u64) -> Result<bool, StoreError> {
+        Ok(self.look_at_disk(log_bytes_min)?.due() == Some(Due::Checkpoint))
+    }
+
+    /// # Errors
+    /// The disk cannot be read.
     pub fn on_disk(&self, log_bytes_min: u64) -> Result<OnDisk, MetadError> {
+        self.look_at_disk(log_bytes_min).map_err(unreadable(&self.store))
+    }
+
+    fn look_at_disk(&self, log_bytes_min: u64) -> Result<OnDisk, StoreError> {
         // Read first, because a drain keeps its journal before it raises this index.
         let image_index = self.store.image_index();
-        let (newest, chain) = self.store.chain().map_err(unreadable(&self.store))?;
+        let (newest, chain) = self.store.chain()?;
         let (checkpoint_index, checkpoint_bytes) = newest.map_or((0, 0), |newest| (newest.index, newest.bytes));
         let grown_at_last = self.checkpoints.grown_at_last.load(Ordering::Relaxed);
         Ok(OnDisk {
             log_bytes_min,
-            has_feature: self.store.view(Format::of).map_err(unreadable(&self.store))? == Format::Compressed,
+            has_feature: self.store.view(Format::of)? == Format::Compressed,
             checkpoint_bytes,
             journals_count: chain.journals.len(),
             journals_bytes: chain.bytes(),
@@ -138,7 +148,7 @@ impl RaftNode {
         if self.metrics.borrow_watched().snapshot.is_some_and(|id| id.index >= index) {
             return Ok(());
         }
-        self.checkpoints.fresh.set(fresh);
+        self.checkpoints.fresh.offer(fresh);
         self.raft.trigger().snapshot().await.map_err(|error| MetadError::Raft(error.to_string()))?;
         self.wait_adopted(index).await
     }

@@ -66,7 +66,11 @@ pub enum Fresh {
 pub struct FreshCheckpoint(Arc<Mutex<Option<Fresh>>>);
 
 impl FreshCheckpoint {
-    pub fn set(&self, fresh: Fresh) {
+    pub fn set(&self, index: u64) {
+        self.offer(Fresh::Checkpoint(index));
+    }
+
+    pub fn offer(&self, fresh: Fresh) {
         *self.0.lock() = Some(fresh);
     }
 }

@@ -46,7 +46,7 @@ impl UpkeepService {
             Status::failed_precondition(format!("this node does not lead: {error}; {}", self.node.leader_addr()))
         })?;
         let at = self.node.facts().applied;
-        self.verifier.still(at, turn, Arc::default(), look).await
+        self.verifier.still_sorting(at, turn, Arc::default(), look).await
     }
 
     /// The number of problems of one volume and the cluster, and the repair plan for the first ones.

@@ -31,14 +31,19 @@ pub type Progress = ReceiverStream<Told>;
 
 pub struct Verifier {
     node: Arc<RaftNode>,
-    room: Arc<DiskRoom>,
+    room: Option<Arc<DiskRoom>>,
     memory: Memory,
     turn: Arc<Semaphore>,
 }
 
 impl Verifier {
-    pub fn new(node: Arc<RaftNode>, room: Arc<DiskRoom>, memory: Memory) -> Verifier {
-        Verifier { node, room, memory, turn: Arc::new(Semaphore::new(1)) }
+    pub fn new(node: Arc<RaftNode>) -> Verifier {
+        Verifier { node, room: None, memory: Memory::default(), turn: Arc::new(Semaphore::new(1)) }
+    }
+
+    /// It sorts with its share of `memory`, and gives up when the disk is low on space.
+    pub fn within(self, room: Arc<DiskRoom>, memory: Memory) -> Verifier {
+        Verifier { room: Some(room), memory, ..self }
     }
 
     /// Reads and checks the whole state. Stops early if the caller is gone.
@@ -48,7 +53,7 @@ impl Verifier {
     pub async fn verify(&self, at: u64) -> Result<pb::VerifyReply, Status> {
         let id = self.node.id;
         let verify = move |view: &dyn KvRead, scratch: &dyn Scratch| report(id, view, scratch, None);
-        Ok(self.still(at, self.turn()?, Arc::default(), verify).await?.0)
+        Ok(self.still_sorting(at, self.turn()?, Arc::default(), verify).await?.0)
     }
 
     /// Holds the state at the client's first step, and checks it at the second. Ends when the client is gone.
@@ -97,7 +102,7 @@ impl Verifier {
             }
         };
         tokio::select! {
-            done = self.still(at, turn, reading.clone(), verify) => Ok(done?.0),
+            done = self.still_sorting(at, turn, reading.clone(), verify) => Ok(done?.0),
             Err::<Infallible, Status>(status) = talk => Err(status),
         }
     }
@@ -120,13 +125,26 @@ impl Verifier {
         &self,
         at: u64,
         turn: Turn,
+        look: impl FnOnce(&dyn KvRead) -> Result<R, StoreError> + Send + 'static,
+    ) -> Result<(R, Turn), Status> {
+        self.still_sorting(at, turn, Arc::default(), |view, _| look(view)).await
+    }
+
+    /// As `still`, for a reader that sorts on the disk and shows its progress.
+    ///
+    /// # Errors
+    /// Internal: the store failed.
+    pub async fn still_sorting<R: Send + 'static>(
+        &self,
+        at: u64,
+        turn: Turn,
         reading: Arc<Reading>,
         look: impl FnOnce(&dyn KvRead, &dyn Scratch) -> Result<R, StoreError> + Send + 'static,
     ) -> Result<(R, Turn), Status> {
         let _caller = Caller(reading.clone());
         let (node, room, sort_bytes) = (self.node.clone(), self.room.clone(), self.memory.sort_bytes());
         let work = crate::blocking::spawn(move || {
-            let has_room = || !room.is_tight();
+            let has_room = || room.as_ref().is_none_or(|room| !room.is_tight());
             let scratch = ScratchFile::new(node.store().scratch_dir(), sort_bytes, &has_room);
             let seen = node.store().still(at, AT_WAIT, |view| look(&Watched { view, reading: &reading }, &scratch))?;
             if reading.check().is_err() {

@@ -56,7 +56,7 @@ fn no_imported_slice_is_ever_listed_as_deleted_and_its_source_counts_what_is_sho
     assert_eq!(shown_bytes(&fs), CHUNK + 80 + 1000);
     assert_eq!(set_source(&mut fs, true), Err(FsErrno::Busy));
     fs.check();
-    [file, copy].into_iter().for_each(|ino| drop(fs.truncate(ino, 0).expect("cuts")));
+    [file, copy].into_iter().for_each(|ino| _ = fs.truncate(ino, 0).expect("cuts"));
     assert_eq!((shown_bytes(&fs), fs.deleted_slices().len()), (0, 1), "only the written slice");
     assert_eq!(set_source(&mut fs, true), Ok(()));
     let late = object(&fs, "late", 1);
