@@ -7,5 +7,6 @@ use std::process::ExitCode;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 pub fn main() -> ExitCode {
-    holdfast::cli::main(std::env::args_os().collect())
+    let args: Vec<_> = std::env::args_os().collect();
+    holdfast_csi::stand_in::run(&args).unwrap_or_else(|| holdfast::cli::main(args))
 }

@@ -9,6 +9,7 @@ use holdfast::cli::csi::spec::node_client::NodeClient;
 use holdfast::cli::csi::spec::volume_capability::{AccessMode, AccessType, MountVolume, access_mode::Mode};
 use holdfast::cli::csi::spec::*;
 use holdfast_tests::files::{object_count, write_alone};
+use holdfast_tests::locker::Locker;
 use holdfast_tests::mount::{Mount, is_mounted};
 use holdfast_tests::process::{self, Leftover, wait_for};
 use holdfast_tests::shared;
@@ -16,10 +17,12 @@ use holdfast_tests::tls::make_certificates;
 use nix::sys::statvfs::statvfs;
 use std::fs;
 use std::future::Future;
+use std::io;
 use std::mem::ManuallyDrop;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
+use std::sync::mpsc::Receiver;
 use std::time::Duration;
 use tonic::transport::{Channel, Endpoint};
 
@@ -54,8 +57,38 @@ impl Driver {
     }
 
     fn start_node(&mut self, meta: &str) {
+        self.start_node_with(&[meta]);
+    }
+
+    fn start_node_with(&mut self, args: &[&str]) {
         let kubelet = self.dir.to_str().unwrap();
-        self.node = Some(start(&["node", meta, "--node-name", "n1", "--kubelet-dir", kubelet]));
+        self.node = Some(start(&[&["node", "--node-name", "n1", "--kubelet-dir", kubelet], args].concat()));
+    }
+
+    fn kill_node(&mut self) {
+        let mut node = self.node.take().unwrap();
+        node.kill().and_then(|()| node.wait()).expect("ends");
+    }
+
+    fn start_mounts(&self) -> Child {
+        start(&["mounts", "--kubelet-dir", self.dir.to_str().unwrap()])
+    }
+
+    /// As the end of its container, once the driver holds the mount.
+    fn kill_mounts(&mut self) {
+        let files = format!("/proc/{}/fd", self.node.as_ref().unwrap().id());
+        let is_fuse = |file: fs::DirEntry| fs::read_link(file.path()).is_ok_and(|to| to == Path::new("/dev/fuse"));
+        wait_for("a spare", || fs::read_dir(&files).expect("lists").flatten().any(is_fuse).then_some(()));
+        let keeper = self.mount_keeper();
+        self.mounts.kill().and_then(|()| self.mounts.wait()).expect("ends");
+        process::signal(keeper, libc::SIGKILL);
+    }
+
+    /// The process that was started for the only mount.
+    fn mount_keeper(&self) -> u32 {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.mount().pid().expect("a process")));
+        let status = status.expect("reads");
+        status.lines().find_map(|line| line.strip_prefix("PPid:\t")?.parse().ok()).expect("a parent")
     }
 
     /// Kills the controller, and starts another one.
@@ -139,7 +172,7 @@ impl Driver {
     fn restart_mounts(&mut self) {
         process::signal(self.mounts.id(), libc::SIGTERM);
         self.mounts.wait().expect("ends");
-        self.mounts = start(&["mounts", "--kubelet-dir", self.dir.to_str().unwrap()]);
+        self.mounts = self.start_mounts();
     }
 
     fn unpublish(&self, volume: &str, target: &Path) {
@@ -174,7 +207,8 @@ impl Driver {
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        // The mounts are processes of their own, and end with their keeper's signal.
+        // The mounts are processes of their own. Those without pods end with their keeper's signal.
+        let _ = fs::remove_dir_all(self.own_dir().join("targets"));
         process::signal(self.mounts.id(), libc::SIGTERM);
         let _ = self.mounts.wait();
         for child in [Some(&mut self.controller), self.node.as_mut()].into_iter().flatten() {
@@ -234,18 +268,16 @@ fn pods_share_a_volume_of_exact_size_and_need_no_driver_to_go_on() {
     fs::write(writer.join("g"), vec![1; 2 << 20]).expect("there is room");
 
     // The driver dies. Pods do not notice, and the next one knows them.
-    let mut node = driver.node.take().unwrap();
-    node.kill().unwrap();
-    node.wait().unwrap();
+    driver.kill_node();
     fs::write(writer.join("h"), b"without a driver").expect("writes");
+
+    // The mount dies too, so nobody holds it. It is made again at the same place, for those who open files anew.
+    let keeper = driver.mount_keeper();
+    let status = fs::read_to_string(format!("/proc/{keeper}/status")).expect("reads");
+    assert!(status.contains(&format!("PPid:\t{}\n", driver.mounts.id())), "the keeper can wait for its end");
+    process::signal(keeper, libc::SIGKILL);
     driver.start_node(&meta);
     driver.publish(id, "writer", false).expect("is there already");
-
-    // The mount dies. It is made again at the same place, for those who open files anew.
-    let serves = driver.mount().pid().expect("a process");
-    let status = fs::read_to_string(format!("/proc/{serves}/status")).expect("reads");
-    assert!(status.contains(&format!("PPid:\t{}\n", driver.mounts.id())), "the keeper can wait for its end");
-    process::signal(serves, libc::SIGKILL);
     wait_for("the volume to be back", || fs::read(reader.join("h")).ok().filter(|text| text == b"without a driver"));
 
     for target in [&writer, &reader] {
@@ -266,6 +298,79 @@ fn pods_share_a_volume_of_exact_size_and_need_no_driver_to_go_on() {
     assert_eq!(outside.code(), tonic::Code::NotFound);
     let refused = driver.delete("pods/mine").expect_err("not made by the driver");
     assert!(refused.message().contains("by hand") && whole.path("mine").exists());
+}
+
+/// A program in a pod, with one open file. Its descriptor is its own: a child's close would save its data.
+fn program(pod: &Path) -> Locker {
+    write_alone(pod.join("f"), Vec::new());
+    Locker::new(&[&pod.join("f")])
+}
+
+/// Writes a letter to its place in the alphabet, and does not save it.
+fn write_letter(program: &Locker, letter: u8) -> Receiver<io::Result<()>> {
+    program.start(move |files| files[0].write_all_at(&[letter], u64::from(letter - b'a')))
+}
+
+fn has_only_waited(call: &Receiver<io::Result<()>>) {
+    wait_for("the program's call", || call.try_recv().ok()).expect("has no error");
+}
+
+#[test]
+fn a_program_keeps_its_file_and_its_unsaved_data_while_both_pods_are_replaced() {
+    let _turn = take_turn();
+    let meta = shared::cluster().format("replaced");
+    let mut driver = Driver::start(&meta);
+    let program = program(&driver.publish("replaced", "pod", false).expect("publishes"));
+    let node = |driver: &Driver| driver.node.as_ref().unwrap().id();
+    let end_node = |driver: &mut Driver| assert!(driver.node.take().unwrap().wait().expect("ends").success());
+
+    // An update of both at once. The new pod of the mounts is there first, and the old one waits for a driver.
+    let (first, next) = (driver.mount_keeper(), driver.start_mounts());
+    let mut old = std::mem::replace(&mut driver.mounts, next);
+    process::signal(node(&driver), libc::SIGTERM);
+    process::signal(old.id(), libc::SIGTERM);
+    end_node(&mut driver);
+    has_only_waited(&write_letter(&program, b'a'));
+    assert_eq!(driver.mount_keeper(), first);
+    driver.start_node(&meta);
+    assert!(old.wait().expect("ends").success());
+    has_only_waited(&write_letter(&program, b'b'));
+    assert_ne!(driver.mount_keeper(), first);
+
+    // The pod of the mounts is deleted, and then the driver's. That stays until the mount has a keeper again.
+    process::signal(driver.mounts.id(), libc::SIGTERM);
+    driver.mounts.wait().expect("ends");
+    process::signal(node(&driver), libc::SIGTERM);
+    let written = write_letter(&program, b'c');
+    driver.mounts = driver.start_mounts();
+    has_only_waited(&written);
+    end_node(&mut driver);
+    driver.start_node(&meta);
+    has_only_waited(&program.start(|files| files[0].sync_all()));
+
+    // It is killed.
+    driver.kill_mounts();
+    driver.mounts = driver.start_mounts();
+    has_only_waited(&write_letter(&program, b'd'));
+    has_only_waited(&program.start(|files| files[0].sync_all()));
+    assert_eq!(fs::read(Mount::start(&meta).path("f")).expect("reads"), b"abcd");
+}
+
+#[test]
+fn programs_get_errors_if_no_pod_of_the_mounts_comes_back() {
+    let meta = shared::cluster().format("forsaken");
+    let mut driver = Driver::start(&meta);
+    driver.kill_node();
+    driver.start_node_with(&[&meta, "--patience", "1"]);
+    let pod = driver.publish("forsaken", "pod", false).expect("publishes");
+    let program = program(&pod);
+    driver.kill_mounts();
+    wait_for("an error", || {
+        let synced = program.start(|files| files[0].write_all_at(b"a", 0).and_then(|()| files[0].sync_all()));
+        wait_for("the program's call", || synced.try_recv().ok()).err()
+    });
+    driver.mounts = driver.start_mounts();
+    wait_for("the volume to be back", || fs::write(pod.join("g"), b"again").ok());
 }
 
 #[test]
@@ -300,8 +405,7 @@ fn a_mount_outlives_its_last_pod_and_its_keeper_until_its_stage_is_uploaded() {
         write_alone(target.join("f"), bytes(1 << 20, 1));
         driver.unpublish("outlives", &target);
         // A new driver does not wait for further pods.
-        let mut node = driver.node.take().unwrap();
-        node.kill().and_then(|()| node.wait()).expect("ends");
+        driver.kill_node();
         driver.start_node(&setup.meta);
         wait_for("the driver to give it up", || {
             driver.kept().iter().all(|dir| !dir.join("wanted.json").exists()).then_some(())

@@ -4,6 +4,7 @@
 //! - `controller` makes, clones and deletes directories, for claims that it finds in the cluster's API.
 //! - `node` puts a directory at the place where the kubelet wants it. One runs on each machine.
 //! - `keeper` keeps the mounts of its machine. It is a process of its own, so pods go on when the driver ends.
+//!   When the keeper ends, the driver holds its mounts for the next one (`spares`).
 
 mod certificate;
 pub mod controller;
@@ -12,7 +13,9 @@ pub mod keeper;
 mod mounts;
 pub mod node;
 mod server;
+mod spares;
 pub mod stage;
+pub mod stand_in;
 mod volume_id;
 
 pub use certificate::TlsFiles;

@@ -9,6 +9,7 @@ use holdfast_csi::controller::{self, ApiAccess, Requests, Schedule};
 use holdfast_csi::{TlsFiles, keeper, node};
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 pub use holdfast_common::schedule::Label;
 pub use holdfast_csi::{DRIVER, registration, spec};
@@ -64,6 +65,9 @@ enum What {
         /// The machine's name in Kubernetes
         #[arg(long, value_name = "NAME", env = "NODE_NAME")]
         node_name: String,
+        /// For tests: how long programs wait for the next pod of the mounts. The kubelet may delay a restart by 300 s
+        #[arg(long, hide = true, value_name = "SECONDS", default_value_t = 330)]
+        patience: u64,
         #[command(flatten)]
         kubelet: Kubelet,
     },
@@ -130,8 +134,9 @@ async fn serve(what: What) -> Result<(), ClientError> {
             let schedule = Schedule { selector: selector.unwrap_or_default(), label, keep };
             controller::take_snapshots(cluster.load()?, &kube.into(), &schedule, stop.told()).await
         }
-        What::Node { cluster, node_name, kubelet } => {
-            node::run(cluster.load()?.0, node_name, &kubelet.kubelet_dir, stop.told()).await
+        What::Node { cluster, node_name, patience, kubelet } => {
+            node::run(cluster.load()?.0, node_name, &kubelet.kubelet_dir, Duration::from_secs(patience), stop.told())
+                .await
         }
         What::Mounts { kubelet, tls } => keeper::run(&kubelet.kubelet_dir, files(tls), stop.told()).await,
     }

@@ -6,6 +6,7 @@ use crate::controller::{SECRET_ATTRIBUTE, check_abilities};
 use crate::mounts::{Entry, Mounts, Wanted};
 use crate::registration::registration_server::Registration;
 use crate::registration::{InfoRequest, PluginInfo, RegistrationStatus, RegistrationStatusResponse};
+use crate::spares::Spares;
 use crate::spec::node_server::Node;
 use crate::spec::node_service_capability::{Rpc, Type, rpc};
 use crate::spec::volume_capability::AccessType;
@@ -68,22 +69,23 @@ impl Machine {
     }
 
     /// Keeps targets alive, and ends mounts that nobody uses.
-    pub async fn keep_targets(&self) {
+    pub async fn keep_targets(&self, spares: &Spares) {
         loop {
-            if let Err(error) = self.look_after().await {
+            if let Err(error) = self.look_after(spares).await {
                 tracing::error!(%error, "cannot look after the volumes of pods");
             }
             tokio::time::sleep(LOOKS_EVERY).await;
         }
     }
 
-    async fn look_after(&self) -> io::Result<()> {
+    async fn look_after(&self, spares: &Spares) -> io::Result<()> {
         let mut stays = self.turn.lock().await;
         let targets = tokio::task::block_in_place(|| self.targets.look_after(&self.mounts))?;
         stays.retain(|_, until| *until > Instant::now());
         for entry in self.mounts.entries()? {
             let is_used = targets.iter().any(|target| target.mount == entry.key) || stays.contains_key(&entry.key);
-            if !is_used && entry.wanted().is_ok() {
+            // A mount that waits for its next keeper may have unsaved data.
+            if !is_used && entry.wanted().is_ok() && !spares.waits(&entry.key) {
                 entry.give_up()?;
             }
         }

@@ -1,28 +1,42 @@
 //! The process that the kubelet of a machine calls. `machine` answers it, and `targets` binds directories into pods.
 
 mod machine;
-mod targets;
+pub(crate) mod targets;
 
 use self::machine::Machine;
 use crate::DRIVER;
 use crate::identity::Driver;
 use crate::registration::registration_server::RegistrationServer;
 use crate::server::{listen, serve};
+use crate::spares::Spares;
 use crate::spec::identity_server::IdentityServer;
 use crate::spec::node_server::NodeServer;
 use holdfast_common::error::ClientError;
 use holdfast_meta::url::MetaUrl;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use tonic::transport::Server;
 
-/// Serves until `stop` resolves. `name` is the machine's name in Kubernetes.
+/// Serves until `stop` resolves, and no mount waits for its next keeper. `name` is the machine's name in Kubernetes.
+/// `patience`: how long a mount waits for that keeper.
 ///
 /// # Errors
 /// The kubelet's directory cannot be used.
-pub async fn run(url: MetaUrl, name: String, kubelet_dir: &Path, stop: impl Future) -> Result<(), ClientError> {
+pub async fn run(
+    url: MetaUrl,
+    name: String,
+    kubelet_dir: &Path,
+    patience: Duration,
+    stop: impl Future,
+) -> Result<(), ClientError> {
     let machine = Arc::new(Machine::new(name, url, &crate::own_dir(kubelet_dir)));
     machine.make_dirs()?;
+    let spares = Spares::serve(&crate::own_dir(kubelet_dir), patience)?;
+    let stop = async {
+        stop.await;
+        spares.close().await;
+    };
     let services = Server::builder()
         .add_service(IdentityServer::new(Driver))
         .add_service(NodeServer::new(machine.clone()))
@@ -36,8 +50,8 @@ pub async fn run(url: MetaUrl, name: String, kubelet_dir: &Path, stop: impl Futu
     let ended = tokio::select! {
         ended = serve(services) => ended,
         ended = serve(registration) => ended,
-        () = machine.keep_targets() => Ok(()),
-        _ = stop => Ok(()),
+        () = machine.keep_targets(&spares) => Ok(()),
+        () = stop => Ok(()),
     };
     let _ = std::fs::remove_file(&registry);
     ended

@@ -1,19 +1,23 @@
 //! The keeper: mounts what `mounts` says, mounts again what has died, and unmounts what nobody wants any more. Each
-//! mount is a process in the background, so a new keeper finds the mounts of the old one at work.
+//! mount is a process in the background, so a new keeper finds the mounts of the old one at work. In a pod they
+//! end with the keeper, and the next one takes them over (`hand_over`).
 //!
 //! Invariant: an entry stays, and is mounted, for as long as this machine has data of it that nobody else has.
 
+mod hand_over;
+
 use crate::certificate::{Certificate, TlsFiles};
 use crate::mounts::{Entry, Mounts, TLS_FILES, Wanted};
+use crate::node::targets::Targets;
+use crate::spares::Holder;
 use crate::stage;
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_fuse::control;
-use holdfast_fuse::mount::process;
-use holdfast_fuse::mount::{ask, guard};
+use holdfast_fuse::mount::{ask, process};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
-use nix::unistd::Pid;
+use nix::unistd::{Pid, getpgid, getpgrp};
 use std::collections::HashMap;
 use std::fs;
 use std::path::Path;
@@ -32,11 +36,16 @@ const END_DEADLINE: Duration = Duration::from_secs(5);
 /// Pause after a mount that failed. It doubles each time.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// A mount is made anew when so many of its keepers in a row have ended within `LIFE_MIN`. Programs would only wait.
+const SHORT_LIVES_MAX: u32 = 3;
+const LIFE_MIN: Duration = Duration::from_secs(30);
+/// When this process ends, the mounts that it leaves to the next one go on so long while others upload.
+const UNMOUNTS_FIRST: Duration = Duration::from_secs(120);
 
 /// What is known of an entry.
 #[derive(Debug, Default)]
 struct Known {
-    /// Of the mount's process.
+    /// Of the process that was started for the mount.
     pid: Option<i32>,
     /// When it was last known to be mounted.
     asked: Option<Instant>,
@@ -46,18 +55,27 @@ struct Known {
     certificate: Option<String>,
     /// The log says that it stays for its data.
     is_kept_for_data: bool,
+    /// When it was last taken over.
+    adopted: Option<Instant>,
+    short_lives: u32,
 }
 
-/// Keeps the mounts until `stop` gives the name of a signal. Then unmounts them, and waits for their uploads.
+/// Keeps the mounts until `stop` gives the name of a signal. Then leaves those that pods use to the next
+/// keeper, unmounts the others, and waits for their uploads.
 ///
 /// # Errors
 /// The directory cannot be used.
 pub async fn run(kubelet_dir: &Path, tls: TlsFiles, stop: impl Future<Output = &str>) -> Result<(), ClientError> {
-    let mounts = Mounts(crate::own_dir(kubelet_dir).join("mounts"));
+    let own_dir = crate::own_dir(kubelet_dir);
+    let (mounts, holder) = (Mounts(own_dir.join("mounts")), Holder(own_dir.clone()));
     let failed = |error: std::io::Error| ClientError::Failed(format!("{}: {error}", mounts.0.display()));
     fs::create_dir_all(&mounts.0).map_err(failed)?;
     adopt_mounts();
     let mut stop = pin!(stop);
+    let _turn = tokio::select! {
+        turn = take_turn(&own_dir) => turn.map_err(failed)?,
+        _ = &mut stop => return Ok(()),
+    };
     let mut certificate = Certificate::new(tls);
     // None while a thread looks after the entry: one that hangs delays no other.
     let mut known: HashMap<String, Option<Known>> = HashMap::new();
@@ -67,6 +85,7 @@ pub async fn run(kubelet_dir: &Path, tls: TlsFiles, stop: impl Future<Output = &
             known.insert(key, Some(state));
         }
         certificate.renewed();
+        reap_orphans();
         let entries = mounts.entries().map_err(failed)?;
         known.retain(|key, state| state.is_none() || entries.iter().any(|entry| entry.key == *key));
         for entry in entries {
@@ -74,9 +93,9 @@ pub async fn run(kubelet_dir: &Path, tls: TlsFiles, stop: impl Future<Output = &
             else {
                 continue;
             };
-            let certificate = certificate.clone();
+            let (certificate, holder) = (certificate.clone(), holder.clone());
             threads.spawn_blocking(move || {
-                if let Err(error) = look_after(&entry, &mut state, &certificate) {
+                if let Err(error) = look_after(&entry, &mut state, &certificate, &holder) {
                     tracing::error!(mount = entry.key, %error, "cannot mount or unmount");
                 }
                 (entry.key, state)
@@ -84,25 +103,63 @@ pub async fn run(kubelet_dir: &Path, tls: TlsFiles, stop: impl Future<Output = &
         }
         tokio::select! {
             name = &mut stop => {
-                tracing::info!(signal = name, "unmounting all");
+                tracing::info!(signal = name, "ending");
                 break;
             }
             () = tokio::time::sleep(LOOKS_EVERY) => {}
         }
     }
+    let stopped = Instant::now();
     while threads.join_next().await.is_some() {}
-    for entry in mounts.entries().map_err(failed)? {
-        threads.spawn_blocking(move || {
-            end(&entry);
-            (entry.key, Known::default())
-        });
-    }
-    while threads.join_next().await.is_some() {}
+    let targets = Targets(own_dir.join("targets")).all().unwrap_or_default();
+    let is_used = |entry: &Entry| targets.iter().any(|target| target.mount == entry.key);
+    let entries = mounts.entries().map_err(failed)?;
+    tokio::task::block_in_place(|| end_all(&entries, is_used, &holder, stopped));
     Ok(())
 }
 
+/// At an update, the new pod starts before the old one ends, and waits here.
+async fn take_turn(own_dir: &Path) -> std::io::Result<fs::File> {
+    let (file, mut has_said) = (fs::File::create(own_dir.join("mounts.lock"))?, false);
+    loop {
+        match file.try_lock() {
+            Ok(()) => return Ok(file),
+            Err(fs::TryLockError::Error(error)) => return Err(error),
+            Err(fs::TryLockError::WouldBlock) if std::mem::replace(&mut has_said, true) => {}
+            Err(fs::TryLockError::WouldBlock) => tracing::info!("waiting for the last pod of the mounts to end"),
+        }
+        tokio::time::sleep(LOOKS_EVERY).await;
+    }
+}
+
+/// Programs wait from the moment at which their mount is left until this process has ended. So unmounts come first.
+fn end_all(entries: &[Entry], is_used: impl Fn(&Entry) -> bool, holder: &Holder, stopped: Instant) {
+    std::thread::scope(|scope| {
+        let (mut leaving, mut unmounts) = (Vec::new(), Vec::new());
+        // One that waits for a keeper goes on waiting.
+        for entry in entries.iter().filter(|entry| holder.orphan(&entry.key).is_none()) {
+            match is_used(entry).then(|| hand_over::spare_of(entry)).flatten() {
+                Some(spare) => leaving.push((entry, spare)),
+                None => unmounts.push(scope.spawn(move || end(entry, holder))),
+            }
+        }
+        while unmounts.iter().any(|unmount| !unmount.is_finished()) && stopped.elapsed() < UNMOUNTS_FIRST {
+            std::thread::sleep(LOOKS_EVERY);
+        }
+        for (entry, spare) in leaving {
+            scope.spawn(move || {
+                if !hand_over::leave(entry, &spare, holder, stopped) {
+                    drop(spare);
+                    end(entry, holder);
+                }
+            });
+        }
+    });
+}
+
 /// Unmounts, and waits for the mount's process: the end of the keeper is that of its container, and kills all in it.
-fn end(entry: &Entry) {
+fn end(entry: &Entry, holder: &Holder) {
+    holder.release(&entry.key);
     let mut known = Known::default();
     let lives = entry.device().is_ok_and(|device| device.is_some()) && !has_ended(entry, &mut known);
     if let Err(error) = unmount(entry, &mut known, true) {
@@ -124,40 +181,73 @@ fn adopt_mounts() {
 }
 
 /// Does what an entry needs now. After a failure it gets a pause.
-fn look_after(entry: &Entry, known: &mut Known, certificate: &Certificate) -> Result<(), ClientError> {
+fn look_after(entry: &Entry, known: &mut Known, certificate: &Certificate, holder: &Holder) -> Result<(), ClientError> {
     if known.tries_at.is_some_and(|at| at > Instant::now()) {
         return Ok(());
     }
     let done = match entry.wanted() {
-        Ok(wanted) => keep(entry, &wanted, known, certificate),
-        Err(_) => leave(entry, known, certificate),
+        Ok(wanted) => keep(entry, &wanted, known, certificate, holder),
+        Err(_) => leave(entry, known, certificate, holder),
     };
     known.pause = if done.is_ok() { Duration::ZERO } else { (known.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX) };
     known.tries_at = done.is_err().then(|| Instant::now() + known.pause);
     done
 }
 
-fn keep(entry: &Entry, wanted: &Wanted, known: &mut Known, certificate: &Certificate) -> Result<(), ClientError> {
+fn keep(
+    entry: &Entry,
+    wanted: &Wanted,
+    known: &mut Known,
+    certificate: &Certificate,
+    holder: &Holder,
+) -> Result<(), ClientError> {
     if known.asked.is_some_and(|at| at.elapsed() < ASKS_EVERY) {
         return Ok(());
     }
     known.asked = None;
-    if entry.device()?.is_some() {
-        if !has_ended(entry, known) {
+    let mount = |flags: &[&str]| mount(entry, wanted, &certificate.files, flags);
+    let is_mounted = entry.device()?.is_some();
+    let done = match is_mounted.then(|| holder.orphan(&entry.key)).flatten() {
+        Some(spare) if may_adopt(known) => {
+            known.pid = None;
+            hand_over::adopt(entry, &spare, holder, mount).inspect(|()| known.adopted = Some(Instant::now()))
+        }
+        None if is_mounted && lives(entry, known, holder) => {
             known.asked = Some(Instant::now());
             if wanted.certificate.is_empty() {
                 renew(entry, known, certificate);
             }
             return note_staging(entry, wanted);
         }
-        tracing::error!(mount = entry.key, "the mount's process has ended: mounting again");
-    }
-    reap(known);
+        orphan => {
+            drop(orphan);
+            if is_mounted {
+                tracing::error!(mount = entry.key, "the mount's process has ended: mounting again");
+            }
+            holder.release(&entry.key);
+            reap(known);
+            mount(&[])
+        }
+    };
     known.certificate = Some(certificate.digest.clone());
-    let done = mount(entry, wanted, &certificate.files);
     let error = done.as_ref().err().map(ToString::to_string);
     entry.set_error(error.as_deref()).map_err(|error| ClientError::Failed(error.to_string()))?;
     done.and_then(|()| note_staging(entry, wanted))
+}
+
+fn may_adopt(known: &mut Known) -> bool {
+    let was_short = known.adopted.take().is_some_and(|at| at.elapsed() < LIFE_MIN);
+    known.short_lives = if was_short { known.short_lives + 1 } else { 0 };
+    known.short_lives < SHORT_LIVES_MAX
+}
+
+/// Whether a mount is served. Gives the driver its spare.
+fn lives(entry: &Entry, known: &mut Known, holder: &Holder) -> bool {
+    let spare = hand_over::spare_of(entry);
+    // Without a driver, the next one gets it.
+    let _ = spare.as_ref().map(|spare| holder.hold(&entry.key, spare));
+    // The mount itself is asked only if need be. A question that is open when the pod is killed keeps it from ending.
+    (spare.is_some() && known.pid.is_some()) || !has_ended(entry, known)
 }
 
 fn note_staging(entry: &Entry, wanted: &Wanted) -> Result<(), ClientError> {
@@ -165,16 +255,18 @@ fn note_staging(entry: &Entry, wanted: &Wanted) -> Result<(), ClientError> {
 }
 
 /// Removes an entry that no pod wants, when its data is saved. If its mount has ended before that, it is made again.
-fn leave(entry: &Entry, known: &mut Known, certificate: &Certificate) -> Result<(), ClientError> {
+fn leave(entry: &Entry, known: &mut Known, certificate: &Certificate, holder: &Holder) -> Result<(), ClientError> {
     if known.asked.is_some_and(|at| at.elapsed() < ASKS_EVERY) {
         return Ok(());
     }
     let staging = entry.staging();
-    if let Some(wanted) = &staging {
-        keep(entry, wanted, known, certificate)?;
+    match &staging {
+        Some(wanted) => keep(entry, wanted, known, certificate, holder)?,
+        None => holder.release(&entry.key),
     }
     let has_mount = staging.is_some() || (entry.device()?.is_some() && !has_ended(entry, known));
     if !has_mount || is_saved(entry) {
+        holder.release(&entry.key);
         return remove(entry, known);
     }
     known.asked = Some(Instant::now());
@@ -207,9 +299,20 @@ fn renew(entry: &Entry, known: &mut Known, certificate: &Certificate) {
     known.certificate = Some(certificate.digest.clone());
 }
 
+/// Reaps the processes of mounts that have become children of this one. Its commands are in its own process group, and
+/// their threads wait for them.
+fn reap_orphans() {
+    let tasks = fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
+    let children: String = tasks.filter_map(|task| fs::read_to_string(task.path().join("children")).ok()).collect();
+    for child in children.split_whitespace().filter_map(|child| child.parse().ok()).map(Pid::from_raw) {
+        if getpgid(Some(child)).is_ok_and(|group| group != getpgrp()) {
+            let _ = waitpid(child, Some(WaitPidFlag::WNOHANG));
+        }
+    }
+}
+
 /// Waits for a mount's process, which is about to end. This process is its parent, and it would stay a zombie.
 fn reap(known: &mut Known) {
-    guard::reap();
     let Some(pid) = known.pid.take() else { return };
     let deadline = Instant::now() + END_DEADLINE;
     while waitpid(Pid::from_raw(pid), Some(WaitPidFlag::WNOHANG)) == Ok(WaitStatus::StillAlive)
@@ -223,7 +326,11 @@ fn reap(known: &mut Known) {
 /// may be busy.
 fn has_ended(entry: &Entry, known: &mut Known) -> bool {
     let dir = entry.mount_point();
-    let said = ask::within(ASK_DEADLINE, move || match control::ask_mount(&dir, control::DAEMON_XATTR) {
+    // A mount of version 0.2 has only one process.
+    let ask = move || {
+        control::ask_mount(&dir, control::KEEPER_XATTR).or_else(|_| control::ask_mount(&dir, control::DAEMON_XATTR))
+    };
+    let said = ask::within(ASK_DEADLINE, move || match ask() {
         Err(error) if error.raw_os_error() == Some(libc::ENOTCONN) => Ok(String::new()),
         said => said,
     });
@@ -247,7 +354,7 @@ fn holdfast(words: &[&str], entry: &Entry) -> Result<(), ClientError> {
 }
 
 /// Mounts, in place of a dead mount if there is one.
-fn mount(entry: &Entry, wanted: &Wanted, own: &TlsFiles) -> Result<(), ClientError> {
+fn mount(entry: &Entry, wanted: &Wanted, own: &TlsFiles, more: &[&str]) -> Result<(), ClientError> {
     let options = wanted.options.join(",");
     let mut words = vec!["mount", "--background", "--options", &options];
     // The mount writes where this process does.
@@ -262,6 +369,7 @@ fn mount(entry: &Entry, wanted: &Wanted, own: &TlsFiles) -> Result<(), ClientErr
     let files = files.map(|file| file.map(|file| file.to_string_lossy().into_owned()));
     let flags = ["--tls-ca", "--tls-cert", "--tls-key"].into_iter().zip(&files);
     words.extend(flags.filter_map(|(flag, file)| Some([flag, file.as_deref()?])).flatten());
+    words.extend(more);
     words.push(&wanted.meta);
     holdfast(&words, entry)
 }
