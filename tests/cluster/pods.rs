@@ -17,12 +17,12 @@ use holdfast_tests::tls::make_certificates;
 use nix::sys::statvfs::statvfs;
 use std::fs;
 use std::future::Future;
-use std::io;
+use std::io::Write;
 use std::mem::ManuallyDrop;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
-use std::sync::mpsc::Receiver;
+use std::sync::mpsc::TryRecvError;
 use std::time::Duration;
 use tonic::transport::{Channel, Endpoint};
 
@@ -81,7 +81,8 @@ impl Driver {
         wait_for("a spare", || fs::read_dir(&files).expect("lists").flatten().any(is_fuse).then_some(()));
         let keeper = self.mount_keeper();
         self.mounts.kill().and_then(|()| self.mounts.wait()).expect("ends");
-        process::signal(keeper, libc::SIGKILL);
+        // SAFETY: takes no pointers. The keeper leads the group of its server.
+        assert_eq!(unsafe { libc::killpg(keeper as i32, libc::SIGKILL) }, 0);
     }
 
     /// The process that was started for the only mount.
@@ -207,14 +208,14 @@ impl Driver {
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        // The mounts are processes of their own. Those without pods end with their keeper's signal.
-        let _ = fs::remove_dir_all(self.own_dir().join("targets"));
-        process::signal(self.mounts.id(), libc::SIGTERM);
-        let _ = self.mounts.wait();
         for child in [Some(&mut self.controller), self.node.as_mut()].into_iter().flatten() {
             let _ = child.kill();
             let _ = child.wait();
         }
+        // The mounts are processes of their own. Those without pods end with their keeper's signal.
+        let _ = fs::remove_dir_all(self.own_dir().join("targets"));
+        process::signal(self.mounts.id(), libc::SIGTERM);
+        let _ = self.mounts.wait();
     }
 }
 
@@ -306,13 +307,26 @@ fn program(pod: &Path) -> Locker {
     Locker::new(&[&pod.join("f")])
 }
 
-/// Writes a letter to its place in the alphabet, and does not save it.
-fn write_letter(program: &Locker, letter: u8) -> Receiver<io::Result<()>> {
-    program.start(move |files| files[0].write_all_at(&[letter], u64::from(letter - b'a')))
-}
-
-fn has_only_waited(call: &Receiver<io::Result<()>>) {
-    wait_for("the program's call", || call.try_recv().ok()).expect("has no error");
+/// Appends bytes during `work`, so the mount always has unsaved data, and then syncs. `work` gets a function that
+/// waits for the next byte. Returns their number.
+fn writes_during(program: &Locker, work: impl FnOnce(&dyn Fn())) -> usize {
+    let (wrote, bytes) = std::sync::mpsc::channel();
+    let done = program.start(move |files| {
+        let mut count = 0;
+        while wrote.send(()).is_ok() {
+            count += files[0].write(b"x")?;
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        files[0].sync_all().map(|()| count)
+    });
+    // The write that is under way may have begun earlier.
+    let next = || wait_for("a write", || (bytes.try_recv() != Err(TryRecvError::Empty)).then_some(()));
+    work(&|| {
+        bytes.try_iter().for_each(drop);
+        (0..2).for_each(|_| next());
+    });
+    drop(bytes);
+    wait_for("the program", || done.try_recv().ok()).expect("has only waited")
 }
 
 #[test]
@@ -321,39 +335,37 @@ fn a_program_keeps_its_file_and_its_unsaved_data_while_both_pods_are_replaced() 
     let meta = shared::cluster().format("replaced");
     let mut driver = Driver::start(&meta);
     let program = program(&driver.publish("replaced", "pod", false).expect("publishes"));
-    let node = |driver: &Driver| driver.node.as_ref().unwrap().id();
-    let end_node = |driver: &mut Driver| assert!(driver.node.take().unwrap().wait().expect("ends").success());
+    let stop_node = |driver: &Driver| process::signal(driver.node.as_ref().unwrap().id(), libc::SIGTERM);
+    let node_ends = |driver: &mut Driver| assert!(driver.node.take().unwrap().wait().expect("ends").success());
+    let mut count = writes_during(&program, |goes_on| {
+        // An update of both. The new pod of the mounts is there first, and the old one waits for a driver.
+        let (first, next) = (driver.mount_keeper(), driver.start_mounts());
+        let mut old = std::mem::replace(&mut driver.mounts, next);
+        stop_node(&driver);
+        node_ends(&mut driver);
+        process::signal(old.id(), libc::SIGTERM);
+        goes_on();
+        assert_eq!(driver.mount_keeper(), first);
+        driver.start_node(&meta);
+        assert!(old.wait().expect("ends").success());
+        goes_on();
+        assert_ne!(driver.mount_keeper(), first);
 
-    // An update of both at once. The new pod of the mounts is there first, and the old one waits for a driver.
-    let (first, next) = (driver.mount_keeper(), driver.start_mounts());
-    let mut old = std::mem::replace(&mut driver.mounts, next);
-    process::signal(node(&driver), libc::SIGTERM);
-    process::signal(old.id(), libc::SIGTERM);
-    end_node(&mut driver);
-    has_only_waited(&write_letter(&program, b'a'));
-    assert_eq!(driver.mount_keeper(), first);
+        // The pod of the mounts is deleted, and then the driver's. That stays until the mount has a keeper again.
+        process::signal(driver.mounts.id(), libc::SIGTERM);
+        driver.mounts.wait().expect("ends");
+        stop_node(&driver);
+        driver.mounts = driver.start_mounts();
+        node_ends(&mut driver);
+        goes_on();
+    });
     driver.start_node(&meta);
-    assert!(old.wait().expect("ends").success());
-    has_only_waited(&write_letter(&program, b'b'));
-    assert_ne!(driver.mount_keeper(), first);
-
-    // The pod of the mounts is deleted, and then the driver's. That stays until the mount has a keeper again.
-    process::signal(driver.mounts.id(), libc::SIGTERM);
-    driver.mounts.wait().expect("ends");
-    process::signal(node(&driver), libc::SIGTERM);
-    let written = write_letter(&program, b'c');
-    driver.mounts = driver.start_mounts();
-    has_only_waited(&written);
-    end_node(&mut driver);
-    driver.start_node(&meta);
-    has_only_waited(&program.start(|files| files[0].sync_all()));
-
-    // It is killed.
     driver.kill_mounts();
-    driver.mounts = driver.start_mounts();
-    has_only_waited(&write_letter(&program, b'd'));
-    has_only_waited(&program.start(|files| files[0].sync_all()));
-    assert_eq!(fs::read(Mount::start(&meta).path("f")).expect("reads"), b"abcd");
+    count += writes_during(&program, |goes_on| {
+        driver.mounts = driver.start_mounts();
+        goes_on();
+    });
+    assert_eq!(fs::read(Mount::start(&meta).path("f")).expect("reads"), vec![b'x'; count]);
 }
 
 #[test]
