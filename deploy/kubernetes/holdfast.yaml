@@ -67,7 +67,7 @@ spec:
   ports: [{name: metad, port: 9460}]
 ---
 # Source: holdfast/templates/node.yaml
-# Puts volumes into pods. It may be updated at any time: the mounts are not in these pods.
+# Puts volumes into pods, and holds the mounts while their pod is replaced. Only then does it need time to end.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata: {name: holdfast-node}
@@ -75,11 +75,12 @@ spec:
   selector: {matchLabels: {app: holdfast-node}}
   updateStrategy: {type: RollingUpdate}
   template:
-    metadata: {labels: {app: holdfast-node}}
+    metadata:
+      labels: {app: holdfast-node}
     spec:
       automountServiceAccountToken: false
       priorityClassName: system-node-critical
-      terminationGracePeriodSeconds: 5
+      terminationGracePeriodSeconds: 340
       # Mounts go on while the pods' network is restarted.
       hostNetwork: true
       dnsPolicy: ClusterFirstWithHostNet
@@ -111,16 +112,19 @@ spec:
           secret: {secretName: holdfast-client, defaultMode: 0400}
 ---
 # Source: holdfast/templates/node.yaml
-# Keeps the mounts. If such a pod ends, the pods of its machine lose their volumes until they are started again. So an
-# update does not restart it: drain the machine, and delete the pod then.
+# Keeps the mounts. Such a pod leaves them to the next one, unless it has version 0.2 or Linux is older than 6.9.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata: {name: holdfast-mounts}
 spec:
   selector: {matchLabels: {app: holdfast-mounts}}
-  updateStrategy: {type: OnDelete}
+  # In a rolling update the new pod starts first. So programs wait for no image, and one that fails replaces no pod.
+  updateStrategy: {type: OnDelete, rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}
+  minReadySeconds: 5
   template:
-    metadata: {labels: {app: holdfast-mounts}}
+    metadata:
+      labels: {app: holdfast-mounts}
+      annotations: {holdfast.io/hands-over: "yes"}
     spec:
       automountServiceAccountToken: false
       priorityClassName: system-node-critical

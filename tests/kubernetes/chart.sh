@@ -39,6 +39,9 @@ has 1 'kind: ResourceQuota' "some clusters want one for system-node-critical"
 has 0 'HOLDFAST_ENCRYPT_KEY' "no volume is encrypted unless somebody says so"
 has 0 'prometheus.io/scrape' "metrics are not open unless somebody says so"
 has 0 'snapshot' "a cluster may lack the snapshot CRDs, and there is no schedule unless somebody says so"
+has 1 'type: OnDelete' "without a look at the cluster, no update replaces the pods of the mounts"
+made=$(make <<<'driver: {updateStrategy: RollingUpdate}')
+has 0 'type: OnDelete' "the operator may know better"
 
 crds=(--api-versions snapshot.storage.k8s.io/v1)
 for values_of in '{}' 'volumeSnapshots: null'; do
@@ -117,6 +120,7 @@ has 0 'HOLDFAST_ENCRYPT_KEY' "an upgrade adds no key"
 made=$(make <<<'{snapshotSchedule: null, controller: null, gateway: null, webdav: null, driver: {cacheSize: null}}') || wrong "$made"
 
 refuses cache-size <<<'{driver: {cacheDir: /ssd}, storageClass: {mountOptions: [cache-size=1G]}}'
+refuses updateStrategy <<<'driver: {updateStrategy: rolling}'
 refuses keep <<<'snapshotSchedule: {keep: 0}'
 refuses replicas <<<'webdav: {replicas: 2}'
 refuses kubletDir <<<'driver: {kubletDir: /var/lib/kubelet}'

@@ -10,7 +10,7 @@ new_mounts_pod() {
 give_key() {
   "$bin/holdfast" cert sealing-key >"$work/volume.key" &&
     kubectl -n holdfast create secret generic holdfast-key --from-file="$work/volume.key" &&
-    upgrade_chart --set encryptSecret=holdfast-key && new_mounts_pod
+    upgrade_chart --set encryptSecret=holdfast-key,driver.updateStrategy=OnDelete && new_mounts_pod
 }
 format_encrypted() {
   in_mounts env AWS_ACCESS_KEY_ID=HOLDFASTTESTACCESS AWS_SECRET_ACCESS_KEY=holdfast-test-secret-key holdfast format \
@@ -20,7 +20,7 @@ only_mounts_have_the_key() {
   [ "$(kubectl -n holdfast get pods -o json | grep -c '"secretName": "holdfast-key"')" = 1 ]
 }
 
-# The pod of the mounts does not see the directory yet.
+# The pod of the mounts does not see the directory yet: `give_key` has turned its updates off.
 staged_class() {
   upgrade_chart --set driver.cacheDir="$kube/cache" && kubectl apply -f - <<END
 ---

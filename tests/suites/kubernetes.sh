@@ -2,9 +2,10 @@
 # Holdfast on a real Kubernetes node, as docs/use/kubernetes.md installs it: the chart starts metadata nodes and the
 # driver, claims become volumes, and pods go on while things go wrong.
 #
-#   tests/suites/kubernetes.sh [short|stage|snapshots]
+#   tests/suites/kubernetes.sh [short|stage|snapshots|hand-over]
 #
 # stage: short, and an encrypted volume with a stage. snapshots: only the installation, snapshots and clones.
+# hand-over: only the installation, and a pod that writes while the pods of the driver are replaced.
 #
 # Needs root. The first run builds Kubernetes and Helm with Go (10 minutes), unless PATH has their programs.
 # conda-forge's kubernetes-server, kubernetes-node and kubernetes-helm have them. Ends with "N passed, N failed".
@@ -12,6 +13,7 @@
 . "$root/tests/machines/lib.sh"
 . "$root/tests/kubernetes/stage.sh"
 . "$root/tests/kubernetes/snapshots.sh"
+. "$root/tests/kubernetes/hand_over.sh"
 kube=${HOLDFAST_KUBERNETES:-$tools/kubernetes}
 helm_version=3.22.2
 store=10.89.7.1:9100
@@ -220,8 +222,8 @@ check "three metadata nodes" kubectl -n holdfast rollout status statefulset/hold
 check "the driver" kubectl -n holdfast rollout status daemonset/holdfast-node --timeout=60s
 check "a Holdfast volume" within 30 format
 check "the manifests for clusters without Helm" manifests_are_current
-if [ "${1:-}" = snapshots ]; then
-  run_snapshots
+if [ "${1:-}" = snapshots ] || [ "${1:-}" = hand-over ]; then
+  "run_${1/-/_}"
   finish
   exit
 fi
@@ -252,6 +254,7 @@ check "it has the files" in_pod after 'grep -q : /v/log && [ -s /v/big ]'
 [ $# != 0 ] || check "100 claims and 50 pods" many
 check "nothing is left" nothing_is_left
 [ $# != 0 ] || run_snapshots
+[ $# != 0 ] || run_hand_over
 [ "${1:-}" = short ] || run_stage
 [ "${1:-}" = short ] || check "both gateways join the volume, without privileges" gateways
 [ "${1:-}" = short ] || check "both pass their probes with HTTPS, too" gateways_with_https

@@ -37,13 +37,16 @@ metad:
 driver:
   kubeletDir: /var/lib/kubelet
   # A directory on each machine's own disk, in which volumes of the StorageClass cache data. Empty: only in memory.
-  # A pod holdfast-mounts sees it after its next start. Until then it refuses volumes with a stage there.
+  # A pod holdfast-mounts sees it once it is updated. Until then it refuses volumes with a stage there.
   cacheDir: ""
   # Its size for each Holdfast volume. The last tenth of the disk stays free in any case.
   cacheSize: 20GiB
   # Put into the pod that keeps the mounts of a machine. Each mount may use up to 768 MiB for its caches.
   resources:
     requests: {cpu: 100m, memory: 512Mi}
+  # Of the pods holdfast-mounts: RollingUpdate or OnDelete. auto: RollingUpdate if Helm finds that all machines have
+  # Linux 6.9 or newer, and that no such pod has version 0.2. `helm template` cannot look, and says OnDelete.
+  updateStrategy: auto
   # Only these machines can run pods with volumes of Holdfast.
   nodeSelector: {}
   tolerations:

@@ -84,6 +84,26 @@ yes
 exec 3<>/dev/tcp/127.0.0.1/9470 && printf 'GET /{{ . }} HTTP/1.0\r\n\r\n' >&3 && head -n 1 <&3 | grep -q ' 200 '
 {{- end -}}
 
+{{- /* RollingUpdate only if the cluster shows that each pod of the mounts can leave them to the next one. */ -}}
+{{- define "holdfast.mountsUpdate" -}}
+{{- $strategy := .Values.driver.updateStrategy | default "auto" -}}
+{{- if eq $strategy "auto" -}}
+  {{- $nodes := (lookup "v1" "Node" "" "").items -}}
+  {{- $strategy = empty $nodes | ternary "OnDelete" "RollingUpdate" -}}
+  {{- range $nodes -}}
+    {{- $kernel := regexFind "^[0-9]+[.][0-9]+" .status.nodeInfo.kernelVersion | default "0.0" -}}
+    {{- if semverCompare "<6.9" $kernel }}{{ $strategy = "OnDelete" }}{{ end -}}
+  {{- end -}}
+  {{- range (lookup "v1" "Pod" .Release.Namespace "").items -}}
+    {{- $isOurs := eq (dig "metadata" "labels" "app" "" .) "holdfast-mounts" -}}
+    {{- if and $isOurs (not (dig "metadata" "annotations" "holdfast.io/hands-over" "" .)) -}}
+      {{- $strategy = "OnDelete" -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- $strategy -}}
+{{- end -}}
+
 {{- /* A pod on each machine that works on its mounts. */ -}}
 {{- define "holdfast.daemonSet" -}}
 {{- $values := .root.Values -}}
@@ -93,9 +113,19 @@ kind: DaemonSet
 metadata: {name: holdfast-{{ .name }}}
 spec:
   selector: {matchLabels: {app: holdfast-{{ .name }}}}
+  {{- if eq .name "mounts" }}
+  # In a rolling update the new pod starts first. So programs wait for no image, and one that fails replaces no pod.
+  updateStrategy: {type: {{ .strategy }}, rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}
+  minReadySeconds: 5
+  {{- else }}
   updateStrategy: {type: {{ .strategy }}}
+  {{- end }}
   template:
-    metadata: {labels: {app: holdfast-{{ .name }}}}
+    metadata:
+      labels: {app: holdfast-{{ .name }}}
+      {{- if eq .name "mounts" }}
+      annotations: {holdfast.io/hands-over: "yes"}
+      {{- end }}
     spec:
       automountServiceAccountToken: false
       priorityClassName: system-node-critical

@@ -17,9 +17,8 @@ spec:
   # a pod, which takes long and fights with other pods.
   fsGroupPolicy: None
 ---
-# Puts volumes into pods. It may be updated at any time: the mounts are not in these pods.
-{{ include "holdfast.daemonSet" (dict "root" . "name" "node" "strategy" "RollingUpdate" "grace" 5) }}
+# Puts volumes into pods, and holds the mounts while their pod is replaced. Only then does it need time to end.
+{{ include "holdfast.daemonSet" (dict "root" . "name" "node" "strategy" "RollingUpdate" "grace" 340) }}
 ---
-# Keeps the mounts. If such a pod ends, the pods of its machine lose their volumes until they are started again. So an
-# update does not restart it: drain the machine, and delete the pod then.
-{{ include "holdfast.daemonSet" (dict "root" . "name" "mounts" "strategy" "OnDelete" "grace" 300) }}
+# Keeps the mounts. Such a pod leaves them to the next one, unless it has version 0.2 or Linux is older than 6.9.
+{{ include "holdfast.daemonSet" (dict "root" . "name" "mounts" "strategy" (include "holdfast.mountsUpdate" .) "grace" 300) }}
