@@ -42,6 +42,7 @@ done
 rm -r "$stage/made"
 
 for unit in deploy/systemd/*; do put 644 "$unit" "lib/systemd/system/${unit##*/}"; done
+put 644 deploy/config/mount-scope.conf lib/systemd/system/holdfast-mount-.scope.d/oom.conf
 put 644 deploy/config/holdfast.logrotate etc/logrotate.d/holdfast
 put 644 deploy/config/needrestart.conf etc/needrestart/conf.d/holdfast.conf
 for example in metad.example.toml holdfast.example.env; do

@@ -10,26 +10,29 @@
 # with "N passed, N failed".
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 . "$root/tests/machines/lib.sh"
+. "$root/tests/machines/hand_over.sh"
 . "$root/tests/machines/services.sh"
 . "$root/tests/machines/shutdown.sh"
 mount=/mnt/myvolume
 nodes=(meta1 meta2 meta3)
 clients=(client1 client2)
-long=(reboot shutdown absent late killed hung reload full away copied upgrade services gateways purge grown access
-  watched recovered lost)
+long=(reboot shutdown absent late killed hung reload full away copied upgrade moved services gateways purge grown
+  access timer watched recovered lost)
 runs=("$@")
 [ ${#runs[@]} != 0 ] || runs=(short)
 
 # ---- the installation page -------------------------------------------------------------------------------------------
 
-# printed WORDS: prints the first block of commands in the manual that contains WORDS.
+# printed WORDS [PAGE]: prints the first block of commands in the manual that contains WORDS.
 printed() {
+  local pages=("$root"/docs/operate/{install,mounts,access,backup,monitoring,nodes,recovery}.md)
+  [ $# = 1 ] || pages=("$root/docs/operate/$2.md")
   awk -v words="$1" '
     /^    / { block = block substr($0, 5) "\n"; next }
     /^$/ && block != "" { block = block "\n"; next }
     { if (index(block, words)) exit; block = "" }
     END { if (!index(block, words)) { print "exit 99 # not printed: " words; exit 1 } printf "%s", block }
-  ' "$root"/docs/operate/{install,mounts,access,backup,monitoring,nodes,recovery}.md
+  ' "${pages[@]}"
 }
 
 # as_printed MACHINE WORDS: runs that block. All its commands must succeed.
@@ -177,7 +180,8 @@ run_killed() {
   check "mount(8) mounts again" inside client2 mount "$mount"
   check "the volume is there" is_mounted client2
 }
-kill_mount() { inside "$1" pkill -KILL -x holdfast; }
+# With its keeper, which would start another process.
+kill_mount() { inside "$1" pkill -KILL -x 'holdfast|holdfast-keeper'; }
 
 # ---- logrotate -------------------------------------------------------------------------------------------------------
 

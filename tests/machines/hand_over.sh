@@ -1,0 +1,111 @@
+# shellcheck shell=bash
+# Runs of tests/suites/machines.sh, which sources this file: mounts that outlive their processes, and the timer of
+# snapshots.
+
+# ---- upgrades and deaths under programs ------------------------------------------------------------------------------
+
+# Its name has what /proc escapes.
+users_mount='/home/ann/my 1st'
+# on_all COMMAND...: runs it with the machine, the user and the directory of the mounts of a unit, of fstab and of a user.
+on_all() { "$@" client1 root "$mount" && "$@" client2 root "$mount" && "$@" client2 ann "$users_mount"; }
+as_user() { inside "$1" timeout 120 runuser -u "$2" -- env --chdir=/ "${@:3}"; }
+
+user_mounts() {
+  inside client2 bash -euc 'useradd --create-home ann
+    cp -r /etc/holdfast /home/ann/keys && sed -i "s|/etc/holdfast|/home/ann/keys|" /home/ann/keys/client.env
+    mkdir "$1" && chown -R ann /home/ann && mkdir -m 777 "$2/open"' bash "$users_mount" "$mount" &&
+    as_user client2 ann bash -euc 'set -a; . /home/ann/keys/client.env; holdfast mount -d myvolume "$1"' bash "$users_mount"
+}
+
+# A program that copies a pipe into one open file. `holder_writes` waits until the line is in the file, unsynced.
+holder_starts() {
+  inside "$1" bash -euc 'mkfifo "/run/pipe-$1" && chown "$1" "/run/pipe-$1"
+    systemd-run --quiet --unit "holder-$1" --uid "$1" \
+      bash -c "exec dd bs=1 conv=fsync of=\"$2/open/$3-$1\" <>/run/pipe-$1"' bash "$2" "$3" "$1"
+}
+holder_writes() { inside "$2" bash -c "echo $1 1<>/run/pipe-$3" && within 60 ends_with "$@"; }
+ends_with() { as_user "$2" "$3" test "$(as_user "$2" "$3" tail -n 1 "$4/open/$2-$3")" = "$1"; }
+holder_syncs() { as_user "$1" "$2" sync "$3/open/$1-$2"; }
+holder_ends() {
+  inside "$1" systemctl is-active "holder-$2" && holder_syncs "$@" && inside "$1" systemctl stop "holder-$2" &&
+    reads client1 "open/$1-$2" $'first\nupgraded\nreloaded\nkilled'
+}
+
+server_of() { as_user "$1" "$2" cat "$3/.jfs.config" | python3 -c 'import json, sys; print(json.load(sys.stdin)["Pid"])'; }
+runs_installed() { inside "$1" test "/proc/$(server_of "$@")/exe" -ef /usr/bin/holdfast; }
+runs_old() { server_of "$@" && ! runs_installed "$@"; }
+kill_server() { inside "$1" kill -KILL "$(server_of "$@")"; }
+upgrade_as_printed() { inside "$1" bash -euc "$(printed 'apt-get install -y ./holdfast' upgrade) --reinstall" 2>&1; }
+# upgrade_says MACHINE TEXT
+upgrade_says() { upgrade_as_printed "$1" >"$machines/upgrade" && grep -F "$2" "$machines/upgrade"; }
+
+reload_keeps_the_process() {
+  local before
+  before=$(server_of client1 root "$mount") && inside client1 systemctl reload holdfast@myvolume &&
+    within 30 inside client1 grep -q SIGHUP /var/log/holdfast-myvolume.log &&
+    [ "$(server_of client1 root "$mount")" = "$before" ]
+}
+survives_oom() { [ "$(inside "$1" systemctl show --property OOMPolicy --value "$2")" = continue ]; }
+
+# The mount of fstab comes first in the table, and its keeper does not answer.
+passes_a_mount_that_hangs() {
+  local keeper status=0
+  keeper=$(inside client2 pgrep -x -u root holdfast-keeper) && inside client2 kill -STOP "$keeper" || return 1
+  upgrade_says client2 "$mount goes on with the old program" || status=1
+  inside client2 kill -CONT "$keeper"
+  [ "$status" = 0 ] && runs_installed client2 ann "$users_mount" && runs_old client2 root "$mount"
+}
+# $released is the directory of the programs that tests/suites/upgrade.sh builds.
+names_a_mount_of_0_2() {
+  cp "$released/holdfast" "$machines/shared/old-holdfast" &&
+    inside client1 bash -euc 'mkdir /mnt/old && shared/old-holdfast mount -d myvolume /mnt/old' &&
+    upgrade_says client1 '/mnt/old is a mount of version 0.2' && inside client1 cat /mnt/old/one &&
+    inside client1 umount /mnt/old
+}
+turned_off() {
+  inside client1 bash -euc "$(printed no-remount upgrade)" && upgrade_as_printed client1 >/dev/null &&
+    runs_old client1 root "$mount" && inside client1 rm /etc/holdfast/no-remount-on-upgrade
+}
+
+run_moved() {
+  local unit released=${RELEASED:-$tools/released/17c913e}
+  unit=$(process_of client1 holdfast@myvolume)
+  check "a user mounts" user_mounts
+  check "programs open files on the mounts of the unit, of fstab and of the user" on_all holder_starts
+  check "they write" on_all holder_writes first
+  check "the operator can keep upgrades from moving mounts" turned_off
+  check "an upgrade names a mount that hangs, and moves the others" passes_a_mount_that_hangs
+  if [ -x "$released/holdfast" ]; then
+    check "an upgrade names a mount of 0.2, which goes on" names_a_mount_of_0_2
+  else
+    say "no mount of 0.2 is tried: tests/suites/upgrade.sh builds that release"
+  fi
+  check "both clients are upgraded" everywhere upgrade_as_printed
+  check "all mounts run the new program" on_all runs_installed
+  check "the programs go on" on_all holder_writes upgraded
+  check "systemctl reload keeps the process" reload_keeps_the_process
+  check "the programs go on after it" on_all holder_writes reloaded
+  check "their files are synced" on_all holder_syncs
+  check "the processes that serve are killed" on_all kill_server
+  check "the programs go on after that" on_all holder_writes killed
+  check "they had no error, and their files are whole" on_all holder_ends
+  check "the unit has never restarted" test "$(process_of client1 holdfast@myvolume)" = "$unit"
+  check "an OOM kill does not stop the unit" survives_oom client1 holdfast@myvolume
+  check "nor the scope of fstab's mount" survives_oom client2 'holdfast-mount-*.scope'
+  check "the user unmounts" as_user client2 ann holdfast umount "$users_mount"
+}
+
+# ---- snapshots on a schedule -----------------------------------------------------------------------------------------
+
+timer_starts() {
+  inside client1 bash -euc "$(printed holdfast-snapshot@ ../use/snapshots | sed s/@data/@myvolume/)" &&
+    inside client1 systemctl is-active holdfast-snapshot@myvolume.timer
+}
+snapshot_has_one() { [ "$(inside client2 bash -c "cat $mount/.snapshots/auto-*/one")" = 'by client1' ]; }
+
+run_timer() {
+  check "the timer of snapshots" timer_starts
+  check "its service runs" inside client1 systemctl start holdfast-snapshot@myvolume
+  check "the other client reads the snapshot" snapshot_has_one
+  check "the timer stops" inside client1 systemctl disable --now holdfast-snapshot@myvolume.timer
+}
