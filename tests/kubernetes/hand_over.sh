@@ -19,7 +19,10 @@ still_writes() {
     [ -z "$(kubectl logs steadfast)" ]
 }
 is_written() { in_pod steadfast '[ -e /rests ] && [ "$(tail -n 1 /v/lines)" = "$(cat /count)" ]'; }
-synced() { in_pod steadfast 'echo >/rest' && within 60 is_written && in_pod steadfast 'busybox sync /v/lines'; }
+synced() {
+  in_pod steadfast 'echo >/rest' && within 60 is_written &&
+    in_pod steadfast 'dd if=/dev/null of=/v/lines conv=notrunc,fsync'
+}
 has_each_line_once() {
   in_pod steadfast 'echo >/end' && within 60 has_verdict && [ "$(kubectl logs steadfast)" = whole ] &&
     in_pod steadfast 'cat /v/lines' | cmp - <(seq "$(in_pod steadfast 'cat /count')")

@@ -25,7 +25,7 @@ holder_starts() {
 }
 holder_writes() { inside "$2" bash -c "echo $1 1<>/run/pipe-$3" && within 60 ends_with "$@"; }
 ends_with() { as_user "$2" "$3" test "$(as_user "$2" "$3" tail -n 1 "$4/open/$2-$3")" = "$1"; }
-holder_syncs() { as_user "$1" "$2" sync "$3/open/$1-$2"; }
+holder_syncs() { as_user "$1" "$2" dd if=/dev/null of="$3/open/$1-$2" conv=notrunc,fsync status=none; }
 holder_ends() {
   inside "$1" systemctl is-active "holder-$2" && holder_syncs "$@" && inside "$1" systemctl stop "holder-$2" &&
     reads client1 "open/$1-$2" $'first\nupgraded\nreloaded\nkilled'
@@ -33,7 +33,7 @@ holder_ends() {
 
 server_of() { as_user "$1" "$2" cat "$3/.jfs.config" | python3 -c 'import json, sys; print(json.load(sys.stdin)["Pid"])'; }
 runs_installed() { inside "$1" test "/proc/$(server_of "$@")/exe" -ef /usr/bin/holdfast; }
-runs_old() { server_of "$@" && ! runs_installed "$@"; }
+runs_old() { server_of "$@" >/dev/null && ! runs_installed "$@"; }
 kill_server() { inside "$1" kill -KILL "$(server_of "$@")"; }
 upgrade_as_printed() { inside "$1" bash -euc "$(printed 'apt-get install -y ./holdfast' upgrade) --reinstall" 2>&1; }
 # upgrade_says MACHINE TEXT
