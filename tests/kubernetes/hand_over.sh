@@ -39,7 +39,9 @@ replaces_both() {
 }
 delete_both() { kubectl -n holdfast delete pod -l 'app in (holdfast-node, holdfast-mounts)' --wait=false; }
 # The runtime then kills all other processes of the container.
-kill_mounts_pod() { pgrep -f "holdfast csi mounts --kubelet-dir $kube/kubelet" | xargs kill -9 && within 60 has_restarted; }
+kill_mounts_pod() {
+  pgrep -f "holdfast csi mounts --kubelet-dir $kube/kubelet" | xargs kill -9 && within 60 has_restarted
+}
 has_restarted() {
   kubectl -n holdfast get pods -l app=holdfast-mounts -o jsonpath='{..restartCount}' | grep -vx 0
 }
@@ -47,7 +49,9 @@ driver_holds_it() {
   find "/proc/$(pgrep -f "holdfast csi node --kubelet-dir $kube/kubelet")/fd" -lname '*holdfast-notes*' | grep .
 }
 
-strategy_is() { [ "$(kubectl -n holdfast get daemonset/holdfast-mounts -o jsonpath='{.spec.updateStrategy.type}')" = "$1" ]; }
+strategy_is() {
+  [ "$(kubectl -n holdfast get daemonset/holdfast-mounts -o jsonpath='{.spec.updateStrategy.type}')" = "$1" ]
+}
 # Such a pod lacks the annotation.
 spares_a_pod_of_0_2() {
   kubectl -n holdfast annotate pod -l app=holdfast-mounts holdfast.io/hands-over- && upgrade_chart &&

@@ -6,7 +6,7 @@
 
 # Its name has what /proc escapes.
 users_mount='/home/ann/my 1st'
-# on_all COMMAND...: runs it with the machine, the user and the directory of the mounts of a unit, of fstab and of a user.
+# on_all COMMAND...: runs it with machine, user and directory of the mounts of a unit, of fstab and of a user.
 on_all() { "$@" client1 root "$mount" && "$@" client2 root "$mount" && "$@" client2 ann "$users_mount"; }
 as_user() { inside "$1" timeout 120 runuser -u "$2" -- env --chdir=/ "${@:3}"; }
 
@@ -14,7 +14,8 @@ user_mounts() {
   inside client2 bash -euc 'useradd --create-home ann
     cp -r /etc/holdfast /home/ann/keys && sed -i "s|/etc/holdfast|/home/ann/keys|" /home/ann/keys/client.env
     mkdir "$1" && chown -R ann /home/ann && mkdir -m 777 "$2/open"' bash "$users_mount" "$mount" &&
-    as_user client2 ann bash -euc 'set -a; . /home/ann/keys/client.env; holdfast mount -d myvolume "$1"' bash "$users_mount"
+    as_user client2 ann bash -euc 'set -a; . /home/ann/keys/client.env; holdfast mount -d myvolume "$1"' \
+      bash "$users_mount"
 }
 
 # A program that copies a pipe into one open file. `holder_writes` waits until the line is in the file, unsynced.
@@ -31,7 +32,9 @@ holder_ends() {
     reads client1 "open/$1-$2" $'first\nupgraded\nreloaded\nkilled'
 }
 
-server_of() { as_user "$1" "$2" cat "$3/.jfs.config" | python3 -c 'import json, sys; print(json.load(sys.stdin)["Pid"])'; }
+server_of() {
+  as_user "$1" "$2" cat "$3/.jfs.config" | python3 -c 'import json, sys; print(json.load(sys.stdin)["Pid"])'
+}
 runs_installed() { inside "$1" test "/proc/$(server_of "$@")/exe" -ef /usr/bin/holdfast; }
 runs_old() { server_of "$@" >/dev/null && ! runs_installed "$@"; }
 kill_server() { inside "$1" kill -KILL "$(server_of "$@")"; }
