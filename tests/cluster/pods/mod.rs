@@ -1,5 +1,7 @@
 //! The CSI driver, called as the kubelet and Kubernetes' provisioner call it. tests/suites/kubernetes.sh has real pods.
 
+mod hand_over;
+
 use crate::disk_cache::bytes;
 use crate::stage::Setup;
 use crate::{take_turn, tls};
@@ -54,8 +56,39 @@ impl Driver {
     }
 
     fn start_node(&mut self, meta: &str) {
+        self.start_node_with(&[meta]);
+    }
+
+    fn start_node_with(&mut self, args: &[&str]) {
         let kubelet = self.dir.to_str().unwrap();
-        self.node = Some(start(&["node", meta, "--node-name", "n1", "--kubelet-dir", kubelet]));
+        self.node = Some(start(&[&["node", "--node-name", "n1", "--kubelet-dir", kubelet], args].concat()));
+    }
+
+    fn kill_node(&mut self) {
+        let mut node = self.node.take().unwrap();
+        node.kill().and_then(|()| node.wait()).expect("ends");
+    }
+
+    fn start_mounts(&self) -> Child {
+        start(&["mounts", "--kubelet-dir", self.dir.to_str().unwrap()])
+    }
+
+    /// As the end of its container, once the driver holds the mount.
+    fn kill_mounts(&mut self) {
+        let files = format!("/proc/{}/fd", self.node.as_ref().unwrap().id());
+        let is_fuse = |file: fs::DirEntry| fs::read_link(file.path()).is_ok_and(|to| to == Path::new("/dev/fuse"));
+        wait_for("a spare", || fs::read_dir(&files).expect("lists").flatten().any(is_fuse).then_some(()));
+        let keeper = self.mount_keeper();
+        self.mounts.kill().and_then(|()| self.mounts.wait()).expect("ends");
+        // SAFETY: takes no pointers. The keeper leads the group of its server.
+        assert_eq!(unsafe { libc::killpg(keeper as i32, libc::SIGKILL) }, 0);
+    }
+
+    /// The process that was started for the only mount.
+    fn mount_keeper(&self) -> u32 {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.mount().pid().expect("a process")));
+        let status = status.expect("reads");
+        status.lines().find_map(|line| line.strip_prefix("PPid:\t")?.parse().ok()).expect("a parent")
     }
 
     /// Kills the controller, and starts another one.
@@ -139,7 +172,7 @@ impl Driver {
     fn restart_mounts(&mut self) {
         process::signal(self.mounts.id(), libc::SIGTERM);
         self.mounts.wait().expect("ends");
-        self.mounts = start(&["mounts", "--kubelet-dir", self.dir.to_str().unwrap()]);
+        self.mounts = self.start_mounts();
     }
 
     fn unpublish(&self, volume: &str, target: &Path) {
@@ -174,13 +207,14 @@ impl Driver {
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        // The mounts are processes of their own, and end with their keeper's signal.
-        process::signal(self.mounts.id(), libc::SIGTERM);
-        let _ = self.mounts.wait();
         for child in [Some(&mut self.controller), self.node.as_mut()].into_iter().flatten() {
             let _ = child.kill();
             let _ = child.wait();
         }
+        // The mounts are processes of their own. Those without pods end with their keeper's signal.
+        let _ = fs::remove_dir_all(self.own_dir().join("targets"));
+        process::signal(self.mounts.id(), libc::SIGTERM);
+        let _ = self.mounts.wait();
     }
 }
 
@@ -234,18 +268,16 @@ fn pods_share_a_volume_of_exact_size_and_need_no_driver_to_go_on() {
     fs::write(writer.join("g"), vec![1; 2 << 20]).expect("there is room");
 
     // The driver dies. Pods do not notice, and the next one knows them.
-    let mut node = driver.node.take().unwrap();
-    node.kill().unwrap();
-    node.wait().unwrap();
+    driver.kill_node();
     fs::write(writer.join("h"), b"without a driver").expect("writes");
+
+    // The mount dies too, so nobody holds it. It is made again at the same place, for those who open files anew.
+    let keeper = driver.mount_keeper();
+    let status = fs::read_to_string(format!("/proc/{keeper}/status")).expect("reads");
+    assert!(status.contains(&format!("PPid:\t{}\n", driver.mounts.id())), "the keeper can wait for its end");
+    process::signal(keeper, libc::SIGKILL);
     driver.start_node(&meta);
     driver.publish(id, "writer", false).expect("is there already");
-
-    // The mount dies. It is made again at the same place, for those who open files anew.
-    let serves = driver.mount().pid().expect("a process");
-    let status = fs::read_to_string(format!("/proc/{serves}/status")).expect("reads");
-    assert!(status.contains(&format!("PPid:\t{}\n", driver.mounts.id())), "the keeper can wait for its end");
-    process::signal(serves, libc::SIGKILL);
     wait_for("the volume to be back", || fs::read(reader.join("h")).ok().filter(|text| text == b"without a driver"));
 
     for target in [&writer, &reader] {
@@ -300,8 +332,7 @@ fn a_mount_outlives_its_last_pod_and_its_keeper_until_its_stage_is_uploaded() {
         write_alone(target.join("f"), bytes(1 << 20, 1));
         driver.unpublish("outlives", &target);
         // A new driver does not wait for further pods.
-        let mut node = driver.node.take().unwrap();
-        node.kill().and_then(|()| node.wait()).expect("ends");
+        driver.kill_node();
         driver.start_node(&setup.meta);
         wait_for("the driver to give it up", || {
             driver.kept().iter().all(|dir| !dir.join("wanted.json").exists()).then_some(())
