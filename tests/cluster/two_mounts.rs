@@ -139,3 +139,14 @@ fn times_that_are_set_before_a_close_are_seen_there_after_it() {
     process::wait_for("the times of a file that stays open", || (seen("open") == past).then_some(()));
     drop(open);
 }
+
+#[test]
+fn fsync_through_a_descriptor_that_only_reads_saves_what_others_have_written() {
+    let (here, there) = shared::fresh_dir_on_both();
+    holdfast_tests::process::with_own_fds(move || {
+        let mut writer = fs::File::create(here.join("f")).expect("creates");
+        std::io::Write::write_all(&mut writer, b"written").expect("writes");
+        fs::File::open(here.join("f")).and_then(|reader| reader.sync_all()).expect("syncs");
+        assert_eq!(fs::read(there.join("f")).expect("reads"), b"written");
+    });
+}

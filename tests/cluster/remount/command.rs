@@ -94,3 +94,14 @@ fn the_process_that_was_started_stays_and_the_installed_program_takes_over() {
     process::signal(started.id(), libc::SIGTERM);
     assert!(started.wait().expect("ends").success() && !is_mounted(&dir) && mount.pid().is_none());
 }
+
+#[test]
+fn a_mount_does_not_get_the_certificate_of_whoever_remounts_it() {
+    let (_cluster, meta) = volume();
+    let (mount, mut remount) = (Mount::start(&meta), process::command("holdfast"));
+    let files = ["CA", "CERT", "KEY"].map(|name| (format!("HOLDFAST_TLS_{name}"), "/of/the/caller.pem"));
+    remount.arg("remount").arg(&mount.dir).envs(files);
+    process::run(remount).ok("remount");
+    let line = fs::read_to_string(format!("/proc/{}/cmdline", mount.serving_pid())).expect("reads");
+    assert!(!line.contains("caller.pem"), "{line}");
+}

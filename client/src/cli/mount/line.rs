@@ -62,10 +62,15 @@ pub fn turning_off(switch: &str) -> Option<OsString> {
 }
 
 impl Line {
+    /// The line of another process, for which the environment of this one does not count.
+    ///
     /// # Errors
     /// Usage: these are no arguments of `holdfast mount`.
     pub fn of(args: &[OsString]) -> Result<Line, ClientError> {
-        let line = command().try_get_matches_from(args).and_then(|matches| Line::from_arg_matches(&matches));
+        let line = command()
+            .mut_args(without_variable)
+            .try_get_matches_from(args)
+            .and_then(|matches| Line::from_arg_matches(&matches));
         let first_line = |error: clap::Error| error.to_string().lines().next().unwrap_or_default().to_owned();
         line.map_err(|error| ClientError::Usage(format!("options of the running mount: {}", first_line(error))))
     }
@@ -187,6 +192,11 @@ impl Line {
             _ => self.options.push(option.to_owned()),
         }
     }
+}
+
+/// For a flag that the environment must not give.
+pub fn without_variable(flag: clap::Arg) -> clap::Arg {
+    flag.env(None)
 }
 
 /// Such as `ro` and `allow_other`.

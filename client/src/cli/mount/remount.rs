@@ -1,6 +1,6 @@
 //! `holdfast remount`: asks the keeper of a mount for a new process, and returns when that serves.
 
-use super::line::Line;
+use super::line::{Line, without_variable};
 use super::{fixed, plan};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::journal;
@@ -19,6 +19,8 @@ const UPDATE_FSTAB: &str = "update-fstab";
     override_usage = "holdfast remount [OPTIONS] [META] DIR",
     mut_arg("places", |arg| arg.help("The mounted directory; before it the volume, if its addresses have changed")),
     mut_arg("background", |arg| arg.hide(true)),
+    // Or a mount would get the certificate of whoever remounts it.
+    mut_args(without_variable),
     after_help = "Options that are not given stay as they are. Exit code 3: the mount is of version 0.2, and goes on."
 )]
 pub struct Args {

@@ -13,7 +13,11 @@ impl<M: MetaApi> Vfs<M> {
     /// As `flush`. EIO: a lock was lost, or operations that the mount had answered.
     pub async fn fsync(&self, fh: Fh) -> Result<(), ClientError> {
         reported_earlier()?;
-        let flushed = self.flush(fh).await;
+        let flushed = match self.file(fh)? {
+            // It counts for the file, whoever has written: sync(1) opens it only for reading.
+            handle if !handle.writable => self.data.flush_ino(handle.ino).await,
+            _ => self.flush(fh).await,
+        };
         flushed.and(self.take_unsynced(self.file(fh)?.ino))?;
         self.meta.barrier().await?;
         self.data.drain_stage(Some(self.file(fh)?.ino)).await?;
