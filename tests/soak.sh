@@ -41,6 +41,9 @@ writeback-fsx MOUNT_OPTIONS=writeback FSX_SEED=$((round * 100 + 70)) FSX_OPS=300
 writeback-model MOUNT_OPTIONS=writeback cargo test --workspace --test model
 together HOLDFAST_SEED=$((round * 40 + 2)) HOLDFAST_SEEDS=40 HOLDFAST_ROUNDS=10 cargo test --workspace --test together
 databases tests/suites/databases.sh 60
+remount tests/suites/remount.sh remount 60
+remount-kill tests/suites/remount.sh kill 60
+hand-overs HOLDFAST_HAND_OVERS=100 tests/apart.sh cluster 1 remount::once
 machines tests/suites/machines.sh long
 pauses tests/suites/machines.sh pauses
 samba tests/suites/samba.sh

@@ -110,8 +110,16 @@ pub fn copy_env(from: &Command, to: &mut Command) {
 
 /// A new directory below target/tests-run. Removed at exit, unless a test failed.
 pub fn scratch_dir(label: &str) -> PathBuf {
+    scratch_dir_in(&bin_dir().parent().map_or_else(std::env::temp_dir, Path::to_path_buf).join("tests-run"), label)
+}
+
+/// The same for sockets, whose paths have at most 107 bytes, wherever the checkout is.
+pub fn short_scratch_dir(label: &str) -> PathBuf {
+    scratch_dir_in(Path::new("/tmp/holdfast-tests"), label)
+}
+
+fn scratch_dir_in(root: &Path, label: &str) -> PathBuf {
     static COUNTER: AtomicU32 = AtomicU32::new(0);
-    let root = bin_dir().parent().map_or_else(std::env::temp_dir, Path::to_path_buf).join("tests-run");
     let number = COUNTER.fetch_add(1, Ordering::Relaxed);
     let dir = root.join(format!("{}-{number}-{label}", std::process::id()));
     std::fs::create_dir_all(&dir).expect("scratch directory");

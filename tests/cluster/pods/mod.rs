@@ -42,8 +42,8 @@ impl Driver {
     /// `tls`: flags with the driver's certificate.
     fn start_with(meta: &str, tls: &[&str]) -> Driver {
         // Some distributions have a symbolic link there.
-        let dir = process::scratch_dir("kubelet").join("link");
-        let real = process::scratch_dir("kubelet-real");
+        let dir = process::short_scratch_dir("kubelet").join("link");
+        let real = process::short_scratch_dir("real");
         std::os::unix::fs::symlink(&real, &dir).expect("links");
         let runtime = tokio::runtime::Runtime::new().unwrap();
         let kubelet = dir.to_str().unwrap();
