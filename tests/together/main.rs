@@ -28,9 +28,10 @@ use world::World;
 type Work = (&'static str, fn(&World, u64));
 
 /// The works of a lane are done in turn, and the lanes side by side.
-fn lanes() -> impl Iterator<Item = &'static [Work]> {
-    let features = [export::LANE, import::LANE, remount::LANE, snapshots::LANE];
-    programs::ALL.chunks(1).chain(upkeep::LANES.iter().copied()).chain(features).filter(|lane| !lane.is_empty())
+fn lanes(setup: Setup) -> impl Iterator<Item = &'static [Work]> {
+    let features = [export::LANE, import::LANE, snapshots::LANE];
+    let remounts = setup.has_remounts.then_some(remount::LANE);
+    programs::ALL.chunks(1).chain(upkeep::LANES.iter().copied()).chain(features).chain(remounts)
 }
 
 /// A run in which nothing that is still due happens for so long has failed.
@@ -55,7 +56,7 @@ fn all_features_work_together() {
 /// Returns how often each thing has happened.
 fn run(world: &Arc<World>, rounds: u64) -> BTreeMap<&'static str, u64> {
     let stop = Arc::new(AtomicBool::new(false));
-    let threads: Vec<_> = lanes().map(|lane| repeat(world, lane, &stop)).collect();
+    let threads: Vec<_> = lanes(world.setup).map(|lane| repeat(world, lane, &stop)).collect();
     let (mut due, mut progress) = (u64::MAX, Instant::now());
     while due > 0 && progress.elapsed() < PATIENCE && !threads.iter().any(JoinHandle::is_finished) {
         std::thread::sleep(LOOK_EVERY);
@@ -73,7 +74,7 @@ fn run(world: &Arc<World>, rounds: u64) -> BTreeMap<&'static str, u64> {
 }
 
 fn counts(world: &World) -> BTreeMap<&'static str, u64> {
-    lanes().flatten().map(|(name, _)| (*name, world.count_of(name))).chain(jobs::counts(world)).collect()
+    lanes(world.setup).flatten().map(|(name, _)| (*name, world.count_of(name))).chain(jobs::counts(world)).collect()
 }
 
 /// Does the works of a lane in turn, until it is told to stop.

@@ -17,6 +17,7 @@ pub struct Setup {
     /// The programs run on the first one.
     pub mounts: [MountSetup; 2],
     pub gateway_has_cache: bool,
+    pub has_remounts: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -38,8 +39,19 @@ impl Setup {
             MountSetup { writeback, has_cache, has_stage: writeback && has_cache && has(0.7) }
         });
         let (is_encrypted, has_trash, has_limits) = (has(0.5), has(0.5), has(0.5));
-        let gateway_has_cache = has(0.6);
-        Setup { seed, block_size, inline_max, compress, is_encrypted, has_trash, has_limits, mounts, gateway_has_cache }
+        let (gateway_has_cache, has_remounts) = (has(0.6), seed.is_multiple_of(2));
+        Setup {
+            seed,
+            block_size,
+            inline_max,
+            compress,
+            is_encrypted,
+            has_trash,
+            has_limits,
+            mounts,
+            gateway_has_cache,
+            has_remounts,
+        }
     }
 
     pub fn gateway_flags(&self, cache_dir: &str) -> String {

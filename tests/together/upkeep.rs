@@ -30,6 +30,14 @@ pub const LANES: &[&[Work]] = &[
 pub fn check_all(world: &World) {
     world.sh(0, "holdfast fsck --deep; holdfast compact $A; diff -r source $B/upkeep/still");
     world.sh(0, "holdfast config --trash-days 0; holdfast rmr $A/work $A/upkeep");
+    if world.setup.has_remounts {
+        // An upload that a remount has interrupted is garbage, which gc finds when the session has ended.
+        for mount in &world.mounts {
+            mount.umount_when_idle();
+            let key = world.setup.is_encrypted.then(|| format!("--encrypt-key={}", world.dir.join("key").display()));
+            mount.try_again(&world.meta, key.as_deref().as_slice()).ok("mount");
+        }
+    }
     wait_for("the last object to go", || {
         world.sh(0, "holdfast backup --keep 1; holdfast gc --delete; sleep 1");
         (object_count(&world.cluster.bucket(VOLUME)) == 0).then_some(())
