@@ -10,7 +10,8 @@ use std::path::Path;
 
 /// Programs remove files meanwhile, and a program that runs cannot be opened for writing.
 pub fn is_passed_over(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ExecutableFileBusy)
+    use io::ErrorKind::{ExecutableFileBusy, NotFound, StaleNetworkFileHandle};
+    matches!(error.kind(), NotFound | StaleNetworkFileHandle | ExecutableFileBusy)
 }
 
 pub fn failed(path: &Path, error: &io::Error) -> ClientError {

@@ -1,6 +1,6 @@
 //! `holdfast summary`: how many files are in a tree, how large they are, and where the largest parts are.
 
-use super::files::failed;
+use super::files::{failed, is_passed_over};
 use crate::cli::terminal::spinner;
 use crate::cli::{print_json, print_line, size};
 use holdfast_common::error::ClientError;
@@ -161,7 +161,7 @@ fn imported(path: &Path) -> Result<BTreeMap<String, u64>, ClientError> {
     match info(path) {
         Ok(mut said) => Ok(serde_json::from_value(said["imported_bytes"].take()).unwrap_or_default()),
         // Somebody has removed it.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeMap::new()),
+        Err(error) if is_passed_over(&error) => Ok(BTreeMap::new()),
         Err(error) => Err(failed(path, &error)),
     }
 }
@@ -190,9 +190,13 @@ impl Search<'_> {
         self.progress.set_message(path.display().to_string());
         let below = depth.saturating_sub(1);
         let (mut dirs, mut parts) = (Vec::new(), Vec::new());
-        for entry in fs::read_dir(path).map_err(|error| failed(path, &error))? {
+        // Somebody may remove the directory or an entry meanwhile.
+        let entries = match fs::read_dir(path) {
+            Err(error) if is_passed_over(&error) => return Ok(total),
+            entries => entries.map_err(|error| failed(path, &error))?,
+        };
+        for entry in entries.take_while(|entry| !entry.as_ref().is_err_and(is_passed_over)) {
             let entry = entry.map_err(|error| failed(path, &error))?;
-            // Somebody may have removed it.
             let Ok(metadata) = entry.metadata() else { continue };
             if metadata.is_dir() {
                 dirs.push((entry.path(), metadata));
@@ -269,5 +273,15 @@ mod tests {
             assert_eq!(total.parts[0].parts[0].bytes, 3_000);
             assert!(total.parts[0].parts[0].parts.is_empty(), "two levels");
         }
+    }
+
+    #[test]
+    fn a_directory_that_is_removed_meanwhile_is_no_error() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (path, metadata) = (dir.path().to_owned(), fs::metadata(&dir).expect("is there"));
+        drop(dir);
+        let (seen, threads, progress) = (Mutex::default(), AtomicUsize::new(0), &ProgressBar::hidden());
+        let search = Search { device: metadata.dev(), entries: 1, counts_sources: false, seen, threads, progress };
+        assert_eq!(search.look(&path, &metadata, 1).expect("counts").files, 0);
     }
 }
