@@ -34,7 +34,8 @@ const FAULTS_LONG: usize = 16;
 const FAULT_S: u64 = 6;
 const FIXED_SEED: u64 = 1;
 /// Faults that the short matrix leaves out to save time.
-const ONLY_LONG: &[&str] = &["clock-client", "clock-leader", "partition-followers", "slow-disk", "store-loses"];
+const ONLY_LONG: &[&str] =
+    &["client-remount", "clock-client", "clock-leader", "partition-followers", "slow-disk", "store-loses"];
 /// How many faults the random runs inject at the same time, in turn.
 const AT_ONCE: [usize; 4] = [3, 1, 2, 1];
 

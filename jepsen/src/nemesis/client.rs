@@ -1,4 +1,4 @@
-//! Faults of a client: the process that serves a mount is killed or stopped.
+//! Faults of a client: the process that serves a mount is killed, stopped or replaced.
 
 use super::{Bite, Nemesis};
 use crate::run::world::{self, World};
@@ -48,6 +48,30 @@ impl Nemesis for Kill {
         if let Some(victim) = self.victim.take() {
             world.remount(victim.number);
         }
+    }
+}
+
+/// `holdfast remount`. No call may fail.
+#[derive(Default)]
+pub struct Remount {
+    victim: Option<Victim>,
+}
+
+impl Nemesis for Remount {
+    fn begin(&mut self, world: &World, dice: &mut StdRng) -> Result<Value, String> {
+        let victim = any(world, dice)?;
+        world.hand_over(victim.number)?;
+        self.victim = Some(victim);
+        Ok(json!({"mount": victim.number}))
+    }
+
+    fn look(&mut self, world: &World) -> Bite {
+        let pids = self.victim.map(|victim| (Some(victim.pid), world.mounts[victim.number].pid()));
+        Bite { bit: pids.is_some_and(|(old, new)| old != new), evidence: json!({"processes": pids}) }
+    }
+
+    fn end(&mut self, _world: &World) {
+        self.victim = None;
     }
 }
 

@@ -144,6 +144,7 @@ kinds! {
     "client-kill", "kill -9 of the process of a mount", Client, client::Kill::default();
     "client-pause", "SIGSTOP of the process of a mount, usually for longer than its session lease", Client,
         client::Pause::default();
+    "client-remount", "holdfast remount hands a mount to a new process", Client, client::Remount::default();
     "store-down", "the object store resets all connections", Store, store::Spoil::of(store::How::Down);
     "store-slow", "the object store answers slowly", Store, store::Spoil::of(store::How::Slow);
     "store-replies-lost", "the object store executes requests, but its answers are lost", Store,

@@ -212,6 +212,17 @@ impl World {
         self.cluster.net().inside(member, &command)
     }
 
+    /// Hands a mount to a new process.
+    ///
+    /// # Errors
+    /// The old one goes on, as when there is no leader.
+    pub fn hand_over(&self, number: usize) -> Result<(), String> {
+        let mut command = process::command("holdfast");
+        command.arg("remount").arg(&self.mounts[number].dir);
+        let ended = process::run(self.at_client(number as u64, command));
+        if ended.code == Some(0) { Ok(()) } else { Err(ended.stderr) }
+    }
+
     /// Mounts again after the process of a mount was killed. No workload may see the empty directory meanwhile.
     pub fn remount(&self, number: usize) {
         let mounted = &self.mounts[number];
