@@ -4,6 +4,7 @@
 #   deploy/package.sh [FILE.deb]     default: target/holdfast_VERSION_ARCHITECTURE.deb
 #
 # HOLDFAST_BIN_DIR=DIR packs the programs in DIR instead of building them. Needs dpkg-deb and strip.
+# HOLDFAST_COMPRESSOR=none saves time, for a package that stays on this machine.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -67,4 +68,4 @@ sed -e "s/@VERSION@/$version/" -e "s/@ARCHITECTURE@/$architecture/" \
   -e "s/@SIZE@/$(du -sk "$stage/usr" | cut -f 1)/" deploy/debian/control >"$stage/DEBIAN/control"
 
 mkdir -p "$(dirname "$package")"
-dpkg-deb --root-owner-group -Zgzip --build "$stage" "$package"
+dpkg-deb --root-owner-group -Z"${HOLDFAST_COMPRESSOR:-gzip}" --build "$stage" "$package"

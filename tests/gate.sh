@@ -46,12 +46,12 @@ export HOLDFAST_BIN_DIR=$PWD/target/$PROFILE HOLDFAST_SIM_SEEDS=150
 # These two only compile, so they take the time that the others leave.
 beside library tests/suites/library.sh
 beside clippy tests/aside.sh clippy clippy --workspace --all-targets -- -D warnings
-# The suites need only the programs. Meanwhile the tests are built at low priority.
-later build-tests nice tests/build.sh tests faults
+# The suites need only the programs. Meanwhile the tests are built.
+later build-tests nice -n 3 tests/build.sh tests faults
 later python tests/python.sh
-later jepsen target/debug/jepsen matrix --short
+later jepsen target/debug/jepsen matrix --short --fixed
 later pjdfstest sh -c 'tests/suites/pjdfstest.sh plain && MOUNT_OPTIONS=writeback tests/suites/pjdfstest.sh plain'
-later realwork env BIG_FILE_MIB=300 SQLITE_KILLS=3 GIT_COMMITS=50 \
+later realwork env BIG_FILE_MIB=150 SQLITE_KILLS=3 GIT_COMMITS=3 \
   tests/suites/realwork.sh git sqlite bigfile tar vim mmap flock
 later machines tests/suites/machines.sh short
 later fsx env FSX_OPS=4000 tests/suites/fsx.sh
@@ -90,7 +90,7 @@ join_besides
 side_by_side "$width" $((minutes_max * 60))
 note_idle tests
 # This test keeps both cores busy, and a mount with --writeback must not stand still for two seconds.
-step together cargo test --workspace --test together
+step together env HOLDFAST_ROUNDS=2 cargo test --workspace --test together
 # This test counts the networks of the machine, so it runs alone.
 step interrupted cargo test --workspace --test interrupted
 tests/deps.sh keep

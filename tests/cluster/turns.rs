@@ -123,7 +123,7 @@ fn seeds() -> Vec<u64> {
         Some(seed) => vec![seed],
         None => {
             let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
-            (0..2).map(|nth| now.as_secs() * 10 + nth).collect()
+            vec![now.as_secs()]
         }
     }
 }

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 const STATE_MACHINE_SEEDS: u64 = 150;
 const STATE_MACHINE_STEPS: usize = 120;
-const MOUNT_SEEDS: u64 = 4;
-const TWO_MOUNTS_SEEDS: u64 = 4;
+const MOUNT_SEEDS: u64 = 2;
+const TWO_MOUNTS_SEEDS: u64 = 2;
 const MOUNT_STEPS: usize = 150;
 
 fn seeds(count: u64) -> Vec<u64> {

@@ -44,7 +44,7 @@ as_printed() {
 
 make_package() {
   mkdir -p "$machines/shared" "$machines/objects/my-bucket"
-  HOLDFAST_BIN_DIR=$bin "$root/deploy/package.sh" "$machines/shared/holdfast_0_amd64.deb"
+  HOLDFAST_BIN_DIR=$bin HOLDFAST_COMPRESSOR=none "$root/deploy/package.sh" "$machines/shared/holdfast_0_amd64.deb"
 }
 
 start_s3() {

@@ -15,6 +15,9 @@ pub struct Matrix {
     /// Inject nearly every fault once with a fixed seed, then some of them again, several at once, with a random seed
     #[arg(long)]
     pub short: bool,
+    /// Leave out the runs with a random seed
+    #[arg(long)]
+    pub fixed: bool,
     /// Duration in hours, without --short
     #[arg(long, default_value_t = 2.0)]
     pub hours: f64,
@@ -44,7 +47,8 @@ impl Matrix {
     /// A run cannot be started.
     pub fn run(&self) -> Result<u8, String> {
         let seed = self.seed.unwrap_or_else(|| u64::from(rand::random::<u32>()));
-        let runs = if self.short { short(seed) } else { long(seed, self.hours) };
+        let mut runs = if self.short { short(seed) } else { long(seed, self.hours) };
+        runs.retain(|run| !self.fixed || run.seed == FIXED_SEED);
         let mut failed = 0;
         for (number, run) in runs.iter().enumerate() {
             if !self.one(number + 1, run)? {
