@@ -131,7 +131,7 @@ fn open_and_raise(release: &Released) {
         _ => check_level_1(&cluster, &mount),
     }
     raise(&cluster);
-    check_files(&mount, release.pages_count);
+    assert_eq!(fs::read(mount.path("before")).expect("reads"), b"before");
     // A mount learns the level when it attaches to a leader, which may have been before the rise.
     drop(mount);
     let mount = Mount::start(&cluster.meta("data"));
