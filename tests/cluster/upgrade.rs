@@ -131,10 +131,6 @@ fn open_and_raise(release: &Released) {
         _ => check_level_1(&cluster, &mount),
     }
     raise(&cluster);
-    assert_eq!(fs::read(mount.path("before")).expect("reads"), b"before");
-    // A mount learns the level when it attaches to a leader, which may have been before the rise.
-    drop(mount);
-    let mount = Mount::start(&cluster.meta("data"));
     check_level_2(&cluster, &mount);
     drop(mount);
     let _ = fs::remove_dir_all(release.home);

@@ -123,6 +123,7 @@ impl MetaService {
             outbox.set_leases();
             self.leases.join(outbox);
         }
+        self.hub.greet(outbox);
         let leadership = self.node.leadership();
         outbox.welcome(Welcome {
             protocol: PROTOCOL,

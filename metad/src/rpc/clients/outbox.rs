@@ -60,6 +60,8 @@ pub struct Outbox {
     quiet: AtomicBool,
     leases: AtomicBool,
     reads: AtomicBool,
+    /// How often the hub had closed all streams before this one was welcomed.
+    pub(super) closings_before: AtomicU64,
 }
 
 pub fn response_bytes(response: &Response) -> usize {

@@ -12,7 +12,7 @@ use holdfast_rules::store::records::Access;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
@@ -42,6 +42,8 @@ pub struct Hub {
     /// A session that is silent for longer expires.
     pub timeout: Duration,
     members: Mutex<BTreeMap<u64, Member>>,
+    /// Counts the calls of `close_all`.
+    closings: AtomicU64,
     /// Notified when there may be orphans to ask about or to reclaim.
     pub orphans: Notify,
     /// Number of frames with requests of clients so far.
@@ -55,8 +57,13 @@ fn push(event: push::Event) -> pb::Push {
 
 impl Hub {
     pub fn new(timeout: Duration) -> Hub {
-        let (members, orphans, asked_count, unsaved) = Default::default();
-        Hub { timeout, members, orphans, asked_count, unsaved }
+        let (members, closings, orphans, asked_count, unsaved) = Default::default();
+        Hub { timeout, members, closings, orphans, asked_count, unsaved }
+    }
+
+    /// Call it before the welcome of a stream is made. A later `close_all` then also ends that stream, when it attaches.
+    pub fn greet(&self, outbox: &Outbox) {
+        outbox.closings_before.store(self.closings.load(Ordering::SeqCst), Ordering::SeqCst);
     }
 
     /// Attaches a stream to a session. It replaces an earlier stream of that session.
@@ -69,6 +76,9 @@ impl Hub {
         let expires = Instant::now() + self.timeout;
         let member = Member { volume, expires, left: None, outbox: Some(outbox.clone()), asked_through: 0 };
         self.members.lock().insert(session, member);
+        if outbox.closings_before.load(Ordering::SeqCst) != self.closings.load(Ordering::SeqCst) {
+            outbox.close(tonic::Status::unavailable("the leader or the feature level has changed since the welcome"));
+        }
         self.orphans.notify_one();
     }
 
@@ -119,8 +129,9 @@ impl Hub {
         }
     }
 
-    /// Ends all streams with a session, because another node leads now and keeps the timeouts.
+    /// Ends all streams with a session, because their welcome is outdated: it has the leader and the feature level.
     pub fn close_all(&self, why: &str) {
+        self.closings.fetch_add(1, Ordering::SeqCst);
         let members = std::mem::take(&mut *self.members.lock());
         for outbox in members.into_values().filter_map(|member| member.outbox) {
             outbox.close(tonic::Status::unavailable(why));

@@ -105,6 +105,18 @@ fn an_ended_session_is_told_and_forgotten() {
 }
 
 #[test]
+fn a_stream_that_is_welcomed_before_a_rise_of_the_level_and_attaches_after_it_ends() {
+    let hub = Hub::new(LEASE);
+    let [early, late] = [(); 2].map(|()| Arc::new(Outbox::default()));
+    hub.greet(&early);
+    hub.close_all("the level has changed");
+    hub.greet(&late);
+    hub.attach(1, (1, ALL), &early);
+    hub.attach(2, (1, ALL), &late);
+    assert_eq!((early.is_closed(), late.is_closed()), (true, false));
+}
+
+#[test]
 fn a_new_stream_of_a_session_replaces_the_old_one_and_is_asked_afresh() {
     let hub = Hub::new(LEASE);
     let [old, new] = [(); 2].map(|()| Arc::new(Outbox::default()));
