@@ -1,8 +1,9 @@
-//! What an import reads from outside: pages of listings, and the keys in them.
+//! What import and export read from outside: pages of listings, the keys in them, and marks.
 
 use bytes::Bytes;
 use holdfast_admin::import::keys::Clashes;
 use holdfast_admin::import::{pages, printable};
+use holdfast_blocks::object::export::{Fingerprint, Mark, Seal};
 use holdfast_proto::import::{check_key, names_in};
 use holdfast_proto::{Name, pb};
 use holdfast_rules::store::codec::Record;
@@ -66,4 +67,20 @@ fn an_imported_piece_has_one_encoding() {
     };
     let read = |bytes: &[u8]| Ok(SlicePiece::decode(bytes).map_err(|error| error.to_string())?.encode().to_vec());
     Decoder { name: "record-slice-imported", law: Law::Canonical, cases: 1000, valid: &valid, read: &read }.run();
+}
+
+#[test]
+fn only_the_text_of_a_mark_counts_as_that_mark() {
+    let seal = Seal::new(b"volume");
+    let valid = |random: &mut StdRng| {
+        let [layout, content] = [(); 2].map(|()| Fingerprint::of(&random.random::<[u8; 8]>()));
+        seal.text("key", "7", Mark { layout, content }).into_bytes()
+    };
+    let read = |bytes: &[u8]| {
+        let found = String::from_utf8_lossy(bytes);
+        let text = seal.text("key", "7", seal.mark("key", "7", &found).ok_or("no mark")?);
+        assert!(found.contains(&text));
+        Ok(text.into_bytes())
+    };
+    Decoder { name: "export-mark", law: Law::Normal, cases: 1000, valid: &valid, read: &read }.run();
 }

@@ -14,6 +14,7 @@ pub mod inspection;
 pub mod load;
 mod objects;
 pub mod operator;
+mod places;
 pub mod reconfigure;
 pub mod restore;
 pub mod setup;

@@ -1,10 +1,10 @@
 //! Keeps an export away from objects that volumes need: their own, their backups, and those that they have imported.
 
-use crate::backup::store::BACKUPS_PREFIX;
 use futures::TryStreamExt;
 use holdfast_blocks::keys::{BLOCKS_PREFIX, BlockName, volume_prefix};
 use holdfast_blocks::object::ObjectError;
-use holdfast_blocks::object::export::{Place, Target};
+use holdfast_blocks::object::export::Target;
+use holdfast_blocks::object::place::Place;
 use holdfast_common::error::ClientError;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_volume::layers::Layers;
@@ -34,12 +34,8 @@ pub async fn refuse_protected_places(
 async fn protected_places(layers: &Layers) -> Result<Vec<(String, Place)>, ClientError> {
     let mut places = Vec::new();
     for volume in layers.meta.query_unbound(pb::ListVolumesQuery {}).await?.reply.volumes {
-        let (name, bucket) = (&volume.name, volume.storage.clone().unwrap_or_default());
-        for (what, prefix) in [("objects", volume_prefix(&volume)), ("backups", format!("{BACKUPS_PREFIX}{name}"))] {
-            // No target is in a bucket whose URL is none.
-            let place = Place::of(&bucket, &prefix).ok();
-            places.extend(place.map(|place| (format!("the {what} of the volume \"{name}\""), place)));
-        }
+        places.extend(crate::places::of_volume(&volume));
+        let name = &volume.name;
         let ask = pb::VolumeQuery { name: name.clone(), without_sessions: true };
         let sources = match layers.meta.query_unbound(ask).await {
             // The volume was destroyed meanwhile.

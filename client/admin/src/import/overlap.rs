@@ -1,26 +1,14 @@
 //! Refuses a source that overlaps the objects of a volume. Holdfast writes and deletes there, so it could not keep its
 //! promise to leave a source as it is.
 
-use crate::backup::store::BACKUPS_PREFIX;
+use crate::places;
 use crate::tree::Tree;
 use bytes::Bytes;
 use holdfast_blocks::keys::volume_prefix;
+use holdfast_blocks::object::place::Place;
 use holdfast_blocks::object::source::Source;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
-use std::path::{Path, PathBuf};
-use url::Url;
-
-/// A bucket's URL as a path, such that a prefix of the bucket begins with it.
-fn place_of(kind: &str, url: &str) -> PathBuf {
-    let parsed = Url::parse(url.trim()).ok();
-    if kind == "file" {
-        let path = parsed.and_then(|url| url.to_file_path().ok()).unwrap_or_else(|| url.into());
-        return path.canonicalize().unwrap_or(path);
-    }
-    let named = |url: Url| format!("{}:{}{}", url.host_str().unwrap_or_default(), url.port().unwrap_or(0), url.path());
-    Path::new(kind).join(parsed.map(named).unwrap_or_default())
-}
 
 fn refusal(source: &str, volume: &str) -> ClientError {
     ClientError::Failed(format!(
@@ -32,12 +20,9 @@ fn refusal(source: &str, volume: &str) -> ClientError {
 /// Compares the URLs, for all volumes of the cluster.
 pub async fn refuse_by_name(tree: &Tree, told: &pb::SourceReply) -> Result<(), ClientError> {
     let source = told.source.clone().unwrap_or_default();
-    let theirs = place_of(&source.kind, &source.url);
+    let theirs = Place::of(&source.storage(None), "")?;
     for volume in tree.meta.query_unbound(pb::ListVolumesQuery {}).await?.reply.volumes {
-        let storage = volume.storage.clone().unwrap_or_default();
-        let bucket = place_of(&storage.kind, &storage.url);
-        let ours = [volume_prefix(&volume), format!("{BACKUPS_PREFIX}{}", volume.name)].map(|own| bucket.join(own));
-        if ours.iter().any(|ours| ours.starts_with(&theirs) || theirs.starts_with(ours)) {
+        if places::of_volume(&volume).any(|(_, ours)| theirs.overlaps(&ours)) {
             return Err(refusal(&source.url, &volume.name));
         }
     }
@@ -50,8 +35,7 @@ pub async fn refuse_by_probe(tree: &Tree, source: &Source) -> Result<(), ClientE
     let (stores, storage) = (&tree.volume.layers().stores, tree.settings.storage.clone().unwrap_or_default());
     let own = stores.unusable.clone().map_or(Ok(stores.blocks.bucket.objects()), Err)?;
     let key = format!("proof/{:016x}", rand::random::<u64>());
-    let path = place_of(&storage.kind, &storage.url).join(volume_prefix(&tree.settings)).join(&key);
-    let names: Vec<_> = path.iter().skip(1).map(|name| name.to_string_lossy()).collect();
+    let names = Place::of(&storage, &format!("{}/{key}", volume_prefix(&tree.settings)))?.names;
     own.put(&key, Bytes::from_static(b"is this in the source?")).await?;
     let looks = (0..names.len()).map(async |above| source.look(&names[above..].join("/").into()).await);
     // A source may refuse to speak of keys that it lacks.

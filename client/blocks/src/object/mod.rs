@@ -19,6 +19,7 @@ mod local;
 mod machine;
 mod open;
 mod pace;
+pub mod place;
 mod progress;
 mod prove;
 mod puts;

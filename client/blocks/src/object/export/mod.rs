@@ -5,15 +5,13 @@
 
 mod directory;
 mod mark;
-mod place;
 mod remote;
 mod webdav;
 
-pub use mark::{Fingerprint, Fingerprinter, Mark};
-pub use place::Place;
+pub use mark::{Fingerprint, Fingerprinter, Mark, Seal};
 
 use super::open::settings_of;
-use super::{ObjectError, kinds};
+use super::{ObjectError, kinds, place};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -21,7 +19,6 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
-use mark::Seal;
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

@@ -2,9 +2,9 @@
 //! one step. A multipart upload that fails is aborted. No message of this file contains a credential.
 
 use super::mark::Seal;
-use super::place::decoded;
 use super::{Buffers, Content, Found, Keys, Mark, PART_BYTES, Target, ranges, too_long};
 use crate::object::ObjectError;
+use crate::object::place::decoded;
 use crate::object::progress::Progress;
 use crate::object::remote::Cleaner;
 use crate::object::retry::RetryPolicy;

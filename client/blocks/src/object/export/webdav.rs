@@ -2,10 +2,10 @@
 //! property, which outlasts a PUT, so it is sealed with the ETag. Crate object_store can do neither, and only lists.
 
 use super::mark::Seal;
-use super::place::decoded;
 use super::remote::failure;
 use super::{Content, Found, Keys, Mark, PART_BYTES, Target, folders, ranges, too_long, walk};
 use crate::object::ObjectError;
+use crate::object::place::decoded;
 use crate::object::progress::Progress;
 use crate::object::remote::Cleaner;
 use crate::object::retry::RetryPolicy;

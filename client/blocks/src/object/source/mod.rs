@@ -23,11 +23,11 @@ pub use pages::Entry;
 
 pub struct Source {
     url: String,
-    place: Place,
+    backend: Backend,
     requests: Requests,
 }
 
-enum Place {
+enum Backend {
     Directory(Arc<Path>),
     Server(Server),
 }
@@ -48,12 +48,12 @@ impl Source {
     /// `Usage`, if a setting is wrong. The message says how to write it.
     pub fn open(storage: &pb::Storage, rates: Arc<Rates>) -> Result<Source, ClientError> {
         let (settings, requests_max) = settings_of(storage)?;
-        let place = match storage.kind.as_str() {
-            "file" => Place::Directory(open::directory(&storage.url)?.into()),
-            _ => Place::Server(Server::new(kinds::open(&settings)?, settings.cleaner())),
+        let backend = match storage.kind.as_str() {
+            "file" => Backend::Directory(open::directory(&storage.url)?.into()),
+            _ => Backend::Server(Server::new(kinds::open(&settings)?, settings.cleaner())),
         };
         let requests = Requests::new(settings.connector.policy, requests_max, rates);
-        Ok(Source { url: storage.url.clone(), place, requests })
+        Ok(Source { url: storage.url.clone(), backend, requests })
     }
 
     pub fn url(&self) -> &str {
@@ -72,9 +72,9 @@ impl Source {
     pub async fn read(&self, origin: &pb::Origin, range: Range<u64>) -> Result<Bytes, ObjectError> {
         checked(&origin.key)?;
         let read = || async {
-            match &self.place {
-                Place::Server(server) => server.read(origin, range.clone()).await,
-                Place::Directory(top) => {
+            match &self.backend {
+                Backend::Server(server) => server.read(origin, range.clone()).await,
+                Backend::Directory(top) => {
                     let (top, origin, range) = (top.clone(), origin.clone(), range.clone());
                     aside(move || directory::read(&top, &origin, range)).await?
                 }
@@ -87,9 +87,9 @@ impl Source {
     pub async fn look(&self, key: &Bytes) -> Result<Option<Entry>, ObjectError> {
         checked(key)?;
         let look = || async {
-            match &self.place {
-                Place::Server(server) => server.look(key).await,
-                Place::Directory(top) => {
+            match &self.backend {
+                Backend::Server(server) => server.look(key).await,
+                Backend::Directory(top) => {
                     let (top, key) = (top.clone(), key.clone());
                     aside(move || directory::look(&top, key)).await?
                 }
@@ -100,9 +100,9 @@ impl Source {
 
     /// Object stores list by the bytes of the keys. Directories and WebDAV have no order.
     pub fn list(&self) -> Listing<'_> {
-        Listing(match &self.place {
-            Place::Directory(top) => Walk::Directory(Some(directory::Walk::new(top.clone()))),
-            Place::Server(server) => Walk::Server(server.walk()),
+        Listing(match &self.backend {
+            Backend::Directory(top) => Walk::Directory(Some(directory::Walk::new(top.clone()))),
+            Backend::Server(server) => Walk::Server(server.walk()),
         })
     }
 
