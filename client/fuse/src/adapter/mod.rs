@@ -113,7 +113,8 @@ impl<M: MetaApi> Adapter<M> {
         F: Future<Output = Result<T, ClientError>> + Send + 'static,
     {
         let call = Call::begin(asked);
-        let (work, view) = (work(self.vfs.clone()).instrument(call.span.clone()), self.view);
+        // An operation's future has up to several KiB. Each layer around it would copy them.
+        let (work, view) = (Box::pin(work(self.vfs.clone())).instrument(call.span.clone()), self.view);
         self.repeats.drive((&self.runtimes, needs), (asked.0, asked.1), async move {
             match work.await {
                 Ok(value) => {
@@ -136,7 +137,7 @@ impl<M: MetaApi> Adapter<M> {
         F: Future<Output = (Result<(), ClientError>, R)> + Send + 'static,
     {
         let call = Call::begin(asked);
-        let work = work(self.vfs.clone()).instrument(call.span.clone());
+        let work = Box::pin(work(self.vfs.clone())).instrument(call.span.clone());
         self.repeats.drive((&self.runtimes, Needs::Names), (asked.0, asked.1), async move {
             match work.await {
                 (Ok(()), reply) => {
