@@ -120,19 +120,25 @@ WORKS: dict[str, Callable[[Path], int]] = {
 }
 
 
-def once(system: Holdfast | JuiceFS, store: FarStore, name: str, cache: Path) -> tuple[float, float]:
-    """Seconds, and fetched bytes for each one that the work has used."""
+def processor_seconds(mount_point: Path) -> float:
+    """Of all processes of a mount, so far."""
+    stats = [Path(f"/proc/{pid}/stat").read_text() for pid in run("pgrep", "-f", mount_point).split()]
+    return sum(int(ticks) for stat in stats for ticks in stat.rpartition(")")[2].split()[11:13]) / 100
+
+
+def once(system: Holdfast | JuiceFS, store: FarStore, name: str, cache: Path) -> tuple[float, float, float]:
+    """Seconds, fetched bytes for each one that the work has used, and the mount's processor time for a GiB."""
     if isinstance(system, Holdfast):
         system.options = ["--cache-dir", str(cache)] if "cache on disk" in name else []
     system.mount_anew()
     store.sent_bytes()
-    begun = time.monotonic()
+    spent, begun = processor_seconds(system.mount_point), time.monotonic()
     size = WORKS[name](system.mount_point)
-    seconds = time.monotonic() - begun
+    seconds, spent = time.monotonic() - begun, processor_seconds(system.mount_point) - spent
     (system.mount_point / "checkpoint").unlink(missing_ok=True)
     system.mount_anew()
     shutil.rmtree(cache, ignore_errors=True)
-    return seconds, store.sent_bytes() / size
+    return seconds, store.sent_bytes() / size, spent / size * 1024 * MIB
 
 
 def measure(base: Path, delay_ms: int, rounds: int, words: list[str]) -> dict[str, dict[str, str]]:
@@ -151,8 +157,10 @@ def measure(base: Path, delay_ms: int, rounds: int, words: list[str]) -> dict[st
         for name in WORKS:
             say(f"cold: {kind.name}: {name}")
             runs = [once(system, store, name, base / "cold-cache") for _ in range(rounds)]
-            seconds, fetched = map(statistics.median, zip(*runs, strict=True))
+            seconds, fetched, spent = map(statistics.median, zip(*runs, strict=True))
             column[name] = f"{seconds:.2f} s" + (f", {fetched:.2f} x bytes" if fetched > 0.1 else "")
+            if name.startswith(("stream", "checkpoint")):
+                column[f"{name.partition(':')[0]}: processor time of the mount for a GiB"] = f"{spent:.2f} s"
         system.end()
         store.stop()
     return table
