@@ -3,11 +3,14 @@
 # copies of the descriptors of all others. They keep files and locks, and their close saves data.
 #
 #   tests/apart.sh TARGET WIDTH [FILTER | --skip=FILTER]...
+#
+# HOLDFAST_FEATURES names features for cargo.
 set -euo pipefail
 self=$(realpath "${BASH_SOURCE[0]}")
 
 if [ "$1" != --run ]; then
-  exec cargo test --workspace --test "$1" --config "target.'cfg(unix)'.runner=['$self', '--run']" -- "${@:2}"
+  exec cargo test --workspace --features "${HOLDFAST_FEATURES:-}" --test "$1" \
+    --config "target.'cfg(unix)'.runner=['$self', '--run']" -- "${@:2}"
 fi
 # With one thread, libtest would not name a test that hangs.
 "$2" --list "${@:4}" | sed -n 's/: test$//p' |

@@ -6,6 +6,10 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_OPT_LEVEL=1 PROFILE=debug RUSTC_WRAPPER=${RUSTC_WRAPPER:-$PWD/tests/rustc.sh}
 . tests/steps.sh
+# Crash points and planted bugs sleep until a variable wakes them. So one build serves all tests. Clippy and the
+# library's example compile the code without them.
+export HOLDFAST_FEATURES=faults
+all=(--workspace --features "$HOLDFAST_FEATURES")
 
 # Measures how slow this machine is: the time for a shell loop, in percent of the 0.6 s on the machine for which the
 # limit below was set. At least 100, and at most 180, because CI waits only 90 minutes.
@@ -31,7 +35,7 @@ queue_target() {
 }
 
 # rust TARGET [ARGUMENT...]: all tests in one process.
-rust() { queue_target "$1" cargo test --workspace --test "$1" --no-fail-fast -- "${@:2}"; }
+rust() { queue_target "$1" cargo test "${all[@]}" --test "$1" --no-fail-fast -- "${@:2}"; }
 
 # apart TARGET WIDTH: for tests that have files open on mounts while others start programs.
 apart() { queue_target "$1" tests/apart.sh "$@"; }
@@ -39,7 +43,7 @@ apart() { queue_target "$1" tests/apart.sh "$@"; }
 note_idle start
 tests/deps.sh take
 step fmt cargo fmt --all --check
-step build cargo build --workspace --bins --example s3_server
+step build cargo build "${all[@]}" --bins --example s3_server
 note_idle build
 
 export HOLDFAST_BIN_DIR=$PWD/target/$PROFILE HOLDFAST_SIM_SEEDS=150
@@ -47,7 +51,7 @@ export HOLDFAST_BIN_DIR=$PWD/target/$PROFILE HOLDFAST_SIM_SEEDS=150
 beside library tests/suites/library.sh
 beside clippy tests/aside.sh clippy clippy --workspace --all-targets -- -D warnings
 # The suites need only the programs. Meanwhile the tests are built.
-later build-tests nice -n 3 tests/build.sh tests faults
+later build-tests nice -n 3 tests/build.sh tests
 later python tests/python.sh
 later jepsen target/debug/jepsen matrix --short --fixed
 later pjdfstest sh -c 'tests/suites/pjdfstest.sh plain && MOUNT_OPTIONS=writeback tests/suites/pjdfstest.sh plain'
@@ -73,9 +77,9 @@ apart stores 2
 # These are too short for a cluster each.
 rust posix --test-threads=1
 later posix-writeback env MOUNT_OPTIONS=writeback \
-  cargo test --workspace --test posix --no-fail-fast -- mount:: --test-threads=1
-later unit cargo test --workspace --lib --bins --no-fail-fast
-later examples cargo test --workspace --doc
+  cargo test "${all[@]}" --test posix --no-fail-fast -- mount:: --test-threads=1
+later unit cargo test "${all[@]}" --lib --bins --no-fail-fast
+later examples cargo test "${all[@]}" --doc
 rust fuzz
 rust core_model
 rust node_cluster
@@ -86,13 +90,13 @@ rust tidy
 rust manual
 rust dependencies
 side_by_side "$width" $((minutes_max * 60))
-join_besides
-side_by_side "$width" $((minutes_max * 60))
 note_idle tests
 # This test keeps both cores busy, and a mount with --writeback must not stand still for two seconds.
-step together env HOLDFAST_ROUNDS=2 cargo test --workspace --test together
+step together env HOLDFAST_ROUNDS=2 cargo test "${all[@]}" --test together
 # This test counts the networks of the machine, so it runs alone.
-step interrupted cargo test --workspace --test interrupted
+step interrupted cargo test "${all[@]}" --test interrupted
+join_besides
+side_by_side "$width" $((minutes_max * 60))
 tests/deps.sh keep
 note_idle alone
 
