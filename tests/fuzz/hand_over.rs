@@ -72,7 +72,7 @@ fn fill_handles(notes: &Notes, n: u64) {
         edit.put(key, &kinds::Delegation { delegation: pb::Delegation { since: n, locks: Vec::new() } });
         edit.put(key, &kinds::Orphan { is_limited: yes });
         edit.put(key, &kinds::Permit { is_source: yes, used_by: n });
-        edit.put(ONLY, &kinds::Parcel { len: n });
+        edit.put(ONLY, &kinds::Parcel { len: n, offset: 4096 });
         edit.put(key, &kinds::Answer { reply: Some(bytes) });
         edit.put(key, &kinds::Appended { len: n });
         edit.put(key, &kinds::Failed { errno: small });
@@ -90,15 +90,22 @@ fn fill_parcel(notes: &Notes, n: u64) {
             key,
             &kinds::DirtyFile { size, version, quota, kill_priv, has_staged, shown, creds, atime, mtime, in_commit },
         );
-        let blocks =
-            vec![kinds::DirtyBlock { bytes: bytes.clone(), len: 23, crc32c: 24, is_open: yes, is_inline: yes }];
+        let blocks = vec![kinds::DirtyBlock {
+            bytes: bytes.clone(),
+            len: 23,
+            crc32c: 24,
+            is_open: yes,
+            is_inline: yes,
+            payload: 29,
+        }];
         let (slice_id, chunk, chunk_offset, len, appended, sealed) = (n, 25, 26, 27, yes, yes);
         let (doubt, shared) = (Some(28), Some(piece));
         edit.put(
             key,
             &kinds::DirtySlice { slice_id, chunk, chunk_offset, len, appended, sealed, doubt, shared, blocks },
         );
-        edit.put(key, &kinds::Block { len, bytes: bytes.clone(), tail: bytes.slice(1..) });
+        edit.put(key, &kinds::Block { len, bytes: bytes.clone(), tail: bytes.slice(1..), payload: 29 });
+        edit.put((29, 0), &kinds::Payload { bytes: bytes.clone() });
         edit.put(key, &kinds::Request { bytes });
     });
 }

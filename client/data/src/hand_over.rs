@@ -4,6 +4,7 @@
 use super::inode::{Inode, Loss, State, Times};
 use super::write_time::WriteTime;
 use super::{Data, OpenFile};
+use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_notes::kinds::{self, COMMIT, ONLY};
@@ -38,6 +39,11 @@ impl OpenFile {
 }
 
 impl<M: MetaApi> Data<M> {
+    /// The full blocks that `pack_dirty` would give now.
+    pub fn payloads(&self) -> Vec<Bytes> {
+        self.all_inodes().iter().flat_map(|inode| inode.state.lock().dirty.payloads()).collect()
+    }
+
     /// Nothing else may run meanwhile, or afterwards.
     pub fn pack_dirty(&self, parcel: &mut Parcel<'_>) {
         for inode in self.all_inodes() {
@@ -51,7 +57,10 @@ impl<M: MetaApi> Data<M> {
             let file =
                 kinds::DirtyFile { size, version, quota, kill_priv, has_staged, shown, creds, atime, mtime, in_commit };
             parcel.put((inode.ino, 0), &file);
-            state.dirty.pack().for_each(|(seq, slice)| parcel.put((inode.ino, seq), &slice));
+            for (seq, mut slice) in state.dirty.pack() {
+                slice.blocks.iter_mut().for_each(|block| block.payload = parcel.refer(&mut block.bytes));
+                parcel.put((inode.ino, seq), &slice);
+            }
         }
     }
 
@@ -113,7 +122,7 @@ impl<M: MetaApi> Data<M> {
         state.times = file.creds.map(|creds| Times { creds, atime: file.atime, mtime: file.mtime });
         state.write_time = WriteTime::inherited(file.shown);
         for ((_, seq), slice) in parcel.all_of(ino) {
-            state.dirty.unpack(seq, slice, &self.pool);
+            state.dirty.unpack(seq, slice, parcel, &self.pool);
         }
         if let Some(commit) = commit {
             state.dirty.remove(&file.in_commit);

@@ -18,7 +18,21 @@ impl Found {
             kinds::check(name.0, &value)?;
             found.0.insert(name, value);
         }
-        Ok(found)
+        match found.missing_payload() {
+            Some(number) => Err(Flaw::Damaged(format!("payload {number} is missing"))),
+            None => Ok(found),
+        }
+    }
+
+    fn missing_payload(&self) -> Option<u64> {
+        let dirty = self.all::<kinds::DirtySlice>().flat_map(|(_, slice)| slice.blocks).map(|block| block.payload);
+        let mut numbers = dirty.chain(self.all::<kinds::Block>().map(|(_, block)| block.payload));
+        numbers.find(|number| *number != 0 && self.payload(*number).is_none())
+    }
+
+    /// None for the number 0.
+    pub fn payload(&self, number: u64) -> Option<Bytes> {
+        self.get::<kinds::Payload>((number, 0)).filter(|_| number != 0).map(|payload| payload.bytes)
     }
 
     /// A log of these notes.

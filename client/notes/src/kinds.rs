@@ -25,7 +25,7 @@ kinds! {
     12 Handle, 13 Dir, 14 Internal, 15 LockOwner, 16 Delegation, 17 Orphan, 18 Permit, 19 Parcel,
     20 Unsynced,
     64 Answer, 65 Appended, 66 Failed, 67 Tries,
-    128 DirtyFile, 129 DirtySlice, 130 Block, 131 Request,
+    128 DirtyFile, 129 DirtySlice, 130 Block, 131 Request, 132 Payload,
 }
 
 /// Kinds whose key begins with the number of a request. They go when the request ends.
@@ -248,6 +248,9 @@ pub struct Permit {
 pub struct Parcel {
     #[prost(uint64, tag = 1)]
     pub len: u64,
+    /// From the end of the logs.
+    #[prost(uint64, tag = 2)]
+    pub offset: u64,
 }
 
 /// By request and a hash of the operation: a mutation that has taken effect.
@@ -338,7 +341,7 @@ pub struct DirtySlice {
 
 #[derive(Clone, PartialEq, Message)]
 pub struct DirtyBlock {
-    /// Empty: the block is stored.
+    /// Empty, and no payload: the block is stored.
     #[prost(bytes = "bytes", tag = 1)]
     pub bytes: Bytes,
     /// Of a stored block.
@@ -351,6 +354,9 @@ pub struct DirtyBlock {
     pub is_open: bool,
     #[prost(bool, tag = 5)]
     pub is_inline: bool,
+    /// The number of the `Payload` that has the bytes. 0: they are here.
+    #[prost(uint64, tag = 6)]
+    pub payload: u64,
 }
 
 /// In a parcel, by slice and index: the bytes of an `Unstored` block.
@@ -363,6 +369,16 @@ pub struct Block {
     /// Its checksums.
     #[prost(bytes = "bytes", tag = 3)]
     pub tail: Bytes,
+    /// As in `DirtyBlock`.
+    #[prost(uint64, tag = 4)]
+    pub payload: u64,
+}
+
+/// In a parcel, by a number from 1: the bytes of a block, which were copied before the process stopped.
+#[derive(Clone, PartialEq, Message)]
+pub struct Payload {
+    #[prost(bytes = "bytes", tag = 1)]
+    pub bytes: Bytes,
 }
 
 /// In a parcel, by its number: a request without a reply, if the kernel cannot send it again.

@@ -1,6 +1,6 @@
 //! The shared memory of the notes: a file without a name (memfd), which has only the pages that were written.
 //!
-//! | page | log 0 | log 1 | parcel |. The page has `MAGIC`, the version and the tip: which log counts, and its length.
+//! | page | log 0 | log 1 | parcels |. The page has `MAGIC`, the version and the tip: which log counts, and how much.
 //!
 //! Invariant: bytes are written before the tip names them, and the tip changes in one store. So the notes are whole
 //! whenever their process dies.
@@ -13,6 +13,7 @@ use nix::libc;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -21,7 +22,7 @@ pub const VERSION: u32 = 1;
 const MAGIC: &[u8; 8] = b"holdfast";
 const VERSION_AT: usize = 8;
 const TIP_AT: usize = 16;
-const PAGE_BYTES: usize = 4096;
+pub(crate) const PAGE_BYTES: usize = 4096;
 /// Room for about three million open files.
 const LOG_BYTES: usize = 256 << 20;
 pub(crate) const PARCEL_AT: u64 = (PAGE_BYTES + 2 * LOG_BYTES) as u64;
@@ -59,11 +60,24 @@ pub(crate) fn new_file() -> io::Result<File> {
     Ok(file)
 }
 
-pub(crate) fn read(file: &File, at: u64, len: u64) -> Result<Bytes, Flaw> {
-    let failed = |error: io::Error| Flaw::Damaged(error.to_string());
-    if at.saturating_add(len) > file.metadata().map_err(failed)?.len() {
-        return Err(Flaw::Damaged(format!("{len} bytes at {at} are beyond their end")));
-    }
+pub(crate) fn failed(error: io::Error) -> Flaw {
+    Flaw::Damaged(error.to_string())
+}
+
+pub(crate) fn check_inside(file: &File, at: u64, len: u64) -> Result<(), Flaw> {
+    let is_inside = at.saturating_add(len) <= file.metadata().map_err(failed)?.len();
+    if is_inside { Ok(()) } else { Err(Flaw::Damaged(format!("{len} bytes at {at} are beyond their end"))) }
+}
+
+/// Gives memory back, to the end of its last page. If that fails, it stays in use.
+pub(crate) fn free(file: &File, range: Range<u64>) {
+    let hole = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
+    let len = range.end.next_multiple_of(PAGE_BYTES as u64).saturating_sub(range.start);
+    let _ = fallocate(file, hole, range.start as i64, len as i64);
+}
+
+fn read(file: &File, at: u64, len: u64) -> Result<Bytes, Flaw> {
+    check_inside(file, at, len)?;
     let mut bytes = vec![0; len as usize];
     file.read_exact_at(&mut bytes, at).map_err(failed)?;
     Ok(bytes.into())
@@ -89,10 +103,10 @@ pub(crate) fn read_log(file: &File) -> Result<Bytes, Flaw> {
 impl Memory {
     pub fn map(file: &File) -> Result<Memory, Flaw> {
         tip_of(file)?;
-        read(file, PARCEL_AT, 0)?;
+        check_inside(file, PARCEL_AT, 0)?;
         // SAFETY: the file never becomes shorter, and the keeper lets only one process at a time use it.
         let map = unsafe { MmapOptions::new().len(PARCEL_AT as usize).map_mut(file) };
-        let map = map.map_err(|error| Flaw::Damaged(error.to_string()))?;
+        let map = map.map_err(failed)?;
         Ok(Memory { map, len_max: SLACK_BYTES, edit: Edit::default() })
     }
 
@@ -129,10 +143,8 @@ impl Memory {
         self.tip().store(other | len as u64, Ordering::Release);
         self.len_max = (2 * len + SLACK_BYTES).min(len.midpoint(LOG_BYTES));
         if old_len > 2 * self.len_max {
-            let hole = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
-            // If this fails, the memory stays in use.
             for (start, kept) in [(from, 0), (to, len)] {
-                let _ = fallocate(file, hole, (start + kept) as i64, (LOG_BYTES - kept) as i64);
+                free(file, (start + kept) as u64..(start + LOG_BYTES) as u64);
             }
         }
     }

@@ -2,7 +2,8 @@
 
 use super::kinds::{Appended, Block, ONLY, Session, Slot};
 use super::*;
-use std::os::unix::fs::MetadataExt;
+use bytes::Bytes;
+use std::os::unix::fs::{FileExt, MetadataExt};
 
 /// As another process opens them.
 fn reopened(notes: &Notes) -> Notes {
@@ -28,17 +29,65 @@ fn the_last_note_of_each_key_survives_compactions_and_memory_does_not_grow() {
     assert!(bytes_in_use(&notes) < 1 << 20, "{}", bytes_in_use(&notes));
 }
 
+/// Leaves one block that was copied early, and one that was not.
+fn leave(notes: &Notes, blocks: [Bytes; 2]) {
+    let mut parcel = notes.begin_parcel().unwrap();
+    parcel.put_payload(blocks[0].clone());
+    for (index, mut bytes) in (0..).zip(blocks) {
+        let payload = parcel.refer(&mut bytes);
+        assert_eq!((payload != 0, bytes.is_empty()), (index == 0, index == 0));
+        parcel.put((1, index), &Block { bytes, payload, ..Block::default() });
+    }
+    parcel.leave().unwrap();
+}
+
+fn blocks_for(notes: &Notes) -> [Bytes; 2] {
+    let parcel = notes.read_parcel(&notes.read().unwrap()).unwrap().unwrap();
+    [0, 1]
+        .map(|index| parcel.get((1, index)).map(|own: Block| parcel.payload(own.payload).unwrap_or(own.bytes)).unwrap())
+}
+
+fn wait_for_use_below(notes: &Notes, bytes: u64) {
+    let sleep = |_| std::thread::sleep(std::time::Duration::from_millis(10));
+    assert!((0..6000).map(sleep).any(|()| bytes_in_use(notes) < bytes));
+}
+
 #[test]
-fn a_parcel_is_there_until_it_is_taken_away() {
+fn a_parcel_is_there_until_it_is_taken_away_and_its_last_bytes_are_dropped() {
+    let (first, blocks) = (Notes::create().unwrap(), [5, 6].map(|fill| Bytes::from(vec![fill; 3 << 20])));
+    leave(&first, blocks.clone());
+    // A process that fails before it takes over frees nothing.
+    assert!(blocks_for(&reopened(&first)) == blocks);
+    let second = reopened(&first);
+    let mapped = blocks_for(&second);
+    second.take_parcel_away();
+    assert_eq!(second.read_parcel(&second.read().unwrap()), Ok(None));
+    // Its own remount fails, and it goes on with the bytes that it has inherited.
+    leave(&second, mapped.clone());
+    second.take_parcel_away();
+    wait_for_use_below(&first, 7 << 20);
+    assert!(mapped == blocks);
+    // The next one succeeds, and it is killed.
+    leave(&second, mapped.clone());
+    std::mem::forget(mapped);
+    let third = reopened(&first);
+    let mapped = blocks_for(&third);
+    third.take_parcel_away();
+    wait_for_use_below(&first, 7 << 20);
+    assert!(mapped == blocks);
+    drop(mapped);
+    assert!(bytes_in_use(&first) < 1 << 20);
+}
+
+#[test]
+fn a_parcel_may_be_empty_but_lacks_no_payload() {
     let notes = Notes::create().unwrap();
-    let block = Block { len: 3 << 20, bytes: vec![5; 3 << 20].into(), ..Block::default() };
-    notes.leave_parcel(|parcel| (0..2).for_each(|index| parcel.put((1, index), &block))).unwrap();
-    let next = reopened(&notes);
-    let parcel = next.read_parcel(&next.read().unwrap()).unwrap().unwrap();
-    assert!(parcel.all_of::<Block>(1).map(|(_, found)| found).eq([block.clone(), block]));
-    next.take_parcel_away();
-    assert_eq!(next.read_parcel(&next.read().unwrap()), Ok(None));
-    assert!(bytes_in_use(&notes) < 1 << 20);
+    notes.begin_parcel().unwrap().leave().unwrap();
+    assert_eq!(notes.read_parcel(&notes.read().unwrap()), Ok(Some(Found::default())));
+    let mut parcel = notes.begin_parcel().unwrap();
+    parcel.put((1, 0), &Block { payload: 1, ..Block::default() });
+    parcel.leave().unwrap();
+    assert!(notes.read_parcel(&notes.read().unwrap()).is_err());
 }
 
 #[tokio::test]

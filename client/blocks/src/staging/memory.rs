@@ -117,17 +117,24 @@ impl MemoryStage {
         tokio::spawn(async move { me.stopped.run_until_cancelled(me.upload(number)).await });
     }
 
+    /// The bytes that `pack` would give now.
+    pub fn payloads(&self) -> Vec<bytes::Bytes> {
+        self.table.lock().waiting.values().map(|put| put.body.bytes.clone()).collect()
+    }
+
     /// Gives the blocks that wait to the next process of the mount.
     pub fn pack(&self, parcel: &mut Parcel<'_>) {
         for Put { name, body, .. } in self.table.lock().waiting.values() {
-            let Body { bytes, tail } = body.clone();
-            parcel.put(key_of(*name), &kinds::Block { len: name.len, bytes, tail });
+            let Body { mut bytes, tail } = body.clone();
+            let payload = parcel.refer(&mut bytes);
+            parcel.put(key_of(*name), &kinds::Block { len: name.len, bytes, tail, payload });
         }
     }
 
     pub fn unpack(self: &Arc<Self>, parcel: &Found) {
         let mut table = self.table.lock();
-        for ((slice_id, index), kinds::Block { len, bytes, tail }) in parcel.all() {
+        for ((slice_id, index), kinds::Block { len, bytes, tail, payload }) in parcel.all() {
+            let bytes = parcel.payload(payload).unwrap_or(bytes);
             let name = BlockName { slice_id, index: index as u32, len };
             self.add(&mut table, Put { name, body: Body { bytes, tail }, since: Instant::now() });
         }

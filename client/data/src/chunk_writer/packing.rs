@@ -7,7 +7,7 @@ use crate::buffer_pool::BufferPool;
 use bytes::Bytes;
 use holdfast_blocks::buffer::AlignedBuf;
 use holdfast_common::error::ClientError;
-use holdfast_notes::kinds;
+use holdfast_notes::{Found, kinds};
 use holdfast_proto::pb;
 
 impl DirtyBlock {
@@ -25,8 +25,9 @@ impl DirtyBlock {
 
     /// A block that was on its way counts as failed, so the next flush uploads it. What does not fit into a smaller
     /// pool is kept all the same.
-    fn unpack(block: kinds::DirtyBlock, pool: &BufferPool) -> DirtyBlock {
-        let kinds::DirtyBlock { bytes, len, crc32c, is_open, is_inline } = block;
+    fn unpack(block: kinds::DirtyBlock, parcel: &Found, pool: &BufferPool) -> DirtyBlock {
+        let kinds::DirtyBlock { bytes, len, crc32c, is_open, is_inline, payload } = block;
+        let bytes = parcel.payload(payload).unwrap_or(bytes);
         if bytes.is_empty() {
             return DirtyBlock::Stored { len, crc32c };
         }
@@ -42,6 +43,15 @@ impl DirtyBlock {
 }
 
 impl Dirty {
+    /// The blocks that are on their way to the store. Their bytes do not change any more.
+    pub fn payloads(&self) -> Vec<Bytes> {
+        let of = |block: &DirtyBlock| match block {
+            DirtyBlock::Uploading { bytes } | DirtyBlock::Failed { bytes, .. } => Some(bytes.clone()),
+            _ => None,
+        };
+        self.slices.iter().flat_map(|slice| &slice.blocks).filter_map(of).collect()
+    }
+
     /// Each slice with its number.
     pub fn pack(&self) -> impl Iterator<Item = (u64, kinds::DirtySlice)> {
         self.slices.iter().map(|slice| {
@@ -56,14 +66,14 @@ impl Dirty {
     }
 
     /// Call it in the order of the numbers.
-    pub fn unpack(&mut self, seq: u64, slice: kinds::DirtySlice, pool: &BufferPool) {
+    pub fn unpack(&mut self, seq: u64, slice: kinds::DirtySlice, parcel: &Found, pool: &BufferPool) {
         let kinds::DirtySlice { slice_id, chunk, chunk_offset, len, appended, sealed, doubt, shared, blocks } = slice;
         let shared = shared.map(|place| Shared {
             slice_id: place.slice_id,
             offset: place.slice_offset,
             slice_len: place.slice_len,
         });
-        let blocks = blocks.into_iter().map(|block| DirtyBlock::unpack(block, pool)).collect();
+        let blocks = blocks.into_iter().map(|block| DirtyBlock::unpack(block, parcel, pool)).collect();
         self.slices.push_back(DirtySlice {
             seq,
             slice_id,

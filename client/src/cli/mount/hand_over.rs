@@ -141,13 +141,14 @@ impl Keeper {
 fn stop(layers: &Layers, threads: &Threads) -> Result<Stopped, ClientError> {
     tracing::info!("handing the mount over");
     crash_point(Point::HandOverBegin);
+    let failed = |error| ClientError::Failed(format!("cannot pass unsaved data on: {error}"));
+    let mut parcel = layers.vfs.notes.begin_parcel().map_err(failed)?;
+    layers.pack_early(&mut parcel);
     let stopped = threads.stop()?;
     crash_point(Point::HandOverStopped);
-    let left = layers.vfs.notes.leave_parcel(|parcel| {
-        layers.pack(parcel);
-        threads.pack(&stopped, parcel);
-    });
-    left.map_err(|error| ClientError::Failed(format!("cannot pass unsaved data on: {error}")))?;
+    layers.pack(&mut parcel);
+    threads.pack(&stopped, &mut parcel);
+    parcel.leave().map_err(failed)?;
     crash_point(Point::HandOverPacked);
     Ok(stopped)
 }

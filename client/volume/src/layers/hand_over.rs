@@ -79,6 +79,15 @@ impl Standby {
 }
 
 impl Layers {
+    /// Does most of the work of `pack` while the process still serves. A writer may fill its buffers during the first
+    /// round, and uploads then hold it back.
+    pub fn pack_early(&self, parcel: &mut Parcel<'_>) {
+        for _ in 0..2 {
+            let staged = self.stores.blocks.memory_stage.iter().flat_map(|stage| stage.payloads());
+            staged.chain(self.vfs.data.payloads()).for_each(|bytes| parcel.put_payload(bytes));
+        }
+    }
+
     /// Leaves what only the memory of this process has to the next one. Nothing else may run meanwhile, or afterwards.
     pub fn pack(&self, parcel: &mut Parcel<'_>) {
         self.vfs.data.pack_dirty(parcel);
