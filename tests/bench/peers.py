@@ -14,6 +14,7 @@ Parts:
   far          small files, synced writes and random reads; the object store answers after --delay-ms
   cold         models, columns and data sets, read cold from a store that also gives only 90 MB/s a transfer
   pgbench      PostgreSQL, with the store of `far`
+  pauses       what a program sees of remount and kill -9, with the store of `far`; only Holdfast
   trees        a clone of --files beside writers; rmr and rm -r; objects in a local directory
   disk         the cache on disk, the stage, compression and encryption, with the same store; uses bindfs if it is there
 
@@ -33,6 +34,7 @@ from pathlib import Path
 import client_disk
 import cold
 import gateway
+import pauses
 import trees
 import work
 from systems import (
@@ -41,7 +43,7 @@ from systems import (
 )
 
 BASE = ROOT / "target/peers"
-PARTS = ["operations", "everyday", "sqlite", "far", "pgbench", "trees", "disk", "gateway", "rclone", "cold"]
+PARTS = ["operations", "everyday", "sqlite", "far", "pgbench", "trees", "disk", "gateway", "rclone", "cold", "pauses"]
 
 
 def parse_arguments():
@@ -106,7 +108,7 @@ def measure(part, arguments):
         print_table(part, cold.measure(BASE, arguments.delay_ms, arguments.rounds, words))
         return
     store = None
-    if part in ("far", "pgbench"):
+    if part in ("far", "pgbench", "pauses"):
         store = Store(BASE, 19000 + PARTS.index(part), arguments.delay_ms)
     works = {
         "operations": [partial(work.operations, count=3000, size="1GiB")],
@@ -126,6 +128,7 @@ def measure(part, arguments):
             partial(work.many_files, count=arguments.files),
         ],
         "pgbench": [partial(work.pgbench, seconds=arguments.pgbench_s)],
+        "pauses": [pauses.pauses],
         "trees": [partial(trees.trees, count=arguments.files)],
     }[part]
     columns = {}
@@ -135,7 +138,8 @@ def measure(part, arguments):
         "trees": [Holdfast, HoldfastOne],
         "sqlite": [Ext4, Holdfast, HoldfastOne],
     }.get(part, [Holdfast])
-    kinds = [kind for kind in [*kinds, JuiceFS] if any(word in kind.name.lower() for word in words)]
+    peers = [] if part == "pauses" else [JuiceFS]
+    kinds = [kind for kind in [*kinds, *peers] if any(word in kind.name.lower() for word in words)]
     for number, kind in enumerate(kinds):
         say(f"{part}: {kind.name}")
         system = kind(BASE, store, f"{part}{number}")
