@@ -51,10 +51,22 @@ pub enum Bug {
     EarlyReturn,
     /// metad: an owner goes on in directories that were taken from it.
     BackFromDead,
+    /// Mount: a process that takes over uses the slice ids of the last one again.
+    ReusedIds,
+    /// Mount with --writeback: a process that takes over drops the steps that were not sent, and says nothing.
+    DroppedSteps,
+    /// Mount: a process that takes over does the requests in flight again.
+    ForgottenAnswers,
+    /// Mount: a process that takes over releases all locks.
+    DroppedLocks,
+    /// Mount: a process that takes over does not report the data that has died.
+    SilentDeath,
+    /// Mount: a remount does not pass dirty data on.
+    EmptyParcel,
 }
 
 impl Bug {
-    pub const ALL: [(&'static str, Bug); 19] = [
+    pub const ALL: [(&'static str, Bug); 25] = [
         ("no-fsync", Bug::NoFsync),
         ("stale-reads", Bug::StaleReads),
         ("no-dedup", Bug::NoDedup),
@@ -74,6 +86,12 @@ impl Bug {
         ("swapped-steps", Bug::SwappedSteps),
         ("early-return", Bug::EarlyReturn),
         ("back-from-dead", Bug::BackFromDead),
+        ("reused-ids", Bug::ReusedIds),
+        ("dropped-steps", Bug::DroppedSteps),
+        ("forgotten-answers", Bug::ForgottenAnswers),
+        ("dropped-locks", Bug::DroppedLocks),
+        ("silent-death", Bug::SilentDeath),
+        ("empty-parcel", Bug::EmptyParcel),
     ];
 
     pub fn name(self) -> &'static str {

@@ -34,10 +34,7 @@ impl Mount {
 
     /// A mount that a new process takes over when its process dies, as users have it.
     pub fn start_lasting(meta: &str, args: &[&str]) -> Mount {
-        Mount::start_as(meta, args, |mut command| {
-            command.env(TAKE_OVER, "on");
-            command
-        })
+        Mount::start_as(meta, args, lasting)
     }
 
     /// `wrap` changes the command before it runs, for example to run it in a network namespace.
@@ -206,6 +203,12 @@ impl Drop for Mount {
         }
         process::unregister(&Leftover::Mount(self.dir.clone()));
     }
+}
+
+/// The command of a mount that a new process takes over when its process dies.
+pub fn lasting(mut command: Command) -> Command {
+    command.env(TAKE_OVER, "on");
+    command
 }
 
 pub fn parent_of(pid: u32) -> u32 {

@@ -8,6 +8,7 @@ use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_notes::kinds::{self, COMMIT, ONLY};
 use holdfast_notes::{Edit, Found, Parcel};
+use holdfast_proto::faults::{Bug, planted};
 use holdfast_proto::pb;
 use prost::Message;
 use std::sync::Arc;
@@ -42,7 +43,7 @@ impl<M: MetaApi> Data<M> {
     pub fn pack_dirty(&self, parcel: &mut Parcel<'_>) {
         for inode in self.all_inodes() {
             let state = inode.state.lock();
-            if !state.is_dirty() {
+            if !state.is_dirty() || planted(Bug::EmptyParcel) {
                 continue;
             }
             let State { size, version, quota, kill_priv, has_staged, .. } = *state;
@@ -72,7 +73,8 @@ impl<M: MetaApi> Data<M> {
 
     /// Call it after each handle is reopened. Returns the files that have ever lost data, and whether just now.
     pub fn resume(&self, found: &Found, parcel: Option<&Found>) -> Vec<(u64, bool)> {
-        self.slice_next.store(found.get::<kinds::SliceIds>(ONLY).map_or(1, |ids| ids.unused), Relaxed);
+        let ids = found.get::<kinds::SliceIds>(ONLY).filter(|_| !planted(Bug::ReusedIds));
+        self.slice_next.store(ids.map_or(1, |ids| ids.unused), Relaxed);
         let mut damaged = Vec::new();
         for ((ino, _), noted) in found.all::<kinds::File>() {
             let packed = parcel.and_then(|parcel| Some((parcel, parcel.get::<kinds::DirtyFile>((ino, 0))?)));
@@ -84,6 +86,7 @@ impl<M: MetaApi> Data<M> {
             let commit = found.get::<kinds::Answer>((COMMIT + ino, 0)).and_then(|answer| answer.reply);
             let commit = commit.and_then(|reply| pb::EntryReply::decode(reply).ok());
             let has_died = packed.is_none() && noted.is_dirty && !(noted.is_in_commit && commit.is_some());
+            let has_died = has_died && !planted(Bug::SilentDeath);
             let unsynced = has_died.then_some(|edit: &mut Edit| edit.put((ino, 0), &kinds::Unsynced {}));
             inode.change_with(unsynced, |state| {
                 (state.noted, state.loss) = (Some(noted), Loss::of_note(&noted));

@@ -7,6 +7,7 @@ use crate::{Access, Fh, FileHandle, Opened, Vfs, attr_of, pushes};
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_notes::{Found, Note, kinds, request};
+use holdfast_proto::faults::{Bug, planted};
 use holdfast_proto::{FsErrno, pb};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -123,7 +124,8 @@ impl<M: MetaApi> Vfs<M> {
             // Fails only after an unmount.
             let _ = self.uses.send(Use::Inherited(ino, noted));
         }
-        let closed = found.all::<kinds::LockOwner>().filter(|(_, owner)| owner.is_closed).map(|(key, _)| key).collect();
+        let closed = found.all::<kinds::LockOwner>().filter(|(_, owner)| owner.is_closed || planted(Bug::DroppedLocks));
+        let closed = closed.map(|(key, _)| key).collect();
         let lost = found.all::<kinds::Lost>().map(|((ino, _), _)| ino).collect();
         Resumed { stale, lost, closed, delegated: self.locks.resume(found, self.meta.session()) }
     }

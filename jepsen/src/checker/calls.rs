@@ -51,6 +51,15 @@ pub const COSTS: &[(&str, Cost)] = &[
     ("client-pause", Cost::Errors),
 ];
 
+/// The fault that kills the processes of mounts, which others take over. It is a pause, and written data may be lost.
+pub const TAKE_OVER: &str = "client-take-over";
+/// Workloads that write no data, and so lose nothing at a take-over.
+pub const WITHOUT_DATA: [&str; 7] = ["tree", "log", "register", "append", "set", "token", "once"];
+
+fn loses_data(fault: &str) -> bool {
+    fault.split('+').any(|name| name == TAKE_OVER)
+}
+
 /// Faults that last longer than a client may be silent. If another one stops a node at the same time, clients reach no
 /// leader for so long, and lose their sessions.
 const LONG: [&str; 3] = ["port-blocked", "partition-followers", "partition-client-leader"];
@@ -87,6 +96,7 @@ pub fn check<'a>(
 ) -> SeenBeside<'a> {
     let end_ns = history.events.last().map_or(0, |event| event.time);
     let late = Late::of(history);
+    let writes_data = history.about("workload").is_none_or(|workload| !WITHOUT_DATA.contains(&workload));
     let mut seen = SeenBeside::new();
     for call in operations {
         let span = Span { from: call.start_ns, to: call.left_ns.min(end_ns) };
@@ -94,7 +104,9 @@ pub fn check<'a>(
         let of_fault = seen.entry(beside.first().map(|fault| fault.event)).or_default();
         if is_error(call) {
             of_fault.error_count += 1;
-            if !beside.iter().any(|fault| cost(&fault.fault) == Cost::Errors) {
+            let tells_loss = writes_data && call.error.as_deref().or(call.errno()) == Some("EIO");
+            let explains = |fault: &str| cost(fault) == Cost::Errors || (tells_loss && loses_data(fault));
+            if !beside.iter().any(|fault| explains(&fault.fault)) {
                 of_fault.unexpected.push(call);
             }
         }
@@ -174,7 +186,7 @@ fn lasting(fault: &Occurrence) -> Span {
 /// The time in which a call may suffer from the fault. A busy machine delays the client's next call, too.
 fn reach(fault: &Occurrence, call: &Span, late: &Late) -> Span {
     let lasting = lasting(fault);
-    if cost(&fault.fault) != Cost::Errors {
+    if cost(&fault.fault) != Cost::Errors && !loses_data(&fault.fault) {
         return lasting;
     }
     let late_ns = late.within_ms(&Span { from: lasting.to, to: call.from }) * 1_000_000;
@@ -287,6 +299,27 @@ mod tests {
             history.meta.insert(LATE.into(), json!(vec![late_ms; 20]));
             assert_eq!(anomalies(&history).len(), expected, "after {after_ms} ms, {late_ms} ms late each second");
         }
+    }
+
+    #[test]
+    fn a_take_over_explains_only_eio_and_only_where_data_is_written() {
+        for (fault, workload, errno, expected) in [
+            (TAKE_OVER, "journal", "EIO", 0),
+            ("kill-leader+client-take-over", "journal", "EIO", 0),
+            (TAKE_OVER, "journal", "ENOTCONN", 1),
+            (TAKE_OVER, "once", "EIO", 1),
+            ("client-remount", "journal", "EIO", 1),
+        ] {
+            let mut build = Build::default();
+            build.fault(fault, 1, true);
+            build.invoke(1, "sync", json!({}));
+            build.info(1, errno);
+            build.heal(1);
+            let mut history = build.history();
+            history.meta.insert("workload".into(), workload.into());
+            assert_eq!(anomalies(&history).len(), expected, "{errno} in {workload} during {fault}");
+        }
+        assert_eq!(kinds(&beside(TAKE_OVER, 5_000, 0)), ["long-call"]);
     }
 
     #[test]

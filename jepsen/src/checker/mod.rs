@@ -15,6 +15,7 @@ pub mod close_to_open;
 pub mod conservation;
 pub mod exactly_once;
 pub mod faults;
+pub mod journal;
 pub mod linearizable;
 pub mod lock;
 pub mod locked_file;

@@ -8,6 +8,7 @@ use super::close_to_open::CloseToOpen;
 use super::conservation::Conservation;
 use super::exactly_once::ExactlyOnce;
 use super::faults::Faults;
+use super::journal::Journal;
 use super::linearizable::{Linearizable, STEPS_MAX};
 use super::lock::Lock;
 use super::locked_file::LockedFile;
@@ -89,6 +90,11 @@ pub const PROMISES: &[Promise] = &[
         workload: "unlinked",
         shows: "an open file stays readable after its last name is removed",
         checkers: || vec![Box::new(Unlinked)],
+    },
+    Promise {
+        workload: "journal",
+        shows: "an append happens once, and the next fsync saves it or fails",
+        checkers: || vec![Box::new(Journal)],
     },
 ];
 

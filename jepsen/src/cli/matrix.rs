@@ -1,5 +1,6 @@
 //! matrix: all workloads under all faults, and in all setups, in runs of a few faults each.
 
+use crate::checker::calls::{TAKE_OVER, WITHOUT_DATA};
 use crate::run::setup;
 use crate::{nemesis, workload};
 use clap::Args;
@@ -38,7 +39,11 @@ const FAULT_S: u64 = 6;
 const FIXED_SEED: u64 = 1;
 /// Faults that the short matrix leaves out to save time.
 const ONLY_LONG: &[&str] =
-    &["client-remount", "clock-client", "clock-leader", "partition-followers", "slow-disk", "store-loses"];
+    &["client-remount", TAKE_OVER, "clock-client", "clock-leader", "partition-followers", "slow-disk", "store-loses"];
+/// The same for workloads.
+const ONLY_LONG_WORKLOADS: &[&str] = &["journal"];
+/// All workloads that suit the setup.
+const ALL: &str = "all";
 /// How many faults the random runs inject at the same time, in turn.
 const AT_ONCE: [usize; 4] = [3, 1, 2, 1];
 
@@ -64,8 +69,7 @@ impl Matrix {
     fn one(&self, number: usize, run: &Run) -> Result<bool, String> {
         let own = std::env::current_exe().map_err(|error| format!("find this program: {error}"))?;
         let mut command = Command::new(own);
-        let workloads: Vec<_> = workload::NAMES.iter().map(|(name, _)| *name).collect();
-        command.args(["run", "--workload", &workloads.join(",")]);
+        command.args(["run", "--workload", &run.workloads]);
         command.args(["--nemesis", &run.faults.join(","), "--setup", run.setup]);
         command.args(["--time", &(run.faults.len() as u64 * FAULT_S).to_string(), "--seed", &run.seed.to_string()]);
         command.args(["--at-once", &run.at_once.to_string()]);
@@ -78,6 +82,7 @@ impl Matrix {
 
 struct Run {
     seed: u64,
+    workloads: String,
     faults: Vec<String>,
     at_once: usize,
     setup: &'static str,
@@ -88,24 +93,39 @@ fn short(seed: u64) -> Vec<Run> {
     let is_short = |name: &str| !ONLY_LONG.contains(&name);
     let mut runs = each_once(&is_short);
     runs.push(again(seed, 0, FAULTS, &is_short));
-    runs
+    let workloads = workload::NAMES.iter().map(|(name, _)| *name).filter(|name| !ONLY_LONG_WORKLOADS.contains(name));
+    let workloads = workloads.collect::<Vec<_>>().join(",");
+    runs.into_iter().map(|run| Run { workloads: workloads.clone(), ..run }).collect()
 }
 
-/// Each fault once, each setup with some faults, then random faults for so many hours.
+/// Each fault once, each setup with some faults, the hand-overs, then random faults for so many hours.
 fn long(seed: u64, hours: f64) -> Vec<Run> {
     let mut runs = each_once(&|_| true);
     let unusual = setup::ALL.iter().filter(|setup| !setup.is_usual());
     runs.extend(
         (0..).zip(unusual).map(|(step, setup)| Run { setup: setup.name, ..again(seed, step, FAULTS, &|_| true) }),
     );
+    runs.extend(hand_overs(seed));
     let count = (hours * 3600.0 / (FAULTS_LONG as f64 * FAULT_S as f64)).ceil() as u64;
     runs.extend((0..count).map(|step| again(seed, step, FAULTS_LONG, &|_| true)));
     runs
 }
 
+/// Remounts and take-overs, alone and beside leader kills, with and without `--writeback`. There, data that dies takes
+/// later operations along. So the workloads without data get a run of their own.
+fn hand_overs(seed: u64) -> Vec<Run> {
+    let faults =
+        ["client-remount", TAKE_OVER, "kill-leader"].repeat(2).into_iter().map(str::to_owned).collect::<Vec<_>>();
+    let ways = [("usual", ALL.to_owned()), ("writeback", ALL.to_owned()), ("writeback", WITHOUT_DATA.join(","))];
+    let both = |(setup, workloads): (_, String)| {
+        [1, 2].map(|at_once| Run { seed, workloads: workloads.clone(), faults: faults.clone(), at_once, setup })
+    };
+    ways.into_iter().flat_map(both).collect()
+}
+
 fn each_once(wanted: &dyn Fn(&str) -> bool) -> Vec<Run> {
     let usual = setup::ALL[0].name;
-    let run = |faults| Run { seed: FIXED_SEED, faults, at_once: 1, setup: usual };
+    let run = |faults| Run { seed: FIXED_SEED, workloads: ALL.to_owned(), faults, at_once: 1, setup: usual };
     batches(FIXED_SEED, FAULTS, wanted).into_iter().map(run).collect()
 }
 
@@ -113,7 +133,8 @@ fn each_once(wanted: &dyn Fn(&str) -> bool) -> Vec<Run> {
 fn again(seed: u64, step: u64, count: usize, wanted: &dyn Fn(&str) -> bool) -> Run {
     let seed = seed + step;
     let at_once = AT_ONCE[step as usize % AT_ONCE.len()];
-    Run { seed, faults: batches(seed, count, wanted).swap_remove(0), at_once, setup: setup::ALL[0].name }
+    let faults = batches(seed, count, wanted).swap_remove(0);
+    Run { seed, workloads: ALL.to_owned(), faults, at_once, setup: setup::ALL[0].name }
 }
 
 /// The wanted faults in random order, in groups of `count`.

@@ -32,6 +32,9 @@ pub trait Nemesis: Send {
     /// Why this is impossible now, such as a missing leader.
     fn begin(&mut self, world: &World, dice: &mut StdRng) -> Result<Value, String>;
 
+    /// Called again and again while the fault lasts, for one that strikes more than once.
+    fn again(&mut self, _world: &World) {}
+
     /// Checks, before healing, whether the fault took effect.
     fn look(&mut self, world: &World) -> Bite;
 
@@ -141,10 +144,13 @@ kinds! {
     "fsync-error", "fsync fails on a node", Node, disk::Fsync::default();
     "flip", "a bit flips in a log file of a node that is down", Node, disk::Damage::of(disk::How::Flip);
     "truncate", "a log file of a node that is down is truncated", Node, disk::Damage::of(disk::How::Truncate);
-    "client-kill", "kill -9 of the process of a mount", Client, client::Kill::default();
+    "client-kill", "kill -9 of a mount, which ends with its process", Client, client::Kill::default();
     "client-pause", "SIGSTOP of the process of a mount, usually for longer than its session lease", Client,
         client::Pause::default();
-    "client-remount", "holdfast remount hands a mount to a new process", Client, client::Remount::default();
+    "client-remount", "holdfast remount hands the mounts to new processes, one after the other", Client,
+        client::HandOver::by(client::How::Remount);
+    "client-take-over", "kill -9 of the processes that serve the mounts, one after the other; new ones take over", Client,
+        client::HandOver::by(client::How::Kill);
     "store-down", "the object store resets all connections", Store, store::Spoil::of(store::How::Down);
     "store-slow", "the object store answers slowly", Store, store::Spoil::of(store::How::Slow);
     "store-replies-lost", "the object store executes requests, but its answers are lost", Store,
@@ -208,6 +214,10 @@ impl Nemesis for Together {
         }
         self.0 = begun;
         if self.0.is_empty() { Err(last) } else { Ok(Value::Object(chosen)) }
+    }
+
+    fn again(&mut self, world: &World) {
+        self.0.iter_mut().for_each(|(_, nemesis)| nemesis.again(world));
     }
 
     fn look(&mut self, world: &World) -> Bite {

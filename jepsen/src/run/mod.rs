@@ -23,6 +23,7 @@ use serde_json::{Map, Value, json};
 use setup::Setup;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use world::World;
 
@@ -33,6 +34,8 @@ const QUIET: Duration = Duration::from_secs(3);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// How much longer a fault lasts if nobody has met it.
 const BITES_WITHIN: Duration = Duration::from_secs(10);
+/// A call fails after a minute without a leader. Only a wait for a lock lasts longer, and its holder ends with the run.
+const CLIENTS_END_WITHIN: Duration = Duration::from_secs(180);
 
 #[derive(Clone, Debug)]
 pub struct Plan {
@@ -102,7 +105,7 @@ struct Part {
 /// Executes the plan. `say` gets each step.
 ///
 /// # Errors
-/// A name in the plan is unknown. Anything that goes wrong later is a verdict.
+/// A name in the plan is unknown, or a client does not end. Anything else that goes wrong is a verdict.
 pub fn run(plan: &Plan, say: &dyn Fn(&str)) -> Result<Vec<Judged>, String> {
     let workloads: Vec<_> = plan.workloads.iter().map(|name| workload::by_name(name)).collect::<Result<_, _>>()?;
     let kinds: Vec<_> = plan.nemeses.iter().map(|name| nemesis::by_name(name)).collect::<Result<_, _>>()?;
@@ -125,11 +128,7 @@ pub fn run(plan: &Plan, say: &dyn Fn(&str)) -> Result<Vec<Judged>, String> {
     await_service(&parts, start);
     stop.store(true, Ordering::Relaxed);
     say("waiting for the clients to finish");
-    for thread in threads {
-        if thread.join().is_err() {
-            return Err("a client's thread panicked".to_owned());
-        }
-    }
+    join(threads, &parts)?;
     say("comparing the nodes' states");
     let settled = world.settle();
     parts.iter().for_each(|part| part.workload.finish(&part.scene));
@@ -140,7 +139,22 @@ pub fn run(plan: &Plan, say: &dyn Fn(&str)) -> Result<Vec<Judged>, String> {
     parts.iter().map(|part| judge(plan, part, &after)).collect()
 }
 
-fn spawn(part: &Part) -> Vec<std::thread::JoinHandle<()>> {
+/// # Errors
+/// A client has panicked, or hangs. The error names the calls that have not returned.
+fn join(threads: Vec<JoinHandle<()>>, parts: &[Part]) -> Result<(), String> {
+    let deadline = Instant::now() + CLIENTS_END_WITHIN;
+    while !threads.iter().all(JoinHandle::is_finished) {
+        if Instant::now() > deadline {
+            let open = |part: &Part| format!("{} {:?}", part.workload.name(), part.scene.recorder.open_calls());
+            let open: Vec<_> = parts.iter().map(open).collect();
+            return Err(format!("clients hang after the last fault; their open calls: {}", open.join(", ")));
+        }
+        std::thread::sleep(LOOK_EVERY);
+    }
+    threads.into_iter().try_for_each(JoinHandle::join).map_err(|_| "a client's thread panicked".to_owned())
+}
+
+fn spawn(part: &Part) -> Vec<JoinHandle<()>> {
     let count = part.workload.thread_count(&part.scene.world);
     let one = |thread: u64| {
         let (workload, scene) = (part.workload.clone(), part.scene.clone());
@@ -214,7 +228,11 @@ fn fault(id: u64, nemesis: &mut Together, world: &World, parts: &[Part], dice: &
     tell(Kind::Invoke, &name, json!({"id": id}));
     match nemesis.begin(world, dice) {
         Ok(what) => {
-            std::thread::sleep(Duration::from_secs_f64(dice.random_range(nemesis.seconds())));
+            let until = Instant::now() + Duration::from_secs_f64(dice.random_range(nemesis.seconds()));
+            while Instant::now() < until {
+                nemesis.again(world);
+                std::thread::sleep(LOOK_EVERY.min(until.saturating_duration_since(Instant::now())));
+            }
             let bite = bite_of(nemesis, world);
             tell(Kind::Ok, &name, json!({"id": id, "what": what, "bit": bite.bit, "evidence": bite.evidence}));
             tell(Kind::Invoke, "heal", json!({"id": id}));

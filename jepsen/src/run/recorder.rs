@@ -57,6 +57,13 @@ impl Recorder {
             .any(|at| is_begun(&recent[at]) && recent[at..].iter().any(|event| is_answer(&recent[at], event)))
     }
 
+    /// The calls that have not returned, as text.
+    pub fn open_calls(&self) -> Vec<String> {
+        let operations = self.history(Map::new()).operations().unwrap_or_default();
+        let open = operations.iter().filter(|call| call.left == u64::MAX);
+        open.map(|call| format!("{} {} since {} s", call.f, call.input, call.start_ns / 1_000_000_000)).collect()
+    }
+
     /// Everything recorded so far.
     pub fn history(&self, meta: Map<String, Value>) -> History {
         History { meta, events: self.events().clone() }
@@ -141,6 +148,7 @@ mod tests {
         one.record("create", json!({"path": "a"}), || Done::Info("no reply".into()));
         two.record("create", json!({"path": "a"}), || Done::Refused("EEXIST".into()));
         one.invoke("stat", json!({"path": "a"}));
+        assert!(matches!(&recorder.open_calls()[..], [call] if call.starts_with("stat")));
         one.end(Done::Ok(json!({"ino": 7})), Some(12));
         let history = recorder.history(Map::new());
         let operations = history.operations().expect("a history");

@@ -36,11 +36,12 @@ const USUAL: Setup = Setup {
 };
 
 /// Workloads whose clients all have a mount.
-const ON_MOUNTS: &[&str] = &["ahead", "set", "close-to-open", "manifest", "unlinked", "lock", "file", "times"];
+const ON_MOUNTS: &[&str] =
+    &["ahead", "set", "close-to-open", "manifest", "unlinked", "lock", "file", "times", "journal"];
 /// The same without those that call stat(2) right after a change on another mount.
-const WITH_CACHES: &[&str] = &["ahead", "set", "close-to-open", "manifest", "unlinked", "lock"];
+const WITH_CACHES: &[&str] = &["ahead", "set", "close-to-open", "manifest", "unlinked", "lock", "journal"];
 /// Workloads that sync what must survive the death of a mount.
-const SYNCED: &[&str] = &["ahead", "manifest", "unlinked", "lock", "times"];
+const SYNCED: &[&str] = &["ahead", "manifest", "unlinked", "lock", "times", "journal"];
 
 pub const ALL: &[Setup] = &[
     USUAL,

@@ -4,6 +4,7 @@
 use super::Plan;
 use super::recorder::Done;
 use super::setup::{HOME, Setup};
+use crate::checker::calls::TAKE_OVER;
 use crate::nemesis::Family;
 use crate::nemesis::store::Store;
 use holdfast::config::MetaConfig;
@@ -12,7 +13,7 @@ use holdfast::meta::url::MetaUrl;
 use holdfast::meta::{Answer, MetaApi, MetaClient};
 use holdfast_proto::{Ask, FsErrno, Op, pb};
 use holdfast_tests::cluster::{Cluster, Shape};
-use holdfast_tests::mount::{Mount, detach};
+use holdfast_tests::mount::{Mount, detach, lasting, parent_of};
 use holdfast_tests::net::Net;
 use holdfast_tests::shim::Shim;
 use holdfast_tests::{process, tls};
@@ -26,6 +27,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 pub const VOLUME: &str = "jepsen";
@@ -54,9 +56,26 @@ pub struct Mounted {
     mount: Mount,
     /// Readers use the mount. The writer mounts again.
     gate: RwLock<()>,
+    keeper: AtomicU32,
 }
 
 impl Mounted {
+    fn new(mount: Mount) -> Mounted {
+        let mounted = Mounted { mount, gate: RwLock::new(()), keeper: AtomicU32::new(0) };
+        mounted.find_keeper();
+        mounted
+    }
+
+    /// Call it while a process serves.
+    fn find_keeper(&self) {
+        self.keeper.store(parent_of(self.pid().expect("a new mount has a process")), Ordering::Relaxed);
+    }
+
+    /// The process that stays through hand-overs. It changes only when the directory is mounted again.
+    pub fn keeper(&self) -> u32 {
+        self.keeper.load(Ordering::Relaxed)
+    }
+
     /// Hold the result during every call on the mount: the directory is not mounted again meanwhile.
     pub fn in_use(&self) -> RwLockReadGuard<'_, ()> {
         self.gate.read()
@@ -79,6 +98,8 @@ pub struct World {
     pub cluster: Cluster,
     pub meta: String,
     pub client_count: u64,
+    /// A mount outlives the process that serves it. Only if the plan has that fault.
+    pub takes_over: bool,
     setup: &'static Setup,
     store: Option<Store>,
     shim: Option<Shim>,
@@ -124,7 +145,8 @@ impl World {
             None => cluster.format(VOLUME),
         };
         let (client_count, setup) = (plan.clients, plan.setup);
-        let mut world = World { mounts: Vec::new(), second: None, cluster, meta, client_count, setup, store, shim };
+        let (mounts, takes_over) = (Vec::new(), plan.nemeses.iter().any(|name| name == TAKE_OVER));
+        let mut world = World { mounts, second: None, cluster, meta, client_count, takes_over, setup, store, shim };
         world.mount_all(plan.mounts);
         // A power loss shall destroy what clients did, and not the volume itself: else there would be nothing to check.
         world.cluster.nodes.iter().for_each(|node| node.disk().sync());
@@ -138,11 +160,10 @@ impl World {
             std::fs::create_dir(&home).expect("make a home");
             std::fs::set_permissions(&home, Permissions::from_mode(0o777)).expect("open it to everybody");
         }
-        let mounted = |mount| Mounted { mount, gate: RwLock::new(()) };
         self.mounts =
-            (0..count.min(self.client_count)).map(|number| mounted(self.mount(number, &self.meta, &[]))).collect();
+            (0..count.min(self.client_count)).map(|number| Mounted::new(self.mount(number, &self.meta, &[]))).collect();
         if self.setup.two_volumes {
-            self.second = Some(mounted(self.mount(0, &self.cluster.format(SECOND), &[])));
+            self.second = Some(Mounted::new(self.mount(0, &self.cluster.format(SECOND), &[])));
         }
     }
 
@@ -200,7 +221,11 @@ impl World {
     /// One more mount on a client's machine.
     fn mount(&self, client: u64, meta: &str, options: &[&str]) -> Mount {
         let options = [self.setup.options, options].concat();
-        Mount::start_as(meta, &options, |command| self.at_client(client, command))
+        Mount::start_as(meta, &options, |command| self.mount_at(client, command))
+    }
+
+    fn mount_at(&self, client: u64, command: Command) -> Command {
+        self.at_client(client, if self.takes_over { lasting(command) } else { command })
     }
 
     /// The command, in the client's network and with the client's clock.
@@ -230,9 +255,10 @@ impl World {
         // `holdfast mount` gives up after a while, and soon after other faults there may be no leader yet.
         process::wait_for("a mount in place of the one whose process is gone", || {
             detach(&mounted.dir);
-            let mount = |command| self.at_client(number as u64, command);
+            let mount = |command| self.mount_at(number as u64, command);
             (mounted.try_again_as(&self.meta, self.setup.options, mount).code == Some(0)).then_some(())
         });
+        mounted.find_keeper();
     }
 
     /// Waits until every node runs and has applied all committed entries, and then compares the nodes' states.

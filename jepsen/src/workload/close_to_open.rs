@@ -2,7 +2,7 @@
 
 use super::{Scene, Workload, about};
 use crate::run::recorder::Done;
-use crate::run::world::{World, ending_of_call};
+use crate::run::world::{World, ending_of_call, errno_name};
 use rand::Rng;
 use serde_json::{Value, json};
 use std::fs::{File, OpenOptions};
@@ -62,7 +62,7 @@ impl Workload for CloseToOpen {
 
 /// A failed write may have happened in part, and become visible later.
 fn unsure(error: &std::io::Error) -> Done {
-    Done::Info(error.to_string())
+    Done::Info(errno_name(error))
 }
 
 fn write(path: &Path, version: u64) -> std::io::Result<()> {

@@ -17,6 +17,7 @@ mod ahead;
 mod append;
 mod close_to_open;
 mod file;
+mod journal;
 mod lock;
 mod manifest;
 mod once;
@@ -123,6 +124,7 @@ pub const NAMES: &[(&str, &str)] = &[
     ("manifest", "files written and synced, and read back by a new mount after the run"),
     ("ahead", "files made in a directory that one mount syncs now and then, while others list it"),
     ("unlinked", "files open on one mount while another mount unlinks them"),
+    ("journal", "files that stay open, get numbered records appended, and are synced now and then"),
 ];
 
 /// # Errors
@@ -142,6 +144,7 @@ pub fn by_name(name: &str) -> Result<Arc<dyn Workload>, String> {
         "times" => Arc::new(times::Times),
         "ahead" => Arc::new(ahead::Ahead::default()),
         "unlinked" => Arc::new(unlinked::Unlinked),
+        "journal" => Arc::new(journal::Journal::default()),
         "manifest" => Arc::new(manifest::Manifest::default()),
         other => {
             let known: Vec<_> = NAMES.iter().map(|(name, _)| *name).collect();

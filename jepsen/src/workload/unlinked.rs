@@ -36,16 +36,16 @@ struct Held {
     due: Instant,
 }
 
-/// What keeps a file without names open: the mount's process and its session. If either ends, the file is freed.
+/// What keeps a file without names open: the mount and its session. If either ends, the file is freed.
 #[derive(PartialEq)]
 struct Lease {
-    pid: Option<u32>,
+    keeper: u32,
     sessions_lost: usize,
 }
 
 impl Lease {
     fn of(mount: &Mounted) -> Lease {
-        Lease { pid: mount.pid(), sessions_lost: mount.log_text().matches(SESSION_LOST).count() }
+        Lease { keeper: mount.keeper(), sessions_lost: mount.log_text().matches(SESSION_LOST).count() }
     }
 
     /// A mount may report that the file is gone a little before it logs the loss of its session. So this waits.

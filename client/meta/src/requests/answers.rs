@@ -5,6 +5,7 @@ use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_notes::kinds::{self, Answer};
 use holdfast_notes::{Edit, Key, request};
+use holdfast_proto::faults::{Bug, planted};
 use holdfast_proto::pb::{self, mutation::Op};
 
 /// What tells the mutations of one request apart. None: repeating this one does no harm.
@@ -32,7 +33,8 @@ pub fn key(op: &Op) -> Option<Key> {
 
 /// The answer that an earlier process has got. None: the mutation has not happened.
 pub fn earlier(op: &Op) -> Option<Result<Bytes, ClientError>> {
-    let answer: Answer = request::earlier(request::is_repeated().then(|| tag(op))??)?;
+    let answer: Answer =
+        request::earlier(request::is_repeated().then(|| tag(op))??).filter(|_| !planted(Bug::ForgottenAnswers))?;
     let unknown = || ClientError::Unavailable("nobody knows whether the last process of this mount has done it".into());
     Some(answer.reply.ok_or_else(unknown))
 }

@@ -7,6 +7,7 @@ use crate::requests::answers;
 use bytes::Bytes;
 use holdfast_notes::kinds::{self, ONLY, STEPS};
 use holdfast_notes::{Edit, Found, Key};
+use holdfast_proto::faults::{Bug, planted};
 use holdfast_proto::pb::{self, mutation::Op};
 use holdfast_rules::store::owner_record::Owner;
 use prost::Message;
@@ -69,8 +70,9 @@ impl Writeback {
         let before = steps.peek().map_or(0, |(number, _)| number.saturating_sub(1));
         let reply = found.get::<kinds::Answer>((STEPS, before)).and_then(|answer| answer.reply);
         let done = reply.and_then(|reply| decode::<pb::AheadReply>(reply).ok()).map_or(0, |reply| reply.done);
+        let done = if planted(Bug::DroppedSteps) { usize::MAX } else { done as usize };
         let queue = &mut state.engine.queue;
-        queue.done = before + steps.by_ref().take(done as usize).count() as u64;
+        queue.done = before + steps.by_ref().take(done).count() as u64;
         self.note_confirmed(before..queue.done, (STEPS, before));
         found.all_of::<kinds::Answer>(STEPS).for_each(|(key, _)| self.notes.remove::<kinds::Answer>(key));
         let names_lost = |step: &pb::Step| match op_of(step) {
