@@ -7,6 +7,5 @@ use std::process::ExitCode;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 pub fn main() -> ExitCode {
-    let args: Vec<_> = std::env::args_os().collect();
-    holdfast_csi::stand_in::run(&args).unwrap_or_else(|| holdfast::cli::main(args))
+    holdfast::cli::main(std::env::args_os().collect())
 }

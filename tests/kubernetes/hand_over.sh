@@ -29,6 +29,11 @@ has_each_line_once() {
 }
 has_verdict() { kubectl logs steadfast | grep .; }
 
+logs_no_error() {
+  local log
+  log=$(kubectl -n holdfast logs daemonset/holdfast-mounts) && grep -q 'taken over' <<<"$log" && ! grep ERROR <<<"$log"
+}
+
 driver_pods() { kubectl -n holdfast get pods -l 'app in (holdfast-node, holdfast-mounts)' -o name; }
 are_new() { [ "$(driver_pods | wc -l)" = 2 ] && ! driver_pods | grep -Fx "$1"; }
 # replaces_both COMMAND...
@@ -63,6 +68,7 @@ run_hand_over() {
   check "it has begun" within 60 has_more_than 0
   check "helm upgrade replaces both pods of the driver" replaces_both upgrade_chart --set imagePullPolicy=IfNotPresent
   check "the pod has no error" still_writes
+  check "nor has the log of the mounts" logs_no_error
   check "both pods are deleted at once" replaces_both delete_both
   check "the pod has no error after that" still_writes
   check "its data is synced" synced

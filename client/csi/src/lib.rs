@@ -15,7 +15,6 @@ pub mod node;
 mod server;
 mod spares;
 pub mod stage;
-pub mod stand_in;
 mod volume_id;
 
 pub use certificate::TlsFiles;

@@ -72,12 +72,15 @@ fn a_program_keeps_its_file_and_its_unsaved_data_while_both_pods_are_replaced() 
         node_ends(&mut driver);
         goes_on();
     });
+    let deaths = |driver: &Driver| fs::read_to_string(driver.mounts_log()).expect("reads").matches("has died:").count();
+    assert_eq!(deaths(&driver), 0, "a planned hand-over is no error");
     driver.start_node(&meta);
     driver.kill_mounts();
     count += writes_during(&program, |goes_on| {
         driver.mounts = driver.start_mounts();
         goes_on();
     });
+    assert_eq!(deaths(&driver), 1);
     assert_eq!(fs::read(Mount::start(&meta).path("f")).expect("reads"), vec![b'x'; count]);
 }
 

@@ -70,7 +70,15 @@ impl Driver {
     }
 
     fn start_mounts(&self) -> Child {
-        start(&["mounts", "--kubelet-dir", self.dir.to_str().unwrap()])
+        let log = fs::File::options().append(true).create(true).open(self.mounts_log()).expect("opens");
+        let mut command = process::command("holdfast");
+        command.args(["csi", "mounts", "--kubelet-dir"]).arg(&self.dir).stderr(log);
+        process::spawn(command).expect("starts")
+    }
+
+    /// Of all pods of the mounts but the first.
+    fn mounts_log(&self) -> PathBuf {
+        self.dir.join("mounts.log")
     }
 
     /// As the end of its container, once the driver holds the mount.

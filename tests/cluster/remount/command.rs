@@ -60,7 +60,7 @@ fn options_change_or_are_refused_and_a_failure_leaves_the_old_process() {
 
 #[test]
 fn the_process_that_was_started_stays_and_the_installed_program_takes_over() {
-    let (_cluster, meta) = volume();
+    let (cluster, meta) = volume();
     let (dir, place) = (process::scratch_dir("mnt"), process::scratch_dir("installed"));
     let [program, next, log, socket] = ["holdfast", "next", "log", "s"].map(|name| place.join(name));
     let mount = Mount { dir: dir.clone(), log: log.clone() };
@@ -81,6 +81,9 @@ fn the_process_that_was_started_stays_and_the_installed_program_takes_over() {
     assert_eq!(runs(), old, "a death is no upgrade");
     mount.remount(&[]).ok("remount");
     assert_eq!((runs(), mount.keeper_pid()), (inode(&program.to_string_lossy()), started.id()));
+    let status = cluster.holdfast(&["status", &meta]).ok("status").stdout;
+    let status: serde_json::Value = serde_json::from_str(&status).expect("JSON");
+    assert_eq!(status["sessions"][0]["pid"], started.id(), "the session names a process that lives");
     // Nonsense on its socket does not disturb the keeper.
     let device = fs::metadata(&dir).expect("is there").dev();
     let name = format!("holdfast/keeper/{}:{}", libc::major(device), libc::minor(device));

@@ -4,8 +4,8 @@
 //! after they have saved their data.
 
 use crate::mounts::Entry;
+use crate::server;
 use crate::spares::Holder;
-use crate::{server, stand_in};
 use holdfast_common::error::ClientError;
 use holdfast_fuse::keeper::remote::{Remote, Spare};
 use std::os::unix::net::UnixStream;
@@ -23,16 +23,19 @@ pub fn spare_of(entry: &Entry) -> Option<Spare> {
     Remote::connect(&entry.mount_point()).ok()??.spare().ok()
 }
 
+fn end_keeper(entry: &Entry, spare: &Spare) -> Result<(), ClientError> {
+    Remote::connect(&entry.mount_point())?.map_or(Ok(()), |keeper| keeper.leave(spare))
+}
+
 /// Leaves a mount to the next pod. False: it still runs here. `stopped`: when this pod was told to end.
 pub fn leave(entry: &Entry, spare: &Spare, holder: &Holder, stopped: Instant) -> bool {
     std::thread::sleep(DRIVER_FIRST.saturating_sub(stopped.elapsed()));
     let mut said = String::new();
     loop {
         let why = match holder.promise(&entry.key, spare) {
-            Ok(()) => stand_in::send_to(&entry.mount_point()),
+            Ok(()) => end_keeper(entry, spare).err().map(|error| error.to_string()).unwrap_or_default(),
             Err(error) => format!("the node driver does not hold it: {error}"),
         };
-        std::thread::sleep(RETRY_PAUSE);
         if !spare.is_kept() {
             tracing::info!(mount = entry.key, "left to the next pod of the mounts");
             return true;
@@ -43,6 +46,7 @@ pub fn leave(entry: &Entry, spare: &Spare, holder: &Holder, stopped: Instant) ->
             tracing::warn!(mount = entry.key, why, "cannot leave the mount to the next pod yet");
             said = why;
         }
+        std::thread::sleep(RETRY_PAUSE);
     }
 }
 

@@ -51,7 +51,7 @@ pub enum Kind {
     Waiting = 13,
     /// From a server: the mount ends, so nobody shall take it over.
     Ending = 14,
-    /// From a server: all data is saved. From a keeper: the new server serves.
+    /// From a server: all data is saved. From a keeper: the new server serves, or the last one has left its parcel.
     Done = 15,
     /// `text`: why.
     Failed = 16,
@@ -61,6 +61,8 @@ pub enum Kind {
     Current = 18,
     /// `args`: those of the next server. `text`: its program; empty for the installed one.
     Replace = 19,
+    /// To a keeper, from one who has a spare: stop the server, answer with `Done`, and end. The parcel stays.
+    Leave = 20,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -83,6 +85,9 @@ pub struct Word {
     /// With `Serving`: major and minor.
     #[prost(uint32, repeated, tag = 7)]
     pub device: Vec<u32>,
+    /// With `Prepare`: the last server had another keeper. If it has left a parcel, it has not died.
+    #[prost(bool, tag = 8)]
+    pub is_adopted: bool,
 }
 
 impl Word {

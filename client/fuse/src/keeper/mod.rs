@@ -69,10 +69,12 @@ struct Keeper {
     stop: Option<Signal>,
     /// The last word of the server.
     result: Option<Result<(), ClientError>>,
+    /// The mount waits for another keeper.
+    has_left: bool,
 }
 
-/// Keeps a mount until it has ended. `args`: those of `holdfast mount`. `adopted`: what another keeper has held.
-/// Call it while the process has one thread.
+/// Keeps a mount until it has ended, or is left to another keeper. `args`: those of `holdfast mount`. `adopted`: what
+/// another keeper has held. Call it while the process has one thread.
 ///
 /// # Errors
 /// Why the volume was not mounted, why the mount has ended early, or what was not saved at its end.
@@ -108,11 +110,14 @@ pub fn run(
         short_lives: 0,
         stop: None,
         result: None,
+        has_left: false,
     };
     match adopted {
         Some(held) => {
             keeper.held = held;
-            keeper.bring_up("it has died with its keeper", Instant::now() + TAKE_OVER_DEADLINE)?;
+            let mut prepare = keeper.order(Kind::Prepare).with_text("it has died with its keeper");
+            prepare.is_adopted = true;
+            keeper.bring_up(prepare, Instant::now() + TAKE_OVER_DEADLINE)?;
             starter.ready();
         }
         None => keeper.server.channel.say(keeper.order(Kind::Mount)).map_err(failed)?,
@@ -135,7 +140,7 @@ fn claim(held: &Held) -> Result<(), ClientError> {
 
 impl Keeper {
     fn keep(&mut self, signals: &SignalFd, starter: &mut impl Starter) -> Result<(), ClientError> {
-        loop {
+        while !self.has_left {
             let ends = [signals.as_fd(), self.server.channel.0.as_fd()]
                 .into_iter()
                 .chain(self.control.as_ref().map(AsFd::as_fd));
@@ -157,6 +162,7 @@ impl Keeper {
                 self.answer(&Channel(asker))?;
             }
         }
+        Ok(())
     }
 
     fn pass_on(&mut self, signal: Signal, starter: &mut impl Starter) {
@@ -250,7 +256,7 @@ impl Keeper {
                 )));
             }
             let started = Server::start(&self.program).map(|next| self.replace(next));
-            match started.and_then(|()| self.bring_up(&why, deadline)) {
+            match started.and_then(|()| self.bring_up(self.order(Kind::Prepare).with_text(&why), deadline)) {
                 Ok(()) => return Ok(()),
                 Err(error) => why = error.to_string(),
             }
@@ -263,8 +269,8 @@ impl Keeper {
     }
 
     /// Leads a new server through all steps, when no other one is left.
-    fn bring_up(&mut self, why: &str, deadline: Instant) -> Result<(), ClientError> {
-        self.server.ask((self.order(Kind::Prepare).with_text(why), &self.held), Kind::Prepared, deadline)?;
+    fn bring_up(&mut self, prepare: Word, deadline: Instant) -> Result<(), ClientError> {
+        self.server.ask((prepare, &self.held), Kind::Prepared, deadline)?;
         self.server.tell(Kind::Check, Kind::Checked, deadline)?;
         self.server.tell(Kind::Go, Kind::Serving, deadline).map(|(word, held)| self.serves(&word, held))
     }
@@ -289,7 +295,8 @@ impl Keeper {
             Some(Some(Kind::Lend)) if self.takes_over => {
                 asker.give(Word::new(Kind::Lent).with_args(&self.program.args), &self.held)
             }
-            Some(Some(Kind::Lend)) => asker.say(refuse("this mount ends with its process")),
+            Some(Some(Kind::Leave)) if self.takes_over => asker.say(Word::of(&self.leave()?)),
+            Some(Some(Kind::Lend | Kind::Leave)) => asker.say(refuse("this mount ends with its process")),
             Some(Some(Kind::Remount)) => {
                 let asked =
                     asker.say(Word::new(Kind::Current).with_args(&self.program.args)).ok().and_then(|()| hear());
@@ -326,6 +333,17 @@ impl Keeper {
             }
             Err(error) => self.take_over(error.to_string()).map(|()| Err(error)),
         }
+    }
+
+    /// Ends the server as a remount does, but starts no other one. The errors are those of `remount`.
+    fn leave(&mut self) -> Result<Result<(), ClientError>, ClientError> {
+        if let Err(error) = self.server.tell(Kind::Stop, Kind::Stopped, Instant::now() + STEP_DEADLINE) {
+            return Ok(Err(self.go_on(error)));
+        }
+        self.server.silence(Instant::now() + TAKE_OVER_DEADLINE)?;
+        // The next keeper may come at once, and needs the socket's name and the lock of the notes.
+        (self.control, self.held, self.has_left) = (None, Held::default(), true);
+        Ok(Ok(()))
     }
 
     fn lend(&mut self) -> Result<(), ClientError> {

@@ -93,6 +93,15 @@ impl Remote {
     pub fn spare(self) -> Result<Spare, ClientError> {
         self.ask(Word::new(Kind::Lend), Kind::Lent).map(Spare::of)
     }
+
+    /// In place of `begin`. Keeper and server end, and leave their unsaved data in the notes. Only the spare has the
+    /// mount from then on.
+    ///
+    /// # Errors
+    /// As `spare`, or the server does not stop. It goes on then.
+    pub fn leave(self, _: &Spare) -> Result<(), ClientError> {
+        self.ask(Word::new(Kind::Leave), Kind::Done).map(drop)
+    }
 }
 
 /// A copy of what a keeper holds. With it a mount outlives its keeper too, and `holdfast mount --adopt` starts another

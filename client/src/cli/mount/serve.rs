@@ -18,7 +18,8 @@ use holdfast_fuse::keeper::held::{self, Held};
 use holdfast_fuse::mount::verdict::Watchers;
 use holdfast_fuse::mount::{self, Mounted, guard};
 use holdfast_meta::config::CALL_DEADLINE;
-use holdfast_notes::Notes;
+use holdfast_meta::requests::session;
+use holdfast_notes::{Notes, kinds};
 use holdfast_proto::ROOT_INO;
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_vfs::{Caller, access_log};
@@ -49,6 +50,8 @@ struct Server {
 /// The keeper reports the result. `fd`: the socket to it.
 pub fn run(line: Line, fd: RawFd) -> Result<ExitCode, ClientError> {
     let keeper = Keeper::connect(fd)?;
+    // The session outlives this process, and the cluster keeps the number that it gets first.
+    session::name_process(std::os::unix::process::parent_id());
     let done = serve(line, &keeper);
     keeper.say(Word::of(&done));
     Ok(done.map_or_else(|error| error.exit_code().into(), |()| ExitCode::SUCCESS))
@@ -223,7 +226,9 @@ impl Server {
         let (fuse, notes) =
             self.inherited.take(held::FUSE).zip(self.inherited.take(held::NOTES)).ok_or_else(missing)?;
         let (notes, death) = (Notes::open(notes.into()).map_err(failed)?, self.order.text.clone());
-        if !death.is_empty() {
+        let has_parcel = || notes.read().is_ok_and(|found| found.get::<kinds::Parcel>(kinds::ONLY).is_some());
+        let was_left = self.order.is_adopted && has_parcel();
+        if !death.is_empty() && !was_left {
             tracing::error!(how = death, "the process of this mount has died: taking over");
         }
         // After a death, the keeper decides when to give up.
