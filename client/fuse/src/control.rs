@@ -18,7 +18,7 @@ pub const ANSWER_BYTES: usize = 8192;
 pub const HEADER_BYTES: usize = 8;
 const PIECE_BYTES: usize = ANSWER_BYTES - HEADER_BYTES;
 
-/// The report on an open file. In: offset u64 LE. Out: total length u64 LE, and the text from there on.
+/// The report on an open file or directory. In: offset u64 LE. Out: total length u64 LE, and the text from there on.
 pub const IOCTL_INFO: u32 = ioctl_number(1);
 /// Process id of the mount's daemon, the same way. Only older versions ask by it. Newer ones read DAEMON_XATTR.
 pub const IOCTL_DAEMON: u32 = ioctl_number(2);

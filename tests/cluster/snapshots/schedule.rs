@@ -37,6 +37,8 @@ fn only_snapshots_of_the_schedule_are_removed_and_none_after_a_failure() {
         mkdir a-2002-01-01T000000Z; touch a-2002-01-01T000000Z/f; ln -s a-before-upgrade a-2003-01-01T000000Z";
     bash(&mount, script).ok("files");
     let before = names(&mount.path("d/.snapshots"));
+    let ctime = || bash(&mount, "stat -c %z d/.snapshots/a-2002-*").ok("stat").stdout;
+    let untouched = ctime();
     shared::cluster().holdfast(&["quota", "set", &meta, "/d", "--inodes", "15"]).ok("a quota");
     bash(&mount, "$0 snapshot d --label a --keep 1").refused(1, "No space left");
     assert_eq!(names(&mount.path("d/.snapshots")), before);
@@ -47,6 +49,7 @@ fn only_snapshots_of_the_schedule_are_removed_and_none_after_a_failure() {
         names(&mount.path("d/.snapshots")).into_iter().partition(|it| before.contains(it));
     assert_eq!(old, ["a-2002-01-01T000000Z", "a-2003-01-01T000000Z", "a-b-2001-01-01T000000Z", "a-before-upgrade"]);
     assert_eq!(new.len(), 1, "the new one stays, although the clock was set back");
+    assert_eq!(ctime(), untouched, "a directory that only has such a name does not change");
 }
 
 #[test]

@@ -84,8 +84,18 @@ fn take(dir: &Path, args: &Args) -> Result<(), ClientError> {
 /// ENOTTY on another filesystem, such as the empty directory below a mount that has not started.
 fn open_on_mount(dir: &Path) -> io::Result<File> {
     let dir = File::options().read(true).custom_flags(libc::O_DIRECTORY).open(dir)?;
-    control::ask(&dir, control::IOCTL_DAEMON)?;
-    Ok(dir)
+    match is_in_snapshot(&dir) {
+        Err(error) if error.raw_os_error() == Some(libc::EBADF) => {
+            Err(io::Error::other("its mount is of version 0.2: unmount it and mount it again"))
+        }
+        answer => answer.map(|_| dir),
+    }
+}
+
+/// EBADF on a mount of version 0.2, which reports only on files.
+fn is_in_snapshot(dir: &File) -> io::Result<bool> {
+    let report: serde_json::Value = serde_json::from_str(&control::ask(dir, control::IOCTL_INFO)?)?;
+    Ok(report["read_only"] == true)
 }
 
 fn open_in(dir: &File, name: &str) -> Result<File, Errno> {
@@ -119,16 +129,22 @@ fn list(snapshots: &File, label: &Label) -> io::Result<Vec<String>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(format!("/proc/self/fd/{}", snapshots.as_raw_fd()))? {
         let name = entry?.file_name();
-        found.extend(label.own(name.as_bytes()).filter(|name| is_snapshot(snapshots, name)).map(str::to_owned));
+        if let Some(name) = label.own(name.as_bytes())
+            && is_snapshot(snapshots, name)?
+        {
+            found.push(name.to_owned());
+        }
     }
     Ok(found)
 }
 
-/// No attribute shows that. But only a snapshot refuses its owner the mode that it has already.
-fn is_snapshot(snapshots: &File, name: &str) -> bool {
-    let Ok(top) = open_in(snapshots, name) else { return false };
-    let set = top.metadata().and_then(|found| top.set_permissions(found.permissions()));
-    set.is_err_and(|error| error.kind() == io::ErrorKind::ReadOnlyFilesystem)
+fn is_snapshot(snapshots: &File, name: &str) -> io::Result<bool> {
+    let Ok(top) = open_in(snapshots, name) else { return Ok(false) };
+    match is_in_snapshot(&top) {
+        // Another run has removed it, or another filesystem is mounted there.
+        Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ESTALE | libc::ENOTTY)) => Ok(false),
+        answer => answer,
+    }
 }
 
 /// Returns the name of the new snapshot, and how many files and directories it has.

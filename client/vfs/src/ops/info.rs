@@ -26,11 +26,16 @@ struct Slices {
 }
 
 impl<M: MetaApi> Vfs<M> {
-    /// The report about an open file. It is made at offset 0 and kept, so that its pieces fit together.
+    /// The report about an open file. It is made at offset 0 and kept, so that its pieces fit together. That about a
+    /// directory only says whether it is part of a snapshot.
     ///
     /// # Errors
     /// EBADF. EIO: the cluster does not answer.
     pub async fn info(&self, caller: Caller, fh: Fh, offset: u64) -> Result<Arc<str>, ClientError> {
+        if let Ok(dir) = self.handles.dir(fh) {
+            let attr = self.fresh_attr(&caller, dir.ino).await?;
+            return Ok(json!({"ino": attr.ino, "read_only": attr.read_only}).to_string().into());
+        }
         let handle = self.file(fh)?;
         if offset > 0
             && let Some(kept) = handle.info.lock().clone()
