@@ -5,6 +5,7 @@
 mod command;
 mod death;
 mod once;
+mod oom;
 mod open;
 mod store;
 
