@@ -230,11 +230,16 @@ spec:
             - |
               number=${HOSTNAME##*-}
               if [ "$number" = 0 ]; then set -- --init; fi
+              # It sizes its caches from the memory that its pod requests. It needs 256 MiB.
+              if [ "$REQUEST_MIB" != 0 ]; then
+                export HOLDFAST_METAD_MEMORY_MIB=$((REQUEST_MIB > 256 ? REQUEST_MIB : 256))
+              fi
               exec metad --id $((number + 1)) "$@"
             - metad
           env:
             - name: HOLDFAST_METAD_PEERS
               value: 1=holdfast-metad-0.holdfast-metad.holdfast.svc:9460,2=holdfast-metad-1.holdfast-metad.holdfast.svc:9460,3=holdfast-metad-2.holdfast-metad.holdfast.svc:9460
+            - {name: REQUEST_MIB, valueFrom: {resourceFieldRef: {resource: requests.memory, divisor: 1Mi}}}
             - {name: HOLDFAST_METAD_LISTEN, value: "0.0.0.0:9460"}
             - {name: HOLDFAST_METAD_DATA_DIR, value: /var/lib/holdfast/data}
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}

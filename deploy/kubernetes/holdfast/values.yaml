@@ -31,6 +31,7 @@ metad:
   # Serves metrics without TLS on port 9470, to anybody who reaches the pods. They are also on port 9460, for those who
   # have a certificate; see docs/use/kubernetes.md.
   openMetrics: false
+  # The requested memory is also the node's memory-mib, 256 at least; see docs/operate/sizing.md.
   resources:
     requests: {cpu: 500m, memory: 1Gi}
 

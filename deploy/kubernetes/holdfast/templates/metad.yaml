@@ -56,11 +56,16 @@ spec:
             - |
               number=${HOSTNAME##*-}
               if [ "$number" = 0 ]; then set -- --init; fi
+              # It sizes its caches from the memory that its pod requests. It needs 256 MiB.
+              if [ "$REQUEST_MIB" != 0 ]; then
+                export HOLDFAST_METAD_MEMORY_MIB=$((REQUEST_MIB > 256 ? REQUEST_MIB : 256))
+              fi
               exec metad --id $((number + 1)) "$@"
             - metad
           env:
             - name: HOLDFAST_METAD_PEERS
               value: {{ range $i := until 3 }}{{ if $i }},{{ end }}{{ add1 $i }}=holdfast-metad-{{ $i }}.holdfast-metad.{{ $.Release.Namespace }}.svc:9460{{ end }}
+            - {name: REQUEST_MIB, valueFrom: {resourceFieldRef: {resource: requests.memory, divisor: 1Mi}}}
             - {name: HOLDFAST_METAD_LISTEN, value: "0.0.0.0:9460"}
             - {name: HOLDFAST_METAD_DATA_DIR, value: /var/lib/holdfast/data}
             {{- if .Values.metad.tlsSecret }}
