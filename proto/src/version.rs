@@ -57,6 +57,8 @@ pub enum Feature {
     CompressedCheckpoints,
     /// Files show objects of other buckets.
     Imports,
+    /// A session gets a directory only after its owner has returned it.
+    OwnersWait,
 }
 
 impl Feature {
@@ -67,7 +69,7 @@ impl Feature {
             Owners | Clones | AccountQuotas | UnlinkMany | DistinctVersions => 1,
             MovedAppends | WriteTimes | MovedBuckets | RestoreKeepsBackups => 1,
             TrashNotes | TrashKeepsQuotas | UnchargedSnapshots | ObjectOwnership => 2,
-            SnapshotsSkipSnapshots | CompressedCheckpoints | Imports => 2,
+            SnapshotsSkipSnapshots | CompressedCheckpoints | Imports | OwnersWait => 2,
         }
     }
 

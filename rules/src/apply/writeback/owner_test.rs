@@ -4,9 +4,11 @@ use super::*;
 use crate::apply::Verdict;
 use crate::apply::test_fs::{TestFs, VOLUME};
 use crate::apply::writeback::ahead::Rehearsal;
-use crate::store::KvCommit;
+use crate::store::codec::Record;
 use crate::store::known::Known;
+use crate::store::level_record::Level;
 use crate::store::records::Stamp;
+use crate::store::{Batch, KvCommit};
 use holdfast_proto::pb::FailureCode;
 use holdfast_proto::{Op as _, ROOT_INO};
 use prost::Message;
@@ -140,6 +142,7 @@ fn others_touch_nothing_in_an_owned_directory_until_it_is_returned() {
     };
     let owned = vec![(mount.session, mount.dir)];
     assert_eq!(blocked(&mut fs, create.clone().into_wire()), owned);
+    assert_eq!(blocked(&mut fs, pb::OwnOp { ino: mount.dir }.into_wire()), owned);
     assert_eq!(blocked(&mut fs, pb::SetattrOp { ino: file, mode: Some(0), ..Default::default() }.into_wire()), owned);
     assert_eq!(blocked(&mut fs, pb::RmdirOp { parent: ROOT_INO, name: "d".into() }.into_wire()), owned);
     assert_eq!(
@@ -153,6 +156,18 @@ fn others_touch_nothing_in_an_owned_directory_until_it_is_returned() {
     assert!(fs.last_effects().returned);
     assert!(matches!(fs.send(other, 1, create.into_wire()), Verdict::Reply(_)));
     fs.check();
+}
+
+/// Logs of that level are replayed.
+#[test]
+fn at_level_1_a_second_owner_takes_the_directory_and_the_first_loses_its_steps() {
+    let mut fs = TestFs::new();
+    fs.store().commit(0, Batch([(keys::level().to_bytes(), Some(Level(1).encode()))].into())).expect("commits");
+    let mut mount = Mount::new(&mut fs);
+    mount.create("f");
+    fs.open_session();
+    fs.mutate(pb::OwnOp { ino: mount.dir }).expect("takes it");
+    assert_eq!(mount.sends(&mut fs, Vec::new()).done, 0);
 }
 
 #[test]
