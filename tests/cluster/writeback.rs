@@ -126,8 +126,11 @@ fn a_mount_that_does_not_answer_loses_its_directories_and_its_programs_hear_of_i
         fs::write(other.path("d/mine"), b"").expect("writes");
         process::signal(pid, libc::SIGCONT);
         let is_lost = seen == 6;
-        let synced = [file.sync_all().is_err(), directory.sync_all().is_err()];
         let names = (count(&dir), count(&other.path("d")));
+        if is_lost {
+            process::wait_for("a new descriptor to hear of it", || File::open(&dir).expect("opens").sync_all().err());
+        }
+        let synced = [file.sync_all().is_err(), directory.sync_all().is_err()];
         fs::write(dir.join("after"), b"").expect("it goes on");
         assert!(other.path("d/after").exists());
         (waited, (is_lost, synced), names)

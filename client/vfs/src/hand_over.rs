@@ -70,6 +70,17 @@ impl<M: MetaApi> Vfs<M> {
         Err(FsErrno::Io.into())
     }
 
+    /// These files and directories have lost something. The next fsync of each fails, through whichever descriptor.
+    pub(crate) fn note_unsynced(&self, inos: &[u64]) {
+        let mut unsynced = self.unsynced.lock();
+        unsynced.extend(inos);
+        self.notes.edit(|edit| {
+            inos.iter().for_each(|ino| edit.put((*ino, 0), &kinds::Unsynced {}));
+            let oldest = (UNSYNCED_MAX..unsynced.len()).map_while(|_| unsynced.pop_first());
+            oldest.for_each(|ino| edit.remove::<kinds::Unsynced>((ino, 0)));
+        });
+    }
+
     /// A file was truncated to nothing, so it misses nothing any more.
     pub(crate) fn emptied(&self, ino: u64) {
         if self.unsynced.lock().remove(&ino) {
@@ -156,14 +167,6 @@ impl<M: MetaApi> Vfs<M> {
     /// Begins the work that the earlier process has left. Call it when the parcel is gone and the kernel's cache is
     /// set, before the first request.
     pub fn go_on(self: &Arc<Self>, Resumed { stale, lost, closed, delegated }: Resumed) {
-        let mut unsynced = self.unsynced.lock();
-        unsynced.extend(&lost);
-        self.notes.edit(|edit| {
-            lost.iter().for_each(|ino| edit.put((*ino, 0), &kinds::Unsynced {}));
-            let oldest = (UNSYNCED_MAX..unsynced.len()).map_while(|_| unsynced.pop_first());
-            oldest.for_each(|ino| edit.remove::<kinds::Unsynced>((ino, 0)));
-        });
-        drop(unsynced);
         pushes::lost(self, &lost);
         self.kernel().inspect(|kernel| stale.iter().for_each(|ino| kernel.drop_inode(*ino)));
         self.data.save_inherited();

@@ -144,6 +144,7 @@ pub fn work<M: MetaApi>(data: &Arc<Data<M>>, event: Event) {
 
 /// What this mount had done in these directories and files is lost.
 pub(crate) fn lost<M: MetaApi>(vfs: &Vfs<M>, inos: &[u64]) {
+    vfs.note_unsynced(inos);
     for ino in inos {
         vfs.data.lost(*ino);
         vfs.notes.remove::<kinds::Lost>((*ino, 0));
