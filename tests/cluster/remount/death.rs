@@ -106,3 +106,25 @@ fn a_spare_lets_a_mount_outlive_its_keeper() {
     mount.umount_when_idle();
     assert!(spare.has_ended());
 }
+
+#[test]
+fn a_keeper_that_leaves_has_sent_what_writeback_has_answered() {
+    let (_cluster, meta) = volume();
+    let (mount, other) = (Mount::start_lasting(&meta, &["--writeback"]), Mount::start(&meta));
+    let keeper = || Remote::connect(&mount.dir).expect("a keeper").expect("of this version");
+    let (spare, socket) = (keeper().spare().expect("lends"), process::scratch_dir("spare").join("s"));
+    let listener = UnixListener::bind(&socket).expect("listens");
+    fs::create_dir(mount.path("d")).expect("makes");
+    (0..20).for_each(|number| fs::create_dir(mount.path(&format!("d/{number}"))).expect("makes"));
+    keeper().leave(&spare).expect("leaves");
+    // It waits until the leader has taken the directory from its silent owner.
+    let seen = fs::read_dir(other.path("d")).expect("lists").count();
+    std::thread::scope(|scope| {
+        scope.spawn(|| spare.send(listener.accept().expect("accepts").0).expect("sends"));
+        mount.try_again(&meta, &["--writeback", "--adopt", &socket.to_string_lossy()]).ok("adopts");
+    });
+    assert_eq!(seen, 20);
+    fs::create_dir(mount.path("d/more")).expect("goes on");
+    fs::File::open(mount.path("d")).and_then(|dir| dir.sync_all()).expect("has lost nothing");
+    mount.umount_when_idle();
+}

@@ -29,6 +29,11 @@ impl MetaClient {
         Ok(())
     }
 
+    /// While it is paused, each operation waits for the cluster.
+    pub fn pause_writeback(&self, is_paused: bool) {
+        self.writeback.iter().for_each(|writeback| writeback.pause(is_paused));
+    }
+
     /// Goes on with the steps of `--writeback` that were not sent. `is_lost`: whether the objects of a slice have died
     /// with the process. All others must be stored, or on their way. Returns the inodes of the steps that are lost.
     pub fn resume_steps(&self, found: &Found, is_lost: impl Fn(u64) -> bool) -> Vec<u64> {

@@ -44,7 +44,7 @@ pub const TRUST: Duration = Duration::from_millis(OWNER_ANSWER_MS * 9 / 10);
 /// were done only because there was much room.
 const USAGE_WAIT: Duration = Duration::from_secs(1);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct State {
     engine: Engine,
     /// When this client last knew that it was still an owner. A frame that the leader has answered proves it, unless
@@ -54,6 +54,8 @@ struct State {
     is_doubtful: bool,
     /// Somebody waits for that proof.
     wants_proof: bool,
+    /// The process is about to stop, so it takes no further steps.
+    is_paused: bool,
 }
 
 #[derive(Debug)]
@@ -80,8 +82,7 @@ impl Writeback {
 
     pub fn with_notes(notes: Notes) -> (Arc<Writeback>, mpsc::UnboundedReceiver<Vec<u64>>) {
         let (lost, told) = mpsc::unbounded_channel();
-        let state =
-            Mutex::new(State { engine: Engine::default(), heard: None, is_doubtful: false, wants_proof: false });
+        let state = Mutex::default();
         let (work, urgent, progress) = (Notify::new(), Notify::new(), Notify::new());
         let (uploads, losses) = (Uploads::default(), AtomicU64::new(0));
         (Arc::new(Writeback { state, work, urgent, progress, uploads, losses, lost, notes }), told)
@@ -216,6 +217,9 @@ impl Writeback {
             state.wants_proof = state.is_doubtful;
             drop(state);
             self.work.notify_one();
+            return Some(Tried::Unsure);
+        }
+        if state.is_paused {
             return Some(Tried::Unsure);
         }
         let (had_work, count) = (state.has_work(), state.engine.queue.count());

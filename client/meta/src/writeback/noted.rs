@@ -25,6 +25,11 @@ fn op_of(step: &pb::Step) -> Option<&Op> {
 }
 
 impl Writeback {
+    /// As `MetaClient::pause_writeback`.
+    pub fn pause(&self, is_paused: bool) {
+        self.state.lock().is_paused = is_paused;
+    }
+
     /// Notes the last step, if the queue has got one since it had `count`.
     pub(super) fn note_step(&self, state: &State, count: u64, op: &Op, reply: &Bytes) {
         let last = state.engine.queue.last().filter(|(number, ..)| *number > count && self.notes.are_on());

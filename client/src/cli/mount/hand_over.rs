@@ -21,6 +21,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::Arc;
+use tokio::runtime::Handle;
 
 pub struct Keeper {
     channel: Channel,
@@ -104,7 +105,8 @@ impl Keeper {
         held.lock(Role::Server);
         self.channel.give(word, self.held.lock().insert(held)).map_err(gone)?;
         let (keeper, volume, threads) = (self.clone(), volume.clone(), mounted.threads.clone());
-        let answer = move || keeper.answer(volume.layers(), &threads);
+        let runtime = Handle::current();
+        let answer = move || keeper.answer(volume.layers(), &threads, &runtime);
         let started = std::thread::Builder::new().name("keeper".into()).spawn(answer);
         started.map(drop).map_err(|error| ClientError::Failed(format!("cannot start a thread: {error}")))
     }
@@ -116,13 +118,13 @@ impl Keeper {
         self.say(Word::new(Kind::Ending));
     }
 
-    fn answer(&self, layers: &Layers, threads: &Threads) {
+    fn answer(&self, layers: &Layers, threads: &Threads, runtime: &Handle) {
         while let Ok((word, _)) = self.hear() {
             let held = self.held.lock();
             match (word.kind(), &*held) {
                 (Kind::Lend, Some(held)) => drop(self.channel.give(Word::new(Kind::Lent), held)),
                 (Kind::Stop, Some(_)) => {
-                    let stopped = stop(layers, threads);
+                    let stopped = stop(layers, threads, runtime);
                     match &stopped {
                         // If the next process serves, this one is killed here.
                         Ok(_) => drop(self.step(Kind::Stopped, Kind::Continue)),
@@ -130,6 +132,7 @@ impl Keeper {
                     }
                     layers.vfs.notes.take_parcel_away();
                     drop(stopped);
+                    layers.meta.pause_writeback(false);
                     tracing::warn!("a remount has failed: this process goes on");
                 }
                 _ => {}
@@ -138,12 +141,13 @@ impl Keeper {
     }
 }
 
-fn stop(layers: &Layers, threads: &Threads) -> Result<Stopped, ClientError> {
+fn stop(layers: &Layers, threads: &Threads, runtime: &Handle) -> Result<Stopped, ClientError> {
     tracing::info!("handing the mount over");
     crash_point(Point::HandOverBegin);
     let failed = |error| ClientError::Failed(format!("cannot pass unsaved data on: {error}"));
     let mut parcel = layers.vfs.notes.begin_parcel().map_err(failed)?;
     layers.pack_early(&mut parcel);
+    runtime.block_on(layers.send_steps());
     let stopped = threads.stop()?;
     crash_point(Point::HandOverStopped);
     layers.pack(&mut parcel);

@@ -10,6 +10,10 @@ use holdfast_vfs::Resumed;
 use std::collections::HashSet;
 use std::fs::File;
 use std::path::PathBuf;
+use std::time::Duration;
+
+/// Programs that change something may wait with it.
+const STEPS_WAIT: Duration = Duration::from_millis(250);
 
 /// A process that has joined the cluster and opened the store, and has no session yet.
 pub struct Standby {
@@ -79,6 +83,14 @@ impl Standby {
 }
 
 impl Layers {
+    /// Sends the steps of writeback, and takes no new ones until `pause_writeback(false)`. The leader gives an owner only
+    /// two seconds, and the next process may come later. Steps that wait for a slow store stay in the notes.
+    pub async fn send_steps(&self) {
+        self.meta.pause_writeback(true);
+        // A loss is reported to those whom it concerns.
+        let _ = tokio::time::timeout(STEPS_WAIT, self.meta.barrier()).await;
+    }
+
     /// Does most of the work of `pack` while the process still serves. A writer may fill its buffers during the first
     /// round, and uploads then hold it back.
     pub fn pack_early(&self, parcel: &mut Parcel<'_>) {
