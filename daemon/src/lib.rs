@@ -1,6 +1,7 @@
 //! What the programs metad and holdfast share: log lines, metrics, TLS errors in plain words, certificates, keys,
 //! the files of operators, man pages, units, and the status of nodes and volumes as JSON. Knows no rules of metadata.
 
+pub mod block_file;
 pub mod certificate;
 pub mod core_dump;
 pub mod env_file;

@@ -27,6 +27,10 @@ pub struct Upkeep {
     pub patience: Duration,
 }
 
+/// The connection to the leader, kept from one step of a long work to the next.
+#[derive(Debug, Default)]
+pub struct Kept(Option<UpkeepClient<Channel>>);
+
 impl Upkeep {
     /// Checks the volume's metadata. Returns all problems.
     ///
@@ -87,7 +91,19 @@ impl Upkeep {
     /// # Errors
     /// No leader answers, or it refuses.
     pub async fn restore_volume(&self, step: pb::RestoreVolumeOp) -> Result<pb::RestoreVolumeReply, ClientError> {
-        self.ask(async |mut client: UpkeepClient<Channel>| client.restore_volume(step.clone()).await).await
+        self.restore_step(&mut Kept::default(), &step).await
+    }
+
+    /// The same, on the connection of the step before.
+    ///
+    /// # Errors
+    /// As `restore_volume`.
+    pub async fn restore_step(
+        &self,
+        kept: &mut Kept,
+        step: &pb::RestoreVolumeOp,
+    ) -> Result<pb::RestoreVolumeReply, ClientError> {
+        self.ask_on(kept, async |mut client: UpkeepClient<Channel>| client.restore_volume(step.clone()).await).await
     }
 
     /// Removes a volume from the cluster. An empty `uuid` removes only what an interrupted restore has left.
@@ -95,10 +111,20 @@ impl Upkeep {
     /// # Errors
     /// No leader answers, or the volume is in use.
     pub async fn remove_volume(&self, name: &str, uuid: &Bytes) -> Result<(), ClientError> {
+        self.remove_volume_showing(name, uuid, || {}).await
+    }
+
+    /// The same. Calls `show` after each step.
+    ///
+    /// # Errors
+    /// As `remove_volume`.
+    pub async fn remove_volume_showing(&self, name: &str, uuid: &Bytes, show: impl Fn()) -> Result<(), ClientError> {
+        let mut kept = Kept::default();
         let mut step = pb::RemoveVolumeOp { name: name.to_owned(), uuid: uuid.clone(), after: Bytes::new() };
         loop {
             let ask = async |mut client: UpkeepClient<Channel>| client.remove_volume(step.clone()).await;
-            let reply = self.ask(ask).await?;
+            let reply = self.ask_on(&mut kept, ask).await?;
+            show();
             if reply.is_done {
                 return Ok(());
             }
@@ -118,12 +144,27 @@ impl Upkeep {
         &self,
         call: impl AsyncFn(UpkeepClient<Channel>) -> Result<Response<R>, Status>,
     ) -> Result<R, ClientError> {
+        self.ask_on(&mut Kept::default(), call).await
+    }
+
+    /// A connection is kept only after an answer, so each retry looks for the leader again.
+    async fn ask_on<R>(
+        &self,
+        kept: &mut Kept,
+        call: impl AsyncFn(UpkeepClient<Channel>) -> Result<Response<R>, Status>,
+    ) -> Result<R, ClientError> {
         let deadline = Instant::now() + self.patience;
         loop {
-            let views = cluster_status(&self.config).await;
-            let why = match self.connect(&views).await {
-                Ok(client) => match call(client).await {
-                    Ok(answer) => return Ok(answer.into_inner()),
+            let client = match kept.0.take() {
+                Some(client) => Ok(client),
+                None => self.connect(&cluster_status(&self.config).await).await,
+            };
+            let why = match client {
+                Ok(client) => match call(client.clone()).await {
+                    Ok(answer) => {
+                        kept.0 = Some(client);
+                        return Ok(answer.into_inner());
+                    }
                     Err(status) if is_final(status.code()) => {
                         return Err(ClientError::Failed(format!("metadata: {}", describe(&status))));
                     }

@@ -1,22 +1,14 @@
 //! The file in which a check sorts what does not fit its memory. It has no name, so it is gone when the check ends, in
 //! whatever way. It is made when the first block comes.
-//!
-//! ```text
-//!   block   len u32 LE | zstd frame with a checksum
-//! ```
 
 use super::undo::interrupted;
+use holdfast_daemon::block_file;
 use holdfast_rules::apply::invariants::sorter::Scratch;
 use holdfast_rules::store::StoreError;
-use std::cell::{Cell, OnceCell};
+use std::cell::OnceCell;
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use zstd::zstd_safe::CParameter;
-
-/// No block of a sorter is longer, compressed or not.
-const BLOCK_BYTES_MAX: usize = 1 << 20;
 
 pub struct ScratchFile<'a> {
     dir: PathBuf,
@@ -24,12 +16,11 @@ pub struct ScratchFile<'a> {
     /// Asked before each write. The log must not run into a full disk.
     has_room: &'a dyn Fn() -> bool,
     file: OnceCell<File>,
-    len: Cell<u64>,
 }
 
 impl<'a> ScratchFile<'a> {
     pub fn new(dir: PathBuf, run_bytes: usize, has_room: &'a dyn Fn() -> bool) -> ScratchFile<'a> {
-        ScratchFile { dir, run_bytes, has_room, file: OnceCell::new(), len: Cell::new(0) }
+        ScratchFile { dir, run_bytes, has_room, file: OnceCell::new() }
     }
 
     fn file(&self) -> io::Result<&File> {
@@ -47,20 +38,7 @@ impl<'a> ScratchFile<'a> {
         if !(self.has_room)() {
             return Err(io::Error::other("the disk is low on space; free some, and try again"));
         }
-        let mut compressor = zstd::bulk::Compressor::new(1)?;
-        compressor.set_parameter(CParameter::ChecksumFlag(true))?;
-        let frame = compressor.compress(block)?;
-        let place = self.len.replace(self.len.get() + 4 + frame.len() as u64);
-        self.file()?.write_all_at(&[&(frame.len() as u32).to_le_bytes()[..], &frame].concat(), place)?;
-        Ok(place)
-    }
-
-    fn read(&self, place: u64) -> io::Result<Vec<u8>> {
-        let mut len = [0; 4];
-        self.file()?.read_exact_at(&mut len, place)?;
-        let mut frame = vec![0; (u32::from_le_bytes(len) as usize).min(BLOCK_BYTES_MAX)];
-        self.file()?.read_exact_at(&mut frame, place + 4)?;
-        zstd::bulk::decompress(&frame, BLOCK_BYTES_MAX)
+        block_file::append(self.file()?, block)
     }
 
     fn failed(&self, error: &io::Error) -> StoreError {
@@ -78,13 +56,14 @@ impl Scratch for ScratchFile<'_> {
     }
 
     fn get(&self, place: u64) -> Result<Vec<u8>, StoreError> {
-        self.read(place).map_err(|error| self.failed(&error))
+        self.file().and_then(|file| block_file::read(file, place)).map_err(|error| self.failed(&error))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::cell::Cell;
 
     #[test]
     fn blocks_come_back_leave_no_file_and_never_fill_the_disk() {

@@ -1,5 +1,5 @@
 //! What fsck and gc ask about one whole state: its problems with a repair plan, which slices are garbage, and the paths
-//! of inodes.
+//! of inodes. The memory for garbage and paths grows with the question, and not with the state.
 
 use crate::apply::invariants;
 use crate::apply::invariants::problem::Problem;
@@ -10,7 +10,7 @@ use crate::store::inode_record::SlicePiece;
 use crate::store::records::Dentry;
 use crate::store::{KvRead, StoreError, keys, read};
 use bytes::Bytes;
-use holdfast_proto::{ROOT_INO, TRASH_INO, pb, pb::FileKind, slice_id};
+use holdfast_proto::{ROOT_INO, TRASH_INO, pb, slice_id};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
@@ -19,7 +19,11 @@ const PATHS_MAX: usize = 16;
 /// Longest path, in directories. Damage may make directories their own ancestors.
 const DEPTH_MAX: usize = 4096;
 
-/// The number of problems of one volume and the cluster, and the repair plan for the first ones.
+/// The directories and names that inodes have.
+type Names = BTreeMap<u64, Vec<(u64, Bytes)>>;
+
+/// The number of problems of one volume and the cluster, and the repair plan for the first ones. Only for a state
+/// that is small enough to be sorted in memory.
 ///
 /// # Errors
 /// Storage failed, or a record does not decode.
@@ -49,9 +53,11 @@ pub fn garbage(view: &dyn KvRead, volume: u32, slice_ids: &[u64]) -> Result<Vec<
         garbage.remove(&SlicePiece::decode(value)?.slice_id);
         Ok(ControlFlow::Continue(()))
     })?;
-    for id in read::last_numbers(view, &keys::all_deleted(volume))? {
-        garbage.remove(&id);
-    }
+    let prefix = keys::all_deleted(volume);
+    read::scan(view, &prefix, &prefix.end(), |key, _| {
+        garbage.remove(&keys::parse_number(key)?);
+        Ok(ControlFlow::Continue(()))
+    })?;
     Ok(garbage.into_iter().collect())
 }
 
@@ -60,36 +66,52 @@ pub fn garbage(view: &dyn KvRead, volume: u32, slice_ids: &[u64]) -> Result<Vec<
 /// # Errors
 /// Storage failed, or a record does not decode.
 pub fn paths(view: &dyn KvRead, volume: u32, inos: &[u64]) -> Result<Vec<pb::InoPath>, StoreError> {
-    let wanted: BTreeSet<u64> = inos.iter().copied().collect();
-    let mut dirs: BTreeMap<u64, (u64, Bytes)> = BTreeMap::new();
-    let mut names: BTreeMap<u64, Vec<(u64, Bytes)>> = BTreeMap::new();
-    let prefix = keys::all_dentries(volume);
-    read::scan(view, &prefix, &prefix.end(), |key, value| {
-        let (keys::DentryKey { parent, name, .. }, dentry) = (keys::parse_dentry(key)?, Dentry::decode(value)?);
-        let name = || Bytes::copy_from_slice(name);
-        if dentry.kind == FileKind::Directory {
-            dirs.insert(dentry.ino, (parent, name()));
+    let mut names = Names::new();
+    find_names(view, &keys::all_dentries(volume), &inos.iter().copied().collect(), &mut names)?;
+    // The name of a directory is in its "..", so only those directories are searched again.
+    let (mut above, mut homes) = (BTreeSet::new(), BTreeSet::new());
+    for mut dir in names.values().flatten().map(|(parent, _)| *parent) {
+        while dir != ROOT_INO
+            && above.insert(dir)
+            && let Some(inode) = read::inode(view, volume, dir)?
+        {
+            dir = inode.parent;
+            homes.insert(dir);
         }
-        if wanted.contains(&dentry.ino) {
-            let names = names.entry(dentry.ino).or_default();
-            if names.len() < PATHS_MAX {
-                names.push((parent, name()));
-            }
-        }
-        Ok(ControlFlow::Continue(()))
-    })?;
+    }
+    let mut dirs = Names::new();
+    for home in homes {
+        find_names(view, &keys::dentries(volume, home), &above, &mut dirs)?;
+    }
     let told = names.into_iter().flat_map(|(ino, names)| names.into_iter().map(move |name| (ino, name)));
     Ok(told.map(|(ino, (parent, name))| pb::InoPath { ino, path: path(&dirs, parent, name) }).collect())
 }
 
-fn path(dirs: &BTreeMap<u64, (u64, Bytes)>, parent: u64, name: Bytes) -> Bytes {
+/// Adds the entries below a prefix that name one of the `wanted` inodes.
+fn find_names(
+    view: &dyn KvRead,
+    prefix: &keys::Key,
+    wanted: &BTreeSet<u64>,
+    found: &mut Names,
+) -> Result<(), StoreError> {
+    read::scan(view, prefix, &prefix.end(), |key, value| {
+        let ino = Dentry::decode(value)?.ino;
+        if wanted.contains(&ino) && found.get(&ino).is_none_or(|names| names.len() < PATHS_MAX) {
+            let keys::DentryKey { parent, name, .. } = keys::parse_dentry(key)?;
+            found.entry(ino).or_default().push((parent, Bytes::copy_from_slice(name)));
+        }
+        Ok(ControlFlow::Continue(()))
+    })
+}
+
+fn path(dirs: &Names, parent: u64, name: Bytes) -> Bytes {
     let (mut at, mut parts) = (parent, vec![name]);
     while at != ROOT_INO && parts.len() < DEPTH_MAX {
         if at == TRASH_INO {
             parts.push(Bytes::from_static(trash::NAME));
             break;
         }
-        let Some((above, name)) = dirs.get(&at) else {
+        let Some((above, name)) = dirs.get(&at).and_then(|names| names.first()) else {
             parts.push(format!("(directory {at})").into());
             break;
         };

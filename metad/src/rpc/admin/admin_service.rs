@@ -75,6 +75,7 @@ impl AdminService {
         if let Some(newest) = self.node.newest_checkpoint() {
             (status.checkpoint, status.checkpoint_bytes) = (newest.index, newest.bytes);
         }
+        status.check_read = self.verifier.read_count();
         status.checkpoint_written = self.node.store().checkpoints().written.load(Ordering::Relaxed);
         status.free_bytes = self.room.free_bytes();
         status.tight = self.room.is_tight();

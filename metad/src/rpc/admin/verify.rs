@@ -13,10 +13,11 @@ use holdfast_proto::version::BUILD;
 use holdfast_rules::apply::invariants::sorter::Scratch;
 use holdfast_rules::query;
 use holdfast_rules::store::{KvRead, StoreError, Visit};
+use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
@@ -34,11 +35,13 @@ pub struct Verifier {
     room: Option<Arc<DiskRoom>>,
     memory: Memory,
     turn: Arc<Semaphore>,
+    running: Mutex<Weak<Reading>>,
 }
 
 impl Verifier {
     pub fn new(node: Arc<RaftNode>) -> Verifier {
-        Verifier { node, room: None, memory: Memory::default(), turn: Arc::new(Semaphore::new(1)) }
+        let turn = Arc::new(Semaphore::new(1));
+        Verifier { node, room: None, memory: Memory::default(), turn, running: Mutex::default() }
     }
 
     /// It sorts with its share of `memory`, and gives up when the disk is low on space.
@@ -107,6 +110,11 @@ impl Verifier {
         }
     }
 
+    /// Records that the running reader has visited. 0: none runs.
+    pub fn read_count(&self) -> u64 {
+        self.running.lock().upgrade().map_or(0, |reading| reading.read.load(Ordering::Relaxed))
+    }
+
     /// Takes the turn to read a whole state. Only one reader has it at a time.
     ///
     /// # Errors
@@ -142,6 +150,7 @@ impl Verifier {
         look: impl FnOnce(&dyn KvRead, &dyn Scratch) -> Result<R, StoreError> + Send + 'static,
     ) -> Result<(R, Turn), Status> {
         let _caller = Caller(reading.clone());
+        *self.running.lock() = Arc::downgrade(&reading);
         let (node, room, sort_bytes) = (self.node.clone(), self.room.clone(), self.memory.sort_bytes());
         let work = crate::blocking::spawn(move || {
             let has_room = || room.as_ref().is_none_or(|room| !room.is_tight());

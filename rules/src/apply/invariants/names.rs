@@ -2,7 +2,7 @@
 //! sorted by the inode that they name.
 
 use super::problem::{HomesOfFile, What};
-use super::sorter::{Item, Sorted, Sorter};
+use super::sorter::{Item, Scratch, Sorted, Sorter};
 use super::tally::Tally;
 use super::{Volume, each};
 use crate::store::codec::Record;
@@ -29,7 +29,7 @@ pub struct Named {
 
 pub struct Names<'a> {
     volume: &'a Volume<'a>,
-    sorted: Sorted<'a>,
+    sorted: Sorted<&'a dyn Scratch>,
 }
 
 impl<'a> Names<'a> {

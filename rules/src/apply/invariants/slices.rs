@@ -4,7 +4,7 @@
 use super::Volume;
 use super::cursor::Cursor;
 use super::problem::{SliceAt, What};
-use super::sorter::Sorter;
+use super::sorter::{Scratch, Sorter};
 use super::tally::Tally;
 use crate::store::codec::Record;
 use crate::store::inode_record::{Inode, SlicePiece};
@@ -25,7 +25,7 @@ pub struct Slices<'a> {
     pieces: Cursor<'a>,
     inline: Cursor<'a>,
     /// For each piece: [slice id, inode, 1 if it has objects, 0].
-    by_id: Sorter<'a>,
+    by_id: Sorter<&'a dyn Scratch>,
     /// Inode, chunk and end of the last settled piece that was checked.
     settled: (u64, u32, u64),
     totals: SliceTotals,

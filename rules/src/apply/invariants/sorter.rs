@@ -6,14 +6,37 @@ use std::cell::RefCell;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// What is sorted. The first number is the one that items are taken by.
+/// What a check sorts. The first number is the one that items are taken by.
 pub type Item = [u64; 4];
 
-const ITEM_BYTES: usize = size_of::<Item>();
-/// Items in a block. The merge has one block of each run in memory.
-const BLOCK_ITEMS: usize = 1024;
+/// A block ends with the item that fills it. The merge has one block of each run in memory.
+const BLOCK_BYTES: usize = 32 << 10;
 
-/// Keeps blocks of bytes until a check ends.
+/// What can be sorted.
+pub trait Sortable: Ord + Sized {
+    /// Memory that the item takes.
+    fn bytes(&self) -> usize {
+        size_of::<Self>()
+    }
+
+    fn write(&self, block: &mut Vec<u8>);
+
+    /// Takes an item from the front of a block. None: the block is damaged.
+    fn read(block: &mut &[u8]) -> Option<Self>;
+}
+
+impl<const N: usize> Sortable for [u64; N] {
+    fn write(&self, block: &mut Vec<u8>) {
+        self.iter().for_each(|number| block.extend_from_slice(&number.to_le_bytes()));
+    }
+
+    fn read(block: &mut &[u8]) -> Option<Self> {
+        let numbers: &[[u8; 8]; N] = block.split_off(..size_of::<Self>())?.as_chunks().0.first_chunk()?;
+        Some(numbers.map(u64::from_le_bytes))
+    }
+}
+
+/// Keeps blocks of bytes until a sort ends.
 pub trait Scratch {
     /// Memory that a run may take.
     fn run_bytes(&self) -> usize;
@@ -27,6 +50,20 @@ pub trait Scratch {
     /// # Errors
     /// The disk failed.
     fn get(&self, place: u64) -> Result<Vec<u8>, StoreError>;
+}
+
+impl Scratch for &dyn Scratch {
+    fn run_bytes(&self) -> usize {
+        (**self).run_bytes()
+    }
+
+    fn put(&self, block: &[u8]) -> Result<u64, StoreError> {
+        (**self).put(block)
+    }
+
+    fn get(&self, place: u64) -> Result<Vec<u8>, StoreError> {
+        (**self).get(place)
+    }
 }
 
 /// A scratch space for small states.
@@ -64,54 +101,68 @@ impl Scratch for InMemory {
 }
 
 /// Sorted items: some in memory, and the places of the blocks that follow them.
-struct Run {
-    items: std::vec::IntoIter<Item>,
+struct Run<T> {
+    items: std::vec::IntoIter<T>,
     places: std::vec::IntoIter<u64>,
 }
 
-impl Run {
-    fn next(&mut self, scratch: &dyn Scratch) -> Result<Option<Item>, StoreError> {
+impl<T: Sortable> Run<T> {
+    fn next(&mut self, scratch: &dyn Scratch) -> Result<Option<T>, StoreError> {
         if self.items.len() == 0
             && let Some(place) = self.places.next()
         {
             let block = scratch.get(place)?;
-            let numbers = block.as_chunks().0.as_chunks().0.iter();
-            self.items =
-                numbers.map(|item: &[[u8; 8]; 4]| item.map(u64::from_le_bytes)).collect::<Vec<_>>().into_iter();
+            let (mut rest, mut items) = (&block[..], Vec::new());
+            let damaged = || StoreError::Damaged { what: "block of a sort", detail: format!("at byte {place}") };
+            while !rest.is_empty() {
+                items.push(T::read(&mut rest).ok_or_else(damaged)?);
+            }
+            self.items = items.into_iter();
         }
         Ok(self.items.next())
     }
 }
 
-pub(super) struct Sorter<'a> {
-    scratch: &'a dyn Scratch,
-    items: Vec<Item>,
-    runs: Vec<Run>,
+pub struct Sorter<S, T = Item> {
+    scratch: S,
+    items: Vec<T>,
+    /// Memory of `items`.
+    bytes: usize,
+    runs: Vec<Run<T>>,
 }
 
-impl<'a> Sorter<'a> {
-    pub fn new(scratch: &'a dyn Scratch) -> Sorter<'a> {
-        Sorter { scratch, items: Vec::new(), runs: Vec::new() }
+impl<S: Scratch, T: Sortable> Sorter<S, T> {
+    pub fn new(scratch: S) -> Self {
+        Sorter { scratch, items: Vec::new(), bytes: 0, runs: Vec::new() }
     }
 
-    pub fn push(&mut self, item: Item) -> Result<(), StoreError> {
+    /// # Errors
+    /// The scratch space failed.
+    pub fn push(&mut self, item: T) -> Result<(), StoreError> {
+        self.bytes += item.bytes();
         self.items.push(item);
-        if self.items.len() >= self.scratch.run_bytes() / ITEM_BYTES { self.spill() } else { Ok(()) }
+        if self.bytes >= self.scratch.run_bytes() { self.spill() } else { Ok(()) }
     }
 
     fn spill(&mut self) -> Result<(), StoreError> {
         self.items.sort_unstable();
-        let put = |items: &[Item]| {
-            let numbers: Vec<[u8; 8]> = items.as_flattened().iter().map(|number| number.to_le_bytes()).collect();
-            self.scratch.put(numbers.as_flattened())
-        };
-        let places = self.items.chunks(BLOCK_ITEMS).map(put).collect::<Result<Vec<_>, _>>()?;
+        let (mut block, mut places) = (Vec::new(), Vec::new());
+        for (count, item) in (1..).zip(&self.items) {
+            item.write(&mut block);
+            if block.len() >= BLOCK_BYTES || count == self.items.len() {
+                places.push(self.scratch.put(&block)?);
+                block.clear();
+            }
+        }
         self.runs.push(Run { items: Vec::new().into_iter(), places: places.into_iter() });
         self.items.clear();
+        self.bytes = 0;
         Ok(())
     }
 
-    pub fn sorted(mut self) -> Result<Sorted<'a>, StoreError> {
+    /// # Errors
+    /// The scratch space failed.
+    pub fn sorted(mut self) -> Result<Sorted<S, T>, StoreError> {
         if self.runs.is_empty() {
             self.items.sort_unstable();
             self.runs.push(Run { items: self.items.into_iter(), places: Vec::new().into_iter() });
@@ -126,34 +177,46 @@ impl<'a> Sorter<'a> {
 }
 
 /// All items, ascending.
-pub(super) struct Sorted<'a> {
-    scratch: &'a dyn Scratch,
-    runs: Vec<Run>,
+pub struct Sorted<S, T = Item> {
+    scratch: S,
+    runs: Vec<Run<T>>,
     /// The first item of each run that has any, with the run's index.
-    heads: BinaryHeap<Reverse<(Item, usize)>>,
+    heads: BinaryHeap<Reverse<(T, usize)>>,
 }
 
-impl Sorted<'_> {
+impl<S: Scratch, T: Sortable> Sorted<S, T> {
     fn pull(&mut self, run: usize) -> Result<(), StoreError> {
-        if let Some(item) = self.runs[run].next(self.scratch)? {
+        if let Some(item) = self.runs[run].next(&self.scratch)? {
             self.heads.push(Reverse((item, run)));
         }
         Ok(())
     }
 
-    /// The first number of the next item. None at the end.
-    pub fn number(&self) -> Option<u64> {
-        self.heads.peek().map(|Reverse((item, _))| item[0])
+    /// The next item. None at the end.
+    pub fn peek(&self) -> Option<&T> {
+        self.heads.peek().map(|Reverse((item, _))| item)
     }
 
-    /// Takes the next item, if it begins with this number.
-    pub fn take(&mut self, number: u64) -> Result<Option<Item>, StoreError> {
-        if self.number() != Some(number) {
-            return Ok(None);
-        }
+    /// Takes the next item. None at the end.
+    ///
+    /// # Errors
+    /// The scratch space failed.
+    pub fn pop(&mut self) -> Result<Option<T>, StoreError> {
         let Some(Reverse((item, run))) = self.heads.pop() else { return Ok(None) };
         self.pull(run)?;
         Ok(Some(item))
+    }
+}
+
+impl Sorted<&dyn Scratch> {
+    /// The first number of the next item. None at the end.
+    pub(super) fn number(&self) -> Option<u64> {
+        self.peek().map(|item| item[0])
+    }
+
+    /// Takes the next item, if it begins with this number.
+    pub(super) fn take(&mut self, number: u64) -> Result<Option<Item>, StoreError> {
+        if self.number() == Some(number) { self.pop() } else { Ok(None) }
     }
 }
 
@@ -165,8 +228,8 @@ mod tests {
     fn items_come_back_sorted_and_only_one_run_is_in_memory() {
         let item = |n: u64| [n.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 54, n % 3, 0, u64::MAX];
         for (count, run_items) in [(0, 1), (7, 1), (6, 3), (5000, 1500), (5000, 9000)] {
-            let scratch = InMemory::new(run_items * ITEM_BYTES);
-            let mut sorter = Sorter::new(&scratch);
+            let scratch = InMemory::new(run_items * size_of::<Item>());
+            let mut sorter = Sorter::new(&scratch as &dyn Scratch);
             for n in 0..count {
                 sorter.push(item(n)).expect("takes it");
                 assert!(sorter.items.len() < run_items);
