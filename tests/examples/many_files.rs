@@ -6,10 +6,12 @@
 //!
 //! HOLDFAST_NODES=3 runs three nodes, and adds one that has lost its disk. HOLDFAST_CLONES=9 makes a tenth of the files
 //! by operations, and the others as nine clones. HOLDFAST_MEMORY_MIB is the nodes' `memory-mib`. The run fails if a
-//! node has taken more.
+//! node has taken more. HOLDFAST_COMMANDS=1 gives the files objects, and adds all commands that read a whole volume; it
+//! fails if one of them has taken more than 1 GiB. tests/suites/scale.sh runs all of this.
 
 use holdfast_tests::cluster::{Cluster, Shape};
-use holdfast_tests::crowd::varied::Tree;
+use holdfast_tests::crowd::varied::{self, Tree};
+use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, env_number};
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -18,6 +20,9 @@ const LOOKUPS: usize = 2000;
 /// The generator keeps a time for each file of a round.
 const ROUND_FILES: usize = 1_000_000;
 const LONGEST: Duration = Duration::from_secs(24 * 3600);
+const COMMAND_MIB_MAX: u64 = 1024;
+/// One object for so many files is leaked.
+const FILES_FOR_A_LEAK: u64 = 1000;
 
 fn row(what: &str, figure: impl std::fmt::Display) {
     println!("| {what} | {figure} |");
@@ -54,9 +59,13 @@ impl Bench {
     }
 
     /// The most that a node has taken since its start.
-    fn memory(&mut self, after: &str) {
+    fn nodes_mib(&self) -> u64 {
         let peaks = self.cluster.ids().into_iter().map(|id| process::status_kib(self.pid(id), "VmHWM:") >> 10);
-        let mib = peaks.max().unwrap_or(0);
+        peaks.max().unwrap_or(0)
+    }
+
+    fn memory(&mut self, after: &str) {
+        let mib = self.nodes_mib();
         self.peak_mib = self.peak_mib.max(mib);
         row(&format!("peak memory, {after}"), format!("{mib} MiB"));
     }
@@ -78,6 +87,59 @@ impl Bench {
         let mut holdfast = process::command("holdfast");
         holdfast.args(command).arg(&self.meta);
         timed(|| drop(process::run_within(holdfast, LONGEST).ok(&command.join(" "))))
+    }
+
+    /// Runs a command, and prints its time and its peak memory. Returns its output.
+    fn measure(&self, what: &str, args: &[&str]) -> String {
+        let (mut holdfast, since) = (process::command("holdfast"), Instant::now());
+        holdfast.args(args);
+        let (ended, kib) = process::run_measured(holdfast, LONGEST, "VmHWM:");
+        let (seconds, mib) = (since.elapsed().as_secs_f64(), kib >> 10);
+        let said = ended.ok(what).stdout;
+        let (rate, node_mib) = (self.files as f64 / seconds, self.nodes_mib());
+        row(
+            &format!("`{what}`"),
+            format!("{seconds:.1} s, {rate:.0} files a second; {mib} MiB, a node {node_mib} MiB"),
+        );
+        assert!(mib <= COMMAND_MIB_MAX, "{what} took {mib} MiB");
+        said
+    }
+
+    /// `session` has ended, so more objects of it are leaked.
+    fn check(&self, session: u64) {
+        let (meta, place) = (&*self.meta, varied::place_in(&self.cluster.bucket("v")));
+        let leaks = self.files.div_ceil(FILES_FOR_A_LEAK);
+        (0..leaks).for_each(|number| varied::put_slice(&place, session << 32 | (self.files + 1 + number), 1));
+        self.measure("fsck", &["fsck", meta]);
+        let said = self.measure("gc --delete", &["gc", meta, "--delete", "--json"]);
+        let report: serde_json::Value = serde_json::from_str(&said).expect("JSON");
+        assert_eq!(report["deleted"]["objects"], leaks, "{report}");
+    }
+
+    /// Makes the volume again from a backup, and then from a dump.
+    fn copy(&self) {
+        let (meta, bucket) = (&*self.meta, self.cluster.bucket("v"));
+        let (dump, bucket) = (bucket.join("dump.zst"), bucket.to_string_lossy());
+        let (dump, place) =
+            (&*dump.to_string_lossy(), ["--storage", "file", "--bucket", &bucket, "--no-sync", "--yes"]);
+        let forget = ["destroy", meta, "--confirm", "v", "--keep-objects"];
+        self.measure("backup", &["backup", meta]);
+        self.measure("dump", &["dump", meta, "--compress", "--output", dump]);
+        self.measure("destroy --keep-objects", &forget);
+        self.measure("restore", &[&["restore", meta][..], &place].concat());
+        self.measure("destroy --keep-objects, again", &forget);
+        self.measure("load", &[&["load", meta, dump][..], &place].concat());
+    }
+
+    /// What walks through a tree. `rmr` and `quota set` get the files that were made by operations.
+    fn walk(&self) {
+        let mount = Mount::start(&self.meta);
+        let path = |relative| mount.path(relative).to_string_lossy().into_owned();
+        self.measure("summary of the root", &["summary", &path("")]);
+        row("the mount after that walk", format!("{} MiB", process::status_kib(mount.serving_pid(), "VmHWM:") >> 10));
+        self.measure("quota set, of one tree", &["quota", "set", &self.meta, "/made", "--inodes", "4000000000"]);
+        self.measure("rmr, of one tree", &["rmr", &path("made")]);
+        mount.umount_when_idle();
     }
 
     /// The second half of the files is measured.
@@ -121,6 +183,8 @@ fn main() {
     let made = (files / (clones + 1)) as usize;
     let tree = Tree::new(&bench.meta, "made", made);
     bench.make(&tree, made);
+    let has_commands = env_number("HOLDFAST_COMMANDS", 0) > 0;
+    let session = has_commands.then(|| tree.put_objects(&varied::place_in(&bench.cluster.bucket("v"))));
     if clones > 0 {
         row("the clones", timed(|| (0..clones).for_each(|number| tree.clone_to(&format!("clone-{number}")))));
     }
@@ -143,6 +207,13 @@ fn main() {
         bench.cluster.wipe(id);
         row("an empty node has caught up", bench.start(id));
         bench.memory("with that");
+    }
+    if let Some(session) = session {
+        bench.check(session);
+        bench.copy();
+        bench.walk();
+        bench.measure("destroy", &["destroy", &bench.meta, "--confirm", "v"]);
+        bench.memory("with all commands");
     }
     assert!(bench.peak_mib <= memory_mib, "a node took {} MiB of {memory_mib}", bench.peak_mib);
 }

@@ -291,7 +291,18 @@ impl Ended {
 
 /// Runs a command to its end, and kills it after `deadline`. Its output goes to files: a daemon that it leaves behind
 /// would keep a pipe open.
-pub fn run_within(mut command: Command, deadline: Duration) -> Ended {
+pub fn run_within(command: Command, deadline: Duration) -> Ended {
+    run_watched(command, deadline, |_| ())
+}
+
+/// The same. Also returns the largest value that a size in /proc/PID/status had, such as "VmHWM:", in KiB.
+pub fn run_measured(command: Command, deadline: Duration, field: &str) -> (Ended, u64) {
+    let mut peak = 0;
+    let ended = run_watched(command, deadline, |pid| peak = peak.max(try_status_kib(pid, field).unwrap_or(0)));
+    (ended, peak)
+}
+
+fn run_watched(mut command: Command, deadline: Duration, mut watch: impl FnMut(u32)) -> Ended {
     let mut out = tempfile::tempfile().expect("file for stdout");
     let mut err = tempfile::tempfile().expect("file for stderr");
     command.stdout(out.try_clone().expect("dup")).stderr(err.try_clone().expect("dup"));
@@ -305,7 +316,10 @@ pub fn run_within(mut command: Command, deadline: Duration) -> Ended {
                 let _ = child.wait();
                 break None;
             }
-            None => std::thread::sleep(Duration::from_millis(5)),
+            None => {
+                std::thread::sleep(Duration::from_millis(5));
+                watch(child.id());
+            }
         }
     };
     Ended { code, stdout: whole(&mut out), stderr: whole(&mut err) }
@@ -343,9 +357,12 @@ pub fn env_number(name: &str, default: u64) -> u64 {
 
 /// A field of /proc/PID/status that is a size, such as "VmRSS:", in KiB.
 pub fn status_kib(pid: u32, field: &str) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("the process lives");
-    let line = status.lines().find_map(|line| line.strip_prefix(field)).expect("the field");
-    line.trim().trim_end_matches(" kB").trim().parse().expect("a number")
+    try_status_kib(pid, field).expect("the process lives, and has the field")
+}
+
+fn try_status_kib(pid: u32, field: &str) -> Option<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    status.lines().find_map(|line| line.strip_prefix(field))?.trim().trim_end_matches(" kB").trim().parse().ok()
 }
 
 /// Prints a line that `cargo test` shows although the test passes.

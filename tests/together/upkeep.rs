@@ -9,8 +9,10 @@ use holdfast_tests::process::wait_for;
 /// The works of a lane take turns. The first one repairs the damage with which a run begins.
 pub const LANES: &[&[Work]] = &[
     &[
-        ("fsck", |world, round| drop(world.sh(round, "holdfast fsck --repair; holdfast fsck --deep"))),
-        ("gc", |world, round| drop(world.sh(round, "holdfast gc --delete"))),
+        ("fsck", |world, round| {
+            drop(world.sh(round, "holdfast fsck --repair; HOLDFAST_SORT_KIB=1 holdfast fsck --deep"))
+        }),
+        ("gc", |world, round| drop(world.sh(round, "HOLDFAST_SORT_KIB=1 holdfast gc --delete"))),
         ("backup and restore", backup),
         ("dump", |world, round| drop(world.sh(round, "holdfast dump --output dump; tail -n 1 dump | grep -q end"))),
         ("cluster verify", |world, round| drop(world.sh(round, "holdfast cluster verify"))),
@@ -48,7 +50,7 @@ pub fn check_all(world: &World) {
 fn backup(world: &World, round: u64) {
     world.sh(round, "holdfast backup --keep 1");
     wait_for("a restore", || {
-        let ended = world.try_sh(round, "holdfast restore --as copy");
+        let ended = world.try_sh(round, "HOLDFAST_SORT_KIB=1 holdfast restore --as copy");
         (!ended.stderr.contains("lack objects")).then(|| ended.ok("restore"))
     });
     let script = format!(

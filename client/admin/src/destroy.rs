@@ -1,20 +1,23 @@
 //! Deletes a volume and the objects that it owns, or the volume alone.
 
-use crate::check::gc;
+use crate::check::mentions::Mentions;
 use crate::inspection::Inspection;
 use crate::load::owners::{self, Authors};
-use crate::objects::listing::{REQUESTS_MAX, bucket_of};
-use crate::objects::sharing;
+use crate::objects::deletion::Deletion;
+use crate::objects::listing::{StoredBlock, bucket_of};
+use crate::objects::{pages, sharing};
+use crate::spill::Spill;
 use crate::{Operator, upkeep};
-use futures::{StreamExt, TryStreamExt};
+use bytes::Bytes;
 use holdfast_blocks::keys;
-use holdfast_blocks::object::DELETE_ALL_MAX;
 use holdfast_blocks::{Bucket, Listed};
 use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::ownership::Ownership;
 use holdfast_proto::{pb, slice_id};
+use std::cell::Cell;
+use std::pin::pin;
 
 /// How the names of objects begin that Holdfast and JuiceFS put below a volume's prefix. A dump chooses the prefix of a
 /// loaded volume, so anything else there may be somebody's own.
@@ -36,9 +39,9 @@ pub struct Destroyed {
     pub url: String,
     pub prefix: String,
     /// None: all were to be kept.
-    pub deleted: Option<usize>,
+    pub deleted: Option<u64>,
     /// Those that were not deleted with the others, because files outside of the volume may need them.
-    pub kept: usize,
+    pub kept: u64,
 }
 
 impl Destruction {
@@ -60,49 +63,94 @@ impl Destruction {
         Ok(Destruction { config, settings, keep_objects, files: there.used_inodes })
     }
 
+    /// `interruption` is polled once the volume may be gone.
+    ///
     /// # Errors
-    /// The volume is in use; or it is gone, and the message says where its objects are left.
-    pub async fn run(self, operator: &dyn Operator) -> Result<Destroyed, ClientError> {
+    /// The volume is in use; or it is gone, and the message says what is left of it.
+    pub async fn run(
+        self,
+        operator: &dyn Operator,
+        interruption: impl Future<Output = ClientError>,
+    ) -> Result<Destroyed, ClientError> {
         let Destruction { config, settings, keep_objects, .. } = self;
         let own = if keep_objects { None } else { Own::of(config.clone(), &settings, operator).await? };
-        let prefix = keys::volume_prefix(&settings);
         let bucket = if keep_objects { None } else { Some(bucket_of(&settings)?) };
-        let storage = settings.storage.unwrap_or_default();
-        let is_loaded = storage.options.contains_key(keys::PREFIX);
-        let upkeep = upkeep(config, settings.id);
-        upkeep.remove_volume(&settings.name, &settings.uuid).await?;
-        let Some(bucket) = bucket else {
-            return Ok(Destroyed { url: storage.url, prefix, deleted: None, kept: 0 });
-        };
-
-        let waiting = operator.stage("listing objects", None);
-        // The cluster has forgotten these objects, so the message must say where they are.
-        let left = |error| {
+        let (url, prefix) = (settings.storage.clone().unwrap_or_default().url, keys::volume_prefix(&settings));
+        let (name, upkeep, mut interruption) = (&settings.name, upkeep(config, settings.id), pin!(interruption));
+        // The cluster forgets the objects, so a message must say where they are.
+        let objects = format!("its objects are left in {url} below {prefix}");
+        let remains = |state: &str, error| {
             ClientError::Failed(format!(
-                "the volume is gone, but its objects are left in {} below {prefix}: delete them there ({error})",
-                storage.url
+                "the volume {state}, and {objects}; `holdfast destroy {name} --remains` deletes the rest of its \
+                 metadata ({error})"
             ))
         };
-        let store = bucket.objects();
-        let listed = store.list("").await.map_err(|error| left(ClientError::from(error)))?;
-        drop(waiting);
-        let mut names: Vec<String> = listed.iter().map(|(key, _)| key.clone()).collect();
-        match own {
-            Some(own) => own.select(&bucket, &mut names),
-            None if is_loaded => names.retain(|name| OF_VOLUMES.iter().any(|begin| name.starts_with(begin))),
-            None => {}
+        let (progress, is_gone) = (operator.stage("deleting metadata, steps:", None), Cell::new(false));
+        let show = || {
+            is_gone.set(true);
+            progress.advance(1);
+        };
+        tokio::select! {
+            removed = upkeep.remove_volume_showing(name, &settings.uuid, show) => {
+                removed.map_err(|error| if is_gone.get() { remains("is gone", error) } else { error })?;
+            }
+            error = &mut interruption => return Err(remains(if is_gone.get() { "is gone" } else { "may be gone" }, error)),
         }
-        let progress = operator.stage("deleting objects", Some(names.len() as u64));
-        let deletions = futures::stream::iter(names.chunks(DELETE_ALL_MAX)).map(async |names| {
-            store.delete_all(names).await?;
-            Ok::<_, ClientError>(names.len() as u64)
-        });
-        let counted = deletions.buffer_unordered(REQUESTS_MAX).inspect_ok(|count| progress.advance(*count));
-        let counted = counted.try_for_each(async |_| Ok(()));
-        counted.await.map_err(left)?;
         drop(progress);
-        Ok(Destroyed { url: storage.url, prefix, deleted: Some(names.len()), kept: listed.len() - names.len() })
+        let Some(bucket) = bucket else { return Ok(Destroyed { url, prefix, deleted: None, kept: 0 }) };
+        let deleted = tokio::select! {
+            deleted = delete_objects((&settings, &bucket), own, operator) => deleted,
+            error = interruption => Err(error),
+        };
+        let left =
+            |error| ClientError::Failed(format!("the volume is gone, but {objects}: delete them there ({error})"));
+        let (deleted, listed) = deleted.map_err(left)?;
+        Ok(Destroyed { url, prefix, deleted: Some(deleted), kept: listed - deleted })
     }
+}
+
+/// Deletes the metadata that an interrupted destroy, load or restore of this name has left. It touches no volume that
+/// can be mounted, and no object.
+///
+/// # Errors
+/// The cluster does not answer.
+pub async fn delete_remains(config: MetaConfig, name: &str, operator: &dyn Operator) -> Result<(), ClientError> {
+    let progress = operator.stage("deleting metadata, steps:", None);
+    upkeep(config, 0).remove_volume_showing(name, &Bytes::new(), || progress.advance(1)).await
+}
+
+/// Returns how many objects were deleted, and how many there were.
+async fn delete_objects(
+    (settings, bucket): (&pb::VolumeSettings, &Bucket),
+    own: Option<Own>,
+    operator: &dyn Operator,
+) -> Result<(u64, u64), ClientError> {
+    let store = &**bucket.objects();
+    let is_loaded = settings.storage.as_ref().is_some_and(|storage| storage.options.contains_key(keys::PREFIX));
+    let record = own.as_ref().map(|own| owners::record_key(own.authors.owns.first_session));
+    let (mut deletion, mut blocks, mut listed) = (Deletion::new(store, operator), Spill::default(), 0);
+    let take = async |page: Vec<(String, u64)>| {
+        listed += page.len() as u64;
+        for (key, size) in page {
+            let due = match &record {
+                None => Some(key).filter(|key| !is_loaded || OF_VOLUMES.iter().any(|begin| key.starts_with(begin))),
+                Some(record) => match bucket.recognise(key, size) {
+                    Listed::Block(name, size) => blocks.push(StoredBlock::new(name, size)).map(|()| None)?,
+                    Listed::Other(key, _) => Some(key).filter(|key| key == record),
+                },
+            };
+            deletion.add(due).await?;
+        }
+        Ok(())
+    };
+    pages::each((settings, store), "", take).await?;
+    if let Some(mut own) = own {
+        let mut blocks = blocks.sorted()?;
+        while let Some(StoredBlock { name, .. }) = blocks.next().await? {
+            deletion.add(own.has(name.slice_id).await?.then(|| bucket.key(name))).await?;
+        }
+    }
+    Ok((deletion.finish().await?, listed))
 }
 
 /// The objects of a loaded volume that does not own all of them.
@@ -110,8 +158,8 @@ struct Own {
     authors: Authors,
     /// Later sessions belong to another cluster.
     last_session: u64,
-    /// Slices of the dump that the volume owns, in order.
-    named: Vec<u64>,
+    /// None: the volume owns no slices of the dump.
+    named: Option<Mentions>,
 }
 
 impl Own {
@@ -131,25 +179,18 @@ impl Own {
     }
 
     async fn read(volume: &Inspection<'_>) -> Result<Own, ClientError> {
-        let (authors, mut named) = (Authors::of(volume).await?, Vec::new());
-        if authors.owns.has_named {
-            let listing = volume.list().await?;
-            let (unnamed, _) = gc::unnamed(volume, &listing).await?;
-            named = listing.slice_ids();
-            named.retain(|id| unnamed.binary_search(id).is_err());
-        }
+        let authors = Authors::of(volume).await?;
+        let named = if authors.owns.has_named { Some(Mentions::read(volume).await?) } else { None };
         Ok(Own { authors, last_session: volume.meta.session(), named })
     }
 
-    /// Keeps the volume's own objects in a list.
-    fn select(&self, bucket: &Bucket, names: &mut Vec<String>) {
-        let has_written = |id| self.authors.has_written(id) && slice_id::session(id) <= self.last_session;
-        let is_own = |id| has_written(id) || self.named.binary_search(&id).is_ok();
-        let record = owners::record_key(self.authors.owns.first_session);
-        names.retain(|name| match bucket.recognise(name.clone(), 0) {
-            Listed::Block(block, _) => is_own(block.slice_id),
-            Listed::Other(key, _) => key == record,
-        });
+    /// Whether the objects of a slice are the volume's. The questions must come in the order of their slices.
+    async fn has(&mut self, id: u64) -> Result<bool, ClientError> {
+        let has_written = self.authors.has_written(id) && slice_id::session(id) <= self.last_session;
+        match &mut self.named {
+            Some(named) if !has_written => Ok(named.of(id).await?.is_some()),
+            _ => Ok(has_written),
+        }
     }
 }
 

@@ -1,21 +1,24 @@
 //! A volume that is open for a look at all its slices and objects, as fsck and gc take it.
 
-use crate::objects::listing::Listing;
+use crate::objects::listing::{self, StoredBlock};
+use crate::spill::Spill;
 use crate::tree::Tree;
 use crate::{Operator, upkeep};
-use holdfast_blocks::Bucket;
+use holdfast_blocks::{Bucket, Listed};
 use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::upkeep::Upkeep;
-use holdfast_meta::verify::{Agreement, cluster_verify};
+use holdfast_meta::verify::{Agreement, Verified, cluster_verify_showing};
 use holdfast_meta::{MetaApi, MetaClient, own_creds};
 use holdfast_proto::pb;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 
 const PAGE_SLICES: u32 = 4096;
-/// Maximum time to compare the nodes.
-const COMPARE_MAX: Duration = Duration::from_secs(300);
+/// Maximum time to compare the nodes, and maximum time in which none of them reads a record.
+const COMPARE_MAX: Duration = Duration::from_secs(24 * 3600);
+const STALL_MAX: Duration = Duration::from_secs(600);
 
 pub struct Inspection<'a> {
     pub(crate) meta: Arc<MetaClient>,
@@ -46,18 +49,12 @@ impl<'a> Inspection<'a> {
         Ok(Inspection { meta, settings, bucket, upkeep, block_bytes, operator, tree })
     }
 
-    /// Lists all objects. Objects that are put or deleted meanwhile may be in the list or not.
-    ///
-    /// # Errors
-    /// The store cannot list them.
-    pub(crate) async fn list(&self) -> Result<Listing, ClientError> {
-        let waiting = self.operator.stage("listing objects", None);
-        let listed = self.bucket.list().await?;
-        drop(waiting);
-        Ok(Listing::new(listed))
+    /// As `listing::list`.
+    pub(crate) async fn list(&self, see: impl FnMut(&Listed)) -> Result<Spill<StoredBlock>, ClientError> {
+        listing::list((&self.settings, &self.bucket), self.operator, see).await
     }
 
-    /// Visits all slices, with their files, page by page.
+    /// Visits all slices, with their files, page by page. The operator sees their count.
     ///
     /// # Errors
     /// The cluster does not answer, or `visit` fails.
@@ -65,12 +62,13 @@ impl<'a> Inspection<'a> {
         &self,
         mut visit: impl AsyncFnMut(Vec<pb::FilePiece>) -> Result<(), ClientError>,
     ) -> Result<(), ClientError> {
-        let mut after = None;
+        let (progress, mut after) = (self.operator.stage("reading slices", None), None);
         loop {
             let ask = pb::ScanSlicesQuery { after, count_max: PAGE_SLICES, ..Default::default() };
             let reply = self.meta.query(&own_creds(), ask).await?.reply;
             after = reply.slices.last().and_then(|slice| slice.key);
             let is_end = reply.is_end || reply.slices.is_empty();
+            progress.advance(reply.slices.len() as u64);
             visit(reply.slices).await?;
             if is_end {
                 return Ok(());
@@ -83,7 +81,12 @@ impl<'a> Inspection<'a> {
     /// # Errors
     /// The nodes differ, or could not be compared. The message says that nothing is `done` (such as "deleted").
     pub(crate) async fn compare_nodes(&self, done: &str) -> Result<u64, ClientError> {
-        let (nodes, agreement) = cluster_verify(&self.upkeep.config, COMPARE_MAX).await?;
+        let Some((nodes, agreement)) = self.verify().await? else {
+            return Err(ClientError::Failed(format!(
+                "nothing is {done}: the nodes could not be compared, because one makes no progress; `holdfast cluster \
+                 verify` shows which"
+            )));
+        };
         let replies = nodes.iter().filter_map(|node| node.answer.as_ref().ok());
         match agreement {
             Agreement::Equal { .. } => Ok(replies.map(|reply| reply.problem_count).max().unwrap_or(0)),
@@ -96,6 +99,23 @@ impl<'a> Inspection<'a> {
                 let why = silent.map(|why| format!(" ({why})")).unwrap_or_default();
                 Err(ClientError::Failed(format!("nothing is {done}: the nodes could not be compared{why}; try again")))
             }
+        }
+    }
+
+    /// None: the comparison has stalled.
+    async fn verify(&self) -> Result<Option<(Vec<Verified>, Agreement)>, ClientError> {
+        let (progress, (tell, mut told)) = (self.operator.stage("comparing the nodes", None), watch::channel(0));
+        let show = |_, read: u64| {
+            let before = *tell.borrow();
+            if read != before {
+                progress.advance(read.saturating_sub(before));
+                tell.send_replace(read);
+            }
+        };
+        let stalled = async { while tokio::time::timeout(STALL_MAX, told.changed()).await.is_ok() {} };
+        tokio::select! {
+            verified = cluster_verify_showing(&self.upkeep.config, COMPARE_MAX, &show) => verified.map(Some),
+            () = stalled => Ok(None),
         }
     }
 

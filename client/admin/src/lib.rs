@@ -17,9 +17,11 @@ pub mod operator;
 pub mod reconfigure;
 pub mod restore;
 pub mod setup;
+mod spill;
 pub mod storage;
 pub mod time;
 pub mod tree;
+mod waiting;
 
 pub use operator::Operator;
 

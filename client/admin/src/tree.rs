@@ -192,31 +192,26 @@ impl Tree {
         progress: impl Fn(u64),
     ) -> Result<(), ClientError> {
         self.do_it(pb::SetQuotaOp { ino, limits }).await?;
-        let (mut dirs, mut count) = (vec![ino], 0);
+        // Directories, and how far each is listed. Depth first, so that memory grows with the depth alone.
+        let (mut dirs, mut count) = (vec![(ino, 0)], 0);
         // Each directory joins before its entries are listed, so new entries join by themselves.
-        while let Some(dir) = dirs.pop() {
-            let mut after = 0;
-            loop {
-                let page = match self.page(dir, after).await {
-                    Err(error) if is(&error, FsErrno::Stale) || is(&error, FsErrno::NoEnt) => break,
-                    page => page?,
-                };
-                let entries = || page.entries.iter().filter_map(|entry| entry.attr.as_ref());
-                // What counts there already is skipped, but its directories are searched.
-                let joins = |attr: &&pb::Attr| attr.quota != attr.ino && (limits.is_none() || attr.quota != ino);
-                let inos: Vec<u64> = entries().filter(joins).map(|attr| attr.ino).collect();
-                for inos in inos.chunks(BACKGROUND_BATCH_MAX) {
-                    self.do_it(pb::JoinQuotaOp { inos: inos.to_vec() }).await?;
-                }
-                count += page.entries.len() as u64;
-                progress(count);
-                let below = entries().filter(|attr| attr.kind() == FileKind::Directory && attr.quota != attr.ino);
-                dirs.extend(below.map(|attr| attr.ino));
-                match page.entries.last() {
-                    Some(last) if !page.end => after = last.cookie,
-                    _ => break,
-                }
+        while let Some((dir, after)) = dirs.pop() {
+            let page = match self.page(dir, after).await {
+                Err(error) if is(&error, FsErrno::Stale) || is(&error, FsErrno::NoEnt) => continue,
+                page => page?,
+            };
+            let entries = || page.entries.iter().filter_map(|entry| entry.attr.as_ref());
+            // What counts there already is skipped, but its directories are searched.
+            let joins = |attr: &&pb::Attr| attr.quota != attr.ino && (limits.is_none() || attr.quota != ino);
+            let inos: Vec<u64> = entries().filter(joins).map(|attr| attr.ino).collect();
+            for inos in inos.chunks(BACKGROUND_BATCH_MAX) {
+                self.do_it(pb::JoinQuotaOp { inos: inos.to_vec() }).await?;
             }
+            count += page.entries.len() as u64;
+            progress(count);
+            dirs.extend(page.entries.last().filter(|_| !page.end).map(|last| (dir, last.cookie)));
+            let below = entries().filter(|attr| attr.kind() == FileKind::Directory && attr.quota != attr.ino);
+            dirs.extend(below.map(|attr| (attr.ino, 0)));
         }
         Ok(())
     }

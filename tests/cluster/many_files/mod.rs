@@ -1,6 +1,8 @@
 //! Nothing needs memory in proportion to the number of files, and a large state is not written again for each stretch
 //! of log. HOLDFAST_FILES sets the number of files.
 
+mod commands;
+
 use crate::take_turn;
 use holdfast::meta::MetaApi;
 use holdfast_proto::pb::{self, admin_client::AdminClient};

@@ -1,14 +1,17 @@
 //! A tree whose files have names, sizes and times as varied as real ones, made by real operations in random
-//! directories. Everything about a file follows from its number. The objects that the files name do not exist.
+//! directories. Everything about a file follows from its number. Only `put_objects` makes the objects of the files.
 
 use super::{IN_FLIGHT, with_client};
 use futures::StreamExt;
 use holdfast::meta::{MetaApi, MetaClient};
+use holdfast::object::keys::slice_blocks;
 use holdfast_proto::{Op, ROOT_INO, pb};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
+use std::fs::{self, File};
 use std::ops::Range;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 const FILES_IN_A_DIRECTORY: usize = 50;
@@ -30,6 +33,24 @@ async fn send<O: Op>(client: &MetaClient, op: O) -> O::Reply {
 
 fn ino_of(entry: pb::EntryReply) -> u64 {
     entry.attr.expect("attributes").ino
+}
+
+/// Makes the objects of a slice in the directory of a volume. They are holes, so their checksums are wrong.
+pub fn put_slice(place: &Path, slice_id: u64, len: u32) {
+    for block in slice_blocks(slice_id, len, BLOCK_BYTES) {
+        let path = place.join(block.key());
+        let made = File::create(&path).or_else(|_| {
+            fs::create_dir_all(path.parent().expect("a directory"))?;
+            File::create(&path)
+        });
+        made.and_then(|object| object.set_len(block.len.into())).expect("makes an object");
+    }
+}
+
+/// The directory of the volume "v" in a bucket.
+pub fn place_in(bucket: &Path) -> PathBuf {
+    let mut entries = fs::read_dir(bucket).expect("lists").flatten();
+    entries.find(|entry| entry.file_name().as_encoded_bytes().starts_with(b"v-")).expect("the volume").path()
 }
 
 /// A quarter of the names are hashes. The others have a word and a number.
@@ -99,6 +120,26 @@ impl Tree {
             let took = made.buffer_unordered(IN_FLIGHT).collect().await;
             client.close_session().await.expect("closes");
             took
+        })
+    }
+
+    /// Makes the objects of all files, as `put_slice` does. Returns the session that has written the last file.
+    pub fn put_objects(&self, place: &Path) -> u64 {
+        with_client(&self.meta, |client| async move {
+            let (mut after, mut session) = (None, 0);
+            loop {
+                let ask = pb::ScanSlicesQuery { after, count_max: 4096, ..Default::default() };
+                let page = client.query(&pb::Creds::default(), ask).await.expect("scans").reply;
+                for slice in page.slices.iter().filter_map(|piece| piece.slice.as_ref()) {
+                    put_slice(place, slice.slice_id, slice.slice_len);
+                    session = slice.slice_id >> 32;
+                }
+                after = page.slices.last().and_then(|piece| piece.key);
+                if page.is_end {
+                    client.close_session().await.expect("closes");
+                    return session;
+                }
+            }
         })
     }
 

@@ -40,30 +40,6 @@ impl Changes {
         }
         frame
     }
-
-    /// Applies the changes to the next pairs of a backup, and adds new pairs that belong before or between them. Call
-    /// it with all pairs of the backup, in the order of their keys.
-    pub fn bring_up_to_date(&mut self, old: Vec<pb::StatePair>) -> Vec<pb::StatePair> {
-        let mut new = Vec::with_capacity(old.len());
-        for pair in old {
-            while let Some(first) = self.pairs.first_entry()
-                && *first.key() < pair.key
-            {
-                let (key, value) = first.remove_entry();
-                new.extend(value.map(|value| pb::StatePair { key, value }));
-            }
-            match self.pairs.remove(&pair.key) {
-                Some(changed) => new.extend(changed.map(|value| pb::StatePair { key: pair.key, value })),
-                None => new.push(pair),
-            }
-        }
-        new
-    }
-
-    /// The new pairs that belong after the last pair of the backup.
-    pub fn rest(self) -> Vec<pb::StatePair> {
-        self.pairs.into_iter().filter_map(|(key, value)| Some(pb::StatePair { key, value: value? })).collect()
-    }
 }
 
 /// Holds the frames of one moment until the last one has come. Only together they lead from one state to the next.
@@ -81,7 +57,7 @@ impl Arriving {
 }
 
 #[cfg(test)]
-mod tests {
+pub mod tests {
     use super::*;
 
     fn pair(text: &'static str) -> pb::StatePair {
@@ -89,7 +65,7 @@ mod tests {
         pb::StatePair { key: Bytes::from_static(key.as_bytes()), value: Bytes::from_static(value.as_bytes()) }
     }
 
-    fn frame(pairs: &[&'static str], removed: &[&'static str]) -> pb::DumpFrame {
+    pub fn frame(pairs: &[&'static str], removed: &[&'static str]) -> pb::DumpFrame {
         let removed = removed.iter().map(|key| Bytes::from_static(key.as_bytes())).collect();
         pb::DumpFrame { pairs: pairs.iter().map(|text| pair(text)).collect(), removed, ..Default::default() }
     }
@@ -100,20 +76,14 @@ mod tests {
         arriving.take(frame(&["a=1"], &[]), &mut changes);
         assert!(changes.is_empty());
         arriving.take(pb::DumpFrame { is_end: true, ..frame(&["b=1"], &[]) }, &mut changes);
-        assert_eq!(changes.rest(), ["a=1", "b=1"].map(pair));
+        assert_eq!(changes.to_frame(), frame(&["a=1", "b=1"], &[]));
     }
 
     #[test]
-    fn a_backup_with_its_changes_is_the_state_as_it_was_last() {
+    fn only_the_newest_change_of_a_key_is_kept() {
         let mut changes = Changes::default();
         changes.take(frame(&["a=1", "c=new", "d=1", "z=1"], &["e"]));
         changes.take(frame(&["d=2", "e=again"], &["a", "y"]));
-        let mut again = Changes::default();
-        again.take(changes.to_frame());
-        assert_eq!(again.pairs, changes.pairs);
-        let mut state = changes.bring_up_to_date(vec![pair("b=old"), pair("c=old")]);
-        state.extend(changes.bring_up_to_date(vec![pair("e=old"), pair("y=old")]));
-        state.extend(changes.rest());
-        assert_eq!(state, ["b=old", "c=new", "d=2", "e=again", "z=1"].map(pair));
+        assert_eq!(changes.to_frame(), frame(&["c=new", "d=2", "e=again", "z=1"], &["a", "y"]));
     }
 }

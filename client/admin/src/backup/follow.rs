@@ -26,7 +26,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 const REST_SILENCE: Duration = Duration::from_secs(1);
 /// Longest time to take changes after a signal.
 const REST_MAX: Duration = Duration::from_secs(10);
-/// A new backup is due early when the changes are larger than this and than the backup: a restore holds them in memory.
+/// A new backup is due early when the changes are larger than this and than the backup: a restore has to sort them.
 const CHANGES_BYTES_MIN: u64 = 64 << 20;
 
 impl Job {

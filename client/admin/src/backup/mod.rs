@@ -3,12 +3,13 @@
 
 pub(crate) mod changes;
 mod follow;
+pub(crate) mod replay;
 pub(crate) mod store;
 
 pub use store::Backup;
 
 use crate::time::now;
-use crate::{Operator, upkeep};
+use crate::{Operator, upkeep, waiting};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_meta::MetaClient;
@@ -114,14 +115,15 @@ async fn make(
     operator: &dyn Operator,
 ) -> Result<(Backup, Streaming<pb::DumpFrame>), ClientError> {
     let mut backup = Backup::of(settings, now());
-    let waiting = operator.stage("copying metadata", None);
     let request = pb::DumpRequest { volume: settings.name.clone(), follow, ..Default::default() };
-    let mut frames = upkeep.dump(request).await?;
+    let mut frames = waiting::dump(upkeep, operator, request).await?;
+    let progress = operator.stage("copying metadata", None);
     let (mut pairs, mut bytes, mut is_whole) = (Vec::new(), 0, false);
     let broken =
         |status: tonic::Status| ClientError::Unavailable(format!("the copy was interrupted: {}", status.message()));
     while !is_whole && let Some(frame) = frames.message().await.map_err(broken)? {
         bytes += frame.pairs.iter().map(|pair| pair.key.len() + pair.value.len()).sum::<usize>();
+        progress.advance(frame.pairs.len() as u64);
         pairs.extend(frame.pairs);
         is_whole = frame.is_end;
         (backup.log_index, backup.next_session) = (frame.index, frame.next_session);
@@ -130,7 +132,7 @@ async fn make(
             backups.add_part(&mut backup, std::mem::take(&mut pairs)).await?;
         }
     }
-    drop(waiting);
+    drop(progress);
     if !is_whole {
         return Err(ClientError::Unavailable("the copy was interrupted: run the command again".to_owned()));
     }

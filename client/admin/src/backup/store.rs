@@ -9,6 +9,7 @@
 //! ```
 
 use super::changes::Changes;
+use super::replay::{Recording, Replay};
 use crate::objects::listing::REQUESTS_MAX;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
@@ -258,18 +259,18 @@ impl Backups {
     ///
     /// # Errors
     /// They cannot be read, or are damaged.
-    pub async fn changes(&self, backup: &Backup, until: impl Fn(i64) -> bool) -> Result<Changes, ClientError> {
+    pub async fn changes(&self, backup: &Backup, until: impl Fn(i64) -> bool) -> Result<Replay, ClientError> {
         let listed = self.store.list(&backup.name()).await.map_err(of_store)?;
         let wanted = |key: &String| time_in(backup, CHANGES, key).is_some_and(&until);
         let mut keys: Vec<String> = listed.into_iter().map(|(key, _)| key).filter(wanted).collect();
         keys.sort();
         // An hour may have 1800 objects, so read many at once.
         let mut frames = futures::stream::iter(&keys).map(|key| self.frame(key)).buffered(REQUESTS_MAX);
-        let mut changes = Changes::default();
+        let mut changes = Recording::default();
         while let Some(frame) = frames.try_next().await? {
-            changes.take(frame);
+            changes.take(frame)?;
         }
-        Ok(changes)
+        changes.replay()
     }
 
     /// # Errors
@@ -364,6 +365,7 @@ fn of_store(error: ObjectError) -> ClientError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backup::replay::tests::state;
 
     fn settings() -> pb::VolumeSettings {
         pb::VolumeSettings {
@@ -406,8 +408,8 @@ mod tests {
             backups.add_changes(&found[1], (310 + number as i64, number as u64), &changes).await.expect("adds");
         }
         assert_eq!(backups.list().await.expect("lists")[1].changes_until, Some(312));
-        assert_eq!(backups.changes(&found[1], |_| true).await.expect("reads").rest().len(), 3);
-        assert_eq!(backups.changes(&found[1], |at| at < 311).await.expect("reads").rest(), [pair(b"a")]);
+        assert_eq!(state(backups.changes(&found[1], |_| true).await.expect("reads"), Vec::new()).len(), 3);
+        assert_eq!(state(backups.changes(&found[1], |at| at < 311).await.expect("reads"), Vec::new()), [pair(b"a")]);
         let held = backups.hold(&found[2], 9000).await.expect("holds");
         assert_eq!(backups.list().await.expect("lists")[2].held_until, Some(9000));
         backups.release(&held).await.expect("releases");

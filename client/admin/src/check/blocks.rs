@@ -1,5 +1,5 @@
 //! Checks the objects of a volume against its metadata: every block of every slice exists with the right length and,
-//! with `--deep`, the right checksum.
+//! with `--deep`, the right checksum. The blocks that files need are sorted on the disk, and merged with the listing.
 //!
 //! Clients write meanwhile, so the list of objects, the pages of slices and the objects themselves are of different
 //! moments:
@@ -14,6 +14,7 @@
 use super::imported::ImportCheck;
 use crate::inspection::Inspection;
 use crate::objects::listing::{Listing, REQUESTS_MAX};
+use crate::spill::{Sortable, Spill, halves, joined};
 use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::keys::{BlockName, slice_blocks};
 use holdfast_blocks::{BlockError, Flaw};
@@ -21,8 +22,11 @@ use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::{pb, slice_id};
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+
+/// Ranges of files that a report names. A lost bucket damages all files.
+const NAMED_MAX: u64 = 100_000;
 
 /// Counts what was checked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -46,22 +50,108 @@ pub struct Damage {
 /// By object.
 pub type Damages = BTreeMap<String, Damage>;
 
+/// Counts the damage that a report does not name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Untold {
+    pub objects: u64,
+    /// Ranges of files, also of the last object that is named.
+    pub ranges: u64,
+}
+
+/// The first damages, and a count of the others.
+#[derive(Default)]
+pub(super) struct Findings {
+    pub damages: Damages,
+    pub untold: Untold,
+    named_count: u64,
+    last_untold: String,
+}
+
+impl Findings {
+    fn add(
+        &mut self,
+        (object, why, remedy): (&str, &str, Option<&'static str>),
+        ino: u64,
+        range: Option<RangeInclusive<u64>>,
+    ) {
+        if self.named_count < NAMED_MAX {
+            self.named_count += 1;
+            let damage = self.damages.entry(object.to_owned()).or_default();
+            (damage.why, damage.remedy) = (why.to_owned(), remedy);
+            return damage.shown.entry(ino).or_default().push(range);
+        }
+        self.untold.ranges += 1;
+        if self.last_untold != object && !self.damages.contains_key(object) {
+            self.untold.objects += 1;
+            self.last_untold = object.to_owned();
+        }
+    }
+}
+
+/// Where a piece is in its file and in its slice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Place {
+    ino: u64,
+    offset: u64,
+    slice_offset: u32,
+    len: u32,
+}
+
+impl Place {
+    fn of(found: &pb::FilePiece, slice: &pb::Piece) -> Place {
+        let key = found.key.unwrap_or_default();
+        let offset = u64::from(key.chunk) * u64::from(CHUNK_BYTES) + u64::from(slice.chunk_offset);
+        Place { ino: key.ino, offset, slice_offset: slice.slice_offset, len: slice.len }
+    }
+
+    /// Which bytes of the file are in the block.
+    fn shown(self, block: BlockName, block_bytes: u32) -> Option<RangeInclusive<u64>> {
+        let block_start = u64::from(block.index) * u64::from(block_bytes);
+        let (start, end) = (u64::from(self.slice_offset), u64::from(self.slice_offset) + u64::from(self.len));
+        let (from, to) = (start.max(block_start), end.min(block_start + u64::from(block.len)));
+        (from < to).then(|| self.offset + from - start..=self.offset + to - start - 1)
+    }
+}
+
+/// A block, and a piece of its slice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Need {
+    block: BlockName,
+    place: Place,
+    /// A piece has only the checksums of the blocks that it shows. Blocks of JuiceFS have none.
+    crc32c: Option<u32>,
+}
+
+impl Sortable for Need {
+    fn write(&self, out: &mut Vec<u8>) {
+        let Need { block, place, crc32c } = *self;
+        let (in_slice, sum) = (joined(place.slice_offset, place.len), crc32c.map_or(u64::MAX, u64::from));
+        [block.slice_id, joined(block.index, block.len), place.ino, place.offset, in_slice, sum].write(out);
+    }
+
+    fn read(bytes: &mut &[u8]) -> Option<Need> {
+        let [slice_id, block, ino, offset, in_slice, sum] = Sortable::read(bytes)?;
+        let ((index, block_len), (slice_offset, len)) = (halves(block), halves(in_slice));
+        let block = BlockName { slice_id, index, len: block_len };
+        Some(Need { block, place: Place { ino, offset, slice_offset, len }, crc32c: sum.try_into().ok() })
+    }
+}
+
 pub(super) struct ObjectCheck<'a> {
     volume: &'a Inspection<'a>,
     listing: Listing,
     deep: bool,
-    /// Blocks that files have. Several files may share one.
-    seen: HashSet<BlockName>,
-    /// Blocks that were read and are good.
-    good: HashSet<BlockName>,
+    /// The last block that was counted, and the last one that was found good. Several files may share one.
+    seen: Option<BlockName>,
+    good: Option<BlockName>,
     imports: ImportCheck,
     pub looked: Looked,
-    pub damages: Damages,
+    pub found: Findings,
 }
 
 /// One block to check, and the pieces of files that need it.
 struct Job {
-    slices: Vec<pb::FilePiece>,
+    places: Vec<Place>,
     block: BlockName,
     /// None for a block of JuiceFS, which has no checksum.
     crc32c: Option<u32>,
@@ -69,110 +159,99 @@ struct Job {
 
 impl<'a> ObjectCheck<'a> {
     pub fn new(volume: &'a Inspection<'a>, listing: Listing, deep: bool) -> ObjectCheck<'a> {
-        let (looked, damages) = (Looked::default(), Damages::new());
-        let (seen, good) = (HashSet::new(), HashSet::new());
-        ObjectCheck { volume, listing, deep, seen, good, imports: ImportCheck::default(), looked, damages }
+        let (imports, looked, found) = Default::default();
+        ObjectCheck { volume, listing, deep, seen: None, good: None, imports, looked, found }
     }
 
     /// # Errors
-    /// The store or the cluster does not answer.
+    /// The store or the cluster does not answer, or the sort fails.
     pub async fn run(&mut self) -> Result<(), ClientError> {
-        let progress = self.volume.operator.stage("checking objects", Some(self.listing.blocks.len() as u64));
-        let volume = self.volume;
-        let done = volume
-            .each_page(async |page| {
-                let before = self.looked.objects_count;
-                self.check_page(page).await?;
-                progress.advance(self.looked.objects_count - before);
-                Ok(())
-            })
-            .await;
-        drop(progress);
-        done
+        let (volume, mut needs) = (self.volume, Spill::default());
+        volume.each_page(async |page| self.note_page(&page, &mut needs).await).await?;
+        let progress = volume.operator.stage("checking objects", Some(needs.count()));
+        let mut needs = needs.sorted()?;
+        while let Some(page) = needs.page().await? {
+            self.check_page(&page).await?;
+            progress.advance(page.len() as u64);
+        }
+        Ok(())
     }
 
-    async fn check_page(&mut self, page: Vec<pb::FilePiece>) -> Result<(), ClientError> {
-        let mut jobs: BTreeMap<BlockName, Job> = BTreeMap::new();
-        self.check_imported(&page).await?;
+    /// Checks the imported pieces, and notes the blocks of the others.
+    async fn note_page(&mut self, page: &[pb::FilePiece], needs: &mut Spill<Need>) -> Result<(), ClientError> {
+        self.check_imported(page).await?;
         for found in page {
             let Some(slice) = found.slice.as_ref().filter(|slice| slice.slice_id != 0) else { continue };
             self.looked.slices_count += 1;
             if slice.origin.is_some() {
                 continue;
             }
-            for name in slice_blocks(slice.slice_id, slice.slice_len, self.volume.block_bytes) {
-                self.looked.objects_count += u64::from(self.seen.insert(name));
-                // A piece has only the checksums of the blocks that it shows. Other pieces have the others.
-                let crc32c = slice.checksum(name.index, self.volume.block_bytes);
-                let can_read = crc32c.is_some() || slice_id::is_foreign(slice.slice_id);
-                let needs_look = match self.deep {
-                    true => can_read && !self.good.contains(&name),
-                    false => !self.listing.has(name),
-                };
-                if needs_look {
-                    let job = jobs.entry(name).or_insert_with(|| Job { slices: Vec::new(), block: name, crc32c });
-                    job.slices.push(found.clone());
-                }
+            let (place, block_bytes) = (Place::of(found, slice), self.volume.block_bytes);
+            for block in slice_blocks(slice.slice_id, slice.slice_len, block_bytes) {
+                needs.push(Need { block, place, crc32c: slice.checksum(block.index, block_bytes) })?;
             }
         }
-        let this = &*self;
-        let looks = futures::stream::iter(jobs.into_values()).map(|mut job| async move {
-            let wrong = this.look(&mut job).await?;
-            Ok::<_, ClientError>((job, wrong))
-        });
-        let seen: Vec<(Job, Option<String>)> = looks.buffer_unordered(REQUESTS_MAX).try_collect().await?;
-        self.take(seen);
         Ok(())
     }
 
     async fn check_imported(&mut self, page: &[pb::FilePiece]) -> Result<(), ClientError> {
         for stale in self.imports.check(self.volume, page, &mut self.looked.objects_count).await? {
-            let (ino, slice) = (stale.piece.key.unwrap_or_default().ino, stale.piece.slice.clone().unwrap_or_default());
-            if self.is_needed(stale.piece, slice.slice_id).await? {
-                let damage = self.damages.entry(stale.object).or_default();
-                (damage.why, damage.remedy) = (stale.why, Some(stale.remedy));
-                let start = u64::from(slice.chunk) * u64::from(CHUNK_BYTES) + u64::from(slice.chunk_offset);
-                damage.shown.entry(ino).or_default().push(Some(start..=start + u64::from(slice.len.max(1)) - 1));
+            let Some(slice) = &stale.piece.slice else { continue };
+            let place = Place::of(stale.piece, slice);
+            if self.is_needed(place, slice.slice_id).await? {
+                let range = place.offset..=place.offset + u64::from(place.len.max(1)) - 1;
+                self.found.add((&stale.object, &stale.why, Some(stale.remedy)), place.ino, Some(range));
             }
         }
         Ok(())
     }
 
-    fn take(&mut self, seen: Vec<(Job, Option<String>)>) {
-        for (job, why) in seen {
-            if self.deep {
-                self.looked.read_bytes += u64::from(job.block.len);
-                if why.is_none() {
-                    self.good.insert(job.block);
-                }
-            }
-            if let Some(why) = why {
-                let damage = self.damages.entry(job.block.key()).or_default();
-                damage.why = why;
-                for slice in &job.slices {
-                    let (ino, shown) = shown(slice, job.block, self.volume.block_bytes);
-                    damage.shown.entry(ino).or_default().push(shown);
-                }
+    async fn check_page(&mut self, page: &[Need]) -> Result<(), ClientError> {
+        let mut jobs: Vec<Job> = Vec::new();
+        for &Need { block, place, crc32c } in page {
+            self.looked.objects_count += u64::from(self.seen.replace(block) != Some(block));
+            let needs_look = match self.deep {
+                true => crc32c.is_some() || slice_id::is_foreign(block.slice_id),
+                false => !self.listing.has(block).await?,
+            };
+            match jobs.last_mut() {
+                _ if !needs_look || self.good == Some(block) => {}
+                Some(job) if job.block == block => job.places.push(place),
+                _ => jobs.push(Job { places: vec![place], block, crc32c }),
             }
         }
+        let this = &*self;
+        let looks = futures::stream::iter(jobs).map(|mut job| async move {
+            let wrong = this.look(&mut job).await?;
+            Ok::<_, ClientError>((job, wrong))
+        });
+        let mut seen: Vec<(Job, Option<String>)> = looks.buffer_unordered(REQUESTS_MAX).try_collect().await?;
+        seen.sort_by_key(|(job, _)| job.block);
+        for (Job { places, block, .. }, why) in seen {
+            self.looked.read_bytes += if self.deep { block.len.into() } else { 0 };
+            let Some(why) = why else {
+                self.good = Some(block);
+                continue;
+            };
+            for place in places {
+                self.found.add((&block.key(), &why, None), place.ino, place.shown(block, self.volume.block_bytes));
+            }
+        }
+        Ok(())
     }
 
-    /// What is wrong with a block. None if the block is good, or is no longer needed. Leaves only the pieces that need
-    /// it.
+    /// What is wrong with a block. None if it is good. Leaves only the pieces that still need a damaged block.
     async fn look(&self, job: &mut Job) -> Result<Option<String>, ClientError> {
         let wrong = match self.deep {
             true => self.read(job).await?,
             false => self.head(job.block).await?,
         };
-        let Some(wrong) = wrong else { return Ok(None) };
-        let mut needed = Vec::new();
-        for slice in std::mem::take(&mut job.slices) {
-            if self.is_needed(&slice, job.block.slice_id).await? {
-                needed.push(slice);
+        if wrong.is_some() {
+            for place in std::mem::take(&mut job.places) {
+                job.places.extend(self.is_needed(place, job.block.slice_id).await?.then_some(place));
             }
         }
-        job.slices = needed;
-        Ok((!job.slices.is_empty()).then_some(wrong))
+        Ok(wrong)
     }
 
     async fn head(&self, block: BlockName) -> Result<Option<String>, ClientError> {
@@ -193,11 +272,9 @@ impl<'a> ObjectCheck<'a> {
     }
 
     /// Whether the file still has the slice in the same place.
-    async fn is_needed(&self, found: &pb::FilePiece, slice_id: u64) -> Result<bool, ClientError> {
-        let key = found.key.unwrap_or_default();
-        let slice = found.slice.as_ref().map_or((0, 0), |slice| (slice.chunk_offset, slice.len));
-        let from = u64::from(key.chunk) * u64::from(CHUNK_BYTES) + u64::from(slice.0);
-        let ask = pb::ReadSlicesQuery { ino: key.ino, from, to: from + u64::from(slice.1), ..Default::default() };
+    async fn is_needed(&self, place: Place, slice_id: u64) -> Result<bool, ClientError> {
+        let Place { ino, offset, len, .. } = place;
+        let ask = pb::ReadSlicesQuery { ino, from: offset, to: offset + u64::from(len), ..Default::default() };
         match self.volume.meta.query(&own_creds(), ask).await {
             Ok(answer) => Ok(answer.reply.slices.iter().any(|slice| slice.slice_id == slice_id)),
             Err(ClientError::Refused(_)) => Ok(false),
@@ -215,16 +292,6 @@ fn flaw_of(looked: Result<Result<(), Flaw>, BlockError>) -> Result<Option<String
     }
 }
 
-/// Which bytes of the file are in the block.
-fn shown(found: &pb::FilePiece, block: BlockName, block_bytes: u32) -> (u64, Option<RangeInclusive<u64>>) {
-    let (key, slice) = (found.key.unwrap_or_default(), found.slice.clone().unwrap_or_default());
-    let block_start = u64::from(block.index) * u64::from(block_bytes);
-    let (start, end) = (u64::from(slice.slice_offset), u64::from(slice.slice_offset) + u64::from(slice.len));
-    let (from, to) = (start.max(block_start), end.min(block_start + u64::from(block.len)));
-    let at = u64::from(key.chunk) * u64::from(CHUNK_BYTES) + u64::from(slice.chunk_offset);
-    (key.ino, (from < to).then(|| at + from - start..=at + to - start - 1))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -235,13 +302,22 @@ mod tests {
             let key = pb::PieceKey { ino: 3, chunk: 1, order: 9 };
             let slice =
                 pb::Piece { chunk_offset: 1000, len: 100, slice_offset: 50, slice_len: 250, ..Default::default() };
-            let slice = pb::FilePiece { key: Some(key), slice: Some(slice) };
-            let block = BlockName { slice_id: 7, index, len };
-            shown(&slice, block, 100).1
+            let place = Place::of(&pb::FilePiece { key: Some(key), slice: None }, &slice);
+            place.shown(BlockName { slice_id: 7, index, len }, 100)
         };
         let at = u64::from(CHUNK_BYTES) + 1000;
         assert_eq!(shown_of(0, 100), Some(at..=at + 49));
         assert_eq!(shown_of(1, 100), Some(at + 50..=at + 99));
         assert_eq!(shown_of(2, 50), None);
+    }
+
+    #[test]
+    fn damage_beyond_the_bound_is_counted_and_not_kept() {
+        let mut found = Findings { named_count: NAMED_MAX - 1, ..Findings::default() };
+        for (ino, object) in (1..).zip(["a", "a", "b", "b", "c"]) {
+            found.add((object, "it is missing", None), ino, None);
+        }
+        assert_eq!((found.damages.len(), found.damages["a"].shown.len()), (1, 1));
+        assert_eq!(found.untold, Untold { objects: 2, ranges: 4 });
     }
 }

@@ -1,8 +1,10 @@
 //! Checks a volume's metadata against the invariants, and its objects against the metadata. A repair does what needs
 //! no guess.
 
-use super::blocks::{Damages, Looked, ObjectCheck};
+use super::blocks::{Damages, Looked, ObjectCheck, Untold};
 use crate::inspection::Inspection;
+use crate::objects::listing::Listing;
+use crate::waiting;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
@@ -31,7 +33,9 @@ pub struct Report {
     pub left_count: u64,
     pub left: Vec<pb::Finding>,
     pub looked: Looked,
+    /// Only the first ones. `untold` counts the others.
     pub damages: Damages,
+    pub untold: Untold,
     /// Of the files with damaged objects, by inode.
     pub paths: BTreeMap<u64, Vec<String>>,
 }
@@ -43,18 +47,17 @@ pub async fn examine(volume: &Inspection<'_>, options: Options) -> Result<Report
     if options.repair {
         repair(volume, &mut report).await?;
     }
-    let waiting = volume.operator.stage("checking metadata", None);
-    let found = volume.upkeep.check().await;
-    drop(waiting);
-    let found = found?;
+    let found = waiting::check(&volume.upkeep, volume.operator).await?;
     (report.index, report.left_count, report.left) = (found.index, found.count, found.findings);
-    let listing = volume.list().await?;
+    let listing = Listing::new(volume.list(|_| ()).await?)?;
     let mut check = ObjectCheck::new(volume, listing, options.deep);
     check.run().await?;
-    (report.looked, report.damages) = (check.looked, check.damages);
+    (report.looked, report.damages, report.untold) = (check.looked, check.found.damages, check.found.untold);
     let inos: BTreeSet<u64> = report.damages.values().flat_map(|damage| damage.shown.keys().copied()).collect();
     if !inos.is_empty() {
-        for path in volume.upkeep.paths(&inos.into_iter().collect::<Vec<_>>()).await? {
+        let inos: Vec<u64> = inos.into_iter().collect();
+        let paths = waiting::scan(&volume.upkeep, volume.operator, "looking for paths", volume.upkeep.paths(&inos));
+        for path in paths.await? {
             report.paths.entry(path.ino).or_default().push(String::from_utf8_lossy(&path.path).into_owned());
         }
     }
@@ -63,14 +66,14 @@ pub async fn examine(volume: &Inspection<'_>, options: Options) -> Result<Report
 
 /// Repairs in rounds, until nothing is left that can be repaired.
 async fn repair(volume: &Inspection<'_>, report: &mut Report) -> Result<(), ClientError> {
-    let found = volume.upkeep.check().await?;
+    let found = waiting::check(&volume.upkeep, volume.operator).await?;
     if found.findings.iter().all(|finding| finding.repair.is_empty()) {
         return Ok(());
     }
     volume.compare_nodes("repaired").await?;
     let mut vain_count = 0;
     for _ in 0..ROUNDS_MAX {
-        let round = volume.upkeep.repair().await?;
+        let round = waiting::scan(&volume.upkeep, volume.operator, "repairing", volume.upkeep.repair()).await?;
         if round.needs_lost_found && round.done.is_empty() {
             make_lost_found(volume).await?;
         } else if round.done.is_empty() && round.changed_count == 0 {

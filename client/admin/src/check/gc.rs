@@ -13,28 +13,33 @@
 //! Backups from before a restoration may need objects that the restored metadata does not know. Those are not deleted
 //! as long as there is such a backup.
 //!
+//! The objects and the slices are sorted on the disk, and merged. The leader is asked about a million at a time.
 //! The store is asked for each object, because those of files that were just removed may be gone already.
 //!
 //! Nothing is deleted while the metadata has problems or the nodes differ: damage can make data look like garbage.
 //! Deleting is idempotent, so it can be interrupted and repeated.
 
+use super::mentions::{Mention, Mentions};
 use crate::backup::store::{Backup, Backups, SESSIONS_SKIPPED};
 use crate::inspection::Inspection;
 use crate::load::owners::Authors;
-use crate::objects::listing::{Listing, REQUESTS_MAX, StoredBlock};
+use crate::objects::listing::{REQUESTS_MAX, StoredBlock};
 use crate::objects::sharing;
+use crate::spill::Spill;
+use crate::waiting;
 use futures::{StreamExt, TryStreamExt};
-use holdfast_blocks::BlockError;
-use holdfast_blocks::Bucket;
 use holdfast_blocks::object::ObjectError;
+use holdfast_blocks::{BlockError, Bucket, Listed};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::MetaApi;
 use holdfast_proto::crash_points::{Point, crash_point};
-use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
+use holdfast_proto::limits::GARBAGE_SLICES_MAX;
 use holdfast_proto::ownership::{OWNS, Ownership};
 use holdfast_proto::{pb, slice_id};
-use std::collections::BTreeSet;
+
+/// Names that are not Holdfast's, in a report. All are counted.
+const FOREIGN_MAX: usize = 10_000;
 
 /// Number and size of some objects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,11 +49,9 @@ pub struct Tally {
 }
 
 impl Tally {
-    fn of<'a>(objects: impl IntoIterator<Item = &'a StoredBlock>) -> Tally {
-        objects.into_iter().fold(Tally::default(), |sum, object| Tally {
-            objects: sum.objects + 1,
-            bytes: sum.bytes + u64::from(object.size),
-        })
+    fn add(&mut self, bytes: impl Into<u64>) {
+        self.objects += 1;
+        self.bytes += bytes.into();
     }
 }
 
@@ -61,6 +64,8 @@ pub struct Report {
     pub of_others: Tally,
     pub leaked: Tally,
     pub deleted: Tally,
+    pub foreign_count: u64,
+    /// Only the first ones.
     pub foreign: Vec<String>,
 }
 
@@ -89,31 +94,21 @@ pub async fn adopt(volume: &mut Inspection<'_>) -> Result<(), ClientError> {
 /// # Errors
 /// The cluster or the store does not answer, or it is not safe to delete.
 pub async fn collect(volume: &Inspection<'_>, delete: bool) -> Result<Report, ClientError> {
-    let listing = volume.list().await?;
-    let (unnamed, pending) = unnamed(volume, &listing).await?;
-    let authors = Authors::of(volume).await?;
-    let (unnamed, of_others): (Vec<u64>, Vec<u64>) = unnamed.into_iter().partition(|id| authors.has_written(*id));
-    let waiting = volume.operator.stage("asking the leader", None);
-    let garbage = volume.upkeep.garbage(&unnamed).await;
-    drop(waiting);
-    let garbage = garbage?;
-    let is_garbage: BTreeSet<u64> = garbage.iter().copied().collect();
-    let others = unnamed.iter().filter(|id| !is_garbage.contains(id)).flat_map(|id| listing.of(*id));
-    let mut report = Report {
-        all: Tally { objects: (listing.blocks.len() + listing.foreign.len()) as u64, bytes: listing.bytes },
-        pending: Tally::of(pending.iter().flat_map(|id| listing.of(*id))),
-        uncommitted: Tally::of(others),
-        of_others: Tally::of(of_others.iter().flat_map(|id| listing.of(*id))),
-        ..Report::default()
-    };
-    let for_backups = sessions_of_backups(volume).await?;
-    let (kept, garbage): (Vec<u64>, _) = garbage.into_iter().partition(|id| slice_id::session(*id) < for_backups);
-    report.for_backups = Tally::of(kept.iter().flat_map(|id| listing.of(*id)));
-    let listed: Vec<StoredBlock> = garbage.iter().flat_map(|id| listing.of(*id)).copied().collect();
-    report.foreign = listing.foreign;
-    let leaked = each(volume, "looking at objects", listed, is_there).await?;
-    report.leaked = Tally::of(&leaked);
-    if delete && !leaked.is_empty() {
+    let mut report = Report::default();
+    let blocks = volume.list(|object| count(&mut report, object)).await?;
+    report.foreign.sort();
+    let mut garbage = garbage(volume, blocks, &mut report).await?.sorted()?;
+    let (for_backups, mut unneeded) = (sessions_of_backups(volume).await?, Spill::default());
+    while let Some(object) = garbage.next().await? {
+        match slice_id::session(object.name.slice_id) < for_backups {
+            true => report.for_backups.add(object.size),
+            false => unneeded.push(object)?,
+        }
+    }
+    drop(garbage);
+    let mut leaked = Spill::default();
+    report.leaked = each(volume, "looking at objects", unneeded, is_there, |object| leaked.push(object)).await?;
+    if delete && leaked.count() > 0 {
         // A slice that damage has lost looks like garbage.
         if volume.compare_nodes("deleted").await? > 0 {
             return Err(ClientError::Failed(
@@ -121,31 +116,70 @@ pub async fn collect(volume: &Inspection<'_>, delete: bool) -> Result<Report, Cl
             ));
         }
         sharing::refuse(&volume.meta, &volume.settings, "see `holdfast destroy --help`").await?;
-        report.deleted = Tally::of(&each(volume, "deleting objects", leaked, remove).await?);
+        report.deleted = each(volume, "deleting objects", leaked, remove, |_| Ok(())).await?;
     }
     Ok(report)
 }
 
-/// Slices that have objects, but were neither found in a file nor are listed as deleted; and those that are listed.
-/// Only a first guess, because the pages of metadata are of different moments.
-pub(crate) async fn unnamed(volume: &Inspection<'_>, listing: &Listing) -> Result<(Vec<u64>, Vec<u64>), ClientError> {
-    let mut ids = listing.slice_ids();
-    let mut is_named = vec![false; ids.len()];
-    let waiting = volume.operator.stage("reading metadata", None);
-    let scanned = volume.each_page(async |page| {
-        for slice in page.iter().filter_map(|found| found.slice.as_ref()) {
-            if let Ok(at) = ids.binary_search(&slice.slice_id) {
-                is_named[at] = true;
+fn count(report: &mut Report, object: &Listed) {
+    let (Listed::Block(_, size) | Listed::Other(_, size)) = object;
+    report.all.add(*size);
+    if let Listed::Other(key, _) = object {
+        report.foreign_count += 1;
+        report.foreign.extend((report.foreign.len() < FOREIGN_MAX).then(|| key.clone()));
+    }
+}
+
+/// The blocks that the leader calls garbage. The others are counted in the report.
+async fn garbage(
+    volume: &Inspection<'_>,
+    blocks: Spill<StoredBlock>,
+    report: &mut Report,
+) -> Result<Spill<StoredBlock>, ClientError> {
+    let (count, mut blocks) = (blocks.count(), blocks.sorted()?);
+    let (mut mentions, authors) = (Mentions::read(volume).await?, Authors::of(volume).await?);
+    let (progress, mut unnamed) = (volume.operator.stage("comparing objects", Some(count)), Spill::default());
+    while let Some(page) = blocks.page().await? {
+        progress.advance(page.len() as u64);
+        for object in page {
+            match mentions.of(object.name.slice_id).await? {
+                Some(Mention::Shown) => {}
+                Some(Mention::Deleted) => report.pending.add(object.size),
+                None if authors.has_written(object.name.slice_id) => unnamed.push(object)?,
+                None => report.of_others.add(object.size),
             }
         }
-        Ok(())
-    });
-    scanned.await?;
-    let pending = deleted_slices(volume).await?;
-    drop(waiting);
-    let mut named = is_named.into_iter();
-    ids.retain(|id| !named.next().unwrap_or(true) && !pending.contains(id));
-    Ok((ids, pending.into_iter().collect()))
+    }
+    drop((progress, blocks, mentions));
+    waiting::scan(&volume.upkeep, volume.operator, "asking the leader", judge(volume, unnamed, report)).await
+}
+
+/// Each question costs the leader a scan of all slices, so it is as large as it may be.
+async fn judge(
+    volume: &Inspection<'_>,
+    unnamed: Spill<StoredBlock>,
+    report: &mut Report,
+) -> Result<Spill<StoredBlock>, ClientError> {
+    let (mut unnamed, mut garbage) = (unnamed.sorted()?, Spill::default());
+    while unnamed.peek().is_some() {
+        let mut asked = Vec::new();
+        while asked.len() < GARBAGE_SLICES_MAX
+            && let Some(object) = unnamed.next().await?
+        {
+            asked.push(object);
+        }
+        let mut ids: Vec<u64> = asked.iter().map(|object| object.name.slice_id).collect();
+        ids.dedup();
+        ids = volume.upkeep.garbage(&ids).await?;
+        ids.sort_unstable();
+        for object in asked {
+            match ids.binary_search(&object.name.slice_id) {
+                Ok(_) => garbage.push(object)?,
+                Err(_) => report.uncommitted.add(object.size),
+            }
+        }
+    }
+    Ok(garbage)
 }
 
 /// Backups from before a restoration may need slices of all sessions below this number. 0 if there are none.
@@ -164,35 +198,28 @@ async fn sessions_of_backups(volume: &Inspection<'_>) -> Result<u64, ClientError
     Ok(older.map(Backup::session_after_restore).max().unwrap_or(0))
 }
 
-async fn deleted_slices(volume: &Inspection<'_>) -> Result<BTreeSet<u64>, ClientError> {
-    let mut found = BTreeSet::new();
-    loop {
-        let after = found.last().copied().unwrap_or(0);
-        let ask = pb::DeletedSlicesQuery { count_max: BACKGROUND_BATCH_MAX as u32, after, ..Default::default() };
-        let slices = volume.meta.query(&own_creds(), ask).await?.reply.slices;
-        if slices.is_empty() {
-            return Ok(found);
-        }
-        found.extend(slices.iter().map(|slice| slice.slice_id));
-    }
-}
-
-/// Calls `act` for many objects at once. Returns those for which it returned true.
+/// Calls `act` for many objects at once. Counts those for which it returned true, and gives them to `keep`.
 async fn each(
     volume: &Inspection<'_>,
     what: &'static str,
-    objects: Vec<StoredBlock>,
+    objects: Spill<StoredBlock>,
     act: impl AsyncFn(&Bucket, &StoredBlock) -> Result<bool, ObjectError>,
-) -> Result<Vec<StoredBlock>, ClientError> {
-    let progress = volume.operator.stage(what, Some(objects.len() as u64));
-    let (progress, act) = (&progress, &act);
-    let acts = futures::stream::iter(objects).map(|object| async move {
-        let done = act(&volume.bucket, &object).await;
-        progress.advance(1);
-        done.map(|done| done.then_some(object))
-    });
-    let done: Result<Vec<_>, ObjectError> = acts.buffer_unordered(REQUESTS_MAX).try_collect().await;
-    Ok(done?.into_iter().flatten().collect())
+    mut keep: impl FnMut(StoredBlock) -> Result<(), ClientError>,
+) -> Result<Tally, ClientError> {
+    let progress = volume.operator.stage(what, Some(objects.count()));
+    let (mut objects, mut tally, act) = (objects.sorted()?, Tally::default(), &act);
+    while let Some(page) = objects.page().await? {
+        let one = |object| async move { act(&volume.bucket, &object).await.map(|is_done| (object, is_done)) };
+        let mut acts = futures::stream::iter(page).map(one).buffer_unordered(REQUESTS_MAX);
+        while let Some((object, is_done)) = acts.try_next().await? {
+            progress.advance(1);
+            if is_done {
+                tally.add(object.size);
+                keep(object)?;
+            }
+        }
+    }
+    Ok(tally)
 }
 
 async fn is_there(bucket: &Bucket, object: &StoredBlock) -> Result<bool, ObjectError> {

@@ -4,7 +4,8 @@
 pub(crate) mod lines;
 mod subtree;
 
-use crate::{Operator, upkeep};
+use crate::operator::Unattended;
+use crate::{Operator, spill, upkeep, waiting};
 use holdfast_blocks::keys::volume_prefix;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaClient;
@@ -53,34 +54,38 @@ impl Dump {
         let failed = |error: io::Error| ClientError::Failed(format!("{}: {error}", path.display()));
         let part = path.with_added_extension("part");
         let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&part);
-        let waiting = operator.stage("copying metadata", None);
         match (file.map_err(failed)?, gzip) {
-            (file, true) => gzipped(file, async |pipe| self.write(pipe).await).await?,
-            (file, false) => self.write(file).await?,
+            (file, true) => gzipped(file, async |pipe| self.write_showing(pipe, operator).await).await?,
+            (file, false) => self.write_showing(file, operator).await?,
         }
-        drop(waiting);
         std::fs::rename(&part, path).map_err(failed)
     }
 
+    /// Shows no progress, because the output may end on the terminal.
+    ///
     /// # Errors
     /// The cluster does not answer, or the output cannot be written.
     pub async fn write(&self, output: impl Write) -> Result<(), ClientError> {
+        self.write_showing(output, &Unattended).await
+    }
+
+    async fn write_showing(&self, output: impl Write, operator: &dyn Operator) -> Result<(), ClientError> {
         if !self.options.zstd {
-            return self.write_plain(BufWriter::new(output)).await;
+            return self.write_plain(BufWriter::new(output), operator).await;
         }
         let mut compressed = zstd::Encoder::new(output, zstd::DEFAULT_COMPRESSION_LEVEL).map_err(failed)?;
-        self.write_plain(&mut compressed).await?;
+        self.write_plain(BufWriter::new(&mut compressed), operator).await?;
         compressed.finish().and_then(|mut output| output.flush()).map_err(failed)
     }
 
-    /// A directory is selected from a copy of the whole dump: names come after their inodes.
-    async fn write_plain(&self, mut output: impl Write) -> Result<(), ClientError> {
+    /// A directory is selected from a compressed copy of the whole dump: names come after their inodes.
+    async fn write_plain(&self, mut output: impl Write, operator: &dyn Operator) -> Result<(), ClientError> {
         let Dump { upkeep, volume, options } = self;
-        let Some(path) = &options.directory else { return write_all(upkeep, volume, true, output).await };
-        let mut unnamed = OpenOptions::new();
-        unnamed.read(true).write(true).mode(0o600).custom_flags(libc::O_TMPFILE);
-        let whole = unnamed.open(std::env::temp_dir()).map_err(failed)?;
-        write_all(upkeep, volume, path.bytes().all(|byte| byte == b'/'), BufWriter::new(&whole)).await?;
+        let Some(path) = &options.directory else { return write_all(upkeep, volume, true, output, operator).await };
+        let mut copy = spill::file().and_then(|file| zstd::Encoder::new(file, 1)).map_err(|it| spill::failed(&it))?;
+        write_all(upkeep, volume, path.bytes().all(|byte| byte == b'/'), BufWriter::new(&mut copy), operator).await?;
+        let whole = copy.finish().map_err(|error| spill::failed(&error))?;
+        let _waiting = operator.stage("selecting the directory", None);
         subtree::select(&whole, path, &mut output)?;
         output.flush().map_err(failed)
     }
@@ -110,13 +115,15 @@ async fn write_all(
     volume: &pb::VolumeStatusReply,
     is_root: bool,
     mut output: impl Write,
+    operator: &dyn Operator,
 ) -> Result<(), ClientError> {
     let broken =
         |why: &str| ClientError::Unavailable(format!("the dump was interrupted: {why}; run the command again"));
     let settings = &volume.settings.clone().unwrap_or_default();
     let lines = Lines { prefix: volume_prefix(settings), block_bytes: settings.block_size.max(1) };
     let request = pb::DumpRequest { volume: settings.name.clone(), readable: true, ..Default::default() };
-    let mut frames = upkeep.dump(request).await?;
+    let mut frames = waiting::dump(upkeep, operator, request).await?;
+    let progress = operator.stage("copying metadata", None);
     let mut is_first = true;
     while let Some(frame) = frames.message().await.map_err(|status| broken(status.message()))? {
         if std::mem::take(&mut is_first) {
@@ -128,6 +135,7 @@ async fn write_all(
             }
             writeln!(output, "{head}").map_err(failed)?;
         }
+        progress.advance(frame.records.len() as u64);
         for line in frame.records.into_iter().filter_map(|record| record.record).flat_map(|record| lines.of(record)) {
             writeln!(output, "{line}").map_err(failed)?;
         }

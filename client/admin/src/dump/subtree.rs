@@ -1,11 +1,12 @@
 //! Selects the lines of a dump that belong to one directory. They make a dump of their own, with the directory as its
-//! root. Memory grows with the directories of the volume and with the files below the path, by a few bytes each.
+//! root. The directories are sorted on the disk. Memory grows by up to three bits for each inode number.
 
+use crate::bits::Bits;
+use crate::spill::Spill;
 use holdfast_common::error::ClientError;
 use holdfast_proto::ROOT_INO;
 use serde::Deserialize;
 use serde_json::Value;
-use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Seek, SeekFrom, Write};
 
@@ -21,47 +22,66 @@ struct LineKeys {
     read_only: bool,
 }
 
-/// The directories of a volume.
-#[derive(Default)]
-struct Directories {
-    dirs: HashSet<u64>,
-    /// Of directories.
-    parents: HashMap<u64, u64>,
-    /// Names in directories that are also in the path.
-    steps: HashMap<(u64, String), u64>,
+/// Entries that name directories: parent, inode, and the first place of the name in the path, or `ELSEWHERE`.
+type Entries = Spill<[u64; 3]>;
+const ELSEWHERE: u64 = u64::MAX;
+
+/// Visits the entries by their parent. Returns those for which `keep` returned true.
+fn sweep(entries: Entries, mut keep: impl FnMut([u64; 3]) -> bool) -> Result<Entries, ClientError> {
+    let (mut entries, mut kept) = (entries.sorted()?, Entries::default());
+    while let Some(entry) = entries.pop()? {
+        if keep(entry) {
+            kept.push(entry)?;
+        }
+    }
+    Ok(kept)
 }
 
-impl Directories {
-    fn find(&self, path: &str) -> Option<u64> {
-        let mut names = path.split('/').filter(|name| !name.is_empty());
-        names.try_fold(ROOT_INO, |dir, name| self.steps.get(&(dir, name.to_owned())).copied())
-    }
-
-    fn is_below(&self, mut dir: u64, top: u64) -> bool {
-        // A damaged volume may have a circle.
-        for _ in 0..=self.parents.len() {
-            match self.parents.get(&dir) {
-                _ if dir == top => return true,
-                Some(parent) => dir = *parent,
-                None => return false,
+/// The directory at a path, and all directories from there down.
+fn directories(dump: &File, path: &str) -> Result<(u64, Bits), ClientError> {
+    let names: Vec<&str> = path.split('/').filter(|name| !name.is_empty()).collect();
+    let place_of = |name: &str| names.iter().position(|step| *step == name).map_or(ELSEWHERE, |at| at as u64);
+    let (mut dirs, mut entries) = (Bits::default(), Entries::default());
+    each(dump, |_, keys| {
+        match (keys.ino, keys.kind.as_deref(), keys.parent) {
+            (Some(ino), Some("directory"), _) => drop(dirs.insert(ino)),
+            (Some(ino), None, Some(parent)) if dirs.contains(ino) => {
+                entries.push([parent, ino, keys.name.as_deref().map_or(ELSEWHERE, place_of)])?;
             }
+            _ => {}
         }
-        false
+        Ok(())
+    })?;
+    let mut top = ROOT_INO;
+    for name in &names {
+        let (wanted, mut found) = ((top, place_of(name)), None);
+        entries = sweep(entries, |[parent, ino, place]| {
+            found = found.or(((parent, place) == wanted).then_some(ino));
+            true
+        })?;
+        top = found.ok_or_else(|| ClientError::Failed(format!("the volume has no directory \"{path}\"")))?;
     }
+    // Most directories are newer than their parent, so one sweep finds many levels.
+    let (mut below, mut left) = (Bits::default(), u64::MAX);
+    below.insert(top);
+    while std::mem::replace(&mut left, entries.count()) > left {
+        entries = sweep(entries, |[parent, ino, _]| !(below.contains(parent) && below.insert(ino)))?;
+    }
+    Ok((top, below))
 }
 
 fn failed(error: &dyn std::fmt::Display) -> ClientError {
     ClientError::Failed(format!("cannot read the dump again: {error}"))
 }
 
-/// Visits each line of the dump.
-fn each(dump: &File, mut visit: impl FnMut(&str, LineKeys) -> io::Result<()>) -> Result<(), ClientError> {
+/// Visits each line of the dump, which is compressed.
+fn each(dump: &File, mut visit: impl FnMut(&str, LineKeys) -> Result<(), ClientError>) -> Result<(), ClientError> {
     let mut dump = dump;
     dump.seek(SeekFrom::Start(0)).map_err(|error| failed(&error))?;
-    for line in BufReader::new(dump).lines() {
+    for line in BufReader::new(zstd::Decoder::new(dump).map_err(|error| failed(&error))?).lines() {
         let line = line.map_err(|error| failed(&error))?;
         let keys = serde_json::from_str(&line).map_err(|error| failed(&error))?;
-        visit(&line, keys).map_err(|error| ClientError::Failed(format!("cannot write the dump: {error}")))?;
+        visit(&line, keys)?;
     }
     Ok(())
 }
@@ -69,38 +89,22 @@ fn each(dump: &File, mut visit: impl FnMut(&str, LineKeys) -> io::Result<()>) ->
 /// # Errors
 /// There is no such directory, or the output cannot be written.
 pub fn select(dump: &File, path: &str, output: &mut dyn Write) -> Result<(), ClientError> {
-    let mut tree = Directories::default();
-    let names: HashSet<&str> = path.split('/').collect();
-    each(dump, |_, keys| {
-        match (keys.ino, keys.kind.as_deref(), keys.parent) {
-            (Some(ino), Some("directory"), _) => drop(tree.dirs.insert(ino)),
-            (Some(ino), None, Some(parent)) if tree.dirs.contains(&ino) => {
-                tree.parents.insert(ino, parent);
-                if let Some(name) = keys.name.filter(|name| names.contains(name.as_str())) {
-                    tree.steps.insert((parent, name), ino);
-                }
-            }
-            _ => {}
-        }
-        Ok(())
-    })?;
-    let missing = || ClientError::Failed(format!("the volume has no directory \"{path}\""));
-    let top = tree.find(path).ok_or_else(missing)?;
-    let mut wanted = HashSet::from([top]);
+    let ((top, below), mut wanted) = (directories(dump, path)?, Bits::default());
+    wanted.insert(top);
     let mut is_in_snapshot = false;
     each(dump, |_, keys| {
         is_in_snapshot |= keys.ino == Some(top) && keys.read_only;
         if let (Some(ino), Some(parent)) = (keys.ino, keys.parent)
-            && tree.is_below(parent, top)
+            && below.contains(parent)
         {
             wanted.insert(ino);
         }
         Ok(())
     })?;
-    each(dump, |line, keys| {
+    let mut write = |line: &str, keys: LineKeys| {
         let is_wanted = match (keys.ino, keys.parent) {
-            (_, Some(parent)) => tree.is_below(parent, top),
-            (Some(ino), None) => wanted.contains(&ino),
+            (_, Some(parent)) => below.contains(parent),
+            (Some(ino), None) => wanted.contains(ino),
             // About the dump itself, or about shared slices.
             (None, None) => true,
         };
@@ -108,7 +112,7 @@ pub fn select(dump: &File, path: &str, output: &mut dyn Write) -> Result<(), Cli
         let line = if is_in_snapshot && keys.read_only { &without("read_only", line)? } else { line };
         match is_wanted {
             // The quota above the new root, or of it, has nothing to count in the new dump.
-            true if keys.quota.is_some_and(|dir| dir == top || !tree.is_below(dir, top)) => match keys.kind {
+            true if keys.quota.is_some_and(|dir| dir == top || !below.contains(dir)) => match keys.kind {
                 Some(_) => writeln!(output, "{}", at_root(&without("quota", line)?, top)?),
                 None => Ok(()),
             },
@@ -116,7 +120,8 @@ pub fn select(dump: &File, path: &str, output: &mut dyn Write) -> Result<(), Cli
             true => writeln!(output, "{line}"),
             false => Ok(()),
         }
-    })
+    };
+    each(dump, |line, keys| write(line, keys).map_err(super::failed))
 }
 
 fn without(field: &str, line: &str) -> io::Result<String> {
@@ -158,7 +163,7 @@ mod tests {
 {"end":true}
 "#;
         let mut file = tempfile::tempfile().expect("file");
-        file.write_all(dump.as_bytes()).expect("writes");
+        zstd::stream::copy_encode(dump.as_bytes(), &mut file, 1).expect("writes");
         let mut output = Vec::new();
         select(&file, path, &mut output).map_err(|error| error.to_string())?;
         Ok(String::from_utf8(output).expect("text").lines().map(str::to_owned).collect())

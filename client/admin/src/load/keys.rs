@@ -4,17 +4,18 @@
 use holdfast_blocks::codec::cipher::Cipher;
 use holdfast_blocks::codec::formats;
 use holdfast_blocks::codec::key::{self, KeyFile};
-use holdfast_blocks::{BlockError, Bucket, Listed};
+use holdfast_blocks::keys::BlockName;
+use holdfast_blocks::{BlockError, Bucket};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
-use holdfast_proto::{pb, slice_id};
+use holdfast_proto::pb;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 /// JuiceFS takes the passphrase of the RSA key from the same variable.
 const PASSPHRASE: &str = "JFS_RSA_PASSPHRASE";
 /// Objects on which the key is tried. One of them may be damaged.
-const TRIES_MAX: usize = 3;
+pub(super) const TRIES_MAX: usize = 3;
 
 /// The files with the keys of an encrypted volume.
 #[derive(Clone, Debug, Default)]
@@ -51,16 +52,14 @@ impl Keys {
         }
     }
 
-    /// Tries the RSA key on some objects of the bucket.
+    /// Tries the RSA key on some blocks of JuiceFS.
     ///
     /// # Errors
     /// It opens none of them.
-    pub(super) async fn prove(&self, bucket: &Bucket, listed: &[Listed]) -> Result<(), ClientError> {
+    pub(super) async fn prove(&self, bucket: &Bucket, names: &[BlockName]) -> Result<(), ClientError> {
         let Some(file) = &self.encrypt_rsa_key else { return Ok(()) };
-        let names =
-            listed.iter().filter_map(|object| if let Listed::Block(name, _) = object { Some(*name) } else { None });
         let mut outcome = Ok(());
-        for name in names.filter(|name| slice_id::is_foreign(name.slice_id)).take(TRIES_MAX) {
+        for name in names.iter().copied() {
             match bucket.get(name).await {
                 Ok(bytes) if bytes.len() == name.len as usize => return Ok(()),
                 Err(BlockError::Store(error)) => return Err(error.into()),

@@ -215,11 +215,13 @@ pub fn read(mut input: impl BufRead, sink: &mut Sink) -> Result<(), ClientError>
         }
         let head = head.as_ref().ok_or_else(|| wrong(number, &"this is not a dump of `holdfast dump`"))?;
         if line.end {
-            sink.extent(
-                is_whole.map_or(census.extent(), |is_whole| if is_whole { Extent::Whole } else { Extent::Part }),
-            )?;
-            sink.records(pieces.flush())?;
-            return sink.records(pieces.shared());
+            sink.extent(match is_whole {
+                Some(true) => Extent::Whole,
+                Some(false) => Extent::Part,
+                None => census.extent()?,
+            })?;
+            sink.records(pieces.flush()?)?;
+            return pieces.shared(|record| sink.records([record]));
         }
         if line.kind.is_some() && line.nlink == 0 {
             // A removed file that was open. Nobody needs it any more.
@@ -231,11 +233,12 @@ pub fn read(mut input: impl BufRead, sink: &mut Sink) -> Result<(), ClientError>
         let damaged = || wrong(number, &"the line is damaged");
         if let Some(order) = line.order {
             let piece = line.piece(head).filter(pieces::is_sound).ok_or_else(damaged)?;
-            census.line((line.ino, order), &piece, head.block_size);
-            sink.records(pieces.add(line.ino, order, piece))?;
+            census.line((line.ino, order), &piece, head.block_size)?;
+            sink.records(pieces.add(line.ino, order, piece)?)?;
         } else if let Some(slice) = line.slice {
-            census.shared(slice, line.pieces);
-            pieces.is_shared(slice);
+            if is_whole.is_none() {
+                census.shared(slice, line.pieces)?;
+            }
         } else {
             let record = line.record().ok_or_else(damaged)?;
             census.record(&record);

@@ -13,27 +13,26 @@ pub use keys::Keys;
 
 use crate::create::refuse_existing;
 use crate::load::owners::Takeover;
-use crate::objects::listing::Listing;
+use crate::objects::listing::{Listing, list};
 use crate::objects::search::Search;
 use crate::objects::sharing;
 use crate::storage::prove;
-use crate::{Operator, import, upkeep};
+use crate::{Operator, import, upkeep, waiting};
 use bytes::Bytes;
-use holdfast_blocks::Bucket;
 use holdfast_blocks::codec::formats;
 use holdfast_blocks::codec::key;
 use holdfast_blocks::keys::PREFIX;
 use holdfast_blocks::object::ObjectStore;
+use holdfast_blocks::{Bucket, Listed};
 use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
-use holdfast_meta::upkeep::Upkeep;
+use holdfast_meta::upkeep::{Kept, Upkeep};
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::account::Account;
 use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb::{self, dump_record::Record};
 use holdfast_proto::version::Feature;
 use holdfast_proto::{FsErrno, slice_id};
-use prost::Message;
 use sink::{Head, Item, Sink};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -90,18 +89,19 @@ pub async fn load(
     }
     let mut upkeep = upkeep(config, 0);
     upkeep.remove_volume(name, &Bytes::new()).await?;
-    let mut loading = Loading::start(&upkeep, &settings, head.next_session, options, operator).await?;
-    loading.take(&mut items, meta.level(), operator).await?;
-    if loading.search.found.incomplete > 0 && !options.incomplete {
+    let (mut loading, mut search) = Loading::start(&upkeep, &settings, head.next_session, options, operator).await?;
+    loading.take(&mut items, &mut search, meta.level(), operator).await?;
+    let found = search.end(operator, |_| Ok(())).await?;
+    if found.incomplete > 0 && !options.incomplete {
         upkeep.remove_volume(name, &Bytes::new()).await?;
-        return Err(ClientError::Failed(format!("nothing was loaded: {}; {MISSING}", loading.search.found)));
+        return Err(ClientError::Failed(format!("nothing was loaded: {found}; {MISSING}")));
     }
     // A dump that ends early must not become a volume.
     reader.join().unwrap_or_else(|_| Err(ClientError::Failed("the dump cannot be read".to_owned())))?;
-    loading.end(head.formats.contains_key(formats::DATA_KEY), meta.level()).await?;
+    loading.end(head.formats.contains_key(formats::DATA_KEY), found.names_all, meta.level()).await?;
     let mut notes = loading.notes;
-    if loading.search.found.incomplete > 0 {
-        notes.push(loading.search.found.to_string());
+    if found.incomplete > 0 {
+        notes.push(found.to_string());
     }
     notes.extend(make_trash(&meta, &settings).await?);
     let there = meta.volume(name).await?;
@@ -109,18 +109,20 @@ pub async fn load(
     upkeep.volume = there.settings.unwrap_or_default().id;
     operator.tell(&format!("volume \"{name}\" has {} files and directories", there.used_inodes));
     notes.iter().for_each(|note| operator.tell(&format!("note: {note}")));
-    match upkeep.check().await?.count {
+    match waiting::check(&upkeep, operator).await?.count {
         0 => Ok(()),
         problems => Err(ClientError::Failed(format!("it has {problems} problems: see `holdfast fsck {name}`"))),
     }
 }
 
-/// Sends a dump to the cluster, and looks for the objects that it names.
+/// Sends a dump to the cluster.
 struct Loading<'a> {
     upkeep: &'a Upkeep,
+    kept: Kept,
     op: pb::RestoreVolumeOp,
+    /// Size of the records in `op`.
+    bytes: usize,
     store: Arc<dyn ObjectStore>,
-    search: Search,
     takeover: Takeover,
     /// The newest session that has written a piece of the dump.
     last_session: u64,
@@ -136,70 +138,82 @@ impl Loading<'_> {
         next_session: u64,
         options: &Options,
         operator: &dyn Operator,
-    ) -> Result<Loading<'a>, ClientError> {
+    ) -> Result<(Loading<'a>, Search), ClientError> {
         let bucket = Bucket::open(settings, &options.keys.file(), Arc::default())?;
         let store = bucket.objects().clone();
-        let waiting = operator.stage("listing objects", None);
-        let listed = bucket.list().await?;
-        drop(waiting);
-        options.keys.prove(&bucket, &listed).await?;
-        let listing = Listing::new(listed);
-        let takeover = Takeover::new(&*store, &listing, next_session).await?;
+        let (mut last, mut of_juicefs) = (next_session, Vec::new());
+        let see = |object: &Listed| {
+            let Listed::Block(name, _) = *object else { return };
+            last = owners::later(last, slice_id::session(name.slice_id));
+            of_juicefs
+                .extend((slice_id::is_foreign(name.slice_id) && of_juicefs.len() < keys::TRIES_MAX).then_some(name));
+        };
+        let blocks = list((settings, &bucket), operator, see).await?;
+        options.keys.prove(&bucket, &of_juicefs).await?;
+        let takeover = Takeover::new(&*store, last).await?;
         let (settings_sent, next_session) = (Some(settings.clone().into()), takeover.first_session);
         let op = pb::RestoreVolumeOp { settings: settings_sent, next_session, ..Default::default() };
-        let is_empty = listing.blocks.is_empty() && !options.incomplete;
-        let search = Search::new(listing, settings.block_size);
-        Ok(Loading { upkeep, op, store, search, takeover, last_session: 0, is_empty, notes: Vec::new() })
+        let (is_empty, (kept, notes)) = (blocks.count() == 0 && !options.incomplete, Default::default());
+        let search = Search::new(Listing::new(blocks)?, settings.block_size);
+        Ok((Loading { upkeep, kept, op, bytes: 0, store, takeover, last_session: 0, is_empty, notes }, search))
     }
 
+    /// Sends all records, and notes in `search` which objects they need.
     async fn take(
         &mut self,
         items: &mut mpsc::Receiver<Item>,
+        search: &mut Search,
         level: u32,
         operator: &dyn Operator,
     ) -> Result<(), ClientError> {
-        let waiting = operator.stage("loading", None);
-        while let Some(item) = items.recv().await {
-            match item {
-                Item::Head(_) => {}
-                Item::Note(note) => self.notes.push(note),
-                Item::Extent(extent) => self.takeover.extent = extent,
-                Item::Record(Record::Quota(quota))
-                    if !Feature::AccountQuotas.is_at(level) && Account::of(quota.ino).is_some() =>
-                {
-                    let note = |account| format!("the quota of {account} is not taken over: it needs feature level 1");
-                    self.notes.extend(Account::of(quota.ino).map(note));
+        let (progress, mut some) = (operator.stage("loading records", None), Vec::new());
+        while items.recv_many(&mut some, STEP_RECORDS).await > 0 {
+            progress.advance(some.len() as u64);
+            for item in some.drain(..) {
+                self.take_one(item, search, level)?;
+                if self.is_empty && search.files > 0 {
+                    return Ok(());
                 }
-                Item::Record(Record::Source(_)) if !Feature::Imports.is_at(level) => return Err(import::needs_level()),
-                Item::Record(record) => {
-                    if let Record::Piece(piece) = &record {
-                        if !Feature::Imports.is_at(level) && piece.slice.as_ref().is_some_and(|it| it.origin.is_some())
-                        {
-                            return Err(import::needs_level());
-                        }
-                        self.search.look(piece);
-                        let id = piece.slice.as_ref().map_or(0, |slice| slice.slice_id);
-                        self.takeover.name(id);
-                        self.last_session = self.last_session.max(slice_id::session(id));
-                    }
-                    self.op.records.push(pb::DumpRecord { record: Some(record) });
+                if self.op.records.len() == STEP_RECORDS || self.bytes >= STEP_BYTES {
+                    self.step().await?;
                 }
-            }
-            if self.is_empty && self.search.found.incomplete > 0 {
-                break;
-            }
-            if self.op.records.len() == STEP_RECORDS || self.op.encoded_len() >= STEP_BYTES {
-                self.step().await?;
             }
         }
-        drop(waiting);
+        Ok(())
+    }
+
+    fn take_one(&mut self, item: Item, search: &mut Search, level: u32) -> Result<(), ClientError> {
+        match item {
+            Item::Head(_) => {}
+            Item::Note(note) => self.notes.push(note),
+            Item::Extent(extent) => self.takeover.extent = extent,
+            Item::Record(Record::Quota(quota))
+                if !Feature::AccountQuotas.is_at(level) && Account::of(quota.ino).is_some() =>
+            {
+                let note = |account| format!("the quota of {account} is not taken over: it needs feature level 1");
+                self.notes.extend(Account::of(quota.ino).map(note));
+            }
+            Item::Record(Record::Source(_)) if !Feature::Imports.is_at(level) => return Err(import::needs_level()),
+            Item::Record(record) => {
+                if let Record::Piece(piece) = &record {
+                    if !Feature::Imports.is_at(level) && piece.slice.as_ref().is_some_and(|it| it.origin.is_some()) {
+                        return Err(import::needs_level());
+                    }
+                    search.add(piece)?;
+                    let id = piece.slice.as_ref().map_or(0, |slice| slice.slice_id);
+                    self.last_session = self.last_session.max(slice_id::session(id));
+                }
+                self.bytes += record.encoded_len();
+                self.op.records.push(pb::DumpRecord { record: Some(record) });
+            }
+        }
         Ok(())
     }
 
     /// `shares_key`: the dumped volume has encrypted data with the same data key.
-    async fn end(&mut self, shares_key: bool, level: u32) -> Result<(), ClientError> {
+    async fn end(&mut self, shares_key: bool, names_all: bool, level: u32) -> Result<(), ClientError> {
         self.step().await?;
-        let (owns, note) = self.takeover.end(&*self.store).await?;
+        let (owns, note) = self.takeover.end(&*self.store, names_all).await?;
         self.notes.extend(note.map(str::to_owned));
         if !owns.has_named && !Feature::ObjectOwnership.is_at(level) {
             self.notes.push(OLDER_NODES.to_owned());
@@ -215,7 +229,8 @@ impl Loading<'_> {
     }
 
     async fn step(&mut self) -> Result<(), ClientError> {
-        self.upkeep.restore_volume(self.op.clone()).await?;
+        self.upkeep.restore_step(&mut self.kept, &self.op).await?;
+        self.bytes = 0;
         self.op.records.clear();
         self.op.step += 1;
         Ok(())

@@ -5,7 +5,6 @@
 
 use crate::inspection::Inspection;
 use crate::load::sink::Extent;
-use crate::objects::listing::Listing;
 use bytes::Bytes;
 use holdfast_blocks::object::ObjectStore;
 use holdfast_common::error::ClientError;
@@ -28,36 +27,35 @@ async fn loads(store: &dyn ObjectStore) -> Result<Vec<u64>, ClientError> {
     Ok(listed.iter().filter_map(|(key, _)| key.rsplit('/').next()?.parse().ok()).collect())
 }
 
+/// The later one of two sessions, unless `seen` is a stray number.
+pub fn later(last: u64, seen: u64) -> u64 {
+    if seen < SESSION_SEEN_MAX { last.max(seen) } else { last }
+}
+
 /// Compares a dump with the objects in its bucket.
 pub struct Takeover {
-    /// Slices that have objects, in order, and whether the dump names each.
-    slices: Vec<(u64, bool)>,
     has_parts: bool,
     pub first_session: u64,
     pub extent: Extent,
 }
 
 impl Takeover {
-    /// `next_session`: of the dump. The volume's sessions come after all that have written objects.
-    pub async fn new(store: &dyn ObjectStore, listing: &Listing, next_session: u64) -> Result<Takeover, ClientError> {
-        let (slices, parts) = (listing.slice_ids(), loads(store).await?);
-        let seen = slices.iter().map(|id| slice_id::session(*id)).chain(parts.iter().copied());
-        let last = seen.filter(|session| *session < SESSION_SEEN_MAX).fold(next_session, u64::max);
+    /// The volume's sessions come after `last`: the newest session of the dump and of the objects in the bucket.
+    pub async fn new(store: &dyn ObjectStore, last: u64) -> Result<Takeover, ClientError> {
+        let parts = loads(store).await?;
+        let last = parts.iter().copied().fold(last, later);
         let first_session = last.saturating_add(SESSIONS_SKIPPED).min(u32::MAX.into());
-        let slices = slices.into_iter().map(|id| (id, false)).collect();
-        Ok(Takeover { slices, has_parts: !parts.is_empty(), first_session, extent: Extent::Whole })
+        Ok(Takeover { has_parts: !parts.is_empty(), first_session, extent: Extent::Whole })
     }
 
-    /// A file of the dump shows this slice.
-    pub fn name(&mut self, id: u64) {
-        if let Ok(at) = self.slices.binary_search_by_key(&id, |(id, _)| *id) {
-            self.slices[at].1 = true;
-        }
-    }
-
-    /// Call it after the whole dump. Also returns a note for the user, unless the volume owns all objects.
-    pub async fn end(&self, store: &dyn ObjectStore) -> Result<(Ownership, Option<&'static str>), ClientError> {
-        let (names_all, first_session) = (self.slices.iter().all(|(_, is_named)| *is_named), self.first_session);
+    /// Call it after the whole dump. `names_all`: it names each slice that has objects. Also returns a note for the
+    /// user, unless the volume owns all objects.
+    pub async fn end(
+        &self,
+        store: &dyn ObjectStore,
+        names_all: bool,
+    ) -> Result<(Ownership, Option<&'static str>), ClientError> {
+        let first_session = self.first_session;
         match self.extent {
             Extent::Whole | Extent::Closed if names_all && !self.has_parts => Ok((Ownership::ALL, None)),
             Extent::Whole if !self.has_parts => {

@@ -1,40 +1,21 @@
-//! Pure: turns the pieces of a chunk, of which later ones hide earlier ones, into pieces that do not overlap. Also
+//! Turns the pieces of a chunk, of which later ones hide earlier ones, into pieces that do not overlap. Also
 //! counts the pieces of each slice, because metad needs the count of slices with several.
 
-use crate::bits::Bits;
+use crate::spill::Spill;
 use bytes::Bytes;
+use holdfast_common::error::ClientError;
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::overlay::Overlay;
 use holdfast_proto::pb::{self, dump_record::Record};
-use holdfast_proto::slice_id;
-use std::collections::{BTreeMap, HashMap};
 
-#[derive(Debug)]
 pub struct Pieces {
     block_bytes: u32,
     /// Inode and chunk of `layers`.
     at: (u64, u32),
     /// Pieces with their order. Slice 0 is a hole.
     layers: Vec<(u64, pb::Piece)>,
-    shares: Shares,
-}
-
-/// How many pieces slices have. Only slices that may have several are counted, so memory does not grow with a volume.
-#[derive(Debug, Default)]
-struct Shares {
-    counts: HashMap<u64, u64>,
-    /// The slices of JuiceFS that have a piece. JuiceFS numbers its slices from 1, and does not say which are shared.
-    seen: Bits,
-}
-
-impl Shares {
-    fn count(&mut self, id: u64) {
-        if let Some(count) = self.counts.get_mut(&id) {
-            *count += 1;
-        } else if slice_id::is_foreign(id) && !self.seen.insert(id) {
-            self.counts.insert(id, 2);
-        }
-    }
+    /// The slice of each visible piece that has objects.
+    slices: Spill<[u64; 1]>,
 }
 
 /// Whether a piece is within its chunk and its slice. metad refuses others.
@@ -50,24 +31,19 @@ pub fn is_sound(piece: &pb::Piece) -> bool {
 
 impl Pieces {
     pub fn new(block_bytes: u32) -> Pieces {
-        Pieces { block_bytes, at: (0, 0), layers: Vec::new(), shares: Shares::default() }
-    }
-
-    /// The slice has pieces in several chunks.
-    pub fn is_shared(&mut self, slice_id: u64) {
-        self.shares.counts.entry(slice_id).or_default();
+        Pieces { block_bytes, at: (0, 0), layers: Vec::new(), slices: Spill::default() }
     }
 
     /// Takes a piece of an inode. Pieces of one chunk must follow each other. Returns the records of the chunk before.
-    pub fn add(&mut self, ino: u64, order: u64, slice: pb::Piece) -> Vec<Record> {
-        let done = if self.at == (ino, slice.chunk) { Vec::new() } else { self.flush() };
+    pub fn add(&mut self, ino: u64, order: u64, slice: pb::Piece) -> Result<Vec<Record>, ClientError> {
+        let done = if self.at == (ino, slice.chunk) { Ok(Vec::new()) } else { self.flush() };
         self.at = (ino, slice.chunk);
         self.layers.push((order, slice));
         done
     }
 
     /// The records of the last chunk.
-    pub fn flush(&mut self) -> Vec<Record> {
+    pub fn flush(&mut self) -> Result<Vec<Record>, ClientError> {
         let mut layers = std::mem::take(&mut self.layers);
         layers.sort_by_key(|(order, _)| *order);
         let mut overlay = Overlay::default();
@@ -94,10 +70,10 @@ impl Pieces {
                 None => visible.push(piece),
             }
         }
-        self.count(&visible);
+        visible.iter().filter(|slice| slice.has_objects()).try_for_each(|slice| self.slices.push([slice.slice_id]))?;
         let key = pb::PieceKey { ino: self.at.0, chunk: self.at.1, order: 0 };
         let record = |slice| Record::Piece(pb::FilePiece { key: Some(key), slice: Some(slice) });
-        visible.into_iter().map(record).collect()
+        Ok(visible.into_iter().map(record).collect())
     }
 
     /// Whether `next` is the following block of the same slice.
@@ -109,24 +85,19 @@ impl Pieces {
             && next.slice_offset.is_multiple_of(self.block_bytes)
     }
 
-    fn count(&mut self, visible: &[pb::Piece]) {
-        let mut here: BTreeMap<u64, u64> = BTreeMap::new();
-        visible
-            .iter()
-            .filter(|slice| slice.has_objects())
-            .for_each(|slice| *here.entry(slice.slice_id).or_default() += 1);
-        for (id, count) in here {
-            if count > 1 && !slice_id::is_foreign(id) {
-                self.is_shared(id);
+    /// Gives `send` the count of each slice with several pieces.
+    pub fn shared(self, mut send: impl FnMut(Record) -> Result<(), ClientError>) -> Result<(), ClientError> {
+        let mut slices = self.slices.sorted()?;
+        while let Some([slice_id]) = slices.pop()? {
+            let mut pieces = 1;
+            while slices.pop_if(|[other]| *other == slice_id)?.is_some() {
+                pieces += 1;
             }
-            (0..count).for_each(|_| self.shares.count(id));
+            if pieces > 1 {
+                send(Record::Shared(pb::DumpShared { slice_id, pieces }))?;
+            }
         }
-    }
-
-    /// The counts of all slices with several pieces.
-    pub fn shared(self) -> impl Iterator<Item = Record> {
-        let several = self.shares.counts.into_iter().filter(|(_, pieces)| *pieces > 1);
-        several.map(|(slice_id, pieces)| Record::Shared(pb::DumpShared { slice_id, pieces }))
+        Ok(())
     }
 }
 
@@ -151,12 +122,12 @@ mod tests {
         }
     }
 
-    fn told(records: Vec<Record>) -> Vec<(u64, u32, u32, usize)> {
+    fn told(records: Result<Vec<Record>, ClientError>) -> Vec<(u64, u32, u32, usize)> {
         let piece = |record| match record {
             Record::Piece(piece) => piece.slice.expect("a slice"),
             other => unreachable!("{other:?}"),
         };
-        let pieces = records.into_iter().map(piece);
+        let pieces = records.expect("sorts").into_iter().map(piece);
         pieces.map(|slice| (slice.slice_id, slice.chunk_offset, slice.len, slice.block_crc32c.len())).collect()
     }
 
@@ -165,15 +136,21 @@ mod tests {
             Record::Shared(shared) => (shared.slice_id, shared.pieces),
             other => unreachable!("{other:?}"),
         };
-        pieces.shared().map(count).collect()
+        let mut found = Vec::new();
+        let keep = |record| {
+            found.push(count(record));
+            Ok(())
+        };
+        pieces.shared(keep).expect("sorts");
+        found
     }
 
     #[test]
     fn blocks_of_a_slice_become_one_piece_and_hidden_ones_go() {
         let mut pieces = Pieces::new(10);
         // A dump has waiting pieces before the settled ones that they hide.
-        pieces.add(2, 77, slice(OWN + 1, 12, 3, 0));
-        pieces.add(2, 78, slice(0, 30, 10, 0));
+        pieces.add(2, 77, slice(OWN + 1, 12, 3, 0)).expect("takes it");
+        pieces.add(2, 78, slice(0, 30, 10, 0)).expect("takes it");
         (0..4).for_each(|block| drop(pieces.add(2, 0, slice(OWN, block * 10, 10, block * 10))));
         let done = told(pieces.add(3, 0, slice(OWN + 2, 0, 5, 0)));
         assert_eq!(done, [(OWN, 0, 12, 2), (OWN + 1, 12, 3, 1), (OWN, 15, 15, 2)]);
@@ -184,17 +161,13 @@ mod tests {
     #[test]
     fn shared_slices_are_counted() {
         let mut pieces = Pieces::new(10);
-        pieces.is_shared(OWN);
-        pieces.is_shared(OWN + 1);
         for ino in 2..5 {
-            pieces.add(ino, 0, slice(OWN, 0, 10, 0));
-            pieces.add(ino, 0, slice(7, 10, 10, 0));
+            pieces.add(ino, 0, slice(OWN, 0, 10, 0)).expect("takes it");
+            pieces.add(ino, 0, slice(7, 10, 10, 0)).expect("takes it");
         }
-        pieces.add(9, 0, slice(OWN + 1, 0, 10, 0));
-        pieces.add(9, 0, slice(70_000, 10, 10, 0));
-        pieces.flush();
-        let mut found = shared(pieces);
-        found.sort_unstable();
-        assert_eq!(found, [(7, 3), (OWN, 3)]);
+        pieces.add(9, 0, slice(OWN + 1, 0, 10, 0)).expect("takes it");
+        pieces.add(9, 0, slice(70_000, 10, 10, 0)).expect("takes it");
+        pieces.flush().expect("sorts");
+        assert_eq!(shared(pieces), [(7, 3), (OWN, 3)]);
     }
 }

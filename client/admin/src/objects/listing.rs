@@ -1,10 +1,13 @@
-//! One list of all objects of a volume. Needs 24 bytes of memory for each object, and more while the store lists them.
+//! One list of all blocks of a volume, by slice. It is sorted on the disk, and read once from its beginning to its end.
 
+use super::pages;
+use crate::Operator;
+use crate::spill::{Sortable, Sorted, Spill, halves, joined};
 use holdfast_blocks::Bucket;
 use holdfast_blocks::Listed;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_blocks::codec::sums;
-use holdfast_blocks::keys::BlockName;
+use holdfast_blocks::keys::{BLOCKS_PREFIX, BlockName};
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 use std::sync::Arc;
@@ -28,68 +31,107 @@ pub struct StoredBlock {
     pub size: u32,
 }
 
-/// All objects of a volume, by slice.
-#[derive(Debug, Default)]
+impl StoredBlock {
+    pub fn new(name: BlockName, size: u64) -> StoredBlock {
+        StoredBlock { name, size: u32::try_from(size).unwrap_or(u32::MAX) }
+    }
+}
+
+impl Sortable for StoredBlock {
+    fn write(&self, block: &mut Vec<u8>) {
+        [self.name.slice_id, joined(self.name.index, self.name.len), self.size.into()].write(block);
+    }
+
+    fn read(block: &mut &[u8]) -> Option<StoredBlock> {
+        let [slice_id, place, size] = Sortable::read(block)?;
+        let (index, len) = halves(place);
+        Some(StoredBlock::new(BlockName { slice_id, index, len }, size))
+    }
+}
+
+/// Lists the blocks of a volume. Objects that are put or deleted meanwhile may be in the list or not. `see` gets each
+/// object, also those that are no blocks.
+///
+/// # Errors
+/// The store cannot list them, or the sort fails.
+pub async fn list(
+    (settings, bucket): (&pb::VolumeSettings, &Bucket),
+    operator: &dyn Operator,
+    mut see: impl FnMut(&Listed),
+) -> Result<Spill<StoredBlock>, ClientError> {
+    let (progress, mut blocks) = (operator.stage("listing objects", None), Spill::default());
+    let take = async |page: Vec<(String, u64)>| {
+        progress.advance(page.len() as u64);
+        for (key, size) in page {
+            let object = bucket.recognise(key, size);
+            see(&object);
+            if let Listed::Block(name, size) = object {
+                blocks.push(StoredBlock::new(name, size))?;
+            }
+        }
+        Ok(())
+    };
+    pages::each((settings, &**bucket.objects()), BLOCKS_PREFIX, take).await?;
+    Ok(blocks)
+}
+
+/// Says which blocks were listed. The questions must come in the order of their slices.
 pub struct Listing {
-    pub blocks: Vec<StoredBlock>,
-    /// Names that are not those of blocks.
-    pub foreign: Vec<String>,
-    pub bytes: u64,
+    rest: Sorted<StoredBlock>,
+    /// The blocks of the slice of the last question.
+    slice: Vec<StoredBlock>,
+    has_skipped: bool,
 }
 
 impl Listing {
-    pub fn new(listed: Vec<Listed>) -> Listing {
-        let mut listing = Listing::default();
-        for object in listed {
-            listing.bytes += match object {
-                Listed::Block(name, size) => {
-                    listing.blocks.push(StoredBlock { name, size: u32::try_from(size).unwrap_or(u32::MAX) });
-                    size
-                }
-                Listed::Other(key, size) => {
-                    listing.foreign.push(key);
-                    size
-                }
-            };
-        }
-        listing.blocks.sort_unstable();
-        listing
+    pub fn new(blocks: Spill<StoredBlock>) -> Result<Listing, ClientError> {
+        Ok(Listing { rest: blocks.sorted()?, slice: Vec::new(), has_skipped: false })
     }
 
     /// Whether a block was listed with the length that it should have.
-    pub fn has(&self, name: BlockName) -> bool {
-        let at = self.blocks.partition_point(|block| block.name < name);
-        self.blocks.get(at).is_some_and(|block| block.name == name && sums::is_size(name.len, block.size.into()))
+    pub async fn has(&mut self, name: BlockName) -> Result<bool, ClientError> {
+        if self.slice.first().is_none_or(|block| block.name.slice_id != name.slice_id) {
+            self.slice.clear();
+            while let Some(block) = self.rest.next_if(|block| block.name.slice_id <= name.slice_id).await? {
+                match block.name.slice_id == name.slice_id {
+                    true => self.slice.push(block),
+                    false => self.has_skipped = true,
+                }
+            }
+        }
+        let at = self.slice.partition_point(|block| block.name < name);
+        Ok(self.slice.get(at).is_some_and(|block| block.name == name && sums::is_size(name.len, block.size.into())))
     }
 
-    /// The slices that have objects, each once, in order.
-    pub fn slice_ids(&self) -> Vec<u64> {
-        let mut ids: Vec<u64> = self.blocks.iter().map(|block| block.name.slice_id).collect();
-        ids.dedup();
-        ids
-    }
-
-    /// The objects of a slice.
-    pub fn of(&self, slice_id: u64) -> &[StoredBlock] {
-        let start = self.blocks.partition_point(|block| block.name.slice_id < slice_id);
-        let end = self.blocks.partition_point(|block| block.name.slice_id <= slice_id);
-        &self.blocks[start..end]
+    /// Whether there was a question about each slice that has objects.
+    pub fn is_exhausted(&self) -> bool {
+        !self.has_skipped && self.rest.peek().is_none()
     }
 }
 
 #[cfg(test)]
-mod tests {
+pub mod tests {
     use super::*;
 
-    #[test]
-    fn a_listing_knows_blocks_by_slice_and_what_is_not_ours() {
-        let block = |slice_id, index, len, size| Listed::Block(BlockName { slice_id, index, len }, size);
-        let other = Listed::Other("chunks/0/0/notes.txt".to_owned(), 3);
-        let listing = Listing::new(vec![block(9, 1, 20, 20), block(8, 0, 10, 10), block(9, 0, 50, 7), other]);
-        assert_eq!((listing.slice_ids(), listing.foreign.join(" ")), (vec![8, 9], "chunks/0/0/notes.txt".to_owned()));
-        assert_eq!((listing.of(9).len(), listing.of(10).len(), listing.bytes), (2, 0, 40));
-        let has = |slice_id, index, len| listing.has(BlockName { slice_id, index, len });
-        assert!(has(8, 0, 10) && has(9, 1, 20));
-        assert!(!has(9, 0, 50) && !has(9, 1, 21) && !has(7, 0, 10));
+    /// Each block is slice, index, length and size.
+    pub fn listing(blocks: &[(u64, u32, u32, u64)]) -> Listing {
+        let mut spill = Spill::default();
+        for &(slice_id, index, len, size) in blocks {
+            spill.push(StoredBlock::new(BlockName { slice_id, index, len }, size)).expect("takes it");
+        }
+        Listing::new(spill).expect("sorts")
+    }
+
+    #[tokio::test]
+    async fn a_listing_knows_the_blocks_that_have_their_length() {
+        let blocks = [(9, 1, 20, 20), (8, 0, 10, 10), (9, 0, 50, 7)];
+        let asked = [(7, 0, 10, false), (8, 0, 10, true), (9, 1, 20, true), (9, 0, 50, false), (9, 1, 21, false)];
+        for (asked, is_exhausted) in [(&asked[..], true), (&asked[..2], false), (&asked[2..], false)] {
+            let mut listing = listing(&blocks);
+            for &(slice_id, index, len, is_there) in asked {
+                assert_eq!(listing.has(BlockName { slice_id, index, len }).await, Ok(is_there));
+            }
+            assert_eq!(listing.is_exhausted(), is_exhausted);
+        }
     }
 }

@@ -1,13 +1,15 @@
 //! Copies the objects that a restored volume needs, from the place of another volume to its own in the same bucket.
 
+use super::steps::Slices;
 use crate::Operator;
+use crate::objects::deletion::Deletion;
+use crate::objects::pages;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::codec::formats::Formats;
 use holdfast_blocks::keys::{slice_blocks, volume_prefix};
-use holdfast_blocks::object::{self, DELETE_ALL_MAX, ObjectError, ObjectStore};
+use holdfast_blocks::object::{self, ObjectError, ObjectStore};
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Parallel copies. Many, because the store does the work.
@@ -42,26 +44,22 @@ impl Copies {
         })
     }
 
-    /// Copies the objects of all these slices: id and length.
+    /// Copies the objects of all these slices.
     ///
     /// # Errors
     /// The store does not answer, or has lost an object. With `incomplete`, lost objects are left out.
-    pub async fn make(
-        &self,
-        slices: &BTreeSet<(u64, u32)>,
-        incomplete: bool,
-        operator: &dyn Operator,
-    ) -> Result<(), ClientError> {
-        let progress = operator.stage("copying objects", Some(slices.len() as u64));
-        let copies = futures::stream::iter(slices).map(async |(id, len)| {
-            for block in slice_blocks(*id, *len, self.block_bytes) {
+    pub async fn make(&self, slices: Slices, incomplete: bool, operator: &dyn Operator) -> Result<(), ClientError> {
+        let (progress, mut slices) = (operator.stage("copying objects", Some(slices.count())), slices.sorted()?);
+        let copy_slice = async |[id, len]: [u64; 2]| {
+            for block in slice_blocks(id, len as u32, self.block_bytes) {
                 self.copy(&self.formats.key_in_store(block), incomplete).await?;
             }
             progress.advance(1);
             Ok::<_, ObjectError>(())
-        });
-        copies.buffer_unordered(COPIES_MAX).try_collect::<()>().await?;
-        drop(progress);
+        };
+        while let Some(page) = slices.page().await? {
+            futures::stream::iter(page).map(&copy_slice).buffer_unordered(COPIES_MAX).try_collect::<()>().await?;
+        }
         Ok(())
     }
 
@@ -78,16 +76,14 @@ impl Copies {
     ///
     /// # Errors
     /// The message says where copies are left.
-    pub async fn delete(&self) -> Result<(), ClientError> {
+    pub async fn delete(&self, new: &pb::VolumeSettings, operator: &dyn Operator) -> Result<(), ClientError> {
         let left = |error| {
             let place = &self.places.1;
             ClientError::Failed(format!("nothing was restored, but copies of objects are left below {place}: {error}"))
         };
-        let listed = self.new.list("").await.map_err(left)?;
-        let keys: Vec<String> = listed.into_iter().map(|(key, _)| key).collect();
-        for keys in keys.chunks(DELETE_ALL_MAX) {
-            self.new.delete_all(keys).await.map_err(left)?;
-        }
-        Ok(())
+        let mut deletion = Deletion::new(&*self.new, operator);
+        let take = async |page: Vec<(String, u64)>| deletion.add(page.into_iter().map(|(key, _)| key)).await;
+        pages::each((new, &*self.new), "", take).await.map_err(left)?;
+        deletion.finish().await.map(drop).map_err(left)
     }
 }

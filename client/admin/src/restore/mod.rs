@@ -12,7 +12,7 @@ use crate::import::sources;
 use crate::objects::sharing;
 use crate::storage::BucketOptions;
 use crate::time::{self, now};
-use crate::{Operator, upkeep};
+use crate::{Operator, upkeep, waiting};
 use holdfast_blocks::codec::formats::DATA_KEY;
 use holdfast_blocks::codec::key;
 use holdfast_common::error::ClientError;
@@ -175,7 +175,7 @@ async fn report(
     let there = meta.volume(name).await?;
     sources::lacking(&there).for_each(|note| operator.remark(&note));
     upkeep.volume = there.settings.unwrap_or_default().id;
-    let problems = upkeep.check().await?.count;
+    let problems = waiting::check(&upkeep, operator).await?.count;
     let files = there.used_inodes;
     operator.tell(&format!("volume \"{name}\" is back as it was at {state}, with {files} files and directories"));
     if problems > 0 {

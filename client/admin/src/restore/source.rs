@@ -1,7 +1,7 @@
 //! Fills a volume from the backup that was chosen, and takes back what a failure leaves.
 
 use super::copies::Copies;
-use super::steps::{Needs, Steps};
+use super::steps::{Needs, Slices, Steps};
 use crate::Operator;
 use crate::backup::store::{Backup, Backups};
 use crate::storage::prove;
@@ -39,12 +39,12 @@ impl Source<'_> {
     pub async fn restore(&self) -> Result<(), ClientError> {
         prove(&self.settings, self.operator).await?;
         let name = self.settings.name.clone();
-        let filled = self.fill(&self.settings).await;
+        let filled = self.fill(&self.settings, None).await;
         if filled.is_err() {
             self.upkeep.remove_volume(&name, &Bytes::new()).await?;
         }
         let is_atomic = Feature::RestoreKeepsBackups.is_at(self.level);
-        filled?.0.finish(self.next_session, is_atomic, true).await?;
+        filled?.finish(self.next_session, is_atomic, true).await?;
         if is_atomic {
             return Ok(());
         }
@@ -80,35 +80,36 @@ impl Source<'_> {
             Ok(steps) => steps.finish(self.next_session, false, !self.shares_streams).await.and(released),
             Err(error) => {
                 self.upkeep.remove_volume(name, &Bytes::new()).await?;
-                copies.delete().await?;
+                copies.delete(&new, self.operator).await?;
                 Err(error)
             }
         }
     }
 
     async fn fill_and_copy(&self, new: &pb::VolumeSettings, copies: &Copies) -> Result<Steps<'_>, ClientError> {
-        let (steps, needs) = self.fill(new).await?;
-        copies.make(&needs.slices()?, self.incomplete, self.operator).await?;
+        let mut slices = Slices::default();
+        let steps = self.fill(new, Some(&mut slices)).await?;
+        copies.make(slices, self.incomplete, self.operator).await?;
         Ok(steps)
     }
 
-    /// All steps except for the last one, which makes the volume visible.
-    async fn fill(&self, new: &pb::VolumeSettings) -> Result<(Steps<'_>, Needs), ClientError> {
+    /// All steps except for the last one, which makes the volume visible. `slices`: as in `Needs::end`.
+    async fn fill(&self, new: &pb::VolumeSettings, slices: Option<&mut Slices>) -> Result<Steps<'_>, ClientError> {
         self.upkeep.remove_volume(&new.name, &Bytes::new()).await?;
         let changes = self.backups.changes(&self.backup, |changed| self.at.is_none_or(|at| changed <= at)).await?;
         let mut needs = Needs::of(&self.settings, self.operator).await?;
         let mut steps = Steps::new(&self.upkeep, new, self.level);
         steps.send_all(&self.backups, &self.backup, changes, &mut needs, self.operator).await?;
-        match needs.missing() {
+        match Some(needs.end(slices, self.operator).await?).filter(|found| found.incomplete > 0) {
             Some(missing) if !self.incomplete => Err(ClientError::Failed(format!(
                 "nothing was restored: {missing}. Objects are kept only for backups of the last days: choose a later \
                  time (--at), or restore what is there (--incomplete)"
             ))),
             Some(missing) => {
-                self.operator.tell(&format!("{missing}; `holdfast fsck {}` will name them all", new.name));
-                Ok((steps, needs))
+                self.operator.tell(&format!("{missing}; `holdfast fsck {}` will name them", new.name));
+                Ok(steps)
             }
-            None => Ok((steps, needs)),
+            None => Ok(steps),
         }
     }
 }

@@ -1,18 +1,19 @@
 //! Sends the state in a backup to the cluster, in steps. Nobody sees the volume before the last one. The leader says
 //! which objects the state needs, because only nodes can read its records.
 
-use crate::backup::changes::Changes;
+use crate::backup::replay::Replay;
 use crate::backup::store::{Backup, Backups};
-use crate::objects::listing::{Listing, bucket_of};
-use crate::objects::search::Search;
+use crate::objects::listing::{Listing, bucket_of, list};
+use crate::objects::search::{Found, Search};
+use crate::spill::Spill;
 use crate::{Operator, import};
 use holdfast_blocks::codec::{formats, key};
 use holdfast_common::error::ClientError;
-use holdfast_meta::upkeep::Upkeep;
+use holdfast_meta::upkeep::{Kept, Upkeep};
 use holdfast_proto::pb;
 use holdfast_proto::version::Feature;
 use holdfast_rules::apply::lasting;
-use std::collections::BTreeSet;
+use std::collections::VecDeque;
 
 /// Maximum size of one step. The size of a request is limited, and a large step would block the state machine.
 const STEP_BYTES: usize = 256 << 10;
@@ -21,8 +22,6 @@ const STEP_PAIRS: usize = 2048;
 /// What the files of a state need from the bucket.
 pub struct Needs {
     search: Search,
-    /// Id and length.
-    slices: BTreeSet<(u64, u32)>,
     /// Whether each step was answered by a node that names the objects.
     is_known: bool,
 }
@@ -33,41 +32,37 @@ impl Needs {
     /// # Errors
     /// The store cannot list them.
     pub async fn of(settings: &pb::VolumeSettings, operator: &dyn Operator) -> Result<Needs, ClientError> {
-        let bucket = bucket_of(settings)?;
-        let waiting = operator.stage("listing objects", None);
-        let listed = bucket.list().await?;
-        drop(waiting);
-        let search = Search::new(Listing::new(listed), settings.block_size);
-        Ok(Needs { search, slices: BTreeSet::new(), is_known: true })
+        let blocks = list((settings, &bucket_of(settings)?), operator, |_| ()).await?;
+        Ok(Needs { search: Search::new(Listing::new(blocks)?, settings.block_size), is_known: true })
     }
 
-    fn take(&mut self, reply: &pb::RestoreVolumeReply) {
+    fn take(&mut self, reply: &pb::RestoreVolumeReply) -> Result<(), ClientError> {
         self.is_known &= reply.has_pieces;
-        for piece in &reply.pieces {
-            self.search.look(piece);
-            self.slices.extend(piece.slice.as_ref().map(|slice| (slice.slice_id, slice.slice_len)));
-        }
+        reply.pieces.iter().try_for_each(|piece| self.search.add(piece))
     }
 
-    /// Says which files lack objects, if any do.
-    pub fn missing(&self) -> Option<String> {
-        let found = &self.search.found;
-        (found.incomplete > 0).then(|| found.to_string())
-    }
-
-    /// The slices whose objects are needed: id and length.
+    /// Finds the files that lack objects. `slices` gets id and length of all slices whose objects are needed.
     ///
     /// # Errors
-    /// A node did not name them.
-    pub fn slices(self) -> Result<BTreeSet<(u64, u32)>, ClientError> {
+    /// The sort fails, or the slices are wanted and a node did not name them.
+    pub async fn end(self, mut slices: Option<&mut Slices>, operator: &dyn Operator) -> Result<Found, ClientError> {
         let old = "a metadata node has an older version, and cannot say which objects to copy: upgrade all nodes first";
-        if self.is_known { Ok(self.slices) } else { Err(ClientError::Failed(old.to_owned())) }
+        if slices.is_some() && !self.is_known {
+            return Err(ClientError::Failed(old.to_owned()));
+        }
+        self.search.end(operator, |slice| slices.as_mut().map_or(Ok(()), |slices| slices.push(slice))).await
     }
 }
 
+/// Id and length.
+pub type Slices = Spill<[u64; 2]>;
+
 pub struct Steps<'a> {
     upkeep: &'a Upkeep,
+    kept: Kept,
     op: pb::RestoreVolumeOp,
+    /// Size of the pairs in `op`.
+    bytes: usize,
     /// The newest session that has written a piece of the state.
     last_session: u64,
     /// The cluster's feature level.
@@ -77,7 +72,8 @@ pub struct Steps<'a> {
 impl Steps<'_> {
     pub fn new<'a>(upkeep: &'a Upkeep, settings: &pb::VolumeSettings, level: u32) -> Steps<'a> {
         let settings = Some(Box::new(settings.clone()));
-        Steps { upkeep, op: pb::RestoreVolumeOp { settings, ..Default::default() }, last_session: 0, level }
+        let op = pb::RestoreVolumeOp { settings, ..Default::default() };
+        Steps { upkeep, kept: Kept::default(), op, bytes: 0, last_session: 0, level }
     }
 
     /// Sends the backup with its changes.
@@ -88,34 +84,29 @@ impl Steps<'_> {
         &mut self,
         backups: &Backups,
         backup: &Backup,
-        mut changes: Changes,
+        mut changes: Replay,
         needs: &mut Needs,
         operator: &dyn Operator,
     ) -> Result<(), ClientError> {
         let progress = operator.stage("restoring", Some(backup.parts.len() as u64));
         for part in &backup.parts {
-            let pairs = changes.bring_up_to_date(backups.part(backup, part).await?);
-            self.send(pairs, needs).await?;
+            let mut old = VecDeque::from(backups.part(backup, part).await?);
+            while !old.is_empty() {
+                self.add(changes.step(&mut old)?, needs).await?;
+            }
             progress.advance(1);
         }
-        self.send(changes.rest(), needs).await?;
-        drop(progress);
-        Ok(())
+        while !changes.is_done() {
+            self.add(changes.step(&mut VecDeque::new())?, needs).await?;
+        }
+        needs.take(&self.step().await?)
     }
 
-    async fn send(&mut self, pairs: Vec<pb::StatePair>, needs: &mut Needs) -> Result<(), ClientError> {
-        self.last_session = self.last_session.max(lasting::last_session(&pairs));
-        let mut bytes = 0;
-        for pair in pairs {
-            bytes += pair.key.len() + pair.value.len();
-            self.op.pairs.push(pair);
-            if bytes >= STEP_BYTES || self.op.pairs.len() >= STEP_PAIRS {
-                bytes = 0;
-                needs.take(&self.step().await?);
-            }
-        }
-        needs.take(&self.step().await?);
-        Ok(())
+    async fn add(&mut self, pair: Option<pb::StatePair>, needs: &mut Needs) -> Result<(), ClientError> {
+        self.bytes += pair.as_ref().map_or(0, |pair| pair.key.len() + pair.value.len());
+        self.op.pairs.extend(pair);
+        let is_full = self.bytes >= STEP_BYTES || self.op.pairs.len() >= STEP_PAIRS;
+        if is_full { needs.take(&self.step().await?) } else { Ok(()) }
     }
 
     /// Makes the volume visible. Its sessions get numbers from `next_session` on. `has_backups`: the cluster keeps all
@@ -138,8 +129,10 @@ impl Steps<'_> {
             Feature::Imports.is_at(self.level).then_some(()).ok_or_else(import::needs_level)?;
             formats::guard_imports(self.op.settings.get_or_insert_default().storage.get_or_insert_default());
         }
-        let reply = self.upkeep.restore_volume(self.op.clone()).await?;
+        self.last_session = self.last_session.max(lasting::last_session(&self.op.pairs));
+        let reply = self.upkeep.restore_step(&mut self.kept, &self.op).await?;
         self.op.pairs.clear();
+        self.bytes = 0;
         self.op.step += 1;
         Ok(reply)
     }

@@ -3,7 +3,7 @@
 
 use crate::Operator;
 use crate::inspection::Inspection;
-use crate::objects::listing::{Listing, bucket_of};
+use crate::objects::listing::{Listing, bucket_of, list};
 use crate::objects::search::{Found, Search};
 use crate::objects::sharing;
 use holdfast_blocks::codec::formats;
@@ -57,17 +57,10 @@ pub async fn check(
 
 async fn look(volume: &Inspection<'_>, settings: &pb::VolumeSettings) -> Result<Found, ClientError> {
     sharing::refuse(&volume.meta, settings, "choose another bucket").await?;
-    let waiting = volume.operator.stage("looking for the objects", None);
-    let listing = Listing::new(bucket_of(settings)?.list().await?);
-    let mut search = Search::new(listing, volume.block_bytes);
-    volume
-        .each_page(async |page| {
-            page.iter().for_each(|piece| search.look(piece));
-            Ok(())
-        })
-        .await?;
-    drop(waiting);
-    Ok(search.found)
+    let blocks = list((settings, &bucket_of(settings)?), volume.operator, |_| ()).await?;
+    let mut search = Search::new(Listing::new(blocks)?, volume.block_bytes);
+    volume.each_page(async |page| page.iter().try_for_each(|piece| search.add(piece))).await?;
+    search.end(volume.operator, |_| Ok(())).await
 }
 
 /// Below feature level 1, nodes would keep the old place, and give it the credentials of the new one.

@@ -8,7 +8,7 @@ use holdfast_fuse::control;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, Metadata, OpenOptions};
 use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 const EXAMPLES: &str = "\
 SIZE is the length of the files, and USED what they take, without their holes. A file with several names counts once.
+This looks at every file. For the totals of a whole volume or of a quota, `df` and `df -i` answer at once.
 
 Examples:
   holdfast summary /mnt/data
@@ -28,6 +29,8 @@ Examples:
 Exit codes: 0 done; 1 failed; 2 wrong usage.";
 
 const BLOCK_BYTES: u64 = 512;
+/// Subdirectories that are gathered before they are looked into.
+const DIRS_MAX: usize = 1024;
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -106,8 +109,8 @@ struct Search<'a> {
     device: u64,
     entries: usize,
     counts_sources: bool,
-    /// Files with several names that were counted.
-    seen: Mutex<HashSet<u64>>,
+    /// Files with several names that were counted, and how many of the names have not come yet.
+    seen: Mutex<HashMap<u64, u64>>,
     /// Threads that may still be started.
     threads: AtomicUsize,
     progress: &'a ProgressBar,
@@ -171,8 +174,7 @@ impl Search<'_> {
         let mut total =
             Part { path: path.to_owned(), imported: self.counts_sources.then(BTreeMap::new), ..Part::default() };
         if !metadata.is_dir() {
-            let is_first = metadata.nlink() < 2
-                || self.seen.lock().unwrap_or_else(std::sync::PoisonError::into_inner).insert(metadata.ino());
+            let is_first = self.is_first_name(metadata);
             total.files = 1;
             if is_first {
                 (total.bytes, total.used) = (metadata.len(), metadata.blocks() * BLOCK_BYTES);
@@ -187,7 +189,7 @@ impl Search<'_> {
         if metadata.dev() != self.device {
             return Ok(total);
         }
-        self.progress.set_message(path.display().to_string());
+        self.progress.set_message(format!("{} counted, at {}", self.progress.position(), path.display()));
         let below = depth.saturating_sub(1);
         let (mut dirs, mut parts) = (Vec::new(), Vec::new());
         // Somebody may remove the directory or an entry meanwhile.
@@ -195,25 +197,39 @@ impl Search<'_> {
             Err(error) if is_passed_over(&error) => return Ok(total),
             entries => entries.map_err(|error| failed(path, &error))?,
         };
+        let mut add = |part: Part| {
+            total.add(&part);
+            self.keep(&mut parts, part, depth);
+        };
         for entry in entries.take_while(|entry| !entry.as_ref().is_err_and(is_passed_over)) {
             let entry = entry.map_err(|error| failed(path, &error))?;
             let Ok(metadata) = entry.metadata() else { continue };
+            self.progress.inc(1);
             if metadata.is_dir() {
                 dirs.push((entry.path(), metadata));
             } else {
-                let file = self.look(&entry.path(), &metadata, 0)?;
-                total.add(&file);
-                self.keep(&mut parts, file, depth);
+                add(self.look(&entry.path(), &metadata, 0)?);
+            }
+            if dirs.len() == DIRS_MAX {
+                self.look_into(std::mem::take(&mut dirs), below)?.into_iter().for_each(&mut add);
             }
         }
-        for dir in self.look_into(dirs, below)? {
-            total.add(&dir);
-            self.keep(&mut parts, dir, depth);
-        }
+        self.look_into(dirs, below)?.into_iter().for_each(add);
         parts.sort_by_key(|part| Reverse(part.bytes));
         parts.truncate(self.entries);
         total.parts = parts;
         Ok(total)
+    }
+
+    /// A file is forgotten with its last name.
+    fn is_first_name(&self, file: &Metadata) -> bool {
+        if file.nlink() < 2 {
+            return true;
+        }
+        let mut seen = self.seen.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let left = seen.remove(&file.ino());
+        seen.extend(Some((file.ino(), left.unwrap_or(file.nlink()) - 1)).filter(|(_, left)| *left > 0));
+        left.is_none()
     }
 
     /// Remembers an entry if it may be shown.

@@ -1,8 +1,9 @@
 //! `holdfast destroy`: deletes a volume and the objects that it owns, or the volume alone.
 
+use crate::cli::stop::Stop;
 use crate::cli::terminal::Terminal;
 use crate::cli::{ClusterFlags, block_on, print_line};
-use holdfast_admin::destroy::{Destroyed, Destruction};
+use holdfast_admin::destroy::{Destroyed, Destruction, delete_remains};
 use holdfast_common::error::ClientError;
 use std::io::{BufRead, IsTerminal, Write};
 use std::process::ExitCode;
@@ -19,6 +20,7 @@ Examples:
   holdfast destroy photos                       # asks for the name again
   holdfast destroy photos --confirm photos      # for scripts
   holdfast destroy myjfs --keep-objects         # after a trial, to go on with JuiceFS
+  holdfast destroy photos --remains             # after a destroy, load or restore was interrupted
 
 Exit codes: 0 deleted, 1 failed, 2 wrong usage.";
 
@@ -36,6 +38,9 @@ pub struct Args {
     /// Keep all objects in the bucket
     #[arg(long)]
     keep_objects: bool,
+    /// Delete only the metadata that an interrupted destroy, load or restore has left. None of them may still run
+    #[arg(long, conflicts_with_all = ["uuid", "confirm", "keep_objects"])]
+    remains: bool,
 }
 
 /// # Errors
@@ -43,10 +48,15 @@ pub struct Args {
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let (url, config) = args.cluster.load()?;
     let name = url.volume()?;
+    if args.remains {
+        block_on(delete_remains(config, name, &Terminal))?;
+        print_line(&format!("the cluster has no remains of an unfinished volume \"{name}\""));
+        return Ok(ExitCode::SUCCESS);
+    }
     let Destroyed { url, prefix, deleted, kept } = block_on(async {
         let destruction = Destruction::plan(config, name, args.uuid.as_deref(), args.keep_objects).await?;
         check_name(name, destruction.files, args)?;
-        destruction.run(&Terminal).await
+        destruction.run(&Terminal, interruption()).await
     })?;
     match deleted {
         None => print_line(&format!("volume \"{name}\" is gone; its objects stay in {url} below {prefix}")),
@@ -56,6 +66,14 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         print_line(&format!("{kept} objects stay in {url} below {prefix}: other files may need them"));
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Waits for a signal. Until this is first polled, signals end the process.
+async fn interruption() -> ClientError {
+    match Stop::listen() {
+        Ok(mut stop) => ClientError::Failed(stop.told().await.to_owned()),
+        Err(error) => error,
+    }
 }
 
 fn check_name(name: &str, files: u64, args: &Args) -> Result<(), ClientError> {

@@ -3,7 +3,7 @@
 
 use crate::cli::terminal::Terminal;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line, size};
-use holdfast_admin::check::blocks::{Damage, Looked};
+use holdfast_admin::check::blocks::{Damage, Looked, Untold};
 use holdfast_admin::check::fsck::{Options, Report, examine};
 use holdfast_admin::inspection::Inspection;
 use holdfast_common::error::ClientError;
@@ -15,8 +15,8 @@ use std::process::ExitCode;
 const EXAMPLES: &str = "\
 Checks the metadata of the leader (names, link counts, usage, slices, references, orphans, sessions, locks), and that
 every object of every file exists. --deep also reads all objects and compares their checksums: this transfers all data
-of the volume once. Clients may write meanwhile, even during a repair. The check needs memory for all objects here, and
-for all inodes on the leader: run it at a quiet hour. The source of each imported file is asked for its version.
+of the volume once. Clients may write meanwhile, even during a repair. The source of each imported file is asked for its
+version. A large volume is sorted in $TMPDIR, or else in /var/tmp. Ctrl-C ends the check on the leader too.
 
 Without --repair, nothing is changed, and each problem says what --repair would do. If a repair would be a guess, you
 get advice instead. A repair never deletes possible data: a lost inode is rebuilt from what is left of it, and a file
@@ -92,6 +92,10 @@ fn lines(report: &Report, repair: bool) -> Vec<String> {
         lines.extend(shown(report, damage).into_iter().map(|shown| format!("  {shown}")));
         lines.push(format!("  left to you: {}", damage.remedy.unwrap_or(REMEDY)));
     }
+    if let Untold { objects, ranges: ranges @ 1.. } = report.untold {
+        lines
+            .push(format!("and {ranges} more ranges of files, in {objects} more objects: mend these, and check again"));
+    }
     lines
 }
 
@@ -111,6 +115,10 @@ fn shown(report: &Report, damage: &Damage) -> Vec<String> {
     shown
 }
 
+fn damaged_count(report: &Report) -> u64 {
+    report.damages.len() as u64 + report.untold.objects
+}
+
 /// The last line of the output. Err if a problem is left.
 fn verdict(report: &Report) -> Result<String, String> {
     let Looked { slices_count, objects_count, read_bytes } = report.looked;
@@ -120,7 +128,7 @@ fn verdict(report: &Report) -> Result<String, String> {
         0 => String::new(),
         count => format!("{count} repaired, "),
     };
-    match (report.left_count, report.damages.len()) {
+    match (report.left_count, damaged_count(report)) {
         (0, 0) => Ok(format!("{repaired}sound: {looked}")),
         (metadata, objects) => Err(format!(
             "{repaired}problems are left: {metadata} of metadata, {objects} objects missing or damaged ({looked})"
@@ -145,6 +153,7 @@ fn as_json(report: &Report) -> Value {
         "repaired": report.repaired.iter().map(finding).collect::<Vec<_>>(),
         "metadata_count": report.left_count,
         "metadata": report.left.iter().map(finding).collect::<Vec<_>>(),
+        "objects_count": damaged_count(report),
         "objects": report.damages.iter().map(damage).collect::<Vec<_>>(),
         "slices_checked": report.looked.slices_count,
         "objects_checked": report.looked.objects_count,

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
-Lists all objects of the volume and reads all its slices. Needs memory for all objects. Clients may write meanwhile.
-Without --delete and --adopt, nothing is changed. The output has these kinds of objects:
+Lists all objects of the volume and reads all its slices. A large volume is sorted in $TMPDIR, or else in /var/tmp.
+Clients may write meanwhile. Without --delete and --adopt, nothing is changed. The output has these kinds of objects:
 
   pending         of removed files; mounts delete them by themselves
   not committed   uploads in progress, or of a client that died less than a minute ago
@@ -83,7 +83,7 @@ fn text(report: &Report, delete: bool) -> String {
         lines.push(row("of others: kept until --adopt", report.of_others));
     }
     if !report.foreign.is_empty() {
-        lines.push(format!("{} names are not Holdfast's and stay:", report.foreign.len()));
+        lines.push(format!("{} names are not Holdfast's and stay:", report.foreign_count));
         lines.extend(report.foreign.iter().take(FOREIGN_SHOWN_MAX).map(|name| format!("  {name}")));
     }
     lines.push(match (report.leaked.objects, delete) {
@@ -104,6 +104,7 @@ fn as_json(report: &Report) -> Value {
         "of_others": tally(report.of_others),
         "leaked": tally(report.leaked),
         "deleted": tally(report.deleted),
+        "foreign_count": report.foreign_count,
         "foreign": report.foreign,
     })
 }

@@ -29,8 +29,8 @@ If JuiceFS has encrypted the volume, the new one is encrypted too, and its mount
 
 To undo this before anything was written, run `holdfast destroy myjfs --keep-objects`.
 
-The dump may be compressed with zstd or gzip, or come from standard input (-). Needs memory for the names of all objects,
-and for the whole dump if it is one of `juicefs dump --binary`.
+The dump may be compressed with zstd or gzip, or come from standard input (-). A large one is sorted in $TMPDIR, or
+else in /var/tmp. Only one of `juicefs dump --binary` needs memory for all its files.
 
 Exit codes: 0 the volume exists and is sound; 1 failed, or it has problems; 2 wrong usage.";
 

@@ -159,7 +159,7 @@ impl<'a> Converter<'a> {
     /// # Errors
     /// The command is ending.
     pub fn end(self) -> Result<(), ClientError> {
-        self.sink.records(self.pieces.shared())?;
+        self.pieces.shared(|record| self.sink.records([record]))?;
         let record = |(ino, limits)| Record::Quota(pb::Quota { ino, limits: Some(limits), ..Default::default() });
         self.sink.records(self.accounts.into_iter().map(record))?;
         self.notes.into_iter().try_for_each(|(note, count)| self.sink.note(format!("{note} ({count})")))
@@ -260,10 +260,10 @@ impl<'a> Converter<'a> {
             if !pieces::is_sound(&piece) {
                 return Err(wrong(format!("inode {ino} has a piece beyond the end of slice {id} or chunk {chunk}")));
             }
-            let done = self.pieces.add(ino, order, piece);
+            let done = self.pieces.add(ino, order, piece)?;
             self.sink.records(done)?;
         }
-        let done = self.pieces.flush();
+        let done = self.pieces.flush()?;
         self.sink.records(done)
     }
 
