@@ -94,7 +94,9 @@ impl Destruction {
             removed = upkeep.remove_volume_showing(name, &settings.uuid, show) => {
                 removed.map_err(|error| if is_gone.get() { remains("is gone", error) } else { error })?;
             }
-            error = &mut interruption => return Err(remains(if is_gone.get() { "is gone" } else { "may be gone" }, error)),
+            error = &mut interruption => {
+                return Err(remains(if is_gone.get() { "is gone" } else { "may be gone" }, error));
+            }
         }
         drop(progress);
         let Some(bucket) = bucket else { return Ok(Destroyed { url, prefix, deleted: None, kept: 0 }) };
