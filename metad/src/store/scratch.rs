@@ -64,6 +64,7 @@ impl Scratch for ScratchFile<'_> {
 mod tests {
     use super::*;
     use std::cell::Cell;
+    use std::os::unix::fs::FileExt;
 
     #[test]
     fn blocks_come_back_leave_no_file_and_never_fill_the_disk() {
@@ -75,8 +76,8 @@ mod tests {
         let places = blocks.each_ref().map(|block| scratch.put(block).expect("keeps"));
         assert_eq!(places.map(|place| scratch.get(place).expect("reads")), blocks);
         assert_eq!(fs::read_dir(dir.path()).expect("lists").count(), 0);
-        scratch.file().expect("is open").write_all_at(b"e", scratch.len.get() - 7).expect("damages");
-        scratch.file().expect("is open").write_all_at(b"x", scratch.len.get() - 8).expect("damages");
+        let file = scratch.file().expect("is open");
+        file.write_all_at(b"xe", file.metadata().expect("has a length").len() - 8).expect("damages");
         assert!(scratch.get(places[2]).is_err());
         is_roomy.set(false);
         assert!(scratch.put(b"more").is_err());
