@@ -6,9 +6,10 @@ import subprocess
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
-from systems import Holdfast, Store, run
+from systems import Holdfast, Store, run, wait_until
 from work import timed, tree_of_files
 
 ROUNDS = 100
@@ -18,6 +19,10 @@ LIFE_S = 1.1
 
 def serving(top: Path) -> int:
     return int(os.getxattr(top, "system.holdfast.daemon"))
+
+
+def has_ended(group: int) -> bool:
+    return subprocess.run(["pgrep", "-g", str(group), "-r", "D,R,S"], capture_output=True, check=False).returncode != 0
 
 
 def pause(top: Path, replace: Callable[[], object]) -> float:
@@ -72,4 +77,5 @@ def pauses(system: Holdfast, store: Store) -> dict[str, str]:
         for load in loads:
             os.killpg(load.pid, signal.SIGKILL)
             load.wait()
+            wait_until("the end of a load", partial(has_ended, load.pid))
     return {f"{name}: s, p50 / longest of {ROUNDS}": figures for name, figures in rows.items()}
