@@ -83,8 +83,8 @@ impl Standby {
 }
 
 impl Layers {
-    /// Sends the steps of writeback, and takes no new ones until `pause_writeback(false)`. The leader gives an owner only
-    /// two seconds, and the next process may come later. Steps that wait for a slow store stay in the notes.
+    /// Sends the steps of writeback, and takes no new ones until `pause_writeback(false)`. The leader gives an owner
+    /// only two seconds, and the next process may come later. Steps that wait for a slow store stay in the notes.
     pub async fn send_steps(&self) {
         self.meta.pause_writeback(true);
         // A loss is reported to those whom it concerns.

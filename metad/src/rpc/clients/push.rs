@@ -61,7 +61,7 @@ impl Hub {
         Hub { timeout, members, closings, orphans, asked_count, unsaved }
     }
 
-    /// Call it before the welcome of a stream is made. A later `close_all` then also ends that stream, when it attaches.
+    /// Call it before the welcome of a stream is made. After a later `close_all`, it ends when it attaches.
     pub fn greet(&self, outbox: &Outbox) {
         outbox.closings_before.store(self.closings.load(Ordering::SeqCst), Ordering::SeqCst);
     }
