@@ -26,10 +26,10 @@ def has_ended(group: int) -> bool:
 
 
 def pause(top: Path, replace: Callable[[], object]) -> float:
-    """The longest round of a program that reads a small file and changes a directory, until another process serves."""
+    """The longest round of a program that opens a file and changes a directory, until another process serves."""
 
     def one_round() -> None:
-        (top / "small").read_bytes()
+        (top / "empty").read_bytes()
         (top / "made").mkdir()
         (top / "made").rmdir()
 
@@ -48,7 +48,8 @@ def pause(top: Path, replace: Callable[[], object]) -> float:
 
 def pauses(system: Holdfast, store: Store) -> dict[str, str]:
     top = system.mount_point
-    (top / "small").write_text("small")
+    # Bytes would be packed into an object, and no new process could read them while the store is away.
+    (top / "empty").touch()
     loops = ["dd if=/dev/zero of=large bs=1M count=512 conv=fsync", f"tar xf {tree_of_files()[1]}; rm -rf tree"]
     # After a kill they get EIO, and begin again.
     loads = [
