@@ -108,11 +108,11 @@ run_build() {
   done
 }
 
-# The caches fill at first, and may keep a parcel. So the last third is compared with the time before it.
+# The caches fill at first. So the last third is compared with the time before it.
 does_not_grow() {
   awk '{for (i = 1; i <= 5; i++) at[NR, i] = $i} END {
     split("server KiB,server descriptors,keeper KiB,keeper descriptors,notes KiB", names, ",")
-    split("65536 16 512 0 65536", slack, " ")
+    split("65536 16 512 0 1024", slack, " ")
     for (i = 1; i <= 5; i++) {
       early = late = 0
       for (n = 1; n <= NR; n++) {
