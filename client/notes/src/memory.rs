@@ -28,6 +28,9 @@ const LOG_BYTES: usize = 256 << 20;
 pub(crate) const PARCEL_AT: u64 = (PAGE_BYTES + 2 * LOG_BYTES) as u64;
 /// A log is compacted when it has grown by its live entries, and by so much.
 const SLACK_BYTES: usize = 256 << 10;
+/// So much of each log keeps its pages. Steps of `--writeback` fill and empty it many times a second, and a new page
+/// costs more than all that is noted in it.
+const KEPT_BYTES: usize = 16 << 20;
 const SECOND_LOG: u64 = 1 << 63;
 /// The tip of notes that miss a change.
 const OVERFLOWN: u64 = u64::MAX;
@@ -142,8 +145,8 @@ impl Memory {
         }
         self.tip().store(other | len as u64, Ordering::Release);
         self.len_max = (2 * len + SLACK_BYTES).min(len.midpoint(LOG_BYTES));
-        if old_len > 2 * self.len_max {
-            for (start, kept) in [(from, 0), (to, len)] {
+        if old_len > KEPT_BYTES.max(2 * self.len_max) {
+            for (start, kept) in [(from, KEPT_BYTES), (to, len.max(KEPT_BYTES))] {
                 free(file, (start + kept) as u64..(start + LOG_BYTES) as u64);
             }
         }
