@@ -104,7 +104,7 @@ impl MetaClient {
     ) -> Result<pb::OpenSessionReply, ClientError> {
         let opener = Opener { volume: volume.to_owned(), host: host.to_owned(), mountpoint: mountpoint.to_owned() };
         let (op, key) = opener.open_op();
-        let answer = self.mutate_unbound(op).await?;
+        let answer = self.mutate_unbound(pb::OpenSessionOp { pid: self.link.config.pid, ..op }).await?;
         let session = answer.reply.session;
         if session == 0 || session > u64::from(u32::MAX) {
             return Err(ClientError::Protocol(format!("session number {session} is out of bounds")));

@@ -71,6 +71,8 @@ pub struct MetaConfig {
     pub only_reads: bool,
     /// For the next process of a mount.
     pub notes: Notes,
+    /// The process that the list of sessions shows.
+    pub pid: u32,
 }
 
 impl MetaConfig {
@@ -90,6 +92,7 @@ impl MetaConfig {
             read_from: ReadFrom::Leader,
             only_reads: false,
             notes: Notes::default(),
+            pid: std::process::id(),
         }
     }
 }

@@ -117,6 +117,7 @@ pub struct Core {
     /// The leader waits for a frame: it has recalled something, or a promise runs out.
     pub owes_frame: bool,
     notes: Notes,
+    pid: u32,
     ticked: Instant,
     slot_count: u32,
     suspicion: Duration,
@@ -145,6 +146,7 @@ impl Core {
             recalled_at: None,
             owes_frame: false,
             notes: config.notes.clone(),
+            pid: config.pid,
             ticked: Instant::now(),
             slot_count: config.slot_count,
             suspicion: config.suspicion,
@@ -624,6 +626,7 @@ impl Core {
     fn reopen(&mut self, now: Instant) {
         let Some(opener) = &self.session.owner else { return };
         let (op, key) = opener.open_op();
+        let op = pb::OpenSessionOp { pid: self.pid, ..op };
         self.session.next_key = key;
         let Some(id) = self.flights.next_id() else {
             self.session.state = State::Over(ClientError::SessionLost);

@@ -5,15 +5,7 @@ use super::slots::Slots;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_proto::{pb, session_key, version};
-use std::sync::OnceLock;
 use std::time::Instant;
-
-static PID: OnceLock<u32> = OnceLock::new();
-
-/// The list of sessions shows this process id for all sessions that this process opens, in place of its own.
-pub fn name_process(pid: u32) {
-    PID.get_or_init(|| pid);
-}
 
 /// Who opens sessions, and for which volume.
 #[derive(Clone, Debug)]
@@ -33,7 +25,7 @@ impl Opener {
             volume: self.volume.clone(),
             host: self.host.clone(),
             mountpoint: self.mountpoint.clone(),
-            pid: PID.get().copied().unwrap_or_else(std::process::id),
+            pid: std::process::id(),
             version: version::BUILD.to_owned(),
             // The node fills this in, from our certificate.
             identity: String::new(),

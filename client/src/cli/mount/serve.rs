@@ -18,7 +18,6 @@ use holdfast_fuse::keeper::held::{self, Held};
 use holdfast_fuse::mount::verdict::Watchers;
 use holdfast_fuse::mount::{self, Mounted, guard};
 use holdfast_meta::config::CALL_DEADLINE;
-use holdfast_meta::requests::session;
 use holdfast_notes::{Notes, kinds};
 use holdfast_proto::ROOT_INO;
 use holdfast_proto::crash_points::{Point, crash_point};
@@ -50,8 +49,6 @@ struct Server {
 /// The keeper reports the result. `fd`: the socket to it.
 pub fn run(line: Line, fd: RawFd) -> Result<ExitCode, ClientError> {
     let keeper = Keeper::connect(fd)?;
-    // The session outlives this process, and the cluster keeps the number that it gets first.
-    session::name_process(std::os::unix::process::parent_id());
     let done = serve(line, &keeper);
     keeper.say(Word::of(&done));
     Ok(done.map_or_else(|error| error.exit_code().into(), |()| ExitCode::SUCCESS))
@@ -166,6 +163,8 @@ impl Server {
             let mut setup = self.plan.setup()?;
             setup.meta.call_deadline = timeout.saturating_sub(began.elapsed()).min(CALL_DEADLINE);
             (setup.meta.notes, setup.meta_runtime) = (notes.clone(), Some(self.runtimes.meta.clone()));
+            // The session outlives this process, and the cluster keeps the number that it gets first.
+            setup.meta.pid = std::os::unix::process::parent_id();
             match open(setup).await {
                 Err(Error::Unavailable(why)) if began.elapsed() < timeout => {
                     self.keeper.say(Word::new(Kind::Waiting).with_text(why));
