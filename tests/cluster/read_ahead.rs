@@ -168,6 +168,18 @@ fn many_readers_stay_within_the_budget_and_the_option_turns_guessing_off() {
 }
 
 #[test]
+fn a_file_that_is_larger_than_the_cache_passes_it_without_evicting_others() {
+    let (meta, bytes) = with_file("ahead-passes", 40 * MIB);
+    let mount = Mount::start_with(&meta, &["-o", "cache-size=32MiB,read-ahead=8MiB"]);
+    fs::write(mount.path("hot"), &bytes[..2 * MIB]).expect("writes");
+    assert!(fs::read(mount.path("f")).expect("reads") == bytes);
+    assert_guessed(&mount, bytes.len(), 0);
+    let gets = counts(&mount).gets;
+    assert!(fs::read(mount.path("hot")).expect("reads") == bytes[..2 * MIB]);
+    assert_eq!(counts(&mount).gets, gets);
+}
+
+#[test]
 fn small_files_in_order_are_fetched_early_but_never_old_and_never_count_as_read() {
     let (meta, writer) = volume("ahead-walk", &[], &[]);
     write_small(&writer, 200);

@@ -29,7 +29,7 @@ impl<M: MetaApi> Data<M> {
         let inode = &file.inode;
         let (plan, size) = self.plan(inode, offset, u64::from(len)).await?;
         let Some(end) = plan.last().map(|piece| piece.range.end) else { return Ok(Vec::new()) };
-        let manner = self.read_ahead(file, offset..end, size);
+        let manner = self.read_ahead(file, &plan, offset..end, size);
         let attempt = self.imported_attempt(&plan);
         match self.gather(plan, manner).await {
             Err(ClientError::Object(_))

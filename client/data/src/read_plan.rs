@@ -52,6 +52,13 @@ impl Span {
         };
         Some((block, from..from + (self.range.end - self.range.start) as u32, manner))
     }
+
+    /// Its block, if all bytes of that lie in this range of the file.
+    pub fn block_within(&self, range: &Range<u64>) -> Option<BlockId> {
+        let Source::Block(block, from) = self.source else { return None };
+        let start = self.range.start.checked_sub(from.into())?;
+        (range.start <= start && start + u64::from(block.len) <= range.end).then_some(block.id)
+    }
 }
 
 /// A visible part of one slice, in the file.

@@ -1,12 +1,15 @@
-//! A cache of blocks in memory, with a fixed maximum size. The least recently used block goes first.
+//! A cache of blocks in memory, with a fixed maximum size. The least recently used block goes first, unless
+//! one was retired.
 
 use super::{BlockCache, BlockId};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 
 /// Memory of an entry, in addition to its block.
 const ENTRY_BYTES: u64 = 200;
+/// Retired blocks that stay: reads come out of order, and a second reader may be close behind.
+const RETIRED_MAX: usize = 8;
 
 pub struct MemCache {
     bytes_max: u64,
@@ -19,6 +22,7 @@ struct State {
     /// Use number -> block: the first is the least recently used.
     uses: BTreeMap<u64, BlockId>,
     use_next: u64,
+    retired: VecDeque<BlockId>,
     bytes: u64,
     lent_bytes: u64,
 }
@@ -81,6 +85,16 @@ impl BlockCache for MemCache {
         drop((state, old, out));
     }
 
+    fn retire(&self, id: BlockId) {
+        let mut state = self.state.lock();
+        if !state.retired.contains(&id) {
+            state.retired.push_back(id);
+        }
+        let oldest = if state.retired.len() > RETIRED_MAX { state.retired.pop_front() } else { None };
+        let removed = oldest.and_then(|oldest| state.remove(oldest));
+        drop((state, removed));
+    }
+
     fn lend(&self, bytes: u64) {
         let mut state = self.state.lock();
         state.lent_bytes = bytes;
@@ -119,6 +133,18 @@ mod tests {
         cache.lend(2000);
         let left: Vec<bool> = (0..4).map(|index| cache.get(id(index)).is_some()).collect();
         assert_eq!(left, [false, false, false, true]);
+    }
+
+    #[test]
+    fn retired_blocks_go_before_an_older_one_but_not_at_once() {
+        let cache = MemCache::new(20 * (1000 + ENTRY_BYTES));
+        cache.insert(id(0), block(1000));
+        for index in 1..100 {
+            cache.insert(id(index), block(1000));
+            (0..2).for_each(|_| cache.retire(id(index)));
+        }
+        let left: Vec<u32> = (0..100).filter(|index| cache.get(id(*index)).is_some()).collect();
+        assert_eq!(left, [0, 92, 93, 94, 95, 96, 97, 98, 99]);
     }
 
     #[test]

@@ -59,7 +59,7 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// Begins the guesses that follow from a read. Returns how the read itself fetches.
-    pub(crate) fn read_ahead(&self, file: &OpenFile, read: Range<u64>, size: u64) -> Manner {
+    pub(crate) fn read_ahead(&self, file: &OpenFile, plan: &[Span], read: Range<u64>, size: u64) -> Manner {
         // Most files are small, and leave nothing to guess.
         if read.start == 0 && read.end >= size {
             return Manner::Whole;
@@ -72,6 +72,7 @@ impl<M: MetaApi> Data<M> {
             planner.learn(outcome);
             planner.on_read(about, read.clone(), self.began.elapsed(), fetch_time.unwrap_or(FETCH_TIME))
         };
+        plan.iter().filter_map(|span| span.block_within(&advice.spent)).for_each(|id| self.blocks.cache.retire(id));
         for range in advice.guesses {
             let is_backward = range.end <= read.start;
             let known = self.plan_now(&file.inode.state.lock(), range.start, range.end - range.start);

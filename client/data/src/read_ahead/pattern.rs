@@ -28,6 +28,8 @@ const HOLE_BYTES_MAX: u64 = 24 << 20;
 /// A process that has left so many bytes of holes behind is ahead of the others. After `ALONE_BYTES`, there are none.
 const LEADS_BYTES: u64 = 56 << 20;
 const ALONE_BYTES: u64 = 8 * LEADS_BYTES;
+/// So many bytes may be read twice in one pass, as a header is by each process.
+const REPEATED_BYTES_MAX: u64 = 4 << 20;
 /// Up to this size, a file is fetched whole when a quarter of it was read in several places.
 const SMALL_BYTES: u64 = 64 << 20;
 
@@ -37,6 +39,8 @@ pub struct Terms {
     pub block_bytes: u64,
     /// The file's part of the budget, bytes.
     pub share: u64,
+    /// Memory for all blocks, bytes.
+    pub cache_bytes: u64,
     /// Bytes that are guessed for each byte of evidence.
     pub stake: u64,
     /// How long the store takes for a block.
@@ -50,6 +54,8 @@ pub struct Advice {
     pub manner: Manner,
     /// The most urgent one first.
     pub guesses: Vec<Range<u64>>,
+    /// Bytes around the read that the cache need not keep.
+    pub spent: Range<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -67,6 +73,10 @@ pub struct Pattern {
     recent: f64,
     pub read_at: Duration,
     is_trusted: bool,
+    /// Bytes of `read` that were read once more.
+    repeated: u64,
+    /// A second reader is behind the first, and does not share the kernel's pages with it.
+    has_follower: bool,
     /// It stays so when the processes that load a file drift apart, and leave gaps for a while.
     has_loader: bool,
     /// Its last read was followed by whole blocks, and was not the end.
@@ -85,7 +95,9 @@ impl Pattern {
     }
 
     pub fn on_read(&mut self, read: Range<u64>, now: Duration, terms: Terms) -> Advice {
-        self.note(&read, now, terms);
+        let solid = self.note(&read, now, terms);
+        // A second pass would evict the end of such a file before it gets there.
+        let spent = if self.size > terms.cache_bytes && !self.has_follower { solid } else { 0..0 };
         let run = self.runs.add(&read);
         let window = ((self.recent * WINDOW_FETCHES / SPEED_FETCHES) as u64).max(WINDOW_BYTES_MIN);
         let (manner, wanted) = if let Some(evidence) = self.loading(&run) {
@@ -99,7 +111,7 @@ impl Pattern {
             (if read.start == 0 { Manner::Whole } else { Manner::Sparing }, Vec::new())
         };
         self.is_streaming = manner == Manner::Whole && self.size > terms.block_bytes && self.read.bytes() < self.size;
-        Advice { manner, guesses: self.take_new(wanted) }
+        Advice { manner, guesses: self.take_new(wanted), spent }
     }
 
     /// A guess was not made after all, or was dropped with so many fetched bytes.
@@ -108,17 +120,25 @@ impl Pattern {
         self.wasted += wasted;
     }
 
-    fn note(&mut self, read: &Range<u64>, now: Duration, terms: Terms) {
+    /// Returns the range of read bytes that has this read.
+    fn note(&mut self, read: &Range<u64>, now: Duration, terms: Terms) -> Range<u64> {
         let len = read.end - read.start;
         let fetches = now.saturating_sub(self.read_at).as_secs_f64() / terms.fetch_time.as_secs_f64().max(1e-4);
         (self.recent, self.read_at) = (self.recent * (-fetches / SPEED_FETCHES).exp() + len as f64, now);
         // Bytes that are read again were not kept by the reader. So it may want the others again as well.
-        if self.read.bytes_in(read) == len || self.read.count().max(self.guessed.count()) >= RANGES_MAX {
-            (self.read, self.guessed) = Default::default();
+        self.repeated += if self.read.bytes_in(read) == len { len } else { 0 };
+        let is_again = self.repeated > (self.read.bytes() / 4).min(REPEATED_BYTES_MAX);
+        if self.repeated > REPEATED_BYTES_MAX {
+            self.has_follower = !self.is_loaded();
+        }
+        if is_again || self.read.count().max(self.guessed.count()) >= RANGES_MAX {
+            (self.read, self.guessed, self.repeated) = Default::default();
             (self.longest, self.wasted, self.runs.have_met, self.has_loader) = (0, 0, false, false);
         }
         self.guessed.remove(read);
-        self.longest = self.longest.max(self.read.insert(read.clone()));
+        let solid = self.read.insert(read.clone());
+        self.longest = self.longest.max(solid.end - solid.start);
+        solid
     }
 
     /// If the reader seems to want all of the file, in any order: how many bytes say so.

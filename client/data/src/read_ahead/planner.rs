@@ -59,7 +59,7 @@ impl Planner {
         let streams = self.count_streams(now).max(1);
         // The blocks that are being read come first.
         let share = budget_bytes.min(cache_bytes.saturating_sub(2 * streams * block_bytes)) / streams;
-        let terms = Terms { block_bytes, share, stake: self.stake(), fetch_time };
+        let terms = Terms { block_bytes, share, cache_bytes, stake: self.stake(), fetch_time };
         let pattern = self.pattern(file, now);
         let was_streaming = pattern.is_streaming;
         let mut advice = pattern.on_read(read, now, terms);

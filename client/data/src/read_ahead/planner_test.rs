@@ -26,18 +26,21 @@ struct Replay {
     guessed: u64,
     /// Most bytes that were fetched and not read.
     unread_max: u64,
+    /// As the last advice has it.
+    spent: Range<u64>,
 }
 
 impl Replay {
     fn new(size_mib: u64) -> Replay {
         let (planner, size, pause) = (Planner::new(BOUNDS), size_mib * MIB, Duration::from_millis(1));
         let (now, fetched) = Default::default();
-        Replay { planner, size, now, pause, fetched, misses: 0, read: 0, guessed: 0, unread_max: 0 }
+        Replay { planner, size, now, pause, fetched, misses: 0, read: 0, guessed: 0, unread_max: 0, spent: 0..0 }
     }
 
     fn read(&mut self, ino: u64, offset: u64, len: u64) -> Manner {
         let (file, read) = (File { ino, dir: 1, size: self.size, version: 1 }, offset..offset + len);
         let advice = self.planner.on_read(file, read.clone(), self.now, FETCH_TIME);
+        self.spent = advice.spent;
         let unit = if advice.manner == Manner::Whole { BLOCK } else { 64 << 10 };
         let fetched = self.fetched.entry(ino).or_default();
         if fetched.bytes_in(&read) < len {
@@ -134,6 +137,24 @@ fn a_process_that_runs_ahead_of_the_others_is_slowed_until_they_follow() {
     tensors().skip(21).take(28).for_each(|tensor| replay.forwards(1, middle(&tensor)..tensor.end));
     tensors().skip(49).for_each(|tensor| replay.forwards(1, tensor));
     replay.assert(2, 100);
+}
+
+#[test]
+fn a_file_that_is_larger_than_the_cache_is_spent_behind_its_reader_until_a_second_one_comes() {
+    let mut small = Replay::new(512);
+    small.forwards(1, 0..100);
+    assert!(small.spent.is_empty());
+    let mut replay = Replay::new(1024);
+    replay.forwards(1, 0..100);
+    // Each process of a loader reads the header.
+    replay.read(1, 0, 16 << 10);
+    replay.forwards(1, 100..101);
+    assert_eq!(replay.spent, 0..101 * MIB);
+    replay.forwards(1, 0..8);
+    replay.forwards(1, 101..1024);
+    assert!(replay.spent.is_empty());
+    replay.forwards(1, 200..300);
+    assert!(!replay.spent.is_empty(), "this is the next pass");
 }
 
 #[test]

@@ -25,13 +25,13 @@ impl Ranges {
         self.ends.range(..=range.end).rev().map(|(start, end)| *start..*end).take_while(move |near| near.end >= start)
     }
 
-    /// Returns the length of the range that has `range` now.
-    pub fn insert(&mut self, range: Range<u64>) -> u64 {
+    /// Returns the range that has `range` now.
+    pub fn insert(&mut self, range: Range<u64>) -> Range<u64> {
         let join = |all: Range<u64>, near: Range<u64>| all.start.min(near.start)..all.end.max(near.end);
         let joined = self.near(&range).fold(range.clone(), join);
         self.remove(&joined);
         self.add(joined.clone());
-        joined.end - joined.start
+        joined
     }
 
     pub fn remove(&mut self, range: &Range<u64>) {
