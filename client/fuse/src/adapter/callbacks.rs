@@ -49,6 +49,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     }
 
     fn before_read(&self) -> Option<Vec<u8>> {
+        self.solo.rest();
         self.gate.pass();
         self.repeats.next_passed_on()
     }
@@ -249,6 +250,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         owner: Option<LockOwner>,
         reply: ReplyData,
     ) {
+        self.solo.note_copy(size as usize);
         self.page_reads.note(self.ino(ino), owner);
         let (fh, keeps_atime) = (Fh(fh.0), Access::of_flags(flags.0).keeps_atime);
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.read(fh, offset, size, keeps_atime).await };
@@ -267,6 +269,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         _lock_owner: Option<fuser::LockOwner>,
         reply: ReplyWrite,
     ) {
+        self.solo.note_copy(data.len());
         let appends = Access::of_flags(open_flags.0).appends;
         let at = WriteAt { fh: Fh(fh.0), offset, appends, flags };
         self.take_write((req, self.ino(ino)), at, data, reply);

@@ -14,6 +14,7 @@ pub mod notify;
 mod permits;
 pub(crate) mod repeats;
 pub mod reply;
+pub(crate) mod solo;
 mod space;
 mod thread;
 pub mod view;
@@ -26,6 +27,7 @@ use self::gate::Gate;
 use self::names::KernelNames;
 use self::permits::Permits;
 use self::repeats::Repeats;
+use self::solo::Solo;
 use self::view::View;
 use bytes::Bytes;
 use fuser::{Errno, INodeNo, Request};
@@ -58,6 +60,7 @@ pub struct Adapter<M: MetaApi> {
     pub(super) sources: Permits,
     pub(super) repeats: Arc<Repeats>,
     pub(super) gate: Arc<Gate>,
+    solo: Solo,
     /// Fires when the kernel has ended the connection.
     pub(super) ended: Mutex<Option<oneshot::Sender<()>>>,
 }
@@ -83,6 +86,7 @@ impl<M: MetaApi> Adapter<M> {
             sources: permits(true),
             repeats: Arc::new(Repeats::new(vfs.notes.clone())),
             gate: Arc::default(),
+            solo: Solo::default(),
             vfs,
             runtimes,
             view,
@@ -112,7 +116,7 @@ impl<M: MetaApi> Adapter<M> {
         R: Refuse,
         F: Future<Output = Result<T, ClientError>> + Send + 'static,
     {
-        let call = Call::begin(asked);
+        let call = self.begin(asked);
         // An operation's future has up to several KiB. Each layer around it would copy them.
         let (work, view) = (Box::pin(work(self.vfs.clone())).instrument(call.span.clone()), self.view);
         self.repeats.drive((&self.runtimes, needs), (asked.0, asked.1), async move {
@@ -136,7 +140,7 @@ impl<M: MetaApi> Adapter<M> {
         R: Refuse,
         F: Future<Output = (Result<(), ClientError>, R)> + Send + 'static,
     {
-        let call = Call::begin(asked);
+        let call = self.begin(asked);
         let work = Box::pin(work(self.vfs.clone())).instrument(call.span.clone());
         self.repeats.drive((&self.runtimes, Needs::Names), (asked.0, asked.1), async move {
             match work.await {
@@ -147,6 +151,11 @@ impl<M: MetaApi> Adapter<M> {
                 (Err(error), reply) => refuse(&call, reply, &error),
             }
         });
+    }
+
+    fn begin(&self, asked: Asked<'_>) -> Call {
+        self.solo.note(asked.0.pid());
+        Call::begin(asked)
     }
 
     pub(super) fn caller(&self, req: &Request) -> Caller {

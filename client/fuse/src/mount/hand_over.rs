@@ -1,10 +1,11 @@
 //! The connection to the kernel from one process of a mount to the next.
 
-use super::{MountConfig, Mounted, THREAD_COUNT, adapter, fuser_config, serve};
+use super::{MountConfig, Mounted, adapter, fuser_config, serve};
 use crate::adapter::Adapter;
 use crate::adapter::drive::Runtimes;
 use crate::adapter::gate::Gate;
 use crate::adapter::repeats::Repeats;
+use crate::adapter::solo::READERS_COUNT;
 use fuser::{Handshake, InitFlags, Session, Version};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -39,7 +40,7 @@ impl Threads {
     /// A thread has not stopped in time. All go on.
     pub fn stop(&self) -> Result<Stopped, ClientError> {
         let busy = || ClientError::Failed(format!("its threads have not stopped within {} s", STOP_DEADLINE.as_secs()));
-        self.gate.close(THREAD_COUNT, &self.runtimes, Instant::now() + STOP_DEADLINE).ok_or_else(busy)
+        self.gate.close(READERS_COUNT, &self.runtimes, Instant::now() + STOP_DEADLINE).ok_or_else(busy)
     }
 
     /// Leaves the requests that the kernel cannot send again to the next process.

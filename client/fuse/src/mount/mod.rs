@@ -19,6 +19,7 @@ use crate::adapter::capabilities::REQUEST_BYTES_MAX;
 use crate::adapter::drive::Runtimes;
 use crate::adapter::notify::KernelNotifier;
 use crate::adapter::reply::InoMap;
+use crate::adapter::solo::READERS_COUNT;
 use crate::adapter::view::{CacheTtl, View};
 use fuser::{BackgroundSession, Config, InitFlags, MountOption, Session, SessionACL};
 use holdfast_common::error::ClientError;
@@ -37,8 +38,6 @@ use tokio::sync::oneshot;
 pub const SUBTYPE: &str = "holdfast";
 /// mount(8) calls the program by this name.
 pub const HELPER: &str = "mount.holdfast";
-/// Threads that read requests. More than cores, so that a lookup does not wait while others copy large writes.
-const THREAD_COUNT: usize = 4;
 
 /// How to mount.
 #[derive(Clone, Debug)]
@@ -150,7 +149,7 @@ fn fuser_config(config: &MountConfig) -> Config {
     let mut fuser = Config::default();
     fuser.mount_options = options;
     fuser.acl = if root || config.options.allow_other { SessionACL::All } else { SessionACL::Owner };
-    fuser.n_threads = Some(THREAD_COUNT);
+    fuser.n_threads = Some(READERS_COUNT);
     fuser
 }
 
