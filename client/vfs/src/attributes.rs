@@ -23,6 +23,17 @@ impl<M: MetaApi> Vfs<M> {
         }
     }
 
+    /// The same for the answer to a change. Times that wait for data go on waiting: the kernel asks again for a stat.
+    pub(crate) async fn attr_after_change(&self, caller: &Caller, ino: u64) -> Result<pb::Attr, ClientError> {
+        if self.data.has_times(ino) {
+            let answer = self.meta.query(&caller.creds(), pb::GetattrQuery { ino }).await?;
+            if let Some(attr) = self.received(attr_of(answer.reply)?, true) {
+                return Ok(attr);
+            }
+        }
+        self.fresh_attr(caller, ino).await
+    }
+
     /// Attributes that came with another answer. Asks again only if they are stale.
     pub(crate) async fn checked_attr(&self, caller: &Caller, attr: pb::Attr) -> Result<pb::Attr, ClientError> {
         let ino = attr.ino;

@@ -332,6 +332,30 @@ async fn that_is_so_on_a_cluster_with_slow_disks_too() {
 }
 
 #[tokio::test]
+async fn the_data_times_owner_and_mode_that_tar_gives_a_file_take_one_round() {
+    let meta = FakeMeta::new(|call| match call {
+        Call::Ask(WireAsk::Statfs(_)) => refuse(FsErrno::Stale),
+        Call::Ask(_) => say_attr(file_attr(7, 0, 1)),
+        _ => say_attr(file_attr(7, 4, 2)),
+    });
+    let vfs = vfs(&meta, VfsConfig { leases: true, ..VfsConfig::default() });
+    let fh = vfs.open(Caller::ROOT, 7, Access::of_flags(libc::O_WRONLY)).await.expect("opens").fh;
+    vfs.write(fh, (0, false), Bytes::from_static(b"data"), None).await.expect("writes");
+    let past = pb::TimeSpec { sec: 5, nsec: 6 };
+    let commits = async |set: SetattrRequest| {
+        vfs.inodes.stamped(7, Instant::now() + Duration::from_secs(60));
+        let shown = vfs.setattr(Caller::ROOT, 7, set).await.expect("sets");
+        let count = meta.take_calls().iter().filter(|call| matches!(call, Call::Op(_))).count();
+        assert!(shown.size == 4 && (count > 0 || shown.mtime == Some(past)), "{shown:?}");
+        count
+    };
+    let mtime = Some(pb::SetTime { now: false, time: Some(past) });
+    assert_eq!(commits(SetattrRequest { mtime, ..Default::default() }).await, 0);
+    assert_eq!(commits(SetattrRequest { uid: Some(0), gid: Some(0), ..Default::default() }).await, 0);
+    assert_eq!(commits(SetattrRequest { mode: Some(0o604), ..Default::default() }).await, 3);
+}
+
+#[tokio::test]
 async fn times_that_were_refused_in_the_background_are_told_at_the_close() {
     let meta = FakeMeta::new(|call| match call {
         Call::Op(WireOp::Setattr(_)) => refuse(FsErrno::Perm),

@@ -147,7 +147,7 @@ impl<M: MetaApi> Vfs<M> {
         if !may_be_idle || !self.inodes.is_just_stamped(ino, Instant::now()) {
             return None;
         }
-        let attr = self.fresh_attr(caller, ino).await.ok()?;
+        let attr = self.attr_after_change(caller, ino).await.ok()?;
         (set.is_idle(&attr) && self.inodes.is_just_stamped(ino, Instant::now())).then_some(attr)
     }
 }
