@@ -3,7 +3,7 @@
 
 use crate::inodes::NewPages;
 use crate::orphans::Use;
-use crate::{Access, Fh, FileHandle, Opened, Vfs, attr_of, pushes};
+use crate::{Access, Fh, FileHandle, Opened, Vfs, attr_of};
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_notes::{Found, Note, kinds, request};
@@ -59,6 +59,7 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EIO, once.
     pub(crate) fn take_unsynced(&self, ino: u64) -> Result<(), ClientError> {
+        self.hear_losses();
         if !self.unsynced.lock().remove(&ino) {
             return Ok(());
         }
@@ -167,7 +168,7 @@ impl<M: MetaApi> Vfs<M> {
     /// Begins the work that the earlier process has left. Call it when the parcel is gone and the kernel's cache is
     /// set, before the first request.
     pub fn go_on(self: &Arc<Self>, Resumed { stale, lost, closed, delegated }: Resumed) {
-        pushes::lost(self, &lost);
+        self.lost(&lost);
         self.kernel().inspect(|kernel| stale.iter().for_each(|ino| kernel.drop_inode(*ino)));
         self.data.save_inherited();
         delegated.into_iter().for_each(|ino| self.begin_to_return_locks(ino));

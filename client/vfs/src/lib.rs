@@ -17,6 +17,7 @@ mod interrupt;
 #[cfg(test)]
 mod lock_test;
 pub mod locks;
+mod losses;
 mod neighbours;
 pub mod ops;
 pub mod orphans;
@@ -120,6 +121,7 @@ pub struct Vfs<M: MetaApi> {
     pub notes: Notes,
     /// As `kinds::Unsynced`.
     unsynced: Mutex<BTreeSet<u64>>,
+    losses: Mutex<Option<mpsc::UnboundedReceiver<Vec<u64>>>>,
     kernel: OnceLock<Box<dyn KernelCache>>,
     /// Messages to `pushes::run`.
     pub(crate) uses: mpsc::UnboundedSender<Use>,
@@ -146,6 +148,7 @@ impl<M: MetaApi> Vfs<M> {
             config,
             notes,
             unsynced: Mutex::default(),
+            losses: Mutex::default(),
             kernel: OnceLock::new(),
             uses,
             uses_rx: Mutex::new(Some(uses_rx)),

@@ -3,13 +3,11 @@
 
 use crate::Vfs;
 use crate::orphans::{ASK_KERNEL_EVERY, Keeper, KernelUse};
-use futures::FutureExt;
-use futures::future::OptionFuture;
 use holdfast_data::Data;
 use holdfast_meta::MetaApi;
-use holdfast_notes::kinds;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb::{self, push::Event};
+use std::future::poll_fn;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::MissedTickBehavior;
@@ -52,7 +50,6 @@ pub async fn run<M: MetaApi>(vfs: Arc<Vfs<M>>) {
     let (Some(mut pushes), Some(mut uses)) = (vfs.meta.take_pushes(), vfs.uses_rx.lock().take()) else {
         return;
     };
-    let mut losses = vfs.meta.take_losses();
     let mut keeper = Keeper::new(vfs.clone());
     let mut ask_kernel = tokio::time::interval(ASK_KERNEL_EVERY);
     ask_kernel.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -63,9 +60,7 @@ pub async fn run<M: MetaApi>(vfs: Arc<Vfs<M>>) {
                 Some(push) => handle_with_waiting(&vfs, &mut keeper, push, &mut pushes).await,
                 None => return,
             },
-            Some(inos) = OptionFuture::from(losses.as_mut().map(|losses| losses.recv())).map(Option::flatten) => {
-                lost(&vfs, &inos);
-            }
+            () = poll_fn(|context| vfs.poll_loss(context)) => {}
             Some(noted) = uses.recv() => keeper.note(noted, &mut || uses.try_recv().ok()).await,
             _ = ask_kernel.tick(), if keeper.holds_for_kernel() => keeper.ask_kernel().await,
         }
@@ -140,17 +135,6 @@ pub fn work<M: MetaApi>(data: &Arc<Data<M>>, event: Event) {
             Err(error) => tracing::warn!(%error, "not {done}; it will be tried again"),
         }
     });
-}
-
-/// What this mount had done in these directories and files is lost.
-pub(crate) fn lost<M: MetaApi>(vfs: &Vfs<M>, inos: &[u64]) {
-    vfs.note_unsynced(inos);
-    for ino in inos {
-        vfs.data.lost(*ino);
-        vfs.notes.remove::<kinds::Lost>((*ino, 0));
-        vfs.inodes.lost(*ino);
-        vfs.kernel().inspect(|kernel| kernel.drop_inode(*ino));
-    }
 }
 
 /// All uncommitted data is lost, and its writers get EIO. The kernel drops its pages: readers here would see data that

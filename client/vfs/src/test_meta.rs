@@ -30,6 +30,8 @@ pub struct FakeMeta {
     calls: Mutex<Vec<Call>>,
     pushes: Mutex<Option<mpsc::UnboundedReceiver<pb::Push>>>,
     pub push: mpsc::UnboundedSender<pb::Push>,
+    losses: Mutex<Option<mpsc::UnboundedReceiver<Vec<u64>>>>,
+    pub lose: mpsc::UnboundedSender<Vec<u64>>,
     pub session: AtomicU64,
     pub level: AtomicU32,
 }
@@ -38,11 +40,14 @@ impl FakeMeta {
     pub fn new(answer: impl Fn(&Call) -> Said + Send + Sync + 'static) -> Arc<FakeMeta> {
         let (push, pushes) = mpsc::unbounded_channel();
         let pushes = Mutex::new(Some(pushes));
+        let (lose, losses) = mpsc::unbounded_channel();
         Arc::new(FakeMeta {
             answer: Box::new(answer),
             calls: Mutex::default(),
             pushes,
             push,
+            losses: Mutex::new(Some(losses)),
+            lose,
             session: AtomicU64::new(1),
             level: AtomicU32::new(levels().newest),
         })
@@ -89,6 +94,10 @@ impl MetaApi for FakeMeta {
 
     fn take_pushes(&self) -> Option<mpsc::UnboundedReceiver<pb::Push>> {
         self.pushes.lock().take()
+    }
+
+    fn take_losses(&self) -> Option<mpsc::UnboundedReceiver<Vec<u64>>> {
+        self.losses.lock().take()
     }
 }
 

@@ -333,10 +333,14 @@ async fn that_is_so_on_a_cluster_with_slow_disks_too() {
 
 #[tokio::test]
 async fn the_data_times_owner_and_mode_that_tar_gives_a_file_take_one_round() {
-    let meta = FakeMeta::new(|call| match call {
-        Call::Ask(WireAsk::Statfs(_)) => refuse(FsErrno::Stale),
-        Call::Ask(_) => say_attr(file_attr(7, 0, 1)),
-        _ => say_attr(file_attr(7, 4, 2)),
+    let attr = Mutex::new(file_attr(7, 0, 1));
+    let meta = FakeMeta::new(move |call| {
+        match call {
+            Call::Ask(WireAsk::Statfs(_)) => return refuse(FsErrno::Stale),
+            Call::Op(WireOp::CommitWrite(_)) => *attr.lock() = file_attr(7, 4, 2),
+            _ => {}
+        }
+        say_attr(*attr.lock())
     });
     let vfs = vfs(&meta, VfsConfig { leases: true, ..VfsConfig::default() });
     let fh = vfs.open(Caller::ROOT, 7, Access::of_flags(libc::O_WRONLY)).await.expect("opens").fh;
@@ -373,6 +377,26 @@ async fn times_that_were_refused_in_the_background_are_told_at_the_close() {
     assert_eq!(vfs.close(fh, 0).await, Err(FsErrno::Perm.into()));
     assert_eq!(vfs.flush(fh).await, Err(FsErrno::Perm.into()), "another descriptor may be left");
     assert_eq!(vfs.close(fh, 0).await, Ok(()));
+}
+
+#[tokio::test]
+async fn a_loss_is_told_also_while_the_task_for_pushes_waits_for_something_else() {
+    let meta = FakeMeta::new(|_| say_attr(file_attr(7, 4, 2)));
+    let vfs = vfs(&meta, VfsConfig::default());
+    let open = async |flags| vfs.open(Caller::ROOT, 7, Access::of_flags(flags)).await.expect("opens").fh;
+    let (writer, reader) = (open(libc::O_WRONLY).await, open(libc::O_RDONLY).await);
+    let lose = |ino| meta.lose.send(vec![ino]).expect("is heard");
+    for fh in [writer, reader] {
+        lose(7);
+        assert!(vfs.fsync(fh).await.is_err());
+        assert_eq!(vfs.fsync(fh).await, Ok(()));
+    }
+    assert!(vfs.fsync(writer).await.is_err());
+    lose(7);
+    assert!(vfs.close(writer, 0).await.is_err());
+    lose(1);
+    let dir = vfs.opendir(Caller::ROOT, 1, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
+    assert!(vfs.fsync_dir(dir).await.is_err());
 }
 
 #[tokio::test]

@@ -145,14 +145,12 @@ impl Writeback {
 
     /// `lose` drops all steps, and returns the inodes concerned.
     fn give_up(&self, lose: impl FnOnce(&mut Engine) -> Vec<u64>, why: &str) {
-        let lost = {
-            let mut state = self.state.lock();
-            (state.heard, state.is_doubtful) = (None, false);
-            let before = state.engine.queue.done;
-            let lost = lose(&mut state.engine);
-            self.note_lost(before..state.engine.queue.done, &lost);
-            lost
-        };
+        let mut state = self.state.lock();
+        (state.heard, state.is_doubtful) = (None, false);
+        let before = state.engine.queue.done;
+        let lost = lose(&mut state.engine);
+        self.note_lost(before..state.engine.queue.done, &lost);
+        // Under the lock: who finds the queue empty also finds the loss.
         if !lost.is_empty() {
             self.count_loss(&lost, why);
             // Nobody listens after the unmount.

@@ -15,6 +15,7 @@ impl<M: MetaApi> Vfs<M> {
         if !handle.writable {
             return Ok(());
         }
+        self.hear_losses();
         let losses = handle.file.losses_synced();
         let flushed = self.data.flush(&handle.file).await;
         if let (Err(error), true) = (&flushed, handle.file.losses_synced() != losses) {
@@ -49,6 +50,7 @@ impl<M: MetaApi> Vfs<M> {
         if !handle.writable {
             return Ok(());
         }
+        self.hear_losses();
         let flushed = self.data.last_flush(&handle.file, end, has_lock).await;
         self.flushed(handle, flushed)?;
         if end == End::Descriptor { self.data.secure_staged(&handle.file).await } else { Ok(()) }

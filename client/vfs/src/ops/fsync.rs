@@ -20,6 +20,8 @@ impl<M: MetaApi> Vfs<M> {
         };
         flushed.and(self.take_unsynced(self.file(fh)?.ino))?;
         self.meta.barrier().await?;
+        // Steps may have been lost just before the barrier.
+        self.take_unsynced(self.file(fh)?.ino)?;
         self.data.drain_stage(Some(self.file(fh)?.ino)).await?;
         Ok(self.file(fh)?.check_locks(self.meta.session())?)
     }

@@ -1,0 +1,47 @@
+//! What `--writeback` has answered and the cluster has not taken reaches the files and directories concerned.
+//!
+//! Invariant: after `hear_losses`, every earlier loss is marked. So a call that reports losses does not depend on the
+//! task of `pushes`, which may be waiting for the cluster.
+
+use crate::Vfs;
+use holdfast_meta::MetaApi;
+use holdfast_notes::kinds;
+use parking_lot::{MappedMutexGuard, MutexGuard};
+use std::task::{Context, Poll};
+use tokio::sync::mpsc::UnboundedReceiver;
+
+impl<M: MetaApi> Vfs<M> {
+    /// Marks the losses so far.
+    pub(crate) fn hear_losses(&self) {
+        let Some(mut losses) = self.losses() else { return };
+        while let Ok(inos) = losses.try_recv() {
+            self.lost(&inos);
+        }
+    }
+
+    /// Marks the next one, for the task of `pushes`.
+    pub(crate) fn poll_loss(&self, context: &mut Context<'_>) -> Poll<()> {
+        let Some(mut losses) = self.losses() else { return Poll::Pending };
+        let Poll::Ready(Some(inos)) = losses.poll_recv(context) else { return Poll::Pending };
+        self.lost(&inos);
+        Poll::Ready(())
+    }
+
+    /// None: this client has no `--writeback`.
+    fn losses(&self) -> Option<MappedMutexGuard<'_, UnboundedReceiver<Vec<u64>>>> {
+        let mut losses = self.losses.lock();
+        *losses = losses.take().or_else(|| self.meta.take_losses());
+        MutexGuard::try_map(losses, Option::as_mut).ok()
+    }
+
+    /// What this mount had done in these directories and files is lost.
+    pub(crate) fn lost(&self, inos: &[u64]) {
+        self.note_unsynced(inos);
+        for ino in inos {
+            self.data.lost(*ino);
+            self.notes.remove::<kinds::Lost>((*ino, 0));
+            self.inodes.lost(*ino);
+            self.kernel().inspect(|kernel| kernel.drop_inode(*ino));
+        }
+    }
+}
