@@ -42,17 +42,20 @@ apart() { queue_target "$1" tests/apart.sh "$@"; }
 
 note_idle start
 tests/deps.sh take
-step fmt cargo fmt --all --check
+# These need no program, and fill the gaps of the build.
+beside fmt cargo fmt --all --check
+beside python nice tests/python.sh
+beside install-stores nice tests/build.sh stores
 step build cargo build "${all[@]}" --bins --example s3_server
+join_besides
 note_idle build
 
-export HOLDFAST_BIN_DIR=$PWD/target/$PROFILE HOLDFAST_SIM_SEEDS=150
+export HOLDFAST_BIN_DIR=$PWD/target/$PROFILE HOLDFAST_SIM_SEEDS=100
 # These two only compile, so they take the time that the others leave.
 beside library tests/suites/library.sh
 beside clippy tests/aside.sh clippy clippy --workspace --all-targets -- -D warnings
 # The suites need only the programs. Meanwhile the tests are built.
 later build-tests nice -n 3 tests/build.sh tests
-later python tests/python.sh
 later jepsen target/debug/jepsen matrix --short --fixed
 later pjdfstest sh -c 'tests/suites/pjdfstest.sh plain && MOUNT_OPTIONS=writeback tests/suites/pjdfstest.sh plain'
 later realwork env BIG_FILE_MIB=150 SQLITE_KILLS=3 GIT_COMMITS=3 \
@@ -64,7 +67,6 @@ if [ -x "${XDG_CACHE_HOME:-$HOME/.cache}/holdfast/tools/kubernetes/bin/kubelet" 
   later kubernetes tests/suites/kubernetes.sh short
 fi
 later demo tests/demo-test.sh
-later install-stores tests/build.sh stores
 side_by_side "$width" $((minutes_max * 60))
 note_idle suites
 

@@ -62,7 +62,7 @@ inline-jepsen HOLDFAST_INLINE_MAX=64KiB target/debug/jepsen matrix --hours 0.5 -
 failover HOLDFAST_ROUNDS=20 cargo test --workspace --test cluster failover -- --nocapture
 directory HOLDFAST_ENTRIES=300000 cargo test --workspace --test cluster large_directory -- --nocapture
 extremes HOLDFAST_EXTREMES=3600 cargo test --workspace --test cluster extremes -- --nocapture
-model for i in \$(seq 20); do cargo test --workspace --test model || exit; done
+model for i in \$(seq 50); do cargo test --workspace --test model || exit; done
 fuzz HOLDFAST_FUZZ=30 HOLDFAST_FUZZ_SEED=$((round + 2)) cargo test --workspace --test fuzz
 release cargo build --workspace --release --bins
 state HOLDFAST_BIN_DIR=\$PWD/target/release target/debug/examples/large_state 1000000

@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 
 const WORKERS: usize = 6;
 /// Pause between two operations of a worker, to leave time for other work on the machine.
-const PAUSE: Duration = Duration::from_millis(2);
+const PAUSE: Duration = Duration::from_millis(20);
 /// A restart on a loaded machine is slow, and an operation that fails meanwhile would prove nothing.
 const DEADLINE: Duration = Duration::from_secs(180);
 

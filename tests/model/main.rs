@@ -9,7 +9,7 @@ use holdfast_tests::{process, shared};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-const STATE_MACHINE_SEEDS: u64 = 150;
+const STATE_MACHINE_SEEDS: u64 = 60;
 const STATE_MACHINE_STEPS: usize = 120;
 const MOUNT_SEEDS: u64 = 2;
 const TWO_MOUNTS_SEEDS: u64 = 2;
