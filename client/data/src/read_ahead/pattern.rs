@@ -91,7 +91,11 @@ impl Pattern {
 
     /// Whether it is large, and nearly all of it was read.
     pub fn is_loaded(&self) -> bool {
-        self.size >= TRUST_BYTES && self.read.bytes() >= self.size / 8 * 7
+        self.size >= TRUST_BYTES && self.is_nearly_read()
+    }
+
+    fn is_nearly_read(&self) -> bool {
+        self.read.bytes() >= self.size / 8 * 7
     }
 
     pub fn on_read(&mut self, read: Range<u64>, now: Duration, terms: Terms) -> Advice {
@@ -126,11 +130,11 @@ impl Pattern {
         let fetches = now.saturating_sub(self.read_at).as_secs_f64() / terms.fetch_time.as_secs_f64().max(1e-4);
         (self.recent, self.read_at) = (self.recent * (-fetches / SPEED_FETCHES).exp() + len as f64, now);
         // Bytes that are read again were not kept by the reader. So it may want the others again as well.
-        self.repeated += if self.read.bytes_in(read) == len { len } else { 0 };
-        let is_again = self.repeated > (self.read.bytes() / 4).min(REPEATED_BYTES_MAX);
-        if self.repeated > REPEATED_BYTES_MAX {
-            self.has_follower = !self.is_loaded();
-        }
+        let is_repeated = self.read.bytes_in(read) == len;
+        self.repeated += if is_repeated { len } else { 0 };
+        let is_next_pass = is_repeated && self.is_nearly_read();
+        self.has_follower = !is_next_pass && (self.has_follower || self.repeated > REPEATED_BYTES_MAX);
+        let is_again = is_next_pass || self.repeated > (self.read.bytes() / 4).min(REPEATED_BYTES_MAX);
         if is_again || self.read.count().max(self.guessed.count()) >= RANGES_MAX {
             (self.read, self.guessed, self.repeated) = Default::default();
             (self.longest, self.wasted, self.runs.have_met, self.has_loader) = (0, 0, false, false);
