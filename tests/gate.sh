@@ -24,8 +24,9 @@ slowness() {
 # The gate fails if it takes longer than this, because a slow gate delays all work. It should take half an hour. Slower
 # machines get more time.
 minutes_max=$((45 * $(slowness) / 100))
-# Number of steps that run at the same time. They mostly wait: for elections, leases, restarts.
-width=4
+# Number of steps that run at the same time. They often wait, but the compiler fills those gaps. More of them would only
+# make each cluster live longer, and even an idle one takes 3 % of a core.
+width=3
 
 # queue_target TARGET COMMAND...: queues the tests of one target, without those in soak-only.txt.
 queue_target() {
@@ -71,7 +72,7 @@ side_by_side "$width" $((minutes_max * 60))
 note_idle suites
 
 # While cargo builds, every other cargo waits for its lock. So nothing builds here.
-apart cluster 6
+apart cluster 4
 rust sim
 rust crash
 rust model

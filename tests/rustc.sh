@@ -6,6 +6,6 @@ set -euo pipefail
 export MALLOC_CONF=thp:always,metadata_thp:always # huge pages make rustc a few percent faster
 more=(-C lto=off -C codegen-units=2)
 for argument; do
-  if [ "$argument" = --test ]; then more+=(-C opt-level=0); fi
+  if [ "$argument" = --test ]; then more=(-C opt-level=0 -C codegen-units=1); fi
 done
 exec nice -n "${RUSTC_NICE:-0}" "$@" "${more[@]}"
