@@ -108,9 +108,10 @@ run_build() {
   done
 }
 
-# The caches fill at first. So the last third is compared with the time before it.
+# The caches fill at first. So the last third is compared with the time before it. With writeback, the notes keep the
+# pages of their largest burst, up to 32 MiB.
 does_not_grow() {
-  awk '{for (i = 1; i <= 5; i++) at[NR, i] = $i} END {
+  awk -v options="${MOUNT_OPTIONS:-}" '{for (i = 1; i <= 5; i++) at[NR, i] = $i} END {
     split("server KiB,server descriptors,keeper KiB,keeper descriptors,notes KiB", names, ",")
     split("65536 16 512 0 1024", slack, " ")
     for (i = 1; i <= 5; i++) {
@@ -120,6 +121,7 @@ does_not_grow() {
         if (3 * n <= 2 * NR && at[n, i] > early) early = at[n, i]
       }
       printf "%s: at most %d, and %d in the last third\n", names[i], early, late
+      if (i == 5 && options ~ /writeback/ && early < 32768) early = 32768
       grows += late > early + slack[i]
     }
     exit grows > 0

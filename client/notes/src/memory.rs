@@ -26,7 +26,7 @@ pub(crate) const PAGE_BYTES: usize = 4096;
 /// Room for about three million open files.
 const LOG_BYTES: usize = 256 << 20;
 pub(crate) const PARCEL_AT: u64 = (PAGE_BYTES + 2 * LOG_BYTES) as u64;
-/// A log is compacted when it has grown by its live entries, and by so much.
+/// A log is compacted when it has grown by its live entries and by so much, or later.
 const SLACK_BYTES: usize = 256 << 10;
 /// So much of each log keeps its pages. Steps of `--writeback` fill and empty it many times a second, and a new page
 /// costs more than all that is noted in it.
@@ -144,8 +144,11 @@ impl Memory {
             len += entry.len();
         }
         self.tip().store(other | len as u64, Ordering::Release);
-        self.len_max = (2 * len + SLACK_BYTES).min(len.midpoint(LOG_BYTES));
-        if old_len > KEPT_BYTES.max(2 * self.len_max) {
+        let needed = 2 * len + SLACK_BYTES;
+        // After a burst of steps, there is room for the next ones. So most are gone before they would be copied.
+        let roomy = (6 * len).max(self.len_max / 8 * 7).min(KEPT_BYTES / 4 * 3);
+        self.len_max = needed.max(roomy).min(len.midpoint(LOG_BYTES));
+        if old_len > KEPT_BYTES.max(2 * needed) {
             for (start, kept) in [(from, KEPT_BYTES), (to, len.max(KEPT_BYTES))] {
                 free(file, (start + kept) as u64..(start + LOG_BYTES) as u64);
             }
