@@ -49,11 +49,11 @@ pub struct SledImage {
 }
 
 /// Pairs that were read at one moment.
-pub struct Leaf(Vec<(sled::InlineArray, sled::InlineArray)>);
+pub struct Leaf(sled::LeafPairs);
 
 impl Leaf {
     pub fn pairs(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        self.0.iter().map(|(key, value)| (&key[..], &value[..]))
+        self.0.iter()
     }
 }
 
@@ -293,6 +293,44 @@ mod tests {
         }
         image.page_out().expect("pages out");
         assert!(resident_bytes(&image) < 100_000);
+    }
+
+    #[test]
+    fn readers_of_cold_leaves_see_every_write_and_every_deletion() {
+        const KEYS: u16 = 3000;
+        let dir = tempfile::tempdir().expect("temp dir");
+        let image = SledImage::create(dir.path(), 1 << 20).expect("creates");
+        let write = |step: usize, value: Option<&[u8]>| {
+            let keys: Vec<[u8; 2]> =
+                (0..KEYS).filter(|n| (usize::from(*n) / step).is_multiple_of(2)).map(u16::to_be_bytes).collect();
+            image.write_batch(keys.iter().map(|key| (&key[..], value))).expect("writes");
+            image.flush().and_then(|()| image.page_out()).expect("pages out");
+        };
+        let pairs = || {
+            let mut found = Vec::new();
+            let mut visit = |key: &[u8], value: &[u8]| {
+                found.push((u16::from_be_bytes([key[0], key[1]]), value[0]));
+                ControlFlow::Continue(())
+            };
+            image.scan(&[0], &[0xf0], &mut visit).expect("scans");
+            found
+        };
+        write(usize::MAX, Some(&[0; 100]));
+        std::thread::scope(|scope| {
+            // Every other stretch of 500 keys goes and comes back, so leaves are merged and split beside the reader.
+            let writer = scope.spawn(|| {
+                for round in 1..=20 {
+                    write(500, None);
+                    write(500, Some(&[round; 100]));
+                }
+            });
+            while !writer.is_finished() {
+                assert!(pairs().iter().map(|(key, _)| *key).filter(|key| key / 500 % 2 == 1).count() == 1500);
+                assert!(image.get(&501_u16.to_be_bytes()).expect("reads").is_some());
+            }
+        });
+        assert!(pairs().into_iter().eq((0..KEYS).map(|key| (key, if key / 500 % 2 == 0 { 20 } else { 0 }))));
+        assert_eq!(image.get(&[0, 7, 0]).expect("reads"), None);
     }
 
     #[test]
