@@ -11,6 +11,8 @@ use std::time::Duration;
 pub const READERS_COUNT: usize = 4;
 /// So many requests of one thread in a row begin a solo.
 const ROW_MIN: u64 = 16;
+/// So many requests without a thread in a row end it: their callers are in another pid namespace, and may be many.
+const NAMELESS_MAX: u64 = ROW_MIN / 2;
 /// To copy more takes longer than to wake another reader.
 const SMALL_BYTES_MAX: usize = 128 << 10;
 /// Longer than a round of the cluster, for which the thread may wait.
@@ -21,6 +23,8 @@ pub struct Solo {
     thread: AtomicU32,
     /// Requests of that thread in a row.
     row: AtomicU64,
+    /// Requests without a thread in a row.
+    nameless: AtomicU64,
     resting_count: Mutex<usize>,
     ended: Condvar,
 }
@@ -28,7 +32,13 @@ pub struct Solo {
 impl Solo {
     /// A reader has taken a request. `thread` 0 is the kernel, which releases files for all.
     pub fn note(&self, thread: u32) {
-        if thread != 0 && self.thread.swap(thread, Relaxed) != thread {
+        let is_another = if thread == 0 {
+            self.nameless.fetch_add(1, Relaxed) >= NAMELESS_MAX
+        } else {
+            self.nameless.store(0, Relaxed);
+            self.thread.swap(thread, Relaxed) != thread
+        };
+        if is_another {
             self.end();
         }
         self.row.fetch_add(1, Relaxed);
@@ -99,6 +109,14 @@ mod tests {
             });
             solo.rest_by(NEVER);
             assert_eq!(*solo.resting_count.lock(), 0);
+        }
+    }
+
+    #[test]
+    fn callers_that_the_kernel_cannot_name_have_no_solo() {
+        for solo in [Solo::default(), begun()] {
+            (0..2 * ROW_MIN).for_each(|_| solo.note(0));
+            assert!(solo.row.load(Relaxed) < ROW_MIN);
         }
     }
 
