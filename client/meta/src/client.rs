@@ -103,8 +103,8 @@ impl MetaClient {
         mountpoint: &str,
     ) -> Result<pb::OpenSessionReply, ClientError> {
         let opener = Opener { volume: volume.to_owned(), host: host.to_owned(), mountpoint: mountpoint.to_owned() };
-        let (op, key) = opener.open_op();
-        let answer = self.mutate_unbound(pb::OpenSessionOp { pid: self.link.config.pid, ..op }).await?;
+        let (op, key) = opener.open_op_of(self.link.config.pid);
+        let answer = self.mutate_unbound(op).await?;
         let session = answer.reply.session;
         if session == 0 || session > u64::from(u32::MAX) {
             return Err(ClientError::Protocol(format!("session number {session} is out of bounds")));

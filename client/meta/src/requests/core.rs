@@ -625,8 +625,7 @@ impl Core {
 
     fn reopen(&mut self, now: Instant) {
         let Some(opener) = &self.session.owner else { return };
-        let (op, key) = opener.open_op();
-        let op = pb::OpenSessionOp { pid: self.pid, ..op };
+        let (op, key) = opener.open_op_of(self.pid);
         self.session.next_key = key;
         let Some(id) = self.flights.next_id() else {
             self.session.state = State::Over(ClientError::SessionLost);

@@ -19,13 +19,18 @@ impl Opener {
     /// A request for a session, and the key of that session. It can be repeated, because the same uuid means the same
     /// session.
     pub fn open_op(&self) -> (pb::OpenSessionOp, u64) {
+        self.open_op_of(std::process::id())
+    }
+
+    /// The same for the process that `holdfast status` shall name.
+    pub(crate) fn open_op_of(&self, pid: u32) -> (pb::OpenSessionOp, u64) {
         let uuid = rand::random::<[u8; 16]>();
         let op = pb::OpenSessionOp {
             uuid: Bytes::copy_from_slice(&uuid),
             volume: self.volume.clone(),
             host: self.host.clone(),
             mountpoint: self.mountpoint.clone(),
-            pid: std::process::id(),
+            pid,
             version: version::BUILD.to_owned(),
             // The node fills this in, from our certificate.
             identity: String::new(),
