@@ -128,10 +128,13 @@ pub fn has_imports(op: &pb::RestoreVolumeOp) -> bool {
         || op.records.iter().any(in_record)
 }
 
-/// The newest session that has written a piece among the pairs of a backup. 0: there is none.
+/// The newest session that has written a slice among the pairs of a backup. 0: there is none. Deleted slices count too:
+/// a new slice with such an id would lose its objects.
 pub fn last_session(pairs: &[pb::StatePair]) -> u64 {
     let pieces = values_of(pairs, kind::SLICE).filter_map(|value| SlicePiece::decode(value).ok());
-    pieces.map(|piece| slice_id::session(piece.slice_id)).max().unwrap_or(0)
+    let deleted = pairs.iter().filter(|pair| pair.key.first() == Some(&kind::DELETED));
+    let deleted = deleted.filter_map(|pair| keys::parse_number(&keys::in_volume(0, &pair.key)).ok());
+    pieces.map(|piece| piece.slice_id).chain(deleted).map(slice_id::session).max().unwrap_or(0)
 }
 
 /// The pieces of files that need objects, among the pairs of a backup. They come without checksums.
@@ -216,6 +219,8 @@ mod tests {
         assert_eq!((key.ino, slice.chunk, slice.slice_id, slice.slice_len, slice.len), (2, 3, 7 << 32, 50, 10));
         assert!(slice.block_crc32c.is_empty());
         assert_eq!((last_session(&pairs), last_session(&[])), (8, 0));
+        pairs.push(pair(&keys::deleted(1, 9 << 32 | 1), Bytes::new()));
+        assert_eq!(last_session(&pairs), 9);
     }
 
     #[test]
