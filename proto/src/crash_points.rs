@@ -58,6 +58,11 @@ points! {
     RedoBegin,
     RedoDone,
 
+    /// metad: several journals become one.
+    JoinWritten,
+    JoinNamed,
+    JoinPartRemoved,
+
     /// metad, checkpoint.
     CheckpointWrite,
     CheckpointWritten,

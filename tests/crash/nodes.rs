@@ -38,6 +38,15 @@ fn ask_for_checkpoint(addr: &str) {
     });
 }
 
+/// A verification begins with a drain, which leaves a journal.
+fn ask_for_journal(addr: &str) {
+    let url = format!("http://{addr}");
+    drop(runtime().block_on(async move {
+        let mut admin = pb::admin_client::AdminClient::connect(url).await.map_err(drop)?;
+        admin.verify(pb::VerifyRequest::default()).await.map_err(drop)
+    }));
+}
+
 impl World {
     fn start(power: bool) -> World {
         process::use_faulty_binaries();
@@ -82,6 +91,8 @@ impl World {
         match way {
             Way::Cut => leader,
             Way::Transfer => leader % 3 + 1,
+            // Its journals need to pile up only once.
+            Way::Join => 1,
             _ => number as u64 % 3 + 1,
         }
     }
@@ -103,6 +114,10 @@ impl World {
             Way::Checkpoint => {
                 self.set(id, point, nth);
                 return self.wait_dead(id, point, || ask_for_checkpoint(&addr));
+            }
+            Way::Join => {
+                self.set(id, point, nth);
+                return self.wait_dead(id, point, || ask_for_journal(&addr));
             }
             Way::Redo => {
                 self.set(id, Point::ImageWritten, 1);

@@ -10,6 +10,8 @@ pub enum Way {
     Election,
     /// A node reaches it when it makes a checkpoint, or drains its state for one.
     Checkpoint,
+    /// A node reaches it when it has very many journals.
+    Join,
     /// A node reaches it when it starts.
     Start,
     /// A node reaches it when it starts after an interrupted drain.
@@ -55,6 +57,7 @@ impl Way {
             JournalWrite | JournalSynced | JournalNamed | JournalMoved | JournalKept => Way::Checkpoint,
             ImageBatch | ImageWritten | ImageIndexed | ImageFlushed => Way::Checkpoint,
             RedoBegin | RedoDone => Way::Redo,
+            JoinWritten | JoinNamed | JoinPartRemoved => Way::Join,
             CheckpointWrite | CheckpointWritten | CheckpointSynced | CheckpointVerified => Way::Checkpoint,
             CheckpointNamed | CheckpointAdopted | CheckpointRemoved | CheckpointRetired => Way::Checkpoint,
             InboxWritten | InboxSynced | InboxVerified | InstallAdopted => Way::Transfer,

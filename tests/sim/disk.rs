@@ -146,7 +146,7 @@ impl Disk {
     /// The real filesystem failed.
     pub fn crash(&self, to: &Path, crash: Crash, rng: &mut StdRng) -> io::Result<String> {
         let durable = self.state.lock().durable.clone();
-        let mut story = Vec::new();
+        let (mut story, mut has_lost) = (Vec::new(), false);
         fs::create_dir_all(to)?;
         for (name, length) in lengths(&self.wal)? {
             let synced = durable.get(&name).copied();
@@ -159,14 +159,17 @@ impl Disk {
                 continue;
             }
             let (left, how) = match crash {
+                // The WAL syncs a full file before it writes to the next one, which it has already made.
+                Crash::PowerLoss if has_lost && name.ends_with(".wal") => (Vec::new(), "empty".to_owned()),
                 Crash::WorstPowerLoss | Crash::Wipe => {
                     (bytes[..synced.unwrap_or(0) as usize].to_vec(), "the rest lost".to_owned())
                 }
                 _ => tear(&bytes, synced.unwrap_or(0) as usize, rng),
             };
             story.push(format!("{name}: {} of {length} bytes synced, {how}", synced.unwrap_or(0)));
+            has_lost |= name.ends_with(".wal") && left != bytes;
             // A file without any synced data may disappear completely.
-            if synced.is_some() || !left.is_empty() {
+            if synced.is_some() || !left.is_empty() || (crash == Crash::PowerLoss && rng.random()) {
                 fs::write(to.join(&name), left)?;
             }
         }

@@ -4,6 +4,7 @@ use crate::disk::Crash;
 use crate::net::Weather;
 use crate::tally;
 use crate::world::World;
+use metad::raft::node::due::OnDisk;
 use rand::Rng;
 use rand::rngs::StdRng;
 use std::collections::BTreeSet;
@@ -131,7 +132,8 @@ impl Faults {
                 let other = some_machine(world);
                 self.crash_twice(world, &[id, other]);
             }
-            10 => checkpoint(world, id),
+            10 if world.rng.random() => checkpoint(world, id),
+            10 => world.in_service.clone().into_iter().for_each(|id| cut_log(world, id)),
             11 => self.leave_behind(world),
             _ => clock(world, id),
         }
@@ -228,6 +230,19 @@ fn checkpoint(world: &mut World, id: u64) {
         }
         let made = made.map(|made| (made.index, made.bytes)).map_err(|error| error.one_line());
         trace.note(now, || format!("node {id} has made the checkpoint: {made:?}"));
+    });
+}
+
+/// Purges the log beyond the newest checkpoint, as a node with a large state does.
+fn cut_log(world: &mut World, id: u64) {
+    let may_cut = |disk: OnDisk| disk.is_cut_due(false);
+    let Some(node) = world.node(id).filter(|node| node.on_disk(0).is_ok_and(may_cut)) else { return };
+    world.note(|| format!("node {id} is to cut its log"));
+    let tally = world.tally.clone();
+    world.machines[&id].spawn(async move {
+        if node.cut_log(node.facts().applied).await.is_ok() {
+            tally.count(tally::LOG_CUT);
+        }
     });
 }
 

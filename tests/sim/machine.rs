@@ -32,6 +32,7 @@ use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::runtime::Runtime;
@@ -319,8 +320,20 @@ impl Boot {
         }
         let mut tasks = JoinSet::new();
         node.begin(&self.config, self.dial(), self.fatal.clone(), &mut tasks);
+        tasks.spawn(make_wanted_checkpoints(node.raft.node.clone()));
         serve(self.port.net.clone(), *id, node.peer_service(&self.dial()), node.parts.clone(), self.planted).await;
         Ok(())
+    }
+}
+
+/// The run chooses all other checkpoints. This one is for a follower that is behind a log that was cut.
+async fn make_wanted_checkpoints(node: Arc<RaftNode>) {
+    loop {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        if node.store().checkpoints().is_wanted.load(Ordering::Relaxed) {
+            // The follower asks again after a failure.
+            drop(node.checkpoint().await);
+        }
     }
 }
 

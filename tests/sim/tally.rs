@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub const CHECKPOINT: &str = "checkpoints made";
+pub const LOG_CUT: &str = "logs cut without a checkpoint";
 pub const FED: &str = "checkpoints installed by a follower";
 pub const RESUMED: &str = "transfers taken up where they broke off";
 pub const RECEIVER_CRASHED: &str = "receivers crashed within a transfer";
@@ -34,8 +35,9 @@ pub const BACKUP_FOLLOWED: &str = "backups brought up to date";
 pub const BACKUP_BESIDE_OWNER: &str = "backups complete while an owner had unsent steps";
 
 /// Events that a large batch must have.
-pub const ALL: [&str; 28] = [
+pub const ALL: [&str; 29] = [
     CHECKPOINT,
+    LOG_CUT,
     FED,
     RESUMED,
     RECEIVER_CRASHED,

@@ -4,6 +4,7 @@
 use super::blocks::damaged;
 use super::journal::{self, Journal, Span, sync_dir};
 use super::merge::{Merge, Source};
+use holdfast_proto::crash_points::{Point, crash_point};
 use std::cmp::Reverse;
 use std::fs;
 use std::io;
@@ -83,9 +84,11 @@ impl Chain {
             drop(fs::remove_file(&part));
             return Err(error);
         }
+        crash_point(Point::JoinWritten);
         fs::rename(&part, &joined)?;
+        crash_point(Point::JoinNamed);
         sync_dir(dir)?;
-        parts.iter().try_for_each(|part| remove(&part.path))
+        parts.iter().try_for_each(|part| remove(&part.path).inspect(|()| crash_point(Point::JoinPartRemoved)))
     }
 }
 

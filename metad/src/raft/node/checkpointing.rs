@@ -114,9 +114,14 @@ impl RaftNode {
         let is_needed = self.member_view().is_some_and(|view| {
             view.answering.iter().any(|id| *id != self.id && view.matched.get(id).is_none_or(|has| *has < index))
         });
-        if !disk.is_cut_due(is_needed) {
-            return Ok(());
-        }
+        if disk.is_cut_due(is_needed) { self.cut_log(index).await } else { Ok(()) }
+    }
+
+    /// Purges the log up to `index`. Only for a node whose checkpoint and journals lead to its image.
+    ///
+    /// # Errors
+    /// As `checkpoint`.
+    pub async fn cut_log(&self, index: u64) -> Result<(), MetadError> {
         let drain = |store: &NodeStore| store.still(0, Duration::ZERO, checkpoint_head)?;
         let head = self.in_background("write a journal", drain).await?;
         let index = index.min(head.index);
