@@ -137,7 +137,8 @@ async fn write_all(
         }
         progress.advance(frame.records.len() as u64);
         for line in frame.records.into_iter().filter_map(|record| record.record).flat_map(|record| lines.of(record)) {
-            writeln!(output, "{line}").map_err(failed)?;
+            serde_json::to_writer(&mut output, &line).map_err(|error| failed(error.into()))?;
+            output.write_all(b"\n").map_err(failed)?;
         }
         if frame.is_end {
             writeln!(output, "{}", json!({"end": true})).map_err(failed)?;

@@ -37,7 +37,7 @@ struct Copier<'s, 'a, 'c> {
 
 /// One step. After an error the caller takes back what it has written.
 pub fn step(txn: &mut Txn<'_>, cx: &mut Context<'_>, job: &mut Job) -> Ruling<()> {
-    let (moment, usage) = (Moment::of(txn, cx.volume, job), read::usage(txn, cx.volume)?);
+    let (moment, usage) = (Moment::of(txn, cx.volume, job)?, read::usage(txn, cx.volume)?);
     let has_inline_room = usage.inline_bytes <= INLINE_VOLUME_BYTES_MAX;
     Copier { txn, cx, job, moment, usage, has_inline_room }.run()
 }

@@ -44,6 +44,8 @@ pub struct Moment<'a> {
     base: &'a dyn KvRead,
     volume: u32,
     job: Job,
+    /// Some key has changed since the moment. Mostly none has, and then each read is one lookup.
+    has_notes: bool,
 }
 
 /// The first pairs of a range. There may be none although more follow.
@@ -55,8 +57,10 @@ pub struct Page {
 }
 
 impl<'a> Moment<'a> {
-    pub fn of(txn: &Txn<'a>, volume: u32, job: &Job) -> Moment<'a> {
-        Moment { base: txn.base(), volume, job: job.clone() }
+    pub fn of(txn: &Txn<'a>, volume: u32, job: &Job) -> Result<Moment<'a>, StoreError> {
+        let (base, notes) = (txn.base(), keys::clone_note(volume, job, Note::Earlier(&[])));
+        let has_notes = !page_of(base, &notes, &notes.end())?.pairs.is_empty();
+        Ok(Moment { base, volume, job: job.clone(), has_notes })
     }
 
     fn note(&self, key: &[u8]) -> Key {
@@ -64,7 +68,7 @@ impl<'a> Moment<'a> {
     }
 
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        match self.base.get(&self.note(key))? {
+        match if self.has_notes { self.base.get(&self.note(key))? } else { None } {
             Some(note) => Ok(Earlier::decode(&note)?.0),
             None => self.base.get(key),
         }
@@ -86,6 +90,9 @@ impl<'a> Moment<'a> {
     pub fn page(&self, prefix: &Key, from: &[u8]) -> Result<Page, StoreError> {
         let (start, end) = (from.max(&prefix[..]), prefix.end());
         let newest = page_of(self.base, start, &end)?;
+        if !self.has_notes {
+            return Ok(newest);
+        }
         let notes = page_of(self.base, &self.note(start), &self.note(newest.next.as_deref().unwrap_or(&end)))?;
         if notes.pairs.is_empty() {
             return Ok(newest);

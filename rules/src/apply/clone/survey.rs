@@ -27,7 +27,7 @@ pub fn begin(txn: &mut Txn<'_>, cx: &Context<'_>, job: &mut Job) -> Ruling<()> {
 
 /// Looks at some more directories. Fails with "owned" until their owners have returned them.
 pub fn step(txn: &mut Txn<'_>, cx: &mut Context<'_>, job: &mut Job) -> Ruling<()> {
-    let (moment, mut dirs) = (Moment::of(txn, cx.volume, job), Vec::new());
+    let (moment, mut dirs) = (Moment::of(txn, cx.volume, job)?, Vec::new());
     while let Some(task) = pop_task(txn, cx, job)? {
         // Nobody owns a directory of a snapshot.
         if cx.has(Feature::SnapshotsSkipSnapshots) && task.depth > 0 && moment.inode(task.source)?.read_only {
