@@ -5,20 +5,27 @@
 //!   HOLDFAST_BIN_DIR=$PWD/target/release target/release/examples/many_files 10000000
 //!
 //! HOLDFAST_NODES=3 runs three nodes, and adds one that has lost its disk. HOLDFAST_CLONES=9 makes a tenth of the files
-//! by operations, and the others as nine clones. HOLDFAST_MEMORY_MIB is the nodes' `memory-mib`. The run fails if a
-//! node has taken more. HOLDFAST_COMMANDS=1 gives the files objects, and adds all commands that read a whole volume; it
-//! fails if one of them has taken more than 1 GiB. tests/suites/scale.sh runs all of this.
+//! by operations, and the others as nine clones. A second volume then gets a million files, which is the same work
+//! beside any state. HOLDFAST_MEMORY_MIB is the nodes' `memory-mib`. The run fails if a node has taken more.
+//! HOLDFAST_COMMANDS=1 gives the files objects, and adds all commands that read a whole volume; it fails if one of them
+//! has taken more than 1 GiB. tests/suites/scale.sh runs all of this.
 
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::crowd::varied::{self, Tree};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, env_number};
+use std::fs::File;
+use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 const LOOKUPS: usize = 2000;
 /// The generator keeps a time for each file of a round.
 const ROUND_FILES: usize = 1_000_000;
+/// Files of the work that is the same for each size of the state.
+const LOAD_FILES: usize = 1_000_000;
+/// A mount lists at most this many clones.
+const WALKED_CLONES: u64 = 3;
 const LONGEST: Duration = Duration::from_secs(24 * 3600);
 const COMMAND_MIB_MAX: u64 = 1024;
 /// One object for so many files is leaked.
@@ -46,6 +53,16 @@ fn bytes_below(path: &Path) -> u64 {
     }
 }
 
+/// Drops these files from the kernel's cache, so that the next read comes from the disk.
+fn uncache(path: &Path) {
+    match (std::fs::read_dir(path), File::open(path)) {
+        (Ok(entries), _) => entries.flatten().for_each(|entry| uncache(&entry.path())),
+        // SAFETY: takes no pointers.
+        (_, Ok(file)) => drop(unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) }),
+        _ => {}
+    }
+}
+
 struct Bench {
     cluster: Cluster,
     meta: String,
@@ -70,10 +87,19 @@ impl Bench {
         row(&format!("peak memory, {after}"), format!("{mib} MiB"));
     }
 
+    fn load_files(&self) -> usize {
+        LOAD_FILES.min(self.files as usize)
+    }
+
+    fn files_of_all_volumes(&self) -> u64 {
+        self.files + self.load_files() as u64
+    }
+
     fn disk(&self, when: &str) {
         let dir = self.cluster.node(1).data_dir();
         let [image, copies, log] = ["image", "checkpoint", "wal"].map(|part| bytes_below(&dir.join(part)));
-        let figure = format!("{} / {} bytes a file; {} MiB", image / self.files, copies / self.files, log >> 20);
+        let files = self.files_of_all_volumes();
+        let figure = format!("{} / {} bytes a file; {} MiB", image / files, copies / files, log >> 20);
         row(&format!("disk {when}: image / checkpoints and journals; log"), figure);
     }
 
@@ -85,7 +111,7 @@ impl Bench {
 
     fn run(&self, command: &[&str]) -> String {
         let mut holdfast = process::command("holdfast");
-        holdfast.args(command).arg(&self.meta);
+        holdfast.args(command);
         timed(|| drop(process::run_within(holdfast, LONGEST).ok(&command.join(" "))))
     }
 
@@ -131,19 +157,33 @@ impl Bench {
         self.measure("load", &[&["load", meta, dump][..], &place].concat());
     }
 
-    /// What walks through a tree. `rmr` and `quota set` get the files that were made by operations.
-    fn walk(&self) {
+    fn summary(&self) {
         let mount = Mount::start(&self.meta);
-        let path = |relative| mount.path(relative).to_string_lossy().into_owned();
-        self.measure("summary of the root", &["summary", &path("")]);
-        row("the mount after that walk", format!("{} MiB", process::status_kib(mount.serving_pid(), "VmHWM:") >> 10));
+        let said = self.measure("summary of the root", &["summary", "--json", &mount.dir.to_string_lossy()]);
+        let report: serde_json::Value = serde_json::from_str(&said).expect("JSON");
+        assert_eq!(report["files"], self.files);
+        mount.umount_when_idle();
+    }
+
+    /// What walks through a tree. `rmr` and `quota set` get the files that were made by operations.
+    fn walk(&self, clones: u64) {
+        let mount = Mount::start(&self.meta);
+        let path = |relative: &str| mount.path(relative).to_string_lossy().into_owned();
+        let trees: Vec<String> = match clones.min(WALKED_CLONES) {
+            0 => vec![path("made")],
+            some => (0..some).map(|number| path(&format!("clone-{number}"))).collect(),
+        };
+        // It lists each level that it may show.
+        let took = timed(|| trees.iter().for_each(|tree| drop(self.run(&["summary", "-d", "255", "-e", "1", tree]))));
+        let (files, kib) = (self.files / (clones + 1), process::status_kib(mount.serving_pid(), "VmHWM:"));
+        row("a mount that walks", format!("{} files, {took}; {} MiB", trees.len() as u64 * files, kib >> 10));
         self.measure("quota set, of one tree", &["quota", "set", &self.meta, "/made", "--inodes", "4000000000"]);
         self.measure("rmr, of one tree", &["rmr", &path("made")]);
         mount.umount_when_idle();
     }
 
     /// The second half of the files is measured.
-    fn make(&self, tree: &Tree, count: usize) {
+    fn make(&self, what: &str, tree: &Tree, count: usize) {
         let make = |from: usize, to: usize| {
             (from..to)
                 .step_by(ROUND_FILES)
@@ -154,8 +194,22 @@ impl Bench {
         let (before, since, measured) = (self.written(), Instant::now(), count - count / 2);
         let took = make(count / 2, count);
         let rate = measured as f64 / since.elapsed().as_secs_f64();
-        row("files made a second (2.5 operations each); p99 of a create", format!("{rate:.0}; {}", p99(took)));
-        row("bytes written for a file", (self.written() - before) / measured as u64);
+        let figures = format!("{rate:.0}; {}; {}", p99(took), (self.written() - before) / measured as u64);
+        row(&format!("{what}: files a second; p99 of a create; bytes written for a file"), figures);
+    }
+
+    /// Another client makes files meanwhile.
+    fn replace_a_follower(&self, load: &Tree) {
+        let id = self.cluster.follower();
+        self.cluster.kill(id);
+        self.cluster.wipe(id);
+        let (took, waits) = std::thread::scope(|scope| {
+            let start = scope.spawn(|| self.start(id));
+            let waits = load.make_until(LOAD_FILES, || start.is_finished());
+            (start.join().expect("catches up"), waits)
+        });
+        let longest = waits.iter().max().map_or(0, Duration::as_millis);
+        row("an empty node has caught up; p99 and longest create", format!("{took}; {}, {longest} ms", p99(waits)));
     }
 
     /// Starts a node, and waits until it has applied all that the leader has.
@@ -182,36 +236,39 @@ fn main() {
 
     let made = (files / (clones + 1)) as usize;
     let tree = Tree::new(&bench.meta, "made", made);
-    bench.make(&tree, made);
+    bench.make("into random directories", &tree, made);
     let has_commands = env_number("HOLDFAST_COMMANDS", 0) > 0;
     let session = has_commands.then(|| tree.put_objects(&varied::place_in(&bench.cluster.bucket("v"))));
+    let clone = |source: Tree, number| source.clone_to(&format!("clone-{number}"));
     if clones > 0 {
-        row("the clones", timed(|| (0..clones).for_each(|number| tree.clone_to(&format!("clone-{number}")))));
+        row("the clones", timed(|| drop((1..clones).fold(tree.clone_to("clone-0"), clone))));
     }
+    let load_files = bench.load_files();
+    let load = Tree::new(&bench.cluster.format("load"), "load", load_files);
+    bench.make("into a new volume beside them", &load, load_files);
     bench.memory("making the files");
     bench.disk("under load");
 
     bench.cluster.kill(1);
     row("serves again after `kill -9`", bench.start(1));
-    row("stat of random files after that, p99", p99(tree.stat((0..made).step_by(made.div_ceil(LOOKUPS)))));
+    uncache(&bench.cluster.node(1).data_dir().join("image"));
+    row("stat of random files, cold, p99", p99(tree.stat((0..made).step_by(made.div_ceil(LOOKUPS)))));
     bench.memory("after that restart");
-    row("`cluster checkpoint`", bench.run(&["cluster", "checkpoint"]));
+    row("`cluster checkpoint`", bench.run(&["cluster", "checkpoint", &bench.meta]));
     let status = bench.cluster.status(1).expect("answers");
-    row("one checkpoint", format!("{} bytes a file", status.checkpoint_bytes / files));
+    row("one checkpoint", format!("{} bytes a file", status.checkpoint_bytes / bench.files_of_all_volumes()));
     bench.disk("after it");
-    row("`cluster verify`", bench.run(&["cluster", "verify"]));
+    row("`cluster verify`", bench.run(&["cluster", "verify", &bench.meta]));
     bench.memory("with checkpoint and verify");
     if nodes > 1 {
-        let id = bench.cluster.follower();
-        bench.cluster.kill(id);
-        bench.cluster.wipe(id);
-        row("an empty node has caught up", bench.start(id));
+        bench.replace_a_follower(&load);
         bench.memory("with that");
     }
     if let Some(session) = session {
+        bench.summary();
         bench.check(session);
         bench.copy();
-        bench.walk();
+        bench.walk(clones);
         bench.measure("destroy", &["destroy", &bench.meta, "--confirm", "v"]);
         bench.memory("with all commands");
     }

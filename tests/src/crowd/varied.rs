@@ -123,6 +123,18 @@ impl Tree {
         })
     }
 
+    /// Makes one file after the other, from this number on, until `is_done`. Returns how long each creation took.
+    pub fn make_until(&self, first: usize, is_done: impl Fn() -> bool) -> Vec<Duration> {
+        with_client(&self.meta, |client| async move {
+            let mut took = Vec::new();
+            while !is_done() {
+                took.push(self.make_one(&client, first + took.len()).await);
+            }
+            client.close_session().await.expect("closes");
+            took
+        })
+    }
+
     /// Makes the objects of all files, as `put_slice` does. Returns the session that has written the last file.
     pub fn put_objects(&self, place: &Path) -> u64 {
         with_client(&self.meta, |client| async move {
@@ -158,17 +170,19 @@ impl Tree {
         })
     }
 
-    /// Clones the whole tree to /`name`.
-    pub fn clone_to(&self, name: &str) {
+    /// Clones the whole tree to /`name`. The result is good for further clones only.
+    pub fn clone_to(&self, name: &str) -> Tree {
         let (parent, name) = (ROOT_INO, bytes::Bytes::from(name.to_owned()));
-        with_client(&self.meta, |client| async move {
+        let top = with_client(&self.meta, |client| async move {
             let begin = pb::BeginCloneOp { ino: self.dirs[0], parent, name: name.clone(), ..Default::default() };
             let mut clone = send(&client, begin).await;
             while !clone.is_whole {
                 clone = send(&client, pb::ContinueCloneOp { id: clone.id }).await;
             }
-            send(&client, pb::FinishCloneOp { id: clone.id, parent, name }).await;
+            let top = ino_of(send(&client, pb::FinishCloneOp { id: clone.id, parent, name }).await);
             client.close_session().await.expect("closes");
+            top
         });
+        Tree { meta: self.meta.clone(), dirs: vec![top] }
     }
 }
