@@ -1,7 +1,7 @@
 //! Compiles the .proto files with protox, so that no protoc is needed on the machine.
 use std::error::Error;
 
-const FILES: [&str; 19] = [
+const FILES: [&str; 20] = [
     "types.proto",
     "namespace.proto",
     "inode.proto",
@@ -17,6 +17,7 @@ const FILES: [&str; 19] = [
     "owner.proto",
     "clone.proto",
     "import.proto",
+    "totals.proto",
     "meta.proto",
     "raft.proto",
     "admin.proto",

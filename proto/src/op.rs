@@ -103,6 +103,7 @@ operations! {
     SetQuotaOp => SetQuota, "set_quota", Empty, User, Changes;
     JoinQuotaOp => JoinQuota, "join_quota", Empty, User, Changes;
     CountQuotasOp => CountQuotas, "count_quotas", Empty, Leader, Changes;
+    CountTotalsOp => CountTotals, "count_totals", Empty, Leader, Changes;
     BeginCloneOp => BeginClone, "begin_clone", CloneReply, User, Grows;
     ContinueCloneOp => ContinueClone, "continue_clone", CloneReply, User, Grows;
     FinishCloneOp => FinishClone, "finish_clone", EntryReply, User, Changes;
@@ -165,6 +166,7 @@ table! { Ask, query, Ask, ask_name, ask_sender:
     ScanSlicesQuery => ScanSlices, "scan_slices", ScanSlicesReply, Session;
     SourceQuery => Source, "source", SourceReply, Session;
     OccupantsQuery => Occupants, "occupants", OccupantsReply, Session;
+    TotalsQuery => Totals, "totals", TotalsReply, Session;
     VolumeQuery => Volume, "volume", VolumeStatusReply, Anyone;
     ListVolumesQuery => ListVolumes, "list_volumes", ListVolumesReply, Anyone;
 }

@@ -59,6 +59,8 @@ pub enum Feature {
     Imports,
     /// A session gets a directory only after its owner has returned it.
     OwnersWait,
+    /// Each directory has the totals of its entries.
+    Totals,
 }
 
 impl Feature {
@@ -69,7 +71,7 @@ impl Feature {
             Owners | Clones | AccountQuotas | UnlinkMany | DistinctVersions => 1,
             MovedAppends | WriteTimes | MovedBuckets | RestoreKeepsBackups => 1,
             TrashNotes | TrashKeepsQuotas | UnchargedSnapshots | ObjectOwnership => 2,
-            SnapshotsSkipSnapshots | CompressedCheckpoints | Imports | OwnersWait => 2,
+            SnapshotsSkipSnapshots | CompressedCheckpoints | Imports | OwnersWait | Totals => 2,
         }
     }
 

@@ -61,6 +61,43 @@ fn a_tree_is_counted_and_removed_as_one_thing() {
 }
 
 #[test]
+fn summary_gives_the_same_from_totals_as_from_listings_and_lists_less() {
+    let (meta, _) = shared::own_volume();
+    let (writer, mount) =
+        (Mount::start_with(&meta, &["--writeback"]), Mount::start_with(&meta, &["-o", "allow_other"]));
+    grow(&writer, "t");
+    let summary = |path: &str, depth: &str, user| holdfast(&["summary", "--json", "-d", depth, path], user);
+    let sums = |depth| {
+        let told: Value =
+            serde_json::from_str(&summary(&mount.path("t").to_string_lossy(), depth, 0).ok("summary").stdout)
+                .expect("JSON");
+        ["files", "dirs", "bytes", "used_bytes"].map(|key| told[key].as_u64().expect("a number"))
+    };
+    // The other mount may not have sent all of it yet.
+    assert_eq!(sums("0")[..3], [600, 34, 570_000]);
+    File::create(writer.path("t/0/0/sparse")).and_then(|file| file.set_len(1 << 30)).expect("makes");
+    std::os::unix::fs::symlink("sparse", writer.path("t/0/0/link")).expect("links");
+    writer.umount_when_idle();
+
+    let from_totals = sums("0");
+    assert_eq!(from_totals, sums("9"));
+    let log = process::scratch_dir("summary").join("access.log");
+    let logged = Mount::start_with(&meta, &["--access-log", &log.to_string_lossy()]);
+    summary(&logged.path("t").to_string_lossy(), "0", 0).ok("summary");
+    logged.umount_when_idle();
+    let requests = fs::read_to_string(log).expect("reads");
+    assert!(requests.contains("ioctl") && !requests.contains("readdir"), "{requests}");
+    fs::hard_link(mount.path("t/0/0/7"), mount.path("t/1/1/again")).expect("links");
+    assert_eq!(sums("0"), [from_totals[0] + 1, from_totals[1], from_totals[2], from_totals[3]]);
+
+    ["", "t", "t/2"].into_iter().for_each(|dir| mount.set_mode(dir, 0o755));
+    mount.set_mode("t/2/2", 0o700);
+    let said = summary(&mount.path("t/2").to_string_lossy(), "0", 1000);
+    assert!(said.code == Some(1) && said.stderr.contains("t/2/2"), "{said:?}");
+    shared::check_invariants();
+}
+
+#[test]
 fn json_has_names_that_are_no_text() {
     let (_, mount) = shared::own_volume();
     let dir = mount.dir.join(OsStr::from_bytes(b"\xff"));

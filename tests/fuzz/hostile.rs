@@ -110,7 +110,8 @@ pub fn op(random: &mut StdRng, session: u64) -> Op {
 pub fn of_trees(random: &mut StdRng, ids: &[u64]) -> Op {
     let id = if ids.is_empty() { number(random) } else { pick(random, ids) };
     let (parent, name, user) = (ino(random), name(random), Account::User(creds(random).uid).number());
-    match random.random_range(0..16) {
+    match random.random_range(0..18) {
+        16.. => Op::CountTotals(pb::CountTotalsOp { volume: random.random_range(0..3) }),
         0..2 => Op::BeginClone(pb::BeginCloneOp { ino: ino(random), parent, name, read_only: random.random() }),
         2..5 => Op::ContinueClone(pb::ContinueCloneOp { id }),
         5..8 => Op::FinishClone(pb::FinishCloneOp { id, parent, name }),
@@ -311,7 +312,7 @@ fn of_leaders_and_operators(random: &mut StdRng) -> Op {
 
 pub fn ask(random: &mut StdRng) -> Ask {
     let ino = ino(random);
-    match random.random_range(0..16) {
+    match random.random_range(0..17) {
         0 => Ask::Lookup(pb::LookupQuery { parent: ino, name: name(random) }),
         1 => Ask::Getattr(pb::GetattrQuery { ino }),
         2 => Ask::Open(pb::OpenQuery { ino }),
@@ -340,6 +341,10 @@ pub fn ask(random: &mut StdRng) -> Ask {
             range: maybe(random, range),
         }),
         14 => Ask::Quotas(pb::QuotasQuery { after: number(random), ino: maybe(random, number).unwrap_or_default() }),
+        15 => Ask::Totals(pb::TotalsQuery {
+            ino,
+            after: (0..random.random_range(0..3)).map(|_| number(random)).collect(),
+        }),
         13 => Ask::LockWait(pb::LockWaitQuery { session: number(random), ino, wait: number(random) }),
         _ => Ask::ScanSlices(pb::ScanSlicesQuery {
             after: maybe(random, |random| pb::PieceKey { ino, chunk: small(random), order: number(random) }),

@@ -12,6 +12,7 @@ use holdfast_rules::store::node_record::{NodeRecord, StoreId};
 use holdfast_rules::store::owner_record::{self, InoRange, Owners};
 use holdfast_rules::store::quota_record::Quota;
 use holdfast_rules::store::records::*;
+use holdfast_rules::store::totals_record::{Counted, Holes, Sums, Totals};
 use holdfast_tests::fuzz::{Decoder, Law};
 use pb::FileKind;
 use rand::Rng;
@@ -97,6 +98,14 @@ fn inodes_and_what_they_name() {
         used_inodes: number(random),
         uncounted: number(random),
     });
+    check("record-totals", Law::Canonical, |random| Totals {
+        sums: Sums::from_array(std::array::from_fn(|_| number(random))),
+        owner: number(random),
+        is_public: random.random(),
+    });
+    let holes = |random: &mut StdRng| if random.random() { Holes::Unknown } else { Holes::Bytes(number(random)) };
+    check("record-holes", Law::Canonical, holes);
+    check("record-counted", Law::Canonical, |random| Counted(number(random)));
     check("record-dentry", Law::Canonical, |random| Dentry { ino: number(random), kind: inode(random).kind });
     check("record-slice", Law::Canonical, |random| SlicePiece {
         slice_id: number(random),

@@ -125,7 +125,11 @@ fn no_request_about_trees_leaves_a_state_that_is_not_sound() {
             state.anything(random).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
             let ids: Vec<u64> = read::clones(&state.pairs, 1).expect("reads").iter().map(|job| job.id).collect();
             let op = hostile::of_trees(random, &ids);
-            let session = if matches!(op, Op::Sweep(_) | Op::CountQuotas(_)) { 0 } else { state.sessions[0] };
+            let session = if matches!(op, Op::Sweep(_) | Op::CountQuotas(_) | Op::CountTotals(_)) {
+                0
+            } else {
+                state.sessions[0]
+            };
             let sent = state.send(session, pb::Creds::default(), op.clone());
             if let Verdict::Reply(_) = sent.unwrap_or_else(|error| panic!("seed {seed}: {error}")) {
                 finished += u32::from(matches!(op, Op::FinishClone(_)));

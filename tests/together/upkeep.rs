@@ -31,6 +31,12 @@ pub const LANES: &[&[Work]] = &[
 /// With nobody at work, everything is sound. Then removing all files frees all objects.
 pub fn check_all(world: &World) {
     world.sh(0, "holdfast fsck --deep; holdfast compact $A; diff -r source $B/upkeep/still");
+    let [from_totals, listed] = ["0", "255"].map(|depth| {
+        let said = world.sh(0, &format!("holdfast summary --json --entries 0 --depth {depth} $A"));
+        let said: serde_json::Value = serde_json::from_str(&said).expect("JSON");
+        ["files", "dirs", "bytes"].map(|key| said[key].as_u64())
+    });
+    assert_eq!(from_totals, listed);
     world.sh(0, "holdfast config --trash-days 0; holdfast rmr $A/work $A/upkeep");
     if world.setup.has_remounts {
         // An upload that a remount has interrupted is garbage, which gc finds when the session has ended.

@@ -2,7 +2,7 @@
 //! `info` asks by an ioctl on the open file. `umount` reads an extended attribute, because it must work while the
 //! cluster is unreachable, and an open would wait for the cluster.
 
-use holdfast_proto::pb::{CloneReply, RelinkOp};
+use holdfast_proto::pb::{CloneReply, RelinkOp, TotalsQuery, TotalsReply};
 use holdfast_vfs::ops::info::Aim;
 use prost::Message;
 use std::ffi::{CStr, CString};
@@ -40,6 +40,9 @@ pub const IOCTL_SOURCE: u32 = ioctl_number(16);
 pub const IOCTL_CLONE: u32 = ioctl_number(17);
 /// Gives a file a name in the directory. In: as IOCTL_REMOVE, with an encoded `RelinkOp` in place of the name.
 pub const IOCTL_RELINK: u32 = ioctl_number(18);
+/// Adds up a part of the tree below a directory. In: as IOCTL_RELINK, with a `TotalsQuery`, and without a permit.
+/// Out: a `TotalsReply`, behind its length.
+pub const IOCTL_TOTALS: u32 = ioctl_number(19);
 /// Where the name begins.
 const NAME_AT: usize = 16;
 
@@ -170,6 +173,16 @@ pub fn relink(dir: &File, op: &RelinkOp) -> io::Result<()> {
     order_about(dir, IOCTL_RELINK, [op.len() as u64, permit(dir)?], &op).map(drop)
 }
 
+/// Asks a mount for the totals of the next part of a tree. `after` is empty at first, and then that of the last reply.
+///
+/// # Errors
+/// Those of `Vfs::totals`. ENOTTY: the mount has a version before 0.3.
+pub fn totals(dir: &File, after: Vec<u64>) -> io::Result<TotalsReply> {
+    let ask = TotalsQuery { ino: 0, after }.encode_to_vec();
+    let answer = exchange(dir, IOCTL_TOTALS, [ask.len() as u64, 0], &ask)?;
+    Ok(TotalsReply::decode_length_delimited(&answer[..])?)
+}
+
 /// # Errors
 /// EROFS: the directory is mounted read-only here.
 fn permit(dir: &File) -> io::Result<u64> {
@@ -200,6 +213,11 @@ fn order(file: &File, number: u32, question: [u64; 2]) -> io::Result<[u64; 3]> {
 }
 
 fn order_about(file: &File, number: u32, question: [u64; 2], name: &[u8]) -> io::Result<[u64; 3]> {
+    let answer = exchange(file, number, question, name)?;
+    Ok([0, 8, 16].map(|at| offset_of(&answer[at..])))
+}
+
+fn exchange(file: &File, number: u32, question: [u64; 2], name: &[u8]) -> io::Result<[u8; ANSWER_BYTES]> {
     let mut buffer = [0u8; ANSWER_BYTES];
     buffer[..NAME_AT].copy_from_slice(question.map(u64::to_le_bytes).as_flattened());
     let place = buffer.get_mut(NAME_AT..NAME_AT + name.len()).ok_or(io::ErrorKind::InvalidFilename)?;
@@ -209,7 +227,7 @@ fn order_about(file: &File, number: u32, question: [u64; 2], name: &[u8]) -> io:
     if done < 0 {
         return Err(io::Error::last_os_error());
     }
-    Ok([0, 8, 16].map(|at| offset_of(&buffer[at..])))
+    Ok(buffer)
 }
 
 /// Asks a mount for the value of DAEMON_XATTR or TOTALS_XATTR.

@@ -1,4 +1,4 @@
-//! On the leader, sweeps what clones and removed snapshots have left, and lets new quotas of users and groups count.
+//! On the leader, sweeps what clones and removed snapshots have left, and counts new quotas and missing totals.
 //! It keeps no state of its own, so a new leader goes on where the last one stopped.
 
 use crate::raft::node::RaftNode;

@@ -29,6 +29,7 @@ pub mod rules;
 pub mod sessions;
 #[cfg(test)]
 pub(crate) mod test_fs;
+pub(crate) mod totals;
 pub mod tree;
 pub mod volumes;
 mod watch;
@@ -119,6 +120,7 @@ fn apply_within(
         outcomes.push(Outcome { verdict, effects });
     }
     watch.end(&mut txn)?;
+    totals::follow::entry(&mut txn)?;
     Ok(Applied { batch: txn.into_batch(), outcomes })
 }
 
@@ -174,6 +176,7 @@ fn feature_of(op: &Op) -> Option<Feature> {
         Op::BeginClone(_) | Op::ContinueClone(_) | Op::FinishClone(_) | Op::CancelClone(_) => Some(Feature::Clones),
         Op::RemoveSnapshot(_) | Op::Sweep(_) => Some(Feature::Clones),
         Op::CountQuotas(_) => Some(Feature::AccountQuotas),
+        Op::CountTotals(_) => Some(Feature::Totals),
         Op::UnlinkMany(_) => Some(Feature::UnlinkMany),
         Op::Relink(_) => Some(Feature::TrashNotes),
         Op::Import(_) | Op::SetSource(_) => Some(Feature::Imports),
@@ -238,6 +241,7 @@ fn dispatch(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op) -> Ruling<Bytes> {
         Op::RemoveSnapshot(op) => reply(ops::remove_snapshot::apply(txn, cx, op)),
         Op::Sweep(op) => reply(ops::sweep::apply(txn, cx, op)),
         Op::CountQuotas(op) => reply(ops::count_quotas::apply(txn, cx, op)),
+        Op::CountTotals(op) => reply(ops::count_totals::apply(txn, cx, op)),
         Op::TouchAtimes(op) => reply(ops::touch_atimes::apply(txn, cx, op)),
         Op::SetLock(op) => reply(ops::set_lock::apply(txn, cx, op)),
         Op::CancelLock(op) => reply(ops::cancel_lock::apply(txn, cx, op)),

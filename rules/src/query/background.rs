@@ -7,6 +7,7 @@ use crate::apply::sessions::access;
 use crate::apply::tree::orphan;
 use crate::store::codec::Record;
 use crate::store::records::{Access, Session, Stamp, VolumeRef};
+use crate::store::totals_record::{self, Counted};
 use crate::store::{KvRead, StoreError, keys, read};
 use holdfast_proto::limits;
 use holdfast_proto::pb::{self, mutation, push};
@@ -210,7 +211,8 @@ pub fn pending_work(view: &dyn KvRead, volume: u32) -> Result<Vec<push::Event>, 
 /// Storage or stored data is damaged: the node must stop.
 pub fn chores(view: &dyn KvRead, now: Stamp) -> Result<Vec<mutation::Op>, StoreError> {
     let mut due = Vec::new();
-    if !Feature::Clones.is_at(read::level(view)?) {
+    let level = read::level(view)?;
+    if !Feature::Clones.is_at(level) {
         return Ok(due);
     }
     for volume in volumes(view)?.into_iter().map(|settings| settings.id) {
@@ -220,6 +222,9 @@ pub fn chores(view: &dyn KvRead, now: Stamp) -> Result<Vec<mutation::Op>, StoreE
         let numbers = account::counting(view, volume)?;
         if !numbers.is_empty() {
             due.push(mutation::Op::CountQuotas(pb::CountQuotasOp { volume, numbers }));
+        }
+        if Feature::Totals.is_at(level) && totals_record::counted(view, volume)? != Some(Counted::ALL) {
+            due.push(mutation::Op::CountTotals(pb::CountTotalsOp { volume }));
         }
     }
     Ok(due)

@@ -36,6 +36,7 @@ mod readlink;
 mod scan_slices;
 mod source;
 mod statfs;
+mod totals;
 pub mod upkeep;
 pub mod verify;
 mod volume;
@@ -128,6 +129,7 @@ fn ask(kv: &dyn KvRead, query: &pb::Query, unseal: Unseal<'_>) -> Ruling<Vec<u8>
         Ask::Owned(ask) => owned::answer(&view, query.session, ask)?.encode_to_vec(),
         Ask::Source(query) => source::answer(&view, query)?.encode_to_vec(),
         Ask::Occupants(query) => occupants::answer(&view, query)?.encode_to_vec(),
+        Ask::Totals(query) => totals::answer(&view, creds, query)?.encode_to_vec(),
         Ask::Volume(ask) => volume::answer(&view, &query.identity, ask)?.encode_to_vec(),
         Ask::ListVolumes(_) => list_volumes::answer(&view, &query.identity)?.encode_to_vec(),
     })

@@ -1,6 +1,7 @@
 //! The layout of every key. Keys are built and taken apart only here. Integers are big-endian, so that key order is
 //! number order. A key starts with the volume (u32; 0 is the cluster itself) and a kind byte. A kind is never reused.
 //! Values are in `records`.
+//! Long, because one table shows that no two kinds of keys meet.
 //!
 //! ```text
 //! volume 0, the cluster:
@@ -48,6 +49,9 @@
 //!   vvvvvvvv 34 | id u64 | since u64 | note       CLONE_NOTE    note: 00 | key, 01 | task u64, or 02 | ino u64
 //!   vvvvvvvv 35 | id u64                          SOURCE        a bucket whose objects imported pieces show
 //!   vvvvvvvv 36 | id u64                          SOURCE_SECRETS  its credentials, which no backup has
+//!   vvvvvvvv 37 | parent u64 | ino u64            TOTALS        the sums of a directory's entries
+//!   vvvvvvvv 38 | ino u64                         HOLES         bytes of a file that have no data, if there are any
+//!   vvvvvvvv 39                                   COUNTED       which inodes those two kinds know
 //!   vvvvvvvv 54                                   REPAIRED      log index of the last repair; older findings are void
 //! volume ffffffff belongs to the store itself (see sled_image) and is no part of the state.
 //! ```
@@ -315,6 +319,26 @@ pub fn all_slice_refs(volume: u32) -> Key {
     Key::new(volume, kind::SLICE_REFS)
 }
 
+pub fn totals(volume: u32, parent: u64, ino: u64) -> Key {
+    subdirectories(volume, parent).with_u64(ino)
+}
+/// The totals of the directories in `parent`.
+pub fn subdirectories(volume: u32, parent: u64) -> Key {
+    all_totals(volume).with_u64(parent)
+}
+pub fn all_totals(volume: u32) -> Key {
+    Key::new(volume, kind::TOTALS)
+}
+pub fn holes(volume: u32, ino: u64) -> Key {
+    all_holes(volume).with_u64(ino)
+}
+pub fn all_holes(volume: u32) -> Key {
+    Key::new(volume, kind::HOLES)
+}
+pub fn counted(volume: u32) -> Key {
+    Key::new(volume, kind::COUNTED)
+}
+
 pub fn repaired(volume: u32) -> Key {
     Key::new(volume, kind::REPAIRED)
 }
@@ -451,6 +475,11 @@ pub fn parse_session_hold(key: &[u8]) -> Result<(u64, u64), StoreError> {
 
 /// Inode and directory of a HOME key.
 pub fn parse_home(key: &[u8]) -> Result<(u64, u64), StoreError> {
+    Fields::of(key).pair()
+}
+
+/// Parent and inode of a TOTALS key.
+pub fn parse_totals(key: &[u8]) -> Result<(u64, u64), StoreError> {
     Fields::of(key).pair()
 }
 

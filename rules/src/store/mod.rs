@@ -22,6 +22,7 @@ pub mod quota_record;
 pub mod read;
 pub mod records;
 pub mod source_record;
+pub mod totals_record;
 pub mod txn;
 
 /// Storage failed. This is never an answer to a client: the node stops.

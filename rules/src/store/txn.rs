@@ -40,7 +40,12 @@ impl<'a> Txn<'a> {
         Txn { base: self.base, ..Txn::new(self) }
     }
 
-    pub fn take_over(&mut self, changes: Batch) {
+    pub fn take_over(&mut self, mut changes: Batch) {
+        // A merge takes time for both sides, and an insertion only for the new one.
+        if self.undo.is_none() && changes.0.len() > self.changes.len() {
+            self.writes_count += changes.0.len();
+            self.changes.append(&mut changes.0);
+        }
         changes.0.into_iter().for_each(|(key, value)| self.write(&Key::from_stored(&key), value));
     }
 
@@ -53,6 +58,11 @@ impl<'a> Txn<'a> {
     pub fn changed(&self, start: &[u8], end: &[u8]) -> Vec<Bytes> {
         let range = (Bound::Included(start), Bound::Excluded(end));
         self.changes.range::<[u8], _>(range).map(|(key, _)| key.clone()).collect()
+    }
+
+    /// The first key from `start` on that was written.
+    pub fn first_changed(&self, start: &[u8]) -> Option<&Bytes> {
+        self.changes.range::<[u8], _>((Bound::Included(start), Bound::Unbounded)).next().map(|(key, _)| key)
     }
 
     pub fn put(&mut self, key: &Key, record: &impl Record) {

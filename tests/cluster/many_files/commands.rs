@@ -1,7 +1,10 @@
 //! Commands that read a whole volume sort on the disk, and give the same results as in memory.
 
 use super::{MEMORY_MIB, cluster};
+use holdfast::meta::MetaApi;
+use holdfast_proto::{ROOT_INO, pb};
 use holdfast_tests::cluster::Cluster;
+use holdfast_tests::crowd;
 use holdfast_tests::crowd::varied::{self, Tree};
 use holdfast_tests::damage::objects;
 use holdfast_tests::process::{self, Ended};
@@ -67,6 +70,16 @@ fn commands_sort_on_the_disk_and_their_memory_does_not_grow() {
     spilling(&["restore", meta, "--as", "copy"]).ok("restore");
     let copy = &*cluster.meta("copy");
     assert_eq!(report(&cluster, &["fsck", copy, "--json"])["objects_checked"], needed.len());
+    // A backup has no totals, so the leader counts them.
+    let totals = process::wait_for("the totals of the copy", || {
+        crowd::with_client(copy, |client| async move {
+            let answer =
+                client.query(&pb::Creds::default(), pb::TotalsQuery { ino: ROOT_INO, after: Vec::new() }).await;
+            client.close_session().await.expect("closes");
+            Some(answer.expect("answers").reply).filter(|totals| !totals.is_unknown)
+        })
+    });
+    assert_eq!(totals.files, 2 * FILES as u64);
     spilling(&["destroy", copy, "--confirm", "copy"]).ok("destroy");
     assert_eq!(objects(&cluster, "v"), needed);
 

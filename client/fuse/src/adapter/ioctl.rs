@@ -54,6 +54,7 @@ impl<M: MetaApi> Adapter<M> {
             }
             control::IOCTL_CLONE => return self.answer_clone((request, ino), question, reply),
             control::IOCTL_RELINK => return self.answer_relink((request, ino), question, reply),
+            control::IOCTL_TOTALS => return self.answer_totals((request, ino), question, reply),
             _ => {}
         }
         let (caller, offset) = (self.caller(request), control::offset_of(question));
@@ -106,6 +107,18 @@ impl<M: MetaApi> Adapter<M> {
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.relink(caller, op).await };
         let done = |_: View, reply: ReplyIoctl, (): ()| reply.ioctl(0, &[]);
         self.run(Needs::Data, (request, "ioctl", new_parent), reply, work, done);
+    }
+
+    fn answer_totals(&self, (request, ino): (&Request, u64), question: &[u8], reply: ReplyIoctl) {
+        let Ok(ask) = pb::TotalsQuery::decode(control::name_in(question).unwrap_or_default()) else {
+            return reply.error(Errno::EINVAL);
+        };
+        let (caller, ask) = (self.caller(request), pb::TotalsQuery { ino, ..ask });
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.totals(caller, ask).await };
+        let done = |_: View, reply: ReplyIoctl, said: pb::TotalsReply| {
+            reply.ioctl(0, &said.encode_length_delimited_to_vec());
+        };
+        self.run(Needs::Data, (request, "ioctl", ino), reply, work, done);
     }
 
     fn answer_clone(&self, (request, parent): (&Request, u64), question: &[u8], reply: ReplyIoctl) {

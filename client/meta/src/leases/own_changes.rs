@@ -236,7 +236,7 @@ impl State {
             Op::OpenSession(_) | Op::CloseSession(_) | Op::FormatVolume(_) | Op::ConfigVolume(_) => return None,
             Op::BeginClone(_) | Op::ContinueClone(_) | Op::CancelClone(_) => return None,
             // A mount does not send these.
-            Op::Sweep(_) | Op::CountQuotas(_) | Op::Import(_) | Op::SetSource(_) => return None,
+            Op::Sweep(_) | Op::CountQuotas(_) | Op::CountTotals(_) | Op::Import(_) | Op::SetSource(_) => return None,
             Op::Reclaim(_) | Op::ExpireSessions(_) | Op::Repair(_) | Op::EmptyTrash(_) => return None,
             Op::Found(_) | Op::AddNode(_) | Op::RemoveNode(_) | Op::JoinNode(_) | Op::AdmitNode(_) => return None,
             Op::RaiseLevel(_) | Op::GrantAccess(_) | Op::RevokeAccess(_) | Op::EnforceAccess(_) => return None,

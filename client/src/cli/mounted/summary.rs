@@ -5,6 +5,7 @@ use crate::cli::terminal::spinner;
 use crate::cli::{print_json, print_line, size};
 use holdfast_common::error::ClientError;
 use holdfast_fuse::control;
+use holdfast_proto::pb::TotalsReply;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
@@ -15,11 +16,11 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 const EXAMPLES: &str = "\
 SIZE is the length of the files, and USED what they take, without their holes. A file with several names counts once.
-This looks at every file. For the totals of a whole volume or of a quota, `df` and `df -i` answer at once.
+The levels that are shown are listed. What is below them comes from totals that the cluster keeps for each directory.
 
 Examples:
   holdfast summary /mnt/data
@@ -109,6 +110,8 @@ struct Search<'a> {
     device: u64,
     entries: usize,
     counts_sources: bool,
+    /// The mount may have totals, and they tell all that is wanted.
+    asks_totals: AtomicBool,
     /// Files with several names that were counted, and how many of the names have not come yet.
     seen: Mutex<HashMap<u64, u64>>,
     /// Threads that may still be started.
@@ -146,7 +149,8 @@ pub fn total(
 ) -> Result<Part, ClientError> {
     let metadata = fs::symlink_metadata(path).map_err(|error| failed(path, &error))?;
     let (seen, threads) = (Mutex::default(), AtomicUsize::new(threads.saturating_sub(1)));
-    let search = Search { device: metadata.dev(), entries, counts_sources, seen, threads, progress };
+    let asks_totals = AtomicBool::new(!counts_sources);
+    let search = Search { device: metadata.dev(), entries, counts_sources, asks_totals, seen, threads, progress };
     search.look(path, &metadata, depth)
 }
 
@@ -190,6 +194,11 @@ impl Search<'_> {
             return Ok(total);
         }
         self.progress.set_message(format!("{} counted, at {}", self.progress.position(), path.display()));
+        if depth == 0
+            && let Some(stored) = self.stored(path)
+        {
+            return Ok(stored);
+        }
         let below = depth.saturating_sub(1);
         let (mut dirs, mut parts) = (Vec::new(), Vec::new());
         // Somebody may remove the directory or an entry meanwhile.
@@ -219,6 +228,28 @@ impl Search<'_> {
         parts.truncate(self.entries);
         total.parts = parts;
         Ok(total)
+    }
+
+    /// A tree as the cluster's totals have it. None: it has to be listed, which also finds the cause of an error.
+    fn stored(&self, path: &Path) -> Option<Part> {
+        if !self.asks_totals.load(Relaxed) {
+            return None;
+        }
+        let dir = OpenOptions::new().read(true).custom_flags(libc::O_DIRECTORY | libc::O_NOFOLLOW).open(path).ok()?;
+        let has_none = |error: &io::Error| matches!(error.raw_os_error(), Some(libc::ENOTTY | libc::EOPNOTSUPP));
+        let (mut total, mut after) = (Part { path: path.to_owned(), ..Part::default() }, Vec::new());
+        loop {
+            let part = control::totals(&dir, after);
+            self.asks_totals.fetch_and(!part.as_ref().is_err_and(has_none), Relaxed);
+            let TotalsReply { files, dirs, bytes, blocks, after: next, .. } =
+                part.ok().filter(|part| !part.is_unknown)?;
+            total.add(&Part { files, dirs, bytes, used: blocks.saturating_mul(BLOCK_BYTES), ..Part::default() });
+            if next.is_empty() {
+                self.progress.inc(total.files + total.dirs - 1);
+                return Some(total);
+            }
+            after = next;
+        }
     }
 
     /// A file is forgotten with its last name.
@@ -297,7 +328,8 @@ mod tests {
         let (path, metadata) = (dir.path().to_owned(), fs::metadata(&dir).expect("is there"));
         drop(dir);
         let (seen, threads, progress) = (Mutex::default(), AtomicUsize::new(0), &ProgressBar::hidden());
-        let search = Search { device: metadata.dev(), entries: 1, counts_sources: false, seen, threads, progress };
+        let (device, asks_totals) = (metadata.dev(), AtomicBool::new(true));
+        let search = Search { device, entries: 1, counts_sources: false, asks_totals, seen, threads, progress };
         assert_eq!(search.look(&path, &metadata, 1).expect("counts").files, 0);
     }
 }

@@ -33,5 +33,6 @@ mod set_xattr;
 pub mod setattr;
 pub mod statfs;
 mod symlink;
+mod totals;
 mod unlink;
 mod write;

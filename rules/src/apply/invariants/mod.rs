@@ -20,6 +20,7 @@ mod quotas;
 mod slices;
 pub mod sorter;
 mod tally;
+mod totals;
 
 use crate::store::codec::Record;
 use crate::store::inode_record::Inode;
@@ -148,6 +149,7 @@ struct Walk<'a> {
     loops: loops::Loops,
     counted: inodes::Counted,
     quotas: quotas::Quotas,
+    totals: totals::Balance<'a>,
 }
 
 impl<'a> Walk<'a> {
@@ -164,6 +166,7 @@ impl<'a> Walk<'a> {
             loops: loops::Loops::default(),
             counted: inodes::Counted::default(),
             quotas: quotas::Quotas::read(volume)?,
+            totals: totals::Balance::read(volume)?,
         })
     }
 
@@ -176,6 +179,8 @@ impl<'a> Walk<'a> {
         let slices = self.slices.finish(found)?;
         self.counted.check(self.volume, &slices, found);
         self.quotas.check(found);
+        // Other damage upsets the totals, and its repair counts them anew.
+        found.expect(!found.is_empty() || self.totals.is_right()?, || What::Totals);
         Ok(slices.last_id)
     }
 
@@ -199,14 +204,14 @@ impl<'a> Walk<'a> {
         attributes::check_xattrs(&mut self.xattrs, ino, inode, found)?;
         let named = self.names.check(ino, inode, found)?;
         homes::check(&mut self.homes, ino, inode, &named.homes, found)?;
-        self.slices.check(ino, inode, found)?;
+        let holes = self.slices.check(ino, inode, found)?;
         let Some(inode) = inode else { return Ok(()) };
         inodes::check(self.volume, inode, &named, found);
         orphans::check_listed(self.volume, inode, found)?;
         self.loops.check(self.volume, inode, found)?;
         self.counted.add(inode);
         self.quotas.add(inode);
-        Ok(())
+        self.totals.add(inode, holes, &named.homes)
     }
 }
 

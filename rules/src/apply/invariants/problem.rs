@@ -41,6 +41,7 @@ pub enum What {
     NotBelowRoot { dir: u64 },
     Usage { found: Counted, wanted: Counted },
     Quota { ino: u64, found: (u64, u64), wanted: (u64, u64) },
+    Totals,
     Target { ino: u64 },
     NoTarget { ino: u64 },
     XattrInode { ino: u64 },
@@ -108,6 +109,7 @@ impl fmt::Display for What {
                 let whose = Account::of(*ino).map_or_else(|| ino.to_string(), |account| account.to_string());
                 write!(f, "quota of {whose} counts (bytes, inodes) {found:?} and not {wanted:?}")
             }
+            What::Totals => write!(f, "the totals of directories do not agree with their entries"),
             What::Target { ino } => write!(f, "a target without its symlink {ino}"),
             What::NoTarget { ino } => write!(f, "symlink {ino} without its target"),
             What::XattrInode { ino } => write!(f, "an extended attribute without its inode {ino}"),

@@ -6,9 +6,11 @@ use super::cursor::Cursor;
 use super::problem::{SliceAt, What};
 use super::sorter::{Scratch, Sorter};
 use super::tally::Tally;
+use crate::apply::totals::with_piece;
 use crate::store::codec::Record;
 use crate::store::inode_record::{Inode, SlicePiece};
 use crate::store::records::SliceRefs;
+use crate::store::totals_record::Holes;
 use crate::store::{StoreError, keys};
 use holdfast_proto::limits::CHUNK_BYTES;
 
@@ -52,12 +54,14 @@ impl<'a> Slices<'a> {
         Ok(self.pieces.number()?.into_iter().chain(self.inline.number()?).min())
     }
 
-    /// Takes and checks the pieces of one inode.
-    pub fn check(&mut self, ino: u64, inode: Option<&Inode>, found: &mut Tally) -> Result<(), StoreError> {
+    /// Takes and checks the pieces of one inode. Returns the holes that they leave.
+    pub fn check(&mut self, ino: u64, inode: Option<&Inode>, found: &mut Tally) -> Result<Holes, StoreError> {
         let size = inode.filter(|inode| inode.is_regular()).map(|inode| inode.size);
+        let mut holes = Holes::Bytes(size.unwrap_or(0));
         while let Some((key, value)) = self.pieces.take(ino)? {
             let (at, piece) = (place_of(key)?, SlicePiece::decode(value)?);
             self.check_piece(at, &piece, size, found)?;
+            holes = with_piece(holes, at.order, &piece, 1);
             if piece.is_inline() {
                 self.totals.inline_bytes += piece.data.len() as u64;
                 let is_listed = self.take_listed(at, found)?;
@@ -68,7 +72,7 @@ impl<'a> Slices<'a> {
         while let Some((key, _)) = self.inline.take(ino)? {
             found.push(What::Inline { at: place_of(key)? });
         }
-        Ok(())
+        Ok(holes)
     }
 
     /// Whether an inline piece is listed. The file's INLINE keys before it have no such piece.

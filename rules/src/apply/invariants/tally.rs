@@ -29,6 +29,10 @@ impl Tally {
         }
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
     pub fn add_to(self, report: &mut Report, volume: u32) {
         report.count += self.count;
         report.problems.extend(self.by_rank.into_values().flatten().map(|what| Problem { volume, what }));
@@ -65,5 +69,6 @@ fn rank(what: &What) -> u8 {
         // Last, because every other repair changes them.
         Usage { .. } => 23,
         Quota { .. } => 24,
+        Totals => 25,
     }
 }

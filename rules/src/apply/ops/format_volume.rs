@@ -1,8 +1,10 @@
 //! Format volume: creates a volume with an empty root. Idempotent by (name, uuid).
 
 use crate::apply::context::{Context, Ruling};
+use crate::apply::totals;
 use crate::apply::volumes::volume;
 use crate::store::{keys, read, txn::Txn};
+use holdfast_proto::version::Feature;
 use holdfast_proto::{FsErrno, pb};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::FormatVolumeOp) -> Ruling<pb::VolumeReply> {
@@ -28,6 +30,9 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::FormatVolumeOp) -
     txn.put(&keys::counters(), &counters);
     let settings = pb::VolumeSettings { id, created: Some(cx.now.into()), ..wanted.clone() };
     volume::write_new(txn, cx, &settings, root);
+    if cx.has(Feature::Totals) {
+        totals::begin(txn, id);
+    }
     if settings.trash_days > 0 {
         volume::make_trash(txn, cx)?;
     }

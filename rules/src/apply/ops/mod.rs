@@ -13,6 +13,7 @@ pub mod config_volume;
 pub mod continue_clone;
 pub mod copy_file_range;
 pub mod count_quotas;
+pub mod count_totals;
 pub mod create;
 pub mod drop_locks;
 pub mod empty_trash;

@@ -14,6 +14,7 @@ mod remedy;
 mod sessions;
 
 use super::invariants::problem::{Problem, What};
+use super::totals;
 use crate::store::{KvRead, StoreError, Visit, keys, read, txn::Txn};
 use bytes::Bytes;
 use holdfast_proto::limits::REQUEST_BYTES_MAX;
@@ -193,6 +194,10 @@ fn rule(txn: &mut Txn<'_>, scope: &Scope, what: &What) -> Result<Remedy, StoreEr
         | What::HoldSides { .. }
         | What::Hold { .. } => files::rule(txn, scope, what),
         What::Home { ino, names } => names::home(txn, scope, *ino, names),
+        What::Totals => {
+            totals::give_up(txn, scope.volume)?;
+            Ok(Remedy::Fix("they are counted anew"))
+        }
         // `look` handles these.
         What::InodeCounter { .. } | What::Usage { .. } | What::Quota { .. } => Ok(Remedy::Later("is counted anew")),
     }

@@ -202,7 +202,7 @@ pub fn check_op(view: &dyn KvRead, session: (u64, &Session), op: &Op) -> Ruling<
         Op::OpenSession(_) | Op::ExpireSessions(_) | Op::Reclaim(_) | Op::EmptyTrash(_) | Op::Repair(_) => denied(),
         Op::FormatVolume(_) | Op::ConfigVolume(_) | Op::RestoreVolume(_) | Op::RemoveVolume(_) => denied(),
         Op::Found(_) | Op::AddNode(_) | Op::RemoveNode(_) | Op::JoinNode(_) | Op::AdmitNode(_) => denied(),
-        Op::RaiseLevel(_) | Op::Seize(_) | Op::Sweep(_) | Op::CountQuotas(_) => denied(),
+        Op::RaiseLevel(_) | Op::Seize(_) | Op::Sweep(_) | Op::CountQuotas(_) | Op::CountTotals(_) => denied(),
         Op::GrantAccess(_) | Op::RevokeAccess(_) | Op::EnforceAccess(_) | Op::NoteBackup(_) => denied(),
     }
 }
@@ -228,6 +228,7 @@ pub fn check_ask(view: &dyn KvRead, session: (u64, &Session), ask: &Ask) -> Ruli
         Ask::ReadSlices(ask) => ask.ino,
         Ask::Lseek(ask) => ask.ino,
         Ask::Statfs(ask) => ask.ino,
+        Ask::Totals(ask) => ask.ino,
         Ask::LockWait(_) => 0,
         Ask::Owned(ask) => ask.ino,
         Ask::ScanSlices(ask) if ask.ino != 0 => ask.ino,
