@@ -133,7 +133,8 @@ impl Damage {
     /// Damages the largest file of the log, which holds what the node acknowledged.
     fn damage(&mut self, path: PathBuf, dice: &mut StdRng) -> std::io::Result<()> {
         let file = std::fs::OpenOptions::new().read(true).write(true).open(&path)?;
-        let len = file.metadata()?.len();
+        // Zeros follow its records.
+        let len = std::fs::read(&path)?.iter().rposition(|byte| *byte != 0).map_or(0, |last| last as u64 + 1);
         if len < 2 {
             return Ok(());
         }

@@ -7,7 +7,7 @@ use std::process::Command;
 /// Where the package installs docs/.
 const INSTALLED: &str = "/usr/share/doc/holdfast/";
 /// Files of other projects, and these tests, which name dead pages on purpose.
-const SKIPPED: [&str; 4] = ["vendor/csi/", "vendor/fuser", "vendor/sled", "tests/tests/manual/"];
+const SKIPPED: [&str; 5] = ["vendor/chunked-wal", "vendor/csi/", "vendor/fuser", "vendor/sled", "tests/tests/manual/"];
 
 fn files() -> Vec<String> {
     let output = Command::new("git").arg("ls-files").current_dir(repository()).output().expect("git");

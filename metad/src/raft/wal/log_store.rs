@@ -30,6 +30,8 @@ const MARK_INTERVAL: Duration = Duration::from_secs(1);
 /// WAL's cache at once.
 pub const CHUNK_BYTES_MAX: u64 = 64 << 20;
 const CHUNK_RECORDS_MAX: usize = 64 * 1024;
+/// Zeros behind the last record. A sync of records in their place need not write the file's size and blocks.
+const ZEROS_BYTES: usize = 1 << 20;
 /// Limits of the WAL's own cache. Recent entries come from our `TailRing`.
 const CACHE_ITEMS_MAX: usize = 1024;
 const CACHE_BYTES_MAX: usize = 16 << 20;
@@ -84,6 +86,8 @@ impl LogStore {
         config.wal.chunk_max_size = Some(options.chunk_bytes.min(CHUNK_BYTES_MAX) as usize);
         config.wal.chunk_max_records = Some(CHUNK_RECORDS_MAX);
         config.wal.truncate_incomplete_record = Some(true);
+        // A simulated disk takes the length of a file for what was written.
+        config.wal.zeros_ahead = (options.sync && options.watch.is_none()).then_some(ZEROS_BYTES);
         // A flush is started from the WAL worker's own callback, which must never wait for the worker.
         config.wal.flush_queue_max_bytes = Some(usize::MAX / 2);
         config.log_cache_max_items = Some(CACHE_ITEMS_MAX);

@@ -74,6 +74,74 @@ async fn a_damaged_log_is_refused_with_what_to_do() {
     }
 }
 
+/// Opens what a kill leaves of a log, after `tear` has changed its last file.
+fn after_a_crash(wal: &Path, tear: impl Fn(&mut Vec<u8>)) -> Result<Option<u64>, LogStoreError> {
+    let copy = tempfile::tempdir().expect("temp dir");
+    std::fs::create_dir(copy.path().join("wal")).expect("makes");
+    let files = wal_files(wal);
+    for path in &files {
+        let mut bytes = std::fs::read(path).expect("reads");
+        if Some(path) == files.last() {
+            tear(&mut bytes);
+        }
+        std::fs::write(copy.path().join("wal").join(path.file_name().expect("a name")), bytes).expect("writes");
+    }
+    let store = LogStore::open(&copy.path().join("wal"), LogStoreOptions::default(), Fatal::default())?;
+    Ok(store.last_log_id().map(|id| id.index))
+}
+
+fn wal_files(dir: &Path) -> Vec<PathBuf> {
+    let files = std::fs::read_dir(dir).expect("lists").flatten().map(|entry| entry.path());
+    let mut files: Vec<_> = files.filter(|path| path.extension().is_some_and(|end| end == "wal")).collect();
+    files.sort();
+    files
+}
+
+#[tokio::test]
+async fn small_flushes_do_not_grow_the_file_and_only_the_open_one_has_zeros() {
+    let dir = tempfile::tempdir().expect("temp dir");
+    let wal = dir.path().join("wal");
+    let options = LogStoreOptions { chunk_bytes: 8 << 10, ..LogStoreOptions::default() };
+    let mut store = LogStore::open(&wal, options, Fatal::default()).expect("opens");
+    let lengths = || wal_files(&wal).iter().map(|path| path.metadata().expect("is there").len()).collect::<Vec<_>>();
+    let mut before = lengths();
+    for index in 0..40 {
+        store.blocking_append([entry(1, index, &[7; 700])]).await.expect("append");
+        store.flush().await.expect("flushes");
+        let now = lengths();
+        assert!(now == before || now.len() > before.len(), "{now:?} after {before:?}");
+        assert!(now.iter().rev().skip(1).all(|length| *length < 10 << 10), "{now:?}");
+        assert_eq!(after_a_crash(&wal, |_| ()).expect("opens"), Some(index));
+        before = now;
+    }
+    let bytes = store.disk_bytes();
+    drop(store);
+    let store = reopen(&wal);
+    assert!(before.len() > 3 && lengths().iter().sum::<u64>() == bytes, "{:?}", lengths());
+    assert_eq!(store.entries(0..40).expect("reads").len(), 40);
+}
+
+#[tokio::test]
+async fn any_sectors_of_the_last_flush_may_still_be_zeros_and_none_before_it() {
+    let dir = tempfile::tempdir().expect("temp dir");
+    let wal = dir.path().join("wal");
+    let mut store = open(&wal);
+    store.blocking_append([entry(1, 0, &[7; 2000])]).await.expect("append");
+    let synced = store.disk_bytes() as usize;
+    store.blocking_append([entry(1, 1, &[8; 900]), entry(1, 2, &[9; 900])]).await.expect("append");
+    for lost in 0..32 {
+        let tear = |bytes: &mut Vec<u8>| {
+            for sector in (0..5).filter(|bit| lost >> bit & 1 == 1).map(|bit| synced / 512 + bit) {
+                bytes[synced.max(sector * 512)..(sector + 1) * 512].fill(0);
+            }
+        };
+        let last = after_a_crash(&wal, tear).expect("a torn end is no damage");
+        assert!(last >= Some(if lost == 0 { 2 } else { 0 }), "{lost:b}: {last:?}");
+    }
+    let damaged = after_a_crash(&wal, |bytes| bytes[1024..1536].fill(0));
+    assert!(matches!(damaged, Err(LogStoreError::Damaged { .. })), "{damaged:?}");
+}
+
 /// The WAL's only file.
 fn wal_file(dir: &Path) -> PathBuf {
     let files = std::fs::read_dir(dir).expect("lists").flatten().map(|entry| entry.path());
@@ -154,8 +222,7 @@ async fn cut_log(cut: i64) -> (tempfile::TempDir, Result<LogStore, LogStoreError
     let mut store = open(&dir.path().join("wal"));
     store.blocking_append((0..50).map(|index| entry(1, index, b"body"))).await.expect("append");
     store.write_mark().expect("marks");
-    let path = wal_file(&dir.path().join("wal"));
-    let marked = path.metadata().expect("is there").len();
+    let (path, marked) = (wal_file(&dir.path().join("wal")), store.disk_bytes());
     store.blocking_append((50..60).map(|index| entry(1, index, b"body"))).await.expect("append");
     drop(store);
     let file = std::fs::OpenOptions::new().write(true).open(&path).expect("opens");

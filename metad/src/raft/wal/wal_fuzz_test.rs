@@ -48,7 +48,9 @@ async fn write(random: &mut StdRng) -> Written {
             marked = entries.len();
         }
     }
-    let wal = fs::read(only_file(&wal)).expect("reads");
+    let mut wal = fs::read(only_file(&wal)).expect("reads");
+    // With all of the zeros behind the records, hardly any damage would hit those.
+    wal.truncate(store.disk_bytes() as usize + random.random_range(0..2) * 100);
     Written { wal, mark: fs::read(mark).expect("reads"), entries, votes, marked }
 }
 
