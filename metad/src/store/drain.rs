@@ -4,13 +4,13 @@
 //! between:
 //! 1. All changes go into the journal, which is synced (journal.rs). A kill before this leaves the image untouched.
 //! 2. They are written to sled in batches, so that reads go on in between. From here on a kill means that the next
-//!    start repeats the journal.
+//!    start repeats the journal, while the node serves.
 //! 3. The index is written and sled is flushed.
 //! 4. The journal is kept for the next checkpoint.
 
 pub use super::released::run_drain as run;
 
-use super::image_dir::{BATCH_PAIRS, ImageDir};
+use super::image_dir::{BATCH_PAIRS, ImageDir, is_damage};
 use super::journal::{self, Span};
 use super::run::Format;
 use holdfast_proto::crash_points::{Point, crash_point};
@@ -57,6 +57,33 @@ pub fn run_counted(
     let span = Span { from_index: dir.image.index()?, to_index };
     let format = Format::of(&Layered { upper: generation.changes(), lower: &*dir.image })?;
     journal::write_as(&dir.path(), span, format, generation.changes())?;
+    fill(dir, to_index, generation, written, failpoint)?;
+    failpoint.step("keep the journal")?;
+    dir.keep_journal(span)
+}
+
+/// Completes a drain that a crash has interrupted after its journal was written.
+///
+/// # Errors
+/// As `run_counted`.
+pub fn redo(dir: &ImageDir, span: Span, generation: &Memtable, written: &AtomicUsize) -> Result<(), StoreError> {
+    crash_point(Point::RedoBegin);
+    let done = fill(dir, span.to_index, generation, written, &Failpoint::after(None)).and_then(|()| {
+        crash_point(Point::RedoDone);
+        tracing::info!(index = span.to_index, "completed an interrupted drain from its journal");
+        dir.keep_journal(span)
+    });
+    // A full disk is no reason to set the image aside.
+    if done.as_ref().is_err_and(is_damage) { done } else { done.and(dir.end_opening()) }
+}
+
+fn fill(
+    dir: &ImageDir,
+    to_index: u64,
+    generation: &Memtable,
+    written: &AtomicUsize,
+    failpoint: &Failpoint,
+) -> Result<(), StoreError> {
     let mut pairs = generation.changes().iter().map(|(key, value)| (&key[..], value.as_deref())).peekable();
     let mut batches_count = 0;
     while pairs.peek().is_some() {
@@ -73,6 +100,5 @@ pub fn run_counted(
     crash_point(Point::ImageWritten);
     dir.image.finish(to_index)?;
     crash_point(Point::ImageFlushed);
-    failpoint.step("keep the journal")?;
-    dir.keep_journal(span)
+    Ok(())
 }

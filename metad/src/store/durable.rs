@@ -6,12 +6,14 @@
 //! the image always has those of its own index.
 //!
 //! A frozen generation exists only while somebody holds the gate: a drain, or `still`, for which a commit freezes the
-//! changes at the requested index. Nobody holds the gate for longer than a drain, except to load a checkpoint.
+//! changes at the requested index. Nobody holds the gate for longer than a drain, except to load a checkpoint. A start
+//! freezes the changes of an interrupted drain again, and whoever takes the gate first completes it.
 
 use super::checkpoint::Pair;
 use super::checkpoint_dir::CheckpointDir;
 use super::drain::{self, Failpoint};
-use super::image_dir::{BATCH_PAIRS, ImageDir, checkpoint_dir_of, is_damage, mark_suspect};
+use super::image_dir::{BATCH_PAIRS, ImageDir, Interrupted, checkpoint_dir_of, is_damage, mark_suspect};
+use super::journal::Span;
 use super::sled_image::{LOCKED_PAIRS_MAX, SledImage};
 use super::undo::Undo;
 use bytes::Bytes;
@@ -100,6 +102,8 @@ struct Layers {
 struct Generation {
     table: Memtable,
     index: u64,
+    /// Their journal, if an earlier process has written it.
+    interrupted: Option<Span>,
     /// How many of them have reached the image.
     written: AtomicUsize,
 }
@@ -113,7 +117,7 @@ impl Layers {
     fn freeze(&mut self) -> Arc<Generation> {
         self.freeze_at = None;
         let table = std::mem::take(&mut self.active);
-        let generation = Arc::new(Generation { table, index: self.index, written: AtomicUsize::new(0) });
+        let generation = Arc::new(Generation { table, index: self.index, interrupted: None, written: 0.into() });
         self.frozen.insert(generation).clone()
     }
 
@@ -132,10 +136,24 @@ impl DurableStore {
     /// # Errors
     /// The directory cannot be read or written, or another process has it open.
     pub fn open(dir: &Path, options: DurableOptions) -> Result<DurableStore, StoreError> {
-        let image_dir = ImageDir::open(dir, options.cache_bytes)?;
+        let mut store = DurableStore::without_drainer(dir, options)?;
+        let background = store.shared.clone();
+        let drainer = std::thread::Builder::new()
+            .name("drain".into())
+            .spawn(move || background.drain_loop())
+            .map_err(|source| StoreError::Io { context: "start the drain thread".into(), source })?;
+        store.drainer = Some(drainer);
+        Ok(store)
+    }
+
+    fn without_drainer(dir: &Path, options: DurableOptions) -> Result<DurableStore, StoreError> {
+        let (image_dir, interrupted) = ImageDir::open_unfinished(dir, options.cache_bytes)?;
         let image = image_dir.image.clone();
-        let index = image.index()?;
-        let layers = Layers::at(index, image);
+        let frozen = interrupted.map(|Interrupted { span, changes }| {
+            Arc::new(Generation { table: changes, index: span.to_index, interrupted: Some(span), written: 0.into() })
+        });
+        let index = frozen.as_ref().map_or_else(|| image.index(), |frozen| Ok(frozen.index))?;
+        let layers = Layers { frozen, ..Layers::at(index, image) };
         let shared = Arc::new(Shared {
             dir: dir.to_path_buf(),
             checkpoints: CheckpointDir::open_with_journals(&checkpoint_dir_of(dir))?,
@@ -153,17 +171,18 @@ impl DurableStore {
             froze: Condvar::new(),
             poison: OnceLock::new(),
         });
-        let background = shared.clone();
-        let drainer = std::thread::Builder::new()
-            .name("drain".into())
-            .spawn(move || background.drain_loop())
-            .map_err(|source| StoreError::Io { context: "start the drain thread".into(), source })?;
-        Ok(DurableStore { shared, drainer: Some(drainer) })
+        Ok(DurableStore { shared, drainer: None })
     }
 
-    /// Log index up to which the image has everything on stable storage. The log is needed from the next index on.
+    /// Log index up to which the image and its journal have everything on stable storage. The log is needed from the
+    /// next index on.
     pub fn image_index(&self) -> u64 {
         self.shared.image_index.load(Ordering::Acquire)
+    }
+
+    /// Log index up to which the journals of drains have been kept for the next checkpoint.
+    pub fn kept_index(&self) -> u64 {
+        self.shared.interrupted().map_or_else(|| self.image_index(), |(span, _)| span.from_index)
     }
 
     /// Drains everything that was committed before the call. An orderly stop does this to make the next start short.
@@ -171,9 +190,7 @@ impl DurableStore {
     /// # Errors
     /// The disk failed; the store is poisoned.
     pub fn drain_now(&self) -> Result<(), StoreError> {
-        let gate = self.shared.gate.lock();
-        self.shared.check_poison()?;
-        self.shared.drain_all(&gate)
+        self.shared.drain_all(&self.shared.take_gate()?)
     }
 
     /// Whether the next commit may come. If changes arrive faster than they are drained, they get memory for one
@@ -258,6 +275,22 @@ impl Shared {
         result
     }
 
+    fn interrupted(&self) -> Option<(Span, Arc<Generation>)> {
+        let frozen = self.layers.read().frozen.clone()?;
+        Some((frozen.interrupted?, frozen))
+    }
+
+    /// When it returns, no generation is frozen.
+    fn take_gate(&self) -> Result<MutexGuard<'_, ImageDir>, StoreError> {
+        let gate = self.gate.lock();
+        self.check_poison()?;
+        if let Some((span, generation)) = self.interrupted() {
+            self.poisoning(drain::redo(&gate, span, &generation.table, &generation.written))?;
+            self.release(generation);
+        }
+        Ok(gate)
+    }
+
     fn is_full(&self, active: &Memtable) -> bool {
         active.bytes() >= self.options.drain_bytes || active.writes_count() >= self.options.drain_writes
     }
@@ -279,6 +312,12 @@ impl Shared {
 
     fn drain_loop(&self) {
         loop {
+            // The first round completes an interrupted drain.
+            if self.poison.get().is_none()
+                && let Err(error) = self.drain_if_full()
+            {
+                tracing::error!(%error, source = ?std::error::Error::source(&error), "drain failed: the store stops");
+            }
             let mut signal = self.signal.lock();
             while !signal.wanted && !signal.stopping {
                 self.wake_drainer.wait(&mut signal);
@@ -287,16 +326,14 @@ impl Shared {
                 return;
             }
             signal.wanted = false;
-            drop(signal);
-            let gate = self.gate.lock();
-            // `still` may have drained these changes in the meantime.
-            if self.poison.get().is_none()
-                && self.is_full(&self.layers.read().active)
-                && let Err(error) = self.drain_generation(&gate)
-            {
-                tracing::error!(%error, source = ?std::error::Error::source(&error), "drain failed: the store stops");
-            }
         }
+    }
+
+    /// `still` may have drained the changes in the meantime.
+    fn drain_if_full(&self) -> Result<(), StoreError> {
+        let gate = self.take_gate()?;
+        let is_full = self.is_full(&self.layers.read().active);
+        if is_full { self.drain_generation(&gate) } else { Ok(()) }
     }
 
     fn drain_all(&self, gate: &MutexGuard<'_, ImageDir>) -> Result<(), StoreError> {
@@ -319,16 +356,17 @@ impl Shared {
         let index = generation.index;
         self.undos().iter().for_each(|undo| undo.save(&gate.image, generation.table.changes()));
         self.poisoning(drain::run_counted(gate, index, &generation.table, &generation.written, &self.failpoint))?;
-        // Dropped only after the lock is released, because freeing such a large tree takes time.
-        let released = self.layers.write().frozen.take();
-        self.image_index.store(index, Ordering::Release);
-        {
-            // Taking the lock makes sure that a commit that is about to wait gets this notification.
-            let _signal = self.signal.lock();
-            self.drained.notify_all();
-        }
-        drop(released);
+        self.release(generation);
         Ok(())
+    }
+
+    /// Call it when the image has the frozen generation. To free such a large tree takes time, so that comes last.
+    fn release(&self, generation: Arc<Generation>) {
+        self.layers.write().frozen = None;
+        self.image_index.store(generation.index, Ordering::Release);
+        // Taking the lock makes sure that a commit that is about to wait gets this notification.
+        let _signal = self.signal.lock();
+        self.drained.notify_all();
     }
 
     /// Replaces the state by `pairs` (ascending), the state at `index`. The old state stays until the new one is

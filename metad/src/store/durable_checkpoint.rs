@@ -98,7 +98,7 @@ impl DurableStore {
         tracing::info!(index, journals, "loads the state from a checkpoint and its journals");
         match checkpoint_dir::merged(Some(base), chain) {
             Ok(mut pairs) => {
-                self.shared.poisoning(self.shared.replace(&mut self.shared.gate.lock(), index, &mut pairs))?
+                self.shared.poisoning(self.shared.replace(&mut *self.shared.take_gate()?, index, &mut pairs))?
             }
             Err(why) if why.kind() == io::ErrorKind::InvalidData => tracing::error!(%why, "a journal is damaged"),
             Err(why) => return Err(io_error("read the journals after", &base.path, why)),
@@ -143,8 +143,7 @@ impl DurableStore {
             }
             reader.next_pair().transpose()
         });
-        self.shared.check_poison()?;
-        let mut gate = self.shared.gate.lock();
+        let mut gate = self.shared.take_gate()?;
         self.shared.replace(&mut gate, index, &mut pairs)?;
         tracing::info!(index, bytes, seconds = started.elapsed().as_secs_f64(), "loaded the state from a checkpoint");
         Ok(())

@@ -23,8 +23,7 @@ impl DurableStore {
     /// The disk failed; the store is poisoned.
     pub fn still<R>(&self, at: u64, wait: Duration, read: impl FnOnce(&dyn KvRead) -> R) -> Result<R, StoreError> {
         let shared = &*self.shared;
-        let gate = shared.gate.lock();
-        shared.check_poison()?;
+        let gate = shared.take_gate()?;
         shared.freeze_at(at, wait);
         shared.drain_all(&gate)?;
         let dir = self.scratch_dir().join(format!("undo-{}", shared.stills_count.fetch_add(1, Ordering::Relaxed)));

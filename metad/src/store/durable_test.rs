@@ -129,7 +129,8 @@ fn a_kill_at_any_step_of_a_drain_leaves_the_first_or_the_last_index() {
                 if index == 3 { at_3.clone() } else { at_4.clone() },
                 "stopped after {stop_after}"
             );
-            assert!(!dir.join("1/journal").exists());
+            drop(store);
+            assert!(!dir.join("1/journal").exists() && !dir.join("OPENING").exists());
             outcomes.push(index);
         }
         assert!(!temp.path().join("crashed.damaged-1").exists());
@@ -140,6 +141,30 @@ fn a_kill_at_any_step_of_a_drain_leaves_the_first_or_the_last_index() {
     // Before the journal is written: the old state. From then on: the new one.
     assert_eq!(&outcomes[..2], [3, 3]);
     assert!(outcomes.len() > 10 && outcomes[2..].iter().all(|&index| index == 4), "{outcomes:?}");
+}
+
+#[test]
+fn a_store_serves_while_it_redoes_a_drain_and_its_journals_leave_no_gap() {
+    let temp = tempfile::tempdir().expect("makes");
+    let dir = temp.path().join("image");
+    let reference = DurableStore::open(&temp.path().join("other/image"), options(None)).expect("opens");
+    let store = DurableStore::open(&dir, options(Some(3))).expect("opens");
+    [&store, &reference].into_iter().try_for_each(|store| commit(store, 3, 0..5000)).expect("commits");
+    store.drain_now().expect_err("stops after two batches");
+    drop(store);
+
+    let store = DurableStore::without_drainer(&dir, options(None)).expect("opens");
+    assert_eq!((store.image_index(), store.kept_index(), dump(&store)), (3, 0, dump(&reference)));
+    [&store, &reference].into_iter().try_for_each(|store| commit(store, 4, 1000..6000)).expect("commits");
+    assert_eq!(dump(&store), dump(&reference));
+    assert!(dir.join("1/journal").exists() && dir.join("OPENING").exists());
+
+    store.drain_now().expect("drains");
+    let chain = store.chain().expect("lists").1;
+    assert_eq!((store.kept_index(), chain.end, chain.journals.len()), (4, 4, 2));
+    drop(store);
+    assert!(!dir.join("OPENING").exists());
+    assert_eq!(dump(&DurableStore::open(&dir, options(None)).expect("opens")), dump(&reference));
 }
 
 #[test]

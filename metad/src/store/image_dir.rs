@@ -1,9 +1,9 @@
-//! The image's directory: finds the current sled directory, completes what a crash interrupted, and sets a damaged
+//! The image's directory: finds the current sled directory and the drain that a crash interrupted, and sets a damaged
 //! image aside.
 //!
 //! ```text
 //!   <dir>/CURRENT        number of the current generation directory, decimal; replaced by rename
-//!   <dir>/OPENING        how many starts in a row ended while opening the image, decimal
+//!   <dir>/OPENING        how many starts in a row ended while opening the image or redoing its drain, decimal
 //!   <dir>/SUSPECT        the image failed while in use: the next start sets it aside
 //!   <dir>/<n>/sled/      the image
 //!   <dir>/<n>/journal    the redo journal of an unfinished drain
@@ -16,6 +16,7 @@ use super::journal::{self, Journal, Span, sync_dir};
 use super::sled_image::SledImage;
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_rules::store::StoreError;
+use holdfast_rules::store::memtable::Memtable;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -34,12 +35,21 @@ pub struct ImageDir {
     pub image: Arc<SledImage>,
 }
 
+/// A drain that a crash has interrupted. The image has any part of its changes.
+pub struct Interrupted {
+    pub span: Span,
+    pub changes: Memtable,
+}
+
+type Opened = (ImageDir, Option<Interrupted>);
+
 impl ImageDir {
-    /// Opens the image. Creates an empty one if there is none or it was damaged.
+    /// Opens the image as it is. Creates an empty one if there is none or it was damaged. The caller has to redo an
+    /// interrupted drain (`drain::redo`).
     ///
     /// # Errors
     /// The directory cannot be read or written.
-    pub fn open(dir: &Path, cache_bytes: usize) -> Result<ImageDir, StoreError> {
+    pub fn open_unfinished(dir: &Path, cache_bytes: usize) -> Result<Opened, StoreError> {
         let checkpoints = checkpoint_dir_of(dir);
         fs::create_dir_all(&checkpoints).map_err(|e| io_error("create", &checkpoints, e))?;
         if let Some(reason) = why_suspect(dir)? {
@@ -53,60 +63,60 @@ impl ImageDir {
             // image.
             Err(error) => return Err(error),
         }
-        Self::create(dir, cache_bytes)
+        Ok((Self::create(dir, cache_bytes)?, None))
     }
 
-    fn open_current(dir: &Path, cache_bytes: usize) -> Result<Option<ImageDir>, StoreError> {
+    fn open_current(dir: &Path, cache_bytes: usize) -> Result<Option<Opened>, StoreError> {
         let Some(number) = read_number(&dir.join("CURRENT"))? else { return Ok(None) };
-        let opening = dir.join("OPENING");
-        let openings_count = read_number(&opening)?.unwrap_or(0) + 1;
+        let openings_count = read_number(&dir.join("OPENING"))?.unwrap_or(0) + 1;
         write_durably(dir, "OPENING", &openings_count.to_string())?;
         crash_point(Point::ImageOpening);
         let found = Self::open_numbered(dir, cache_bytes, number);
         // If the start fails with damage or never ends, the count stays.
-        if found.as_ref().err().is_none_or(|error| !is_damage(error)) {
-            remove_if_there(&opening)?;
+        if found.as_ref().map_or_else(|error| !is_damage(error), |(_, interrupted)| interrupted.is_none()) {
+            end_opening(dir)?;
         }
         let found = found?;
-        found.remove_others()?;
+        found.0.remove_others()?;
         remove_dir_if_there(&scratch_dir_of(dir))?;
         Ok(Some(found))
     }
 
-    fn open_numbered(dir: &Path, cache_bytes: usize, number: u64) -> Result<ImageDir, StoreError> {
+    fn open_numbered(dir: &Path, cache_bytes: usize, number: u64) -> Result<Opened, StoreError> {
         let sled_dir = dir.join(number.to_string()).join("sled");
         if !sled_dir.is_dir() {
             return Err(StoreError::Damaged { what: "image", detail: format!("no {}", sled_dir.display()) });
         }
         let image = Arc::new(SledImage::open(&sled_dir, cache_bytes)?);
         let found = ImageDir { dir: dir.to_path_buf(), cache_bytes, number, image };
-        found.redo()?;
-        Ok(found)
+        let interrupted = found.interrupted()?;
+        Ok((found, interrupted))
     }
 
-    /// Completes a drain that a crash interrupted. Afterwards the image is at the journal's last index.
-    fn redo(&self) -> Result<(), StoreError> {
-        let Some(journal) = Journal::find(&self.path())? else { return Ok(()) };
-        let index = self.image.index()?;
-        if index > journal.span.to_index {
-            return journal::remove(&self.path());
+    fn interrupted(&self) -> Result<Option<Interrupted>, StoreError> {
+        let Some(journal) = Journal::find(&self.path())? else { return Ok(None) };
+        let (index, span) = (self.image.index()?, journal.span);
+        if index > span.to_index {
+            return journal::remove(&self.path()).map(|()| None);
         }
-        if index != journal.span.from_index && index != journal.span.to_index {
-            let detail =
-                format!("image at {index}, journal from {} to {}", journal.span.from_index, journal.span.to_index);
+        if index != span.from_index && index != span.to_index {
+            let detail = format!("image at {index}, journal from {} to {}", span.from_index, span.to_index);
             return Err(StoreError::Damaged { what: "image", detail });
         }
-        crash_point(Point::RedoBegin);
-        let mut batch = Vec::with_capacity(BATCH_PAIRS);
-        journal.each(|pair| {
-            batch.push(pair);
-            if batch.len() == BATCH_PAIRS { self.write_batch(&mut batch) } else { Ok(()) }
+        let mut changes = Memtable::default();
+        journal.each(|(key, value)| {
+            changes.put(key, value);
+            Ok(())
         })?;
-        self.write_batch(&mut batch)?;
-        self.image.finish(journal.span.to_index)?;
-        crash_point(Point::RedoDone);
-        tracing::info!(index = journal.span.to_index, "completed an interrupted drain from its journal");
-        self.keep_journal(journal.span)
+        Ok(Some(Interrupted { span, changes }))
+    }
+
+    /// Notes that this start has not ended in the image.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn end_opening(&self) -> Result<(), StoreError> {
+        end_opening(&self.dir)
     }
 
     /// Keeps the journal of a finished drain for the next checkpoint.
@@ -115,12 +125,6 @@ impl ImageDir {
     /// The disk failed.
     pub fn keep_journal(&self, span: Span) -> Result<(), StoreError> {
         journal::keep(&self.path(), &checkpoint_dir_of(&self.dir), span)
-    }
-
-    fn write_batch(&self, batch: &mut Vec<journal::Pair>) -> Result<(), StoreError> {
-        self.image.write_batch(batch.iter().map(|(key, value)| (&key[..], value.as_deref())))?;
-        batch.clear();
-        Ok(())
     }
 
     fn create(dir: &Path, cache_bytes: usize) -> Result<ImageDir, StoreError> {
@@ -195,6 +199,10 @@ pub fn mark_suspect(dir: &Path, error: &StoreError) {
     if let Err(failure) = write_durably(dir, "SUSPECT", &describe(error)) {
         tracing::error!(%failure, "cannot mark the image as suspect");
     }
+}
+
+fn end_opening(dir: &Path) -> Result<(), StoreError> {
+    remove_if_there(&dir.join("OPENING"))
 }
 
 fn why_suspect(dir: &Path) -> Result<Option<String>, StoreError> {

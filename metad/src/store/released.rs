@@ -3,7 +3,7 @@
 use super::checkpoint::{self, Head, Pair};
 use super::checkpoint_dir::CheckpointDir;
 use super::drain::{self, Failpoint};
-use super::image_dir::ImageDir;
+use super::image_dir::{ImageDir, is_damage, mark_suspect};
 use super::journal::{self, Span};
 use super::run::Format;
 use holdfast_rules::store::StoreError;
@@ -37,6 +37,24 @@ pub fn run_drain(
     failpoint: &Failpoint,
 ) -> Result<(), StoreError> {
     drain::run_counted(dir, to_index, generation, &0.into(), failpoint)
+}
+
+impl ImageDir {
+    /// Also completes an interrupted drain.
+    ///
+    /// # Errors
+    /// As `open_unfinished`.
+    pub fn open(dir: &Path, cache_bytes: usize) -> Result<ImageDir, StoreError> {
+        let (found, interrupted) = ImageDir::open_unfinished(dir, cache_bytes)?;
+        match interrupted.map_or(Ok(()), |it| drain::redo(&found, it.span, &it.changes, &0.into())) {
+            Err(error) if is_damage(&error) => {
+                drop(found);
+                mark_suspect(dir, &error);
+                Ok(ImageDir::open_unfinished(dir, cache_bytes)?.0)
+            }
+            done => done.map(|()| found),
+        }
+    }
 }
 
 impl CheckpointDir {

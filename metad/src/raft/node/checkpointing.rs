@@ -55,7 +55,7 @@ impl RaftNode {
 
     fn look_at_disk(&self, log_bytes_min: u64) -> Result<OnDisk, StoreError> {
         // Read first, because a drain keeps its journal before it raises this index.
-        let image_index = self.store.image_index();
+        let kept_index = self.store.kept_index();
         let (newest, chain) = self.store.chain()?;
         let (checkpoint_index, checkpoint_bytes) = newest.map_or((0, 0), |newest| (newest.index, newest.bytes));
         let grown_at_last = self.checkpoints.grown_at_last.load(Ordering::Relaxed);
@@ -65,7 +65,7 @@ impl RaftNode {
             checkpoint_bytes,
             journals_count: chain.journals.len(),
             journals_bytes: chain.bytes(),
-            is_chain_broken: chain.end < image_index,
+            is_chain_broken: chain.end < kept_index,
             log_bytes: self.log.disk_bytes(),
             log_grown_bytes: self.log.grown_bytes().saturating_sub(grown_at_last),
             is_log_cut: self.log.purged_index() > checkpoint_index,
