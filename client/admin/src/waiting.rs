@@ -40,7 +40,7 @@ pub async fn check(upkeep: &Upkeep, operator: &dyn Operator) -> Result<pb::Check
     scan(upkeep, operator, "checking metadata", upkeep.check()).await
 }
 
-/// `Upkeep::dump`.
+/// `Upkeep::dump`. A node of version 0.2 writes a checkpoint for it.
 pub async fn dump(
     upkeep: &Upkeep,
     operator: &dyn Operator,

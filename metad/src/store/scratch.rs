@@ -1,5 +1,5 @@
-//! The file in which a check sorts what does not fit its memory. It has no name, so it is gone when the check ends, in
-//! whatever way. It is made when the first block comes.
+//! The file in which a check or a dump keeps what does not fit its memory. It has no name, so it is gone when they end,
+//! in whatever way. It is made when the first block comes.
 
 use super::undo::interrupted;
 use holdfast_daemon::block_file;
@@ -9,6 +9,10 @@ use std::cell::OnceCell;
 use std::fs::{self, File};
 use std::io;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Several files may be made at the same moment.
+static FILES_COUNT: AtomicU64 = AtomicU64::new(0);
 
 pub struct ScratchFile<'a> {
     dir: PathBuf,
@@ -28,7 +32,7 @@ impl<'a> ScratchFile<'a> {
             return Ok(file);
         }
         fs::create_dir_all(&self.dir)?;
-        let path = self.dir.join("sort");
+        let path = self.dir.join(format!("file-{}", FILES_COUNT.fetch_add(1, Ordering::Relaxed)));
         let file = File::options().read(true).write(true).create(true).truncate(true).open(&path)?;
         fs::remove_file(path)?;
         Ok(self.file.get_or_init(|| file))
@@ -42,7 +46,7 @@ impl<'a> ScratchFile<'a> {
     }
 
     fn failed(&self, error: &io::Error) -> StoreError {
-        interrupted(format!("sort in {}: {error}", self.dir.display()))
+        interrupted(format!("a temporary file in {}: {error}", self.dir.display()))
     }
 }
 

@@ -1,5 +1,5 @@
-//! Backups of a volume's metadata, in its bucket. A backup is the state at one moment. It is read from a checkpoint, so
-//! clients do not wait. The cluster keeps the objects that the remaining backups need.
+//! Backups of a volume's metadata, in its bucket. A backup is the state at one moment. Clients do not wait for
+//! it. The cluster keeps the objects that the remaining backups need.
 
 pub(crate) mod changes;
 mod follow;

@@ -93,6 +93,8 @@ pub struct RaftNode {
     pub(super) checkpoints: Checkpointing,
     /// For backups that follow the changes of the state.
     pub history: Arc<History>,
+    /// Turns to read a volume for a backup. Each takes memory.
+    pub(crate) dumps: Arc<tokio::sync::Semaphore>,
     /// Number of received checkpoints that are being installed.
     pub(super) rebuilds: Arc<AtomicU64>,
     pub(super) fatal: Fatal,

@@ -26,6 +26,8 @@ use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
+/// Volumes that are read for backups at a time.
+const DUMPS_MAX: usize = 2;
 /// Share of the tenure during which a leader serves reads alone. The rest allows for clocks that run at different
 /// rates.
 const TENURE_TRUST: f64 = 0.8;
@@ -169,6 +171,7 @@ async fn build(options: &RaftOptions, store: Arc<NodeStore>) -> Result<(RaftNode
         reachable: AtomicBool::new(true),
         checkpoints: Checkpointing::new(fresh),
         history,
+        dumps: Arc::new(tokio::sync::Semaphore::new(DUMPS_MAX)),
         rebuilds: Arc::default(),
         fatal: options.fatal.clone(),
     };

@@ -1,62 +1,58 @@
-//! Sends the state of one volume for a backup. It is read from a checkpoint, as fast as the client takes it. A client
-//! that follows then gets the changes of each log entry. Any node can send them, so the backup goes on when the leader
-//! changes.
+//! Sends the state of one volume for a backup, as it was at one log index. A client that follows then gets the changes
+//! of each log entry. Any node can send them, so the backup goes on when the leader changes.
 
+use super::dump_state::{FRAME_BYTES, Frame, Sender};
 use crate::raft::node::RaftNode;
 use crate::raft::state::history::{Change, Follower};
-use crate::store::checkpoint::Reader;
+use crate::store::scratch::ScratchFile;
 use bytes::Bytes;
 use holdfast_proto::pb;
 use holdfast_rules::apply::volumes::lasting;
-use holdfast_rules::query::readable;
-use holdfast_rules::store::codec::Record;
-use holdfast_rules::store::records::{Counters, VolumeRef};
+use holdfast_rules::query::verify::describe;
 use holdfast_rules::store::{KvCommit, keys, read};
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::{self, error::SendError};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-/// A frame is sent when it has this many bytes.
-const FRAME_BYTES: usize = 256 << 10;
 /// Frames in memory that wait for the client.
 const FRAMES_MAX: usize = 4;
 /// Changes are gathered for this long before they are sent.
 const GATHER: Duration = Duration::from_millis(100);
 
-type Frame = Result<pb::DumpFrame, Status>;
 pub type Dump = ReceiverStream<Frame>;
 
 /// # Errors
-/// There is no such volume, or no checkpoint could be made.
+/// There is no such volume.
 pub async fn start(node: &Arc<RaftNode>, request: pb::DumpRequest) -> Result<Dump, Status> {
     let volume = match node.store().view(|view| read::volume_named(view, &request.volume)) {
         Ok(Some(volume)) => volume,
         Ok(None) => return Err(Status::invalid_argument(format!("there is no volume \"{}\"", request.volume))),
         Err(error) => return Err(Status::internal(error.to_string())),
     };
-    // The follower starts before the checkpoint is made, so that no later change is missed.
-    let follower = request.follow.then(|| node.history.follow());
-    let made = node.checkpoint().await.map_err(|error| Status::internal(error.one_line()))?;
-    let path = node.store().checkpoints().path_of(made.index);
+    let turn = node.dumps.clone().acquire_owned().await.map_err(|error| Status::internal(error.to_string()))?;
+    // The follower starts before the state is held, so that no later change is missed.
+    let (follower, node) = (request.follow.then(|| node.history.follow()), node.clone());
     let (frames, dump) = mpsc::channel(FRAMES_MAX);
     let reading = crate::blocking::spawn_unhurried("dump", move || {
-        let read = read_all(&path, &request, &frames);
-        (frames, read)
+        // A backup is wanted most when the disk is low on space.
+        let scratch = ScratchFile::new(node.store().scratch_dir(), 0, &|| true);
+        let read =
+            node.store().still(0, Duration::ZERO, |view| Sender::read(view, volume, &request, &scratch, &frames));
+        drop((turn, node));
+        let sent = read.flatten().and_then(Sender::finish);
+        (frames, sent)
     });
     let reading = reading.map_err(|error| Status::resource_exhausted(format!("start a thread: {error}")))?;
     tokio::spawn(async move {
-        let Ok((frames, read)) = reading.await else { return };
+        let Ok((frames, sent)) = reading.await else { return };
         // The client may be gone.
-        let _ = match (read, follower) {
-            (Err(error), _) => frames.send(Err(Status::internal(format!("read a checkpoint: {error}")))).await,
-            (Ok(()), Some(follower)) => tell_changes(follower, volume, made.index, &frames).await,
-            (Ok(()), None) => Ok(()),
+        let _ = match (sent, follower) {
+            (Err(error), _) => frames.send(Err(Status::internal(describe(&error)))).await,
+            (Ok(index), Some(follower)) => tell_changes(follower, volume, index, &frames).await,
+            (Ok(_), None) => Ok(()),
         };
     });
     Ok(ReceiverStream::new(dump))
@@ -114,57 +110,6 @@ fn frames_of(volume: u32, changes: &[Change]) -> Vec<pb::DumpFrame> {
         last.is_end = true;
     }
     frames
-}
-
-fn read_all(path: &Path, request: &pb::DumpRequest, frames: &mpsc::Sender<Frame>) -> io::Result<()> {
-    // An open file stays readable after newer checkpoints have replaced it.
-    let file = File::open(path)?;
-    if request.readable {
-        // `holdfast load` has to know which slices are shared before it sees their pieces.
-        read_part(&file, request, frames, true)?;
-    }
-    read_part(&file, request, frames, false)
-}
-
-/// Sends the records that say which slices are shared, or all others. The keys of the cluster come first, and name the
-/// volume's number.
-fn read_part(file: &File, request: &pb::DumpRequest, frames: &mpsc::Sender<Frame>, shared: bool) -> io::Result<()> {
-    let mut reader = Reader::open(file)?;
-    let damaged = |what: &dyn std::fmt::Display| io::Error::new(io::ErrorKind::InvalidData, what.to_string());
-    let (counters, named) = (keys::counters(), keys::volume_name(&request.volume));
-    let (mut volume, mut bytes) = (None, 0);
-    let mut frame = pb::DumpFrame { index: reader.head.index, ..Default::default() };
-    let send = |frame| crate::blocking::send(frames, Ok(frame));
-    while let Some((key, value)) = reader.next_pair()? {
-        if key[..] == counters[..] {
-            frame.next_session = Counters::decode(&value).map_err(|error| damaged(&error))?.next_session;
-        } else if key[..] == named[..] {
-            volume = Some(keys::all_of(VolumeRef::decode(&value).map_err(|error| damaged(&error))?.0));
-        }
-        let Some(volume) = &volume else { continue };
-        if key.starts_with(volume) {
-            let is_shared = keys::volume_and_kind(&key).is_some_and(|(_, kind)| kind == keys::kind::SLICE_REFS);
-            if request.readable && is_shared != shared {
-                continue;
-            }
-            bytes += key.len() + value.len();
-            match request.readable {
-                true => frame.records.extend(readable::record(&key, &value).map_err(|error| damaged(&error))?),
-                false => frame.pairs.extend(lasting::strip(&key, &value)),
-            }
-        } else if key[..] > volume[..] {
-            break;
-        }
-        if bytes >= FRAME_BYTES {
-            bytes = 0;
-            let (index, next_session) = (frame.index, frame.next_session);
-            send(std::mem::replace(&mut frame, pb::DumpFrame { index, next_session, ..Default::default() }))?;
-        }
-    }
-    match volume {
-        Some(_) => send(pb::DumpFrame { is_end: !shared, ..frame }),
-        None => Err(damaged(&"the volume is not there")),
-    }
 }
 
 #[cfg(test)]

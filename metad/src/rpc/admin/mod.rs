@@ -3,5 +3,6 @@
 pub mod admin_http;
 pub mod admin_service;
 mod dump;
+mod dump_state;
 pub mod upkeep;
 pub mod verify;

@@ -39,7 +39,7 @@ pub struct Bounds<'a> {
     pub scratch: &'a dyn Scratch,
     /// Problems that are kept, for each volume and each kind. All are counted.
     pub kept_max: usize,
-    /// Only the problems of this volume, and those of the cluster. None: of all volumes.
+    /// Only this volume is read, and the records of the cluster. None: all volumes.
     pub volume: Option<u32>,
 }
 
@@ -76,16 +76,14 @@ pub fn check_within(view: &dyn KvRead, bounds: Bounds<'_>) -> Result<Report, Sto
         volumes.push(VolumeRef::decode(value)?.0);
         Ok(())
     })?;
-    for id in volumes {
+    for id in volumes.into_iter().filter(|id| bounds.volume.is_none_or(|wanted| wanted == *id)) {
         let volume = Volume { view, id, usage: read::usage(view, id)?, scratch: bounds.scratch };
         let mut found = Tally::new(bounds.kept_max);
         let last_slice_id = Walk::begin(&volume, &mut found)?.run(&mut found)?;
         orphans::check_lists(&volume, &mut found)?;
         locks::check(&volume, &sessions)?.into_iter().for_each(|what| found.push(what));
         last_session = last_session.max(last_slice_id >> 32);
-        if bounds.volume.is_none_or(|wanted| wanted == id) {
-            found.add_to(&mut report, id);
-        }
+        found.add_to(&mut report, id);
     }
     let next = read::counters(view)?.next_session;
     let mut found = Tally::new(bounds.kept_max);
