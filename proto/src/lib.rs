@@ -21,6 +21,7 @@ pub mod range_lock;
 mod redact;
 pub mod session_key;
 pub mod slice_id;
+pub mod stat;
 pub mod version;
 pub mod xattr;
 

@@ -4,13 +4,14 @@
 //! directory, and asks again for each one in it.
 
 use super::View;
+use crate::apply::attributes::acl;
 use crate::apply::context::Ruling;
 use crate::apply::totals::key_of;
 use crate::store::codec::Record;
 use crate::store::owner_record::Owner;
 use crate::store::totals_record::{self, Counted, Totals};
 use crate::store::{keys, read};
-use holdfast_proto::acl::{self, Acl};
+use holdfast_proto::acl::{EXECUTE, READ};
 use holdfast_proto::pb;
 use holdfast_proto::xattr::ACL_ACCESS;
 use std::ops::ControlFlow::{Break, Continue};
@@ -120,12 +121,7 @@ impl Walk<'_> {
             return Ok(true);
         }
         self.work += SEEK_WORK;
-        let (dir, mut list) = (self.view.inode(ino)?, None);
-        if acl::is_asked(self.creds.uid, dir.mode, dir.xattrs)
-            && let Some(stored) = read::xattr(self.view.kv, self.view.volume, ino, ACL_ACCESS)?
-        {
-            list = Acl::parse(&stored.0)?;
-        }
-        Ok(acl::may_access(&dir.to_attr(), list.as_ref(), self.creds, acl::READ | acl::EXECUTE))
+        let list = || acl::load(self.view.kv, self.view.volume, ino, ACL_ACCESS);
+        Ok(acl::may_access((&self.view.inode(ino)?, self.creds), READ | EXECUTE, list)?)
     }
 }

@@ -4,12 +4,11 @@ use fuser::{Errno, FileAttr, FileType, INodeNo, TimeOrNow};
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_proto::pb::{self, FileKind};
+use holdfast_proto::stat;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// st_blksize, bytes. stdio and cp write in pieces of this size, and each piece is a request of its own.
 pub const BLKSIZE_BYTES: u32 = 128 << 10;
-/// Unit of st_blocks, bytes (stat(2)).
-const STAT_BLOCK_BYTES: u64 = 512;
 
 /// The kernel's number for the root of a mount, whichever directory is mounted.
 pub const KERNEL_ROOT: u64 = 1;
@@ -34,7 +33,7 @@ pub fn file_attr(map: InoMap, attr: &pb::Attr) -> FileAttr {
     FileAttr {
         ino: map.to_kernel(attr.ino),
         size: attr.size,
-        blocks: blocks(attr),
+        blocks: stat::blocks(attr.size, attr.size.saturating_sub(attr.holes)),
         atime: system_time(attr.atime),
         mtime: system_time(attr.mtime),
         ctime: system_time(attr.ctime),
@@ -48,12 +47,6 @@ pub fn file_attr(map: InoMap, attr: &pb::Attr) -> FileAttr {
         blksize: BLKSIZE_BYTES,
         flags: 0,
     }
-}
-
-/// st_blocks. Never 0 for a file that is not empty: tar(1) would not even look for data that is not committed yet.
-fn blocks(attr: &pb::Attr) -> u64 {
-    let data = attr.size.saturating_sub(attr.holes).div_ceil(STAT_BLOCK_BYTES);
-    data.max(u64::from(attr.size > 0))
 }
 
 pub fn file_type(kind: FileKind) -> FileType {

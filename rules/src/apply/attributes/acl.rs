@@ -10,7 +10,7 @@ use crate::store::{KvRead, txn::Txn};
 use bytes::Bytes;
 use holdfast_proto::FsErrno;
 use holdfast_proto::acl::{self, Acl};
-use holdfast_proto::pb::FileKind;
+use holdfast_proto::pb::{Creds, FileKind};
 use holdfast_proto::xattr::{ACL_ACCESS, ACL_DEFAULT, mark};
 
 /// The result of setting an ACL.
@@ -46,7 +46,7 @@ pub fn check_set(cx: &Context<'_>, inode: &Inode, name: &[u8], value: &[u8]) -> 
     Ok(Change { value: (!acl.is_mode()).then(|| acl.encode().into()), mode })
 }
 
-fn load(view: &dyn KvRead, volume: u32, ino: u64, name: &[u8]) -> Result<Option<Acl>, StoreError> {
+pub(crate) fn load(view: &dyn KvRead, volume: u32, ino: u64, name: &[u8]) -> Result<Option<Acl>, StoreError> {
     let Some(stored) = xattr::get(view, volume, ino, name)? else { return Ok(None) };
     let damaged = |errno: FsErrno| StoreError::Damaged { what: "ACL", detail: format!("of inode {ino}: {errno}") };
     Acl::parse(&stored.0).map_err(damaged)
@@ -54,12 +54,17 @@ fn load(view: &dyn KvRead, volume: u32, ino: u64, name: &[u8]) -> Result<Option<
 
 /// The check of access(2) for writing, with the ACL. For other operations the client's kernel makes this check.
 pub fn may_write(view: &dyn KvRead, cx: &Context<'_>, inode: &Inode) -> Result<bool, StoreError> {
-    let acl = if acl::is_asked(cx.creds.uid, inode.mode, inode.xattrs) {
-        load(view, cx.volume, inode.ino, ACL_ACCESS)?
-    } else {
-        None
-    };
-    Ok(acl::may_access(&inode.to_attr(), acl.as_ref(), cx.creds, acl::WRITE))
+    may_access((inode, cx.creds), acl::WRITE, || load(view, cx.volume, inode.ino, ACL_ACCESS))
+}
+
+/// The check of access(2). `list` reads the inode's ACL, if that is needed.
+pub fn may_access<E>(
+    (inode, creds): (&Inode, &Creds),
+    wanted: u32,
+    list: impl FnOnce() -> Result<Option<Acl>, E>,
+) -> Result<bool, E> {
+    let list = if acl::is_asked(creds.uid, inode.mode, inode.xattrs) { list()? } else { None };
+    Ok(acl::may_access(&inode.to_attr(), list.as_ref(), creds, wanted))
 }
 
 /// The ACL after chmod(2). None if the inode has none.

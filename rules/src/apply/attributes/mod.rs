@@ -1,6 +1,6 @@
 //! What one inode says about itself: mode, owner and times, extended attributes, and ACLs. An ACL always agrees with
 //! the mode.
 
-pub(super) mod acl;
+pub(crate) mod acl;
 pub(super) mod inode;
 pub(crate) mod xattr;

@@ -3,6 +3,7 @@
 
 use super::moment::Moment;
 use super::{pop_task, push_task, workshop};
+use crate::apply::attributes::acl::may_access;
 use crate::apply::attributes::inode::{self, S_ISGID, S_ISUID};
 use crate::apply::attributes::xattr;
 use crate::apply::context::{Context, Ruling, Stop};
@@ -195,13 +196,13 @@ impl Copier<'_, '_, '_> {
             FileKind::Regular => acl::READ,
             _ => return Ok(()),
         };
-        let mut list = None;
-        if acl::is_asked(self.cx.creds.uid, source.mode, source.xattrs)
-            && let Some(stored) = self.moment.get(&keys::xattr(self.cx.volume, source.ino, ACL_ACCESS))?
-        {
-            list = Acl::parse(&Xattr::decode(&stored)?.0)?;
-        }
-        let may = acl::may_access(&source.to_attr(), list.as_ref(), self.cx.creds, wanted);
+        let list = || -> Ruling<_> {
+            let Some(stored) = self.moment.get(&keys::xattr(self.cx.volume, source.ino, ACL_ACCESS))? else {
+                return Ok(None);
+            };
+            Ok(Acl::parse(&Xattr::decode(&stored)?.0)?)
+        };
+        let may = may_access((source, self.cx.creds), wanted, list)?;
         if may { Ok(()) } else { Err(FsErrno::Access.into()) }
     }
 

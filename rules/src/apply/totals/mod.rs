@@ -14,11 +14,9 @@ use crate::store::totals_record::{self, Counted, Holes, Sums, Totals};
 use crate::store::{StoreError, txn::Txn};
 use holdfast_proto::limits::HOLES_FILE_BYTES_MIN;
 use holdfast_proto::xattr::mark;
-use holdfast_proto::{ROOT_INO, TRASH_INO};
+use holdfast_proto::{ROOT_INO, TRASH_INO, stat};
 use std::collections::BTreeMap;
 
-/// Unit of st_blocks.
-const BLOCK_BYTES: u64 = 512;
 /// Each HOME key adds this to its directory: a tree has the file once, however many of its names are in it.
 pub const OF_A_HOME: Sums = Sums { files: 0, subdirs: 0, bytes: 0, blocks: 0, unsure: 1 };
 
@@ -41,7 +39,7 @@ pub fn share_of(inode: &Inode, holes: Holes) -> Sums {
     data_bytes.map_or(OF_A_HOME, |data_bytes| Sums {
         files: inode.nlink.into(),
         bytes: inode.size,
-        blocks: data_bytes.div_ceil(BLOCK_BYTES).max(u64::from(inode.size > 0)),
+        blocks: stat::blocks(inode.size, data_bytes),
         ..Sums::default()
     })
 }
