@@ -61,6 +61,8 @@ pub enum Feature {
     OwnersWait,
     /// Each directory has the totals of its entries.
     Totals,
+    /// A load sends the two halves of a name apart.
+    HalfNames,
 }
 
 impl Feature {
@@ -71,7 +73,7 @@ impl Feature {
             Owners | Clones | AccountQuotas | UnlinkMany | DistinctVersions => 1,
             MovedAppends | WriteTimes | MovedBuckets | RestoreKeepsBackups => 1,
             TrashNotes | TrashKeepsQuotas | UnchargedSnapshots | ObjectOwnership => 2,
-            SnapshotsSkipSnapshots | CompressedCheckpoints | Imports | OwnersWait | Totals => 2,
+            SnapshotsSkipSnapshots | CompressedCheckpoints | Imports | OwnersWait | Totals | HalfNames => 2,
         }
     }
 

@@ -10,6 +10,7 @@ use holdfast_proto::limits::{GARBAGE_SLICES_MAX, UPKEEP_MESSAGE_BYTES_MAX};
 use holdfast_proto::pb;
 use holdfast_proto::pb::upkeep_client::UpkeepClient;
 use std::time::Duration;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status, Streaming};
@@ -29,7 +30,7 @@ pub struct Upkeep {
 
 /// The connection to the leader, kept from one step of a long work to the next.
 #[derive(Debug, Default)]
-pub struct Kept(Option<UpkeepClient<Channel>>);
+struct Kept(Option<UpkeepClient<Channel>>);
 
 impl Upkeep {
     /// Checks the volume's metadata. Returns all problems.
@@ -94,11 +95,7 @@ impl Upkeep {
         self.restore_step(&mut Kept::default(), &step).await
     }
 
-    /// The same, on the connection of the step before.
-    ///
-    /// # Errors
-    /// As `restore_volume`.
-    pub async fn restore_step(
+    async fn restore_step(
         &self,
         kept: &mut Kept,
         step: &pb::RestoreVolumeOp,
@@ -189,6 +186,61 @@ impl Upkeep {
         Ok(UpkeepClient::new(channel)
             .max_decoding_message_size(UPKEEP_MESSAGE_BYTES_MAX)
             .max_encoding_message_size(UPKEEP_MESSAGE_BYTES_MAX))
+    }
+}
+
+type Attempt = JoinHandle<Result<Response<pb::RestoreVolumeReply>, Status>>;
+
+/// Sends the steps of a restore or a load, each while the one before is applied. Nodes refuse a step that comes too
+/// early and ignore a repeated one, so a first attempt that fails in any way is repeated in its turn.
+pub struct Restoring<'a> {
+    upkeep: &'a Upkeep,
+    kept: Kept,
+    under_way: Option<(pb::RestoreVolumeOp, Option<Attempt>)>,
+}
+
+impl Restoring<'_> {
+    pub fn new(upkeep: &Upkeep) -> Restoring<'_> {
+        Restoring { upkeep, kept: Kept::default(), under_way: None }
+    }
+
+    /// Begins a step, and returns the reply to the one before.
+    ///
+    /// # Errors
+    /// As `Upkeep::restore_volume`, for the step before.
+    pub async fn send(&mut self, step: pb::RestoreVolumeOp) -> Result<Option<pb::RestoreVolumeReply>, ClientError> {
+        let mut attempt = self.attempt(&step);
+        let (reply, was_repeated) = self.finish().await?.unzip();
+        // Then this one came too early, and so would all that follow.
+        if was_repeated == Some(true) {
+            attempt = self.attempt(&step);
+        }
+        self.under_way = Some((step, attempt));
+        Ok(reply)
+    }
+
+    /// Waits for the last step that was sent, and returns its reply.
+    ///
+    /// # Errors
+    /// As `Upkeep::restore_volume`.
+    pub async fn settle(&mut self) -> Result<Option<pb::RestoreVolumeReply>, ClientError> {
+        Ok(self.finish().await?.map(|(reply, _)| reply))
+    }
+
+    fn attempt(&self, step: &pb::RestoreVolumeOp) -> Option<Attempt> {
+        let (mut client, step) = (self.kept.0.clone()?, step.clone());
+        Some(tokio::spawn(async move { client.restore_volume(step).await }))
+    }
+
+    /// Also returns whether the step had to be repeated.
+    async fn finish(&mut self) -> Result<Option<(pb::RestoreVolumeReply, bool)>, ClientError> {
+        let Some((step, attempt)) = self.under_way.take() else { return Ok(None) };
+        if let Some(attempt) = attempt
+            && let Ok(Ok(reply)) = attempt.await
+        {
+            return Ok(Some((reply.into_inner(), false)));
+        }
+        Ok(Some((self.upkeep.restore_step(&mut self.kept, &step).await?, true)))
     }
 }
 

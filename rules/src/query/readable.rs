@@ -23,7 +23,7 @@ pub fn record(key: &[u8], value: &[u8]) -> Result<Option<pb::DumpRecord>, StoreE
             let (DentryKey { parent, name, .. }, Dentry { ino, kind }) =
                 (keys::parse_dentry(key)?, Dentry::decode(value)?);
             let name = Bytes::copy_from_slice(name);
-            dump_record::Record::Name(pb::DumpName { parent, name, ino, kind: kind.into() })
+            dump_record::Record::Name(pb::DumpName { parent, name, ino, kind: kind.into(), half: 0 })
         }
         kind::SLICE => {
             let PieceKey { ino, chunk, order } = keys::parse_slice(key)?;
@@ -60,7 +60,7 @@ mod tests {
     fn names_and_pieces_are_told_and_the_volume_s_own_records_are_not() {
         let value = Dentry { ino: 7, kind: pb::FileKind::Regular }.encode();
         let told = record(&keys::dentry(1, 2, b"name"), &value).expect("reads").expect("is told").record;
-        let name = pb::DumpName { parent: 2, name: "name".into(), ino: 7, kind: pb::FileKind::Regular.into() };
+        let name = pb::DumpName { parent: 2, name: "name".into(), ino: 7, kind: pb::FileKind::Regular.into(), half: 0 };
         assert_eq!(told, Some(dump_record::Record::Name(name)));
         let piece = SlicePiece::hole(3, 10).encode();
         let order = |key: keys::Key| match record(&key, &piece).expect("reads").and_then(|told| told.record) {

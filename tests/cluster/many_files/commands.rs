@@ -118,3 +118,38 @@ fn the_remains_of_a_load_that_did_not_end_can_be_deleted() {
     cluster.holdfast(&["destroy", meta, "--remains"]).ok("destroy");
     assert_eq!(inodes(), 0);
 }
+
+/// Runs a command, and kills the leader after each few log entries.
+fn beside_dying_leaders(cluster: &Cluster, args: &[&str]) {
+    let applied = |id| cluster.status(id).map_or(0, |status| status.applied);
+    std::thread::scope(|scope| {
+        let command = scope.spawn(|| cluster.holdfast(args));
+        for _ in 0..2 {
+            let leader = cluster.leader();
+            let due = applied(leader) + 4;
+            process::wait_for("some steps", || (command.is_finished() || applied(leader) >= due).then_some(()));
+            cluster.kill(leader);
+            cluster.start_node(leader);
+        }
+        command.join().expect("ends").ok(args[0]);
+    });
+    cluster.wait_ready();
+}
+
+#[test]
+fn the_steps_of_a_load_and_a_restore_count_once_when_leaders_die() {
+    let cluster = Cluster::start();
+    let (meta, bucket) = (&*cluster.format("v"), cluster.bucket("v"));
+    crowd::make(meta, ROOT_INO, 0..8000);
+    let (dump, bucket) = (bucket.join("dump"), bucket.to_string_lossy());
+    let files =
+        || Vec::from_iter(cluster.holdfast(&["dump", meta]).ok("dump").stdout.lines().skip(1).map(String::from));
+    let (made, dump) = (files(), &*dump.to_string_lossy());
+    cluster.holdfast(&["dump", meta, "--output", dump]).ok("dump");
+    cluster.holdfast(&["backup", meta]).ok("backup");
+    for command in [&["restore", meta][..], &["load", meta, dump]] {
+        cluster.holdfast(&["destroy", meta, "--confirm", "v", "--keep-objects"]).ok("destroy");
+        beside_dying_leaders(&cluster, &[command, &["--storage", "file", "--bucket", &bucket, "--yes"]].concat());
+        assert!(files() == made, "{command:?}");
+    }
+}

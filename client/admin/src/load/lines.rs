@@ -156,7 +156,7 @@ impl Line {
         let ino = self.ino;
         if let Some(parent) = self.parent {
             let name = text(self.name, self.name_base64)?;
-            return Some(Record::Name(pb::DumpName { parent, name, ino, kind: 0 }));
+            return Some(Record::Name(pb::DumpName { parent, name, ino, ..Default::default() }));
         }
         if self.quota != 0 {
             let limits = Some(pb::QuotaLimits { capacity_bytes: self.capacity, inodes_max: self.inodes });
@@ -288,7 +288,7 @@ mod tests {
         let limits = Some(pb::QuotaLimits { capacity_bytes: 5, inodes_max: 0 });
         let records = vec![
             Record::Inode(attr),
-            Record::Name(pb::DumpName { parent: 1, name: Bytes::from_static(b"\xff"), ino: 7, kind: 0 }),
+            Record::Name(pb::DumpName { parent: 1, name: Bytes::from_static(b"\xff"), ino: 7, ..Default::default() }),
             Record::Xattr(pb::DumpXattr { ino: 7, name: "user.x".into(), value: Bytes::from_static(b"\0") }),
             Record::Symlink(pb::DumpSymlink { ino: 7, target: "../x".into() }),
             Record::Quota(pb::Quota { ino: 6, limits, ..Default::default() }),

@@ -5,6 +5,7 @@ pub mod input;
 mod juicefs;
 mod keys;
 mod lines;
+mod names;
 pub mod owners;
 mod pieces;
 pub mod sink;
@@ -26,13 +27,14 @@ use holdfast_blocks::object::ObjectStore;
 use holdfast_blocks::{Bucket, Listed};
 use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
-use holdfast_meta::upkeep::{Kept, Upkeep};
+use holdfast_meta::upkeep::{Restoring, Upkeep};
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::account::Account;
 use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb::{self, dump_record::Record};
 use holdfast_proto::version::Feature;
 use holdfast_proto::{FsErrno, slice_id};
+use names::Names;
 use sink::{Head, Item, Sink};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -90,14 +92,17 @@ pub async fn load(
     let mut upkeep = upkeep(config, 0);
     upkeep.remove_volume(name, &Bytes::new()).await?;
     let (mut loading, mut search) = Loading::start(&upkeep, &settings, head.next_session, options, operator).await?;
+    loading.names = Feature::HalfNames.is_at(meta.level()).then(Names::default);
     loading.take(&mut items, &mut search, meta.level(), operator).await?;
     let found = search.end(operator, |_| Ok(())).await?;
     if found.incomplete > 0 && !options.incomplete {
+        loading.steps.settle().await?;
         upkeep.remove_volume(name, &Bytes::new()).await?;
         return Err(ClientError::Failed(format!("nothing was loaded: {found}; {MISSING}")));
     }
     // A dump that ends early must not become a volume.
     reader.join().unwrap_or_else(|_| Err(ClientError::Failed("the dump cannot be read".to_owned())))?;
+    loading.send_names(operator).await?;
     loading.end(head.formats.contains_key(formats::DATA_KEY), found.names_all, meta.level()).await?;
     let mut notes = loading.notes;
     if found.incomplete > 0 {
@@ -117,8 +122,7 @@ pub async fn load(
 
 /// Sends a dump to the cluster.
 struct Loading<'a> {
-    upkeep: &'a Upkeep,
-    kept: Kept,
+    steps: Restoring<'a>,
     op: pb::RestoreVolumeOp,
     /// Size of the records in `op`.
     bytes: usize,
@@ -128,6 +132,8 @@ struct Loading<'a> {
     last_session: u64,
     /// The bucket is empty, so the first file with data is enough to know that it is the wrong one.
     is_empty: bool,
+    /// They are sent last. None: each is sent when it comes, and whole.
+    names: Option<Names>,
     notes: Vec<String>,
 }
 
@@ -153,9 +159,10 @@ impl Loading<'_> {
         let takeover = Takeover::new(&*store, last).await?;
         let (settings_sent, next_session) = (Some(settings.clone().into()), takeover.first_session);
         let op = pb::RestoreVolumeOp { settings: settings_sent, next_session, ..Default::default() };
-        let (is_empty, (kept, notes)) = (blocks.count() == 0 && !options.incomplete, Default::default());
+        let (is_empty, (names, notes)) = (blocks.count() == 0 && !options.incomplete, Default::default());
         let search = Search::new(Listing::new(blocks)?, settings.block_size);
-        Ok((Loading { upkeep, kept, op, bytes: 0, store, takeover, last_session: 0, is_empty, notes }, search))
+        let steps = Restoring::new(upkeep);
+        Ok((Loading { steps, op, bytes: 0, store, takeover, last_session: 0, is_empty, names, notes }, search))
     }
 
     /// Sends all records, and notes in `search` which objects they need.
@@ -174,12 +181,30 @@ impl Loading<'_> {
                 if self.is_empty && search.files > 0 {
                     return Ok(());
                 }
-                if self.op.records.len() == STEP_RECORDS || self.bytes >= STEP_BYTES {
-                    self.step().await?;
-                }
+                self.step_if_full().await?;
             }
         }
         Ok(())
+    }
+
+    async fn send_names(&mut self, operator: &dyn Operator) -> Result<(), ClientError> {
+        let Some(names) = self.names.take() else { return Ok(()) };
+        let (progress, mut some) = (operator.stage("loading names", Some(2 * names.count())), Vec::new());
+        let (mut sink, mut items) = Sink::new(STEP_RECORDS);
+        let sorting = tokio::task::spawn_blocking(move || names.send(&mut sink));
+        while items.recv_many(&mut some, STEP_RECORDS).await > 0 {
+            progress.advance(some.len() as u64);
+            for record in some.drain(..).filter_map(Item::record) {
+                self.add(record);
+                self.step_if_full().await?;
+            }
+        }
+        sorting.await.unwrap_or_else(|_| Err(ClientError::Failed("the names cannot be sorted".to_owned())))
+    }
+
+    fn add(&mut self, record: Record) {
+        self.bytes += record.encoded_len();
+        self.op.records.push(pb::DumpRecord { record: Some(record) });
     }
 
     fn take_one(&mut self, item: Item, search: &mut Search, level: u32) -> Result<(), ClientError> {
@@ -203,8 +228,8 @@ impl Loading<'_> {
                     let id = piece.slice.as_ref().map_or(0, |slice| slice.slice_id);
                     self.last_session = self.last_session.max(slice_id::session(id));
                 }
-                self.bytes += record.encoded_len();
-                self.op.records.push(pb::DumpRecord { record: Some(record) });
+                let record = if let Some(names) = &mut self.names { names.take(record)? } else { Some(record) };
+                record.into_iter().for_each(|record| self.add(record));
             }
         }
         Ok(())
@@ -213,6 +238,7 @@ impl Loading<'_> {
     /// `shares_key`: the dumped volume has encrypted data with the same data key.
     async fn end(&mut self, shares_key: bool, names_all: bool, level: u32) -> Result<(), ClientError> {
         self.step().await?;
+        self.steps.settle().await?;
         let (owns, note) = self.takeover.end(&*self.store, names_all).await?;
         self.notes.extend(note.map(str::to_owned));
         if !owns.has_named && !Feature::ObjectOwnership.is_at(level) {
@@ -225,13 +251,18 @@ impl Loading<'_> {
             key::renew_streams(storage, self.op.next_session)?;
         }
         self.op.is_end = true;
-        self.step().await
+        self.step().await?;
+        self.steps.settle().await.map(drop)
+    }
+
+    async fn step_if_full(&mut self) -> Result<(), ClientError> {
+        if self.op.records.len() == STEP_RECORDS || self.bytes >= STEP_BYTES { self.step().await } else { Ok(()) }
     }
 
     async fn step(&mut self) -> Result<(), ClientError> {
-        self.upkeep.restore_step(&mut self.kept, &self.op).await?;
+        let records = std::mem::take(&mut self.op.records);
+        self.steps.send(pb::RestoreVolumeOp { records, ..self.op.clone() }).await?;
         self.bytes = 0;
-        self.op.records.clear();
         self.op.step += 1;
         Ok(())
     }

@@ -41,7 +41,6 @@ pub enum Item {
 }
 
 impl Item {
-    #[cfg(test)]
     pub fn record(self) -> Option<Record> {
         match self {
             Item::Record(record) => Some(record),

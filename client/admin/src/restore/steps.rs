@@ -9,7 +9,7 @@ use crate::spill::Spill;
 use crate::{Operator, import};
 use holdfast_blocks::codec::{formats, key};
 use holdfast_common::error::ClientError;
-use holdfast_meta::upkeep::{Kept, Upkeep};
+use holdfast_meta::upkeep::{Restoring, Upkeep};
 use holdfast_proto::pb;
 use holdfast_proto::version::Feature;
 use holdfast_rules::apply::lasting;
@@ -36,7 +36,8 @@ impl Needs {
         Ok(Needs { search: Search::new(Listing::new(blocks)?, settings.block_size), is_known: true })
     }
 
-    fn take(&mut self, reply: &pb::RestoreVolumeReply) -> Result<(), ClientError> {
+    fn take(&mut self, reply: Option<pb::RestoreVolumeReply>) -> Result<(), ClientError> {
+        let Some(reply) = reply else { return Ok(()) };
         self.is_known &= reply.has_pieces;
         reply.pieces.iter().try_for_each(|piece| self.search.add(piece))
     }
@@ -58,8 +59,7 @@ impl Needs {
 pub type Slices = Spill<[u64; 2]>;
 
 pub struct Steps<'a> {
-    upkeep: &'a Upkeep,
-    kept: Kept,
+    sent: Restoring<'a>,
     op: pb::RestoreVolumeOp,
     /// Size of the pairs in `op`.
     bytes: usize,
@@ -73,7 +73,7 @@ impl Steps<'_> {
     pub fn new<'a>(upkeep: &'a Upkeep, settings: &pb::VolumeSettings, level: u32) -> Steps<'a> {
         let settings = Some(Box::new(settings.clone()));
         let op = pb::RestoreVolumeOp { settings, ..Default::default() };
-        Steps { upkeep, kept: Kept::default(), op, bytes: 0, last_session: 0, level }
+        Steps { sent: Restoring::new(upkeep), op, bytes: 0, last_session: 0, level }
     }
 
     /// Sends the backup with its changes.
@@ -99,14 +99,15 @@ impl Steps<'_> {
         while !changes.is_done() {
             self.add(changes.step(&mut VecDeque::new())?, needs).await?;
         }
-        needs.take(&self.step().await?)
+        needs.take(self.step().await?)?;
+        needs.take(self.sent.settle().await?)
     }
 
     async fn add(&mut self, pair: Option<pb::StatePair>, needs: &mut Needs) -> Result<(), ClientError> {
         self.bytes += pair.as_ref().map_or(0, |pair| pair.key.len() + pair.value.len());
         self.op.pairs.extend(pair);
         let is_full = self.bytes >= STEP_BYTES || self.op.pairs.len() >= STEP_PAIRS;
-        if is_full { needs.take(&self.step().await?) } else { Ok(()) }
+        if is_full { needs.take(self.step().await?) } else { Ok(()) }
     }
 
     /// Makes the volume visible. Its sessions get numbers from `next_session` on. `has_backups`: the cluster keeps all
@@ -120,18 +121,20 @@ impl Steps<'_> {
             key::renew_streams(self.op.settings.get_or_insert_default().storage.get_or_insert_default(), next_session)?;
         }
         (self.op.is_end, self.op.next_session, self.op.has_backups) = (true, next_session, has_backups);
-        self.step().await.map(drop)
+        self.step().await?;
+        self.sent.settle().await.map(drop)
     }
 
-    async fn step(&mut self) -> Result<pb::RestoreVolumeReply, ClientError> {
+    /// Returns the reply to the step before.
+    async fn step(&mut self) -> Result<Option<pb::RestoreVolumeReply>, ClientError> {
         // The first import may be in the changes of a backup, and then its settings do not say so.
         if lasting::has_imports(&self.op) {
             Feature::Imports.is_at(self.level).then_some(()).ok_or_else(import::needs_level)?;
             formats::guard_imports(self.op.settings.get_or_insert_default().storage.get_or_insert_default());
         }
         self.last_session = self.last_session.max(lasting::last_session(&self.op.pairs));
-        let reply = self.upkeep.restore_step(&mut self.kept, &self.op).await?;
-        self.op.pairs.clear();
+        let pairs = std::mem::take(&mut self.op.pairs);
+        let reply = self.sent.send(pb::RestoreVolumeOp { pairs, ..self.op.clone() }).await?;
         self.bytes = 0;
         self.op.step += 1;
         Ok(reply)

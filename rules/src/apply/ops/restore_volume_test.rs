@@ -1,10 +1,15 @@
 //! Tests of restore_volume: a volume comes back step by step, each step counts once, and what no state can have is
 //! refused.
 
+use crate::apply::invariants::{Bounds, check_within, sorter::InMemory};
 use crate::apply::test_fs::{TestFs, VOLUME};
 use crate::apply::volumes::lasting::strip;
-use crate::store::{KvCommit, keys, read};
+use crate::query::readable;
+use crate::store::codec::Record as _;
+use crate::store::records::Level;
+use crate::store::{Batch, KvCommit, keys, read};
 use bytes::Bytes;
+use holdfast_proto::pb::{dump_name::Half, dump_record::Record};
 use holdfast_proto::{FsErrno, ROOT_INO, pb};
 use std::ops::ControlFlow;
 
@@ -42,7 +47,11 @@ fn eventful() -> TestFs {
 }
 
 fn dump(fs: &TestFs) -> Vec<pb::StatePair> {
-    let (all, mut pairs) = (keys::all_of(VOLUME), Vec::new());
+    dump_of(fs, VOLUME)
+}
+
+fn dump_of(fs: &TestFs, volume: u32) -> Vec<pb::StatePair> {
+    let (all, mut pairs) = (keys::all_of(volume), Vec::new());
     fs.store().view(|view| {
         read::scan(view, &all, &all.end(), |key, value| {
             pairs.extend(strip(key, &Bytes::copy_from_slice(value)));
@@ -142,4 +151,57 @@ fn a_volume_without_its_root_is_refused() {
     assert_eq!(restore(&mut fs, "headless", &pairs), Err(FsErrno::Inval));
     let nonsense = pb::StatePair { key: Bytes::from_static(b"\x22xx"), value: Bytes::new() };
     assert_eq!(restore(&mut fs, "nonsense", &[nonsense]), Err(FsErrno::Inval));
+}
+
+/// Loads inodes and names, each name once for each of `halves`. Returns what the new volume has.
+fn load(level: u32, halves: &[Half], edit: impl Fn(&mut pb::DumpName)) -> Result<Vec<pb::StatePair>, FsErrno> {
+    let (old, mut new) = (eventful(), TestFs::new());
+    let readable = |pair: pb::StatePair| {
+        readable::record(&[&keys::all_of(VOLUME)[..], &pair.key].concat(), &pair.value).expect("reads")?.record
+    };
+    let found: Vec<Record> = dump(&old).into_iter().filter_map(readable).collect();
+    let mut records =
+        Vec::from_iter(found.iter().filter(|it| matches!(it, Record::Inode(it) if it.nlink > 0)).cloned());
+    for (half, record) in halves.iter().flat_map(|half| found.iter().map(move |record| (*half, record))) {
+        if let Record::Name(name) = record {
+            let mut name = pb::DumpName { half: half.into(), ..name.clone() };
+            edit(&mut name);
+            records.push(Record::Name(name));
+        }
+    }
+    let at_level = Batch([(keys::level().to_bytes(), Some(Level(level).encode()))].into());
+    new.store().commit(new.log_index(), at_level).expect("commits");
+    let records = records.into_iter().map(|record| pb::DumpRecord { record: Some(record) }).collect();
+    new.unsessioned(pb::RestoreVolumeOp { settings: settings("new"), records, ..Default::default() })?;
+    Ok(dump_of(&new, 2))
+}
+
+#[test]
+fn two_halves_make_a_name_from_level_2_on() {
+    let (halves, whole) = ([Half::OfInode, Half::OfDirectory], load(1, &[Half::Both], |_| ()));
+    assert!(whole.as_ref().is_ok_and(|pairs| pairs.len() > 8));
+    assert_eq!(load(2, &halves, |_| ()), whole);
+    assert_eq!(load(1, &halves[..1], |_| ()), whole, "version 0.2 knows no halves");
+    let wrongs: [fn(&mut pb::DumpName); 5] = [
+        |name| name.ino += 100,
+        |name| name.parent += 100,
+        |name| name.parent = name.ino,
+        |name| name.name = "same".into(),
+        |name| name.kind = 0,
+    ];
+    assert_eq!(wrongs.map(|wrong| load(2, &halves, wrong).err()), [Some(FsErrno::Inval); 5]);
+}
+
+#[test]
+fn the_check_of_one_volume_reads_no_other() {
+    let mut fs = eventful();
+    let pairs = dump(&fs);
+    restore(&mut fs, "copy", &pairs).expect("restores");
+    let unreadable = Batch([(keys::inode(2, ROOT_INO).to_bytes(), Some(Bytes::new()))].into());
+    fs.store().commit(fs.log_index(), unreadable).expect("commits");
+    let check = |volume| {
+        let bounds = Bounds { scratch: &InMemory::default(), kept_max: 1, volume: Some(volume) };
+        fs.store().view(|view| check_within(view, bounds)).ok().map(|report| report.count)
+    };
+    assert_eq!((check(VOLUME), check(2)), (Some(0), None));
 }

@@ -15,7 +15,7 @@ use crate::store::{KvRead, keys, read, txn::Txn};
 use holdfast_proto::account::Account;
 use holdfast_proto::acl::Acl;
 use holdfast_proto::limits::{FILE_BYTES_MAX, SYMLINK_BYTES_MAX, XATTR_VALUE_BYTES_MAX};
-use holdfast_proto::pb::{self, FileKind, dump_record::Record};
+use holdfast_proto::pb::{self, FileKind, dump_name::Half, dump_record::Record};
 use holdfast_proto::version::Feature;
 use holdfast_proto::{FsErrno, Name, ROOT_INO, TRASH_INO};
 
@@ -118,27 +118,45 @@ fn put_inode(txn: &mut Txn<'_>, cx: &Context<'_>, usage: &mut Usage, attr: &pb::
 }
 
 fn put_name(txn: &mut Txn<'_>, cx: &Context<'_>, usage: &mut Usage, entry: &pb::DumpName) -> Ruling<()> {
-    let name = Name::new(entry.name.clone())?;
-    let (mut dir, mut child) = (inode(txn, cx, entry.parent)?, inode(txn, cx, entry.ino)?);
-    let is_free = read::dentry(txn, cx.volume, dir.ino, name.as_bytes())?.is_none();
+    let name = Name::new(entry.name.clone());
+    match if cx.has(Feature::HalfNames) { entry.half() } else { Half::Both } {
+        Half::Both => {
+            let (name, kind) = (name?, put_link(txn, cx, usage, entry)?);
+            put_entry(txn, cx, entry, (&name, kind))
+        }
+        Half::OfInode => put_link(txn, cx, usage, entry).map(drop),
+        Half::OfDirectory => put_entry(txn, cx, entry, (&name?, entry.kind())),
+    }
+}
+
+/// Returns the kind of the inode.
+fn put_link(txn: &mut Txn<'_>, cx: &Context<'_>, usage: &mut Usage, entry: &pb::DumpName) -> Ruling<FileKind> {
+    let mut child = inode(txn, cx, entry.ino)?;
     let is_first = if child.is_dir() { child.parent == 0 } else { child.nlink == 0 };
-    sound(dir.is_dir() && is_free && dir.ino != child.ino && (is_first || !child.is_dir()))?;
+    sound(entry.parent != 0 && entry.parent != child.ino && (is_first || !child.is_dir()))?;
     if is_first {
-        child.parent = dir.ino;
+        child.parent = entry.parent;
         if !trash::is_own(child.ino) {
             usage.used_inodes += 1;
             usage.used_bytes = usage.used_bytes.checked_add(child.charge_bytes()).ok_or(FsErrno::Inval)?;
             quota::enter(txn, cx.volume, &child)?;
         }
     } else {
-        home::gain(txn, cx.volume, &mut child, dir.ino)?;
+        home::gain(txn, cx.volume, &mut child, entry.parent)?;
     }
     child.nlink += u32::from(!child.is_dir());
-    dir.nlink += u32::from(child.is_dir());
-    dir.entries += 1;
-    txn.put(&keys::dentry(cx.volume, dir.ino, name.as_bytes()), &Dentry { ino: child.ino, kind: child.kind });
-    txn.put(&keys::inode(cx.volume, dir.ino), &dir);
     txn.put(&keys::inode(cx.volume, child.ino), &child);
+    Ok(child.kind)
+}
+
+fn put_entry(txn: &mut Txn<'_>, cx: &Context<'_>, entry: &pb::DumpName, (name, kind): (&Name, FileKind)) -> Ruling<()> {
+    let mut dir = inode(txn, cx, entry.parent)?;
+    let key = keys::dentry(cx.volume, dir.ino, name.as_bytes());
+    sound(dir.is_dir() && kind != FileKind::Unspecified && txn.get(&key)?.is_none())?;
+    dir.nlink += u32::from(kind == FileKind::Directory);
+    dir.entries += 1;
+    txn.put(&key, &Dentry { ino: entry.ino, kind });
+    txn.put(&keys::inode(cx.volume, dir.ino), &dir);
     Ok(())
 }
 

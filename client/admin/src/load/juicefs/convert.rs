@@ -238,7 +238,8 @@ impl<'a> Converter<'a> {
         }
         if let Position::In { dir, name } = place {
             let name = name.clone();
-            self.sink.records([Record::Name(pb::DumpName { parent: dir.ino, name, ino, kind: kind.into() })])?;
+            let name = pb::DumpName { parent: dir.ino, name, ino, kind: kind.into(), ..Default::default() };
+            self.sink.records([Record::Name(name)])?;
         }
         Ok(Begun { dir: Dir { ino, quota }, mode: attr.mode, is_new })
     }
