@@ -64,8 +64,8 @@ build() {
   [ -x "$bin/metad" ] || say "cargo builds the programs: about four minutes on two cores, and only this once."
   case $profile in
     release) (cd "$root" && cargo build --release --workspace --bin metad --bin holdfast --features jemalloc) ;;
-    # The same command as in the tests, so that nothing is compiled twice.
-    debug) (cd "$root" && cargo build --workspace --bin metad --bin holdfast) ;;
+    # The features of the tests, so that no dependency is compiled twice. Incremental builds make the first one slower.
+    debug) (cd "$root" && CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0} cargo build --workspace --bin metad --bin holdfast) ;;
     *) fail "PROFILE is $profile: it must be release or debug" ;;
   esac
 }
