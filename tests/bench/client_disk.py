@@ -25,7 +25,7 @@ STEPS = ["cache", "small", "faults", "stage", "million", "formats"]
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--disk-steps", default=",".join(STEPS), help="steps of `disk` (default: %(default)s)")
-    parser.add_argument("--stage-mib", type=int, default=20480, help="size of the burst in `disk` (default: 20480)")
+    parser.add_argument("--stage-mib", type=int, default=2048, help="size of the burst in `disk` (default: 2048)")
     parser.add_argument("--format-mib", type=int, default=1024, help="file for formats and faults (default: 1024)")
     parser.add_argument("--cached-blocks", type=int, default=10**6, help="blocks at a start (default: 1000000)")
 

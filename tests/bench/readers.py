@@ -118,7 +118,8 @@ def measure(base: Path, delay_ms: int, rounds: int, words: list[str]) -> dict[st
         for name, command in READERS.items():
             say(f"readers: {kind.name}: {name}")
             runs = []
-            for _ in range(rounds):
+            # The others take minutes for a round.
+            for _ in range(rounds if kind is Holdfast else 1):
                 system.mount_anew()
                 store.sent_bytes()
                 seconds = timed(partial(run, *command, cwd=system.mount_point, env=environment))
