@@ -74,8 +74,8 @@ async fn a_damaged_log_is_refused_with_what_to_do() {
     }
 }
 
-/// Opens what a kill leaves of a log, after `tear` has changed its last file.
-fn after_a_crash(wal: &Path, tear: impl Fn(&mut Vec<u8>)) -> Result<Option<u64>, LogStoreError> {
+/// Opens what a kill leaves of a log, after `tear` has changed its last file. Returns its last index and its files.
+fn after_a_crash(wal: &Path, tear: impl Fn(&mut Vec<u8>)) -> Result<(Option<u64>, usize), LogStoreError> {
     let copy = tempfile::tempdir().expect("temp dir");
     std::fs::create_dir(copy.path().join("wal")).expect("makes");
     let files = wal_files(wal);
@@ -87,7 +87,7 @@ fn after_a_crash(wal: &Path, tear: impl Fn(&mut Vec<u8>)) -> Result<Option<u64>,
         std::fs::write(copy.path().join("wal").join(path.file_name().expect("a name")), bytes).expect("writes");
     }
     let store = LogStore::open(&copy.path().join("wal"), LogStoreOptions::default(), Fatal::default())?;
-    Ok(store.last_log_id().map(|id| id.index))
+    Ok((store.last_log_id().map(|id| id.index), wal_files(&copy.path().join("wal")).len()))
 }
 
 fn wal_files(dir: &Path) -> Vec<PathBuf> {
@@ -111,7 +111,7 @@ async fn small_flushes_do_not_grow_the_file_and_only_the_open_one_has_zeros() {
         let now = lengths();
         assert!(now == before || now.len() > before.len(), "{now:?} after {before:?}");
         assert!(now.iter().rev().skip(1).all(|length| *length < 10 << 10), "{now:?}");
-        assert_eq!(after_a_crash(&wal, |_| ()).expect("opens"), Some(index));
+        assert_eq!(after_a_crash(&wal, |_| ()).expect("opens"), (Some(index), now.len()));
         before = now;
     }
     let bytes = store.disk_bytes();
@@ -135,7 +135,7 @@ async fn any_sectors_of_the_last_flush_may_still_be_zeros_and_none_before_it() {
                 bytes[synced.max(sector * 512)..(sector + 1) * 512].fill(0);
             }
         };
-        let last = after_a_crash(&wal, tear).expect("a torn end is no damage");
+        let (last, _) = after_a_crash(&wal, tear).expect("a torn end is no damage");
         assert!(last >= Some(if lost == 0 { 2 } else { 0 }), "{lost:b}: {last:?}");
     }
     let damaged = after_a_crash(&wal, |bytes| bytes[1024..1536].fill(0));
