@@ -104,17 +104,17 @@ fn commands_sort_on_the_disk_and_their_memory_does_not_grow() {
 fn the_remains_of_a_load_that_did_not_end_can_be_deleted() {
     let cluster = cluster(1, "MEMORY_MIB", MEMORY_MIB);
     let (meta, bucket) = (&*cluster.format("v"), cluster.bucket("v"));
-    holdfast_tests::crowd::make(meta, 1, 0..600);
+    crowd::make(meta, ROOT_INO, 0..2100);
     let (whole, dump) = (cluster.holdfast(&["dump", meta]).ok("dump").stdout, bucket.join("dump"));
     fs::write(&dump, whole.replace("{\"end\":true}\n", "")).expect("writes");
     let inodes = || cluster.verify()[0].kinds.iter().find(|kind| kind.name == "INODE").map_or(0, |kind| kind.keys);
     cluster.holdfast(&["destroy", meta, "--remains"]).ok("destroy");
-    assert_eq!(inodes(), 601, "a volume that can be mounted stays");
+    assert_eq!(inodes(), 2101, "a volume that can be mounted stays");
 
     cluster.holdfast(&["destroy", meta, "--confirm", "v", "--keep-objects"]).ok("destroy");
     let (dump, bucket) = (dump.to_string_lossy(), bucket.to_string_lossy());
     cluster.holdfast(&["load", meta, &dump, "--storage", "file", "--bucket", &bucket, "--yes"]).refused(1, "no end");
-    assert_eq!(inodes(), 601);
+    assert!(inodes() >= 1024, "one step at least");
     cluster.holdfast(&["destroy", meta, "--remains"]).ok("destroy");
     assert_eq!(inodes(), 0);
 }

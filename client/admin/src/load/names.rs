@@ -1,5 +1,5 @@
-//! Sends each name of a dump twice: in the order of the inodes, and in that of the directories. In any one order, a node
-//! would rewrite either inodes or directories at random, which is ten times slower once they exceed its cache.
+//! Sends each name of a dump twice: in the order of the inodes, and in that of the directories. In any one order, a
+//! node would rewrite either inodes or directories at random, which is slow once they exceed its cache.
 
 use super::sink::Sink;
 use crate::spill::{Sortable, Spill};

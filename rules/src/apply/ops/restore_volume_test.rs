@@ -6,7 +6,7 @@ use crate::apply::test_fs::{TestFs, VOLUME};
 use crate::apply::volumes::lasting::strip;
 use crate::query::readable;
 use crate::store::codec::Record as _;
-use crate::store::records::Level;
+use crate::store::level_record::Level;
 use crate::store::{Batch, KvCommit, keys, read};
 use bytes::Bytes;
 use holdfast_proto::pb::{dump_name::Half, dump_record::Record};
