@@ -114,6 +114,8 @@ pub async fn serve(listener: TcpListener, service: S3Service) {
     let listener = tokio::net::TcpListener::from_std(listener).expect("a listener of tokio");
     loop {
         let Ok((socket, _)) = listener.accept().await else { continue };
+        // Otherwise the end of a body can wait 40 ms for the client's delayed acknowledgement.
+        let _ = socket.set_nodelay(true);
         let service = service.clone();
         tokio::spawn(async move {
             let server = Builder::new(TokioExecutor::new());
