@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares Holdfast with JuiceFS on one Redis (appendfsync always): the same work on both, in turn, on this machine.
 
-  make bench-peers                                            everything, about an hour: docs/reference/benchmarks.md
+  make bench-peers                                            everything, 75 minutes: docs/reference/benchmarks.md
   make bench-peers PARTS="everyday far --distance-us 250"     only these parts, with these options
 
 Parts:
