@@ -14,7 +14,7 @@ if [ ! -d "$aside/debug" ] && [ -d "$target/debug/deps" ]; then
   (
     flock 9
     cp -a "$target"/debug/{build,.fingerprint} "$aside/new"
-    cp -a "$target"/debug/deps/*.{rlib,rmeta,so,d} "$aside/new/deps"
+    cp -a "$target"/debug/deps/*.{rlib,rmeta,so,a,d} "$aside/new/deps"
   ) 9<"$target/debug/.cargo-lock"
   mv "$aside/new" "$aside/debug"
 fi

@@ -54,7 +54,7 @@ note_idle build
 export HOLDFAST_BIN_DIR=$PWD/target/$PROFILE HOLDFAST_SIM_SEEDS=100
 # These two only compile, so they take the time that the others leave.
 beside library tests/suites/library.sh
-beside clippy tests/aside.sh clippy clippy --workspace --all-targets -- -D warnings
+beside clippy tests/lint.sh
 # The suites need only the programs. Meanwhile the tests are built.
 later build-tests nice -n 3 tests/build.sh tests
 later jepsen target/debug/jepsen matrix --short --fixed
