@@ -5,8 +5,9 @@
 //!   HOLDFAST_BIN_DIR=$PWD/target/release target/release/examples/many_files 10000000
 //!
 //! HOLDFAST_NODES=3 runs three nodes, and adds one that has lost its disk. HOLDFAST_CLONES=9 makes a tenth of the files
-//! by operations, and the others as nine clones. A second volume then gets a million files, which is the same work
-//! beside any state. HOLDFAST_MEMORY_MIB is the nodes' `memory-mib`. The run fails if a node has taken more.
+//! by operations, and the others as nine clones. One node does that alone, and the others join afterwards. A second
+//! volume then gets a million files, which is the same work beside any state. HOLDFAST_MEMORY_MIB is the nodes'
+//! `memory-mib`. The run fails if a node has taken more.
 //! HOLDFAST_COMMANDS=1 gives the files objects, and adds all commands that read a whole volume; it fails if one of them
 //! has taken more than 1 GiB. tests/suites/scale.sh runs all of this.
 
@@ -77,7 +78,7 @@ impl Bench {
 
     /// The most that a node has taken since its start.
     fn nodes_mib(&self) -> u64 {
-        let peaks = self.cluster.ids().into_iter().map(|id| process::status_kib(self.pid(id), "VmHWM:") >> 10);
+        let peaks = self.cluster.running().into_iter().map(|id| process::status_kib(self.pid(id), "VmHWM:") >> 10);
         peaks.max().unwrap_or(0)
     }
 
@@ -198,9 +199,19 @@ impl Bench {
         row(&format!("{what}: files a second; p99 of a create; bytes written for a file"), figures);
     }
 
+    fn add(&self, id: u64) {
+        self.cluster.start_node(id);
+        let (node, timeout) = (format!("{id}={}", self.cluster.node(id).addr()), LONGEST.as_secs().to_string());
+        row(
+            &format!("`cluster add` of node {id}"),
+            self.run(&["cluster", "add", &self.meta, &node, "--timeout", &timeout]),
+        );
+    }
+
     /// Another client makes files meanwhile.
     fn replace_a_follower(&self, load: &Tree) {
-        let id = self.cluster.follower();
+        // Node 1 may know no peers, and would found another cluster.
+        let id = if self.cluster.leader() == 2 { 3 } else { 2 };
         self.cluster.kill(id);
         self.cluster.wipe(id);
         let (took, waits) = std::thread::scope(|scope| {
@@ -230,7 +241,9 @@ fn main() {
     let (nodes, clones) = (env_number("HOLDFAST_NODES", 1), env_number("HOLDFAST_CLONES", 0));
     let memory_mib = env_number("HOLDFAST_MEMORY_MIB", 2048);
     let env = vec![("HOLDFAST_METAD_MEMORY_MIB".to_owned(), memory_mib.to_string())];
-    let cluster = Cluster::start_as(Shape { node_count: nodes, env, unverified: true, ..Shape::default() });
+    let first = if clones > 0 { 1 } else { nodes };
+    let shape = Shape { node_count: nodes, founders: Some(first), env, unverified: true, ..Shape::default() };
+    let cluster = Cluster::start_as(shape);
     let mut bench = Bench { meta: cluster.format("v"), cluster, files, peak_mib: 0 };
     println!("| {files} files, {clones} clones, {nodes} nodes with {memory_mib} MiB | |\n|---|---|");
 
@@ -243,6 +256,7 @@ fn main() {
     if clones > 0 {
         row("the clones", timed(|| drop((1..clones).fold(tree.clone_to("clone-0"), clone))));
     }
+    (first + 1..=nodes).for_each(|id| bench.add(id));
     let load_files = bench.load_files();
     let load = Tree::new(&bench.cluster.format("load"), "load", load_files);
     bench.make("into a new volume beside them", &load, load_files);
