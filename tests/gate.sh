@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The gate: tests every rule of Holdfast once on a real cluster and a real mount, and each kind of fault once. `make
+# The gate: tests every rule of Holdfast once on a real cluster and a real mount, and each family of faults. `make
 # test` and .ci/run call it. Longer tests belong to soak.sh; CONTRIBUTING.md says which test goes where. Ends with "N
 # passed, N failed".
 set -euo pipefail
