@@ -66,6 +66,26 @@ fn a_cluster_grows_from_one_to_three_to_five_and_shrinks_to_others_under_load() 
 }
 
 #[test]
+fn the_first_node_of_a_grown_cluster_comes_back_without_its_disk_if_it_has_the_new_peers() {
+    let cluster = Cluster::start_as(Shape { founders: Some(1), ..Shape::default() });
+    let meta = cluster.format("grown");
+    for id in [2, 3] {
+        cluster.start_node(id);
+        add(&cluster, &meta, id, &[]).ok("cluster add");
+    }
+    cluster.wait_voters();
+    cluster.kill(1);
+    cluster.wipe(1);
+    let (node, mut metad) = (cluster.node(1), process::command("metad"));
+    metad.args(["--id", "1", "--init", "--listen", &node.addr(), "--peers", &cluster.peers()]);
+    metad.args(["--admin-listen", "127.0.0.1:0", "--data-dir"]).arg(node.data_dir());
+    cluster.launch(1, metad);
+    cluster.wait_ready();
+    cluster.wait_voters();
+    assert_eq!(node.log().matches("founded a new cluster").count(), 1);
+}
+
+#[test]
 fn what_would_lose_the_quorum_or_is_no_node_is_refused() {
     let _turn = take_turn();
     let cluster = Cluster::start_as(Shape { node_count: 4, founders: Some(3), no_sync: true, ..Shape::default() });

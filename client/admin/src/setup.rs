@@ -56,6 +56,22 @@ fn parse_nodes(given: &[String]) -> Result<Vec<Node>, ClientError> {
     Ok(nodes)
 }
 
+fn peer_lines(nodes: &[Node]) -> Vec<String> {
+    nodes.iter().zip(1..).map(|(node, id)| format!("{id} = \"{}\"", node.addr())).collect()
+}
+
+/// Adds the other nodes to a metad.toml whose only peer is node 1. After the loss of its disk, such a node would ask
+/// nobody, and create a second cluster. None: there is nothing to add.
+fn with_new_peers(text: &str, nodes: &[Node]) -> Option<String> {
+    let id_in = |line: &str| line.split_once('=')?.0.trim().trim_matches(['"', '\'']).parse::<u64>().ok();
+    if nodes.len() == 1 || !text.lines().filter_map(id_in).eq([1]) {
+        return None;
+    }
+    let others = peer_lines(nodes)[1..].join("\n");
+    let extend = |line| if id_in(line).is_some() { format!("{line}\n{others}\n") } else { format!("{line}\n") };
+    Some(text.lines().map(extend).collect())
+}
+
 /// metad.toml of node `id`, made from the example with all its comments.
 ///
 /// # Errors
@@ -63,7 +79,6 @@ fn parse_nodes(given: &[String]) -> Result<Vec<Node>, ClientError> {
 pub fn configuration(id: usize, given: &[String]) -> Result<String, ClientError> {
     let nodes = parse_nodes(given)?;
     let own = &nodes[id - 1];
-    let peers: Vec<_> = nodes.iter().zip(1..).map(|(node, id)| format!("{id} = \"{}\"", node.addr())).collect();
     let lines = TEMPLATE.lines().filter_map(|line| {
         let name = line.split(" = ").next().unwrap_or_default();
         match name {
@@ -72,7 +87,7 @@ pub fn configuration(id: usize, given: &[String]) -> Result<String, ClientError>
             "advertise" => Some(format!("advertise = \"{}\"", own.addr())),
             "init" => Some(format!("init = {}", id == 1)),
             "# secrets-key" => Some(line.trim_start_matches("# ").to_owned()),
-            "1" => Some(peers.join("\n")),
+            "1" => Some(peer_lines(&nodes).join("\n")),
             "2" | "3" => None,
             _ => Some(line.to_owned()),
         }
@@ -120,10 +135,12 @@ fn make_dir(dir: &Path) -> Result<(), ClientError> {
     made.map_err(|error| ClientError::Failed(format!("{}: {error}", dir.display())))
 }
 
+fn read(path: &Path) -> Result<String, ClientError> {
+    holdfast_daemon::text_file::read(path).map_err(|error| ClientError::Failed(format!("{}: {error}", path.display())))
+}
+
 fn copy(from: &Path, to: &Path, mode: u32) -> Result<(), ClientError> {
-    let text = holdfast_daemon::text_file::read(from);
-    let text = text.map_err(|error| ClientError::Failed(format!("{}: {error}", from.display())))?;
-    authority::write(to, &text, mode)
+    authority::write(to, &read(from)?, mode)
 }
 
 /// Keeps an existing file, because an operator may have changed it.
@@ -132,7 +149,8 @@ fn write_once(path: &Path, text: &str, mode: u32) -> Result<(), ClientError> {
 }
 
 /// Writes into `dir`, and tells the operator what each directory there is for. `given`: HOST or HOST:PORT of each
-/// metadata node. A second run renews the certificates, and keeps keys and configurations.
+/// metadata node. A second run renews the certificates, and keeps keys and configurations. A node that was alone
+/// gets the new nodes as its peers.
 ///
 /// # Errors
 /// One line that names what to do.
@@ -148,7 +166,17 @@ pub fn set_up(dir: &Path, given: &[String], operator: &dyn Operator) -> Result<(
     for (node, id) in nodes.iter().zip(1..) {
         let identity = Identity::new(Role::Node, &node.host).map_err(ClientError::Usage)?;
         let dir = setup.machine(&node.given, &identity, "node", &nodes)?;
-        write_once(&dir.join("metad.toml"), &configuration(id, given)?, SHARED)?;
+        let file = dir.join("metad.toml");
+        write_once(&file, &configuration(id, given)?, SHARED)?;
+        if let Some(text) = with_new_peers(&read(&file)?, &nodes) {
+            authority::write(&file, &text, SHARED)?;
+            operator.remark(&format!(
+                "{} has new peers: copy it to /etc/holdfast on {}. Without them, that node would create a second \
+                 cluster after the loss of its disk",
+                file.display(),
+                node.host
+            ));
+        }
         copy(&sealing_key, &dir.join("secrets.key"), SHARED)?;
         operator.tell(&format!("{}: metadata node {id}", dir.display()));
     }
@@ -195,6 +223,20 @@ mod tests {
         for (nodes, why) in [("a b", "survive no more"), ("a a b", "twice"), ("a:0", "not HOST"), ("a/b", "not HOST")] {
             let refused = parse_nodes(&given(nodes)).expect_err(nodes).to_string();
             assert!(refused.contains(why), "{refused}");
+        }
+    }
+
+    #[test]
+    fn a_node_that_was_alone_gets_the_new_peers_and_keeps_its_other_settings() {
+        let dir = tempfile::tempdir().expect("directory");
+        let run = |nodes| set_up(dir.path(), &given(nodes), &crate::operator::Unattended).expect("sets up");
+        let edited = |nodes| format!("memory-mib = 512\n{}", configuration(1, &given(nodes)).expect("nodes"));
+        let file = dir.path().join("a/metad.toml");
+        run("a");
+        std::fs::write(&file, edited("a").replace('\n', "\r\n")).expect("writes");
+        for _ in 0..2 {
+            run("a b c");
+            assert_eq!(read(&file), Ok(edited("a b c")));
         }
     }
 
