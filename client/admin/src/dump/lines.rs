@@ -5,7 +5,9 @@ use holdfast_blocks::codec::formats;
 use holdfast_blocks::keys::{block_key, volume_prefix};
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::pb::{self, FileKind, dump_record::Record};
+use serde::Serialize;
 use serde_json::{Value, json};
+use std::ops::Not;
 
 /// Format 1 had no inline data, and format 2 no quotas.
 pub const FORMAT: u32 = 5;
@@ -40,6 +42,53 @@ pub fn head(settings: &pb::VolumeSettings, frame: &pb::DumpFrame) -> Value {
     head
 }
 
+/// One line. The kinds that every file has are no `Value`, which takes several times as long to make. Their keys are
+/// sorted, as those of a `Value` are.
+#[derive(Serialize)]
+#[serde(untagged)]
+pub enum Line {
+    Inode {
+        atime: Time,
+        btime: Time,
+        ctime: Time,
+        gid: u32,
+        ino: u64,
+        kind: &'static str,
+        mode: String,
+        mtime: Time,
+        nlink: u32,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        quota: Option<u64>,
+        rdev: u32,
+        #[serde(skip_serializing_if = "Not::not")]
+        read_only: bool,
+        size: u64,
+        uid: u32,
+        #[serde(skip_serializing_if = "Not::not")]
+        uncharged: bool,
+    },
+    Name {
+        ino: u64,
+        name: String,
+        parent: u64,
+    },
+    /// The part of a piece that one object has.
+    Block {
+        crc32c: Option<u32>,
+        from: u32,
+        ino: u64,
+        len: u32,
+        object: String,
+        offset: u64,
+        order: u64,
+        slice_len: u32,
+    },
+    Other(Value),
+}
+
+/// Seconds and nanoseconds.
+type Time = Option<(i64, u32)>;
+
 /// Turns records into lines. Knows where the objects are.
 pub struct Lines {
     pub prefix: String,
@@ -47,62 +96,63 @@ pub struct Lines {
 }
 
 impl Lines {
-    pub fn of(&self, record: Record) -> Vec<Value> {
-        match record {
-            Record::Inode(attr) => vec![inode(&attr)],
-            Record::Name(name) => {
-                let mut line = json!({"parent": name.parent, "ino": name.ino});
-                set_text(&mut line, "name", &name.name);
-                vec![line]
-            }
+    pub fn of(&self, record: Record) -> Vec<Line> {
+        let other = match record {
+            Record::Inode(attr) => return vec![inode(&attr)],
+            Record::Name(pb::DumpName { ino, name, parent, .. }) => match std::str::from_utf8(&name) {
+                Ok(name) => return vec![Line::Name { ino, name: name.to_owned(), parent }],
+                Err(_) => json!({"ino": ino, "name_base64": base64::encode(&name), "parent": parent}),
+            },
             Record::Symlink(link) => {
                 let mut line = json!({"ino": link.ino});
                 set_text(&mut line, "target", &link.target);
-                vec![line]
+                line
             }
             Record::Xattr(xattr) => {
                 let mut line = json!({"ino": xattr.ino, "value_base64": base64::encode(&xattr.value)});
                 set_text(&mut line, "xattr", &xattr.name);
-                vec![line]
+                line
             }
-            Record::Shared(shared) => vec![json!({"slice": shared.slice_id, "pieces": shared.pieces})],
-            Record::Piece(slice) => self.pieces(slice),
+            Record::Shared(shared) => json!({"slice": shared.slice_id, "pieces": shared.pieces}),
+            Record::Piece(slice) => return self.pieces(slice),
             Record::Source(pb::Source { id, kind, url, options, needs_credentials, .. }) => {
                 let source = json!({
                     "id": id, "kind": kind, "url": url, "options": options, "needs_credentials": needs_credentials,
                 });
-                vec![json!({"source": source})]
+                json!({"source": source})
             }
             Record::Quota(pb::Quota { ino, limits, .. }) => {
                 let limits = limits.unwrap_or_default();
-                vec![json!({"ino": ino, "quota": ino, "capacity": limits.capacity_bytes, "inodes": limits.inodes_max})]
+                json!({"ino": ino, "quota": ino, "capacity": limits.capacity_bytes, "inodes": limits.inodes_max})
             }
-        }
+        };
+        vec![Line::Other(other)]
     }
 
     /// One line for each object that has a part of the slice. A hole or an imported piece is one line without one.
-    fn pieces(&self, file_slice: pb::FilePiece) -> Vec<Value> {
+    fn pieces(&self, file_slice: pb::FilePiece) -> Vec<Line> {
         let (key, slice) = (file_slice.key.unwrap_or_default(), file_slice.slice.unwrap_or_default());
         let offset = u64::from(key.chunk) * u64::from(CHUNK_BYTES) + u64::from(slice.chunk_offset);
-        let line = |at: u32, len: u32| json!({"ino": key.ino, "order": key.order, "offset": offset + u64::from(at), "len": len, "object": null});
+        let pb::PieceKey { ino, order, .. } = key;
+        let line = || json!({"ino": ino, "order": order, "offset": offset, "len": slice.len, "object": null});
         if slice.slice_id == 0 {
-            return vec![line(0, slice.len)];
+            return vec![Line::Other(line())];
         }
         if slice.is_inline() {
-            let mut piece = line(0, slice.len);
+            let mut piece = line();
             piece["inline"] = slice.slice_id.into();
             piece["from"] = slice.slice_offset.into();
             piece["data_base64"] = base64::encode(&slice.data).into();
-            return vec![piece];
+            return vec![Line::Other(piece)];
         }
         if let Some(pb::Origin { source, key, version, size, offset }) = slice.origin.as_deref() {
-            let mut piece = line(0, slice.len);
+            let mut piece = line();
             piece["imported"] =
                 json!({"slice": slice.slice_id, "source": source, "version": version, "size": size, "offset": offset});
             set_text(&mut piece["imported"], "key", key);
             piece["from"] = slice.slice_offset.into();
             piece["slice_len"] = slice.slice_len.into();
-            return vec![piece];
+            return vec![Line::Other(piece)];
         }
         let (mut pieces, mut done) = (Vec::new(), 0);
         while done < slice.len {
@@ -114,37 +164,38 @@ impl Lines {
                 // The slice is damaged. fsck reports it.
                 break;
             }
-            let mut piece = line(done, len);
-            piece["object"] = format!("{}{}", self.prefix, block_key(slice.slice_id, block, block_len)).into();
-            piece["from"] = from.into();
-            piece["slice_len"] = slice.slice_len.into();
-            piece["crc32c"] = slice.checksum(block, self.block_bytes).into();
-            pieces.push(piece);
+            let object = [&*self.prefix, &block_key(slice.slice_id, block, block_len)].concat();
+            let (crc32c, offset) = (slice.checksum(block, self.block_bytes), offset + u64::from(done));
+            pieces.push(Line::Block { crc32c, from, ino, len, object, offset, order, slice_len: slice.slice_len });
             done += len;
         }
         pieces
     }
 }
 
-fn inode(attr: &pb::Attr) -> Value {
+fn inode(attr: &pb::Attr) -> Line {
     let kind = KINDS.iter().find(|(kind, _)| *kind == attr.kind()).map_or("file", |(_, name)| name);
-    // Seconds and nanoseconds.
-    let time = |time: &Option<pb::TimeSpec>| time.as_ref().map(|time| [time.sec, i64::from(time.nsec)]);
-    let mut line = json!({
-        "ino": attr.ino, "kind": kind, "mode": format!("{:04o}", attr.mode), "uid": attr.uid, "gid": attr.gid,
-        "nlink": attr.nlink, "rdev": attr.rdev, "size": attr.size,
-        "atime": time(&attr.atime), "mtime": time(&attr.mtime), "ctime": time(&attr.ctime), "btime": time(&attr.btime),
-    });
-    if attr.quota != 0 {
-        line["quota"] = attr.quota.into();
+    let pb::Attr { ino, uid, gid, nlink, rdev, size, read_only, uncharged, .. } = *attr;
+    let [atime, btime, ctime, mtime] =
+        [attr.atime, attr.btime, attr.ctime, attr.mtime].map(|time| time.map(|time| (time.sec, time.nsec)));
+    let (mode, quota) = (format!("{:04o}", attr.mode), (attr.quota != 0).then_some(attr.quota));
+    Line::Inode {
+        atime,
+        btime,
+        ctime,
+        gid,
+        ino,
+        kind,
+        mode,
+        mtime,
+        nlink,
+        quota,
+        rdev,
+        read_only,
+        size,
+        uid,
+        uncharged,
     }
-    if attr.read_only {
-        line["read_only"] = true.into();
-    }
-    if attr.uncharged {
-        line["uncharged"] = true.into();
-    }
-    line
 }
 
 /// Sets `name`, or `name_base64` if the bytes are not UTF-8.
@@ -165,14 +216,14 @@ mod tests {
         let slice =
             pb::Piece { chunk_offset: 5, len: 60, slice_id: 7, slice_offset: 30, slice_len: 100, ..Default::default() };
         let key = pb::PieceKey { ino: 2, chunk: 1, order: 9 };
-        let pieces = lines.pieces(pb::FilePiece { key: Some(key), slice: Some(slice) });
+        let pieces = json!(lines.pieces(pb::FilePiece { key: Some(key), slice: Some(slice) }));
         let told = |piece: &Value| (piece["offset"].as_u64(), piece["len"].as_u64(), piece["from"].as_u64());
         let begin = u64::from(CHUNK_BYTES) + 5;
         assert_eq!(told(&pieces[0]), (Some(begin), Some(34), Some(30)));
         assert_eq!(told(&pieces[1]), (Some(begin + 34), Some(26), Some(0)));
         assert_eq!(pieces[1]["object"], "v-01/chunks/0/0/7_1_36");
         let hole = pb::Piece { len: 60, ..Default::default() };
-        assert!(lines.pieces(pb::FilePiece { key: None, slice: Some(hole) })[0]["object"].is_null());
+        assert!(json!(lines.pieces(pb::FilePiece { key: None, slice: Some(hole) }))[0]["object"].is_null());
     }
 
     #[test]

@@ -192,7 +192,9 @@ pub fn read(mut input: impl BufRead, sink: &mut Sink) -> Result<(), ClientError>
     let (mut buffer, mut census, mut is_whole) = (Vec::new(), Census::default(), None);
     for number in 1.. {
         let Some(text) = next_line(&mut input, &mut buffer).map_err(|error| wrong(number, &error))? else { break };
-        let line: Line = serde_json::from_slice(text).map_err(|error| wrong(number, &error))?;
+        // One check of the line is faster than one of each string.
+        let text = std::str::from_utf8(text).map_err(|error| wrong(number, &error))?;
+        let line: Line = serde_json::from_str(text).map_err(|error| wrong(number, &error))?;
         if let Some(format) = line.format {
             if format > FORMAT {
                 let why = format!("the dump has format {format}, and this program knows {FORMAT}: use a newer one");
@@ -298,7 +300,9 @@ mod tests {
         let mut text = format!("{}\n", head(&settings, &pb::DumpFrame { next_session: 9, ..Default::default() }));
         let removed = Record::Inode(pb::Attr { ino: 8, nlink: 0, ..attr });
         for line in records.iter().cloned().chain([removed]).flat_map(|record| lines.of(record)) {
-            text += &format!("{line}\n");
+            let written = serde_json::to_string(&line).expect("JSON");
+            assert_eq!(written, serde_json::json!(line).to_string(), "the keys are sorted");
+            text += &format!("{written}\n");
         }
         let (mut sink, mut found) = Sink::new(1000);
         assert!(read(text.as_bytes(), &mut sink).expect_err("no end").to_string().contains("no end"));

@@ -42,7 +42,7 @@ use tokio::sync::mpsc;
 
 /// One step of the cluster. It must not hold up others, so it is bounded.
 const STEP_BYTES: usize = 256 << 10;
-const STEP_RECORDS: usize = 1024;
+const STEP_RECORDS: usize = 2048;
 const OTHER_VOLUME: &str = "to load it again, remove the other volume first (`holdfast destroy --keep-objects`)";
 const OLDER_NODES: &str = "nodes before version 0.3 let mounts delete the old objects of files that are removed or \
                            compacted: upgrade all nodes before you mount the volume for writing";
@@ -260,7 +260,7 @@ impl Loading<'_> {
     }
 
     async fn step(&mut self) -> Result<(), ClientError> {
-        let records = std::mem::take(&mut self.op.records);
+        let records = std::mem::replace(&mut self.op.records, Vec::with_capacity(STEP_RECORDS));
         self.steps.send(pb::RestoreVolumeOp { records, ..self.op.clone() }).await?;
         self.bytes = 0;
         self.op.step += 1;

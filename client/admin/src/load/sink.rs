@@ -84,6 +84,11 @@ impl Sink {
     }
 
     fn send(&mut self, item: Item) -> Result<(), ClientError> {
+        // Even if there is room, a call that may wait costs several times as much.
+        if let Ok(room) = self.0.try_reserve() {
+            room.send(item);
+            return Ok(());
+        }
         self.0.blocking_send(item).map_err(|_| ClientError::Failed("interrupted".to_owned()))
     }
 }
