@@ -3,7 +3,7 @@
 use super::checkpoint::Pair;
 use bytes::Bytes;
 use std::cmp::{Ordering, Reverse};
-use std::collections::BinaryHeap;
+use std::collections::binary_heap::{BinaryHeap, PeekMut};
 use std::io;
 
 /// A key and its new value; None deletes.
@@ -64,17 +64,25 @@ impl<'a> Merge<'a> {
         Ok(())
     }
 
+    /// The least change of all sources. Its successor is often the least one again, which then costs two comparisons.
+    fn pop(&mut self) -> io::Result<Option<Change>> {
+        let Some(mut least) = self.heap.peek_mut() else { return Ok(None) };
+        Ok(Some(match self.sources[least.0.source].next().transpose()? {
+            Some(successor) => std::mem::replace(&mut least.0.change, successor),
+            None => PeekMut::pop(least).0.change,
+        }))
+    }
+
     /// The next key with its newest change, also if that is a deletion.
     ///
     /// # Errors
     /// A source could not be read.
     pub fn next_change(&mut self) -> io::Result<Option<Change>> {
-        while let Some(Reverse(next)) = self.heap.pop() {
-            self.pull(next.source)?;
+        while let Some(change) = self.pop()? {
             // All other changes of this key are older.
-            if self.last.as_ref() != Some(&next.change.0) {
-                self.last = Some(next.change.0.clone());
-                return Ok(Some(next.change));
+            if self.last.as_ref() != Some(&change.0) {
+                self.last = Some(change.0.clone());
+                return Ok(Some(change));
             }
         }
         Ok(None)

@@ -65,8 +65,16 @@ pub struct Layered<'a> {
     pub lower: &'a dyn KvRead,
 }
 
+/// Loads and removals ask for ascending keys, and a search takes longest to find that a key is beyond all others.
+pub(super) fn is_beyond(changes: &Changes, key: &[u8]) -> bool {
+    changes.last_key_value().is_none_or(|(last, _)| last[..] < *key)
+}
+
 impl KvRead for Layered<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        if is_beyond(self.upper, key) {
+            return self.lower.get(key);
+        }
         match self.upper.get(key) {
             Some(value) => Ok(value.clone()),
             None => self.lower.get(key),
@@ -77,7 +85,11 @@ impl KvRead for Layered<'_> {
         if start >= end {
             return Ok(());
         }
-        let mut upper = self.upper.range::<[u8], _>((Bound::Included(start), Bound::Excluded(end))).peekable();
+        if is_beyond(self.upper, start) {
+            return self.lower.scan(start, end, visit);
+        }
+        let upper = self.upper.range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
+        let mut upper = upper.take_while(|(key, _)| key[..] < *end).peekable();
         if upper.peek().is_none() {
             return self.lower.scan(start, end, visit);
         }

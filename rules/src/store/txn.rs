@@ -3,7 +3,7 @@
 
 use super::codec::Record;
 use super::keys::Key;
-use super::memtable::{Changes, Layered};
+use super::memtable::{Changes, Layered, is_beyond};
 use super::{Batch, KvRead, StoreError, Visit};
 use bytes::Bytes;
 use std::ops::Bound;
@@ -81,7 +81,7 @@ impl<'a> Txn<'a> {
         self.writes_count += 1;
         let undo = self.undo.as_mut().map(|undo| &mut undo.earlier);
         // Many mutations of an entry write the same hot key (a directory, the usage). It is copied only once.
-        match self.changes.get_mut(&key[..]) {
+        match if is_beyond(&self.changes, key) { None } else { self.changes.get_mut(&key[..]) } {
             Some(slot) => {
                 let old = std::mem::replace(slot, value);
                 undo.into_iter().for_each(|earlier| earlier.push((key.to_bytes(), Some(old.clone()))));

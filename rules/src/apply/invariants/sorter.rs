@@ -4,7 +4,7 @@
 use crate::store::StoreError;
 use std::cell::RefCell;
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::binary_heap::{BinaryHeap, PeekMut};
 
 /// What a check sorts. The first number is the one that items are taken by.
 pub type Item = [u64; 4];
@@ -202,9 +202,12 @@ impl<S: Scratch, T: Sortable> Sorted<S, T> {
     /// # Errors
     /// The scratch space failed.
     pub fn pop(&mut self) -> Result<Option<T>, StoreError> {
-        let Some(Reverse((item, run))) = self.heads.pop() else { return Ok(None) };
-        self.pull(run)?;
-        Ok(Some(item))
+        let Some(mut head) = self.heads.peek_mut() else { return Ok(None) };
+        // Replaced in place, a head that stays the least costs two comparisons.
+        Ok(Some(match self.runs[head.0.1].next(&self.scratch)? {
+            Some(next) => std::mem::replace(&mut head.0.0, next),
+            None => PeekMut::pop(head).0.0,
+        }))
     }
 }
 
