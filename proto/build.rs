@@ -31,6 +31,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let descriptors = protox::compile(FILES, ["."])?;
     // src/redact.rs writes Debug of these, so that no log ever shows a secret.
     tonic_prost_build::configure()
+        .codec_path("crate::grpc_codec::GrpcCodec")
         .bytes(".")
         .btree_map(".")
         .skip_debug(["holdfast.v1.Storage"])

@@ -9,6 +9,7 @@ pub mod date;
 pub mod delegated_locks;
 pub mod errno;
 pub mod faults;
+mod grpc_codec;
 pub mod import;
 pub mod lease;
 pub mod limits;

@@ -12,9 +12,10 @@
 //! ```
 
 use super::checkpoint::{self, Head, Pair, Reader};
+use super::freeing;
 use super::image_dir::io_error;
 use super::journal::{Span, sync_dir};
-use super::journal_chain::{self, Chain, Kept};
+use super::journal_chain::{Chain, Kept};
 use super::merge::{Merge, Source};
 use super::run::Format;
 use holdfast_proto::crash_points::{Point, crash_point};
@@ -295,5 +296,5 @@ fn length_of(path: &Path) -> Result<Option<u64>, StoreError> {
 }
 
 fn remove(path: &Path) -> Result<(), StoreError> {
-    journal_chain::remove(path).map_err(|e| io_error("remove", path, e))
+    freeing::remove(path).map_err(|e| io_error("remove", path, e))
 }

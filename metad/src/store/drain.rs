@@ -10,16 +10,21 @@
 
 pub use super::released::run_drain as run;
 
+use super::checkpoint::Pair;
 use super::image_dir::{BATCH_PAIRS, ImageDir, is_damage};
 use super::journal::{self, Span};
 use super::run::Format;
+use super::sled_image::SledImage;
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_rules::store::StoreError;
 use holdfast_rules::store::memtable::{Layered, Memtable};
+use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Batches between two flushes of sled, so that a large generation does not end in one long flush.
 pub const FLUSH_BATCHES: usize = 64;
+/// Pairs of a checkpoint that are in memory at a time. Each may have 64 KiB.
+const LOADED_PAIRS_MAX: usize = 128;
 
 /// Lets a test stop a drain for good, as a kill would.
 pub struct Failpoint(AtomicUsize);
@@ -101,4 +106,27 @@ fn fill(
     dir.image.finish(to_index)?;
     crash_point(Point::ImageFlushed);
     Ok(())
+}
+
+/// Writes a whole state into an image that nobody uses yet. To compress and sync the leaves is half of the work, so
+/// another thread does that.
+///
+/// # Errors
+/// The disk failed, or `pairs` did.
+pub fn fill_new(image: &SledImage, pairs: &mut dyn Iterator<Item = io::Result<Pair>>) -> Result<(), StoreError> {
+    std::thread::scope(|scope| {
+        let (flush, flushes) = std::sync::mpsc::sync_channel(0);
+        let flusher = scope.spawn(move || flushes.iter().try_for_each(|()| image.flush()));
+        for pairs_count in (0..).step_by(LOADED_PAIRS_MAX).skip(1) {
+            let batch = pairs.take(LOADED_PAIRS_MAX).collect::<Result<Vec<Pair>, _>>();
+            let batch = batch.map_err(|source| StoreError::Io { context: "read a checkpoint".into(), source })?;
+            image.write_batch(batch.iter().map(|(key, value)| (&key[..], Some(&value[..]))))?;
+            // The flusher ends early only with an error.
+            if batch.is_empty() || (pairs_count % (FLUSH_BATCHES * BATCH_PAIRS) == 0 && flush.send(()).is_err()) {
+                break;
+            }
+        }
+        drop(flush);
+        flusher.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
 }

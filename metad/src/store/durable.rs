@@ -11,14 +11,15 @@
 
 use super::checkpoint::Pair;
 use super::checkpoint_dir::CheckpointDir;
+use super::cursor::Cursor;
 use super::drain::{self, Failpoint};
-use super::image_dir::{BATCH_PAIRS, ImageDir, Interrupted, checkpoint_dir_of, is_damage, mark_suspect};
+use super::image_dir::{ImageDir, Interrupted, checkpoint_dir_of, is_damage, mark_suspect};
 use super::journal::Span;
-use super::sled_image::{LOCKED_PAIRS_MAX, SledImage};
+use super::sled_image::SledImage;
 use super::undo::Undo;
 use bytes::Bytes;
 use holdfast_proto::crash_points::{Point, crash_point};
-use holdfast_rules::store::memtable::{Layered, Memtable};
+use holdfast_rules::store::memtable::{Changes, Layered, Memtable};
 use holdfast_rules::store::{Batch, KvCommit, KvRead, StoreError, Visit};
 use parking_lot::{Condvar, Mutex, MutexGuard, RwLock};
 use std::path::{Path, PathBuf};
@@ -121,13 +122,26 @@ impl Layers {
         self.frozen.insert(generation).clone()
     }
 
-    /// A key's value without the active changes.
-    fn below(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        match self.frozen.as_ref().and_then(|frozen| frozen.table.changes().get(key)) {
-            Some(value) => Ok(value.clone()),
-            None => self.image.get(key),
+    fn take_in(&mut self, batch: Batch) -> Result<(), StoreError> {
+        let image = Cursor::new(&self.image);
+        let below = below(self.frozen.as_deref(), &image);
+        for (key, value) in batch.0 {
+            // A tombstone is needed only if it hides something. Without it, short-lived keys leave nothing that later
+            // scans have to skip.
+            if value.is_none() && below.get(&key)?.is_none() {
+                self.active.forget(&key);
+            } else {
+                self.active.put(key, value);
+            }
         }
+        Ok(())
     }
+}
+
+/// The state without the active changes.
+fn below<'a>(frozen: Option<&'a Generation>, image: &'a Cursor<'_>) -> Layered<'a> {
+    static NONE: Changes = Changes::new();
+    Layered { upper: frozen.map_or(&NONE, |frozen| frozen.table.changes()), lower: image }
 }
 
 impl DurableStore {
@@ -218,21 +232,15 @@ impl Drop for DurableStore {
 impl KvCommit for DurableStore {
     fn view<R>(&self, read: impl FnOnce(&dyn KvRead) -> R) -> R {
         let layers = self.shared.layers.read();
-        read(&DurableView { shared: &self.shared, layers: &layers })
+        let image = Cursor::new(&layers.image);
+        let lower = &below(layers.frozen.as_deref(), &image);
+        read(&DurableView { shared: &self.shared, layers: Layered { upper: layers.active.changes(), lower } })
     }
 
     fn commit(&self, index: u64, batch: Batch) -> Result<(), StoreError> {
         self.shared.check_poison()?;
         let mut layers = self.shared.layers.write();
-        for (key, value) in batch.0 {
-            // A tombstone is needed only if it hides something. Without it, short-lived keys leave nothing that later
-            // scans have to skip.
-            if value.is_none() && self.shared.poisoning(layers.below(&key))?.is_none() {
-                layers.active.forget(&key);
-            } else {
-                layers.active.put(key, value);
-            }
-        }
+        self.shared.poisoning(layers.take_in(batch))?;
         layers.index = index;
         let froze = layers.freeze_at.is_some_and(|at| at <= index);
         if froze {
@@ -382,19 +390,7 @@ impl Shared {
         gate.image.page_out()?;
         let next = gate.create_next()?;
         crash_point(Point::ImageCreated);
-        let mut pairs_count = 0;
-        loop {
-            let batch = pairs.take(LOCKED_PAIRS_MAX).collect::<Result<Vec<Pair>, _>>();
-            let batch = batch.map_err(|source| StoreError::Io { context: "read a checkpoint".into(), source })?;
-            if batch.is_empty() {
-                break;
-            }
-            next.image.write_batch(batch.iter().map(|(key, value)| (&key[..], Some(&value[..]))))?;
-            pairs_count += batch.len();
-            if pairs_count % (drain::FLUSH_BATCHES * BATCH_PAIRS) == 0 {
-                next.image.flush()?;
-            }
-        }
+        drain::fill_new(&next.image, pairs)?;
         next.image.finish(index)?;
         crash_point(Point::ImageFilled);
         next.make_current()?;
@@ -412,31 +408,18 @@ impl Shared {
 
 struct DurableView<'a> {
     shared: &'a Shared,
-    layers: &'a Layers,
-}
-
-impl DurableView<'_> {
-    fn with_layers<T>(&self, read: impl FnOnce(&dyn KvRead) -> Result<T, StoreError>) -> Result<T, StoreError> {
-        self.shared.check_poison()?;
-        let image: &dyn KvRead = &*self.layers.image;
-        let result = match &self.layers.frozen {
-            Some(frozen) => {
-                let lower = Layered { upper: frozen.table.changes(), lower: image };
-                read(&Layered { upper: self.layers.active.changes(), lower: &lower })
-            }
-            None => read(&Layered { upper: self.layers.active.changes(), lower: image }),
-        };
-        self.shared.poisoning(result)
-    }
+    layers: Layered<'a>,
 }
 
 impl KvRead for DurableView<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.with_layers(|layers| layers.get(key))
+        self.shared.check_poison()?;
+        self.shared.poisoning(self.layers.get(key))
     }
 
     fn scan(&self, start: &[u8], end: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        self.with_layers(|layers| layers.scan(start, end, visit))
+        self.shared.check_poison()?;
+        self.shared.poisoning(self.layers.scan(start, end, visit))
     }
 }
 

@@ -1,8 +1,8 @@
 //! Shows a reader the state of a DurableStore at one log index, for as long as it needs. Commits and drains go on.
 
 use super::{DurableStore, Shared};
+use crate::store::cursor::Cursor;
 use crate::store::image_dir::scratch_dir_of;
-use crate::store::sled_image::SledImage;
 use crate::store::undo::Undo;
 use bytes::Bytes;
 use holdfast_rules::store::{KvRead, StoreError, Visit};
@@ -29,7 +29,8 @@ impl DurableStore {
         let dir = self.scratch_dir().join(format!("undo-{}", shared.stills_count.fetch_add(1, Ordering::Relaxed)));
         let undo = Arc::new(Undo::new(dir, shared.options.cache_bytes / UNDO_CACHE_DIVISOR));
         shared.undos.lock().push(Arc::downgrade(&undo));
-        let view = StillView { shared, image: gate.image.clone(), undo };
+        let image = gate.image.clone();
+        let view = StillView { shared, image: Cursor::new(&image), undo };
         drop(gate);
         let seen = read(&view);
         drop(view);
@@ -72,7 +73,7 @@ impl Shared {
 /// Exactly the state that the image had when `undo` was made.
 struct StillView<'a> {
     shared: &'a Shared,
-    image: Arc<SledImage>,
+    image: Cursor<'a>,
     undo: Arc<Undo>,
 }
 
@@ -85,10 +86,10 @@ impl KvRead for StillView<'_> {
         // Only failures of the image poison the store.
         let mut undone = Ok(());
         let scanned = self.image.scan_leaves(start, end, |range, leaf| {
-            Ok(self.undo.scan(range, leaf.pairs(), visit).unwrap_or_else(|error| {
+            self.undo.scan(range, leaf.pairs(range), visit).unwrap_or_else(|error| {
                 undone = Err(error);
                 ControlFlow::Break(())
-            }))
+            })
         });
         self.shared.poisoning(scanned).and(undone)
     }

@@ -12,6 +12,7 @@
 //!   <dir>/../checkpoint  checkpoints, and the journals of finished drains: checkpoint_dir.rs
 //! ```
 
+use super::freeing;
 use super::journal::{self, Journal, Span, sync_dir};
 use super::sled_image::SledImage;
 use holdfast_proto::crash_points::{Point, crash_point};
@@ -78,7 +79,7 @@ impl ImageDir {
         }
         let found = found?;
         found.0.remove_others()?;
-        remove_dir_if_there(&scratch_dir_of(dir))?;
+        remove_if_there(&scratch_dir_of(dir))?;
         Ok(Some(found))
     }
 
@@ -145,7 +146,7 @@ impl ImageDir {
     fn create_numbered(dir: &Path, cache_bytes: usize, number: u64) -> Result<ImageDir, StoreError> {
         let path = dir.join(number.to_string());
         // A crash may have left this directory before it became current.
-        remove_dir_if_there(&path)?;
+        remove_if_there(&path)?;
         let sled_dir = path.join("sled");
         fs::create_dir_all(&sled_dir).map_err(|e| io_error("create", &sled_dir, e))?;
         let image = Arc::new(SledImage::create(&sled_dir, cache_bytes)?);
@@ -171,7 +172,7 @@ impl ImageDir {
             let path = entry.map_err(|e| io_error("list", &self.dir, e))?.path();
             let number = path.file_name().and_then(|name| name.to_str()).and_then(|name| name.parse::<u64>().ok());
             if number.is_some_and(|number| number != self.number) {
-                remove_dir_if_there(&path)?;
+                remove_if_there(&path)?;
             }
         }
         Ok(())
@@ -284,17 +285,7 @@ fn write_durably(dir: &Path, name: &str, text: &str) -> Result<(), StoreError> {
 }
 
 fn remove_if_there(path: &Path) -> Result<(), StoreError> {
-    match fs::remove_file(path) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(io_error("remove", path, e)),
-        _ => Ok(()),
-    }
-}
-
-fn remove_dir_if_there(path: &Path) -> Result<(), StoreError> {
-    match fs::remove_dir_all(path) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(io_error("remove", path, e)),
-        _ => Ok(()),
-    }
+    freeing::remove(path).map_err(|e| io_error("remove", path, e))
 }
 
 pub fn io_error(action: &str, path: &Path, source: io::Error) -> StoreError {

@@ -2,6 +2,7 @@
 //! the chain's end. Neighbours in a chain can be joined, so that a long chain stays few files.
 
 use super::blocks::damaged;
+use super::freeing::remove;
 use super::journal::{self, Journal, Span, sync_dir};
 use super::merge::{Merge, Source};
 use holdfast_proto::crash_points::{Point, crash_point};
@@ -102,17 +103,6 @@ fn sources_of(journals: &[Kept]) -> io::Result<Vec<Source<'static>>> {
         journal.ok_or_else(|| damaged(format!("{} is gone", path.display())))?.pairs()
     };
     journals.iter().map(open).collect()
-}
-
-/// Removes a file. The installation of a checkpoint may have removed it already.
-///
-/// # Errors
-/// The disk failed.
-pub fn remove(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
-    }
 }
 
 #[cfg(test)]

@@ -3,8 +3,11 @@
 pub mod blocks;
 pub mod checkpoint;
 pub mod checkpoint_dir;
+mod columns;
+mod cursor;
 pub mod drain;
 pub mod durable;
+pub mod freeing;
 pub mod image_dir;
 pub mod journal;
 pub mod journal_chain;

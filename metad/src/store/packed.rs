@@ -2,18 +2,20 @@
 //!
 //! ```text
 //!   block      length of the content u32 LE | zstd(content)
-//!   content    length of sizes u32 LE | length of keys u32 LE | sizes | keys | values
+//!   content    length of sizes u32 LE | length of keys u32 LE | sizes | keys | values, as columns.rs has them
 //!   sizes      for each change, as varints: bytes shared with the key before, further bytes, 1 + value bytes or 0
 //! ```
 
 use super::blocks::{BLOCK_BYTES_MAX, damaged};
+use super::columns;
 use super::merge::Change;
 use bytes::{Buf, Bytes, BytesMut};
 use prost::encoding::{decode_varint, encode_varint};
 use std::io::{self, Read};
 
-const ZSTD_LEVEL: i32 = 3;
-/// That level never looks further back than 2 MiB. A damaged frame must not ask for a larger window.
+/// Level 3 saves 2 % more, and takes nearly twice as long.
+const ZSTD_LEVEL: i32 = 1;
+/// Neither level looks further back than 2 MiB. A damaged frame must not ask for a larger window.
 const WINDOW_LOG_MAX: u32 = 21;
 /// Keys that are read share allocations of this size.
 const KEYS_BYTES: usize = 8 << 10;
@@ -24,6 +26,7 @@ pub struct Packer {
     sizes: Vec<u8>,
     keys: Vec<u8>,
     values: Vec<u8>,
+    lengths: Vec<usize>,
     last_key: Vec<u8>,
 }
 
@@ -39,6 +42,7 @@ impl Packer {
         }
         self.keys.extend_from_slice(&key[shared..]);
         self.values.extend_from_slice(value.unwrap_or_default());
+        self.lengths.extend(value.map(<[u8]>::len));
         self.last_key.truncate(shared);
         self.last_key.extend_from_slice(&key[shared..]);
     }
@@ -50,8 +54,8 @@ impl Packer {
 
     /// Returns the block before its compression, and begins the next one.
     pub fn take_content(&mut self) -> Vec<u8> {
-        let Packer { sizes, keys, values, .. } = std::mem::take(self);
-        [&length(&sizes)[..], &length(&keys), &sizes, &keys, &values].concat()
+        let Packer { sizes, keys, values, lengths, .. } = std::mem::take(self);
+        [&length(&sizes)[..], &length(&keys), &sizes, &keys, &columns::of_values(&values, &lengths)].concat()
     }
 
     /// Returns the block, and begins the next one.
@@ -81,35 +85,64 @@ fn take_length(bytes: &mut impl Buf) -> io::Result<u64> {
     bytes.try_get_u32_le().map(u64::from).map_err(|_| damaged("a compressed block is cut"))
 }
 
+fn out_of_bounds() -> io::Error {
+    damaged("a length in a compressed block is out of bounds")
+}
+
 fn take_bytes(bytes: &mut Bytes, len: u64) -> io::Result<Bytes> {
-    if len > bytes.len() as u64 {
-        return Err(damaged("a length in a compressed block is out of bounds"));
+    if len > bytes.len() as u64 { Err(out_of_bounds()) } else { Ok(bytes.split_to(len as usize)) }
+}
+
+/// The sizes of one change.
+fn take_sizes(sizes: &mut &[u8]) -> io::Result<[u64; 3]> {
+    let mut size = || decode_varint(sizes).map_err(damaged);
+    Ok([size()?, size()?, size()?])
+}
+
+fn decompress(mut block: &[u8]) -> io::Result<Bytes> {
+    let len = take_length(&mut block)?;
+    if len > BLOCK_BYTES_MAX as u64 {
+        return Err(damaged(format!("a compressed block claims {len} bytes")));
     }
-    Ok(bytes.split_to(len as usize))
+    let mut decoder = zstd::stream::read::Decoder::with_buffer(block)?;
+    decoder.window_log_max(WINDOW_LOG_MAX)?;
+    // The length is not verified yet, so it reserves little.
+    let mut content = Vec::with_capacity((len as usize).min(1 << 20) + 1);
+    decoder.take(len + 1).read_to_end(&mut content).map_err(damaged)?;
+    if content.len() as u64 != len {
+        return Err(damaged("a compressed block has another length than it claims"));
+    }
+    Ok(content.into())
 }
 
 impl Unpacker {
     /// # Errors
     /// `InvalidData`: the block is damaged.
-    pub fn new(mut block: &[u8]) -> io::Result<Unpacker> {
-        let len = take_length(&mut block)?;
-        if len > BLOCK_BYTES_MAX as u64 {
-            return Err(damaged(format!("a compressed block claims {len} bytes")));
-        }
-        let mut decoder = zstd::stream::read::Decoder::with_buffer(block)?;
-        decoder.window_log_max(WINDOW_LOG_MAX)?;
-        // The length is not verified yet, so it reserves little.
-        let mut content = Vec::with_capacity((len as usize).min(1 << 20) + 1);
-        decoder.take(len + 1).read_to_end(&mut content).map_err(damaged)?;
-        if content.len() as u64 != len {
-            return Err(damaged("a compressed block has another length than it claims"));
-        }
-        Unpacker::of_content(content.into())
+    pub fn new(block: &[u8]) -> io::Result<Unpacker> {
+        Unpacker::of_content(decompress(block)?)
+    }
+
+    /// For a block that has one value after the other.
+    ///
+    /// # Errors
+    /// `InvalidData`: the block is damaged.
+    pub fn without_columns(block: &[u8]) -> io::Result<Unpacker> {
+        Unpacker::split(decompress(block)?)
     }
 
     /// # Errors
     /// `InvalidData`: the decompressed block is damaged.
-    pub fn of_content(mut values: Bytes) -> io::Result<Unpacker> {
+    pub fn of_content(content: Bytes) -> io::Result<Unpacker> {
+        let parts = Unpacker::split(content)?;
+        let (mut sizes, mut lengths) = (&parts.sizes[..], Vec::new());
+        while !sizes.is_empty() {
+            lengths.extend(take_sizes(&mut sizes)?[2].checked_sub(1).map(|len| len as usize));
+        }
+        let values = columns::to_values(&parts.values, &lengths).ok_or_else(out_of_bounds)?.into();
+        Ok(Unpacker { values, ..parts })
+    }
+
+    fn split(mut values: Bytes) -> io::Result<Unpacker> {
         let (sizes_len, keys_len) = (take_length(&mut values)?, take_length(&mut values)?);
         let (sizes, keys) = (take_bytes(&mut values, sizes_len)?, take_bytes(&mut values, keys_len)?);
         Ok(Unpacker { sizes, keys, values, ..Unpacker::default() })
@@ -124,14 +157,17 @@ impl Unpacker {
             let is_whole = self.keys.is_empty() && self.values.is_empty();
             return if is_whole { Ok(None) } else { Err(damaged("a compressed block has bytes after its last pair")) };
         }
-        let mut size = || decode_varint(&mut self.sizes).map_err(damaged);
-        let (shared, further, value_size) = (size()?, size()?, size()?);
-        let (shared, further) = (take_bytes(&mut self.last_key, shared)?, take_bytes(&mut self.keys, further)?);
+        let mut sizes = &self.sizes[..];
+        let [shared, further, value_size] = take_sizes(&mut sizes)?;
+        self.sizes.advance(self.sizes.len() - sizes.len());
+        let parts = self.last_key.get(..shared as usize).zip(self.keys.get(..further as usize));
+        let (shared, further) = parts.ok_or_else(out_of_bounds)?;
         if self.room.capacity() < shared.len() + further.len() {
             self.room = BytesMut::with_capacity(KEYS_BYTES);
         }
-        self.room.extend_from_slice(&shared);
-        self.room.extend_from_slice(&further);
+        self.room.extend_from_slice(shared);
+        self.room.extend_from_slice(further);
+        self.keys.advance(further.len());
         self.last_key = self.room.split().freeze();
         let value = value_size.checked_sub(1).map(|len| take_bytes(&mut self.values, len)).transpose()?;
         Ok(Some((self.last_key.clone(), value)))
@@ -141,6 +177,19 @@ impl Unpacker {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn blocks_are_read_with_columns_and_without() {
+        let block = |values: &str| {
+            let content = [&[6, 0, 0, 0, 2, 0, 0, 0, 0, 1, 3, 1, 1, 3][..], b"kl", values.as_bytes()].concat();
+            [&length(&content)[..], &zstd::bulk::compress(&content, 3).expect("compresses")].concat()
+        };
+        for read in [Unpacker::new(&block("aAbB")), Unpacker::without_columns(&block("abAB"))] {
+            let mut read = read.expect("opens");
+            let changes = Vec::from_iter(std::iter::from_fn(|| read.next_change().expect("reads")));
+            assert_eq!(changes, [("k".into(), Some("ab".into())), ("kl".into(), Some("AB".into()))]);
+        }
+    }
 
     #[test]
     fn a_length_that_is_wrong_is_damage() {

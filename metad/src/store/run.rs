@@ -4,7 +4,8 @@
 //! ```text
 //!   block 0    the head: checkpoint.rs, journal.rs
 //!   blocks     01 | pairs: key len u32 LE | value len u32 LE | key | value         plain, and without deletions
-//!              03 | packed.rs                                                      compressed
+//!              03 | packed.rs, but one value after the other                       only read
+//!              04 | packed.rs                                                      compressed
 //!   last block 02 | changes u64 LE
 //! ```
 
@@ -20,13 +21,14 @@ use std::os::fd::AsRawFd;
 
 const PAIRS: u8 = 1;
 const END: u8 = 2;
-const PACKED: u8 = 3;
+const PACKED_WITHOUT_COLUMNS: u8 = 3;
+const PACKED: u8 = 4;
 /// A block ends when it has this many bytes. Compressed ones are smaller, because a merge reads many runs at once.
 const PAIRS_BYTES: usize = 1 << 20;
 const PACKED_BYTES: usize = 128 << 10;
 /// Bytes between two write-backs. The log shares the disk and the filesystem's journal, so its sync must never wait for
 /// more than this.
-const WRITE_BACK_BYTES: u64 = 1 << 20;
+pub const WRITE_BACK_BYTES: u64 = 1 << 20;
 const READ_BUFFER_BYTES: usize = 64 << 10;
 
 /// How checkpoints and journals are written.
@@ -178,6 +180,7 @@ impl Reader {
             match if block.is_empty() { 0 } else { block.get_u8() } {
                 PAIRS => self.pairs = block,
                 PACKED => self.packed = Unpacker::new(&block)?,
+                PACKED_WITHOUT_COLUMNS => self.packed = Unpacker::without_columns(&block)?,
                 END => self.check_end(block)?,
                 kind => return Err(damaged(format!("a block of kind {kind}"))),
             }

@@ -1,11 +1,13 @@
 //! The file in which a check or a dump keeps what does not fit its memory. It has no name, so it is gone when they end,
 //! in whatever way. It is made when the first block comes.
 
+use super::freeing;
+use super::run::{WRITE_BACK_BYTES, write_back};
 use super::undo::interrupted;
 use holdfast_daemon::block_file;
 use holdfast_rules::apply::invariants::sorter::Scratch;
 use holdfast_rules::store::StoreError;
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::fs::{self, File};
 use std::io;
 use std::path::PathBuf;
@@ -20,11 +22,12 @@ pub struct ScratchFile<'a> {
     /// Asked before each write. The log must not run into a full disk.
     has_room: &'a dyn Fn() -> bool,
     file: OnceCell<File>,
+    written_back: Cell<u64>,
 }
 
 impl<'a> ScratchFile<'a> {
     pub fn new(dir: PathBuf, run_bytes: usize, has_room: &'a dyn Fn() -> bool) -> ScratchFile<'a> {
-        ScratchFile { dir, run_bytes, has_room, file: OnceCell::new() }
+        ScratchFile { dir, run_bytes, has_room, file: OnceCell::new(), written_back: Cell::new(0) }
     }
 
     fn file(&self) -> io::Result<&File> {
@@ -42,11 +45,22 @@ impl<'a> ScratchFile<'a> {
         if !(self.has_room)() {
             return Err(io::Error::other("the disk is low on space; free some, and try again"));
         }
-        block_file::append(self.file()?, block)
+        let file = self.file()?;
+        let place = block_file::append(file, block)?;
+        if place >= self.written_back.get() + WRITE_BACK_BYTES {
+            write_back(file, self.written_back.replace(place), place)?;
+        }
+        Ok(place)
     }
 
     fn failed(&self, error: &io::Error) -> StoreError {
         interrupted(format!("a temporary file in {}: {error}", self.dir.display()))
+    }
+}
+
+impl Drop for ScratchFile<'_> {
+    fn drop(&mut self) {
+        self.file.take().into_iter().for_each(freeing::free);
     }
 }
 
@@ -67,7 +81,6 @@ impl Scratch for ScratchFile<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::cell::Cell;
     use std::os::unix::fs::FileExt;
 
     #[test]

@@ -10,12 +10,10 @@
 
 use bytes::Bytes;
 use holdfast_proto::crash_points::{Point, crash_point};
-use holdfast_rules::store::keys::STATE_END;
-use holdfast_rules::store::{KvRead, StoreError, Visit};
+use holdfast_rules::store::{KvRead, StoreError};
 use parking_lot::Mutex;
 use std::fs::File;
 use std::io::ErrorKind;
-use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::thread::sleep;
@@ -25,13 +23,11 @@ const FORMAT_KEY: [u8; 5] = [0xff, 0xff, 0xff, 0xff, 1];
 const INDEX_KEY: [u8; 5] = [0xff, 0xff, 0xff, 0xff, 2];
 const FORMAT: u32 = 1;
 
-/// Pairs in one leaf. Small, because a point write encodes a whole one, and a scan copies what it may need of one.
+/// Pairs in one leaf. Small, because a cold read decompresses a whole one, and a point write compresses it.
 const LEAF_PAIRS_MAX: usize = 256;
 /// A drain flushes by itself. This only limits how long sled keeps data of a failed drain.
 const FLUSH_EVERY_MS: usize = 10_000;
 
-/// Pairs in one batch of sled. It locks all their leaves, and may have to read each from the disk meanwhile.
-pub const LOCKED_PAIRS_MAX: usize = 64;
 /// Each flush costs several syncs, however small the cache is.
 const OVERDUE_BYTES_MIN: usize = 2 << 20;
 
@@ -48,12 +44,26 @@ pub struct SledImage {
     overdue_bytes_max: usize,
 }
 
-/// Pairs that were read at one moment.
-pub struct Leaf(sled::LeafPairs);
+/// All pairs of a range of keys, as they were at one moment.
+pub struct Leaf(sled::LeafSnapshot);
 
 impl Leaf {
-    pub fn pairs(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        self.0.iter()
+    pub fn covers(&self, key: &[u8]) -> bool {
+        *self.0.lo <= *key && self.end().is_none_or(|end| key < end)
+    }
+
+    /// Where the next leaf begins.
+    pub fn end(&self) -> Option<&[u8]> {
+        self.0.hi.as_deref()
+    }
+
+    pub fn get(&self, key: &[u8]) -> Option<&[u8]> {
+        self.0.pairs.get(key)
+    }
+
+    /// The pairs of [start, end).
+    pub fn pairs<'a>(&'a self, (start, end): (&'a [u8], &'a [u8])) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+        self.0.pairs.iter_from(start).take_while(move |(key, _)| *key < end)
     }
 }
 
@@ -120,50 +130,30 @@ impl SledImage {
         self.get(key)?.ok_or_else(|| StoreError::Damaged { what: "image", detail: format!("no record {key:02x?}") })
     }
 
-    /// Writes some pairs. None deletes. The write is neither durable nor atomic: the caller has a journal.
+    /// Writes some pairs, fastest if they ascend. None deletes. The write is neither durable nor atomic: the caller has
+    /// a journal.
     ///
     /// # Errors
     /// sled failed.
     pub fn write_batch<'a>(&self, pairs: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>) -> Result<(), StoreError> {
         let mut pairs = pairs.peekable();
-        while pairs.peek().is_some() {
-            let mut batch = sled::Batch::default();
-            let mut deleted = Vec::new();
-            for (key, value) in pairs.by_ref().take(LOCKED_PAIRS_MAX) {
-                match value {
-                    Some(value) => batch.insert(key, value),
-                    None => deleted.push(key),
+        self.run("write to the image", |db| {
+            while pairs.peek().is_some() {
+                db.apply_to_leaf(&mut pairs)?;
+                if db.overdue_bytes() > self.overdue_bytes_max {
+                    db.flush()?;
                 }
             }
-            self.run("write to the image", |db| {
-                db.apply_batch(batch)?;
-                // Deleted one by one: a batch leaves emptied leaves for ever (sled 1.0.0-alpha.124), and each later
-                // scan walks over them.
-                deleted.into_iter().try_for_each(|key| db.remove(key).map(drop))?;
-                if db.overdue_bytes() > self.overdue_bytes_max { db.flush().map(drop) } else { Ok(()) }
-            })?;
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
-    /// Reads [start, end) leaf by leaf. `visit` gets the part of that range which a leaf covers, and its pairs there.
+    /// The leaf that covers a key.
     ///
     /// # Errors
-    /// sled failed, or `visit` did.
-    pub fn scan_leaves(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        mut visit: impl FnMut((&[u8], &[u8]), Leaf) -> Result<ControlFlow<()>, StoreError>,
-    ) -> Result<(), StoreError> {
-        let end = end.min(&STATE_END);
-        let mut unread = (start < end).then(|| sled::InlineArray::from(start));
-        while let Some(from) = unread {
-            let (pairs, next) = self.run("scan the image", |db| db.range_in_leaf(&from, end))?;
-            let flow = visit((&from, next.as_deref().unwrap_or(end)), Leaf(pairs))?;
-            unread = next.filter(|_| flow.is_continue());
-        }
-        Ok(())
+    /// sled failed.
+    pub fn leaf(&self, key: &[u8]) -> Result<Leaf, StoreError> {
+        self.run("read from the image", |db| db.snapshot_leaf(key)).map(Leaf)
     }
 
     /// Empties the cache.
@@ -193,16 +183,6 @@ impl SledImage {
     /// sled failed.
     pub fn flush(&self) -> Result<(), StoreError> {
         self.run("flush the image", |db| db.flush().map(drop))
-    }
-}
-
-impl KvRead for SledImage {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.run("read from the image", |db| Ok(db.get(key)?.map(|value| Bytes::copy_from_slice(&value))))
-    }
-
-    fn scan(&self, start: &[u8], end: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        self.scan_leaves(start, end, |_, leaf| Ok(leaf.pairs().try_for_each(|(key, value)| visit(key, value))))
     }
 }
 
@@ -249,6 +229,10 @@ fn io(context: &str, source: std::io::Error) -> StoreError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
+    use std::collections::BTreeMap;
+    use std::ops::ControlFlow;
 
     /// How often leaves were looked at so far.
     fn looks(image: &SledImage) -> u64 {
@@ -293,6 +277,41 @@ mod tests {
         }
         image.page_out().expect("pages out");
         assert!(resident_bytes(&image) < 100_000);
+    }
+
+    #[test]
+    fn the_image_is_a_sorted_map_and_a_leaf_that_was_read_stays_as_it_was() {
+        let (dir, mut random) = (tempfile::tempdir().expect("temp dir"), StdRng::seed_from_u64(45));
+        let (mut image, mut model) = (SledImage::create(dir.path(), 1 << 20).expect("creates"), BTreeMap::new());
+        let owned = |(key, value): (&[u8], &[u8])| (key.to_vec(), value.to_vec());
+        let all: (&[u8], &[u8]) = (&[], &[0xf0]);
+        for round in 0..120_u8 {
+            // A stride of 3999 descends.
+            let (first, stride) = (random.random_range(0..4000_u32), [1, 1, 7, 3999][random.random_range(0..4)]);
+            let (count, bytes_max) = [(900, 2), (900, 200), (9, 70_000)][random.random_range(0..3)];
+            let deleted = [0.0, 0.3, 1.0][random.random_range(0..3)];
+            let changes = Vec::from_iter((0..count).map(|nth| {
+                let value = (!random.random_bool(deleted)).then(|| vec![round; random.random_range(0..bytes_max)]);
+                (((first + nth * stride) % 4000).to_be_bytes().to_vec(), value)
+            }));
+            let leaf = image.leaf(&changes[0].0).expect("reads");
+            let before = Vec::from_iter(leaf.pairs(all).map(owned));
+            image.write_batch(changes.iter().map(|(key, value)| (&key[..], value.as_deref()))).expect("writes");
+            assert!(leaf.pairs(all).map(owned).eq(before), "round {round}");
+            model.extend(changes);
+            if round % 20 == 19 {
+                image.flush().expect("flushes");
+                drop(image);
+                image = SledImage::open(dir.path(), 1 << 20).expect("opens");
+            }
+            let mut wanted = model.iter().filter_map(|(key, value)| Some((&key[..], value.as_deref()?)));
+            let mut compare = |key: &[u8], value: &[u8]| {
+                assert!(wanted.next() == Some((key, value)), "round {round}, key {key:?}");
+                ControlFlow::Continue(())
+            };
+            image.scan(all.0, all.1, &mut compare).expect("scans");
+            assert_eq!(wanted.count(), 0, "round {round}");
+        }
     }
 
     #[test]

@@ -4,7 +4,9 @@
 //! The reader looks at the image first, and at the saved values second. A key that is not saved by then had not changed
 //! when it was read.
 
-use super::sled_image::{LOCKED_PAIRS_MAX, SledImage};
+use super::cursor::Cursor;
+use super::freeing;
+use super::sled_image::SledImage;
 use bytes::Bytes;
 use holdfast_rules::store::memtable::Changes;
 use holdfast_rules::store::{KvRead, StoreError, Visit};
@@ -16,6 +18,8 @@ use std::sync::OnceLock;
 /// First byte of a saved value: whether the key existed.
 const ABSENT: u8 = 0;
 const PRESENT: u8 = 1;
+/// Old values that are in memory at a time. Each may have 64 KiB.
+const BATCH_PAIRS: usize = 64;
 
 /// An error that ends a reader, and says nothing about the state.
 pub fn interrupted(why: impl std::fmt::Display) -> StoreError {
@@ -55,11 +59,12 @@ impl Undo {
                 self.saved.get_or_init(|| created)
             }
         };
-        let mut keys = changes.keys().peekable();
+        // Each key comes once, so the cursor need not see what is saved here.
+        let (mut keys, image, earlier) = (changes.keys().peekable(), Cursor::new(image), Cursor::new(saved));
         while keys.peek().is_some() {
             let mut batch = Vec::new();
-            for key in keys.by_ref().take(LOCKED_PAIRS_MAX) {
-                if saved.get(key)?.is_none() {
+            for key in keys.by_ref().take(BATCH_PAIRS) {
+                if earlier.get(key)?.is_none() {
                     batch.push((key, image.get(key)?.map_or(vec![ABSENT], |old| [&[PRESENT], &old[..]].concat())));
                 }
             }
@@ -123,6 +128,6 @@ impl Drop for Undo {
     fn drop(&mut self) {
         drop(self.saved.take());
         // It exists only after a drain. If it cannot be removed now, the next start does it.
-        drop(std::fs::remove_dir_all(&self.dir));
+        drop(freeing::remove(&self.dir));
     }
 }

@@ -11,6 +11,8 @@ use holdfast_tests::crowd::{self, varied::Tree};
 use holdfast_tests::{admin, process};
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
+use std::fs::File;
+use std::os::unix::fs::OpenOptionsExt;
 
 const MIB: u64 = 1 << 20;
 const MEMORY_MIB: u64 = 256;
@@ -138,6 +140,29 @@ fn a_node_lets_go_of_its_state_when_the_client_of_a_verification_leaves() {
         assert!(admin.checkpoint(pb::CheckpointRequest {}).await.expect("makes one").get_ref().index > held.applied);
     });
     process::wait_for("the end of the verification", || cluster.node(1).log().find("its caller is gone"));
+}
+
+#[test]
+fn the_files_of_old_checkpoints_and_of_the_log_are_shortened_before_they_are_closed() {
+    let cluster = cluster(1, "CHECKPOINT_LOG_MIB", 5);
+    let meta = cluster.format("v");
+    crowd::make(&meta, 1, 0..100);
+    let write = || {
+        set_noise(&meta, 0..100);
+        admin::checkpoint(&cluster.node(1).addr());
+    };
+    write();
+    // Such a handle shows the length of a removed file, and is no reader.
+    let watch = |path| File::options().read(true).custom_flags(libc::O_PATH).open(path).ok();
+    let len = |file: &File| file.metadata().expect("has a length").len();
+    let large = ["wal", "checkpoint"].map(|part| {
+        let entries = std::fs::read_dir(cluster.node(1).data_dir().join(part)).expect("lists").flatten();
+        entries.filter_map(|entry| watch(entry.path())).max_by_key(len).expect("a file")
+    });
+    process::wait_for("both files to be empty", || {
+        write();
+        large.iter().all(|file| len(file) == 0).then_some(())
+    });
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use super::snapshot::{SnapshotFile, decode_meta};
 use crate::raft::types::SnapshotMeta;
-use crate::store::{checkpoint, run};
+use crate::store::{checkpoint, freeing, run};
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::pb::RaftFrame;
 use std::fs::{File, OpenOptions};
@@ -131,7 +131,7 @@ impl SnapshotInbox {
 
 /// If this fails, the next offer removes the file.
 fn discard(path: &Path) {
-    if let Err(error) = std::fs::remove_file(path) {
+    if let Err(error) = freeing::remove(path) {
         tracing::warn!(%error, path = %path.display(), "remove a damaged checkpoint");
     }
 }
@@ -141,7 +141,7 @@ fn remove_others(dir: &Path, keep: &Path) -> io::Result<()> {
         let path = entry?.path();
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         if name.starts_with("receive-") && path != keep {
-            std::fs::remove_file(&path)?;
+            freeing::remove(&path)?;
         }
     }
     Ok(())

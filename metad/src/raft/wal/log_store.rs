@@ -88,6 +88,7 @@ impl LogStore {
         config.wal.truncate_incomplete_record = Some(true);
         // A simulated disk takes the length of a file for what was written.
         config.wal.zeros_ahead = (options.sync && options.watch.is_none()).then_some(ZEROS_BYTES);
+        config.wal.close_removed = Some(crate::store::freeing::free);
         // A flush is started from the WAL worker's own callback, which must never wait for the worker.
         config.wal.flush_queue_max_bytes = Some(usize::MAX / 2);
         config.log_cache_max_items = Some(CACHE_ITEMS_MAX);
