@@ -2,6 +2,7 @@
 //! directories. Everything about a file follows from its number. Only `put_objects` makes the objects of the files.
 
 use super::{IN_FLIGHT, with_client};
+use bytes::Bytes;
 use futures::StreamExt;
 use holdfast::meta::{MetaApi, MetaClient};
 use holdfast::object::keys::slice_blocks;
@@ -63,24 +64,44 @@ fn name(number: usize, random: &mut StdRng) -> String {
     }
 }
 
+async fn look_up(client: &MetaClient, parent: u64, name: Bytes) -> pb::EntryReply {
+    client.query(&pb::Creds::default(), pb::LookupQuery { parent, name }).await.expect("is there").reply
+}
+
+/// The inodes of a tree's directories. `entry` makes or finds one.
+fn directories(
+    meta: &str,
+    top: &str,
+    files_count: usize,
+    entry: impl AsyncFn(&MetaClient, u64, Bytes) -> pb::EntryReply,
+) -> Vec<u64> {
+    with_client(meta, |client| async move {
+        let dir = async |parent, name: String| ino_of(entry(&client, parent, name.into()).await);
+        let (mut dirs, count) = (vec![dir(ROOT_INO, top.to_owned()).await], files_count / FILES_IN_A_DIRECTORY);
+        while dirs.len() < count {
+            let level = dirs.len()..count.min(dirs.len() * SUBDIRECTORIES);
+            let level = level.map(|number| dir(dirs[number / SUBDIRECTORIES], format!("folder-{number}")));
+            let level: Vec<u64> = futures::stream::iter(level).buffered(IN_FLIGHT).collect().await;
+            dirs.extend(level);
+        }
+        client.close_session().await.expect("closes");
+        dirs
+    })
+}
+
 impl Tree {
     /// Makes the directories for this many files, below /`top`.
     pub fn new(meta: &str, top: &str, files_count: usize) -> Tree {
-        let dirs = with_client(meta, |client| async move {
-            let mkdir = async |parent, name: String| {
-                ino_of(send(&client, pb::MkdirOp { parent, name: name.into(), mode: 0o755, umask: 0 }).await)
-            };
-            let (mut dirs, count) = (vec![mkdir(ROOT_INO, top.to_owned()).await], files_count / FILES_IN_A_DIRECTORY);
-            while dirs.len() < count {
-                let level = dirs.len()..count.min(dirs.len() * SUBDIRECTORIES);
-                let level = level.map(|number| mkdir(dirs[number / SUBDIRECTORIES], format!("folder-{number}")));
-                let level: Vec<u64> = futures::stream::iter(level).buffered(IN_FLIGHT).collect().await;
-                dirs.extend(level);
-            }
-            client.close_session().await.expect("closes");
-            dirs
-        });
-        Tree { meta: meta.to_owned(), dirs }
+        let mkdir = async |client: &MetaClient, parent, name| {
+            send(client, pb::MkdirOp { parent, name, mode: 0o755, umask: 0 }).await
+        };
+        Tree { meta: meta.to_owned(), dirs: directories(meta, top, files_count, mkdir) }
+    }
+
+    /// The directories of several trees that `new` has made, or of their clones.
+    pub fn open(meta: &str, tops: &[&str], files_count: usize) -> Tree {
+        let dirs = tops.iter().flat_map(|top| directories(meta, top, files_count, look_up));
+        Tree { meta: meta.to_owned(), dirs: dirs.collect() }
     }
 
     /// Directory and name of a file, and the source of everything else about it.
@@ -135,10 +156,11 @@ impl Tree {
         })
     }
 
-    /// Makes the objects of all files, as `put_slice` does. Returns the session that has written the last file.
+    /// Makes the objects of all files that are newer than the top, as `put_slice` does. Returns the session that has
+    /// written the last file.
     pub fn put_objects(&self, place: &Path) -> u64 {
         with_client(&self.meta, |client| async move {
-            let (mut after, mut session) = (None, 0);
+            let (mut after, mut session) = (Some(pb::PieceKey { ino: self.dirs[0], ..Default::default() }), 0);
             loop {
                 let ask = pb::ScanSlicesQuery { after, count_max: 4096, ..Default::default() };
                 let page = client.query(&pb::Creds::default(), ask).await.expect("scans").reply;
@@ -161,8 +183,7 @@ impl Tree {
             let mut took = Vec::new();
             for number in numbers {
                 let ((parent, name, _), since) = (self.place(number), Instant::now());
-                let found = client.query(&pb::Creds::default(), pb::LookupQuery { parent, name: name.into() }).await;
-                assert!(found.expect("the file is there").reply.attr.is_some_and(|attr| attr.size > 0));
+                assert!(look_up(&client, parent, name.into()).await.attr.is_some_and(|attr| attr.size > 0));
                 took.push(since.elapsed());
             }
             client.close_session().await.expect("closes");
@@ -172,7 +193,7 @@ impl Tree {
 
     /// Clones the whole tree to /`name`. The result is good for further clones only.
     pub fn clone_to(&self, name: &str) -> Tree {
-        let (parent, name) = (ROOT_INO, bytes::Bytes::from(name.to_owned()));
+        let (parent, name) = (ROOT_INO, Bytes::from(name.to_owned()));
         let top = with_client(&self.meta, |client| async move {
             let begin = pb::BeginCloneOp { ino: self.dirs[0], parent, name: name.clone(), ..Default::default() };
             let mut clone = send(&client, begin).await;
