@@ -98,6 +98,28 @@ fn summary_gives_the_same_from_totals_as_from_listings_and_lists_less() {
 }
 
 #[test]
+fn summary_lists_only_the_directories_that_it_shows() {
+    let (meta, _) = shared::own_volume();
+    let writer = Mount::start(&meta);
+    for number in 1..=30 {
+        fs::create_dir_all(writer.path(&format!("t/{number}"))).expect("makes");
+        fs::write(writer.path(&format!("t/{number}/file")), vec![7; number]).expect("writes");
+    }
+    writer.umount_when_idle();
+    let mount = Mount::start(&meta);
+    let summary = |entries| -> Value {
+        let said = holdfast(&["summary", "--json", "-e", entries, &mount.path("t").to_string_lossy()], 0);
+        serde_json::from_str(&said.ok("summary").stdout).expect("JSON")
+    };
+    let listings = || mount.request_count("readdir") + mount.request_count("readdirplus");
+    let (largest, listed) = (summary("2"), listings());
+    assert!((3..15).contains(&listed), "{listed} listings");
+    let mut all = summary("30");
+    all["entries"].as_array_mut().expect("entries").truncate(2);
+    assert_eq!((&largest, &largest["bytes"]), (&all, &465.into()));
+}
+
+#[test]
 fn json_has_names_that_are_no_text() {
     let (_, mount) = shared::own_volume();
     let dir = mount.dir.join(OsStr::from_bytes(b"\xff"));

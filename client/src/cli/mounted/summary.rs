@@ -9,7 +9,7 @@ use holdfast_proto::pb::TotalsReply;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::{self, Metadata, OpenOptions};
 use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 const EXAMPLES: &str = "\
 SIZE is the length of the files, and USED what they take, without their holes. A file with several names counts once.
-The levels that are shown are listed. What is below them comes from totals that the cluster keeps for each directory.
+The directories that are shown are listed. The rest comes from totals that the cluster keeps for each directory.
 
 Examples:
   holdfast summary /mnt/data
@@ -104,6 +104,8 @@ impl Part {
         self.parts.iter().for_each(|part| part.lines(out));
     }
 }
+
+type Dir = (PathBuf, Metadata);
 
 /// What all threads share.
 struct Search<'a> {
@@ -275,20 +277,42 @@ impl Search<'_> {
         }
     }
 
-    /// Looks into directories, with further threads while there are some.
-    fn look_into(&self, dirs: Vec<(PathBuf, Metadata)>, depth: u8) -> Result<Vec<Part>, ClientError> {
+    /// Looks into directories. Those that are too small to be shown are not listed, if they have totals.
+    fn look_into(&self, mut dirs: Vec<Dir>, depth: u8) -> Result<Vec<Part>, ClientError> {
+        let mut small = Vec::new();
+        if depth > 0 && dirs.len() > self.entries && self.asks_totals.load(Relaxed) {
+            let stored =
+                |(path, metadata): &Dir| Ok((metadata.dev() == self.device).then(|| self.stored(path)).flatten());
+            small.extend(self.side_by_side(&dirs, &stored)?.into_iter().flatten());
+            small.sort_by_key(|part| part.bytes);
+            small.truncate(small.len().saturating_sub(self.entries));
+            let done: HashSet<&PathBuf> = small.iter().map(|part| &part.path).collect();
+            dirs.retain(|(path, _)| !done.contains(path));
+        }
+        let mut found = self.side_by_side(&dirs, &|(path, metadata)| self.look(path, metadata, depth))?;
+        // Of equal ones, the first are shown.
+        found.append(&mut small);
+        Ok(found)
+    }
+
+    /// Works on directories, with further threads while there are some.
+    fn side_by_side<T: Send>(
+        &self,
+        dirs: &[Dir],
+        work: &(dyn Fn(&Dir) -> Result<T, ClientError> + Sync),
+    ) -> Result<Vec<T>, ClientError> {
         std::thread::scope(|scope| {
             let (mut threads, mut found) = (Vec::new(), Vec::new());
-            for (path, metadata) in dirs {
+            for dir in dirs {
                 let is_free = self.threads.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(1)).is_ok();
                 if is_free {
                     threads.push(scope.spawn(move || {
-                        let part = self.look(&path, &metadata, depth);
+                        let part = work(dir);
                         self.threads.fetch_add(1, Relaxed);
                         part
                     }));
                 } else {
-                    found.push(self.look(&path, &metadata, depth)?);
+                    found.push(work(dir)?);
                 }
             }
             for thread in threads {
