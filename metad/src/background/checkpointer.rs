@@ -21,6 +21,7 @@ fn has_room(due: Due, disk: &OnDisk, room: &DiskRoom) -> bool {
     let bytes = match due {
         Due::Checkpoint => disk.checkpoint_bytes + disk.checkpoint_bytes / 4,
         Due::JoinJournals => disk.journals_bytes / 4,
+        Due::RemoveOlderCheckpoint => return true,
     };
     room.free_bytes() >= bytes + ROOM_BESIDE
 }
@@ -52,6 +53,7 @@ async fn write(node: &RaftNode, room: &DiskRoom, log_bytes_min: u64) -> Result<(
         None => {}
         Some(due) if !has_room(due, &disk, room) => return Err("the disk has no room for it".to_owned()),
         Some(Due::JoinJournals) => node.join_journals().await.map_err(told)?,
+        Some(Due::RemoveOlderCheckpoint) => node.remove_older_checkpoint().await.map_err(told)?,
         Some(Due::Checkpoint) => {
             let made = node.checkpoint().await.map_err(told)?;
             let (index, bytes, seconds) = (made.index, made.bytes, made.took.as_secs_f64());

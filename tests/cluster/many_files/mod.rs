@@ -143,6 +143,25 @@ fn a_node_lets_go_of_its_state_when_the_client_of_a_verification_leaves() {
 }
 
 #[test]
+fn a_large_state_keeps_one_checkpoint_also_if_its_log_is_short() {
+    let cluster = cluster(1, "CHECKPOINT_LOG_MIB", 1);
+    let (meta, node) = (cluster.format("v"), cluster.node(1));
+    crowd::make(&meta, 1, 0..90);
+    set_noise(&meta, 0..90);
+    let older = admin::checkpoint(&node.addr()).0.index;
+    crowd::make(&meta, 1, 90..91);
+    let path = node.data_dir().join(format!("checkpoint/{older:020}.ckpt"));
+    assert!(path.exists() || status(&cluster, 1).checkpoint > older);
+    admin::checkpoint(&node.addr());
+    process::wait_for("the older checkpoint to go", || (!path.exists()).then_some(()));
+
+    cluster.kill(1);
+    std::fs::remove_dir_all(node.data_dir().join("image")).expect("removes");
+    cluster.bring_back(&[1]);
+    assert_eq!(crowd::count(&meta, 1), 91);
+}
+
+#[test]
 fn the_files_of_old_checkpoints_and_of_the_log_are_shortened_before_they_are_closed() {
     let cluster = cluster(1, "CHECKPOINT_LOG_MIB", 5);
     let meta = cluster.format("v");

@@ -63,6 +63,7 @@ impl RaftNode {
             log_bytes_min,
             has_feature: self.store.view(Format::of)? == Format::Compressed,
             checkpoint_bytes,
+            has_older_checkpoint: self.store.checkpoints().stored()?.len() > 1,
             journals_count: chain.journals.len(),
             journals_bytes: chain.bytes(),
             is_chain_broken: chain.end < kept_index,
@@ -102,6 +103,13 @@ impl RaftNode {
             true => Ok(()),
             false => self.checkpoint().await.map(drop),
         }
+    }
+
+    /// # Errors
+    /// As `checkpoint`.
+    pub async fn remove_older_checkpoint(&self) -> Result<(), MetadError> {
+        let _turn = self.checkpoints.turn.lock().await;
+        self.retire_before(u64::MAX).await
     }
 
     /// Purges the older part of a long log without a new checkpoint.
@@ -160,8 +168,11 @@ impl RaftNode {
 
     async fn purge(&self, index: u64) -> Result<(), MetadError> {
         self.raft.trigger().purge_log(index).await.map_err(|error| MetadError::Raft(error.to_string()))?;
-        let purged = index.max(self.log.purged_index());
-        self.in_background("remove a checkpoint", move |store| store.checkpoints().retire_before(purged)).await
+        self.retire_before(index.max(self.log.purged_index())).await
+    }
+
+    async fn retire_before(&self, index: u64) -> Result<(), MetadError> {
+        self.in_background("remove a checkpoint", move |store| store.checkpoints().retire_before(index)).await
     }
 
     /// Waits until openraft knows the checkpoint. Before that it purges no log.

@@ -17,6 +17,7 @@ pub struct OnDisk {
     /// The cluster's feature level allows compressed files, and a log that does not reach back to a checkpoint.
     pub has_feature: bool,
     pub checkpoint_bytes: u64,
+    pub has_older_checkpoint: bool,
     /// The journals since the newest checkpoint.
     pub journals_count: usize,
     pub journals_bytes: u64,
@@ -35,6 +36,8 @@ pub struct OnDisk {
 pub enum Due {
     Checkpoint,
     JoinJournals,
+    /// For a large state, a third copy takes too much disk.
+    RemoveOlderCheckpoint,
 }
 
 impl OnDisk {
@@ -48,6 +51,9 @@ impl OnDisk {
     }
 
     pub fn due(&self) -> Option<Due> {
+        if self.is_large() && self.has_older_checkpoint {
+            return Some(Due::RemoveOlderCheckpoint);
+        }
         let log_bytes_max = self.checkpoint_bytes.clamp(self.log_bytes_min, self.log_bytes_kept());
         let for_log = self.log_grown_bytes >= log_bytes_max && (!self.is_large() || self.is_chain_broken);
         let for_journals = self.journals_bytes >= (self.checkpoint_bytes / 2).max(self.log_bytes_min / 4);
@@ -106,6 +112,12 @@ mod tests {
         }
         let (cost, _) = under_steady_load(OnDisk { has_feature: false, ..with_checkpoint(6_000 * MIB) });
         assert!(cost > 20.0, "a cluster that can go back to version 0.2 never cuts its log: {cost}");
+    }
+
+    #[test]
+    fn only_a_small_state_keeps_two_checkpoints() {
+        let due = |mib| OnDisk { has_older_checkpoint: true, ..with_checkpoint(mib * MIB) }.due();
+        assert_eq!([due(256), due(257)], [None, Some(Due::RemoveOlderCheckpoint)]);
     }
 
     #[test]
