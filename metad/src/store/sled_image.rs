@@ -253,7 +253,6 @@ mod tests {
 
     #[test]
     fn what_was_written_leaves_the_memory_and_is_read_back() {
-        // sled keeps a leaf in each of 256 parts of its cache, however small that is.
         const CACHE_BYTES: usize = 8 << 20;
         const KEYS: u32 = 200_000;
         let dir = tempfile::tempdir().expect("temp dir");
