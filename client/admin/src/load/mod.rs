@@ -42,7 +42,7 @@ use tokio::sync::mpsc;
 
 /// One step of the cluster. It must not hold up others, so it is bounded.
 const STEP_BYTES: usize = 256 << 10;
-const STEP_RECORDS: usize = 2048;
+const STEP_RECORDS: usize = 1024;
 const OTHER_VOLUME: &str = "to load it again, remove the other volume first (`holdfast destroy --keep-objects`)";
 const OLDER_NODES: &str = "nodes before version 0.3 let mounts delete the old objects of files that are removed or \
                            compacted: upgrade all nodes before you mount the volume for writing";
