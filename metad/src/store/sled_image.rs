@@ -233,6 +233,7 @@ mod tests {
     use rand::{Rng, SeedableRng};
     use std::collections::BTreeMap;
     use std::ops::ControlFlow;
+    use std::os::fd::AsRawFd;
 
     /// How often leaves were looked at so far.
     fn looks(image: &SledImage) -> u64 {
@@ -249,6 +250,44 @@ mod tests {
 
     fn resident_bytes(image: &SledImage) -> usize {
         image.run("count", |db| Ok(db.resident_bytes())).expect("counts")
+    }
+
+    /// From now on, the image in `dir` gets ENOSPC for each leaf that it writes.
+    fn fill_disk(dir: &Path) {
+        let slabs = dir.canonicalize().expect("exists").join("slabs");
+        let full = File::options().write(true).open("/dev/full").expect("opens");
+        for open in std::fs::read_dir("/proc/self/fd").expect("lists").flatten() {
+            if open.path().read_link().is_ok_and(|path| path.starts_with(&slabs)) {
+                let fd = open.file_name().to_string_lossy().parse().expect("a number");
+                // SAFETY: the descriptor stays open, and only the caller's image uses it.
+                assert_eq!(unsafe { libc::dup2(full.as_raw_fd(), fd) }, fd);
+            }
+        }
+    }
+
+    #[test]
+    fn on_a_full_disk_all_flushes_fail_and_the_image_stays_as_it_was() {
+        let dir = tempfile::tempdir().expect("temp dir");
+        let image = SledImage::create(dir.path(), 1 << 20).expect("creates");
+        image.finish(7).expect("flushes");
+        fill_disk(dir.path());
+        image.write_batch([(&b"key"[..], Some(&b"value"[..]))].into_iter()).expect("writes");
+        let (send, ended) = std::sync::mpsc::channel();
+        std::thread::spawn(move || {
+            let [first, second] = std::thread::scope(|scope| {
+                [(); 2].map(|()| scope.spawn(|| image.flush())).map(|flush| flush.join().expect("ends"))
+            });
+            let later = image.finish(8);
+            drop(image);
+            send.send([first, second, later]).expect("sends");
+        });
+        for flush in ended.recv_timeout(Duration::from_secs(90)).expect("nothing hangs") {
+            let is_full =
+                matches!(&flush, Err(StoreError::Io { source, .. }) if source.kind() == ErrorKind::StorageFull);
+            assert!(is_full, "{flush:?}");
+        }
+        let image = SledImage::open(dir.path(), 1 << 20).expect("opens");
+        assert_eq!((image.index().expect("reads"), image.get(b"key").expect("reads")), (7, None));
     }
 
     #[test]
