@@ -163,7 +163,6 @@ fn a_large_state_keeps_one_checkpoint_also_if_its_log_is_short() {
 
 #[test]
 fn the_files_of_old_checkpoints_and_of_the_log_are_shortened_before_they_are_closed() {
-    // The log removes its files only after a sync.
     let env = vec![("HOLDFAST_METAD_CHECKPOINT_LOG_MIB".to_owned(), "5".to_owned())];
     let cluster = Cluster::start_as(Shape { node_count: 1, env, ..Shape::default() });
     let meta = cluster.format("v");

@@ -46,6 +46,8 @@ pub(super) struct State {
     pub(super) log: RaftLog,
     pub(super) ring: TailRing,
     pub(super) flushing: bool,
+    /// The next flush syncs in any case, because the WAL removes purged files only after a sync.
+    pub(super) has_purged: bool,
     /// The log is synced up to this offset, and up to `synced_next` after the current flush.
     pub(super) synced: u64,
     pub(super) synced_next: u64,
@@ -275,9 +277,10 @@ impl Inner {
         if let Some(watch) = &self.watch {
             watch.started();
         }
+        let sync = std::mem::take(&mut state.has_purged) || self.sync;
         // The callback is dropped with its waiters. Raft gets the error from its next call, because the log is
         // poisoned.
-        if let Err(error) = state.log.flush(self.sync, Some(callback)) {
+        if let Err(error) = state.log.flush(sync, Some(callback)) {
             state.poison("start flush of raft log", &error);
         }
     }

@@ -110,6 +110,7 @@ impl LogStore {
             log,
             ring: TailRing::default(),
             flushing: false,
+            has_purged: false,
             synced,
             synced_next: synced,
             waiting: Vec::new(),
@@ -343,6 +344,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut state = self.state();
         state.ring.purge(upto.index);
         state.change("purge raft log", |log| log.purge((&upto).into()))?;
+        state.has_purged = true;
         crash_point(Point::LogPurged);
         Ok(())
     }

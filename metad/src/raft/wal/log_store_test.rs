@@ -49,6 +49,24 @@ async fn vote_and_entries_survive_a_reopen() {
 }
 
 #[tokio::test]
+async fn a_purge_removes_many_files_also_if_the_log_is_not_synced() {
+    let dir = tempfile::tempdir().expect("temp dir");
+    let wal = dir.path().join("wal");
+    let files_count = || std::fs::read_dir(&wal).expect("lists").count();
+    let options = LogStoreOptions { sync: false, chunk_bytes: 1000, watch: None };
+    let mut store = LogStore::open(&wal, options, Fatal::default()).expect("opens");
+    store.blocking_append((0..80).map(|index| entry(1, index, &[7; 1000]))).await.expect("append");
+    assert!(files_count() >= 80);
+    store.purge(entry(1, 78, b"").log_id).await.expect("purge");
+    // The files go after the first flush, and before the second.
+    store.flush().await.expect("flush");
+    store.flush().await.expect("flush");
+    assert!(files_count() < 8, "{} files", files_count());
+    drop(store);
+    assert_eq!(reopen(&wal).entries(79..80).expect("entries"), [entry(1, 79, &[7; 1000])]);
+}
+
+#[tokio::test]
 async fn a_damaged_log_is_refused_with_what_to_do() {
     // Damage in a record's type, length, body and checksum.
     for at in [0, 2, 5, 40, 64, 90, 91, 92, 93, 120] {
