@@ -12,8 +12,7 @@
 //! ```
 
 use super::checkpoint::{self, Head, Pair, Reader};
-use super::freeing;
-use super::image_dir::io_error;
+use super::image_dir::{io_error, remove_if_there};
 use super::journal::{Span, sync_dir};
 use super::journal_chain::{Chain, Kept};
 use super::merge::{Merge, Source};
@@ -58,7 +57,7 @@ impl CheckpointDir {
         for path in this.files()? {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             if name.ends_with(".part") && !name.starts_with("receive-") {
-                remove(&path)?;
+                remove_if_there(&path)?;
             }
         }
         Ok(this)
@@ -124,7 +123,10 @@ impl CheckpointDir {
     /// # Errors
     /// The disk failed.
     pub fn remove_journals_after(&self, image_index: u64) -> Result<(), StoreError> {
-        self.journals()?.iter().filter(|kept| kept.span.to_index > image_index).try_for_each(|kept| remove(&kept.path))
+        self.journals()?
+            .iter()
+            .filter(|kept| kept.span.to_index > image_index)
+            .try_for_each(|kept| remove_if_there(&kept.path))
     }
 
     /// Makes the checkpoint of `head` from the last one and the journals since. False if a journal is missing or
@@ -246,12 +248,12 @@ impl CheckpointDir {
         let stored = self.stored()?;
         let Some(newest) = stored.last() else { return Ok(()) };
         for old in &stored[..stored.len().saturating_sub(KEPT)] {
-            remove(&old.path)?;
+            remove_if_there(&old.path)?;
             crash_point(Point::CheckpointRemoved);
         }
         for path in self.files()? {
             if span_of(&path).is_some_and(|span| span.to_index <= newest.index) {
-                remove(&path)?;
+                remove_if_there(&path)?;
             }
         }
         crash_point(Point::CheckpointRetired);
@@ -264,7 +266,12 @@ impl CheckpointDir {
     /// The disk failed.
     pub fn retire_before(&self, purged_index: u64) -> Result<(), StoreError> {
         let stored = self.stored()?;
-        stored.iter().rev().skip(1).filter(|old| old.index < purged_index).try_for_each(|old| remove(&old.path))
+        stored
+            .iter()
+            .rev()
+            .skip(1)
+            .filter(|old| old.index < purged_index)
+            .try_for_each(|old| remove_if_there(&old.path))
     }
 }
 
@@ -293,8 +300,4 @@ fn length_of(path: &Path) -> Result<Option<u64>, StoreError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         found => found.map(|found| Some(found.len())).map_err(|e| io_error("look at", path, e)),
     }
-}
-
-fn remove(path: &Path) -> Result<(), StoreError> {
-    freeing::remove(path).map_err(|e| io_error("remove", path, e))
 }

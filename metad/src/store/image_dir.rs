@@ -284,7 +284,7 @@ fn write_durably(dir: &Path, name: &str, text: &str) -> Result<(), StoreError> {
     write().map_err(|e| io_error("write", &path, e))
 }
 
-fn remove_if_there(path: &Path) -> Result<(), StoreError> {
+pub(super) fn remove_if_there(path: &Path) -> Result<(), StoreError> {
     freeing::remove(path).map_err(|e| io_error("remove", path, e))
 }
 
