@@ -199,6 +199,7 @@ impl Search<'_> {
         if depth == 0
             && let Some(stored) = self.stored(path)
         {
+            self.show_counted(&stored);
             return Ok(stored);
         }
         let below = depth.saturating_sub(1);
@@ -247,11 +248,15 @@ impl Search<'_> {
                 part.ok().filter(|part| !part.is_unknown)?;
             total.add(&Part { files, dirs, bytes, used: blocks.saturating_mul(BLOCK_BYTES), ..Part::default() });
             if next.is_empty() {
-                self.progress.inc(total.files + total.dirs - 1);
                 return Some(total);
             }
             after = next;
         }
+    }
+
+    /// For a tree that is not listed. Its top was counted as an entry.
+    fn show_counted(&self, tree: &Part) {
+        self.progress.inc(tree.files + tree.dirs - 1);
     }
 
     /// A file is forgotten with its last name.
@@ -286,6 +291,7 @@ impl Search<'_> {
             small.extend(self.side_by_side(&dirs, &stored)?.into_iter().flatten());
             small.sort_by_key(|part| part.bytes);
             small.truncate(small.len().saturating_sub(self.entries));
+            small.iter().for_each(|part| self.show_counted(part));
             let done: HashSet<&PathBuf> = small.iter().map(|part| &part.path).collect();
             dirs.retain(|(path, _)| !done.contains(path));
         }
