@@ -3,10 +3,13 @@
 # Prints the figures of docs/operate/sizing.md. Fails if a node takes more than its `memory-mib`, a command more than
 # 1 GiB, or a mount more than 300 MiB.
 #
-#   tests/suites/scale.sh FILES            all steps; removes its directory unless one fails
-#   tests/suites/scale.sh FILES STEP...    only these, and the nodes go on running: a large run takes hours
+#   tests/suites/scale.sh FILES            all steps
+#   tests/suites/scale.sh FILES STEP...    only these: a large run takes hours
 #
-# Operations make trees of up to a million files. HOLDFAST_CLONES (9) times as many are in clones of a small tree.
+# A run from `begin` to `stop` removes its directory, unless a step fails. After any other, the nodes go on running.
+#
+# Operations make trees of up to HOLDFAST_TREE_FILES files (a million, which fit into the default cache).
+# HOLDFAST_CLONES (9) times as many are in clones of a small tree.
 # HOLDFAST_MEMORY_MIB is the memory of the nodes, and STEADY_SECONDS the length of the step `steady` (60). SCALE_DIR
 # (target/scale) needs 600 bytes a file, and an inode for each object. The nodes take five ports above SCALE_PORT.
 # HOLDFAST_BIN_DIR names programs that are built already, with the example. Needs root and GNU time.
@@ -15,7 +18,7 @@ shopt -s inherit_errexit
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 steps=(begin clone make restart lookups objects summary checkpoint verify fsck gc backup dump walk restore load steady
-  spread join quota rmr destroy stop)
+  spread join wipe quota rmr destroy stop)
 usage() {
   echo "usage: $0 FILES [STEP...], with 100000 files or more. Steps, in their order: ${steps[*]}" >&2
   exit 2
@@ -29,7 +32,7 @@ fi
 PATH=$HOLDFAST_BIN_DIR:$HOLDFAST_BIN_DIR/examples:$PATH
 
 clones=${HOLDFAST_CLONES:-9} memory_mib=${HOLDFAST_MEMORY_MIB:-2048} port=${SCALE_PORT:-19470}
-trees=$((($1 / (clones + 1) + 999999) / 1000000))
+trees=$((($1 / (clones + 1) - 1) / ${HOLDFAST_TREE_FILES:-1000000} + 1))
 size=$(($1 / (clones + 1) / trees))
 small_trees=$((trees * clones * 50)) small_size=$((size / 50))
 cloned=$((small_trees * small_size))
@@ -215,7 +218,7 @@ into() {
 step_restore() { into 4 restore; }
 step_load() { into 5 load "$dir/dump.zst"; }
 
-# The files of this step and of the next two have no objects.
+# The files of this step and of the next three have no objects.
 step_spread() {
   local count=$((size / 5))
   creates "new files in all directories" "$count" "$(tops "${most[1]}" | paste -sd ,)" "${most[2]}" \
@@ -241,6 +244,19 @@ step_join() {
   done
 }
 
+step_wipe() {
+  local from figures
+  end 3
+  rm -r "$dir/3/data"
+  from=$EPOCHREALTIME
+  start 3 --peers "1=$(addr 1),2=$(addr 2),3=$(addr 3)"
+  holdfast cluster wait "$meta" --timeout 86400 >/dev/null &
+  figures=$(many_files "$meta" tree-0 "$size" until "$(numbers 100000000)" $!)
+  wait $!
+  row "a node that has lost its disk is back; new files meanwhile" "$(since "$from"); $figures"
+  step_verify
+}
+
 step_quota() { measure "quota set, of one tree" quota set "$meta" /tree-0 --inodes 4000000000; }
 
 step_rmr() {
@@ -256,9 +272,11 @@ step_stop() {
   return "$status"
 }
 
-if [ $# = 1 ]; then trap 'detach || true; step_stop' EXIT; else trap detach EXIT && steps=("${@:2}"); fi
+[ $# = 1 ] || steps=("${@:2}")
+is_whole_run() { [[ ${steps[*]} == begin*stop ]]; }
+if is_whole_run; then trap 'detach || true; step_stop' EXIT; else trap detach EXIT; fi
 for step in "${steps[@]}"; do
   "step_$step"
   detach
 done
-[ $# != 1 ] || rm -r "$dir"
+! is_whole_run || rm -r "$dir"
