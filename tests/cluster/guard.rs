@@ -33,9 +33,12 @@ impl Stuck {
         // Opens the file, and locks it when told to.
         let script = "import fcntl, sys; f = open(sys.argv[1]); input(); fcntl.flock(f, fcntl.LOCK_SH)";
         let mut locker = start(Command::new("python3").args(["-c", script]).arg(mount.path("f")));
-        process::wait_for("the locker to open the file", || (mount.request_count("open") > 0).then_some(()));
-        let reader = start(Command::new("cat").arg(mount.path("f")));
-        process::wait_for("the reader to wait for a page", || threads(reader.id()).contains("cat D").then_some(()));
+        // Neither may look at the file after its change. A program that is still being loaded has the state D too.
+        let has_opened = || mount.request_count("open") > 0 && reads_input(&locker);
+        process::wait_for("the locker to open the file", || has_opened().then_some(()));
+        let reader = start(Command::new("dd").arg("bs=128K").arg(format!("if={}", mount.path("f").display())));
+        let waits = || reads_input(&reader) && threads(reader.id()).contains("dd D");
+        process::wait_for("the reader to wait for a page", || waits().then_some(()));
         let mut file = fs::File::options().write(true).open(other.path("f")).expect("opens");
         file.write_all(b"changed").expect("writes");
         drop(file);
@@ -69,6 +72,12 @@ fn a_killed_mount_ends_although_the_object_store_does_not_answer_a_reader() {
 
 fn start(command: &mut Command) -> Child {
     command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("starts")
+}
+
+/// Whether a program waits in read(2) of descriptor 0.
+fn reads_input(program: &Child) -> bool {
+    let call = fs::read_to_string(format!("/proc/{}/syscall", program.id())).expect("runs");
+    call.starts_with(&format!("{} 0x0 ", libc::SYS_read))
 }
 
 /// A line for each thread: its name and its state.
