@@ -16,6 +16,8 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 
+const NO_DELETIONS: &str = "a checkpoint has no deletions";
+
 const fn magic(format: Format) -> &'static [u8; 8] {
     match format {
         Format::Plain => b"HFCKPT01",
@@ -95,7 +97,7 @@ impl Reader {
     /// `InvalidData` where it is damaged.
     pub fn next_pair(&mut self) -> io::Result<Option<Pair>> {
         match self.run.next_change()? {
-            Some((_, None)) => Err(damaged("a checkpoint has no deletions")),
+            Some((_, None)) => Err(damaged(NO_DELETIONS)),
             change => Ok(change.and_then(|(key, value)| Some((key, value?)))),
         }
     }
@@ -109,9 +111,8 @@ pub fn verify(file: &File) -> io::Result<Head> {
     // SAFETY: an advice about an open descriptor, which changes no memory. It drops cached pages, which say nothing
     // about the disk.
     unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
-    let mut reader = Reader::open(file)?;
-    while reader.next_pair()?.is_some() {}
-    Ok(reader.head)
+    let Reader { run, head, .. } = Reader::open(file)?;
+    if run.verify()? { Err(damaged(NO_DELETIONS)) } else { Ok(head) }
 }
 
 /// How many bytes from the beginning are good blocks. A broken transfer continues from there.

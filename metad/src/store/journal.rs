@@ -175,8 +175,8 @@ impl Journal {
         if magic == MAGIC {
             return Self::verify_plain(path, file);
         }
-        let (span, mut run) = open_compressed(&file).map_err(|e| damaged(&path, &e))?;
-        while run.next_change().map_err(|e| damaged(&path, &e))?.is_some() {}
+        let (span, run) = open_compressed(&file).map_err(|e| damaged(&path, &e))?;
+        run.verify().map_err(|e| damaged(&path, &e))?;
         Ok(Journal { path, span, format: Format::Compressed })
     }
 

@@ -54,8 +54,11 @@ impl Packer {
 
     /// Returns the block before its compression, and begins the next one.
     pub fn take_content(&mut self) -> Vec<u8> {
-        let Packer { sizes, keys, values, lengths, .. } = std::mem::take(self);
-        [&length(&sizes)[..], &length(&keys), &sizes, &keys, &columns::of_values(&values, &lengths)].concat()
+        let Packer { sizes, keys, values, lengths, last_key } = self;
+        let content = [&length(sizes)[..], &length(keys), sizes, keys, &columns::of_values(values, lengths)].concat();
+        [sizes, keys, values, last_key].into_iter().for_each(Vec::clear);
+        lengths.clear();
+        content
     }
 
     /// Returns the block, and begins the next one.
@@ -93,8 +96,13 @@ fn take_bytes(bytes: &mut Bytes, len: u64) -> io::Result<Bytes> {
     if len > bytes.len() as u64 { Err(out_of_bounds()) } else { Ok(bytes.split_to(len as usize)) }
 }
 
-/// The sizes of one change.
+/// The sizes of one change. Most take one byte each.
+#[inline]
 fn take_sizes(sizes: &mut &[u8]) -> io::Result<[u64; 3]> {
+    if let Some((short, rest)) = sizes.split_first_chunk::<3>().filter(|([a, b, c], _)| (a | b | c) < 0x80) {
+        *sizes = rest;
+        return Ok(short.map(u64::from));
+    }
     let mut size = || decode_varint(sizes).map_err(damaged);
     Ok([size()?, size()?, size()?])
 }
@@ -113,6 +121,30 @@ fn decompress(mut block: &[u8]) -> io::Result<Bytes> {
         return Err(damaged("a compressed block has another length than it claims"));
     }
     Ok(content.into())
+}
+
+/// Finds the damage that an `Unpacker` would find, but does not put the values together. `visit` gets each key, and
+/// whether it has a value.
+///
+/// # Errors
+/// `InvalidData`: the block is damaged. Or `visit` failed.
+pub fn skim(block: &[u8], mut visit: impl FnMut(&[u8], bool) -> io::Result<()>) -> io::Result<()> {
+    let parts = Unpacker::without_columns(block)?;
+    let (mut sizes, mut keys, mut values, mut key) = (&parts.sizes[..], &parts.keys[..], &parts.values[..], Vec::new());
+    while !sizes.is_empty() {
+        let [shared, further, value_size] = take_sizes(&mut sizes)?.map(|size| size as usize);
+        let further = keys.split_off(..further).filter(|_| shared <= key.len()).ok_or_else(out_of_bounds)?;
+        values.split_off(..value_size.saturating_sub(1)).ok_or_else(out_of_bounds)?;
+        key.truncate(shared);
+        key.extend_from_slice(further);
+        visit(&key, value_size > 0)?;
+    }
+    check_end(keys, values)
+}
+
+fn check_end(keys: &[u8], values: &[u8]) -> io::Result<()> {
+    let is_whole = keys.is_empty() && values.is_empty();
+    if is_whole { Ok(()) } else { Err(damaged("a compressed block has bytes after its last pair")) }
 }
 
 impl Unpacker {
@@ -154,8 +186,7 @@ impl Unpacker {
     /// `InvalidData`: the block is damaged.
     pub fn next_change(&mut self) -> io::Result<Option<Change>> {
         if self.sizes.is_empty() {
-            let is_whole = self.keys.is_empty() && self.values.is_empty();
-            return if is_whole { Ok(None) } else { Err(damaged("a compressed block has bytes after its last pair")) };
+            return check_end(&self.keys, &self.values).map(|()| None);
         }
         let mut sizes = &self.sizes[..];
         let [shared, further, value_size] = take_sizes(&mut sizes)?;
@@ -188,6 +219,29 @@ mod tests {
             let mut read = read.expect("opens");
             let changes = Vec::from_iter(std::iter::from_fn(|| read.next_change().expect("reads")));
             assert_eq!(changes, [("k".into(), Some("ab".into())), ("kl".into(), Some("AB".into()))]);
+        }
+    }
+
+    #[test]
+    fn skimming_finds_the_same_keys_and_the_same_damage_as_reading() {
+        let mut packer = Packer::default();
+        packer.push(b"a", Some(b""));
+        packer.push(b"ab", None);
+        packer.push(b"abc", Some(&[7; 127]));
+        let whole = packer.take_content();
+        for (at, byte) in (0..22).flat_map(|at| [0, 1, 2, 3, 9, 0x7f, 0x80, 0xff].map(|byte| (at, byte))) {
+            let content = [&whole[..at], &[byte], &whole[at + 1..]].concat();
+            let block = [&length(&content)[..], &zstd::bulk::compress(&content, 1).expect("compresses")].concat();
+            let read = Unpacker::new(&block).and_then(|mut read| {
+                let changes = std::iter::from_fn(|| read.next_change().transpose());
+                changes.map(|change| change.map(|(key, value)| (key.to_vec(), value.is_some()))).collect()
+            });
+            let mut keys = Vec::new();
+            let skimmed = skim(&block, |key, has_value| {
+                keys.push((key.to_vec(), has_value));
+                Ok(())
+            });
+            assert_eq!(skimmed.ok().map(|()| keys), read.ok(), "{byte} at {at}");
         }
     }
 

@@ -11,7 +11,7 @@
 
 use super::blocks::{BlockReader, BlockWriter, damaged};
 use super::merge::Change;
-use super::packed::{Packer, Unpacker};
+use super::packed::{self, Packer, Unpacker};
 use bytes::{Buf, BufMut, Bytes};
 use holdfast_proto::version::Feature;
 use holdfast_rules::store::{KvRead, StoreError, read};
@@ -139,9 +139,29 @@ pub struct Reader {
     blocks: BlockReader<BufReader<File>>,
     pairs: Bytes,
     packed: Unpacker,
-    count: u64,
-    last_key: Option<Bytes>,
+    seen: Seen,
     ended: bool,
+}
+
+/// The changes that were read so far.
+#[derive(Default)]
+struct Seen {
+    count: u64,
+    last_key: Vec<u8>,
+    has_deletions: bool,
+}
+
+impl Seen {
+    fn add(&mut self, key: &[u8], has_value: bool) -> io::Result<()> {
+        if self.count > 0 && *self.last_key >= *key {
+            return Err(damaged("keys do not ascend"));
+        }
+        self.last_key.clear();
+        self.last_key.extend_from_slice(key);
+        self.count += 1;
+        self.has_deletions |= !has_value;
+        Ok(())
+    }
 }
 
 impl Reader {
@@ -152,8 +172,8 @@ impl Reader {
     pub fn open(file: &File) -> io::Result<(Bytes, Reader)> {
         let mut blocks = blocks_of(file)?;
         let head = blocks.next_block()?.ok_or_else(|| damaged("the file is empty"))?;
-        let (pairs, packed) = <_>::default();
-        Ok((head, Reader { blocks, pairs, packed, count: 0, last_key: None, ended: false }))
+        let (pairs, packed, seen) = <_>::default();
+        Ok((head, Reader { blocks, pairs, packed, seen, ended: false }))
     }
 
     /// Bytes read so far.
@@ -166,6 +186,20 @@ impl Reader {
     /// # Errors
     /// `InvalidData` where it is damaged.
     pub fn next_change(&mut self) -> io::Result<Option<Change>> {
+        self.advance(false)
+    }
+
+    /// Checks the rest of the file as `next_change` would, but faster. Returns whether the run has deletions.
+    ///
+    /// # Errors
+    /// `InvalidData` where it is damaged.
+    pub fn verify(mut self) -> io::Result<bool> {
+        while self.advance(true)?.is_some() {}
+        Ok(self.seen.has_deletions)
+    }
+
+    /// `skims`: the changes of compressed blocks are only checked.
+    fn advance(&mut self, skims: bool) -> io::Result<Option<Change>> {
         let change = loop {
             if !self.pairs.is_empty() {
                 break take_pair(&mut self.pairs)?;
@@ -179,22 +213,19 @@ impl Reader {
             let mut block = self.blocks.next_block()?.ok_or_else(|| damaged("the file ends early"))?;
             match if block.is_empty() { 0 } else { block.get_u8() } {
                 PAIRS => self.pairs = block,
+                PACKED if skims => packed::skim(&block, |key, has_value| self.seen.add(key, has_value))?,
                 PACKED => self.packed = Unpacker::new(&block)?,
                 PACKED_WITHOUT_COLUMNS => self.packed = Unpacker::without_columns(&block)?,
                 END => self.check_end(block)?,
                 kind => return Err(damaged(format!("a block of kind {kind}"))),
             }
         };
-        if self.last_key.as_ref().is_some_and(|last| *last >= change.0) {
-            return Err(damaged("keys do not ascend"));
-        }
-        self.last_key = Some(change.0.clone());
-        self.count += 1;
+        self.seen.add(&change.0, change.1.is_some())?;
         Ok(Some(change))
     }
 
     fn check_end(&mut self, mut block: Bytes) -> io::Result<()> {
-        let whole = block.len() == 8 && block.get_u64_le() == self.count;
+        let whole = block.len() == 8 && block.get_u64_le() == self.seen.count;
         if !whole || self.blocks.next_block()?.is_some() {
             return Err(damaged("the end does not fit the file"));
         }
