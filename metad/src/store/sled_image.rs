@@ -216,7 +216,10 @@ fn open_db(dir: &Path, cache_bytes: usize) -> Result<Db, StoreError> {
 /// sled panics on some damage instead of returning an error. If panics unwind, this turns them into errors. If they
 /// abort, image_dir notices at the next start.
 fn guarded<T>(context: &str, run: impl FnOnce() -> std::io::Result<T>) -> Result<T, StoreError> {
+    let eio = || std::io::Error::from_raw_os_error(libc::EIO);
     match catch_unwind(AssertUnwindSafe(run)) {
+        // sled passes on the kind and the text of an error, but not its number, and EIO has no kind.
+        Ok(Err(source)) if source.to_string().contains(&eio().to_string()) => Err(io(context, eio())),
         Ok(result) => result.map_err(|source| io(context, source)),
         Err(_) => Err(StoreError::Damaged { what: "image", detail: format!("sled gave up: {context}") }),
     }
@@ -252,16 +255,27 @@ mod tests {
         image.run("count", |db| Ok(db.resident_bytes())).expect("counts")
     }
 
-    /// From now on, the image in `dir` gets ENOSPC for each leaf that it writes.
-    fn fill_disk(dir: &Path) {
+    /// From now on, the image in `dir` writes its leaves to `device`.
+    fn divert(dir: &Path, device: &str) {
         let slabs = dir.canonicalize().expect("exists").join("slabs");
-        let full = File::options().write(true).open("/dev/full").expect("opens");
+        let device = File::options().write(true).open(device).expect("opens");
         for open in std::fs::read_dir("/proc/self/fd").expect("lists").flatten() {
             if open.path().read_link().is_ok_and(|path| path.starts_with(&slabs)) {
                 let fd = open.file_name().to_string_lossy().parse().expect("a number");
                 // SAFETY: the descriptor stays open, and only the caller's image uses it.
-                assert_eq!(unsafe { libc::dup2(full.as_raw_fd(), fd) }, fd);
+                assert_eq!(unsafe { libc::dup2(device.as_raw_fd(), fd) }, fd);
             }
+        }
+    }
+
+    #[test]
+    fn an_io_error_of_the_disk_is_damage_also_for_later_calls() {
+        let dir = tempfile::tempdir().expect("temp dir");
+        let image = SledImage::create(dir.path(), 1 << 20).expect("creates");
+        // Nothing is mapped at such low addresses, so each write gets EIO.
+        divert(dir.path(), "/proc/self/mem");
+        for flush in [image.finish(1), image.finish(2)] {
+            assert!(flush.as_ref().is_err_and(crate::store::image_dir::is_damage), "{flush:?}");
         }
     }
 
@@ -270,7 +284,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("temp dir");
         let image = SledImage::create(dir.path(), 1 << 20).expect("creates");
         image.finish(7).expect("flushes");
-        fill_disk(dir.path());
+        divert(dir.path(), "/dev/full");
         image.write_batch([(&b"key"[..], Some(&b"value"[..]))].into_iter()).expect("writes");
         let (send, ended) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
