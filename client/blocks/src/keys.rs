@@ -6,6 +6,7 @@
 
 use holdfast_proto::{pb, slice_id};
 use std::fmt;
+use std::str::FromStr;
 
 pub use holdfast_proto::ownership::PREFIX;
 
@@ -14,10 +15,20 @@ pub const BLOCKS_PREFIX: &str = "chunks";
 
 /// Name of block `index` of a slice. `len` is its stored length in bytes.
 pub fn block_key(slice_id: u64, index: u32, len: u32) -> String {
+    let [upper, lower] = directories(slice_id);
+    format!("{BLOCKS_PREFIX}/{upper}/{lower}/{slice_id}_{index}_{len}")
+}
+
+fn directories(slice_id: u64) -> [u64; 2] {
     let thousands = slice_id / 1000;
-    let dir = if slice_id::is_foreign(slice_id) { thousands } else { thousands % 1000 };
-    let name = BlockName { slice_id, index, len };
-    format!("{BLOCKS_PREFIX}/{}/{dir}/{}", slice_id / 1_000_000, name.last_part())
+    [thousands / 1000, if slice_id::is_foreign(slice_id) { thousands } else { thousands % 1000 }]
+}
+
+/// Takes a number from the front of a text, and then `end`. Refuses signs and leading zeros.
+fn take_number<T: FromStr>(text: &mut &str, end: &str) -> Option<T> {
+    let (digits, rest) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
+    *text = rest.strip_prefix(end)?;
+    digits.parse().ok().filter(|_| digits.len() == 1 || !digits.starts_with('0'))
 }
 
 /// Stored length of the block with this name, in bytes. 0 if it is not the name of a block.
@@ -37,17 +48,16 @@ pub struct BlockName {
 impl BlockName {
     /// None if the key is not exactly the name of a block.
     pub fn parse(key: &str) -> Option<BlockName> {
-        // Refuses other directories.
-        BlockName::of_last_part(key.rsplit('/').next()?).filter(|name| name.key() == key)
+        let rest = &mut key.strip_prefix(BLOCKS_PREFIX)?.strip_prefix('/')?;
+        let found: [u64; 2] = [take_number(rest, "/")?, take_number(rest, "/")?];
+        BlockName::of_last_part(rest).filter(|name| directories(name.slice_id) == found)
     }
 
     /// The same for a key without its directories.
-    pub fn of_last_part(text: &str) -> Option<BlockName> {
-        let mut parts = text.split('_');
-        let (slice_id, index, len) = (parts.next()?, parts.next()?, parts.next()?);
-        let name = BlockName { slice_id: slice_id.parse().ok()?, index: index.parse().ok()?, len: len.parse().ok()? };
-        // Refuses leading zeros.
-        Some(name).filter(|name| name.last_part() == text)
+    pub fn of_last_part(mut text: &str) -> Option<BlockName> {
+        let rest = &mut text;
+        let (slice_id, index, len) = (take_number(rest, "_")?, take_number(rest, "_")?, take_number(rest, "")?);
+        rest.is_empty().then_some(BlockName { slice_id, index, len })
     }
 
     pub fn last_part(&self) -> String {

@@ -46,9 +46,11 @@ pub async fn each(
             return Err(ClientError::Object(format!("cannot list {}: {why}", source.name_of(&dir.key))));
         }
         let slash = if below.is_empty() { "" } else { "/" };
-        let object = |entry: Entry| (format!("{below}{slash}{}", String::from_utf8_lossy(&entry.key)), entry.size);
-        visit(entries.into_iter().filter(is_object).map(object).collect()).await?;
-        next = listing.page().await?;
+        let object = |entry: Entry| ([below, slash, &String::from_utf8_lossy(&entry.key)].concat(), entry.size);
+        let objects = entries.into_iter().filter(is_object).map(object).collect();
+        let (listed, visited) = futures::future::join(listing.page(), visit(objects)).await;
+        visited?;
+        next = listed?;
     }
     Ok(())
 }
