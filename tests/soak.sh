@@ -66,8 +66,8 @@ model for i in \$(seq 50); do cargo test --workspace --test model || exit; done
 fuzz HOLDFAST_FUZZ=30 HOLDFAST_FUZZ_SEED=$((round + 2)) cargo test --workspace --test fuzz
 release cargo build --workspace --release --bins
 state HOLDFAST_BIN_DIR=\$PWD/target/release target/debug/examples/large_state 1000000
-files HOLDFAST_MEMORY_MIB=512 HOLDFAST_CLONES=0 HOLDFAST_TREE_FILES=10000000 SCALE_DIR=target/files tests/suites/scale.sh 10000000 begin make restart join spread wipe stop
-scale tests/suites/scale.sh 10000000
+files rm -rf target/files && HOLDFAST_MEMORY_MIB=512 HOLDFAST_CLONES=0 HOLDFAST_TREE_FILES=10000000 SCALE_DIR=target/files tests/suites/scale.sh 10000000 begin make restart join spread wipe stop
+scale rm -rf target/scale && HOLDFAST_MEMORY_MIB=512 SCALE_DIR=target/scale tests/suites/scale.sh 10000000
 export HOLDFAST_BIN_DIR=\$PWD/target/release HOLDFAST_EXPORT_MIB=20000 cargo test --workspace --test cluster export::changes
 listing HOLDFAST_BIN_DIR=\$PWD/target/release HOLDFAST_ENTRIES=1000000 cargo test --workspace --test cluster gateway::a_large -- --nocapture
 lost HOLDFAST_BIN_DIR=\$PWD/target/release target/debug/examples/lost_state 1000000

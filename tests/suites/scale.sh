@@ -9,7 +9,8 @@
 # A run from `begin` to `stop` removes its directory, unless a step fails. After any other, the nodes go on running.
 #
 # Operations make trees of up to HOLDFAST_TREE_FILES files (a million, which fit into the default cache).
-# HOLDFAST_CLONES (9) times as many are in clones of a small tree.
+# HOLDFAST_CLONES (9) times as many are in clones of a small tree. The steps `multiply reload` can take the place of
+# `clone`: they load these trees from a dump, and so measure a load without a second volume. They need zstd.
 # HOLDFAST_MEMORY_MIB is the memory of the nodes, and STEADY_SECONDS the length of the step `steady` (60). SCALE_DIR
 # (target/scale) needs 600 bytes a file, and an inode for each object. The nodes take five ports above SCALE_PORT.
 # HOLDFAST_BIN_DIR names programs that are built already, with the example. Needs root and GNU time.
@@ -24,7 +25,7 @@ usage() {
   exit 2
 }
 [[ ${1:-} =~ ^[1-9][0-9]{5,}$ ]] || usage
-for step in "${@:2}"; do [[ " ${steps[*]} " == *" $step "* ]] || usage; done
+for step in "${@:2}"; do [[ " ${steps[*]} multiply reload " == *" $step "* ]] || usage; done
 if [ -z "${HOLDFAST_BIN_DIR:-}" ]; then
   cargo build --release --workspace --bins --example many_files --features jemalloc
   HOLDFAST_BIN_DIR=${CARGO_TARGET_DIR:-$PWD/target}/release
@@ -55,6 +56,7 @@ fail() {
 }
 since() { awk "BEGIN { printf \"%.1f s\", $EPOCHREALTIME - $1 }"; }
 pid() { cat "$dir/$1/pid"; }
+runs() { grep -qsF "$dir/$1/data" "/proc/$(pid "$1" 2>/dev/null)/cmdline"; }
 peak_mib() { awk '/^VmHWM/ { print int($2 / 1024) }' "/proc/$1/status"; }
 written() { awk '/^write_bytes/ { print $2 }' "/proc/$(pid 1)/io"; }
 # A node removes files while they are counted.
@@ -81,7 +83,8 @@ start_alone() {
 # end ID: kills a node, if it runs.
 end() {
   local pid mib
-  pid=$(pid "$1" 2>/dev/null) && grep -qsF "$dir/$1/data" "/proc/$pid/cmdline" || return 0
+  runs "$1" || return 0
+  pid=$(pid "$1")
   mib=$(peak_mib "$pid")
   kill -9 "$pid"
   while [ -e "/proc/$pid" ] && ! grep -qsP '^Threads:\t1$' "/proc/$pid/status"; do sleep 0.01; done
@@ -137,11 +140,28 @@ step_begin() {
   holdfast format "$meta" "${bucket[@]}" >/dev/null
 }
 
-step_clone() {
-  ((clones > 0)) || return 0
+small_tree() {
   many_files "$meta" small-0 "$small_size" mkdir
   many_files "$meta" small-0 "$small_size" make "$(numbers "$small_size")" "$small_size" >/dev/null
   many_files "$meta" small-0 "$small_size" objects "$dir/bucket" 0
+}
+
+step_multiply() {
+  small_tree
+  holdfast dump "$meta" | python3 tests/suites/multiply.py "$small_trees" | zstd -1 >"$dir/copies.zst"
+}
+
+step_reload() {
+  end 1
+  rm -r "$dir/1/data"
+  start_alone 1
+  measure "load of $cloned files" load "$meta" "$dir/copies.zst" "${bucket[@]}" --yes
+  disk "$cloned"
+}
+
+step_clone() {
+  ((clones > 0)) || return 0
+  small_tree
   attach
   local from=$EPOCHREALTIME
   # A clone has its inodes in the order of their names, and is faster to copy.
@@ -231,29 +251,32 @@ step_steady() {
     steady "$(numbers $((rate * seconds)))" "$rate" "$seconds"
 }
 
+# catch_up ID WHAT ARGUMENT...: one writer makes files while `holdfast cluster` waits for a node.
+catch_up() {
+  local from=$EPOCHREALTIME waiting figures
+  holdfast cluster "${@:3}" --timeout 86400 >/dev/null &
+  waiting=$!
+  while sleep 1 && [ -e "/proc/$waiting" ]; do runs "$1" || kill "$waiting"; done &
+  figures=$(many_files "$meta" tree-0 "$size" until "$(numbers 100000000)" "$waiting")
+  wait "$waiting" || fail "node $1 has not caught up: see $dir/$1/log"
+  row "$2; new files meanwhile" "$(since "$from"); $figures"
+}
+
 step_join() {
-  local id peers figures
+  local id peers
   peers=1=$(addr 1)
   for id in 2 3; do
     peers+=,$id=$(addr "$id")
     start "$id" --peers "$peers"
-    measure "cluster add of node $id" cluster add "$meta" "$id=$(addr "$id")" --timeout 86400 &
-    figures=$(many_files "$meta" tree-0 "$size" until "$(numbers 100000000)" $!)
-    wait $!
-    row "new files of one writer meanwhile" "$figures"
+    catch_up "$id" "cluster add of node $id" add "$meta" "$id=$(addr "$id")"
   done
 }
 
 step_wipe() {
-  local from figures
   end 3
   rm -r "$dir/3/data"
-  from=$EPOCHREALTIME
   start 3 --peers "1=$(addr 1),2=$(addr 2),3=$(addr 3)"
-  holdfast cluster wait "$meta" --timeout 86400 >/dev/null &
-  figures=$(many_files "$meta" tree-0 "$size" until "$(numbers 100000000)" $!)
-  wait $!
-  row "a node that has lost its disk is back; new files meanwhile" "$(since "$from"); $figures"
+  catch_up 3 "a node that has lost its disk is back" wait "$meta"
   step_verify
 }
 
