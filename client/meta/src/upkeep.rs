@@ -9,6 +9,7 @@ use holdfast_common::error::ClientError;
 use holdfast_proto::limits::{GARBAGE_SLICES_MAX, UPKEEP_MESSAGE_BYTES_MAX};
 use holdfast_proto::pb;
 use holdfast_proto::pb::upkeep_client::UpkeepClient;
+use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -16,6 +17,8 @@ use tonic::transport::Channel;
 use tonic::{Code, Response, Status, Streaming};
 
 const PAUSE: Duration = Duration::from_millis(200);
+/// Steps of a restore without a reply: the leader applies one, syncs one, and receives two.
+const STEPS_MAX: usize = 4;
 /// Maximum number of inodes in one request for paths.
 const PATHS_INOS_MAX: usize = 100_000;
 
@@ -191,56 +194,62 @@ impl Upkeep {
 
 type Attempt = JoinHandle<Result<Response<pb::RestoreVolumeReply>, Status>>;
 
-/// Sends the steps of a restore or a load, each while the one before is applied. Nodes refuse a step that comes too
+/// Sends the steps of a restore or a load, each while earlier ones are applied. Nodes refuse a step that comes too
 /// early and ignore a repeated one, so a first attempt that fails in any way is repeated in its turn.
 pub struct Restoring<'a> {
     upkeep: &'a Upkeep,
     kept: Kept,
-    under_way: Option<(pb::RestoreVolumeOp, Option<Attempt>)>,
+    under_way: VecDeque<(pb::RestoreVolumeOp, Option<Attempt>)>,
 }
 
 impl Restoring<'_> {
     pub fn new(upkeep: &Upkeep) -> Restoring<'_> {
-        Restoring { upkeep, kept: Kept::default(), under_way: None }
+        Restoring { upkeep, kept: Kept::default(), under_way: VecDeque::new() }
     }
 
-    /// Begins a step, and returns the reply to the one before.
+    /// Begins a step. If it has to wait for the oldest one, it returns that reply.
     ///
     /// # Errors
-    /// As `Upkeep::restore_volume`, for the step before.
+    /// As `Upkeep::restore_volume`, for the oldest step.
     pub async fn send(&mut self, step: pb::RestoreVolumeOp) -> Result<Option<pb::RestoreVolumeReply>, ClientError> {
-        let mut attempt = self.attempt(&step);
-        let (reply, was_repeated) = self.finish().await?.unzip();
-        // Then this one came too early, and so would all that follow.
-        if was_repeated == Some(true) {
-            attempt = self.attempt(&step);
-        }
-        self.under_way = Some((step, attempt));
-        Ok(reply)
+        let attempt = self.kept.attempt(&step);
+        self.under_way.push_back((step, attempt));
+        // The first step finds the leader.
+        if self.kept.0.is_none() || self.under_way.len() >= STEPS_MAX { self.finish().await } else { Ok(None) }
     }
 
-    /// Waits for the last step that was sent, and returns its reply.
+    /// Waits for all steps that were sent, and returns the replies that `send` has not.
     ///
     /// # Errors
     /// As `Upkeep::restore_volume`.
-    pub async fn settle(&mut self) -> Result<Option<pb::RestoreVolumeReply>, ClientError> {
-        Ok(self.finish().await?.map(|(reply, _)| reply))
+    pub async fn settle(&mut self) -> Result<Vec<pb::RestoreVolumeReply>, ClientError> {
+        let mut replies = Vec::new();
+        while let Some(reply) = self.finish().await? {
+            replies.push(reply);
+        }
+        Ok(replies)
     }
 
-    fn attempt(&self, step: &pb::RestoreVolumeOp) -> Option<Attempt> {
-        let (mut client, step) = (self.kept.0.clone()?, step.clone());
-        Some(tokio::spawn(async move { client.restore_volume(step).await }))
-    }
-
-    /// Also returns whether the step had to be repeated.
-    async fn finish(&mut self) -> Result<Option<(pb::RestoreVolumeReply, bool)>, ClientError> {
-        let Some((step, attempt)) = self.under_way.take() else { return Ok(None) };
+    /// The reply to the oldest step.
+    async fn finish(&mut self) -> Result<Option<pb::RestoreVolumeReply>, ClientError> {
+        let Some((step, attempt)) = self.under_way.pop_front() else { return Ok(None) };
         if let Some(attempt) = attempt
             && let Ok(Ok(reply)) = attempt.await
         {
-            return Ok(Some((reply.into_inner(), false)));
+            return Ok(Some(reply.into_inner()));
         }
-        Ok(Some((self.upkeep.restore_step(&mut self.kept, &step).await?, true)))
+        // All later steps have come too early.
+        self.under_way.iter_mut().filter_map(|(_, attempt)| attempt.take()).for_each(|attempt| attempt.abort());
+        let reply = self.upkeep.restore_step(&mut self.kept, &step).await?;
+        self.under_way.iter_mut().for_each(|(step, attempt)| *attempt = self.kept.attempt(step));
+        Ok(Some(reply))
+    }
+}
+
+impl Kept {
+    fn attempt(&self, step: &pb::RestoreVolumeOp) -> Option<Attempt> {
+        let (mut client, step) = (self.0.clone()?, step.clone());
+        Some(tokio::spawn(async move { client.restore_volume(step).await }))
     }
 }
 

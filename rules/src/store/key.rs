@@ -18,6 +18,7 @@ pub struct Key {
 }
 
 impl Key {
+    #[inline]
     pub(super) fn new(volume: u32, kind: u8) -> Key {
         let mut key = Key { len: 0, short: [0; SHORT_BYTES], long: Vec::new() };
         key.push(&volume.to_be_bytes());
@@ -30,30 +31,39 @@ impl Key {
         Key { len: 0, short: [0; SHORT_BYTES], long: Vec::new() }.with(bytes)
     }
 
+    #[inline(always)]
     fn push(&mut self, part: &[u8]) {
         let end = self.len + part.len();
         if self.long.is_empty() && end <= SHORT_BYTES {
             self.short[self.len..end].copy_from_slice(part);
         } else {
-            if self.long.is_empty() {
-                self.long.reserve(KEY_BYTES_MAX.max(end));
-                self.long.extend_from_slice(&self.short[..self.len]);
-            }
-            self.long.extend_from_slice(part);
+            self.push_long(part);
         }
         self.len = end;
     }
 
+    #[cold]
+    fn push_long(&mut self, part: &[u8]) {
+        if self.long.is_empty() {
+            self.long.reserve(KEY_BYTES_MAX.max(self.len + part.len()));
+            self.long.extend_from_slice(&self.short[..self.len]);
+        }
+        self.long.extend_from_slice(part);
+    }
+
+    #[inline]
     pub(super) fn with_u64(mut self, value: u64) -> Key {
         self.push(&value.to_be_bytes());
         self
     }
 
+    #[inline]
     pub(super) fn with_u32(mut self, value: u32) -> Key {
         self.push(&value.to_be_bytes());
         self
     }
 
+    #[inline]
     pub(super) fn with(mut self, part: &[u8]) -> Key {
         self.push(part);
         self

@@ -64,8 +64,8 @@ struct Line {
     crc32c: Option<u32>,
     inline: Option<u64>,
     data_base64: Option<String>,
-    imported: Option<Imported>,
-    source: Option<Source>,
+    imported: Option<Box<Imported>>,
+    source: Option<Box<Source>>,
     slice: Option<u64>,
     pieces: u64,
     end: bool,
@@ -127,7 +127,7 @@ impl Line {
             let data = Bytes::from(base64::decode(self.data_base64.as_ref()?)?);
             return Some(pb::Piece { slice_id, slice_offset: self.from, data, ..hole });
         }
-        if let Some(Imported { slice, source, key, key_base64, version, size, offset }) = &self.imported {
+        if let Some(Imported { slice, source, key, key_base64, version, size, offset }) = self.imported.as_deref() {
             let (key, version) = (text(key.clone(), key_base64.clone())?, version.clone());
             let origin = Some(pb::Origin { source: *source, key, version, size: *size, offset: *offset }.into());
             let piece =
@@ -150,7 +150,7 @@ impl Line {
         if let Some(kind) = &self.kind {
             return self.attr(kind).map(Record::Inode);
         }
-        if let Some(Source { id, kind, url, options, needs_credentials }) = self.source {
+        if let Some(Source { id, kind, url, options, needs_credentials }) = self.source.map(|it| *it) {
             return Some(Record::Source(pb::Source { id, kind, url, options, needs_credentials, shown_bytes: 0 }));
         }
         let ino = self.ino;

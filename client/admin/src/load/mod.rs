@@ -38,11 +38,15 @@ use names::Names;
 use sink::{Head, Item, Sink};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// One step of the cluster. It must not hold up others, so it is bounded.
 const STEP_BYTES: usize = 256 << 10;
 const STEP_RECORDS: usize = 1024;
+/// What the reader may be ahead. An item has up to 64 KiB.
+const ITEMS_MAX: usize = 4 * STEP_RECORDS;
+const READER_PAUSE: Duration = Duration::from_millis(1);
 const OTHER_VOLUME: &str = "to load it again, remove the other volume first (`holdfast destroy --keep-objects`)";
 const OLDER_NODES: &str = "nodes before version 0.3 let mounts delete the old objects of files that are removed or \
                            compacted: upgrade all nodes before you mount the volume for writing";
@@ -74,7 +78,7 @@ pub async fn load(
     options: &Options,
     operator: &dyn Operator,
 ) -> Result<(), ClientError> {
-    let (mut sink, mut items) = Sink::new(STEP_RECORDS);
+    let (mut sink, mut items) = Sink::new(ITEMS_MAX);
     let file = options.file.clone();
     let reader = std::thread::Builder::new().name("dump".to_owned()).stack_size(STACK_BYTES);
     let reader = reader.spawn(move || input::read(&file, &mut sink));
@@ -94,9 +98,9 @@ pub async fn load(
     let (mut loading, mut search) = Loading::start(&upkeep, &settings, head.next_session, options, operator).await?;
     loading.names = Feature::HalfNames.is_at(meta.level()).then(Names::default);
     loading.take(&mut items, &mut search, meta.level(), operator).await?;
+    loading.steps.settle().await?;
     let found = search.end(operator, |_| Ok(())).await?;
     if found.incomplete > 0 && !options.incomplete {
-        loading.steps.settle().await?;
         upkeep.remove_volume(name, &Bytes::new()).await?;
         return Err(ClientError::Failed(format!("nothing was loaded: {found}; {MISSING}")));
     }
@@ -174,7 +178,7 @@ impl Loading<'_> {
         operator: &dyn Operator,
     ) -> Result<(), ClientError> {
         let (progress, mut some) = (operator.stage("loading records", None), Vec::new());
-        while items.recv_many(&mut some, STEP_RECORDS).await > 0 {
+        while receive(items, &mut some).await {
             progress.advance(some.len() as u64);
             for item in some.drain(..) {
                 self.take_one(item, search, level)?;
@@ -190,9 +194,9 @@ impl Loading<'_> {
     async fn send_names(&mut self, operator: &dyn Operator) -> Result<(), ClientError> {
         let Some(names) = self.names.take() else { return Ok(()) };
         let (progress, mut some) = (operator.stage("loading names", Some(2 * names.count())), Vec::new());
-        let (mut sink, mut items) = Sink::new(STEP_RECORDS);
+        let (mut sink, mut items) = Sink::new(ITEMS_MAX);
         let sorting = tokio::task::spawn_blocking(move || names.send(&mut sink));
-        while items.recv_many(&mut some, STEP_RECORDS).await > 0 {
+        while receive(&mut items, &mut some).await {
             progress.advance(some.len() as u64);
             for record in some.drain(..).filter_map(Item::record) {
                 self.add(record);
@@ -266,6 +270,14 @@ impl Loading<'_> {
         self.op.step += 1;
         Ok(())
     }
+}
+
+/// Takes the next items. False at the end. A slower reader gets a moment: it would wake this thread for each item.
+async fn receive(items: &mut mpsc::Receiver<Item>, some: &mut Vec<Item>) -> bool {
+    if items.len() < STEP_RECORDS {
+        tokio::time::sleep(READER_PAUSE).await;
+    }
+    items.recv_many(some, STEP_RECORDS).await > 0
 }
 
 /// Makes the trash of a volume that keeps removed files: the dump may have none, as that of one directory. Returns why

@@ -44,7 +44,17 @@ impl Pieces {
 
     /// The records of the last chunk.
     pub fn flush(&mut self) -> Result<Vec<Record>, ClientError> {
-        let mut layers = std::mem::take(&mut self.layers);
+        let layers = std::mem::take(&mut self.layers);
+        let key = Some(pb::PieceKey { ino: self.at.0, chunk: self.at.1, order: 0 });
+        let visible = self.visible(layers);
+        visible.iter().filter(|slice| slice.has_objects()).try_for_each(|slice| self.slices.push([slice.slice_id]))?;
+        Ok(visible.into_iter().map(|slice| Record::Piece(pb::FilePiece { key, slice: Some(slice) })).collect())
+    }
+
+    fn visible(&self, mut layers: Vec<(u64, pb::Piece)>) -> Vec<pb::Piece> {
+        if matches!(&layers[..], [(_, only)] if only.slice_id != 0 && only.len > 0 && only.data.is_empty()) {
+            return Vec::from_iter(layers.pop().map(|(_, only)| only));
+        }
         layers.sort_by_key(|(order, _)| *order);
         let mut overlay = Overlay::default();
         for (index, (_, slice)) in layers.iter().enumerate() {
@@ -70,10 +80,7 @@ impl Pieces {
                 None => visible.push(piece),
             }
         }
-        visible.iter().filter(|slice| slice.has_objects()).try_for_each(|slice| self.slices.push([slice.slice_id]))?;
-        let key = pb::PieceKey { ino: self.at.0, chunk: self.at.1, order: 0 };
-        let record = |slice| Record::Piece(pb::FilePiece { key: Some(key), slice: Some(slice) });
-        Ok(visible.into_iter().map(record).collect())
+        visible
     }
 
     /// Whether `next` is the following block of the same slice.

@@ -36,10 +36,11 @@ impl Needs {
         Ok(Needs { search: Search::new(Listing::new(blocks)?, settings.block_size), is_known: true })
     }
 
-    fn take(&mut self, reply: Option<pb::RestoreVolumeReply>) -> Result<(), ClientError> {
-        let Some(reply) = reply else { return Ok(()) };
-        self.is_known &= reply.has_pieces;
-        reply.pieces.iter().try_for_each(|piece| self.search.add(piece))
+    fn take(&mut self, replies: impl IntoIterator<Item = pb::RestoreVolumeReply>) -> Result<(), ClientError> {
+        replies.into_iter().try_for_each(|reply| {
+            self.is_known &= reply.has_pieces;
+            reply.pieces.iter().try_for_each(|piece| self.search.add(piece))
+        })
     }
 
     /// Finds the files that lack objects. `slices` gets id and length of all slices whose objects are needed.
@@ -125,7 +126,7 @@ impl Steps<'_> {
         self.sent.settle().await.map(drop)
     }
 
-    /// Returns the reply to the step before.
+    /// As `Restoring::send`.
     async fn step(&mut self) -> Result<Option<pb::RestoreVolumeReply>, ClientError> {
         // The first import may be in the changes of a backup, and then its settings do not say so.
         if lasting::has_imports(&self.op) {

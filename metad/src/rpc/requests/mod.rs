@@ -8,3 +8,4 @@ pub mod read_gate;
 pub mod shape;
 pub mod signature;
 pub mod status;
+mod step_order;

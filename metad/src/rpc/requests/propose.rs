@@ -2,6 +2,7 @@
 //! entry takes all that is queued. If nothing else is queued, an entry has one mutation and does not wait. Answers come
 //! on Raft's thread as entries are applied.
 
+use super::step_order::StepOrder;
 use super::{shape, status};
 use crate::cluster_clock::{ClusterClock, EntryTime};
 use crate::disk_room::DiskRoom;
@@ -117,6 +118,7 @@ pub struct Proposer {
     audit: Arc<FileAudit>,
     runtime: tokio::runtime::Handle,
     state: Mutex<State>,
+    step_order: StepOrder,
 }
 
 impl Proposer {
@@ -139,6 +141,7 @@ impl Proposer {
             audit,
             runtime,
             state: Mutex::new(State::default()),
+            step_order: StepOrder::default(),
         })
     }
 
@@ -177,8 +180,13 @@ impl Proposer {
     /// The mutation was not applied, or its outcome is unknown.
     pub async fn propose_local(self: &Arc<Self>, op: pb::mutation::Op) -> LocalResult {
         let (sender, receiver) = oneshot::channel();
-        let mutation = pb::Mutation { op: Some(op), ..Default::default() };
-        self.submit([(ReplyTo::Local(sender), mutation)]);
+        let queue = |op| self.submit([(ReplyTo::Local(sender), pb::Mutation { op: Some(op), ..Default::default() })]);
+        if let pb::mutation::Op::RestoreVolume(pb::RestoreVolumeOp { settings: Some(settings), step, .. }) = &op {
+            let (volume, step) = (settings.name.clone(), *step);
+            self.step_order.in_turn(&volume, step, || queue(op)).await;
+        } else {
+            queue(op);
+        }
         receiver.await.unwrap_or_else(|_| Err(status::failure(FailureCode::Unknown, String::new(), "stopping")))
     }
 
@@ -364,9 +372,12 @@ impl State {
 
     /// Whether queued mutations may be proposed now.
     fn has_room(&self) -> bool {
+        let is_step = |queued: &Queued| matches!(queued.mutation.op, Some(pb::mutation::Op::RestoreVolume(_)));
         match self.outstanding.len() {
             0 => !self.queue.is_empty(),
-            under_way => under_way < OUTSTANDING_MAX && self.queue.len() >= SECOND_ENTRY_MUTATIONS,
+            OUTSTANDING_MAX.. => false,
+            // A step of a restore fills an entry alone.
+            _ => self.queue.len() >= SECOND_ENTRY_MUTATIONS || self.queue.iter().any(is_step),
         }
     }
 
