@@ -5,6 +5,7 @@ pub mod changes;
 pub mod checkpointing;
 pub mod due;
 pub mod election;
+mod intake;
 pub mod members;
 pub mod peer_calls;
 pub mod recovery;

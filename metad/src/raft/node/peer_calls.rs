@@ -2,6 +2,7 @@
 //! (raft/convert). rpc/members/raft_service has checked before that the caller may ask.
 
 use super::RaftNode;
+use super::intake::Intake;
 use crate::error::MetadError;
 use crate::raft::convert::{self, DecodeError};
 use crate::raft::peers::heartbeat::HEARTBEAT_HEADER;
@@ -24,6 +25,7 @@ pub type Frames = Pin<Box<dyn Stream<Item = Result<RaftFrame, Status>> + Send>>;
 pub struct PeerCalls {
     node: Arc<RaftNode>,
     inbox: SnapshotInbox,
+    intake: Arc<Intake>,
 }
 
 fn malformed(error: DecodeError) -> Status {
@@ -58,7 +60,7 @@ fn encode_result<E: Display>(result: Result<AppendResult, E>) -> Result<RaftFram
 impl PeerCalls {
     pub fn new(node: Arc<RaftNode>) -> PeerCalls {
         let inbox = SnapshotInbox::new(node.store().checkpoints().path());
-        PeerCalls { node, inbox }
+        PeerCalls { node, inbox, intake: Arc::default() }
     }
 
     /// Answers each append or heartbeat of a stream. A frame that cannot be decoded ends the stream, after the answers
@@ -78,14 +80,28 @@ impl PeerCalls {
             node.hear_peer();
             futures::future::ready(append.ok())
         });
-        let node = self.node.clone();
         if !is_heartbeats {
-            return Box::pin(node.raft.stream_append(requests).map(encode_result));
+            return self.take_appends(requests);
         }
+        let node = self.node.clone();
         Box::pin(requests.then(move |heartbeat| {
             let node = node.clone();
             async move { encode_result(node.take_heartbeat(heartbeat).await) }
         }))
+    }
+
+    fn take_appends(&self, appends: impl Stream<Item = AppendRequest> + Send + 'static) -> Frames {
+        let (node, intake) = (self.node.clone(), self.intake.clone());
+        let admitted = appends.then(move |append| {
+            let (node, intake) = (node.clone(), intake.clone());
+            async move {
+                if !append.entries.is_empty() {
+                    intake.wait_for_room(&node).await;
+                }
+                append
+            }
+        });
+        Box::pin(self.node.raft.stream_append(admitted).map(encode_result))
     }
 
     /// # Errors

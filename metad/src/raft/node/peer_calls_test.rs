@@ -1,4 +1,4 @@
-//! Tests of raft/node/peer_calls, with a follower whose disk the test holds back.
+//! Tests of raft/node/peer_calls, with a follower whose disk or state machine the test holds back.
 
 use super::*;
 use crate::error::Fatal;
@@ -8,12 +8,13 @@ use crate::raft::node::timing::Timing;
 use crate::raft::peers::channel::{Caller, ClusterCell};
 use crate::raft::peers::dial::Dial;
 use crate::raft::state::snapshot::SnapshotFile;
-use crate::raft::state::state_machine::NodeStore;
-use crate::raft::types::{Entry, LogId, Payload, SnapshotMeta, StoredMembership};
+use crate::raft::state::state_machine::{NodeStore, Witness};
+use crate::raft::types::{Command, Entry, LogId, Payload, SnapshotMeta, StoredMembership};
 use crate::raft::wal::log_flush::{FlushEnd, FlushWatch};
 use crate::store::durable::DurableOptions;
 use parking_lot::Mutex;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// None: flushes end at once.
@@ -31,7 +32,7 @@ impl FlushWatch for Disk {
     }
 }
 
-async fn follower(dir: &Path, disk: Arc<Disk>) -> RunningRaft {
+async fn follower(dir: &Path, disk: Arc<Disk>, witness: Witness) -> RunningRaft {
     let store = Identity::open(dir, 2).expect("an identity").store();
     let options = RaftOptions {
         id: 2,
@@ -46,7 +47,7 @@ async fn follower(dir: &Path, disk: Arc<Disk>) -> RunningRaft {
         snapshot_frame_bytes: 1 << 10,
         admission_pending: true,
         skip_entry: None,
-        witness: Arc::new(|_, _, _| ()),
+        witness,
         own_thread: false,
         fatal: Fatal::default(),
     };
@@ -57,7 +58,7 @@ async fn follower(dir: &Path, disk: Arc<Disk>) -> RunningRaft {
 #[tokio::test]
 async fn a_snapshot_of_known_entries_is_acknowledged_only_when_they_are_synced() {
     let (dir, disk) = (tempfile::tempdir().expect("a directory"), Arc::<Disk>::default());
-    let raft = follower(dir.path(), disk.clone()).await;
+    let raft = follower(dir.path(), disk.clone(), Arc::new(|_, _, _| ())).await;
     let (node, vote) = (raft.node.clone(), Vote::new_committed(1, 1));
     let id = |index| LogId { leader_id: vote.leader_id, index };
     let append = |index: u64| {
@@ -83,4 +84,54 @@ async fn a_snapshot_of_known_entries_is_acknowledged_only_when_they_are_synced()
     assert!(early.is_err(), "acknowledged while the disk has not synced");
     assert_eq!(taken.await.expect("is taken"), vote);
     raft.stop().await;
+}
+
+/// Sends node 2 an append that takes very long to apply, and thousands of small ones. Of these it must answer as many
+/// as `taken` says, and the others when it has applied the first.
+async fn far_behind(voters: &[u64], taken: std::ops::Range<usize>) {
+    const SLOW: u64 = 20_000;
+    const SMALL: usize = 5_000;
+    let (dir, is_slow) = (tempfile::tempdir().expect("a directory"), Arc::new(AtomicBool::new(true)));
+    let brake = is_slow.clone();
+    let pause = move || Duration::from_millis(if brake.load(Ordering::Relaxed) { 4 } else { 0 });
+    let raft = follower(dir.path(), Arc::default(), Arc::new(move |_, _, _| std::thread::sleep(pause()))).await;
+    let members = openraft::Membership::new_with_defaults(vec![voters.iter().copied().collect()], [2]);
+    let vote = Vote::new_committed(1, 1);
+    let id = |index| LogId { leader_id: vote.leader_id, index };
+    let payload = |index| match index {
+        0 => Payload::Membership(members.clone()),
+        _ => Payload::Normal(Command(Bytes::new())),
+    };
+    let append = |first: u64, last| AppendRequest {
+        vote,
+        prev_log_id: first.checked_sub(1).map(id),
+        entries: (first..=last).map(|index| Entry { log_id: id(index), payload: payload(index) }).collect(),
+        leader_commit: Some(id(last)),
+    };
+    raft.node.raft.append_entries(append(0, SLOW)).await.expect("appends");
+    let small = Vec::from_iter((SLOW + 1..).take(SMALL).map(|index| append(index, index)));
+    let mut answers = PeerCalls::new(raft.node.clone()).take_appends(futures::stream::iter(small));
+
+    let mut count = answers.by_ref().take(taken.start).count().await;
+    while let Ok(Some(_)) = tokio::time::timeout(Duration::from_millis(300), answers.next()).await {
+        count += 1;
+    }
+    assert!(taken.contains(&count), "it has taken {count} appends");
+    assert!(raft.node.core_answers(Duration::from_secs(20)).await, "it hears no heartbeat and no candidate");
+    assert!(raft.node.metrics(|metrics| metrics.last_applied.is_none()), "it is still behind");
+
+    is_slow.store(false, Ordering::Relaxed);
+    assert_eq!(count + answers.count().await, SMALL);
+    raft.node.catch_up(SLOW + SMALL as u64, Duration::from_secs(90)).await.expect("applies all");
+    raft.stop().await;
+}
+
+#[tokio::test]
+async fn a_voter_that_has_much_to_apply_takes_many_appends_and_still_answers() {
+    far_behind(&[1, 2], 900..1200).await;
+}
+
+#[tokio::test]
+async fn the_log_of_a_learner_does_not_run_ahead_of_its_state() {
+    far_behind(&[1], 1..10).await;
 }

@@ -83,6 +83,7 @@ fn raft_config(timing: &Timing) -> Result<Config, MetadError> {
         max_in_snapshot_log_to_keep: 1 << 40,
         replication_lag_threshold: 1 << 41,
         max_payload_entries: 1024,
+        state_machine_channel_size: Some(super::intake::APPLY_QUEUE_MAX),
         enable_elect: false,
         // openraft's timer would wake the core five times for each heartbeat. `send_heartbeats` does it once.
         enable_tick: false,

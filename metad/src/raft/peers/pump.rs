@@ -20,7 +20,8 @@ use tokio::time::{Instant, Sleep};
 
 /// How long a request without entries may wait for an append.
 const HOLD_MAX: Duration = Duration::from_millis(5);
-/// A request without an answer after this time ends the stream, so that a half-dead link cannot block replication.
+/// The stream ends if requests wait and none is answered for this long, so that a half-dead link cannot block
+/// replication. A follower that catches up answers each request much later.
 const ANSWER_DEADLINE: Duration = Duration::from_millis(1_500);
 
 type Append = AppendEntriesRequest<TypeConfig>;
@@ -37,16 +38,15 @@ pub fn network_error(message: impl ToString) -> RpcError {
 
 /// A request that was sent.
 struct Sent {
-    deadline: Instant,
     /// Set if a held request was merged into this one: the log id that answers the held request.
     merged: Option<Option<LogId>>,
 }
 
-pub struct Pump<S> {
+pub struct Pump<S, I = tonic::Streaming<RaftFrame>> {
     peer: u64,
     requests: Option<S>,
     outgoing: Option<mpsc::Sender<RaftFrame>>,
-    incoming: tonic::Streaming<RaftFrame>,
+    incoming: I,
     /// Encoded requests that wait for room in `outgoing`.
     staged: VecDeque<RaftFrame>,
     sent: VecDeque<Sent>,
@@ -58,16 +58,12 @@ pub struct Pump<S> {
     ended: bool,
 }
 
-impl<S> Pump<S>
+impl<S, I> Pump<S, I>
 where
     S: Stream<Item = Append> + Unpin,
+    I: Stream<Item = Result<RaftFrame, tonic::Status>> + Unpin,
 {
-    pub fn new(
-        peer: u64,
-        requests: S,
-        outgoing: mpsc::Sender<RaftFrame>,
-        incoming: tonic::Streaming<RaftFrame>,
-    ) -> Pump<S> {
+    pub fn new(peer: u64, requests: S, outgoing: mpsc::Sender<RaftFrame>, incoming: I) -> Pump<S, I> {
         Pump {
             peer,
             requests: Some(requests),
@@ -84,12 +80,11 @@ where
     }
 
     fn stage(&mut self, request: &Append, merged: Option<Option<LogId>>) {
-        let deadline = Instant::now() + ANSWER_DEADLINE;
         if self.sent.is_empty() {
-            self.answer_timer.as_mut().reset(deadline);
+            self.answer_timer.as_mut().reset(Instant::now() + ANSWER_DEADLINE);
         }
         self.staged.push_back(RaftFrame { data: convert::encode_append(request) });
-        self.sent.push_back(Sent { deadline, merged });
+        self.sent.push_back(Sent { merged });
     }
 
     fn release_held(&mut self) {
@@ -175,8 +170,8 @@ where
         let Some(sent) = self.sent.pop_front() else {
             return Err(network_error(format!("peer {} sent an answer without a request", self.peer)));
         };
-        if let Some(next) = self.sent.front() {
-            self.answer_timer.as_mut().reset(next.deadline);
+        if !self.sent.is_empty() {
+            self.answer_timer.as_mut().reset(Instant::now() + ANSWER_DEADLINE);
         }
         let result = convert::decode_append_result(frame.data).map_err(network_error)?;
         Ok(match (sent.merged, &result) {
@@ -196,9 +191,10 @@ where
     }
 }
 
-impl<S> Stream for Pump<S>
+impl<S, I> Stream for Pump<S, I>
 where
     S: Stream<Item = Append> + Unpin,
+    I: Stream<Item = Result<RaftFrame, tonic::Status>> + Unpin,
 {
     type Item = Answer;
 
@@ -216,5 +212,26 @@ where
         };
         this.ended = matches!(next, Poll::Ready(None | Some(Err(_))));
         next
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::types::{Entry, Payload, Vote};
+    use futures::stream;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_lasts_as_long_as_answers_come() {
+        let vote = Vote::new_committed(1, 1);
+        let entries = vec![Entry { log_id: LogId { leader_id: vote.leader_id, index: 0 }, payload: Payload::Blank }];
+        let requests = stream::repeat(Append { vote, prev_log_id: None, entries, leader_commit: None }).take(6);
+        let slow = stream::iter(0..5).then(async |_| {
+            tokio::time::sleep(ANSWER_DEADLINE * 2 / 3).await;
+            Ok(RaftFrame { data: convert::encode_append_result(&Ok(None)) })
+        });
+        let (outgoing, _sent) = mpsc::channel(8);
+        let pump = Pump::new(2, requests, outgoing, Box::pin(slow.chain(stream::pending())));
+        assert_eq!(pump.map(|answer| answer.is_ok()).collect::<Vec<_>>().await, [true, true, true, true, true, false]);
     }
 }

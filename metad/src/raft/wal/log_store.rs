@@ -35,8 +35,8 @@ const ZEROS_BYTES: usize = 1 << 20;
 /// Limits of the WAL's own cache. Recent entries come from our `TailRing`.
 const CACHE_ITEMS_MAX: usize = 1024;
 const CACHE_BYTES_MAX: usize = 16 << 20;
-/// Most bytes of payload in one read for replication.
-const READ_BYTES_MAX: usize = 2 << 20;
+/// Most bytes of payload in one read for replication. Raft's thread does nothing else meanwhile.
+const READ_BYTES_MAX: usize = 512 << 10;
 
 #[derive(Clone)]
 pub struct LogStoreOptions {
@@ -261,7 +261,12 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        self.state().read(start..end, READ_BYTES_MAX)
+        let entries = self.state().read(start..end, READ_BYTES_MAX)?;
+        // For a follower that is behind, dozens of reads would follow at once.
+        if start + (entries.len() as u64) < self.state().next_index() {
+            tokio::task::yield_now().await;
+        }
+        Ok(entries)
     }
 }
 

@@ -67,6 +67,20 @@ async fn a_purge_removes_many_files_also_if_the_log_is_not_synced() {
 }
 
 #[tokio::test]
+async fn other_tasks_run_between_the_reads_for_a_follower_that_is_behind() {
+    use futures::FutureExt;
+    let dir = tempfile::tempdir().expect("temp dir");
+    let mut store = open(&dir.path().join("wal"));
+    store.blocking_append((0..3000).map(|index| entry(1, index, &[7; 1000]))).await.expect("append");
+    for (start, end) in [(0, 10), (0, 3000)] {
+        assert!(store.limited_get_log_entries(start, end).now_or_never().is_none(), "up to {end}");
+        assert_eq!(store.limited_get_log_entries(start, end).await.expect("reads")[0].log_id.index, start);
+    }
+    let newest = store.limited_get_log_entries(2998, 3000).now_or_never().expect("does not wait");
+    assert_eq!(newest.expect("reads").len(), 2);
+}
+
+#[tokio::test]
 async fn a_damaged_log_is_refused_with_what_to_do() {
     // Damage in a record's type, length, body and checksum.
     for at in [0, 2, 5, 40, 64, 90, 91, 92, 93, 120] {
