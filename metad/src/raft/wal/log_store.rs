@@ -37,6 +37,10 @@ const CACHE_ITEMS_MAX: usize = 1024;
 const CACHE_BYTES_MAX: usize = 16 << 20;
 /// Most bytes of payload in one read for replication. Raft's thread does nothing else meanwhile.
 const READ_BYTES_MAX: usize = 512 << 10;
+/// A follower that lacks more entries is behind. Dozens of reads for it would follow each other at once.
+const UNSENT_MAX: u64 = 4;
+/// Pause between such reads. To yield is not enough, because one change needs many turns on this thread.
+const READ_PAUSE: Duration = Duration::from_millis(1);
 
 #[derive(Clone)]
 pub struct LogStoreOptions {
@@ -262,9 +266,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
         let entries = self.state().read(start..end, READ_BYTES_MAX)?;
-        // For a follower that is behind, dozens of reads would follow at once.
-        if start + (entries.len() as u64) < self.state().next_index() {
-            tokio::task::yield_now().await;
+        if start + entries.len() as u64 + UNSENT_MAX < self.state().next_index() {
+            tokio::time::sleep(READ_PAUSE).await;
         }
         Ok(entries)
     }

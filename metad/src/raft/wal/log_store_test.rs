@@ -66,7 +66,7 @@ async fn a_purge_removes_many_files_also_if_the_log_is_not_synced() {
     assert_eq!(reopen(&wal).entries(79..80).expect("entries"), [entry(1, 79, &[7; 1000])]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn other_tasks_run_between_the_reads_for_a_follower_that_is_behind() {
     use futures::FutureExt;
     let dir = tempfile::tempdir().expect("temp dir");
