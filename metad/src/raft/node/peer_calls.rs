@@ -15,6 +15,7 @@ use holdfast_proto::pb::RaftFrame;
 use std::fmt::Display;
 use std::pin::Pin;
 use std::sync::Arc;
+use tokio::sync::oneshot;
 use tonic::{Request, Status, Streaming};
 
 /// An election adds one to the term. A term this far ahead is a mistake or an attack, and would use up all later terms.
@@ -101,7 +102,12 @@ impl PeerCalls {
                 append
             }
         });
-        Box::pin(self.node.raft.stream_append(admitted).map(encode_result))
+        // A task of openraft reads the appends. It would wait on for room, with all frames, after the leader has left.
+        let (listening, left) = oneshot::channel::<()>();
+        Box::pin(self.node.raft.stream_append(admitted.take_until(left)).map(move |result| {
+            let _ends_with_the_answers = &listening;
+            encode_result(result)
+        }))
     }
 
     /// # Errors

@@ -86,6 +86,16 @@ async fn a_snapshot_of_known_entries_is_acknowledged_only_when_they_are_synced()
     raft.stop().await;
 }
 
+/// The leader gives up on a stream whose append waits for room.
+async fn an_abandoned_stream_is_freed(calls: &PeerCalls, append: AppendRequest) {
+    let (sender, mut appends) = tokio::sync::mpsc::channel(1);
+    let answers = calls.take_appends(futures::stream::poll_fn(move |context| appends.poll_recv(context)));
+    sender.send(append.clone()).await.expect("is queued");
+    sender.send(append).await.expect("the first one is taken");
+    drop(answers);
+    tokio::time::timeout(Duration::from_secs(20), sender.closed()).await.expect("its appends are freed");
+}
+
 /// Sends node 2 an append that takes very long to apply, and thousands of small ones. Of these it must answer as many
 /// as `taken` says, and the others when it has applied the first.
 async fn far_behind(voters: &[u64], taken: std::ops::Range<usize>) {
@@ -110,13 +120,15 @@ async fn far_behind(voters: &[u64], taken: std::ops::Range<usize>) {
     };
     raft.node.raft.append_entries(append(0, SLOW)).await.expect("appends");
     let small = Vec::from_iter((SLOW + 1..).take(SMALL).map(|index| append(index, index)));
-    let mut answers = PeerCalls::new(raft.node.clone()).take_appends(futures::stream::iter(small));
+    let calls = PeerCalls::new(raft.node.clone());
+    let mut answers = calls.take_appends(futures::stream::iter(small));
 
     let mut count = answers.by_ref().take(taken.start).count().await;
     while let Ok(Some(_)) = tokio::time::timeout(Duration::from_millis(300), answers.next()).await {
         count += 1;
     }
     assert!(taken.contains(&count), "it has taken {count} appends");
+    an_abandoned_stream_is_freed(&calls, append(SLOW, SLOW)).await;
     assert!(raft.node.core_answers(Duration::from_secs(20)).await, "it hears no heartbeat and no candidate");
     assert!(raft.node.metrics(|metrics| metrics.last_applied.is_none()), "it is still behind");
 
