@@ -132,12 +132,16 @@ async fn start_raft(
         tracing::error!(kept = %kept.display(), "a log without an identity was moved aside: this node joins as new");
     }
     loop {
-        let image = config.data_dir.join("image");
-        let state = NodeStore::open(&image, host.state_options(config.memory));
-        let state = Arc::new(state.map_err(|source| MetadError::OpenState { path: image, source })?);
-        host.opened(&state);
-        let open = Arc::downgrade(&state);
-        match start::start(raft_options(config, identity, cluster, host, leases, fatal), state).await {
+        let mut open = Weak::new();
+        let open_state = || {
+            let image = config.data_dir.join("image");
+            let state = NodeStore::open(&image, host.state_options(config.memory));
+            let state = Arc::new(state.map_err(|source| MetadError::OpenState { path: image, source })?);
+            host.opened(&state);
+            open = Arc::downgrade(&state);
+            Ok(state)
+        };
+        match start::start_opening(raft_options(config, identity, cluster, host, leases, fatal), open_state).await {
             Err(lost) if lost.is_loss() => {
                 let why = lost.one_line();
                 closed(&open).await;

@@ -68,7 +68,9 @@ impl OnDisk {
     /// `is_needed`: a follower that answers lacks entries that the cut would remove. It is waited for until a
     /// checkpoint would be less to send than the log.
     pub fn is_cut_due(&self, is_needed: bool) -> bool {
-        let log_bytes_max = 2 * self.log_bytes_kept() + if is_needed { self.checkpoint_bytes } else { 0 };
+        // Little more than what is kept, because a start reads all of it.
+        let log_bytes_max =
+            self.log_bytes_kept() + self.log_bytes_min + if is_needed { self.checkpoint_bytes } else { 0 };
         self.is_large() && !self.is_chain_broken && self.log_bytes >= log_bytes_max
     }
 }
@@ -109,6 +111,7 @@ mod tests {
         for mib in [1, 60, 256, 257, 600, 6_000, 60_000] {
             let (cost, longest) = under_steady_load(with_checkpoint(mib * MIB));
             assert!(cost <= 1.0 && longest <= 512 * MIB, "{mib} MiB: {cost} for each byte, {longest} bytes of log");
+            assert!(mib <= 256 || longest <= 320 * MIB, "{mib} MiB: a start reads {longest} bytes of log");
         }
         let (cost, _) = under_steady_load(OnDisk { has_feature: false, ..with_checkpoint(6_000 * MIB) });
         assert!(cost > 20.0, "a cluster that can go back to version 0.2 never cuts its log: {cost}");

@@ -113,10 +113,12 @@ pub(super) fn recover_state(store: &NodeStore, log: &LogStore) -> Result<(), Met
 ///
 /// # Errors
 /// The log or the state cannot be opened.
-async fn build(options: &RaftOptions, store: Arc<NodeStore>) -> Result<(RaftNode, LogStore), MetadError> {
+async fn build(options: &RaftOptions, store: Opening) -> Result<(RaftNode, LogStore), MetadError> {
     let (sync, chunk_bytes, watch) = (options.sync, options.log_chunk_bytes, options.flush_watch.clone());
     let log_options = LogStoreOptions { sync, chunk_bytes, watch };
-    let log = LogStore::open(&options.dir.join("wal"), log_options, options.fatal.clone())?;
+    let log = LogStore::open(&options.dir.join("wal"), log_options, options.fatal.clone());
+    let store = store.await.map_err(|_| MetadError::Raft("its state was never opened".to_owned()))??;
+    let log = log?;
     let voted = log.has_vote();
     let blank = !voted && log.last_log_id().is_none();
     if blank && has_state(&store)? {
@@ -184,19 +186,33 @@ async fn build(options: &RaftOptions, store: Arc<NodeStore>) -> Result<(RaftNode
 /// # Errors
 /// The log or the state cannot be opened.
 pub async fn start(options: RaftOptions, store: Arc<NodeStore>) -> Result<RunningRaft, MetadError> {
+    start_opening(options, || Ok(store)).await
+}
+
+/// As `start`. The caller's thread opens the state while Raft's thread reads the log: each can take seconds.
+///
+/// # Errors
+/// As `start`.
+pub async fn start_opening(
+    options: RaftOptions,
+    open: impl FnOnce() -> Result<Arc<NodeStore>, MetadError>,
+) -> Result<RunningRaft, MetadError> {
+    let (opened, store) = oneshot::channel();
     let (stop, stopped) = watch::channel(false);
     let (ready, started) = oneshot::channel();
     let end = match options.own_thread {
         true => End::Thread(start_thread(options, store, ready, stopped)?),
         false => End::Task(tokio::spawn(run(options, store, ready, stopped))),
     };
+    // If Raft has ended, `started` says why.
+    drop(opened.send(open()));
     let (node, handle) = started.await.map_err(|_| MetadError::Raft("it ended at its start".to_owned()))??;
     Ok(RunningRaft { node, handle, stop, end })
 }
 
 fn start_thread(
     options: RaftOptions,
-    store: Arc<NodeStore>,
+    store: Opening,
     ready: Ready,
     stopped: watch::Receiver<bool>,
 ) -> Result<std::thread::JoinHandle<()>, MetadError> {
@@ -211,9 +227,10 @@ fn start_thread(
     thread.map_err(|source| MetadError::Start { what: "raft thread", source })
 }
 
+type Opening = oneshot::Receiver<Result<Arc<NodeStore>, MetadError>>;
 type Ready = oneshot::Sender<Result<(Arc<RaftNode>, tokio::runtime::Handle), MetadError>>;
 
-async fn run(options: RaftOptions, store: Arc<NodeStore>, ready: Ready, mut stopped: watch::Receiver<bool>) {
+async fn run(options: RaftOptions, store: Opening, ready: Ready, mut stopped: watch::Receiver<bool>) {
     let (node, log) = match build(&options, store).await {
         Ok((node, log)) => (Arc::new(node), log),
         Err(error) => return drop(ready.send(Err(error))),

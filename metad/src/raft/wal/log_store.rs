@@ -32,6 +32,8 @@ pub const CHUNK_BYTES_MAX: u64 = 64 << 20;
 const CHUNK_RECORDS_MAX: usize = 64 * 1024;
 /// Zeros behind the last record. A sync of records in their place need not write the file's size and blocks.
 const ZEROS_BYTES: usize = 1 << 20;
+/// A start reads the log in such pieces, so that the kernel reads ahead while they are decoded.
+const REPLAY_BUFFER_BYTES: usize = 256 << 10;
 /// Limits of the WAL's own cache. Recent entries come from our `TailRing`.
 const CACHE_ITEMS_MAX: usize = 1024;
 const CACHE_BYTES_MAX: usize = 16 << 20;
@@ -89,6 +91,7 @@ impl LogStore {
         config.wal.flush_batch_wait = Some(Duration::ZERO);
         config.wal.chunk_max_size = Some(options.chunk_bytes.min(CHUNK_BYTES_MAX) as usize);
         config.wal.chunk_max_records = Some(CHUNK_RECORDS_MAX);
+        config.wal.read_buffer_size = Some(REPLAY_BUFFER_BYTES);
         config.wal.truncate_incomplete_record = Some(true);
         // A simulated disk takes the length of a file for what was written.
         config.wal.zeros_ahead = (options.sync && options.watch.is_none()).then_some(ZEROS_BYTES);

@@ -14,6 +14,8 @@ use std::io::{self, Read, Write};
 
 /// Largest payload that is read back, in bytes. A damaged length must not cause a huge allocation.
 const PAYLOAD_BYTES_MAX: usize = 256 << 20;
+/// A payload gets memory in such steps as its data arrives, because its length may be wrong.
+const PAYLOAD_STEP_BYTES: usize = 64 << 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WalLogId {
@@ -70,10 +72,11 @@ pub fn entry_from_wal(id: &WalLogId, payload: WalPayload) -> io::Result<Entry> {
     Ok(Entry { log_id: id.into(), payload })
 }
 
-fn read_u64(reader: &mut impl Read) -> io::Result<u64> {
-    let mut bytes = [0u8; 8];
-    reader.read_exact(&mut bytes)?;
-    Ok(u64::from_le_bytes(bytes))
+/// In one read, because each read updates a checksum, and a start makes many millions of them.
+fn read_u64s<const N: usize>(mut reader: impl Read) -> io::Result<[u64; N]> {
+    let mut numbers = [[0u8; 8]; N];
+    reader.read_exact(numbers.as_flattened_mut())?;
+    Ok(numbers.map(u64::from_le_bytes))
 }
 
 impl Encode for WalLogId {
@@ -88,8 +91,8 @@ impl Encode for WalLogId {
 }
 
 impl Decode for WalLogId {
-    fn decode<R: Read>(mut reader: R) -> io::Result<Self> {
-        Ok(WalLogId { term: read_u64(&mut reader)?, node: read_u64(&mut reader)?, index: read_u64(&mut reader)? })
+    fn decode<R: Read>(reader: R) -> io::Result<Self> {
+        read_u64s(reader).map(|[term, node, index]| WalLogId { term, node, index })
     }
 }
 
@@ -112,11 +115,10 @@ impl Decode for WalPayload {
         if len > PAYLOAD_BYTES_MAX {
             return Err(io::Error::new(io::ErrorKind::InvalidData, format!("log payload claims {len} bytes")));
         }
-        // Grows with the data, because the length may be wrong.
         let mut data = Vec::new();
-        reader.take(len as u64).read_to_end(&mut data)?;
-        if data.len() < len {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "log payload is cut"));
+        for start in (0..len).step_by(PAYLOAD_STEP_BYTES) {
+            data.resize(len.min(start + PAYLOAD_STEP_BYTES), 0);
+            reader.read_exact(&mut data[start..])?;
         }
         Ok(WalPayload { tag: head[0], data: data.into() })
     }
@@ -135,7 +137,7 @@ impl Encode for WalVote {
 
 impl Decode for WalVote {
     fn decode<R: Read>(mut reader: R) -> io::Result<Self> {
-        let (term, node) = (read_u64(&mut reader)?, read_u64(&mut reader)?);
+        let [term, node] = read_u64s(&mut reader)?;
         let mut committed = [0u8; 1];
         reader.read_exact(&mut committed)?;
         Ok(WalVote { term, node, committed: committed[0] == 1 })
