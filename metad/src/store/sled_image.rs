@@ -230,6 +230,10 @@ fn io(context: &str, source: std::io::Error) -> StoreError {
 }
 
 #[cfg(test)]
+#[path = "sled_start_test.rs"]
+mod start_tests;
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use rand::rngs::StdRng;
