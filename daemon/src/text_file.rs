@@ -2,14 +2,22 @@
 //! a line feed, and have the numbers that the editor shows. No error quotes the file, which may hold secrets.
 
 use std::fmt;
-use std::io::{self, Read};
+use std::io::{self, Read as _};
 use std::path::Path;
+use std::sync::OnceLock;
 
 /// No file of settings, keys or certificates is larger.
 const BYTES_MAX: u64 = 16 << 20;
 const BYTE_ORDER_MARK: char = '\u{feff}';
 /// Editors of DOS end a file with it.
 const END_OF_FILE: char = '\x1a';
+
+/// Reads a file from its disk.
+#[doc(hidden)]
+pub type Read = fn(&Path) -> io::Result<String>;
+type Reader = Box<dyn Fn(&Path, Read) -> io::Result<String> + Send + Sync>;
+
+static READER: OnceLock<Reader> = OnceLock::new();
 
 /// What is wrong with a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +47,16 @@ impl From<Mistake> for io::Error {
 /// # Errors
 /// The file cannot be read, or is no text. The caller names the file.
 pub fn read(path: &Path) -> io::Result<String> {
+    READER.get().map_or_else(|| read_from_disk(path), |reader| reader(path, read_from_disk))
+}
+
+/// For a program that keeps copies of all files that it reads. Only the first call of a process has an effect.
+#[doc(hidden)]
+pub fn read_through(reader: Reader) {
+    drop(READER.set(reader));
+}
+
+fn read_from_disk(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
     std::fs::File::open(path)?.take(BYTES_MAX + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > BYTES_MAX {

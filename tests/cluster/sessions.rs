@@ -48,6 +48,7 @@ fn save_later(path: PathBuf, ready: Sender<()>, go: Receiver<()>) -> JoinHandle<
         ready.send(()).unwrap();
         go.recv().unwrap();
         let saved = file.sync_all();
+        assert_eq!(file.sync_all().unwrap_err().raw_os_error(), Some(libc::EIO), "the error must last");
         let unlocked = file.write(b"unlocked").and_then(|_| file.sync_all());
         assert_eq!(unlocked.unwrap_err().raw_os_error(), Some(libc::EIO), "a write without the lost lock must fail");
         saved

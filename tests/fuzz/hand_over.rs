@@ -117,9 +117,25 @@ fn filled(n: u64) -> Notes {
     notes
 }
 
+/// The same with the kinds that came after the fixture.
+fn filled_today(n: u64) -> Notes {
+    let (notes, key, tail) = (filled(n), (n, 2), Bytes::from_static(b"sums"));
+    let found = notes.read().expect("reads");
+    let (file, slice) = (found.get(key).expect("a file"), found.get(key).expect("a slice"));
+    let files = [("/key".to_owned(), n.to_string())].into();
+    notes.edit(|edit| {
+        edit.put(key, &kinds::KeptFile { file });
+        edit.put(key, &kinds::KeptBlock { slice, block: Default::default(), is_stored: true, at: Some(n) });
+        edit.put(key, &kinds::KeptUpload { at: n, len: 30, tail });
+        edit.put(key, &kinds::SharedMemory {});
+        edit.put(ONLY, &kinds::Inputs { files, settings: None, cache_dirs: vec![1], logs: vec!["/log".into()] });
+    });
+    notes
+}
+
 #[test]
 fn notes_of_a_mount() {
-    let valid = |random: &mut StdRng| filled(number(random)).read().expect("reads").to_log();
+    let valid = |random: &mut StdRng| filled_today(number(random)).read().expect("reads").to_log();
     let read =
         |bytes: &[u8]| Ok(Found::parse(&Bytes::copy_from_slice(bytes)).map_err(|flaw| flaw.to_string())?.to_log());
     Decoder { name: "notes", law: Law::Normal, cases: 1000, valid: &valid, read: &read }.run();

@@ -346,7 +346,6 @@ fn on_a_mount_a_store_that_is_away_is_an_error_at_fsync_and_no_loss() {
     process::wait_for("the objects to be deleted", || objects(&config).is_empty().then_some(()));
 }
 
-/// The file stays open on this mount, so the mount keeps its record of the file.
 #[test]
 fn what_a_close_could_not_save_never_comes_over_what_others_wrote_since() {
     let server = S3Server::start();
@@ -356,7 +355,7 @@ fn what_a_close_could_not_save_never_comes_over_what_others_wrote_since() {
     config.format(&meta, &["--option", "retry_deadline_ms=3000", "--inline-max", "0"]).ok("holdfast format");
     let (here, there) = (Mount::start(&meta), Mount::start(&meta));
     fs::write(here.path("f"), b"old").unwrap();
-    let _open = fs::File::open(here.path("f")).unwrap();
+    let open = fs::File::open(here.path("f")).unwrap();
 
     proxy.inject("PUT", "", Fault::Status(503), u32::MAX);
     let file = fs::File::options().write(true).open(here.path("f")).unwrap();
@@ -365,7 +364,9 @@ fn what_a_close_could_not_save_never_comes_over_what_others_wrote_since() {
     proxy.heal();
 
     fs::write(there.path("f"), b"newer").unwrap();
-    // If the mount still had the unsaved data, this sync would write it.
+    // If the mount still had the unsaved data, these syncs would write it.
+    assert_eq!(open.sync_all().unwrap_err().raw_os_error(), Some(libc::EIO));
+    drop(open);
     let file = fs::File::options().write(true).open(here.path("f")).unwrap();
     file.write_all_at(b"!", 5).unwrap();
     file.sync_all().unwrap();

@@ -4,6 +4,7 @@
 mod pages;
 
 use bytes::Bytes;
+use holdfast_notes::{Arena, Buffer};
 use pages::Pages;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -29,12 +30,19 @@ enum Room {
         pages: Pages,
         len: usize,
     },
+    /// It outlives the process.
+    Kept {
+        buffer: Buffer,
+        len: usize,
+    },
 }
 
 #[derive(Debug)]
 pub struct AlignedBuf {
     room: Room,
     capacity: usize,
+    /// Where it grows.
+    arena: Option<Arena>,
     _roomy: Option<SemaphorePermit<'static>>,
 }
 
@@ -47,14 +55,28 @@ impl AlignedBuf {
     pub fn with_capacity(capacity: usize) -> Self {
         if capacity < ALIGNED_MIN {
             let room = Room::Heap { bytes: Vec::with_capacity(capacity), pad: 0 };
-            return AlignedBuf { room, capacity, _roomy: None };
+            return AlignedBuf::of(room, capacity);
         }
         if let Some(pages) = Pages::take(capacity) {
-            return AlignedBuf { room: Room::Pages { pages, len: 0 }, capacity, _roomy: None };
+            return AlignedBuf::of(Room::Pages { pages, len: 0 }, capacity);
         }
         let mut bytes = Vec::with_capacity(capacity + ALIGN);
         bytes.resize(pad_of(&bytes), 0);
-        AlignedBuf { room: Room::Heap { pad: bytes.len(), bytes }, capacity, _roomy: None }
+        AlignedBuf::of(Room::Heap { pad: bytes.len(), bytes }, capacity)
+    }
+
+    /// A buffer in the arena of a mount, as long as that has room.
+    #[doc(hidden)]
+    pub fn in_arena(arena: Option<&Arena>, capacity: usize) -> Self {
+        let buffer = match arena.filter(|_| capacity > 0).and_then(|arena| arena.buffer(capacity)) {
+            Some(buffer) => AlignedBuf::of(Room::Kept { buffer, len: 0 }, capacity),
+            None => AlignedBuf::with_capacity(capacity),
+        };
+        AlignedBuf { arena: arena.cloned(), ..buffer }
+    }
+
+    fn of(room: Room, capacity: usize) -> Self {
+        AlignedBuf { room, capacity, arena: None, _roomy: None }
     }
 
     /// Makes room for a whole block, which spares the copies of growing. Only a few buffers at a time get it.
@@ -77,7 +99,7 @@ impl AlignedBuf {
                 Room::Heap { bytes, pad }
             }
         };
-        AlignedBuf { room, capacity: len, _roomy: None }
+        AlignedBuf::of(room, len)
     }
 
     pub fn len(&self) -> usize {
@@ -93,17 +115,17 @@ impl AlignedBuf {
         if self.len() + more.len() > self.capacity {
             *self = self.copy(grown.max(self.len() + more.len()));
         }
-        match &mut self.room {
-            Room::Heap { bytes, .. } => bytes.extend_from_slice(more),
-            Room::Pages { pages, len } => {
-                pages.as_mut()[*len..][..more.len()].copy_from_slice(more);
-                *len += more.len();
-            }
-        }
+        let (room, len) = match &mut self.room {
+            Room::Heap { bytes, .. } => return bytes.extend_from_slice(more),
+            Room::Pages { pages, len } => (pages.as_mut(), len),
+            Room::Kept { buffer, len } => (buffer.as_mut(), len),
+        };
+        room[*len..][..more.len()].copy_from_slice(more);
+        *len += more.len();
     }
 
     fn copy(&self, capacity: usize) -> AlignedBuf {
-        let mut copy = AlignedBuf::with_capacity(capacity);
+        let mut copy = AlignedBuf::in_arena(self.arena.as_ref(), capacity);
         copy.extend(self.as_slice(), 0);
         copy
     }
@@ -112,6 +134,7 @@ impl AlignedBuf {
         match &self.room {
             Room::Heap { bytes, pad } => &bytes[*pad..],
             Room::Pages { pages, len } => &pages.as_ref()[..*len],
+            Room::Kept { buffer, len } => &buffer.as_ref()[..*len],
         }
     }
 
@@ -119,15 +142,19 @@ impl AlignedBuf {
         match &mut self.room {
             Room::Heap { bytes, pad } => &mut bytes[*pad..],
             Room::Pages { pages, len } => &mut pages.as_mut()[..*len],
+            Room::Kept { buffer, len } => &mut buffer.as_mut()[..*len],
         }
     }
 
     /// Copies a buffer that is at most half full, because its unused memory would be kept as long as the bytes.
     pub fn freeze(self) -> Bytes {
-        let tight = if self.len() * 2 > self.capacity { self } else { self.copy(self.len()) };
+        // The arena has nothing smaller than a page.
+        let is_smallest = matches!(self.room, Room::Kept { .. }) && self.capacity <= ALIGN;
+        let tight = if is_smallest || self.len() * 2 > self.capacity { self } else { self.copy(self.len()) };
         match tight.room {
             Room::Heap { bytes, pad } => Bytes::from(bytes).slice(pad..),
             Room::Pages { pages, len } => Bytes::from_owner(pages).slice(..len),
+            Room::Kept { buffer, len } => Bytes::from_owner(buffer).slice(..len),
         }
     }
 }

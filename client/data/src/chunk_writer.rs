@@ -12,16 +12,19 @@ use holdfast_blocks::buffer::AlignedBuf;
 use holdfast_blocks::cache::BlockId;
 use holdfast_blocks::read::Block;
 use holdfast_common::error::ClientError;
+use holdfast_notes::Arena;
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::{pb, slice_id};
 use std::collections::VecDeque;
 use std::ops::Range;
 
 mod batch;
+pub mod keeping;
 mod packing;
 mod sharing;
 
 pub use batch::Batch;
+use keeping::Unnoted;
 use sharing::Shared;
 
 /// First capacity of a buffer, bytes. A small file must not take the memory of a whole block.
@@ -106,6 +109,9 @@ pub struct Dirty {
     block_bytes: u32,
     slices: VecDeque<DirtySlice>,
     seq_next: u64,
+    /// None: the blocks die with this process.
+    arena: Option<Arena>,
+    unnoted: Unnoted,
 }
 
 impl DirtySlice {
@@ -171,7 +177,8 @@ impl DirtySlice {
             slice_offset: place.offset,
             slice_len: if self.inline().is_some() { 0 } else { place.slice_len },
             block_crc32c: block_crc32c.collect(),
-            data: self.inline().cloned().unwrap_or_default(),
+            // A copy, because caches keep it, and would occupy the arena.
+            data: self.inline().map(|bytes| Bytes::copy_from_slice(bytes)).unwrap_or_default(),
             origin: None,
         }
     }
@@ -211,7 +218,7 @@ impl DirtySlice {
         offset: u32,
         mut data: &[u8],
         memory: &mut Memory,
-        block_bytes: u32,
+        (block_bytes, arena): (u32, Option<&Arena>),
         jobs: &mut Vec<UploadJob>,
     ) {
         let mut at = offset - self.chunk_offset;
@@ -221,7 +228,7 @@ impl DirtySlice {
             let n = data.len().min(block_bytes as usize - in_block);
             let (now, rest) = data.split_at(n);
             if index == self.blocks.len() {
-                self.blocks.push(DirtyBlock::Open { buffer: AlignedBuf::with_capacity(0), memory: None });
+                self.blocks.push(DirtyBlock::Open { buffer: AlignedBuf::in_arena(arena, 0), memory: None });
             }
             if let Some(DirtyBlock::Open { buffer, memory: held }) = self.blocks.last_mut() {
                 let over = (buffer.len() - in_block).min(n);
@@ -280,7 +287,7 @@ impl DirtySlice {
 
 impl Dirty {
     pub fn new(block_bytes: u32) -> Self {
-        Dirty { block_bytes, slices: VecDeque::new(), seq_next: 1 }
+        Dirty { block_bytes, slices: VecDeque::new(), seq_next: 1, arena: None, unnoted: Unnoted::default() }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -350,7 +357,10 @@ impl Dirty {
             self.seq_next += 1;
             self.slices.len() - 1
         });
-        self.slices[index].write(part.offset, data, &mut memory, self.block_bytes, &mut jobs);
+        let slice = &mut self.slices[index];
+        slice.write(part.offset, data, &mut memory, (self.block_bytes, self.arena.as_ref()), &mut jobs);
+        let first = (part.offset - slice.chunk_offset) / self.block_bytes;
+        self.unnoted.add(slice.seq, first as usize..slice.blocks.len());
         jobs
     }
 
@@ -360,7 +370,10 @@ impl Dirty {
     pub fn seal(&mut self, through: u64, inline_max: u32, new_id: impl FnMut(u64) -> u64) -> Vec<UploadJob> {
         let (mut jobs, mut small, mut small_bytes) = (Vec::new(), Vec::new(), 0);
         for slice in self.slices.iter_mut().take_while(|slice| slice.seq <= through) {
-            slice.sealed = true;
+            if !std::mem::replace(&mut slice.sealed, true) && slice.len > GROWS_FROM_BYTES.min(self.block_bytes) {
+                // Its last block may move out of a buffer that is too large.
+                self.unnoted.add(slice.seq, slice.blocks.len() - 1..slice.blocks.len());
+            }
             if slice.is_small() {
                 slice.keep_inline();
                 small.push(slice.seq);
@@ -405,12 +418,13 @@ impl Dirty {
 
     /// A block is durable. False: its slices were dropped meanwhile.
     pub fn stored(&mut self, seq: u64, id: BlockId, len: u32, crc32c: u32) -> bool {
-        let mut is_wanted = false;
-        for block in self.owners(seq, id).filter_map(|slice| slice.blocks.get_mut(id.index as usize)) {
-            *block = DirtyBlock::Stored { len, crc32c };
-            is_wanted = true;
+        let (index, mut seqs) = (id.index as usize, Vec::new());
+        for slice in self.owners(seq, id).filter(|slice| index < slice.blocks.len()) {
+            slice.blocks[index] = DirtyBlock::Stored { len, crc32c };
+            seqs.push(slice.seq);
         }
-        is_wanted
+        seqs.iter().for_each(|seq| self.unnoted.add(*seq, index..index + 1));
+        !seqs.is_empty()
     }
 
     /// An upload failed. The bytes stay.
@@ -441,14 +455,18 @@ impl Dirty {
 
     /// The commit of these slices had no answer. `version` is the data version of the file before.
     pub fn mark_doubtful(&mut self, seqs: &[u64], version: u64) {
-        for slice in self.slices.iter_mut().filter(|slice| seqs.contains(&slice.seq)) {
+        for slice in self.slices.iter_mut().take_while(|slice| seqs.last() >= Some(&slice.seq)) {
             slice.doubt = Some(version);
+            self.unnoted.add(slice.seq, 0..1);
         }
     }
 
     /// Forgets committed slices.
     pub fn remove(&mut self, seqs: &[u64]) {
-        self.slices.retain(|slice| !seqs.contains(&slice.seq));
+        // They are the first ones.
+        while let Some(slice) = self.slices.pop_front_if(|slice| seqs.last() >= Some(&slice.seq)) {
+            self.unnoted.add(slice.seq, 0..slice.blocks.len());
+        }
     }
 
     /// Whether a slice up to `through` belongs to another session.
@@ -456,23 +474,16 @@ impl Dirty {
         self.slices.iter().any(|slice| slice.seq <= through && slice_id::session(slice.slice_id) != session)
     }
 
-    /// Drops slices of other sessions, and returns their bytes.
-    pub fn drop_foreign(&mut self, session: u64) -> u64 {
-        let lost = self.slices.iter().filter(|slice| slice_id::session(slice.slice_id) != session);
-        let bytes = lost.map(|slice| u64::from(slice.len)).sum();
-        self.slices.retain(|slice| slice_id::session(slice.slice_id) == session);
-        bytes
+    /// Whether a slice up to `through` is left.
+    pub fn has_any(&self, through: u64) -> bool {
+        self.slices.front().is_some_and(|slice| slice.seq <= through)
     }
 
-    /// Drops all slices up to `through`, and those that share an object with them. Returns the bytes lost, and the
-    /// slices (id, length) whose objects are garbage for certain: they are stored, and no commit of them was sent.
-    pub fn drop_through(&mut self, through: u64) -> (u64, Vec<(u64, u32)>) {
-        let mut count = self.slices.partition_point(|slice| slice.seq <= through);
-        while count > 0 && count < self.slices.len() && self.slices[count - 1].shares_with(&self.slices[count]) {
-            count += 1;
-        }
-        let kept = self.slices.split_off(count);
-        let dropped = std::mem::replace(&mut self.slices, kept);
+    /// Returns the bytes lost, and the slices (id, length) whose objects are garbage for certain: they are stored, and
+    /// no commit of them was sent.
+    pub fn drop_all(&mut self) -> (u64, Vec<(u64, u32)>) {
+        let dropped = std::mem::take(&mut self.slices);
+        dropped.iter().for_each(|slice| self.unnoted.add(slice.seq, 0..slice.blocks.len()));
         let bytes = dropped.iter().map(|slice| u64::from(slice.len)).sum();
         let has_objects = |slice: &&DirtySlice| slice.is_ready() && slice.inline().is_none();
         let unnamed = dropped.iter().filter(has_objects).filter(|slice| slice.doubt.is_none());

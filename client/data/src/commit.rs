@@ -7,7 +7,7 @@ use super::inode::{Inode, State};
 use super::layout::range_of;
 use holdfast_blocks::keys;
 use holdfast_common::error::ClientError;
-use holdfast_meta::{Answer, MetaApi, own_creds};
+use holdfast_meta::{MetaApi, own_creds};
 use holdfast_notes::kinds::COMMIT;
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::limits::FILE_BYTES_MAX;
@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::task::JoinHandle;
 
 /// Slices of a background commit, unless one of them fills a chunk.
 const BACKGROUND_SLICES_MIN: usize = 64;
@@ -55,18 +56,18 @@ impl<M: MetaApi> Data<M> {
     /// Uploads and commits all data written before the call.
     ///
     /// # Errors
-    /// The data could not be saved, and the next flush tries again. Or data was lost meanwhile.
+    /// The data could not be saved, and the next flush tries again. Or the file has lost data.
     pub(super) async fn flush_written(&self, inode: &Arc<Inode>) -> Result<Option<pb::Attr>, ClientError> {
-        let (through, losses) = {
+        let through = {
             let state = inode.state.lock();
             if state.dirty.is_empty() {
-                return Ok(None);
+                return state.loss.clone().map_or(Ok(None), Err);
             }
-            (state.dirty.last_seq(), state.loss.seq)
+            state.dirty.last_seq()
         };
         let _guard = FlushGuard::new(inode);
         let inline_max = self.inline_max();
-        let jobs = inode.state.lock().dirty.seal(through, inline_max, |session| self.slice_id(session));
+        let jobs = inode.change(|state| state.dirty.seal(through, inline_max, |session| self.slice_id(session)));
         self.start_uploads(inode, jobs);
         let attr = loop {
             self.wait_uploaded(inode, through).await?;
@@ -77,10 +78,7 @@ impl<M: MetaApi> Data<M> {
             }
         };
         crash_point(Point::FlushDone);
-        match inode.state.lock().loss.since(losses) {
-            Some(error) => Err(error),
-            None => Ok(attr),
-        }
+        inode.check().map(|()| attr)
     }
 
     /// The last flush for this data. Data that it cannot save is dropped, and its writers get an error.
@@ -93,9 +91,11 @@ impl<M: MetaApi> Data<M> {
         let Err(error) = &flushed else { return flushed };
         // A running commit ends first: none of this data may arrive after the caller has the error.
         let _turn = inode.commits.lock().await;
-        let (bytes, unnamed) = inode.change(|state| state.lose_through(through, error.clone()));
+        let (bytes, unnamed) = inode.change(|state| match state.dirty.has_any(through) || state.times.is_some() {
+            true => state.lose(error.clone()),
+            false => (0, Vec::new()),
+        });
         if bytes > 0 {
-            inode.progress.notify_waiters();
             tracing::error!(ino = inode.ino, bytes, %error, "closed or unlocked: data that could not be saved is lost");
         }
         if matches!(error, ClientError::Refused(_)) {
@@ -125,13 +125,10 @@ impl<M: MetaApi> Data<M> {
         loop {
             let session = self.meta.session();
             let (batch, kill_priv) = {
-                let mut state = inode.state.lock();
+                let state = inode.state.lock();
                 if state.dirty.has_foreign(through, session) {
-                    let bytes = state.dirty.drop_foreign(session);
-                    state.loss.record(ClientError::SessionLost);
                     drop(state);
-                    inode.change(|_| {});
-                    inode.progress.notify_waiters();
+                    let (bytes, _) = inode.change(|state| state.lose_all(ClientError::SessionLost));
                     tracing::error!(ino = inode.ino, bytes, "the session was lost: data written under it is lost");
                     return Err(ClientError::SessionLost);
                 }
@@ -141,33 +138,36 @@ impl<M: MetaApi> Data<M> {
                 return Ok(last);
             }
             let Some(batch) = self.resolve_doubt(inode, batch).await? else { continue };
-            let op = self.commit_op(inode, &batch, kill_priv);
-            let _choice = TimeChoice(inode);
-            crash_point(Point::CommitBegin);
-            let committed = self.send_commit(op).await;
-            match committed {
-                Ok(answer) => {
-                    self.committed(inode, &batch, &answer.reply);
-                    last = answer.reply.attr.or(last);
-                    self.compact_after(inode, batch.seqs.len(), false);
-                }
-                Err(error @ ClientError::Refused(FsErrno::NoBufs)) => {
-                    *self.inline_refused.lock() = Some(Instant::now());
-                    let jobs = inode.state.lock().dirty.refuse_inline(|session| self.slice_id(session));
-                    self.start_uploads(inode, jobs);
-                    return Err(error);
-                }
-                Err(error) => return Err(self.commit_failed(inode, &batch.seqs, error).await),
-            }
+            // The next process of the mount finds the answer by the inode. It stays until the notes say what follows.
+            let request = self.notes.request(COMMIT + inode.ino, false);
+            last = request.run(self.commit(inode, &batch, kill_priv)).await?.or(last);
         }
     }
 
-    /// It is a request of its own, so the next process of the mount finds its answer by the inode.
-    async fn send_commit(&self, op: pb::CommitWriteOp) -> Result<Answer<pb::EntryReply>, ClientError> {
-        let request = self.notes.request(COMMIT + op.ino, false);
-        request
-            .run(async { self.meta.mutate(&own_creds(), op).await.inspect(|_| crash_point(Point::CommitDone)) })
-            .await
+    async fn commit(
+        &self,
+        inode: &Arc<Inode>,
+        batch: &Batch,
+        kill_priv: bool,
+    ) -> Result<Option<pb::Attr>, ClientError> {
+        let op = self.commit_op(inode, batch, kill_priv);
+        let _choice = TimeChoice(inode);
+        crash_point(Point::CommitBegin);
+        match self.meta.mutate(&own_creds(), op).await {
+            Ok(answer) => {
+                crash_point(Point::CommitDone);
+                self.committed(inode, batch, &answer.reply);
+                self.compact_after(inode, batch.seqs.len(), false);
+                Ok(answer.reply.attr)
+            }
+            Err(error @ ClientError::Refused(FsErrno::NoBufs)) => {
+                *self.inline_refused.lock() = Some(Instant::now());
+                let jobs = inode.change(|state| state.dirty.refuse_inline(|session| self.slice_id(session)));
+                self.start_uploads(inode, jobs);
+                Err(error)
+            }
+            Err(error) => Err(self.commit_failed(inode, &batch.seqs, error).await),
+        }
     }
 
     fn commit_op(&self, inode: &Inode, batch: &Batch, kill_priv: bool) -> pb::CommitWriteOp {
@@ -261,7 +261,6 @@ impl<M: MetaApi> Data<M> {
         }
         let error = ClientError::Unavailable("a commit had no answer, and the file was changed by others since".into());
         let (bytes, _) = inode.change(|state| state.lose_all(error.clone()));
-        inode.progress.notify_waiters();
         tracing::error!(ino = inode.ino, bytes, "{error}: written data may be lost");
         Err(error)
     }
@@ -310,7 +309,6 @@ impl<M: MetaApi> Data<M> {
         match &error {
             ClientError::Refused(FsErrno::Stale | FsErrno::NoEnt) | ClientError::SessionLost => {
                 let (bytes, unnamed) = inode.change(|state| state.lose_all(error.clone()));
-                inode.progress.notify_waiters();
                 tracing::error!(ino = inode.ino, bytes, %error, "written data can no longer be committed: it is lost");
                 if error != ClientError::SessionLost {
                     self.delete_unnamed(&unnamed).await;
@@ -320,10 +318,7 @@ impl<M: MetaApi> Data<M> {
                 tracing::warn!(ino = inode.ino, %error, "commit refused; the data is kept and tried again");
             }
             _ => {
-                let mut state = inode.state.lock();
-                let version = state.version;
-                state.dirty.mark_doubtful(seqs, version);
-                drop(state);
+                inode.change(|state| state.dirty.mark_doubtful(seqs, state.version));
                 tracing::error!(ino = inode.ino, %error, "commit failed; the data is kept and tried again");
             }
         }
@@ -362,10 +357,9 @@ impl<M: MetaApi> Data<M> {
         });
     }
 
-    pub(super) fn flush_in_background(&self, inode: &Arc<Inode>) {
-        let Some(data) = self.me.upgrade() else { return };
-        let inode = inode.clone();
-        tokio::spawn(async move {
+    pub(super) fn flush_in_background(&self, inode: &Arc<Inode>) -> Option<JoinHandle<()>> {
+        let (data, inode) = (self.me.upgrade()?, inode.clone());
+        Some(tokio::spawn(async move {
             if let Err(error) = data.flush_inode(&inode).await {
                 // Waits before the next attempt: the store or the cluster has a problem.
                 if let Some(since) = &mut inode.state.lock().dirty_since {
@@ -373,6 +367,6 @@ impl<M: MetaApi> Data<M> {
                 }
                 tracing::warn!(ino = inode.ino, %error, "background flush failed; the next one tries again");
             }
-        });
+        }))
     }
 }

@@ -145,7 +145,9 @@ async fn what_a_close_cannot_save_is_lost_and_told_to_those_that_have_the_file_o
     assert!(f.data.last_flush(&first, End::Descriptor, false).await.is_err());
     f.fault.set_puts_fail(false);
     assert!(f.data.flush(&second).await.is_err(), "it is told");
-    assert_eq!(f.data.flush(&second).await, Ok(None));
+    f.data.release(first).await;
+    f.data.release(second).await;
+    let (first, second) = (f.data.open(&attr), f.data.open(&attr));
     assert_eq!((f.meta.commits(), f.meta.attr(INO).map(|attr| attr.size)), (0, Some(0)));
     // With a lock it is given up whoever wrote it.
     f.fault.set_puts_fail(true);
@@ -155,21 +157,21 @@ async fn what_a_close_cannot_save_is_lost_and_told_to_those_that_have_the_file_o
 }
 
 #[tokio::test]
-async fn a_loss_is_told_to_the_next_fsync_although_a_close_has_told_it() {
+async fn after_a_loss_everything_fails_until_the_last_handle_is_released() {
     let f = fixture(small(), Tuning::default()).await;
     let file = f.data.open(&f.meta.create(INO));
     f.fault.set_puts_fail(true);
     f.data.write(&file, 0, fill(9, 10)).await.expect("taken");
     assert!(f.data.last_flush(&file, End::Descriptor, false).await.is_err(), "a child closes its copy");
     assert!(f.data.last_flush(&file, End::Descriptor, false).await.is_err(), "so does another one");
-    assert_eq!(f.data.last_flush(&file, End::Lock, true).await, Ok(None), "it was told");
-    assert!(f.data.flush(&file).await.is_err(), "the parent syncs");
-    assert_eq!(f.data.flush(&file).await, Ok(None));
-    assert_eq!(f.data.last_flush(&file, End::File, false).await, Ok(None));
-    // Few programs check what an unlock returns.
-    f.data.write(&file, 0, fill(9, 10)).await.expect("taken");
-    assert!(f.data.last_flush(&file, End::Lock, true).await.is_err());
-    assert!(f.data.flush(&file).await.is_err());
+    f.fault.set_puts_fail(false);
+    for _ in 0..2 {
+        assert!(f.data.last_flush(&file, End::Lock, true).await.is_err() && f.data.flush(&file).await.is_err());
+        assert!(f.data.write(&file, 10, fill(9, 10)).await.is_err() && f.data.read(&file, 0, 1).await.is_err());
+    }
+    assert!(f.data.has_lost_data() && f.data.flush_ino(INO).await.is_err());
+    let (opens, ()) = tokio::join!(f.data.check_file(INO), f.data.release(file));
+    assert_eq!((opens, f.meta.commits()), (Ok(()), 0));
 }
 
 #[tokio::test]
@@ -237,17 +239,18 @@ async fn a_lost_session_loses_its_data_loudly_and_the_next_one_starts_clean() {
     f.data.fence();
     f.meta.set_session(2);
     assert_eq!(f.data.flush(&first).await, Err(ClientError::SessionLost));
-    assert_eq!(f.data.flush(&first).await, Ok(None));
     assert_eq!(f.data.flush(&second).await, Err(ClientError::SessionLost));
+    f.data.release(first).await;
+    f.data.release(second).await;
 
     // Also where nobody called fence: what was begun under session 2 is not committed under 3.
-    f.data.write(&first, 0, fill(2, 10)).await.expect("write");
+    let file = f.data.open(&attr);
+    f.data.write(&file, 0, fill(2, 10)).await.expect("write");
     f.meta.set_session(3);
-    f.data.write(&first, 10, fill(3, 10)).await.expect("write");
+    f.data.write(&file, 10, fill(3, 10)).await.expect("write");
     assert_eq!(f.data.flush_ino(INO).await, Err(ClientError::SessionLost));
-    f.data.flush(&second).await.expect_err("told once to each handle");
-    f.data.flush(&second).await.expect("what session 3 wrote is saved");
-    assert_eq!(read_all(&f, &second, 0, 100).await, [vec![0; 10], vec![3; 10]].concat());
+    f.data.release(file).await;
+    assert_eq!(f.meta.commits(), 0, "later data would stand behind zeros");
 }
 
 #[tokio::test]
@@ -258,8 +261,7 @@ async fn a_file_that_is_gone_takes_its_data_with_it_and_leaves_no_objects() {
     f.meta.remove(INO);
     assert_eq!(f.data.flush(&file).await, Err(ClientError::Refused(FsErrno::Stale)));
     assert_eq!(f.data.dirty_size(INO), None);
-    assert_eq!(f.data.flush(&file).await, Ok(None));
-    assert_eq!(f.fault.counts().deletes, 2);
+    assert_eq!((f.fault.counts().deletes, f.data.has_lost_data()), (2, false));
 }
 
 #[tokio::test]
@@ -490,7 +492,6 @@ async fn a_commit_that_nobody_can_tell_of_is_a_loss_that_is_told() {
     // Another client empties the file: whether our slices were in it can no longer be seen.
     f.meta.truncate(INO, 0).expect("file");
     assert!(f.data.flush(&first).await.is_err());
-    assert_eq!(f.data.flush(&first).await, Ok(None));
     assert!(f.data.flush(&second).await.is_err());
     assert_eq!(f.meta.commits(), 1);
 }

@@ -1,38 +1,44 @@
-//! Open files from one process of a mount to the next. A process that stops leaves its dirty data in a parcel. If it
-//! has died with such data, each handle of the file gets an error.
+//! Open files from one process of a mount to the next. Their dirty data is in the arena of the notes. A process without
+//! an arena leaves it in a parcel when it stops. Data that is in neither is lost.
 
-use super::inode::{Inode, Loss, State, Times};
+use super::chunk_writer::keeping::{kept_slices, stored_blocks};
+use super::inode::{Inode, State, Times};
 use super::write_time::WriteTime;
 use super::{Data, OpenFile};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_notes::kinds::{self, COMMIT, ONLY};
-use holdfast_notes::{Edit, Found, Parcel};
+use holdfast_notes::kinds::{self, COMMIT, KeptBlock, KeptFile, KeptUpload, ONLY};
+use holdfast_notes::{Edit, Found, Key, Parcel};
 use holdfast_proto::faults::{Bug, planted};
-use holdfast_proto::pb;
+use holdfast_proto::{FsErrno, pb};
 use prost::Message;
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// After a death, writers get only the memory that uploads free, for so long at most.
+const RECOVERY_MAX: Duration = Duration::from_secs(1);
+
+/// The dirty data of a file, as an earlier process has left it.
+struct Left {
+    file: kinds::DirtyFile,
+    slices: Vec<(u64, kinds::DirtySlice)>,
+}
 
 fn died() -> ClientError {
     ClientError::Failed("written data has died with a process of the mount".into())
 }
 
+/// `is_unheard`: a handle that writes has not reported the loss. In version 0.3, the others have gone on.
+fn loss_of(note: &kinds::File, is_unheard: bool) -> Option<ClientError> {
+    let refusal = FsErrno::from_number(note.errno).filter(|errno| *errno != FsErrno::Io).map(ClientError::Refused);
+    let failure = || ClientError::Failed("an earlier process of this mount has lost data".into());
+    (note.losses > 0 && (note.is_untold || is_unheard)).then(|| refusal.unwrap_or_else(failure))
+}
+
 impl OpenFile {
-    /// # Errors
-    /// Data has died that this handle may have written, and no fsync of it has reported that. A read would show older
-    /// bytes.
-    pub fn check_death(&self) -> Result<(), ClientError> {
-        if self.losses_synced() < self.inode.state.lock().loss.by_death { Err(died()) } else { Ok(()) }
-    }
-
-    /// Losses of the file that this handle has reported to an fsync.
-    pub fn losses_synced(&self) -> u64 {
-        self.losses_synced.load(Relaxed)
-    }
-
     /// The directory of the file at the open.
     pub fn parent(&self) -> u64 {
         self.dir
@@ -42,22 +48,20 @@ impl OpenFile {
 impl<M: MetaApi> Data<M> {
     /// The full blocks that `pack_dirty` would give now.
     pub fn payloads(&self) -> Vec<Bytes> {
-        self.all_inodes().iter().flat_map(|inode| inode.state.lock().dirty.payloads()).collect()
+        self.unkept().flat_map(|inode| inode.state.lock().dirty.payloads()).collect()
     }
 
-    /// Nothing else may run meanwhile, or afterwards.
+    /// The files whose data would die with this process.
+    fn unkept(&self) -> impl Iterator<Item = Arc<Inode>> {
+        let is_unkept = |state: &State| state.is_dirty() && state.dirty.has_unkept();
+        self.all_inodes().into_iter().filter(move |inode| is_unkept(&inode.state.lock()))
+    }
+
+    /// Packs the dirty data that is not in the arena. Nothing else may run meanwhile, or afterwards.
     pub fn pack_dirty(&self, parcel: &mut Parcel<'_>) {
-        for inode in self.all_inodes() {
+        for inode in self.unkept() {
             let state = inode.state.lock();
-            if !state.is_dirty() || planted(Bug::EmptyParcel) {
-                continue;
-            }
-            let State { size, version, quota, kill_priv, has_staged, .. } = *state;
-            let (shown, in_commit, times) = (state.write_time.shown(), state.in_commit.clone(), state.times.clone());
-            let (creds, atime, mtime) = times.map_or((None, None, None), |set| (Some(set.creds), set.atime, set.mtime));
-            let file =
-                kinds::DirtyFile { size, version, quota, kill_priv, has_staged, shown, creds, atime, mtime, in_commit };
-            parcel.put((inode.ino, 0), &file);
+            parcel.put((inode.ino, 0), &kinds::DirtyFile { in_commit: state.in_commit.clone(), ..state.pack() });
             for (seq, mut slice) in state.dirty.pack() {
                 slice.blocks.iter_mut().for_each(|block| block.payload = parcel.refer(&mut block.bytes));
                 parcel.put((inode.ino, seq), &slice);
@@ -67,10 +71,7 @@ impl<M: MetaApi> Data<M> {
 
     /// A handle of an earlier process. Nothing is known of the file until attributes arrive.
     pub fn reopen(&self, noted: &kinds::Handle) -> Arc<OpenFile> {
-        let file = self.open(&pb::Attr { ino: noted.ino, parent: noted.parent, ..pb::Attr::default() });
-        file.losses_told.store(noted.losses, Relaxed);
-        file.losses_synced.store(noted.losses, Relaxed);
-        file
+        self.open(&pb::Attr { ino: noted.ino, parent: noted.parent, ..pb::Attr::default() })
     }
 
     /// The first attributes of a file that was reopened.
@@ -80,67 +81,119 @@ impl<M: MetaApi> Data<M> {
         state.observe(attr);
     }
 
-    /// Call it after each handle is reopened. Returns the files that have ever lost data, and whether just now.
+    /// Call it after each handle is reopened. Returns the files that have lost data, and whether just now.
     pub fn resume(&self, found: &Found, parcel: Option<&Found>) -> Vec<(u64, bool)> {
         let ids = found.get::<kinds::SliceIds>(ONLY).filter(|_| !planted(Bug::ReusedIds));
         self.slice_next.store(ids.map_or(1, |ids| ids.unused), Relaxed);
+        self.losses.has_failed.store(found.get::<kinds::Losses>(kinds::OF_DATA).is_some(), Relaxed);
+        self.is_recovering.store(parcel.is_none(), Relaxed);
+        let has_not_heard = |handle: &kinds::Handle| {
+            handle.writes && found.get::<kinds::File>((handle.ino, 0)).is_some_and(|file| handle.losses < file.losses)
+        };
+        let handles = found.all().map(|(_, handle)| handle);
+        let unheard: HashSet<u64> = handles.filter(has_not_heard).map(|handle| handle.ino).collect();
         let mut damaged = Vec::new();
         for ((ino, _), noted) in found.all::<kinds::File>() {
-            let packed = parcel.and_then(|parcel| Some((parcel, parcel.get::<kinds::DirtyFile>((ino, 0))?)));
+            // The notes of what is taken over replace them.
+            let forget = |edit: &mut Edit| {
+                found.all_of::<KeptBlock>(ino).for_each(|(key, _)| edit.remove::<KeptBlock>(key));
+                edit.remove::<KeptFile>((ino, 0));
+                edit.remove::<kinds::File>((ino, 0));
+            };
             let Some(inode) = self.inode(ino) else {
                 // Its last handle is gone, and the flush at that release had saved or dropped its data.
-                self.notes.remove::<kinds::File>((ino, 0));
+                self.notes.edit(forget);
                 continue;
             };
-            let commit = found.get::<kinds::Answer>((COMMIT + ino, 0)).and_then(|answer| answer.reply);
-            let commit = commit.and_then(|reply| pb::EntryReply::decode(reply).ok());
-            let has_died = packed.is_none() && noted.is_dirty && !(noted.is_in_commit && commit.is_some());
+            let commit = found.get::<kinds::Answer>((COMMIT + ino, 0));
+            let commit = commit.map(|answer| answer.reply.and_then(|reply| pb::EntryReply::decode(reply).ok()));
+            let left = self.left(ino, found, parcel);
+            let has_died = left.is_none() && noted.is_dirty && !(noted.is_in_commit && matches!(commit, Some(Some(_))));
             let has_died = has_died && !planted(Bug::SilentDeath);
-            let unsynced = has_died.then_some(|edit: &mut Edit| edit.put((ino, 0), &kinds::Unsynced {}));
-            inode.change_with(unsynced, |state| {
-                (state.noted, state.loss) = (Some(noted), Loss::of_note(&noted));
-                if let Some((parcel, file)) = packed {
-                    self.unpack(state, (ino, file), parcel, commit);
-                } else if has_died {
-                    tracing::error!(ino, "written data has died with the last process: fsync and close fail with EIO");
-                    state.loss.record(died());
-                    state.loss.by_death = state.loss.seq;
-                }
-                damaged.extend((state.loss.seq > 0).then_some((ino, has_died)));
+            let loss = loss_of(&noted, unheard.contains(&ino)).or_else(|| has_died.then(died));
+            damaged.extend(loss.is_some().then_some((ino, has_died)));
+            if has_died {
+                tracing::error!(ino, "written data has died with the last process: the file fails until it is closed");
+            }
+            let also = |edit: &mut Edit| {
+                forget(edit);
+                has_died.then(|| edit.put((ino, 0), &kinds::Unsynced {}));
+            };
+            inode.change_with(Some(also), |state| match (loss, left) {
+                (Some(loss), _) => drop(state.lose(loss)),
+                (None, Some(left)) => self.unpack(state, left, commit),
+                (None, None) => {}
             });
         }
         damaged
     }
 
-    /// `commit`: the answer to the commit that was under way, if that has happened.
-    fn unpack(
-        &self,
-        state: &mut State,
-        (ino, file): (u64, kinds::DirtyFile),
-        parcel: &Found,
-        commit: Option<pb::EntryReply>,
-    ) {
+    /// None: the file has no dirty data, or some of it is missing.
+    fn left(&self, ino: u64, found: &Found, parcel: Option<&Found>) -> Option<Left> {
+        if planted(if parcel.is_some() { Bug::EmptyParcel } else { Bug::SilentDeath }) {
+            return None;
+        }
+        let packed = parcel.and_then(|parcel| {
+            let (file, mut slices) = (parcel.get((ino, 0))?, Vec::new());
+            for ((_, seq), mut slice) in parcel.all_of::<kinds::DirtySlice>(ino) {
+                for block in &mut slice.blocks {
+                    block.bytes = parcel.payload(block.payload).unwrap_or_else(|| block.bytes.clone());
+                }
+                slices.push((seq, slice));
+            }
+            Some(Left { file, slices })
+        });
+        let kept = || {
+            Some(Left { file: found.get::<KeptFile>((ino, 0))?.file, slices: kept_slices(ino, found, &self.notes)? })
+        };
+        let is_whole = |left: &Left| {
+            !left.slices.iter().flat_map(|(_, slice)| stored_blocks(slice)).any(|key| self.has_died(key, found, parcel))
+        };
+        packed.or_else(kept).filter(is_whole)
+    }
+
+    /// Whether a block was on the stage in memory, and has not come to this process. `key`: its slice and index.
+    #[doc(hidden)]
+    pub fn has_died(&self, key: Key, found: &Found, parcel: Option<&Found>) -> bool {
+        found.get::<kinds::Unstored>(key).is_some()
+            && parcel.and_then(|parcel| parcel.get::<kinds::Block>(key)).is_none()
+            && self.notes.inherited::<KeptUpload>(key).is_none()
+    }
+
+    /// `commit`: a commit was under way, and has happened. It has no reply if nobody can tell.
+    fn unpack(&self, state: &mut State, Left { file, slices }: Left, commit: Option<Option<pb::EntryReply>>) {
         (state.size, state.version, state.own_since) = (file.size, file.version, file.version);
         (state.quota, state.kill_priv, state.has_staged) = (file.quota, file.kill_priv, file.has_staged);
         state.times = file.creds.map(|creds| Times { creds, atime: file.atime, mtime: file.mtime });
         state.write_time = WriteTime::inherited(file.shown);
-        for ((_, seq), slice) in parcel.all_of(ino) {
-            state.dirty.unpack(seq, slice, parcel, &self.pool);
-        }
-        if let Some(commit) = commit {
-            state.dirty.remove(&file.in_commit);
-            commit.attr.iter().for_each(|attr| state.observe(attr));
+        slices.into_iter().for_each(|(seq, slice)| state.dirty.unpack(seq, slice, &self.pool));
+        match commit {
+            Some(Some(reply)) => {
+                state.dirty.remove(&file.in_commit);
+                reply.attr.iter().for_each(|attr| state.observe(attr));
+            }
+            Some(None) => state.dirty.mark_doubtful(&file.in_commit, file.version),
+            None => {}
         }
         state.dirty_since = (!state.dirty.is_empty()).then(Instant::now);
     }
 
-    /// Begins to save the data of the parcel. Call it when the parcel is gone.
+    /// Begins to save the data of earlier processes. Call it when the parcel is gone.
     pub fn save_inherited(&self) {
-        let is_dirty = |inode: &&Arc<Inode>| inode.state.lock().is_dirty();
-        for inode in self.all_inodes().iter().filter(is_dirty) {
+        let mut dirty = self.all_inodes();
+        dirty.retain(|inode| inode.state.lock().is_dirty());
+        if !dirty.is_empty() {
             self.start_flusher();
-            self.flush_in_background(inode);
         }
+        let flushes: Vec<_> = dirty.iter().filter_map(|inode| self.flush_in_background(inode)).collect();
+        let Some(data) = self.me.upgrade().filter(|_| self.is_recovering.load(Relaxed)) else { return };
+        // The OOM killer frees no kept data. If the writers went on at once, it would end this process too.
+        let free = self.pool.try_take(u32::try_from(self.pool.bytes_max() - self.pool.used()).unwrap_or(u32::MAX));
+        tokio::spawn(async move {
+            let _ = tokio::time::timeout(RECOVERY_MAX, futures::future::join_all(flushes)).await;
+            data.is_recovering.store(false, Relaxed);
+            drop(free);
+        });
     }
 
     /// Any of the inherited handles may have written.

@@ -1,12 +1,13 @@
-//! The data of one open file: size, committed slices, dirty data, and losses. All handles of the file share it.
+//! The data of one open file: size, committed slices, dirty data, and its loss. All handles of the file share it.
 
 use super::chunk_writer::Dirty;
 use super::layout::{overlap, range_of};
+use super::loss::Losses;
 use super::read_plan::SliceMap;
 use super::write_time::WriteTime;
 use holdfast_common::error::ClientError;
 use holdfast_notes::{Edit, Notes, kinds};
-use holdfast_proto::{FsErrno, pb};
+use holdfast_proto::pb;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,7 +36,7 @@ pub fn bytes_of(slice: &pb::Piece) -> usize {
 pub struct Inode {
     pub ino: u64,
     pub state: Mutex<State>,
-    /// Notified when an upload ends or dirty data is dropped.
+    /// Notified when an upload ends, dirty data is dropped, or the last handle is released.
     pub progress: Notify,
     /// Held during a commit, so that slices are committed in order.
     pub commits: Arc<tokio::sync::Mutex<()>>,
@@ -44,6 +45,7 @@ pub struct Inode {
     /// Held while `State::times` are sent.
     pub times_turn: tokio::sync::Mutex<()>,
     notes: Notes,
+    losses: Arc<Losses>,
 }
 
 pub struct State {
@@ -69,7 +71,10 @@ pub struct State {
     pub times: Option<Times>,
     /// Some dirty data was written without CAP_FSETID, so the commit clears set-ID bits.
     pub kill_priv: bool,
-    pub loss: Loss,
+    /// Why written data was dropped. It stays (loss.rs).
+    pub loss: Option<ClientError>,
+    /// The last handle is gone. The next open makes another `Inode`, and the notes are of that one.
+    pub is_released: bool,
     /// Running flushes. They commit, so no background commit is needed.
     pub flushes: usize,
     /// A background commit is running.
@@ -86,50 +91,7 @@ pub struct State {
     /// The slices of the commit that is under way.
     pub in_commit: Vec<u64>,
     /// What the notes say of the file.
-    pub noted: Option<kinds::File>,
-}
-
-/// Data that was dropped before its commit. Each handle gets the error once, as with Linux's errseq_t.
-#[derive(Debug)]
-pub struct Loss {
-    pub seq: u64,
-    last: ClientError,
-    told: bool,
-    /// `seq` of the last data that has died with a process of the mount.
-    pub by_death: u64,
-}
-
-impl Default for Loss {
-    fn default() -> Self {
-        Loss { seq: 0, last: ClientError::SessionLost, told: true, by_death: 0 }
-    }
-}
-
-impl Loss {
-    pub fn of_note(note: &kinds::File) -> Loss {
-        let last = FsErrno::from_number(note.errno).filter(|errno| *errno != FsErrno::Io).map(ClientError::Refused);
-        let last = last.unwrap_or_else(|| ClientError::Failed("an earlier process of this mount has lost data".into()));
-        Loss { seq: note.losses, last, told: !note.is_untold || note.losses == 0, by_death: note.by_death }
-    }
-
-    pub fn record(&mut self, error: ClientError) {
-        self.seq += 1;
-        self.last = error;
-        self.told = false;
-    }
-
-    /// The losses that a new handle counts as reported. A loss that no handle has reported yet is reported to it, too.
-    pub fn sample(&self) -> u64 {
-        self.seq - u64::from(!self.told)
-    }
-
-    /// The error of a loss after `seen`.
-    pub fn since(&mut self, seen: u64) -> Option<ClientError> {
-        (self.seq != seen).then(|| {
-            self.told = true;
-            self.last.clone()
-        })
-    }
+    pub noted: (Option<kinds::File>, Option<kinds::KeptFile>),
 }
 
 impl State {
@@ -147,7 +109,8 @@ impl State {
             write_time: WriteTime::default(),
             times: None,
             kill_priv: false,
-            loss: Loss::default(),
+            loss: None,
+            is_released: false,
             flushes: 0,
             committing: false,
             commits_since: 0,
@@ -157,7 +120,7 @@ impl State {
             compacted_bytes: 0,
             has_staged: false,
             in_commit: Vec::new(),
-            noted: None,
+            noted: (None, None),
         }
     }
 
@@ -167,18 +130,22 @@ impl State {
     }
 
     /// None: there is nothing to note.
-    fn to_note(&self) -> Option<kinds::File> {
-        let (is_dirty, Loss { seq: losses, last, told, by_death }) = (self.is_dirty(), &self.loss);
+    fn to_notes(&self) -> (Option<kinds::File>, Option<kinds::KeptFile>) {
+        let (is_dirty, is_untold) = (self.is_dirty(), self.loss.is_some());
         let is_in_commit = is_dirty && self.times.is_none() && self.in_commit.len() == self.dirty.count();
-        let errno = last.errno().number();
-        (is_dirty || *losses > 0).then_some(kinds::File {
-            is_dirty,
-            is_in_commit,
-            losses: *losses,
-            errno,
-            is_untold: !told,
-            by_death: *by_death,
-        })
+        let errno = self.loss.as_ref().map_or(0, |loss| loss.errno().number());
+        let file = kinds::File { is_dirty, is_in_commit, losses: is_untold.into(), errno, is_untold, by_death: 0 };
+        let kept = (is_dirty && self.dirty.is_kept()).then(|| kinds::KeptFile { file: self.pack() });
+        (((is_dirty || is_untold) && !self.is_released).then_some(file), kept)
+    }
+
+    /// What belongs to the dirty data, for the next process.
+    pub fn pack(&self) -> kinds::DirtyFile {
+        let State { size, version, quota, kill_priv, has_staged, .. } = *self;
+        let (shown, in_commit) = (self.write_time.shown(), self.in_commit.last().copied().into_iter().collect());
+        let times = self.times.clone();
+        let (creds, atime, mtime) = times.map_or((None, None, None), |set| (Some(set.creds), set.atime, set.mtime));
+        kinds::DirtyFile { size, version, quota, kill_priv, has_staged, shown, creds, atime, mtime, in_commit }
     }
 
     /// A write sets the mtime anew.
@@ -279,32 +246,27 @@ impl State {
         (map.range().end > offset).then_some(map)
     }
 
-    /// Drops all dirty data because of `error`. Returns what `Dirty::drop_through` does.
+    /// Drops all dirty data because of `error`, if there is any. Returns what `Dirty::drop_all` does.
     pub fn lose_all(&mut self, error: ClientError) -> (u64, Vec<(u64, u32)>) {
-        self.lose_through(self.dirty.last_seq(), error)
+        if self.is_dirty() { self.lose(error) } else { (0, Vec::new()) }
     }
 
-    /// The same for slices up to `through`.
-    pub fn lose_through(&mut self, through: u64, error: ClientError) -> (u64, Vec<(u64, u32)>) {
-        let lost = self.dirty.drop_through(through);
-        self.in_commit.clear();
-        let had_times = self.times.take().is_some();
-        if lost.0 > 0 || had_times {
-            self.loss.record(error);
-        }
-        if self.dirty.is_empty() {
-            self.dirty_since = None;
-        }
-        lost
+    /// The same for a file that has lost something in any case.
+    pub fn lose(&mut self, error: ClientError) -> (u64, Vec<(u64, u32)>) {
+        self.loss.get_or_insert(error);
+        (self.in_commit, self.times, self.dirty_since) = (Vec::new(), None, None);
+        self.dirty.drop_all()
     }
 }
 
 impl Inode {
-    pub fn new(ino: u64, block_bytes: u32, notes: Notes) -> Self {
+    pub fn new(ino: u64, block_bytes: u32, notes: Notes, losses: Arc<Losses>) -> Self {
+        let dirty = Dirty::new(block_bytes).keep_in(notes.arena().cloned());
         Inode {
             ino,
             notes,
-            state: Mutex::new(State::new(block_bytes)),
+            losses,
+            state: Mutex::new(State { dirty, ..State::new(block_bytes) }),
             progress: Notify::new(),
             commits: Arc::default(),
             appends: tokio::sync::Mutex::default(),
@@ -313,7 +275,7 @@ impl Inode {
     }
 
     /// Changes dirty data, times or losses. The notes follow under the same lock, so the next process of the mount
-    /// knows whether this one has died with data.
+    /// finds the data, or knows that it has died.
     pub fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         self.change_with(None::<fn(&mut Edit)>, change)
     }
@@ -321,18 +283,36 @@ impl Inode {
     /// The same, with a further note that takes effect at the same moment.
     pub fn change_with<T>(&self, also: Option<impl FnOnce(&mut Edit)>, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.state.lock();
+        let was_whole = state.loss.is_none();
         let result = change(&mut state);
-        let note = state.to_note();
-        let has_changed = std::mem::replace(&mut state.noted, note) != note;
-        if has_changed || also.is_some() {
+        let (blocks, notes) = (state.dirty.take_changes(), state.to_notes());
+        let loss = state.loss.clone().filter(|_| was_whole);
+        if notes != state.noted || !blocks.is_empty() || also.is_some() || loss.is_some() {
             self.notes.edit(|edit| {
                 also.into_iter().for_each(|also| also(edit));
-                if has_changed {
-                    edit.set((self.ino, 0), note.as_ref());
+                blocks.into_iter().for_each(|block| block.note(self.ino, edit));
+                loss.iter().for_each(|loss| Losses::note(loss, edit));
+                if notes.0 != state.noted.0 {
+                    edit.set((self.ino, 0), notes.0.as_ref());
+                }
+                if notes.1 != state.noted.1 {
+                    edit.set((self.ino, 0), notes.1.as_ref());
                 }
             });
+            state.noted = notes;
+        }
+        drop(state);
+        if let Some(loss) = loss {
+            self.losses.report(self.ino, &loss);
+            self.progress.notify_waiters();
         }
         result
+    }
+
+    /// # Errors
+    /// The file has lost data.
+    pub fn check(&self) -> Result<(), ClientError> {
+        self.state.lock().loss.clone().map_or(Ok(()), Err)
     }
 
     /// Whether a background flush should begin: for old data, or for times whose data is committed already.
@@ -387,18 +367,5 @@ mod tests {
             was_cleared |= state.maps.is_empty();
         }
         assert!(was_cleared);
-    }
-
-    #[test]
-    fn a_loss_is_told_once_to_each_handle_and_to_the_first_that_opens_later() {
-        let mut loss = Loss::default();
-        let early = loss.sample();
-        assert_eq!(loss.since(early), None);
-        loss.record(ClientError::SessionLost);
-        let late = loss.sample();
-        assert_eq!(loss.since(late), Some(ClientError::SessionLost));
-        assert_eq!(loss.since(early), Some(ClientError::SessionLost));
-        assert_eq!(loss.since(loss.seq), None);
-        assert_eq!(loss.since(loss.sample()), None);
     }
 }

@@ -6,7 +6,7 @@
 //!   store, or with `--stage-size` on a local disk (upload.rs).
 //! - Slices of one inode are committed in the order in which they were begun.
 //! - A block leaves this module only with the checksum that metadata has.
-//! - Dirty data is dropped only with an error to every handle of the file.
+//! - Dirty data is dropped only with a lasting error to every handle of the file.
 
 use buffer_pool::BufferPool;
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use holdfast_blocks::object::ObjectStore;
 use holdfast_blocks::read::{Blocks, Guesses, Parts};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_notes::{Notes, kinds};
+use holdfast_notes::Notes;
 use holdfast_proto::pb;
 use inode::Inode;
 use parking_lot::Mutex;
@@ -46,6 +46,7 @@ mod effort;
 mod hand_over;
 mod inode;
 mod layout;
+mod loss;
 pub mod memory_meta;
 mod near;
 mod pack;
@@ -64,11 +65,10 @@ mod fault_test;
 #[cfg(test)]
 mod model_test;
 
-/// What ends with `Data::last_flush`. Whatever an end has reported, the next fsync reports it again: the end may be
-/// that of another process after a fork(2), and few programs check what an unlock returns.
+/// What ends with `Data::last_flush`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// One descriptor. Each close reports a loss until an fsync has reported it.
+    /// One descriptor.
     Descriptor,
     Lock,
     /// The last descriptor and the last mapping.
@@ -82,28 +82,8 @@ pub struct OpenFile {
     /// The directory of the file at the open. 0: it has names in several.
     dir: u64,
     read_bytes: AtomicU64,
-    /// Losses that this handle has reported.
-    losses_told: AtomicU64,
-    /// Losses that it has reported to an fsync.
-    losses_synced: AtomicU64,
     /// There were writes through this handle since its last successful flush.
     wrote: AtomicBool,
-}
-
-impl OpenFile {
-    /// The error of a loss that is not reported yet. `end`: None at an fsync.
-    fn loss(&self, end: Option<End>) -> Option<ClientError> {
-        self.inode.change(|state| {
-            let newest = state.loss.seq;
-            let told = self.losses_told.swap(newest, Relaxed);
-            let seen = match end {
-                None => self.losses_synced.swap(newest, Relaxed),
-                Some(End::Descriptor) => self.losses_synced.load(Relaxed),
-                Some(End::Lock | End::File) => told,
-            };
-            state.loss.since(seen)
-        })
-    }
 }
 
 impl fmt::Debug for OpenFile {
@@ -135,6 +115,9 @@ pub struct Data<M: MetaApi> {
     /// What the notes say of `slice_next`.
     slices_unused: Mutex<u64>,
     notes: Notes,
+    losses: Arc<loss::Losses>,
+    /// The last process of the mount has died, perhaps for want of memory, and its data is not saved yet.
+    is_recovering: AtomicBool,
     reclaiming: tokio::sync::Mutex<()>,
     packing: tokio::sync::Mutex<()>,
     compacting: tokio::sync::Mutex<()>,
@@ -172,6 +155,8 @@ impl<M: MetaApi> Data<M> {
         Arc::new_cyclic(|me| Data {
             me: me.clone(),
             notes: meta.notes(),
+            losses: Arc::default(),
+            is_recovering: AtomicBool::new(false),
             meta,
             tuning,
             parts,
@@ -200,9 +185,9 @@ impl<M: MetaApi> Data<M> {
     /// Makes a handle of `attr.ino`. `attr` must be fresh. Handles of one inode share dirty data.
     pub fn open(&self, attr: &pb::Attr) -> Arc<OpenFile> {
         let mut inodes = self.inodes.lock();
-        let new = || Arc::new(Inode::new(attr.ino, self.config.block_bytes, self.notes.clone()));
+        let new = || Arc::new(Inode::new(attr.ino, self.config.block_bytes, self.notes.clone(), self.losses.clone()));
         let inode = inodes.entry(attr.ino).or_insert_with(new).clone();
-        let losses = {
+        {
             let mut state = inode.state.lock();
             state.handles += 1;
             state.quota = attr.quota;
@@ -210,15 +195,12 @@ impl<M: MetaApi> Data<M> {
             if let Some(map) = self.guesser.take_slices(attr.ino, state.version) {
                 state.adopt(map);
             }
-            state.loss.sample()
-        };
+        }
         Arc::new(OpenFile {
             ino: attr.ino,
             inode,
             dir: attr.parent,
             read_bytes: AtomicU64::new(0),
-            losses_told: AtomicU64::new(losses),
-            losses_synced: AtomicU64::new(losses),
             wrote: false.into(),
         })
     }
@@ -257,10 +239,12 @@ impl<M: MetaApi> Data<M> {
 
     /// Bytes [offset, offset + len) in pieces, fewer at the end of the file. Includes all earlier writes of this mount.
     pub async fn read(&self, file: &OpenFile, offset: u64, len: u32) -> Result<Vec<Bytes>, ClientError> {
-        self.read_range(file, offset, len).await
+        file.inode.check()?;
+        let read = self.read_range(file, offset, len).await;
+        file.inode.check().and(read)
     }
 
-    /// Uploads and commits all data written to the inode. Fails if data was lost since the last flush of this handle.
+    /// Uploads and commits all data written to the inode. Fails if the file has lost data.
     /// Returns the attributes of the last commit, if there was one.
     pub async fn flush(&self, file: &OpenFile) -> Result<Option<pb::Attr>, ClientError> {
         let wrote = file.wrote.swap(false, Relaxed);
@@ -268,20 +252,22 @@ impl<M: MetaApi> Data<M> {
         if flushed.is_err() {
             file.wrote.fetch_or(wrote, Relaxed);
         }
-        let loss = file.loss(None);
-        loss.map_or(flushed, Err)
+        flushed
     }
 
     /// The flush at an end. Others may write afterwards, so data that it cannot save is dropped: it must not arrive
     /// later. If this handle wrote nothing and `has_lock` is not set, failed data stays for its writers.
-    pub async fn last_flush(&self, file: &OpenFile, end: End, has_lock: bool) -> Result<Option<pb::Attr>, ClientError> {
+    pub async fn last_flush(
+        &self,
+        file: &OpenFile,
+        _end: End,
+        has_lock: bool,
+    ) -> Result<Option<pb::Attr>, ClientError> {
         let wrote = file.wrote.swap(false, Relaxed);
-        let flushed = match has_lock || wrote {
+        match has_lock || wrote {
             true => self.last_flush_inode(&file.inode).await,
             false => self.flush_inode(&file.inode).await,
-        };
-        let loss = file.loss(Some(end));
-        loss.map_or(flushed, Err)
+        }
     }
 
     /// `flush` by inode, for operations that need the server to know all data.
@@ -378,18 +364,23 @@ impl<M: MetaApi> Data<M> {
         self.guesser.guesses.closed(inode.ino);
         self.compact_after(inode, 0, true);
         let mut inodes = self.inodes.lock();
-        let mut state = inode.state.lock();
-        if state.handles > 0 {
-            return;
+        let is_released = inode.change(|state| {
+            // The file may have been opened meanwhile, and also released.
+            if state.handles > 0 || state.is_released {
+                return false;
+            }
+            if let (Err(error), true) = (result, state.is_dirty()) {
+                let (bytes, _) = state.lose(error.clone());
+                tracing::error!(ino = inode.ino, bytes, %error, "last close: data that could not be saved is lost");
+            }
+            // What a later handle has written, its own release saves.
+            state.is_released = !state.is_dirty();
+            state.is_released
+        });
+        if is_released {
+            inodes.remove(&inode.ino);
+            inode.progress.notify_waiters();
         }
-        if let Err(error) = result {
-            let (bytes, _) = state.lose_all(error.clone());
-            tracing::error!(ino = inode.ino, bytes, %error, "last close: data that could not be saved is lost");
-        }
-        if state.noted.take().is_some() {
-            self.notes.remove::<kinds::File>((inode.ino, 0));
-        }
-        inodes.remove(&inode.ino);
     }
 
     /// The next read of the file asks the cluster for its slices, which may have been packed into other objects.
@@ -409,31 +400,6 @@ impl<M: MetaApi> Data<M> {
     /// Whether the inode has a handle.
     pub fn is_open(&self, ino: u64) -> bool {
         self.inodes.lock().contains_key(&ino)
-    }
-
-    /// The session was lost. Drops its uncommitted data, and the next flush of each handle fails with EIO.
-    pub fn fence(&self) {
-        for inode in self.all_inodes() {
-            let (bytes, _) = inode.change(|state| {
-                state.forget_slices();
-                state.lose_all(ClientError::SessionLost)
-            });
-            inode.progress.notify_waiters();
-            if bytes > 0 {
-                tracing::error!(ino = inode.ino, bytes, "the session was lost: data written under it is lost");
-            }
-        }
-    }
-
-    /// The cluster has not taken what this mount had done in this file. What is known of it is dropped, and each handle
-    /// gets an error.
-    pub fn lost(&self, ino: u64) {
-        let Some(inode) = self.inode(ino) else { return };
-        inode.change(|state| {
-            state.forget_slices();
-            (state.version, state.own_since) = (0, 0);
-            state.loss.record(holdfast_meta::writeback::lost());
-        });
     }
 
     /// Memory of written data, bytes.

@@ -22,19 +22,20 @@ impl<M: MetaApi> Data<M> {
     /// `is_final`: as far as they are known now, so the answer is not `Unsure`.
     pub fn show_uncommitted(&self, attr: &mut pb::Attr, mtime_is_set: bool, is_final: bool) -> Shown {
         let Some(inode) = self.inode(attr.ino) else { return Shown::Committed };
-        let mut state = inode.state.lock();
-        if !is_final && (state.times.is_some() || state.is_displaced() || state.write_time.is_open()) {
-            return Shown::Unsure;
-        }
-        if state.dirty.is_empty() {
-            return Shown::Committed;
-        }
-        attr.size = state.size_now();
-        if let Some(written) = state.write_time.show(attr, |moment| self.meta.time_at(moment)) {
-            attr.ctime = Some(write_time::later(attr.ctime.unwrap_or_default(), written));
-            attr.mtime = if mtime_is_set { attr.mtime } else { Some(written) };
-        }
-        Shown::Uncommitted
+        inode.change(|state| {
+            if !is_final && (state.times.is_some() || state.is_displaced() || state.write_time.is_open()) {
+                return Shown::Unsure;
+            }
+            if state.dirty.is_empty() {
+                return Shown::Committed;
+            }
+            attr.size = state.size_now();
+            if let Some(written) = state.write_time.show(attr, |moment| self.meta.time_at(moment)) {
+                attr.ctime = Some(write_time::later(attr.ctime.unwrap_or_default(), written));
+                attr.mtime = if mtime_is_set { attr.mtime } else { Some(written) };
+            }
+            Shown::Uncommitted
+        })
     }
 
     /// Commits what makes attributes unsure. Until the guard is dropped, no other commit of the file begins. So

@@ -28,6 +28,8 @@ const RELIEF_PAUSE: Duration = Duration::from_millis(100);
 const SLICE_IDS_SPARE: u64 = 1 << 20;
 /// Slice ids are noted as used so many at a time. The next process of the mount skips the rest.
 const SLICE_IDS_NOTED: u64 = 256;
+/// Smaller blocks leave the arena for the cache. There they have small pages, which cost more than a copy.
+const STAYS_KEPT_BYTES_MIN: usize = 1 << 20;
 
 /// Delay of `Bug::LateUpload`.
 const LATE: Duration = Duration::from_millis(300);
@@ -57,6 +59,7 @@ impl<M: MetaApi> Data<M> {
         data: &Bytes,
         kill_priv: bool,
     ) -> Result<(), ClientError> {
+        inode.check()?;
         let end = offset.checked_add(data.len() as u64).filter(|end| *end <= FILE_BYTES_MAX);
         end.ok_or(ClientError::Refused(FsErrno::FBig))?;
         let ids = if self.open_stage().is_some() { slice_id::STAGED } else { slice_id::ENCODED };
@@ -72,11 +75,12 @@ impl<M: MetaApi> Data<M> {
                 Some(move |edit: &mut Edit| edit.put(key, &kinds::Appended { len }))
             });
             let jobs = inode.change_with(progress, |state| {
+                state.loss.clone().map_or(Ok(()), Err)?;
                 state.dirty_since.get_or_insert_with(Instant::now);
                 state.kill_priv |= kill_priv;
                 state.wrote();
-                state.dirty.write(&part, bytes, memory, writer, || self.slice_id(writer.session))
-            });
+                Ok::<_, ClientError>(state.dirty.write(&part, bytes, memory, writer, || self.slice_id(writer.session)))
+            })?;
             self.start_uploads(inode, jobs);
         }
         self.bound_slices(inode).await
@@ -139,11 +143,8 @@ impl<M: MetaApi> Data<M> {
     /// Uploads all data in memory, of all inodes.
     fn relieve(&self) {
         for inode in self.all_inodes() {
-            let jobs = {
-                let mut state = inode.state.lock();
-                let through = state.dirty.last_seq();
-                state.dirty.seal(through, 0, |session| self.slice_id(session))
-            };
+            let jobs =
+                inode.change(|state| state.dirty.seal(state.dirty.last_seq(), 0, |session| self.slice_id(session)));
             self.start_uploads(&inode, jobs);
         }
     }
@@ -180,10 +181,8 @@ impl<M: MetaApi> Data<M> {
         match stored {
             Ok(()) => {
                 crash_point(Point::UploadDone);
-                if self.config.caches_uploads {
-                    self.blocks.cache.insert(job.id, job.bytes.clone());
-                }
-                let wanted = inode.state.lock().dirty.stored(job.seq, job.id, len, crc32c);
+                self.cache_upload(&job);
+                let wanted = inode.change(|state| state.dirty.stored(job.seq, job.id, len, crc32c));
                 if !wanted {
                     // The slice was dropped during the upload, so no commit refers to this block.
                     self.blocks.cache.remove(job.id);
@@ -196,6 +195,15 @@ impl<M: MetaApi> Data<M> {
                 tracing::error!(ino = inode.ino, key = %name, %error, "upload failed; the data is kept and tried again");
                 inode.state.lock().dirty.failed(job, &error.into());
             }
+        }
+    }
+
+    fn cache_upload(&self, job: &UploadJob) {
+        if self.config.caches_uploads && !self.is_recovering.load(Relaxed) {
+            let is_copied = job.bytes.len() < STAYS_KEPT_BYTES_MIN && self.notes.arena().is_some();
+            self.blocks
+                .cache
+                .insert(job.id, if is_copied { Bytes::copy_from_slice(&job.bytes) } else { job.bytes.clone() });
         }
     }
 

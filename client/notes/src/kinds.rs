@@ -4,6 +4,7 @@ use crate::log::{Flaw, Note};
 use bytes::Bytes;
 use holdfast_proto::pb;
 use prost::Message;
+use std::collections::BTreeMap;
 
 macro_rules! kinds {
     ($($number:literal $kind:ident,)*) => {
@@ -23,7 +24,7 @@ macro_rules! kinds {
 kinds! {
     1 Connection, 2 Volume, 3 Session, 4 Slot, 5 Owner, 6 Step, 7 Losses, 8 Lost, 9 Unstored, 10 SliceIds, 11 File,
     12 Handle, 13 Dir, 14 Internal, 15 LockOwner, 16 Delegation, 17 Orphan, 18 Permit, 19 Parcel,
-    20 Unsynced,
+    20 Unsynced, 30 KeptFile, 31 KeptBlock, 32 KeptUpload, 33 Inputs, 34 SharedMemory,
     64 Answer, 65 Appended, 66 Failed, 67 Tries,
     128 DirtyFile, 129 DirtySlice, 130 Block, 131 Request, 132 Payload,
 }
@@ -32,6 +33,8 @@ kinds! {
 pub(crate) const OF_REQUESTS: std::ops::Range<u8> = 64..128;
 /// The key of a kind that has one note.
 pub const ONLY: (u64, u64) = (0, 0);
+/// The key of the `Losses` of written data. `ONLY` has those of steps.
+pub const OF_DATA: (u64, u64) = (1, 0);
 /// In place of the number of a request: plus an inode, the commit of its data.
 pub const COMMIT: u64 = 1 << 63;
 /// In place of the number of a request: the batch of steps that is being sent.
@@ -107,7 +110,7 @@ pub struct Step {
     pub changed: Vec<u64>,
 }
 
-/// How often steps were lost.
+/// How often steps or written data were lost.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub struct Losses {
     #[prost(uint64, tag = 1)]
@@ -142,10 +145,10 @@ pub struct File {
     /// Of the last loss.
     #[prost(uint32, tag = 4)]
     pub errno: u32,
-    /// No handle has reported the last loss.
+    /// No handle may go on. Version 0.3 has cleared it when one had reported the loss.
     #[prost(bool, tag = 5)]
     pub is_untold: bool,
-    /// Number of the last loss that a death has caused.
+    /// Only of version 0.3: number of the last loss that a death has caused.
     #[prost(uint64, tag = 6)]
     pub by_death: u64,
 }
@@ -153,6 +156,66 @@ pub struct File {
 /// By inode, open or not: it has lost something in a death, and no fsync has reported that.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub struct Unsynced {}
+
+/// By inode: a file whose uncommitted data is in `KeptBlock`s. Its `in_commit` has only the last slice.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Message)]
+pub struct KeptFile {
+    #[prost(message, required, tag = 1)]
+    pub file: DirtyFile,
+}
+
+/// By inode, and by the order of its slices << 16 | index: a block of uncommitted data.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Message)]
+pub struct KeptBlock {
+    /// Without blocks, as it was when this block changed.
+    #[prost(message, required, tag = 1)]
+    pub slice: DirtySlice,
+    /// Only its length, and its checksum if it is stored.
+    #[prost(message, required, tag = 2)]
+    pub block: DirtyBlock,
+    #[prost(bool, tag = 3)]
+    pub is_stored: bool,
+    /// Its bytes in the arena. None, unless it is stored: there was no room for them.
+    #[prost(uint64, optional, tag = 4)]
+    pub at: Option<u64>,
+}
+
+/// By slice and index: the bytes of an `Unstored` block in the arena.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Message)]
+pub struct KeptUpload {
+    #[prost(uint64, tag = 1)]
+    pub at: u64,
+    #[prost(uint32, tag = 2)]
+    pub len: u32,
+    /// Its checksums.
+    #[prost(bytes = "bytes", tag = 3)]
+    pub tail: Bytes,
+}
+
+/// By inode: its name says that processes share memory through it. The kernel may have cached that name.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct SharedMemory {}
+
+/// What a server has found at its start. It is in notes of its own, which can be read while that server runs.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Message)]
+pub struct Inputs {
+    /// Keys and certificates, by path.
+    #[prost(btree_map = "string, string", tag = 1)]
+    pub files: BTreeMap<String, String>,
+    #[prost(message, optional, tag = 2)]
+    pub settings: Option<pb::VolumeSettings>,
+    /// The value of `--cache-dir`, without wildcards.
+    #[prost(bytes = "vec", tag = 3)]
+    pub cache_dirs: Vec<u8>,
+    /// Paths of its logs.
+    #[prost(string, repeated, tag = 4)]
+    pub logs: Vec<String>,
+}
 
 /// By handle: an open file.
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -169,7 +232,7 @@ pub struct Handle {
     pub appends: bool,
     #[prost(bool, tag = 6)]
     pub bypasses_pages: bool,
-    /// Losses of the file that it has reported to an fsync.
+    /// Only of version 0.3: losses of the file that it has reported to an fsync.
     #[prost(uint64, tag = 7)]
     pub losses: u64,
     #[prost(uint64, tag = 8)]

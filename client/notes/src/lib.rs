@@ -1,14 +1,20 @@
 //! Notes: what the next process of a mount must know, in memory that outlives this one. Each layer notes its part
 //! before it acts. A note costs no system call. docs/internals/hand-over.md explains who notes what.
 
+mod arena;
 mod found;
+mod kept;
 pub mod kinds;
 mod log;
 mod memory;
 mod parcel;
 pub mod request;
 
+#[doc(hidden)]
+pub use arena::{Arena, Buffer, Kept};
 pub use found::Found;
+#[doc(hidden)]
+pub use kept::{NamesBytes, give_up_data};
 pub use log::{Edit, Flaw, Key, Note};
 pub use memory::VERSION;
 pub use parcel::Parcel;
@@ -18,6 +24,7 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 
 /// The notes of one mount. Clones are the same notes. The default notes nothing: only a mount has a next process.
@@ -26,7 +33,10 @@ pub struct Notes(Option<Arc<Shared>>);
 
 #[derive(Debug)]
 struct Shared {
-    file: File,
+    /// Closing any descriptor of it would end the locks of this process (fcntl(2)), so all users share this one.
+    file: Arc<File>,
+    arena: Arena,
+    keeps_data: AtomicBool,
     memory: Mutex<Memory>,
     /// What earlier processes have noted about requests that have not come again yet.
     inherited: Mutex<HashMap<u64, Found>>,
@@ -46,13 +56,15 @@ impl Notes {
     /// # Errors
     /// The file is something else, or of another version.
     pub fn open(file: File) -> Result<Notes, Flaw> {
-        let memory = Mutex::new(Memory::map(&file)?);
-        Ok(Notes(Some(Arc::new(Shared { file, memory, inherited: Mutex::default(), parcel: Mutex::default() }))))
+        let (memory, file) = (Mutex::new(Memory::map(&file)?), Arc::new(file));
+        let (arena, keeps_data, inherited, parcel) =
+            (Arena::new(file.clone()), false.into(), Mutex::default(), Mutex::default());
+        Ok(Notes(Some(Arc::new(Shared { file, arena, keeps_data, memory, inherited, parcel }))))
     }
 
     /// For the keeper.
     pub fn file(&self) -> Option<&File> {
-        self.0.as_ref().map(|shared| &shared.file)
+        self.0.as_ref().map(|shared| &*shared.file)
     }
 
     pub fn are_on(&self) -> bool {
@@ -66,6 +78,10 @@ impl Notes {
         memory.edit.0.clear();
         change(&mut memory.edit);
         memory.append(&shared.file);
+        let unnamed = memory.name_bytes();
+        // To free them may take a system call.
+        drop(memory);
+        drop(unnamed);
     }
 
     pub fn put<T: Note>(&self, key: Key, note: &T) {

@@ -2,6 +2,8 @@
 //!
 //! entry: kind u8 | key 2 * u64 LE | length u32 LE | value. The length `REMOVED` has no value.
 
+use crate::arena::Kept;
+use crate::kept::names_bytes;
 use bytes::{Buf, BufMut};
 use std::collections::HashMap;
 use std::ops::Range;
@@ -34,7 +36,11 @@ pub trait Note: prost::Message + Default {
 
 /// Changes that take effect together, or not at all.
 #[derive(Debug, Default)]
-pub struct Edit(pub(crate) Vec<u8>);
+pub struct Edit(
+    pub(crate) Vec<u8>,
+    /// The bytes in the arena that each of these notes names from now on.
+    pub(crate) Vec<(Name, Option<Kept>)>,
+);
 
 impl Edit {
     pub fn put<T: Note>(&mut self, key: Key, note: &T) {
@@ -60,6 +66,9 @@ impl Edit {
     }
 
     pub(crate) fn head(&mut self, (kind, (first, second)): Name, len: u32) {
+        if names_bytes(kind) {
+            self.1.push(((kind, (first, second)), None));
+        }
         self.0.put_u8(kind);
         self.0.put_u64_le(first);
         self.0.put_u64_le(second);

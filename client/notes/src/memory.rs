@@ -1,18 +1,22 @@
 //! The shared memory of the notes: a file without a name (memfd), which has only the pages that were written.
 //!
-//! | page | log 0 | log 1 | parcels |. The page has `MAGIC`, the version and the tip: which log counts, and how much.
+//! | page | log 0 | log 1 | parcels, and segments of the arena |. The page has `MAGIC`, the version, the tip (which log
+//! counts, and how much), and the offset before which data was given up.
 //!
 //! Invariant: bytes are written before the tip names them, and the tip changes in one store. So the notes are whole
 //! whenever their process dies.
 
-use crate::log::{self, Edit, Flaw};
+use crate::arena::Kept;
+use crate::log::{self, Edit, Flaw, Name};
 use bytes::Bytes;
 use memmap2::{MmapMut, MmapOptions};
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::libc;
 use nix::sys::memfd::{MFdFlags, memfd_create};
+use std::collections::HashMap;
 use std::fs::File;
 use std::io;
+use std::mem::ManuallyDrop;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,6 +26,7 @@ pub const VERSION: u32 = 1;
 const MAGIC: &[u8; 8] = b"holdfast";
 const VERSION_AT: usize = 8;
 const TIP_AT: usize = 16;
+const GIVEN_UP_AT: u64 = 24;
 pub(crate) const PAGE_BYTES: usize = 4096;
 /// Room for about three million open files.
 const LOG_BYTES: usize = 256 << 20;
@@ -41,6 +46,8 @@ pub(crate) struct Memory {
     /// The length at which the log is compacted.
     len_max: usize,
     pub edit: Edit,
+    /// The bytes that notes name. They are not freed when this process ends.
+    pub named: ManuallyDrop<HashMap<Name, Kept>>,
 }
 
 /// Where the log of a tip begins, and its length.
@@ -97,6 +104,19 @@ fn tip_of(file: &File) -> Result<u64, Flaw> {
     }
 }
 
+/// Parcels and kept data begin at this offset, or later.
+pub(crate) fn data_from(file: &File) -> Result<u64, Flaw> {
+    let given_up = read(file, GIVEN_UP_AT, 8)?.first_chunk().map_or(0, |bytes| u64::from_ne_bytes(*bytes));
+    Ok(given_up.max(PARCEL_AT))
+}
+
+pub(crate) fn give_up_data(file: &File) {
+    let end = file.metadata().map_or(PARCEL_AT, |file| file.len());
+    if file.write_all_at(&end.to_ne_bytes(), GIVEN_UP_AT).is_ok() {
+        free(file, PARCEL_AT..end);
+    }
+}
+
 /// The log that counts. No other process may write meanwhile.
 pub(crate) fn read_log(file: &File) -> Result<Bytes, Flaw> {
     let (start, len) = place(tip_of(file)?)?;
@@ -110,7 +130,7 @@ impl Memory {
         // SAFETY: the file never becomes shorter, and the keeper lets only one process at a time use it.
         let map = unsafe { MmapOptions::new().len(PARCEL_AT as usize).map_mut(file) };
         let map = map.map_err(failed)?;
-        Ok(Memory { map, len_max: SLACK_BYTES, edit: Edit::default() })
+        Ok(Memory { map, len_max: SLACK_BYTES, edit: Edit::default(), named: ManuallyDrop::default() })
     }
 
     fn tip(&mut self) -> &AtomicU64 {
@@ -131,6 +151,15 @@ impl Memory {
         }
         self.map[start + len..][..more].copy_from_slice(&self.edit.0);
         self.tip().store(tip + more as u64, Ordering::Release);
+    }
+
+    /// Call it after `append`. Returns the bytes that the notes of `self.edit` had named before.
+    pub fn name_bytes(&mut self) -> Vec<Kept> {
+        let change = |(name, kept)| match kept {
+            Some(kept) => self.named.insert(name, kept),
+            None => self.named.remove(&name),
+        };
+        self.edit.1.drain(..).filter_map(change).collect()
     }
 
     /// Copies the entries that count to the other log.

@@ -6,11 +6,11 @@ use bytes::Bytes;
 use std::os::unix::fs::{FileExt, MetadataExt};
 
 /// As another process opens them.
-fn reopened(notes: &Notes) -> Notes {
+pub(crate) fn reopened(notes: &Notes) -> Notes {
     Notes::open(notes.file().unwrap().try_clone().unwrap()).unwrap()
 }
 
-fn bytes_in_use(notes: &Notes) -> u64 {
+pub(crate) fn bytes_in_use(notes: &Notes) -> u64 {
     notes.file().unwrap().metadata().unwrap().blocks() * 512
 }
 
@@ -62,7 +62,7 @@ fn blocks_for(notes: &Notes) -> [Bytes; 2] {
         .map(|index| parcel.get((1, index)).map(|own: Block| parcel.payload(own.payload).unwrap_or(own.bytes)).unwrap())
 }
 
-fn wait_for_use_below(notes: &Notes, bytes: u64) {
+pub(crate) fn wait_for_use_below(notes: &Notes, bytes: u64) {
     let sleep = |_| std::thread::sleep(std::time::Duration::from_millis(10));
     assert!((0..6000).map(sleep).any(|()| bytes_in_use(notes) < bytes));
 }

@@ -4,7 +4,7 @@
 //! Invariant: a parcel lies behind all earlier ones, and its bytes stay while the notes name it or a process maps it.
 
 use crate::log::{Edit, Flaw, Key, Note};
-use crate::memory::{self, PAGE_BYTES, PARCEL_AT, failed};
+use crate::memory::{self, PARCEL_AT, failed};
 use crate::{Found, Notes, kinds};
 use bytes::Bytes;
 use memmap2::{Mmap, MmapOptions};
@@ -18,6 +18,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// A parcel is written in pieces of this size.
 const PIECE_BYTES: usize = 1 << 20;
+/// Offsets that a parcel may use, while the arena grows behind it. Only those that are written take memory.
+const ROOM_BYTES: u64 = 1 << 40;
 
 /// A parcel that is being written.
 #[derive(Debug)]
@@ -36,7 +38,7 @@ pub struct Parcel<'a> {
 #[derive(Debug)]
 pub(crate) struct Mapped {
     map: Mmap,
-    file: File,
+    file: Arc<File>,
     range: Range<u64>,
     /// No later process can need it.
     is_taken: AtomicBool,
@@ -104,9 +106,8 @@ impl Notes {
     /// # Errors
     /// These notes are off.
     pub fn begin_parcel(&self) -> io::Result<Parcel<'_>> {
-        let file = self.file().ok_or(io::ErrorKind::Unsupported)?;
-        let start = file.metadata()?.len().next_multiple_of(PAGE_BYTES as u64);
-        file.set_len(start)?;
+        let shared = self.0.as_ref().ok_or(io::ErrorKind::Unsupported)?;
+        let (file, start) = (&*shared.file, shared.arena.reserve(ROOM_BYTES)?);
         Ok(Parcel { notes: self, file, edit: Edit::default(), start, written: Ok(0), payloads: HashMap::new() })
     }
 
@@ -119,27 +120,26 @@ impl Notes {
             return Ok(None);
         };
         let start = PARCEL_AT.saturating_add(offset);
+        if start < memory::data_from(&shared.file)? {
+            return Ok(None);
+        }
         memory::check_inside(&shared.file, start, len)?;
         // SAFETY: the file never becomes shorter, and the invariant keeps these bytes as they are.
-        let map = unsafe { MmapOptions::new().offset(start).len(len as usize).map(&shared.file) }.map_err(failed)?;
-        let file = shared.file.try_clone().map_err(failed)?;
+        let map = unsafe { MmapOptions::new().offset(start).len(len as usize).map(&*shared.file) }.map_err(failed)?;
+        let file = shared.file.clone();
         let mapped = Arc::new(Mapped { map, file, range: start..start + len, is_taken: false.into() });
         *shared.parcel.lock() = Arc::downgrade(&mapped);
         Found::parse(&Bytes::from_owner(MappedBytes(mapped))).map(Some)
     }
 
     /// Call it before anything happens to the data that the parcel has. Frees all parcels: the one that this process
-    /// has read when its last bytes are dropped, and the others at once.
+    /// has read when its last bytes are dropped, and the others at once. Frees all of earlier arenas that no note names.
     pub fn take_parcel_away(&self) {
         self.remove::<kinds::Parcel>(kinds::ONLY);
         let Some(shared) = self.0.clone() else { return };
-        let end = shared.file.metadata().map_or(PARCEL_AT, |file| file.len());
         let mapped = shared.parcel.lock().upgrade().inspect(|mapped| mapped.is_taken.store(true, Relaxed));
-        let kept = mapped.map_or(end..end, |mapped| mapped.range.clone());
-        let free = move || {
-            memory::free(&shared.file, PARCEL_AT..kept.start);
-            memory::free(&shared.file, kept.end.next_multiple_of(PAGE_BYTES as u64)..end);
-        };
+        let unused = shared.arena.unused(mapped.map(|mapped| mapped.range.clone()));
+        let free = move || unused.into_iter().for_each(|range| memory::free(&shared.file, range));
         // Programs do not wait for it. Without a thread, the next hand-over frees them.
         let _ = std::thread::Builder::new().name("parcels".into()).spawn(free);
     }

@@ -30,6 +30,7 @@ use clap::{Parser, Subcommand};
 use flags::owner;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::journal;
+use holdfast_fuse::keeper;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::url::MetaUrl;
 use process::stop;
@@ -209,7 +210,10 @@ impl ClusterFlags {
 
 /// What each program does first: reads the settings of the machine, and chooses the library for TLS.
 pub fn prepare() {
-    machine::load();
+    // The server of a mount has the variables of its keeper. What the file says by now is for later mounts.
+    if !std::env::args_os().any(|arg| arg.as_encoded_bytes().starts_with(format!("--{}=", keeper::FLAG).as_bytes())) {
+        machine::load();
+    }
     // Fails only if one is installed already.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
 }

@@ -63,7 +63,8 @@ impl<M: MetaApi> Vfs<M> {
 }
 
 /// Sends all access times that the server does not know. After a failure the next call tries again.
-pub(crate) async fn tell<M: MetaApi>(vfs: &Vfs<M>) {
+#[doc(hidden)]
+pub async fn tell<M: MetaApi>(vfs: &Vfs<M>) {
     loop {
         let batch = vfs.inodes.untold_reads(BACKGROUND_BATCH_MAX);
         if batch.is_empty() {

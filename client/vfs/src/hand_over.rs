@@ -32,7 +32,7 @@ impl<M: MetaApi> Vfs<M> {
             writes: handle.writable,
             appends: handle.appends,
             bypasses_pages: handle.bypasses_pages,
-            losses: handle.file.losses_synced(),
+            losses: 0,
             lock_session: handle.lock_session.load(Relaxed),
             attached_session: handle.attached_session.load(Relaxed),
             is_shared_memory: self.shared_memory.has(handle.ino),
@@ -44,7 +44,7 @@ impl<M: MetaApi> Vfs<M> {
         self.notes.put((fh.0, 0), &self.note_of(handle));
     }
 
-    /// An fsync has taken the error of a handle. If it comes again in the next process, it must fail again.
+    /// An fsync has taken the error of a directory. If it comes again in the next process, it must fail again.
     pub(crate) fn note_reported(&self, fh: Fh, handle: &impl Note, error: &ClientError) {
         let key = request::key::<kinds::Failed>(0);
         self.notes.edit(|edit| {
@@ -132,6 +132,7 @@ impl<M: MetaApi> Vfs<M> {
             self.handles.put_dir(Fh(fh), ino, keeps_atime, losses);
         }
         self.internal.resume(found);
+        found.all::<kinds::SharedMemory>().for_each(|((ino, _), _)| self.shared_memory.add(ino));
         for ((ino, _), noted) in found.all() {
             // Fails only after an unmount.
             let _ = self.uses.send(Use::Inherited(ino, noted));

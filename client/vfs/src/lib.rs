@@ -122,7 +122,7 @@ pub struct Vfs<M: MetaApi> {
     /// As `kinds::Unsynced`.
     unsynced: Mutex<BTreeSet<u64>>,
     losses: Mutex<Option<mpsc::UnboundedReceiver<Vec<u64>>>>,
-    kernel: OnceLock<Box<dyn KernelCache>>,
+    kernel: OnceLock<Arc<dyn KernelCache>>,
     /// Messages to `pushes::run`.
     pub(crate) uses: mpsc::UnboundedSender<Use>,
     uses_rx: Mutex<Option<mpsc::UnboundedReceiver<Use>>>,
@@ -144,7 +144,7 @@ impl<M: MetaApi> Vfs<M> {
             internal: internal::Internal::new(notes.clone()),
             room: Room::default(),
             owners_room: Room::default(),
-            shared_memory: SharedMemory::default(),
+            shared_memory: SharedMemory::new(notes.clone()),
             config,
             notes,
             unsynced: Mutex::default(),
@@ -163,16 +163,20 @@ impl<M: MetaApi> Vfs<M> {
     /// How to invalidate the kernel's caches. Tests have no kernel, and leave it out.
     pub fn set_kernel_cache(&self, kernel: Box<dyn KernelCache>) {
         // A second call would mean two mounts of one Vfs. That never happens, and the first one stays.
-        let _ = self.kernel.set(kernel);
+        let kernel = self.kernel.get_or_init(|| kernel.into()).clone();
+        // Or programs would go on reading the lost data from the kernel's pages.
+        self.data.on_loss(Box::new(move |ino| kernel.drop_inode(ino)));
     }
 
     pub fn kernel(&self) -> Option<&dyn KernelCache> {
         self.kernel.get().map(|kernel| &**kernel)
     }
 
-    /// Makes all written data durable, at unmount. Failures are logged. True if there were none.
+    /// Makes all written data durable, at unmount. Failures are logged. True if there were none, and a mount has lost
+    /// no data before.
     pub async fn shutdown(&self) -> bool {
-        let mut clean = true;
+        // Programs behind a kernel often miss the error of a close.
+        let mut clean = self.kernel().is_none() || !self.data.has_lost_data();
         for (fh, handle) in self.handles.take_files() {
             if let Err(error) = self.data.flush(&handle.file).await {
                 tracing::error!(ino = handle.ino, fh = fh.0, %error, "data of an open file was lost at unmount");

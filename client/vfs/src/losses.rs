@@ -4,6 +4,7 @@
 //! task of `pushes`, which may be waiting for the cluster.
 
 use crate::Vfs;
+use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_notes::kinds;
 use parking_lot::{MappedMutexGuard, MutexGuard};
@@ -17,6 +18,12 @@ impl<M: MetaApi> Vfs<M> {
         while let Ok(inos) = losses.try_recv() {
             self.lost(&inos);
         }
+    }
+
+    /// As `Data::check_file`.
+    pub(crate) async fn check_file(&self, ino: u64) -> Result<(), ClientError> {
+        self.hear_losses();
+        self.data.check_file(ino).await
     }
 
     /// Marks the next one, for the task of `pushes`.

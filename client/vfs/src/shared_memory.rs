@@ -11,6 +11,7 @@ use crate::ops::set_lock::LockRequest;
 use crate::{Caller, FileHandle, Vfs};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
+use holdfast_notes::{Notes, kinds};
 use holdfast_proto::{FsErrno, pb};
 use parking_lot::Mutex;
 use std::collections::HashSet;
@@ -29,9 +30,14 @@ pub struct SharedMemory {
     files: Mutex<HashSet<u64>>,
     /// Requests to attach come one after the other, so that none takes another for a process that is attached.
     turn: tokio::sync::Mutex<()>,
+    notes: Notes,
 }
 
 impl SharedMemory {
+    pub fn new(notes: Notes) -> SharedMemory {
+        SharedMemory { notes, ..SharedMemory::default() }
+    }
+
     /// The kernel learns to which inode a name leads.
     pub fn note(&self, name: &[u8], ino: u64) {
         if name.ends_with(NAME_END) {
@@ -46,9 +52,12 @@ impl SharedMemory {
     pub fn add(&self, ino: u64) {
         let mut files = self.files.lock();
         if files.len() >= FILES_MAX {
+            self.notes.edit(|edit| files.drain().for_each(|ino| edit.remove::<kinds::SharedMemory>((ino, 0))));
             files.clear();
         }
-        files.insert(ino);
+        if files.insert(ino) {
+            self.notes.put((ino, 0), &kinds::SharedMemory {});
+        }
     }
 
     /// None: the request does not attach to shared memory.

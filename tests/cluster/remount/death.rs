@@ -1,70 +1,93 @@
-//! What a death costs, when the mount ends after all, and how it outlives its keeper.
+//! A death costs no written data. When the mount ends after all, and how it outlives its keeper.
 
-use super::volume;
+use super::{How, kill_before_they_serve, volume};
+use crate::disk_cache::bytes;
 use holdfast_fuse::keeper::remote::{Remote, Spare};
 use holdfast_tests::files::write_alone;
 use holdfast_tests::locker::Locker;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, wait_for};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use std::fs;
 use std::os::unix::fs::FileExt;
 use std::os::unix::net::UnixListener;
-use std::{fs, io};
-
-const LOST: &str = "written data has died with the last process";
+use std::process::Command;
 
 fn wait_for_errors(mount: &Mount) {
     let errno = || fs::metadata(mount.path("f")).err().and_then(|error| error.raw_os_error());
     wait_for("the mount to end", || (errno() == Some(libc::ENOTCONN) && mount.pid().is_none()).then_some(()));
 }
 
+/// Commits an update of all rows. A checkpoint copies it to the database without a sync, because of a reader. Then the
+/// server dies, and SQLite goes on.
+const CHECKPOINT: &str = "
+import os, sqlite3, sys
+w, r = (sqlite3.connect(sys.argv[1], isolation_level=None) for _ in range(2))
+w.executescript('''pragma journal_mode=wal; create table u(x); create table t(n, pad);
+    insert into t with recursive i(i) as (select 0 union all select i + 1 from i limit 500)
+    select 0, randomblob(500) from i; pragma wal_checkpoint(truncate); update t set n = 1''')
+r.execute('begin'), r.execute('select * from u').fetchall()
+w.executescript('insert into u values(1); pragma wal_checkpoint')
+os.kill(int(sys.argv[2]), 9)
+r.execute('commit')
+w.executescript('pragma wal_autocheckpoint=1; insert into u values(2); insert into u values(3)')
+r.close(), w.close()";
+
 #[test]
-fn data_that_has_died_with_its_process_gives_eio_to_each_descriptor_and_is_not_read() {
+fn sqlite_loses_nothing_that_it_has_written_without_a_sync() {
     let (_cluster, meta) = volume();
-    let mount = Mount::start_lasting(&meta, &[]);
-    let paths = ["dirty", "dirty", "synced", "closed"].map(|name| mount.path(name));
-    paths.iter().for_each(|path| write_alone(path.clone(), b"old".to_vec()));
-    let errno = |error: io::Error| error.raw_os_error();
-    // Dirty data is committed after some seconds, which a busy machine may need for a kill.
-    let program = wait_for("a kill that loses data", || {
-        let (program, losses) =
-            (Locker::new(&paths.each_ref().map(|path| &**path)), mount.log_text().matches(LOST).count());
-        program
-            .run(|files| [0, 2, 3].into_iter().try_for_each(|at| files[at].write_all_at(b"new", 0)))
-            .expect("writes");
-        program.run(|files| files[2].sync_all()).expect("syncs");
-        mount.kill_and_wait();
-        if mount.log_text().matches(LOST).count() == losses + 2 {
-            return Some(program);
+    let (mount, other) = (Mount::start_lasting(&meta, &[]), Mount::start(&meta));
+    let (mut python, mut sqlite) = (Command::new("python3"), Command::new("sqlite3"));
+    python.args(["-c", CHECKPOINT]).arg(mount.path("db")).arg(mount.serving_pid().to_string());
+    process::run(python).ok("python");
+    sqlite.arg(other.path("db")).arg("select sum(n) from t; select count(*) from u; pragma integrity_check");
+    assert_eq!(process::run(sqlite).ok("sqlite3").stdout, "500\n3\nok\n");
+    mount.umount_when_idle();
+}
+
+/// Files that grow, are overwritten and have holes, with several blocks. Nothing is synced before the end.
+#[test]
+fn seeded_writes_of_all_kinds_survive_kills_and_remounts() {
+    let ((cluster, _), seed) = (volume(), process::env_number("HOLDFAST_SEED", 1));
+    let (meta, dir) = (cluster.meta("small"), process::scratch_dir("seeded"));
+    let [key, bucket] = ["key", "bucket"].map(|name| dir.join(name).to_string_lossy().into_owned());
+    fs::write(&key, "7".repeat(64)).expect("writes");
+    let (place, key) = (["--storage", "file", "--no-sync", "--bucket", &bucket], ["--encrypt-key", &key]);
+    cluster.holdfast(&[&["format", &meta, "--block-size", "256KiB"], &place[..], &key].concat()).ok("format");
+    let (other, mut random) = (Mount::start_with(&meta, &key), StdRng::seed_from_u64(seed));
+    for option in ["rw", "writeback"] {
+        let mount = Mount::start_lasting(&meta, &[&key[..], &["-o", option]].concat());
+        let (names, mut wanted) = ([0, 1, 2].map(|at| format!("{option}{at}")), [const { Vec::new() }; 3]);
+        let paths = names.each_ref().map(|name| mount.path(name));
+        paths.iter().for_each(|path| write_alone(path.clone(), Vec::new()));
+        let program = Locker::new(&paths.each_ref().map(|path| &**path));
+        for how in [How::Kill, How::Kill, How::Remount, How::Kill] {
+            for _ in 0..30 {
+                let (at, len) = (random.random_range(0..3), 1 << random.random_range(0..19));
+                let (bytes, file) =
+                    (bytes(random.random_range(len..2 * len), random.random_range(0..999)), &mut wanted[at]);
+                let offset = if at == 0 { file.len() } else { random.random_range(0..file.len() + 100_000) };
+                file.resize(file.len().max(offset + bytes.len()), 0);
+                file[offset..][..bytes.len()].copy_from_slice(&bytes);
+                program.run(move |files| files[at].write_all_at(&bytes, offset as u64)).expect("writes");
+            }
+            how.hand_over(&mount);
         }
-        drop(program);
-        paths.iter().for_each(|path| write_alone(path.clone(), b"old".to_vec()));
-        None
-    });
-    // An error that nobody has heard of goes on, too.
-    mount.remount(&[]).ok("remount");
-    let read = |at: usize| program.run(move |files| files[at].read_exact_at(&mut [0; 3], 0)).map_err(errno);
-    let sync = |at: usize| program.run(move |files| files[at].sync_all()).map_err(errno);
-    // Until the kernel has dropped its pages, those have what was written.
-    assert_eq!(wait_for("a read to fail", || read(0).err()), Some(libc::EIO));
-    assert_eq!([sync(0), read(0), read(2), sync(2)], [Err(Some(libc::EIO)), Ok(()), Ok(()), Ok(())]);
-    assert_eq!(paths.each_ref().map(|path| fs::read(path).expect("reads")), [b"old", b"old", b"new", b"old"]);
-    mount.kill_and_wait();
-    assert_eq!(sync(0), Ok(()), "it is told once");
-    let closed = program.run(|files| [3, 1].map(|at| nix::unistd::close(files.remove(at))));
-    assert_eq!(closed, [Err(nix::errno::Errno::EIO); 2]);
-    let sync_anew = || fs::File::open(&paths[3]).and_then(|file| file.sync_all()).map_err(errno);
-    assert_eq!([sync_anew(), sync_anew()], [Err(Some(libc::EIO)), Ok(())], "nobody may have heard the close");
+        program.run(|files| files.drain(..).try_for_each(|file| file.sync_all())).expect("syncs");
+        assert!(names.map(|name| fs::read(other.path(&name)).expect("reads")) == wanted, "HOLDFAST_SEED={seed}");
+        mount.umount_when_idle();
+    }
+    cluster.holdfast(&["fsck", &meta]).ok("fsck");
 }
 
 #[test]
 fn a_mount_that_no_process_can_serve_ends_in_errors() {
-    let (_cluster, meta) = volume();
-    let logs = process::scratch_dir("logs");
-    let mount = Mount::start_lasting(&meta, &["--access-log", &logs.join("access").to_string_lossy()]);
-    fs::remove_dir_all(&logs).expect("removes");
-    process::signal(mount.serving_pid(), libc::SIGKILL);
+    let (cluster, meta) = volume();
+    let mount = Mount::start_lasting(&meta, &[]);
+    kill_before_they_serve(&cluster, &mount, 8);
     wait_for_errors(&mount);
-    assert!(mount.log_text().contains("no process can serve") && mount.log_text().contains("cannot write the log"));
+    assert!(mount.log_text().contains("no process can serve"));
 
     for flag in ["--no-take-over", "--no-resend"] {
         let mount = Mount::start_lasting(&meta, &[flag]);

@@ -9,10 +9,10 @@ use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-const LIMIT_BYTES: usize = 32 << 20;
+const LIMIT_BYTES: usize = 48 << 20;
 /// Less than a block, so it stays in memory.
 const DIRTY_BYTES: usize = 3 << 20;
-const FILES_COUNT: usize = 2 * LIMIT_BYTES / DIRTY_BYTES;
+const FILES_COUNT: usize = LIMIT_BYTES / DIRTY_BYTES + 1;
 
 /// Counts the memory that its processes take after they have joined it.
 struct Cgroup(PathBuf);
@@ -53,10 +53,11 @@ fn a_new_process_takes_over_after_the_oom_killer() {
     paths.iter().for_each(|path| write_alone(path.clone(), Vec::new()));
     let program = Locker::new(&paths.iter().map(PathBuf::as_path).collect::<Vec<_>>());
     program.flock(libc::LOCK_EX).expect("locks");
-    let (keeper, server) = (mount.keeper_pid(), mount.serving_pid());
-    for pid in [keeper, server] {
-        fs::write(cgroup.0.join("cgroup.procs"), pid.to_string()).expect("joins");
-    }
+    let keeper = mount.keeper_pid();
+    fs::write(cgroup.0.join("cgroup.procs"), keeper.to_string()).expect("joins");
+    // So all memory of the server counts, as in a service or a container.
+    mount.remount(&[]).ok("remount");
+    let server = mount.serving_pid();
 
     // A write fails only if two processes die with it. Then its file is not checked.
     let results = program.run(|files| {
@@ -65,7 +66,7 @@ fn a_new_process_takes_over_after_the_oom_killer() {
         synced.map(|result| result.map_err(|error| error.raw_os_error())).collect::<Vec<_>>()
     });
     assert!(mount.serving_pid() != server && mount.keeper_pid() == keeper, "only the server is killed");
-    assert!(results.contains(&Err(Some(libc::EIO))), "the loss is reported");
+    assert!(!mount.log_text().contains("written data has died"), "what was written is kept");
     for (number, result) in results.into_iter().enumerate() {
         let is_whole = || fs::read(other.path(&number.to_string())).expect("reads") == vec![7; DIRTY_BYTES];
         assert!(result.map_or_else(|errno| errno == Some(libc::EIO), |()| is_whole()), "file {number}: {result:?}");

@@ -37,11 +37,6 @@ fn files_go_on(how: How) {
         for round in 0..2 {
             mapping.bytes()[round * 5_000] = 7;
             log.write_all(b"line\n").expect("appends");
-            // Only a process that stops passes its dirty data on.
-            if how == How::Kill {
-                mapping.sync();
-                log.sync_all().expect("syncs");
-            }
             ready.send(()).expect("the test waits");
             told.recv().expect("the test goes on")
         }

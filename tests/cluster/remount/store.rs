@@ -30,7 +30,7 @@ fn heal(store: &FaultyHttp, mount: &Mount) {
 fn dirty_data_and_a_sync_that_waits_for_the_store_go_to_the_next_process() {
     let (_server, store, meta) = volume_on_s3("remount-dirty");
     let other = Mount::start(&meta);
-    for how in [How::Remount, How::RemountWithoutResend] {
+    for how in [How::Remount, How::RemountWithoutResend, How::Kill] {
         let mount = how.mount(&meta, &["--buffer-size", "8MiB"]);
         silence(&store);
         let names = ["synced", "appended"].map(|name| format!("{how:?}-{name}"));
@@ -66,22 +66,20 @@ fn write_behind(mount: &Mount, name: &str) {
 }
 
 #[test]
-fn steps_of_writeback_that_wait_for_the_store_survive_a_remount_and_their_loss_at_a_kill_is_told() {
+fn steps_of_writeback_that_wait_for_the_store_survive_a_remount_and_a_kill() {
     let (_server, store, meta) = volume_on_s3("remount-steps");
-    let (mount, other) = (Mount::start_lasting(&meta, &["--writeback"]), Mount::start(&meta));
-    silence(&store);
-    write_behind(&mount, "kept");
-    mount.remount(&[]).ok("remount");
-    heal(&store, &mount);
-    assert!(fs::read(other.path("kept/big")).expect("reads") == bytes(100_000, 2) && other.path("kept/later").is_dir());
-
-    silence(&store);
-    write_behind(&mount, "lost");
-    process::signal(mount.pid().expect("runs"), libc::SIGKILL);
-    let sync = || File::open(mount.path("lost")).and_then(|dir| dir.sync_all()).map_err(|error| error.raw_os_error());
-    assert_eq!([sync(), sync()], [Err(Some(libc::EIO)), Ok(())]);
-    assert_eq!((fs::read(mount.path("lost/big")).expect("reads").len(), mount.path("lost/later").exists()), (0, false));
-    mount.umount().refused(1, "lost");
+    let other = Mount::start(&meta);
+    for how in [How::Remount, How::RemountWithoutResend, How::Kill] {
+        let (mount, name) = (how.mount(&meta, &["--writeback"]), format!("{how:?}"));
+        silence(&store);
+        write_behind(&mount, &name);
+        how.hand_over(&mount);
+        heal(&store, &mount);
+        File::open(mount.path(&name)).and_then(|dir| dir.sync_all()).expect("has lost nothing");
+        let dir = other.path(&name);
+        assert!(fs::read(dir.join("big")).expect("reads") == bytes(100_000, 2) && dir.join("later").is_dir());
+        mount.umount_when_idle();
+    }
     shared::cluster().holdfast(&["fsck", &meta, "--deep"]).ok("fsck");
 }
 

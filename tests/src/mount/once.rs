@@ -22,8 +22,8 @@ struct Progress {
 pub struct Once {
     progress: Arc<Progress>,
     names: JoinHandle<()>,
-    /// For each round, whether its sync has succeeded.
-    appends: JoinHandle<Vec<bool>>,
+    /// Its number of rounds.
+    appends: JoinHandle<usize>,
 }
 
 /// Each step fails if it is done twice, or if the one before was not done.
@@ -39,11 +39,11 @@ fn change_names(dir: &Path, round: u64) -> io::Result<()> {
     fs::remove_file(&link)
 }
 
-fn append(log: &mut File, round: u64) -> bool {
+fn append(log: &mut File, round: u64) {
     for line in round * LINES_COUNT..(round + 1) * LINES_COUNT {
         log.write_all(format!("{line}\n").as_bytes()).expect("appends");
     }
-    log.sync_all().inspect_err(|error| assert_eq!(error.raw_os_error(), Some(libc::EIO))).is_ok()
+    log.sync_all().expect("syncs");
 }
 
 impl Once {
@@ -62,7 +62,7 @@ impl Once {
             spawn_with_own_fds(move || of_names.for_each(|round| change_names(&dir, round).expect("happens once")));
         let appends = spawn_with_own_fds(move || {
             let mut log = File::options().append(true).create(true).open(log).expect("opens");
-            of_appends.map(|round| append(&mut log, round)).collect()
+            of_appends.inspect(|round| append(&mut log, *round)).count()
         });
         Once { progress, names, appends }
     }
@@ -76,18 +76,14 @@ impl Once {
         wait_for("the programs to go on", || (has_moved() || has_failed()).then_some(()));
     }
 
-    /// Ends the programs, and checks the directory as `seen` on any mount. No line is there twice or out of order, and
-    /// each synced one is there. Returns how many syncs have failed.
-    pub fn check(self, seen: &Path) -> usize {
+    /// Ends the programs, and checks the directory as `seen` on any mount. Each line is there once, in order.
+    pub fn check(self, seen: &Path) {
         self.progress.stops.store(true, SeqCst);
         self.names.join().expect("each change of a name has happened once");
-        let synced = self.appends.join().expect("each append is taken");
+        let rounds = self.appends.join().expect("each append is taken");
         assert_eq!(fs::read_dir(seen).expect("lists").count(), 1);
         let text = fs::read_to_string(seen.join("log")).expect("reads");
         let lines: Vec<u64> = text.lines().map(|line| line.parse().expect("a number")).collect();
-        assert_eq!(lines.windows(2).find(|pair| pair[0] >= pair[1]), None);
-        let is_missing = |line: &u64| synced[(line / LINES_COUNT) as usize] && lines.binary_search(line).is_err();
-        assert_eq!((0..synced.len() as u64 * LINES_COUNT).find(is_missing), None, "a line is lost in silence");
-        synced.iter().filter(|is_synced| !**is_synced).count()
+        assert_eq!(lines, (0..rounds as u64 * LINES_COUNT).collect::<Vec<_>>());
     }
 }

@@ -5,6 +5,7 @@ use super::settings::{BucketUrl, MACHINE, Opened, Settings, bucket_url};
 use super::wire::CONNECT_MAX;
 use crate::codec::base64;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::text_file;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GcpCredential, GoogleCloudStorageBuilder};
@@ -133,11 +134,18 @@ fn gs(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     if let Some(key) = settings.any(&["service_account_key", "secret_access_key"]) {
         builder = builder.with_service_account_key(key);
     } else if let Some(path) = settings.get("service_account_path") {
-        builder = builder.with_service_account_path(path);
+        // If it cannot be read, the builder says why.
+        builder = match text_file::read(path.as_ref()) {
+            Ok(key) => builder.with_service_account_key(key),
+            Err(_) => builder.with_service_account_path(path),
+        };
     } else if settings.flag(MACHINE)?
-        && let Some(path) = machine::google_file()
+        && let Some((path, text)) = machine::google_file()
     {
-        builder = builder.with_application_credentials(path);
+        builder = match text.contains(machine::SERVICE_ACCOUNT) {
+            true => builder.with_service_account_key(text),
+            false => builder.with_application_credentials(path),
+        };
     }
     let bucket = builder.build().map_err(|error| settings.unusable(&error))?;
     Ok(Opened::with_pages(bucket, place.path))

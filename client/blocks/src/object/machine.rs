@@ -10,6 +10,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+/// In a file of Google that has the key of a service account.
+pub const SERVICE_ACCOUNT: &str = "\"service_account\"";
+
 /// The environment wins, then the profile. Without either, the builder asks for the machine's role.
 pub fn s3() -> AmazonS3Builder {
     let builder = AmazonS3Builder::from_env();
@@ -27,12 +30,12 @@ pub fn s3() -> AmazonS3Builder {
     }
 }
 
-/// The file that GOOGLE_APPLICATION_CREDENTIALS names, if it is of a kind that crate object_store knows. Without it,
-/// the builder looks for the login of `gcloud`, and then asks for the machine's role.
-pub fn google_file() -> Option<String> {
+/// The file that GOOGLE_APPLICATION_CREDENTIALS names, with its text, if crate object_store knows its kind. Without
+/// it, the builder looks for the login of `gcloud`, and then asks for the machine's role.
+pub fn google_file() -> Option<(String, String)> {
     let path = std::env::var("GOOGLE_APPLICATION_CREDENTIALS").ok()?;
-    let text = std::fs::read_to_string(&path).ok()?;
-    ["\"service_account\"", "\"authorized_user\""].iter().any(|kind| text.contains(kind)).then_some(path)
+    let text = text_file::read(path.as_ref()).ok()?;
+    [SERVICE_ACCOUNT, "\"authorized_user\""].iter().any(|kind| text.contains(kind)).then_some((path, text))
 }
 
 /// A profile in a file. Tools that renew keys write new ones there, so it is read again when it has changed.

@@ -107,7 +107,15 @@ impl MemoryStage {
     }
 
     fn add(self: &Arc<Self>, table: &mut Table, put: Put) {
-        self.notes.put(key_of(put.name), &kinds::Unstored {});
+        let (key, Body { bytes, tail }) = (key_of(put.name), &put.body);
+        let kept = self.notes.arena().and_then(|arena| arena.find(bytes));
+        self.notes.edit(|edit| {
+            edit.put(key, &kinds::Unstored {});
+            if let Some(kept) = kept {
+                let note = kinds::KeptUpload { at: kept.at(), len: bytes.len() as u32, tail: tail.clone() };
+                edit.put_kept(key, &note, Some(kept));
+            }
+        });
         // Under the lock, so that what is stored is counted in order.
         let number = self.uploads.begin();
         table.bytes += put.body.len();
@@ -119,15 +127,20 @@ impl MemoryStage {
 
     /// The bytes that `pack` would give now.
     pub fn payloads(&self) -> Vec<bytes::Bytes> {
-        self.table.lock().waiting.values().map(|put| put.body.bytes.clone()).collect()
+        self.unkept().into_iter().map(|(_, body)| body.bytes).collect()
     }
 
-    /// Gives the blocks that wait to the next process of the mount.
+    /// The blocks that would die with this process.
+    fn unkept(&self) -> Vec<(BlockName, Body)> {
+        let is_kept = |put: &Put| self.notes.arena().is_some_and(|arena| arena.find(&put.body.bytes).is_some());
+        self.table.lock().waiting.values().filter(|put| !is_kept(put)).map(|put| (put.name, put.body.clone())).collect()
+    }
+
+    /// Gives the blocks that wait to the next process of the mount, unless they are in the arena.
     pub fn pack(&self, parcel: &mut Parcel<'_>) {
-        for Put { name, body, .. } in self.table.lock().waiting.values() {
-            let Body { mut bytes, tail } = body.clone();
+        for (name, Body { mut bytes, tail }) in self.unkept() {
             let payload = parcel.refer(&mut bytes);
-            parcel.put(key_of(*name), &kinds::Block { len: name.len, bytes, tail, payload });
+            parcel.put(key_of(name), &kinds::Block { len: name.len, bytes, tail, payload });
         }
     }
 
@@ -135,6 +148,17 @@ impl MemoryStage {
         let mut table = self.table.lock();
         for ((slice_id, index), kinds::Block { len, bytes, tail, payload }) in parcel.all() {
             let bytes = parcel.payload(payload).unwrap_or(bytes);
+            let name = BlockName { slice_id, index: index as u32, len };
+            self.add(&mut table, Put { name, body: Body { bytes, tail }, since: Instant::now() });
+        }
+    }
+
+    /// Goes on with the blocks in the arenas of earlier processes.
+    #[doc(hidden)]
+    pub fn resume(self: &Arc<Self>, found: &Found) {
+        let mut table = self.table.lock();
+        for (key @ (slice_id, index), kinds::KeptUpload { len, tail, .. }) in found.all() {
+            let Some(bytes) = self.notes.inherited::<kinds::KeptUpload>(key) else { continue };
             let name = BlockName { slice_id, index: index as u32, len };
             self.add(&mut table, Put { name, body: Body { bytes, tail }, since: Instant::now() });
         }
@@ -154,7 +178,10 @@ impl MemoryStage {
         table.bytes -= body.len();
         if table.numbers.get(&name) == Some(&number) {
             table.numbers.remove(&name);
-            self.notes.remove::<kinds::Unstored>(key_of(name));
+            self.notes.edit(|edit| {
+                edit.remove::<kinds::Unstored>(key_of(name));
+                edit.remove::<kinds::KeptUpload>(key_of(name));
+            });
         }
         self.uploads.stored_before(table.waiting.keys().next().copied());
         drop(table);

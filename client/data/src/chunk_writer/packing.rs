@@ -7,7 +7,7 @@ use crate::buffer_pool::BufferPool;
 use bytes::Bytes;
 use holdfast_blocks::buffer::AlignedBuf;
 use holdfast_common::error::ClientError;
-use holdfast_notes::{Found, kinds};
+use holdfast_notes::{Arena, kinds};
 use holdfast_proto::pb;
 
 impl DirtyBlock {
@@ -25,20 +25,34 @@ impl DirtyBlock {
 
     /// A block that was on its way counts as failed, so the next flush uploads it. What does not fit into a smaller
     /// pool is kept all the same.
-    fn unpack(block: kinds::DirtyBlock, parcel: &Found, pool: &BufferPool) -> DirtyBlock {
-        let kinds::DirtyBlock { bytes, len, crc32c, is_open, is_inline, payload } = block;
-        let bytes = parcel.payload(payload).unwrap_or(bytes);
+    fn unpack(block: kinds::DirtyBlock, arena: Option<&Arena>, pool: &BufferPool) -> DirtyBlock {
+        let kinds::DirtyBlock { bytes, len, crc32c, is_open, is_inline, .. } = block;
         if bytes.is_empty() {
             return DirtyBlock::Stored { len, crc32c };
         }
         let memory = pool.try_take(bytes.len() as u32);
         if is_open {
-            let mut buffer = AlignedBuf::with_capacity(0);
+            let mut buffer = AlignedBuf::in_arena(arena, 0);
             buffer.extend(&bytes, bytes.len().max(BUFFER_BYTES_MIN));
             return DirtyBlock::Open { buffer, memory };
         }
         let error = ClientError::Object("the upload was left to this process".into());
         if is_inline { DirtyBlock::Inline { bytes, memory } } else { DirtyBlock::Failed { bytes, memory, error } }
+    }
+}
+
+impl DirtySlice {
+    /// Without its blocks.
+    pub(super) fn pack_head(&self) -> kinds::DirtySlice {
+        let DirtySlice { slice_id, chunk, chunk_offset, len, appended, sealed, doubt, .. } = *self;
+        // As after a failed upload, slices share only an object that is stored.
+        let shared = self.shared.filter(|_| self.is_ready()).map(|Shared { slice_id, offset, slice_len }| pb::Piece {
+            slice_id,
+            slice_offset: offset,
+            slice_len,
+            ..Default::default()
+        });
+        kinds::DirtySlice { slice_id, chunk, chunk_offset, len, appended, sealed, doubt, shared, blocks: Vec::new() }
     }
 }
 
@@ -55,25 +69,21 @@ impl Dirty {
     /// Each slice with its number.
     pub fn pack(&self) -> impl Iterator<Item = (u64, kinds::DirtySlice)> {
         self.slices.iter().map(|slice| {
-            let DirtySlice { seq, slice_id, chunk, chunk_offset, len, appended, sealed, doubt, .. } = *slice;
-            // As after a failed upload, slices share only an object that is stored.
-            let shared = slice.shared.filter(|_| slice.is_ready()).map(|Shared { slice_id, offset, slice_len }| {
-                pb::Piece { slice_id, slice_offset: offset, slice_len, ..Default::default() }
-            });
             let blocks = slice.blocks.iter().map(DirtyBlock::pack).collect();
-            (seq, kinds::DirtySlice { slice_id, chunk, chunk_offset, len, appended, sealed, doubt, shared, blocks })
+            (slice.seq, kinds::DirtySlice { blocks, ..slice.pack_head() })
         })
     }
 
-    /// Call it in the order of the numbers.
-    pub fn unpack(&mut self, seq: u64, slice: kinds::DirtySlice, parcel: &Found, pool: &BufferPool) {
+    /// Call it in the order of the numbers. Each block that is not stored must have its bytes.
+    pub fn unpack(&mut self, seq: u64, slice: kinds::DirtySlice, pool: &BufferPool) {
         let kinds::DirtySlice { slice_id, chunk, chunk_offset, len, appended, sealed, doubt, shared, blocks } = slice;
         let shared = shared.map(|place| Shared {
             slice_id: place.slice_id,
             offset: place.slice_offset,
             slice_len: place.slice_len,
         });
-        let blocks = blocks.into_iter().map(|block| DirtyBlock::unpack(block, parcel, pool)).collect();
+        self.unnoted.add(seq, 0..blocks.len());
+        let blocks = blocks.into_iter().map(|block| DirtyBlock::unpack(block, self.arena.as_ref(), pool)).collect();
         self.slices.push_back(DirtySlice {
             seq,
             slice_id,

@@ -85,7 +85,7 @@ impl Dirty {
     fn share(&mut self, first: usize, count: usize, new_id: &mut impl FnMut(u64) -> u64) -> UploadJob {
         let slices = || self.slices.iter().skip(first).take(count);
         let slice_len: u32 = slices().map(|slice| slice.len).sum();
-        let mut object = AlignedBuf::with_capacity(slice_len as usize);
+        let mut object = AlignedBuf::in_arena(self.arena.as_ref(), slice_len as usize);
         slices().filter_map(DirtySlice::inline).for_each(|bytes| object.extend(bytes, slice_len as usize));
         let bytes = object.freeze();
         let (seq, slice_id) = (self.slices[first].seq, new_id(slice_id::session(self.slices[first].slice_id)));
@@ -100,6 +100,7 @@ impl Dirty {
                 }
             }
             slice.blocks.push(DirtyBlock::Uploading { bytes: own });
+            self.unnoted.add(slice.seq, 0..1);
             offset += slice.len;
         }
         UploadJob { seq, id: BlockId { slice_id, index: 0 }, bytes, memory }

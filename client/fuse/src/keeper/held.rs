@@ -12,6 +12,9 @@ use std::path::PathBuf;
 /// The connection to the kernel.
 pub const FUSE: &str = "fuse";
 pub const NOTES: &str = "notes";
+/// Copies of the files that a server reads at its start.
+#[doc(hidden)]
+pub const INPUTS: &str = "inputs";
 /// The socket of `mount::verdict`.
 pub const VERDICT: &str = "socket verdict";
 /// The names of sockets begin like this. They belong to one network namespace.

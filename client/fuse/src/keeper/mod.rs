@@ -255,6 +255,9 @@ impl Keeper {
                     "no process can serve {dir}, so it has ended; the last one: {why}"
                 )));
             }
+            if self.short_lives == SHORT_LIVES_MAX - 1 {
+                self.give_up_data();
+            }
             let started = Server::start(&self.program).map(|next| self.replace(next));
             match started.and_then(|()| self.bring_up(self.order(Kind::Prepare).with_text(&why), deadline)) {
                 Ok(()) => return Ok(()),
@@ -262,6 +265,12 @@ impl Keeper {
             }
             std::thread::sleep(RETRY_PAUSE);
         }
+    }
+
+    /// Before the last attempt. Unsaved data may be why servers die, as when it fills their memory. It would be lost
+    /// with the mount anyway.
+    fn give_up_data(&self) {
+        self.held.get(held::NOTES).into_iter().for_each(holdfast_notes::give_up_data);
     }
 
     fn replace(&mut self, next: Server) {

@@ -6,6 +6,7 @@ use holdfast_fuse::keeper::channel::{Channel, Kind, Word};
 use holdfast_fuse::keeper::held::{self, Held, Role};
 use holdfast_fuse::mount::Mounted;
 use holdfast_fuse::mount::hand_over::{Stopped, Threads};
+use holdfast_notes::Notes;
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_volume::Volume;
 use holdfast_volume::layers::Layers;
@@ -36,13 +37,14 @@ fn gone(error: io::Error) -> ClientError {
 /// Adds what the next process needs of this one.
 pub fn to_hold(
     mut all: Held,
-    layers: &Layers,
+    (layers, inputs): (&Layers, &Notes),
     mounted: &Mounted,
     verdict: Option<BorrowedFd<'_>>,
 ) -> Result<Held, ClientError> {
     let mut add = || {
         all.add(held::FUSE, &mounted.fuse)?;
         layers.vfs.notes.file().iter().try_for_each(|notes| all.add(held::NOTES, notes))?;
+        inputs.file().iter().try_for_each(|inputs| all.add(held::INPUTS, inputs))?;
         verdict.iter().try_for_each(|socket| all.add(held::VERDICT, socket))?;
         let mut stage = layers.stores.blocks.disk_stage.iter().flat_map(|stage| stage.locked());
         stage.try_for_each(|(path, dir)| {

@@ -7,6 +7,7 @@ mod flags;
 pub(super) mod guard;
 mod hand_over;
 pub mod helper;
+mod inputs;
 pub(super) mod line;
 mod metrics_port;
 mod plan;

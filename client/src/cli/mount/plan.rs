@@ -102,6 +102,14 @@ impl Plan {
         covers(&self.dir, file)
     }
 
+    /// The file with the key of an encrypted volume.
+    pub fn key_file(&self) -> Option<PathBuf> {
+        match KeyFile::or_variable(self.args.encrypt_key.as_deref()) {
+            KeyFile::None => None,
+            KeyFile::IfNeeded(path) | KeyFile::Chosen(path) => Some(path),
+        }
+    }
+
     pub fn mount_config(&self, read_only: bool) -> MountConfig {
         let options = MountOptions { read_only, ..self.options.clone() };
         MountConfig { dir: self.dir.clone(), source: self.meta.to_string(), options, ttl: self.ttl }

@@ -2,6 +2,7 @@
 //! current TLS files for new connections, and the volume's current limits of speed. File access is not interrupted.
 //! Warns when the certificate is about to end.
 
+use super::inputs::Inputs;
 use super::plan::Plan;
 use crate::cli::logging::LogFile;
 use crate::cli::tls::TlsFlags;
@@ -23,6 +24,7 @@ pub(crate) struct Reload {
     /// In the background, stderr goes to the log file too.
     prints_to_log: bool,
     tls: TlsFlags,
+    inputs: Arc<Inputs>,
 }
 
 impl Reload {
@@ -30,13 +32,13 @@ impl Reload {
     ///
     /// # Errors
     /// Failed, if the signal handler cannot be installed.
-    pub fn listen(plan: &Plan, logs: [Option<Arc<LogFile>>; 2]) -> Result<Reload, ClientError> {
+    pub fn listen(plan: &Plan, logs: [Option<Arc<LogFile>>; 2], inputs: Arc<Inputs>) -> Result<Reload, ClientError> {
         let asked = signal(SignalKind::hangup())
             .map_err(|error| ClientError::Failed(format!("cannot listen for SIGHUP: {error}")))?;
         let [log, access_log] = logs;
         let logs = [unless_covered(plan, &plan.args.log, log), unless_covered(plan, &plan.args.access_log, access_log)];
         let (prints_to_log, tls) = (plan.args.background_child, plan.args.tls.clone());
-        Ok(Reload { asked, logs, prints_to_log, tls })
+        Ok(Reload { asked, logs, prints_to_log, tls, inputs })
     }
 
     /// Runs as long as the mount.
@@ -59,7 +61,10 @@ impl Reload {
         let tls = tokio::task::spawn_blocking(move || files.load()).await;
         let tls = tls.unwrap_or_else(|error| Err(ClientError::Failed(format!("cannot read TLS files: {error}"))));
         match self.reopen_logs().and_then(|()| meta.renew_tls(tls?)) {
-            Ok(()) => tracing::info!("SIGHUP: opened the log files and the TLS files again"),
+            Ok(()) => {
+                self.inputs.renewed();
+                tracing::info!("SIGHUP: opened the log files and the TLS files again");
+            }
             Err(error) => tracing::error!(%error, "SIGHUP: cannot open the files again, keeping the old ones"),
         }
         limits.refresh().await;

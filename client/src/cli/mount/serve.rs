@@ -2,6 +2,7 @@
 //! only when all data is uploaded, or when it is killed because the next process has all of it.
 
 use super::hand_over::{self, Keeper};
+use super::inputs::Inputs;
 use super::line::Line;
 use super::plan::{self, Plan};
 use super::reload::Reload;
@@ -44,6 +45,7 @@ struct Server {
     /// The keeper's first word, with what the last process had.
     order: Word,
     inherited: Held,
+    inputs: Arc<Inputs>,
 }
 
 /// The keeper reports the result. `fd`: the socket to it.
@@ -55,16 +57,26 @@ pub fn run(line: Line, fd: RawFd) -> Result<ExitCode, ClientError> {
 }
 
 fn serve(line: Line, keeper: &Arc<Keeper>) -> Result<(), ClientError> {
-    let (order, inherited) = keeper.hear()?;
-    let plan = Plan::on(line, order.args().pop().map(PathBuf::from))?;
+    let (order, mut inherited) = keeper.hear()?;
+    let inputs = Inputs::inherit(&order, &mut inherited);
+    let plan = Plan::on(inputs.settle(line), order.args().pop().map(PathBuf::from))?;
+    inputs.watch_reads(&plan);
     // A mount may cover its logs. Only its first process can open those.
     let is_first = order.kind() == Kind::Mount;
-    let open = |path: &Option<PathBuf>| {
-        let path = path.as_deref().filter(|path| is_first || !plan.covers(path));
-        path.map(|path| LogFile::open(path).map(Arc::new)).transpose()
+    let mut lost_logs = Vec::new();
+    let mut open = |path: &Option<PathBuf>| {
+        let Some(path) = path.as_deref().filter(|path| is_first || !plan.covers(path)) else { return Ok(None) };
+        match LogFile::open(path) {
+            Err(error) if inputs.had_log(path) => {
+                lost_logs.push(error);
+                Ok(None)
+            }
+            opened => opened.map(|log| Some(Arc::new(log))),
+        }
     };
     let (log, access_log) = (open(&plan.args.log)?, open(&plan.args.access_log)?);
     logging::init(log.clone());
+    lost_logs.iter().for_each(|error| tracing::warn!(%error, "the mount goes on without this log"));
     if let Some(log) = log.as_ref().filter(|_| plan.args.background_child) {
         // Otherwise panics go to the log that the keeper has.
         let _ = log.take_stderr();
@@ -79,7 +91,7 @@ fn serve(line: Line, keeper: &Arc<Keeper>) -> Result<(), ClientError> {
     let cores_count = std::thread::available_parallelism().map_or(1, usize::from);
     let (meta, data) = (runtime("meta", 1)?, runtime("data", cores_count)?);
     let runtimes = Runtimes { meta: meta.handle().clone(), data: data.handle().clone() };
-    let server = Server { plan, keeper: keeper.clone(), runtimes, order, inherited };
+    let server = Server { plan, keeper: keeper.clone(), runtimes, order, inherited, inputs };
     let saved = data.block_on(server.serve_until_ended([log, access_log]));
     // Requests of processes that are gone may still wait. They must not delay the end.
     data.shutdown_background();
@@ -100,7 +112,7 @@ impl Server {
     /// # Errors
     /// The volume was not mounted, or something was not saved at the end.
     async fn serve_until_ended(mut self, logs: [Option<Arc<LogFile>>; 2]) -> Result<(), ClientError> {
-        let (mut stop, reload) = (Stop::listen()?, Reload::listen(&self.plan, logs)?);
+        let (mut stop, reload) = (Stop::listen()?, Reload::listen(&self.plan, logs, self.inputs.clone())?);
         // The keeper has blocked them. This fails only for signals that do not exist.
         let _ = SigSet::from_iter(keeper::SIGNALS).thread_unblock();
         metrics::install(&self.plan.volume, &self.plan.dir.to_string_lossy())?;
@@ -124,7 +136,7 @@ impl Server {
             port.into_iter().for_each(|port| drop(tokio::spawn(metrics_port::serve(port))));
             taken
         };
-        let Server { plan, keeper, mut inherited, .. } = self;
+        let Server { plan, keeper, mut inherited, inputs, .. } = self;
         let mut watchers = match (inherited.take(held::VERDICT), mounted.device()) {
             (Some(listener), _) => Watchers::inherit(listener),
             (None, Some(device)) => Watchers::listen(device).await,
@@ -135,7 +147,8 @@ impl Server {
             background::leave_parent();
         }
         let _guard = mounted.device().and_then(|device| guard::start(device, &plan.dir));
-        let held = hand_over::to_hold(held, volume.layers(), &mounted, watchers.listener().map(AsFd::as_fd))?;
+        let inputs = inputs.serves(&plan, &volume.layers().settings);
+        let held = hand_over::to_hold(held, (volume.layers(), inputs), &mounted, watchers.listener().map(AsFd::as_fd))?;
         keeper.serving(held, &volume, &mounted, plan.takes_over())?;
         tokio::spawn(reload.run(volume.layers().meta.clone(), volume.layers().limits.clone()));
         tokio::select! {
@@ -159,6 +172,9 @@ impl Server {
         open: impl AsyncFn(Setup) -> Result<T, Error>,
     ) -> Result<T, ClientError> {
         let began = Instant::now();
+        if self.plan.takes_over() {
+            notes.keep_data();
+        }
         loop {
             let mut setup = self.plan.setup()?;
             setup.meta.call_deadline = timeout.saturating_sub(began.elapsed()).min(CALL_DEADLINE);
@@ -232,7 +248,8 @@ impl Server {
         }
         // After a death, the keeper decides when to give up.
         let timeout = if death.is_empty() { self.plan.connect_timeout.min(CALL_DEADLINE) } else { Duration::MAX };
-        let standby = self.join((&notes, timeout), Standby::new).await?;
+        let earlier = self.inputs.earlier_settings();
+        let standby = self.join((&notes, timeout), async |setup| Standby::after(setup, earlier).await).await?;
         crash_point(Point::TakeOverPrepared);
         self.keeper.step(Kind::Prepared, Kind::Check)?;
         let found = notes.read().map_err(failed)?;

@@ -9,18 +9,14 @@ use holdfast_proto::pb;
 
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
-    /// ENOSPC, EDQUOT. EIO: data was lost since the last flush of this handle.
+    /// ENOSPC, EDQUOT. EIO: the file has lost data.
     pub async fn flush(&self, fh: Fh) -> Result<(), ClientError> {
         let handle = self.file(fh)?;
         if !handle.writable {
             return Ok(());
         }
         self.hear_losses();
-        let losses = handle.file.losses_synced();
         let flushed = self.data.flush(&handle.file).await;
-        if let (Err(error), true) = (&flushed, handle.file.losses_synced() != losses) {
-            self.note_reported(fh, &self.note_of(&handle), error);
-        }
         self.flushed(&handle, flushed)
     }
 

@@ -6,7 +6,7 @@ use crate::ops::access::{R_OK, W_OK};
 use crate::{Access, Caller, Fh, FileHandle, Opened, Vfs, attr_of, internal};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_notes::kinds;
+use holdfast_notes::{kinds, request};
 use holdfast_proto::{FsErrno, pb};
 use std::time::Instant;
 
@@ -14,7 +14,7 @@ impl<M: MetaApi> Vfs<M> {
     /// The kernel has checked permissions. It sends O_TRUNC later, as a setattr of size 0.
     ///
     /// # Errors
-    /// ENOENT, ESTALE (the inode is gone), EROFS.
+    /// ENOENT, ESTALE (the inode is gone), EROFS. EIO: the file has lost written data, and is still open.
     pub async fn open(&self, caller: Caller, ino: u64, access: Access) -> Result<Opened, ClientError> {
         if let Some(kind) = internal::Kind::of_ino(ino) {
             return Ok(self.internal.open(&caller, kind, access)?);
@@ -25,6 +25,10 @@ impl<M: MetaApi> Vfs<M> {
         if caller.squashed {
             let wanted = if access.reads { R_OK } else { 0 } | if access.writes { W_OK } else { 0 };
             self.admit(&caller, ino, wanted).await?;
+        }
+        // An open that comes again may have its handle already, and only the kernel can release that.
+        if !request::is_repeated() {
+            self.check_file(ino).await?;
         }
         let opening = self.opening(ino);
         let attr = match self.inodes.last_opened(ino, Instant::now()) {

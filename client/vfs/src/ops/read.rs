@@ -13,16 +13,14 @@ impl<M: MetaApi> Vfs<M> {
     /// the descriptor has O_NOATIME now, which fcntl(2) can change after the open.
     ///
     /// # Errors
-    /// EBADF. EIO: a block is missing or damaged, or the object store does not answer. Or what the handle has
-    /// written has died with a process of the mount.
+    /// EBADF. EIO: a block is missing or damaged, or the object store does not answer. Or the file has lost
+    /// written data.
     pub async fn read(&self, fh: Fh, offset: u64, len: u32, keeps_atime: bool) -> Result<Vec<Bytes>, ClientError> {
         if self.internal.has(fh) {
             return Ok(vec![self.internal.read(fh, offset, len).await?]);
         }
         let handle = self.known_file(fh).await?;
-        if handle.writable {
-            handle.file.check_death()?;
-        }
+        self.hear_losses();
         let counts = match self.config.atime {
             _ if keeps_atime => false,
             AtimePolicy::Noatime => false,

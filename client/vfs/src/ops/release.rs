@@ -19,7 +19,8 @@ impl<M: MetaApi> Vfs<M> {
         let dropping = self.locks.release_of(handle.ino, fh);
         // A mapping may have written after the close. The handle stays in the table until then, so that an unmount
         // finds it.
-        if let Err(error) = self.last_flush(&handle, End::File, dropping.is_some()).await {
+        let was_whole = handle.file.check_death().is_ok();
+        if let (Err(error), true) = (self.last_flush(&handle, End::File, dropping.is_some()).await, was_whole) {
             tracing::error!(ino = handle.ino, %error, "data written through a mapping was lost");
         }
         if let Some(dropping) = dropping {

@@ -65,6 +65,9 @@ impl<M: MetaApi> Vfs<M> {
         if set.size.is_some_and(|size| size > FILE_BYTES_MAX) {
             return Err(FsErrno::FBig.into());
         }
+        if set.size.is_some() && !set.by_handle {
+            self.check_file(ino).await?;
+        }
         if let Some(attr) = self.idle_setattr(&caller, ino, &set).await {
             return Ok(attr);
         }

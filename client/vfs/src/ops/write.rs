@@ -30,6 +30,8 @@ impl<M: MetaApi> Vfs<M> {
         if !handle.writable {
             return Err(FsErrno::BadF.into());
         }
+        self.hear_losses();
+        handle.file.check_death()?;
         handle.check_locks(self.meta.session())?;
         let len = data.len() as u64;
         let start = self.start_of_write(&handle, (offset, appends)).await;

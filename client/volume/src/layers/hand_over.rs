@@ -6,7 +6,8 @@ use holdfast_meta::MetaApi;
 use holdfast_meta::requests::session::Opener;
 use holdfast_notes::{Flaw, Found, Parcel, kinds};
 use holdfast_proto::crash_points::{Point, crash_point};
-use holdfast_vfs::Resumed;
+use holdfast_proto::pb;
+use holdfast_vfs::{Resumed, atimes};
 use std::collections::HashSet;
 use std::fs::File;
 use std::path::PathBuf;
@@ -36,8 +37,25 @@ impl Standby {
     /// # Errors
     /// As `Volume::open`.
     pub async fn new(setup: Setup) -> Result<Standby, Error> {
+        Standby::after(setup, None).await
+    }
+
+    /// `earlier`: the settings with which the last process has worked. They count if this one cannot use the current
+    /// ones, as when the volume has got a key that this machine lacks.
+    ///
+    /// # Errors
+    /// As `Volume::open`.
+    #[doc(hidden)]
+    pub async fn after(setup: Setup, earlier: Option<&pb::VolumeSettings>) -> Result<Standby, Error> {
         let (meta, settings) = connect(&setup).await?;
-        Ok(Standby { parts: Parts::new(&setup, meta, settings)?, setup })
+        let earlier = earlier.filter(|earlier| earlier.uuid == settings.uuid);
+        let parts = Parts::new(&setup, meta.clone(), settings).or_else(|error| {
+            let parts = earlier.and_then(|earlier| Parts::new(&setup, meta, earlier.clone()).ok());
+            let warn =
+                |_: &Parts| tracing::warn!(%error, "cannot use the volume's new settings: going on with the old ones");
+            parts.inspect(warn).ok_or(error)
+        })?;
+        Ok(Standby { parts, setup })
     }
 
     /// # Errors
@@ -66,18 +84,26 @@ impl Standby {
         let layers = parts.assemble(&setup, opened, Some((root, locked))).await?;
         // With the answers that have just come.
         let found = notes.read().map_err(flawed)?;
-        // An upload may end from here on, and remove its note.
+        notes.inherit_data(&found).map_err(flawed)?;
         let unstored = found.all::<kinds::Unstored>().map(|(key, _)| key);
-        let lost: Vec<_> =
-            unstored.filter(|key| parcel.and_then(|parcel| parcel.get::<kinds::Block>(*key)).is_none()).collect();
-        layers.stores.blocks.memory_stage.iter().zip(parcel).for_each(|(stage, parcel)| stage.unpack(parcel));
+        let lost: Vec<_> = unstored.filter(|key| layers.vfs.data.has_died(*key, &found, parcel)).collect();
         let resumed = layers.vfs.resume(&found, parcel);
+        // An upload may end from here on, and remove its note.
+        if let Some(stage) = &layers.stores.blocks.memory_stage {
+            stage.resume(&found);
+            parcel.inspect(|parcel| stage.unpack(parcel));
+        }
         notes.take_parcel_away();
         crash_point(Point::TakeOverUnpacked);
         notes.inherit_requests(&found);
         let lost_slices: HashSet<u64> = lost.iter().map(|(slice_id, _)| *slice_id).collect();
         let lost_inos = meta.resume_steps(&found, |slice_id| lost_slices.contains(&slice_id));
-        notes.edit(|edit| lost.iter().for_each(|key| edit.remove::<kinds::Unstored>(*key)));
+        notes.edit(|edit| {
+            for key in lost {
+                edit.remove::<kinds::Unstored>(key);
+                edit.remove::<kinds::KeptUpload>(key);
+            }
+        });
         Ok((layers, Inherited { setup, resumed: resumed.with_lost(lost_inos) }))
     }
 }
@@ -87,8 +113,10 @@ impl Layers {
     /// only two seconds, and the next process may come later. Steps that wait for a slow store stay in the notes.
     pub async fn send_steps(&self) {
         self.meta.pause_writeback(true);
+        // Access times are not in the notes.
+        let send = async { tokio::join!(self.meta.barrier(), atimes::tell(&self.vfs)) };
         // A loss is reported to those whom it concerns.
-        let _ = tokio::time::timeout(STEPS_WAIT, self.meta.barrier()).await;
+        let _ = tokio::time::timeout(STEPS_WAIT, send).await;
     }
 
     /// Does most of the work of `pack` while the process still serves. A writer may fill its buffers during the first
