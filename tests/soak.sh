@@ -43,6 +43,7 @@ together HOLDFAST_SEED=$((round * 40 + 2)) HOLDFAST_SEEDS=40 HOLDFAST_ROUNDS=10 
 databases tests/suites/databases.sh 60
 remount tests/suites/remount.sh remount 60
 remount-kill tests/suites/remount.sh kill 60
+deaths tests/suites/deaths.sh 200
 hand-overs HOLDFAST_HAND_OVERS=100 tests/apart.sh cluster 1 remount::once
 machines tests/suites/machines.sh long
 pauses tests/suites/machines.sh pauses

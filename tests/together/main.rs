@@ -1,9 +1,10 @@
-//! All features together. A seed draws a volume, two mounts and a gateway (setup.rs). The model and real programs run
+//! All features together. A seed draws a volume, its mounts and a gateway (setup.rs). The model and real programs run
 //! on them (programs.rs), beside every command for upkeep (upkeep.rs) and every background job (jobs.rs). A run ends
 //! when each of those has happened HOLDFAST_ROUNDS times, and fails if one does not. A new feature joins these lists.
 //!
 //! HOLDFAST_SEEDS runs begin at HOLDFAST_SEED. Seed 0 has every feature. A seed repeats the setup, but not the timing.
 
+mod deaths;
 mod export;
 mod import;
 mod jobs;
@@ -29,7 +30,7 @@ type Work = (&'static str, fn(&World, u64));
 
 /// The works of a lane are done in turn, and the lanes side by side.
 fn lanes(setup: Setup) -> impl Iterator<Item = &'static [Work]> {
-    let features = [export::LANE, import::LANE, snapshots::LANE];
+    let features = [deaths::LANE, export::LANE, import::LANE, snapshots::LANE];
     let remounts = setup.has_remounts.then_some(remount::LANE);
     programs::ALL.chunks(1).chain(upkeep::LANES.iter().copied()).chain(features).chain(remounts)
 }

@@ -4,7 +4,7 @@ use crate::setup::Setup;
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::damage::{damage, edit};
 use holdfast_tests::gateway::Gateway;
-use holdfast_tests::mount::Mount;
+use holdfast_tests::mount::{Mount, lasting};
 use holdfast_tests::process::{self, Ended};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -22,6 +22,8 @@ pub struct World {
     pub setup: Setup,
     pub gateway: Gateway,
     pub mounts: [Mount; 2],
+    /// Its server is killed again and again.
+    pub killed: Mount,
     pub cluster: Cluster,
     pub meta: String,
     /// A local directory: the key, caches, and what programs are compared with.
@@ -42,12 +44,14 @@ impl World {
             let flags = setup.mounts[at].flags(&dir.join(format!("cache-{at}")).to_string_lossy());
             Mount::start_as(&meta, &words(&format!("{flags} {key}")), |mut command| {
                 command.env("HOLDFAST_LOG", "holdfast_data=debug,info");
-                command
+                lasting(command)
             })
         });
+        let flags = setup.mounts[0].flags(&dir.join("cache-killed").to_string_lossy());
+        let killed = Mount::start_lasting(&meta, &words(&format!("{flags} {key}")));
         let flags = setup.gateway_flags(&dir.join("cache-gateway").to_string_lossy());
         let gateway = Gateway::s3(&meta, &words(&format!("{flags} {key}")));
-        World { setup, gateway, mounts, cluster, meta, dir, happened: Mutex::default() }
+        World { setup, gateway, mounts, killed, cluster, meta, dir, happened: Mutex::default() }
     }
 
     pub fn count(&self, what: &'static str) {
