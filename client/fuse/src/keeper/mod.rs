@@ -61,6 +61,8 @@ struct Keeper {
     held: Held,
     /// None: the mount has not begun, or ends.
     control: Option<UnixListener>,
+    /// Of the mount. None: as for `control`.
+    device: Option<(u32, u32)>,
     takes_over: bool,
     /// Since when the server serves.
     since: Option<Instant>,
@@ -105,6 +107,7 @@ pub fn run(
         former: Vec::new(),
         held: Held::default(),
         control: None,
+        device: None,
         takes_over: false,
         since: None,
         short_lives: 0,
@@ -141,6 +144,7 @@ fn claim(held: &Held) -> Result<(), ClientError> {
 impl Keeper {
     fn keep(&mut self, signals: &SignalFd, starter: &mut impl Starter) -> Result<(), ClientError> {
         while !self.has_left {
+            self.listen();
             let ends = [signals.as_fd(), self.server.channel.0.as_fd()]
                 .into_iter()
                 .chain(self.control.as_ref().map(AsFd::as_fd));
@@ -209,11 +213,17 @@ impl Keeper {
         (self.takes_over, self.since, self.result) = (word.takes_over, Some(Instant::now()), None);
         self.program.file = self.server.program_file();
         self.hold(held);
-        if let (None, &[major, minor]) = (&self.control, &word.device[..]) {
-            // Without it, `holdfast remount` says that it finds no keeper.
-            self.control = verdict::bind(remote::KIND, (major, minor)).ok();
-        }
+        self.device = word.device.first().copied().zip(word.device.get(1).copied());
+        self.listen();
         self.stop.inspect(|signal| self.server.signal(*signal));
+    }
+
+    /// The keeper of an earlier mount with this device may still have the socket's name. Until that one has ended,
+    /// `holdfast remount` does not find this one.
+    fn listen(&mut self) {
+        if self.control.is_none() {
+            self.control = self.device.and_then(|device| verdict::bind(remote::KIND, device).ok());
+        }
     }
 
     /// If no server follows a death, the mount ends with its process, and frees its stage and its ports at once.
@@ -225,7 +235,7 @@ impl Keeper {
 
     /// The mount ends, and its device may go to another one.
     fn let_go(&mut self) {
-        (self.takes_over, self.control, self.server.is_ending) = (false, None, true);
+        (self.takes_over, self.control, self.device, self.server.is_ending) = (false, None, None, true);
         self.held.0.retain(|(name, _)| name == held::NOTES);
     }
 
