@@ -27,7 +27,7 @@ PATIENCE_S = 200
 
 
 def run(*words: object, text: str = "") -> str:
-    done = subprocess.run([str(word) for word in words], input=text, text=True, capture_output=True, cwd="/")
+    done = subprocess.run(list(map(str, words)), input=text, text=True, capture_output=True, cwd="/", check=False)
     if done.returncode != 0:
         raise OSError(f"{words}: {done.stderr}")
     return done.stdout

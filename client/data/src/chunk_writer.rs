@@ -453,32 +453,6 @@ impl Dirty {
         failure.map_or(Uploads::Stored, Uploads::Failed)
     }
 
-    /// The commit of these slices had no answer. `version` is the data version of the file before.
-    pub fn mark_doubtful(&mut self, seqs: &[u64], version: u64) {
-        for slice in self.slices.iter_mut().take_while(|slice| seqs.last() >= Some(&slice.seq)) {
-            slice.doubt = Some(version);
-            self.unnoted.add(slice.seq, 0..1);
-        }
-    }
-
-    /// Forgets committed slices.
-    pub fn remove(&mut self, seqs: &[u64]) {
-        // They are the first ones.
-        while let Some(slice) = self.slices.pop_front_if(|slice| seqs.last() >= Some(&slice.seq)) {
-            self.unnoted.add(slice.seq, 0..slice.blocks.len());
-        }
-    }
-
-    /// Whether a slice up to `through` belongs to another session.
-    pub fn has_foreign(&self, through: u64, session: u64) -> bool {
-        self.slices.iter().any(|slice| slice.seq <= through && slice_id::session(slice.slice_id) != session)
-    }
-
-    /// Whether a slice up to `through` is left.
-    pub fn has_any(&self, through: u64) -> bool {
-        self.slices.front().is_some_and(|slice| slice.seq <= through)
-    }
-
     /// Returns the bytes lost, and the slices (id, length) whose objects are garbage for certain: they are stored, and
     /// no commit of them was sent.
     pub fn drop_all(&mut self) -> (u64, Vec<(u64, u32)>) {

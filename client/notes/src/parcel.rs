@@ -133,7 +133,7 @@ impl Notes {
     }
 
     /// Call it before anything happens to the data that the parcel has. Frees all parcels: the one that this process
-    /// has read when its last bytes are dropped, and the others at once. Frees all of earlier arenas that no note names.
+    /// has read when its last bytes are dropped, and the others at once. Frees what no note names of earlier arenas.
     pub fn take_parcel_away(&self) {
         self.remove::<kinds::Parcel>(kinds::ONLY);
         let Some(shared) = self.0.clone() else { return };

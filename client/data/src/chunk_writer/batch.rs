@@ -1,9 +1,9 @@
-//! Chooses the slices of one commit.
+//! Chooses the slices of one commit, and takes its outcome. They are always the first ones.
 
 use super::{Dirty, DirtySlice};
 use bytes::Bytes;
 use holdfast_proto::limits::{CHUNK_BYTES, COMMIT_SLICES_MAX, REQUEST_BYTES_MAX};
-use holdfast_proto::pb;
+use holdfast_proto::{pb, slice_id};
 
 /// Slices that can be committed, in order.
 #[derive(Debug, Default)]
@@ -62,6 +62,31 @@ impl Dirty {
             batch.slices.extend(group.iter().map(|slice| slice.to_wire()));
         }
         batch
+    }
+
+    /// The commit of these slices had no answer. `version` is the data version of the file before.
+    pub fn mark_doubtful(&mut self, seqs: &[u64], version: u64) {
+        for slice in self.slices.iter_mut().take_while(|slice| seqs.last() >= Some(&slice.seq)) {
+            slice.doubt = Some(version);
+            self.unnoted.add(slice.seq, 0..1);
+        }
+    }
+
+    /// Forgets committed slices.
+    pub fn remove(&mut self, seqs: &[u64]) {
+        while let Some(slice) = self.slices.pop_front_if(|slice| seqs.last() >= Some(&slice.seq)) {
+            self.unnoted.add(slice.seq, 0..slice.blocks.len());
+        }
+    }
+
+    /// Whether a slice up to `through` belongs to another session.
+    pub fn has_foreign(&self, through: u64, session: u64) -> bool {
+        self.slices.iter().any(|slice| slice.seq <= through && slice_id::session(slice.slice_id) != session)
+    }
+
+    /// Whether a slice up to `through` is left.
+    pub fn has_any(&self, through: u64) -> bool {
+        self.slices.front().is_some_and(|slice| slice.seq <= through)
     }
 
     /// Whether a flush needs only one commit, and no upload.

@@ -92,7 +92,7 @@ impl Inputs {
             None => read(path)?,
             Some(copy) if (self.follows_death && is_fixed) || is_unfit() => copy.clone(),
             Some(copy) => read(path).unwrap_or_else(|error| {
-                tracing::warn!(file = %path.display(), %error, "cannot read a file again: going on with its old contents");
+                tracing::warn!(file = %path.display(), %error, "cannot read a file again: using its old contents");
                 copy.clone()
             }),
         };
