@@ -84,8 +84,7 @@ impl KeyRing {
     /// Key id, nonce, encrypted value and tag. None without a key, and for values of many gigabytes.
     pub fn seal(&self, context: &str, value: &[u8]) -> Option<Vec<u8>> {
         let newest = self.0.first()?;
-        let mut nonce = [0; NONCE_LEN];
-        aws_lc_rs::rand::fill(&mut nonce).ok()?;
+        let nonce = crate::random::bytes::<NONCE_LEN>();
         let mut sealed = value.to_vec();
         let with = Nonce::assume_unique_for_key(nonce);
         newest.key.seal_in_place_append_tag(with, Aad::from(context.as_bytes()), &mut sealed).ok()?;

@@ -14,6 +14,8 @@ pub mod manual;
 pub mod metrics;
 pub mod nodes;
 pub mod pem_file;
+#[doc(hidden)]
+pub mod random;
 pub mod show;
 pub mod text_file;
 pub mod tls;

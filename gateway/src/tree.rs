@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::{Stream, TryStreamExt, stream};
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
+use holdfast_common::random;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::pb::{self, FileKind};
@@ -53,7 +54,7 @@ pub fn place(parent: u64, name: &Bytes) -> NameInDir {
 
 /// A name that nobody else has.
 pub fn fresh_name() -> String {
-    format!("{:032x}", rand::random::<u128>())
+    format!("{:032x}", u128::from_le_bytes(random::bytes()))
 }
 
 /// The session whose files are in this directory of `tmp`. None: a gateway of version 0.2 has made it.

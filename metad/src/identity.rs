@@ -11,6 +11,7 @@
 //! ```
 
 use crc_fast::CrcAlgorithm;
+use holdfast_daemon::random;
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::version::levels;
 use holdfast_rules::store::node_record::StoreId;
@@ -18,6 +19,7 @@ use nix::fcntl::{Flock, FlockArg};
 use std::fmt;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
+use std::num::NonZeroU128;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -27,6 +29,11 @@ const FORMAT: u64 = 1;
 fn format_max() -> u64 {
     FORMAT + u64::from(levels().newest)
 }
+
+fn new_store_id() -> StoreId {
+    StoreId(NonZeroU128::new(u128::from_le_bytes(random::bytes())).unwrap_or(NonZeroU128::MIN))
+}
+
 const TITLE: &str = "holdfast-metad-identity";
 /// A killed process keeps its lock until its last write to the disk has ended, which a busy disk delays.
 const LOCK_PATIENCE: Duration = Duration::from_secs(5);
@@ -36,7 +43,7 @@ pub struct ClusterId(pub u128);
 
 impl ClusterId {
     pub fn random() -> ClusterId {
-        ClusterId(rand::random())
+        ClusterId(u128::from_le_bytes(random::bytes()))
     }
 
     pub fn parse(text: &str) -> Option<ClusterId> {
@@ -107,7 +114,7 @@ impl Identity {
         let is_new = text.is_none();
         let read = text.map(|text| parse(&path, &text, node)).transpose()?;
         let Parsed { cluster, store: known, admission_pending, level } = read.unwrap_or_default();
-        let store = known.unwrap_or_else(|| StoreId(rand::random()));
+        let store = known.unwrap_or_else(new_store_id);
         let dir = dir.to_owned();
         let identity = Identity { dir, node, cluster, store, admission_pending, level, is_new, _lock: lock };
         if known.is_none() {
@@ -164,7 +171,7 @@ impl Identity {
     /// # Errors
     /// The file cannot be written.
     pub fn renew_store(&mut self) -> Result<(), IdentityError> {
-        self.store = StoreId(rand::random());
+        self.store = new_store_id();
         self.admission_pending = false;
         self.write()
     }

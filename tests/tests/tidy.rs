@@ -291,6 +291,22 @@ fn the_work_of_commands_neither_reads_arguments_nor_prints() {
     report(&complaints);
 }
 
+/// A fork copies a generator in the process. Only pauses may come from one.
+#[test]
+fn identities_salts_and_keys_come_from_the_kernel() {
+    const PAUSES: [&str; 3] =
+        ["client/blocks/src/object/retry.rs", "client/meta/src/connection/", "metad/src/raft/node/election.rs"];
+    let mut complaints = Vec::new();
+    for source in sources().iter().filter(|source| !source.is_test()) {
+        if PAUSES.iter().chain(&["tests/", "jepsen/"]).any(|place| source.path.starts_with(place)) {
+            continue;
+        }
+        let draws = source.code().filter(|(_, line)| line.contains("rand::"));
+        complaints.extend(draws.map(|(number, _)| format!("{}:{number}: use holdfast_daemon::random", source.path)));
+    }
+    report(&complaints);
+}
+
 #[test]
 fn pure_files_know_no_clock_no_files_and_no_hash_order() {
     let mut complaints = Vec::new();

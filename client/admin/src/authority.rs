@@ -1,6 +1,7 @@
 //! The certificate authority of a cluster: a directory with `ca.pem`, `ca.key` and the certificates that it signed.
 
 use holdfast_common::error::ClientError;
+use holdfast_common::random;
 use holdfast_daemon::certificate::{self, Identity, Role};
 use holdfast_daemon::pem_file::{self, Wanted};
 use holdfast_proto::date::civil;
@@ -40,7 +41,7 @@ fn valid_for(days: u32) -> CertificateParams {
     let mut params = CertificateParams::default();
     (params.not_before, params.not_after) = (date(today - 1), date(today + i64::from(days) + 1));
     // RFC 5280 requires a positive number.
-    params.serial_number = Some(SerialNumber::from_slice(&(rand::random::<u128>() >> 1).to_be_bytes()));
+    params.serial_number = Some(SerialNumber::from_slice(&(u128::from_le_bytes(random::bytes()) >> 1).to_be_bytes()));
     params
 }
 
@@ -159,7 +160,7 @@ fn key_of(path: &Path) -> Result<KeyPair, ClientError> {
 
 /// A new key for `secrets-key` in metad.toml. It encrypts the credentials of object stores.
 pub fn new_sealing_key() -> String {
-    let key: [u8; 32] = rand::random();
+    let key: [u8; 32] = random::bytes();
     key.iter().map(|byte| format!("{byte:02x}")).collect::<String>() + "\n"
 }
 

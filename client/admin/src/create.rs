@@ -8,6 +8,7 @@ use bytes::Bytes;
 use holdfast_blocks::codec::formats::Compression;
 use holdfast_blocks::codec::key;
 use holdfast_common::error::ClientError;
+use holdfast_common::random;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
@@ -45,7 +46,7 @@ pub async fn create(
     let meta = MetaClient::connect(config).await?;
     refuse_existing(&meta, name).await?;
     let mut settings = pb::VolumeSettings {
-        uuid: Bytes::copy_from_slice(&rand::random::<[u8; 16]>()),
+        uuid: Bytes::copy_from_slice(&random::bytes::<16>()),
         storage: Some(new_storage(options, operator)?),
         block_size: options.block_size,
         capacity_bytes: options.capacity,

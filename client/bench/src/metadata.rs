@@ -4,6 +4,7 @@
 use crate::Progress;
 use hdrhistogram::Histogram;
 use holdfast_common::error::ClientError;
+use holdfast_common::random;
 use holdfast_meta::admin::cluster_status;
 use holdfast_meta::client::explain_volume;
 use holdfast_meta::config::{MetaConfig, host};
@@ -130,7 +131,7 @@ impl Bench<'_> {
                 interrupted.store(true, Ordering::Relaxed);
             }
         });
-        let name = format!(".bench-meta-{}-{:08x}", std::process::id(), rand::random::<u32>());
+        let name = format!(".bench-meta-{}-{:08x}", std::process::id(), random::number() as u32);
         let root = mkdir(self.meta, ROOT_INO, &name).await?;
         let measured = self.measure_all(root).await;
         self.progress.begin("removing what is left");

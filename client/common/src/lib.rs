@@ -5,3 +5,6 @@ pub mod error;
 pub mod metrics;
 pub mod schedule;
 pub mod uploads;
+
+#[doc(hidden)]
+pub use holdfast_daemon::random;

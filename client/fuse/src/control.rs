@@ -2,6 +2,7 @@
 //! `info` asks by an ioctl on the open file. `umount` reads an extended attribute, because it must work while the
 //! cluster is unreachable, and an open would wait for the cluster.
 
+use holdfast_common::random;
 use holdfast_proto::pb::{CloneReply, RelinkOp, TotalsQuery, TotalsReply};
 use holdfast_vfs::ops::info::Aim;
 use prost::Message;
@@ -157,7 +158,7 @@ impl CloneOrder {
 /// # Errors
 /// Those of `Vfs::clone_tree`. EXDEV: the source is on another mount.
 pub fn clone(source: &File, (dir, name): (&File, &[u8]), read_only: bool, id: u64) -> io::Result<CloneReply> {
-    let proof = rand::random();
+    let proof = random::number();
     let [source, ..] = order(source, IOCTL_SOURCE, [proof, 0])?;
     let rest = [name, [source, proof, read_only.into(), id].map(u64::to_le_bytes).as_flattened()].concat();
     let [id, count, is_whole] = order_about(dir, IOCTL_CLONE, [name.len() as u64, permit(dir)?], &rest)?;
@@ -186,7 +187,7 @@ pub fn totals(dir: &File, after: Vec<u64>) -> io::Result<TotalsReply> {
 /// # Errors
 /// EROFS: the directory is mounted read-only here.
 fn permit(dir: &File) -> io::Result<u64> {
-    let number = rand::random::<u64>();
+    let number = random::number();
     let value = number.to_le_bytes();
     // SAFETY: the name ends with a zero, and the kernel reads the length of `value`.
     let set = unsafe { libc::fsetxattr(dir.as_raw_fd(), PERMIT_XATTR.as_ptr(), value.as_ptr().cast(), value.len(), 0) };

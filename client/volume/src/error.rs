@@ -70,6 +70,9 @@ pub enum Error {
     /// The volume was closed.
     #[error("the volume is closed")]
     Closed,
+    /// The volume was opened before a fork, and this is the child.
+    #[error("the volume belongs to the process that opened it: open it again after a fork, in a new runtime")]
+    Inherited,
     /// Anything else, such as a loss of changes that [`Options::writeback`](crate::Options::writeback) had
     /// acknowledged.
     #[error("{0}")]
@@ -123,7 +126,7 @@ impl Error {
             Error::NotGranted(_) => io::ErrorKind::PermissionDenied,
             Error::Unavailable(_) => io::ErrorKind::TimedOut,
             Error::Damaged(_) | Error::Protocol(_) => io::ErrorKind::InvalidData,
-            Error::Closed => io::ErrorKind::NotConnected,
+            Error::Closed | Error::Inherited => io::ErrorKind::NotConnected,
             Error::SessionLost | Error::Store(_) | Error::Unsaved(_) | Error::Failed(_) => io::ErrorKind::Other,
         }
     }

@@ -39,6 +39,7 @@ impl ReadDir {
 
     /// None: that was all.
     pub async fn next_entry(&mut self) -> Result<Option<DirEntry>> {
+        self.volume.check_process()?;
         if let Some(after) = self.after.filter(|_| self.page.len() == 0) {
             let (vfs, caller) = self.volume.parts()?;
             // With attributes, a lease can answer the questions that usually follow.

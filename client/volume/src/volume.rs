@@ -16,6 +16,9 @@ use tokio::task::JoinHandle;
 ///
 /// End it with [`close`](Volume::close). If the last clone and the last file are only dropped, it is as if the process
 /// had died: what was not saved is lost, and the session ends after its timeout.
+///
+/// A volume belongs to the process that opened it. After a fork, the child's copy and its files fail with
+/// [`Error::Inherited`], and dropping them does nothing.
 #[derive(Clone)]
 pub struct Volume(Arc<Shared>);
 
@@ -23,6 +26,8 @@ struct Shared {
     layers: Layers,
     caller: Caller,
     runtime: Handle,
+    /// The process that opened the volume.
+    pid: u32,
     /// Each task that works for a file reads it. It says whether `close` has begun.
     is_closed: Arc<RwLock<bool>>,
     closed: OnceCell<Result<()>>,
@@ -30,6 +35,16 @@ struct Shared {
     has_lost_files: AtomicBool,
     /// Losses of the session that `sync` has reported.
     losses_told: AtomicU64,
+}
+
+impl Drop for Volume {
+    fn drop(&mut self) {
+        if self.check_process().is_err() {
+            // Sockets and the runtime's poller are shared with the parent, and locks may be held by threads that the
+            // child does not have. So the child never takes its copy apart.
+            std::mem::forget(self.0.clone());
+        }
+    }
 }
 
 impl fmt::Debug for Volume {
@@ -62,6 +77,7 @@ impl Volume {
             caller,
             layers,
             runtime: Handle::current(),
+            pid: std::process::id(),
             is_closed: Arc::default(),
             closed: OnceCell::new(),
             has_lost_files: AtomicBool::new(false),
@@ -98,6 +114,7 @@ impl Volume {
     /// # Errors
     /// [`Error::Unsaved`].
     pub async fn close(&self) -> Result<()> {
+        self.check_process()?;
         let Shared { layers, is_closed, closed, has_lost_files, .. } = &*self.0;
         let close = async || {
             *is_closed.write().await = true;
@@ -121,8 +138,14 @@ impl Volume {
         self.0.caller
     }
 
+    /// Comes before anything that takes a lock or waits for a task.
+    pub(crate) fn check_process(&self) -> Result<()> {
+        if self.0.pid == std::process::id() { Ok(()) } else { Err(Error::Inherited) }
+    }
+
     /// Both, for a new call.
     pub(crate) fn parts(&self) -> Result<(&Vfs<MetaClient>, Caller)> {
+        self.check_process()?;
         let is_open = self.0.is_closed.try_read().is_ok_and(|is_closed| !*is_closed);
         is_open.then(|| (self.vfs(), self.caller())).ok_or(Error::Closed)
     }
@@ -132,6 +155,7 @@ impl Volume {
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<JoinHandle<T>> {
+        self.check_process()?;
         let open = self.0.is_closed.clone().try_read_owned().ok().filter(|is_closed| !**is_closed);
         let open = open.ok_or(Error::Closed)?;
         Ok(self.0.runtime.spawn(async move {

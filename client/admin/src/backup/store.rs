@@ -18,6 +18,7 @@ use holdfast_blocks::codec::sums::crc32c;
 use holdfast_blocks::keys::PREFIX;
 use holdfast_blocks::object::{self, ObjectError, ObjectStore};
 use holdfast_common::error::ClientError;
+use holdfast_common::random;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::ownership::OWNS;
@@ -317,7 +318,7 @@ impl Backups {
     /// # Errors
     /// The store refuses it.
     pub async fn hold(&self, backup: &Backup, until: i64) -> Result<String, ClientError> {
-        let key = format!("{}/{HELD}{until:012}-{:08x}", backup.name(), rand::random::<u32>());
+        let key = format!("{}/{HELD}{until:012}-{:08x}", backup.name(), random::number() as u32);
         self.store.put(&key, Bytes::from_static(b"A restoration reads this backup.\n")).await.map_err(of_store)?;
         Ok(key)
     }

@@ -8,6 +8,7 @@ use holdfast_blocks::keys::volume_prefix;
 use holdfast_blocks::object::place::Place;
 use holdfast_blocks::object::source::Source;
 use holdfast_common::error::ClientError;
+use holdfast_common::random;
 use holdfast_proto::pb;
 
 fn refusal(source: &str, volume: &str) -> ClientError {
@@ -34,7 +35,7 @@ pub async fn refuse_by_name(tree: &Tree, told: &pb::SourceReply) -> Result<(), C
 pub async fn refuse_by_probe(tree: &Tree, source: &Source) -> Result<(), ClientError> {
     let (stores, storage) = (&tree.volume.layers().stores, tree.settings.storage.clone().unwrap_or_default());
     let own = stores.unusable.clone().map_or(Ok(stores.blocks.bucket.objects()), Err)?;
-    let key = format!("proof/{:016x}", rand::random::<u64>());
+    let key = format!("proof/{:016x}", random::number());
     let names = Place::of(&storage, &format!("{}/{key}", volume_prefix(&tree.settings)))?.names;
     own.put(&key, Bytes::from_static(b"is this in the source?")).await?;
     let looks = (0..names.len()).map(async |above| source.look(&names[above..].join("/").into()).await);

@@ -26,6 +26,7 @@ use holdfast_blocks::keys::PREFIX;
 use holdfast_blocks::object::ObjectStore;
 use holdfast_blocks::{Bucket, Listed};
 use holdfast_common::error::ClientError;
+use holdfast_common::random;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::upkeep::{Restoring, Upkeep};
 use holdfast_meta::{MetaApi, MetaClient};
@@ -308,7 +309,7 @@ fn settings(name: &str, mut storage: pb::Storage, head: &Head) -> pb::VolumeSett
     storage.options.insert(PREFIX.to_owned(), head.prefix.clone());
     pb::VolumeSettings {
         name: name.to_owned(),
-        uuid: Bytes::copy_from_slice(&rand::random::<[u8; 16]>()),
+        uuid: Bytes::copy_from_slice(&random::bytes::<16>()),
         storage: Some(storage),
         block_size: head.block_size,
         capacity_bytes: head.capacity_bytes,

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use holdfast_blocks::keys::volume_prefix;
 use holdfast_blocks::object::{self, ObjectError};
 use holdfast_common::error::ClientError;
+use holdfast_common::random;
 use holdfast_meta::MetaClient;
 use holdfast_proto::pb;
 use std::sync::Arc;
@@ -45,7 +46,7 @@ async fn is_same_bucket(mut ours: pb::Storage, mut theirs: pb::Storage, prefix: 
     }
     let failed = |error: ObjectError| ClientError::Object(error.to_string());
     let (ours, theirs) = (object::open(&ours, prefix, Arc::default())?, object::open(&theirs, prefix, Arc::default())?);
-    let key = format!("proof/{:016x}", rand::random::<u64>());
+    let key = format!("proof/{:016x}", random::number());
     ours.put(&key, Bytes::from_static(b"the same bucket?")).await.map_err(failed)?;
     let seen = theirs.head(&key).await;
     ours.delete(&key).await.map_err(failed)?;

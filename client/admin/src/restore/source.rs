@@ -9,6 +9,7 @@ use crate::time::now;
 use bytes::Bytes;
 use holdfast_blocks::keys::PREFIX;
 use holdfast_common::error::ClientError;
+use holdfast_common::random;
 use holdfast_meta::upkeep::Upkeep;
 use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb;
@@ -62,7 +63,7 @@ impl Source<'_> {
         storage.options.retain(|name, _| name != PREFIX && name != OWNS);
         let new = pb::VolumeSettings {
             name: name.to_owned(),
-            uuid: Bytes::copy_from_slice(&rand::random::<[u8; 16]>()),
+            uuid: Bytes::copy_from_slice(&random::bytes::<16>()),
             storage: Some(storage),
             created: Some(pb::TimeSpec { sec: now(), nsec: 0 }),
             ..self.settings.clone()

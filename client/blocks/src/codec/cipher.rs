@@ -19,6 +19,7 @@ use aws_lc_rs::hkdf::{HKDF_SHA256, Prk, Salt};
 use aws_lc_rs::iv::FixedLength;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
+use holdfast_common::random;
 use holdfast_proto::slice_id;
 use std::fmt;
 use std::sync::Arc;
@@ -81,7 +82,7 @@ impl fmt::Debug for ObjectKey {
 
 /// A random number for a new object.
 pub fn fresh_salt() -> [u8; SALT_BYTES] {
-    rand::random()
+    random::bytes()
 }
 
 /// A whole object as local disks have it, or the other way round.

@@ -7,6 +7,7 @@ use super::formats::{self, DATA_KEY, JUICEFS_CIPHER, JUICEFS_KEY};
 use super::juicefs_key::JuicefsKey;
 use crate::keys::BlockName;
 use holdfast_common::error::ClientError;
+use holdfast_common::random;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_proto::pb;
 use std::path::{Path, PathBuf};
@@ -129,9 +130,7 @@ pub fn keep_juicefs_key(storage: &mut pb::Storage, file: &KeyFile, pkcs8: &[u8])
 /// # Errors
 /// There is no key.
 pub fn begin(storage: &mut pb::Storage, keys: &KeyRing) -> Result<(), ClientError> {
-    let mut key = [0; KEY_BYTES];
-    let drawn = aws_lc_rs::rand::fill(&mut key).ok();
-    let sealed = drawn.and_then(|()| keys.seal(CONTEXT, &key));
+    let sealed = keys.seal(CONTEXT, &random::bytes::<KEY_BYTES>());
     let sealed = sealed.ok_or_else(|| ClientError::Usage("the file has no key".to_owned()))?;
     storage.options.insert(DATA_KEY.to_owned(), base64::encode(&sealed));
     formats::guard(storage);

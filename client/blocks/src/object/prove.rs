@@ -4,7 +4,7 @@ use super::{ObjectError, ObjectStore};
 use crate::codec::sums;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
-use rand::RngCore;
+use holdfast_common::random;
 use std::time::Duration;
 
 /// Size of the object that tests most steps, in bytes: more than one packet, but almost free.
@@ -21,9 +21,9 @@ const RANGE: std::ops::Range<u64> = 4_000..70_001;
 pub async fn prove(store: &dyn ObjectStore, block_bytes: u32) -> Result<(), ClientError> {
     store.prepare().await.map_err(|error| failed("prepare the bucket", &error, "does it exist, may we write to it"))?;
     let mut body = vec![0_u8; PROOF_BYTES];
-    rand::rng().fill_bytes(&mut body);
+    random::fill(&mut body);
     let body = Bytes::from(body);
-    let key = format!("proof/{:016x}", rand::rng().next_u64());
+    let key = format!("proof/{:016x}", random::number());
     let result = match steps(store, &key, &body).await {
         Ok(()) => takes_whole_blocks(store, &key, block_bytes).await,
         failed => failed,

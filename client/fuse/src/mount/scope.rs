@@ -1,6 +1,7 @@
 //! Gives a mount in the background a scope of systemd, which stops before the network does. Without one, nothing waits
 //! for the mount's process at a shutdown: a mount unit has stopped as soon as its directory is unmounted.
 
+use holdfast_common::random;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -36,7 +37,7 @@ pub fn command(program: &Path, dir: &Path, is_kept: bool) -> Option<Command> {
     for property in PROPERTIES.into_iter().chain(is_late.then_some(AFTER_NODE)) {
         command.args(["--property", property]);
     }
-    command.arg(format!("--unit=holdfast-mount-{:08x}.scope", rand::random::<u32>()));
+    command.arg(format!("--unit=holdfast-mount-{:08x}.scope", random::number() as u32));
     command.arg(format!("--description=Holdfast mount {}", dir.to_string_lossy().escape_debug()));
     command.arg("--").arg(program);
     Some(command)

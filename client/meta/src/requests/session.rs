@@ -4,6 +4,7 @@
 use super::slots::Slots;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
+use holdfast_common::random;
 use holdfast_proto::{pb, session_key, version};
 use std::time::Instant;
 
@@ -24,7 +25,7 @@ impl Opener {
 
     /// The same for the process that `holdfast status` shall name.
     pub(crate) fn open_op_of(&self, pid: u32) -> (pb::OpenSessionOp, u64) {
-        let uuid = rand::random::<[u8; 16]>();
+        let uuid = random::bytes::<16>();
         let op = pb::OpenSessionOp {
             uuid: Bytes::copy_from_slice(&uuid),
             volume: self.volume.clone(),

@@ -40,6 +40,7 @@ impl Stream {
 
     /// None: no step was running.
     fn poll_step(&self, open: &Open, cx: &mut Context<'_>) -> Poll<Result<Option<Done>>> {
+        open.volume.check_process()?;
         let mut step = self.step.lock();
         let Some(task) = step.as_mut() else { return Poll::Ready(Ok(None)) };
         let done = ready!(Pin::new(task).poll(cx)).unwrap_or(Err(Error::Closed));
@@ -50,6 +51,7 @@ impl Stream {
 
     /// Waits for the step that is running, which may be a write.
     pub async fn written(&self, open: &Open) -> Result<()> {
+        open.volume.check_process()?;
         let _turn = self.waiter.lock().await;
         std::future::poll_fn(|cx| self.poll_step(open, cx)).await.map(drop)
     }

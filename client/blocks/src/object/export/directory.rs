@@ -6,6 +6,7 @@ use super::{Content, Found, Keys, Mark, PART_BYTES, Target, folders, ranges, too
 use crate::object::{ObjectError, aside};
 use async_trait::async_trait;
 use futures::{StreamExt, TryFutureExt, TryStreamExt, stream};
+use holdfast_common::random;
 use std::ffi::{CStr, CString};
 use std::fs::{self, DirBuilder, File, Metadata};
 use std::io::{self, ErrorKind};
@@ -42,7 +43,7 @@ struct Draft {
 
 impl Draft {
     fn new(dir: &Path) -> io::Result<Draft> {
-        let name = dir.join(format!(".holdfast-draft-{:016x}", rand::random::<u64>()));
+        let name = dir.join(format!(".holdfast-draft-{:016x}", random::number()));
         match File::options().write(true).custom_flags(libc::O_TMPFILE).open(dir) {
             Ok(file) => Ok(Draft { file, name, has_name: false }),
             Err(_) => Ok(Draft { file: File::create_new(&name)?, name, has_name: true }),
