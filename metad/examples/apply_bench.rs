@@ -39,7 +39,15 @@ impl<S: KvCommit> Load<'_, S> {
     fn mutation(&mut self, op: pb::mutation::Op) -> pb::Mutation {
         let (slot, seq) = ((self.sent % SLOTS) as u32, self.sent / SLOTS + 1);
         self.sent += 1;
-        pb::Mutation { session: 1, slot, seq, creds: Some(pb::Creds::default()), key: key(), op: Some(op) }
+        pb::Mutation {
+            session: 1,
+            slot,
+            seq,
+            creds: Some(pb::Creds::default()),
+            key: key(),
+            fingerprint: 0,
+            op: Some(op),
+        }
     }
 
     fn prepare(&mut self) -> Result<(), Box<dyn Error>> {

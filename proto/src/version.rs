@@ -90,13 +90,15 @@ impl Feature {
 pub enum LaterFeature {
     /// A mutation or an open of another process with a copy of the session is not taken for a retry.
     CopiedSessions,
+    /// A file in the trash takes no link, and a directory there stays within the grants that it was in.
+    HiddenTrash,
 }
 
 impl LaterFeature {
     /// The level that brings the feature. Version 0.4 has level 3.
     pub const fn level(self) -> u32 {
         match self {
-            LaterFeature::CopiedSessions => 3,
+            LaterFeature::CopiedSessions | LaterFeature::HiddenTrash => 3,
         }
     }
 

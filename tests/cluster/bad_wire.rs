@@ -31,7 +31,7 @@ fn mkdir(name: &[u8]) -> pb::mutation::Op {
 
 fn mutation(session: u64, slot: u32, seq: u64, op: Option<pb::mutation::Op>) -> Body {
     let creds = Some(pb::Creds { uid: 0, gid: 0, groups: Vec::new() });
-    Body::Mutation(pb::Mutation { session, slot, seq, creds, key: KEY, op })
+    Body::Mutation(pb::Mutation { session, slot, seq, creds, key: KEY, fingerprint: 0, op })
 }
 
 /// Proves that a request belongs to a session: the first half of the session's uuid.
@@ -93,7 +93,7 @@ fn the_number_of_a_session_is_no_way_into_it() {
     let of_others = |key| {
         let op = Some(mkdir(b"stolen"));
         let creds = Some(pb::Creds::default());
-        request(1, Body::Mutation(pb::Mutation { session, slot: 0, seq: 1, creds, key, op }))
+        request(1, Body::Mutation(pb::Mutation { session, slot: 0, seq: 1, creds, key, fingerprint: 0, op }))
     };
     for key in [0, KEY + 1] {
         let taken = send(vec![hello(), of_others(key)]);
@@ -146,6 +146,33 @@ fn a_repetition_gets_the_first_answer_and_a_jump_is_refused() {
     // The next number on the slot is a new mutation. Its name exists by now.
     let other = send(vec![hello(), request(3, mutation(session, 5, 2, Some(mkdir(name.as_bytes()))))]);
     assert_eq!(other.response(3).unwrap().result, Some(pb::response::Result::Errno(libc::EEXIST as u32)));
+}
+
+#[test]
+fn another_operation_with_the_same_number_does_not_get_the_first_answer() {
+    let session = open_session();
+    // Clients of version 0.3 send no fingerprint.
+    let make = |name: &str| {
+        let op = mkdir(format!("{name}-{session}").as_bytes());
+        send(vec![hello(), request(1, mutation(session, 0, 1, Some(op)))])
+    };
+    let result = |taken: Taken| taken.response(1).expect("an answer").result.clone();
+    let first = result(make("first"));
+    assert!(matches!(first, Some(pb::response::Result::Reply(_))), "{first:?}");
+    assert_eq!(make("second").failure(1), Some(FailureCode::SessionLost));
+    assert_eq!(result(make("first")), first);
+}
+
+#[test]
+fn another_process_with_the_same_uuid_does_not_get_the_session() {
+    let uuid = Bytes::copy_from_slice(&rand::random::<[u8; 16]>());
+    let [first, other, again] = [1, 2, 1].map(|pid| {
+        let open = pb::OpenSessionOp { uuid: uuid.clone(), volume: shared::VOLUME.into(), pid, ..Default::default() };
+        let taken = send(vec![hello(), request(1, mutation(0, 0, 0, Some(pb::mutation::Op::OpenSession(open))))]);
+        taken.response(1).expect("an answer").result.clone()
+    });
+    assert!(matches!(first, Some(pb::response::Result::Reply(_))) && again == first, "{first:?} {again:?}");
+    assert_eq!(other, Some(pb::response::Result::Errno(libc::EEXIST as u32)));
 }
 
 #[test]

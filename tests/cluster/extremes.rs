@@ -105,7 +105,7 @@ impl ExtremeClient {
                 made
             }
             3 => {
-                let op = pb::LinkOp { ino: self.file(), new_parent: parent, new_name: name };
+                let op = pb::LinkOp { ino: self.file(), new_parent: parent, new_name: name, from_trash: false };
                 self.client.mutate(creds, op).await.map(|answer| attr(answer.reply))
             }
             4 => {

@@ -63,7 +63,7 @@ struct Released {
     level: u32,
 }
 
-const RELEASES: [Released; 3] = [
+const RELEASES: [Released; 4] = [
     Released {
         archive: "b71b13f.tar.xz",
         first_port: 24001,
@@ -84,6 +84,13 @@ const RELEASES: [Released; 3] = [
         home: "/tmp/holdfast-released-17c913e",
         pages_count: 1500,
         level: 1,
+    },
+    Released {
+        archive: "afe836a.tar.xz",
+        first_port: 32711,
+        home: "/tmp/holdfast-released-afe836a",
+        pages_count: 1500,
+        level: 2,
     },
 ];
 
@@ -117,6 +124,11 @@ fn a_cluster_of_version_0_2_opens_whole_and_is_raised() {
     open_and_raise(&RELEASES[2]);
 }
 
+#[test]
+fn a_cluster_of_version_0_3_opens_whole_and_is_raised() {
+    open_and_raise(&RELEASES[3]);
+}
+
 fn open_and_raise(release: &Released) {
     let _turn = take_turn();
     let mut cluster = Cluster::prepare(Shape::without_sync());
@@ -128,7 +140,8 @@ fn open_and_raise(release: &Released) {
     assert_eq!(level(&cluster), release.level);
     match release.level {
         0 => check_level_0(&cluster, &mount),
-        _ => check_level_1(&cluster, &mount),
+        1 => check_level_1(&cluster, &mount),
+        _ => check_removed_file(&cluster, &mount),
     }
     raise(&cluster);
     check_level_2(&cluster, &mount);
@@ -174,6 +187,15 @@ fn check_level_1(cluster: &Cluster, mount: &Mount) {
     }
     let script = "mkdir daily; trap '$0 rmr daily' EXIT; $0 snapshot daily --label a; $0 snapshot daily --label a";
     crate::tree_clones::bash(mount, script).refused(1, "feature level 2");
+}
+
+/// The mount hides the trash by itself, where the cluster does not.
+fn check_removed_file(cluster: &Cluster, mount: &Mount) {
+    let other = Mount::start(&cluster.meta("data"));
+    let script = format!("echo x >open; exec 7<open; rm {}; ln -L /dev/fd/7 again", other.path("open").display());
+    crate::tree_clones::bash(mount, &script).refused(1, "No such file");
+    cluster.holdfast(&["untrash", &mount.path("removed").display().to_string()]).ok("untrash at feature level 2");
+    assert_eq!(fs::read_to_string(mount.path("removed/file")).expect("reads"), "kept\n");
 }
 
 fn check_level_2(cluster: &Cluster, mount: &Mount) {

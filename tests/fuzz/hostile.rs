@@ -149,7 +149,7 @@ fn of_names(random: &mut StdRng) -> Op {
             Op::Mknod(pb::MknodOp { parent, name, mode, kind, rdev: small(random), umask })
         }
         4 => Op::Symlink(pb::SymlinkOp { parent, target: self::name(random), name }),
-        5 => Op::Link(pb::LinkOp { ino: ino(random), new_parent: parent, new_name: name }),
+        5 => Op::Link(pb::LinkOp { ino: ino(random), new_parent: parent, new_name: name, from_trash: false }),
         6 => Op::Unlink(pb::UnlinkOp { parent, name }),
         7 => Op::Rmdir(pb::RmdirOp { parent, name }),
         _ => {

@@ -12,6 +12,7 @@ use holdfast_rules::store::node_record::{NodeRecord, StoreId};
 use holdfast_rules::store::owner_record::{self, InoRange, Owners};
 use holdfast_rules::store::quota_record::Quota;
 use holdfast_rules::store::records::*;
+use holdfast_rules::store::slot_record::SlotRecord;
 use holdfast_rules::store::totals_record::{Counted, Holes, Sums, Totals};
 use holdfast_tests::fuzz::{Decoder, Law};
 use pb::FileKind;
@@ -236,9 +237,9 @@ fn sessions_and_slots() {
         info: pb::SessionInfo { session: number(random), host: text(random), pid: small(random), ..Default::default() },
     });
     check("record-home", Law::Canonical, |random| HomeNames(small(random)));
-    check("record-slot", Law::Canonical, |random| Slot {
-        seq: number(random),
-        result: if random.random() { Ok(some_bytes(random)) } else { Err(FsErrno::NoEnt) },
+    check("record-slot", Law::Canonical, |random| {
+        let result = if random.random() { Ok(some_bytes(random)) } else { Err(FsErrno::NoEnt) };
+        SlotRecord { fingerprint: number(random), slot: Slot { seq: number(random), result } }
     });
 }
 

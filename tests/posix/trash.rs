@@ -5,7 +5,7 @@ use super::{alice, names_in};
 use holdfast_tests::fs::Fs;
 use holdfast_tests::fs::mount_fs::MountFs;
 use holdfast_tests::mount::Mount;
-use holdfast_tests::shared;
+use holdfast_tests::{process, shared};
 use std::fs::{self, File};
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -91,12 +91,12 @@ fn a_file_that_was_saved_over_is_found_as_it_was() {
 }
 
 #[test]
-fn a_file_that_is_open_goes_on_and_has_the_trashs_name() {
+fn a_file_that_is_open_goes_on_without_a_link() {
     let mount = keeper();
     let mut file = File::options().create_new(true).read(true).write(true).open(mount.path("f")).unwrap();
     file.write_all(b"before").unwrap();
     fs::remove_file(mount.path("f")).unwrap();
-    assert_eq!(file.metadata().unwrap().nlink(), 1);
+    assert_eq!(file.metadata().unwrap().nlink(), 0);
     file.write_all(b" and after").unwrap();
     file.sync_all().unwrap();
     assert_eq!(fs::read(find(&mount, "f")).unwrap(), b"before and after");
@@ -107,6 +107,18 @@ fn a_file_that_is_open_goes_on_and_has_the_trashs_name() {
     file.seek(SeekFrom::Start(0)).unwrap();
     file.read_to_string(&mut content).unwrap();
     assert_eq!(content, "before and after");
+}
+
+#[test]
+fn root_links_a_file_out_of_the_trash_by_its_name_there() {
+    let mount = keeper();
+    fs::write(mount.path("f"), b"kept").unwrap();
+    fs::remove_file(mount.path("f")).unwrap();
+    let lies = find(&mount, "f");
+    // The kernel ends an open after close(2) has returned.
+    process::wait_for("the file to be closed", || (fs::metadata(&lies).unwrap().nlink() == 1).then_some(()));
+    fs::hard_link(&lies, mount.path("g")).unwrap();
+    assert_eq!(fs::read(mount.path("g")).unwrap(), b"kept");
 }
 
 #[test]

@@ -304,7 +304,12 @@ impl Client {
                 let (new_parent, new_name) = (self.some_dir(), self.some_name());
                 mutation::Op::Rename(pb::RenameOp { parent, name, new_parent, new_name, ..Default::default() })
             }
-            8 => mutation::Op::Link(pb::LinkOp { ino: self.some_ino(), new_parent: parent, new_name: name }),
+            8 => mutation::Op::Link(pb::LinkOp {
+                ino: self.some_ino(),
+                new_parent: parent,
+                new_name: name,
+                from_trash: false,
+            }),
             9..12 => {
                 let ino = self.some_ino();
                 self.write_to(ino)

@@ -60,6 +60,7 @@ impl<M: MetaApi> Vfs<M> {
     /// None if the server read these attributes before a change by this mount, or if a commit is about to change them.
     /// `is_quiet`: no commit is under way (`Data::quiet`).
     fn received(&self, mut attr: pb::Attr, is_quiet: bool) -> Option<pb::Attr> {
+        self.hide_trash(&mut attr);
         let mut mtime_is_set = false;
         let is_file = attr.kind() == FileKind::Regular;
         if is_file {
@@ -87,6 +88,7 @@ impl<M: MetaApi> Vfs<M> {
 
     /// This mount has changed an inode, and these are its new attributes.
     pub(crate) fn changed_here(&self, attr: &mut pb::Attr) {
+        self.hide_trash(attr);
         self.data.observe(attr);
         let mtime_is_set = self.data.show_times(attr);
         self.inodes.changed_here(attr, Instant::now());

@@ -12,6 +12,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+/// Set in `FileHandle::attached_session` if it has a value of lmdb.rs.
+pub(crate) const OF_LMDB: u64 = 1 << 63;
+
 /// An open file, for the kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Opened {
@@ -70,6 +73,7 @@ pub struct FileHandle {
     /// write until the application has unlocked or locked again.
     pub lock_session: AtomicU64,
     /// Session under which a process attached to shared memory with this handle (shared_memory.rs). 0: none.
+    /// The files of LMDB have their role here (lmdb.rs).
     pub attached_session: AtomicU64,
     pub new_pages: NewPages,
     /// An earlier process of the mount has opened the file, and this one has not asked for its size yet.
@@ -114,7 +118,7 @@ impl FileHandle {
     /// EIO: the session ended after the process had attached. Processes of another mount may be attached since.
     pub fn check_attached(&self, session: u64) -> Result<(), FsErrno> {
         let under = self.attached_session.load(Ordering::Relaxed);
-        if under == 0 || under == session { Ok(()) } else { Err(FsErrno::Io) }
+        if under == 0 || under == session || under & OF_LMDB != 0 { Ok(()) } else { Err(FsErrno::Io) }
     }
 }
 
@@ -161,6 +165,16 @@ impl Handles {
     /// Whether the file is open for writing, or mapped. The handle of a mapping lives longer than its descriptors.
     pub fn has_writer(&self, ino: u64) -> bool {
         self.files.read().values().any(|handle| handle.writable && handle.ino == ino)
+    }
+
+    /// The handles that may write a file.
+    pub(crate) fn writers(&self, ino: u64) -> Vec<(Fh, Arc<FileHandle>)> {
+        let files = self.files.read();
+        files
+            .iter()
+            .filter(|(_, file)| file.writable && file.ino == ino)
+            .map(|(fh, file)| (*fh, file.clone()))
+            .collect()
     }
 
     pub fn remove_file(&self, fh: Fh) -> Option<Arc<FileHandle>> {

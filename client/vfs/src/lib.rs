@@ -14,6 +14,8 @@ pub mod ids;
 pub mod inodes;
 pub mod internal;
 mod interrupt;
+#[doc(hidden)]
+pub mod lmdb;
 #[cfg(test)]
 mod lock_test;
 pub mod locks;
@@ -24,6 +26,7 @@ pub mod orphans;
 pub mod path;
 pub mod process;
 pub mod pushes;
+mod removed;
 mod room;
 mod set_id;
 mod shared_memory;
@@ -116,6 +119,8 @@ pub struct Vfs<M: MetaApi> {
     /// The same for the quotas of users and groups, by `uid << 32 | gid`.
     pub(crate) owners_room: Room,
     pub(crate) shared_memory: SharedMemory,
+    pub(crate) lmdb: lmdb::Lmdb,
+    pub(crate) visited: removed::Visited,
     pub(crate) neighbours: Arc<neighbours::Neighbours<M>>,
     pub config: VfsConfig,
     pub notes: Notes,
@@ -145,6 +150,8 @@ impl<M: MetaApi> Vfs<M> {
             room: Room::default(),
             owners_room: Room::default(),
             shared_memory: SharedMemory::default(),
+            lmdb: lmdb::Lmdb::default(),
+            visited: removed::Visited::default(),
             config,
             notes,
             unsynced: Mutex::default(),

@@ -91,8 +91,15 @@ impl Generator {
         let next = &mut self.sessions.get_mut(&session).expect("listed")[slot];
         let seq = *next + skipped;
         *next += 1 - skipped;
-        let mutation =
-            pb::Mutation { session, slot: slot as u32, seq, creds, key: session_key::stored(&uuid(0), ""), op };
+        let mutation = pb::Mutation {
+            session,
+            slot: slot as u32,
+            seq,
+            creds,
+            key: session_key::stored(&uuid(0), ""),
+            fingerprint: 0,
+            op,
+        };
         // A mutation with a seq that is too early is refused now. Later it would be taken for another one.
         if skipped == 0 {
             self.sent.push(mutation.clone());
@@ -154,7 +161,7 @@ impl Generator {
                 pb::MknodOp { parent, name, mode, kind: self.rng.random_range(0..9), rdev: 7, umask: 0 }.into_wire()
             }
             33..36 => pb::SymlinkOp { parent, name, target: self.name() }.into_wire(),
-            36..42 => pb::LinkOp { ino: self.ino(), new_parent: parent, new_name: name }.into_wire(),
+            36..42 => pb::LinkOp { ino: self.ino(), new_parent: parent, new_name: name, from_trash: false }.into_wire(),
             42..50 => pb::UnlinkOp { parent, name }.into_wire(),
             50..54 => pb::RmdirOp { parent, name }.into_wire(),
             54..68 => {

@@ -439,6 +439,7 @@ pub fn mkdir(session: u64, slot: u32, seq: u64, name: &str) -> pb::Mutation {
         seq,
         creds: Some(pb::Creds { uid: 0, gid: 0, groups: vec![] }),
         key: KEY,
+        fingerprint: 0,
         op: Some(mutation::Op::Mkdir(op)),
     }
 }

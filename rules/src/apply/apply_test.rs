@@ -3,8 +3,10 @@
 
 use super::test_fs::TestFs;
 use super::*;
-use crate::store::KvCommit;
+use crate::store::codec::Record;
+use crate::store::level_record::Level;
 use crate::store::mem_store::MemStore;
+use crate::store::{Batch, KvCommit, keys};
 use holdfast_proto::pb::FailureCode::{Malformed, Sequence, SessionLost};
 use holdfast_proto::{Op as _, ROOT_INO, session_key};
 use prost::Message;
@@ -47,6 +49,29 @@ fn a_repetition_gets_the_first_reply_and_changes_nothing() {
 }
 
 #[test]
+fn fingerprints_tell_a_copy_from_a_retry_from_level_3_on() {
+    for level in [2, 3] {
+        let fs = TestFs::new();
+        let raised = Batch([(keys::level().to_bytes(), Some(Level(level).encode()))].into());
+        fs.store().commit(0, raised).expect("commits");
+        let (session, key, creds) = (fs.session(), fs.key(), Some(pb::Creds::default()));
+        let probe = pb::ReturnLocksOp::default().into_wire();
+        let mutations = [(7, create("a")), (8, create("b")), (7, create("a")), (9, probe)].map(|(fingerprint, op)| {
+            pb::Mutation { session, slot: 0, seq: 1, creds: creds.clone(), key, fingerprint, op: Some(op) }
+        });
+        let entry = pb::LogEntry { mutations: mutations.into(), ..Default::default() };
+        let applied = fs.store().view(|view| apply_entry(view, 100, &entry)).expect("applies");
+        let verdict = |at: usize| applied.outcomes[at].verdict.clone();
+        assert!(matches!(verdict(0), Verdict::Reply(_)));
+        let of_copy = if level == 3 { Verdict::Failed(SessionLost) } else { verdict(0) };
+        assert_eq!([1, 2, 3].map(verdict), [of_copy, verdict(0), verdict(0)]);
+        // Nodes of version 0.3 read only version 1 of the record.
+        let record = applied.batch.0[&keys::slot(session, 0).to_bytes()].as_ref().expect("stored");
+        assert_eq!(u32::from(record[0]), level - 1);
+    }
+}
+
+#[test]
 fn a_refusal_is_remembered_even_when_it_would_no_longer_be_one() {
     let mut fs = TestFs::new();
     let session = fs.session();
@@ -79,7 +104,7 @@ fn what_breaks_the_protocol_is_malformed() {
     let early = pb::HoldOp { through_index: u64::MAX, inos: vec![] };
     assert_eq!(fs.send(session, 1, early.into_wire()), Verdict::Failed(Malformed));
     let key = fs.key();
-    let mutation = |slot, op| pb::Mutation { session, slot, seq: 1, creds: None, key, op };
+    let mutation = |slot, op| pb::Mutation { session, slot, seq: 1, creds: None, key, fingerprint: 0, op };
     let bad = vec![
         mutation(0, None),
         mutation(0, Some(create("a"))),
@@ -100,8 +125,15 @@ fn an_entry_keeps_the_bounds_under_which_it_was_acknowledged() {
     // Without a key: logged before there were keys, when a commit could have 1024 slices.
     for (key, is_applied) in [(fs.key(), false), (0, true)] {
         let creds = Some(pb::Creds::default());
-        let mutation =
-            pb::Mutation { session: fs.session(), slot: 5, seq: 1, creds, key, op: Some(op.clone().into_wire()) };
+        let mutation = pb::Mutation {
+            session: fs.session(),
+            slot: 5,
+            seq: 1,
+            creds,
+            key,
+            fingerprint: 0,
+            op: Some(op.clone().into_wire()),
+        };
         let entry = pb::LogEntry { mutations: vec![mutation], ..Default::default() };
         let applied = fs.store().view(|view| apply_entry(view, 100, &entry)).expect("applies");
         assert_eq!(matches!(applied.outcomes[0].verdict, Verdict::Reply(_)), is_applied);
@@ -114,7 +146,8 @@ fn mutations_of_one_entry_see_one_another() {
     let session = fs.session();
     let creds = Some(pb::Creds::default());
     let key = fs.key();
-    let mutation = |slot, op| pb::Mutation { session, slot, seq: 1, creds: creds.clone(), key, op: Some(op) };
+    let mutation =
+        |slot, op| pb::Mutation { session, slot, seq: 1, creds: creds.clone(), key, fingerprint: 0, op: Some(op) };
     let mutations = vec![mutation(0, create("a")), mutation(1, create("a")), mutation(0, create("a"))];
     let entry = pb::LogEntry { time: None, mutations, ..Default::default() };
     let applied = fs.store().view(|view| apply_entry(view, 100, &entry)).expect("applies");
@@ -147,7 +180,8 @@ fn while_the_disk_is_nearly_full_files_can_be_removed_and_nothing_grows() {
     let ino = fs.create("old", 0o644).expect("creates").ino;
     let creds = Some(pb::Creds::default());
     let (session, key) = (fs.session(), fs.key());
-    let of = |slot, seq, op| pb::Mutation { session, slot, seq, creds: creds.clone(), key, op: Some(op) };
+    let of =
+        |slot, seq, op| pb::Mutation { session, slot, seq, creds: creds.clone(), key, fingerprint: 0, op: Some(op) };
     let named = |name: &'static str| pb::CreateOp { parent: ROOT_INO, name: name.into(), ..Default::default() };
     let slice = pb::Piece {
         len: 1,
@@ -280,7 +314,15 @@ fn volumes_do_not_see_one_another() {
     let creds = Some(pb::Creds::default());
     for (log_index, session) in [(5, 1), (6, 2)] {
         let key = session_key::stored(&[session as u8; 16], "");
-        let mutation = pb::Mutation { session, slot: 0, seq: 1, creds: creds.clone(), key, op: Some(create("same")) };
+        let mutation = pb::Mutation {
+            session,
+            slot: 0,
+            seq: 1,
+            creds: creds.clone(),
+            key,
+            fingerprint: 0,
+            op: Some(create("same")),
+        };
         let entry = pb::LogEntry { time: None, mutations: vec![mutation], ..Default::default() };
         let applied = store.view(|view| apply_entry(view, log_index, &entry)).expect("applies");
         assert!(matches!(applied.outcomes[0].verdict, Verdict::Reply(_)));

@@ -165,7 +165,7 @@ fn apply_mutation(
     };
     // The end of a session deletes its slots: there is nothing to remember the result in.
     if !cx.effects.ended.contains(&mutation.session) {
-        dedup::remember(txn, mutation, &verdict);
+        dedup::remember_at(txn, cx.level, mutation, &verdict);
     }
     Ok(verdict)
 }

@@ -110,7 +110,15 @@ impl TestFs {
     fn apply(&mut self, session: u64, ops: Vec<(u32, u64, Op)>) -> Vec<Verdict> {
         self.log_index += 1;
         let (creds, key) = (Some(self.creds.clone()), self.key);
-        let mutation = |(slot, seq, op)| pb::Mutation { session, slot, seq, creds: creds.clone(), key, op: Some(op) };
+        let mutation = |(slot, seq, op)| pb::Mutation {
+            session,
+            slot,
+            seq,
+            creds: creds.clone(),
+            key,
+            fingerprint: 0,
+            op: Some(op),
+        };
         let mutations = ops.into_iter().map(mutation).collect();
         let entry = pb::LogEntry { time: Some(self.now()), mutations, tight: self.tight, sets_clock: true };
         let work = Work::of(self.work.0, self.work.1);
@@ -259,7 +267,12 @@ impl TestFs {
         entry(self.mutate(pb::SymlinkOp { parent: ROOT_INO, name, target }))
     }
     pub fn link(&mut self, ino: u64, new_parent: u64, new_name: &str) -> Answer<Stat> {
-        entry(self.mutate(pb::LinkOp { ino, new_parent, new_name: Bytes::copy_from_slice(new_name.as_bytes()) }))
+        entry(self.mutate(pb::LinkOp {
+            ino,
+            new_parent,
+            new_name: Bytes::copy_from_slice(new_name.as_bytes()),
+            from_trash: false,
+        }))
     }
     pub fn unlink_at(&mut self, parent: u64, name: &str) -> Answer<pb::RemovedReply> {
         self.mutate(pb::UnlinkOp { parent, name: Bytes::copy_from_slice(name.as_bytes()) })

@@ -2,7 +2,7 @@
 
 use super::{View, entry_reply};
 use crate::apply::context::Ruling;
-use crate::apply::tree::trash;
+use crate::apply::tree::{home, trash};
 use crate::store::read;
 use holdfast_proto::{FsErrno, Name, pb};
 
@@ -11,7 +11,7 @@ pub fn answer(view: &View<'_>, query: &pb::LookupQuery) -> Ruling<pb::EntryReply
     match &query.name[..] {
         b"." => return Ok(entry_reply(view, &dir)?),
         b".." if dir.ino == view.root => return Ok(entry_reply(view, &dir)?),
-        b".." => return Ok(entry_reply(view, &view.inode(dir.parent)?)?),
+        b".." => return Ok(entry_reply(view, &view.inode(home::last(&dir))?)?),
         _ => {}
     }
     let name = Name::new(query.name.clone())?;

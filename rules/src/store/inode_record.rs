@@ -25,6 +25,7 @@ pub struct Inode {
     pub uid: u32,
     pub gid: u32,
     pub rdev: u32,
+    /// For a directory 0, or in the trash the directory that it was in before.
     pub size: u64,
     pub atime: Stamp,
     pub mtime: Stamp,

@@ -21,6 +21,8 @@ pub mod owner_record;
 pub mod quota_record;
 pub mod read;
 pub mod records;
+#[doc(hidden)]
+pub mod slot_record;
 pub mod source_record;
 pub mod totals_record;
 pub mod txn;

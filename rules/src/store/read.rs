@@ -13,6 +13,7 @@ use super::records::{
     Backups, Counters, Dentry, Grant, HomeNames, PartVolume, Repaired, Session, SessionDetails, SessionRef, Settings,
     SliceRefs, Slot, Stamp, Symlink, Usage, VolumeRef, Xattr,
 };
+use super::slot_record::SlotRecord;
 use super::{KvRead, StoreError};
 use holdfast_proto::pb;
 use std::collections::BTreeMap;
@@ -79,7 +80,7 @@ pub fn owners_count(view: &dyn KvRead) -> Result<u32, StoreError> {
 }
 
 pub fn slot(view: &dyn KvRead, session: u64, slot: u32) -> Result<Option<Slot>, StoreError> {
-    record(view, &keys::slot(session, slot))
+    Ok(SlotRecord::find(view, session, slot)?.map(|record| record.slot))
 }
 
 pub fn node(view: &dyn KvRead, id: u64) -> Result<Option<NodeRecord>, StoreError> {

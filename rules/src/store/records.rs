@@ -11,7 +11,7 @@
 //! PART_VOLUME  volume u32 | steps u64
 //! SESSION_INFO uuid 16 bytes | pb::SessionInfo
 //! SESSION_UUID session u64
-//! SLOT         seq u64 | 0 and the reply's bytes, or 1 and errno u32
+//! SLOT         seq u64 | 0 and the reply's bytes, or 1 and errno u32. Version 2: see slot_record
 //! SETTINGS     pb::VolumeSettings
 //! USAGE        next ino | used bytes | used inodes | orphans | deleted slices | capacity bytes | inodes max (u64 each)
 //!              | block u32 | trash days u32, where it is not 0

@@ -194,7 +194,7 @@ impl<M: MetaApi> Fs for OpsFs<M> {
     fn link(&self, old: &str, new: &str) -> Result<()> {
         let ino = self.walk(old)?.ino;
         let (new_parent, new_name, _) = self.place(new)?;
-        self.mutate(pb::LinkOp { ino, new_parent, new_name }).map(|_| ())
+        self.mutate(pb::LinkOp { ino, new_parent, new_name, from_trash: false }).map(|_| ())
     }
 
     fn unlink(&self, path: &str) -> Result<()> {

@@ -68,7 +68,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
             Some(dir) if dir.kind() == pb::FileKind::Directory => {
                 entries::dir((&vfs, &names), (thread, place), view, reply, dir);
             }
-            attr => view.entry_or_none(reply, attr),
+            attr => view.of_name(&place.name).entry_or_none(reply, attr),
         };
         self.run(Needs::Names, (req, "lookup", parent), reply, work, done);
     }
@@ -235,8 +235,10 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     ) {
         let (caller, parent, name, asked) =
             (self.caller(req), self.ino(parent), bytes(name), AskedMode { mode, umask });
+        let named = name.clone();
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.create(caller, parent, name, asked, flags).await };
-        self.run(Needs::Names, (req, "create", parent), reply, work, View::created);
+        let done = move |view: View, reply, created| view.of_name(&named).created(reply, created);
+        self.run(Needs::Names, (req, "create", parent), reply, work, done);
     }
 
     fn read(

@@ -7,7 +7,7 @@ use fuser::{Errno, FileAttr, FileHandle, FopenFlags, Generation, INodeNo, StatxA
 use fuser::{ReplyAttr, ReplyCreate, ReplyData, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyStatx};
 use holdfast_proto::pb;
 use holdfast_vfs::ids::IdMap;
-use holdfast_vfs::{DirItem, Opened, internal};
+use holdfast_vfs::{DirItem, Opened, internal, lmdb};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
@@ -55,6 +55,12 @@ impl View {
     /// Owner and group of a chown(2), as the volume knows them.
     pub fn owner_to_volume(self, uid: Option<u32>, gid: Option<u32>) -> (Option<u32>, Option<u32>) {
         (uid.map(|uid| self.ids.uid_to_volume(uid)), gid.map(|gid| self.ids.gid_to_volume(gid)))
+    }
+
+    /// For the reply that gives the kernel this name.
+    pub(super) fn of_name(self, name: &[u8]) -> View {
+        let entry = if lmdb::is_lock_name(name) { Duration::ZERO } else { self.ttl.entry };
+        View { ttl: CacheTtl { entry, ..self.ttl }, ..self }
     }
 
     pub fn entry(self, reply: ReplyEntry, attr: pb::Attr) {
@@ -123,6 +129,7 @@ impl View {
             // 0: the kernel takes only the name and the kind.
             (None, None) => (INodeNo(0), bare, Duration::ZERO),
         };
+        let ttl = if lmdb::is_lock_name(&item.name) { Duration::ZERO } else { ttl };
         let (shown, generation) = (self.shown(&attr), self.generation(&attr));
         reply.add(ino, item.next, OsStr::from_bytes(&item.name), &ttl, &shown, generation)
     }

@@ -212,7 +212,7 @@ impl State {
                 names.extend(self.moved(op));
                 self.removed(&[(op.parent, &op.name), (op.new_parent, &op.new_name)])
             }
-            Op::Link(pb::LinkOp { ino, new_parent, new_name }) => {
+            Op::Link(pb::LinkOp { ino, new_parent, new_name, .. }) => {
                 self.forget_name(*new_parent, new_name);
                 names.push((*new_parent, new_name.clone(), To::Ino(*ino)));
                 self.forget_attrs(&[*ino, *new_parent])

@@ -17,6 +17,7 @@ use crate::outcome::{Answered, Limits, Outcome, Waiter};
 use crate::transport::codec::{check_size, encode};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
+use holdfast_common::random;
 use holdfast_notes::{Found, Key, Notes, kinds};
 use holdfast_proto::{FsErrno, pb};
 use pb::push::Event;
@@ -175,7 +176,7 @@ impl Core {
         let ticket = live.slots.take().ok_or(NotTaken::Full)?;
         let (session, key) = (live.id, live.key);
         let (slot, seq, creds) = (ticket.slot, ticket.seq, Some(creds.clone()));
-        let mutation = pb::Mutation { session, slot, seq, creds, key, op: op.take() };
+        let mutation = pb::Mutation { session, slot, seq, creds, key, fingerprint: random::number(), op: op.take() };
         let request = encode(id, Body::Mutation(mutation));
         if let Err(error) = check_size(&request) {
             live.slots.not_recorded(ticket);
@@ -204,7 +205,8 @@ impl Core {
                 continue;
             }
             let (Ticket { slot, seq }, creds, op) = (ticket, Some(pb::Creds::default()), Some(answers::probe()));
-            let request = encode(id, Body::Mutation(pb::Mutation { session, slot, seq, creds, key, op }));
+            let probe = pb::Mutation { session, slot, seq, creds, key, fingerprint: 0, op };
+            let request = encode(id, Body::Mutation(probe));
             let ((waiter, outcome), limits) = (oneshot::channel(), Limits { began: now, wait: FOREVER });
             self.launch(id, Kind::Bound { session, ticket }, request, Some(waiter), limits, true);
             if let Some(flight) = self.flights.get_mut(id) {

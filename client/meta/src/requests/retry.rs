@@ -65,8 +65,8 @@ pub fn decide(trouble: &Trouble, progress: Progress) -> Decision {
             FailureCode::Unavailable | FailureCode::Unknown | FailureCode::Owned => {
                 Decision::Retry { after: backoff(progress) }
             }
-            FailureCode::SessionLost => Decision::NewSession,
-            FailureCode::Sequence => Decision::Fail(ClientError::Protocol(format!("out of sequence: {message}"))),
+            // Out of sequence: another process has gone on with a copy of the session, and uses its slice ids too.
+            FailureCode::SessionLost | FailureCode::Sequence => Decision::NewSession,
             FailureCode::Malformed => Decision::Fail(ClientError::Protocol(format!("refused as malformed: {message}"))),
             FailureCode::TooLarge => Decision::Fail(ClientError::Protocol(format!("refused as too large: {message}"))),
             FailureCode::Unspecified => {
@@ -164,10 +164,8 @@ mod tests {
             let wanted = match code {
                 FailureCode::NotLeader => "redirect",
                 FailureCode::Unavailable | FailureCode::Unknown | FailureCode::Owned => "retry",
-                FailureCode::SessionLost => "new session",
-                FailureCode::Sequence | FailureCode::Malformed | FailureCode::TooLarge | FailureCode::Unspecified => {
-                    "protocol"
-                }
+                FailureCode::SessionLost | FailureCode::Sequence => "new session",
+                FailureCode::Malformed | FailureCode::TooLarge | FailureCode::Unspecified => "protocol",
             };
             assert_eq!(name, wanted, "{code:?}");
         }

@@ -16,6 +16,7 @@ impl<M: MetaApi> Vfs<M> {
     /// EBADF, EINVAL. EIO: the cluster does not answer.
     pub async fn get_lock(&self, request: LockRequest) -> Result<Option<pb::LockHeld>, ClientError> {
         let handle = self.file(request.fh)?;
+        let request = self.with_own_pids(&handle, request);
         self.locks.drops_ended(handle.ino).await;
         let range = pb::LockRange { first: request.first, last: request.last };
         let ask =

@@ -5,7 +5,7 @@ use crate::{Caller, Vfs, attr_of, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_proto::version::Feature;
+use holdfast_proto::version::{Feature, LaterFeature};
 use holdfast_proto::{FsErrno, pb};
 
 impl<M: MetaApi> Vfs<M> {
@@ -20,7 +20,12 @@ impl<M: MetaApi> Vfs<M> {
     ) -> Result<pb::Attr, ClientError> {
         self.writable()?;
         self.admit(&caller, new_parent, W_OK | X_OK).await?;
-        let op = pb::LinkOp { ino, new_parent, new_name: wire_name(new_name)? };
+        let from_trash = self.is_named_by_trash(ino);
+        // An older cluster would link a file that is in the trash.
+        if !LaterFeature::HiddenTrash.is_at(self.meta.level()) && self.fresh_attr(&caller, ino).await?.nlink == 0 {
+            return Err(FsErrno::NoEnt.into());
+        }
+        let op = pb::LinkOp { ino, new_parent, new_name: wire_name(new_name)?, from_trash };
         let attr = attr_of(self.meta.mutate(&caller.creds(), op).await?.reply)?;
         self.checked_attr(&caller, attr).await
     }

@@ -62,6 +62,7 @@ impl<M: MetaApi> Vfs<M> {
         let is_read = due && keep_cache && !access.keeps_atime && self.note_read(&shown);
         let new_pages = self.inodes.new_pages((!keep_cache).then_some(attr.data_version));
         let handle = FileHandle::new(file, (attr.uid, attr.gid), access, is_new, due, new_pages);
+        self.opened_for_lmdb(&handle);
         let (bypasses_pages, note) = (handle.bypasses_pages, self.note_of(&handle));
         let fh = self.handles.insert_file(handle);
         self.notes.put((fh.0, 0), &note);

@@ -23,6 +23,9 @@ impl<M: MetaApi> Vfs<M> {
         if handle.writable {
             handle.file.check_death()?;
         }
+        if let Some(private) = self.lmdb.read_private(&handle, offset, len) {
+            return Ok(vec![private]);
+        }
         let counts = match self.config.atime {
             _ if keeps_atime => false,
             AtimePolicy::Noatime => false,

@@ -2,6 +2,7 @@
 //! changes neither hide nor repeat other entries.
 
 use crate::dir_stream::{DirItem, DirStream, OFFSET_DOT, OFFSET_DOTDOT};
+use crate::removed::is_in_trash;
 use crate::{Caller, DirHandle, Fh, Vfs, attr_of};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
@@ -54,7 +55,8 @@ impl<M: MetaApi> Vfs<M> {
         Ok(())
     }
 
-    /// Fetches the page after `offset`. At the start of a listing it also returns the inode of "..".
+    /// Fetches the page after `offset`. At the start of a listing it also returns the inode of "..", unless the
+    /// directory was removed: then it has no entries at all, as on a local disk.
     async fn fetch(
         &self,
         caller: &Caller,
@@ -77,7 +79,8 @@ impl<M: MetaApi> Vfs<M> {
             self.inodes.received(&mut shown, Instant::now());
             self.note_read(&shown);
         }
-        Ok(Some(if dir.ino == self.config.root { dir.ino } else { attr.parent }))
+        let parent = if dir.ino == self.config.root { dir.ino } else { attr.parent };
+        Ok((attr.nlink > 0 && !is_in_trash(&attr)).then_some(parent))
     }
 
     async fn page(&self, caller: &Caller, ino: u64, after: u64) -> Result<(Vec<DirEntry>, bool), ClientError> {
@@ -98,6 +101,7 @@ impl<M: MetaApi> Vfs<M> {
     /// gone.
     async fn prepare_attr(&self, caller: &Caller, item: &mut DirItem, fresh: bool) -> Result<bool, ClientError> {
         let Some(attr) = item.attr.take() else { return Ok(true) };
+        self.visited.note(&attr);
         let checked =
             if fresh { self.checked_attr(caller, attr).await } else { self.fresh_attr(caller, attr.ino).await };
         match checked {

@@ -105,12 +105,16 @@ impl<M: MetaApi> Vfs<M> {
     /// EAGAIN, EDEADLK, ENOLCK, EINTR. EIO: the session was lost, or the cluster does not answer.
     pub async fn set_lock(&self, caller: Caller, request: LockRequest, waits: bool) -> Result<(), ClientError> {
         let handle = self.file(request.fh)?;
+        let request = self.with_own_pids(&handle, request);
         if request.mode == pb::LockMode::Unlock {
             return self.unlock(&handle, &request).await;
         }
         handle.check_attached(self.meta.session())?;
         if !waits && let Some(_turn) = self.shared_memory.turn_to_attach(handle.ino, &request).await {
             return self.attach(caller, &handle, &request).await;
+        }
+        if let Some(file) = self.lmdb.attached_by(handle.ino, &request) {
+            return self.attach_lmdb((caller, &handle), &file, (&request, waits)).await;
         }
         self.lock(caller, &handle, &request, waits).await
     }

@@ -65,6 +65,9 @@ impl<M: MetaApi> Vfs<M> {
         if set.size.is_some_and(|size| size > FILE_BYTES_MAX) {
             return Err(FsErrno::FBig.into());
         }
+        if set.size.is_some() {
+            self.check_lmdb_resize(ino)?;
+        }
         if let Some(attr) = self.idle_setattr(&caller, ino, &set).await {
             return Ok(attr);
         }

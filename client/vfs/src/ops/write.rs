@@ -19,6 +19,7 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// EBADF (also: not open for writing), EFBIG, ENOSPC. EIO: earlier data of the file or a lock was lost.
+    /// EBUSY: another machine may write this database of LMDB.
     pub async fn write(
         &self,
         fh: Fh,
@@ -31,6 +32,10 @@ impl<M: MetaApi> Vfs<M> {
             return Err(FsErrno::BadF.into());
         }
         handle.check_locks(self.meta.session())?;
+        self.check_lmdb_write(&handle)?;
+        if self.write_private(&handle, offset, &data).await? {
+            return Ok(data.len() as u32);
+        }
         let len = data.len() as u64;
         let start = self.start_of_write(&handle, (offset, appends)).await;
         if start.checked_add(len).is_none_or(|end| end > FILE_BYTES_MAX) {

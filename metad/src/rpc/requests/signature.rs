@@ -1,9 +1,12 @@
 //! Writes the caller's identity into each request, whatever the client put there, and encrypts credentials.
+//! Gives each mutation of a session its fingerprint.
 
 use crate::rpc::connections::principal::Principal;
 use crate::sealing::Sealing;
+use crc_fast::CrcAlgorithm;
 use holdfast_proto::pb::{self, mutation::Op, request};
 use holdfast_proto::session_key;
+use prost::Message;
 use std::sync::Arc;
 
 /// The owner of the requests on a stream.
@@ -26,6 +29,8 @@ impl Signature {
     pub fn sign(&self, body: &mut request::Body) {
         match body {
             request::Body::Mutation(mutation) => {
+                // First, because credentials are encrypted differently each time.
+                mutation.fingerprint = if mutation.session == 0 { 0 } else { fingerprint(mutation) };
                 mutation.key = if mutation.session == 0 { 0 } else { self.bind(mutation.key) };
                 match &mut mutation.op {
                     Some(Op::OpenSession(op)) => op.identity.clone_from(&self.identity),
@@ -46,6 +51,11 @@ impl Signature {
             self.sealing.seal(storage);
         }
     }
+}
+
+/// The same for each retry, and never 0. It is logged, so that all nodes agree, whichever fields they can decode.
+fn fingerprint(mutation: &pb::Mutation) -> u64 {
+    crc_fast::checksum(CrcAlgorithm::Crc64Nvme, &mutation.encode_to_vec()).max(1)
 }
 
 #[cfg(test)]

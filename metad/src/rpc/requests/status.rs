@@ -46,7 +46,7 @@ pub fn of_verdict(verdict: Verdict) -> response::Result {
 
 fn failed_text(code: FailureCode) -> &'static str {
     match code {
-        FailureCode::SessionLost => "the session has ended, or never was",
+        FailureCode::SessionLost => "the session has ended, never was, or goes on in another process",
         FailureCode::Sequence => "seq is neither the slot's last nor the next one",
         FailureCode::Malformed => "the request breaks the protocol",
         FailureCode::TooLarge => "the request is over a bound",

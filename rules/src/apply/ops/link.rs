@@ -2,9 +2,10 @@
 
 use crate::apply::attributes::inode;
 use crate::apply::context::{Context, Ruling};
-use crate::apply::tree::{dir, home};
+use crate::apply::tree::{dir, home, trash};
 use crate::store::inode_record::Inode;
 use crate::store::txn::Txn;
+use holdfast_proto::version::LaterFeature;
 use holdfast_proto::{FsErrno, limits, pb};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::LinkOp) -> Ruling<pb::EntryReply> {
@@ -25,7 +26,8 @@ pub fn link(
     if target.is_dir() {
         return Err(FsErrno::Perm.into());
     }
-    if target.is_orphan() {
+    let is_hidden = trash::is_hour(target.parent) && !op.from_trash && LaterFeature::HiddenTrash.is_at(cx.level);
+    if target.is_orphan() || is_hidden {
         return Err(FsErrno::NoEnt.into());
     }
     if target.nlink >= limits::NLINK_MAX {

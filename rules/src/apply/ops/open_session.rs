@@ -5,6 +5,7 @@ use crate::apply::context::{Context, Ruling};
 use crate::apply::sessions::access;
 use crate::store::records::{Access, Session, SessionDetails, SessionRef};
 use crate::store::{StoreError, keys, read, txn::Txn};
+use holdfast_proto::version::LaterFeature;
 use holdfast_proto::{FsErrno, pb, session_key};
 
 /// Session ids are the upper half of slice ids.
@@ -18,6 +19,9 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::OpenSessionOp) ->
     let path = access::path_of(txn, &op.identity, &op.volume)?;
     cx.volume = volume;
     if let Some(session) = read::session_of_uuid(txn, &uuid)? {
+        if LaterFeature::CopiedSessions.is_at(cx.level) && is_of_another(txn, session, op)? {
+            return Err(FsErrno::Exist.into());
+        }
         return repeated(txn, session, (volume, key), path);
     }
     let mut counters = read::counters(txn)?;
@@ -45,6 +49,12 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::OpenSessionOp) ->
     txn.put(&keys::session_info(session), &SessionDetails { uuid, info });
     txn.put(&keys::session_uuid(&uuid), &SessionRef(session));
     Ok(reply(session, &record, path))
+}
+
+/// Whether another process has opened the session. Forked clients of version 0.3 draw the same uuid.
+fn is_of_another(txn: &Txn<'_>, session: u64, op: &pb::OpenSessionOp) -> Result<bool, StoreError> {
+    let first = read::session_details(txn, session)?.map(|details| details.info);
+    Ok(first.is_some_and(|first| (&first.host, &first.mountpoint, first.pid) != (&op.host, &op.mountpoint, op.pid)))
 }
 
 /// `path`: of the directory to which the session is limited.

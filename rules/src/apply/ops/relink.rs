@@ -17,7 +17,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RelinkOp) -> Ruli
     if op.hour != 0 {
         return take_out(txn, cx, op, &file);
     }
-    let link = pb::LinkOp { ino: op.ino, new_parent: op.new_parent, new_name: op.new_name.clone() };
+    let link = pb::LinkOp { ino: op.ino, new_parent: op.new_parent, new_name: op.new_name.clone(), from_trash: true };
     // Names that are older than a quota may lie on both sides of it.
     link::link(txn, cx, &link, |file, _| !trash::is_hour(file.parent))
 }

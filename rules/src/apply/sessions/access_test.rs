@@ -113,6 +113,20 @@ fn a_bound_client_reaches_nothing_outside() {
 }
 
 #[test]
+fn a_bound_client_reaches_what_it_has_removed_into_the_trash() {
+    let (mut fs, [inside, ..]) = bound(false);
+    fs.keep_removed(1);
+    let dir = fs.mkdir_at(inside, "d", 0o777).expect("makes").ino;
+    let file = fs.create_at(dir, "f", 0o666, true).expect("creates").attr.expect("attr").ino;
+    fs.unlink_at(dir, "f").expect("removes");
+    fs.mutate(pb::RmdirOp { parent: inside, name: "d".into() }).expect("removes");
+    assert_eq!((fs.write(file, 0, 5).map(drop), fs.getattr(dir).map(drop)), (Ok(()), Ok(())));
+    assert_eq!(fs.create_at(dir, "g", 0o600, true).map(drop), Err(FsErrno::NoEnt));
+    assert_eq!(fs.lookup(dir, "..").map(|attr| attr.ino), Ok(inside));
+    fs.check();
+}
+
+#[test]
 fn a_bound_client_compacts_its_own_files_and_no_others() {
     let (mut fs, [_, file, _, foreign]) = bound(false);
     fs.write(file, 0, 10).expect("writes");

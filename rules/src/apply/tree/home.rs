@@ -5,7 +5,7 @@
 //! - A file with all names in one directory has that directory in `Inode.parent`.
 //! - A file with names in several directories has `parent` 0, and HOME keys count its names in each.
 //! - A removed inode keeps its last home. For a file in the trash `Inode.entries` has it, for clients that still have
-//!   the file open.
+//!   the file open. For a directory in the trash `Inode.size` has it, from feature level 3 on.
 
 use super::trash;
 use crate::store::inode_record::Inode;
@@ -51,7 +51,7 @@ pub fn lose(txn: &mut Txn<'_>, volume: u32, file: &mut Inode, dir: u64) -> Resul
 /// Records that a name moved from one directory to another.
 pub fn change(txn: &mut Txn<'_>, volume: u32, inode: &mut Inode, from: u64, to: u64) -> Result<(), StoreError> {
     if inode.is_dir() {
-        inode.parent = to;
+        (inode.parent, inode.size) = (to, 0);
         return Ok(());
     }
     if inode.nlink <= 1 {
@@ -72,9 +72,7 @@ pub fn is_below(view: &dyn KvRead, volume: u32, ino: u64, dir: u64) -> Result<bo
     }
     let Some(inode) = read::inode(view, volume, ino)? else { return Ok(false) };
     if inode.parent != 0 {
-        let was_removed = trash::is_own(inode.parent) && !inode.is_dir();
-        let home = if was_removed { inode.entries } else { inode.parent };
-        return leads_to(view, volume, home, dir);
+        return leads_to(view, volume, last(&inode), dir);
     }
     for (home, _) in read::homes(view, volume, ino, HOMES_MAX)? {
         if leads_to(view, volume, home, dir)? {
@@ -82,6 +80,15 @@ pub fn is_below(view: &dyn KvRead, volume: u32, ino: u64, dir: u64) -> Result<bo
         }
     }
     Ok(false)
+}
+
+/// `Inode.parent`, or what it was before the inode went to the trash.
+pub(crate) fn last(inode: &Inode) -> u64 {
+    match inode.is_dir() {
+        false if trash::is_own(inode.parent) => inode.entries,
+        true if trash::is_hour(inode.parent) && inode.size != 0 => inode.size,
+        _ => inode.parent,
+    }
 }
 
 fn leads_to(view: &dyn KvRead, volume: u32, mut at: u64, dir: u64) -> Result<bool, StoreError> {
@@ -93,7 +100,7 @@ fn leads_to(view: &dyn KvRead, volume: u32, mut at: u64, dir: u64) -> Result<boo
             return Ok(false);
         }
         match read::inode(view, volume, at)? {
-            Some(inode) => at = inode.parent,
+            Some(inode) => at = last(&inode),
             // The state is damaged; fsck repairs this.
             None => return Ok(false),
         }

@@ -11,7 +11,7 @@ use crate::store::records::Usage;
 use crate::store::{StoreError, keys, read, txn::Txn};
 use bytes::Bytes;
 use holdfast_proto::pb::{self, FileKind};
-use holdfast_proto::version::Feature;
+use holdfast_proto::version::{Feature, LaterFeature};
 use holdfast_proto::{FsErrno, Name, TRASH_INO};
 
 /// unlink(2) and rmdir(2): removes the entry, then decides what its inode becomes. `check` refuses inodes of the wrong
@@ -132,6 +132,8 @@ fn put_into(txn: &mut Txn<'_>, cx: &mut Context<'_>, hour: u64, mut victim: Inod
     }
     if !victim.is_dir() {
         victim.entries = victim.parent;
+    } else if LaterFeature::HiddenTrash.is_at(cx.level) {
+        victim.size = victim.parent;
     }
     victim.parent = hour;
     inode::save(txn, cx, &victim);

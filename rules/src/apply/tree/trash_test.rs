@@ -3,7 +3,8 @@
 use super::*;
 use crate::apply::Verdict;
 use crate::apply::test_fs::{TestFs, VOLUME};
-use crate::store::KvCommit;
+use crate::store::level_record::Level;
+use crate::store::{Batch, KvCommit};
 use holdfast_proto::pb::{self, mutation::Op};
 
 const HOUR_0: &str = "1970-01-01-00";
@@ -196,13 +197,26 @@ fn a_removal_in_the_trash_is_for_good_and_an_empty_hour_goes() {
 }
 
 #[test]
+fn level_2_links_removed_files_and_keeps_no_home_of_a_directory() {
+    let mut fs = keeper();
+    fs.store().commit(0, Batch([(keys::level().to_bytes(), Some(Level(2).encode()))].into())).expect("commits");
+    let (file, dir) = (fs.create("f", 0o600).expect("creates").ino, fs.mkdir("d", 0o700).expect("makes").ino);
+    fs.unlink("f").and_then(|_| fs.rmdir("d")).expect("removes");
+    assert_eq!(fs.link(file, ROOT_INO, "f").map(|attr| attr.nlink), Ok(2));
+    assert_eq!(fs.lookup(dir, "..").map(|attr| attr.ino), Ok(hour(&fs, HOUR_0)));
+}
+
+#[test]
 fn a_file_that_is_linked_out_of_the_trash_stays_when_its_name_there_goes() {
     let mut fs = keeper();
     let file = fs.create("f", 0o600).expect("creates").ino;
     fs.unlink("f").expect("removes");
-    assert_eq!(fs.link(file, ROOT_INO, "f").map(|attr| attr.nlink), Ok(2));
+    assert_eq!(fs.link(file, ROOT_INO, "f").map(drop), Err(FsErrno::NoEnt));
+    let link =
+        |name: &'static str| pb::LinkOp { ino: file, new_parent: ROOT_INO, new_name: name.into(), from_trash: true };
+    assert_eq!(fs.mutate(link("f")).map(|reply| reply.attr.map(|attr| attr.nlink)), Ok(Some(2)));
     fs.unlink("f").expect("its name in the trash is the last one");
-    fs.link(file, ROOT_INO, "g").expect("links");
+    fs.mutate(link("g")).expect("links");
     assert_eq!(kept(&fs), [format!("1-{file}-f")]);
     fs.check();
     fs.keep_removed(0);

@@ -1,0 +1,358 @@
+//! LMDB shares memory through its mapped lock file, and two machines do not see each other's changes to it. So only the
+//! mount that attached first may write the database. Mounts that attach while another one is attached only read.
+//!
+//! A process attaches with a shared fcntl lock of byte 0, and keeps it until it closes the database. The first process
+//! takes that byte exclusively, sets the memory up, and converts the lock (docs/internals/locks.md).
+//!
+//! Invariant: at most one live session has the role of the writer, and only its changes to the lock file are stored.
+
+use crate::handles::OF_LMDB;
+use crate::interrupt::interrupted;
+use crate::locks::LockKind;
+use crate::ops::set_lock::LockRequest;
+use crate::{Caller, Fh, FileHandle, Vfs, attr_of};
+use bytes::Bytes;
+use holdfast_common::error::ClientError;
+use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::{FsErrno, pb};
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use tokio::sync::oneshot;
+
+/// The first word of a lock file that is set up.
+const MAGIC: [u8; 4] = 0xBEEF_C0DE_u32.to_ne_bytes();
+/// With more files, a table starts again from none. An entry is needed only while a process opens its database.
+const FILES_MAX: usize = 16_384;
+/// Of one lock file. That is room for 260 000 readers.
+const PRIVATE_BYTES_MAX: u64 = 16 << 20;
+
+// A role is kept in `FileHandle::attached_session`, so it outlives the process of the mount. These bits go with it.
+/// The handle is of the data file. Otherwise it is of the lock file.
+const OF_DATA: u64 = 1 << 62;
+/// The handle has locked byte 0 exclusively. The file may still turn out to be another program's.
+const SETS_UP: u64 = 1 << 61;
+/// The role of a mount that only reads. That of the writer is its session, so it ends with the session.
+const READER: u64 = 0;
+
+/// Whether a file of this name may be the lock file of a database. The kernel must not cache such a name: the guard
+/// needs a lookup before each open.
+pub fn is_lock_name(name: &[u8]) -> bool {
+    name == b"lock.mdb" || name.ends_with(b"-lock")
+}
+
+/// `file`: `OF_DATA`, or 0 for a lock file.
+fn role_of(handle: &FileHandle, file: u64) -> Option<u64> {
+    let attached = handle.attached_session.load(Relaxed);
+    (attached & (OF_LMDB | OF_DATA | SETS_UP) == OF_LMDB | file).then_some(attached & (SETS_UP - 1))
+}
+
+#[derive(Debug)]
+pub(crate) struct LockFile {
+    parent: u64,
+    data_name: Bytes,
+    /// Requests to attach come one after the other, so that each finds the role of those before it.
+    turn: tokio::sync::Mutex<()>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Lmdb {
+    lock_files: Mutex<HashMap<u64, Arc<LockFile>>>,
+    /// The lock file of each data file, by their inodes.
+    data_files: Mutex<HashMap<u64, u64>>,
+    /// Lock files as the readers of this mount have changed them.
+    private: Mutex<HashMap<u64, Vec<u8>>>,
+}
+
+fn insert_bounded<V>(table: &mut HashMap<u64, V>, ino: u64, value: V) {
+    if table.len() >= FILES_MAX {
+        table.clear();
+    }
+    table.insert(ino, value);
+}
+
+impl Lmdb {
+    /// The kernel learns to which inode a name leads.
+    pub fn note(&self, parent: u64, name: &[u8], ino: u64) {
+        if !is_lock_name(name) {
+            return;
+        }
+        let data_name = name.strip_suffix(b"-lock").unwrap_or(b"data.mdb");
+        let mut files = self.lock_files.lock();
+        if !files.get(&ino).is_some_and(|known| known.parent == parent && known.data_name == data_name) {
+            let file = LockFile { parent, data_name: Bytes::copy_from_slice(data_name), turn: Default::default() };
+            insert_bounded(&mut files, ino, Arc::new(file));
+        }
+    }
+
+    /// None: the request does not attach to a database.
+    pub fn attached_by(&self, ino: u64, request: &LockRequest) -> Option<Arc<LockFile>> {
+        let is_attach = request.kind == LockKind::Range && (request.first, request.last) == (0, 0);
+        is_attach.then(|| self.lock_files.lock().get(&ino).cloned())?
+    }
+
+    /// None: the handle reads the stored file.
+    pub fn read_private(&self, handle: &FileHandle, offset: u64, len: u32) -> Option<Bytes> {
+        role_of(handle, 0).filter(|role| *role == READER)?;
+        let private = self.private.lock();
+        let rest = private.get(&handle.ino)?.get(usize::try_from(offset).ok()?..)?;
+        Some(Bytes::copy_from_slice(&rest[..rest.len().min(len as usize)]))
+    }
+}
+
+impl<M: MetaApi> Vfs<M> {
+    /// Takes the lock that attaches a process, and gives its handles the role of this mount.
+    ///
+    /// # Errors
+    /// As set_lock.
+    pub(crate) async fn attach_lmdb(
+        &self,
+        (caller, handle): (Caller, &FileHandle),
+        file: &LockFile,
+        (request, waits): (&LockRequest, bool),
+    ) -> Result<(), ClientError> {
+        let session = self.meta.session();
+        if request.mode == pb::LockMode::Exclusive {
+            return match self.lock(caller, handle, request, waits).await {
+                Ok(()) => {
+                    self.set_role(request.fh, handle, SETS_UP | session);
+                    Ok(())
+                }
+                Err(ClientError::Refused(FsErrno::Again)) => self.set_up_privately(caller, handle, file, request).await,
+                failed => failed,
+            };
+        }
+        if !waits {
+            if handle.attached_session.load(Relaxed) == OF_LMDB | SETS_UP | session {
+                self.share_memory(request.fh, handle, file, session).await?;
+            } else if role_of(handle, 0) == Some(READER) {
+                self.unlock(handle, &self.own_byte(request, 0, pb::LockMode::Unlock)).await?;
+            }
+            return self.lock(caller, handle, request, false).await;
+        }
+        // LMDB never waits to convert its lock. Another program must not queue behind those that wait for that lock.
+        let sets_up = |held: &Arc<FileHandle>| held.attached_session.load(Relaxed) & SETS_UP != 0;
+        if self.lockers(handle.ino, |owner| owner == request.owner).iter().any(sets_up) {
+            return self.lock(caller, handle, request, true).await;
+        }
+        let _turn = tokio::select! {
+            biased;
+            turn = file.turn.lock() => turn,
+            () = interrupted(caller.pid) => return Err(FsErrno::Intr.into()),
+        };
+        self.lock(caller, handle, request, true).await?;
+        let joined = self.join_memory(caller, handle, file, request).await;
+        if joined.is_err() {
+            self.unlock(handle, &LockRequest { mode: pb::LockMode::Unlock, ..*request }).await?;
+        }
+        joined
+    }
+
+    /// The first process has set the memory up. Stores it: by its magic number, other mounts know the database.
+    async fn share_memory(&self, fh: Fh, handle: &FileHandle, file: &LockFile, role: u64) -> Result<(), ClientError> {
+        self.begin_role(handle.ino).await;
+        if !self.is_set_up(handle).await? {
+            return Ok(());
+        }
+        self.data.flush_ino(handle.ino).await?;
+        match self.take_role(fh, handle, file, role).await? {
+            // The header of a new database.
+            Some(data_ino) => self.data.flush_ino(data_ino).await,
+            None => Ok(()),
+        }
+    }
+
+    /// If only other mounts are attached, tells the process that it is the first. So it sets up this mount's copy of
+    /// the memory. The stored one may have a stale transaction, or a mutex that nobody here would ever unlock.
+    ///
+    /// # Errors
+    /// EAGAIN: the process is not the first of this mount, or the file is another program's.
+    async fn set_up_privately(
+        &self,
+        caller: Caller,
+        handle: &FileHandle,
+        file: &LockFile,
+        request: &LockRequest,
+    ) -> Result<(), ClientError> {
+        if self.role_here(handle.ino).is_some() || !self.is_set_up(handle).await? {
+            return Err(FsErrno::Again.into());
+        }
+        let _turn = file.turn.lock().await;
+        if self.role_here(handle.ino).is_some() {
+            return Err(FsErrno::Again.into());
+        }
+        self.lock(caller, handle, &LockRequest { mode: pb::LockMode::Shared, ..*request }, false).await?;
+        if !self.is_held_elsewhere(handle.ino, request).await? {
+            self.unlock(handle, &LockRequest { mode: pb::LockMode::Unlock, ..*request }).await?;
+            return Err(FsErrno::Again.into());
+        }
+        // The next processes of this mount wait for this byte.
+        self.lock(caller, handle, &self.own_byte(request, 0, pb::LockMode::Exclusive), false).await?;
+        self.begin_role(handle.ino).await;
+        self.take_role(request.fh, handle, file, READER).await.map(drop)
+    }
+
+    /// A process has attached to memory that another one sets up, or has set up.
+    async fn join_memory(
+        &self,
+        caller: Caller,
+        handle: &FileHandle,
+        file: &LockFile,
+        request: &LockRequest,
+    ) -> Result<(), ClientError> {
+        let session = self.meta.session();
+        let role = match self.role_here(handle.ino) {
+            Some(READER) => {
+                self.lock(caller, handle, &self.own_byte(request, 0, pb::LockMode::Shared), true).await?;
+                self.unlock(handle, &self.own_byte(request, 0, pb::LockMode::Unlock)).await?;
+                READER
+            }
+            Some(role) => role,
+            None if !self.is_set_up(handle).await? => return Ok(()),
+            None => {
+                let is_second = self.is_held_elsewhere(handle.ino, request).await?;
+                self.begin_role(handle.ino).await;
+                if is_second { READER } else { session }
+            }
+        };
+        self.take_role(request.fh, handle, file, role).await.map(drop)
+    }
+
+    /// Whether a process of another mount is attached. No other process of this mount may be: it could hide them.
+    async fn is_held_elsewhere(&self, ino: u64, request: &LockRequest) -> Result<bool, ClientError> {
+        self.locks.drops_ended(ino).await;
+        let (mode, range) = (pb::LockMode::Exclusive.into(), Some(pb::LockRange { first: 0, last: 0 }));
+        let held = self.find_lock(pb::GetLockQuery { ino, owner: request.owner, mode, range }).await?;
+        Ok(held.is_some_and(|held| held.session != self.meta.session()))
+    }
+
+    /// The role of the processes that are attached through this mount. None: there are none.
+    fn role_here(&self, lock_ino: u64) -> Option<u64> {
+        self.lockers(lock_ino, |_| true).iter().find_map(|handle| role_of(handle, 0))
+    }
+
+    /// The handles with which these owners have locked a file.
+    fn lockers(&self, ino: u64, counts: impl Fn(u64) -> bool) -> Vec<Arc<FileHandle>> {
+        let fhs = self.inodes.with_locks(ino, |file| {
+            let owners = file.owners.iter().filter(|(owner, _)| counts(**owner));
+            owners.flat_map(|(_, locks)| locks.fhs.iter().copied()).collect::<Vec<_>>()
+        });
+        fhs.into_iter().flatten().filter_map(|fh| self.handles.file(fh).ok()).collect()
+    }
+
+    /// The kernel writes its changed pages of the lock file, and forgets all. Those of earlier readers are void.
+    async fn begin_role(&self, lock_ino: u64) {
+        if let Some(kernel) = self.kernel() {
+            let (done, dropped) = oneshot::channel();
+            kernel.drop_pages(lock_ino, 0, 0, done);
+            // There is no answer after an unmount.
+            let _ = dropped.await;
+        }
+        self.lmdb.private.lock().retain(|ino, _| *ino != lock_ino && self.inodes.is_open(*ino));
+    }
+
+    async fn is_set_up(&self, handle: &FileHandle) -> Result<bool, ClientError> {
+        Ok(self.data.read(&handle.file, 0, MAGIC.len() as u32).await?.concat() == MAGIC)
+    }
+
+    /// Returns the inode of the data file, if there is one.
+    async fn take_role(
+        &self,
+        fh: Fh,
+        handle: &FileHandle,
+        file: &LockFile,
+        role: u64,
+    ) -> Result<Option<u64>, ClientError> {
+        self.set_role(fh, handle, role);
+        let ask = pb::LookupQuery { parent: file.parent, name: file.data_name.clone() };
+        let data_ino = match self.meta.query(&own_creds(), ask).await {
+            Ok(answer) => attr_of(answer.reply)?.ino,
+            Err(ClientError::Refused(_)) => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        insert_bounded(&mut self.lmdb.data_files.lock(), data_ino, handle.ino);
+        // The first process has opened the data file by now. The others do so next.
+        for (fh, data) in self.handles.writers(data_ino) {
+            if data.attached_session.load(Relaxed) == 0 {
+                self.set_role(fh, &data, OF_DATA | role);
+            }
+        }
+        Ok(Some(data_ino))
+    }
+
+    fn set_role(&self, fh: Fh, handle: &FileHandle, role: u64) {
+        handle.attached_session.store(OF_LMDB | role, Relaxed);
+        self.note_handle(fh, handle);
+    }
+
+    /// Gives a new handle of a data file the role of this mount.
+    pub(crate) fn opened_for_lmdb(&self, handle: &FileHandle) {
+        let lock_ino = handle.writable.then(|| self.lmdb.data_files.lock().get(&handle.ino).copied()).flatten();
+        if let Some(role) = lock_ino.and_then(|lock_ino| self.role_here(lock_ino)) {
+            handle.attached_session.store(OF_LMDB | OF_DATA | role, Relaxed);
+        }
+    }
+
+    /// # Errors
+    /// The handle is of a data file. EBUSY: this mount only reads. EIO: its role has ended with its session.
+    pub(crate) fn check_lmdb_write(&self, handle: &FileHandle) -> Result<(), FsErrno> {
+        match role_of(handle, OF_DATA) {
+            Some(READER) => {
+                tracing::warn!(ino = handle.ino, "LMDB cannot write a database here: another machine opened it first");
+                Err(FsErrno::Busy)
+            }
+            Some(session) if session != self.meta.session() => Err(FsErrno::Io),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// With MDB_WRITEMAP, LMDB commits through a mapping, where no error reaches it. But it sets the size first.
+    ///
+    /// # Errors
+    /// As `check_lmdb_write`.
+    pub(crate) fn check_lmdb_resize(&self, ino: u64) -> Result<(), FsErrno> {
+        if !self.lmdb.data_files.lock().contains_key(&ino) {
+            return Ok(());
+        }
+        // Older handles may be of processes that have outlived their session.
+        self.handles.writers(ino).iter().max_by_key(|(fh, _)| *fh).map_or(Ok(()), |(_, new)| self.check_lmdb_write(new))
+    }
+
+    /// Keeps a reader's changes to the lock file in this mount. False: the handle is another one.
+    ///
+    /// # Errors
+    /// EFBIG. EIO: the stored file cannot be read.
+    pub(crate) async fn write_private(&self, handle: &FileHandle, at: u64, data: &[u8]) -> Result<bool, ClientError> {
+        if role_of(handle, 0) != Some(READER) {
+            return Ok(false);
+        }
+        let (end, size) = (at.saturating_add(data.len() as u64), self.data.size(&handle.file));
+        if end.max(size) > PRIVATE_BYTES_MAX {
+            return Err(FsErrno::FBig.into());
+        }
+        let is_copied = self.lmdb.private.lock().contains_key(&handle.ino);
+        let stored = if is_copied { Vec::new() } else { self.data.read(&handle.file, 0, size as u32).await?.concat() };
+        let mut private = self.lmdb.private.lock();
+        let bytes = private.entry(handle.ino).or_insert(stored);
+        bytes.resize(bytes.len().max(end as usize), 0);
+        bytes[at as usize..end as usize].copy_from_slice(data);
+        Ok(true)
+    }
+
+    /// Each reader locks the byte with the number of its process. Processes of other machines may have the same number,
+    /// so each session gets a range of its own for those bytes.
+    pub(crate) fn with_own_pids(&self, handle: &FileHandle, request: LockRequest) -> LockRequest {
+        let is_pid = request.first == request.last && (1..1 << 32).contains(&request.first);
+        if !is_pid || role_of(handle, 0).is_none() {
+            return request;
+        }
+        self.own_byte(&request, request.first, request.mode)
+    }
+
+    /// A request for a byte in the range of this session.
+    fn own_byte(&self, request: &LockRequest, offset: u64, mode: pb::LockMode) -> LockRequest {
+        let byte = ((self.meta.session() % (1 << 31)) << 32) | offset;
+        LockRequest { first: byte, last: byte, mode, ..*request }
+    }
+}
