@@ -26,7 +26,15 @@ fn check<M: Message + Default + PartialEq>(name: &'static str, make: impl Fn(&mu
 fn mutation(random: &mut StdRng) -> pb::Mutation {
     let (session, slot) = (random.random_range(0..4), random.random_range(0..3));
     let (creds, op) = (Some(hostile::creds(random)), Some(hostile::op(random, session)));
-    pb::Mutation { session, slot, seq: random.random_range(0..4), creds, key: random.random(), op }
+    pb::Mutation {
+        session,
+        slot,
+        seq: random.random_range(0..4),
+        creds,
+        key: random.random(),
+        fingerprint: random.random(),
+        op,
+    }
 }
 
 fn request(random: &mut StdRng) -> pb::Request {
