@@ -14,9 +14,13 @@ fn refuse(errno: FsErrno) -> Said {
 /// A directory, ino 1, with these entries.
 fn directory(entries: Vec<DirEntry>) -> Arc<FakeMeta> {
     FakeMeta::new(move |call| match call {
-        Call::Ask(WireAsk::Getattr(_)) => {
-            say_attr(pb::Attr { ino: 1, parent: 99, kind: pb::FileKind::Directory as i32, ..pb::Attr::default() })
-        }
+        Call::Ask(WireAsk::Getattr(_)) => say_attr(pb::Attr {
+            ino: 1,
+            parent: 99,
+            nlink: 2,
+            kind: pb::FileKind::Directory as i32,
+            ..pb::Attr::default()
+        }),
         Call::Ask(WireAsk::Readdir(ask)) => {
             // Four at a time, and never a part of a group.
             let rest: Vec<_> = entries.iter().filter(|entry| entry.cookie > ask.after).collect();
@@ -123,7 +127,7 @@ async fn dot_dot_of_the_mounts_root_is_the_root_itself() {
 async fn attributes_that_waited_are_not_given_out() {
     let cookies = entries(&[10, 20, 30]);
     let meta = FakeMeta::new(move |call| match call {
-        Call::Ask(WireAsk::Getattr(_)) => say_attr(file_attr(1, 0, 1)),
+        Call::Ask(WireAsk::Getattr(_)) => say_attr(pb::Attr { nlink: 2, ..file_attr(1, 0, 1) }),
         Call::Ask(WireAsk::Readdir(ask)) => {
             let with_attr = |entry: &DirEntry| DirEntry { attr: Some(file_attr(entry.ino, 0, 1)), ..entry.clone() };
             let page = cookies.iter().filter(|entry| entry.cookie > ask.after).map(with_attr).collect();
