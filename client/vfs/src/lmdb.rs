@@ -80,7 +80,7 @@ impl Lmdb {
         }
         let data_name = name.strip_suffix(b"-lock").unwrap_or(b"data.mdb");
         let mut files = self.lock_files.lock();
-        if !files.get(&ino).is_some_and(|known| known.parent == parent && known.data_name == data_name) {
+        if files.get(&ino).is_none_or(|known| known.parent != parent || known.data_name != data_name) {
             let file = LockFile { parent, data_name: Bytes::copy_from_slice(data_name), turn: Default::default() };
             insert_bounded(&mut files, ino, Arc::new(file));
         }
