@@ -1,4 +1,4 @@
-//! LMDB shares memory through its lock file. The machine that opens a database first may write it, and others only read.
+//! LMDB shares memory through its lock file. The machine that opens a database first may write it; others only read.
 
 use holdfast_tests::mount::Mount;
 use holdfast_tests::{process, shared};

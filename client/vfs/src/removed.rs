@@ -1,7 +1,7 @@
 //! Hides the trash from programs. A removed inode has a name there, but shows the link count 0 and takes no new link,
 //! as in a volume without a trash. Programs such as Python's filelock see by that count that their lock file is gone.
 //!
-//! Root also reaches removed files by their names in the trash. Then they are ordinary files, unless they are open here.
+//! Root also reaches removed files by their names in the trash. Those are ordinary files unless they are open here.
 
 use crate::Vfs;
 use holdfast_meta::MetaApi;
