@@ -21,6 +21,9 @@ impl<M: MetaApi> Vfs<M> {
         }
         let handle = self.known_file(fh).await?;
         self.hear_losses();
+        if let Some(private) = self.lmdb.read_private(&handle, offset, len) {
+            return Ok(vec![private]);
+        }
         let counts = match self.config.atime {
             _ if keeps_atime => false,
             AtimePolicy::Noatime => false,

@@ -68,6 +68,9 @@ impl<M: MetaApi> Vfs<M> {
         if set.size.is_some() && !set.by_handle {
             self.check_file(ino).await?;
         }
+        if set.size.is_some() {
+            self.check_lmdb_resize(ino)?;
+        }
         if let Some(attr) = self.idle_setattr(&caller, ino, &set).await {
             return Ok(attr);
         }
