@@ -3,6 +3,8 @@
 
 pub mod block_file;
 pub mod certificate;
+#[doc(hidden)]
+pub mod clusters;
 pub mod core_dump;
 pub mod env_file;
 pub mod environment;

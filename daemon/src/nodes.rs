@@ -1,7 +1,7 @@
 //! Pure: what the nodes say of themselves, as JSON and as warnings. The command line and the page show the same.
 
-use crate::tls;
 use crate::units::show_size;
+use crate::{clusters, tls};
 use holdfast_proto::pb;
 use serde_json::{Value, json};
 
@@ -58,6 +58,7 @@ pub fn as_json(views: &[NodeView]) -> Value {
             "lag": lag(node, leader),
             "sessions": node.sessions,
             "ready": node.ready,
+            "unready": Some(&node.unready).filter(|reason| !reason.is_empty()),
             "unfit": Some(&node.unfit).filter(|reason| !reason.is_empty()),
             "clock_ahead_ms": node.clock_ahead_ms,
             "certificate_ends": Some(node.certificate_ends).filter(|ends| *ends != 0).map(tls::day),
@@ -72,6 +73,7 @@ pub fn as_json(views: &[NodeView]) -> Value {
             "member": membership(id_of(&view.addr, views), leader),
             "ready": false,
             "reachable": false,
+            "other_cluster": clusters::is_stranger(view),
             "error": error,
         }),
     };

@@ -207,6 +207,8 @@ spec:
   serviceName: holdfast-metad
   replicas: 3
   podManagementPolicy: Parallel
+  # A node is ready when it has caught up. It also does not vote in the first second after its start.
+  minReadySeconds: 5
   selector: {matchLabels: {app: holdfast-metad}}
   template:
     metadata:
@@ -252,6 +254,7 @@ spec:
           readinessProbe:
             exec: {command: [bash, -c, "exec 3<>/dev/tcp/127.0.0.1/9470 && printf 'GET /ready HTTP/1.0\\r\\n\\r\\n' >&3 && head -n 1 <&3 | grep -q ' 200 '"]}
             periodSeconds: 5
+            timeoutSeconds: 4
           # A node with millions of files may need minutes to read its log and state.
           startupProbe:
             exec: {command: [bash, -c, "exec 3<>/dev/tcp/127.0.0.1/9470 && printf 'GET /health HTTP/1.0\\r\\n\\r\\n' >&3 && head -n 1 <&3 | grep -q ' 200 '"]}

@@ -1,5 +1,6 @@
 //! Why a node cannot start or must stop. POSIX errors (FsErrno) are replies and not errors here.
 
+use crate::store::failure::{advice, with_causes};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -69,13 +70,18 @@ impl MetadError {
 
     /// The error and its causes in one line.
     pub fn one_line(&self) -> String {
-        let mut line = self.to_string();
-        let mut cause = std::error::Error::source(self);
-        while let Some(error) = cause {
-            line = format!("{line}: {error}");
-            cause = error.source();
+        with_causes(self).replace('\n', " ")
+    }
+
+    /// The last line of a process: `one_line`, and what to do if the disk is the cause.
+    #[doc(hidden)]
+    pub fn with_advice(&self) -> String {
+        let line = self.one_line();
+        let is_of_disk = !matches!(self, MetadError::Config(_) | MetadError::Listen { .. } | MetadError::Tls(_));
+        match advice(&line).filter(|_| is_of_disk) {
+            Some(advice) => format!("{line}. {advice}"),
+            None => line,
         }
-        line.replace('\n', " ")
     }
 }
 
@@ -137,6 +143,14 @@ impl Fatal {
             }
             first
         });
+    }
+
+    /// Raises an error of the disk that no retry mends. The caller handles all others.
+    pub(crate) fn raise_if_of_disk(&self, doing: &str, error: &dyn std::error::Error) {
+        let why = with_causes(error);
+        if advice(&why).is_some() {
+            self.raise(format!("{doing}: {why}"));
+        }
     }
 
     pub fn raised(&self) -> bool {

@@ -145,8 +145,9 @@ impl Identity {
         if level <= self.level {
             return Ok(());
         }
-        self.level = level;
-        self.write()
+        // Otherwise a retry would succeed without the file.
+        let before = std::mem::replace(&mut self.level, level);
+        self.write().inspect_err(|_| self.level = before)
     }
 
     /// Records durably that the admission is complete.
@@ -297,6 +298,14 @@ fn parse(path: &Path, text: &str, node: u64) -> Result<Parsed, IdentityError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_level_that_could_not_be_written_does_not_count_as_recorded() {
+        let dir = tempfile::tempdir().expect("temp dir");
+        let mut identity = Identity::open(dir.path(), 2).expect("fresh");
+        std::fs::create_dir(dir.path().join("IDENTITY.part")).expect("an obstacle");
+        assert!(identity.raise_level(1).is_err() && identity.raise_level(1).is_err());
+    }
 
     #[test]
     fn an_identity_survives_and_refuses_another_node() {

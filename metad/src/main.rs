@@ -63,10 +63,15 @@ fn run(flags: Flags) -> Result<(), MetadError> {
         .enable_all()
         .build()
         .map_err(|source| MetadError::Start { what: "rpc runtime", source })?;
-    match recover {
+    let end = match recover {
         true => runtime.block_on(metad::recovery::run(&config, confirmed)),
         false => runtime.block_on(metad::server::run(config)),
+    };
+    if end.is_err() {
+        // Threads may wait for the disk that has failed.
+        runtime.shutdown_background();
     }
+    end
 }
 
 /// Prints help and version as clap formats them, but a wrong flag as one line.
@@ -86,7 +91,7 @@ pub fn main() -> ExitCode {
     match parse_flags().and_then(run) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            journal::print_error(&format!("metad: {}", error.one_line()));
+            journal::print_error(&format!("metad: {}", error.with_advice()));
             ExitCode::from(error.exit_code())
         }
     }

@@ -42,6 +42,8 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 const HANDOVER_DEADLINE: Duration = Duration::from_secs(1);
 /// Time to send what is queued on streams when the node stops.
 const DRAIN: Duration = Duration::from_millis(100);
+/// After a failure, parts of the node may wait for the disk for ever. The node ends without them.
+const FAILED_STOP_DEADLINE: Duration = Duration::from_secs(5);
 const WATCHDOG_CORE_DEADLINE: Duration = Duration::from_secs(2);
 
 fn server_builder() -> Server {
@@ -114,7 +116,14 @@ pub async fn run(config: Config) -> Result<(), MetadError> {
     tasks.spawn(feed_watchdog(raft));
     let end = wait_for_end(&fatal, certificates.as_deref()).await;
     notify(&[NotifyState::Stopping]);
-    stop(node, tasks, end.is_ok()).await;
+    let overdue = async {
+        fatal.wait().await;
+        tokio::time::sleep(FAILED_STOP_DEADLINE).await;
+    };
+    tokio::select! {
+        () = stop(node, tasks, end.is_ok()) => {}
+        () = overdue => tracing::warn!("stops without waiting for all its parts"),
+    }
     end
 }
 

@@ -5,8 +5,8 @@ use crate::take_turn;
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::oracle::Load;
-use holdfast_tests::process;
 use holdfast_tests::tracer::Tracer;
+use holdfast_tests::{admin, crowd, process};
 use std::fs;
 
 const MIB: u64 = 1 << 20;
@@ -96,6 +96,56 @@ fn a_node_whose_disk_is_full_stops_and_says_so_and_comes_back_when_there_is_room
     nothing_is_lost(load, &mount);
 }
 
+/// Waits until a node has ended with a failure. Returns its last line.
+fn last_words(cluster: &Cluster, id: u64) -> String {
+    assert_eq!(cluster.wait_ended(id), Some(1));
+    let log = cluster.node(id).log();
+    assert!(!log.contains("--skip-entry"), "{log}");
+    log.lines().rfind(|line| line.starts_with("metad: ")).expect("a last line").to_owned()
+}
+
+#[test]
+fn an_idle_node_whose_image_meets_a_full_disk_stops_and_says_what_to_do() {
+    let _turn = take_turn();
+    let cluster = Cluster::start_as(with_disks(0));
+    let (meta, victim) = (cluster.format("v"), cluster.follower());
+    crowd::make(&meta, holdfast_proto::ROOT_INO, 0..500);
+    cluster.wait_caught_up();
+    cluster.node(victim).disk().fill(0);
+    assert_eq!(cluster.holdfast(&["cluster", "checkpoint", &meta]).code, Some(1));
+    let said = last_words(&cluster, victim);
+    assert!(said.contains("No space left on device") && said.contains("free space on it"), "{said}");
+    cluster.node(victim).disk().empty();
+    cluster.bring_back(&[victim]);
+}
+
+#[test]
+fn a_node_that_cannot_store_the_checkpoint_that_it_needs_stops_and_says_why() {
+    let _turn = take_turn();
+    let cluster = Cluster::start_as(with_disks(0));
+    let (meta, victim) = (cluster.format("v"), cluster.follower());
+    cluster.kill(victim);
+    // The log before the older one of two checkpoints is purged.
+    for files in [0..10, 10..20] {
+        crowd::make(&meta, holdfast_proto::ROOT_INO, files);
+        cluster.wait_caught_up();
+        for id in cluster.running() {
+            admin::checkpoint(&cluster.node(id).addr());
+        }
+    }
+    let chattr = |change: &str| {
+        let mut command = std::process::Command::new("chattr");
+        command.arg(change).arg(cluster.node(victim).data_dir().join("checkpoint"));
+        process::run(command).ok("chattr");
+    };
+    chattr("+i");
+    cluster.start_node(victim);
+    let said = last_words(&cluster, victim);
+    assert!(said.contains("receive a checkpoint") && said.contains("must be able to write"), "{said}");
+    chattr("-i");
+    cluster.bring_back(&[victim]);
+}
+
 #[test]
 fn a_failing_fsync_stops_the_leader_and_nothing_acknowledged_is_lost() {
     let _turn = take_turn();
@@ -109,6 +159,7 @@ fn a_failing_fsync_stops_the_leader_and_nothing_acknowledged_is_lost() {
     drop(tracer);
     let log = cluster.node(victim).log();
     assert!(log.contains("Input/output error") && log.contains("this node stops"), "{log}");
+    assert!(log.contains("The disk has failed") && !log.contains("--skip-entry"), "{log}");
     load.wait_progress(40);
     cluster.bring_back(&[victim]);
     nothing_is_lost(load, &mount);

@@ -1,9 +1,11 @@
 //! Admin calls to single nodes, as plain unary gRPC.
 
 use crate::config::MetaConfig;
+use crate::connection::known::Known;
 use crate::transport::channel::{self, describe, refused};
 use futures::future::join_all;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::clusters::{self, Claim};
 use holdfast_proto::pb;
 use holdfast_proto::pb::admin_client::AdminClient;
 use std::collections::BTreeSet;
@@ -39,24 +41,46 @@ async fn ask(config: &MetaConfig, addr: &str) -> Result<pb::NodeStatus, String> 
 }
 
 /// Asks all nodes of the configuration at once, then the nodes that they name. Lists a node with two addresses only
-/// once.
+/// once. Nodes of another cluster have an error in place of their status.
 pub async fn cluster_status(config: &MetaConfig) -> Vec<NodeView> {
-    let mut asked: BTreeSet<String> = BTreeSet::new();
-    let mut to_ask: Vec<String> = config.nodes.clone();
-    let mut views: Vec<NodeView> = Vec::new();
-    while !to_ask.is_empty() {
-        let answers = join_all(to_ask.iter().map(|addr| ask(config, addr))).await;
-        for (addr, status) in to_ask.drain(..).zip(answers) {
-            asked.insert(addr.clone());
-            views.push(NodeView { addr, status });
+    let memory = Known::of(config);
+    let mut views = ask_all(config, config.nodes.clone()).await;
+    let known = memory.get();
+    let ours = if known.id.is_empty() { chosen(&views) } else { Some(known.id) };
+    loop {
+        clusters::mark_strangers(&mut views, ours.as_deref());
+        let statuses = || views.iter().filter_map(|view| view.status.as_ref().ok());
+        let is_new = |addr: &String| views.iter().all(|view| view.addr != *addr);
+        let silent = statuses().flat_map(|node| &node.members).filter(|m| statuses().all(|node| node.id != m.id));
+        let mut new: BTreeSet<String> = silent.map(|member| member.addr.clone()).filter(is_new).collect();
+        if new.is_empty() && leader_of(&views).is_none() {
+            // All nodes of the configuration may have been replaced since this process began.
+            new = known.members.iter().filter(|addr| is_new(addr)).cloned().collect();
         }
-        let answered: BTreeSet<u64> = views.iter().filter_map(|v| v.status.as_ref().ok()).map(|s| s.id).collect();
-        let members = views.iter().filter_map(|v| v.status.as_ref().ok()).flat_map(|s| &s.members);
-        let new: BTreeSet<String> =
-            members.filter(|m| !answered.contains(&m.id) && !asked.contains(&m.addr)).map(|m| m.addr.clone()).collect();
-        to_ask.extend(new);
+        if new.is_empty() {
+            break;
+        }
+        views.extend(ask_all(config, new).await);
+    }
+    if let Some(leader) = leader_of(&views) {
+        let voters = leader.members.iter().filter(|member| member.voter);
+        memory.follow(&leader.cluster, &voters.map(|member| member.addr.clone()).collect::<Vec<_>>());
     }
     tidy(views)
+}
+
+async fn ask_all(config: &MetaConfig, addrs: impl IntoIterator<Item = String>) -> Vec<NodeView> {
+    join_all(addrs.into_iter().map(|addr| async move { NodeView { status: ask(config, &addr).await, addr } })).await
+}
+
+/// The cluster that the nodes of the configuration stand for.
+fn chosen(views: &[NodeView]) -> Option<String> {
+    let claim = |node: &pb::NodeStatus| Claim {
+        cluster: node.cluster.clone(),
+        voters_count: node.members.iter().filter(|member| member.voter).count(),
+    };
+    let nodes = views.iter().filter_map(|view| view.status.as_ref().ok()).filter(|node| node.dispute.is_empty());
+    clusters::choose(&nodes.map(claim).collect::<Vec<_>>()).map(str::to_owned)
 }
 
 /// Makes the node at `addr` write a checkpoint.
@@ -218,12 +242,15 @@ async fn try_leader<T>(
 
 /// Says why no leader was found.
 pub fn no_leader(views: &[NodeView]) -> String {
+    let up = views.iter().filter(|view| view.status.is_ok()).count();
+    if let Some(strangers) = clusters::strangers(views) {
+        return format!("no leader: {up} of {} metadata nodes answer for this cluster; {strangers}", views.len());
+    }
     let addrs: Vec<&str> = views.iter().map(|view| view.addr.as_str()).collect();
     let said = |view: &NodeView| Some(format!("{} {}", view.addr, view.status.as_ref().err()?));
     if let Some(all) = views.iter().map(said).collect::<Option<Vec<_>>>() {
         return format!("no metadata node of {} answers; are they running? ({})", addrs.join(","), all.join(", "));
     }
-    let up = views.iter().filter(|view| view.status.is_ok()).count();
     format!("no leader: {up} of {} metadata nodes answer, and a leader needs most of them", views.len())
 }
 

@@ -66,10 +66,10 @@ impl MetaClient {
         for addr in &config.nodes {
             channel::endpoint(addr, config.tls.as_ref())?;
         }
-        let (deadline, reader) = (config.call_deadline, Reader::new(&config));
         let (sender, pushes) = mpsc::unbounded_channel();
-        let has_writeback = config.writeback;
+        let (deadline, has_writeback) = (config.call_deadline, config.writeback);
         let link = Link::new(config, sender);
+        let reader = Reader::new(&link);
         let new_writeback = || Writeback::with_notes(link.config.notes.clone());
         let leases = link.core.lock().leases.clone();
         let wire = Wire { link: link.clone(), leases: leases.clone() };

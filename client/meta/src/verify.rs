@@ -68,6 +68,9 @@ pub async fn cluster_verify_showing(
     let mut has_old_node = false;
     for lead in LEADS.iter().cycle() {
         let views = cluster_status(config).await;
+        if let Some(strangers) = holdfast_daemon::clusters::strangers(&views) {
+            return Err(ClientError::Failed(strangers));
+        }
         let newest =
             views.iter().filter_map(|view| view.status.as_ref().ok()).map(|s| s.applied.max(s.committed)).max();
         let Some(newest) = newest else { return Err(ClientError::Unavailable(no_leader(&views))) };

@@ -75,6 +75,26 @@ pub struct Session {
     pub key: u64,
 }
 
+/// The cluster of the session. It has the kind of `Session` and a key of its own, so that version 0.3 ignores it.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Message)]
+pub struct Cluster {
+    /// Empty: no leader has answered yet.
+    #[prost(string, tag = 25)]
+    pub id: String,
+    /// Addresses of the voters, as a leader has named them last.
+    #[prost(string, repeated, tag = 26)]
+    pub members: Vec<String>,
+}
+
+impl Cluster {
+    pub const KEY: (u64, u64) = (1, 0);
+}
+
+impl Note for Cluster {
+    const KIND: u8 = Session::KIND;
+}
+
 /// By slot: its last mutation.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub struct Slot {

@@ -203,6 +203,7 @@ impl ClusterFlags {
     pub fn load(&self) -> Result<(MetaUrl, MetaConfig), ClientError> {
         let url = MetaUrl::from_arg_or_env(self.meta.as_deref())?;
         let config = MetaConfig::new(&url, self.tls.load()?);
+        holdfast_meta::connection::known::share_in_process(&config);
         Ok((url, config))
     }
 }

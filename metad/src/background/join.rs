@@ -12,6 +12,7 @@ use crate::raft::node::RaftNode;
 use crate::raft::peers::channel::Caller;
 use crate::raft::peers::dial::{Dial, PeerChannel, refusal};
 use crate::rpc::members::standing::Standing;
+use crate::store::failure::with_causes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use holdfast_proto::pb::raft_client::RaftClient;
@@ -122,7 +123,7 @@ impl Join {
         }
         match self.standing.complete_admission() {
             Ok(()) => self.node.stand_for_election().await,
-            Err(error) => self.fatal.raise(format!("record that this node is admitted: {error}")),
+            Err(error) => self.fatal.raise(format!("record that this node is admitted: {}", with_causes(&error))),
         }
     }
 
@@ -173,7 +174,7 @@ impl Join {
         let cluster = ClusterId::random();
         let founded = match self.node.found_alone(&self.addr).await {
             Ok(()) => {
-                self.standing.begin(cluster, false).map_err(|error| error.to_string()).map(|()| self.standing.serve())
+                self.standing.begin(cluster, false).map_err(|error| with_causes(&error)).map(|()| self.standing.serve())
             }
             Err(error) => Err(error.to_string()),
         };
@@ -268,7 +269,7 @@ impl Join {
         if reply.answer() == JoinAnswer::Serve
             && let Err(error) = self.standing.raise_level(reply.level)
         {
-            self.fatal.raise(format!("record the cluster's feature level: {error}"));
+            self.fatal.raise(format!("record the cluster's feature level: {}", with_causes(&error)));
             return false;
         }
         match reply.answer() {

@@ -221,7 +221,7 @@ impl Keeper {
             Step::Done | Step::Wait => {}
             Step::Record => {
                 let first = self.first_members(&look.raft);
-                self.standing.raise_level(first.level).map_err(|error| error.to_string())?;
+                self.standing.raise_level_or_stop(first.level, &self.node)?;
                 self.propose(mutation::Op::Found(first)).await?;
             }
             Step::RaiseLevel(level) => self.raise_level(look, *level).await?,
@@ -270,7 +270,7 @@ impl Keeper {
             let answer = asked.map_err(|_| format!("node {id} does not answer"))?;
             answer.map_err(|status| format!("node {id}: {}", status.message()))?;
         }
-        self.standing.raise_level(level).map_err(|error| error.to_string())?;
+        self.standing.raise_level_or_stop(level, &self.node)?;
         self.propose(mutation::Op::RaiseLevel(pb::RaiseLevelOp { level })).await?;
         tracing::info!(level, "all nodes are upgraded: the cluster uses the new version's formats and rules");
         // Clients learn the level when they connect.

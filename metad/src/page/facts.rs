@@ -10,7 +10,7 @@ use crate::rpc::clients::activity::Report;
 use crate::rpc::clients::unsaved;
 use futures::future::join_all;
 use holdfast_daemon::nodes::{self, NodeView};
-use holdfast_daemon::show;
+use holdfast_daemon::{clusters, show};
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::pb::{self, admin_client::AdminClient};
 use holdfast_rules::query::background;
@@ -31,7 +31,8 @@ pub async fn gather(parts: &Parts) -> Result<Value, StdError> {
         at,
         (NodeView { addr: own.addr.clone(), status: Ok(parts.admin.0.status()) }, parts.meta.0.activity.report()),
     );
-    let (views, reports): (Vec<_>, Vec<_>) = answers.into_iter().unzip();
+    let (mut views, reports): (Vec<_>, Vec<_>) = answers.into_iter().unzip();
+    clusters::mark_strangers(&mut views, Some(&own.cluster));
     let mut report = Report::default();
     reports.into_iter().for_each(|other| report.merge(other));
     let (node, unsaved) = (parts.node.clone(), parts.hub.unsaved.all());

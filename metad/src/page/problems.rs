@@ -1,8 +1,8 @@
 //! Pure: what is wrong with a cluster. Each line names a problem, and after a colon what to do.
 
 use holdfast_daemon::nodes::{self, NodeView};
-use holdfast_daemon::show;
 use holdfast_daemon::units::show_size;
+use holdfast_daemon::{clusters, show};
 use holdfast_proto::pb;
 use std::collections::BTreeSet;
 
@@ -34,6 +34,7 @@ pub fn all(views: &[NodeView], volumes: &[pb::VolumeStatusReply], now: u64) -> V
 
 fn of_node(view: &NodeView, leader: Option<&pb::NodeStatus>) -> Option<String> {
     let problem = match &view.status {
+        Err(why) if clusters::is_stranger(view) => why.clone(),
         Err(why) => format!("{why}: see `systemctl status metad` there; if it is lost: docs/operate/recovery.md"),
         Ok(node) if node.tight => format!("has only {} free: make room on its disk", show_size(node.free_bytes)),
         Ok(node) if !node.ready && leader.is_some() => "is not ready: `/ready` on its local port says why".to_owned(),

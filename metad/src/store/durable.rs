@@ -13,6 +13,7 @@ use super::checkpoint::Pair;
 use super::checkpoint_dir::CheckpointDir;
 use super::cursor::Cursor;
 use super::drain::{self, Failpoint};
+use super::failure::with_causes;
 use super::image_dir::{ImageDir, Interrupted, checkpoint_dir_of, is_damage, mark_suspect};
 use super::journal::Span;
 use super::sled_image::SledImage;
@@ -79,8 +80,11 @@ struct Shared {
     drained: Condvar,
     froze: Condvar,
     poison: OnceLock<String>,
+    on_poison: OnceLock<OnPoison>,
     failpoint: Failpoint,
 }
+
+type OnPoison = Box<dyn Fn(&str) + Send + Sync>;
 
 #[derive(Default)]
 struct Signal {
@@ -184,8 +188,22 @@ impl DurableStore {
             drained: Condvar::new(),
             froze: Condvar::new(),
             poison: OnceLock::new(),
+            on_poison: OnceLock::new(),
         });
         Ok(DurableStore { shared, drainer: None })
+    }
+
+    /// Why the store refuses all calls. None: it works.
+    pub(crate) fn failure(&self) -> Option<&str> {
+        self.shared.poison.get().map(String::as_str)
+    }
+
+    /// Reports the failure that poisons the store, whichever thread meets it, and also if it has happened already.
+    pub(crate) fn on_failure(&self, report: impl Fn(&str) + Send + Sync + 'static) {
+        let report = self.shared.on_poison.get_or_init(|| Box::new(report));
+        // `poisoning` takes this lock too, so one of the two sees what the other has set.
+        let _signal = self.shared.signal.lock();
+        self.failure().into_iter().for_each(report);
     }
 
     /// Log index up to which the image and its journal have everything on stable storage. The log is needed from the
@@ -270,15 +288,16 @@ impl Shared {
     fn poisoning<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
         if let Err(error) = &result {
             let mut first = false;
-            self.poison.get_or_init(|| {
+            let reason = self.poison.get_or_init(|| {
                 first = true;
-                error.to_string()
+                with_causes(error)
             });
             if first && is_damage(error) {
                 mark_suspect(&self.dir, error);
             }
             let _signal = self.signal.lock();
             self.drained.notify_all();
+            self.on_poison.get().into_iter().for_each(|report| report(reason));
         }
         result
     }

@@ -7,6 +7,7 @@ mod columns;
 mod cursor;
 pub mod drain;
 pub mod durable;
+pub(crate) mod failure;
 pub mod freeing;
 pub mod image_dir;
 pub mod journal;

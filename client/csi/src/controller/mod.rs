@@ -49,7 +49,7 @@ pub enum Requests {
 /// Works until `stop` resolves, and then ends its sessions. A renewed certificate in `tls` replaces that of `config`.
 ///
 /// # Errors
-/// The socket or the access to the API cannot be used.
+/// The socket or the access to the API cannot be used, or a new cluster has replaced the metadata nodes.
 pub async fn run(
     url: MetaUrl,
     config: MetaConfig,
@@ -79,6 +79,7 @@ pub async fn run(
     tokio::select! {
         () = claims => {}
         served = calls => served?,
+        replaced = volumes.follow_cluster() => return Err(replaced),
     }
     volumes.close().await;
     Ok(())

@@ -9,6 +9,8 @@ use crate::spec::{CapacityRange, Volume, VolumeCapability};
 use crate::volume_id::VolumeId;
 use holdfast_admin::tree::Tree;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::clusters::strangers;
+use holdfast_meta::admin::cluster_status;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::url::MetaUrl;
 use holdfast_proto::FsErrno;
@@ -21,6 +23,9 @@ use tokio::sync::Mutex;
 use tonic::Status;
 
 const LOOKS_EVERY: Duration = Duration::from_secs(1);
+const MEMBERS_EVERY: Duration = Duration::from_secs(5);
+/// After so many looks in a row that found only another cluster, ours counts as replaced.
+const REPLACED_LOOKS: u32 = 3;
 
 /// Makes volumes in one metadata cluster.
 pub struct Volumes {
@@ -108,6 +113,26 @@ impl Volumes {
                 Ok(()) => tracing::info!("the driver has a new certificate"),
                 Err(error) => tracing::error!(%error, "cannot use the new certificate"),
             }
+        }
+    }
+
+    /// Follows the members, also while no volume is open. Returns when another cluster has replaced ours: the process
+    /// stays with one cluster, so only a new process can go on.
+    pub(super) async fn follow_cluster(&self) -> ClientError {
+        let (mut has_answered, mut looks) = (false, 0);
+        loop {
+            let config = self.config.lock().clone();
+            let views = cluster_status(&config).await;
+            let answers = views.iter().any(|view| view.status.is_ok());
+            has_answered |= answers;
+            match strangers(&views).filter(|_| has_answered && !answers) {
+                Some(why) if looks + 1 >= REPLACED_LOOKS => {
+                    return ClientError::Failed(format!("a new cluster has replaced the metadata nodes: {why}"));
+                }
+                Some(_) => looks += 1,
+                None => looks = 0,
+            }
+            tokio::time::sleep(MEMBERS_EVERY).await;
         }
     }
 

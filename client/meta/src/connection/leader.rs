@@ -66,15 +66,19 @@ pub async fn find(link: &Arc<Link>, suspect: Option<Suspect>, hint: Option<Strin
     // A suspect that welcomes us is only slow. A relay would not help.
     let mut welcomed = started;
     let mut relays = BTreeSet::new();
-    let addrs = link.nodes.addrs();
-    let mut rounds: FuturesUnordered<_> =
-        addrs.into_iter().map(|addr| round(link.clone(), Way::Direct, addr, None, Duration::ZERO)).collect();
+    let mut asked = BTreeSet::new();
+    let mut unasked = || {
+        let new: Vec<_> = link.nodes.addrs().into_iter().filter(|addr| asked.insert(addr.clone())).collect();
+        new.into_iter().map(|addr| round(link.clone(), Way::Direct, addr, None, Duration::ZERO))
+    };
+    let mut rounds: FuturesUnordered<_> = unasked().collect();
     while let Some(done) = rounds.next().await {
         match done.result {
             Ok((welcome, attached)) => {
                 // In time, all nodes that this client was started with may be replaced.
-                let named = welcome.members.iter().chain([&welcome.leader]);
-                let new: Vec<_> = named.filter(|addr| link.nodes.learn(addr)).cloned().collect();
+                for addr in welcome.members.iter().chain([&welcome.leader]) {
+                    link.nodes.learn(addr);
+                }
                 if reads && welcome.reads && !is_suspect(&done.addr) {
                     info!(addr = done.addr, "attached to a follower");
                     return attached;
@@ -85,7 +89,6 @@ pub async fn find(link: &Arc<Link>, suspect: Option<Suspect>, hint: Option<Strin
                 }
                 debug!(addr = done.addr, leader = welcome.leader, "does not lead, or is the silent leader");
                 link.nodes.note(&done.addr, "does not lead".to_owned());
-                rounds.extend(new.into_iter().map(|addr| round(link.clone(), Way::Direct, addr, None, Duration::ZERO)));
                 if is_suspect(&done.addr) {
                     welcomed = Instant::now();
                 }
@@ -96,12 +99,14 @@ pub async fn find(link: &Arc<Link>, suspect: Option<Suspect>, hint: Option<Strin
             }
             Err(error) => {
                 debug!(addr = done.addr, way = ?done.way, %error, "cannot be asked");
+                link.nodes.missed(&done.addr);
                 let news = link.nodes.note(&done.addr, error.to_string());
                 if news && matches!(error, AttachError::Stranger) {
                     warn!(addr = done.addr, "this node {error}");
                 }
             }
         }
+        rounds.extend(unasked());
         let pause = match done.way {
             _ if reads => READER_PAUSE,
             Way::Direct if !is_suspect(&done.addr) => probe_pause(started.elapsed(), rand::random()),
@@ -163,9 +168,7 @@ async fn ask(
     let outbound = Outbound::new(link.clone(), way, opened);
     let stream = outbound.id();
     let (welcome, inbound) = channel::attach(channel.clone(), outbound).await?;
-    if !link.nodes.ours(&welcome) {
-        return Err(AttachError::Stranger);
-    }
+    link.nodes.admit(addr, &welcome)?;
     if welcome.is_leader {
         link.level.store(welcome.level, Ordering::Release);
     }

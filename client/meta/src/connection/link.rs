@@ -1,6 +1,7 @@
 //! Link: what all parts of a client share, and the outbound half of its stream. That half puts all queued requests into
 //! one frame whenever the transport has room. `Core` makes all decisions.
 
+use super::known::Known;
 use super::nodes::{Nodes, Way};
 use crate::NameCache;
 use crate::config::{MetaConfig, TlsConfig};
@@ -8,6 +9,7 @@ use crate::requests::core::{Core, Effects, NotTaken};
 use crate::transport::codec::OutFrame;
 use futures::Stream;
 use holdfast_common::metrics;
+use holdfast_notes::kinds;
 use holdfast_proto::limits::{FRAME_BYTES_MAX, FRAME_REQUESTS_MAX};
 use holdfast_proto::{pb, version};
 use parking_lot::{Mutex, RwLock};
@@ -46,10 +48,15 @@ pub struct Link {
 }
 
 impl Link {
-    pub fn new(mut config: MetaConfig, pushes: mpsc::UnboundedSender<pb::Push>) -> Arc<Link> {
+    pub fn new(config: MetaConfig, pushes: mpsc::UnboundedSender<pb::Push>) -> Arc<Link> {
+        let known = Known::of(&config);
+        Link::knowing(config, known, pushes)
+    }
+
+    pub(super) fn knowing(mut config: MetaConfig, known: Known, pushes: mpsc::UnboundedSender<pb::Push>) -> Arc<Link> {
         Arc::new(Link {
             core: Mutex::new(Core::new(&config)),
-            nodes: Nodes::new(&config.nodes),
+            nodes: Nodes::knowing(&config.nodes, known),
             tls: RwLock::new(config.tls.take()),
             config,
             room: Notify::new(),
@@ -91,8 +98,8 @@ impl Link {
         drop(core);
         effects.recalls.drain(..).for_each(|dirs| self.clear_names(dirs, stream));
         effects.owned_recalls.drain(..).for_each(|dirs| self.clear_owned(dirs));
-        if session != 0 {
-            self.session.store(session, Ordering::Release);
+        if session != 0 && self.session.swap(session, Ordering::SeqCst) == 0 {
+            self.note_cluster();
         }
         for (waiter, outcome) in effects.done.drain(..) {
             // The caller may be gone.
@@ -107,6 +114,15 @@ impl Link {
         }
         if let Some(waker) = effects.waker.take() {
             waker.wake();
+        }
+    }
+
+    /// Notes the cluster for the next process of a mount. Without a session, the notes may still be another process's.
+    pub(super) fn note_cluster(&self) {
+        // Under the lock, so that an older list cannot be written last.
+        let _core = self.core.lock();
+        if self.session.load(Ordering::SeqCst) != 0 {
+            self.config.notes.put(kinds::Cluster::KEY, &self.nodes.known.get());
         }
     }
 
@@ -187,7 +203,7 @@ impl Outbound {
         let leases = link.config.leases;
         let (identity, reads) = (String::new(), link.config.only_reads);
         let (protocol, newest_level) = (version::PROTOCOL, version::levels().newest);
-        let hello = pb::Hello { protocol, quiet, relay, identity, leases, reads, newest_level };
+        let hello = pb::Hello { protocol, quiet, relay, identity, leases, reads, newest_level, follows_members: true };
         Outbound { link, id, hello: Some(hello), gate: Some(gate) }
     }
 

@@ -1,6 +1,8 @@
 //! Connection: the tasks that find the leader and move requests and answers. Every decision about a request is made in
 //! `requests`.
 
+#[doc(hidden)]
+pub mod known;
 pub mod leader;
 pub mod link;
 pub mod nodes;

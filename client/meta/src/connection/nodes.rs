@@ -1,5 +1,8 @@
 //! The nodes that a client knows, what each said last, and whether they belong to its cluster.
 
+use super::known::Known;
+use crate::transport::channel::AttachError;
+use holdfast_daemon::clusters::{Claim, choose};
 use holdfast_proto::pb;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -21,8 +24,12 @@ pub enum Way {
 #[derive(Debug, Default)]
 pub struct Nodes {
     said: Mutex<BTreeMap<String, String>>,
-    /// Id of the cluster, from the first leader. Nodes of other clusters are refused.
-    cluster: Mutex<String>,
+    /// The addresses in META.
+    given: Vec<String>,
+    /// Until the cluster is chosen: what each of those has said. None: it could not be asked.
+    claims: Mutex<BTreeMap<String, Option<Claim>>>,
+    /// Nodes of other clusters are refused.
+    pub(super) known: Known,
     /// Since when another cluster has a leader at our addresses, and no node of ours has answered.
     replaced: Mutex<Option<Instant>>,
 }
@@ -31,20 +38,24 @@ const NOT_REACHABLE: &str = "not reachable";
 
 impl Nodes {
     pub fn new(addrs: &[String]) -> Nodes {
+        Nodes::knowing(addrs, Known::default())
+    }
+
+    pub(super) fn knowing(addrs: &[String], known: Known) -> Nodes {
         let said = addrs.iter().map(|addr| (addr.clone(), NOT_REACHABLE.to_owned())).collect();
-        Nodes { said: Mutex::new(said), cluster: Mutex::default(), replaced: Mutex::default() }
+        Nodes { said: Mutex::new(said), given: addrs.to_vec(), known, ..Nodes::default() }
     }
 
     pub fn addrs(&self) -> Vec<String> {
+        for member in self.known.get().members {
+            self.learn(&member);
+        }
         self.said.lock().keys().cloned().collect()
     }
 
     /// Notes the last message of a node. Returns whether it is a new one.
     pub(super) fn note(&self, addr: &str, what: String) -> bool {
-        let mut said = self.said.lock();
-        let news = said.get(addr) != Some(&what);
-        said.insert(addr.to_owned(), what);
-        news
+        self.said.lock().get_mut(addr).is_some_and(|said| std::mem::replace(said, what) != *said)
     }
 
     /// Adds an address. Returns whether it is a new one.
@@ -57,20 +68,71 @@ impl Nodes {
         true
     }
 
-    /// Whether a node belongs to our cluster, which is that of the first leader that answered. Only a leader decides
-    /// this: a stray node with the data of another cluster must not make us refuse all the others.
-    pub(super) fn ours(&self, welcome: &pb::Welcome) -> bool {
-        let mut known = self.cluster.lock();
-        if known.is_empty() && welcome.is_leader {
-            known.clone_from(&welcome.cluster);
+    /// Notes that a node could not be asked. The choice of the cluster does not wait for it any more.
+    pub(super) fn missed(&self, addr: &str) {
+        if self.given.iter().any(|given| given == addr) {
+            self.claims.lock().entry(addr.to_owned()).or_default();
         }
-        if *known == welcome.cluster && !known.is_empty() {
+    }
+
+    /// Checks that a node belongs to our cluster, or may do so. The first leader that passes decides the cluster.
+    pub(super) fn admit(&self, addr: &str, welcome: &pb::Welcome) -> Result<(), AttachError> {
+        if self.known.get().id.is_empty() {
+            self.weigh(addr, welcome)?;
+        }
+        if welcome.is_leader {
+            self.follow(welcome);
+        }
+        let ours = self.known.get().id;
+        if ours == welcome.cluster && !ours.is_empty() {
             self.heard_ours();
         } else if welcome.is_leader && !welcome.cluster.is_empty() {
             self.replaced.lock().get_or_insert_with(Instant::now);
         }
         // A node that founds a new cluster leads for a moment before it has an id.
-        known.is_empty() || (welcome.cluster.is_empty() && !welcome.is_leader) || *known == welcome.cluster
+        let is_ours = ours.is_empty() || (welcome.cluster.is_empty() && !welcome.is_leader) || ours == welcome.cluster;
+        if is_ours { Ok(()) } else { Err(AttachError::Stranger) }
+    }
+
+    /// Refuses a leader unless META means its cluster. That is certain at once if the cluster has most of META's
+    /// addresses. Otherwise each address must have been asked, so that a stray node does not win by being the fastest.
+    fn weigh(&self, addr: &str, welcome: &pb::Welcome) -> Result<(), AttachError> {
+        let mut claims = self.claims.lock();
+        if self.given.iter().any(|given| given == addr) && !welcome.relayed {
+            let claim = Claim { cluster: welcome.cluster.clone(), voters_count: welcome.members.len() };
+            claims.insert(addr.to_owned(), Some(claim));
+        }
+        if !welcome.is_leader {
+            return Ok(());
+        }
+        let undecided = |why: &str| Err(AttachError::Stream(why.to_owned()));
+        if welcome.cluster.is_empty() {
+            return undecided("is creating a cluster");
+        }
+        let has = |given: &&String| match claims.get(*given) {
+            Some(Some(claim)) if !claim.cluster.is_empty() => claim.cluster == welcome.cluster,
+            _ => welcome.members.contains(given),
+        };
+        let chosen = choose(claims.values().flatten());
+        let has_most = self.given.iter().filter(has).count() * 2 > self.given.len();
+        match chosen {
+            _ if has_most => Ok(()),
+            _ if self.given.iter().any(|given| !claims.contains_key(given)) => {
+                undecided("leads, but other nodes of META have not said yet to which cluster they belong")
+            }
+            Some(chosen) if chosen == welcome.cluster => Ok(()),
+            _ => Err(AttachError::Stranger),
+        }
+    }
+
+    /// Takes the members that a leader names. Forgets former members, but never an address of META.
+    pub(super) fn follow(&self, welcome: &pb::Welcome) {
+        self.known.follow(&welcome.cluster, &welcome.members);
+        let known = self.known.get();
+        if known.id == welcome.cluster {
+            let is_kept = |addr: &String| self.given.contains(addr) || known.members.contains(addr);
+            self.said.lock().retain(|addr, _| is_kept(addr) || *addr == welcome.leader);
+        }
     }
 
     pub fn heard_ours(&self) {
@@ -124,16 +186,51 @@ mod tests {
         assert_eq!(nodes.addrs(), ["a:1", "b:2", "c:3"]);
     }
 
+    fn says(cluster: &str, is_leader: bool, members: &[&str]) -> pb::Welcome {
+        let members = members.iter().map(|member| (*member).to_owned()).collect();
+        pb::Welcome { cluster: cluster.into(), is_leader, members, ..Default::default() }
+    }
+
     #[test]
     fn a_node_of_another_cluster_is_not_ours_and_one_without_cluster_may_be() {
         let nodes = nodes();
-        let says = |cluster: &str, is_leader| pb::Welcome { cluster: cluster.into(), is_leader, ..Default::default() };
-        assert!(nodes.ours(&says("stray", false)), "nobody knows yet whose it is");
-        assert!(nodes.ours(&says("aa", true)));
-        assert!(nodes.ours(&says("", false)));
-        assert!(!nodes.ours(&says("stray", false)));
-        assert!(!nodes.ours(&says("bb", true)));
-        assert!(!nodes.ours(&says("", true)), "it is founding another cluster");
-        assert!(nodes.ours(&says("aa", false)));
+        let ours = |cluster, is_leader| nodes.admit("c:3", &says(cluster, is_leader, &["a:1", "b:2"])).is_ok();
+        assert!(ours("stray", false), "nobody knows yet whose it is");
+        assert!(!ours("", true), "it has no id to stay with");
+        assert!(ours("aa", true));
+        assert!(ours("", false));
+        assert!(!ours("stray", false));
+        assert!(!ours("bb", true));
+        assert!(!ours("", true), "it is founding another cluster");
+        assert!(ours("aa", false));
+    }
+
+    #[test]
+    fn a_stray_leader_that_answers_first_is_passed_over_even_while_the_cluster_has_no_leader() {
+        let (nodes, all) = (nodes(), ["a:1", "b:2", "c:3"]);
+        let stray = says("stray", true, &["a:1"]);
+        assert!(matches!(nodes.admit("a:1", &stray), Err(AttachError::Stream(_))));
+        assert_eq!(nodes.admit("b:2", &says("ours", false, &all)), Ok(()));
+        assert_eq!(nodes.admit("a:1", &stray), Err(AttachError::Stranger));
+        assert_eq!(nodes.admit("c:3", &says("ours", true, &all)), Ok(()));
+        assert_eq!(nodes.known.get().id, "ours");
+    }
+
+    #[test]
+    fn a_cluster_with_few_addresses_of_meta_is_taken_when_the_others_are_down() {
+        let (nodes, alone) = (nodes(), says("ours", true, &["a:1"]));
+        assert!(nodes.admit("a:1", &alone).is_err());
+        nodes.missed("b:2");
+        assert_eq!(nodes.admit("a:1", &alone), Ok(()));
+    }
+
+    #[test]
+    fn former_members_are_forgotten_and_those_of_another_cluster_are_never_learnt() {
+        let nodes = nodes();
+        nodes.follow(&says("ours", true, &["a:1", "c:3"]));
+        assert_eq!(nodes.addrs(), ["a:1", "b:2", "c:3"]);
+        nodes.follow(&says("ours", true, &["d:4"]));
+        nodes.follow(&says("stray", true, &["e:5"]));
+        assert_eq!(nodes.addrs(), ["a:1", "b:2", "d:4"]);
     }
 }

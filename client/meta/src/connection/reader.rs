@@ -65,8 +65,9 @@ fn subject(ask: &Ask) -> Option<u64> {
 }
 
 impl Reader {
-    /// A reader with a link of its own, if the configuration wants one.
-    pub fn new(config: &MetaConfig) -> Option<Reader> {
+    /// A reader with a link of its own, if the configuration of the client's `main` link wants one.
+    pub fn new(main: &Link) -> Option<Reader> {
+        let config = &main.config;
         if config.read_from == ReadFrom::Leader {
             return None;
         }
@@ -78,10 +79,17 @@ impl Reader {
             suspicion: SUSPICION,
             read_from: ReadFrom::Leader,
             only_reads: true,
+            tls: main.tls.read().clone(),
             ..config.clone()
         };
-        let link = Link::new(config, pushes);
-        tokio::spawn(drive(link.clone()));
+        let link = Link::knowing(config, main.nodes.known.clone(), pushes);
+        let (mut leader, driven) = (main.leader.subscribe(), link.clone());
+        tokio::spawn(async move {
+            // Before that, a follower of any cluster would do.
+            if leader.wait_for(Option::is_some).await.is_ok() {
+                drive(driven).await;
+            }
+        });
         let pause = Mutex::new(Pause { until: Instant::now(), length: PAUSE_MIN });
         Some(Reader { link, pause, refused: Mutex::default() })
     }

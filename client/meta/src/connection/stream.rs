@@ -108,6 +108,7 @@ struct Run<'a> {
 impl<'a> Run<'a> {
     fn new(link: &'a Arc<Link>, attached: Attached) -> Run<'a> {
         let now = Instant::now();
+        link.note_cluster();
         link.core.lock().begin_stream(attached.stream, now);
         // If the outbound half is gone already, the inbound half reports it.
         let _ = attached.gate.send(());
@@ -189,6 +190,11 @@ impl<'a> Run<'a> {
             self.tell_tight(Instant::now());
         }
         let jitter = if failed { rand::random() } else { 0.0 };
+        if let Some(welcome) = frame.welcome.as_ref().filter(|welcome| welcome.is_leader) {
+            info!(members = ?welcome.members, "the members of the cluster have changed");
+            self.link.nodes.follow(welcome);
+            self.link.note_cluster();
+        }
         let resigned = frame.welcome.as_ref().is_some_and(|w| !w.is_leader).then(|| frame.welcome.clone()).flatten();
         self.link.step(&mut self.effects, |core, effects| core.on_frame(frame, Instant::now(), jitter, effects));
         if let Some(to) = self.effects.redirect.take() {

@@ -3,6 +3,7 @@
 use crate::cli::terminal::spinner;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line, size};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::clusters::strangers;
 use holdfast_meta::admin::{cluster_status, make_checkpoint_showing};
 use holdfast_proto::pb;
 use serde_json::json;
@@ -37,6 +38,10 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let failed = block_on(async {
         let mut failed = Vec::new();
         for view in cluster_status(&config).await {
+            if let Some(stranger) = strangers(std::slice::from_ref(&view)) {
+                failed.push(stranger);
+                continue;
+            }
             let spinner = spinner("a checkpoint is being made");
             let show = |status: &pb::NodeStatus| {
                 let (written, last) = (size::show(status.checkpoint_written), size::show(status.checkpoint_bytes));

@@ -11,6 +11,7 @@ use crate::cli::{ClusterFlags, block_on, print_json, print_line, size};
 use clap::Subcommand;
 use comfy_table::{ContentArrangement, Table, presets};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::clusters::{is_stranger, strangers};
 use holdfast_daemon::nodes::{as_json, id_of, lag, membership, notes};
 use holdfast_meta::admin::{Change, NodeView, change, cluster_status, leader_of, no_leader, transfer_leader};
 use std::process::ExitCode;
@@ -24,7 +25,7 @@ pub struct Args {
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Show all nodes; exits with 1 if no node leads
+    /// Show all nodes; exits with 1 if no node leads, or if a node belongs to another cluster
     Status(StatusArgs),
     /// Wait until all nodes are healthy, so that you can restart one
     Wait(wait::Args),
@@ -93,12 +94,15 @@ fn status(args: &StatusArgs) -> Result<ExitCode, ClientError> {
     } else {
         print_line(&as_table(&views));
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
+        for node in views.iter().filter_map(|view| view.status.as_ref().ok()).filter(|node| !node.unready.is_empty()) {
+            print_line(&format!("node {} is not ready: {}", node.id, node.unready));
+        }
         notes(&views, now).iter().for_each(|note| print_line(note));
     }
     if leader_of(&views).is_none() {
         return Err(ClientError::Failed(no_leader(&views)));
     }
-    Ok(ExitCode::SUCCESS)
+    strangers(&views).map_or(Ok(ExitCode::SUCCESS), |strangers| Err(ClientError::Failed(strangers)))
 }
 
 fn evict(args: &EvictArgs) -> Result<ExitCode, ClientError> {
@@ -163,7 +167,7 @@ fn as_table(views: &[NodeView]) -> String {
                     id,
                     view.addr.clone(),
                     member,
-                    error.clone(),
+                    if is_stranger(view) { "of another cluster".to_owned() } else { error.clone() },
                     dash(),
                     dash(),
                     dash(),

@@ -2,7 +2,7 @@
 
 use crate::cli::{ClusterFlags, block_on, print_line};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::units;
+use holdfast_daemon::{clusters, units};
 use holdfast_meta::admin::{NodeView, cluster_status, leader_of, no_leader};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -56,6 +56,9 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
 /// The first problem that keeps a node from being stopped. None if the cluster is healthy.
 fn missing(views: &[NodeView]) -> Option<String> {
     let Some(leader) = leader_of(views) else { return Some(no_leader(views)) };
+    if let Some(strangers) = clusters::strangers(views) {
+        return Some(strangers);
+    }
     let of = |id| views.iter().filter_map(|view| view.status.as_ref().ok()).find(|status| status.id == id);
     leader.members.iter().find_map(|member| {
         let id = member.id;

@@ -24,6 +24,8 @@ spec:
   serviceName: holdfast-metad
   replicas: 3
   podManagementPolicy: Parallel
+  # A node is ready when it has caught up. It also does not vote in the first second after its start.
+  minReadySeconds: 5
   selector: {matchLabels: {app: holdfast-metad}}
   template:
     metadata:
@@ -85,6 +87,7 @@ spec:
           readinessProbe:
             exec: {command: [bash, -c, {{ include "holdfast.ask" "ready" | quote }}]}
             periodSeconds: 5
+            timeoutSeconds: 4
           # A node with millions of files may need minutes to read its log and state.
           startupProbe:
             exec: {command: [bash, -c, {{ include "holdfast.ask" "health" | quote }}]}

@@ -9,6 +9,7 @@ use crate::error::MetadError;
 use crate::raft::state::state_machine::{Fresh, NodeStore, checkpoint_head};
 use crate::raft::wal::log_store::LogStore;
 use crate::store::checkpoint_dir::Stored;
+use crate::store::failure::with_causes;
 use crate::store::run::Format;
 use holdfast_rules::store::{KvCommit, StoreError};
 use openraft::async_runtime::watch::WatchReceiver;
@@ -50,7 +51,8 @@ impl RaftNode {
     /// # Errors
     /// The disk cannot be read.
     pub fn on_disk(&self, log_bytes_min: u64) -> Result<OnDisk, MetadError> {
-        self.look_at_disk(log_bytes_min).map_err(unreadable(&self.store))
+        let stop = |error: &StoreError| self.fatal.raise_if_of_disk("look for checkpoints", error);
+        self.look_at_disk(log_bytes_min).inspect_err(stop).map_err(unreadable(&self.store))
     }
 
     fn look_at_disk(&self, log_bytes_min: u64) -> Result<OnDisk, StoreError> {
@@ -77,7 +79,7 @@ impl RaftNode {
     /// Makes a checkpoint now, and purges the part of the log that is no longer needed.
     ///
     /// # Errors
-    /// If the disk is full, nothing is lost and a later call may succeed. Any other failure of the disk stops the node.
+    /// If only the checkpoint finds no room, a later call may succeed. Any other failure of the disk stops the node.
     pub async fn checkpoint(&self) -> Result<Made, MetadError> {
         let _turn = self.checkpoints.turn.lock().await;
         let began = Instant::now();
@@ -149,7 +151,7 @@ impl RaftNode {
         let done = done.await.map_err(|_| MetadError::Raft("the checkpoint's thread ended".to_owned()))?;
         done.map_err(|source| {
             if !may_pass(&source) {
-                self.fatal.raise(format!("{what}: {source}"));
+                self.fatal.raise(format!("{what}: {}", with_causes(&source)));
             }
             unreadable(&self.store)(source)
         })
@@ -197,6 +199,6 @@ pub(super) fn unreadable(store: &NodeStore) -> impl Fn(StoreError) -> MetadError
 
 /// Whether the disk is full, or a received checkpoint has replaced the state that was being read.
 fn may_pass(error: &StoreError) -> bool {
-    use io::ErrorKind::{Interrupted, StorageFull};
-    matches!(error, StoreError::Io { source, .. } if matches!(source.kind(), StorageFull | Interrupted))
+    use io::ErrorKind::{Interrupted, QuotaExceeded, StorageFull};
+    matches!(error, StoreError::Io { source, .. } if matches!(source.kind(), StorageFull | QuotaExceeded | Interrupted))
 }

@@ -81,6 +81,24 @@ impl RaftNode {
         })
     }
 
+    /// Where clients may find the voters. A voter has two addresses if the configuration and the membership differ,
+    /// because this node cannot always tell which one is right (raft/peers/addresses).
+    pub(crate) fn voter_addrs(&self) -> Vec<String> {
+        self.metrics(|metrics| {
+            let membership = metrics.membership_config.membership();
+            let recorded = |id| membership.get_node(&id).map(|node| node.addr.clone());
+            let both = membership.voter_ids().flat_map(|id| [Some(self.addr_in(metrics, id)), recorded(id)]);
+            let mut addrs: Vec<String> = both.flatten().filter(|addr| !addr.is_empty()).collect();
+            addrs.dedup();
+            addrs
+        })
+    }
+
+    /// Wakes when the members change.
+    pub(crate) fn watch_members(&self) -> tokio::sync::watch::Receiver<impl Send + Sync + use<>> {
+        self.membership.subscribe()
+    }
+
     pub fn votes(&self, id: u64) -> bool {
         self.metrics(|metrics| metrics.membership_config.membership().voter_ids().any(|voter| voter == id))
     }

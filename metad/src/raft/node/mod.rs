@@ -8,6 +8,7 @@ pub mod election;
 mod intake;
 pub mod members;
 pub mod peer_calls;
+mod readiness;
 pub mod recovery;
 pub mod start;
 pub mod timing;
@@ -23,6 +24,7 @@ use super::state::state_machine::{FreshCheckpoint, NodeStore, StateMachine};
 use super::types::{Command, EntryResponder, LeaderId, LogId, TypeConfig};
 use super::wal::log_store::LogStore;
 use crate::error::Fatal;
+use crate::identity::ClusterId;
 use changes::{Changes, LeaderChanges, Leadership, Metrics};
 use futures::FutureExt;
 use holdfast_rules::store::{KvCommit, keys, read};
@@ -84,6 +86,11 @@ pub struct RaftNode {
     pub(super) metrics: Metrics,
     /// The same as `leadership`, for tasks that wait for a change.
     pub(super) leader: watch::Sender<Leadership>,
+    /// The log entry of the newest membership, for tasks that wait for a change.
+    membership: watch::Sender<Option<LogId>>,
+    progress: Mutex<readiness::Progress>,
+    /// The last other cluster whose node has called this one.
+    foreign_caller: Mutex<Option<ClusterId>>,
     /// The cluster has been founded. Never becomes false again.
     pub(super) founded: AtomicBool,
     pub addresses: Arc<Addresses>,
@@ -254,37 +261,6 @@ impl RaftNode {
     /// Whether a leader has sent entries or a heartbeat lately.
     pub fn hears_leader(&self) -> bool {
         self.voting.heard.lock().is_some_and(|at| at.elapsed() < READY_SILENCE_MAX)
-    }
-
-    /// Why this node cannot serve now. A leader can serve if a quorum answered it lately, a follower if it heard its
-    /// leader lately. A leader that is only remembered from before a restart does not count.
-    pub fn unready(&self) -> Option<String> {
-        let reason = self.metrics(|metrics| {
-            let leads = metrics.state == ServerState::Leader;
-            let votes = metrics.membership_config.membership().voter_ids().any(|id| id == self.id);
-            let reasons = [
-                (metrics.running_state.is_err(), "raft has stopped: see the log"),
-                (
-                    self.rebuilds.load(Ordering::SeqCst) != 0,
-                    "its state is being rebuilt from a checkpoint of the leader",
-                ),
-                (metrics.current_leader.is_none(), "no node leads: is there a majority?"),
-                (leads && !self.has_quorum(metrics, READY_SILENCE_MAX), "it leads, but no majority answers"),
-                (leads && !self.reachable.load(Ordering::SeqCst), "it leads, but the others cannot connect to it"),
-                (!leads && !self.hears_leader(), "it does not hear the leader"),
-                (!votes, "it is not a voter yet"),
-            ];
-            reasons.into_iter().find_map(|(is_true, reason)| is_true.then_some(reason))
-        });
-        let founding = || (!self.is_founded()).then_some("the cluster is not founded yet: are all nodes up?");
-        let reason = reason.or_else(founding)?;
-        // Often the cause.
-        let refused = self.strangers().lately(Instant::now());
-        Some(refused.map_or_else(|| reason.to_owned(), |refused| format!("{reason}; {refused}")))
-    }
-
-    pub fn is_ready(&self) -> bool {
-        self.unready().is_none()
     }
 
     /// How long ago a quorum has answered this leader. A single voter is a quorum, and openraft does not note when it

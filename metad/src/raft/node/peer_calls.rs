@@ -60,7 +60,7 @@ fn encode_result<E: Display>(result: Result<AppendResult, E>) -> Result<RaftFram
 
 impl PeerCalls {
     pub fn new(node: Arc<RaftNode>) -> PeerCalls {
-        let inbox = SnapshotInbox::new(node.store().checkpoints().path());
+        let inbox = SnapshotInbox::new(node.store().checkpoints().path()).stopping(node.fatal.clone());
         PeerCalls { node, inbox, intake: Arc::default() }
     }
 
@@ -79,6 +79,9 @@ impl PeerCalls {
         let node = self.node.clone();
         let requests = requests.filter_map(move |append| {
             node.hear_peer();
+            if let Some(committed) = append.as_ref().ok().and_then(|append| append.leader_commit) {
+                node.hear_committed(committed.index);
+            }
             futures::future::ready(append.ok())
         });
         if !is_heartbeats {

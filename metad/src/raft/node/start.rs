@@ -125,6 +125,8 @@ async fn build(options: &RaftOptions, store: Opening) -> Result<(RaftNode, LogSt
         return Err(LogStoreError::Lost { path: options.dir.join("wal"), applied: store.image_index() }.into());
     }
     recover_state(&store, &log)?;
+    let fatal = options.fatal.clone();
+    store.on_failure(move |why| fatal.raise(format!("the state on disk cannot be used: {why}")));
     let fresh = FreshCheckpoint::default();
     let narrowed = replay::narrowed_before(&log, store.image_index());
     let narrowed = narrowed.map_err(|source| LogStoreError::Open { path: options.dir.join("wal"), source })?;
@@ -154,6 +156,9 @@ async fn build(options: &RaftOptions, store: Opening) -> Result<(RaftNode, LogSt
         founded: AtomicBool::new(false),
         leader: watch::Sender::new(Leadership { term: 0, leader: None, is_self: false }),
         metrics: raft.metrics(),
+        membership: watch::Sender::new(None),
+        progress: Mutex::default(),
+        foreign_caller: Mutex::default(),
         raft,
         log: log.clone(),
         network,
@@ -276,7 +281,7 @@ impl RaftNode {
     }
 
     /// Stops the node if the core has died, because the process would live on without it (openraft issue 2116). Also
-    /// publishes who leads.
+    /// publishes who leads, and each change of the members.
     async fn watch_core(&self) {
         let mut metrics = self.metrics.clone();
         loop {
@@ -287,6 +292,8 @@ impl RaftNode {
                 tracing::error!(%error, "raft core has died");
                 self.fatal.raise(format!("raft core has died: {error}"));
             }
+            let membership = *metrics.borrow_watched().membership_config.log_id();
+            self.membership.send_if_modified(|known| std::mem::replace(known, membership) != membership);
             let now = self.leadership();
             self.leader.send_if_modified(|known| std::mem::replace(known, now) != now);
             if metrics.changed().await.is_err() {

@@ -2,6 +2,7 @@
 //! restart: the checkpoint of one index is the same file on every node.
 
 use super::snapshot::{SnapshotFile, decode_meta};
+use crate::error::Fatal;
 use crate::raft::types::SnapshotMeta;
 use crate::store::{checkpoint, freeing, run};
 use holdfast_proto::crash_points::{Point, crash_point};
@@ -19,19 +20,32 @@ pub struct SnapshotInbox {
     dir: PathBuf,
     /// One transfer at a time.
     turn: Mutex<()>,
+    fatal: Fatal,
 }
 
-fn fatal(error: impl std::fmt::Display) -> Status {
-    Status::internal(error.to_string())
-}
-
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> Result<T, Status> {
-    crate::blocking::spawn(work).await.map_err(fatal)?.map_err(fatal)
-}
+// `Fatal` changes in one step. Without this, the public type would lose the trait.
+impl std::panic::UnwindSafe for SnapshotInbox {}
 
 impl SnapshotInbox {
     pub fn new(dir: &Path) -> SnapshotInbox {
-        SnapshotInbox { dir: dir.to_owned(), turn: Mutex::default() }
+        SnapshotInbox { dir: dir.to_owned(), turn: Mutex::default(), fatal: Fatal::default() }
+    }
+
+    /// Stops the node if its disk cannot take a checkpoint. Without one, the node would never catch up.
+    pub(crate) fn stopping(self, fatal: Fatal) -> SnapshotInbox {
+        SnapshotInbox { fatal, ..self }
+    }
+
+    fn failed(&self, error: impl std::error::Error) -> Status {
+        self.fatal.raise_if_of_disk("receive a checkpoint", &error);
+        Status::internal(error.to_string())
+    }
+
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> Result<T, Status> {
+        crate::blocking::spawn(work).await.map_err(|error| self.failed(error))?.map_err(|error| self.failed(error))
     }
 
     fn turn(&self) -> Result<MutexGuard<'_, ()>, Status> {
@@ -50,7 +64,7 @@ impl SnapshotInbox {
     pub async fn offered(&self, meta: &SnapshotMeta, body_bytes: u64) -> Result<u64, Status> {
         let _turn = self.turn()?;
         let (dir, path) = (self.dir.clone(), self.path(meta, body_bytes));
-        blocking(move || {
+        self.blocking(move || {
             remove_others(&dir, &path)?;
             let file = match OpenOptions::new().read(true).write(true).open(&path) {
                 Ok(file) => file,
@@ -77,9 +91,14 @@ impl SnapshotInbox {
     ) -> Result<SnapshotFile, Status> {
         let _turn = self.turn()?;
         let path = self.path(meta, body_bytes);
-        let mut file =
-            OpenOptions::new().create(true).truncate(false).read(true).write(true).open(&path).map_err(fatal)?;
-        let mut bytes = file.seek(SeekFrom::End(0)).map_err(fatal)?;
+        let mut file = OpenOptions::new()
+            .create(true)
+            .truncate(false)
+            .read(true)
+            .write(true)
+            .open(&path)
+            .map_err(|error| self.failed(error))?;
+        let mut bytes = file.seek(SeekFrom::End(0)).map_err(|error| self.failed(error))?;
         let mut told = Instant::now();
         tracing::info!(bytes, of = body_bytes, "receives a checkpoint");
         while let Some(frame) = frames.message().await? {
@@ -89,9 +108,9 @@ impl SnapshotInbox {
                 discard(&path);
                 return Err(Status::data_loss("the checkpoint is longer than announced"));
             }
-            let mut file = file.try_clone().map_err(fatal)?;
+            let mut file = file.try_clone().map_err(|error| self.failed(error))?;
             // Written back piece by piece, so that other writes to this disk do not wait for one large sync at the end.
-            blocking(move || {
+            self.blocking(move || {
                 file.write_all(&frame.data)?;
                 run::write_back(&file, from, bytes)
             })
@@ -109,8 +128,8 @@ impl SnapshotInbox {
     }
 
     async fn check(&self, meta: &SnapshotMeta, path: PathBuf, file: File) -> Result<SnapshotFile, Status> {
-        let synced = file.try_clone().map_err(fatal)?;
-        let found = blocking(move || {
+        let synced = file.try_clone().map_err(|error| self.failed(error))?;
+        let found = self.blocking(move || {
             synced.sync_all()?;
             crash_point(Point::InboxSynced);
             Ok(checkpoint::verify(&synced).and_then(decode_meta).inspect(|_| crash_point(Point::InboxVerified)))
@@ -118,7 +137,7 @@ impl SnapshotInbox {
         match found.await? {
             Ok(found) if found == *meta => SnapshotFile::open(&path)
                 .map(|snapshot| SnapshotFile { received: Some(path), ..snapshot })
-                .map_err(fatal),
+                .map_err(|error| self.failed(error)),
             wrong => {
                 discard(&path);
                 let why = wrong.map_or_else(|error| error.to_string(), |_| "it belongs to another state".to_owned());

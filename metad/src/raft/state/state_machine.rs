@@ -9,6 +9,7 @@ use crate::raft::convert;
 use crate::raft::types::{Command, Entry, LogId, Payload, Replies, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::raft::wal::log_store::LogStore;
 use crate::store::checkpoint::Head;
+use crate::store::failure::with_causes;
 use bytes::BytesMut;
 use futures::{Stream, TryStreamExt};
 use holdfast_proto::pb;
@@ -102,8 +103,19 @@ impl StateMachine {
         StateMachine { history, witness, ..self }
     }
 
-    fn stop<E: std::fmt::Display>(&self, doing: &str, error: E) -> io::Error {
-        let why = format!("{doing}: {error}");
+    fn stop(&self, doing: &str, error: impl std::error::Error) -> io::Error {
+        self.stop_because(format!("{doing}: {}", with_causes(&error)))
+    }
+
+    /// Skipping helps only if the store works and the entry has met a damaged record. After any other failure the entry
+    /// is good, and a node that skipped it would differ from the others.
+    fn stop_at(&self, index: u64, error: &StoreError) -> io::Error {
+        let is_damage = matches!(error, StoreError::Damaged { .. }) && self.store.failure().is_none();
+        let advice = if is_damage { ". If all nodes stop at this entry, see --skip-entry" } else { "" };
+        self.stop_because(format!("apply log entry {index}: {}{advice}", with_causes(error)))
+    }
+
+    fn stop_because(&self, why: String) -> io::Error {
         tracing::error!("{why}; this node stops");
         self.fatal.raise(why.clone());
         io::Error::other(why)
@@ -198,10 +210,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 tokio::time::sleep(ROOM_PAUSE).await;
             }
             let index = entry.log_id.index;
-            let replies = self.apply_one(entry).map_err(|error| {
-                let why = format!("{error}. If all nodes stop at this entry, see --skip-entry");
-                self.stop(&format!("apply log entry {index}"), why)
-            })?;
+            let replies = self.apply_one(entry).map_err(|error| self.stop_at(index, &error))?;
             if let Some(responder) = responder {
                 responder.send(replies);
             }
@@ -288,7 +297,7 @@ impl StateMachine {
     fn install(&self, meta: &SnapshotMeta, received: SnapshotFile) -> io::Result<()> {
         // The contents were verified when they arrived.
         if received.meta()? != *meta {
-            return Err(self.stop("install a checkpoint", "it has another index than announced"));
+            return Err(self.stop_because("install a checkpoint: it has another index than announced".to_owned()));
         }
         let index = meta.last_log_id.map_or(0, |id| id.index);
         let installed = match &received.received {

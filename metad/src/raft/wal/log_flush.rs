@@ -188,7 +188,17 @@ impl Drop for FlushCallback {
     fn drop(&mut self) {
         // The WAL drops callbacks on its own worker thread, and dropping the log joins that thread. So another thread
         // must drop the log.
-        if let Some(inner) = self.inner.take().and_then(Arc::into_inner) {
+        let Some(inner) = self.inner.take() else { return };
+        // A simulated disk drops the flushes of a process that it has killed.
+        if !self.waiters.is_empty() && inner.watch.is_none() {
+            // The WAL's worker has failed before this flush. Nothing else would start the next one, and notice that.
+            // This thread may hold the lock.
+            std::thread::spawn(move || {
+                let mut state = inner.state.lock();
+                let error = state.log.wait_worker_idle().err().unwrap_or_else(|| io::Error::other("it was dropped"));
+                state.poison("flush raft log", &error);
+            });
+        } else if let Some(inner) = Arc::into_inner(inner) {
             std::thread::spawn(move || drop(inner));
         }
     }

@@ -66,6 +66,22 @@ async fn a_purge_removes_many_files_also_if_the_log_is_not_synced() {
     assert_eq!(reopen(&wal).entries(79..80).expect("entries"), [entry(1, 79, &[7; 1000])]);
 }
 
+#[tokio::test]
+async fn a_failure_between_two_flushes_stops_the_node() {
+    let (dir, fatal) = (tempfile::tempdir().expect("temp dir"), Fatal::default());
+    let options = LogStoreOptions { sync: false, chunk_bytes: 1000, watch: None };
+    let mut store = LogStore::open(dir.path(), options, fatal.clone()).expect("opens");
+    store.blocking_append((0..8).map(|index| entry(1, index, &[7; 1000]))).await.expect("append");
+    // The WAL's worker fails when it removes this file, after the first flush. The second one is queued by then.
+    let files = std::fs::read_dir(dir.path()).expect("lists").map(|file| file.expect("lists").path());
+    let oldest = files.filter(|path| path.extension().is_some_and(|end| end == "wal")).min().expect("a file");
+    std::fs::remove_file(&oldest).and_then(|()| std::fs::create_dir(&oldest)).expect("replaces");
+    store.purge(entry(1, 6, b"").log_id).await.expect("purge");
+    assert!(tokio::join!(store.flush(), store.flush()).1.is_err());
+    let why = tokio::time::timeout(Duration::from_secs(60), fatal.wait()).await.expect("the node stops");
+    assert!(why.contains("raft log"), "{why}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn other_tasks_run_between_the_reads_for_a_follower_that_is_behind() {
     use futures::FutureExt;

@@ -1,5 +1,6 @@
-//! HTTP for monitoring: /metrics for Prometheus, /ready (this node can serve) and /health (its Raft core answers). The
-//! admin port needs no certificate and is meant for this machine. The port for clients demands a monitor's certificate.
+//! HTTP for monitoring: /metrics for Prometheus, /ready (this node can serve) and /health (its Raft core answers, and
+//! nothing has failed). The admin port needs no certificate and is meant for this machine. The port for clients demands
+//! a monitor's certificate.
 
 use crate::raft::node::RaftNode;
 use crate::rpc::clients::push::Hub;
@@ -45,7 +46,7 @@ pub fn routes(node: Arc<RaftNode>, hub: Arc<Hub>, prometheus: PrometheusHandle) 
     let asked = node.clone();
     let health = move || async move {
         let answers = asked.core_answers(CORE_DEADLINE).await;
-        answer("healthy", (!answers).then_some("raft does not answer"))
+        answer("healthy", asked.failure().as_deref().or((!answers).then_some("raft does not answer")))
     };
     Router::new()
         .route("/metrics", get(metrics))

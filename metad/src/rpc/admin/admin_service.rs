@@ -82,7 +82,9 @@ impl AdminService {
         status.log_bytes = self.node.log_disk_bytes();
         status.purged = self.node.log().purged_index();
         status.sessions = self.hub.attached().len() as u64;
-        status.ready = self.node.is_ready();
+        status.unready = self.node.unready().unwrap_or_default();
+        status.ready = status.unready.is_empty();
+        status.dispute = self.node.dispute().unwrap_or_default();
         status.unfit = self.fitness.unfit().unwrap_or_default();
         status.clock_ahead_ms = self.clock.wall_ahead_ns() / 1_000_000;
         status.certificate_ends = self.dial.certificates.as_ref().map_or(0, |certificates| certificates.ends());

@@ -7,6 +7,7 @@ use super::outbox::{Frames, Outbox};
 use super::owners::Owners;
 use super::push::Hub;
 use super::relay::Relay;
+use super::roster;
 use super::session_rate::SessionRate;
 use super::unsaved;
 use crate::raft::node::RaftNode;
@@ -31,6 +32,7 @@ use prost::Message;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
+use tokio::task::JoinSet;
 use tonic::{Request, Response, Status, Streaming};
 
 /// What a stream needs from the node.
@@ -88,6 +90,7 @@ impl MetaService {
         outbox: &Arc<Outbox>,
     ) -> Result<(), Status> {
         let mut greeted: Option<Signature> = None;
+        let mut _roster = None;
         while let Some(frame) = inbound.message().await? {
             if outbox.is_closed() {
                 return Ok(());
@@ -96,7 +99,7 @@ impl MetaService {
                 if self.relay.is_due(hello) {
                     return self.relay.run(frame, inbound, (&principal, outbox)).await;
                 }
-                self.greet(hello, outbox)?;
+                _roster = Some(self.greet(hello, outbox)?);
                 greeted = Some(Signature::new(&principal.clone().passed_on(&hello.identity), self.sealing.clone()));
             }
             let Some(signature) = &greeted else {
@@ -108,10 +111,13 @@ impl MetaService {
         Ok(())
     }
 
-    fn greet(&self, hello: &pb::Hello, outbox: &Arc<Outbox>) -> Result<(), Status> {
+    fn greet(&self, hello: &pb::Hello, outbox: &Arc<Outbox>) -> Result<JoinSet<()>, Status> {
         if hello.protocol != PROTOCOL {
             let theirs = hello.protocol;
             return Err(Status::failed_precondition(format!("client speaks protocol {theirs}, this node {PROTOCOL}")));
+        }
+        if let Some(dispute) = self.node.dispute() {
+            return Err(Status::failed_precondition(dispute));
         }
         if hello.quiet {
             outbox.set_quiet();
@@ -125,19 +131,19 @@ impl MetaService {
         }
         self.hub.greet(outbox);
         let leadership = self.node.leadership();
-        outbox.welcome(Welcome {
+        let welcome = Welcome {
             protocol: PROTOCOL,
             node: self.node.id,
             is_leader: leadership.is_self,
             leader: self.node.leader_addr(),
             cluster: self.cluster.get().map(|cluster| cluster.to_string()).unwrap_or_default(),
             lease_ms: self.hub.timeout.as_millis() as u32,
-            members: self.node.members().into_iter().filter(|(.., votes)| *votes).map(|(_, addr, _)| addr).collect(),
+            members: Vec::new(),
             relayed: false,
             reads: !leadership.is_self,
             level: level_for_client(self.node.level(), hello.newest_level),
-        });
-        Ok(())
+        };
+        Ok(roster::welcome(&self.node, outbox, hello, welcome))
     }
 
     /// Returns the session if it exists and `key` proves that the stream owns it. Only on the leader, which keeps the

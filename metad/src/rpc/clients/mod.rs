@@ -8,5 +8,6 @@ pub mod outbox;
 pub mod owners;
 pub mod push;
 pub mod relay;
+mod roster;
 pub mod session_rate;
 pub mod unsaved;

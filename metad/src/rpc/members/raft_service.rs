@@ -52,6 +52,7 @@ impl RaftService {
         let theirs = ClusterId::parse(text(metadata, CLUSTER_HEADER));
         match (self.admission.standing.cluster.get(), theirs) {
             (Some(ours), Some(theirs)) if ours != theirs => {
+                self.node.note_foreign_caller(theirs);
                 if self.strangers.is_due(Instant::now()) {
                     let peer = text(metadata, NODE_HEADER);
                     tracing::warn!(peer, %theirs, %ours, "refused a peer of another cluster: check --peers of both");
@@ -203,8 +204,8 @@ impl Raft for PeerServer {
 
     async fn prepare(&self, request: Request<PrepareRequest>) -> Result<Response<PrepareReply>, Status> {
         self.0.admit(request.metadata())?;
-        let raised = self.0.admission.standing.raise_level(request.into_inner().level);
-        raised.map(|()| Response::new(PrepareReply {})).map_err(|error| Status::internal(error.to_string()))
+        let raised = self.0.admission.standing.raise_level_or_stop(request.into_inner().level, &self.0.node);
+        raised.map(|()| Response::new(PrepareReply {})).map_err(Status::internal)
     }
 
     async fn reach(&self, request: Request<ReachRequest>) -> Result<Response<ReachReply>, Status> {

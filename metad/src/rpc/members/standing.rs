@@ -2,7 +2,9 @@
 //! once acknowledged. So it answers no peer until a leader has admitted its new store.
 
 use crate::identity::{ClusterId, Identity, IdentityError};
+use crate::raft::node::RaftNode;
 use crate::raft::peers::channel::{Caller, ClusterCell};
+use crate::store::failure::with_causes;
 use holdfast_proto::pb::{JoinAnswer, JoinRequest};
 use holdfast_rules::store::node_record::{NodeRecord, StoreId};
 use parking_lot::Mutex;
@@ -86,6 +88,12 @@ impl Standing {
     /// The identity cannot be written.
     pub fn raise_level(&self, level: u32) -> Result<(), IdentityError> {
         self.identity.lock().raise_level(level)
+    }
+
+    /// As `raise_level`. A failure stops the node.
+    pub(crate) fn raise_level_or_stop(&self, level: u32, node: &RaftNode) -> Result<(), String> {
+        let failed = |error| format!("record the cluster's feature level: {}", with_causes(&error));
+        self.raise_level(level).map_err(failed).inspect_err(|why| node.fatal().raise(why))
     }
 
     /// From now on this node answers peers.

@@ -16,6 +16,7 @@ use crate::rpc::clients::owners::Owners;
 use crate::rpc::clients::push::Hub;
 use crate::rpc::clients::unsaved;
 use crate::sealing::Sealing;
+use crate::store::failure::with_causes;
 use holdfast_daemon::metrics as recorder;
 use holdfast_proto::faults::{self, Bug};
 use holdfast_proto::op::ask_name;
@@ -110,7 +111,7 @@ impl ReadGate {
         }
         let applied = self.node.store().view(crate::raft::state::state_machine::applied_index);
         applied.map(|applied| self.leases.undisputed(applied)).map_err(|error| {
-            self.fatal.raise(format!("read the applied log index: {error}"));
+            self.fatal.raise(format!("read the applied log index: {}", with_causes(&error)));
             ReadError::NoQuorum
         })
     }
@@ -204,7 +205,7 @@ impl ReadGate {
                 }
                 Err(error) => {
                     tracing::error!(%error, "a query found damaged data; this node stops");
-                    self.fatal.raise(format!("answer a query: {error}"));
+                    self.fatal.raise(format!("answer a query: {}", with_causes(&error)));
                     let unknown = status::failure(pb::FailureCode::Unavailable, String::new(), "this node stops");
                     status::failed(ask.request, unknown)
                 }

@@ -1,0 +1,34 @@
+//! Tells a client of the leader when the voters change. So the client finds the cluster even after all nodes that it
+//! was started with are gone.
+
+use super::outbox::Outbox;
+use crate::raft::node::RaftNode;
+use holdfast_proto::pb::{Hello, Welcome};
+use std::sync::Arc;
+use tokio::task::JoinSet;
+use tonic::Status;
+
+/// Sends the welcome of a stream, and again after each change of the voters, until the result is dropped.
+pub(super) fn welcome(node: &Arc<RaftNode>, outbox: &Arc<Outbox>, hello: &Hello, mut welcome: Welcome) -> JoinSet<()> {
+    let (mut changes, mut tasks) = (node.watch_members(), JoinSet::new());
+    welcome.members = node.voter_addrs();
+    outbox.welcome(welcome.clone());
+    // Clients of 0.3 take the members only from the first welcome of a stream.
+    let (follows, reconnects) = (hello.follows_members, hello.newest_level != 0);
+    if !welcome.is_leader || !(follows || reconnects) {
+        return tasks;
+    }
+    let (node, outbox) = (node.clone(), outbox.clone());
+    tasks.spawn(async move {
+        while changes.changed().await.is_ok() {
+            let members = node.voter_addrs();
+            if follows && members != welcome.members {
+                welcome.members = members;
+                outbox.welcome(welcome.clone());
+            } else if members.iter().any(|member| !welcome.members.contains(member)) {
+                return outbox.close(Status::unavailable("the cluster has a new node"));
+            }
+        }
+    });
+    tasks
+}
