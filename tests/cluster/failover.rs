@@ -225,3 +225,13 @@ fn leadership_is_transferred_on_demand_without_an_error() {
     }
     scene.verify(load);
 }
+
+#[test]
+fn a_follower_tells_a_searching_client_of_a_new_leader() {
+    let _turn = take_turn();
+    let cluster = Cluster::start();
+    let hello = holdfast_proto::pb::Hello { follows_members: true, ..Default::default() };
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let said = crate::growth::end_of_stream(&cluster.node(follower).addr(), hello, || cluster.kill(leader));
+    assert_eq!(said, "there is a new leader");
+}

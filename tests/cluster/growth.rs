@@ -104,20 +104,25 @@ fn the_next_server_of_a_mount_knows_the_members_and_the_cluster() {
     cluster.kill(1);
 }
 
-#[test]
-fn a_client_of_the_last_release_is_made_to_connect_again_when_a_node_is_added() {
-    let (cluster, _) = alone(2);
-    let hello = pb::Hello { protocol: holdfast_proto::version::PROTOCOL, newest_level: 2, ..Default::default() };
+/// Opens a stream to a node, runs `change`, and returns the reason with which the node ends the stream.
+pub fn end_of_stream(addr: &str, hello: pb::Hello, change: impl FnOnce()) -> String {
+    let hello = pb::Hello { protocol: holdfast_proto::version::PROTOCOL, ..hello };
     let (frames, sent) = futures::channel::mpsc::unbounded();
     frames.unbounded_send(pb::ClientFrame { hello: Some(hello), ..Default::default() }).expect("queues");
     let mut inbound = admin::runtime().block_on(async {
-        let mut client = MetaClient::connect(format!("http://{}", cluster.node(1).addr())).await.expect("connects");
+        let mut client = MetaClient::connect(format!("http://{addr}")).await.expect("connects");
         let mut inbound = client.attach(sent).await.expect("attaches").into_inner();
         inbound.message().await.expect("a welcome");
         inbound
     });
-    grow(&cluster);
+    change();
     let ended = async { tokio::time::timeout(std::time::Duration::from_secs(60), inbound.message()).await };
     let status = admin::runtime().block_on(ended).expect("the stream ends").expect_err("with a reason");
-    assert_eq!(status.message(), "the cluster has a new node");
+    status.message().to_owned()
+}
+
+#[test]
+fn a_client_of_the_last_release_is_made_to_connect_again_when_a_node_is_added() {
+    let ((cluster, _), hello) = (alone(2), pb::Hello { newest_level: 2, ..Default::default() });
+    assert_eq!(end_of_stream(&cluster.node(1).addr(), hello, || grow(&cluster)), "the cluster has a new node");
 }

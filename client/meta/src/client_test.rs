@@ -150,6 +150,35 @@ async fn a_silent_leader_is_left_when_another_node_leads() {
 }
 
 #[tokio::test]
+async fn during_an_election_a_client_waits_for_news_and_does_not_poll() {
+    let (world, _nodes) = start(3).await;
+    world.lock().announces = true;
+    let meta = connected(config(&world)).await;
+    world.lock().leader = usize::MAX;
+    let (began, before) = (Instant::now(), world.lock().hellos);
+    let election = async {
+        tokio::time::sleep(Duration::from_millis(800)).await;
+        world.lock().elect(2);
+    };
+    assert_eq!(tokio::join!(mkdir(&meta, "a"), election).0, Ok(2));
+    // Each node is asked at the start, after the election, and at most twice a second.
+    let (hellos, most) = (world.lock().hellos - before, 3 * (3 + began.elapsed().as_millis() as usize / 500));
+    assert!(hellos <= most, "{hellos} streams");
+}
+
+#[tokio::test]
+async fn a_slow_leader_is_kept_and_seldom_asked_whether_it_leads() {
+    let (world, _nodes) = start(3).await;
+    world.lock().announces = true;
+    let meta = connected(MetaConfig { resend_after: Duration::from_secs(1), ..config(&world) }).await;
+    world.lock().faults.push_back(Fault::LoseReply);
+    let (began, before) = (Instant::now(), world.lock().hellos);
+    assert_eq!(mkdir(&meta, "a").await, Ok(2));
+    let (hellos, most) = (world.lock().hellos - before, 3 * (3 + began.elapsed().as_millis() as usize / 500));
+    assert!(hellos <= most, "{hellos} streams");
+}
+
+#[tokio::test]
 async fn a_lost_session_fails_what_it_carried_and_another_takes_its_place() {
     let (world, _nodes, meta) = one_node().await;
     let mut pushes = meta.take_pushes().unwrap();

@@ -46,6 +46,11 @@ pub struct World {
     /// (session, slot, seq) of every mutation that was applied.
     pub applied: Vec<(u64, u32, u64)>,
     pub queries: usize,
+    /// Streams that were opened.
+    pub hellos: usize,
+    /// Nodes that do not lead end their streams at `elect`, as those since version 0.4 do.
+    pub announces: bool,
+    held: Vec<Frames>,
     pub keep_alives: Vec<u64>,
     sessions: BTreeMap<u64, BTreeMap<u32, (u64, Wire)>>,
     uuids: BTreeMap<Vec<u8>, u64>,
@@ -109,6 +114,13 @@ impl Meta for Fake {
 }
 
 impl World {
+    pub fn elect(&mut self, leader: usize) {
+        self.leader = leader;
+        for stream in self.held.drain(..) {
+            let _ = stream.send(Err(Status::unavailable("there is a new leader")));
+        }
+    }
+
     /// Returns whether the stream goes on.
     fn take(&mut self, node: usize, frame: pb::ClientFrame, frames: &Frames) -> bool {
         if self.stalled.contains(&node) {
@@ -130,7 +142,10 @@ impl World {
                 relayed: false,
                 reads: false,
                 level: 0,
+                announces_leader: self.announces && !leads,
             });
+            self.hellos += 1;
+            self.held.extend((self.announces && !leads).then(|| frames.clone()));
         }
         if frame.keep_alive != 0 {
             self.keep_alives.push(frame.keep_alive);

@@ -1,22 +1,22 @@
-//! Finds the leader: asks every known node at once, and each again after a short pause, until one says that it leads.
-//! A node that hangs delays nobody. The stream that asked becomes the stream for requests. If only this client cannot
-//! reach the leader, a follower relays the stream until the leader can be reached again.
+//! Finds the leader: asks every known node at once, and each again when it has news or after a pause, until one says
+//! that it leads. A node that hangs delays nobody. The stream that asked becomes the stream for requests. If only this
+//! client cannot reach the leader, a follower relays the stream until the leader can be reached again.
 
 use super::link::{Link, Outbound};
 use super::nodes::Way;
-use crate::requests::retry::probe_pause;
+use super::pace::{Said, pause};
 use crate::transport::channel::{self, AttachError};
 use futures::StreamExt;
+use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
 use holdfast_proto::limits::SESSION_LEASE_MS;
 use holdfast_proto::pb;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tonic::Streaming;
-use tonic::transport::Channel;
 use tracing::{debug, info, warn};
 
 /// A node that accepts the connection and is silent for this long is asked again.
@@ -56,73 +56,20 @@ pub struct Suspect {
 /// Asks until a leader answers, or a node that relays to it. `hint`: the leader that another node named. A link for
 /// reads takes the first follower that answers.
 pub async fn find(link: &Arc<Link>, suspect: Option<Suspect>, hint: Option<String>) -> Attached {
-    let started = Instant::now();
     if let Some(hint) = hint {
         link.nodes.learn(&hint);
     }
-    let is_suspect = |addr: &str| suspect.as_ref().is_some_and(|suspect| suspect.addr == addr);
-    let reads = link.config.only_reads;
-    let known_leader = suspect.as_ref().filter(|suspect| !suspect.relayed).map(|suspect| suspect.addr.clone());
-    // A suspect that welcomes us is only slow. A relay would not help.
-    let mut welcomed = started;
-    let mut relays = BTreeSet::new();
-    let mut asked = BTreeSet::new();
-    let mut unasked = || {
-        let new: Vec<_> = link.nodes.addrs().into_iter().filter(|addr| asked.insert(addr.clone())).collect();
-        new.into_iter().map(|addr| round(link.clone(), Way::Direct, addr, None, Duration::ZERO))
-    };
-    let mut rounds: FuturesUnordered<_> = unasked().collect();
-    while let Some(done) = rounds.next().await {
-        match done.result {
-            Ok((welcome, attached)) => {
-                // In time, all nodes that this client was started with may be replaced.
-                for addr in welcome.members.iter().chain([&welcome.leader]) {
-                    link.nodes.learn(addr);
-                }
-                if reads && welcome.reads && !is_suspect(&done.addr) {
-                    info!(addr = done.addr, "attached to a follower");
-                    return attached;
-                }
-                if !reads && welcome.is_leader && known_leader.as_ref() != Some(&done.addr) {
-                    info!(addr = done.addr, relayed_to = attached.relayed_to, "attached to the leader");
-                    return attached;
-                }
-                debug!(addr = done.addr, leader = welcome.leader, "does not lead, or is the silent leader");
-                link.nodes.note(&done.addr, "does not lead".to_owned());
-                if is_suspect(&done.addr) {
-                    welcomed = Instant::now();
-                }
-                let follows = !reads && !welcome.is_leader && !welcome.leader.is_empty();
-                if follows && welcomed.elapsed() > DIRECT_MAX && relays.insert(done.addr.clone()) {
-                    rounds.push(round(link.clone(), Way::Relayed, done.addr.clone(), None, Duration::ZERO));
-                }
-            }
-            Err(error) => {
-                debug!(addr = done.addr, way = ?done.way, %error, "cannot be asked");
-                link.nodes.missed(&done.addr);
-                let news = link.nodes.note(&done.addr, error.to_string());
-                if news && matches!(error, AttachError::Stranger) {
-                    warn!(addr = done.addr, "this node {error}");
-                }
-            }
-        }
-        rounds.extend(unasked());
-        let pause = match done.way {
-            _ if reads => READER_PAUSE,
-            Way::Direct if !is_suspect(&done.addr) => probe_pause(started.elapsed(), rand::random()),
-            Way::Direct | Way::Relayed => DIRECT_MAX,
-        };
-        rounds.push(round(link.clone(), done.way, done.addr, done.channel, pause));
-    }
-    // There is no node to ask.
-    std::future::pending().await
+    let started = Instant::now();
+    let (asked, named, newly_named, direct) = <_>::default();
+    let relays = Relays::from_now();
+    Search { link, suspect, started, asked, named, newly_named, direct, relays, suspect_leads: false }.run().await
 }
 
 /// Tries to reach a leader directly, until it answers.
 pub async fn reach_directly(link: &Arc<Link>, leader: String) -> Attached {
     loop {
-        let done = round(link.clone(), Way::Direct, leader.clone(), None, RETURN_PAUSE).await;
-        if let Ok((welcome, attached)) = done.result
+        tokio::time::sleep(RETURN_PAUSE).await;
+        if let Ok((welcome, attached)) = attempt(link, Way::Direct, &leader).await
             && welcome.is_leader
         {
             return attached;
@@ -130,44 +77,214 @@ pub async fn reach_directly(link: &Arc<Link>, leader: String) -> Attached {
     }
 }
 
+type Rounds = FuturesUnordered<BoxFuture<'static, Round>>;
+
+/// One call of `find`.
+struct Search<'a> {
+    link: &'a Arc<Link>,
+    suspect: Option<Suspect>,
+    started: Instant,
+    /// Addresses that have a round in `direct`.
+    asked: BTreeSet<String>,
+    /// Leaders that nodes have named so far. Each is news only once, because nodes may disagree for a while.
+    named: BTreeSet<String>,
+    /// Ends the pause of a node that is named for the first time.
+    newly_named: watch::Sender<String>,
+    direct: Rounds,
+    relays: Relays,
+    /// The suspect's last answer was that it leads. So it is only slow, and a relay would not help.
+    suspect_leads: bool,
+}
+
+/// The attempts to reach the newest leader through its followers.
+struct Relays {
+    /// Until then, the leader may answer directly.
+    from: Instant,
+    /// Followers that have named a leader, and whether each has a round.
+    followers: BTreeMap<String, bool>,
+    rounds: Rounds,
+}
+
+impl Relays {
+    fn from_now() -> Relays {
+        Relays { from: Instant::now() + DIRECT_MAX, followers: BTreeMap::new(), rounds: Rounds::new() }
+    }
+}
+
+impl Search<'_> {
+    async fn run(mut self) -> Attached {
+        loop {
+            for addr in self.link.nodes.addrs() {
+                if self.asked.insert(addr.clone()) {
+                    self.ask_after(Way::Direct, addr, 0, None);
+                }
+            }
+            let may_relay = !self.suspect_leads && self.relays.followers.values().any(|has_round| !has_round);
+            let done = tokio::select! {
+                Some(done) = self.direct.next() => done,
+                Some(done) = self.relays.rounds.next(), if !self.suspect_leads => done,
+                () = tokio::time::sleep_until(self.relays.from.into()), if may_relay => {
+                    self.begin_relays();
+                    continue;
+                }
+                // There is no node to ask.
+                else => std::future::pending().await,
+            };
+            if let Some(attached) = self.take(done) {
+                return attached;
+            }
+        }
+    }
+
+    fn begin_relays(&mut self) {
+        for (addr, has_round) in std::mem::take(&mut self.relays.followers) {
+            self.relays.followers.insert(addr.clone(), true);
+            if !has_round {
+                self.ask_after(Way::Relayed, addr, 0, None);
+            }
+        }
+    }
+
+    /// Returns the stream that was searched for. Otherwise the node gets its next round.
+    fn take(&mut self, Round { way, addr, count, result }: Round) -> Option<Attached> {
+        let (link, reads) = (self.link, self.link.config.only_reads);
+        let suspect = self.suspect.as_ref().filter(|suspect| suspect.addr == addr);
+        let (is_suspect, is_silent_leader) = (suspect.is_some(), suspect.is_some_and(|suspect| !suspect.relayed));
+        if is_suspect && way == Way::Direct {
+            self.suspect_leads = result.as_ref().is_ok_and(|(welcome, _)| welcome.is_leader);
+        }
+        let (said, held) = match result {
+            Ok((welcome, attached)) if reads && welcome.reads && !is_suspect => {
+                info!(addr, "attached to a follower");
+                return Some(attached);
+            }
+            Ok((welcome, attached)) if !reads && welcome.is_leader && !is_silent_leader => {
+                info!(addr, relayed_to = attached.relayed_to, "attached to the leader");
+                return Some(attached);
+            }
+            Ok((welcome, attached)) => {
+                debug!(addr, leader = welcome.leader, "does not lead, or is the silent leader");
+                self.learn_from(&addr, &welcome);
+                match (welcome.is_leader, welcome.announces_leader) {
+                    (true, _) => (Said::Slow, None),
+                    (false, true) => (Said::WillAnnounce, Some(attached)),
+                    (false, false) => (Said::NotLeader, None),
+                }
+            }
+            Err(error) => {
+                debug!(addr, ?way, %error, "cannot be asked");
+                link.nodes.missed(&addr);
+                if link.nodes.note(&addr, error.to_string()) && error == AttachError::Stranger {
+                    warn!(addr, "this node {error}");
+                }
+                (if error == AttachError::Silent { Said::Slow } else { Said::Refused }, None)
+            }
+        };
+        let said = if way == Way::Relayed { Said::Slow } else { said };
+        let (least, most) = match reads {
+            true => (READER_PAUSE, READER_PAUSE),
+            false => pause(said, self.started.elapsed(), count, rand::random()),
+        };
+        let named = (way == Way::Direct).then(|| self.newly_named.subscribe());
+        self.ask_after(way, addr, count.saturating_add(1), Some(Pause { least, most, held, named }));
+        None
+    }
+
+    fn learn_from(&mut self, addr: &str, welcome: &pb::Welcome) {
+        // In time, all nodes that this client was started with may be replaced.
+        for member in welcome.members.iter().chain([&welcome.leader]) {
+            self.link.nodes.learn(member);
+        }
+        self.link.nodes.note(addr, "does not lead".to_owned());
+        if self.link.config.only_reads || welcome.is_leader || welcome.leader.is_empty() {
+            return;
+        }
+        if self.named.insert(welcome.leader.clone()) {
+            self.newly_named.send_replace(welcome.leader.clone());
+            // A new leader gets its time to answer directly.
+            let followers = self.relays.followers.keys().map(|follower| (follower.clone(), false)).collect();
+            self.relays = Relays { followers, ..Relays::from_now() };
+            // The suspect may not know yet that it was deposed.
+            self.suspect_leads &= self.named.len() == 1;
+        }
+        self.relays.followers.entry(addr.to_owned()).or_default();
+    }
+
+    fn ask_after(&mut self, way: Way, addr: String, count: u32, pause: Option<Pause>) {
+        let link = self.link.clone();
+        let rounds = if way == Way::Direct { &mut self.direct } else { &mut self.relays.rounds };
+        rounds.push(Box::pin(async move {
+            if let Some(pause) = pause {
+                pause.wait(&addr).await;
+            }
+            Round { result: attempt(&link, way, &addr).await, way, addr, count }
+        }));
+    }
+}
+
+/// One question to one node.
 struct Round {
     way: Way,
     addr: String,
-    /// A working connection, for the next round.
-    channel: Option<Channel>,
+    /// Earlier rounds of this node in the same search.
+    count: u32,
     result: Result<(pb::Welcome, Attached), AttachError>,
 }
 
-async fn round(link: Arc<Link>, way: Way, addr: String, channel: Option<Channel>, pause: Duration) -> Round {
-    if !pause.is_zero() {
-        tokio::time::sleep(pause).await;
-    }
-    let asked = tokio::time::timeout(WELCOME_TIMEOUT, ask(&link, way, &addr, channel)).await;
-    let (channel, result) = match asked {
-        Ok(Ok((channel, welcome, attached))) => (Some(channel), Ok((welcome, attached))),
-        Ok(Err(error)) => (None, Err(error)),
-        Err(_) => (None, Err(AttachError::Silent)),
-    };
-    Round { way, addr, channel, result }
+/// The time between two rounds of a node. News end it after `least`.
+struct Pause {
+    least: Duration,
+    most: Duration,
+    /// The node ends this stream when it knows another leader.
+    held: Option<Attached>,
+    named: Option<watch::Receiver<String>>,
 }
 
-async fn ask(
-    link: &Arc<Link>,
-    way: Way,
-    addr: &str,
-    channel: Option<Channel>,
-) -> Result<(Channel, pb::Welcome, Attached), AttachError> {
-    let channel = match channel {
+impl Pause {
+    async fn wait(self, addr: &str) {
+        let Pause { least, most, mut held, mut named } = self;
+        let announced = OptionFuture::from(held.as_mut().map(|held| held.inbound.message()));
+        let is_named = async {
+            let named = named.as_mut()?;
+            while named.changed().await.is_ok() && *named.borrow() != addr {}
+            Some(())
+        };
+        let news = async {
+            tokio::select! {
+                Some(_) = announced => {}
+                Some(()) = is_named => {}
+                () = tokio::time::sleep(most) => {}
+            }
+        };
+        tokio::join!(tokio::time::sleep(least), news);
+    }
+}
+
+/// Opens a stream to a node. Keeps the connection for the next attempt, if the node has answered on it.
+async fn attempt(link: &Arc<Link>, way: Way, addr: &str) -> Result<(pb::Welcome, Attached), AttachError> {
+    let asked = tokio::time::timeout(WELCOME_TIMEOUT, ask(link, way, addr)).await.unwrap_or(Err(AttachError::Silent));
+    match (&asked, way) {
+        (Ok(_) | Err(AttachError::Stranger), _) | (Err(AttachError::Stream(_)), Way::Relayed) => {}
+        // Also after a refusal, because the certificate may have been renewed since.
+        (Err(_), _) => drop(link.spare.lock().remove(addr)),
+    }
+    asked
+}
+
+async fn ask(link: &Arc<Link>, way: Way, addr: &str) -> Result<(pb::Welcome, Attached), AttachError> {
+    let spare = link.spare.lock().get(addr).cloned();
+    let channel = match spare {
         Some(channel) => channel,
         None => {
             let tls = link.tls.read().clone();
             channel::connect(addr, tls.as_ref()).await?
         }
     };
+    link.spare.lock().insert(addr.to_owned(), channel.clone());
     let (gate, opened) = oneshot::channel();
     let outbound = Outbound::new(link.clone(), way, opened);
     let stream = outbound.id();
-    let (welcome, inbound) = channel::attach(channel.clone(), outbound).await?;
+    let (welcome, inbound) = channel::attach(channel, outbound).await?;
     link.nodes.admit(addr, &welcome)?;
     if welcome.is_leader {
         link.level.store(welcome.level, Ordering::Release);
@@ -175,5 +292,5 @@ async fn ask(
     let session_timeout =
         Duration::from_millis(if welcome.lease_ms == 0 { SESSION_LEASE_MS } else { welcome.lease_ms.into() });
     let relayed_to = welcome.relayed.then(|| welcome.leader.clone());
-    Ok((channel, welcome, Attached { addr: addr.to_owned(), relayed_to, session_timeout, inbound, stream, gate }))
+    Ok((welcome, Attached { addr: addr.to_owned(), relayed_to, session_timeout, inbound, stream, gate }))
 }

@@ -13,6 +13,7 @@ use holdfast_notes::kinds;
 use holdfast_proto::limits::{FRAME_BYTES_MAX, FRAME_REQUESTS_MAX};
 use holdfast_proto::{pb, version};
 use parking_lot::{Mutex, RwLock};
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -20,6 +21,7 @@ use std::task::{Context, Poll};
 use std::time::Instant;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
+use tonic::transport::Channel;
 
 /// The state that all parts of a client share.
 #[derive(Debug)]
@@ -30,6 +32,8 @@ pub struct Link {
     pub tls: RwLock<Option<TlsConfig>>,
     pub core: Mutex<Core>,
     pub nodes: Nodes,
+    /// Connections of the last searches for a leader, by address.
+    pub(super) spare: Mutex<BTreeMap<String, Channel>>,
     /// Notified when there is room for new requests and a caller waits for it.
     pub room: Notify,
     /// Wakes an idle driver.
@@ -57,6 +61,7 @@ impl Link {
         Arc::new(Link {
             core: Mutex::new(Core::new(&config)),
             nodes: Nodes::knowing(&config.nodes, known),
+            spare: Mutex::default(),
             tls: RwLock::new(config.tls.take()),
             config,
             room: Notify::new(),

@@ -6,6 +6,7 @@ pub mod known;
 pub mod leader;
 pub mod link;
 pub mod nodes;
+mod pace;
 pub(crate) mod reader;
 pub mod stream;
 pub(crate) mod wire;

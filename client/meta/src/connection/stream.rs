@@ -3,6 +3,7 @@
 
 use super::leader::{self, Attached, Suspect};
 use super::link::Link;
+use super::pace::proves_leader;
 use crate::requests::core::Effects;
 use futures::future::{BoxFuture, OptionFuture};
 use holdfast_proto::limits::KEEP_ALIVE_MS;
@@ -21,6 +22,11 @@ const KEEP_ALIVES_A_TIMEOUT: u32 = 4;
 /// Pause after each stream that ended without an answer. It grows with their number.
 const FRUITLESS_PAUSE_MS: u64 = 10;
 const FRUITLESS_PAUSE_MS_MAX: u64 = 500;
+/// A late answer starts no search if the node has proved in this time that it leads. Short, because a leader that is
+/// cut off from its followers goes on answering until shortly before they elect another one.
+const PROOF_LASTS: Duration = Duration::from_millis(150);
+/// The connections of a search are kept for so long. A leader that was slow once is likely to be slow again.
+const SPARE_LASTS: Duration = Duration::from_secs(30);
 /// Pause between two warnings that the nodes' disks are nearly full.
 const TIGHT_PAUSE: Duration = Duration::from_secs(60);
 
@@ -92,6 +98,10 @@ struct Run<'a> {
     /// Searches another leader while this one is silent.
     probe: OptionFuture<BoxFuture<'a, Attached>>,
     probing: bool,
+    /// When the node last sent what only a leader can send.
+    proved_at: Option<Instant>,
+    /// When another leader was last searched, while the link has connections from that.
+    probed_at: Option<Instant>,
     /// Behind a relay: tries to reach the leader directly.
     direct: OptionFuture<BoxFuture<'a, Attached>>,
     /// No request is in flight. The timer is far off, and the next caller wakes the driver.
@@ -109,6 +119,7 @@ impl<'a> Run<'a> {
     fn new(link: &'a Arc<Link>, attached: Attached) -> Run<'a> {
         let now = Instant::now();
         link.note_cluster();
+        link.spare.lock().clear();
         link.core.lock().begin_stream(attached.stream, now);
         // If the outbound half is gone already, the inbound half reports it.
         let _ = attached.gate.send(());
@@ -125,6 +136,8 @@ impl<'a> Run<'a> {
             effects: Effects::default(),
             probe: OptionFuture::default(),
             probing: false,
+            proved_at: None,
+            probed_at: None,
             direct: relayed_to
                 .map(|leader| -> BoxFuture<'a, _> { Box::pin(leader::reach_directly(link, leader)) })
                 .into(),
@@ -196,7 +209,11 @@ impl<'a> Run<'a> {
             self.link.note_cluster();
         }
         let resigned = frame.welcome.as_ref().is_some_and(|w| !w.is_leader).then(|| frame.welcome.clone()).flatten();
-        self.link.step(&mut self.effects, |core, effects| core.on_frame(frame, Instant::now(), jitter, effects));
+        let now = Instant::now();
+        if proves_leader(&frame) {
+            self.proved_at = Some(now);
+        }
+        self.link.step(&mut self.effects, |core, effects| core.on_frame(frame, now, jitter, effects));
         if let Some(to) = self.effects.redirect.take() {
             info!(addr = self.addr, to, "this node does not lead any more");
             return Some(End::Redirect(to));
@@ -215,18 +232,28 @@ impl<'a> Run<'a> {
         }
     }
 
+    /// Searches another leader while an answer is late, unless this node shows that it is only slow.
+    fn probe_if_silent(&mut self, now: Instant) {
+        let is_proved = self.proved_at.is_some_and(|at| now.saturating_duration_since(at) < PROOF_LASTS);
+        if !self.effects.suspicious {
+            (self.probe, self.probing) = (OptionFuture::default(), false);
+        } else if !self.probing && !is_proved {
+            let (link, suspect) = (self.link, Suspect { addr: self.addr.clone(), relayed: self.relayed });
+            let find: BoxFuture<'a, Attached> = Box::pin(leader::find(link, Some(suspect), None));
+            (self.probe, self.probing) = (OptionFuture::from(Some(find)), true);
+        }
+        if self.probing {
+            self.probed_at = Some(now);
+        } else if self.probed_at.take_if(|at| now.saturating_duration_since(*at) > SPARE_LASTS).is_some() {
+            self.link.spare.lock().clear();
+        }
+    }
+
     /// Checks deadlines and the session's keep-alive. Returns when to check again.
     fn on_timer(&mut self) -> Instant {
         self.link.tick(&mut self.effects);
         let now = Instant::now();
-        if !self.effects.suspicious {
-            self.probe = OptionFuture::default();
-        } else if !self.probing {
-            let (link, suspect) = (self.link, Suspect { addr: self.addr.clone(), relayed: self.relayed });
-            let find: BoxFuture<'a, Attached> = Box::pin(leader::find(link, Some(suspect), None));
-            self.probe = OptionFuture::from(Some(find));
-        }
-        self.probing = self.effects.suspicious;
+        self.probe_if_silent(now);
         let mut core = self.link.core.lock();
         if now >= self.keep_alive_at {
             self.keep_alive_at = now + self.keep_alive;

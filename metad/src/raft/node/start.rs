@@ -108,6 +108,11 @@ pub(super) fn recover_state(store: &NodeStore, log: &LogStore) -> Result<(), Met
     if store.recover(purged).map_err(unreadable(store))? { Ok(()) } else { Err(MetadError::StateLost { purged }) }
 }
 
+/// Stops the node when its store fails. Without the store, the node refuses its peers, so no later entry would fail.
+fn stop_with(store: &NodeStore, fatal: Fatal) {
+    store.on_failure(move |why| fatal.raise(format!("the state on disk cannot be used: {why}")));
+}
+
 /// Builds Raft on the caller's runtime, and returns when the committed log has been applied. The caller has to poll
 /// `RaftNode::take_part`.
 ///
@@ -125,14 +130,12 @@ async fn build(options: &RaftOptions, store: Opening) -> Result<(RaftNode, LogSt
         return Err(LogStoreError::Lost { path: options.dir.join("wal"), applied: store.image_index() }.into());
     }
     recover_state(&store, &log)?;
-    let fatal = options.fatal.clone();
-    store.on_failure(move |why| fatal.raise(format!("the state on disk cannot be used: {why}")));
-    let fresh = FreshCheckpoint::default();
+    stop_with(&store, options.fatal.clone());
+    let (fresh, history) = (FreshCheckpoint::default(), Arc::<History>::default());
     let narrowed = replay::narrowed_before(&log, store.image_index());
     let narrowed = narrowed.map_err(|source| LogStoreError::Open { path: options.dir.join("wal"), source })?;
     let machine = StateMachine::new(store.clone(), fresh.clone(), options.fatal.clone());
     let machine = machine.beside(log.clone()).skipping(options.skip_entry).narrowing(narrowed);
-    let history = Arc::<History>::default();
     let machine = machine.telling(history.clone(), options.witness.clone());
     let election_max = Duration::from_millis(options.timing.election_max_ms);
     let votes_from = Instant::now() + if voted { election_max + VOTE_DRIFT } else { Duration::ZERO };

@@ -141,6 +141,7 @@ impl MetaService {
             members: Vec::new(),
             relayed: false,
             reads: !leadership.is_self,
+            announces_leader: !leadership.is_self && hello.follows_members && !hello.reads,
             level: level_for_client(self.node.level(), hello.newest_level),
         };
         Ok(roster::welcome(&self.node, outbox, hello, welcome))

@@ -1,5 +1,5 @@
 //! Tells a client of the leader when the voters change. So the client finds the cluster even after all nodes that it
-//! was started with are gone.
+//! was started with are gone. Tells a client that searches when there is a new leader, so that it need not poll.
 
 use super::outbox::Outbox;
 use crate::raft::node::RaftNode;
@@ -13,6 +13,10 @@ pub(super) fn welcome(node: &Arc<RaftNode>, outbox: &Arc<Outbox>, hello: &Hello,
     let (mut changes, mut tasks) = (node.watch_members(), JoinSet::new());
     welcome.members = node.voter_addrs();
     outbox.welcome(welcome.clone());
+    if welcome.announces_leader {
+        tasks.spawn(announce_leader(node.clone(), outbox.clone(), welcome.leader));
+        return tasks;
+    }
     // Clients of 0.3 take the members only from the first welcome of a stream.
     let (follows, reconnects) = (hello.follows_members, hello.newest_level != 0);
     if !welcome.is_leader || !(follows || reconnects) {
@@ -31,4 +35,15 @@ pub(super) fn welcome(node: &Arc<RaftNode>, outbox: &Arc<Outbox>, hello: &Hello,
         }
     });
     tasks
+}
+
+/// Ends the stream when this node leads, or knows another leader than the one that it has `named`.
+async fn announce_leader(node: Arc<RaftNode>, outbox: Arc<Outbox>, named: String) {
+    let mut changes = node.watch_leader_changes();
+    loop {
+        let leader = node.leader_addr();
+        if node.leadership().is_self || (!leader.is_empty() && leader != named) || !changes.changed().await {
+            return outbox.close(Status::unavailable("there is a new leader"));
+        }
+    }
 }

@@ -1,0 +1,88 @@
+//! Pure: how soon a client that looks for the leader asks a node again. Thousands of clients search at the same time,
+//! while the nodes are busy with an election. So pauses grow, have jitter, and end early only for news.
+
+use crate::requests::retry::probe_pause;
+use holdfast_proto::pb::{self, response};
+use std::time::Duration;
+
+/// A node that is down is asked again after this part of the search so far. That bounds what the pause adds to an
+/// outage.
+const REFUSED_DIVISOR: u32 = 8;
+const REFUSED_MAX: Duration = Duration::from_millis(250);
+/// These pauses double with each round, up to the second value.
+const SLOW: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(1_600));
+const WILL_ANNOUNCE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(8));
+
+/// The outcome of a round that has not ended the search.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Said {
+    /// The node does not lead, and will end the stream when it knows another leader.
+    WillAnnounce,
+    /// A node of version 0.3 does not lead. Only asking again shows a change.
+    NotLeader,
+    /// The node is down, or refuses this client.
+    Refused,
+    /// The node may be overloaded: it is silent, leads and answers late, or cannot relay.
+    Slow,
+}
+
+/// The shortest and the longest pause. `count`: earlier rounds of the node. `jitter`: a random number in [0, 1).
+pub fn pause(said: Said, searched: Duration, count: u32, jitter: f32) -> (Duration, Duration) {
+    let least = probe_pause(searched, jitter);
+    let doubled = |(first, max): (Duration, Duration)| first.saturating_mul(2u32.saturating_pow(count)).min(max);
+    let most = match said {
+        Said::WillAnnounce => doubled(WILL_ANNOUNCE),
+        Said::NotLeader => Duration::ZERO,
+        Said::Refused => (searched / REFUSED_DIVISOR).min(REFUSED_MAX),
+        Said::Slow => doubled(SLOW),
+    };
+    (least, most.mul_f32(0.5 + jitter / 2.0).max(least))
+}
+
+/// Whether only a node that still leads can have sent this frame. A deposed one sends failures and empty promises.
+pub fn proves_leader(frame: &pb::ServerFrame) -> bool {
+    let is_answer = |response: &pb::Response| {
+        matches!(response.result, Some(response::Result::Reply(_) | response::Result::Errno(_)))
+    };
+    frame.promise.is_some_and(|promise| promise.lasts_us > 0) || frame.responses.iter().any(is_answer)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Rounds of one node in the first two seconds without news.
+    fn rounds(said: Said) -> u32 {
+        let (mut searched, mut count) = (Duration::ZERO, 0);
+        while searched < Duration::from_secs(2) {
+            searched += pause(said, searched, count, 0.5).1;
+            count += 1;
+        }
+        count
+    }
+
+    #[test]
+    fn only_a_node_that_cannot_announce_a_leader_is_asked_a_hundred_times_a_second() {
+        assert!(rounds(Said::NotLeader) >= 200);
+        assert!(rounds(Said::Refused) < 50 && rounds(Said::Slow) <= 4 && rounds(Said::WillAnnounce) <= 2);
+    }
+
+    #[test]
+    fn pauses_are_spread_and_bounded_and_news_end_them_as_early_as_ever() {
+        let of = |count, jitter| pause(Said::Slow, Duration::ZERO, count, jitter);
+        assert!(of(3, 0.0).1 * 3 < of(3, 0.99).1 * 2);
+        assert!(of(u32::MAX, 0.99).1 <= SLOW.1 && of(u32::MAX, 0.99).0 < Duration::from_millis(13));
+    }
+
+    #[test]
+    fn failures_and_empty_promises_do_not_prove_that_a_node_leads() {
+        let frame = |result, lasts_us| pb::ServerFrame {
+            responses: vec![pb::Response { result: Some(result), ..Default::default() }],
+            promise: Some(pb::Promise { lasts_us, ..Default::default() }),
+            ..Default::default()
+        };
+        let failure = || response::Result::Failure(pb::Failure::default());
+        assert!(!proves_leader(&frame(failure(), 0)));
+        assert!(proves_leader(&frame(failure(), 1)) && proves_leader(&frame(response::Result::Errno(2), 0)));
+    }
+}
