@@ -24,7 +24,7 @@ macro_rules! kinds {
 kinds! {
     1 Connection, 2 Volume, 3 Session, 4 Slot, 5 Owner, 6 Step, 7 Losses, 8 Lost, 9 Unstored, 10 SliceIds, 11 File,
     12 Handle, 13 Dir, 14 Internal, 15 LockOwner, 16 Delegation, 17 Orphan, 18 Permit, 19 Parcel,
-    20 Unsynced, 30 KeptFile, 31 KeptBlock, 32 KeptUpload, 33 Inputs, 34 SharedMemory,
+    20 Unsynced, 30 KeptFile, 31 KeptBlock, 32 KeptUpload, 33 Inputs, 34 SharedMemory, 35 Lmdb,
     64 Answer, 65 Appended, 66 Failed, 67 Tries,
     128 DirtyFile, 129 DirtySlice, 130 Block, 131 Request, 132 Payload,
 }
@@ -219,6 +219,16 @@ pub struct KeptUpload {
 #[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Message)]
 pub struct SharedMemory {}
+
+/// By inode and part: what the guard for LMDB knows of a file. `client/vfs/src/lmdb/noted.rs` has the parts.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Message)]
+pub struct Lmdb {
+    #[prost(uint64, tag = 1)]
+    pub ino: u64,
+    #[prost(bytes = "bytes", tag = 2)]
+    pub bytes: Bytes,
+}
 
 /// What a server has found at its start. It is in notes of its own, which can be read while that server runs.
 #[doc(hidden)]

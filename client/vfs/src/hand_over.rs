@@ -132,6 +132,7 @@ impl<M: MetaApi> Vfs<M> {
             self.handles.put_dir(Fh(fh), ino, keeps_atime, losses);
         }
         self.internal.resume(found);
+        self.lmdb.resume(found);
         found.all::<kinds::SharedMemory>().for_each(|((ino, _), _)| self.shared_memory.add(ino));
         for ((ino, _), noted) in found.all() {
             // Fails only after an unmount.

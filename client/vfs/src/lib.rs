@@ -150,7 +150,7 @@ impl<M: MetaApi> Vfs<M> {
             room: Room::default(),
             owners_room: Room::default(),
             shared_memory: SharedMemory::new(notes.clone()),
-            lmdb: lmdb::Lmdb::default(),
+            lmdb: lmdb::Lmdb::new(notes.clone()),
             visited: removed::Visited::default(),
             config,
             notes,

@@ -6,6 +6,8 @@
 //!
 //! Invariant: at most one live session has the role of the writer, and only its changes to the lock file are stored.
 
+mod noted;
+
 use crate::handles::OF_LMDB;
 use crate::interrupt::interrupted;
 use crate::locks::LockKind;
@@ -14,6 +16,7 @@ use crate::{Caller, Fh, FileHandle, Vfs, attr_of};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
+use holdfast_notes::Notes;
 use holdfast_proto::{FsErrno, pb};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -63,13 +66,7 @@ pub(crate) struct Lmdb {
     data_files: Mutex<HashMap<u64, u64>>,
     /// Lock files as the readers of this mount have changed them.
     private: Mutex<HashMap<u64, Vec<u8>>>,
-}
-
-fn insert_bounded<V>(table: &mut HashMap<u64, V>, ino: u64, value: V) {
-    if table.len() >= FILES_MAX {
-        table.clear();
-    }
-    table.insert(ino, value);
+    notes: Notes,
 }
 
 impl Lmdb {
@@ -81,8 +78,7 @@ impl Lmdb {
         let data_name = name.strip_suffix(b"-lock").unwrap_or(b"data.mdb");
         let mut files = self.lock_files.lock();
         if files.get(&ino).is_none_or(|known| known.parent != parent || known.data_name != data_name) {
-            let file = LockFile { parent, data_name: Bytes::copy_from_slice(data_name), turn: Default::default() };
-            insert_bounded(&mut files, ino, Arc::new(file));
+            self.add_lock_file(&mut files, ino, (parent, Bytes::copy_from_slice(data_name)));
         }
     }
 
@@ -249,7 +245,7 @@ impl<M: MetaApi> Vfs<M> {
             // There is no answer after an unmount.
             let _ = dropped.await;
         }
-        self.lmdb.private.lock().retain(|ino, _| *ino != lock_ino && self.inodes.is_open(*ino));
+        self.lmdb.drop_private(|ino| ino == lock_ino || !self.inodes.is_open(ino));
     }
 
     async fn is_set_up(&self, handle: &FileHandle) -> Result<bool, ClientError> {
@@ -271,7 +267,7 @@ impl<M: MetaApi> Vfs<M> {
             Err(ClientError::Refused(_)) => return Ok(None),
             Err(error) => return Err(error),
         };
-        insert_bounded(&mut self.lmdb.data_files.lock(), data_ino, handle.ino);
+        self.lmdb.add_data_file(data_ino, handle.ino);
         // The first process has opened the data file by now. The others do so next.
         for (fh, data) in self.handles.writers(data_ino) {
             if data.attached_session.load(Relaxed) == 0 {
@@ -333,10 +329,7 @@ impl<M: MetaApi> Vfs<M> {
         }
         let is_copied = self.lmdb.private.lock().contains_key(&handle.ino);
         let stored = if is_copied { Vec::new() } else { self.data.read(&handle.file, 0, size as u32).await?.concat() };
-        let mut private = self.lmdb.private.lock();
-        let bytes = private.entry(handle.ino).or_insert(stored);
-        bytes.resize(bytes.len().max(end as usize), 0);
-        bytes[at as usize..end as usize].copy_from_slice(data);
+        self.lmdb.change_private(handle.ino, stored, (at as usize, data));
         Ok(true)
     }
 
