@@ -37,6 +37,7 @@ pub fn status(status: &pb::VolumeStatusReply) -> Value {
     value["backed_up"] = status.backed_up.as_ref().map(time).into();
     value["sessions"] = status.sessions.iter().map(session).collect();
     value["unsaved"] = status.unsaved.iter().map(unsaved).collect();
+    value["waiting_jobs"] = status.waiting_jobs.as_ref().map(waiting_jobs).into();
     value["sources"] = status.sources.iter().map(|of| source(of, &status.sources_without_credentials)).collect();
     value
 }
@@ -49,6 +50,16 @@ fn source(source: &pb::Source, without_credentials: &[u64]) -> Value {
         "options": source.options,
         "imported_bytes": source.shown_bytes,
         "lacks_credentials": without_credentials.contains(&source.id),
+    })
+}
+
+fn waiting_jobs(jobs: &pb::WaitingJobs) -> Value {
+    json!({
+        "since": jobs.since.as_ref().map(time),
+        "deleting": jobs.deleting,
+        "packing": jobs.packing,
+        "remedy": "no client takes background jobs: mount the volume with a full grant, without --read-only and \
+                   --no-bgjob",
     })
 }
 

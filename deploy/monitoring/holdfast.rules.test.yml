@@ -134,6 +134,22 @@ tests:
                 still uploads. If not, mount the volume there with the same --cache-dir.
       - {alertname: HoldfastDataOnlyOnClient, eval_time: 17m}
 
+  - name: a volume has only read-only mounts for an hour and a half
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_metad_is_leader{instance="a"}', values: '1x100'}
+      - {series: 'holdfast_metad_jobs_waiting_since_timestamp_seconds{instance="a", volume="v"}', values: '0x90 stale'}
+    alert_rule_test:
+      - {alertname: HoldfastNobodyDoesJobs, eval_time: 59m}
+      - alertname: HoldfastNobodyDoesJobs
+        eval_time: 62m
+        exp_alerts:
+          - exp_labels: {severity: ticket, volume: v}
+            exp_annotations:
+              summary: No client deletes or packs the objects of volume v.
+              action: Mount the volume somewhere with a full grant, without --read-only and --no-bgjob.
+      - {alertname: HoldfastNobodyDoesJobs, eval_time: 95m}
+
   - name: applications see errors, because the object store is away
     interval: 15s
     input_series:

@@ -108,6 +108,14 @@ groups:
             Keep that machine and its disk. `holdfast status {{ $labels.volume }}` says under "unsaved" whether a mount
             still uploads. If not, mount the volume there with the same --cache-dir.
 
+      - alert: HoldfastNobodyDoesJobs
+        # Only the leader has the series. A new leader counts from its election on.
+        expr: time() - max by (volume) (holdfast_metad_jobs_waiting_since_timestamp_seconds) > 3600
+        labels: {severity: ticket}
+        annotations:
+          summary: No client deletes or packs the objects of volume {{ $labels.volume }}.
+          action: Mount the volume somewhere with a full grant, without --read-only and --no-bgjob.
+
       - alert: HoldfastVersionsDiffer
         expr: count(count by (version) (holdfast_metad_build_info)) > 1
         for: 1h

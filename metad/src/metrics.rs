@@ -42,6 +42,11 @@ pub const UNSAVED_SINCE: (&str, &str) = (
 );
 pub const UNSAVED_BYTES: (&str, &str) =
     ("holdfast_metad_unsaved_bytes", "Data of a volume that is on a machine's disks, and not in the object store");
+/// Name and description. Only the leader has these series, and only while jobs wait.
+pub(crate) const JOBS_WAITING_SINCE: (&str, &str) = (
+    "holdfast_metad_jobs_waiting_since_timestamp_seconds",
+    "Since when a volume has background jobs that no client takes, since 1970",
+);
 
 /// Installs the metrics recorder. Call it once in a process.
 ///

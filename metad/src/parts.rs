@@ -1,7 +1,7 @@
 //! The parts of a node beside Raft: what answers clients, and what works in the background.
 
 use crate::background::{
-    chores, clock_watch::ClockWatch, gauges::Gauges, hand_over, join::Join, leader_watch, membership::Keeper,
+    chores, clock_watch::ClockWatch, gauges::Gauges, hand_over, jobs, join::Join, leader_watch, membership::Keeper,
     orphan_reclaim::OrphanReclaim, reach::ReachWatch, reseal, session_reaper, trash::TrashEmptier,
 };
 use crate::clock::SystemClock;
@@ -121,6 +121,7 @@ impl Parts {
         tasks.spawn(reseal::run(node.clone(), proposer.clone(), sealing));
         tasks.spawn(leader_watch::run(node.clone(), hub.clone(), gauges));
         tasks.spawn(session_reaper::run(node.clone(), hub.clone(), proposer.clone()));
+        tasks.spawn(jobs::run(node.clone(), hub.clone(), clock.clone()));
         tasks.spawn(TrashEmptier { node: node.clone(), proposer: proposer.clone(), clock }.run());
         tasks.spawn(chores::run(node.clone(), proposer.clone()));
         tasks.spawn(hand_over::run(node.clone(), fitness));

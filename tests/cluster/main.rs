@@ -21,6 +21,7 @@ mod export;
 mod extremes;
 mod failover;
 mod file_times;
+mod fleet;
 mod follower_reads;
 mod fsck;
 mod fstab;

@@ -1,7 +1,10 @@
 //! MetaClient: puts each operation into the link's queue and waits for its answer. The driver in `connection` follows
 //! the leader, retries, and replaces lost sessions.
 
+mod explain;
 mod resume;
+
+pub use explain::explain_volume;
 
 use crate::config::{MetaConfig, TlsConfig};
 use crate::connection::link::Link;
@@ -23,7 +26,7 @@ use holdfast_common::uploads::Uploads;
 use holdfast_daemon::certificate;
 use holdfast_notes::Notes;
 use holdfast_proto::version::{Feature, levels};
-use holdfast_proto::{Ask, FsErrno, Op, pb};
+use holdfast_proto::{Ask, Op, pb};
 use parking_lot::Mutex;
 use prost::Message;
 use rustls::pki_types::CertificateDer;
@@ -444,6 +447,10 @@ impl MetaApi for MetaClient {
         let _ = self.link.name_cache.set(cache);
     }
 
+    fn offer_jobs(&self, jobs: pb::TakenJobs) {
+        self.link.offer_jobs(jobs);
+    }
+
     fn take_pushes(&self) -> Option<mpsc::UnboundedReceiver<pb::Push>> {
         self.pushes.lock().take()
     }
@@ -475,21 +482,4 @@ fn finish<R: Message + Default>(
         Err(error) => debug!(op = name, %error, took = ?began.elapsed(), "meta"),
     }
     answer
-}
-
-/// Replaces the refusal of a volume's name by a message that says what to do.
-pub fn explain_volume(error: ClientError, volume: &str) -> ClientError {
-    match error {
-        ClientError::Refused(FsErrno::NoEnt) => ClientError::Failed(format!(
-            "there is no volume \"{volume}\" in this cluster; create it with `holdfast format`, or correct META"
-        )),
-        ClientError::Refused(FsErrno::Access) => ClientError::Failed(format!(
-            "this certificate has no access to volume \"{volume}\": an administrator must run `holdfast access grant`"
-        )),
-        ClientError::Refused(FsErrno::NotDir) => ClientError::Failed(format!(
-            "this certificate may use one directory of volume \"{volume}\", which is not there any more: an administrator \
-             must make it again, or grant another one; `holdfast access list` names it"
-        )),
-        other => other,
-    }
 }

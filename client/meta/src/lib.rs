@@ -121,6 +121,10 @@ pub trait MetaApi: Send + Sync + 'static {
     /// Sets the cache that recalls must clear. Call it once.
     fn set_name_cache(&self, _cache: Box<dyn NameCache>) {}
 
+    /// Tells the leader which background jobs this client does.
+    #[doc(hidden)]
+    fn offer_jobs(&self, _jobs: pb::TakenJobs) {}
+
     /// Messages that the server sends by itself: orphan questions, invalidations, work, session loss. Can be taken
     /// once.
     fn take_pushes(&self) -> Option<mpsc::UnboundedReceiver<pb::Push>>;

@@ -50,6 +50,11 @@ pub async fn run<M: MetaApi>(vfs: Arc<Vfs<M>>) {
     let (Some(mut pushes), Some(mut uses)) = (vfs.meta.take_pushes(), vfs.uses_rx.lock().take()) else {
         return;
     };
+    vfs.meta.offer_jobs(match vfs.config.jobs {
+        Jobs::All if !vfs.config.read_only => pb::TakenJobs::All,
+        Jobs::OnlyDeletions if !vfs.config.read_only => pb::TakenJobs::Deletions,
+        _ => pb::TakenJobs::None,
+    });
     let mut keeper = Keeper::new(vfs.clone());
     let mut ask_kernel = tokio::time::interval(ASK_KERNEL_EVERY);
     ask_kernel.set_missed_tick_behavior(MissedTickBehavior::Delay);

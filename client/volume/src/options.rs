@@ -7,6 +7,7 @@ use holdfast_daemon::pem_file::{self, Wanted};
 use holdfast_meta::config::{MetaConfig, TlsConfig};
 use holdfast_meta::url::MetaUrl;
 use holdfast_vfs::Caller;
+use holdfast_vfs::pushes::Jobs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -90,6 +91,13 @@ impl Options {
     /// Refuses all changes.
     pub fn read_only(mut self, read_only: bool) -> Options {
         self.setup.vfs.read_only = read_only;
+        self
+    }
+
+    /// Whether this client deletes and packs objects for the whole volume when the cluster asks. Default: it does,
+    /// unless it is read-only. Some client of the volume must.
+    pub fn background_jobs(mut self, takes_jobs: bool) -> Options {
+        self.setup.vfs.jobs = if takes_jobs { Jobs::All } else { Jobs::None };
         self
     }
 

@@ -35,7 +35,10 @@ pub async fn gather(parts: &Parts) -> Result<Value, StdError> {
     let mut report = Report::default();
     reports.into_iter().for_each(|other| report.merge(other));
     let (node, unsaved) = (parts.node.clone(), parts.hub.unsaved.all());
-    let volumes = crate::blocking::spawn(move || node.store().view(|view| volumes(view, &unsaved))).await??;
+    let mut volumes = crate::blocking::spawn(move || node.store().view(|view| volumes(view, &unsaved))).await??;
+    for volume in &mut volumes {
+        volume.waiting_jobs = volume.settings.as_ref().and_then(|settings| parts.hub.waiting_jobs.of(settings.id));
+    }
     let now = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
 
     let mut facts = nodes::as_json(&views);

@@ -41,5 +41,6 @@ pub fn answer(view: &View<'_>, identity: &str, query: &pb::VolumeQuery) -> Rulin
         sessions: sessions.into_iter().map(|session| session.info).collect(),
         backed_up: read::backups(view.kv, volume)?.map(|backups| backups.noted.into()),
         unsaved: Vec::new(),
+        waiting_jobs: None,
     })
 }

@@ -43,6 +43,8 @@ pub struct Link {
     pub name_cache: OnceLock<Box<dyn NameCache>>,
     pub pushes: mpsc::UnboundedSender<pb::Push>,
     streams: AtomicU64,
+    /// The background jobs that this client does.
+    jobs: Mutex<pb::TakenJobs>,
 }
 
 impl Link {
@@ -61,6 +63,7 @@ impl Link {
             name_cache: OnceLock::new(),
             pushes,
             streams: AtomicU64::new(0),
+            jobs: Mutex::default(),
         })
     }
 
@@ -124,6 +127,20 @@ impl Link {
         });
     }
 
+    /// Tells this leader, and each later one, which background jobs this client does.
+    pub(crate) fn offer_jobs(&self, jobs: pb::TakenJobs) {
+        *self.jobs.lock() = jobs;
+        self.send_news();
+    }
+
+    /// Wakes the outbound stream, which looks for news.
+    fn send_news(&self) {
+        let waker = self.core.lock().waker.take();
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+    }
+
     /// Confirms the recall of these directories when the kernel's cache has no entry for them.
     fn clear_names(self: &Arc<Self>, dirs: Vec<u64>, stream: Option<u64>) {
         let Some(cleared) = self.name_cache.get().and_then(|cache| cache.recalled(&dirs)) else {
@@ -177,6 +194,8 @@ pub struct Outbound {
     id: u64,
     hello: Option<pb::Hello>,
     gate: Option<oneshot::Receiver<()>>,
+    /// What this stream has said last.
+    jobs: pb::TakenJobs,
 }
 
 impl Outbound {
@@ -187,13 +206,18 @@ impl Outbound {
         let leases = link.config.leases;
         let (identity, reads) = (String::new(), link.config.only_reads);
         let (protocol, newest_level) = (version::PROTOCOL, version::levels().newest);
-        let hello = pb::Hello { protocol, quiet, relay, identity, leases, reads, newest_level };
-        Outbound { link, id, hello: Some(hello), gate: Some(gate) }
+        let jobs = *link.jobs.lock();
+        let hello = pb::Hello { protocol, quiet, relay, identity, leases, reads, newest_level, ..news(jobs) };
+        Outbound { link, id, hello: Some(hello), gate: Some(gate), jobs }
     }
 
     pub fn id(&self) -> u64 {
         self.id
     }
+}
+
+fn news(jobs: pb::TakenJobs) -> pb::Hello {
+    pb::Hello { jobs: jobs.into(), ..Default::default() }
 }
 
 impl Stream for Outbound {
@@ -210,9 +234,15 @@ impl Stream for Outbound {
                 Poll::Ready(Ok(())) => self.gate = None,
             }
         }
-        let mut core = self.link.core.lock();
-        if core.active_stream != Some(self.id) {
+        let Outbound { link, id, jobs: told, .. } = &mut *self;
+        let mut core = link.core.lock();
+        if core.active_stream != Some(*id) {
             return Poll::Ready(None);
+        }
+        // Read under the lock of the core, so that later news find the waker.
+        let jobs = *link.jobs.lock();
+        if std::mem::replace(told, jobs) != jobs {
+            return Poll::Ready(Some(OutFrame { hello: Some(news(jobs)), ..Default::default() }));
         }
         if core.outbox.is_empty() && core.keep_alive == 0 && !core.owes_frame {
             core.waker = Some(cx.waker().clone());

@@ -126,6 +126,7 @@ mod tests {
                 identity: String::new(),
                 leases: true,
                 reads: true,
+                ..Default::default()
             }),
             requests: vec![request(1), request(300)],
             keep_alive: 7,

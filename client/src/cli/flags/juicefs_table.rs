@@ -69,7 +69,7 @@ pub const COMMANDS: &[Row] = &[
         "mount",
         "--background -d -o --log --update-fstab --subdir --read-only --metrics --attr-cache --entry-cache \
          --open-cache --max-uploads --upload-limit --download-limit --buffer-size --writeback --cache-dir \
-         --cache-size --free-space-ratio --cache-partial-only",
+         --cache-size --free-space-ratio --cache-partial-only --no-bgjob",
     ),
     same("umount", "--force -f"),
     same(

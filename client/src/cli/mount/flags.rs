@@ -77,6 +77,9 @@ pub struct Args {
     /// Ask the cluster each time, also for what nobody else can have changed
     #[arg(long)]
     pub no_leases: bool,
+    /// Leave deleting and packing the volume's objects to other clients; at least one must do it
+    #[arg(long)]
+    pub no_bgjob: bool,
     /// Leave out .stats, .accesslog and .config, for programs that must not find these names in the root
     #[arg(long)]
     pub no_internal_files: bool,

@@ -15,6 +15,7 @@ use holdfast_fuse::mount::{MountConfig, checks, fstab};
 use holdfast_meta::config::{CALL_DEADLINE, MetaConfig};
 use holdfast_meta::url::MetaUrl;
 use holdfast_proto::pb;
+use holdfast_vfs::pushes::Jobs;
 use holdfast_volume::layers::{Purpose, Setup};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -156,6 +157,7 @@ impl Plan {
         (setup.key, setup.subdir) = (KeyFile::or_variable(args.encrypt_key.as_deref()), args.subdir.clone());
         (setup.vfs.read_only, setup.vfs.atime) = (options.read_only, options.atime);
         (setup.vfs.kernel_caches, setup.vfs.open_cache) = (self.ttl.any(), self.open_cache);
+        setup.vfs.jobs = if args.no_bgjob { Jobs::None } else { Jobs::All };
         let data = &mut setup.data;
         data.buffer_bytes_max = args.buffer_size.map_or(data.buffer_bytes_max, |size| size as usize);
         data.uploads_max = args.max_uploads.unwrap_or(data.uploads_max).max(1);

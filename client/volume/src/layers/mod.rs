@@ -137,7 +137,9 @@ impl Parts {
             Err(error) if setup.purpose == Purpose::Files => return Err(error.into()),
             Err(error) => Stores { blocks: object::refusing(error.to_string()).into(), unusable: Some(error) },
         };
-        Ok(Parts { jobs: jobs(setup.purpose, &stores)?, meta, settings, rates, stores })
+        let possible = jobs(setup.purpose, &stores)?;
+        let jobs = if setup.vfs.jobs == Jobs::None { Jobs::None } else { possible };
+        Ok(Parts { jobs, meta, settings, rates, stores })
     }
 
     /// `earlier`: the root and the locked directories of the stage, if another process has had the session.

@@ -46,7 +46,7 @@ pub struct Setup {
     pub meta: MetaConfig,
     /// Runs the connection to the cluster. None: the runtime that opens the volume.
     pub meta_runtime: Option<Handle>,
-    /// Without `root` and `jobs`, which follow from the others.
+    /// Without `root`, which follows from the others. So does `jobs`, unless it is `Jobs::None`.
     pub vfs: VfsConfig,
     /// Only its bounds count.
     pub data: DataConfig,

@@ -39,6 +39,7 @@ pub fn routes(node: Arc<RaftNode>, hub: Arc<Hub>, prometheus: PrometheusHandle) 
         if measured.leadership().is_self {
             // A state that cannot be read stops the node elsewhere.
             text += &measured.store().view(|view| hub.unsaved.metrics(view)).unwrap_or_default();
+            text += &measured.store().view(|view| hub.waiting_jobs.metrics(view)).unwrap_or_default();
         }
         text
     };

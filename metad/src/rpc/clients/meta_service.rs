@@ -171,6 +171,9 @@ impl MetaService {
             true => {}
             false => self.renew_leases(&frame, signature, outbox),
         }
+        if let Some(news) = &frame.hello {
+            outbox.offer.lock().say(news.jobs());
+        }
         if let Some(told) = frame.unsaved.take().filter(|_| frame.keep_alive == outbox.session()) {
             self.note_unsaved(outbox.session(), told);
         }
@@ -182,6 +185,7 @@ impl MetaService {
         }
         self.hub.asked_count.fetch_add(1, Ordering::Relaxed);
         outbox.note(&frame.requests);
+        outbox.offer.lock().note(&frame.requests, Instant::now());
         outbox.take_in(frame.requests.len(), frame.encoded_len());
         let mut mutations = Vec::new();
         let mut asks = Vec::new();

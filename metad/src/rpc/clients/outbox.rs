@@ -3,6 +3,7 @@
 //! unsent.
 
 use super::activity::{Activity, Watch};
+use super::jobs::Offer;
 use crate::cluster_clock::ClusterClock;
 use futures::Stream;
 use futures::task::AtomicWaker;
@@ -60,6 +61,7 @@ pub struct Outbox {
     quiet: AtomicBool,
     leases: AtomicBool,
     reads: AtomicBool,
+    pub(crate) offer: Mutex<Offer>,
     /// How often the hub had closed all streams before this one was welcomed.
     pub(super) closings_before: AtomicU64,
 }

@@ -1,12 +1,14 @@
 //! Hub: the sessions attached to this node, their timeouts, and the messages pushed to them. Everything is in memory
 //! and may be lost: clients ask again on a new stream, and a new leader gives every session a full timeout.
 
+use super::jobs::{Offer, Waiting};
 use super::outbox::Outbox;
 use super::unsaved::Unsaved;
 use holdfast_daemon::gateway_name;
 use holdfast_proto::ROOT_INO;
 use holdfast_proto::pb::{self, push};
 use holdfast_rules::apply::Outcome;
+use holdfast_rules::apply::sessions::access;
 use holdfast_rules::query::background::SessionState;
 use holdfast_rules::store::records::Access;
 use parking_lot::Mutex;
@@ -28,6 +30,14 @@ struct Member {
     outbox: Option<Arc<Outbox>>,
     /// Log index of the question about orphans that this stream has not answered yet.
     asked_through: u64,
+    /// A session that may not write everywhere may not delete objects either.
+    may_clean: bool,
+}
+
+impl Member {
+    fn new(volume: u32, expires: Instant) -> Member {
+        Member { volume, expires, left: None, outbox: None, asked_through: 0, may_clean: false }
+    }
 }
 
 /// A session with a stream to this node.
@@ -49,6 +59,7 @@ pub struct Hub {
     /// Number of frames with requests of clients so far.
     pub asked_count: AtomicU64,
     pub unsaved: Unsaved,
+    pub(crate) waiting_jobs: Waiting,
 }
 
 fn push(event: push::Event) -> pb::Push {
@@ -57,8 +68,8 @@ fn push(event: push::Event) -> pb::Push {
 
 impl Hub {
     pub fn new(timeout: Duration) -> Hub {
-        let (members, closings, orphans, asked_count, unsaved) = Default::default();
-        Hub { timeout, members, closings, orphans, asked_count, unsaved }
+        let (members, closings, orphans, asked_count, unsaved, waiting_jobs) = Default::default();
+        Hub { timeout, members, closings, orphans, asked_count, unsaved, waiting_jobs }
     }
 
     /// Call it before the welcome of a stream is made. After a later `close_all`, it ends when it attaches.
@@ -73,8 +84,8 @@ impl Hub {
             // Notices of changes contain names that this session may not see.
             outbox.set_quiet();
         }
-        let expires = Instant::now() + self.timeout;
-        let member = Member { volume, expires, left: None, outbox: Some(outbox.clone()), asked_through: 0 };
+        let fresh = Member::new(volume, Instant::now() + self.timeout);
+        let member = Member { outbox: Some(outbox.clone()), may_clean: access == access::ALL, ..fresh };
         self.members.lock().insert(session, member);
         if outbox.closings_before.load(Ordering::SeqCst) != self.closings.load(Ordering::SeqCst) {
             outbox.close(tonic::Status::unavailable("the leader or the feature level has changed since the welcome"));
@@ -107,9 +118,7 @@ impl Hub {
         let mut members = self.members.lock();
         members.retain(|session, _| *session > newest || known.contains_key(session));
         for (session, volume) in &known {
-            let fresh =
-                || Member { volume: *volume, expires: now + self.timeout, left: None, outbox: None, asked_through: 0 };
-            members.entry(*session).or_insert_with(fresh);
+            members.entry(*session).or_insert_with(|| Member::new(*volume, now + self.timeout));
         }
         for gateway in state.iter().filter(|known| gateway_name::is_one(&known.info.mountpoint)) {
             if let Some(Member { expires, left: Some(left), .. }) = members.get_mut(&gateway.info.session) {
@@ -152,6 +161,17 @@ impl Hub {
                 asked_through: member.asked_through,
             })
             .collect()
+    }
+
+    /// The attached sessions that may do background jobs, by volume and by session.
+    pub(crate) fn offers(&self) -> BTreeMap<u32, Vec<(u64, Offer)>> {
+        let mut offers = BTreeMap::<_, Vec<_>>::new();
+        for (session, member) in self.members.lock().iter().filter(|(_, member)| member.may_clean) {
+            if let Some(outbox) = &member.outbox {
+                offers.entry(member.volume).or_default().push((*session, *outbox.offer.lock()));
+            }
+        }
+        offers
     }
 
     /// Pushes a question about orphans. A session has one open question at a time, so that answers cannot overtake each

@@ -263,6 +263,7 @@ impl ReadGate {
         let Some(mut status) = status else { return verdict };
         let volume = status.settings.as_ref().map_or(0, |settings| settings.id);
         status.unsaved = unsaved::of_volume(&self.hub.unsaved.all(), volume);
+        status.waiting_jobs = self.hub.waiting_jobs.of(volume);
         Verdict::Reply(status.encode_to_vec().into())
     }
 
