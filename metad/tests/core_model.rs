@@ -152,7 +152,7 @@ fn all_orphans_end_once_all_sessions_have() {
         let ids = sessions.iter().map(|session| session.info.session).collect();
         send(ENTRIES + 1, pb::ExpireSessionsOp { sessions: ids }.into_wire());
         let inos = store.view(|view| query::reclaimable(view, 1, 1000)).expect("reads");
-        send(ENTRIES + 2, pb::ReclaimOp { volume: 1, inos }.into_wire());
+        send(ENTRIES + 2, pb::ReclaimOp { volume: 1, inos, answered_through: None }.into_wire());
         let left = store.view(|view| query::reclaimable(view, 1, 1000)).expect("reads");
         assert!(left.is_empty(), "seed {seed}: {left:?}");
         assert_sound(&store, seed);

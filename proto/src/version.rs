@@ -90,13 +90,15 @@ impl Feature {
 pub enum LaterFeature {
     /// A mutation or an open of another process with a copy of the session is not taken for a retry.
     CopiedSessions,
+    /// A session that uses none of the orphans in a question answers without a log entry.
+    UnloggedAnswers,
 }
 
 impl LaterFeature {
     /// The level that brings the feature. Version 0.4 has level 3.
     pub const fn level(self) -> u32 {
         match self {
-            LaterFeature::CopiedSessions => 3,
+            LaterFeature::CopiedSessions | LaterFeature::UnloggedAnswers => 3,
         }
     }
 

@@ -79,3 +79,78 @@ fn a_job_moves_on_from_a_client_that_makes_no_progress() {
     let _worker = open(&meta, |options| options);
     wait_for_objects(&cluster, "jobs", 0);
 }
+
+/// How many mutations of this kind the leader has answered.
+fn count_of(cluster: &Cluster, op: &str) -> u64 {
+    let (text, series) = (metrics(cluster), format!("holdfast_metad_operation_seconds_count{{op=\"{op}\"}} "));
+    text.lines().find_map(|line| line.strip_prefix(&series)).map_or(0, |count| count.parse().expect("a count"))
+}
+
+fn wait_for_orphans(cluster: &Cluster, meta: &str, count: u64) {
+    wait_for("orphans to be freed", || (status(cluster, meta)["orphans"] == count).then_some(()));
+}
+
+#[test]
+fn a_removal_costs_mutations_only_for_the_client_that_has_the_file_open() {
+    let _turn = take_turn();
+    let cluster = one_node();
+    let meta = cluster.format("fleet");
+    let clients: Vec<_> = (0..50).map(|_| open(&meta, |options| options)).collect();
+    let (writer, holder) = (&clients[0], &clients[1]);
+    let replace = |content: u8| {
+        runtime().block_on(writer.write("new", vec![content; 10])).expect("writes");
+        runtime().block_on(writer.rename("new", "status")).expect("renames");
+    };
+    (0..10).for_each(replace);
+    wait_for_orphans(&cluster, &meta, 0);
+    assert_eq!(count_of(&cluster, "hold"), 0);
+
+    let file = runtime().block_on(holder.open_file("status")).expect("opens");
+    (10..20).for_each(replace);
+    wait_for_orphans(&cluster, &meta, 1);
+    assert_eq!(runtime().block_on(file.read_at(0, 99)).expect("reads"), vec![9; 10]);
+    runtime().block_on(file.close()).expect("closes");
+    wait_for_orphans(&cluster, &meta, 0);
+    // On a busy machine, a mutation may be sent again.
+    assert!((1..5).contains(&count_of(&cluster, "hold")));
+    assert!((1..25).contains(&count_of(&cluster, "reclaim")), "at most one for each of the 19 files");
+}
+
+#[test]
+fn a_new_leader_frees_nothing_before_old_and_new_clients_have_answered() {
+    let _turn = take_turn();
+    let cluster = Cluster::start();
+    let meta = cluster.format("fleet");
+    let [writer, holder] = [(); 2].map(|()| open(&meta, |options| options));
+    // It answers as a client of 0.3 does, but not yet.
+    let old = crowd::with_client(&meta, |client| async { client });
+    for (seed, name) in [(1, "held"), (2, "held-by-old"), (3, "free")] {
+        runtime().block_on(writer.write(name, bytes(BYTES, seed))).expect("writes");
+    }
+    let file = runtime().block_on(holder.open_file("held")).expect("opens");
+    let ino = runtime().block_on(writer.metadata("held-by-old")).expect("is there").ino;
+    for name in ["held", "held-by-old", "free"] {
+        runtime().block_on(writer.remove_file(name)).expect("removes");
+    }
+    wait_for("the hold", || (count_of(&cluster, "hold") > 0).then_some(()));
+
+    let leader = cluster.leader();
+    cluster.kill(leader);
+    let mut pushes = old.take_pushes().expect("pushes");
+    let is_whole = |push: pb::Push| match push.event {
+        Some(pb::push::Event::Orphaned(question)) if question.inos.len() == 3 => Some(question.through_index),
+        _ => None,
+    };
+    let through_index = wait_for("a question about all files", || is_whole(pushes.try_recv().ok()?));
+    assert_eq!(status(&cluster, &meta)["orphans"], 3);
+    let creds = pb::Creds::default();
+    runtime().block_on(old.mutate(&creds, pb::HoldOp { through_index, inos: vec![ino] })).expect("holds");
+    wait_for_objects(&cluster, "fleet", 2);
+    assert!(runtime().block_on(file.read_at(0, BYTES)).expect("reads") == bytes(BYTES, 1));
+    runtime().block_on(old.query(&creds, pb::GetattrQuery { ino })).expect("is still there");
+
+    runtime().block_on(file.close()).expect("closes");
+    runtime().block_on(old.close_session()).expect("closes");
+    wait_for_objects(&cluster, "fleet", 0);
+    cluster.start_node(leader);
+}

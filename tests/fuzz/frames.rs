@@ -52,6 +52,7 @@ fn what_clients_send() {
             reads: random.random(),
             newest_level: random.random(),
             jobs: random.random_range(0..5),
+            no_orphans_through: random.random(),
         }),
         requests: (0..random.random_range(0..4)).map(|_| request(random)).collect(),
         keep_alive: random.random_range(0..3),

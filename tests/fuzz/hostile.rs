@@ -266,7 +266,11 @@ fn of_others(random: &mut StdRng) -> Op {
 fn of_leaders_and_operators(random: &mut StdRng) -> Op {
     let inos = (0..random.random_range(0..4)).map(|_| ino(random)).collect();
     match random.random_range(0..8) {
-        0 => Op::Reclaim(pb::ReclaimOp { volume: random.random_range(0..3), inos }),
+        0 => Op::Reclaim(pb::ReclaimOp {
+            volume: random.random_range(0..3),
+            inos,
+            answered_through: random.random::<bool>().then(|| random.random()),
+        }),
         1 => Op::EmptyTrash(pb::EmptyTrashOp { volume: random.random_range(0..3) }),
         2 => Op::ExpireSessions(pb::ExpireSessionsOp { sessions: vec![random.random_range(3..9), number(random)] }),
         3 => Op::OpenSession(pb::OpenSessionOp {

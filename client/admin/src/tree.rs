@@ -300,6 +300,7 @@ pub async fn answer_questions(meta: Arc<MetaClient>, others: impl Fn(Event)) {
     let Some(mut pushes) = meta.take_pushes() else { return };
     while let Some(push) = pushes.recv().await {
         match push.event {
+            Some(Event::Orphaned(question)) if question.takes_news && meta.tell_no_orphans(question.through_index) => {}
             Some(Event::Orphaned(question)) => {
                 let op = pb::HoldOp { through_index: question.through_index, inos: Vec::new() };
                 if meta.mutate(&pb::Creds::default(), op).await.is_err() {

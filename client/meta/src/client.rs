@@ -451,6 +451,11 @@ impl MetaApi for MetaClient {
         self.link.offer_jobs(jobs);
     }
 
+    fn tell_no_orphans(&self, through_index: u64) -> bool {
+        self.link.tell_no_orphans(through_index);
+        true
+    }
+
     fn take_pushes(&self) -> Option<mpsc::UnboundedReceiver<pb::Push>> {
         self.pushes.lock().take()
     }

@@ -125,6 +125,12 @@ pub trait MetaApi: Send + Sync + 'static {
     #[doc(hidden)]
     fn offer_jobs(&self, _jobs: pb::TakenJobs) {}
 
+    /// Answers a question with `takes_news`: this client uses none of its orphans. False: send a `HoldOp` instead.
+    #[doc(hidden)]
+    fn tell_no_orphans(&self, _through_index: u64) -> bool {
+        false
+    }
+
     /// Messages that the server sends by itself: orphan questions, invalidations, work, session loss. Can be taken
     /// once.
     fn take_pushes(&self) -> Option<mpsc::UnboundedReceiver<pb::Push>>;

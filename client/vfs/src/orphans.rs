@@ -62,6 +62,9 @@ impl<M: MetaApi> Keeper<M> {
         let mut inos = question.inos;
         let open: HashSet<u64> = self.vfs.inodes.hold(&inos).into_iter().collect();
         inos.retain(|ino| open.contains(ino) || self.used_by_kernel.contains_key(ino));
+        if inos.is_empty() && question.takes_news && self.vfs.meta.tell_no_orphans(question.through_index) {
+            return;
+        }
         // The last part carries the log index, which means: no others up to here.
         let mut parts = inos.chunks(BACKGROUND_BATCH_MAX).peekable();
         loop {
@@ -238,7 +241,7 @@ mod tests {
         let used = Arc::new(Mutex::new(vec![7, 8]));
         vfs.set_kernel_cache(Box::new(Kernel { used: used.clone(), has_unused }));
         vfs.inodes.removed_here(7);
-        let question = pb::OrphanQuestion { through_index: 5, inos: vec![6, 7, 8] };
+        let question = pb::OrphanQuestion { through_index: 5, inos: vec![6, 7, 8], takes_news: true };
         meta.push.send(pb::Push { event: Some(pb::push::Event::Orphaned(question)) }).expect("pushes");
         let pushes = tokio::spawn(pushes::run(vfs.clone()));
         tokio::time::sleep(time).await;

@@ -72,8 +72,7 @@ pub async fn run<M: MetaApi>(vfs: Arc<Vfs<M>>) {
     }
 }
 
-/// Handles a message and those that wait behind it. Many questions about orphans get one answer, which is one log
-/// entry.
+/// Handles a message and those that wait behind it. Many questions about orphans get one answer.
 async fn handle_with_waiting<M: MetaApi>(
     vfs: &Arc<Vfs<M>>,
     keeper: &mut Keeper<M>,
@@ -86,6 +85,7 @@ async fn handle_with_waiting<M: MetaApi>(
         match push.event {
             Some(Event::Orphaned(asked)) => {
                 question.through_index = question.through_index.max(asked.through_index);
+                question.takes_news = asked.takes_news;
                 question.inos.extend(asked.inos);
             }
             Some(other) => {

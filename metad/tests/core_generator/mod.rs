@@ -115,7 +115,8 @@ impl Generator {
             }
             2 => pb::ExpireSessionsOp { sessions: vec![self.rng.random_range(1..12)] }.into_wire(),
             3..6 => open_session(self.rng.random_range(0..5)).into_wire(),
-            _ => pb::ReclaimOp { volume: 1, inos: (0..8).map(|_| self.ino()).collect() }.into_wire(),
+            _ => pb::ReclaimOp { volume: 1, inos: (0..8).map(|_| self.ino()).collect(), answered_through: None }
+                .into_wire(),
         }
     }
 

@@ -360,7 +360,7 @@ impl TestFs {
         self.mutate(pb::PurgeSlicesOp { slice_ids: slice_ids.to_vec() }).expect("purges");
     }
     pub fn reclaim(&mut self, inos: &[u64]) {
-        let op = pb::ReclaimOp { volume: VOLUME, inos: inos.to_vec() };
+        let op = pb::ReclaimOp { volume: VOLUME, inos: inos.to_vec(), answered_through: None };
         assert!(matches!(self.send(0, 0, op.into_wire()), Verdict::Reply(_)));
     }
     pub fn expire_session(&mut self) {

@@ -142,21 +142,44 @@ pub fn orphans_to_ask(view: &dyn KvRead, volume: u32) -> Result<Vec<OrphanAsk>, 
         if record.volume != volume {
             continue;
         }
-        let mut ask = OrphanAsk { session, through_index: 0, inos: Vec::new() };
-        let start = keys::orphans_from(volume, record.watermark.saturating_add(1));
-        orphans_in(view, volume, &start, |orphaned_at, ino| {
-            if ask.inos.len() >= limits::BACKGROUND_BATCH_MAX && orphaned_at != ask.through_index {
-                return Ok(ControlFlow::Break(()));
-            }
-            ask.through_index = orphaned_at;
-            ask.inos.push(ino);
-            Ok(ControlFlow::Continue(()))
-        })?;
-        if !ask.inos.is_empty() {
-            asks.push(ask);
+        let found = orphans_after(view, volume, record.watermark)?;
+        if let Some(&(through_index, _)) = found.last() {
+            asks.push(OrphanAsk { session, through_index, inos: found.into_iter().map(|(_, ino)| ino).collect() });
         }
     }
     Ok(asks)
+}
+
+/// The oldest orphans after a log index, each with the index at which it lost its name: at most BACKGROUND_BATCH_MAX,
+/// or all of one index.
+///
+/// # Errors
+/// Storage or stored data is damaged: the node must stop.
+#[doc(hidden)]
+pub fn orphans_after(view: &dyn KvRead, volume: u32, index: u64) -> Result<Vec<(u64, u64)>, StoreError> {
+    let mut found: Vec<(u64, u64)> = Vec::new();
+    orphans_in(view, volume, &keys::orphans_from(volume, index.saturating_add(1)), |orphaned_at, ino| {
+        if found.len() >= limits::BACKGROUND_BATCH_MAX && found.last().is_some_and(|last| last.0 != orphaned_at) {
+            return Ok(ControlFlow::Break(()));
+        }
+        found.push((orphaned_at, ino));
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(found)
+}
+
+/// Whether a volume has any orphan.
+///
+/// # Errors
+/// Storage or stored data is damaged: the node must stop.
+#[doc(hidden)]
+pub fn has_orphans(view: &dyn KvRead, volume: u32) -> Result<bool, StoreError> {
+    let mut found = false;
+    orphans_in(view, volume, &keys::orphans(volume), |_, _| {
+        found = true;
+        Ok(ControlFlow::Break(()))
+    })?;
+    Ok(found)
 }
 
 /// What ReclaimOp can do: at most `max` files with an unfinished truncation, then orphans that no client can have open,
@@ -165,7 +188,15 @@ pub fn orphans_to_ask(view: &dyn KvRead, volume: u32) -> Result<Vec<OrphanAsk>, 
 /// # Errors
 /// Storage or stored data is damaged: the node must stop.
 pub fn reclaimable(view: &dyn KvRead, volume: u32, max: usize) -> Result<Vec<u64>, StoreError> {
-    let watermark = orphan::watermark(view, volume)?;
+    reclaimable_through(view, volume, orphan::watermark(view, volume)?, max)
+}
+
+/// The same if every session has answered for the orphans up to `watermark`.
+///
+/// # Errors
+/// Storage or stored data is damaged: the node must stop.
+#[doc(hidden)]
+pub fn reclaimable_through(view: &dyn KvRead, volume: u32, watermark: u64, max: usize) -> Result<Vec<u64>, StoreError> {
     let mut found = Vec::new();
     if max == 0 {
         return Ok(found);

@@ -45,6 +45,8 @@ pub struct Link {
     streams: AtomicU64,
     /// The background jobs that this client does.
     jobs: Mutex<pb::TakenJobs>,
+    /// An answer about orphans that is not sent yet. 0: none.
+    no_orphans_through: AtomicU64,
 }
 
 impl Link {
@@ -64,6 +66,7 @@ impl Link {
             pushes,
             streams: AtomicU64::new(0),
             jobs: Mutex::default(),
+            no_orphans_through: AtomicU64::new(0),
         })
     }
 
@@ -130,6 +133,12 @@ impl Link {
     /// Tells this leader, and each later one, which background jobs this client does.
     pub(crate) fn offer_jobs(&self, jobs: pb::TakenJobs) {
         *self.jobs.lock() = jobs;
+        self.send_news();
+    }
+
+    /// Sent once. If the stream is lost, the leader asks again on the next one.
+    pub(crate) fn tell_no_orphans(&self, through_index: u64) {
+        self.no_orphans_through.store(through_index, Ordering::SeqCst);
         self.send_news();
     }
 
@@ -240,9 +249,10 @@ impl Stream for Outbound {
             return Poll::Ready(None);
         }
         // Read under the lock of the core, so that later news find the waker.
-        let jobs = *link.jobs.lock();
-        if std::mem::replace(told, jobs) != jobs {
-            return Poll::Ready(Some(OutFrame { hello: Some(news(jobs)), ..Default::default() }));
+        let (jobs, no_orphans_through) = (*link.jobs.lock(), link.no_orphans_through.swap(0, Ordering::SeqCst));
+        if std::mem::replace(told, jobs) != jobs || no_orphans_through != 0 {
+            let hello = Some(pb::Hello { no_orphans_through, ..news(jobs) });
+            return Poll::Ready(Some(OutFrame { hello, ..Default::default() }));
         }
         if core.outbox.is_empty() && core.keep_alive == 0 && !core.owes_frame {
             core.waker = Some(cx.waker().clone());

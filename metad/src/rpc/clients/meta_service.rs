@@ -173,6 +173,9 @@ impl MetaService {
         }
         if let Some(news) = &frame.hello {
             outbox.offer.lock().say(news.jobs());
+            if news.no_orphans_through != 0 {
+                self.hub.answered(outbox, news.no_orphans_through);
+            }
         }
         if let Some(told) = frame.unsaved.take().filter(|_| frame.keep_alive == outbox.session()) {
             self.note_unsaved(outbox.session(), told);

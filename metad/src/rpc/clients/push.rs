@@ -30,13 +30,15 @@ struct Member {
     outbox: Option<Arc<Outbox>>,
     /// Log index of the question about orphans that this stream has not answered yet.
     asked_through: u64,
+    /// The session has answered for the orphans up to this log index without a log entry.
+    answered_through: u64,
     /// A session that may not write everywhere may not delete objects either.
     may_clean: bool,
 }
 
 impl Member {
     fn new(volume: u32, expires: Instant) -> Member {
-        Member { volume, expires, left: None, outbox: None, asked_through: 0, may_clean: false }
+        Member { volume, expires, left: None, outbox: None, asked_through: 0, answered_through: 0, may_clean: false }
     }
 }
 
@@ -86,7 +88,10 @@ impl Hub {
         }
         let fresh = Member::new(volume, Instant::now() + self.timeout);
         let member = Member { outbox: Some(outbox.clone()), may_clean: access == access::ALL, ..fresh };
-        self.members.lock().insert(session, member);
+        let mut members = self.members.lock();
+        let answered_through = members.get(&session).map_or(0, |earlier| earlier.answered_through);
+        members.insert(session, Member { answered_through, ..member });
+        drop(members);
         if outbox.closings_before.load(Ordering::SeqCst) != self.closings.load(Ordering::SeqCst) {
             outbox.close(tonic::Status::unavailable("the leader or the feature level has changed since the welcome"));
         }
@@ -183,6 +188,24 @@ impl Hub {
             member.asked_through = question.through_index;
             outbox.push(push(push::Event::Orphaned(question)));
         }
+    }
+
+    /// A stream says that its session uses none of the orphans of a question. That counts only as far as it was asked.
+    pub(crate) fn answered(&self, outbox: &Arc<Outbox>, through_index: u64) {
+        if let Some(member) = self.members.lock().get_mut(&outbox.session())
+            && member.outbox.as_ref().is_some_and(|current| Arc::ptr_eq(current, outbox))
+        {
+            member.answered_through = member.answered_through.max(through_index.min(member.asked_through));
+        }
+    }
+
+    /// Up to which log index a session has answered for orphans, and whether it can be asked about more. `logged`: its
+    /// watermark in the state.
+    pub(crate) fn answers_of(&self, session: u64, logged: u64) -> (u64, bool) {
+        self.members.lock().get(&session).map_or((logged, false), |member| {
+            let through = logged.max(member.answered_through);
+            (through, member.outbox.is_some() && through >= member.asked_through)
+        })
     }
 
     pub fn tell_lost(&self, session: u64) {

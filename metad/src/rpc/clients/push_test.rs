@@ -121,9 +121,30 @@ fn a_new_stream_of_a_session_replaces_the_old_one_and_is_asked_afresh() {
     let hub = Hub::new(LEASE);
     let [old, new] = [(); 2].map(|()| Arc::new(Outbox::default()));
     hub.attach(1, (1, ALL), &old);
-    hub.ask(1, pb::OrphanQuestion { through_index: 4, inos: vec![8] });
+    hub.ask(1, pb::OrphanQuestion { through_index: 4, inos: vec![8], takes_news: false });
     assert_eq!(hub.attached()[0].asked_through, 4);
     hub.attach(1, (1, ALL), &new);
     hub.detach(&old);
     assert_eq!(hub.attached(), vec![Attached { session: 1, volume: 1, asked_through: 0 }]);
+}
+
+#[test]
+fn an_answer_about_orphans_counts_only_for_what_its_own_stream_was_asked() {
+    let hub = Hub::new(LEASE);
+    let [old, new] = [(); 2].map(|()| Arc::new(Outbox::default()));
+    let ask = |through_index| hub.ask(1, pb::OrphanQuestion { through_index, inos: vec![8], takes_news: true });
+    hub.attach(1, (1, ALL), &old);
+    hub.answered(&old, 9);
+    assert_eq!(hub.answers_of(1, 2), (2, true));
+    ask(4);
+    assert_eq!([hub.answers_of(1, 2), hub.answers_of(1, 4)], [(2, false), (4, true)]);
+    hub.answered(&old, 9);
+    hub.attach(1, (1, ALL), &new);
+    assert_eq!(hub.answers_of(1, 2), (4, true));
+    ask(7);
+    hub.answered(&old, 7);
+    hub.answered(&new, 4);
+    assert_eq!(hub.answers_of(1, 2), (4, false));
+    hub.close_all("another node leads");
+    assert_eq!(hub.answers_of(1, 2), (2, false));
 }

@@ -10,6 +10,7 @@ use crate::store::inode_record::Inode;
 use crate::store::records::Usage;
 use crate::store::{KvRead, StoreError, keys, read, txn::Txn};
 use holdfast_proto::pb;
+use holdfast_proto::version::LaterFeature;
 use std::ops::ControlFlow;
 
 /// Pieces that one operation may delete in any case. A larger file stays an orphan, with fewer pieces, until the leader
@@ -22,7 +23,10 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ReclaimOp) -> Rul
         return Ok(pb::Empty {});
     }
     let mut usage = read::usage(txn, op.volume)?;
-    let watermark = orphan::watermark(txn, op.volume)?;
+    let watermark = match op.answered_through {
+        Some(index) if LaterFeature::UnloggedAnswers.is_at(cx.level) => index,
+        _ => orphan::watermark(txn, op.volume)?,
+    };
     let before = usage;
     cx.work.earn(WORK_MIN);
     for &ino in &op.inos {
@@ -87,8 +91,11 @@ fn reclaim(txn: &mut Txn<'_>, cx: &mut Context<'_>, inode: &Inode, usage: &mut U
 
 #[cfg(test)]
 mod tests {
-    use crate::apply::test_fs::TestFs;
-    use holdfast_proto::FsErrno;
+    use crate::apply::test_fs::{TestFs, VOLUME};
+    use crate::store::codec::Record;
+    use crate::store::level_record::Level;
+    use crate::store::{Batch, KvCommit, keys};
+    use holdfast_proto::{FsErrno, pb};
 
     fn orphan_with_data(fs: &mut TestFs) -> u64 {
         let ino = fs.create("f", 0o600).expect("creates").ino;
@@ -108,6 +115,36 @@ mod tests {
         assert_eq!(fs.getattr(ino), Err(FsErrno::Stale));
         assert_eq!((fs.usage().orphans, fs.usage().deleted_slices), (0, 1));
         fs.check();
+    }
+
+    /// Whether the orphan is left.
+    fn survives(fs: &mut TestFs, ino: u64, answered_through: u64) -> bool {
+        let op = pb::ReclaimOp { volume: VOLUME, inos: vec![ino], answered_through: Some(answered_through) };
+        fs.unsessioned(op).expect("reclaims");
+        fs.getattr(ino).is_ok()
+    }
+
+    #[test]
+    fn answers_that_only_the_leader_has_free_no_held_orphan_and_no_later_one() {
+        let mut fs = TestFs::new();
+        let ino = orphan_with_data(&mut fs);
+        let orphaned_at = fs.log_index();
+        assert!(survives(&mut fs, ino, orphaned_at - 1));
+        fs.hold(0, &[ino]);
+        assert!(survives(&mut fs, ino, orphaned_at));
+        fs.release(&[ino]);
+        assert!(!survives(&mut fs, ino, orphaned_at));
+        fs.check();
+    }
+
+    #[test]
+    fn below_level_3_only_answers_in_the_log_count() {
+        let mut fs = TestFs::new();
+        let ino = orphan_with_data(&mut fs);
+        let (orphaned_at, level) =
+            (fs.log_index(), Batch([(keys::level().to_bytes(), Some(Level(2).encode()))].into()));
+        fs.store().commit(orphaned_at, level).expect("commits");
+        assert!(survives(&mut fs, ino, orphaned_at));
     }
 
     #[test]

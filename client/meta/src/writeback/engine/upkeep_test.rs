@@ -135,7 +135,7 @@ fn reclaim(scene: &mut Scene<'_>) {
     scene.mount.borrow_mut().send(hold.clone().into_wire()).expect("holds nothing");
     does(scene.other, hold).expect("holds nothing");
     let inos = scene.view(|view| background::reclaimable(view, VOLUME, 500));
-    scene.by_leader(pb::ReclaimOp { volume: VOLUME, inos });
+    scene.by_leader(pb::ReclaimOp { volume: VOLUME, inos, answered_through: None });
     scene.by_one(delete_objects);
 }
 
