@@ -13,6 +13,7 @@ use holdfast_tests::process::wait_for;
 use holdfast_volume::{Options, Volume};
 use serde_json::Value;
 use std::fs;
+use std::time::Duration;
 
 const BYTES: usize = 300_000;
 
@@ -153,4 +154,31 @@ fn a_new_leader_frees_nothing_before_old_and_new_clients_have_answered() {
     runtime().block_on(old.close_session()).expect("closes");
     wait_for_objects(&cluster, "fleet", 0);
     cluster.start_node(leader);
+}
+
+#[test]
+fn an_owner_loses_nothing_while_its_steps_wait_for_a_slow_cluster() {
+    let _turn = take_turn();
+    let env = vec![("HOLDFAST_METAD_RESERVE_MIB".to_owned(), "8".to_owned())];
+    let cluster = Cluster::start_as(Shape { node_count: 1, disk_mib: Some(160), torn: true, env, ..Shape::default() });
+    let meta = cluster.format("slow");
+    let (owner, other) = (Mount::start_with(&meta, &["--writeback"]), Mount::start(&meta));
+    let make = |number: usize| fs::create_dir(owner.path(&format!("d/{number}"))).expect("makes");
+    fs::create_dir(owner.path("d")).expect("makes");
+    (0..10).for_each(make);
+    fs::File::open(owner.path("d")).and_then(|dir| dir.sync_all()).expect("syncs");
+
+    // One batch takes longer than an owner may be silent, and a second one waits behind it in the mount.
+    let disk = cluster.node(1).disk();
+    disk.slow_down(Duration::from_secs(3));
+    for number in [10, 11] {
+        make(number);
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    std::thread::scope(|scope| {
+        scope.spawn(|| disk.slow_down(Duration::ZERO));
+        assert_eq!(fs::read_dir(other.path("d")).expect("lists").count(), 12);
+    });
+    assert!(owner.asked_count(&["ahead"]) > 0);
+    assert!(!cluster.node(1).log().contains("did not return a directory in time"));
 }

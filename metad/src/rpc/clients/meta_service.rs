@@ -200,6 +200,9 @@ impl MetaService {
                         refused.push(status::response(id, 0, result));
                         continue;
                     }
+                    if matches!(mutation.op, Some(mutation::Op::Ahead(_))) {
+                        self.owners.heard(outbox.session());
+                    }
                     let opens = matches!(mutation.op, Some(mutation::Op::OpenSession(_)));
                     let asked = self.audit.asked(&signature.identity, &mutation);
                     mutations.push((ReplyTo::Stream { outbox: outbox.clone(), request: id, opens, asked }, mutation));

@@ -12,7 +12,7 @@ use holdfast_proto::pb::{Promise, Push, Request, Response, ServerFrame, Welcome,
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use tokio::sync::Notify;
@@ -58,6 +58,7 @@ pub struct Outbox {
     waker: AtomicWaker,
     room: Notify,
     session: AtomicU64,
+    volume: AtomicU32,
     quiet: AtomicBool,
     leases: AtomicBool,
     reads: AtomicBool,
@@ -104,6 +105,15 @@ impl Outbox {
 
     pub fn set_session(&self, session: u64) {
         self.session.store(session, Ordering::Relaxed);
+    }
+
+    /// The volume of that session. 0: none.
+    pub(crate) fn volume(&self) -> u32 {
+        self.volume.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_volume(&self, volume: u32) {
+        self.volume.store(volume, Ordering::Relaxed);
     }
 
     /// Turns off invalidations, because the client keeps no caches.

@@ -62,7 +62,7 @@ impl Owners {
         }
     }
 
-    /// The cluster has done what an owner has sent. It may have more to send before it can return a directory.
+    /// Steps of an owner have arrived, or are done. It may have more to send before it can return a directory.
     pub fn heard(&self, session: u64) {
         let now = Instant::now();
         self.wanted.lock().range_mut((session, 0)..=(session, u64::MAX)).for_each(|(_, wanted)| wanted.heard = now);
@@ -147,10 +147,20 @@ impl Owners {
             while !self.wanted.lock().is_empty() {
                 tokio::time::sleep(LOOKS_EVERY).await;
                 for session in self.overdue() {
-                    self.seize(session, &proposer).await;
+                    // An owner sends one batch at a time. While that waits here, the delay is the cluster's.
+                    if proposer.has_steps_of(session) {
+                        self.heard(session);
+                    } else if self.is_late(session) {
+                        self.seize(session, &proposer).await;
+                    }
                 }
             }
         }
+    }
+
+    /// An owner may have been heard while another one was seized.
+    fn is_late(&self, session: u64) -> bool {
+        self.wanted.lock().range((session, 0)..(session, EVERY_DIR)).any(|(_, wanted)| wanted.is_late())
     }
 
     /// Forgets what was returned. Returns the sessions whose time is over.

@@ -82,6 +82,7 @@ impl Hub {
     /// Attaches a stream to a session. It replaces an earlier stream of that session.
     pub fn attach(&self, session: u64, (volume, access): (u32, Access), outbox: &Arc<Outbox>) {
         outbox.set_session(session);
+        outbox.set_volume(volume);
         if access.root != ROOT_INO {
             // Notices of changes contain names that this session may not see.
             outbox.set_quiet();

@@ -2,6 +2,8 @@
 //! waits for a state that is new enough (`read_gate`).
 
 mod early_ack;
+mod fair_queue;
+mod grouped;
 pub mod leader_index;
 pub mod propose;
 pub mod read_gate;

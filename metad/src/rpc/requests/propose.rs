@@ -1,7 +1,9 @@
 //! Proposer: gathers the mutations of all streams into log entries. With at most two entries outstanding, the next
-//! entry takes all that is queued. If nothing else is queued, an entry has one mutation and does not wait. Answers come
-//! on Raft's thread as entries are applied.
+//! entry takes all that is queued, or else fair shares of it. If nothing else is queued, an entry has one mutation and
+//! does not wait. Answers come on Raft's thread as entries are applied.
 
+use super::fair_queue::{FairQueue, Lane};
+use super::grouped::Grouped;
 use super::step_order::StepOrder;
 use super::{shape, status};
 use crate::cluster_clock::{ClusterClock, EntryTime};
@@ -23,7 +25,7 @@ use holdfast_rules::store::records::Access;
 use holdfast_rules::store::{KvCommit, read};
 use parking_lot::Mutex;
 use prost::Message;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
@@ -38,7 +40,8 @@ const ENTRY_MUTATIONS_MAX: usize = 512;
 const ENTRY_BYTES_MAX: usize = 2 << 20;
 /// A commit of many slices takes as long as the same number of mutations.
 const ENTRY_SLICES_MAX: usize = 1024;
-/// Most bytes of queued mutations. Beyond it, clients are told to retry.
+/// Most bytes of queued mutations. Beyond it, clients are told to retry. A stream with nothing queued has twice as
+/// much, so that a few others cannot shut it out.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 /// A proposal without an answer after this time is answered with "unknown". A leader that is cut off would otherwise
 /// keep it for ever.
@@ -73,6 +76,14 @@ impl ReplyTo {
             ReplyTo::Local(_) => 0,
         }
     }
+
+    /// This node's own mutations share their turns with streams that have no session yet.
+    fn lane(&self) -> Lane {
+        match self {
+            ReplyTo::Stream { outbox, .. } => (outbox.volume(), outbox.number()),
+            ReplyTo::Local(_) => (0, 0),
+        }
+    }
 }
 
 struct Queued {
@@ -80,6 +91,12 @@ struct Queued {
     mutation: pb::Mutation,
     bytes: usize,
     since: Instant,
+}
+
+impl Queued {
+    fn name(&self) -> &'static str {
+        self.mutation.op.as_ref().map_or("none", op_name)
+    }
 }
 
 struct Batch {
@@ -94,7 +111,7 @@ struct Batch {
 
 #[derive(Default)]
 struct State {
-    queue: VecDeque<Queued>,
+    queue: FairQueue<Queued>,
     queue_bytes: usize,
     outstanding: BTreeMap<u64, Batch>,
     batches: u64,
@@ -159,19 +176,18 @@ impl Proposer {
         {
             let mut state = self.state.lock();
             for (reply_to, mutation) in mutations {
-                let bytes = mutation.encoded_len();
-                if state.queue_bytes + bytes > QUEUE_BYTES_MAX {
-                    turned_away.push(reply_to);
-                    continue;
-                }
-                state.queue_bytes += bytes;
-                state.queue.push_back(Queued { reply_to, mutation, bytes, since });
+                turned_away.extend(state.push(reply_to, mutation, since));
             }
         }
         self.fail_all(turned_away, || {
             status::failure(FailureCode::Unavailable, String::new(), "too many changes are queued")
         });
         self.launch();
+    }
+
+    /// Whether steps of an owner have arrived here, and have no outcome yet.
+    pub(crate) fn has_steps_of(&self, session: u64) -> bool {
+        self.state.lock().has_steps_of(session)
     }
 
     /// Proposes one mutation of this node itself, and waits for its outcome.
@@ -366,6 +382,25 @@ impl Proposer {
 }
 
 impl State {
+    /// Returns who waits if there is no room.
+    fn push(&mut self, reply_to: ReplyTo, mutation: pb::Mutation, since: Instant) -> Option<ReplyTo> {
+        let (bytes, lane) = (mutation.encoded_len(), reply_to.lane());
+        let all_bytes = self.queue_bytes + bytes;
+        if all_bytes > QUEUE_BYTES_MAX && (self.queue.has(lane) || all_bytes > 2 * QUEUE_BYTES_MAX) {
+            return Some(reply_to);
+        }
+        self.queue_bytes = all_bytes;
+        self.queue.push(lane, Queued { reply_to, mutation, bytes, since });
+        None
+    }
+
+    fn has_steps_of(&self, session: u64) -> bool {
+        let queued = self.queue.iter().map(|queued| (&queued.reply_to, queued.name()));
+        let batches = self.outstanding.values();
+        let proposed = batches.flat_map(|batch| batch.waiters.iter().zip(batch.asked.iter().map(|(op, _)| *op)));
+        queued.chain(proposed).any(|(waiter, op)| op == pb::AheadOp::NAME && waiter.session() == session)
+    }
+
     fn is_idle(&self) -> bool {
         self.queue.is_empty() && self.outstanding.is_empty()
     }
@@ -385,15 +420,20 @@ impl State {
         let mut log_entry = pb::LogEntry { time: Some(time), mutations: Vec::new(), tight, sets_clock };
         let (waiters, asked, since) = (Vec::new(), Vec::new(), Instant::now());
         let mut batch = Batch { waiters, asked, entry: Bytes::new(), tight, since };
-        let (mut bytes, mut slices) = (0, 0);
-        while log_entry.mutations.len() < ENTRY_MUTATIONS_MAX
+        let (mut bytes, mut slices, mut taken) = (0, 0, Vec::new());
+        while taken.len() < ENTRY_MUTATIONS_MAX
             && slices < ENTRY_SLICES_MAX
-            && let Some(queued) = self.queue.pop_front_if(|next| bytes == 0 || bytes + next.bytes <= ENTRY_BYTES_MAX)
+            && let Some(queued) = self.queue.pop_if(|next| bytes == 0 || bytes + next.bytes <= ENTRY_BYTES_MAX)
         {
             bytes += queued.bytes.max(1);
             slices += shape::slices_max(&queued.mutation);
             self.queue_bytes -= queued.bytes;
-            batch.asked.push((queued.mutation.op.as_ref().map_or("none", op_name), queued.since));
+            taken.push(queued);
+        }
+        // A stable sort by stream, so that the answers for each one form a run.
+        taken.sort_by_cached_key(|queued| queued.reply_to.lane().1);
+        for queued in taken {
+            batch.asked.push((queued.name(), queued.since));
             log_entry.mutations.push(queued.mutation);
             batch.waiters.push(queued.reply_to);
         }
@@ -415,38 +455,12 @@ impl State {
             }
             keep
         });
-        let mut undone = Vec::new();
-        while let Some(queued) = self.queue.pop_front_if(|queued| queued.since.elapsed() >= DEADLINE) {
-            self.queue_bytes -= queued.bytes;
-            undone.push(queued.reply_to);
-        }
-        (unknown, undone)
+        let undone = self.queue.take_old(|queued| queued.since.elapsed() >= DEADLINE);
+        self.queue_bytes -= undone.iter().map(|queued| queued.bytes).sum::<usize>();
+        (unknown, undone.into_iter().map(|queued| queued.reply_to).collect())
     }
 }
 
-/// Responses of one batch. A run of responses for one stream costs one lock and one wake-up.
-struct Grouped<'a> {
-    leases: &'a Leases,
-    outbox: Option<Arc<Outbox>>,
-    responses: Vec<pb::Response>,
-}
-
-impl<'a> Grouped<'a> {
-    fn new(leases: &'a Leases) -> Grouped<'a> {
-        Grouped { leases, outbox: None, responses: Vec::new() }
-    }
-
-    fn add(&mut self, outbox: Arc<Outbox>, response: pb::Response) {
-        if !self.outbox.as_ref().is_some_and(|current| Arc::ptr_eq(current, &outbox)) {
-            self.flush();
-            self.outbox = Some(outbox);
-        }
-        self.responses.push(response);
-    }
-
-    fn flush(&mut self) {
-        if let Some(outbox) = self.outbox.take() {
-            self.leases.answer(&outbox, std::mem::take(&mut self.responses));
-        }
-    }
-}
+#[cfg(test)]
+#[path = "propose_test.rs"]
+mod tests;

@@ -1,0 +1,32 @@
+//! Sends the responses of one log entry. A run of responses for one stream costs one lock and one wake-up.
+
+use crate::rpc::clients::leases::Leases;
+use crate::rpc::clients::outbox::Outbox;
+use holdfast_proto::pb;
+use std::sync::Arc;
+
+pub struct Grouped<'a> {
+    leases: &'a Leases,
+    outbox: Option<Arc<Outbox>>,
+    responses: Vec<pb::Response>,
+}
+
+impl<'a> Grouped<'a> {
+    pub fn new(leases: &'a Leases) -> Grouped<'a> {
+        Grouped { leases, outbox: None, responses: Vec::new() }
+    }
+
+    pub fn add(&mut self, outbox: Arc<Outbox>, response: pb::Response) {
+        if !self.outbox.as_ref().is_some_and(|current| Arc::ptr_eq(current, &outbox)) {
+            self.flush();
+            self.outbox = Some(outbox);
+        }
+        self.responses.push(response);
+    }
+
+    pub fn flush(&mut self) {
+        if let Some(outbox) = self.outbox.take() {
+            self.leases.answer(&outbox, std::mem::take(&mut self.responses));
+        }
+    }
+}
