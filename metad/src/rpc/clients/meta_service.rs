@@ -77,7 +77,7 @@ impl MetaService {
         };
         outbox.close(end);
         self.hub.detach(&outbox);
-        self.leases.leave();
+        self.leases.left(&outbox);
         metrics::gauge!(crate::metrics::STREAMS).decrement(1);
     }
 

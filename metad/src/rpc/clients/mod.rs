@@ -2,6 +2,7 @@
 //! unsaved data. All of it is in memory.
 
 pub mod activity;
+pub(crate) mod barriers;
 pub(crate) mod jobs;
 pub mod leases;
 pub mod meta_service;

@@ -218,6 +218,10 @@ impl Outbox {
     /// Sends a promise with the next frame. `now`: even if nothing else has to be sent.
     pub fn promise(&self, promise: Promise, now: bool) {
         let mut state = self.state.lock();
+        // A closed stream drops recalls, and a promise says that all earlier ones have arrived.
+        if state.closed.is_some() {
+            return;
+        }
         state.promise = Some(promise);
         state.sends_promise |= now;
         drop(state);

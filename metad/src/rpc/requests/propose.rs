@@ -325,7 +325,7 @@ impl Proposer {
                     }
                     let tight = tight && matches!(outcome.verdict, Verdict::Refused(FsErrno::NoSpc));
                     let response = status::response(request, index, status::of_verdict(outcome.verdict));
-                    to_streams.add(outbox, pb::Response { tight, ..response });
+                    to_streams.add_in(outcome.effects.volume, outbox, pb::Response { tight, ..response });
                 }
                 // The receiver may be gone.
                 ReplyTo::Local(sender) => drop(sender.send(Ok(outcome))),

@@ -10,6 +10,7 @@ use super::propose::Clients;
 use super::status;
 use crate::error::Fatal;
 use crate::raft::node::{RaftNode, ReadError};
+use crate::rpc::clients::barriers::ANY_VOLUME;
 use crate::rpc::clients::leases::Leases;
 use crate::rpc::clients::outbox::{Outbox, response_bytes};
 use crate::rpc::clients::owners::Owners;
@@ -45,6 +46,9 @@ pub struct Ask {
     pub request: u64,
     pub query: pb::Query,
 }
+
+/// Answers for one stream that show one volume.
+type Run = (Arc<Outbox>, u32, Vec<pb::Response>);
 
 struct Answered {
     volume: u32,
@@ -100,7 +104,7 @@ impl ReadGate {
         self.queue(asks);
     }
 
-    /// The log index for `LeaderIndex`, on the leader.
+    /// The log index for `LeaderIndex`, on the leader. No client contradicts it, and no answer so far is newer.
     ///
     /// # Errors
     /// This node does not lead, or no quorum answered in time.
@@ -109,10 +113,11 @@ impl ReadGate {
             self.node.read_index().await?;
         }
         let applied = self.node.store().view(crate::raft::state::state_machine::applied_index);
-        applied.map(|applied| self.leases.undisputed(applied)).map_err(|error| {
+        let applied = applied.map_err(|error| {
             self.fatal.raise(format!("read the applied log index: {error}"));
             ReadError::NoQuorum
-        })
+        })?;
+        Ok(self.leases.undisputed_and_current(applied).await)
     }
 
     fn queue(self: &Arc<Self>, asks: Vec<Ask>) {
@@ -149,7 +154,9 @@ impl ReadGate {
             match self.round().await {
                 Ok(undisputed) => {
                     let is_stuck = asks.is_empty() && early.iter().all(|(_, answer)| answer.log_index > undisputed);
-                    early.into_iter().for_each(|(outbox, response)| self.send(&outbox, vec![response], undisputed));
+                    for (outbox, response) in early {
+                        self.send((outbox, ANY_VOLUME, vec![response]), undisputed);
+                    }
                     self.answer_by_stream(asks, undisputed);
                     if is_stuck {
                         tokio::time::sleep(SILENCE_PAUSE).await;
@@ -191,31 +198,34 @@ impl ReadGate {
         metrics::counter!(crate::metrics::READS).increment(asks.len() as u64);
         let mut started = Instant::now();
         let mut last = started;
-        let mut answered: Option<(Arc<Outbox>, Vec<pb::Response>)> = None;
+        let mut answered: Option<Run> = None;
         for ask in asks {
-            let response = match self.answer(&ask.query) {
+            let (volume, response) = match self.answer(&ask.query) {
                 Ok(Answered { volume, owned, .. }) if !owned.is_empty() => {
                     self.park(ask, volume, owned);
                     continue;
                 }
                 Ok(Answered { volume, index, verdict, .. }) => {
                     let lease = self.lease(&ask, volume, index, &verdict);
-                    pb::Response { lease, ..status::response(ask.request, index, status::of_verdict(verdict)) }
+                    let response = status::response(ask.request, index, status::of_verdict(verdict));
+                    (volume, pb::Response { lease, ..response })
                 }
                 Err(error) => {
                     tracing::error!(%error, "a query found damaged data; this node stops");
                     self.fatal.raise(format!("answer a query: {error}"));
                     let unknown = status::failure(pb::FailureCode::Unavailable, String::new(), "this node stops");
-                    status::failed(ask.request, unknown)
+                    (ANY_VOLUME, status::failed(ask.request, unknown))
                 }
             };
             let now = Instant::now();
             let name = ask.query.ask.as_ref().map_or("none", ask_name);
             recorder::record(crate::metrics::QUERY_SECONDS, name, now - std::mem::replace(&mut last, now));
             match &mut answered {
-                Some((outbox, responses)) if Arc::ptr_eq(outbox, &ask.outbox) => responses.push(response),
+                Some((outbox, of, responses)) if Arc::ptr_eq(outbox, &ask.outbox) && *of == volume => {
+                    responses.push(response)
+                }
                 _ => {
-                    self.flush(answered.replace((ask.outbox.clone(), vec![response])), undisputed);
+                    self.flush(answered.replace((ask.outbox.clone(), volume, vec![response])), undisputed);
                 }
             }
             if started.elapsed() > ANSWER_BUDGET {
@@ -277,17 +287,17 @@ impl ReadGate {
         self.leases.grant(&ask.outbox, &dirs, index)
     }
 
-    fn flush(self: &Arc<Self>, answered: Option<(Arc<Outbox>, Vec<pb::Response>)>, undisputed: u64) {
-        if let Some((outbox, responses)) = answered {
-            self.send(&outbox, responses, undisputed);
+    fn flush(self: &Arc<Self>, answered: Option<Run>, undisputed: u64) {
+        if let Some(run) = answered {
+            self.send(run, undisputed);
         }
     }
 
     /// Sends answers up to the log index `undisputed`. The others wait for a further round.
-    fn send(self: &Arc<Self>, outbox: &Arc<Outbox>, responses: Vec<pb::Response>, undisputed: u64) {
+    fn send(self: &Arc<Self>, (outbox, volume, responses): Run, undisputed: u64) {
         let (go, early): (Vec<_>, Vec<_>) =
             responses.into_iter().partition(|response| response.log_index <= undisputed);
-        self.leases.answer(outbox, go);
+        self.leases.answer_in(volume, &outbox, go);
         if !early.is_empty() {
             let mut state = self.state.lock();
             state.early_bytes += early.iter().map(response_bytes).sum::<usize>();

@@ -1,0 +1,136 @@
+//! Tests of rpc/clients/leases: which answers wait for a recall, and until when. Promises last for hours here, and the
+//! tests say what time it is.
+
+use super::*;
+use crate::rpc::clients::outbox::Frames;
+use futures::{FutureExt, StreamExt};
+use holdfast_rules::apply::{Effects, Verdict};
+
+const HOUR: Duration = Duration::from_secs(3600);
+const DIR: u64 = 7;
+
+fn renew(leases: &Leases, outbox: &Outbox, recalled: u64, lasts: Duration) {
+    leases.renew(outbox, &pb::ClientFrame { moment_us: 1, recalled, ..Default::default() }, lasts);
+}
+
+fn holder(leases: &Leases, dir: Dir, lasts: Duration) -> Arc<Outbox> {
+    let outbox = Arc::new(Outbox::default());
+    leases.join(&outbox);
+    renew(leases, &outbox, 0, lasts);
+    assert_eq!(leases.grant(&outbox, &[dir], 0), 1);
+    outbox
+}
+
+fn change(leases: &Leases, (volume, dir): Dir, index: u64) {
+    let effects = Effects { volume, dirs: vec![dir], ..Effects::default() };
+    leases.changed(index, &[Outcome { verdict: Verdict::Reply(Default::default()), effects }], |_| 0);
+}
+
+fn frame(outbox: &Arc<Outbox>) -> pb::ServerFrame {
+    let mut frames = std::mem::ManuallyDrop::new(Frames(outbox.clone()));
+    frames.next().now_or_never().flatten().and_then(Result::ok).unwrap_or_default()
+}
+
+/// A stream with answers of these volumes and log indexes.
+fn asker(leases: &Leases, answers: &[(u32, u64)]) -> Arc<Outbox> {
+    let outbox = Arc::new(Outbox::default());
+    for &(volume, log_index) in answers {
+        leases.answer_in(volume, &outbox, vec![pb::Response { log_index, ..Default::default() }]);
+    }
+    outbox
+}
+
+fn sent(outbox: &Arc<Outbox>) -> Vec<u64> {
+    frame(outbox).responses.iter().map(|response| response.log_index).collect()
+}
+
+fn expire_in(leases: &Leases, time: Duration) {
+    leases.expire(&mut leases.table.lock(), Instant::now() + time);
+}
+
+#[test]
+fn answers_wait_for_every_holder_in_their_own_volume_and_for_no_other() {
+    let leases = Leases::default();
+    let [first, second, far] = [1, 1, 2].map(|volume| holder(&leases, (volume, DIR), HOUR));
+    change(&leases, (1, DIR), 10);
+    change(&leases, (2, DIR), 12);
+    let asker = asker(&leases, &[(1, 9), (1, 10), (2, 11), (2, 12), (3, 13), (1, 14), (ANY_VOLUME, 15)]);
+    assert_eq!(sent(&asker), [9, 11, 13]);
+    renew(&leases, &first, 10, HOUR);
+    renew(&leases, &second, 9, HOUR);
+    assert_eq!(sent(&asker), [0; 0]);
+    renew(&leases, &second, 10, HOUR);
+    assert_eq!((sent(&asker), leases.undisputed(20)), (vec![10, 14], 11));
+    renew(&leases, &far, 12, HOUR);
+    assert_eq!((sent(&asker), leases.undisputed(20)), (vec![12, 15], 20));
+}
+
+#[test]
+fn a_client_that_renews_and_never_confirms_does_not_move_the_deadline() {
+    let leases = Leases::default();
+    let deaf = holder(&leases, (1, DIR), HOUR);
+    change(&leases, (1, DIR), 10);
+    let asker = asker(&leases, &[(1, 10)]);
+    renew(&leases, &deaf, 0, 9 * HOUR);
+    expire_in(&leases, HOUR / 2);
+    assert_eq!(sent(&asker), [0; 0]);
+    expire_in(&leases, HOUR);
+    assert_eq!(sent(&asker), [10]);
+}
+
+#[test]
+fn a_client_that_renews_has_time_for_its_kernel_and_a_silent_one_only_its_promise() {
+    for (lasts, waits) in [(Duration::ZERO, false), (HOUR, true)] {
+        let leases = Leases::default();
+        let client = holder(&leases, (1, DIR), HOUR);
+        let until = leases.table.lock().clients[&client.number()].promised_until;
+        let recalled = until - CONFIRM_WITHIN / 4;
+        leases.table.lock().recall(client.number(), &[(1, DIR)], 10, recalled);
+        renew(&leases, &client, 0, 2 * lasts);
+        let asker = asker(&leases, &[(1, 10)]);
+        leases.expire(&mut leases.table.lock(), until);
+        assert_eq!(sent(&asker).is_empty(), waits);
+        leases.expire(&mut leases.table.lock(), recalled + CONFIRM_WITHIN);
+        assert_eq!(sent(&asker).len(), usize::from(waits));
+    }
+}
+
+#[test]
+fn a_client_whose_stream_has_ended_counts_until_its_promise_has_run_out() {
+    let leases = Leases::default();
+    let gone = holder(&leases, (1, DIR), HOUR);
+    assert_eq!(leases.grant(&gone, &[(1, DIR + 1)], 0), 1);
+    assert!(frame(&gone).promise.is_some());
+    gone.close(tonic::Status::unavailable("the stream ends"));
+    change(&leases, (1, DIR), 10);
+    renew(&leases, &gone, 0, HOUR);
+    assert_eq!(frame(&gone).promise, None, "no promise follows a recall that was dropped");
+    leases.left(&gone);
+    let asker = asker(&leases, &[(1, 10)]);
+    assert_eq!(sent(&asker), [0; 0]);
+    expire_in(&leases, HOUR);
+    assert_eq!(sent(&asker), [10]);
+    let table = leases.table.lock();
+    assert!(table.clients.is_empty() && table.holders.is_empty() && table.looks.is_empty() && table.gone.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_hears_of_no_index_below_an_answer_that_has_passed_a_recall() {
+    // The answer passes at once, or after a recall of its own volume.
+    for has_own_recall in [false, true] {
+        let leases = Leases::default();
+        let [slow, quick] = [1, 2].map(|volume| holder(&leases, (volume, DIR), HOUR));
+        change(&leases, (1, DIR), 10);
+        assert_eq!(leases.undisputed_and_current(11).await, 9);
+        if has_own_recall {
+            change(&leases, (2, DIR), 11);
+        }
+        let asker = asker(&leases, &[(2, 11)]);
+        renew(&leases, &quick, 11, HOUR);
+        assert_eq!(sent(&asker), [11]);
+        let mut index = std::pin::pin!(leases.undisputed_and_current(11));
+        assert!(tokio::time::timeout(Duration::from_secs(1), &mut index).await.is_err());
+        renew(&leases, &slow, 10, HOUR);
+        assert_eq!(index.await, 11);
+    }
+}
