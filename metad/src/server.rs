@@ -53,7 +53,7 @@ fn server_builder() -> Server {
 }
 
 async fn bind(addr: &str) -> Result<TcpListener, MetadError> {
-    TcpListener::bind(addr).await.map_err(|source| MetadError::Listen { addr: addr.to_owned(), source })
+    listener::bind(addr).await.map_err(|source| MetadError::Listen { addr: addr.to_owned(), source })
 }
 
 /// A real machine.

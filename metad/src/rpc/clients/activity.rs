@@ -70,7 +70,13 @@ impl Activity {
         let (waiting, counts) = Default::default();
         let watch = Watch { activity: self.clone(), session: 0, waiting, began: Instant::now(), period: 0, counts };
         let (watch, mut streams) = (Arc::new(Mutex::new(watch)), self.streams.lock());
-        streams.retain(|stream| stream.strong_count() > 0);
+        // Ended streams are removed seldom, so that a new one does not cost a pass over all.
+        if streams.len() == streams.capacity() {
+            streams.retain(|stream| stream.strong_count() > 0);
+            let live = streams.len();
+            streams.shrink_to(2 * live);
+            streams.reserve_exact(live);
+        }
         streams.push(Arc::downgrade(&watch));
         watch
     }
@@ -150,6 +156,16 @@ impl Drop for Watch {
 mod tests {
     use super::*;
     use holdfast_proto::Ask;
+
+    #[test]
+    fn ended_streams_do_not_pile_up() {
+        let activity = Arc::new(Activity::default());
+        let live: Vec<_> = (0..100).map(|_| activity.clone().watch()).collect();
+        for _ in 0..1000 {
+            drop(activity.clone().watch());
+            assert!(activity.streams.lock().len() <= 2 * live.len());
+        }
+    }
 
     #[test]
     fn counts_fade_and_only_the_last_slow_requests_are_kept() {

@@ -10,36 +10,68 @@ use std::sync::Arc;
 const ALL_MAX: usize = 32_768;
 /// Enough for a machine with many mounts, or a gateway with many machines behind it.
 const ADDR_MAX: usize = 4_096;
+/// For other nodes, so that clients cannot keep them out.
+const SPARE_MAX: usize = 256;
 
 #[derive(Default)]
-pub struct ConnectionLimit(Mutex<BTreeMap<IpAddr, usize>>);
+struct Taken {
+    all: usize,
+    by_addr: BTreeMap<IpAddr, usize>,
+    spare: usize,
+}
+
+#[derive(Default)]
+pub struct ConnectionLimit(Mutex<Taken>);
 
 /// Allows one connection. Dropping it allows another one.
 pub struct ConnectionPermit {
     limit: Arc<ConnectionLimit>,
-    addr: IpAddr,
+    /// None: a spare permit.
+    addr: Option<IpAddr>,
 }
 
 impl ConnectionLimit {
     /// None: the limit is reached.
     pub fn take(self: &Arc<Self>, addr: IpAddr) -> Option<ConnectionPermit> {
         let mut taken = self.0.lock();
-        let (all, of_addr) = (taken.values().sum::<usize>(), taken.get(&addr).copied().unwrap_or_default());
-        if all >= ALL_MAX || of_addr >= ADDR_MAX {
+        let of_addr = taken.by_addr.get(&addr).copied().unwrap_or_default();
+        if taken.all >= ALL_MAX || of_addr >= ADDR_MAX {
             return None;
         }
-        taken.insert(addr, of_addr + 1);
-        Some(ConnectionPermit { limit: self.clone(), addr })
+        taken.all += 1;
+        taken.by_addr.insert(addr, of_addr + 1);
+        Some(ConnectionPermit { limit: self.clone(), addr: Some(addr) })
+    }
+
+    /// A permit beyond the limits, which only a connection of another node may keep.
+    pub(super) fn take_spare(self: &Arc<Self>) -> Option<ConnectionPermit> {
+        let mut taken = self.0.lock();
+        if taken.spare >= SPARE_MAX {
+            return None;
+        }
+        taken.spare += 1;
+        Some(ConnectionPermit { limit: self.clone(), addr: None })
+    }
+}
+
+impl ConnectionPermit {
+    pub(super) fn is_spare(&self) -> bool {
+        self.addr.is_none()
     }
 }
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         let mut taken = self.limit.0.lock();
-        if let Some(count) = taken.get_mut(&self.addr) {
+        let Some(addr) = self.addr else {
+            taken.spare -= 1;
+            return;
+        };
+        taken.all -= 1;
+        if let Some(count) = taken.by_addr.get_mut(&addr) {
             *count -= 1;
             if *count == 0 {
-                taken.remove(&self.addr);
+                taken.by_addr.remove(&addr);
             }
         }
     }
@@ -59,7 +91,7 @@ mod tests {
         held.pop();
         assert!(limit.take(addr(1)).is_some());
         held.clear();
-        assert!(limit.0.lock().is_empty());
+        assert!(limit.0.lock().by_addr.is_empty());
     }
 
     #[test]
@@ -68,7 +100,9 @@ mod tests {
         let addr = |last: usize| IpAddr::from([10, 0, 0, last as u8]);
         let held: Vec<_> = (0..ALL_MAX).map(|at| limit.take(addr(at / ADDR_MAX)).expect("a permit")).collect();
         assert!(limit.take(addr(99)).is_none());
-        assert_eq!(limit.0.lock().len(), ALL_MAX / ADDR_MAX);
+        assert_eq!(limit.0.lock().by_addr.len(), ALL_MAX / ADDR_MAX);
+        assert_eq!(std::iter::from_fn(|| limit.take_spare()).collect::<Vec<_>>().len(), SPARE_MAX);
         drop(held);
+        assert!(limit.take(addr(99)).is_some() && limit.take_spare().is_some());
     }
 }

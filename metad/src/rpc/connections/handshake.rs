@@ -48,16 +48,17 @@ fn secured(
     let complaints = Arc::new(LogThrottle::default());
     let handshakes = streams.map(move |accepted| {
         let (acceptor, complaints) = (certificates.acceptor(), complaints.clone());
-        async move {
+        // A task of its own, so that handshakes use all threads, and none waits for the server to take a connection.
+        tokio::spawn(async move {
             match accepted {
                 Ok((stream, permit)) => {
                     handshake(&acceptor, stream, &complaints).await.map(|stream| Ok(prove(stream, permit)))
                 }
                 Err(error) => Some(Err(error)),
             }
-        }
+        })
     });
-    handshakes.buffer_unordered(HANDSHAKES_MAX).filter_map(futures::future::ready)
+    handshakes.buffer_unordered(HANDSHAKES_MAX).filter_map(|ended| futures::future::ready(ended.ok().flatten()))
 }
 
 fn prove(stream: TlsStream<TcpStream>, permit: ConnectionPermit) -> Proved<TlsStream<TcpStream>> {

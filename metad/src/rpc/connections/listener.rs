@@ -5,16 +5,21 @@ use super::connection_limit::{ConnectionLimit, ConnectionPermit};
 use crate::log_throttle::LogThrottle;
 use crate::raft::peers::channel::PREAMBLE;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::io::AsyncReadExt;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 
 /// Deadline for the first byte of a connection.
 const PREAMBLE_DEADLINE: Duration = Duration::from_secs(5);
+/// The same for a connection beyond the limits. Another node sends its preamble at once.
+const SPARE_DEADLINE: Duration = Duration::from_secs(1);
 /// Accepted connections that wait for their server.
 const BACKLOG: usize = 256;
+/// Connections that wait in the kernel to be accepted. After a failover, all clients come at once.
+const KERNEL_BACKLOG: u32 = 4_096;
 
 /// A connection and its permit.
 pub type Taken = (std::net::TcpStream, ConnectionPermit);
@@ -26,29 +31,49 @@ pub struct Split {
     pub peers: mpsc::Receiver<Taken>,
 }
 
+/// As `TcpListener::bind`, which has a backlog of only 128.
+pub(crate) async fn bind(addr: &str) -> io::Result<TcpListener> {
+    let listen = |addr: SocketAddr| {
+        let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(addr)?;
+        socket.listen(KERNEL_BACKLOG)
+    };
+    let mut bound = Err(io::Error::new(io::ErrorKind::InvalidInput, "the name has no address"));
+    for addr in tokio::net::lookup_host(addr).await? {
+        bound = bound.or_else(|_| listen(addr));
+    }
+    bound
+}
+
 /// Accepts connections until both servers are gone.
 pub fn split(listener: TcpListener) -> (Split, impl Future<Output = ()>) {
+    split_within(listener, Arc::default())
+}
+
+fn split_within(listener: TcpListener, limit: Arc<ConnectionLimit>) -> (Split, impl Future<Output = ()>) {
     let (to_clients, clients) = mpsc::channel(BACKLOG);
     let (to_peers, peers) = mpsc::channel(BACKLOG);
     let accept = async move {
-        let (limit, complaints) = (Arc::new(ConnectionLimit::default()), LogThrottle::default());
+        let complaints = Arc::new(LogThrottle::default());
         loop {
             match listener.accept().await {
                 Ok((stream, addr)) => {
-                    let Some(permit) = limit.take(addr.ip()) else {
-                        if complaints.is_due(Instant::now()) {
-                            tracing::warn!(%addr, "too many connections in total or from this address: refused one");
-                        }
+                    let Some(permit) = limit.take(addr.ip()).or_else(|| limit.take_spare()) else {
+                        complain(&complaints, addr);
                         continue;
                     };
-                    let (to_clients, to_peers) = (to_clients.clone(), to_peers.clone());
+                    let (to_clients, to_peers, complaints) = (to_clients.clone(), to_peers.clone(), complaints.clone());
                     tokio::spawn(async move {
-                        let sorted = tokio::time::timeout(PREAMBLE_DEADLINE, sort(stream)).await;
-                        if let Ok(Ok((is_peer, stream))) = sorted {
-                            let to = if is_peer { to_peers } else { to_clients };
-                            // Fails if the server is gone.
-                            let _ = to.send((stream, permit)).await;
-                        }
+                        let deadline = if permit.is_spare() { SPARE_DEADLINE } else { PREAMBLE_DEADLINE };
+                        let (to, stream) = match tokio::time::timeout(deadline, sort(stream)).await {
+                            Ok(Ok((true, stream))) => (to_peers, stream),
+                            _ if permit.is_spare() => return complain(&complaints, addr),
+                            Ok(Ok((false, stream))) => (to_clients, stream),
+                            _ => return,
+                        };
+                        // Fails if the server is gone.
+                        let _ = to.send((stream, permit)).await;
                     });
                 }
                 // The process is probably out of file descriptors. Connections that end will free some.
@@ -60,6 +85,12 @@ pub fn split(listener: TcpListener) -> (Split, impl Future<Output = ()>) {
         }
     };
     (Split { clients, peers }, accept)
+}
+
+fn complain(complaints: &LogThrottle, addr: SocketAddr) {
+    if complaints.is_due(Instant::now()) {
+        tracing::warn!(%addr, "too many connections in total or from this address: refused one");
+    }
 }
 
 async fn sort(mut stream: TcpStream) -> io::Result<(bool, std::net::TcpStream)> {
@@ -85,4 +116,43 @@ async fn sort(mut stream: TcpStream) -> io::Result<(bool, std::net::TcpStream)> 
 pub fn incoming(mut streams: mpsc::Receiver<Taken>) -> impl futures::Stream<Item = Accepted> + Send + 'static {
     let register = |(stream, permit)| Ok((TcpStream::from_std(stream)?, permit));
     futures::stream::poll_fn(move |cx| streams.poll_recv(cx).map(|taken| taken.map(register)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Write;
+
+    /// The connection is complete, and has said this, before the node looks at it.
+    fn connect(addr: SocketAddr, says: &[u8]) -> std::net::TcpStream {
+        let mut stream = std::net::TcpStream::connect_timeout(&addr, Duration::from_secs(8)).expect("connects");
+        stream.write_all(says).expect("writes");
+        stream
+    }
+
+    #[tokio::test]
+    async fn hundreds_of_connections_wait_for_a_busy_node() {
+        let listener = bind("127.0.0.1:0").await.expect("binds");
+        let addr = listener.local_addr().expect("an address");
+        let waiting: Vec<_> = (0..300).map(|_| connect(addr, b"P")).collect();
+        let (mut split, accept) = split(listener);
+        tokio::spawn(accept);
+        for _ in &waiting {
+            assert!(split.clients.recv().await.is_some());
+        }
+    }
+
+    #[tokio::test]
+    async fn another_node_gets_in_when_clients_have_all_permits() {
+        let (listener, limit) = (bind("127.0.0.1:0").await.expect("binds"), Arc::<ConnectionLimit>::default());
+        let addr = listener.local_addr().expect("an address");
+        let _all: Vec<_> = std::iter::from_fn(|| limit.take(addr.ip())).collect();
+        let (client, _peer) = (connect(addr, b"P"), connect(addr, PREAMBLE));
+        let (mut split, accept) = split_within(listener, limit);
+        tokio::spawn(accept);
+        assert!(split.peers.recv().await.is_some());
+        client.set_nonblocking(true).expect("sets");
+        let read = TcpStream::from_std(client).expect("registers").read(&mut [0]).await;
+        assert!(matches!(read, Ok(0) | Err(_)) && split.clients.is_empty(), "the client is refused");
+    }
 }
