@@ -92,13 +92,15 @@ pub enum LaterFeature {
     CopiedSessions,
     /// A session that uses none of the orphans in a question answers without a log entry.
     UnloggedAnswers,
+    /// Of the reads that many mounts report with `relatime`, only the first moves the access time.
+    RelativeAtimes,
 }
 
 impl LaterFeature {
     /// The level that brings the feature. Version 0.4 has level 3.
     pub const fn level(self) -> u32 {
         match self {
-            LaterFeature::CopiedSessions | LaterFeature::UnloggedAnswers => 3,
+            LaterFeature::CopiedSessions | LaterFeature::UnloggedAnswers | LaterFeature::RelativeAtimes => 3,
         }
     }
 

@@ -256,7 +256,7 @@ fn of_others(random: &mut StdRng) -> Op {
             Op::PurgeSlices(pb::PurgeSlicesOp { slice_ids: vec![number(random), 1 << 32 | random.random_range(1..50)] })
         }
         9 => {
-            let reads = vec![pb::AtimeRead { ino, age_ms: number(random) }];
+            let reads = vec![pb::AtimeRead { ino, age_ms: number(random), relative: random.random() }];
             Op::TouchAtimes(pb::TouchAtimesOp { reads })
         }
         _ => of_leaders_and_operators(random),

@@ -5,11 +5,14 @@ use crate::Vfs;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// Between two batches to the server.
+/// Longest time between two batches to the server.
 const TELL_EVERY: Duration = Duration::from_secs(30);
+/// Each mount shortens that time by up to this.
+const SPREAD_MS: u64 = 10_000;
 /// A read always moves an access time that is older than this (mount(8), relatime).
 const STALE_SECONDS: i64 = 24 * 3600;
 
@@ -44,8 +47,10 @@ impl AtimePolicy {
 
 /// Sends access times to the server from time to time, for as long as the mount lives.
 pub async fn run<M: MetaApi>(vfs: Arc<Vfs<M>>) {
+    // Mounts that were started together do not send together.
+    let spread_ms = RandomState::new().hash_one(vfs.meta.session()) % SPREAD_MS;
     loop {
-        tokio::time::sleep(TELL_EVERY).await;
+        tokio::time::sleep(TELL_EVERY - Duration::from_millis(spread_ms)).await;
         tell(&vfs).await;
     }
 }
@@ -71,8 +76,9 @@ pub(crate) async fn tell<M: MetaApi>(vfs: &Vfs<M>) {
         }
         let now = Instant::now();
         let age_ms = |at: Instant| now.saturating_duration_since(at).as_millis() as u64;
+        let relative = vfs.config.atime != AtimePolicy::Strictatime;
         // Ages, because the clocks of two machines differ.
-        let reads = batch.iter().map(|(ino, at)| pb::AtimeRead { ino: *ino, age_ms: age_ms(*at) }).collect();
+        let reads = batch.iter().map(|(ino, at)| pb::AtimeRead { ino: *ino, age_ms: age_ms(*at), relative }).collect();
         if let Err(error) = vfs.meta.mutate(&own_creds(), pb::TouchAtimesOp { reads }).await {
             tracing::debug!(%error, "access times were not sent; they will be tried again");
             return;

@@ -171,7 +171,9 @@ impl Generator {
             95..97 => pb::ReleaseOp { inos: (0..5).map(|_| self.ino()).collect() }.into_wire(),
             97 => pb::PurgeSlicesOp { slice_ids: (0..20).map(|n| session << 32 | n).collect() }.into_wire(),
             98 => {
-                let reads = (0..3).map(|_| pb::AtimeRead { ino: self.ino(), age_ms: self.id().into() }).collect();
+                let reads = (0..3)
+                    .map(|_| pb::AtimeRead { ino: self.ino(), age_ms: self.id().into(), relative: true })
+                    .collect();
                 pb::TouchAtimesOp { reads }.into_wire()
             }
             99 => pb::CloseSessionOp {}.into_wire(),

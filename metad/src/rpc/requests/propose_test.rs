@@ -54,3 +54,11 @@ fn steps_of_an_owner_count_from_their_arrival_to_their_outcome() {
     state.outstanding.clear();
     assert!(!state.has_steps_of(1));
 }
+
+#[test]
+fn an_entry_takes_few_batches_of_access_times() {
+    let mut state = State::default();
+    let batch = pb::TouchAtimesOp { reads: vec![pb::AtimeRead::default(); 512] };
+    assert!((1..=100).all(|session| push(&mut state, &stream(session, 1), 1, batch.clone())));
+    assert_eq!(next_entry(&mut state).len(), 2);
+}

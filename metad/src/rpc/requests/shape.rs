@@ -72,7 +72,7 @@ fn check_lists(op: &mutation::Op) -> Result<(), Misshapen> {
     }
 }
 
-/// How many pieces a mutation may write.
+/// How many pieces a mutation may write. An inode that a batch names takes as long.
 pub fn slices_max(mutation: &Mutation) -> usize {
     match &mutation.op {
         Some(mutation::Op::CommitWrite(op)) => op.slices.len(),
@@ -83,6 +83,9 @@ pub fn slices_max(mutation: &Mutation) -> usize {
             op.steps.iter().filter_map(|step| step.mutation.as_ref()).map(|mutation| 1 + slices_max(mutation)).sum()
         }
         Some(mutation::Op::RestoreVolume(op)) => op.pairs.len() + op.records.len(),
+        Some(mutation::Op::TouchAtimes(op)) => op.reads.len(),
+        Some(mutation::Op::Hold(op)) => op.inos.len(),
+        Some(mutation::Op::Release(op)) => op.inos.len(),
         _ => 0,
     }
 }

@@ -7,15 +7,26 @@ use crate::store::records::Stamp;
 use crate::store::{read, txn::Txn};
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb;
+use holdfast_proto::version::LaterFeature;
+
+/// With `relatime`, a read always moves an access time that is this old (mount(8)).
+const STALE_SECONDS: i64 = 24 * 3600;
 
 /// Skips inodes that are gone, and those that changed after the read: utimensat(2) may have set atime back.
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::TouchAtimesOp) -> Ruling<pb::Empty> {
     if op.reads.len() > BACKGROUND_BATCH_MAX {
         return Err(Stop::Failed(pb::FailureCode::TooLarge));
     }
+    // A step keeps the result that its mount has computed, whichever level that mount knows.
+    let skips = LaterFeature::RelativeAtimes.is_at(cx.level) && cx.ahead.is_none();
     for one in &op.reads {
         let Some(mut inode) = read::inode(txn, cx.volume, one.ino)? else { continue };
         let read_at = earlier(cx.now, one.age_ms);
+        let is_recent = read_at.sec.saturating_sub(inode.atime.sec) < STALE_SECONDS;
+        if skips && one.relative && is_recent && inode.atime > inode.mtime.max(inode.ctime) {
+            // Another mount has reported a read first. Saving this one would recall the directory again.
+            continue;
+        }
         // A ctime in the future comes from a clock that was wrong. It does not prove that the change came after the
         // read.
         let changed_later = inode.ctime > read_at && inode.ctime <= cx.now;
@@ -43,7 +54,7 @@ mod tests {
     use crate::apply::test_fs::TestFs;
 
     fn touch(fs: &mut TestFs, ino: u64, age_ms: u64) {
-        let reads = vec![pb::AtimeRead { ino, age_ms }];
+        let reads = vec![pb::AtimeRead { ino, age_ms, relative: false }];
         fs.mutate(pb::TouchAtimesOp { reads }).expect("touches");
     }
 
@@ -86,6 +97,21 @@ mod tests {
         let before = fs.attr(ino);
         touch(&mut fs, ino, 0);
         assert!(fs.attr(ino).atime > before.atime && fs.attr(ino).atime < before.ctime);
+    }
+
+    #[test]
+    fn with_relatime_only_the_first_read_after_a_change_or_a_day_moves_atime() {
+        let mut fs = TestFs::new();
+        let ino = fs.create("f", 0o600).expect("creates").ino;
+        let recalls = |fs: &mut TestFs, relative| {
+            fs.mutate(pb::TouchAtimesOp { reads: vec![pb::AtimeRead { ino, age_ms: 0, relative }] }).expect("touches");
+            !fs.last_effects().dirs.is_empty()
+        };
+        assert_eq!([true, true, false].map(|relative| recalls(&mut fs, relative)), [true, false, true]);
+        fs.chmod(ino, 0o644).expect("sets");
+        assert_eq!([true, true].map(|relative| recalls(&mut fs, relative)), [true, false]);
+        fs.pass_hours(24);
+        assert_eq!([true, true].map(|relative| recalls(&mut fs, relative)), [true, false]);
     }
 
     #[test]

@@ -107,7 +107,8 @@ fn a_bound_client_reaches_nothing_outside() {
     assert_eq!(fs.ask(pb::ScanSlicesQuery::default()).map(drop), Err(no));
     assert_eq!(fs.mutate(pb::PurgeSlicesOp::default()).map(drop), Err(no));
     assert_eq!(
-        fs.mutate(pb::TouchAtimesOp { reads: vec![pb::AtimeRead { ino: foreign, age_ms: 1 }] }).map(drop),
+        fs.mutate(pb::TouchAtimesOp { reads: vec![pb::AtimeRead { ino: foreign, age_ms: 1, relative: false }] })
+            .map(drop),
         Err(no)
     );
 }
