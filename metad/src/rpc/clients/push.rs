@@ -12,7 +12,7 @@ use holdfast_rules::apply::sessions::access;
 use holdfast_rules::query::background::SessionState;
 use holdfast_rules::store::records::Access;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -54,6 +54,8 @@ pub struct Hub {
     /// A session that is silent for longer expires.
     pub timeout: Duration,
     members: Mutex<BTreeMap<u64, Member>>,
+    /// Volume and session of each member whose stream wanted notices of changes. Locked after `members`.
+    listeners: Mutex<BTreeSet<(u32, u64)>>,
     /// Counts the calls of `close_all`.
     closings: AtomicU64,
     /// Notified when there may be orphans to ask about or to reclaim.
@@ -70,8 +72,8 @@ fn push(event: push::Event) -> pb::Push {
 
 impl Hub {
     pub fn new(timeout: Duration) -> Hub {
-        let (members, closings, orphans, asked_count, unsaved, waiting_jobs) = Default::default();
-        Hub { timeout, members, closings, orphans, asked_count, unsaved, waiting_jobs }
+        let (members, listeners, closings, orphans, asked_count, unsaved, waiting_jobs) = Default::default();
+        Hub { timeout, members, listeners, closings, orphans, asked_count, unsaved, waiting_jobs }
     }
 
     /// Call it before the welcome of a stream is made. After a later `close_all`, it ends when it attaches.
@@ -92,6 +94,7 @@ impl Hub {
         let mut members = self.members.lock();
         let answered_through = members.get(&session).map_or(0, |earlier| earlier.answered_through);
         members.insert(session, Member { answered_through, ..member });
+        self.listeners.lock().extend(outbox.wants_changes().then_some((volume, session)));
         drop(members);
         if outbox.closings_before.load(Ordering::SeqCst) != self.closings.load(Ordering::SeqCst) {
             outbox.close(tonic::Status::unavailable("the leader or the feature level has changed since the welcome"));
@@ -123,6 +126,7 @@ impl Hub {
         let newest = known.keys().next_back().copied().unwrap_or(0);
         let mut members = self.members.lock();
         members.retain(|session, _| *session > newest || known.contains_key(session));
+        self.listeners.lock().retain(|(_, session)| members.contains_key(session));
         for (session, volume) in &known {
             members.entry(*session).or_insert_with(|| Member::new(*volume, now + self.timeout));
         }
@@ -236,10 +240,14 @@ impl Hub {
         for (session, recall) in outcomes.iter().flat_map(|outcome| &outcome.effects.recalled_locks) {
             self.push_to(*session, push::Event::RecallLocks(*recall));
         }
-        let members = self.members.lock();
-        for (session, member) in members.iter() {
-            let Some(outbox) = member.outbox.as_ref().filter(|outbox| outbox.wants_changes()) else { continue };
-            if let Some(changes) = changes_for(*session, member.volume, outcomes, &origin) {
+        let volumes: BTreeSet<u32> = outcomes.iter().map(|outcome| outcome.effects.volume).collect();
+        let (members, listeners) = (self.members.lock(), self.listeners.lock());
+        for (volume, session) in
+            volumes.into_iter().flat_map(|volume| listeners.range((volume, 0)..=(volume, u64::MAX)))
+        {
+            let outbox = members.get(session).and_then(|member| member.outbox.as_ref());
+            let Some(outbox) = outbox.filter(|outbox| outbox.wants_changes()) else { continue };
+            if let Some(changes) = changes_for(*session, *volume, outcomes, &origin) {
                 outbox.push(push(push::Event::Invalidate(changes)));
             }
         }

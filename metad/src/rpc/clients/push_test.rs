@@ -148,3 +148,15 @@ fn an_answer_about_orphans_counts_only_for_what_its_own_stream_was_asked() {
     hub.close_all("another node leads");
     assert_eq!(hub.answers_of(1, 2), (2, false));
 }
+
+#[test]
+fn only_live_sessions_that_want_changes_are_looked_at_for_an_entry() {
+    let hub = Hub::new(LEASE);
+    let [ended, quiet, live] = [(); 3].map(|()| Arc::new(Outbox::default()));
+    quiet.set_quiet();
+    for (session, outbox) in [(1, &ended), (2, &quiet), (3, &live)] {
+        hub.attach(session, (1, ALL), outbox);
+    }
+    hub.reconcile(&[info(2), info(3)]);
+    assert_eq!(*hub.listeners.lock(), [(1, 3)].into());
+}
