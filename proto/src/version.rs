@@ -92,6 +92,10 @@ pub enum LaterFeature {
     CopiedSessions,
     /// A file in the trash takes no link, and a directory there stays within the grants that it was in.
     HiddenTrash,
+    /// A session that uses none of the orphans in a question answers without a log entry.
+    UnloggedAnswers,
+    /// Of the reads that many mounts report with `relatime`, only the first moves the access time.
+    RelativeAtimes,
 }
 
 impl LaterFeature {
@@ -99,6 +103,7 @@ impl LaterFeature {
     pub const fn level(self) -> u32 {
         match self {
             LaterFeature::CopiedSessions | LaterFeature::HiddenTrash => 3,
+            LaterFeature::UnloggedAnswers | LaterFeature::RelativeAtimes => 3,
         }
     }
 

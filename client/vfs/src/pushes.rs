@@ -50,6 +50,11 @@ pub async fn run<M: MetaApi>(vfs: Arc<Vfs<M>>) {
     let (Some(mut pushes), Some(mut uses)) = (vfs.meta.take_pushes(), vfs.uses_rx.lock().take()) else {
         return;
     };
+    vfs.meta.offer_jobs(match vfs.config.jobs {
+        Jobs::All if !vfs.config.read_only => pb::TakenJobs::All,
+        Jobs::OnlyDeletions if !vfs.config.read_only => pb::TakenJobs::Deletions,
+        _ => pb::TakenJobs::None,
+    });
     let mut keeper = Keeper::new(vfs.clone());
     let mut ask_kernel = tokio::time::interval(ASK_KERNEL_EVERY);
     ask_kernel.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -67,8 +72,7 @@ pub async fn run<M: MetaApi>(vfs: Arc<Vfs<M>>) {
     }
 }
 
-/// Handles a message and those that wait behind it. Many questions about orphans get one answer, which is one log
-/// entry.
+/// Handles a message and those that wait behind it. Many questions about orphans get one answer.
 async fn handle_with_waiting<M: MetaApi>(
     vfs: &Arc<Vfs<M>>,
     keeper: &mut Keeper<M>,
@@ -81,6 +85,7 @@ async fn handle_with_waiting<M: MetaApi>(
         match push.event {
             Some(Event::Orphaned(asked)) => {
                 question.through_index = question.through_index.max(asked.through_index);
+                question.takes_news = asked.takes_news;
                 question.inos.extend(asked.inos);
             }
             Some(other) => {

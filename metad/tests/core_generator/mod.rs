@@ -122,7 +122,8 @@ impl Generator {
             }
             2 => pb::ExpireSessionsOp { sessions: vec![self.rng.random_range(1..12)] }.into_wire(),
             3..6 => open_session(self.rng.random_range(0..5)).into_wire(),
-            _ => pb::ReclaimOp { volume: 1, inos: (0..8).map(|_| self.ino()).collect() }.into_wire(),
+            _ => pb::ReclaimOp { volume: 1, inos: (0..8).map(|_| self.ino()).collect(), answered_through: None }
+                .into_wire(),
         }
     }
 
@@ -177,7 +178,9 @@ impl Generator {
             95..97 => pb::ReleaseOp { inos: (0..5).map(|_| self.ino()).collect() }.into_wire(),
             97 => pb::PurgeSlicesOp { slice_ids: (0..20).map(|n| session << 32 | n).collect() }.into_wire(),
             98 => {
-                let reads = (0..3).map(|_| pb::AtimeRead { ino: self.ino(), age_ms: self.id().into() }).collect();
+                let reads = (0..3)
+                    .map(|_| pb::AtimeRead { ino: self.ino(), age_ms: self.id().into(), relative: true })
+                    .collect();
                 pb::TouchAtimesOp { reads }.into_wire()
             }
             99 => pb::CloseSessionOp {}.into_wire(),

@@ -127,6 +127,7 @@ mod tests {
                 leases: true,
                 reads: true,
                 follows_members: true,
+                ..Default::default()
             }),
             requests: vec![request(1), request(300)],
             keep_alive: 7,

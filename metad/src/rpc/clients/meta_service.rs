@@ -79,7 +79,7 @@ impl MetaService {
         };
         outbox.close(end);
         self.hub.detach(&outbox);
-        self.leases.leave();
+        self.leases.left(&outbox);
         metrics::gauge!(crate::metrics::STREAMS).decrement(1);
     }
 
@@ -178,6 +178,12 @@ impl MetaService {
             true => {}
             false => self.renew_leases(&frame, signature, outbox),
         }
+        if let Some(news) = &frame.hello {
+            outbox.offer.lock().say(news.jobs());
+            if news.no_orphans_through != 0 {
+                self.hub.answered(outbox, news.no_orphans_through);
+            }
+        }
         if let Some(told) = frame.unsaved.take().filter(|_| frame.keep_alive == outbox.session()) {
             self.note_unsaved(outbox.session(), told);
         }
@@ -189,6 +195,7 @@ impl MetaService {
         }
         self.hub.asked_count.fetch_add(1, Ordering::Relaxed);
         outbox.note(&frame.requests);
+        outbox.offer.lock().note(&frame.requests, Instant::now());
         outbox.take_in(frame.requests.len(), frame.encoded_len());
         let mut mutations = Vec::new();
         let mut asks = Vec::new();
@@ -199,6 +206,9 @@ impl MetaService {
                     if let Err(result) = self.admit(signature, &mutation) {
                         refused.push(status::response(id, 0, result));
                         continue;
+                    }
+                    if matches!(mutation.op, Some(mutation::Op::Ahead(_))) {
+                        self.owners.heard(outbox.session());
                     }
                     let opens = matches!(mutation.op, Some(mutation::Op::OpenSession(_)));
                     let asked = self.audit.asked(&signature.identity, &mutation);

@@ -3,6 +3,7 @@
 //! unsent.
 
 use super::activity::{Activity, Watch};
+use super::jobs::Offer;
 use crate::cluster_clock::ClusterClock;
 use futures::Stream;
 use futures::task::AtomicWaker;
@@ -11,7 +12,7 @@ use holdfast_proto::pb::{Promise, Push, Request, Response, ServerFrame, Welcome,
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use tokio::sync::Notify;
@@ -57,9 +58,11 @@ pub struct Outbox {
     waker: AtomicWaker,
     room: Notify,
     session: AtomicU64,
+    volume: AtomicU32,
     quiet: AtomicBool,
     leases: AtomicBool,
     reads: AtomicBool,
+    pub(crate) offer: Mutex<Offer>,
     /// How often the hub had closed all streams before this one was welcomed.
     pub(super) closings_before: AtomicU64,
 }
@@ -102,6 +105,15 @@ impl Outbox {
 
     pub fn set_session(&self, session: u64) {
         self.session.store(session, Ordering::Relaxed);
+    }
+
+    /// The volume of that session. 0: none.
+    pub(crate) fn volume(&self) -> u32 {
+        self.volume.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_volume(&self, volume: u32) {
+        self.volume.store(volume, Ordering::Relaxed);
     }
 
     /// Turns off invalidations, because the client keeps no caches.
@@ -206,6 +218,10 @@ impl Outbox {
     /// Sends a promise with the next frame. `now`: even if nothing else has to be sent.
     pub fn promise(&self, promise: Promise, now: bool) {
         let mut state = self.state.lock();
+        // A closed stream drops recalls, and a promise says that all earlier ones have arrived.
+        if state.closed.is_some() {
+            return;
+        }
         state.promise = Some(promise);
         state.sends_promise |= now;
         drop(state);

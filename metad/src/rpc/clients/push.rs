@@ -1,16 +1,18 @@
 //! Hub: the sessions attached to this node, their timeouts, and the messages pushed to them. Everything is in memory
 //! and may be lost: clients ask again on a new stream, and a new leader gives every session a full timeout.
 
+use super::jobs::{Offer, Waiting};
 use super::outbox::Outbox;
 use super::unsaved::Unsaved;
 use holdfast_daemon::gateway_name;
 use holdfast_proto::ROOT_INO;
 use holdfast_proto::pb::{self, push};
 use holdfast_rules::apply::Outcome;
+use holdfast_rules::apply::sessions::access;
 use holdfast_rules::query::background::SessionState;
 use holdfast_rules::store::records::Access;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -28,6 +30,16 @@ struct Member {
     outbox: Option<Arc<Outbox>>,
     /// Log index of the question about orphans that this stream has not answered yet.
     asked_through: u64,
+    /// The session has answered for the orphans up to this log index without a log entry.
+    answered_through: u64,
+    /// A session that may not write everywhere may not delete objects either.
+    may_clean: bool,
+}
+
+impl Member {
+    fn new(volume: u32, expires: Instant) -> Member {
+        Member { volume, expires, left: None, outbox: None, asked_through: 0, answered_through: 0, may_clean: false }
+    }
 }
 
 /// A session with a stream to this node.
@@ -42,6 +54,8 @@ pub struct Hub {
     /// A session that is silent for longer expires.
     pub timeout: Duration,
     members: Mutex<BTreeMap<u64, Member>>,
+    /// Volume and session of each member whose stream wanted notices of changes. Locked after `members`.
+    listeners: Mutex<BTreeSet<(u32, u64)>>,
     /// Counts the calls of `close_all`.
     closings: AtomicU64,
     /// Notified when there may be orphans to ask about or to reclaim.
@@ -49,6 +63,7 @@ pub struct Hub {
     /// Number of frames with requests of clients so far.
     pub asked_count: AtomicU64,
     pub unsaved: Unsaved,
+    pub(crate) waiting_jobs: Waiting,
 }
 
 fn push(event: push::Event) -> pb::Push {
@@ -57,8 +72,8 @@ fn push(event: push::Event) -> pb::Push {
 
 impl Hub {
     pub fn new(timeout: Duration) -> Hub {
-        let (members, closings, orphans, asked_count, unsaved) = Default::default();
-        Hub { timeout, members, closings, orphans, asked_count, unsaved }
+        let (members, listeners, closings, orphans, asked_count, unsaved, waiting_jobs) = Default::default();
+        Hub { timeout, members, listeners, closings, orphans, asked_count, unsaved, waiting_jobs }
     }
 
     /// Call it before the welcome of a stream is made. After a later `close_all`, it ends when it attaches.
@@ -69,13 +84,18 @@ impl Hub {
     /// Attaches a stream to a session. It replaces an earlier stream of that session.
     pub fn attach(&self, session: u64, (volume, access): (u32, Access), outbox: &Arc<Outbox>) {
         outbox.set_session(session);
+        outbox.set_volume(volume);
         if access.root != ROOT_INO {
             // Notices of changes contain names that this session may not see.
             outbox.set_quiet();
         }
-        let expires = Instant::now() + self.timeout;
-        let member = Member { volume, expires, left: None, outbox: Some(outbox.clone()), asked_through: 0 };
-        self.members.lock().insert(session, member);
+        let fresh = Member::new(volume, Instant::now() + self.timeout);
+        let member = Member { outbox: Some(outbox.clone()), may_clean: access == access::ALL, ..fresh };
+        let mut members = self.members.lock();
+        let answered_through = members.get(&session).map_or(0, |earlier| earlier.answered_through);
+        members.insert(session, Member { answered_through, ..member });
+        self.listeners.lock().extend(outbox.wants_changes().then_some((volume, session)));
+        drop(members);
         if outbox.closings_before.load(Ordering::SeqCst) != self.closings.load(Ordering::SeqCst) {
             outbox.close(tonic::Status::unavailable("the leader or the feature level has changed since the welcome"));
         }
@@ -106,10 +126,9 @@ impl Hub {
         let newest = known.keys().next_back().copied().unwrap_or(0);
         let mut members = self.members.lock();
         members.retain(|session, _| *session > newest || known.contains_key(session));
+        self.listeners.lock().retain(|(_, session)| members.contains_key(session));
         for (session, volume) in &known {
-            let fresh =
-                || Member { volume: *volume, expires: now + self.timeout, left: None, outbox: None, asked_through: 0 };
-            members.entry(*session).or_insert_with(fresh);
+            members.entry(*session).or_insert_with(|| Member::new(*volume, now + self.timeout));
         }
         for gateway in state.iter().filter(|known| gateway_name::is_one(&known.info.mountpoint)) {
             if let Some(Member { expires, left: Some(left), .. }) = members.get_mut(&gateway.info.session) {
@@ -154,6 +173,17 @@ impl Hub {
             .collect()
     }
 
+    /// The attached sessions that may do background jobs, by volume and by session.
+    pub(crate) fn offers(&self) -> BTreeMap<u32, Vec<(u64, Offer)>> {
+        let mut offers = BTreeMap::<_, Vec<_>>::new();
+        for (session, member) in self.members.lock().iter().filter(|(_, member)| member.may_clean) {
+            if let Some(outbox) = &member.outbox {
+                offers.entry(member.volume).or_default().push((*session, *outbox.offer.lock()));
+            }
+        }
+        offers
+    }
+
     /// Pushes a question about orphans. A session has one open question at a time, so that answers cannot overtake each
     /// other.
     pub fn ask(&self, session: u64, question: pb::OrphanQuestion) {
@@ -163,6 +193,24 @@ impl Hub {
             member.asked_through = question.through_index;
             outbox.push(push(push::Event::Orphaned(question)));
         }
+    }
+
+    /// A stream says that its session uses none of the orphans of a question. That counts only as far as it was asked.
+    pub(crate) fn answered(&self, outbox: &Arc<Outbox>, through_index: u64) {
+        if let Some(member) = self.members.lock().get_mut(&outbox.session())
+            && member.outbox.as_ref().is_some_and(|current| Arc::ptr_eq(current, outbox))
+        {
+            member.answered_through = member.answered_through.max(through_index.min(member.asked_through));
+        }
+    }
+
+    /// Up to which log index a session has answered for orphans, and whether it can be asked about more. `logged`: its
+    /// watermark in the state.
+    pub(crate) fn answers_of(&self, session: u64, logged: u64) -> (u64, bool) {
+        self.members.lock().get(&session).map_or((logged, false), |member| {
+            let through = logged.max(member.answered_through);
+            (through, member.outbox.is_some() && through >= member.asked_through)
+        })
     }
 
     pub fn tell_lost(&self, session: u64) {
@@ -192,10 +240,14 @@ impl Hub {
         for (session, recall) in outcomes.iter().flat_map(|outcome| &outcome.effects.recalled_locks) {
             self.push_to(*session, push::Event::RecallLocks(*recall));
         }
-        let members = self.members.lock();
-        for (session, member) in members.iter() {
-            let Some(outbox) = member.outbox.as_ref().filter(|outbox| outbox.wants_changes()) else { continue };
-            if let Some(changes) = changes_for(*session, member.volume, outcomes, &origin) {
+        let volumes: BTreeSet<u32> = outcomes.iter().map(|outcome| outcome.effects.volume).collect();
+        let (members, listeners) = (self.members.lock(), self.listeners.lock());
+        for (volume, session) in
+            volumes.into_iter().flat_map(|volume| listeners.range((volume, 0)..=(volume, u64::MAX)))
+        {
+            let outbox = members.get(session).and_then(|member| member.outbox.as_ref());
+            let Some(outbox) = outbox.filter(|outbox| outbox.wants_changes()) else { continue };
+            if let Some(changes) = changes_for(*session, *volume, outcomes, &origin) {
                 outbox.push(push(push::Event::Invalidate(changes)));
             }
         }
