@@ -9,4 +9,5 @@ mod google;
 mod habits;
 mod import;
 mod mounts;
+mod roles;
 mod slow;

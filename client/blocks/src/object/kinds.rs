@@ -1,6 +1,7 @@
 //! Builds the client of each kind of object store, from a volume's storage settings (listed in `open`).
 
 use super::machine;
+use super::renewal::patient;
 use super::settings::{BucketUrl, MACHINE, Opened, Settings, bucket_url};
 use super::wire::CONNECT_MAX;
 use crate::codec::base64;
@@ -84,6 +85,10 @@ fn s3(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     }
     check_headers(&builder)?;
     let build = |builder: AmazonS3Builder| builder.build().map_err(|error| settings.unusable(&error));
+    if settings.flag(MACHINE)? {
+        let own = patient(build(builder.clone())?.credentials(), settings.connector.policy);
+        builder = builder.with_credentials(own);
+    }
     let bulk: Option<Arc<dyn object_store::ObjectStore>> = match settings.flag("disable_bulk_delete")? {
         true => None,
         false => Some(Arc::new(build(builder.clone().with_disable_bulk_delete(false))?)),
@@ -139,7 +144,11 @@ fn gs(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     {
         builder = builder.with_application_credentials(path);
     }
-    let bucket = builder.build().map_err(|error| settings.unusable(&error))?;
+    let mut bucket = builder.clone().build().map_err(|error| settings.unusable(&error))?;
+    if settings.flag(MACHINE)? {
+        let own = patient(bucket.credentials(), settings.connector.policy);
+        bucket = builder.with_credentials(own).build().map_err(|error| settings.unusable(&error))?;
+    }
     Ok(Opened::with_pages(bucket, place.path))
 }
 
@@ -172,6 +181,10 @@ fn azure(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
         builder = builder.with_access_key(key);
     } else if let Some(token) = settings.get("sas_token") {
         builder = builder.with_config(AzureConfigKey::SasKey, token);
+    }
+    if settings.flag(MACHINE)? {
+        let first = builder.clone().build().map_err(|error| settings.unusable(&error))?;
+        builder = builder.with_credentials(patient(first.credentials(), settings.connector.policy));
     }
     let opened = Opened::with_pages(builder.build().map_err(|error| settings.unusable(&error))?, place.path);
     Ok(Opened { bulk: Some(opened.bucket.clone()), ..opened })

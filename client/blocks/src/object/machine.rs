@@ -18,7 +18,9 @@ pub fn s3() -> AmazonS3Builder {
     }
     let path = std::env::var_os("AWS_SHARED_CREDENTIALS_FILE").map(PathBuf::from);
     let home = || std::env::home_dir().map(|home| home.join(".aws/credentials"));
-    let Some(path) = path.or_else(home) else { return builder };
+    // A machine with a role usually has no such file.
+    let is_meant = |path: &PathBuf| path.exists() || std::env::var_os("AWS_PROFILE").is_some();
+    let Some(path) = path.or_else(|| home().filter(is_meant)) else { return builder };
     let name = std::env::var("AWS_PROFILE").unwrap_or_else(|_| "default".to_owned());
     let profile = Profile { path, name, read: Mutex::default() };
     match profile.credential() {

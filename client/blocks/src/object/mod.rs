@@ -26,6 +26,7 @@ mod puts;
 pub mod rates;
 mod refusing;
 mod remote;
+mod renewal;
 pub mod retry;
 mod settings;
 pub mod source;

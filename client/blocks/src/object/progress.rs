@@ -1,7 +1,6 @@
 //! Whether bytes still move between this machine and the store. A slow line may take minutes for a block, and a dead
 //! connection takes for ever. So a request is given up when nothing has moved for some time, not after some time.
 
-use super::Body;
 use bytes::Bytes;
 use std::future::Future;
 use std::sync::Arc;
@@ -89,9 +88,8 @@ impl Progress {
 }
 
 /// The body in pieces. Each one that the connection takes is progress of this task's request.
-pub fn pieces(body: Body) -> impl Iterator<Item = Bytes> + Send + 'static {
+pub fn pieces(mut parts: Vec<Bytes>) -> impl Iterator<Item = Bytes> + Send + 'static {
     let progress = Progress::current();
-    let mut parts = [body.bytes, body.tail];
     progress.sends(&parts);
     std::iter::from_fn(move || {
         let part = parts.iter_mut().find(|part| !part.is_empty())?;
@@ -122,8 +120,8 @@ mod tests {
     #[test]
     fn the_pieces_of_a_body_are_the_body() {
         let (bytes, tail) = (Bytes::from(vec![7; 3 * PIECE_BYTES + 5]), Bytes::from_static(b"tail"));
-        let cut: Vec<Bytes> = pieces(Body { bytes: bytes.clone(), tail: tail.clone() }).collect();
+        let cut: Vec<Bytes> = pieces(vec![bytes.clone(), tail.clone()]).collect();
         assert!(cut.concat() == [bytes, tail].concat() && cut.iter().all(|piece| piece.len() <= PIECE_BYTES));
-        assert_eq!(pieces(Bytes::new().into()).count(), 0);
+        assert_eq!(pieces(vec![Bytes::new()]).count(), 0);
     }
 }

@@ -3,7 +3,6 @@
 
 use super::habits::Habits;
 use super::progress::Progress;
-use super::wire::sending;
 use super::{Body, ObjectError, ObjectStore, one_by_one};
 use crate::buffer::AlignedBuf;
 use crate::codec::sums;
@@ -207,13 +206,13 @@ pub(super) async fn received(got: GetResult) -> object_store::Result<Bytes> {
 #[async_trait]
 impl ObjectStore for RemoteStore {
     async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
-        let payload = PutPayload::from_iter([body.bytes.clone(), body.tail.clone()]);
+        let payload = PutPayload::from_iter([body.bytes, body.tail]);
         let path = self.path(key);
         let mut attributes = Attributes::new();
         if let Some(name) = &self.storage_class {
             attributes.insert(Attribute::StorageClass, name.clone().into());
         }
-        let put = sending(body, self.bucket.put_opts(&path, payload, attributes.into())).await;
+        let put = self.bucket.put_opts(&path, payload, attributes.into()).await;
         put.map(drop).map_err(|error| self.error(key, &error))
     }
 

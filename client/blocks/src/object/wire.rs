@@ -4,10 +4,10 @@
 //! - Replies are read before the crate drops their headers: Retry-After, with which a busy store asks for a pause, the
 //!   checksum in the reply to a put, which says what the store received, and `habits`.
 
+use super::ObjectError;
 use super::habits::Habits;
 use super::progress::{self, Progress};
 use super::retry::RetryPolicy;
-use super::{Body, ObjectError};
 use crate::codec::base64;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
@@ -42,7 +42,6 @@ pub struct Garbled {
 }
 
 tokio::task_local! {
-    static SENT: Body;
     static PAGE: Arc<OnceLock<Bytes>>;
 }
 
@@ -53,11 +52,6 @@ pub async fn raw_page<T>(list: impl Future<Output = object_store::Result<T>>) ->
     let page = Arc::new(OnceLock::new());
     let listed = PAGE.scope(page.clone(), list).await;
     page.get().map_or(listed.map(|_| None), |page| Ok(Some(page.clone())))
-}
-
-/// Runs a put. Its body goes this way as well, because the crate shows nobody how much of one was sent.
-pub fn sending<T>(body: Body, put: impl Future<Output = T>) -> impl Future<Output = T> {
-    SENT.scope(body, put)
 }
 
 #[derive(Clone, Debug, Default)]
@@ -105,17 +99,18 @@ impl HttpService for Wire {
 impl Wire {
     async fn once(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (method, query) = (request.method().clone(), request.uri().query().unwrap_or_default().to_owned());
-        // A put to WebDAV also makes the directories above the object.
-        let sent = SENT.try_with(Body::clone).ok().filter(|_| method.as_str() == "PUT");
+        let len = request.body().content_length();
+        let sent = match method.as_str() == "PUT" && len > 0 {
+            true => Some(parts_of(&request).await?),
+            false => None,
+        };
         let response = match &sent {
-            Some(body) => self.put(request, body.clone()).await?,
+            Some(body) => self.put(request, body).await?,
             None => self.inner.execute(request).await?,
         };
         let response = not_busy(response).await.map_err(known)?;
-        if response.status().as_u16() == 413
-            && let Some(body) = &sent
-        {
-            return Err(known(too_large(body.len())));
+        if response.status().as_u16() == 413 && sent.is_some() {
+            return Err(known(too_large(len)));
         }
         if !response.status().is_success() {
             return Ok(response);
@@ -144,11 +139,13 @@ impl Wire {
         self.own.policy.persist(None, ("put", &place), len, once).await
     }
 
-    async fn put(&self, request: HttpRequest, body: Body) -> Result<HttpResponse, HttpError> {
+    async fn put(&self, request: HttpRequest, body: &[Bytes]) -> Result<HttpResponse, HttpError> {
         let failed = |error: reqwest::Error| HttpError::new(HttpErrorKind::Request, error.without_url());
         let url = request.uri().to_string();
-        let pieces = futures::stream::iter(progress::pieces(body).map(Ok::<_, Infallible>));
-        let put = self.puts.request(request.method().clone(), url).headers(request.headers().clone());
+        let pieces = futures::stream::iter(progress::pieces(body.to_vec()).map(Ok::<_, Infallible>));
+        let mut headers = request.headers().clone();
+        headers.insert("content-length", request.body().content_length().into());
+        let put = self.puts.request(request.method().clone(), url).headers(headers);
         let answer = put.body(reqwest::Body::wrap_stream(pieces)).send().await.map_err(failed)?;
         let (status, headers) = (answer.status(), answer.headers().clone());
         let mut response = HttpResponse::new(answer.bytes().await.map_err(failed)?.into());
@@ -179,6 +176,11 @@ impl Wire {
         }
         Ok(HttpResponse::from_parts(head, HttpResponseBody::from(page.freeze())))
     }
+}
+
+/// The body of a request, without a copy of its bytes. Only the crate's type for replies gives them out.
+async fn parts_of(request: &HttpRequest) -> Result<Vec<Bytes>, HttpError> {
+    HttpResponseBody::new(request.body().clone()).bytes_stream().try_collect().await
 }
 
 /// An error that `RemoteStore` finds again among the causes of the crate's error.
@@ -238,7 +240,7 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
 }
 
 /// Compares the checksums in a reply that are cheap to compute: CRC64NVME and CRC32C of S3, and CRC32C of Google.
-fn check_receipt(headers: &HeaderMap, body: &Body) -> Result<(), Garbled> {
+fn check_receipt(headers: &HeaderMap, body: &[Bytes]) -> Result<(), Garbled> {
     let same = |header: &'static str, found: &str, expected: String| match found == expected {
         true => Ok(()),
         false => Err(Garbled { header, found: found.to_string(), expected }),
@@ -246,8 +248,7 @@ fn check_receipt(headers: &HeaderMap, body: &Body) -> Result<(), Garbled> {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let checksum = |algorithm| {
         let mut digest = Digest::new(algorithm);
-        digest.update(&body.bytes);
-        digest.update(&body.tail);
+        body.iter().for_each(|part| digest.update(part));
         digest.finalize()
     };
     let crc32c = || base64::encode(&(checksum(CrcAlgorithm::Crc32Iscsi) as u32).to_be_bytes());
@@ -290,7 +291,7 @@ mod tests {
     #[test]
     fn a_receipt_for_other_bytes_is_no_receipt() {
         // The check values of the two algorithms, for the text that catalogues of CRCs use.
-        let body = Body { bytes: Bytes::from_static(b"12345"), tail: Bytes::from_static(b"6789") };
+        let body = [Bytes::from_static(b"12345"), Bytes::from_static(b"6789")];
         let check = |pairs: &[(&'static str, &'static str)]| check_receipt(&headers(pairs), &body);
         let (crc32c, crc64) = ("4waSgw==", "rosUhgp5mIg=");
         assert_eq!(check(&[("etag", "\"25f9e794323b453885f5181f1b624d0b\"")]), Ok(()));

@@ -9,7 +9,6 @@ use crate::object::progress::Progress;
 use crate::object::remote::Cleaner;
 use crate::object::retry::RetryPolicy;
 use crate::object::settings::{Opened, Settings};
-use crate::object::wire::sending;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -118,7 +117,7 @@ impl Remote {
         let (path, size) = (self.path(key)?, bytes.size());
         let once = || async {
             let put = self.bucket.put_opts(&path, bytes.clone().into(), self.attributes(key, size, mark).into());
-            match sending(bytes.clone().into(), put).await {
+            match put.await {
                 // The crate says so after a success. Some servers give a folder no ETag.
                 Err(error) if key.ends_with('/') && error.to_string().contains("ETag Header missing") => Ok(()),
                 put => put.map(drop).map_err(|error| failure(&self.cleaner, &error)),
@@ -151,7 +150,7 @@ impl Remote {
         };
         let parts = stream::iter(ranges(content.size(), part_bytes(content.size()))).then(read);
         let send = |(part, room): (Bytes, _)| {
-            let put = sending(part.clone().into(), upload.put_part(part.into()));
+            let put = upload.put_part(part.into());
             async move {
                 let _room = room;
                 // `wire` watches and repeats each part.
