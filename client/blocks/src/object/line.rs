@@ -1,9 +1,9 @@
 //! Line: who may send a request to the store now. A program's own request goes at once. A guess waits until places and
 //! bandwidth are spare, or until a program wants its bytes. So no program waits behind a guess.
 
-use super::ObjectError;
 use super::pace::Pace;
 use super::rates::Rate;
+use super::{ObjectError, pool};
 use bytes::Bytes;
 use holdfast_common::metrics::HEDGES;
 use parking_lot::Mutex;
@@ -102,7 +102,7 @@ impl Line {
     }
 
     /// One attempt to read about `len` bytes. If a program waits for it much longer than usual, the request is sent a
-    /// second time, and the first answer counts.
+    /// second time, on a new connection, and the first answer counts.
     pub async fn hedged<F>(
         &self,
         (places, rate): (&Semaphore, &Rate),
@@ -120,7 +120,7 @@ impl Line {
             self.pace.lock().take_hedge(self.began.elapsed()).then_some(())?;
             rate.take_spare(len).ok()?;
             metrics::counter!(HEDGES).increment(1);
-            self.attempt(request()).await.ok()
+            self.attempt(pool::attempt(false, request())).await.ok()
         };
         let bytes = tokio::select! {
             biased;

@@ -20,6 +20,7 @@ mod machine;
 mod open;
 mod pace;
 pub mod place;
+mod pool;
 mod progress;
 mod prove;
 mod puts;

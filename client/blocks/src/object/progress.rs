@@ -2,6 +2,7 @@
 //! connection takes for ever. So a request is given up when nothing has moved for some time, not after some time.
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -29,12 +30,14 @@ pub struct Progress {
     is_sending: AtomicBool,
     /// The longest time for which the connection took no piece of the body, milliseconds.
     pause: AtomicU64,
+    /// Is set if the request is given up.
+    alarm: Mutex<Arc<AtomicBool>>,
 }
 
 impl Default for Progress {
     fn default() -> Progress {
         let (start, [moved_at, pause]) = (Instant::now(), [AtomicU64::new(0), AtomicU64::new(0)]);
-        Progress { start, moved_at, is_sending: AtomicBool::new(false), pause }
+        Progress { start, moved_at, is_sending: AtomicBool::new(false), pause, alarm: Mutex::default() }
     }
 }
 
@@ -46,6 +49,11 @@ impl Progress {
 
     pub fn moved(&self) {
         self.moved_at.store(self.start.elapsed().as_millis() as u64, Relaxed);
+    }
+
+    /// Sets this flag if the request is given up.
+    pub fn on_silence(&self, alarm: Arc<AtomicBool>) {
+        *self.alarm.lock() = alarm;
     }
 
     /// How long nothing has moved.
@@ -78,6 +86,7 @@ impl Progress {
             let allowed = if self.is_sending() { idle_max * SENDING_FACTOR } else { idle_max + last_max + buffer };
             let patience = allowed.saturating_sub(self.idle());
             if patience.is_zero() {
+                self.alarm.lock().store(true, Relaxed);
                 return None;
             }
             if let Ok(answer) = tokio::time::timeout(patience, &mut request).await {

@@ -7,7 +7,7 @@ use super::line::Line;
 use super::progress::Progress;
 use super::puts::Puts;
 use super::rates::Rates;
-use super::{Body, ObjectError, ObjectStore};
+use super::{Body, ObjectError, ObjectStore, pool};
 use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_common::metrics;
@@ -79,7 +79,7 @@ impl RetryPolicy {
             };
             let (start, progress) = (Instant::now(), Arc::new(Progress::default()));
             let (idle_max, whole) = (self.attempt_max.min(left), (self.attempt_max + last_max).min(left));
-            let answer = progress.watch(idle_max, whole - idle_max, attempt_once()).await;
+            let answer = progress.watch(idle_max, whole - idle_max, pool::attempt(attempt == 0, attempt_once())).await;
             drop(place);
             left = left.saturating_sub(progress.idle());
             let (reason, asked) = match answer {

@@ -6,6 +6,7 @@
 
 use super::ObjectError;
 use super::habits::Habits;
+use super::pool::Pool;
 use super::progress::{self, Progress};
 use super::retry::RetryPolicy;
 use crate::codec::base64;
@@ -63,22 +64,32 @@ pub struct Connector {
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let inner = ReqwestConnector::default().connect(options)?;
-        let headers = options.get_default_headers().cloned().unwrap_or_default();
-        let may_be_plain = options.get_config_value(&ClientConfigKey::AllowHttp).is_some_and(|value| value == "true");
-        let puts = reqwest::Client::builder().default_headers(headers).user_agent(USER_AGENT).http1_only();
-        // Ends a connection whose other side takes no bytes for so long, however slow it was before.
-        let idle_max = self.policy.attempt_max.min(self.policy.deadline);
-        let puts = puts.connect_timeout(CONNECT_MAX).tcp_user_timeout(idle_max).https_only(!may_be_plain).build();
-        let puts = puts.map_err(|error| object_store::Error::Generic { store: "HTTP", source: error.into() })?;
-        Ok(HttpClient::new(Wire { inner, puts, own: self.clone() }))
+        let unusable = |why: String| object_store::Error::Generic { store: "HTTP", source: why.into() };
+        let (given, policy) = (options.clone(), self.policy);
+        let inner = Pool::new(move |idle_max| {
+            let options = given.clone().with_pool_max_idle_per_host(idle_max);
+            ReqwestConnector::default().connect(&options).map_err(|error| with_causes(&error))
+        });
+        let given = options.clone();
+        let puts = Pool::new(move |idle_max| client_for_puts(&given, policy, idle_max));
+        Ok(HttpClient::new(Wire { inner: inner.map_err(unusable)?, puts: puts.map_err(unusable)?, own: self.clone() }))
     }
+}
+
+fn client_for_puts(options: &ClientOptions, policy: RetryPolicy, idle_max: usize) -> Result<reqwest::Client, String> {
+    let headers = options.get_default_headers().cloned().unwrap_or_default();
+    let may_be_plain = options.get_config_value(&ClientConfigKey::AllowHttp).is_some_and(|value| value == "true");
+    let puts = reqwest::Client::builder().default_headers(headers).user_agent(USER_AGENT).http1_only();
+    // Ends a connection whose other side takes no bytes for so long, however slow it was before.
+    let puts = puts.tcp_user_timeout(policy.attempt_max.min(policy.deadline));
+    let puts = puts.connect_timeout(CONNECT_MAX).pool_max_idle_per_host(idle_max).https_only(!may_be_plain);
+    puts.build().map_err(|error| with_causes(&error))
 }
 
 #[derive(Debug)]
 struct Wire {
-    inner: HttpClient,
-    puts: reqwest::Client,
+    inner: Pool<HttpClient>,
+    puts: Pool<reqwest::Client>,
     own: Connector,
 }
 
@@ -106,7 +117,7 @@ impl Wire {
         };
         let response = match &sent {
             Some(body) => self.put(request, body).await?,
-            None => self.inner.execute(request).await?,
+            None => self.inner.client().execute(request).await?,
         };
         let response = not_busy(response).await.map_err(known)?;
         if response.status().as_u16() == 413 && sent.is_some() {
@@ -145,7 +156,7 @@ impl Wire {
         let pieces = futures::stream::iter(progress::pieces(body.to_vec()).map(Ok::<_, Infallible>));
         let mut headers = request.headers().clone();
         headers.insert("content-length", request.body().content_length().into());
-        let put = self.puts.request(request.method().clone(), url).headers(headers);
+        let put = self.puts.client().request(request.method().clone(), url).headers(headers);
         let answer = put.body(reqwest::Body::wrap_stream(pieces)).send().await.map_err(failed)?;
         let (status, headers) = (answer.status(), answer.headers().clone());
         let mut response = HttpResponse::new(answer.bytes().await.map_err(failed)?.into());
@@ -161,7 +172,7 @@ impl Wire {
 
     async fn page_once(&self, request: HttpRequest) -> Result<HttpResponse, ObjectError> {
         let failed = |error: HttpError| ObjectError::Unavailable(with_causes(&error));
-        let response = not_busy(self.inner.execute(request).await.map_err(failed)?).await?;
+        let response = not_busy(self.inner.client().execute(request).await.map_err(failed)?).await?;
         let (status, response) = (response.status(), not_failed(response).await?);
         let (head, body) = response.into_parts();
         let (progress, mut page) = (Progress::current(), BytesMut::new());

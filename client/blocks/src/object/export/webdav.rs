@@ -6,6 +6,7 @@ use super::remote::failure;
 use super::{Content, Found, Keys, Mark, PART_BYTES, Target, folders, ranges, too_long, walk};
 use crate::object::ObjectError;
 use crate::object::place::decoded;
+use crate::object::pool::Pool;
 use crate::object::progress::Progress;
 use crate::object::remote::Cleaner;
 use crate::object::retry::RetryPolicy;
@@ -36,7 +37,7 @@ const KNOWN_FOLDERS_MAX: usize = 4096;
 const PROPERTY: &str = r#"mark xmlns="urn:holdfast:export""#;
 
 pub struct Webdav {
-    http: reqwest::Client,
+    http: Pool<reqwest::Client>,
     lister: Arc<dyn object_store::ObjectStore>,
     /// Without a slash at its end.
     url: Url,
@@ -54,9 +55,13 @@ impl Webdav {
         let unusable = |error: &dyn std::error::Error| ClientError::Usage(format!("storage webdav: {error}"));
         let url = settings.url()?;
         let password = settings.any(&["password", "secret_access_key"]).unwrap_or_default();
-        let http = reqwest::Client::builder().connect_timeout(CONNECT_MAX).https_only(url.starts_with("https:"));
+        let is_https = url.starts_with("https:");
+        let http = Pool::new(move |idle_max| {
+            let http = reqwest::Client::builder().connect_timeout(CONNECT_MAX).https_only(is_https).http1_only();
+            http.pool_max_idle_per_host(idle_max).build().map_err(|error| error.to_string())
+        });
         Ok(Webdav {
-            http: http.http1_only().build().map_err(|error| unusable(&error))?,
+            http: http.map_err(|why| ClientError::Usage(format!("storage webdav: {why}")))?,
             lister: opened.bucket,
             url: Url::parse(url).map_err(|error| unusable(&error))?,
             user: settings.any(&["username", "user", "access_key_id"]).map(|user| (user.into(), password.into())),
@@ -78,7 +83,8 @@ impl Webdav {
         let mut url = self.url.clone();
         _ = url.path_segments_mut().map(|mut path| _ = path.pop_if_empty().extend(key.split('/')));
         let once = || async {
-            let mut request = self.http.request(Method::from_bytes(method.as_bytes()).unwrap_or_default(), url.clone());
+            let mut request =
+                self.http.client().request(Method::from_bytes(method.as_bytes()).unwrap_or_default(), url.clone());
             if let Some((user, password)) = &self.user {
                 request = request.basic_auth(user, Some(password));
             }

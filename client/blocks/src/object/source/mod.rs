@@ -10,6 +10,7 @@ use super::rates::Rates;
 use super::retry::Requests;
 use super::{ObjectError, aside, kinds};
 use bytes::Bytes;
+use futures::FutureExt;
 use holdfast_common::error::ClientError;
 use holdfast_proto::import::check_key;
 use holdfast_proto::pb;
@@ -80,7 +81,8 @@ impl Source {
                 }
             }
         };
-        self.requests.read(&self.name_of(&origin.key), range.end - range.start, read).await
+        // Boxed, or the futures of all callers nest too deeply for the compiler.
+        self.requests.read(&self.name_of(&origin.key), range.end - range.start, || read().boxed()).await
     }
 
     /// The object that has this key now, without its bytes. None: there is none.
