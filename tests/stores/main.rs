@@ -10,5 +10,6 @@ mod google;
 mod habits;
 mod import;
 mod mounts;
+mod refusals;
 mod roles;
 mod slow;

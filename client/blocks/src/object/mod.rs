@@ -31,6 +31,7 @@ mod renewal;
 pub mod retry;
 mod settings;
 pub mod source;
+mod verdict;
 mod verify;
 mod wire;
 

@@ -3,7 +3,7 @@
 
 use super::habits::Habits;
 use super::progress::Progress;
-use super::{Body, ObjectError, ObjectStore, one_by_one};
+use super::{Body, ObjectError, ObjectStore, one_by_one, verdict};
 use crate::buffer::AlignedBuf;
 use crate::codec::sums;
 use async_trait::async_trait;
@@ -151,9 +151,12 @@ enum Kind {
 /// of a missing object, and the crate reports some refused requests as generic errors.
 fn kind(error: &object_store::Error, text: &str) -> Kind {
     use object_store::Error;
+    let may_pass = verdict::error_may_pass(text);
     match error {
         Error::NotFound { .. } if text.contains("NoSuchBucket") || text.contains("ContainerNotFound") => Kind::Refused,
         Error::NotFound { .. } => Kind::Missing,
+        _ if may_pass == Some(false) => Kind::Refused,
+        Error::AlreadyExists { .. } if may_pass == Some(true) => Kind::Unavailable,
         Error::PermissionDenied { .. }
         | Error::Unauthenticated { .. }
         | Error::InvalidPath { .. }
@@ -171,7 +174,6 @@ fn kind(error: &object_store::Error, text: &str) -> Kind {
             "NoSuchBucket",
             "InvalidBucketName",
             "AuthorizationHeader",
-            "invalid peer certificate",
             "InvalidStorageClass",
             "KMS.",
         ]

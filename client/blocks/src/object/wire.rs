@@ -4,11 +4,11 @@
 //! - Replies are read before the crate drops their headers: Retry-After, with which a busy store asks for a pause, the
 //!   checksum in the reply to a put, which says what the store received, and `habits`.
 
-use super::ObjectError;
 use super::habits::Habits;
 use super::pool::Pool;
 use super::progress::{self, Progress};
 use super::retry::RetryPolicy;
+use super::{ObjectError, verdict};
 use crate::codec::base64;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
@@ -20,6 +20,7 @@ use object_store::client::{
     ReqwestConnector,
 };
 use object_store::{ClientConfigKey, ClientOptions, HeaderMap};
+use reqwest::StatusCode;
 use std::convert::Infallible;
 use std::future::Future;
 use std::sync::{Arc, OnceLock};
@@ -83,7 +84,8 @@ fn client_for_puts(options: &ClientOptions, policy: RetryPolicy, idle_max: usize
     // Ends a connection whose other side takes no bytes for so long, however slow it was before.
     let puts = puts.tcp_user_timeout(policy.attempt_max.min(policy.deadline));
     let puts = puts.connect_timeout(CONNECT_MAX).pool_max_idle_per_host(idle_max).https_only(!may_be_plain);
-    puts.build().map_err(|error| with_causes(&error))
+    // After a 303, the client would send a GET, and take its success for that of the put.
+    puts.redirect(reqwest::redirect::Policy::none()).build().map_err(|error| with_causes(&error))
 }
 
 #[derive(Debug)]
@@ -116,10 +118,14 @@ impl Wire {
             false => None,
         };
         let response = match &sent {
-            Some(body) => self.put(request, body).await?,
-            None => self.inner.client().execute(request).await?,
+            Some(body) => self.put(&request, body).await?,
+            None => self.inner.client().execute(request.clone()).await?,
         };
-        let response = not_busy(response).await.map_err(known)?;
+        let mut response = not_astray(&request, not_busy(response).await.map_err(known)?).await.map_err(known)?;
+        if method.as_str() == "MKCOL" && response.status() == StatusCode::METHOD_NOT_ALLOWED {
+            // Another request has just made the collection.
+            *response.status_mut() = StatusCode::CREATED;
+        }
         if response.status().as_u16() == 413 && sent.is_some() {
             return Err(known(too_large(len)));
         }
@@ -144,13 +150,13 @@ impl Wire {
         let (place, len) = (request.uri().path().to_owned(), request.body().content_length() as u64);
         let failed = |error: HttpError| {
             let cause = std::error::Error::source(&error).and_then(|cause| cause.downcast_ref().cloned());
-            cause.unwrap_or_else(|| ObjectError::Unavailable(with_causes(&error)))
+            cause.unwrap_or_else(|| verdict::failure(with_causes(&error)))
         };
         let once = || async { not_failed(self.once(request.clone()).await.map_err(failed)?).await };
         self.own.policy.persist(None, ("put", &place), len, once).await
     }
 
-    async fn put(&self, request: HttpRequest, body: &[Bytes]) -> Result<HttpResponse, HttpError> {
+    async fn put(&self, request: &HttpRequest, body: &[Bytes]) -> Result<HttpResponse, HttpError> {
         let failed = |error: reqwest::Error| HttpError::new(HttpErrorKind::Request, error.without_url());
         let url = request.uri().to_string();
         let pieces = futures::stream::iter(progress::pieces(body.to_vec()).map(Ok::<_, Infallible>));
@@ -171,8 +177,9 @@ impl Wire {
     }
 
     async fn page_once(&self, request: HttpRequest) -> Result<HttpResponse, ObjectError> {
-        let failed = |error: HttpError| ObjectError::Unavailable(with_causes(&error));
-        let response = not_busy(self.inner.client().execute(request).await.map_err(failed)?).await?;
+        let failed = |error: HttpError| verdict::failure(with_causes(&error));
+        let response = not_busy(self.inner.client().execute(request.clone()).await.map_err(failed)?).await?;
+        let response = not_astray(&request, response).await?;
         let (status, response) = (response.status(), not_failed(response).await?);
         let (head, body) = response.into_parts();
         let (progress, mut page) = (Progress::current(), BytesMut::new());
@@ -209,8 +216,30 @@ fn too_large(len: usize) -> ObjectError {
 /// Err: another attempt may succeed.
 async fn not_failed(response: HttpResponse) -> Result<HttpResponse, ObjectError> {
     let status = response.status();
-    if (status.is_server_error() && status.as_u16() != 501) || status.as_u16() == 408 {
+    if !status.is_success() && verdict::may_pass(status.as_u16(), "") {
         return Err(ObjectError::Unavailable(format!("the store answers {status}{}", says(response).await)));
+    }
+    Ok(response)
+}
+
+/// Err: the bucket is in another region, or the reply is a redirect that cannot be followed.
+async fn not_astray(request: &HttpRequest, response: HttpResponse) -> Result<HttpResponse, ObjectError> {
+    let status = response.status();
+    if !matches!(status.as_u16(), 301..=303 | 307 | 308 | 400) {
+        return Ok(response);
+    }
+    let (head, body) = response.into_parts();
+    let body = body.bytes().await.map_err(|error| ObjectError::Unavailable(with_causes(&error)))?;
+    let text = String::from_utf8_lossy(&body);
+    if let Some(advice) = verdict::other_region(request.headers(), status.as_u16(), &head.headers, &text) {
+        return Err(ObjectError::Refused(advice));
+    }
+    let place = head.headers.get("location").and_then(|place| place.to_str().ok()?.split('?').next());
+    let to = place.map(|place| format!(" to {place}")).unwrap_or_default();
+    let response = HttpResponse::from_parts(head, body.into());
+    if status.is_redirection() {
+        let says = says(response).await;
+        return Err(ObjectError::Refused(format!("check the bucket's URL: the store redirects{to} ({status}){says}")));
     }
     Ok(response)
 }

@@ -3,12 +3,12 @@
 
 use super::mark::Seal;
 use super::{Buffers, Content, Found, Keys, Mark, PART_BYTES, Target, ranges, too_long};
-use crate::object::ObjectError;
 use crate::object::place::decoded;
 use crate::object::progress::Progress;
 use crate::object::remote::Cleaner;
 use crate::object::retry::RetryPolicy;
 use crate::object::settings::{Opened, Settings};
+use crate::object::{ObjectError, verdict};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -46,15 +46,12 @@ pub struct Remote {
 pub fn failure(cleaner: &Cleaner, error: &object_store::Error) -> ObjectError {
     let text = cleaner.clean(&with_causes(error));
     let mut causes = std::iter::successors(Some(error as &(dyn Error + 'static)), |error| (*error).source());
-    let is_refused = ["400 Bad Request", "401 Unauthorized", "403 Forbidden"].iter().any(|code| text.contains(code));
+    let may_pass = verdict::error_may_pass(&text);
     match (causes.find_map(|cause| cause.downcast_ref::<ObjectError>()), error) {
         (Some(&ObjectError::Busy { retry_after, .. }), _) => ObjectError::Busy { reason: text, retry_after },
         (Some(ObjectError::Refused(_)), _) => ObjectError::Refused(text),
-        // S3 answers 400 to a body that came too slowly or was damaged on its way.
-        _ if ["RequestTimeout", "BadDigest", "SHA256Mismatch"].iter().any(|code| text.contains(code)) => {
-            ObjectError::Unavailable(text)
-        }
-        (_, object_store::Error::Generic { .. }) if !is_refused => ObjectError::Unavailable(text),
+        _ if may_pass == Some(true) => ObjectError::Unavailable(text),
+        (_, object_store::Error::Generic { .. }) if may_pass.is_none() => ObjectError::Unavailable(text),
         _ => ObjectError::Refused(text),
     }
 }

@@ -4,7 +4,6 @@
 use super::mark::Seal;
 use super::remote::failure;
 use super::{Content, Found, Keys, Mark, PART_BYTES, Target, folders, ranges, too_long, walk};
-use crate::object::ObjectError;
 use crate::object::place::decoded;
 use crate::object::pool::Pool;
 use crate::object::progress::Progress;
@@ -12,6 +11,7 @@ use crate::object::remote::Cleaner;
 use crate::object::retry::RetryPolicy;
 use crate::object::settings::{Opened, Settings};
 use crate::object::wire::CONNECT_MAX;
+use crate::object::{ObjectError, verdict};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, TryFutureExt, TryStreamExt, stream};
@@ -92,7 +92,7 @@ impl Webdav {
             let (status, says) = (reply.status(), format!("the server answers {} to {method}", reply.status()));
             match status.as_u16() {
                 code if status.is_success() || expected.contains(&code) => Ok(reply),
-                408 | 423 | 429 | 500 | 502..=504 => Err(ObjectError::Unavailable(says)),
+                code if verdict::may_pass(code, "") => Err(ObjectError::Unavailable(says)),
                 _ => Err(ObjectError::Refused(says)),
             }
         };
@@ -104,7 +104,7 @@ impl Webdav {
         let error = error.without_url();
         let mut causes = std::iter::successors(std::error::Error::source(&error), |cause| (*cause).source());
         let of_content = causes.find_map(|cause| cause.downcast_ref::<ObjectError>()).cloned();
-        of_content.unwrap_or_else(|| ObjectError::Unavailable(self.cleaner.clean(&with_causes(&error))))
+        of_content.unwrap_or_else(|| verdict::failure(self.cleaner.clean(&with_causes(&error))))
     }
 
     /// Up to about `bytes_max` of a reply.

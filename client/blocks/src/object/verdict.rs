@@ -1,0 +1,87 @@
+//! Pure: whether a failure of a request can pass. One that cannot is reported at once, and not retried.
+
+use super::ObjectError;
+use object_store::HeaderMap;
+
+/// Parts of the codes with which stores and token services answer 400 or 409, although another attempt may succeed:
+/// the body was slow or damaged on its way, or the server was busy.
+const PASSING: [&str; 10] = [
+    "Timeout",
+    "TimedOut",
+    "BadDigest",
+    "InvalidDigest",
+    "Mismatch",
+    "IncompleteBody",
+    "Throttl",
+    "IDPCommunicationError",
+    "OperationAborted",
+    "ConditionalRequestConflict",
+];
+/// What the HTTP client and the providers of credentials say about wrong settings.
+const LASTING: [&str; 6] = [
+    "invalid peer certificate",
+    "received corrupt message",
+    "URL scheme is not allowed",
+    "too many redirects",
+    "Failed to read token file",
+    "Failed to read EKS token file",
+];
+
+/// Whether the same request may succeed soon. `says`: the body of the reply.
+pub fn may_pass(status: u16, says: &str) -> bool {
+    match status {
+        400 | 409 => PASSING.iter().any(|code| says.contains(code)),
+        // WebDAV's 423 is a lock of another client.
+        408 | 423 | 425 | 429 | 499 => true,
+        501 | 505 | 507 | 511 => false,
+        status => !(300..500).contains(&status),
+    }
+}
+
+/// The same for an error of crate object_store, whose status is only in its text. None: the text does not tell.
+pub fn error_may_pass(text: &str) -> Option<bool> {
+    let Some((_, reply)) = text.split_once("non-2xx status code: ") else {
+        return LASTING.iter().any(|cause| text.contains(cause)).then_some(false);
+    };
+    match reply.get(..3)?.parse().ok()? {
+        // A missing object, or a metadata service that is being updated.
+        404 | 410 => None,
+        status => Some(may_pass(status, reply)),
+    }
+}
+
+/// A request has failed on its way, with this text.
+pub fn failure(text: String) -> ObjectError {
+    if error_may_pass(&text) == Some(false) { ObjectError::Refused(text) } else { ObjectError::Unavailable(text) }
+}
+
+/// Advice, if a refusal of S3 names another region than the request was signed for. `says`: the body of the reply.
+pub fn other_region(request: &HeaderMap, status: u16, reply: &HeaderMap, says: &str) -> Option<String> {
+    let in_body = || Some(says.split_once("<Region>")?.1.split_once('<')?.0);
+    let region = reply.get("x-amz-bucket-region").and_then(|region| region.to_str().ok()).or_else(in_body)?;
+    let is_other = match request.get("authorization").and_then(|signature| signature.to_str().ok()) {
+        Some(signature) => !signature.contains(&format!("/{region}/s3/")),
+        None => status != 400,
+    };
+    let is_name = !region.is_empty() && region.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '-');
+    (is_other && is_name).then(|| {
+        format!("the bucket is in the region {region}: pass --region {region}, and no endpoint of another region")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_status_and_the_code_of_a_reply_decide() {
+        let passes = |reply: &str| error_may_pass(&format!("PUT /Timeout - returned non-2xx status code: {reply}"));
+        for reply in ["400 Bad Request: <Code>RequestTimeout</Code>", "409 Conflict: OperationAborted", "502 Bad"] {
+            assert_eq!(passes(reply), Some(true), "{reply}");
+        }
+        for reply in ["400 Bad Request: InvalidArgument", "403 Forbidden: Mismatch", "405 Not Allowed", "507 Full"] {
+            assert_eq!(passes(reply), Some(false), "{reply}");
+        }
+        assert_eq!((passes("404 Not Found"), error_may_pass("connection refused")), (None, None));
+    }
+}
