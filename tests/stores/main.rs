@@ -10,6 +10,7 @@ mod google;
 mod habits;
 mod import;
 mod mounts;
+mod options;
 mod refusals;
 mod roles;
 mod slow;

@@ -280,3 +280,13 @@ fn a_workload_identity_of_azure_is_renewed_between_writes() {
 fn a_service_principal_of_azure_is_renewed_between_writes() {
     application_of_azure(("AZURE_CLIENT_SECRET", IDENTITY));
 }
+
+#[test]
+fn without_signatures_azure_gets_no_token() {
+    isolated(&[("IDENTITY_ENDPOINT", MOCK_URL)], |mock| {
+        let (_server, proxy, mut storage) = store("azure");
+        storage.options.insert("skip_signature".into(), "true".into());
+        admin::runtime().block_on(open(&storage).put("block", block())).expect("puts");
+        assert!(mock.asked().is_empty() && proxy.seen().iter().all(|seen| !seen.head.contains("authorization")));
+    });
+}

@@ -5,6 +5,7 @@ use crate::storage::credentials::{StoreOptions, gather, warn_if_they_end};
 use crate::storage::{compressed, names, prove, read_bucket, relocate};
 use holdfast_blocks::codec::formats::Compression;
 use holdfast_blocks::codec::key;
+use holdfast_blocks::object::options::Purpose;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_meta::client::explain_volume;
@@ -154,6 +155,7 @@ async fn changed_storage(
         let name = options.kind.clone().unwrap_or_else(|| storage.kind.clone());
         read_bucket(&mut storage, &name, &options.store, operator)?;
     }
+    crate::storage::warn_of_options(&storage, Purpose::Volume, operator);
     let mut storage = compressed(storage, options.compress)?;
     if let Some(file) = &options.encrypt_key {
         key::change_key(&mut storage, &KeyRing::load(file).map_err(ClientError::Usage)?)?;

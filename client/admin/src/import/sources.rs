@@ -70,6 +70,7 @@ pub(super) fn id_at(bucket: &BucketOptions) -> Result<u64, ClientError> {
 fn given(bucket: &BucketOptions, operator: &dyn Operator) -> Result<Chosen, ClientError> {
     let mut storage = bare(bucket);
     gather(&mut storage, &bucket.store, operator)?;
+    crate::storage::warn_of_options(&storage, holdfast_blocks::object::options::Purpose::Import, operator);
     read_bucket(&mut storage, &bucket.kind, &bucket.store, operator)?;
     storage.options.extend(usual_region(&storage).map(|region| ("region".to_owned(), region)));
     if let Some(why) = their_end(&storage) {

@@ -9,6 +9,7 @@ use crate::Operator;
 use credentials::{StoreOptions, gather, warn_if_they_end};
 use holdfast_blocks::codec::formats::{Compression, Formats};
 use holdfast_blocks::object;
+use holdfast_blocks::object::options::{self, Purpose};
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 use std::sync::Arc;
@@ -33,6 +34,12 @@ impl BucketOptions {
     /// # Errors
     /// Usage, if something is missing and there is no terminal to ask on.
     pub fn storage(&self, operator: &dyn Operator) -> Result<pb::Storage, ClientError> {
+        self.storage_for(Purpose::Volume, operator)
+    }
+
+    /// The same for a store that may be no volume's.
+    #[doc(hidden)]
+    pub fn storage_for(&self, purpose: Purpose, operator: &dyn Operator) -> Result<pb::Storage, ClientError> {
         let kind = names::kind_of(&self.kind).unwrap_or(&self.kind).to_owned();
         let mut storage = pb::Storage { kind, url: self.url.clone(), ..Default::default() };
         if self.no_sync {
@@ -43,8 +50,15 @@ impl BucketOptions {
         }
         gather(&mut storage, &self.store, operator)?;
         warn_if_they_end(&storage, operator);
+        warn_of_options(&storage, purpose, operator);
         read_bucket(&mut storage, &self.kind, &self.store, operator)?;
         Ok(storage)
+    }
+}
+
+pub(crate) fn warn_of_options(storage: &pb::Storage, purpose: Purpose, operator: &dyn Operator) {
+    for warning in options::without_effect(storage, purpose) {
+        operator.remark(&format!("warning: {warning}"));
     }
 }
 

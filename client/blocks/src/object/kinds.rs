@@ -177,6 +177,9 @@ fn azure(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     if let Some(endpoint) = &place.endpoint {
         builder = builder.with_endpoint(endpoint.clone());
     }
+    if settings.flag("skip_signature")? {
+        builder = builder.with_skip_signature(true);
+    }
     if let Some(key) = settings.any(&["account_key", "access_key", "secret_access_key"]) {
         builder = builder.with_access_key(key);
     } else if let Some(token) = settings.get("sas_token") {

@@ -18,6 +18,8 @@ mod line;
 mod local;
 mod machine;
 mod open;
+#[doc(hidden)]
+pub mod options;
 mod pace;
 pub mod place;
 mod pool;

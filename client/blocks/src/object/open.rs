@@ -11,7 +11,7 @@
 //!   - options: service_account_path, skip_signature
 //! - `azure`: `az://container[/path]` or `http(s)://endpoint[/account]/container[/path]`
 //!   - secrets: account_key or secret_access_key, or sas_token
-//!   - options: account or access_key_id
+//!   - options: account or access_key_id, skip_signature
 //! - `webdav`: `http(s)://host/path`
 //!   - secrets: username, password (or access_key_id, secret_access_key)
 //! - `file`: `/directory` or `file:///directory`
@@ -19,7 +19,7 @@
 //!
 //! Options for all kinds: `retry_deadline_ms` (30 000), `requests_max` (64), `verify_puts` (true for webdav),
 //! `storage_class` (not for webdav and file) and `machine_credentials`; those of formats.rs. With an `http://` URL,
-//! nothing is encrypted on its way.
+//! nothing is encrypted on its way. A new option gets a row in options.rs, or users are told that it has no effect.
 
 use super::rates::Rates;
 use super::retry::{RetryPolicy, RetryStore};

@@ -11,6 +11,7 @@ use holdfast_admin::export::{Event, Options, Report, Run, export};
 use holdfast_blocks::codec::base64;
 use holdfast_blocks::codec::key::{KEY_VARIABLE, KeyFile};
 use holdfast_blocks::object::export::PART_BYTES;
+use holdfast_blocks::object::options::Purpose;
 use holdfast_common::error::ClientError;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
@@ -87,7 +88,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let Args { delete, dry_run, live, json, .. } = args;
     let options = Options {
         directory: directory.to_owned(),
-        target: args.place.options().storage(&Terminal)?,
+        target: args.place.options().storage_for(Purpose::Export, &Terminal)?,
         key: KeyFile::or_variable(args.encrypt_key.as_deref()),
         delete,
         dry_run,

@@ -132,6 +132,11 @@ struct Parts {
 impl Parts {
     fn new(setup: &Setup, meta: Arc<MetaClient>, settings: pb::VolumeSettings) -> Result<Parts, Error> {
         let rates = Arc::<Rates>::default();
+        if let Some(storage) = settings.storage.as_ref().filter(|_| setup.purpose == Purpose::Files) {
+            for warning in object::options::without_effect(storage, object::options::Purpose::Volume) {
+                tracing::warn!("{warning}");
+            }
+        }
         let stores = match Bucket::open(&settings, &setup.key, rates.clone()) {
             Ok(bucket) => Stores { blocks: bucket.into(), unusable: None },
             Err(error) if setup.purpose == Purpose::Files => return Err(error.into()),
