@@ -28,6 +28,8 @@ pub enum Fault {
     Says(u16, &'static str),
     /// Like `Status`, with a Retry-After header (seconds).
     Busy(u16, u32),
+    /// Like `Status`, with this Location.
+    Redirect(u16, String),
     /// The proxy answers 301, and names this region of the bucket.
     Moved(&'static str),
     /// The connection is reset, and nothing is forwarded.
@@ -281,6 +283,7 @@ fn refuse(fault: Option<&Fault>) -> Option<Option<String>> {
         Fault::Status(status) => empty(&format!("{status} Injected"), ""),
         Fault::Says(status, body) => says(&format!("{status} Injected"), "", body),
         Fault::Busy(status, seconds) => empty(&format!("{status} Injected"), &format!("Retry-After: {seconds}\r\n")),
+        Fault::Redirect(status, to) => empty(&format!("{status} Injected"), &format!("Location: {to}\r\n")),
         Fault::Moved(region) => empty("301 Moved Permanently", &format!("x-amz-bucket-region: {region}\r\n")),
         Fault::Swallow => empty("200 OK", "ETag: \"0123456789abcdef0123456789abcdef\"\r\n"),
         Fault::Reset => Some(None),

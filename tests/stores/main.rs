@@ -11,6 +11,7 @@ mod habits;
 mod import;
 mod mounts;
 mod options;
+mod quirks;
 mod refusals;
 mod roles;
 mod slow;

@@ -4,11 +4,15 @@
 use object_store::HeaderMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+const IGNORES_RANGES: &str =
+    "the store ignores ranges, so each read fetches its object from the beginning: random reads are slow";
+
 #[derive(Debug, Default)]
 pub struct Habits {
     keeps_versions: AtomicBool,
     keeps_deleted: AtomicBool,
     deletes_by_age: AtomicBool,
+    ignores_ranges: AtomicBool,
 }
 
 impl Habits {
@@ -25,6 +29,13 @@ impl Habits {
                 self.keeps_versions.store(true, Relaxed);
             }
             _ => {}
+        }
+    }
+
+    /// The reply to a range was the whole object. That is a habit only if the range was less.
+    pub fn notice_whole_object(&self, is_more: bool) {
+        if is_more && !self.ignores_ranges.swap(true, Relaxed) {
+            tracing::info!("{IGNORES_RANGES}");
         }
     }
 
@@ -52,6 +63,7 @@ impl Habits {
                 "the store keeps deleted objects for some days (soft delete), and they cost money as before: switch \
                  that off",
             ),
+            (&self.ignores_ranges, IGNORES_RANGES),
         ];
         told.iter().filter(|(seen, _)| seen.load(Relaxed)).map(|(_, text)| (*text).to_owned()).collect()
     }

@@ -9,12 +9,14 @@ use std::fmt::Debug;
 use std::ops::Range;
 use std::time::Duration;
 
+mod answers;
 pub mod export;
 #[doc(hidden)]
 pub mod fault;
 mod habits;
 mod kinds;
 mod line;
+mod listing;
 mod local;
 mod machine;
 mod open;

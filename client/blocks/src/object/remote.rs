@@ -3,7 +3,8 @@
 
 use super::habits::Habits;
 use super::progress::Progress;
-use super::{Body, ObjectError, ObjectStore, one_by_one, verdict};
+use super::wire::raw_page;
+use super::{Body, ObjectError, ObjectStore, listing, one_by_one, verdict};
 use crate::buffer::AlignedBuf;
 use crate::codec::sums;
 use async_trait::async_trait;
@@ -284,13 +285,15 @@ impl ObjectStore for RemoteStore {
 
     async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {
         let path = self.path(prefix);
-        let listed = match &self.levels_below {
-            Some(below) => self.list_levels(path, below).await,
-            None => self.bucket.list(Some(&path)).map_ok(|meta| (meta.location, meta.size)).try_collect().await,
+        let listed: Vec<(Path, u64)> = match &self.levels_below {
+            Some(below) => self.list_levels(path, below).await?,
+            None => {
+                let listed = self.bucket.list(Some(&path)).map_ok(|meta| (meta.location, meta.size));
+                listed.try_collect().await.map_err(|error| self.error(prefix, &error))?
+            }
         };
         let key =
             |path: Path| path.as_ref().get(self.prefix.as_ref().len()..).unwrap_or("").trim_start_matches('/').into();
-        let listed: Vec<(Path, u64)> = listed.map_err(|error| self.error(prefix, &error))?;
         Ok(listed.into_iter().map(|(path, size)| (key(path), size)).collect())
     }
 }
@@ -318,26 +321,47 @@ impl RemoteStore {
 
     /// Lists a tree one directory at a time. Many servers refuse to list a whole tree, or list only its first level.
     /// Listed paths begin with `below`.
-    async fn list_levels(&self, top: Path, below: &str) -> object_store::Result<Vec<(Path, u64)>> {
+    async fn list_levels(&self, top: Path, below: &str) -> Result<Vec<(Path, u64)>, ObjectError> {
         let (mut found, mut level) = (Vec::new(), vec![top]);
         while !level.is_empty() {
-            let listings = std::mem::take(&mut level).into_iter().map(|directory| async move {
-                let listed = self.bucket.list_with_delimiter(Some(&directory)).await?;
-                Ok::<_, object_store::Error>((directory, listed))
-            });
+            let listings = std::mem::take(&mut level).into_iter().map(|directory| self.children(directory, below));
             let mut listings = futures::stream::iter(listings).buffer_unordered(LEVELS_MAX);
-            while let Some((directory, listed)) = listings.try_next().await? {
-                let depth = directory.parts().count() + 1;
-                // A directory also lists itself, and a server may list more than one level.
-                let child = |path: &Path| {
-                    let path = Path::parse(path.as_ref().strip_prefix(below)?).ok()?;
-                    (path.prefix_matches(&directory) && path.parts().count() == depth).then_some(path)
-                };
-                found.extend(listed.objects.iter().filter_map(|meta| Some((child(&meta.location)?, meta.size))));
-                level.extend(listed.common_prefixes.iter().filter_map(child));
+            while let Some(children) = listings.try_next().await? {
+                for (path, size) in children {
+                    match size {
+                        Some(size) => found.push((path, size)),
+                        None => level.push(path),
+                    }
+                }
             }
         }
         Ok(found)
+    }
+
+    /// The objects in one directory with their sizes, and the directories in it. The crate's own parser refuses many
+    /// listings that RFC 4918 allows.
+    async fn children(&self, directory: Path, below: &str) -> Result<Vec<(Path, Option<u64>)>, ObjectError> {
+        let page = raw_page(self.bucket.list_with_delimiter(Some(&directory))).await;
+        let Some(page) = page.map_err(|error| self.error(directory.as_ref(), &error))? else { return Ok(Vec::new()) };
+        let unreadable = |why| ObjectError::Refused(format!("the listing of {directory} cannot be read: {why}"));
+        let (depth, mut children) = (directory.parts().count() + 1, Vec::new());
+        for entry in listing::parse(&page).map_err(unreadable)?.entries {
+            let key = str::from_utf8(&entry.key).ok().and_then(|key| key.trim_start_matches('/').strip_prefix(below));
+            // A directory also lists itself, and a server may list more than one level.
+            let is_child = |path: &Path| path.prefix_matches(&directory) && path.parts().count() == depth;
+            let Some(path) = key.and_then(|key| Path::parse(key).ok()).filter(is_child) else { continue };
+            let size = match entry.obstacle {
+                _ if entry.key.ends_with(b"/") => None,
+                None => Some(entry.size),
+                // The listing lacks the size.
+                Some(_) => match self.bucket.head(&path).await.map_err(|error| self.error(path.as_ref(), &error)) {
+                    Err(ObjectError::NotFound(_)) => continue,
+                    found => Some(found?.size),
+                },
+            };
+            children.push((path, size));
+        }
+        Ok(children)
     }
 }
 

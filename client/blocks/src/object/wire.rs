@@ -2,8 +2,9 @@
 //! - Bodies of puts are sent in pieces, so that their progress is seen.
 //! - A page of a listing, or a part of an upload, is repeated if it fails. The crate would begin with the first one.
 //! - Replies are read before the crate drops their headers: Retry-After, with which a busy store asks for a pause, the
-//!   checksum in the reply to a put, which says what the store received, and `habits`.
+//!   checksum in the reply to a put, which says what the store received, and `habits`. `answers` tidies them.
 
+use super::answers::{self, Read};
 use super::habits::Habits;
 use super::pool::Pool;
 use super::progress::{self, Progress};
@@ -19,10 +20,11 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
     ReqwestConnector,
 };
-use object_store::{ClientConfigKey, ClientOptions, HeaderMap};
+use object_store::{ClientConfigKey, ClientOptions, HeaderMap, HeaderValue};
 use reqwest::StatusCode;
 use std::convert::Infallible;
 use std::future::Future;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
@@ -31,6 +33,7 @@ const USER_AGENT: &str = concat!("holdfast/", env!("CARGO_PKG_VERSION"));
 pub const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// A page of a listing gets as much time as this many bytes, because the server may have to collect it.
 const PAGE_BYTES: u64 = 8 << 20;
+const REDIRECTS_MAX: usize = 5;
 /// How much of a reply goes into an error message, bytes.
 const SAYS_BYTES_MAX: usize = 300;
 
@@ -73,14 +76,15 @@ impl HttpConnector for Connector {
         });
         let given = options.clone();
         let puts = Pool::new(move |idle_max| client_for_puts(&given, policy, idle_max));
-        Ok(HttpClient::new(Wire { inner: inner.map_err(unusable)?, puts: puts.map_err(unusable)?, own: self.clone() }))
+        let (inner, puts) = (inner.map_err(unusable)?, puts.map_err(unusable)?);
+        let headers = options.get_default_headers().cloned().unwrap_or_default();
+        Ok(HttpClient::new(Wire { inner, puts, headers, unpacks: AtomicBool::new(false), own: self.clone() }))
     }
 }
 
 fn client_for_puts(options: &ClientOptions, policy: RetryPolicy, idle_max: usize) -> Result<reqwest::Client, String> {
-    let headers = options.get_default_headers().cloned().unwrap_or_default();
     let may_be_plain = options.get_config_value(&ClientConfigKey::AllowHttp).is_some_and(|value| value == "true");
-    let puts = reqwest::Client::builder().default_headers(headers).user_agent(USER_AGENT).http1_only();
+    let puts = reqwest::Client::builder().user_agent(USER_AGENT).http1_only();
     // Ends a connection whose other side takes no bytes for so long, however slow it was before.
     let puts = puts.tcp_user_timeout(policy.attempt_max.min(policy.deadline));
     let puts = puts.connect_timeout(CONNECT_MAX).pool_max_idle_per_host(idle_max).https_only(!may_be_plain);
@@ -92,12 +96,17 @@ fn client_for_puts(options: &ClientOptions, policy: RetryPolicy, idle_max: usize
 struct Wire {
     inner: Pool<HttpClient>,
     puts: Pool<reqwest::Client>,
+    /// Of each put: the password of WebDAV.
+    headers: HeaderMap,
+    unpacks: AtomicBool,
     own: Connector,
 }
 
 #[async_trait]
 impl HttpService for Wire {
-    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        // Without this header, a server may choose any compression.
+        request.headers_mut().insert("accept-encoding", HeaderValue::from_static("identity"));
         let (method, query) = (request.method().as_str(), request.uri().query().unwrap_or_default());
         if method == "PROPFIND" || query.contains("list-type=2") || query.contains("comp=list") {
             return self.page(request).await.map_err(known);
@@ -117,10 +126,15 @@ impl Wire {
             true => Some(parts_of(&request).await?),
             false => None,
         };
-        let response = match &sent {
+        let mut response = match &sent {
             Some(body) => self.put(&request, body).await?,
+            None if matches!(method.as_str(), "GET" | "HEAD") => {
+                let (client, habits) = (self.inner.client(), &*self.own.habits);
+                Box::pin(Read { client, request: &request, habits, unpacks: &self.unpacks }.answer()).await?
+            }
             None => self.inner.client().execute(request.clone()).await?,
         };
+        answers::tidy(&mut response);
         let mut response = not_astray(&request, not_busy(response).await.map_err(known)?).await.map_err(known)?;
         if method.as_str() == "MKCOL" && response.status() == StatusCode::METHOD_NOT_ALLOWED {
             // Another request has just made the collection.
@@ -158,12 +172,25 @@ impl Wire {
 
     async fn put(&self, request: &HttpRequest, body: &[Bytes]) -> Result<HttpResponse, HttpError> {
         let failed = |error: reqwest::Error| HttpError::new(HttpErrorKind::Request, error.without_url());
-        let url = request.uri().to_string();
-        let pieces = futures::stream::iter(progress::pieces(body.to_vec()).map(Ok::<_, Infallible>));
-        let mut headers = request.headers().clone();
+        let mut headers = self.headers.clone();
+        headers.extend(request.headers().clone());
         headers.insert("content-length", request.body().content_length().into());
-        let put = self.puts.client().request(request.method().clone(), url).headers(headers);
-        let answer = put.body(reqwest::Body::wrap_stream(pieces)).send().await.map_err(failed)?;
+        let (mut url, mut redirects) = (request.uri().to_string(), 0);
+        let answer = loop {
+            let pieces = futures::stream::iter(progress::pieces(body.to_vec()).map(Ok::<_, Infallible>));
+            let put = self.puts.client().put(url).headers(headers.clone());
+            let answer = put.body(reqwest::Body::wrap_stream(pieces)).send().await.map_err(failed)?;
+            let to = answer.headers().get("location").and_then(|to| answer.url().join(to.to_str().ok()?).ok());
+            // A signature of S3 is for one URL.
+            let may_follow = redirects < REDIRECTS_MAX && !headers.contains_key("x-amz-date");
+            let Some(to) = to.filter(|_| may_follow && matches!(answer.status().as_u16(), 307 | 308)) else {
+                break answer;
+            };
+            if to.origin() != answer.url().origin() {
+                headers.remove("authorization");
+            }
+            (url, redirects) = (to.into(), redirects + 1);
+        };
         let (status, headers) = (answer.status(), answer.headers().clone());
         let mut response = HttpResponse::new(answer.bytes().await.map_err(failed)?.into());
         (*response.status_mut(), *response.headers_mut()) = (status, headers);
@@ -179,7 +206,8 @@ impl Wire {
     async fn page_once(&self, request: HttpRequest) -> Result<HttpResponse, ObjectError> {
         let failed = |error: HttpError| verdict::failure(with_causes(&error));
         let response = not_busy(self.inner.client().execute(request.clone()).await.map_err(failed)?).await?;
-        let response = not_astray(&request, response).await?;
+        let mut response = not_astray(&request, response).await?;
+        answers::tidy(&mut response);
         let (status, response) = (response.status(), not_failed(response).await?);
         let (head, body) = response.into_parts();
         let (progress, mut page) = (Progress::current(), BytesMut::new());

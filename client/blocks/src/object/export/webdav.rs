@@ -11,14 +11,14 @@ use crate::object::remote::Cleaner;
 use crate::object::retry::RetryPolicy;
 use crate::object::settings::{Opened, Settings};
 use crate::object::wire::CONNECT_MAX;
-use crate::object::{ObjectError, verdict};
+use crate::object::{ObjectError, listing, verdict};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, TryFutureExt, TryStreamExt, stream};
 use holdfast_common::error::{ClientError, with_causes};
 use object_store::path::Path;
 use parking_lot::Mutex;
-use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG, LAST_MODIFIED, RANGE};
+use reqwest::header::{ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, ETAG, LAST_MODIFIED, RANGE};
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -88,10 +88,14 @@ impl Webdav {
             if let Some((user, password)) = &self.user {
                 request = request.basic_auth(user, Some(password));
             }
-            let reply = complete(request).send().await.map_err(|error| self.broken(error))?;
+            let reply = complete(request.header(ACCEPT_ENCODING, "identity"))
+                .send()
+                .await
+                .map_err(|error| self.broken(error))?;
             let (status, says) = (reply.status(), format!("the server answers {} to {method}", reply.status()));
             match status.as_u16() {
                 code if status.is_success() || expected.contains(&code) => Ok(reply),
+                410 if expected.contains(&404) => Ok(reply),
                 code if verdict::may_pass(code, "") => Err(ObjectError::Unavailable(says)),
                 _ => Err(ObjectError::Refused(says)),
             }
@@ -126,10 +130,22 @@ impl Webdav {
         }
         let reply = self.ask(("HEAD", key), &[404, 405], |request| request).await?;
         let header = |name| reply.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        let size = header(CONTENT_LENGTH).parse().unwrap_or_default();
+        let size = match header(CONTENT_LENGTH).parse() {
+            Err(_) if reply.status().is_success() => self.listed_size(key).await?,
+            size => size.unwrap_or_default(),
+        };
         // Apache's ETag is weak during the first second.
         let state = format!("{size} {} {}", header(ETAG).trim_start_matches("W/"), header(LAST_MODIFIED));
         Ok(reply.status().is_success().then_some((size, state)))
+    }
+
+    /// The reply to HEAD need not have a length.
+    async fn listed_size(&self, key: &str) -> Result<u64, ObjectError> {
+        let wanted = "<D:prop><D:getcontentlength/></D:prop>";
+        let find = |request: RequestBuilder| xml(request.header("depth", "0"), "propfind", wanted);
+        let body = self.body(self.ask(("PROPFIND", key), &[], find).await?, REPLY_BYTES_MAX).await?;
+        let size = listing::parse(&body).ok().and_then(|page| Some(page.entries.first()?.size));
+        size.ok_or_else(|| ObjectError::Refused("the server does not say the size of a file".to_owned()))
     }
 
     async fn set_mark(&self, key: &str, state: &str, mark: Mark) -> Result<(), ObjectError> {
@@ -229,7 +245,7 @@ impl Target for Webdav {
         let wanted = format!("<D:prop><{PROPERTY}/></D:prop>");
         let find = |request: RequestBuilder| xml(request.header("depth", "0"), "propfind", &wanted);
         let reply = self.ask(("PROPFIND", key), &[404], find).await?;
-        if reply.status() == StatusCode::NOT_FOUND {
+        if !reply.status().is_success() {
             return Ok(None);
         }
         let body = self.body(reply, REPLY_BYTES_MAX).await?;

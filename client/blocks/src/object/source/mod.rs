@@ -2,7 +2,6 @@
 //! method that writes. Each read names a version, and gives bytes of that version or none.
 
 mod directory;
-pub mod pages;
 mod server;
 
 use super::open::{self, settings_of};
@@ -21,6 +20,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use pages::Entry;
+
+/// Reads a page of a listing of S3, Google, Azure or WebDAV.
+pub mod pages {
+    pub use crate::object::listing::*;
+}
 
 pub struct Source {
     url: String,

@@ -1,13 +1,13 @@
 //! S3, Google, Azure or WebDAV as a source. The version of an object is its ETag. A read asks for it (If-Match), and
-//! compares the ETag of the reply too, because some servers ignore the condition.
+//! compares the ETag of the reply too, because some servers ignore the condition, and no weak ETag meets it.
 
 use super::pages::{self, Entry, Page, bare_etag};
 use super::printable;
-use crate::object::ObjectError;
 use crate::object::kinds::percent_decoded;
 use crate::object::remote::{Cleaner, received};
 use crate::object::settings::Opened;
 use crate::object::wire::raw_page;
+use crate::object::{ObjectError, answers};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use holdfast_proto::import::{check_key, split_key};
@@ -16,6 +16,7 @@ use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
 use object_store::{Error, GetOptions, GetRange, ObjectStoreExt};
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// Directories of WebDAV that are listed at once.
 const COLLECTIONS_MAX: usize = 8;
@@ -26,6 +27,8 @@ pub struct Server {
     /// What the keys of the store have before ours. Empty, or with a slash at its end.
     prefix: String,
     cleaner: Cleaner,
+    /// The server has refused If-Match with the ETag that the object has.
+    has_weak_etags: AtomicBool,
 }
 
 /// What a listing asks for next.
@@ -38,7 +41,7 @@ pub struct Walk<'a> {
 impl Server {
     pub fn new(opened: Opened, cleaner: Cleaner) -> Server {
         let prefix = with_slash(&percent_decoded(&opened.path));
-        Server { opened, prefix, cleaner }
+        Server { opened, prefix, cleaner, has_weak_etags: AtomicBool::new(false) }
     }
 
     pub fn walk(&self) -> Walk<'_> {
@@ -67,11 +70,17 @@ impl Server {
     pub async fn read(&self, origin: &pb::Origin, range: Range<u64>) -> Result<Bytes, ObjectError> {
         let (key, len) = (&origin.key, range.end - range.start);
         let changed = || ObjectError::NotFound(printable(key));
-        let (range, if_match) = (Some(GetRange::Bounded(range)), Some(format!("\"{}\"", origin.version)));
-        let got =
-            self.opened.bucket.get_opts(&self.path(key)?, GetOptions { range, if_match, ..Default::default() }).await;
+        let path = self.path(key)?;
+        let get = |if_match| {
+            let (range, extensions) = (Some(GetRange::Bounded(range.clone())), answers::of_size(origin.size));
+            self.opened.bucket.get_opts(&path, GetOptions { range, if_match, extensions, ..Default::default() })
+        };
+        let mut got = get((!self.has_weak_etags.load(Relaxed)).then(|| format!("\"{}\"", origin.version))).await;
+        let is_unmet = matches!(got, Err(Error::Precondition { .. }));
+        if is_unmet {
+            got = get(None).await;
+        }
         let got = got.map_err(|error| match error {
-            Error::Precondition { .. } => changed(),
             // The object has become shorter.
             _ if error.to_string().contains("416 Range Not Satisfiable") => changed(),
             _ => self.error(key, &error),
@@ -79,6 +88,7 @@ impl Server {
         if (got.meta.e_tag.as_deref().map(bare_etag), got.meta.size) != (Some(&origin.version), origin.size) {
             return Err(changed());
         }
+        self.has_weak_etags.fetch_or(is_unmet, Relaxed);
         match received(got).await.map_err(|error| self.error(key, &error))? {
             bytes if bytes.len() as u64 == len => Ok(bytes),
             bytes => Err(ObjectError::Unavailable(format!("the reply has {} bytes instead of {len}", bytes.len()))),

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use holdfast_proto::pb;
-use percent_encoding::percent_decode_str;
+use percent_encoding::{CONTROLS, percent_decode_str, percent_encode};
 use quick_xml::escape::resolve_xml_entity;
 use quick_xml::events::{BytesStart, Event};
 use std::time::UNIX_EPOCH;
@@ -28,6 +28,11 @@ pub struct Page {
     pub entries: Vec<Entry>,
     /// The token of the next page.
     pub next: Option<String>,
+}
+
+/// The value of a header, with the bytes percent-encoded that crate object_store would refuse.
+pub(super) fn in_ascii(value: &[u8]) -> String {
+    percent_encode(value, CONTROLS).to_string()
 }
 
 /// An ETag without its quotes. Listings and headers differ in those.
@@ -132,7 +137,7 @@ impl Parser {
             (b"Size" | b"Content-Length" | b"getcontentlength", _) => {
                 (entry.size, self.has_size) = value.parse().map_or((0, false), |size| (size, true));
             }
-            (b"ETag" | b"Etag" | b"getetag", _) => entry.version = bare_etag(value).to_owned(),
+            (b"ETag" | b"Etag" | b"getetag", _) => entry.version = in_ascii(bare_etag(value).as_bytes()),
             (b"LastModified" | b"Last-Modified" | b"getlastmodified", _) => entry.modified = time(value),
             (b"StorageClass" | b"AccessTier", _) if ARCHIVES.contains(&value) => {
                 entry.obstacle = Some("it is archived: give it a storage class that can be read");
