@@ -10,6 +10,7 @@ mod google;
 mod habits;
 mod import;
 mod mounts;
+mod objbench;
 mod options;
 mod quirks;
 mod refusals;

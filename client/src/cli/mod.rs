@@ -11,6 +11,7 @@ pub mod juicefs;
 mod manual;
 pub mod mount;
 mod mounted;
+mod objbench;
 mod process;
 mod released;
 mod terminal;
@@ -120,6 +121,8 @@ enum Command {
     Bench(bench::Args),
     /// Measure the speed of the metadata cluster, without a mount
     BenchMeta(bench_meta::Args),
+    /// Check and measure an object store, and find the options that it needs
+    Objbench(objbench::Args),
     /// Show, check, add or remove metadata nodes, or move their leadership
     Cluster(cluster::Args),
     /// Control which client may do what
@@ -174,6 +177,7 @@ impl Command {
             Command::Destroy(args) => volumes::destroy::run(&args),
             Command::Bench(args) => bench::run(args),
             Command::BenchMeta(args) => bench_meta::run(args),
+            Command::Objbench(args) => objbench::run(&args),
             Command::Cluster(args) => cluster::run(args),
             Command::Access(args) => trust::access::run(args),
             Command::Cert(args) => trust::cert::run(args),

@@ -2,7 +2,7 @@
 //! that deletes objects by their age destroys files.
 
 use object_store::HeaderMap;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 const IGNORES_RANGES: &str =
     "the store ignores ranges, so each read fetches its object from the beginning: random reads are slow";
@@ -13,6 +13,9 @@ pub struct Habits {
     keeps_deleted: AtomicBool,
     deletes_by_age: AtomicBool,
     ignores_ranges: AtomicBool,
+    refuses_bulk_deletes: AtomicBool,
+    /// Replies that have asked to slow down.
+    busy: AtomicU64,
 }
 
 impl Habits {
@@ -43,6 +46,26 @@ impl Habits {
     pub fn notice_batch(&self, reply: &[u8]) {
         let reply = String::from_utf8_lossy(reply).to_ascii_lowercase();
         self.keeps_deleted.fetch_or(reply.contains("x-ms-delete-type-permanent: false"), Relaxed);
+    }
+
+    pub fn notice_busy(&self) {
+        self.busy.fetch_add(1, Relaxed);
+    }
+
+    pub fn busy_count(&self) -> u64 {
+        self.busy.load(Relaxed)
+    }
+
+    pub fn notice_refused_bulk_delete(&self) {
+        self.refuses_bulk_deletes.store(true, Relaxed);
+    }
+
+    pub fn refuses_bulk_deletes(&self) -> bool {
+        self.refuses_bulk_deletes.load(Relaxed)
+    }
+
+    pub fn loses_objects(&self) -> bool {
+        self.deletes_by_age.load(Relaxed)
     }
 
     /// One sentence for each habit.

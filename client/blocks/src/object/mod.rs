@@ -35,6 +35,8 @@ mod renewal;
 pub mod retry;
 mod settings;
 pub mod source;
+#[doc(hidden)]
+pub mod trial;
 mod verdict;
 mod verify;
 mod wire;

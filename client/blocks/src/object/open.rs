@@ -21,6 +21,7 @@
 //! `storage_class` (not for webdav and file) and `machine_credentials`; those of formats.rs. With an `http://` URL,
 //! nothing is encrypted on its way. A new option gets a row in options.rs, or users are told that it has no effect.
 
+use super::habits::Habits;
 use super::rates::Rates;
 use super::retry::{RetryPolicy, RetryStore};
 use super::settings::{BucketUrl, Settings, bucket_url};
@@ -43,6 +44,15 @@ const REQUESTS_MAX: usize = 64;
 /// # Errors
 /// `Usage`, if a setting is wrong. The message says how to write it.
 pub fn open(storage: &pb::Storage, prefix: &str, rates: Arc<Rates>) -> Result<Arc<dyn ObjectStore>, ClientError> {
+    open_watched(storage, prefix, rates).map(|(store, _)| store)
+}
+
+/// The same, with what the store's replies will tell.
+pub(super) fn open_watched(
+    storage: &pb::Storage,
+    prefix: &str,
+    rates: Arc<Rates>,
+) -> Result<(Arc<dyn ObjectStore>, Arc<Habits>), ClientError> {
     let (settings, requests_max) = settings_of(storage)?;
     let backend: Arc<dyn ObjectStore> = match storage.kind.as_str() {
         "file" => Arc::new(LocalStore::new(directory(&storage.url)?.join(prefix), !settings.flag("no_sync")?)),
@@ -53,7 +63,8 @@ pub fn open(storage: &pb::Storage, prefix: &str, rates: Arc<Rates>) -> Result<Ar
         true => Arc::new(VerifyStore::new(backend)),
         false => backend,
     };
-    Ok(Arc::new(RetryStore::new(backend, settings.connector.policy, requests_max).with_rates(rates)))
+    let store = RetryStore::new(backend, settings.connector.policy, requests_max).with_rates(rates);
+    Ok((Arc::new(store), settings.connector.habits))
 }
 
 /// The settings with their retries, and the number of requests in flight.

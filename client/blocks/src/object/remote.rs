@@ -27,6 +27,16 @@ const OBJECT_BYTES_MAX: u64 = (BLOCK_BYTES_MAX + sums::tail_len(BLOCK_BYTES_MAX)
 const BULK_FAILURES_MAX: usize = 3;
 /// What S3 says about each object of such a request that it had no time for.
 const BUSY_CODES: [&str; 2] = ["SlowDown", "ServiceUnavailable"];
+/// Elements in which an error of S3 repeats the credentials of the request, also those that only the machine has.
+const ECHOES: [&str; 7] = [
+    "AWSAccessKeyId",
+    "Token-0",
+    "SignatureProvided",
+    "StringToSign",
+    "StringToSignBytes",
+    "CanonicalRequest",
+    "CanonicalRequestBytes",
+];
 /// Parallel requests of one listing, if the store lists one directory at a time.
 const LEVELS_MAX: usize = 8;
 
@@ -61,7 +71,14 @@ impl Cleaner {
     }
 
     pub fn clean(&self, message: &str) -> String {
-        let hidden = self.secrets.iter().fold(message.to_string(), |text, secret| text.replace(secret, "***"));
+        let mut hidden = self.secrets.iter().fold(message.to_string(), |text, secret| text.replace(secret, "***"));
+        for element in ECHOES {
+            let (open, close) = (format!("<{element}>"), format!("</{element}>"));
+            while let Some(start) = hidden.find(&open) {
+                let end = hidden[start..].find(&close).map_or(hidden.len(), |len| start + len + close.len());
+                hidden.replace_range(start..end, "");
+            }
+        }
         let mut clean = String::with_capacity(hidden.len());
         for word in hidden.split_inclusive(char::is_whitespace) {
             match word.find("://").and_then(|_| word.find('?')) {
@@ -270,6 +287,7 @@ impl ObjectStore for RemoteStore {
                 return Err(error);
             }
             self.bulk_failures.fetch_add(1, Relaxed);
+            self.habits.notice_refused_bulk_delete();
             tracing::debug!(%error, "cannot delete many objects at once; trying one by one");
         }
         one_by_one(self, keys).await

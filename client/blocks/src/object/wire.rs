@@ -135,7 +135,8 @@ impl Wire {
             None => self.inner.client().execute(request.clone()).await?,
         };
         answers::tidy(&mut response);
-        let mut response = not_astray(&request, not_busy(response).await.map_err(known)?).await.map_err(known)?;
+        let response = not_busy(response).await.inspect_err(|_| self.own.habits.notice_busy()).map_err(known)?;
+        let mut response = not_astray(&request, response).await.map_err(known)?;
         if method.as_str() == "MKCOL" && response.status() == StatusCode::METHOD_NOT_ALLOWED {
             // Another request has just made the collection.
             *response.status_mut() = StatusCode::CREATED;

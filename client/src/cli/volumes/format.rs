@@ -126,7 +126,7 @@ pub struct BlockSize {
     is_in_kib: bool,
 }
 
-fn block_size(text: &str) -> Result<BlockSize, String> {
+pub fn block_size(text: &str) -> Result<BlockSize, String> {
     let of_kib = text.trim().parse::<u32>().ok().map(|kib| u64::from(kib) << 10);
     match of_kib.filter(|bytes| check_block_size(*bytes).is_ok()) {
         Some(bytes) => Ok(BlockSize { bytes, is_in_kib: true }),
@@ -134,7 +134,7 @@ fn block_size(text: &str) -> Result<BlockSize, String> {
     }
 }
 
-fn check_block_size(bytes: u64) -> Result<u32, ClientError> {
+pub fn check_block_size(bytes: u64) -> Result<u32, ClientError> {
     match u32::try_from(bytes) {
         Ok(bytes) if bytes.is_power_of_two() && (BLOCK_BYTES_MIN..=BLOCK_BYTES_MAX).contains(&bytes) => Ok(bytes),
         _ => Err(ClientError::Usage(format!(
