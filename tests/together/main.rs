@@ -9,12 +9,14 @@ mod import;
 mod jobs;
 mod library;
 mod programs;
+mod quirks;
 mod remount;
 mod setup;
 mod snapshots;
 mod upkeep;
 mod world;
 
+use holdfast_tests::faulty_http::Quirk;
 use holdfast_tests::process::{self, env_number, spawn_with_own_fds};
 use setup::Setup;
 use std::collections::BTreeMap;
@@ -29,7 +31,7 @@ type Work = (&'static str, fn(&World, u64));
 
 /// The works of a lane are done in turn, and the lanes side by side.
 fn lanes(setup: Setup) -> impl Iterator<Item = &'static [Work]> {
-    let features = [export::LANE, import::LANE, snapshots::LANE];
+    let features = [export::LANE, import::LANE, quirks::LANE, snapshots::LANE];
     let remounts = setup.has_remounts.then_some(remount::LANE);
     programs::ALL.chunks(1).chain(upkeep::LANES.iter().copied()).chain(features).chain(remounts)
 }
@@ -43,7 +45,7 @@ fn all_features_work_together() {
     let (first, rounds) = (env_number("HOLDFAST_SEED", 0), env_number("HOLDFAST_ROUNDS", 3));
     for seed in first..first + env_number("HOLDFAST_SEEDS", 2) {
         let setup = Setup::draw(seed);
-        process::report(&format!("together: HOLDFAST_SEED={seed} {setup:?}"));
+        process::report(&format!("together: HOLDFAST_SEED={seed} {setup:?} {:?}", Quirk::draw(seed)));
         let world = Arc::new(World::start(setup));
         programs::prepare(&world);
         let happened = run(&world, rounds);

@@ -1,8 +1,10 @@
 //! The cluster, volume, mounts and gateway of one run, and a shell that knows them.
 
+use crate::quirks::QuirkyBucket;
 use crate::setup::Setup;
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::damage::{damage, edit};
+use holdfast_tests::faulty_http::Quirk;
 use holdfast_tests::gateway::Gateway;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, Ended};
@@ -23,6 +25,7 @@ pub struct World {
     pub gateway: Gateway,
     pub mounts: [Mount; 2],
     pub cluster: Cluster,
+    pub quirky: QuirkyBucket,
     pub meta: String,
     /// A local directory: the key, caches, and what programs are compared with.
     pub dir: PathBuf,
@@ -47,7 +50,8 @@ impl World {
         });
         let flags = setup.gateway_flags(&dir.join("cache-gateway").to_string_lossy());
         let gateway = Gateway::s3(&meta, &words(&format!("{flags} {key}")));
-        World { setup, gateway, mounts, cluster, meta, dir, happened: Mutex::default() }
+        let quirky = QuirkyBucket::start(&Quirk::draw(setup.seed));
+        World { setup, gateway, mounts, cluster, quirky, meta, dir, happened: Mutex::default() }
     }
 
     pub fn count(&self, what: &'static str) {
