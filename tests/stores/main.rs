@@ -1,6 +1,7 @@
 //! Every kind of object store, on real servers, with injected faults. Run tests/stores/install.sh first; it installs
 //! the servers.
 
+mod connections;
 mod contract;
 mod credentials;
 mod export;
@@ -9,4 +10,9 @@ mod google;
 mod habits;
 mod import;
 mod mounts;
+mod objbench;
+mod options;
+mod quirks;
+mod refusals;
+mod roles;
 mod slow;

@@ -1,8 +1,10 @@
 //! The cluster, volume, mounts and gateway of one run, and a shell that knows them.
 
+use crate::quirks::QuirkyBucket;
 use crate::setup::Setup;
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::damage::{damage, edit};
+use holdfast_tests::faulty_http::Quirk;
 use holdfast_tests::gateway::Gateway;
 use holdfast_tests::mount::{Mount, lasting};
 use holdfast_tests::process::{self, Ended};
@@ -25,6 +27,7 @@ pub struct World {
     /// Its server is killed again and again.
     pub killed: Mount,
     pub cluster: Cluster,
+    pub quirky: QuirkyBucket,
     pub meta: String,
     /// A local directory: the key, caches, and what programs are compared with.
     pub dir: PathBuf,
@@ -51,7 +54,8 @@ impl World {
         let killed = Mount::start_lasting(&meta, &words(&format!("{flags} {key}")));
         let flags = setup.gateway_flags(&dir.join("cache-gateway").to_string_lossy());
         let gateway = Gateway::s3(&meta, &words(&format!("{flags} {key}")));
-        World { setup, gateway, mounts, killed, cluster, meta, dir, happened: Mutex::default() }
+        let quirky = QuirkyBucket::start(&Quirk::draw(setup.seed));
+        World { setup, gateway, mounts, killed, cluster, quirky, meta, dir, happened: Mutex::default() }
     }
 
     pub fn count(&self, what: &'static str) {

@@ -2,13 +2,20 @@
 //! that deletes objects by their age destroys files.
 
 use object_store::HeaderMap;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+
+const IGNORES_RANGES: &str =
+    "the store ignores ranges, so each read fetches its object from the beginning: random reads are slow";
 
 #[derive(Debug, Default)]
 pub struct Habits {
     keeps_versions: AtomicBool,
     keeps_deleted: AtomicBool,
     deletes_by_age: AtomicBool,
+    ignores_ranges: AtomicBool,
+    refuses_bulk_deletes: AtomicBool,
+    /// Replies that have asked to slow down.
+    busy: AtomicU64,
 }
 
 impl Habits {
@@ -28,10 +35,37 @@ impl Habits {
         }
     }
 
+    /// The reply to a range was the whole object. That is a habit only if the range was less.
+    pub fn notice_whole_object(&self, is_more: bool) {
+        if is_more && !self.ignores_ranges.swap(true, Relaxed) {
+            tracing::info!("{IGNORES_RANGES}");
+        }
+    }
+
     /// Reads Azure's reply to many deletes.
     pub fn notice_batch(&self, reply: &[u8]) {
         let reply = String::from_utf8_lossy(reply).to_ascii_lowercase();
         self.keeps_deleted.fetch_or(reply.contains("x-ms-delete-type-permanent: false"), Relaxed);
+    }
+
+    pub fn notice_busy(&self) {
+        self.busy.fetch_add(1, Relaxed);
+    }
+
+    pub fn busy_count(&self) -> u64 {
+        self.busy.load(Relaxed)
+    }
+
+    pub fn notice_refused_bulk_delete(&self) {
+        self.refuses_bulk_deletes.store(true, Relaxed);
+    }
+
+    pub fn refuses_bulk_deletes(&self) -> bool {
+        self.refuses_bulk_deletes.load(Relaxed)
+    }
+
+    pub fn loses_objects(&self) -> bool {
+        self.deletes_by_age.load(Relaxed)
     }
 
     /// One sentence for each habit.
@@ -52,6 +86,7 @@ impl Habits {
                 "the store keeps deleted objects for some days (soft delete), and they cost money as before: switch \
                  that off",
             ),
+            (&self.ignores_ranges, IGNORES_RANGES),
         ];
         told.iter().filter(|(seen, _)| seen.load(Relaxed)).map(|(_, text)| (*text).to_owned()).collect()
     }

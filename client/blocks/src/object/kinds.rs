@@ -1,6 +1,7 @@
 //! Builds the client of each kind of object store, from a volume's storage settings (listed in `open`).
 
 use super::machine;
+use super::renewal::patient;
 use super::settings::{BucketUrl, MACHINE, Opened, Settings, bucket_url};
 use super::wire::CONNECT_MAX;
 use crate::codec::base64;
@@ -85,6 +86,10 @@ fn s3(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     }
     check_headers(&builder)?;
     let build = |builder: AmazonS3Builder| builder.build().map_err(|error| settings.unusable(&error));
+    if settings.flag(MACHINE)? {
+        let own = patient(build(builder.clone())?.credentials(), settings.connector.policy);
+        builder = builder.with_credentials(own);
+    }
     let bulk: Option<Arc<dyn object_store::ObjectStore>> = match settings.flag("disable_bulk_delete")? {
         true => None,
         false => Some(Arc::new(build(builder.clone().with_disable_bulk_delete(false))?)),
@@ -147,7 +152,11 @@ fn gs(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
             false => builder.with_application_credentials(path),
         };
     }
-    let bucket = builder.build().map_err(|error| settings.unusable(&error))?;
+    let mut bucket = builder.clone().build().map_err(|error| settings.unusable(&error))?;
+    if settings.flag(MACHINE)? {
+        let own = patient(bucket.credentials(), settings.connector.policy);
+        bucket = builder.with_credentials(own).build().map_err(|error| settings.unusable(&error))?;
+    }
     Ok(Opened::with_pages(bucket, place.path))
 }
 
@@ -176,10 +185,17 @@ fn azure(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     if let Some(endpoint) = &place.endpoint {
         builder = builder.with_endpoint(endpoint.clone());
     }
+    if settings.flag("skip_signature")? {
+        builder = builder.with_skip_signature(true);
+    }
     if let Some(key) = settings.any(&["account_key", "access_key", "secret_access_key"]) {
         builder = builder.with_access_key(key);
     } else if let Some(token) = settings.get("sas_token") {
         builder = builder.with_config(AzureConfigKey::SasKey, token);
+    }
+    if settings.flag(MACHINE)? {
+        let first = builder.clone().build().map_err(|error| settings.unusable(&error))?;
+        builder = builder.with_credentials(patient(first.credentials(), settings.connector.policy));
     }
     let opened = Opened::with_pages(builder.build().map_err(|error| settings.unusable(&error))?, place.path);
     Ok(Opened { bulk: Some(opened.bucket.clone()), ..opened })

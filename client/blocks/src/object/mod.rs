@@ -9,26 +9,35 @@ use std::fmt::Debug;
 use std::ops::Range;
 use std::time::Duration;
 
+mod answers;
 pub mod export;
 #[doc(hidden)]
 pub mod fault;
 mod habits;
 mod kinds;
 mod line;
+mod listing;
 mod local;
 mod machine;
 mod open;
+#[doc(hidden)]
+pub mod options;
 mod pace;
 pub mod place;
+mod pool;
 mod progress;
 mod prove;
 mod puts;
 pub mod rates;
 mod refusing;
 mod remote;
+mod renewal;
 pub mod retry;
 mod settings;
 pub mod source;
+#[doc(hidden)]
+pub mod trial;
+mod verdict;
 mod verify;
 mod wire;
 

@@ -1,8 +1,8 @@
 //! Whether bytes still move between this machine and the store. A slow line may take minutes for a block, and a dead
 //! connection takes for ever. So a request is given up when nothing has moved for some time, not after some time.
 
-use super::Body;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -30,12 +30,14 @@ pub struct Progress {
     is_sending: AtomicBool,
     /// The longest time for which the connection took no piece of the body, milliseconds.
     pause: AtomicU64,
+    /// Is set if the request is given up.
+    alarm: Mutex<Arc<AtomicBool>>,
 }
 
 impl Default for Progress {
     fn default() -> Progress {
         let (start, [moved_at, pause]) = (Instant::now(), [AtomicU64::new(0), AtomicU64::new(0)]);
-        Progress { start, moved_at, is_sending: AtomicBool::new(false), pause }
+        Progress { start, moved_at, is_sending: AtomicBool::new(false), pause, alarm: Mutex::default() }
     }
 }
 
@@ -47,6 +49,11 @@ impl Progress {
 
     pub fn moved(&self) {
         self.moved_at.store(self.start.elapsed().as_millis() as u64, Relaxed);
+    }
+
+    /// Sets this flag if the request is given up.
+    pub fn on_silence(&self, alarm: Arc<AtomicBool>) {
+        *self.alarm.lock() = alarm;
     }
 
     /// How long nothing has moved.
@@ -79,6 +86,7 @@ impl Progress {
             let allowed = if self.is_sending() { idle_max * SENDING_FACTOR } else { idle_max + last_max + buffer };
             let patience = allowed.saturating_sub(self.idle());
             if patience.is_zero() {
+                self.alarm.lock().store(true, Relaxed);
                 return None;
             }
             if let Ok(answer) = tokio::time::timeout(patience, &mut request).await {
@@ -89,9 +97,8 @@ impl Progress {
 }
 
 /// The body in pieces. Each one that the connection takes is progress of this task's request.
-pub fn pieces(body: Body) -> impl Iterator<Item = Bytes> + Send + 'static {
+pub fn pieces(mut parts: Vec<Bytes>) -> impl Iterator<Item = Bytes> + Send + 'static {
     let progress = Progress::current();
-    let mut parts = [body.bytes, body.tail];
     progress.sends(&parts);
     std::iter::from_fn(move || {
         let part = parts.iter_mut().find(|part| !part.is_empty())?;
@@ -122,8 +129,8 @@ mod tests {
     #[test]
     fn the_pieces_of_a_body_are_the_body() {
         let (bytes, tail) = (Bytes::from(vec![7; 3 * PIECE_BYTES + 5]), Bytes::from_static(b"tail"));
-        let cut: Vec<Bytes> = pieces(Body { bytes: bytes.clone(), tail: tail.clone() }).collect();
+        let cut: Vec<Bytes> = pieces(vec![bytes.clone(), tail.clone()]).collect();
         assert!(cut.concat() == [bytes, tail].concat() && cut.iter().all(|piece| piece.len() <= PIECE_BYTES));
-        assert_eq!(pieces(Bytes::new().into()).count(), 0);
+        assert_eq!(pieces(vec![Bytes::new()]).count(), 0);
     }
 }

@@ -3,8 +3,8 @@
 
 use super::habits::Habits;
 use super::progress::Progress;
-use super::wire::sending;
-use super::{Body, ObjectError, ObjectStore, one_by_one};
+use super::wire::raw_page;
+use super::{Body, ObjectError, ObjectStore, listing, one_by_one, verdict};
 use crate::buffer::AlignedBuf;
 use crate::codec::sums;
 use async_trait::async_trait;
@@ -27,6 +27,16 @@ const OBJECT_BYTES_MAX: u64 = (BLOCK_BYTES_MAX + sums::tail_len(BLOCK_BYTES_MAX)
 const BULK_FAILURES_MAX: usize = 3;
 /// What S3 says about each object of such a request that it had no time for.
 const BUSY_CODES: [&str; 2] = ["SlowDown", "ServiceUnavailable"];
+/// Elements in which an error of S3 repeats the credentials of the request, also those that only the machine has.
+const ECHOES: [&str; 7] = [
+    "AWSAccessKeyId",
+    "Token-0",
+    "SignatureProvided",
+    "StringToSign",
+    "StringToSignBytes",
+    "CanonicalRequest",
+    "CanonicalRequestBytes",
+];
 /// Parallel requests of one listing, if the store lists one directory at a time.
 const LEVELS_MAX: usize = 8;
 
@@ -61,7 +71,14 @@ impl Cleaner {
     }
 
     pub fn clean(&self, message: &str) -> String {
-        let hidden = self.secrets.iter().fold(message.to_string(), |text, secret| text.replace(secret, "***"));
+        let mut hidden = self.secrets.iter().fold(message.to_string(), |text, secret| text.replace(secret, "***"));
+        for element in ECHOES {
+            let (open, close) = (format!("<{element}>"), format!("</{element}>"));
+            while let Some(start) = hidden.find(&open) {
+                let end = hidden[start..].find(&close).map_or(hidden.len(), |len| start + len + close.len());
+                hidden.replace_range(start..end, "");
+            }
+        }
         let mut clean = String::with_capacity(hidden.len());
         for word in hidden.split_inclusive(char::is_whitespace) {
             match word.find("://").and_then(|_| word.find('?')) {
@@ -152,9 +169,12 @@ enum Kind {
 /// of a missing object, and the crate reports some refused requests as generic errors.
 fn kind(error: &object_store::Error, text: &str) -> Kind {
     use object_store::Error;
+    let may_pass = verdict::error_may_pass(text);
     match error {
         Error::NotFound { .. } if text.contains("NoSuchBucket") || text.contains("ContainerNotFound") => Kind::Refused,
         Error::NotFound { .. } => Kind::Missing,
+        _ if may_pass == Some(false) => Kind::Refused,
+        Error::AlreadyExists { .. } if may_pass == Some(true) => Kind::Unavailable,
         Error::PermissionDenied { .. }
         | Error::Unauthenticated { .. }
         | Error::InvalidPath { .. }
@@ -172,7 +192,6 @@ fn kind(error: &object_store::Error, text: &str) -> Kind {
             "NoSuchBucket",
             "InvalidBucketName",
             "AuthorizationHeader",
-            "invalid peer certificate",
             "InvalidStorageClass",
             "KMS.",
         ]
@@ -207,13 +226,13 @@ pub(super) async fn received(got: GetResult) -> object_store::Result<Bytes> {
 #[async_trait]
 impl ObjectStore for RemoteStore {
     async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
-        let payload = PutPayload::from_iter([body.bytes.clone(), body.tail.clone()]);
+        let payload = PutPayload::from_iter([body.bytes, body.tail]);
         let path = self.path(key);
         let mut attributes = Attributes::new();
         if let Some(name) = &self.storage_class {
             attributes.insert(Attribute::StorageClass, name.clone().into());
         }
-        let put = sending(body, self.bucket.put_opts(&path, payload, attributes.into())).await;
+        let put = self.bucket.put_opts(&path, payload, attributes.into()).await;
         put.map(drop).map_err(|error| self.error(key, &error))
     }
 
@@ -268,6 +287,7 @@ impl ObjectStore for RemoteStore {
                 return Err(error);
             }
             self.bulk_failures.fetch_add(1, Relaxed);
+            self.habits.notice_refused_bulk_delete();
             tracing::debug!(%error, "cannot delete many objects at once; trying one by one");
         }
         one_by_one(self, keys).await
@@ -283,13 +303,15 @@ impl ObjectStore for RemoteStore {
 
     async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {
         let path = self.path(prefix);
-        let listed = match &self.levels_below {
-            Some(below) => self.list_levels(path, below).await,
-            None => self.bucket.list(Some(&path)).map_ok(|meta| (meta.location, meta.size)).try_collect().await,
+        let listed: Vec<(Path, u64)> = match &self.levels_below {
+            Some(below) => self.list_levels(path, below).await?,
+            None => {
+                let listed = self.bucket.list(Some(&path)).map_ok(|meta| (meta.location, meta.size));
+                listed.try_collect().await.map_err(|error| self.error(prefix, &error))?
+            }
         };
         let key =
             |path: Path| path.as_ref().get(self.prefix.as_ref().len()..).unwrap_or("").trim_start_matches('/').into();
-        let listed: Vec<(Path, u64)> = listed.map_err(|error| self.error(prefix, &error))?;
         Ok(listed.into_iter().map(|(path, size)| (key(path), size)).collect())
     }
 }
@@ -317,26 +339,47 @@ impl RemoteStore {
 
     /// Lists a tree one directory at a time. Many servers refuse to list a whole tree, or list only its first level.
     /// Listed paths begin with `below`.
-    async fn list_levels(&self, top: Path, below: &str) -> object_store::Result<Vec<(Path, u64)>> {
+    async fn list_levels(&self, top: Path, below: &str) -> Result<Vec<(Path, u64)>, ObjectError> {
         let (mut found, mut level) = (Vec::new(), vec![top]);
         while !level.is_empty() {
-            let listings = std::mem::take(&mut level).into_iter().map(|directory| async move {
-                let listed = self.bucket.list_with_delimiter(Some(&directory)).await?;
-                Ok::<_, object_store::Error>((directory, listed))
-            });
+            let listings = std::mem::take(&mut level).into_iter().map(|directory| self.children(directory, below));
             let mut listings = futures::stream::iter(listings).buffer_unordered(LEVELS_MAX);
-            while let Some((directory, listed)) = listings.try_next().await? {
-                let depth = directory.parts().count() + 1;
-                // A directory also lists itself, and a server may list more than one level.
-                let child = |path: &Path| {
-                    let path = Path::parse(path.as_ref().strip_prefix(below)?).ok()?;
-                    (path.prefix_matches(&directory) && path.parts().count() == depth).then_some(path)
-                };
-                found.extend(listed.objects.iter().filter_map(|meta| Some((child(&meta.location)?, meta.size))));
-                level.extend(listed.common_prefixes.iter().filter_map(child));
+            while let Some(children) = listings.try_next().await? {
+                for (path, size) in children {
+                    match size {
+                        Some(size) => found.push((path, size)),
+                        None => level.push(path),
+                    }
+                }
             }
         }
         Ok(found)
+    }
+
+    /// The objects in one directory with their sizes, and the directories in it. The crate's own parser refuses many
+    /// listings that RFC 4918 allows.
+    async fn children(&self, directory: Path, below: &str) -> Result<Vec<(Path, Option<u64>)>, ObjectError> {
+        let page = raw_page(self.bucket.list_with_delimiter(Some(&directory))).await;
+        let Some(page) = page.map_err(|error| self.error(directory.as_ref(), &error))? else { return Ok(Vec::new()) };
+        let unreadable = |why| ObjectError::Refused(format!("the listing of {directory} cannot be read: {why}"));
+        let (depth, mut children) = (directory.parts().count() + 1, Vec::new());
+        for entry in listing::parse(&page).map_err(unreadable)?.entries {
+            let key = str::from_utf8(&entry.key).ok().and_then(|key| key.trim_start_matches('/').strip_prefix(below));
+            // A directory also lists itself, and a server may list more than one level.
+            let is_child = |path: &Path| path.prefix_matches(&directory) && path.parts().count() == depth;
+            let Some(path) = key.and_then(|key| Path::parse(key).ok()).filter(is_child) else { continue };
+            let size = match entry.obstacle {
+                _ if entry.key.ends_with(b"/") => None,
+                None => Some(entry.size),
+                // The listing lacks the size.
+                Some(_) => match self.bucket.head(&path).await.map_err(|error| self.error(path.as_ref(), &error)) {
+                    Err(ObjectError::NotFound(_)) => continue,
+                    found => Some(found?.size),
+                },
+            };
+            children.push((path, size));
+        }
+        Ok(children)
     }
 }
 

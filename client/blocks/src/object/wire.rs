@@ -2,12 +2,14 @@
 //! - Bodies of puts are sent in pieces, so that their progress is seen.
 //! - A page of a listing, or a part of an upload, is repeated if it fails. The crate would begin with the first one.
 //! - Replies are read before the crate drops their headers: Retry-After, with which a busy store asks for a pause, the
-//!   checksum in the reply to a put, which says what the store received, and `habits`.
+//!   checksum in the reply to a put, which says what the store received, and `habits`. `answers` tidies them.
 
+use super::answers::{self, Read};
 use super::habits::Habits;
+use super::pool::Pool;
 use super::progress::{self, Progress};
 use super::retry::RetryPolicy;
-use super::{Body, ObjectError};
+use super::{ObjectError, verdict};
 use crate::codec::base64;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
@@ -18,9 +20,11 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
     ReqwestConnector,
 };
-use object_store::{ClientConfigKey, ClientOptions, HeaderMap};
+use object_store::{ClientConfigKey, ClientOptions, HeaderMap, HeaderValue};
+use reqwest::StatusCode;
 use std::convert::Infallible;
 use std::future::Future;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
@@ -29,6 +33,7 @@ const USER_AGENT: &str = concat!("holdfast/", env!("CARGO_PKG_VERSION"));
 pub const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// A page of a listing gets as much time as this many bytes, because the server may have to collect it.
 const PAGE_BYTES: u64 = 8 << 20;
+const REDIRECTS_MAX: usize = 5;
 /// How much of a reply goes into an error message, bytes.
 const SAYS_BYTES_MAX: usize = 300;
 
@@ -42,7 +47,6 @@ pub struct Garbled {
 }
 
 tokio::task_local! {
-    static SENT: Body;
     static PAGE: Arc<OnceLock<Bytes>>;
 }
 
@@ -55,11 +59,6 @@ pub async fn raw_page<T>(list: impl Future<Output = object_store::Result<T>>) ->
     page.get().map_or(listed.map(|_| None), |page| Ok(Some(page.clone())))
 }
 
-/// Runs a put. Its body goes this way as well, because the crate shows nobody how much of one was sent.
-pub fn sending<T>(body: Body, put: impl Future<Output = T>) -> impl Future<Output = T> {
-    SENT.scope(body, put)
-}
-
 #[derive(Clone, Debug, Default)]
 pub struct Connector {
     /// For the pages of listings, and the parts of uploads.
@@ -69,28 +68,45 @@ pub struct Connector {
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let inner = ReqwestConnector::default().connect(options)?;
+        let unusable = |why: String| object_store::Error::Generic { store: "HTTP", source: why.into() };
+        let (given, policy) = (options.clone(), self.policy);
+        let inner = Pool::new(move |idle_max| {
+            let options = given.clone().with_pool_max_idle_per_host(idle_max);
+            ReqwestConnector::default().connect(&options).map_err(|error| with_causes(&error))
+        });
+        let given = options.clone();
+        let puts = Pool::new(move |idle_max| client_for_puts(&given, policy, idle_max));
+        let (inner, puts) = (inner.map_err(unusable)?, puts.map_err(unusable)?);
         let headers = options.get_default_headers().cloned().unwrap_or_default();
-        let may_be_plain = options.get_config_value(&ClientConfigKey::AllowHttp).is_some_and(|value| value == "true");
-        let puts = reqwest::Client::builder().default_headers(headers).user_agent(USER_AGENT).http1_only();
-        // Ends a connection whose other side takes no bytes for so long, however slow it was before.
-        let idle_max = self.policy.attempt_max.min(self.policy.deadline);
-        let puts = puts.connect_timeout(CONNECT_MAX).tcp_user_timeout(idle_max).https_only(!may_be_plain).build();
-        let puts = puts.map_err(|error| object_store::Error::Generic { store: "HTTP", source: error.into() })?;
-        Ok(HttpClient::new(Wire { inner, puts, own: self.clone() }))
+        Ok(HttpClient::new(Wire { inner, puts, headers, unpacks: AtomicBool::new(false), own: self.clone() }))
     }
+}
+
+fn client_for_puts(options: &ClientOptions, policy: RetryPolicy, idle_max: usize) -> Result<reqwest::Client, String> {
+    let may_be_plain = options.get_config_value(&ClientConfigKey::AllowHttp).is_some_and(|value| value == "true");
+    let puts = reqwest::Client::builder().user_agent(USER_AGENT).http1_only();
+    // Ends a connection whose other side takes no bytes for so long, however slow it was before.
+    let puts = puts.tcp_user_timeout(policy.attempt_max.min(policy.deadline));
+    let puts = puts.connect_timeout(CONNECT_MAX).pool_max_idle_per_host(idle_max).https_only(!may_be_plain);
+    // After a 303, the client would send a GET, and take its success for that of the put.
+    puts.redirect(reqwest::redirect::Policy::none()).build().map_err(|error| with_causes(&error))
 }
 
 #[derive(Debug)]
 struct Wire {
-    inner: HttpClient,
-    puts: reqwest::Client,
+    inner: Pool<HttpClient>,
+    puts: Pool<reqwest::Client>,
+    /// Of each put: the password of WebDAV.
+    headers: HeaderMap,
+    unpacks: AtomicBool,
     own: Connector,
 }
 
 #[async_trait]
 impl HttpService for Wire {
-    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        // Without this header, a server may choose any compression.
+        request.headers_mut().insert("accept-encoding", HeaderValue::from_static("identity"));
         let (method, query) = (request.method().as_str(), request.uri().query().unwrap_or_default());
         if method == "PROPFIND" || query.contains("list-type=2") || query.contains("comp=list") {
             return self.page(request).await.map_err(known);
@@ -105,17 +121,28 @@ impl HttpService for Wire {
 impl Wire {
     async fn once(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (method, query) = (request.method().clone(), request.uri().query().unwrap_or_default().to_owned());
-        // A put to WebDAV also makes the directories above the object.
-        let sent = SENT.try_with(Body::clone).ok().filter(|_| method.as_str() == "PUT");
-        let response = match &sent {
-            Some(body) => self.put(request, body.clone()).await?,
-            None => self.inner.execute(request).await?,
+        let len = request.body().content_length();
+        let sent = match method.as_str() == "PUT" && len > 0 {
+            true => Some(parts_of(&request).await?),
+            false => None,
         };
-        let response = not_busy(response).await.map_err(known)?;
-        if response.status().as_u16() == 413
-            && let Some(body) = &sent
-        {
-            return Err(known(too_large(body.len())));
+        let mut response = match &sent {
+            Some(body) => self.put(&request, body).await?,
+            None if matches!(method.as_str(), "GET" | "HEAD") => {
+                let (client, habits) = (self.inner.client(), &*self.own.habits);
+                Box::pin(Read { client, request: &request, habits, unpacks: &self.unpacks }.answer()).await?
+            }
+            None => self.inner.client().execute(request.clone()).await?,
+        };
+        answers::tidy(&mut response);
+        let response = not_busy(response).await.inspect_err(|_| self.own.habits.notice_busy()).map_err(known)?;
+        let mut response = not_astray(&request, response).await.map_err(known)?;
+        if method.as_str() == "MKCOL" && response.status() == StatusCode::METHOD_NOT_ALLOWED {
+            // Another request has just made the collection.
+            *response.status_mut() = StatusCode::CREATED;
+        }
+        if response.status().as_u16() == 413 && sent.is_some() {
+            return Err(known(too_large(len)));
         }
         if !response.status().is_success() {
             return Ok(response);
@@ -138,18 +165,33 @@ impl Wire {
         let (place, len) = (request.uri().path().to_owned(), request.body().content_length() as u64);
         let failed = |error: HttpError| {
             let cause = std::error::Error::source(&error).and_then(|cause| cause.downcast_ref().cloned());
-            cause.unwrap_or_else(|| ObjectError::Unavailable(with_causes(&error)))
+            cause.unwrap_or_else(|| verdict::failure(with_causes(&error)))
         };
         let once = || async { not_failed(self.once(request.clone()).await.map_err(failed)?).await };
         self.own.policy.persist(None, ("put", &place), len, once).await
     }
 
-    async fn put(&self, request: HttpRequest, body: Body) -> Result<HttpResponse, HttpError> {
+    async fn put(&self, request: &HttpRequest, body: &[Bytes]) -> Result<HttpResponse, HttpError> {
         let failed = |error: reqwest::Error| HttpError::new(HttpErrorKind::Request, error.without_url());
-        let url = request.uri().to_string();
-        let pieces = futures::stream::iter(progress::pieces(body).map(Ok::<_, Infallible>));
-        let put = self.puts.request(request.method().clone(), url).headers(request.headers().clone());
-        let answer = put.body(reqwest::Body::wrap_stream(pieces)).send().await.map_err(failed)?;
+        let mut headers = self.headers.clone();
+        headers.extend(request.headers().clone());
+        headers.insert("content-length", request.body().content_length().into());
+        let (mut url, mut redirects) = (request.uri().to_string(), 0);
+        let answer = loop {
+            let pieces = futures::stream::iter(progress::pieces(body.to_vec()).map(Ok::<_, Infallible>));
+            let put = self.puts.client().put(url).headers(headers.clone());
+            let answer = put.body(reqwest::Body::wrap_stream(pieces)).send().await.map_err(failed)?;
+            let to = answer.headers().get("location").and_then(|to| answer.url().join(to.to_str().ok()?).ok());
+            // A signature of S3 is for one URL.
+            let may_follow = redirects < REDIRECTS_MAX && !headers.contains_key("x-amz-date");
+            let Some(to) = to.filter(|_| may_follow && matches!(answer.status().as_u16(), 307 | 308)) else {
+                break answer;
+            };
+            if to.origin() != answer.url().origin() {
+                headers.remove("authorization");
+            }
+            (url, redirects) = (to.into(), redirects + 1);
+        };
         let (status, headers) = (answer.status(), answer.headers().clone());
         let mut response = HttpResponse::new(answer.bytes().await.map_err(failed)?.into());
         (*response.status_mut(), *response.headers_mut()) = (status, headers);
@@ -163,8 +205,10 @@ impl Wire {
     }
 
     async fn page_once(&self, request: HttpRequest) -> Result<HttpResponse, ObjectError> {
-        let failed = |error: HttpError| ObjectError::Unavailable(with_causes(&error));
-        let response = not_busy(self.inner.execute(request).await.map_err(failed)?).await?;
+        let failed = |error: HttpError| verdict::failure(with_causes(&error));
+        let response = not_busy(self.inner.client().execute(request.clone()).await.map_err(failed)?).await?;
+        let mut response = not_astray(&request, response).await?;
+        answers::tidy(&mut response);
         let (status, response) = (response.status(), not_failed(response).await?);
         let (head, body) = response.into_parts();
         let (progress, mut page) = (Progress::current(), BytesMut::new());
@@ -179,6 +223,11 @@ impl Wire {
         }
         Ok(HttpResponse::from_parts(head, HttpResponseBody::from(page.freeze())))
     }
+}
+
+/// The body of a request, without a copy of its bytes. Only the crate's type for replies gives them out.
+async fn parts_of(request: &HttpRequest) -> Result<Vec<Bytes>, HttpError> {
+    HttpResponseBody::new(request.body().clone()).bytes_stream().try_collect().await
 }
 
 /// An error that `RemoteStore` finds again among the causes of the crate's error.
@@ -196,8 +245,30 @@ fn too_large(len: usize) -> ObjectError {
 /// Err: another attempt may succeed.
 async fn not_failed(response: HttpResponse) -> Result<HttpResponse, ObjectError> {
     let status = response.status();
-    if (status.is_server_error() && status.as_u16() != 501) || status.as_u16() == 408 {
+    if !status.is_success() && verdict::may_pass(status.as_u16(), "") {
         return Err(ObjectError::Unavailable(format!("the store answers {status}{}", says(response).await)));
+    }
+    Ok(response)
+}
+
+/// Err: the bucket is in another region, or the reply is a redirect that cannot be followed.
+async fn not_astray(request: &HttpRequest, response: HttpResponse) -> Result<HttpResponse, ObjectError> {
+    let status = response.status();
+    if !matches!(status.as_u16(), 301..=303 | 307 | 308 | 400) {
+        return Ok(response);
+    }
+    let (head, body) = response.into_parts();
+    let body = body.bytes().await.map_err(|error| ObjectError::Unavailable(with_causes(&error)))?;
+    let text = String::from_utf8_lossy(&body);
+    if let Some(advice) = verdict::other_region(request.headers(), status.as_u16(), &head.headers, &text) {
+        return Err(ObjectError::Refused(advice));
+    }
+    let place = head.headers.get("location").and_then(|place| place.to_str().ok()?.split('?').next());
+    let to = place.map(|place| format!(" to {place}")).unwrap_or_default();
+    let response = HttpResponse::from_parts(head, body.into());
+    if status.is_redirection() {
+        let says = says(response).await;
+        return Err(ObjectError::Refused(format!("check the bucket's URL: the store redirects{to} ({status}){says}")));
     }
     Ok(response)
 }
@@ -238,7 +309,7 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
 }
 
 /// Compares the checksums in a reply that are cheap to compute: CRC64NVME and CRC32C of S3, and CRC32C of Google.
-fn check_receipt(headers: &HeaderMap, body: &Body) -> Result<(), Garbled> {
+fn check_receipt(headers: &HeaderMap, body: &[Bytes]) -> Result<(), Garbled> {
     let same = |header: &'static str, found: &str, expected: String| match found == expected {
         true => Ok(()),
         false => Err(Garbled { header, found: found.to_string(), expected }),
@@ -246,8 +317,7 @@ fn check_receipt(headers: &HeaderMap, body: &Body) -> Result<(), Garbled> {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let checksum = |algorithm| {
         let mut digest = Digest::new(algorithm);
-        digest.update(&body.bytes);
-        digest.update(&body.tail);
+        body.iter().for_each(|part| digest.update(part));
         digest.finalize()
     };
     let crc32c = || base64::encode(&(checksum(CrcAlgorithm::Crc32Iscsi) as u32).to_be_bytes());
@@ -290,7 +360,7 @@ mod tests {
     #[test]
     fn a_receipt_for_other_bytes_is_no_receipt() {
         // The check values of the two algorithms, for the text that catalogues of CRCs use.
-        let body = Body { bytes: Bytes::from_static(b"12345"), tail: Bytes::from_static(b"6789") };
+        let body = [Bytes::from_static(b"12345"), Bytes::from_static(b"6789")];
         let check = |pairs: &[(&'static str, &'static str)]| check_receipt(&headers(pairs), &body);
         let (crc32c, crc64) = ("4waSgw==", "rosUhgp5mIg=");
         assert_eq!(check(&[("etag", "\"25f9e794323b453885f5181f1b624d0b\"")]), Ok(()));

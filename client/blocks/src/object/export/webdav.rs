@@ -4,20 +4,21 @@
 use super::mark::Seal;
 use super::remote::failure;
 use super::{Content, Found, Keys, Mark, PART_BYTES, Target, folders, ranges, too_long, walk};
-use crate::object::ObjectError;
 use crate::object::place::decoded;
+use crate::object::pool::Pool;
 use crate::object::progress::Progress;
 use crate::object::remote::Cleaner;
 use crate::object::retry::RetryPolicy;
 use crate::object::settings::{Opened, Settings};
 use crate::object::wire::CONNECT_MAX;
+use crate::object::{ObjectError, listing, verdict};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, TryFutureExt, TryStreamExt, stream};
 use holdfast_common::error::{ClientError, with_causes};
 use object_store::path::Path;
 use parking_lot::Mutex;
-use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG, LAST_MODIFIED, RANGE};
+use reqwest::header::{ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, ETAG, LAST_MODIFIED, RANGE};
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -36,7 +37,7 @@ const KNOWN_FOLDERS_MAX: usize = 4096;
 const PROPERTY: &str = r#"mark xmlns="urn:holdfast:export""#;
 
 pub struct Webdav {
-    http: reqwest::Client,
+    http: Pool<reqwest::Client>,
     lister: Arc<dyn object_store::ObjectStore>,
     /// Without a slash at its end.
     url: Url,
@@ -54,9 +55,13 @@ impl Webdav {
         let unusable = |error: &dyn std::error::Error| ClientError::Usage(format!("storage webdav: {error}"));
         let url = settings.url()?;
         let password = settings.any(&["password", "secret_access_key"]).unwrap_or_default();
-        let http = reqwest::Client::builder().connect_timeout(CONNECT_MAX).https_only(url.starts_with("https:"));
+        let is_https = url.starts_with("https:");
+        let http = Pool::new(move |idle_max| {
+            let http = reqwest::Client::builder().connect_timeout(CONNECT_MAX).https_only(is_https).http1_only();
+            http.pool_max_idle_per_host(idle_max).build().map_err(|error| error.to_string())
+        });
         Ok(Webdav {
-            http: http.http1_only().build().map_err(|error| unusable(&error))?,
+            http: http.map_err(|why| ClientError::Usage(format!("storage webdav: {why}")))?,
             lister: opened.bucket,
             url: Url::parse(url).map_err(|error| unusable(&error))?,
             user: settings.any(&["username", "user", "access_key_id"]).map(|user| (user.into(), password.into())),
@@ -78,15 +83,20 @@ impl Webdav {
         let mut url = self.url.clone();
         _ = url.path_segments_mut().map(|mut path| _ = path.pop_if_empty().extend(key.split('/')));
         let once = || async {
-            let mut request = self.http.request(Method::from_bytes(method.as_bytes()).unwrap_or_default(), url.clone());
+            let mut request =
+                self.http.client().request(Method::from_bytes(method.as_bytes()).unwrap_or_default(), url.clone());
             if let Some((user, password)) = &self.user {
                 request = request.basic_auth(user, Some(password));
             }
-            let reply = complete(request).send().await.map_err(|error| self.broken(error))?;
+            let reply = complete(request.header(ACCEPT_ENCODING, "identity"))
+                .send()
+                .await
+                .map_err(|error| self.broken(error))?;
             let (status, says) = (reply.status(), format!("the server answers {} to {method}", reply.status()));
             match status.as_u16() {
                 code if status.is_success() || expected.contains(&code) => Ok(reply),
-                408 | 423 | 429 | 500 | 502..=504 => Err(ObjectError::Unavailable(says)),
+                410 if expected.contains(&404) => Ok(reply),
+                code if verdict::may_pass(code, "") => Err(ObjectError::Unavailable(says)),
                 _ => Err(ObjectError::Refused(says)),
             }
         };
@@ -98,7 +108,7 @@ impl Webdav {
         let error = error.without_url();
         let mut causes = std::iter::successors(std::error::Error::source(&error), |cause| (*cause).source());
         let of_content = causes.find_map(|cause| cause.downcast_ref::<ObjectError>()).cloned();
-        of_content.unwrap_or_else(|| ObjectError::Unavailable(self.cleaner.clean(&with_causes(&error))))
+        of_content.unwrap_or_else(|| verdict::failure(self.cleaner.clean(&with_causes(&error))))
     }
 
     /// Up to about `bytes_max` of a reply.
@@ -120,10 +130,22 @@ impl Webdav {
         }
         let reply = self.ask(("HEAD", key), &[404, 405], |request| request).await?;
         let header = |name| reply.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        let size = header(CONTENT_LENGTH).parse().unwrap_or_default();
+        let size = match header(CONTENT_LENGTH).parse() {
+            Err(_) if reply.status().is_success() => self.listed_size(key).await?,
+            size => size.unwrap_or_default(),
+        };
         // Apache's ETag is weak during the first second.
         let state = format!("{size} {} {}", header(ETAG).trim_start_matches("W/"), header(LAST_MODIFIED));
         Ok(reply.status().is_success().then_some((size, state)))
+    }
+
+    /// The reply to HEAD need not have a length.
+    async fn listed_size(&self, key: &str) -> Result<u64, ObjectError> {
+        let wanted = "<D:prop><D:getcontentlength/></D:prop>";
+        let find = |request: RequestBuilder| xml(request.header("depth", "0"), "propfind", wanted);
+        let body = self.body(self.ask(("PROPFIND", key), &[], find).await?, REPLY_BYTES_MAX).await?;
+        let size = listing::parse(&body).ok().and_then(|page| Some(page.entries.first()?.size));
+        size.ok_or_else(|| ObjectError::Refused("the server does not say the size of a file".to_owned()))
     }
 
     async fn set_mark(&self, key: &str, state: &str, mark: Mark) -> Result<(), ObjectError> {
@@ -223,7 +245,7 @@ impl Target for Webdav {
         let wanted = format!("<D:prop><{PROPERTY}/></D:prop>");
         let find = |request: RequestBuilder| xml(request.header("depth", "0"), "propfind", &wanted);
         let reply = self.ask(("PROPFIND", key), &[404], find).await?;
-        if reply.status() == StatusCode::NOT_FOUND {
+        if !reply.status().is_success() {
             return Ok(None);
         }
         let body = self.body(reply, REPLY_BYTES_MAX).await?;

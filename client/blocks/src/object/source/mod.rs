@@ -2,7 +2,6 @@
 //! method that writes. Each read names a version, and gives bytes of that version or none.
 
 mod directory;
-pub mod pages;
 mod server;
 
 use super::open::{self, settings_of};
@@ -10,6 +9,7 @@ use super::rates::Rates;
 use super::retry::Requests;
 use super::{ObjectError, aside, kinds};
 use bytes::Bytes;
+use futures::FutureExt;
 use holdfast_common::error::ClientError;
 use holdfast_proto::import::check_key;
 use holdfast_proto::pb;
@@ -20,6 +20,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use pages::Entry;
+
+/// Reads a page of a listing of S3, Google, Azure or WebDAV.
+pub mod pages {
+    pub use crate::object::listing::*;
+}
 
 pub struct Source {
     url: String,
@@ -80,7 +85,8 @@ impl Source {
                 }
             }
         };
-        self.requests.read(&self.name_of(&origin.key), range.end - range.start, read).await
+        // Boxed, or the futures of all callers nest too deeply for the compiler.
+        self.requests.read(&self.name_of(&origin.key), range.end - range.start, || read().boxed()).await
     }
 
     /// The object that has this key now, without its bytes. None: there is none.
