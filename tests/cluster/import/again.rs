@@ -104,3 +104,21 @@ fn an_import_that_has_stopped_goes_on_and_unchanged_objects_cost_no_log_entry() 
     scene.mount("");
     scene.sh("diff <(cd source; find . | sort) <(cd $A/data; find . | sort)");
 }
+
+#[test]
+fn strays_in_a_source_without_its_disk_remove_nothing() {
+    let mut scene = scene("");
+    scene.mount("");
+    scene.sh(r#"
+        holdfast import /data $FROM; mv source away; mkdir source
+        for stray in 'ln -s /nowhere' mkfifo mkdir touch; do
+            $stray "source/stray-${stray%% *}"
+            for round in first second; do fails 1 holdfast import /data $FROM --delete; says 'no objects at all'; done
+        done
+        echo x >source/note; fails 1 holdfast import /data $FROM --delete --exclude note; says 'no objects at all'
+        diff <(ls -R away | tail -n +2 | grep -v :) <(ls -R $A/data | tail -n +2 | grep -v :)
+
+        # An empty file that was imported shows that this is the source.
+        rm -r source; mv away source; rm -r source/large source/dir
+        works holdfast import /data $FROM --delete; says '3 removed'"#);
+}

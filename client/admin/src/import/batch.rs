@@ -29,6 +29,8 @@ pub struct Run<'a> {
     pub operator: &'a dyn Operator,
     /// For `--delete`: the inodes at the paths of listed objects.
     pub listed: RefCell<Bits>,
+    /// The listing had more than folders, links and the like.
+    pub has_objects: Cell<bool>,
     report: Cell<Report>,
     /// Slice ids that were given out.
     slices: Cell<u64>,
@@ -42,8 +44,8 @@ impl<'a> Run<'a> {
         options: &'a Options,
         operator: &'a dyn Operator,
     ) -> Run<'a> {
-        let (listed, report, slices) = Default::default();
-        Run { tree, source_id, source, top, options, operator, listed, report, slices }
+        let (listed, has_objects, report, slices) = Default::default();
+        Run { tree, source_id, source, top, options, operator, listed, has_objects, report, slices }
     }
 
     pub fn report(&self) -> Report {
@@ -51,6 +53,8 @@ impl<'a> Run<'a> {
     }
 
     pub async fn batch(&self, mut entries: Vec<Entry>) -> Result<(), ClientError> {
+        let is_object = |entry: &Entry| !entry.key.ends_with(b"/") && (entry.size > 0 || entry.obstacle.is_none());
+        self.has_objects.update(|has| has || entries.iter().any(is_object));
         entries.retain(|entry| {
             decide::obstacle(entry).inspect(|why| self.count(&entry.key, 0, Fate::Skipped(why))).is_none()
         });

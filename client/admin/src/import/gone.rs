@@ -3,7 +3,7 @@
 
 use super::batch::{LOOKS_MAX, Run};
 use super::decide::{self, Fate, HAS_MORE};
-use super::{Report, walk};
+use super::walk;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_common::error::ClientError;
@@ -11,15 +11,48 @@ use holdfast_proto::import::check_key;
 use holdfast_proto::limits::IMPORTS_MAX;
 use holdfast_proto::pb;
 
+fn seems_empty(run: &Run<'_>) -> ClientError {
+    ClientError::Failed(format!(
+        "nothing was removed: {} has no objects at all, apart from folders, links and new empty files. Is its disk \
+         mounted? If so, use `holdfast rmr`, or import without --delete first",
+        run.source.url()
+    ))
+}
+
+/// Refuses a source that looks like a mount point without its disk. That may have folders, links, and an empty file
+/// such as `.keep`. This comes before the import, so that a second run does not take such a file for a known one.
+pub async fn refuse_empty_source(run: &Run<'_>) -> Result<(), ClientError> {
+    let Some(top) = run.top else { return Ok(()) };
+    let mut listing = run.source.list();
+    while let Some(mut page) = listing.page().await? {
+        page.retain(|entry| !entry.key.ends_with(b"/") && run.options.patterns.choose(&entry.key));
+        if page.iter().any(|entry| entry.size > 0) {
+            return Ok(());
+        }
+        page.retain(|entry| decide::obstacle(entry).is_none());
+        for entries in page.chunks(IMPORTS_MAX) {
+            let occupants = run.occupants(entries.iter().map(|entry| entry.key.clone()).collect()).await?;
+            if occupants.iter().any(|occupant| occupant.attr.is_some()) {
+                return Ok(());
+            }
+        }
+    }
+    let mut pages = std::pin::pin!(walk::files(run.tree, top));
+    while let Some(files) = pages.try_next().await? {
+        if !files.is_empty() {
+            return Err(seems_empty(run));
+        }
+    }
+    Ok(())
+}
+
 /// # Errors
 /// The source seems to be empty, or it or the cluster does not answer.
 pub async fn remove(run: &Run<'_>) -> Result<(), ClientError> {
     let Some(top) = run.top else { return Ok(()) };
-    if run.report() == Report::default() {
-        return Err(ClientError::Failed(format!(
-            "nothing was removed: {} has no objects at all. Is its disk mounted? If so, use `holdfast rmr`",
-            run.source.url()
-        )));
+    // The disk may have gone since the look before the import.
+    if !run.has_objects.get() {
+        return Err(seems_empty(run));
     }
     let progress = run.operator.stage("looking for files without objects", None);
     let mut pages = std::pin::pin!(walk::files(run.tree, top));

@@ -113,6 +113,9 @@ async fn run(tree: &Tree, options: &Options, operator: &dyn Operator) -> Result<
         found => Some(found.map_err(|error| of_directory(&options.directory, error))?),
     };
     let mut run = Run::new(tree, (chosen.id(), &source), top, options, operator);
+    if options.delete {
+        gone::refuse_empty_source(&run).await?;
+    }
     if !options.dry_run {
         overlap::refuse_by_probe(tree, &source).await?;
         sources::keep(tree, &chosen).await?;
