@@ -23,6 +23,7 @@ pub mod storage;
 pub mod time;
 pub mod tree;
 mod waiting;
+mod watched;
 
 pub use operator::Operator;
 

@@ -3,6 +3,7 @@
 use super::scene;
 use holdfast_tests::faulty_http::{Fault, FaultyHttp};
 use holdfast_tests::scene::{OpenBucket, Scene};
+use std::fs;
 
 #[test]
 fn importing_again_takes_changes_and_never_replaces_what_was_changed_here() {
@@ -77,6 +78,12 @@ fn keys_that_are_no_paths_and_archived_objects_are_named_with_their_reason() {
     let (server, mut scene) = (OpenBucket::start(), Scene::start(""));
     let proxy = FaultyHttp::start(server.port, false);
     proxy.inject("GET", "list-type", Fault::Says(200, page), 2);
+    // An import reads some objects.
+    for key in ["a/b", "marker/in", "z & z "] {
+        let path = server.dir.join(key);
+        fs::create_dir_all(path.parent().expect("a directory")).and_then(|()| fs::write(path, "x")).expect("writes");
+    }
+    proxy.inject("GET", "/bucket/", Fault::Receipt("etag", "e"), u32::MAX);
     scene.use_store(&server.config.through(proxy.port));
     scene.mount("");
     scene.sh(r#"

@@ -21,7 +21,9 @@ fn no_command_changes_a_source_whose_server_sees_only_listings_and_reads() {
     let (mut scene, proxy) = scene_on_s3("--trash-days 1 --inline-max 0");
     scene.sh("holdfast import /data $FROM");
     let is_get_of_object = |method: &str, target: &str| method == "GET" && !target.contains("list-type=2");
-    assert!(!proxy.seen().iter().any(|seen| is_get_of_object(&seen.method, &seen.target)), "an import reads nothing");
+    let reads: Vec<_> = proxy.seen().into_iter().filter(|seen| is_get_of_object(&seen.method, &seen.target)).collect();
+    let is_small = |head: &str| ["1-3", "1-16"].iter().any(|range| head.contains(&format!("range: bytes={range}\r")));
+    assert!(!reads.is_empty() && reads.iter().all(|read| is_small(&read.head)), "{reads:?}");
     scene.mount("");
     scene.sh(r#"
         for name in a b c; do holdfast import /$name $FROM; done; cp source/large expected

@@ -159,7 +159,7 @@ struct Job {
 
 impl<'a> ObjectCheck<'a> {
     pub fn new(volume: &'a Inspection<'a>, listing: Listing, deep: bool) -> ObjectCheck<'a> {
-        let (imports, looked, found) = Default::default();
+        let (imports, (looked, found)) = (ImportCheck::new(deep), Default::default());
         ObjectCheck { volume, listing, deep, seen: None, good: None, imports, looked, found }
     }
 
@@ -195,7 +195,7 @@ impl<'a> ObjectCheck<'a> {
     }
 
     async fn check_imported(&mut self, page: &[pb::FilePiece]) -> Result<(), ClientError> {
-        for stale in self.imports.check(self.volume, page, &mut self.looked.objects_count).await? {
+        for stale in self.imports.check(&self.volume.meta, page, &mut self.looked.objects_count).await? {
             let Some(slice) = &stale.piece.slice else { continue };
             let place = Place::of(stale.piece, slice);
             if self.is_needed(place, slice.slice_id).await? {

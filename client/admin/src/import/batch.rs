@@ -2,16 +2,19 @@
 //! once, and each one that is left out is named with its reason.
 
 use super::decide::{self, Fate};
-use super::{Options, Report, mutate, query};
+use super::{Options, Report, mutate, probe, query};
 use crate::Operator;
 use crate::bits::Bits;
 use crate::tree::Tree;
+use crate::watched::Watched;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use holdfast_blocks::object::source::{Entry, Source, printable};
+use holdfast_blocks::object::ObjectError;
+use holdfast_blocks::object::source::pages::ARCHIVED;
+use holdfast_blocks::object::source::{Entry, printable};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_proto::import::slices_count;
+use holdfast_proto::import::{check_key, slices_count};
 use holdfast_proto::{FsErrno, pb, slice_id};
 use std::cell::{Cell, RefCell};
 
@@ -22,7 +25,7 @@ pub const LOOKS_MAX: usize = 32;
 pub struct Run<'a> {
     pub tree: &'a Tree,
     pub source_id: u64,
-    pub source: &'a Source,
+    pub watched: &'a Watched,
     /// None: a dry run into a directory that does not exist.
     pub top: Option<u64>,
     pub options: &'a Options,
@@ -31,6 +34,8 @@ pub struct Run<'a> {
     pub listed: RefCell<Bits>,
     /// The listing had more than folders, links and the like.
     pub has_objects: Cell<bool>,
+    /// Archived objects that can be read for now.
+    pub restored: Cell<u64>,
     report: Cell<Report>,
     /// Slice ids that were given out.
     slices: Cell<u64>,
@@ -39,26 +44,24 @@ pub struct Run<'a> {
 impl<'a> Run<'a> {
     pub fn new(
         tree: &'a Tree,
-        (source_id, source): (u64, &'a Source),
+        (source_id, watched): (u64, &'a Watched),
         top: Option<u64>,
         options: &'a Options,
         operator: &'a dyn Operator,
     ) -> Run<'a> {
-        let (listed, has_objects, report, slices) = Default::default();
-        Run { tree, source_id, source, top, options, operator, listed, has_objects, report, slices }
+        let (listed, restored, has_objects, report, slices) = Default::default();
+        Run { tree, source_id, watched, top, options, operator, listed, restored, has_objects, report, slices }
     }
 
     pub fn report(&self) -> Report {
         self.report.get()
     }
 
-    pub async fn batch(&self, mut entries: Vec<Entry>) -> Result<(), ClientError> {
+    pub async fn batch(&self, entries: Vec<Entry>) -> Result<(), ClientError> {
         let is_object = |entry: &Entry| !entry.key.ends_with(b"/") && (entry.size > 0 || entry.obstacle.is_none());
         self.has_objects.update(|has| has || entries.iter().any(is_object));
-        entries.retain(|entry| {
-            decide::obstacle(entry).inspect(|why| self.count(&entry.key, 0, Fate::Skipped(why))).is_none()
-        });
-        let entries = self.with_versions(entries).await?;
+        let completed = stream::iter(entries).map(|entry| self.complete(entry)).buffered(LOOKS_MAX);
+        let entries: Vec<Entry> = completed.try_collect::<Vec<_>>().await?.into_iter().flatten().collect();
         let occupants = self.occupants(entries.iter().map(|entry| entry.key.clone()).collect()).await?;
         let mut objects = Vec::new();
         for (entry, occupant) in entries.into_iter().zip(occupants) {
@@ -84,14 +87,26 @@ impl<'a> Run<'a> {
         self.send(objects).await
     }
 
-    /// Asks for the ETags that a listing lacks. Leaves out objects that are gone by now.
-    async fn with_versions(&self, entries: Vec<Entry>) -> Result<Vec<Entry>, ClientError> {
-        let complete = async |entry: Entry| match entry.version.is_empty() && !entry.key.ends_with(b"/") {
-            true => self.source.look(&entry.key).await,
-            false => Ok(Some(entry)),
-        };
-        let entries: Vec<_> = stream::iter(entries).map(complete).buffered(LOOKS_MAX).try_collect().await?;
-        Ok(entries.into_iter().flatten().collect())
+    /// Asks the source what its listing does not say. None: the object is gone by now, or is counted as skipped.
+    async fn complete(&self, mut entry: Entry) -> Result<Option<Entry>, ClientError> {
+        // A restored object keeps the storage class of its archive.
+        if entry.obstacle == Some(ARCHIVED) && check_key(&entry.key).is_ok() {
+            let is_restored = entry.size > 0 && probe::sample(self.watched, &entry).await? == Ok(true);
+            entry.obstacle = entry.obstacle.filter(|_| !is_restored && entry.size > 0);
+            self.restored.update(|count| count + u64::from(is_restored));
+        }
+        if decide::obstacle(&entry).is_none() && entry.version.is_empty() && !entry.key.ends_with(b"/") {
+            entry = match self.watched.ask(self.watched.source.look(&entry.key)).await? {
+                Ok(Some(looked)) => looked,
+                Ok(None) => return Ok(None),
+                Err(error) => {
+                    self.failed(&entry.key, &error);
+                    return Ok(None);
+                }
+            };
+        }
+        let obstacle = decide::obstacle(&entry).inspect(|why| self.count(&entry.key, 0, Fate::Skipped(why)));
+        Ok(obstacle.is_none().then_some(entry))
     }
 
     /// One for each key.
@@ -171,6 +186,12 @@ impl<'a> Run<'a> {
             None if dry_run && fate != Fate::Unchanged => self.operator.tell(&format!("{word} {}", printable(key))),
             None => {}
         }
+    }
+
+    /// Leaves out an object about which the source has said nothing useful.
+    pub fn failed(&self, key: &[u8], error: &ObjectError) {
+        self.report.update(|report| Report { skipped: report.skipped + 1, ..report });
+        self.operator.tell(&format!("skipped {}: {error}", printable(key)));
     }
 
     fn explain(&self, error: ClientError) -> ClientError {

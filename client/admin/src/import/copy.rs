@@ -9,12 +9,14 @@ use crate::storage::BucketOptions;
 use crate::tree::Tree;
 use futures::stream::{self, LocalBoxStream};
 use futures::{StreamExt, TryStreamExt};
+use holdfast_blocks::imports::open_source;
 use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
 use holdfast_proto::limits::PACK_PIECES_MAX;
 use holdfast_proto::{FsErrno, ROOT_INO, pb};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 const PAGE_PIECES: u32 = 4096;
 /// Pieces in memory, about 60 MiB. Each further window costs one more look at all pieces.
@@ -25,7 +27,7 @@ const FILES_MAX: usize = 32;
 const COPIES_MAX: usize = 8;
 /// A pass misses pieces that are cut or cloned meanwhile. So passes are repeated until one finds nothing.
 const PASSES_MAX: usize = 8;
-/// With so many pieces that a store has failed at, the store is taken to be away.
+/// After each so many pieces that a store has failed at, both stores are asked whether they work at all.
 const STORE_FAILURES_MAX: u32 = 16;
 /// Pieces that cannot be copied are remembered, so that each is tried once.
 const LEFT_MAX: usize = 1 << 20;
@@ -66,6 +68,8 @@ struct Copying<'a> {
     left: RefCell<BTreeSet<u64>>,
     store_failures: Cell<u32>,
     copied_from: RefCell<BTreeSet<u64>>,
+    /// Sources that cannot even be listed.
+    away: RefCell<BTreeSet<u64>>,
 }
 
 /// # Errors
@@ -83,8 +87,8 @@ pub async fn copy(
         if let Some(bucket) = options.bucket.as_ref().filter(|_| known.iter().all(|known| Some(known.id) != source)) {
             return Err(sources::unknown(&bucket.url));
         }
-        let (report, left, store_failures, copied_from) = Default::default();
-        let copying = Copying { tree, source, operator, report, left, store_failures, copied_from };
+        let (report, left, store_failures, copied_from, away) = Default::default();
+        let copying = Copying { tree, source, operator, report, left, store_failures, copied_from, away };
         if options.dry_run {
             let count = async |group: Vec<Twins>| {
                 copying.report.borrow_mut().copied_bytes += bytes_of(&group);
@@ -114,6 +118,10 @@ fn pieces_of(tree: &Tree, ino: u64) -> LocalBoxStream<'_, Result<pb::FilePiece, 
 
 fn shown(piece: &pb::FilePiece) -> Shown {
     piece.slice.as_ref().map_or((0, 0, 0), |slice| (slice.slice_id, slice.slice_offset, slice.len))
+}
+
+fn source_of(piece: &pb::FilePiece) -> u64 {
+    piece.slice.as_ref().and_then(|slice| slice.origin.as_ref()).map_or(0, |origin| origin.source)
 }
 
 /// A decoded key is a part of its whole page, which would stay in memory.
@@ -158,7 +166,9 @@ impl Copying<'_> {
             }
         };
         let is_due = |slice: &pb::Piece| {
-            let is_chosen = |origin: &pb::Origin| self.source.is_none_or(|source| source == origin.source);
+            let is_chosen = |origin: &pb::Origin| {
+                self.source.is_none_or(|source| source == origin.source) && !self.away.borrow().contains(&origin.source)
+            };
             slice.origin.as_deref().is_some_and(is_chosen) && !self.left.borrow().contains(&slice.slice_id)
         };
         all.try_filter(move |piece| std::future::ready(piece.slice.as_ref().is_some_and(is_due))).boxed_local()
@@ -220,25 +230,52 @@ impl Copying<'_> {
 
     /// If a group fails, its pieces are tried alone, so that one changed object does not keep the others.
     async fn group(&self, group: Vec<Twins>) -> Result<(), ClientError> {
-        if group.len() > 1 && self.copy_in(&group).await.is_ok() {
+        if group.len() > 1 && !group.iter().any(|twins| self.is_away(twins)) && self.copy_in(&group).await.is_ok() {
             return Ok(());
         }
         let alone = async |alone: &[Twins]| {
+            if self.is_away(&alone[0]) {
+                self.report.borrow_mut().left_bytes += bytes_of(alone);
+                return Ok(());
+            }
             let error = match self.copy_in(alone).await {
                 Err(error @ (ClientError::Damaged(_) | ClientError::Object(_))) => error,
                 done => return done,
             };
-            self.store_failures.update(|count| count + u32::from(matches!(error, ClientError::Object(_))));
-            if self.store_failures.get() >= STORE_FAILURES_MAX || self.left.borrow().len() >= LEFT_MAX {
+            if self.left.borrow().len() >= LEFT_MAX {
                 return Err(error);
             }
             let piece = &alone[0][0];
             self.report.borrow_mut().left_bytes += bytes_of(alone);
             self.left.borrow_mut().insert(shown(piece).0);
             self.operator.tell(&format!("not copied, inode {}: {error}", piece.key.unwrap_or_default().ino));
+            self.store_failures.update(|count| count + u32::from(matches!(error, ClientError::Object(_))));
+            if self.store_failures.get() >= STORE_FAILURES_MAX {
+                self.store_failures.set(0);
+                self.check_stores(source_of(piece)).await?;
+            }
             Ok(())
         };
         stream::iter(group.chunks(1)).map(Ok).try_for_each_concurrent(COPIES_MAX, &alone).await
+    }
+
+    fn is_away(&self, twins: &Twins) -> bool {
+        self.away.borrow().contains(&source_of(&twins[0]))
+    }
+
+    /// Fails if the volume's bucket takes nothing. A source that is away is left out, and the others go on.
+    async fn check_stores(&self, source: u64) -> Result<(), ClientError> {
+        let own = self.tree.volume.layers().stores.blocks.bucket.objects();
+        holdfast_blocks::object::prove(own.as_ref(), self.tree.settings.block_size).await?;
+        let told = query(self.tree, pb::SourceQuery { source, ..Default::default() }).await?;
+        let listed = async { Ok::<_, ClientError>(open_source(&told, Arc::default())?.list().page().await?) };
+        if let Err(error) = listed.await
+            && self.away.borrow_mut().insert(source)
+        {
+            let url = told.source.as_ref().map_or("", |source| &source.url);
+            self.operator.tell(&format!("not copied, all that is left of {url}: {error}"));
+        }
+        Ok(())
     }
 
     async fn copy_in(&self, group: &[Twins]) -> Result<(), ClientError> {

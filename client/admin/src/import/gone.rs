@@ -2,6 +2,7 @@
 //! for each object that it has not listed.
 
 use super::batch::{LOOKS_MAX, Run};
+use super::choice::Closed;
 use super::decide::{self, Fate, HAS_MORE};
 use super::walk;
 use bytes::Bytes;
@@ -15,7 +16,7 @@ fn seems_empty(run: &Run<'_>) -> ClientError {
     ClientError::Failed(format!(
         "nothing was removed: {} has no objects at all, apart from folders, links and new empty files. Is its disk \
          mounted? If so, use `holdfast rmr`, or import without --delete first",
-        run.source.url()
+        run.watched.url()
     ))
 }
 
@@ -23,8 +24,9 @@ fn seems_empty(run: &Run<'_>) -> ClientError {
 /// such as `.keep`. This comes before the import, so that a second run does not take such a file for a known one.
 pub async fn refuse_empty_source(run: &Run<'_>) -> Result<(), ClientError> {
     let Some(top) = run.top else { return Ok(()) };
-    let mut listing = run.source.list();
+    let mut listing = run.watched.source.list();
     while let Some(mut page) = listing.page().await? {
+        listing.prune(|folder| run.options.patterns.may_choose_below(folder));
         page.retain(|entry| !entry.key.ends_with(b"/") && run.options.patterns.choose(&entry.key));
         if page.iter().any(|entry| entry.size > 0) {
             return Ok(());
@@ -48,7 +50,7 @@ pub async fn refuse_empty_source(run: &Run<'_>) -> Result<(), ClientError> {
 
 /// # Errors
 /// The source seems to be empty, or it or the cluster does not answer.
-pub async fn remove(run: &Run<'_>) -> Result<(), ClientError> {
+pub async fn remove(run: &Run<'_>, closed: &Closed) -> Result<(), ClientError> {
     let Some(top) = run.top else { return Ok(()) };
     // The disk may have gone since the look before the import.
     if !run.has_objects.get() {
@@ -59,7 +61,8 @@ pub async fn remove(run: &Run<'_>) -> Result<(), ClientError> {
     while let Some(files) = pages.try_next().await? {
         progress.advance(files.len() as u64);
         let is_unlisted = |(ino, key): &(u64, Bytes)| {
-            !run.listed.borrow().contains(*ino) && check_key(key).is_ok() && run.options.patterns.choose(key)
+            let is_chosen = check_key(key).is_ok() && run.options.patterns.choose(key);
+            !run.listed.borrow().contains(*ino) && is_chosen && !closed.may_hide(key)
         };
         let keys: Vec<Bytes> = files.into_iter().filter(is_unlisted).map(|(_, key)| key).collect();
         for keys in keys.chunks(IMPORTS_MAX) {
@@ -75,7 +78,11 @@ pub async fn remove(run: &Run<'_>) -> Result<(), ClientError> {
 /// None: the file stays.
 async fn removal(run: &Run<'_>, key: &Bytes, file: &pb::Occupant) -> Result<Option<pb::ImportedObject>, ClientError> {
     let replaces = decide::untouched(file, run.source_id, key);
-    if replaces.is_none() || run.source.look(key).await?.is_some() {
+    if replaces.is_none() {
+        return Ok(None);
+    }
+    let looked = run.watched.ask(run.watched.source.look(key)).await?;
+    if looked.inspect_err(|error| run.failed(key, error)) != Ok(None) {
         return Ok(None);
     }
     if !file.is_replaceable {

@@ -37,6 +37,13 @@ impl Pattern {
             false => names.into_iter().any(is_match),
         }
     }
+
+    /// Whether it can match a key in a folder.
+    fn may_match_below(&self, folder: &[u8]) -> bool {
+        let first: Vec<&[u8]> = names_in(self.text.as_bytes()).take(names_in(folder).count()).collect();
+        let begins = |text| Pattern { text, is_anchored: true }.matches(folder);
+        !self.is_anchored || CString::new(first.join(&b'/')).is_ok_and(begins)
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -50,6 +57,12 @@ impl Patterns {
     pub fn choose(&self, key: &[u8]) -> bool {
         let any = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(key));
         (self.include.is_empty() || any(&self.include)) && !any(&self.exclude)
+    }
+
+    /// False: no key in this folder is chosen, so nobody needs to list it.
+    pub(crate) fn may_choose_below(&self, folder: &[u8]) -> bool {
+        (self.include.is_empty() || self.include.iter().any(|pattern| pattern.may_match_below(folder)))
+            && !self.exclude.iter().any(|pattern| pattern.matches(folder))
     }
 }
 

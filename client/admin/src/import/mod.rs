@@ -2,20 +2,24 @@
 //! no state of its own: each run compares the listing with the volume, so an interrupted one is simply run again.
 
 mod batch;
+mod choice;
 pub mod copy;
 mod decide;
 mod gone;
 pub mod keys;
 mod overlap;
+mod probe;
 pub mod sources;
 mod walk;
 
 use crate::Operator;
 use crate::storage::BucketOptions;
 use crate::tree::Tree;
+use crate::watched::Watched;
 use batch::Run;
+use choice::Choice;
 use futures::{StreamExt, TryStreamExt, stream};
-use holdfast_blocks::object::source::{Entry, Listing};
+use holdfast_blocks::object::source::Entry;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_meta::admin::check_admin;
@@ -23,8 +27,7 @@ use holdfast_meta::config::MetaConfig;
 use holdfast_proto::limits::IMPORTS_MAX;
 use holdfast_proto::version::Feature;
 use holdfast_proto::{FsErrno, pb};
-use keys::{Clashes, Patterns};
-use sources::Chosen;
+use keys::Patterns;
 
 pub use holdfast_blocks::object::source::{pages, printable};
 
@@ -104,27 +107,31 @@ pub async fn import(
 
 async fn run(tree: &Tree, options: &Options, operator: &dyn Operator) -> Result<Report, ClientError> {
     let chosen = sources::choose(tree, &options.bucket, operator).await?;
-    let source = chosen.open()?;
+    let watched = Watched::new(chosen.open()?);
     overlap::refuse_by_name(tree, &chosen.told).await?;
-    let mut listing = source.list();
-    let first = first_page(&chosen, &mut listing).await?;
+    let mut choice = Choice::new(&chosen, watched.source.list(), options, operator);
+    let first = choice.first_entries(&watched).await?;
     let top = match tree.find(&options.directory).await {
         Err(ClientError::Refused(FsErrno::NoEnt)) => None,
         found => Some(found.map_err(|error| of_directory(&options.directory, error))?),
     };
-    let mut run = Run::new(tree, (chosen.id(), &source), top, options, operator);
+    let mut run = Run::new(tree, (chosen.id(), &watched), top, options, operator);
     if options.delete {
         gone::refuse_empty_source(&run).await?;
     }
     if !options.dry_run {
-        overlap::refuse_by_probe(tree, &source).await?;
+        overlap::refuse_by_probe(tree, &watched.source).await?;
         sources::keep(tree, &chosen).await?;
         if top.is_none() {
             run.top = Some(make_top(tree, options).await.map_err(|error| of_directory(&options.directory, error))?);
         }
     }
     let progress = operator.stage("importing", None);
-    let batches = chosen_pages(first, listing, &options.patterns)
+    let later = stream::try_unfold(&mut choice, async |choice| {
+        Ok::<_, ClientError>(choice.page().await?.map(|page| (page, choice)))
+    });
+    let batches = stream::iter([Ok(first)])
+        .chain(later)
         .map_ok(|page| stream::iter(page.chunks(IMPORTS_MAX).map(|batch| Ok(batch.to_vec())).collect::<Vec<_>>()));
     let import = async |batch: Vec<Entry>| {
         let count = batch.len() as u64;
@@ -132,40 +139,16 @@ async fn run(tree: &Tree, options: &Options, operator: &dyn Operator) -> Result<
     };
     batches.try_flatten().try_for_each_concurrent(BATCHES_MAX, import).await?;
     drop(progress);
+    if let count @ 1.. = run.restored.get() {
+        operator.remark(&format!(
+            "warning: {count} objects are restored from an archive, and their files give EIO when that ends: \
+             `holdfast import --copy` keeps their bytes"
+        ));
+    }
     if options.delete {
-        gone::remove(&run).await?;
+        gone::remove(&run, &choice.closed).await?;
     }
     Ok(run.report())
-}
-
-/// Shows that the source can be listed, before anything is changed. A new one without objects is a typing error.
-async fn first_page(chosen: &Chosen, listing: &mut Listing<'_>) -> Result<Vec<Entry>, ClientError> {
-    loop {
-        match listing.page().await.map_err(|error| chosen.cannot_list(&error))? {
-            Some(page) if page.is_empty() => {}
-            Some(page) => return Ok(page),
-            None if chosen.is_stored => return Ok(Vec::new()),
-            None => {
-                let why = "has no objects below it; a prefix must end where the keys have a slash";
-                return Err(ClientError::Failed(format!("nothing was changed: {} {why}", chosen.url())));
-            }
-        }
-    }
-}
-
-/// The chosen entries of a listing whose first page is there already.
-fn chosen_pages(
-    first: Vec<Entry>,
-    listing: Listing<'_>,
-    patterns: &Patterns,
-) -> impl stream::Stream<Item = Result<Vec<Entry>, ClientError>> {
-    let later = stream::try_unfold(listing, async |mut listing| Ok(listing.page().await?.map(|page| (page, listing))));
-    let mut clashes = Clashes::default();
-    let all = stream::iter([Ok(first)]).chain(later).map_ok(Some).chain(stream::iter([Ok(None)]));
-    all.map_ok(move |page| match page {
-        Some(page) => clashes.sift(page.into_iter().filter(|entry| patterns.choose(&entry.key))),
-        None => clashes.rest(),
-    })
 }
 
 async fn make_top(tree: &Tree, options: &Options) -> Result<u64, ClientError> {

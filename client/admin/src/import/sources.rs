@@ -1,12 +1,14 @@
 //! The sources of a volume: which one a command means, and what the cluster keeps of it. Credentials that the cluster
 //! has are replaced only on request, so those of an administrator's shell never take the place of narrower ones.
 
+use super::probe::Probe;
 use super::{in_session, query, status};
 use crate::Operator;
 use crate::reconfigure::refuse_older_mounts;
 use crate::storage::credentials::{gather, their_end, usual_region};
 use crate::storage::{BucketOptions, names, read_bucket, read_bucket_quietly};
 use crate::tree::Tree;
+use crate::watched::Watched;
 use holdfast_blocks::codec::formats;
 use holdfast_blocks::imports::open_source;
 use holdfast_blocks::object::ObjectError;
@@ -102,6 +104,16 @@ pub(super) async fn choose(
     operator: &dyn Operator,
 ) -> Result<Chosen, ClientError> {
     if let Some(known) = stored(tree, id_at(bucket)?).await? {
+        let has = |option: &String| {
+            let (source, pair) = (known.told.source.as_ref(), option.split_once('='));
+            source
+                .zip(pair)
+                .is_some_and(|(source, (name, value))| source.options.get(name).is_some_and(|is| is == value))
+        };
+        if !bucket.store.options.iter().all(has) {
+            operator
+                .remark("warning: the source keeps the options that the cluster has: --update-credentials sets others");
+        }
         return Ok(known);
     }
     let new = given(bucket, operator)?;
@@ -158,9 +170,15 @@ pub async fn update_credentials(
             source.url = known.url;
             source.options = known.options.into_iter().filter(is_lasting).chain(source.options.clone()).collect();
         }
-        let source = new.open()?;
-        source.list().page().await.map_err(|error| new.cannot_list(&error))?;
-        store(&tree.meta, name, new.told).await.map(|()| source.url().to_owned())
+        let watched = Watched::new(new.open()?);
+        let page = watched.source.list().page().await.map_err(|error| new.cannot_list(&error))?;
+        let mut probe = Probe::default();
+        probe.page(&watched, &mut page.unwrap_or_default()).await?;
+        // The files may all be beside the objects that were tried.
+        if probe.verdict(&watched).is_err() {
+            operator.remark("warning: the new credentials read none of the first objects: run `holdfast fsck --deep`");
+        }
+        store(&tree.meta, name, new.told).await.map(|()| watched.url().to_owned())
     })
     .await
 }

@@ -13,6 +13,7 @@ pub mod export;
 #[doc(hidden)]
 pub mod fault;
 mod habits;
+mod heads;
 mod kinds;
 mod line;
 mod local;

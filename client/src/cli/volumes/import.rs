@@ -134,7 +134,7 @@ fn copy_in(config: MetaConfig, name: &str, options: &copy::Options) -> Result<Ex
     }
     match report.left_bytes {
         0 => Ok(ExitCode::SUCCESS),
-        bytes => Err(ClientError::Failed(format!("{} were not copied: see `holdfast fsck`", size::show(bytes)))),
+        bytes => Err(ClientError::Failed(format!("{} were not copied: see `holdfast fsck --deep`", size::show(bytes)))),
     }
 }
 

@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 const PAGE_ENTRIES: usize = 1000;
+const CLOSED: &str = "this directory cannot be read";
 
 fn path_of(top: &Path, key: &[u8]) -> PathBuf {
     top.join(OsStr::from_bytes(key))
@@ -93,15 +94,21 @@ impl Walk {
                 open.pop();
                 continue;
             };
-            let found = found.map_err(|error| failed(&path_of(top, above), &error))?;
-            let key = [above, found.file_name().as_bytes()].concat();
             let stopped = |key: Vec<u8>, why| Entry { key: key.into(), obstacle: Some(why), ..Entry::default() };
+            let found = match found {
+                Ok(found) => found,
+                Err(error) if above.is_empty() => return Err(failed(top, &error)),
+                Err(_) => {
+                    page.extend(open.pop().map(|(key, _)| stopped(key, CLOSED)));
+                    continue;
+                }
+            };
+            let key = [above, found.file_name().as_bytes()].concat();
             match found.metadata() {
                 Ok(file) if file.is_file() => page.push(entry(key.into(), &file)),
                 Ok(file) if file.is_dir() => {
                     let key = [&key[..], b"/"].concat();
-                    let entries = check_key(&key)
-                        .and_then(|()| fs::read_dir(found.path()).map_err(|_| "this directory cannot be read"));
+                    let entries = check_key(&key).and_then(|()| fs::read_dir(found.path()).map_err(|_| CLOSED));
                     page.push(match entries {
                         Ok(entries) => {
                             open.push((key.clone(), entries));

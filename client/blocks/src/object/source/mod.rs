@@ -2,13 +2,14 @@
 //! method that writes. Each read names a version, and gives bytes of that version or none.
 
 mod directory;
+mod headers;
 pub mod pages;
 mod server;
 
 use super::open::{self, settings_of};
 use super::rates::Rates;
 use super::retry::Requests;
-use super::{ObjectError, aside, kinds};
+use super::{ObjectError, aside, heads, kinds};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_proto::import::check_key;
@@ -95,7 +96,9 @@ impl Source {
                 }
             }
         };
-        self.requests.run("head", &self.name_of(key), 0, look).await
+        let (found, said) = heads::with_headers(self.requests.run("head", &self.name_of(key), 0, look)).await;
+        let archived = headers::is_archived(&said).then_some(pages::ARCHIVED);
+        Ok(found?.map(|entry| Entry { obstacle: entry.obstacle.or(archived), ..entry }))
     }
 
     /// Object stores list by the bytes of the keys. Directories and WebDAV have no order.
@@ -113,6 +116,14 @@ impl Source {
 }
 
 impl Listing<'_> {
+    /// Leaves out the contents of folders that were listed so far, if each folder costs a request.
+    #[doc(hidden)]
+    pub fn prune(&mut self, is_wanted: impl Fn(&[u8]) -> bool) {
+        if let Walk::Server(walk) = &mut self.0 {
+            walk.prune(is_wanted);
+        }
+    }
+
     /// The next objects, which may be none. None: the listing is complete.
     pub async fn page(&mut self) -> Result<Option<Vec<Entry>>, ObjectError> {
         match &mut self.0 {

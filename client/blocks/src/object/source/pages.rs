@@ -8,7 +8,10 @@ use quick_xml::events::{BytesStart, Event};
 use std::time::UNIX_EPOCH;
 
 /// Storage classes and tiers whose objects cannot be read.
-const ARCHIVES: [&str; 3] = ["GLACIER", "DEEP_ARCHIVE", "Archive"];
+pub(super) const ARCHIVES: [&str; 3] = ["GLACIER", "DEEP_ARCHIVE", "Archive"];
+/// The obstacle of such an object.
+#[doc(hidden)]
+pub const ARCHIVED: &str = "it is archived: restore it in the store, or give it a storage class that can be read";
 
 /// An object of a source.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -135,7 +138,7 @@ impl Parser {
             (b"ETag" | b"Etag" | b"getetag", _) => entry.version = bare_etag(value).to_owned(),
             (b"LastModified" | b"Last-Modified" | b"getlastmodified", _) => entry.modified = time(value),
             (b"StorageClass" | b"AccessTier", _) if ARCHIVES.contains(&value) => {
-                entry.obstacle = Some("it is archived: give it a storage class that can be read");
+                entry.obstacle = Some(ARCHIVED);
             }
             _ => {}
         }

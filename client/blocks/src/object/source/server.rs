@@ -20,6 +20,7 @@ use std::ops::Range;
 /// Directories of WebDAV that are listed at once.
 const COLLECTIONS_MAX: usize = 8;
 const UNASKABLE: &str = "its key has a control character or is no UTF-8, so no request can name it";
+const CLOSED: &str = "the server does not list this folder";
 
 pub struct Server {
     opened: Opened,
@@ -125,6 +126,17 @@ impl Server {
         Ok((entries, dirs))
     }
 
+    /// The same. A directory that fails while the top can be listed is an entry with an obstacle.
+    async fn collection_unless_closed(&self, dir: &str) -> Result<(Vec<Entry>, Vec<String>), ObjectError> {
+        match self.collection(dir).await {
+            Err(error) if !dir.is_empty() && self.collection("").await.is_ok() => {
+                tracing::debug!(?dir, %error, "cannot list a folder");
+                Ok((vec![Entry { key: dir.to_owned().into(), obstacle: Some(CLOSED), ..Entry::default() }], Vec::new()))
+            }
+            listed => listed,
+        }
+    }
+
     /// The entries with their keys below a prefix, without the prefix itself.
     fn below(&self, prefix: &str, mut entries: Vec<Entry>) -> Result<Vec<Entry>, ObjectError> {
         entries.retain(|entry| entry.key != prefix);
@@ -142,11 +154,17 @@ impl Server {
 }
 
 impl Walk<'_> {
+    pub fn prune(&mut self, is_wanted: impl Fn(&[u8]) -> bool) {
+        if self.server.opened.pages.is_none() {
+            self.due.retain(|dir| dir.is_empty() || is_wanted(dir.as_bytes()));
+        }
+    }
+
     pub async fn page(&mut self) -> Result<Option<Vec<Entry>>, ObjectError> {
         let (server, now) = (self.server, self.due.split_off(self.due.len().saturating_sub(COLLECTIONS_MAX)));
         let list = async |due: &str| match &server.opened.pages {
             Some(pages) => server.page(&**pages, due).await,
-            None => server.collection(due).await,
+            None => server.collection_unless_closed(due).await,
         };
         let mut page = Vec::new();
         for (entries, due) in try_join_all(now.iter().map(|due| list(due))).await? {
