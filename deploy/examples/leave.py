@@ -5,6 +5,10 @@
     rclone copy remote:my-bucket bucket        # or any other way to have the objects in a directory
     leave.py photos.jsonl bucket files         # makes the directory `files`
 
+Imported files are read from their sources. If a source is no directory of this machine, or has moved, name a copy:
+
+    leave.py photos.jsonl bucket files s3://my-bucket/datasets=datasets
+
 As root it keeps owners, too. It holds what the dump says in memory: about 1 KB for each file.
 
 What cannot be copied is listed on stderr, such as data whose object is missing or cut (zeros take its place), or
@@ -15,11 +19,14 @@ import json
 import os
 import stat
 import sys
+import urllib.parse
 
 ROOT = 1
 SPECIAL = {"fifo": stat.S_IFIFO, "socket": stat.S_IFSOCK,
            "character device": stat.S_IFCHR, "block device": stat.S_IFBLK}
 problems = 0
+sources = {}  # of imports, by id
+copies = {}  # directories with the objects of sources, by URL
 
 
 def report(path, what):
@@ -47,9 +54,12 @@ def read(path):
     inodes, is_whole = {}, False
     for line in map(json.loads, open(path, encoding="utf-8")):
         is_whole = is_whole or line.get("end", False)
-        if line.get("formats"):
+        # This option only keeps older clients away.
+        if set(line.get("formats") or ()) - {"verify_puts"}:
             sys.exit("the objects of this volume are compressed, encrypted or renamed: copy the files from a mount")
-        if "kind" in line:
+        if "source" in line:
+            sources[line["source"]["id"]] = line["source"]
+        elif "kind" in line:
             inodes[line["ino"]] = dict(line, entries=[], pieces=[], xattrs=[])
         elif "parent" in line:
             inodes[line["parent"]]["entries"].append((value(line, "name"), line["ino"]))
@@ -57,7 +67,8 @@ def read(path):
             inodes[line["ino"]]["pieces"].append(line)
         elif "target" in line or "target_base64" in line:
             inodes[line["ino"]]["target"] = value(line, "target")
-        elif "value_base64" in line:
+        # This attribute names the object of an imported empty file.
+        elif "value_base64" in line and line.get("xattr") != "trusted.holdfast.origin":
             inodes[line["ino"]]["xattrs"].append((value(line, "xattr"), base64.b64decode(line["value_base64"])))
     if not is_whole:
         sys.exit(f"{path} is not whole: run `holdfast dump` again")
@@ -80,6 +91,30 @@ def read_object(path, piece, length, bucket):
     return data.ljust(length, b"\0")
 
 
+def read_imported(path, piece, length):
+    """The bytes of an imported piece. Zeros take its place unless the object is still the imported one."""
+    origin = piece["imported"]
+    source = sources.get(origin["source"], {"kind": "", "url": "an unknown source"})
+    url, key = source["url"].rstrip("/"), os.fsdecode(value(origin, "key"))
+    top = copies.get(url)
+    if top is None and source["kind"] == "file":
+        top = urllib.parse.unquote(url[len("file://"):]) if url.startswith("file://") else url
+    why = f"it is imported: copy its source, and add the argument {url}=DIRECTORY"
+    if top is not None:
+        try:
+            found = os.stat(f"{top}/{key}")
+            # A copy has other times, and no ETags.
+            version = "%d.%09d-%d" % (*divmod(found.st_mtime_ns, 10**9), found.st_size)
+            if found.st_size == origin["size"] and (url in copies or version == origin["version"]):
+                place = {"object": key, "from": origin["offset"] + piece["from"]}
+                return read_object(path, {**piece, **place}, length, top + "/")
+            why = "it has changed since its import"
+        except OSError as error:
+            why = error.strerror
+    report(path, f"bytes {piece['offset']} to {piece['offset'] + length - 1} are lost: object {url}/{key}: {why}")
+    return bytes(length)
+
+
 def write_data(inode, path, bucket):
     with open(path, "wb") as file:
         file.truncate(inode["size"])
@@ -90,6 +125,8 @@ def write_data(inode, path, bucket):
             data = bytes(length)
             if piece["object"]:
                 data = read_object(path, piece, length, bucket)
+            elif "imported" in piece:
+                data = read_imported(path, piece, length)
             elif "data_base64" in piece:  # small data, which was still in the metadata
                 data = base64.b64decode(piece["data_base64"])[:length]
             file.seek(piece["offset"])
@@ -122,8 +159,11 @@ def make(inodes, ino, path, bucket, made):
     attempt(path, "times", os.utime, path, ns=tuple(times), follow_symlinks=False)
 
 
-if len(sys.argv) != 4:
+if len(sys.argv) < 4 or not all("=" in argument for argument in sys.argv[4:]):
     sys.exit(__doc__)
+for argument in sys.argv[4:]:
+    source_url, _, copy = argument.rpartition("=")
+    copies[source_url.rstrip("/")] = copy
 sys.setrecursionlimit(100_000)
 make(read(sys.argv[1]), ROOT, os.fsencode(sys.argv[3]), sys.argv[2], {})
 if problems:

@@ -21,7 +21,8 @@ const NOTE_BYTES: usize = 200;
 
 /// What people can do about an object that has changed.
 pub const REMEDY: &str = "put that version back, or run `holdfast import` again (with --delete for objects that are \
-                          gone; a file that was changed here must be removed first)";
+                          gone). That leaves files that were changed, renamed, linked or cloned here, and those in \
+                          snapshots and the trash: remove such a file, or its snapshot";
 
 /// Where an imported slice is.
 struct Noted {

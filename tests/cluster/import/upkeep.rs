@@ -102,3 +102,39 @@ fn a_source_that_overlaps_the_objects_of_a_volume_is_refused() {
         works holdfast status; says '"sources": []'; says '"used_inodes": 0'
         works holdfast import /data --storage s3 --bucket $URL/beside; says '1 new'"#);
 }
+
+#[test]
+fn restore_load_and_leaving_say_which_imported_files_lack_their_objects() {
+    let mut scene = scene("");
+    let leave = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/examples/leave.py");
+    scene.variables.push(("LEAVE".to_owned(), leave.to_owned()));
+    scene.sh(r#"
+        holdfast import /data $FROM; works holdfast backup; says "no backup keeps the imported objects of $URL"
+        holdfast dump --output dump; python3 $LEAVE dump $BUCKET files; diff -r source files/data
+        works holdfast restore --as whole; says 'is back'
+
+        cp -r source copy; echo ONE >source/dir/one; rm source/large
+        fails 1 python3 $LEAVE dump $BUCKET lacking; says 'dir/one: it has changed'; says 'large: No such file'
+        python3 $LEAVE dump $BUCKET again $URL=copy; diff -r copy again/data
+        fails 1 holdfast restore --as lacking; says 'but 2 imported files cannot be read'; says 'fsck lacking'
+        if says 'is back'; then exit 1; fi
+        works holdfast restore --as accepted --incomplete; says '2 imported files cannot be read'
+        holdfast destroy --confirm vol --keep-objects
+        fails 1 holdfast load dump --storage file --bucket $BUCKET --no-sync --yes; says '2 imported files cannot'"#);
+}
+
+#[test]
+fn the_remedies_of_fsck_work_with_a_trash_and_a_snapshot() {
+    let mut scene = scene("--trash-days 1");
+    scene.mount("");
+    scene.sh(r#"
+        holdfast import /data $FROM; holdfast clone --read-only $A/data $A/snapshot
+        echo changed >source/dir/one; rm source/large
+        fails 1 holdfast fsck; says 'run `holdfast import` again'
+        holdfast import /data $FROM --delete
+        fails 1 holdfast fsck; says /snapshot/large; says 'or its snapshot'; holdfast rmr $A/snapshot"#);
+    let fsck = "holdfast fsck 2>&1 || true";
+    let said = wait_for("the snapshot to go", || Some(scene.sh(fsck).stdout).filter(|said| said.contains("sound: ")));
+    assert!(said.contains("2 imported files in the trash cannot be read"), "{said}");
+    scene.sh("holdfast backup; works holdfast restore --as beside; says 'is back'");
+}

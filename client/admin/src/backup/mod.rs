@@ -69,7 +69,7 @@ impl Job {
         operator: Arc<dyn Operator>,
     ) -> Result<Job, ClientError> {
         let meta = MetaClient::connect(config.clone()).await?;
-        let pb::VolumeStatusReply { settings, backed_up, .. } = meta.volume(volume).await?;
+        let pb::VolumeStatusReply { settings, backed_up, sources, .. } = meta.volume(volume).await?;
         let settings = settings.unwrap_or_default();
         let keys = Arc::new(load_keys(options.key_file.as_deref())?);
         let backups = Backups::open(&settings.storage.clone().unwrap_or_default(), volume, keys.clone())?;
@@ -77,6 +77,11 @@ impl Job {
         backups.prepare().await?;
         let upkeep = upkeep(config, settings.id);
         keep_objects(&upkeep, volume, backed_up).await?;
+        for pb::Source { url, .. } in sources.iter().filter(|source| source.shown_bytes > 0) {
+            operator.remark(&format!(
+                "note: no backup keeps the imported objects of {url}; `import --copy` ends that need"
+            ));
+        }
         Ok(Job { upkeep, meta, settings, backups, keys, keep: options.keep, operator })
     }
 

@@ -11,10 +11,10 @@
 //! metadata still names it afterwards. Slices that are copied to a part that was already checked are left to the next
 //! fsck.
 
-use super::imported::ImportCheck;
 use crate::inspection::Inspection;
 use crate::objects::listing::{Listing, REQUESTS_MAX};
 use crate::spill::{Sortable, Spill, halves, joined};
+use crate::stale::ImportCheck;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::keys::{BlockName, slice_blocks};
 use holdfast_blocks::{BlockError, Flaw};

@@ -2,10 +2,12 @@
 //! no guess.
 
 use super::blocks::{Damages, Looked, ObjectCheck, Untold};
+use crate::dependence::is_trashed;
 use crate::inspection::Inspection;
 use crate::objects::listing::Listing;
 use crate::waiting;
 use bytes::Bytes;
+use holdfast_blocks::imports::REMEDY;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::{FsErrno, ROOT_INO, pb};
@@ -61,7 +63,29 @@ pub async fn examine(volume: &Inspection<'_>, options: Options) -> Result<Report
             report.paths.entry(path.ino).or_default().push(String::from_utf8_lossy(&path.path).into_owned());
         }
     }
+    excuse_trash(volume, &mut report);
     Ok(report)
+}
+
+/// An import puts a file into the trash when its object has changed or is gone. That is no damage, and no remedy could
+/// mend it. But nobody should count on getting such a file back.
+fn excuse_trash(volume: &Inspection<'_>, report: &mut Report) {
+    let is_trashed = |ino: &u64| report.paths.get(ino).is_some_and(|paths| is_trashed(&volume.settings, paths));
+    let mut trashed = BTreeSet::new();
+    report.damages.retain(|_, damage| {
+        if damage.remedy == Some(REMEDY) {
+            trashed.extend(damage.shown.keys().copied().filter(is_trashed));
+            damage.shown.retain(|ino, _| !is_trashed(ino));
+        }
+        !damage.shown.is_empty()
+    });
+    if let Some(example) = trashed.first().and_then(|ino| report.paths.get(ino)?.first()) {
+        volume.operator.remark(&format!(
+            "{} imported files in the trash cannot be read, because their objects have changed or are gone, such as \
+             {example:?}. They depend on their source until they expire, or root removes them",
+            trashed.len()
+        ));
+    }
 }
 
 /// Repairs in rounds, until nothing is left that can be repaired.

@@ -3,5 +3,4 @@
 pub mod blocks;
 pub mod fsck;
 pub mod gc;
-mod imported;
 pub(crate) mod mentions;

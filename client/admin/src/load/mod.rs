@@ -13,6 +13,7 @@ pub mod sink;
 pub use keys::Keys;
 
 use crate::create::refuse_existing;
+use crate::dependence::{self, Dependence};
 use crate::load::owners::Takeover;
 use crate::objects::listing::{Listing, list};
 use crate::objects::search::Search;
@@ -115,11 +116,12 @@ pub async fn load(
     notes.extend(make_trash(&meta, &settings).await?);
     let there = meta.volume(name).await?;
     notes.extend(import::sources::lacking(&there));
+    let Dependence { reservation, failure } = dependence::of_new_volume(upkeep.config.clone(), &there, operator).await;
     upkeep.volume = there.settings.unwrap_or_default().id;
-    operator.tell(&format!("volume \"{name}\" has {} files and directories", there.used_inodes));
+    operator.tell(&format!("volume \"{name}\" has {} files and directories{reservation}", there.used_inodes));
     notes.iter().for_each(|note| operator.tell(&format!("note: {note}")));
     match waiting::check(&upkeep, operator).await?.count {
-        0 => Ok(()),
+        0 => failure.filter(|_| !options.incomplete).map_or(Ok(()), Err),
         problems => Err(ClientError::Failed(format!("it has {problems} problems: see `holdfast fsck {name}`"))),
     }
 }

@@ -8,6 +8,7 @@ mod source;
 mod steps;
 
 use crate::backup::store::{Backup, Backups, load_keys};
+use crate::dependence::{self, Dependence};
 use crate::import::sources;
 use crate::objects::sharing;
 use crate::storage::BucketOptions;
@@ -92,7 +93,7 @@ pub async fn restore(
     if uuid.is_some() {
         sources::share_credentials(&meta, from.upkeep.config.clone(), (name, new_name)).await?;
     }
-    report(&meta, from.upkeep, new_name, &state, operator).await
+    report(&meta, from.upkeep, new_name, (&state, options.incomplete), operator).await
 }
 
 /// Gives a backup the data key of its living volume, because the users' key may have changed since. Returns whether the
@@ -169,20 +170,23 @@ async fn report(
     meta: &MetaClient,
     mut upkeep: Upkeep,
     name: &str,
-    state: &str,
+    (state, incomplete): (&str, bool),
     operator: &dyn Operator,
 ) -> Result<(), ClientError> {
     let there = meta.volume(name).await?;
     sources::lacking(&there).for_each(|note| operator.remark(&note));
+    let Dependence { reservation, failure } = dependence::of_new_volume(upkeep.config.clone(), &there, operator).await;
     upkeep.volume = there.settings.unwrap_or_default().id;
     let problems = waiting::check(&upkeep, operator).await?.count;
     let files = there.used_inodes;
-    operator.tell(&format!("volume \"{name}\" is back as it was at {state}, with {files} files and directories"));
+    let is = if reservation.is_empty() { "is back" } else { "has its metadata back" };
+    let content = format!("with {files} files and directories{reservation}");
+    operator.tell(&format!("volume \"{name}\" {is} as it was at {state}, {content}"));
     if problems > 0 {
         let advice = format!("the restored volume has {problems} problems: see `holdfast fsck {name}`");
         return Err(ClientError::Failed(advice));
     }
-    Ok(())
+    failure.filter(|_| !incomplete).map_or(Ok(()), Err)
 }
 
 #[cfg(test)]
