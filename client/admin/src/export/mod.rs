@@ -14,7 +14,8 @@ use crate::Operator;
 use crate::storage::credentials::usual_region;
 use futures::TryStreamExt;
 use holdfast_blocks::codec::key::KeyFile;
-use holdfast_blocks::object::export::{self as target, Buffers, Target};
+use holdfast_blocks::keys::volume_prefix;
+use holdfast_blocks::object::export::{self as target, Buffers, Seal, Target};
 use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
 use holdfast_proto::pb;
@@ -109,6 +110,24 @@ async fn export_from(
     done
 }
 
+/// `load` gives a volume a new uuid, but keeps its prefix. That names the volume if it has a random part, which the
+/// prefixes of JuiceFS lack.
+fn seal_of(volume: &pb::VolumeSettings) -> Seal {
+    let (seal, prefix) = (Seal::new(&volume.uuid), volume_prefix(volume));
+    if random_part(&prefix).is_some() { seal.with_lasting_name(&prefix) } else { seal }
+}
+
+/// The first bytes of the uuid with which a volume was made.
+fn random_part(prefix: &str) -> Option<[u8; 4]> {
+    let (_, digits) = prefix.trim_end_matches('/').rsplit_once('-').filter(|(_, digits)| digits.len() == 8)?;
+    u32::from_str_radix(digits, 16).ok().map(u32::to_be_bytes)
+}
+
+/// Whether a volume had another uuid once.
+fn has_moved(volume: &pb::VolumeSettings) -> bool {
+    random_part(&volume_prefix(volume)).is_none_or(|first| !volume.uuid.starts_with(&first))
+}
+
 /// The region may come from the environment, unless that is the region of other buckets.
 async fn open_target(
     storage: &pb::Storage,
@@ -118,12 +137,12 @@ async fn open_target(
     if let Some(region) = usual_region(storage) {
         let mut storage = storage.clone();
         storage.options.insert("region".to_owned(), region);
-        let target = target::open(&storage, &volume.uuid, buffers.clone())?;
+        let target = target::open_sealed(&storage, seal_of(volume), buffers.clone())?;
         if target.list("").try_next().await.is_ok() {
             return Ok(target);
         }
     }
-    target::open(storage, &volume.uuid, buffers.clone())
+    target::open_sealed(storage, seal_of(volume), buffers.clone())
 }
 
 impl Job {
@@ -139,7 +158,7 @@ impl Job {
         match (self.options.delete && survey.has_gone, self.run.report().failed) {
             (true, 0) => {
                 self.run.begin("deleting");
-                self.run.unless_stopped(sweep::delete_gone(self)).await?;
+                self.run.unless_stopped(sweep::delete_gone(self, operator)).await?;
             }
             (true, _) => operator.remark("objects whose files are gone were not deleted, because files have failed"),
             (false, _) => self.run.keep(survey.gone_objects),

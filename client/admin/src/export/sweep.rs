@@ -1,16 +1,20 @@
 //! Compares the listing of the target with the tree, key by key, and deletes what has no file. Only an object with a
 //! mark is ever deleted, and only while the tree is known to be whole.
 
-use super::{Event, Job};
+use super::{Event, Job, has_moved};
+use crate::Operator;
 use futures::{Stream, StreamExt, TryStreamExt};
 use holdfast_blocks::object::ObjectError;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb::FileKind;
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 
 const KNOWN_DIRECTORIES_MAX: usize = 4096;
 const OBSTACLES_MAX: usize = 10_000;
+/// Objects that are named because their marks do not fit.
+const STRANGERS_MAX: u64 = 100;
 const FOREIGN: &str = "the target has something in its place that no export has marked: remove that";
 const NOT_ASKED: &str = "the target has objects below this name, whose files are gone: --delete deletes them";
 
@@ -43,7 +47,8 @@ enum Standing {
 /// What may be done with a key.
 enum Verdict {
     Nothing,
-    Foreign,
+    /// With so many marks, none of which fits.
+    Foreign(usize),
     Ours,
 }
 
@@ -51,6 +56,7 @@ struct Sweep<'a> {
     job: &'a Job,
     /// Inodes of directories by their paths.
     known: Mutex<HashMap<String, u64>>,
+    strangers: AtomicU64,
 }
 
 fn unlisted(error: ObjectError) -> ClientError {
@@ -75,7 +81,7 @@ pub async fn survey(job: &Job) -> Result<Survey, ClientError> {
         let is_allowed = job.options.delete || key.trim_end_matches('/').len() == len;
         let why = match verdict {
             Verdict::Nothing => continue,
-            Verdict::Foreign => FOREIGN,
+            Verdict::Foreign(_) => FOREIGN,
             Verdict::Ours if !is_allowed => NOT_ASKED,
             Verdict::Ours if survey.obstacles.contains_key(&key[..len]) || sweep.delete(&key).await? => continue,
             Verdict::Ours => "what the target has in its place could not be deleted",
@@ -92,11 +98,11 @@ pub async fn survey(job: &Job) -> Result<Survey, ClientError> {
 }
 
 /// Deletes the objects and folders of earlier exports whose files are gone.
-pub async fn delete_gone(job: &Job) -> Result<(), ClientError> {
+pub async fn delete_gone(job: &Job, operator: &dyn Operator) -> Result<(), ClientError> {
     let sweep = Sweep::new(job);
     let judge = |key: String| async {
         let is_gone = sweep.standing(&key).await? == Standing::Gone;
-        let is_ours = is_gone && sweep.is_ours(&key).await?;
+        let is_ours = is_gone && sweep.is_ours(&key, operator).await?;
         let stays = !is_ours || (!key.ends_with('/') && !sweep.delete(&key).await?);
         Ok((key, stays))
     };
@@ -107,12 +113,15 @@ pub async fn delete_gone(job: &Job) -> Result<(), ClientError> {
             last_kept = key;
         }
     }
+    if let more @ 1.. = sweep.strangers.load(Relaxed).saturating_sub(STRANGERS_MAX) {
+        operator.remark(&format!("kept {more} more objects whose marks do not fit"));
+    }
     Ok(())
 }
 
 impl<'a> Sweep<'a> {
     fn new(job: &'a Job) -> Sweep<'a> {
-        Sweep { job, known: Mutex::default() }
+        Sweep { job, known: Mutex::default(), strangers: AtomicU64::new(0) }
     }
 
     fn each_key<T, F: Future<Output = Result<T, ClientError>>>(
@@ -153,21 +162,32 @@ impl<'a> Sweep<'a> {
     }
 
     async fn verdict(&self, key: &str) -> Result<Verdict, ClientError> {
-        Ok(match self.job.target.find(key).await? {
+        Ok(match self.job.target.inspect(key).await? {
             None => Verdict::Nothing,
-            Some(found) if found.mark.is_some() => Verdict::Ours,
-            Some(_) => Verdict::Foreign,
+            Some((found, _)) if found.mark.is_some() => Verdict::Ours,
+            Some((_, marks)) => Verdict::Foreign(marks),
         })
     }
 
     /// Whether a key without a file may be deleted. Counts the objects that may not.
-    async fn is_ours(&self, key: &str) -> Result<bool, ClientError> {
+    async fn is_ours(&self, key: &str, operator: &dyn Operator) -> Result<bool, ClientError> {
         match self.verdict(key).await? {
             Verdict::Ours => return Ok(true),
             Verdict::Nothing => {}
-            Verdict::Foreign if key.ends_with('/') => {}
-            Verdict::Foreign if self.job.target.keeps_marks() => self.job.run.keep(1),
-            Verdict::Foreign => {
+            Verdict::Foreign(_) if key.ends_with('/') => {}
+            // One mark names only a uuid.
+            Verdict::Foreign(1) if has_moved(&self.job.moment.volume.layers().settings) => {
+                let reason =
+                    "it is not deleted: its mark may be from before this volume was loaded; delete it yourself";
+                self.job.run.tell(Event::Skipped { path: key.into(), reason: reason.to_owned() });
+            }
+            Verdict::Foreign(marks) if self.job.target.keeps_marks() => {
+                if marks > 0 && self.strangers.fetch_add(1, Relaxed) < STRANGERS_MAX {
+                    operator.remark(&format!("kept {key:?}: another export has written it, or it was changed since"));
+                }
+                self.job.run.keep(1);
+            }
+            Verdict::Foreign(_) => {
                 let reason = "it is not deleted: this store keeps no marks, so its writer is unknown".to_owned();
                 self.job.run.tell(Event::Skipped { path: key.into(), reason });
             }

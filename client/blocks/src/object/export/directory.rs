@@ -2,7 +2,7 @@
 //! which outlasts a write, so it is sealed with the file's size and time.
 
 use super::mark::Seal;
-use super::{Content, Found, Keys, Mark, PART_BYTES, Target, folders, ranges, too_long, walk};
+use super::{Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, folders, inspected, ranges, too_long, walk};
 use crate::object::{ObjectError, aside};
 use async_trait::async_trait;
 use futures::{StreamExt, TryFutureExt, TryStreamExt, stream};
@@ -97,13 +97,13 @@ fn state(meta: &Metadata) -> String {
 }
 
 impl Shared {
-    fn find(&self, key: &str, path: &Path) -> io::Result<Option<Found>> {
+    fn find(&self, key: &str, path: &Path) -> io::Result<Inspected> {
         let Some(meta) = unless_missing(fs::symlink_metadata(path))? else { return Ok(None) };
         let (name, mut text) = (CString::new(path.as_os_str().as_bytes())?, [0_u8; 256]);
         // SAFETY: both names end with a zero, and the buffer has the length that is given.
         let len = unsafe { libc::lgetxattr(name.as_ptr(), MARK.as_ptr(), text.as_mut_ptr().cast(), text.len()) };
         let text = String::from_utf8_lossy(&text[..usize::try_from(len).unwrap_or_default()]);
-        Ok(Some(Found { size: meta.len(), mark: self.seal.mark(key, &state(&meta), &text) }))
+        Ok(Some(inspected(&self.seal, (key, meta.len(), &state(&meta)), &text)))
     }
 
     fn set_mark(&self, key: &str, file: &File, mark: Mark) -> io::Result<()> {
@@ -183,6 +183,10 @@ impl Target for Directory {
     }
 
     async fn find(&self, key: &str) -> Result<Option<Found>, ObjectError> {
+        Ok(self.inspect(key).await?.map(|(found, _)| found))
+    }
+
+    async fn inspect(&self, key: &str) -> Result<Inspected, ObjectError> {
         self.with(key, Shared::find).await
     }
 

@@ -56,31 +56,51 @@ pub struct Mark {
     pub content: Fingerprint,
 }
 
-/// Writes and reads the marks of one volume.
+/// Writes and reads the marks of one volume. A mark is written once for each name of the volume.
 #[derive(Clone)]
-pub struct Seal(Fingerprinter);
+pub struct Seal(Vec<Fingerprinter>);
 
 impl Seal {
     pub fn new(volume: &[u8]) -> Seal {
-        Seal(Fingerprinter::default().with(volume))
+        Seal(vec![Fingerprinter::default().with(volume)])
+    }
+
+    /// Adds a name that the volume keeps when it moves. The attribute of a file has room for two marks.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_lasting_name(mut self, name: &str) -> Seal {
+        self.0.truncate(1);
+        self.0.push(Fingerprinter::default().with(b"lasting").with(name.as_bytes()));
+        self
     }
 
     /// `state`: what the store changes when somebody writes the object, if the mark would outlast that.
     pub fn text(&self, key: &str, state: &str, mark: Mark) -> String {
+        self.texts(key, state, mark).collect::<Vec<_>>().join(".")
+    }
+
+    fn texts(&self, key: &str, state: &str, mark: Mark) -> impl Iterator<Item = String> {
         let open = format!("{START}{}{}", mark.layout, mark.content);
-        let seal = self.0.clone().with(key.as_bytes()).with(state.as_bytes()).with(open.as_bytes()).finish();
-        format!("{open}{seal}")
+        self.0.iter().map(move |name| {
+            let seal = name.clone().with(key.as_bytes()).with(state.as_bytes()).with(open.as_bytes()).finish();
+            format!("{open}{seal}")
+        })
     }
 
     /// The mark in a text that may have more around it. None unless its seal fits.
     pub fn mark(&self, key: &str, state: &str, text: &str) -> Option<Mark> {
-        text.match_indices(START).find_map(|(at, _)| {
-            let digits = |number: usize| text[at + START.len()..].get(number * DIGITS..(number + 1) * DIGITS);
-            let fingerprint = |number| u128::from_str_radix(digits(number)?, 16).ok().map(Fingerprint);
-            let mark = Mark { layout: fingerprint(0)?, content: fingerprint(1)? };
-            text[at..].starts_with(&self.text(key, state, mark)).then_some(mark)
-        })
+        let fits = |(rest, mark): &(&str, Mark)| self.texts(key, state, *mark).any(|own| rest.starts_with(&own));
+        marks_in(text).find(fits).map(|(_, mark)| mark)
     }
+}
+
+/// All marks in a text, whatever their seals, each with the text from its beginning on.
+pub(super) fn marks_in(text: &str) -> impl Iterator<Item = (&str, Mark)> {
+    text.match_indices(START).filter_map(|(at, _)| {
+        let digits = |number: usize| text[at + START.len()..].get(number * DIGITS..(number + 1) * DIGITS);
+        let fingerprint = |number| u128::from_str_radix(digits(number)?, 16).ok().map(Fingerprint);
+        Some((&text[at..], Mark { layout: fingerprint(0)?, content: fingerprint(1)? }))
+    })
 }
 
 #[cfg(test)]
@@ -107,6 +127,16 @@ mod tests {
     fn marks_of_this_release_stay_valid() {
         let open = "export1-9e4fba3cdf5801b7c372fd5a183c9d75613edf0b9369d568e4234af6f1adfbc3";
         assert_eq!(sample().2, format!("{open}a81eb1b1c25b926a7578d1516cafb8a0"));
+    }
+
+    #[test]
+    fn a_mark_counts_under_either_name_of_its_volume() {
+        let (old, mark, old_text) = sample();
+        let seal = |uuid: &[u8], name| Seal::new(uuid).with_lasting_name(name);
+        let text = seal(b"volume", "v-01/").text("a/b", "7", mark);
+        assert_eq!([&old, &seal(b"moved", "v-01/")].map(|seal| seal.mark("a/b", "7", &text)), [Some(mark); 2]);
+        assert_eq!(seal(b"volume", "v-01/").mark("a/b", "7", &old_text), Some(mark));
+        assert_eq!(seal(b"other", "v-02/").mark("a/b", "7", &text), None);
     }
 
     #[test]

@@ -53,6 +53,13 @@ pub struct Found {
     pub mark: Option<Mark>,
 }
 
+/// The same with the number of marks that it has, whether their seals fit or not.
+type Inspected = Option<(Found, usize)>;
+
+fn inspected(seal: &Seal, (key, size, state): (&str, u64, &str), text: &str) -> (Found, usize) {
+    (Found { size, mark: seal.mark(key, state, text) }, mark::marks_in(text).count())
+}
+
 #[async_trait]
 pub trait Target: Send + Sync + 'static {
     /// Why this store cannot have such an object. The key is a path without control characters.
@@ -61,6 +68,11 @@ pub trait Target: Send + Sync + 'static {
     /// tell an empty object from a folder marker, so both keys come, and `find` knows which exists.
     fn list<'a>(&'a self, folder: &str) -> Keys<'a>;
     async fn find(&self, key: &str) -> Result<Option<Found>, ObjectError>;
+    /// `find`, with the number of marks that the object has, also of those that do not fit.
+    #[doc(hidden)]
+    async fn inspect(&self, key: &str) -> Result<Option<(Found, usize)>, ObjectError> {
+        Ok(self.find(key).await?.map(|found| (found, 0)))
+    }
     /// Makes or replaces an object, with the directories above it.
     async fn put(&self, key: &str, content: Arc<dyn Content>, mark: Mark) -> Result<(), ObjectError>;
     async fn put_folder(&self, key: &str) -> Result<(), ObjectError>;
@@ -109,12 +121,18 @@ impl Buffers {
 /// # Errors
 /// `Usage`, if a setting is wrong.
 pub fn open(storage: &pb::Storage, volume: &[u8], buffers: Buffers) -> Result<Arc<dyn Target>, ClientError> {
+    open_sealed(storage, Seal::new(volume), buffers)
+}
+
+/// The same for the volume that has this seal.
+#[doc(hidden)]
+pub fn open_sealed(storage: &pb::Storage, seal: Seal, buffers: Buffers) -> Result<Arc<dyn Target>, ClientError> {
     let mut storage = storage.clone();
     if storage.kind == "webdav" {
         // Its client would keep an empty name at the end of the URL.
         storage.url = storage.url.trim().trim_end_matches('/').to_owned();
     }
-    let ((settings, _), seal) = (settings_of(&storage)?, Seal::new(volume));
+    let (settings, _) = settings_of(&storage)?;
     if storage.kind == "file" {
         let top = place::directory(&storage.url)?;
         return Ok(Arc::new(directory::Directory::new(top, !settings.flag("no_sync")?, seal)));

@@ -2,7 +2,7 @@
 //! one step. A multipart upload that fails is aborted. No message of this file contains a credential.
 
 use super::mark::Seal;
-use super::{Buffers, Content, Found, Keys, Mark, PART_BYTES, Target, ranges, too_long};
+use super::{Buffers, Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, inspected, ranges, too_long};
 use crate::object::ObjectError;
 use crate::object::place::decoded;
 use crate::object::progress::Progress;
@@ -106,11 +106,11 @@ impl Remote {
         }
     }
 
-    async fn head(&self, key: &str) -> Result<Option<Found>, ObjectError> {
+    async fn head(&self, key: &str) -> Result<Inspected, ObjectError> {
         let got = self.bucket.get_opts(&self.path(key)?, GetOptions { head: true, ..Default::default() }).await;
         Ok(self.unless_missing(got)?.map(|got| {
             let (size, text) = (got.meta.size, got.attributes.get(&Attribute::Metadata(MARK.into())));
-            Found { size, mark: text.and_then(|text| self.seal.mark(key, &size.to_string(), text)) }
+            inspected(&self.seal, (key, size, &size.to_string()), text.map_or("", |text| text))
         }))
     }
 
@@ -204,12 +204,16 @@ impl Target for Remote {
     }
 
     async fn find(&self, key: &str) -> Result<Option<Found>, ObjectError> {
+        Ok(self.inspect(key).await?.map(|(found, _)| found))
+    }
+
+    async fn inspect(&self, key: &str) -> Result<Inspected, ObjectError> {
         if !key.ends_with('/') {
             return self.policy.persist(None, ("head", key), 0, || self.head(key)).await;
         }
         // Servers that keep objects in a filesystem fail here, or answer for a file of that name. Only a mark is proof.
         let found = tokio::time::timeout(self.policy.attempt_max, self.head(key)).await;
-        Ok(found.ok().and_then(Result::ok).flatten().filter(|found| found.mark.is_some()))
+        Ok(found.ok().and_then(Result::ok).flatten().filter(|(found, _)| found.mark.is_some()))
     }
 
     async fn put(&self, key: &str, content: Arc<dyn Content>, mark: Mark) -> Result<(), ObjectError> {

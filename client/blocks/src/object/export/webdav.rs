@@ -3,7 +3,7 @@
 
 use super::mark::Seal;
 use super::remote::failure;
-use super::{Content, Found, Keys, Mark, PART_BYTES, Target, folders, ranges, too_long, walk};
+use super::{Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, folders, inspected, ranges, too_long, walk};
 use crate::object::ObjectError;
 use crate::object::place::decoded;
 use crate::object::progress::Progress;
@@ -219,6 +219,10 @@ impl Target for Webdav {
     }
 
     async fn find(&self, key: &str) -> Result<Option<Found>, ObjectError> {
+        Ok(self.inspect(key).await?.map(|(found, _)| found))
+    }
+
+    async fn inspect(&self, key: &str) -> Result<Inspected, ObjectError> {
         let Some((size, state)) = self.state(key).await? else { return Ok(None) };
         let wanted = format!("<D:prop><{PROPERTY}/></D:prop>");
         let find = |request: RequestBuilder| xml(request.header("depth", "0"), "propfind", &wanted);
@@ -227,7 +231,7 @@ impl Target for Webdav {
             return Ok(None);
         }
         let body = self.body(reply, REPLY_BYTES_MAX).await?;
-        Ok(Some(Found { size, mark: self.seal.mark(key, &state, &String::from_utf8_lossy(&body)) }))
+        Ok(Some(inspected(&self.seal, (key, size, &state), &String::from_utf8_lossy(&body))))
     }
 
     async fn put(&self, key: &str, content: Arc<dyn Content>, mark: Mark) -> Result<(), ObjectError> {
