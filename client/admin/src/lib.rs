@@ -25,6 +25,7 @@ pub mod storage;
 pub mod time;
 pub mod tree;
 mod waiting;
+mod walk;
 mod watched;
 
 pub use operator::Operator;

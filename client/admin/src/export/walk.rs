@@ -1,14 +1,10 @@
-//! Walks a tree, and says what each name becomes in the target. It holds one page of each directory on the way down,
-//! and the length of a key bounds that way.
+//! Says what each name of a tree becomes in the target. The length of a key bounds the depth of the walk.
 
 use super::moment::{Moment, is_holder};
+use crate::walk::{self, Step};
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
-use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_vfs::Caller;
-
-const PAGE_BYTES: u32 = 32 << 10;
 
 pub enum Entry {
     File(String, pb::Attr),
@@ -22,81 +18,58 @@ pub enum Entry {
 /// Why the target cannot have this key, with an object of this size.
 pub type Objection<'a> = &'a (dyn Fn(&str, u64) -> Option<String> + Sync);
 
-struct Directory {
-    ino: u64,
-    key: String,
-    page: std::vec::IntoIter<pb::DirEntry>,
-    /// Where the next page begins. None: there is none.
-    after: Option<u64>,
-    has_keys: bool,
-}
-
-impl Directory {
-    fn new(ino: u64, key: String) -> Directory {
-        Directory { ino, key, page: Vec::new().into_iter(), after: Some(0), has_keys: false }
-    }
-
-    async fn next(&mut self, moment: &Moment) -> Result<Option<pb::DirEntry>, ClientError> {
-        if let Some(after) = self.after.filter(|_| self.page.len() == 0) {
-            let ask = pb::ReaddirQuery { ino: self.ino, after, bytes_max: PAGE_BYTES, with_attrs: true };
-            let page = match moment.volume.layers().meta.query(&Caller::ROOT.creds(), ask).await {
-                // It was removed, alone or with the whole tree. `Moment::confirm` finds out which.
-                Err(ClientError::Refused(FsErrno::Stale | FsErrno::NoEnt)) => {
-                    self.has_keys = true;
-                    return Ok(None);
-                }
-                answer => answer?.reply,
-            };
-            if page.entries.is_empty() && !page.end {
-                return Err(ClientError::Protocol("a page of a directory is empty and not the last".to_owned()));
-            }
-            self.after = page.entries.last().map(|last| last.cookie).filter(|_| !page.end);
-            self.page = page.entries.into_iter();
-        }
-        Ok(self.page.next())
-    }
-}
-
 pub struct Walk<'a> {
     moment: &'a Moment,
     objection: Objection<'a>,
-    open: Vec<Directory>,
+    names: walk::Walk<'a>,
+    /// The directory that was entered last has no key so far. Each one above it has that directory's.
+    is_bare: bool,
 }
 
 impl<'a> Walk<'a> {
     pub fn new(moment: &'a Moment, objection: Objection<'a>) -> Walk<'a> {
-        Walk { moment, objection, open: vec![Directory::new(moment.top, String::new())] }
+        let names = walk::Walk::new(&moment.volume.layers().meta, Caller::ROOT.creds(), moment.top, true);
+        Walk { moment, objection, names, is_bare: false }
     }
 
     pub async fn next(&mut self) -> Result<Option<Entry>, ClientError> {
-        while let Some(dir) = self.open.last_mut() {
-            let Some(entry) = dir.next(self.moment).await? else {
-                match self.open.pop().filter(|dir| !dir.has_keys && !dir.key.is_empty()) {
-                    Some(empty) => return Ok(Some(Entry::EmptyDirectory(empty.key))),
-                    None => continue,
+        while let Some(step) = self.names.next().await? {
+            let found = match step {
+                Step::Entry(path, entry) => self.entry(path, &entry)?,
+                // It may be removed alone or with the whole tree. `Moment::confirm` finds out which.
+                Step::End { path, was_removed } => {
+                    let is_empty = std::mem::take(&mut self.is_bare) && !was_removed;
+                    is_empty.then(|| Entry::EmptyDirectory(String::from_utf8_lossy(&path).into_owned()))
                 }
             };
-            let attr = entry.attr.ok_or_else(|| ClientError::Protocol("a name came without attributes".to_owned()))?;
-            if is_holder(&entry.name, &attr) {
-                continue;
+            if found.is_some() {
+                return Ok(found);
             }
-            let is_dir = attr.kind() == FileKind::Directory;
-            let path = [dir.key.as_bytes(), &entry.name, if is_dir { b"/" } else { b"" }].concat();
-            if self.moment.leaves_out(&attr) {
-                return Ok(Some(Entry::Snapshot(path)));
-            }
-            let key = match key_of(&path, &attr, self.objection) {
-                Ok(key) => key,
-                Err(why) if is_dir => return Ok(Some(Entry::Skipped(path, format!("{why} (with all that is in it)")))),
-                Err(why) => return Ok(Some(Entry::Skipped(path, why))),
-            };
-            dir.has_keys = true;
-            if !is_dir {
-                return Ok(Some(Entry::File(key, attr)));
-            }
-            self.open.push(Directory::new(attr.ino, key));
         }
         Ok(None)
+    }
+
+    /// None: it is left out, or it is a directory, whose entries follow.
+    fn entry(&mut self, mut path: Vec<u8>, entry: &pb::DirEntry) -> Result<Option<Entry>, ClientError> {
+        let attr = entry.attr.ok_or_else(|| ClientError::Protocol("a name came without attributes".to_owned()))?;
+        if is_holder(&entry.name, &attr) {
+            return Ok(None);
+        }
+        let is_dir = attr.kind() == FileKind::Directory;
+        path.extend(is_dir.then_some(b'/'));
+        if self.moment.leaves_out(&attr) {
+            return Ok(Some(Entry::Snapshot(path)));
+        }
+        let key = match key_of(&path, &attr, self.objection) {
+            Ok(key) => key,
+            Err(why) if is_dir => return Ok(Some(Entry::Skipped(path, format!("{why} (with all that is in it)")))),
+            Err(why) => return Ok(Some(Entry::Skipped(path, why))),
+        };
+        self.is_bare = is_dir;
+        if is_dir {
+            self.names.enter(attr.ino, path);
+        }
+        Ok((!is_dir).then_some(Entry::File(key, attr)))
     }
 }
 

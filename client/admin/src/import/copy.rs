@@ -3,10 +3,11 @@
 //!
 //! Clones and snapshots keep sharing their bytes. For that, the pieces are taken by slice, one window after the other.
 
-use super::{in_session, of_directory, query, sources, status, walk};
+use super::{in_session, of_directory, query, sources, status};
 use crate::Operator;
 use crate::storage::BucketOptions;
 use crate::tree::Tree;
+use crate::walk;
 use futures::stream::{self, LocalBoxStream};
 use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::imports::open_source;

@@ -4,7 +4,7 @@
 use super::batch::{LOOKS_MAX, Run};
 use super::choice::Closed;
 use super::decide::{self, Fate, HAS_MORE};
-use super::walk;
+use crate::walk;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_common::error::ClientError;
@@ -39,13 +39,8 @@ pub async fn refuse_empty_source(run: &Run<'_>) -> Result<(), ClientError> {
             }
         }
     }
-    let mut pages = std::pin::pin!(walk::files(run.tree, top));
-    while let Some(files) = pages.try_next().await? {
-        if !files.is_empty() {
-            return Err(seems_empty(run));
-        }
-    }
-    Ok(())
+    let first_files = std::pin::pin!(walk::files(run.tree, top)).try_next().await?;
+    first_files.map_or(Ok(()), |_| Err(seems_empty(run)))
 }
 
 /// # Errors

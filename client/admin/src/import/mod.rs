@@ -10,7 +10,6 @@ pub mod keys;
 mod overlap;
 mod probe;
 pub mod sources;
-mod walk;
 
 use crate::Operator;
 use crate::storage::BucketOptions;

@@ -11,6 +11,8 @@ mod webdav;
 pub use mark::{Fingerprint, Fingerprinter, Mark, Seal};
 
 use super::open::settings_of;
+use super::source::Entry;
+use super::source::server::Server;
 use super::{ObjectError, kinds, place};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -64,8 +66,8 @@ fn inspected(seal: &Seal, (key, size, state): (&str, u64, &str), text: &str) -> 
 pub trait Target: Send + Sync + 'static {
     /// Why this store cannot have such an object. The key is a path without control characters.
     fn objection(&self, key: &str, size: u64) -> Option<String>;
-    /// The keys below a folder; "" is the top. A real directory comes after its contents. A bucket's listing does not
-    /// tell an empty object from a folder marker, so both keys come, and `find` knows which exists.
+    /// The keys below a folder; "" is the top. A real directory comes after its contents. Keys that are no
+    /// paths are left out.
     fn list<'a>(&'a self, folder: &str) -> Keys<'a>;
     async fn find(&self, key: &str) -> Result<Option<Found>, ObjectError>;
     /// `find`, with the number of marks that the object has, also of those that do not fit.
@@ -137,10 +139,10 @@ pub fn open_sealed(storage: &pb::Storage, seal: Seal, buffers: Buffers) -> Resul
         let top = place::directory(&storage.url)?;
         return Ok(Arc::new(directory::Directory::new(top, !settings.flag("no_sync")?, seal)));
     }
-    let opened = kinds::open(&settings)?;
+    let lister = Server::new(kinds::open(&settings)?, settings.cleaner());
     Ok(match storage.kind.as_str() {
-        "webdav" => Arc::new(webdav::Webdav::new(&settings, opened, seal)?),
-        _ => Arc::new(remote::Remote::new(&settings, opened, seal, buffers)?),
+        "webdav" => Arc::new(webdav::Webdav::new(&settings, lister, seal)?),
+        _ => Arc::new(remote::Remote::new(&settings, lister, seal, buffers)?),
     })
 }
 
@@ -167,6 +169,13 @@ fn walk<'a>(top: &str, children: impl Fn(String) -> Keys<'a> + Copy + Send + 'a)
         Ok(None)
     };
     stream::try_unfold(vec![(top.to_owned(), children(top.to_owned()))], next).boxed()
+}
+
+/// The keys of a listing that an export could have written.
+fn paths(entries: Vec<Entry>) -> Vec<String> {
+    let is_name = |name: &str| !matches!(name, "" | "." | "..") && !name.contains(|c: char| c.is_ascii_control());
+    let keys = entries.into_iter().filter_map(|entry| String::from_utf8(entry.key.into()).ok());
+    keys.filter(|key| key.strip_suffix('/').unwrap_or(key).split('/').all(is_name)).collect()
 }
 
 fn too_long(key: &str, bytes_max: usize) -> Option<String> {

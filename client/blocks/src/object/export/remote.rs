@@ -2,14 +2,15 @@
 //! one step. A multipart upload that fails is aborted. No message of this file contains a credential.
 
 use super::mark::Seal;
-use super::{Buffers, Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, inspected, ranges, too_long};
-use crate::object::ObjectError;
+use super::{Buffers, Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, inspected, paths, ranges, too_long};
 use crate::object::place::decoded;
 use crate::object::progress::Progress;
 use crate::object::remote::Cleaner;
 use crate::object::retry::RetryPolicy;
-use crate::object::settings::{Opened, Settings};
+use crate::object::settings::Settings;
+use crate::object::source::server::Server;
 use crate::object::wire::sending;
+use crate::object::{ObjectError, kinds};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -33,6 +34,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(300);
 
 pub struct Remote {
     bucket: Arc<dyn object_store::ObjectStore>,
+    lister: Server,
     /// Empty, or ends with a slash.
     prefix: String,
     is_azure: bool,
@@ -43,11 +45,24 @@ pub struct Remote {
     buffers: Buffers,
 }
 
+fn is_refusal(text: &str) -> bool {
+    ["400 Bad Request", "401 Unauthorized", "403 Forbidden"].iter().any(|code| text.contains(code))
+}
+
+/// The crate reports a refused listing like any other failure.
+pub fn unlisted(error: ObjectError) -> ObjectError {
+    match error {
+        ObjectError::Unavailable(text) if is_refusal(&text) => ObjectError::Refused(text),
+        ObjectError::NotFound(_) => ObjectError::Refused("the bucket does not exist".to_owned()),
+        error => error,
+    }
+}
+
 /// Sorts an error of the crate into our kinds.
-pub fn failure(cleaner: &Cleaner, error: &object_store::Error) -> ObjectError {
+fn failure(cleaner: &Cleaner, error: &object_store::Error) -> ObjectError {
     let text = cleaner.clean(&with_causes(error));
     let mut causes = std::iter::successors(Some(error as &(dyn Error + 'static)), |error| (*error).source());
-    let is_refused = ["400 Bad Request", "401 Unauthorized", "403 Forbidden"].iter().any(|code| text.contains(code));
+    let is_refused = is_refusal(&text);
     match (causes.find_map(|cause| cause.downcast_ref::<ObjectError>()), error) {
         (Some(&ObjectError::Busy { retry_after, .. }), _) => ObjectError::Busy { reason: text, retry_after },
         (Some(ObjectError::Refused(_)), _) => ObjectError::Refused(text),
@@ -66,11 +81,13 @@ fn part_bytes(size: u64) -> u64 {
 }
 
 impl Remote {
-    pub fn new(settings: &Settings<'_>, opened: Opened, seal: Seal, buffers: Buffers) -> Result<Remote, ClientError> {
+    pub fn new(settings: &Settings<'_>, lister: Server, seal: Seal, buffers: Buffers) -> Result<Remote, ClientError> {
+        let opened = kinds::open(settings)?;
         let prefix = Path::parse(decoded(&opened.path));
         let prefix = prefix.map_err(|error| ClientError::Usage(format!("the bucket URL has no prefix: {error}")))?;
         Ok(Remote {
             bucket: opened.bucket,
+            lister,
             prefix: if prefix.is_root() { String::new() } else { format!("{prefix}/") },
             is_azure: settings.storage.kind == "azure",
             storage_class: settings.get("storage_class").map(str::to_owned),
@@ -191,16 +208,11 @@ impl Target for Remote {
     }
 
     fn list<'a>(&'a self, folder: &str) -> Keys<'a> {
-        let listed = match self.plain_path(folder) {
-            Ok(path) => self.bucket.list(Some(&path)).map_err(|error| failure(&self.cleaner, &error)),
-            Err(error) => return stream::iter([Err(error)]).boxed(),
-        };
-        let keys = move |object: object_store::ObjectMeta| {
-            let key = object.location.as_ref().strip_prefix(&self.prefix).map(str::to_owned);
-            let marker = key.as_ref().filter(|_| object.size == 0).map(|key| format!("{key}/"));
-            stream::iter(key.into_iter().chain(marker).map(Ok))
-        };
-        listed.map_ok(keys).try_flatten().boxed()
+        let pages = stream::try_unfold(self.lister.walk_below(folder), |mut walk| async move {
+            let page = walk.page().await.map_err(unlisted)?;
+            Ok::<_, ObjectError>(page.map(|page| (stream::iter(paths(page)).map(Ok), walk)))
+        });
+        pages.try_flatten().boxed()
     }
 
     async fn find(&self, key: &str) -> Result<Option<Found>, ObjectError> {

@@ -2,20 +2,21 @@
 //! property, which outlasts a PUT, so it is sealed with the ETag. Crate object_store can do neither, and only lists.
 
 use super::mark::Seal;
-use super::remote::failure;
-use super::{Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, folders, inspected, ranges, too_long, walk};
+use super::remote::unlisted;
+use super::{
+    Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, folders, inspected, paths, ranges, too_long, walk,
+};
 use crate::object::ObjectError;
-use crate::object::place::decoded;
 use crate::object::progress::Progress;
 use crate::object::remote::Cleaner;
 use crate::object::retry::RetryPolicy;
-use crate::object::settings::{Opened, Settings};
+use crate::object::settings::Settings;
+use crate::object::source::server::Server;
 use crate::object::wire::CONNECT_MAX;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, TryFutureExt, TryStreamExt, stream};
 use holdfast_common::error::{ClientError, with_causes};
-use object_store::path::Path;
 use parking_lot::Mutex;
 use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG, LAST_MODIFIED, RANGE};
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
@@ -37,7 +38,7 @@ const PROPERTY: &str = r#"mark xmlns="urn:holdfast:export""#;
 
 pub struct Webdav {
     http: reqwest::Client,
-    lister: Arc<dyn object_store::ObjectStore>,
+    lister: Server,
     /// Without a slash at its end.
     url: Url,
     user: Option<(String, String)>,
@@ -50,14 +51,14 @@ pub struct Webdav {
 }
 
 impl Webdav {
-    pub fn new(settings: &Settings<'_>, opened: Opened, seal: Seal) -> Result<Webdav, ClientError> {
+    pub fn new(settings: &Settings<'_>, lister: Server, seal: Seal) -> Result<Webdav, ClientError> {
         let unusable = |error: &dyn std::error::Error| ClientError::Usage(format!("storage webdav: {error}"));
         let url = settings.url()?;
         let password = settings.any(&["password", "secret_access_key"]).unwrap_or_default();
         let http = reqwest::Client::builder().connect_timeout(CONNECT_MAX).https_only(url.starts_with("https:"));
         Ok(Webdav {
             http: http.http1_only().build().map_err(|error| unusable(&error))?,
-            lister: opened.bucket,
+            lister,
             url: Url::parse(url).map_err(|error| unusable(&error))?,
             user: settings.any(&["username", "user", "access_key_id"]).map(|user| (user.into(), password.into())),
             policy: settings.connector.policy,
@@ -165,17 +166,12 @@ impl Webdav {
     }
 
     async fn children(&self, folder: String) -> Result<Vec<String>, ObjectError> {
-        let path = Path::parse(&folder).map_err(|error| ObjectError::Refused(error.to_string()))?;
-        let listed = self.lister.list_with_delimiter(Some(&path).filter(|path| !path.is_root())).await;
-        let listed = listed.map_err(|error| failure(&self.cleaner, &error))?;
-        // Listed paths begin at the server's root. A collection lists itself, and a server may list more levels.
-        let above = format!("{}/{folder}", decoded(self.url.path()));
-        let child = |path: &Path, end: &str| {
-            let name = path.as_ref().strip_prefix(above.trim_start_matches('/'))?;
-            (!name.is_empty() && !name.contains('/')).then(|| format!("{folder}{name}{end}"))
-        };
-        let objects = listed.objects.iter().filter_map(|object| child(&object.location, ""));
-        Ok(objects.chain(listed.common_prefixes.iter().filter_map(|path| child(path, "/"))).collect())
+        match self.lister.collection(&folder).await {
+            Ok((entries, _)) => Ok(paths(entries)),
+            // The first export makes the top.
+            Err(ObjectError::NotFound(_)) => Ok(Vec::new()),
+            Err(error) => Err(unlisted(error)),
+        }
     }
 }
 

@@ -4,7 +4,7 @@
 mod directory;
 mod headers;
 pub mod pages;
-mod server;
+pub(super) mod server;
 
 use super::open::{self, settings_of};
 use super::rates::Rates;

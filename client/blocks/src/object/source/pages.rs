@@ -5,6 +5,7 @@ use holdfast_proto::pb;
 use percent_encoding::percent_decode_str;
 use quick_xml::escape::resolve_xml_entity;
 use quick_xml::events::{BytesStart, Event};
+use std::borrow::Cow;
 use std::time::UNIX_EPOCH;
 
 /// Storage classes and tiers whose objects cannot be read.
@@ -53,12 +54,16 @@ struct Parser {
     /// Azure has percent-encoded this text.
     is_encoded: bool,
     is_truncated: bool,
+    is_webdav: bool,
+    /// WebDAV says that this entry does not exist.
+    is_missing: bool,
 }
 
 /// # Errors
 /// It is no listing, or not a whole one.
 pub fn parse(xml: &[u8]) -> Result<Page, String> {
-    let (mut reader, mut parser) = (quick_xml::Reader::from_reader(xml), Parser::default());
+    let xml = in_utf8(xml);
+    let (mut reader, mut parser) = (quick_xml::Reader::from_reader(&*xml), Parser::default());
     reader.config_mut().expand_empty_elements = true;
     let wrong = |error: &dyn std::fmt::Display| error.to_string().escape_debug().collect::<String>();
     loop {
@@ -66,6 +71,8 @@ pub fn parse(xml: &[u8]) -> Result<Page, String> {
             Event::Start(tag) => parser.open(&tag)?,
             Event::End(_) if parser.depth <= 1 => break,
             Event::End(tag) => parser.close(tag.local_name().as_ref())?,
+            // Names are percent-encoded there, so a wrong letter is in a property that we do not need.
+            Event::Text(text) if parser.is_webdav => parser.text.push_str(&String::from_utf8_lossy(&text)),
             Event::Text(text) => parser.text.push_str(&text.decode().map_err(|error| wrong(&error))?),
             Event::CData(text) => parser.text.push_str(&text.decode().map_err(|error| wrong(&error))?),
             Event::GeneralRef(name) => parser.text.push(entity(&name).ok_or("it has an unknown entity")?),
@@ -77,6 +84,17 @@ pub fn parse(xml: &[u8]) -> Result<Page, String> {
         true => Err("it is truncated, and names no next page: does the store know ListObjectsV2?".to_owned()),
         false => Ok(parser.page),
     }
+}
+
+/// RFC 4918 allows UTF-16, which begins with a byte order mark.
+fn in_utf8(xml: &[u8]) -> Cow<'_, [u8]> {
+    let (unit, rest): (fn([u8; 2]) -> u16, _) = match xml {
+        [0xff, 0xfe, rest @ ..] => (u16::from_le_bytes, rest),
+        [0xfe, 0xff, rest @ ..] => (u16::from_be_bytes, rest),
+        _ => return Cow::Borrowed(xml),
+    };
+    let units: Vec<u16> = rest.as_chunks().0.iter().copied().map(unit).collect();
+    Cow::Owned(String::from_utf16_lossy(&units).into_bytes())
 }
 
 /// S3 also names characters that XML forbids, such as NUL.
@@ -95,10 +113,12 @@ impl Parser {
         self.text.clear();
         self.is_encoded = matches!(tag.try_get_attribute("Encoded"), Ok(Some(flag)) if *flag.value == *b"true");
         match (tag.local_name().as_ref(), self.depth) {
-            (b"ListBucketResult" | b"EnumerationResults" | b"multistatus", 1) => {}
+            (b"ListBucketResult" | b"EnumerationResults", 1) => {}
+            (b"multistatus", 1) => self.is_webdav = true,
             (_, 1) => return Err("it is no listing of objects"),
             (b"Contents" | b"response", 2) | (b"Blob", 3) => {
                 (self.entry, self.has_size, self.is_dir) = (Some((Entry::default(), self.depth)), false, false);
+                self.is_missing = false;
             }
             _ => {}
         }
@@ -125,6 +145,9 @@ impl Parser {
     fn field(&mut self, entry: &mut Entry, (name, level): (&[u8], usize), text: String) {
         let value = text.trim();
         match (name, level) {
+            (b"status", 1) => self.is_missing = matches!(value.split(' ').nth(1), Some("404" | "410")),
+            // Users can give an entry properties with the names that other stores use, and with elements in them.
+            _ if self.is_webdav && !is_of_webdav(name, level) => {}
             (b"Name", 1) if self.is_encoded => entry.key = percent_decode_str(&text).collect(),
             (b"Key" | b"Name", 1) => entry.key = text.into(),
             (b"href", 1) => entry.key = percent_decode_str(path_in(value)).collect(),
@@ -148,6 +171,9 @@ impl Parser {
         if entry.key.is_empty() {
             return Err("an entry has no key");
         }
+        if self.is_missing {
+            return Ok(());
+        }
         if self.is_dir {
             let key = [entry.key.strip_suffix(b"/").unwrap_or(&entry.key), b"/"].concat().into();
             entry = Entry { key, ..Entry::default() };
@@ -157,6 +183,11 @@ impl Parser {
         self.page.entries.push(entry);
         Ok(())
     }
+}
+
+/// Whether an element, so many levels below a `response`, is one that RFC 4918 defines.
+fn is_of_webdav(name: &[u8], level: usize) -> bool {
+    matches!((name, level), (b"href", 1) | (b"collection", ..=4)) || (name.starts_with(b"get") && level <= 3)
 }
 
 /// WebDAV names an entry by a path or by a whole URL.
@@ -205,6 +236,18 @@ mod tests {
         let dav = "<D:multistatus><D:response><D:href>http://host/a%20b</D:href><D:propstat><D:prop><D:resourcetype>\
             <D:collection/></D:resourcetype><D:getcontentlength/></D:prop></D:propstat></D:response></D:multistatus>";
         assert_eq!([&*entries(azure)[0].0, &*entries(dav)[0].0], ["a b/", "/a b/"]);
+    }
+
+    #[test]
+    fn webdav_may_have_foreign_properties_missing_entries_and_utf_16() {
+        let xml = "<multistatus><response><href>/gone</href><status>HTTP/1.1 404 Not Found</status></response>\
+            <response><href>/f</href><propstat><prop><getcontentlength>3</getcontentlength><getetag>e</getetag>\
+            <Size>9</Size><ETag>x</ETag><own><deep><collection/></deep></own><displayname>?</displayname></prop>\
+            </propstat></response></multistatus>";
+        assert_eq!(entries(xml), [("/f".to_owned(), 3, "e".to_owned(), 0, false)]);
+        let wide: Vec<u8> = format!("\u{feff}{xml}").encode_utf16().flat_map(u16::to_be_bytes).collect();
+        let latin: Vec<u8> = xml.bytes().map(|byte| if byte == b'?' { 0xe9 } else { byte }).collect();
+        assert_eq!([parse(&wide), parse(&latin)], [parse(xml.as_bytes()), parse(xml.as_bytes())]);
     }
 
     #[test]

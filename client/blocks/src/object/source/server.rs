@@ -32,6 +32,7 @@ pub struct Server {
 /// What a listing asks for next.
 pub struct Walk<'a> {
     server: &'a Server,
+    folder: String,
     /// Tokens of pages, or keys of WebDAV's directories. Empty for the first request.
     due: Vec<String>,
 }
@@ -43,7 +44,12 @@ impl Server {
     }
 
     pub fn walk(&self) -> Walk<'_> {
-        Walk { server: self, due: vec![String::new()] }
+        self.walk_below("")
+    }
+
+    /// Only in a bucket, `folder` may be other than the top.
+    pub fn walk_below(&self, folder: &str) -> Walk<'_> {
+        Walk { server: self, folder: folder.to_owned(), due: vec![String::new()] }
     }
 
     fn path(&self, key: &[u8]) -> Result<Path, ObjectError> {
@@ -96,10 +102,11 @@ impl Server {
     async fn page(
         &self,
         pages: &dyn PaginatedListStore,
-        token: &str,
+        (folder, token): (&str, &str),
     ) -> Result<(Vec<Entry>, Vec<String>), ObjectError> {
         let page_token = (!token.is_empty()).then(|| token.to_owned());
-        let prefix = Some(&*self.prefix).filter(|prefix| !prefix.is_empty());
+        let prefix = format!("{}{folder}", self.prefix);
+        let prefix = Some(&*prefix).filter(|prefix| !prefix.is_empty());
         let list = pages.list_paginated(prefix, PaginatedListOptions { page_token, ..Default::default() });
         let Page { entries, next } = self.parsed("", raw_page(list).await)?;
         if next.as_deref() == Some(token) {
@@ -109,7 +116,7 @@ impl Server {
     }
 
     /// A directory of WebDAV, and the directories in it.
-    async fn collection(&self, dir: &str) -> Result<(Vec<Entry>, Vec<String>), ObjectError> {
+    pub async fn collection(&self, dir: &str) -> Result<(Vec<Entry>, Vec<String>), ObjectError> {
         let path = self.path(dir.as_bytes())?;
         let list = self.opened.bucket.list_with_delimiter(Some(&path).filter(|_| !dir.is_empty()));
         let entries = match self.parsed(dir, raw_page(list).await) {
@@ -163,11 +170,11 @@ impl Walk<'_> {
     pub async fn page(&mut self) -> Result<Option<Vec<Entry>>, ObjectError> {
         let (server, now) = (self.server, self.due.split_off(self.due.len().saturating_sub(COLLECTIONS_MAX)));
         let list = async |due: &str| match &server.opened.pages {
-            Some(pages) => server.page(&**pages, due).await,
+            Some(pages) => server.page(&**pages, (&self.folder, due)).await,
             None => server.collection_unless_closed(due).await,
         };
-        let mut page = Vec::new();
-        for (entries, due) in try_join_all(now.iter().map(|due| list(due))).await? {
+        let (mut page, listed) = (Vec::new(), try_join_all(now.iter().map(|due| list(due))).await?);
+        for (entries, due) in listed {
             page.extend(entries);
             self.due.extend(due);
         }
