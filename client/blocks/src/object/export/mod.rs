@@ -178,6 +178,12 @@ fn paths(entries: Vec<Entry>) -> Vec<String> {
     keys.filter(|key| key.strip_suffix('/').unwrap_or(key).split('/').all(is_name)).collect()
 }
 
+/// By the suffix of a key, as other tools choose it.
+fn content_type(key: &str) -> &'static str {
+    let by_suffix = || mime_guess::from_path(key).first_raw().unwrap_or("application/octet-stream");
+    if key.ends_with('/') { "application/x-directory" } else { by_suffix() }
+}
+
 fn too_long(key: &str, bytes_max: usize) -> Option<String> {
     (key.len() > bytes_max).then(|| format!("its key is too long: the target has room for {bytes_max} bytes"))
 }

@@ -2,7 +2,10 @@
 //! one step. A multipart upload that fails is aborted. No message of this file contains a credential.
 
 use super::mark::Seal;
-use super::{Buffers, Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, inspected, paths, ranges, too_long};
+use super::{
+    Buffers, Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, content_type, inspected, paths, ranges,
+    too_long,
+};
 use crate::object::place::decoded;
 use crate::object::progress::Progress;
 use crate::object::remote::Cleaner;
@@ -112,7 +115,7 @@ impl Remote {
     fn attributes(&self, key: &str, size: u64, mark: Mark) -> Attributes {
         let mark = (Attribute::Metadata(MARK.into()), self.seal.text(key, &size.to_string(), mark));
         let class = self.storage_class.clone().map(|name| (Attribute::StorageClass, name));
-        std::iter::once(mark).chain(class).collect()
+        [mark, (Attribute::ContentType, content_type(key).to_owned())].into_iter().chain(class).collect()
     }
 
     /// None: there is no such object.

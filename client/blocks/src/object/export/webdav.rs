@@ -4,7 +4,8 @@
 use super::mark::Seal;
 use super::remote::unlisted;
 use super::{
-    Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, folders, inspected, paths, ranges, too_long, walk,
+    Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, content_type, folders, inspected, paths, ranges,
+    too_long, walk,
 };
 use crate::object::ObjectError;
 use crate::object::progress::Progress;
@@ -233,7 +234,9 @@ impl Target for Webdav {
     async fn put(&self, key: &str, content: Arc<dyn Content>, mark: Mark) -> Result<(), ObjectError> {
         self.make_folders(key).await?;
         let size = content.size();
-        let put = |request: RequestBuilder| request.header(CONTENT_LENGTH, size).body(streamed(content.clone()));
+        let put = |request: RequestBuilder| {
+            request.header(CONTENT_LENGTH, size).header(CONTENT_TYPE, content_type(key)).body(streamed(content.clone()))
+        };
         self.ask(("PUT", key), &[], put).await?;
         // Servers may report success for an object that they do not have.
         match self.state(key).await? {
