@@ -48,6 +48,11 @@ impl<'a> Walk<'a> {
         self.open.push(Directory { ino, path, page: Vec::new().into_iter(), after: Some(0) });
     }
 
+    /// The directories from the top down to that of the last entry.
+    pub fn way(&self) -> impl Iterator<Item = u64> {
+        self.open.iter().map(|dir| dir.ino)
+    }
+
     pub async fn next(&mut self) -> Result<Option<Step>, ClientError> {
         let Some(dir) = self.open.last_mut() else { return Ok(None) };
         let mut was_removed = false;

@@ -109,3 +109,38 @@ print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss)' \
     assert!(found.len() == ((mib + 3) << 20) + 7 && found.blocks() * 512 < 8 << 20, "{found:?}");
     scene.sh(&format!("cmp -n 2M sparse $OUT/sparse; cmp -i {mib}M sparse $OUT/sparse"));
 }
+
+#[test]
+fn patterns_choose_what_is_written_and_what_is_deleted() {
+    let scene = Scene::new();
+    scene.sh("mkdir -p a/tmp b empty; touch a/1.txt a/2.log a/tmp/3.txt b/4.log; ln -s nowhere link");
+    let some = ["--include", "*.txt", "--exclude", "tmp"];
+    assert_eq!(scene.export(&some, 0).paths("write"), ["a/1.txt"]);
+    assert_eq!(
+        scene.export(&["--exclude", "/link"], 0).paths("write"),
+        ["a/2.log", "a/tmp/3.txt", "b/4.log", "empty/"]
+    );
+    scene.sh("rm -r a b empty");
+    assert_eq!(scene.export(&[&some[..], &["--delete"]].concat(), 0).paths("delete"), ["a/1.txt"]);
+}
+
+#[test]
+fn links_are_followed_within_the_volume_and_never_in_a_circle() {
+    let scene = Scene::new();
+    scene.sh("mkdir -p ../blobs dir/below; seq 9999 >../blobs/1; echo 2 >dir/below/2
+        ln -s ../blobs/1 model; ln -s ../../model dir/below/chain; ln -s ../tree/dir/below/ alias");
+    for live in [&[][..], &["--live"]] {
+        scene.export(&[live, &["--follow-links", "--delete"]].concat(), 0);
+        scene.assert_exported();
+    }
+    let again = scene.export(&["--follow-links", "--delete"], 0);
+    assert_eq!((again.paths("write"), again.paths("delete")), (vec![], vec![]));
+
+    scene.sh("rm ../blobs/1; ln -s .. dir/up; ln -s self self; ln -s /blobs absolute; ln -s ../../blobs out");
+    let broken = scene.export(&["--follow-links", "--delete"], 1);
+    assert_eq!(broken.paths("delete"), ["alias/chain", "dir/below/chain", "model"]);
+    for (path, why) in [("model", "nowhere"), ("dir/up", "circle"), ("self", "circle"), ("out", "out of the volume")] {
+        assert!(broken.reason(path).contains(why), "{path}: {broken:#?}");
+    }
+    assert!(broken.reason("absolute").contains("absolute") && broken.paths("write").is_empty(), "{broken:#?}");
+}

@@ -25,7 +25,7 @@ impl Job {
             Ok(Some(bytes)) => self.run.tell(Event::Written { path: key, bytes }),
             Ok(None) => self.run.count(|report| report.unchanged += 1),
             // It was removed since its directory was listed, so it is no part of the tree.
-            Err(ClientError::Refused(FsErrno::Stale)) if !self.moment.is_frozen => {}
+            Err(ClientError::Refused(FsErrno::Stale)) if !self.moment.holds_still(&attr) => {}
             Err(error) => self.failed(key, &error).await,
         }
     }
@@ -60,7 +60,7 @@ impl Job {
         listed: pb::Attr,
         may_exist: bool,
     ) -> Result<Option<u64>, ClientError> {
-        let attr = if self.moment.is_frozen { listed } else { self.attr(listed.ino).await? };
+        let attr = if self.moment.holds_still(&listed) { listed } else { self.attr(listed.ino).await? };
         let found = if may_exist { self.target.find(key).await? } else { None };
         let (found, layout) = (found.filter(|found| found.size == attr.size), self.layout(&attr).await?);
         if found.and_then(|found| found.mark).is_some_and(|mark| mark.layout == layout) {
@@ -159,7 +159,7 @@ impl Source {
             pieces.iter().for_each(|piece| bytes.extend_from_slice(piece));
         }
         run.count(|report| report.read_bytes += bytes.len() as u64);
-        let may_have_changed = !moment.is_frozen && range.end == self.attr.size;
+        let may_have_changed = !moment.holds_still(&self.attr) && range.end == self.attr.size;
         let has_changed =
             bytes.len() != len || (may_have_changed && self.job.attr(self.attr.ino).await?.ctime != self.attr.ctime);
         if has_changed && !options.dry_run {

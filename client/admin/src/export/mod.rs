@@ -2,6 +2,7 @@
 //! know is in the marks of these objects, so an export keeps no state, and needs no memory for each file.
 
 mod file;
+mod links;
 mod moment;
 mod overlap;
 mod run;
@@ -11,6 +12,7 @@ mod walk;
 pub use run::{Event, Report, Run};
 
 use crate::Operator;
+use crate::import::keys::Patterns;
 use crate::storage::credentials::usual_region;
 use futures::TryStreamExt;
 use holdfast_blocks::codec::key::KeyFile;
@@ -50,9 +52,20 @@ pub struct Options {
     pub buffer_bytes: u64,
 }
 
+/// Which names of the tree are exported. The default takes all, and skips symbolic links.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Selection {
+    /// Objects whose keys these leave out are not deleted either.
+    pub patterns: Patterns,
+    /// A symbolic link is exported as the file or directory of the volume that it leads to.
+    pub follow_links: bool,
+}
+
 /// What all steps of one export share.
 struct Job {
     options: Options,
+    selection: Selection,
     moment: Moment,
     target: Arc<dyn Target>,
     buffers: Buffers,
@@ -71,17 +84,32 @@ pub async fn export(
     run: &Arc<Run>,
     operator: &dyn Operator,
 ) -> Result<(), ClientError> {
+    export_selection(config, volume, options, Selection::default(), run, operator).await
+}
+
+/// [`export`] for some names of the tree.
+///
+/// # Errors
+/// Those of `export`.
+pub async fn export_selection(
+    config: MetaConfig,
+    volume: &str,
+    options: Options,
+    selection: Selection,
+    run: &Arc<Run>,
+    operator: &dyn Operator,
+) -> Result<(), ClientError> {
     let mut setup = Setup::new(config, volume, "export", Purpose::Command);
     (setup.key, setup.data.cache_bytes_max) = (options.key.clone(), options.buffer_bytes);
     let volume = Volume::open(setup.into()).await?;
-    let done = export_from(&volume, options, run, operator).await;
+    let done = export_from(&volume, (options, selection), run, operator).await;
     volume.layers().abandon().await;
     done
 }
 
 async fn export_from(
     volume: &Volume,
-    options: Options,
+    (options, selection): (Options, Selection),
     run: &Arc<Run>,
     operator: &dyn Operator,
 ) -> Result<(), ClientError> {
@@ -101,7 +129,9 @@ async fn export_from(
             false => run.unless_stopped(live.freeze()).await?,
         };
         let large_files = Arc::new(Semaphore::new(LARGE_FILES_MAX));
-        Arc::new(Job { options, moment, target, buffers, large_files, run: run.clone() }).work(&live, operator).await
+        Arc::new(Job { options, selection, moment, target, buffers, large_files, run: run.clone() })
+            .work(&live, operator)
+            .await
     };
     let done = work.await;
     if tidies {
@@ -184,7 +214,7 @@ impl Job {
 
     async fn start_each(self: &Arc<Job>, survey: &Arc<Survey>, tasks: &mut JoinSet<()>) -> Result<(), ClientError> {
         let objection = |key: &str, size| survey.obstacle(key).or_else(|| self.target.objection(key, size));
-        let mut walk = Walk::new(&self.moment, &objection);
+        let mut walk = Walk::new(&self.moment, &self.selection, &objection);
         while let Some(entry) = walk.next().await? {
             if tasks.len() >= self.options.transfers {
                 tasks.join_next().await.transpose().map_err(|error| ClientError::Failed(error.to_string()))?;
@@ -206,7 +236,8 @@ impl Job {
         if live.top == self.moment.top {
             return Ok(());
         }
-        let mut walk = Walk::new(live, &|_, _| None);
+        let selection = Selection { follow_links: false, ..self.selection.clone() };
+        let mut walk = Walk::new(live, &selection, &|_, _| None);
         while let Some(entry) = walk.next().await? {
             if let Entry::Snapshot(path) = entry {
                 self.run.tell(Event::Snapshot { path });

@@ -30,6 +30,8 @@ pub struct Moment {
     /// From the root of the session.
     names: Vec<Bytes>,
     pub top: u64,
+    /// The directory of which `top` is a snapshot, or `top` itself.
+    pub original: pb::Attr,
     /// It is a snapshot, or a part of one.
     pub is_frozen: bool,
 }
@@ -66,7 +68,13 @@ impl Moment {
         if attr.kind() != FileKind::Directory {
             return Err(FsErrno::NotDir.into());
         }
-        Ok(Moment { volume: volume.clone(), names: names.to_vec(), top: attr.ino, is_frozen: attr.read_only })
+        Ok(Moment {
+            volume: volume.clone(),
+            names: names.to_vec(),
+            top: attr.ino,
+            original: attr,
+            is_frozen: attr.read_only,
+        })
     }
 
     /// Takes a snapshot, unless this is one. `remove_leftovers` removes it.
@@ -87,7 +95,7 @@ impl Moment {
                 "cannot take the snapshot that an export reads: {why}; export a snapshot that exists, or add --live"
             )));
         }
-        Moment::at(&self.volume, &[holder.into(), SNAPSHOT.into()]).await
+        Ok(Moment { original: self.original, ..Moment::at(&self.volume, &[holder.into(), SNAPSHOT.into()]).await? })
     }
 
     async fn snapshot(&self, holder: &str) -> Result<(), Error> {
@@ -117,6 +125,11 @@ impl Moment {
         }
     }
 
+    /// Whether a file cannot change. A link may lead out of the snapshot.
+    pub fn holds_still(&self, attr: &pb::Attr) -> bool {
+        self.is_frozen && attr.read_only
+    }
+
     /// Whether an entry is a snapshot that a snapshot of this tree would leave out.
     pub fn leaves_out(&self, attr: &pb::Attr) -> bool {
         let is_top = attr.read_only && attr.kind() == FileKind::Directory && !self.is_frozen;
@@ -124,12 +137,10 @@ impl Moment {
     }
 
     /// None: it is not there, or no part of the export.
-    pub async fn lookup(&self, parent: u64, name: &str) -> Result<Option<pb::Attr>, ClientError> {
-        let ask = pb::LookupQuery { parent, name: name.to_owned().into() };
+    pub async fn lookup(&self, parent: u64, name: &[u8]) -> Result<Option<pb::Attr>, ClientError> {
+        let ask = pb::LookupQuery { parent, name: name.to_vec().into() };
         match self.volume.layers().meta.query(&Caller::ROOT.creds(), ask).await {
-            Ok(answer) => {
-                Ok(answer.reply.attr.filter(|attr| !is_holder(name.as_bytes(), attr) && !self.leaves_out(attr)))
-            }
+            Ok(answer) => Ok(answer.reply.attr.filter(|attr| !is_holder(name, attr) && !self.leaves_out(attr))),
             Err(ClientError::Refused(FsErrno::NoEnt | FsErrno::Stale | FsErrno::NameTooLong)) => Ok(None),
             Err(error) => Err(error),
         }

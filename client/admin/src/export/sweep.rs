@@ -1,12 +1,12 @@
 //! Compares the listing of the target with the tree, key by key, and deletes what has no file. Only an object with a
 //! mark is ever deleted, and only while the tree is known to be whole.
 
-use super::{Event, Job, has_moved};
+use super::{Event, Job, has_moved, links};
 use crate::Operator;
 use futures::{Stream, StreamExt, TryStreamExt};
 use holdfast_blocks::object::ObjectError;
 use holdfast_common::error::ClientError;
-use holdfast_proto::pb::FileKind;
+use holdfast_proto::pb::{self, FileKind};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
@@ -16,6 +16,7 @@ const OBSTACLES_MAX: usize = 10_000;
 /// Objects that are named because their marks do not fit.
 const STRANGERS_MAX: u64 = 100;
 const FOREIGN: &str = "the target has something in its place that no export has marked: remove that";
+const NOT_CHOSEN: &str = "the target has objects in its place that the patterns leave out: remove those";
 const NOT_ASKED: &str = "the target has objects below this name, whose files are gone: --delete deletes them";
 
 /// What the target has before an export writes.
@@ -82,6 +83,7 @@ pub async fn survey(job: &Job) -> Result<Survey, ClientError> {
         let why = match verdict {
             Verdict::Nothing => continue,
             Verdict::Foreign(_) => FOREIGN,
+            Verdict::Ours if !sweep.is_chosen(&key) => NOT_CHOSEN,
             Verdict::Ours if !is_allowed => NOT_ASKED,
             Verdict::Ours if survey.obstacles.contains_key(&key[..len]) || sweep.delete(&key).await? => continue,
             Verdict::Ours => "what the target has in its place could not be deleted",
@@ -142,13 +144,14 @@ impl<'a> Sweep<'a> {
             let directory = known().get(path).copied();
             let found = match directory {
                 Some(ino) => Some((FileKind::Directory, ino)),
-                None => self.job.moment.lookup(parent, name).await?.map(|attr| (attr.kind(), attr.ino)),
+                None => self.lookup(parent, name).await?.map(|attr| (attr.kind(), attr.ino)),
             };
             match (found, is_folder) {
                 (Some((FileKind::Directory, ino)), true) => parent = ino,
                 (Some((FileKind::Regular, _)), false) => break,
                 (Some((FileKind::Directory | FileKind::Regular, _)), _) => return Ok(Standing::InTheWay(path.len())),
-                _ => return Ok(Standing::Gone),
+                _ if self.is_chosen(key) => return Ok(Standing::Gone),
+                _ => break,
             }
             if directory.is_none() {
                 let mut known = known();
@@ -159,6 +162,22 @@ impl<'a> Sweep<'a> {
             }
         }
         Ok(Standing::Needed)
+    }
+
+    /// What the export has at a name.
+    async fn lookup(&self, parent: u64, name: &str) -> Result<Option<pb::Attr>, ClientError> {
+        let Job { moment, selection, .. } = self.job;
+        match moment.lookup(parent, name.as_bytes()).await? {
+            Some(link) if link.kind() == FileKind::Symlink && selection.follow_links => {
+                Ok(links::follow(moment, parent, link).await?.ok())
+            }
+            found => Ok(found),
+        }
+    }
+
+    /// Keys that the patterns leave out are none of this export's business.
+    fn is_chosen(&self, key: &str) -> bool {
+        self.job.selection.patterns.choose(key.as_bytes())
     }
 
     async fn verdict(&self, key: &str) -> Result<Verdict, ClientError> {

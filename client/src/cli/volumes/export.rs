@@ -7,7 +7,8 @@ use crate::cli::terminal::{Terminal, spinner};
 use crate::cli::tls::TlsFlags;
 use crate::cli::{ClusterFlags, print_line, size};
 use holdfast_admin::Operator;
-use holdfast_admin::export::{Event, Options, Report, Run, export};
+use holdfast_admin::export::{Event, Options, Report, Run, Selection, export_selection};
+use holdfast_admin::import::keys::{Pattern, Patterns};
 use holdfast_blocks::codec::base64;
 use holdfast_blocks::codec::key::{KEY_VARIABLE, KeyFile};
 use holdfast_blocks::object::export::PART_BYTES;
@@ -31,6 +32,7 @@ The target's credentials are given as for `holdfast format`. The cluster never s
 Examples (with HOLDFAST_META):
   holdfast export /models --storage s3 --bucket s3://my-bucket/models --credentials-file keys.env
   holdfast export /models --storage s3 --bucket s3://my-bucket/models --delete --dry-run
+  holdfast export /hub/models--a--b/snapshots/1f3c --storage s3 --bucket s3://my-bucket/b --follow-links
   holdfast export / --storage file --bucket /srv/copy
 
 Exit codes: 0 all is exported; 1 something was skipped or has failed; 2 wrong usage.";
@@ -46,6 +48,15 @@ pub struct Args {
     words: Vec<String>,
     #[command(flatten)]
     place: BucketFlags,
+    /// Take only paths that match: a name such as '*.parquet', or a path such as 'logs/2026-*'; may be repeated
+    #[arg(long, value_name = "PATTERN")]
+    include: Vec<Pattern>,
+    /// Leave out paths that match; may be repeated
+    #[arg(long, value_name = "PATTERN")]
+    exclude: Vec<Pattern>,
+    /// Export what relative symbolic links lead to, also elsewhere in the volume
+    #[arg(long)]
+    follow_links: bool,
     /// Delete objects whose files are gone, if an export of this volume has written them
     #[arg(long)]
     delete: bool,
@@ -95,6 +106,9 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         transfers: args.transfers.into(),
         buffer_bytes: args.buffer_size,
     };
+    let mut selection = Selection::default();
+    selection.patterns = Patterns { include: args.include, exclude: args.exclude };
+    selection.follow_links = args.follow_links;
     let (volume, progress) = (url.volume()?, spinner("preparing"));
     let shown = progress.clone();
     let run = Arc::new(Run::new(move |event| print(event, json, dry_run, &shown)));
@@ -102,7 +116,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let runtime = runtime.map_err(|error| ClientError::Failed(format!("cannot start the runtime: {error}")))?;
     let done = runtime.block_on(async {
         tokio::select! {
-            done = export(config, volume, options, &run, &Terminal) => done,
+            done = export_selection(config, volume, options, selection, &run, &Terminal) => done,
             error = watch(&run, &progress) => Err(error),
         }
     });
