@@ -1,12 +1,18 @@
 //! An HTTP proxy in front of an object store's server that injects faults into chosen requests: errors, resets,
 //! truncated or changed bodies, lost writes. Serves one exchange a connection, on plain threads: HTTP libraries refuse
-//! to send a body shorter than its Content-Length.
+//! to send a body shorter than its Content-Length. Its `quirks` make a tidy server answer as real ones do.
+
+mod message;
+mod quirks;
+
+pub use quirks::Quirk;
 
 use crate::ports;
+use message::{Message, receive};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::fd::AsRawFd;
@@ -22,6 +28,8 @@ pub enum Fault {
     Says(u16, &'static str),
     /// Like `Status`, with a Retry-After header (seconds).
     Busy(u16, u32),
+    /// The proxy answers 301, and names this region of the bucket.
+    Moved(&'static str),
     /// The connection is reset, and nothing is forwarded.
     Reset,
     /// The request is forwarded, but the client gets a reset in place of the reply.
@@ -90,6 +98,7 @@ impl Storm {
 struct Shared {
     rules: Vec<Rule>,
     storm: Option<Storm>,
+    quirks: BTreeSet<Quirk>,
     seen: Vec<Seen>,
     /// Bodies of successful replies to GET, by target.
     bodies: BTreeMap<String, Vec<u8>>,
@@ -157,6 +166,11 @@ impl FaultyHttp {
         self.lock().storm = Some(storm);
     }
 
+    /// From now on, the server has these quirks, and no others.
+    pub fn set_quirks(&self, quirks: &[Quirk]) {
+        self.lock().quirks = quirks.iter().copied().collect();
+    }
+
     /// Stops all faults.
     pub fn heal(&self) {
         let mut shared = self.lock();
@@ -178,92 +192,14 @@ impl FaultyHttp {
     }
 }
 
-/// A request or a reply. `head` holds the first line and the headers.
-struct Message {
-    head: String,
-    body: Vec<u8>,
-}
-
-impl Message {
-    fn header(&self, name: &str) -> Option<&str> {
-        let mut lines = self.head.lines().skip(1).filter_map(|line| line.split_once(':'));
-        lines.find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, value)| value.trim())
-    }
-
-    fn without(&mut self, name: &str) {
-        let is_other = |line: &&str| !line.split(':').next().is_some_and(|known| known.eq_ignore_ascii_case(name));
-        self.head = self.head.lines().filter(is_other).map(|line| format!("{line}\r\n")).collect();
-    }
-
-    fn set(&mut self, name: &str, value: &str) {
-        self.without(name);
-        self.head.push_str(&format!("{name}: {value}\r\n"));
-    }
-
-    /// Replaces the body, and sets Content-Length to fit.
-    fn with_body(mut self, body: Vec<u8>) -> Message {
-        self.without("transfer-encoding");
-        self.set("content-length", &body.len().to_string());
-        Message { body, ..self }
-    }
-
-    fn send(&self, to: &mut TcpStream, body: &[u8]) -> std::io::Result<()> {
-        to.write_all(format!("{}\r\n", self.head).as_bytes())?;
-        to.write_all(body)
-    }
-}
-
-/// Reads a message. With `to_the_end`, reads until the connection closes, whatever length the headers give.
-fn receive(from: &mut TcpStream, to_the_end: bool) -> Option<Message> {
-    let mut bytes = Vec::new();
-    let mut buffer = [0; 65_536];
-    let head_len = loop {
-        if let Some(at) = bytes.windows(4).position(|four| four == b"\r\n\r\n") {
-            break at + 2;
-        }
-        match from.read(&mut buffer).ok()? {
-            0 => return None,
-            count => bytes.extend_from_slice(&buffer[..count]),
-        }
-    };
-    let body = bytes.split_off(head_len + 2);
-    bytes.truncate(head_len);
-    let mut message = Message { head: String::from_utf8_lossy(&bytes).into_owned(), body };
-    let length = message.header("content-length").and_then(|text| text.parse().ok());
-    let wanted = if to_the_end { usize::MAX } else { length.unwrap_or(0) };
-    while message.body.len() < wanted {
-        match from.read(&mut buffer) {
-            Ok(0) | Err(_) => break,
-            Ok(count) => message.body.extend_from_slice(&buffer[..count]),
-        }
-    }
-    if to_the_end && message.header("transfer-encoding").is_some_and(|coding| coding.contains("chunked")) {
-        let body = unchunk(&message.body)?;
-        message = message.with_body(body);
-    }
-    Some(message)
-}
-
-fn unchunk(mut coded: &[u8]) -> Option<Vec<u8>> {
-    let mut body = Vec::new();
-    loop {
-        let line = coded.windows(2).position(|two| two == b"\r\n")?;
-        let size = std::str::from_utf8(&coded[..line]).ok()?.split(';').next()?.trim();
-        let size = usize::from_str_radix(size, 16).ok()?;
-        if size == 0 {
-            return Some(body);
-        }
-        body.extend_from_slice(coded.get(line + 2..line + 2 + size)?);
-        coded = coded.get(line + 2 + size + 2..)?;
-    }
-}
-
 fn serve(mut client: TcpStream, target: u16, manner: Manner, shared: &Mutex<Shared>) {
     let _ = client.set_nodelay(true);
     let Some(mut request) = receive(&mut client, false) else { return };
     let mut words = request.head.split(' ').map(str::to_string);
     let (method, path) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
     let (seen, refused) = (request.head.clone(), manner.apply(&mut request));
+    let quirks = shared.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).quirks.clone();
+    let refused = refused.or_else(|| quirks.iter().find_map(|quirk| quirk.request(&mut request)));
     let fault = note(shared, &method, &path, &seen).or(refused);
     request.set("connection", "close");
     if let Some(reply) = refuse(fault.as_ref()) {
@@ -279,6 +215,7 @@ fn serve(mut client: TcpStream, target: u16, manner: Manner, shared: &Mutex<Shar
     if manner.drop_authorization {
         reply.head = reply.head.replace("x-amz-meta-", "x-goog-meta-");
     }
+    quirks.iter().for_each(|quirk| quirk.reply(&request, &mut reply));
     if fault == Some(Fault::ReplyLost) {
         reset(&client);
         return;
@@ -344,6 +281,7 @@ fn refuse(fault: Option<&Fault>) -> Option<Option<String>> {
         Fault::Status(status) => empty(&format!("{status} Injected"), ""),
         Fault::Says(status, body) => says(&format!("{status} Injected"), "", body),
         Fault::Busy(status, seconds) => empty(&format!("{status} Injected"), &format!("Retry-After: {seconds}\r\n")),
+        Fault::Moved(region) => empty("301 Moved Permanently", &format!("x-amz-bucket-region: {region}\r\n")),
         Fault::Swallow => empty("200 OK", "ETag: \"0123456789abcdef0123456789abcdef\"\r\n"),
         Fault::Reset => Some(None),
         _ => None,
@@ -403,6 +341,7 @@ fn answer(mut client: TcpStream, mut reply: Message, path: &str, fault: Option<&
         }
         _ => {}
     }
+    reply.frame();
     let shown = if fault == Some(&Fault::CutBody) { reply.body.len() / 2 } else { reply.body.len() };
     let _ = reply.send(&mut client, &reply.body[..shown]);
     let _ = client.shutdown(Shutdown::Write);
