@@ -2,9 +2,11 @@
 //! truncated or changed bodies, lost writes. Serves one exchange a connection, on plain threads: HTTP libraries refuse
 //! to send a body shorter than its Content-Length. Its `quirks` make a tidy server answer as real ones do.
 
+mod foreign;
 mod message;
 mod quirks;
 
+pub use foreign::Foreign;
 pub use quirks::Quirk;
 
 use crate::ports;
@@ -99,6 +101,7 @@ struct Shared {
     rules: Vec<Rule>,
     storm: Option<Storm>,
     quirks: BTreeSet<Quirk>,
+    foreign: Vec<Foreign>,
     seen: Vec<Seen>,
     /// Bodies of successful replies to GET, by target.
     bodies: BTreeMap<String, Vec<u8>>,
@@ -171,6 +174,11 @@ impl FaultyHttp {
         self.lock().quirks = quirks.iter().copied().collect();
     }
 
+    /// From now on, the bucket has these traits, and no others.
+    pub fn set_foreign(&self, foreign: &[Foreign]) {
+        self.lock().foreign = foreign.to_vec();
+    }
+
     /// Stops all faults.
     pub fn heal(&self) {
         let mut shared = self.lock();
@@ -200,6 +208,8 @@ fn serve(mut client: TcpStream, target: u16, manner: Manner, shared: &Mutex<Shar
     let (seen, refused) = (request.head.clone(), manner.apply(&mut request));
     let quirks = shared.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).quirks.clone();
     let refused = refused.or_else(|| quirks.iter().find_map(|quirk| quirk.request(&mut request)));
+    let foreign = shared.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).foreign.clone();
+    let refused = refused.or_else(|| foreign.iter().find_map(|switch| switch.request(&request)));
     let fault = note(shared, &method, &path, &seen).or(refused);
     request.set("connection", "close");
     if let Some(reply) = refuse(fault.as_ref()) {
@@ -215,6 +225,7 @@ fn serve(mut client: TcpStream, target: u16, manner: Manner, shared: &Mutex<Shar
     if manner.drop_authorization {
         reply.head = reply.head.replace("x-amz-meta-", "x-goog-meta-");
     }
+    foreign.iter().for_each(|switch| switch.reply(&request, &mut reply));
     quirks.iter().for_each(|quirk| quirk.reply(&request, &mut reply));
     if fault == Some(Fault::ReplyLost) {
         reset(&client);

@@ -89,3 +89,19 @@ fn a_listing_of_several_pages_and_reads_survive_faults_and_another_etag_is_notic
     fs::write(server.dir.join("0007"), "same").expect("writes");
     scene.sh("unreadable $A/data/0007");
 }
+
+#[test]
+fn a_closed_folder_of_webdav_stops_nothing_and_loses_no_file() {
+    let (server, mut scene) = (StoreServer::webdav(), Scene::start(""));
+    put(&server.config, &scene, &["closed/a", "open/b", "open/c"].map(|key| (key.to_owned(), noise(3))));
+    let port = server.config.url.split([':', '/']).find_map(|part| part.parse().ok()).expect("a port");
+    let proxy = FaultyHttp::start(port, false);
+    scene.use_store(&server.config.through(proxy.port));
+    scene.sh("holdfast import /data $FROM");
+    proxy.inject("PROPFIND", "/closed", Fault::Status(403), u32::MAX);
+    proxy.inject("HEAD", "/closed", Fault::Status(404), u32::MAX);
+    scene.sh("works holdfast import /some $FROM --exclude closed; says '2 new'");
+    assert_eq!(proxy.count(&Fault::Status(403)), 0, "an excluded folder is not listed");
+    scene.sh("fails 1 holdfast import /data $FROM --delete; says 'skipped closed/: '; says '2 unchanged, 0 removed'
+        works holdfast import /data $FROM --delete --include '?'; says 'closed/ may have objects'; says '0 removed'");
+}
