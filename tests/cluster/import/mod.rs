@@ -3,6 +3,7 @@
 mod again;
 mod bad;
 mod files;
+mod foreign;
 mod trust;
 mod upkeep;
 

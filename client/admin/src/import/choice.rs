@@ -1,13 +1,13 @@
 //! The entries of a listing that an import takes, and the folders whose contents it cannot know.
 
 use super::Options;
-use super::keys::Clashes;
+use super::keys::{Clashes, without_hadoop_marker};
 use super::probe::Probe;
 use super::sources::Chosen;
 use crate::Operator;
 use crate::watched::Watched;
 use bytes::Bytes;
-use holdfast_blocks::object::source::{Entry, Listing, printable};
+use holdfast_blocks::object::source::{Entry, Listing, Source, printable};
 use holdfast_common::error::ClientError;
 use std::collections::HashSet;
 
@@ -35,13 +35,15 @@ pub struct Choice<'a> {
     operator: &'a dyn Operator,
     clashes: Clashes,
     has_entries: bool,
+    is_bucket: bool,
     pub closed: Closed,
 }
 
 impl<'a> Choice<'a> {
-    pub fn new(chosen: &'a Chosen, listing: Listing<'a>, options: &'a Options, operator: &'a dyn Operator) -> Self {
+    pub fn new(chosen: &'a Chosen, source: &'a Source, options: &'a Options, operator: &'a dyn Operator) -> Self {
         let (clashes, closed) = Default::default();
-        Choice { chosen, listing: Some(listing), options, operator, clashes, has_entries: false, closed }
+        let (listing, is_bucket) = (Some(source.list()), source.is_bucket());
+        Choice { chosen, listing, options, operator, clashes, has_entries: false, is_bucket, closed }
     }
 
     /// The first entries, which have shown that the source can be listed and read.
@@ -62,7 +64,7 @@ impl<'a> Choice<'a> {
     /// The next entries, which may be none. None: the listing is complete.
     pub async fn page(&mut self) -> Result<Option<Vec<Entry>>, ClientError> {
         let (Some(listing), patterns) = (&mut self.listing, &self.options.patterns) else { return Ok(None) };
-        let page = match listing.page().await {
+        let mut page = match listing.page().await {
             Ok(Some(page)) => page,
             // A new source without objects is a typing error.
             Ok(None) if !self.has_entries && !self.chosen.is_stored => {
@@ -77,6 +79,9 @@ impl<'a> Choice<'a> {
             Err(error) => return Err(error.into()),
         };
         self.has_entries |= !page.is_empty();
+        if self.is_bucket {
+            page = page.into_iter().filter_map(without_hadoop_marker).collect();
+        }
         listing.prune(|folder| patterns.may_choose_below(folder));
         for folder in page.iter().filter(|entry| entry.key.ends_with(b"/")) {
             let Some(why) = folder.obstacle.filter(|_| patterns.may_choose_below(&folder.key)) else { continue };

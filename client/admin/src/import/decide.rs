@@ -6,9 +6,11 @@ use holdfast_proto::import::{check_key, is_version};
 use holdfast_proto::limits::FILE_BYTES_MAX;
 use holdfast_proto::{FsErrno, pb};
 
-const CHANGED_HERE: &str = "the file was made, changed or copied here; remove it to get the object";
+pub const CHANGED_HERE: &str = "the file was made, changed or copied here; remove it to get the object";
 const NO_VERSION: &str = "the store names no ETag for it, so a change would go unnoticed";
 pub const HAS_MORE: &str = "the file has further names or extended attributes, or is in a snapshot";
+pub const IS_DIRECTORY: Fate = Fate::Skipped("a directory has its name");
+pub const BLOCKED: Fate = Fate::Skipped("a file has the name of one of its directories");
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
@@ -34,8 +36,8 @@ pub fn obstacle(entry: &Entry) -> Option<&'static str> {
 pub fn refused(errno: u32) -> Fate {
     match FsErrno::from_number(errno) {
         Some(FsErrno::Exist) => Fate::Kept(CHANGED_HERE),
-        Some(FsErrno::IsDir) => Fate::Skipped("a directory has its name"),
-        Some(FsErrno::NotDir) => Fate::Skipped("a file has the name of one of its directories"),
+        Some(FsErrno::IsDir) => IS_DIRECTORY,
+        Some(FsErrno::NotDir) => BLOCKED,
         Some(FsErrno::ROFs) => Fate::Skipped("its directory is part of a snapshot"),
         Some(FsErrno::Perm) => Fate::Skipped("its path is in the trash"),
         _ => Fate::Skipped("its directory was removed meanwhile, or takes no more entries"),

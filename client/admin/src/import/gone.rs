@@ -1,9 +1,9 @@
 //! `--delete`: removes imported files whose objects are gone. A listing is not of one moment, so the source is asked
 //! for each object that it has not listed.
 
-use super::batch::{LOOKS_MAX, Run};
 use super::choice::Closed;
 use super::decide::{self, Fate, HAS_MORE};
+use super::run::{LOOKS_MAX, Run};
 use crate::walk;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -64,7 +64,7 @@ pub async fn remove(run: &Run<'_>, closed: &Closed) -> Result<(), ClientError> {
             let occupants = run.occupants(keys.to_vec()).await?;
             let looks = stream::iter(keys.iter().zip(&occupants)).map(|(key, occupant)| removal(run, key, occupant));
             let removals: Vec<_> = looks.buffered(LOOKS_MAX).try_collect().await?;
-            run.send(removals.into_iter().flatten().collect()).await?;
+            run.send(&removals.into_iter().flatten().collect::<Vec<_>>(), run.usual_access(b"")).await?;
         }
     }
     Ok(())

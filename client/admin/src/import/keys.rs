@@ -66,6 +66,15 @@ impl Patterns {
     }
 }
 
+/// Makes the empty object `a_$folder$`, as Hadoop and EMR write it, the folder marker `a/`. None: it marks the top.
+pub(super) fn without_hadoop_marker(mut entry: Entry) -> Option<Entry> {
+    if let Some(folder) = entry.key.strip_suffix(b"_$folder$").filter(|_| entry.size == 0) {
+        let folder = Some(folder.strip_suffix(b"/").unwrap_or(folder)).filter(|folder| !folder.is_empty())?;
+        entry.key = [folder, b"/"].concat().into();
+    }
+    Some(entry)
+}
+
 /// Finds `a` beside `a/b`. The directory gets the name, because many objects may be in it. A store lists `a` first, so
 /// an object is held back until the listing has passed the place of its directory.
 #[derive(Default)]

@@ -7,15 +7,16 @@ pub mod copy;
 mod decide;
 mod gone;
 pub mod keys;
+mod metadata;
 mod overlap;
 mod probe;
+mod run;
 pub mod sources;
 
 use crate::Operator;
 use crate::storage::BucketOptions;
 use crate::tree::Tree;
 use crate::watched::Watched;
-use batch::Run;
 use choice::Choice;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_blocks::object::source::Entry;
@@ -27,6 +28,7 @@ use holdfast_proto::limits::IMPORTS_MAX;
 use holdfast_proto::version::Feature;
 use holdfast_proto::{FsErrno, pb};
 use keys::Patterns;
+use run::Run;
 
 pub use holdfast_blocks::object::source::{pages, printable};
 
@@ -47,6 +49,14 @@ pub struct Options {
     pub delete: bool,
     /// Change nothing, and tell what would change.
     pub dry_run: bool,
+}
+
+/// Further options of an import.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Extras {
+    /// Take modes, owners, times and symbolic links from the user metadata of objects. It costs a request for each.
+    pub metadata: bool,
 }
 
 /// Numbers of objects, without folder markers.
@@ -101,20 +111,44 @@ pub async fn import(
     operator: &dyn Operator,
     interruption: impl Future<Output = ClientError>,
 ) -> Result<Report, ClientError> {
-    in_session(config, name, interruption, async |tree| run(tree, options, operator).await).await
+    import_with(config, name, options, &Extras::default(), operator, interruption).await
 }
 
-async fn run(tree: &Tree, options: &Options, operator: &dyn Operator) -> Result<Report, ClientError> {
+/// [`import`] with further options.
+///
+/// # Errors
+/// Those of `import`.
+pub async fn import_with(
+    config: MetaConfig,
+    name: &str,
+    options: &Options,
+    extras: &Extras,
+    operator: &dyn Operator,
+    interruption: impl Future<Output = ClientError>,
+) -> Result<Report, ClientError> {
+    in_session(config, name, interruption, async |tree| run(tree, (options, extras), operator).await).await
+}
+
+async fn run(
+    tree: &Tree,
+    (options, extras): (&Options, &Extras),
+    operator: &dyn Operator,
+) -> Result<Report, ClientError> {
     let chosen = sources::choose(tree, &options.bucket, operator).await?;
     let watched = Watched::new(chosen.open()?);
     overlap::refuse_by_name(tree, &chosen.told).await?;
-    let mut choice = Choice::new(&chosen, watched.source.list(), options, operator);
+    let mut choice = Choice::new(&chosen, &watched.source, options, operator);
     let first = choice.first_entries(&watched).await?;
     let top = match tree.find(&options.directory).await {
         Err(ClientError::Refused(FsErrno::NoEnt)) => None,
         found => Some(found.map_err(|error| of_directory(&options.directory, error))?),
     };
-    let mut run = Run::new(tree, (chosen.id(), &watched), top, options, operator);
+    let reads_metadata = extras.metadata && watched.source.is_bucket();
+    if extras.metadata && !reads_metadata {
+        operator.remark("warning: --metadata has no effect, because only objects in buckets have user metadata");
+    }
+    let mut run = Run::new(tree, (chosen.id(), &watched), top, (options, reads_metadata), operator);
+    metadata::warn_if_dropped(&run, &first).await;
     if options.delete {
         gone::refuse_empty_source(&run).await?;
     }
@@ -134,7 +168,7 @@ async fn run(tree: &Tree, options: &Options, operator: &dyn Operator) -> Result<
         .map_ok(|page| stream::iter(page.chunks(IMPORTS_MAX).map(|batch| Ok(batch.to_vec())).collect::<Vec<_>>()));
     let import = async |batch: Vec<Entry>| {
         let count = batch.len() as u64;
-        run.batch(batch).await.inspect(|()| progress.advance(count))
+        batch::import(&run, batch).await.inspect(|()| progress.advance(count))
     };
     batches.try_flatten().try_for_each_concurrent(BATCHES_MAX, import).await?;
     drop(progress);
@@ -147,7 +181,7 @@ async fn run(tree: &Tree, options: &Options, operator: &dyn Operator) -> Result<
     if options.delete {
         gone::remove(&run, &choice.closed).await?;
     }
-    Ok(run.report())
+    Ok(run.report.get())
 }
 
 async fn make_top(tree: &Tree, options: &Options) -> Result<u64, ClientError> {

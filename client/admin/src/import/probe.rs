@@ -30,7 +30,7 @@ pub async fn sample(watched: &Watched, entry: &Entry) -> Asked<bool> {
 }
 
 /// Up to `count` items, evenly spread, with the first and the last one.
-fn spread(all: &[usize], count: usize) -> Vec<usize> {
+pub fn spread(all: &[usize], count: usize) -> Vec<usize> {
     let count = count.min(all.len());
     (0..count).map(|number| all[number * (all.len() - 1) / (count - 1).max(1)]).collect()
 }

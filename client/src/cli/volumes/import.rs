@@ -7,7 +7,7 @@ use crate::cli::terminal::Terminal;
 use crate::cli::tls::TlsFlags;
 use crate::cli::{ClusterFlags, block_on, flags, print_line, size};
 use holdfast_admin::import::keys::{Pattern, Patterns};
-use holdfast_admin::import::{Options, Report, copy, import, sources};
+use holdfast_admin::import::{Extras, Options, Report, copy, import_with, sources};
 use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
 use std::process::ExitCode;
@@ -29,7 +29,7 @@ Examples (with HOLDFAST_META):
 Exit codes: 0 done; 1 failed, or objects were skipped or not copied; 2 wrong usage.";
 
 /// What only a listing needs.
-const OF_LISTINGS: [&str; 6] = ["owner", "mode", "dir_mode", "include", "exclude", "delete"];
+const OF_LISTINGS: [&str; 7] = ["metadata", "owner", "mode", "dir_mode", "include", "exclude", "delete"];
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -56,6 +56,9 @@ pub struct Args {
     /// Permissions of new directories, in octal
     #[arg(long, value_name = "MODE", value_parser = owner::parse_mode, default_value = "755")]
     dir_mode: u32,
+    /// Keep the modes, owners, times and links that s3fs, rclone and gcsfuse store; costs a request for each object
+    #[arg(long)]
+    metadata: bool,
     /// Take only keys that match: a name such as '*.parquet', or a path such as 'logs/2026-*'; may be repeated
     #[arg(long, value_name = "PATTERN")]
     include: Vec<Pattern>,
@@ -103,7 +106,9 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let (file_mode, dir_mode, delete) = (args.mode, args.dir_mode, args.delete);
     let patterns = Patterns { include: args.include, exclude: args.exclude };
     let options = Options { directory, bucket, owner: (uid, gid), file_mode, dir_mode, patterns, delete, dry_run };
-    let report = block_on(import(config, name, &options, &Terminal, interruption()))?;
+    let mut extras = Extras::default();
+    extras.metadata = args.metadata;
+    let report = block_on(import_with(config, name, &options, &extras, &Terminal, interruption()))?;
     let Report { new, changed, unchanged, removed, kept, skipped, bytes } = report;
     print_line(&format!(
         "{}{new} new, {changed} changed ({} together), {unchanged} unchanged, {removed} removed, {kept} kept, \

@@ -20,10 +20,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use headers::Posix;
 pub use pages::Entry;
 
 pub struct Source {
     url: String,
+    kind: String,
     backend: Backend,
     requests: Requests,
 }
@@ -54,11 +57,23 @@ impl Source {
             _ => Backend::Server(Server::new(kinds::open(&settings)?, settings.cleaner())),
         };
         let requests = Requests::new(settings.connector.policy, requests_max, rates);
-        Ok(Source { url: storage.url.clone(), backend, requests })
+        Ok(Source { url: storage.url.clone(), kind: storage.kind.clone(), backend, requests })
     }
 
     pub fn url(&self) -> &str {
         &self.url
+    }
+
+    /// As in `pb::Storage`.
+    #[doc(hidden)]
+    pub fn kind(&self) -> &str {
+        &self.kind
+    }
+
+    /// Whether it has keys and no real directories.
+    #[doc(hidden)]
+    pub fn is_bucket(&self) -> bool {
+        !matches!(self.kind(), "file" | "webdav")
     }
 
     /// The name of an object, for people. It has no control characters.
@@ -86,6 +101,12 @@ impl Source {
 
     /// The object that has this key now, without its bytes. None: there is none.
     pub async fn look(&self, key: &Bytes) -> Result<Option<Entry>, ObjectError> {
+        Ok(self.describe(key).await?.map(|(entry, _)| entry))
+    }
+
+    /// The same, with what other tools have noted about its file.
+    #[doc(hidden)]
+    pub async fn describe(&self, key: &Bytes) -> Result<Option<(Entry, Posix)>, ObjectError> {
         checked(key)?;
         let look = || async {
             match &self.backend {
@@ -98,7 +119,10 @@ impl Source {
         };
         let (found, said) = heads::with_headers(self.requests.run("head", &self.name_of(key), 0, look)).await;
         let archived = headers::is_archived(&said).then_some(pages::ARCHIVED);
-        Ok(found?.map(|entry| Entry { obstacle: entry.obstacle.or(archived), ..entry }))
+        Ok(found?.map(|entry| {
+            let posix = headers::posix(&said, entry.size);
+            (Entry { obstacle: entry.obstacle.or(archived), ..entry }, posix)
+        }))
     }
 
     /// Object stores list by the bytes of the keys. Directories and WebDAV have no order.

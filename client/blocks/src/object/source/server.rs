@@ -54,7 +54,10 @@ impl Server {
 
     fn path(&self, key: &[u8]) -> Result<Path, ObjectError> {
         let path = str::from_utf8(key).ok().and_then(|key| Path::parse(format!("{}{key}", self.prefix)).ok());
-        path.ok_or_else(|| ObjectError::Refused(format!("object {}: {UNASKABLE}", printable(key))))
+        // An empty part brings back the slash of a folder marker.
+        let is_marker = key.ends_with(b"/") && self.opened.pages.is_some();
+        path.map(|path| if is_marker { path.join("") } else { path })
+            .ok_or_else(|| ObjectError::Refused(format!("object {}: {UNASKABLE}", printable(key))))
     }
 
     fn error(&self, key: &[u8], error: &Error) -> ObjectError {

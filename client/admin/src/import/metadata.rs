@@ -1,0 +1,187 @@
+//! Modes, owners, times and symbolic links that other tools keep in the user metadata of objects. A new file has its
+//! owner and mode from its first moment. No object makes a file set-user-ID or set-group-ID.
+
+use super::decide::{self, CHANGED_HERE, Fate};
+use super::probe;
+use super::run::{Access, Run};
+use bytes::Bytes;
+use futures::future::join_all;
+use holdfast_blocks::object::source::{Entry, Posix};
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_proto::FsErrno;
+use holdfast_proto::import::split_key;
+use holdfast_proto::limits::SYMLINK_BYTES_MAX;
+use holdfast_proto::pb::{self, FileKind};
+use holdfast_vfs::Caller;
+use std::collections::BTreeSet;
+
+/// With `--links`, rclone gives the name of a link this suffix.
+const RCLONE_LINK: &[u8] = b".rclonelink";
+/// Objects that are asked for metadata which an import would drop.
+const SAMPLES: usize = 4;
+const NO_TARGET: &str = "it is a symbolic link without a valid target";
+
+/// An object, under the key that is its path.
+pub struct Item {
+    pub entry: Entry,
+    pub posix: Posix,
+}
+
+impl Item {
+    fn has_access(&self) -> bool {
+        self.posix.mode.or(self.posix.uid).or(self.posix.gid).is_some()
+    }
+
+    pub fn access(&self, run: &Run<'_>) -> Access {
+        let (uid, gid, usual) = run.usual_access(&self.entry.key);
+        let allowed = if self.entry.key.ends_with(b"/") { 0o3777 } else { 0o777 };
+        let mode = self.posix.mode.map_or(usual, |mode| mode & allowed);
+        (self.posix.uid.unwrap_or(uid), self.posix.gid.unwrap_or(gid), mode)
+    }
+}
+
+/// Says so if some of the first objects have metadata that this run drops.
+pub async fn warn_if_dropped(run: &Run<'_>, entries: &[Entry]) {
+    if run.reads_metadata || !run.watched.source.is_bucket() {
+        return;
+    }
+    let is_file = |at: &usize| !entries[*at].key.ends_with(b"/") && decide::obstacle(&entries[*at]).is_none();
+    let samples = probe::spread(&(0..entries.len()).filter(is_file).collect::<Vec<_>>(), SAMPLES);
+    let found = join_all(samples.into_iter().map(|at| run.watched.source.describe(&entries[at].key))).await;
+    let mut items = found.into_iter().flatten().flatten().map(|(entry, posix)| Item { entry, posix });
+    if items.any(|item| item.has_access() || item.posix.is_link)
+        || entries.iter().any(|it| it.key.ends_with(RCLONE_LINK))
+    {
+        run.operator.remark(
+            "warning: objects have modes, owners or links in their metadata, as s3fs, rclone and gcsfuse write them; \
+             add --metadata to keep those",
+        );
+    }
+}
+
+/// Asks about an object if the listing says too little. None: it is gone by now, or is counted as skipped.
+pub async fn describe(run: &Run<'_>, mut entry: Entry) -> Result<Option<Item>, ClientError> {
+    let (source, key) = (&run.watched.source, entry.key.clone());
+    if key.ends_with(b"/") {
+        return Ok(Some(Item { posix: of_folder(run, &key).await?, entry }));
+    }
+    // Only its metadata tells a folder marker of Azure from an empty file.
+    let may_be_folder = entry.size == 0 && source.kind() == "azure";
+    if !(run.reads_metadata || may_be_folder || entry.version.is_empty()) {
+        return Ok(Some(Item { entry, posix: Posix::default() }));
+    }
+    let described = run.watched.ask(source.describe(&key)).await?.inspect_err(|error| run.failed(&key, error));
+    let Ok(Some((looked, mut posix))) = described else { return Ok(None) };
+    entry = if entry.version.is_empty() { looked } else { Entry { obstacle: looked.obstacle, ..entry } };
+    if posix.is_folder && source.is_bucket() {
+        (entry.key, posix.is_link) = ([&key[..], b"/"].concat().into(), false);
+    }
+    if !run.reads_metadata {
+        return Ok(Some(Item { entry, posix: Posix::default() }));
+    }
+    let link_name = key.strip_suffix(RCLONE_LINK).filter(|_| !posix.is_folder);
+    posix.is_link |= link_name.is_some();
+    if posix.is_link && posix.target.is_none() && (1..=SYMLINK_BYTES_MAX as u64).contains(&entry.size) {
+        let (version, size) = (entry.version.clone(), entry.size);
+        let origin = pb::Origin { key: key.clone(), version, size, ..Default::default() };
+        let read = run.watched.ask(source.read(&origin, 0..size)).await?.inspect_err(|error| run.failed(&key, error));
+        let Ok(target) = read else { return Ok(None) };
+        posix.target = Some(Bytes::copy_from_slice(&target));
+    }
+    if let Some(name) = link_name.filter(|name| !split_key(name).1.is_empty()) {
+        entry.key = key.slice_ref(name);
+    }
+    entry.modified = posix.modified.unwrap_or(entry.modified);
+    Ok(Some(Item { entry, posix }))
+}
+
+/// Its marker has a slash at its end, or lacks it. Many servers fail at the one that is not there.
+async fn of_folder(run: &Run<'_>, key: &Bytes) -> Result<Posix, ClientError> {
+    for key in [key.clone(), key.slice(..key.len() - 1)].iter().filter(|_| run.reads_metadata) {
+        if let Ok(Some((_, mut posix))) = run.watched.ask(run.watched.source.describe(key)).await? {
+            posix.is_link = false;
+            return Ok(posix);
+        }
+    }
+    Ok(Posix::default())
+}
+
+/// Makes the directories of items with metadata. Otherwise each would get the owner of its first file.
+pub async fn make_directories(run: &Run<'_>, items: &[Item]) -> Result<(), ClientError> {
+    let special = items.iter().filter(|item| item.has_access() || item.posix.is_link);
+    let folders: BTreeSet<&[u8]> =
+        special.map(|item| split_key(&item.entry.key).0).filter(|it| !it.is_empty()).collect();
+    let keys: Vec<Bytes> = folders.into_iter().map(Bytes::copy_from_slice).collect();
+    let missing = run.occupants(keys.clone()).await?.into_iter().zip(keys).filter(|(found, _)| found.attr.is_none());
+    let markers: Vec<_> = missing.map(|(_, key)| pb::ImportedObject { key, ..Default::default() }).collect();
+    run.apply(&markers, run.usual_access(b"")).await.map(drop)
+}
+
+/// Gives what is at an item's path the item's owner and mode. False: nothing had to change.
+pub async fn set_access(run: &Run<'_>, item: &Item, occupant: &pb::Occupant) -> Result<bool, ClientError> {
+    let (uid, gid, mode) = item.access(run);
+    let differs = |attr: &pb::Attr| item.has_access() && (attr.uid, attr.gid, attr.mode) != (uid, gid, mode);
+    let Some(pb::Attr { ino, .. }) = occupant.attr.filter(differs) else { return Ok(false) };
+    let op = pb::SetattrOp { ino, uid: Some(uid), gid: Some(gid), mode: Some(mode), ..Default::default() };
+    Ok(run.options.dry_run || as_root(run, op).await?.is_some())
+}
+
+/// The same, unless somebody has chosen an owner or a mode here, or the file is not the imported one.
+pub async fn adopt_access(run: &Run<'_>, item: &Item, occupant: &pb::Occupant) -> Result<bool, ClientError> {
+    let (key, (uid, gid, mode)) = (&item.entry.key, run.usual_access(&item.entry.key));
+    let is_usual = |attr: pb::Attr| (attr.uid, attr.gid, attr.mode & 0o777) == (uid, gid, mode & 0o777);
+    let is_imported = key.ends_with(b"/") || decide::untouched(occupant, run.source_id, key).is_some();
+    Ok(is_imported && occupant.attr.is_some_and(is_usual) && set_access(run, item, occupant).await?)
+}
+
+/// Makes a symbolic link, and counts it.
+pub async fn link(run: &Run<'_>, item: &Item, occupant: &pb::Occupant) -> Result<(), ClientError> {
+    let (key, vfs) = (&item.entry.key, &run.tree.volume.layers().vfs);
+    let is_target = |target: &&Bytes| (1..=SYMLINK_BYTES_MAX).contains(&target.len()) && !target.contains(&0);
+    let replaces = decide::untouched(occupant, run.source_id, key).filter(|_| occupant.is_replaceable);
+    let fate = match (item.posix.target.as_ref().filter(is_target), occupant.attr) {
+        (None, _) => Fate::Skipped(NO_TARGET),
+        (_, None) if occupant.errno != 0 => decide::refused(occupant.errno),
+        (Some(target), None) => make_link(run, item, target).await?.unwrap_or(Fate::New),
+        (Some(target), Some(attr)) if attr.kind() == FileKind::Symlink => {
+            let is_same = vfs.readlink(Caller::ROOT, attr.ino).await.is_ok_and(|now| now == target);
+            if is_same { Fate::Unchanged } else { Fate::Kept(CHANGED_HERE) }
+        }
+        // An import without metadata has made it a file.
+        (Some(target), Some(_)) if replaces.is_some() => {
+            let removal = pb::ImportedObject { key: key.clone(), replaces, is_gone: true, ..Default::default() };
+            run.apply(&[removal], run.usual_access(key)).await?;
+            make_link(run, item, target).await?.unwrap_or(Fate::Changed)
+        }
+        (Some(_), Some(_)) => Fate::Kept(CHANGED_HERE),
+    };
+    run.count(key, 0, fate);
+    Ok(())
+}
+
+/// Some: why it was not made.
+async fn make_link(run: &Run<'_>, item: &Item, target: &Bytes) -> Result<Option<Fate>, ClientError> {
+    let Some(top) = run.top.filter(|_| !run.options.dry_run) else { return Ok(None) };
+    let (folder, name) = split_key(&item.entry.key);
+    let parent = match folder {
+        b"" => top,
+        _ => run.occupants(vec![item.entry.key.slice_ref(folder)]).await?[0].attr.map_or(0, |attr| attr.ino),
+    };
+    let op = pb::SymlinkOp { parent, name: item.entry.key.slice_ref(name), target: target.clone() };
+    let Some(made) = as_root(run, op).await? else { return Ok(Some(Fate::Skipped("its directory refuses a link"))) };
+    let (ino, (uid, gid, _)) = (made.attr.unwrap_or_default().ino, item.access(run));
+    let mtime = Some(pb::SetTime { now: false, time: Some(item.entry.modified) });
+    as_root(run, pb::SetattrOp { ino, uid: Some(uid), gid: Some(gid), mtime, ..Default::default() }).await?;
+    Ok(None)
+}
+
+/// None: the cluster refuses it, as for a file that was removed meanwhile.
+async fn as_root<O: holdfast_proto::Op>(run: &Run<'_>, op: O) -> Result<Option<O::Reply>, ClientError> {
+    match run.tree.meta.mutate(&Caller::ROOT.creds(), op).await {
+        Ok(answer) => Ok(Some(answer.reply)),
+        Err(error @ ClientError::Refused(FsErrno::NoSpc | FsErrno::DQuot)) => Err(run.explain(error)),
+        Err(ClientError::Refused(_)) => Ok(None),
+        Err(error) => Err(run.explain(error)),
+    }
+}
