@@ -163,3 +163,20 @@ fn a_multipart_upload_outlasts_a_failed_part_and_is_aborted_after_a_refused_one(
     assert_eq!(proxy.seen().iter().filter(|seen| seen.target.contains("?uploads")).count(), 2, "one for each export");
     assert!(on_disk(&server.bucket_dir(), "large") == Some(large()));
 }
+
+#[test]
+fn a_passing_error_repeats_one_request_of_a_multipart_upload() {
+    let (server, (meta, mount)) = (S3Server::start(), shared::own_volume());
+    let proxy = FaultyHttp::start(server.port(), false);
+    let target = StoreConfig::s3(&server).through(proxy.port);
+    write(&mount, "page.html", &large());
+    proxy.inject("PUT", "partNumber=2", Fault::Says(400, "<Error><Code>RequestTimeout</Code></Error>"), 1);
+    for fault in [Fault::Status(503), Fault::Says(200, "<Error><Code>InternalError</Code></Error>"), Fault::ReplyLost] {
+        proxy.inject("POST", "uploadId", fault, 1);
+    }
+    assert_eq!(target.export(&meta, "/", &[], 0).paths("write"), ["page.html"]);
+    let (seen, lost) = (proxy.seen(), proxy.count(&Fault::ReplyLost));
+    let begun: Vec<_> = seen.iter().filter(|seen| seen.target.contains("?uploads")).collect();
+    assert!(begun.len() == 1 && lost == 1 && begun[0].head.contains("content-type: text/html"), "{seen:#?}");
+    assert!(on_disk(&server.bucket_dir(), "page.html") == Some(large()));
+}

@@ -30,6 +30,7 @@ mod remote;
 pub mod retry;
 mod settings;
 pub mod source;
+mod uploads;
 mod verify;
 mod wire;
 

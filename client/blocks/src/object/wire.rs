@@ -7,7 +7,7 @@
 use super::habits::Habits;
 use super::progress::{self, Progress};
 use super::retry::RetryPolicy;
-use super::{Body, ObjectError};
+use super::{Body, ObjectError, uploads};
 use crate::codec::base64;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
@@ -98,6 +98,9 @@ impl HttpService for Wire {
         if query.contains("partNumber=") || query.contains("blockid=") {
             return self.part(request).await.map_err(known);
         }
+        if uploads::is_completion(&request) {
+            return uploads::complete(&self.own.policy, request, |request| self.once(request)).await.map_err(known);
+        }
         self.once(request).await
     }
 }
@@ -140,7 +143,7 @@ impl Wire {
             let cause = std::error::Error::source(&error).and_then(|cause| cause.downcast_ref().cloned());
             cause.unwrap_or_else(|| ObjectError::Unavailable(with_causes(&error)))
         };
-        let once = || async { not_failed(self.once(request.clone()).await.map_err(failed)?).await };
+        let once = || async { uploads::not_passing(self.once(request.clone()).await.map_err(failed)?).await };
         self.own.policy.persist(None, ("put", &place), len, once).await
     }
 

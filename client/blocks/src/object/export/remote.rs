@@ -12,6 +12,7 @@ use crate::object::remote::Cleaner;
 use crate::object::retry::RetryPolicy;
 use crate::object::settings::Settings;
 use crate::object::source::server::Server;
+use crate::object::uploads::JOINING_MAX;
 use crate::object::wire::sending;
 use crate::object::{ObjectError, kinds};
 use async_trait::async_trait;
@@ -32,8 +33,6 @@ const PARTS_MAX: u64 = 10_000;
 /// Parts of one object that are sent at the same time.
 const PARTS_AT_ONCE: usize = 32;
 const UPLOAD_ATTEMPTS: u32 = 3;
-/// A store may take minutes to join the parts.
-const ANSWER_MAX: Duration = Duration::from_secs(300);
 
 pub struct Remote {
     bucket: Arc<dyn object_store::ObjectStore>,
@@ -155,6 +154,10 @@ impl Remote {
         };
         let mut upload = self.policy.persist(None, ("put", key), 0, begin).await?;
         let sent = self.send_parts(&mut *upload, content).await;
+        // After a lost reply, the store has joined the parts, and no longer knows the upload.
+        if sent.is_err() && self.find(key).await == Ok(Some(Found { size: content.size(), mark: Some(mark) })) {
+            return Ok(());
+        }
         if sent.is_err()
             && let Err(error) = self.watched(upload.abort(), Duration::ZERO).await
         {
@@ -179,7 +182,7 @@ impl Remote {
             }
         };
         parts.try_for_each_concurrent(PARTS_AT_ONCE, send).boxed().await?;
-        self.watched(upload.complete(), ANSWER_MAX).await.map(drop)
+        self.watched(upload.complete(), JOINING_MAX).await.map(drop)
     }
 
     /// Makes a request once. It is given up when nothing moves.
