@@ -4,7 +4,8 @@ use crate::contract::{MORE_THAN_A_PAGE, open_bare};
 use crate::google::Google;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use holdfast_tests::faulty_http::{Fault, FaultyHttp};
+use holdfast_tests::faulty_http::{Fault, FaultyHttp, Foreign};
+use holdfast_tests::s3::S3Server;
 use holdfast_tests::scene::{OpenBucket, Scene};
 use holdfast_tests::stores::{StoreConfig, StoreServer};
 use std::fs;
@@ -104,4 +105,21 @@ fn a_closed_folder_of_webdav_stops_nothing_and_loses_no_file() {
     assert_eq!(proxy.count(&Fault::Status(403)), 0, "an excluded folder is not listed");
     scene.sh("fails 1 holdfast import /data $FROM --delete; says 'skipped closed/: '; says '2 unchanged, 0 removed'
         works holdfast import /data $FROM --delete --include '?'; says 'closed/ may have objects'; says '0 removed'");
+}
+
+#[test]
+fn google_is_told_which_project_pays() {
+    let (google, mut scene) = (Google::start(), Scene::start(""));
+    put(&google.config, &scene, &[("object".to_owned(), noise(3))]);
+    google.proxy.set_foreign(&[Foreign::ReadersPay]);
+    scene.use_store(&google.config);
+    scene.sh("fails 1 holdfast import /data $FROM; works holdfast import /data $FROM --option user_project=mine");
+}
+
+#[test]
+fn a_public_bucket_is_imported_without_credentials() {
+    let (server, mut scene) = (S3Server::open_to_all(), Scene::start(""));
+    fs::write(server.bucket_dir().join("object"), "open").expect("writes");
+    scene.use_store(&StoreConfig { variables: Vec::new(), ..StoreConfig::s3(&server) });
+    scene.sh("holdfast import /data $FROM --option skip_signature=true; holdfast fsck --deep");
 }

@@ -58,3 +58,12 @@ fn modes_owners_times_and_links_are_kept_on_request_also_after_an_import_without
         chmod 600 $A/new/d/rclone; works holdfast import /new $FROM --metadata --delete
         says '0 new, 0 changed (0 B together), 5 unchanged, 0 removed, 0 kept'; holdfast fsck"#);
 }
+
+#[test]
+fn a_bucket_whose_readers_pay_is_imported_with_an_option() {
+    let (scene, proxy) = bucket_scene();
+    proxy.set_foreign(&[Foreign::ReadersPay]);
+    scene.sh("echo rows >$OBJECTS/scene; fails 1 holdfast import /data $FROM; says AccessDenied
+        holdfast import /data $FROM --option request_payer=true; cmp {$OBJECTS,$A/data}/scene
+        works holdfast import /data $FROM --option request_payer=false; says 'keeps the options'");
+}

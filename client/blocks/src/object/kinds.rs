@@ -56,6 +56,7 @@ fn s3(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
         .with_allow_http(plain_http(place.endpoint.as_deref()))
         .with_virtual_hosted_style_request(settings.flag("virtual_hosted")?)
         .with_skip_signature(settings.flag("skip_signature")?)
+        .with_request_payer(settings.flag("request_payer")?)
         .with_disable_bulk_delete(true);
     // A signed body costs a SHA-256 of every block. With TLS it adds nothing. Without TLS, only the signature shows the
     // store that a body was damaged on the way, and such damage would lose data.
@@ -115,10 +116,19 @@ fn s3_checksum(settings: &Settings<'_>, place: &BucketUrl) -> Result<Option<Chec
     }
 }
 
+/// The options of a client of Google, with the project that pays for its requests.
+fn paid_by(settings: &Settings<'_>) -> Result<ClientOptions, ClientError> {
+    let Some(project) = settings.get("user_project") else { return Ok(client_options()) };
+    let wrong = |_| ClientError::Usage(format!("storage option user_project is {project:?}, not the id of a project"));
+    let mut headers = HeaderMap::new();
+    headers.insert("x-goog-user-project", HeaderValue::from_str(project).map_err(wrong)?);
+    Ok(client_options().with_default_headers(headers))
+}
+
 fn gs(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     let place = bucket_url(url, "gs")?;
     let mut builder = GoogleCloudStorageBuilder::new()
-        .with_client_options(client_options().with_allow_http(plain_http(place.endpoint.as_deref())))
+        .with_client_options(paid_by(settings)?.with_allow_http(plain_http(place.endpoint.as_deref())))
         .with_http_connector(settings.connector.clone())
         .with_retry(no_retry())
         .with_bucket_name(&place.bucket);
