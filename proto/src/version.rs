@@ -18,9 +18,9 @@ pub struct Levels {
 }
 
 /// Levels of this build.
-const LEVELS: Levels = Levels { oldest: 0, newest: 2 };
+const LEVELS: Levels = Levels { oldest: 0, newest: 3 };
 /// Levels of the release before.
-const RELEASED: Levels = Levels { oldest: 0, newest: 1 };
+const RELEASED: Levels = Levels { oldest: 0, newest: 2 };
 
 /// A rule, record or operation that a cluster has only from some level on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,12 +83,35 @@ impl Feature {
     }
 }
 
+/// The same from level 3 on. Programs may match `Feature` exhaustively, so that type cannot grow.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LaterFeature {
+    /// A mutation or an open of another process with a copy of the session is not taken for a retry.
+    CopiedSessions,
+}
+
+impl LaterFeature {
+    /// The level that brings the feature. Version 0.4 has level 3.
+    pub const fn level(self) -> u32 {
+        match self {
+            LaterFeature::CopiedSessions => 3,
+        }
+    }
+
+    /// Whether a cluster of this level has the feature.
+    pub const fn is_at(self, level: u32) -> bool {
+        level >= self.level()
+    }
+}
+
 /// The level that a node names to a client that knows the levels up to `newest` (0: it does not say).
 ///
-/// A mount stops working ahead when it hears of a level that it does not know, even with steps still unsent. Level 2
-/// changes no result of a step, so clients of level 1 are told their own level and go on.
+/// A mount stops working ahead when it hears of a level that it does not know, even with steps still unsent. Levels 2
+/// and 3 change no result of a step, so older clients are told their own level and go on.
 pub fn level_for_client(level: u32, newest: u32) -> u32 {
-    if level == 2 && newest < 2 { 1 } else { level }
+    if level <= 3 { level.min(newest.max(1)) } else { level }
 }
 
 /// Levels of this process.
@@ -122,9 +145,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_clients_that_know_level_2_hear_of_it() {
-        assert_eq!([0, 1, 2].map(|level| level_for_client(level, 0)), [0, 1, 1]);
-        assert_eq!([0, 1, 2].map(|level| level_for_client(level, 2)), [0, 1, 2]);
+    fn only_clients_that_know_a_level_hear_of_it() {
+        assert_eq!([0, 1, 2, 3].map(|level| level_for_client(level, 0)), [0, 1, 1, 1]);
+        assert_eq!([0, 1, 2, 3].map(|level| level_for_client(level, 2)), [0, 1, 2, 2]);
+        assert_eq!([0, 1, 2, 3].map(|level| level_for_client(level, 3)), [0, 1, 2, 3]);
     }
 
     #[test]

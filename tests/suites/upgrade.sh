@@ -6,7 +6,7 @@
 #
 # RELEASED names a directory with the old programs, to save that build.
 . "$(dirname "$0")/lib.sh"
-commit=17c913e # the release before
+commit=afe836a # the release before
 port=24021 hold_s=8
 home=$work/cluster
 addrs=127.0.0.1:$port,127.0.0.1:$((port + 1)),127.0.0.1:$((port + 2))
@@ -92,7 +92,7 @@ rolling() {
   for id in 1 3; do replace "$bin" "$id" || return 1; done
 }
 
-level_rises() { [ "$(field '["nodes"][0]["level"]')" = 2 ]; }
+level_rises() { [ "$(field '["nodes"][0]["level"]')" = 3 ]; }
 
 old_is_refused() {
   local id
@@ -124,9 +124,9 @@ end_all() {
   wait
 }
 
-# The release before lacks the keystreams of a restored or loaded volume, and must not read its small files.
-old_client_names_the_version() {
-  local sealed=${meta%/*}/sealed place=(--storage file --bucket "$home/objects") said
+# A loaded volume has new keystreams, which the release before knows.
+old_client_mounts_a_loaded_volume() {
+  local sealed=${meta%/*}/sealed place=(--storage file --bucket "$home/objects")
   local -x HOLDFAST_ENCRYPT_KEY=$home/key
   "$bin/holdfast" cert sealing-key >"$home/key" && chmod 600 "$home/key" &&
     "$bin/holdfast" format "$sealed" "${place[@]}" --encrypt-key "$home/key" >/dev/null &&
@@ -134,11 +134,11 @@ old_client_names_the_version() {
     "$bin/holdfast" destroy "$sealed" --confirm sealed --keep-objects >/dev/null &&
     "$bin/holdfast" load "$sealed" "$home/dump" "${place[@]}" --yes >/dev/null || return 1
   mkdir -p "$home/mnt-sealed"
-  said=$("$old/holdfast" mount "$sealed" "$home/mnt-sealed" -d --log "$home/sealed.log" 2>&1) && return 1
-  [[ $said == *"from version 0.3 on"* ]]
+  "$old/holdfast" mount "$sealed" "$home/mnt-sealed" -d --log "$home/sealed.log" &&
+    echo small >"$home/mnt-sealed/file" && [ "$(cat "$home/mnt-sealed/file")" = small ]
 }
 
-# The nodes leave notes in the trash, of which the steps of the release before know nothing.
+# The steps of the release before have the same results at the new level.
 old_writeback_removes_links() {
   local dir=$home/mnt-old-ahead/links
   "$bin/holdfast" config "$meta" --trash-days 1 >/dev/null && cp -r "$root/proto" "$dir" &&
@@ -166,7 +166,7 @@ writer "$home/mnt-new/b" >"$home/writer-new" 2>&1 & writer_new=$!
 check "the nodes are replaced one by one" rolling
 check "the feature level rises" within $((hold_s + 30)) level_rises
 check "the release before refuses the data" old_is_refused
-check "its client refuses a loaded volume that is encrypted" old_client_names_the_version
+check "its client mounts a loaded volume that is encrypted" old_client_mounts_a_loaded_volume
 touch "$home/end"
 check "the old mount has lost nothing" wait $writer_old
 check "nor has the old mount with writeback" wait $writer_ahead
