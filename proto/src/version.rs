@@ -90,6 +90,8 @@ impl Feature {
 pub enum LaterFeature {
     /// A mutation or an open of another process with a copy of the session is not taken for a retry.
     CopiedSessions,
+    /// A source of imports can get another URL.
+    MovedSources,
 }
 
 impl LaterFeature {
@@ -97,6 +99,7 @@ impl LaterFeature {
     pub const fn level(self) -> u32 {
         match self {
             LaterFeature::CopiedSessions => 3,
+            LaterFeature::MovedSources => 3,
         }
     }
 

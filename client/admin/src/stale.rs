@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 const LOOKS_MAX: usize = 64;
 const SOURCE_REMEDY: &str = "make the source readable again; `holdfast import --update-credentials` stores other \
-                             credentials for it";
+                             credentials for it, and `holdfast import --moved-from` another place";
 const ARCHIVE_REMEDY: &str = "restore the object in the store; `holdfast import --copy` then keeps its bytes";
 
 /// A piece that cannot be read.
@@ -40,6 +40,11 @@ pub(crate) struct ImportCheck {
 impl ImportCheck {
     pub fn new(reads: bool) -> ImportCheck {
         ImportCheck { reads, ..ImportCheck::default() }
+    }
+
+    /// Looks for the objects of one source at a place that the cluster does not know yet.
+    pub fn at(id: u64, told: &pb::SourceReply) -> ImportCheck {
+        ImportCheck { sources: [(id, opened(told))].into(), reads: false }
     }
 
     /// Looks at the imported ones of these pieces, and adds their objects to a count.

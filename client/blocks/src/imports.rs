@@ -22,7 +22,8 @@ const NOTE_BYTES: usize = 200;
 /// What people can do about an object that has changed.
 pub const REMEDY: &str = "put that version back, or run `holdfast import` again (with --delete for objects that are \
                           gone). That leaves files that were changed, renamed, linked or cloned here, and those in \
-                          snapshots and the trash: remove such a file, or its snapshot";
+                          snapshots and the trash: remove such a file, or its snapshot. If the source has moved, use \
+                          `holdfast import --moved-from`";
 
 /// Where an imported slice is.
 struct Noted {
@@ -34,7 +35,7 @@ struct Reached {
     /// What the cluster has said of it, without its count of bytes.
     told: pb::SourceReply,
     source: Result<Arc<Source>, ObjectError>,
-    /// It has refused a request since, so the cluster may have other credentials.
+    /// A read has failed since, so the cluster may have other credentials, or another place.
     is_doubtful: bool,
 }
 
@@ -137,12 +138,11 @@ impl Imports {
         let start = noted.origin.offset + u64::from(name.index) * u64::from(noted.block_bytes);
         let range = start + range.start..start + range.end.min(name.len.into());
         let read = async { source?.read(&noted.origin, range).await }.await;
-        Some(read.map_err(|error| match error {
-            ObjectError::NotFound(_) => BlockError::Flawed(name, Flaw::Changed),
-            error => {
-                let mut state = self.state.lock();
-                state.sources.entry(noted.origin.source).and_modify(|known| known.is_doubtful = true);
-                BlockError::Store(error)
+        Some(read.map_err(|error| {
+            self.state.lock().sources.entry(noted.origin.source).and_modify(|known| known.is_doubtful = true);
+            match error {
+                ObjectError::NotFound(_) => BlockError::Flawed(name, Flaw::Changed),
+                error => BlockError::Store(error),
             }
         }))
     }

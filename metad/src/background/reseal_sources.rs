@@ -30,7 +30,7 @@ fn due(view: &dyn KvRead, sealing: &Sealing) -> Result<Vec<pb::SetSourceOp>, Sto
             credentials.iter_mut().for_each(|credentials| sealing.seal(credentials));
             if credentials != stored {
                 let volume = volume.name.clone();
-                due.push(pb::SetSourceOp { volume, source: Some(source), credentials, removes: false });
+                due.push(pb::SetSourceOp { volume, source: Some(source), credentials, ..Default::default() });
             }
         }
     }

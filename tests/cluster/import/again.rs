@@ -129,3 +129,25 @@ fn strays_in_a_source_without_its_disk_remove_nothing() {
         rm -r source; mv away source; rm -r source/large source/dir
         works holdfast import /data $FROM --delete; says '3 removed'"#);
 }
+
+#[test]
+fn a_source_that_has_moved_is_followed_by_mounts_imports_and_restored_backups() {
+    let mut scene = scene("");
+    scene.mount("");
+    scene.sh(r#"
+        holdfast import /data $FROM; cmp {source,$A/data}/dir/one; holdfast backup
+        cp -r source touched; mv source new; mkdir source; unreadable $A/data/large
+        fails 1 holdfast fsck; says --moved-from
+        fails 1 holdfast import --moved-from nowhere --storage file --bucket new; says 'has no source'
+        fails 1 holdfast import --moved-from $URL --storage file --bucket $BUCKET; says overlaps
+        fails 1 holdfast import --moved-from $URL --storage file --bucket touched; says '3 imported files cannot be'
+        holdfast import --moved-from source --storage file --bucket new; diff -r new $A/data
+        works holdfast import /data --storage file --bucket new --delete; says '4 unchanged'
+        works holdfast restore --as beside; says 'is back'
+
+        # The old place is free for another source.
+        echo other >source/file; holdfast import /other $FROM; cmp {source,$A/other}/file; holdfast fsck
+        fails 1 holdfast import --moved-from new $FROM; says 'another source'
+        holdfast import --moved-from new --storage file --bucket touched --incomplete
+        works holdfast import /data --storage file --bucket touched; says '4 changed'; diff -r touched $A/data"#);
+}

@@ -84,7 +84,8 @@ pub async fn copy(
 ) -> Result<Report, ClientError> {
     in_session(config, name, interruption, async |tree| {
         let top = tree.find(&options.directory).await.map_err(|error| of_directory(&options.directory, error))?;
-        let (source, known) = (options.bucket.as_ref().map(sources::id_at).transpose()?, status(tree).await?.sources);
+        let known = status(tree).await?.sources;
+        let source = options.bucket.as_ref().map(|bucket| sources::id_at(bucket, &known)).transpose()?;
         if let Some(bucket) = options.bucket.as_ref().filter(|_| known.iter().all(|known| Some(known.id) != source)) {
             return Err(sources::unknown(&bucket.url));
         }
@@ -294,7 +295,7 @@ impl Copying<'_> {
         };
         for source in status(self.tree).await?.sources.into_iter().filter(|source| is_meant(source.id)) {
             let volume = self.tree.settings.name.clone();
-            let op = pb::SetSourceOp { volume, source: Some(source.clone()), credentials: None, removes: true };
+            let op = pb::SetSourceOp { volume, source: Some(source.clone()), removes: true, ..Default::default() };
             match self.tree.meta.mutate_unbound(op).await {
                 Ok(_) => self.report.borrow_mut().forgotten.push(source.url),
                 Err(ClientError::Refused(FsErrno::Busy)) => self.report.borrow_mut().sources.push(source),

@@ -8,6 +8,7 @@ mod decide;
 mod gone;
 pub mod keys;
 mod metadata;
+pub mod moved;
 mod overlap;
 mod probe;
 mod run;

@@ -18,6 +18,7 @@ use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
 use holdfast_proto::limits::SOURCES_MAX;
 use holdfast_proto::{FsErrno, name, pb};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub(super) struct Chosen {
@@ -51,9 +52,22 @@ impl Chosen {
     }
 }
 
-/// Follows from kind and URL, so a source that was forgotten or is in two dumps has the same id again.
-fn id_of(storage: &pb::Storage) -> u64 {
-    name::cookie(format!("{} {}", storage.kind, storage.url.trim_end_matches('/')).as_bytes())
+pub(super) fn is_same_url(one: &str, other: &str) -> bool {
+    one.trim_end_matches('/') == other.trim_end_matches('/')
+}
+
+/// That of a new source follows from kind and URL, so one that was forgotten or is in two dumps has the same id again.
+/// A source that moves keeps its id.
+fn id_of(storage: &pb::Storage, known: &[pb::Source]) -> u64 {
+    if let Some(there) = known.iter().find(|known| known.kind == storage.kind && is_same_url(&known.url, &storage.url))
+    {
+        return there.id;
+    }
+    let mut id = name::cookie(format!("{} {}", storage.kind, storage.url.trim_end_matches('/')).as_bytes());
+    while known.iter().any(|known| known.id == id && !known.url.is_empty()) {
+        id += 1;
+    }
+    id
 }
 
 fn bare(bucket: &BucketOptions) -> pb::Storage {
@@ -62,14 +76,18 @@ fn bare(bucket: &BucketOptions) -> pb::Storage {
 }
 
 /// The id of the source at a bucket, as far as that follows without credentials.
-pub(super) fn id_at(bucket: &BucketOptions) -> Result<u64, ClientError> {
+pub(super) fn id_at(bucket: &BucketOptions, known: &[pb::Source]) -> Result<u64, ClientError> {
     let mut storage = bare(bucket);
     read_bucket_quietly(&mut storage, &bucket.kind, &bucket.store)?;
-    Ok(id_of(&storage))
+    Ok(id_of(&storage, known))
 }
 
 /// The source with the options and credentials that the operator gives.
-fn given(bucket: &BucketOptions, operator: &dyn Operator) -> Result<Chosen, ClientError> {
+pub(super) fn given(
+    bucket: &BucketOptions,
+    known: &[pb::Source],
+    operator: &dyn Operator,
+) -> Result<Chosen, ClientError> {
     let mut storage = bare(bucket);
     gather(&mut storage, &bucket.store, operator)?;
     read_bucket(&mut storage, &bucket.kind, &bucket.store, operator)?;
@@ -80,7 +98,7 @@ fn given(bucket: &BucketOptions, operator: &dyn Operator) -> Result<Chosen, Clie
              --update-credentials` has stored new ones"
         ));
     }
-    let (id, needs_credentials) = (id_of(&storage), !storage.secrets.is_empty());
+    let (id, needs_credentials) = (id_of(&storage, known), !storage.secrets.is_empty());
     let pb::Storage { kind, url, options, secrets, .. } = storage;
     let source = Some(pb::Source { id, kind, url, options, needs_credentials, shown_bytes: 0 });
     let credentials = needs_credentials.then(|| pb::Storage { secrets, ..Default::default() });
@@ -103,7 +121,8 @@ pub(super) async fn choose(
     bucket: &BucketOptions,
     operator: &dyn Operator,
 ) -> Result<Chosen, ClientError> {
-    if let Some(known) = stored(tree, id_at(bucket)?).await? {
+    let sources = status(tree).await?.sources;
+    if let Some(known) = stored(tree, id_at(bucket, &sources)?).await? {
         let has = |option: &String| {
             let (source, pair) = (known.told.source.as_ref(), option.split_once('='));
             source
@@ -116,7 +135,7 @@ pub(super) async fn choose(
         }
         return Ok(known);
     }
-    let new = given(bucket, operator)?;
+    let new = given(bucket, &sources, operator)?;
     Ok(stored(tree, new.id()).await?.unwrap_or(new))
 }
 
@@ -134,12 +153,18 @@ pub(super) async fn keep(tree: &Tree, chosen: &Chosen) -> Result<(), ClientError
         // One may have begun in between.
         refuse_older(&status(tree).await?)?;
     }
-    if chosen.is_stored { Ok(()) } else { store(&tree.meta, &tree.settings.name, chosen.told.clone()).await }
+    if chosen.is_stored { Ok(()) } else { store(&tree.meta, &tree.settings.name, chosen.told.clone(), false).await }
 }
 
-async fn store(meta: &MetaClient, volume: &str, told: pb::SourceReply) -> Result<(), ClientError> {
+/// `moves`: the source may have had another URL.
+pub(super) async fn store(
+    meta: &MetaClient,
+    volume: &str,
+    told: pb::SourceReply,
+    moves: bool,
+) -> Result<(), ClientError> {
     let pb::SourceReply { source, credentials } = told;
-    let op = pb::SetSourceOp { volume: volume.to_owned(), source, credentials, removes: false };
+    let op = pb::SetSourceOp { volume: volume.to_owned(), source, credentials, removes: false, moves };
     meta.mutate_unbound(op).await.map(drop).map_err(|error| match error {
         ClientError::Refused(FsErrno::NoSpc) => ClientError::Failed(format!(
             "the volume has {SOURCES_MAX} sources already: `holdfast import --copy /` forgets them"
@@ -163,8 +188,9 @@ pub async fn update_credentials(
     operator: &dyn Operator,
 ) -> Result<String, ClientError> {
     in_session(config, name, std::future::pending(), async |tree| {
-        let mut new = given(bucket, operator)?;
-        let known = status(tree).await?.sources.into_iter().find(|known| known.id == new.id());
+        let sources = status(tree).await?.sources;
+        let mut new = given(bucket, &sources, operator)?;
+        let known = sources.into_iter().find(|known| known.id == new.id());
         let known = known.ok_or_else(|| unknown(&bucket.url))?;
         if let Some(source) = new.told.source.as_mut().filter(|_| !known.url.is_empty()) {
             source.url = known.url;
@@ -178,7 +204,7 @@ pub async fn update_credentials(
         if probe.verdict(&watched).is_err() {
             operator.remark("warning: the new credentials read none of the first objects: run `holdfast fsck --deep`");
         }
-        store(&tree.meta, name, new.told).await.map(|()| watched.url().to_owned())
+        store(&tree.meta, name, new.told, false).await.map(|()| watched.url().to_owned())
     })
     .await
 }
@@ -192,20 +218,23 @@ pub(super) fn unknown(url: &str) -> ClientError {
     ClientError::Failed(format!("the volume has no source {url}: `holdfast status` lists its sources"))
 }
 
-/// Gives a volume that was restored beside another one the credentials of that one's sources.
+/// Gives a volume that was restored beside another one the credentials of that one's sources, and their new places.
 pub(crate) async fn share_credentials(
     meta: &MetaClient,
     config: MetaConfig,
     (from, to): (&str, &str),
 ) -> Result<(), ClientError> {
-    let lacking = meta.volume(to).await?.sources_without_credentials;
+    let (living, restored) = (meta.volume(from).await?.sources, meta.volume(to).await?);
+    let has_moved = |old: &&pb::Source| living.iter().any(|now| now.id == old.id && now.url != old.url);
+    let moved: Vec<u64> = restored.sources.iter().filter(has_moved).map(|source| source.id).collect();
+    let lacking: BTreeSet<u64> = restored.sources_without_credentials.iter().chain(&moved).copied().collect();
     if lacking.is_empty() {
         return Ok(());
     }
     in_session(config, from, std::future::pending(), async |tree| {
         for id in lacking {
             if let Some(known) = stored(tree, id).await? {
-                store(meta, to, known.told).await?;
+                store(meta, to, known.told, moved.contains(&id)).await?;
             }
         }
         Ok(())

@@ -7,7 +7,7 @@ use crate::cli::terminal::Terminal;
 use crate::cli::tls::TlsFlags;
 use crate::cli::{ClusterFlags, block_on, flags, print_line, size};
 use holdfast_admin::import::keys::{Pattern, Patterns};
-use holdfast_admin::import::{Extras, Options, Report, copy, import_with, sources};
+use holdfast_admin::import::{Extras, Options, Report, copy, import_with, moved, sources};
 use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
 use std::process::ExitCode;
@@ -24,6 +24,7 @@ Examples (with HOLDFAST_META):
   holdfast import /datasets --storage s3 --bucket s3://my-bucket/datasets --delete --dry-run
   holdfast import /old --storage file --bucket /srv/old --owner alice:staff --exclude '*.tmp'
   holdfast import --update-credentials --storage s3 --bucket s3://my-bucket/datasets
+  holdfast import --moved-from /srv/old --storage file --bucket /mnt/archive/old
   holdfast import /datasets --copy
 
 Exit codes: 0 done; 1 failed, or objects were skipped or not copied; 2 wrong usage.";
@@ -41,7 +42,8 @@ const OF_LISTINGS: [&str; 7] = ["metadata", "owner", "mode", "dir_mode", "includ
 #[command(mut_arg("no_sync", |no_sync| no_sync.hide(true)))]
 pub struct Args {
     /// Volume [default: $HOLDFAST_META], and the directory in it
-    #[arg(value_name = "[META] DIR", num_args = 1..=2, required_unless_present = "update_credentials")]
+    #[arg(value_name = "[META] DIR", num_args = 1..=2)]
+    #[arg(required_unless_present_any = ["update_credentials", "moved_from"])]
     words: Vec<String>,
     #[command(flatten)]
     tls: TlsFlags,
@@ -77,13 +79,25 @@ pub struct Args {
     /// Only replace the source's stored credentials and options, if the new ones work; takes no DIR
     #[arg(long, conflicts_with_all = OF_LISTINGS, conflicts_with_all = ["copy", "dry_run"])]
     update_credentials: bool,
+    /// Only point the source that had this URL to --bucket, if its objects are there; takes no DIR
+    #[arg(long, value_name = "URL", conflicts_with_all = OF_LISTINGS)]
+    #[arg(conflicts_with_all = ["copy", "dry_run", "update_credentials"])]
+    moved_from: Option<String>,
+    /// With --moved-from: even if objects are missing there, or have other versions
+    #[arg(long, requires = "moved_from")]
+    incomplete: bool,
 }
 
 /// # Errors
 /// One line that names what to do.
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
-    let (meta, directory) = match (&args.words[..], args.update_credentials) {
-        ([_, _], true) => return Err(ClientError::Usage("--update-credentials takes no DIR".to_owned())),
+    let (meta, directory) = match (&args.words[..], args.update_credentials || args.moved_from.is_some()) {
+        ([_, _], true) => {
+            return Err(ClientError::Usage(format!(
+                "{} takes no DIR",
+                if args.update_credentials { "--update-credentials" } else { "--moved-from" }
+            )));
+        }
         (words, true) => (words.first().cloned(), ""),
         (words, false) => flags::split(words),
     };
@@ -100,6 +114,13 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     if args.update_credentials {
         let url = block_on(sources::update_credentials(config, name, &bucket, &Terminal))?;
         print_line(&format!("the cluster has the new credentials of {url}"));
+        return Ok(ExitCode::SUCCESS);
+    }
+    if let Some(from) = args.moved_from {
+        let mut options = moved::Options::default();
+        (options.from, options.to, options.incomplete) = (from, bucket, args.incomplete);
+        let url = block_on(moved::move_source(config, name, &options, &Terminal, interruption()))?;
+        print_line(&format!("the files of {} are read from {url} now", options.from));
         return Ok(ExitCode::SUCCESS);
     }
     let Owner { uid, gid } = args.owner.unwrap_or_else(Owner::of_this_process);

@@ -9,7 +9,7 @@ const CHUNK: u64 = CHUNK_BYTES as u64;
 
 fn set_source(fs: &mut TestFs, removes: bool) -> Result<(), FsErrno> {
     let source = Some(pb::Source { id: SOURCE, kind: "s3".into(), url: "s3://b".into(), ..Default::default() });
-    fs.unsessioned(pb::SetSourceOp { volume: "vol".into(), source, credentials: None, removes }).map(drop)
+    fs.unsessioned(pb::SetSourceOp { volume: "vol".into(), source, removes, ..Default::default() }).map(drop)
 }
 
 fn with_source() -> TestFs {
