@@ -96,6 +96,8 @@ pub enum LaterFeature {
     UnloggedAnswers,
     /// Of the reads that many mounts report with `relatime`, only the first moves the access time.
     RelativeAtimes,
+    /// A source of imports can get another URL.
+    MovedSources,
 }
 
 impl LaterFeature {
@@ -104,6 +106,7 @@ impl LaterFeature {
         match self {
             LaterFeature::CopiedSessions | LaterFeature::HiddenTrash => 3,
             LaterFeature::UnloggedAnswers | LaterFeature::RelativeAtimes => 3,
+            LaterFeature::MovedSources => 3,
         }
     }
 

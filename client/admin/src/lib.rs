@@ -6,6 +6,7 @@ pub mod backup;
 mod bits;
 pub mod check;
 pub mod create;
+mod dependence;
 pub mod destroy;
 pub mod dump;
 pub mod export;
@@ -19,10 +20,13 @@ pub mod reconfigure;
 pub mod restore;
 pub mod setup;
 mod spill;
+mod stale;
 pub mod storage;
 pub mod time;
 pub mod tree;
 mod waiting;
+mod walk;
+mod watched;
 
 pub use operator::Operator;
 

@@ -3,6 +3,7 @@
 use super::scene;
 use holdfast_tests::faulty_http::{Fault, FaultyHttp};
 use holdfast_tests::scene::{OpenBucket, Scene};
+use std::fs;
 
 #[test]
 fn importing_again_takes_changes_and_never_replaces_what_was_changed_here() {
@@ -77,6 +78,12 @@ fn keys_that_are_no_paths_and_archived_objects_are_named_with_their_reason() {
     let (server, mut scene) = (OpenBucket::start(), Scene::start(""));
     let proxy = FaultyHttp::start(server.port, false);
     proxy.inject("GET", "list-type", Fault::Says(200, page), 2);
+    // An import reads some objects.
+    for key in ["a/b", "marker/in", "z & z "] {
+        let path = server.dir.join(key);
+        fs::create_dir_all(path.parent().expect("a directory")).and_then(|()| fs::write(path, "x")).expect("writes");
+    }
+    proxy.inject("GET", "/bucket/", Fault::Receipt("etag", "e"), u32::MAX);
     scene.use_store(&server.config.through(proxy.port));
     scene.mount("");
     scene.sh(r#"
@@ -103,4 +110,44 @@ fn an_import_that_has_stopped_goes_on_and_unchanged_objects_cost_no_log_entry() 
     assert!(applied() - before < 10, "{} log entries", applied() - before);
     scene.mount("");
     scene.sh("diff <(cd source; find . | sort) <(cd $A/data; find . | sort)");
+}
+
+#[test]
+fn strays_in_a_source_without_its_disk_remove_nothing() {
+    let mut scene = scene("");
+    scene.mount("");
+    scene.sh(r#"
+        holdfast import /data $FROM; mv source away; mkdir source
+        for stray in 'ln -s /nowhere' mkfifo mkdir touch; do
+            $stray "source/stray-${stray%% *}"
+            for round in first second; do fails 1 holdfast import /data $FROM --delete; says 'no objects at all'; done
+        done
+        echo x >source/note; fails 1 holdfast import /data $FROM --delete --exclude note; says 'no objects at all'
+        diff <(ls -R away | tail -n +2 | grep -v :) <(ls -R $A/data | tail -n +2 | grep -v :)
+
+        # An empty file that was imported shows that this is the source.
+        rm -r source; mv away source; rm -r source/large source/dir
+        works holdfast import /data $FROM --delete; says '3 removed'"#);
+}
+
+#[test]
+fn a_source_that_has_moved_is_followed_by_mounts_imports_and_restored_backups() {
+    let mut scene = scene("");
+    scene.mount("");
+    scene.sh(r#"
+        holdfast import /data $FROM; cmp {source,$A/data}/dir/one; holdfast backup
+        cp -r source touched; mv source new; mkdir source; unreadable $A/data/large
+        fails 1 holdfast fsck; says --moved-from
+        fails 1 holdfast import --moved-from nowhere --storage file --bucket new; says 'has no source'
+        fails 1 holdfast import --moved-from $URL --storage file --bucket $BUCKET; says overlaps
+        fails 1 holdfast import --moved-from $URL --storage file --bucket touched; says '3 imported files cannot be'
+        holdfast import --moved-from source --storage file --bucket new; diff -r new $A/data
+        works holdfast import /data --storage file --bucket new --delete; says '4 unchanged'
+        works holdfast restore --as beside; says 'is back'
+
+        # The old place is free for another source.
+        echo other >source/file; holdfast import /other $FROM; cmp {source,$A/other}/file; holdfast fsck
+        fails 1 holdfast import --moved-from new $FROM; says 'another source'
+        holdfast import --moved-from new --storage file --bucket touched --incomplete
+        works holdfast import /data --storage file --bucket touched; says '4 changed'; diff -r touched $A/data"#);
 }

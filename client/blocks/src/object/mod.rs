@@ -14,6 +14,7 @@ pub mod export;
 #[doc(hidden)]
 pub mod fault;
 mod habits;
+mod heads;
 mod kinds;
 mod line;
 mod listing;
@@ -37,6 +38,7 @@ mod settings;
 pub mod source;
 #[doc(hidden)]
 pub mod trial;
+mod uploads;
 mod verdict;
 mod verify;
 mod wire;

@@ -9,7 +9,7 @@ use super::habits::Habits;
 use super::pool::Pool;
 use super::progress::{self, Progress};
 use super::retry::RetryPolicy;
-use super::{ObjectError, verdict};
+use super::{ObjectError, uploads, verdict};
 use crate::codec::base64;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
@@ -114,6 +114,9 @@ impl HttpService for Wire {
         if query.contains("partNumber=") || query.contains("blockid=") {
             return self.part(request).await.map_err(known);
         }
+        if uploads::is_completion(&request) {
+            return uploads::complete(&self.own.policy, request, |request| self.once(request)).await.map_err(known);
+        }
         self.once(request).await
     }
 }
@@ -167,7 +170,7 @@ impl Wire {
             let cause = std::error::Error::source(&error).and_then(|cause| cause.downcast_ref().cloned());
             cause.unwrap_or_else(|| verdict::failure(with_causes(&error)))
         };
-        let once = || async { not_failed(self.once(request.clone()).await.map_err(failed)?).await };
+        let once = || async { uploads::not_passing(self.once(request.clone()).await.map_err(failed)?).await };
         self.own.policy.persist(None, ("put", &place), len, once).await
     }
 

@@ -11,6 +11,8 @@ mod webdav;
 pub use mark::{Fingerprint, Fingerprinter, Mark, Seal};
 
 use super::open::settings_of;
+use super::source::Entry;
+use super::source::server::Server;
 use super::{ObjectError, kinds, place};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -53,14 +55,26 @@ pub struct Found {
     pub mark: Option<Mark>,
 }
 
+/// The same with the number of marks that it has, whether their seals fit or not.
+type Inspected = Option<(Found, usize)>;
+
+fn inspected(seal: &Seal, (key, size, state): (&str, u64, &str), text: &str) -> (Found, usize) {
+    (Found { size, mark: seal.mark(key, state, text) }, mark::marks_in(text).count())
+}
+
 #[async_trait]
 pub trait Target: Send + Sync + 'static {
     /// Why this store cannot have such an object. The key is a path without control characters.
     fn objection(&self, key: &str, size: u64) -> Option<String>;
-    /// The keys below a folder; "" is the top. A real directory comes after its contents. A bucket's listing does not
-    /// tell an empty object from a folder marker, so both keys come, and `find` knows which exists.
+    /// The keys below a folder; "" is the top. A real directory comes after its contents. Keys that are no
+    /// paths are left out.
     fn list<'a>(&'a self, folder: &str) -> Keys<'a>;
     async fn find(&self, key: &str) -> Result<Option<Found>, ObjectError>;
+    /// `find`, with the number of marks that the object has, also of those that do not fit.
+    #[doc(hidden)]
+    async fn inspect(&self, key: &str) -> Result<Option<(Found, usize)>, ObjectError> {
+        Ok(self.find(key).await?.map(|found| (found, 0)))
+    }
     /// Makes or replaces an object, with the directories above it.
     async fn put(&self, key: &str, content: Arc<dyn Content>, mark: Mark) -> Result<(), ObjectError>;
     async fn put_folder(&self, key: &str) -> Result<(), ObjectError>;
@@ -109,20 +123,26 @@ impl Buffers {
 /// # Errors
 /// `Usage`, if a setting is wrong.
 pub fn open(storage: &pb::Storage, volume: &[u8], buffers: Buffers) -> Result<Arc<dyn Target>, ClientError> {
+    open_sealed(storage, Seal::new(volume), buffers)
+}
+
+/// The same for the volume that has this seal.
+#[doc(hidden)]
+pub fn open_sealed(storage: &pb::Storage, seal: Seal, buffers: Buffers) -> Result<Arc<dyn Target>, ClientError> {
     let mut storage = storage.clone();
     if storage.kind == "webdav" {
         // Its client would keep an empty name at the end of the URL.
         storage.url = storage.url.trim().trim_end_matches('/').to_owned();
     }
-    let ((settings, _), seal) = (settings_of(&storage)?, Seal::new(volume));
+    let (settings, _) = settings_of(&storage)?;
     if storage.kind == "file" {
         let top = place::directory(&storage.url)?;
         return Ok(Arc::new(directory::Directory::new(top, !settings.flag("no_sync")?, seal)));
     }
-    let opened = kinds::open(&settings)?;
+    let lister = Server::new(kinds::open(&settings)?, settings.cleaner());
     Ok(match storage.kind.as_str() {
-        "webdav" => Arc::new(webdav::Webdav::new(&settings, opened, seal)?),
-        _ => Arc::new(remote::Remote::new(&settings, opened, seal, buffers)?),
+        "webdav" => Arc::new(webdav::Webdav::new(&settings, lister, seal)?),
+        _ => Arc::new(remote::Remote::new(&settings, lister, seal, buffers)?),
     })
 }
 
@@ -149,6 +169,19 @@ fn walk<'a>(top: &str, children: impl Fn(String) -> Keys<'a> + Copy + Send + 'a)
         Ok(None)
     };
     stream::try_unfold(vec![(top.to_owned(), children(top.to_owned()))], next).boxed()
+}
+
+/// The keys of a listing that an export could have written.
+fn paths(entries: Vec<Entry>) -> Vec<String> {
+    let is_name = |name: &str| !matches!(name, "" | "." | "..") && !name.contains(|c: char| c.is_ascii_control());
+    let keys = entries.into_iter().filter_map(|entry| String::from_utf8(entry.key.into()).ok());
+    keys.filter(|key| key.strip_suffix('/').unwrap_or(key).split('/').all(is_name)).collect()
+}
+
+/// By the suffix of a key, as other tools choose it.
+fn content_type(key: &str) -> &'static str {
+    let by_suffix = || mime_guess::from_path(key).first_raw().unwrap_or("application/octet-stream");
+    if key.ends_with('/') { "application/x-directory" } else { by_suffix() }
 }
 
 fn too_long(key: &str, bytes_max: usize) -> Option<String> {

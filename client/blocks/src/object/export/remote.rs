@@ -2,13 +2,18 @@
 //! one step. A multipart upload that fails is aborted. No message of this file contains a credential.
 
 use super::mark::Seal;
-use super::{Buffers, Content, Found, Keys, Mark, PART_BYTES, Target, ranges, too_long};
+use super::{
+    Buffers, Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, content_type, inspected, paths, ranges,
+    too_long,
+};
 use crate::object::place::decoded;
 use crate::object::progress::Progress;
 use crate::object::remote::Cleaner;
 use crate::object::retry::RetryPolicy;
-use crate::object::settings::{Opened, Settings};
-use crate::object::{ObjectError, verdict};
+use crate::object::settings::Settings;
+use crate::object::source::server::Server;
+use crate::object::uploads::JOINING_MAX;
+use crate::object::{ObjectError, kinds, verdict};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -27,11 +32,10 @@ const PARTS_MAX: u64 = 10_000;
 /// Parts of one object that are sent at the same time.
 const PARTS_AT_ONCE: usize = 32;
 const UPLOAD_ATTEMPTS: u32 = 3;
-/// A store may take minutes to join the parts.
-const ANSWER_MAX: Duration = Duration::from_secs(300);
 
 pub struct Remote {
     bucket: Arc<dyn object_store::ObjectStore>,
+    lister: Server,
     /// Empty, or ends with a slash.
     prefix: String,
     is_azure: bool,
@@ -42,8 +46,17 @@ pub struct Remote {
     buffers: Buffers,
 }
 
+/// The crate reports a refused listing like any other failure.
+pub fn unlisted(error: ObjectError) -> ObjectError {
+    match error {
+        ObjectError::Unavailable(text) => verdict::failure(text),
+        ObjectError::NotFound(_) => ObjectError::Refused("the bucket does not exist".to_owned()),
+        error => error,
+    }
+}
+
 /// Sorts an error of the crate into our kinds.
-pub fn failure(cleaner: &Cleaner, error: &object_store::Error) -> ObjectError {
+fn failure(cleaner: &Cleaner, error: &object_store::Error) -> ObjectError {
     let text = cleaner.clean(&with_causes(error));
     let mut causes = std::iter::successors(Some(error as &(dyn Error + 'static)), |error| (*error).source());
     let may_pass = verdict::error_may_pass(&text);
@@ -62,11 +75,13 @@ fn part_bytes(size: u64) -> u64 {
 }
 
 impl Remote {
-    pub fn new(settings: &Settings<'_>, opened: Opened, seal: Seal, buffers: Buffers) -> Result<Remote, ClientError> {
+    pub fn new(settings: &Settings<'_>, lister: Server, seal: Seal, buffers: Buffers) -> Result<Remote, ClientError> {
+        let opened = kinds::open(settings)?;
         let prefix = Path::parse(decoded(&opened.path));
         let prefix = prefix.map_err(|error| ClientError::Usage(format!("the bucket URL has no prefix: {error}")))?;
         Ok(Remote {
             bucket: opened.bucket,
+            lister,
             prefix: if prefix.is_root() { String::new() } else { format!("{prefix}/") },
             is_azure: settings.storage.kind == "azure",
             storage_class: settings.get("storage_class").map(str::to_owned),
@@ -91,7 +106,7 @@ impl Remote {
     fn attributes(&self, key: &str, size: u64, mark: Mark) -> Attributes {
         let mark = (Attribute::Metadata(MARK.into()), self.seal.text(key, &size.to_string(), mark));
         let class = self.storage_class.clone().map(|name| (Attribute::StorageClass, name));
-        std::iter::once(mark).chain(class).collect()
+        [mark, (Attribute::ContentType, content_type(key).to_owned())].into_iter().chain(class).collect()
     }
 
     /// None: there is no such object.
@@ -102,11 +117,11 @@ impl Remote {
         }
     }
 
-    async fn head(&self, key: &str) -> Result<Option<Found>, ObjectError> {
+    async fn head(&self, key: &str) -> Result<Inspected, ObjectError> {
         let got = self.bucket.get_opts(&self.path(key)?, GetOptions { head: true, ..Default::default() }).await;
         Ok(self.unless_missing(got)?.map(|got| {
             let (size, text) = (got.meta.size, got.attributes.get(&Attribute::Metadata(MARK.into())));
-            Found { size, mark: text.and_then(|text| self.seal.mark(key, &size.to_string(), text)) }
+            inspected(&self.seal, (key, size, &size.to_string()), text.map_or("", |text| text))
         }))
     }
 
@@ -131,6 +146,10 @@ impl Remote {
         };
         let mut upload = self.policy.persist(None, ("put", key), 0, begin).await?;
         let sent = self.send_parts(&mut *upload, content).await;
+        // After a lost reply, the store has joined the parts, and no longer knows the upload.
+        if sent.is_err() && self.find(key).await == Ok(Some(Found { size: content.size(), mark: Some(mark) })) {
+            return Ok(());
+        }
         if sent.is_err()
             && let Err(error) = self.watched(upload.abort(), Duration::ZERO).await
         {
@@ -155,7 +174,7 @@ impl Remote {
             }
         };
         parts.try_for_each_concurrent(PARTS_AT_ONCE, send).boxed().await?;
-        self.watched(upload.complete(), ANSWER_MAX).await.map(drop)
+        self.watched(upload.complete(), JOINING_MAX).await.map(drop)
     }
 
     /// Makes a request once. It is given up when nothing moves.
@@ -187,25 +206,24 @@ impl Target for Remote {
     }
 
     fn list<'a>(&'a self, folder: &str) -> Keys<'a> {
-        let listed = match self.plain_path(folder) {
-            Ok(path) => self.bucket.list(Some(&path)).map_err(|error| failure(&self.cleaner, &error)),
-            Err(error) => return stream::iter([Err(error)]).boxed(),
-        };
-        let keys = move |object: object_store::ObjectMeta| {
-            let key = object.location.as_ref().strip_prefix(&self.prefix).map(str::to_owned);
-            let marker = key.as_ref().filter(|_| object.size == 0).map(|key| format!("{key}/"));
-            stream::iter(key.into_iter().chain(marker).map(Ok))
-        };
-        listed.map_ok(keys).try_flatten().boxed()
+        let pages = stream::try_unfold(self.lister.walk_below(folder), |mut walk| async move {
+            let page = walk.page().await.map_err(unlisted)?;
+            Ok::<_, ObjectError>(page.map(|page| (stream::iter(paths(page)).map(Ok), walk)))
+        });
+        pages.try_flatten().boxed()
     }
 
     async fn find(&self, key: &str) -> Result<Option<Found>, ObjectError> {
+        Ok(self.inspect(key).await?.map(|(found, _)| found))
+    }
+
+    async fn inspect(&self, key: &str) -> Result<Inspected, ObjectError> {
         if !key.ends_with('/') {
             return self.policy.persist(None, ("head", key), 0, || self.head(key)).await;
         }
         // Servers that keep objects in a filesystem fail here, or answer for a file of that name. Only a mark is proof.
         let found = tokio::time::timeout(self.policy.attempt_max, self.head(key)).await;
-        Ok(found.ok().and_then(Result::ok).flatten().filter(|found| found.mark.is_some()))
+        Ok(found.ok().and_then(Result::ok).flatten().filter(|(found, _)| found.mark.is_some()))
     }
 
     async fn put(&self, key: &str, content: Arc<dyn Content>, mark: Mark) -> Result<(), ObjectError> {

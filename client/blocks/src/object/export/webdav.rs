@@ -2,21 +2,23 @@
 //! property, which outlasts a PUT, so it is sealed with the ETag. Crate object_store can do neither, and only lists.
 
 use super::mark::Seal;
-use super::remote::failure;
-use super::{Content, Found, Keys, Mark, PART_BYTES, Target, folders, ranges, too_long, walk};
-use crate::object::place::decoded;
+use super::remote::unlisted;
+use super::{
+    Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, content_type, folders, inspected, paths, ranges,
+    too_long, walk,
+};
 use crate::object::pool::Pool;
 use crate::object::progress::Progress;
 use crate::object::remote::Cleaner;
 use crate::object::retry::RetryPolicy;
-use crate::object::settings::{Opened, Settings};
+use crate::object::settings::Settings;
+use crate::object::source::server::Server;
 use crate::object::wire::CONNECT_MAX;
 use crate::object::{ObjectError, listing, verdict};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, TryFutureExt, TryStreamExt, stream};
 use holdfast_common::error::{ClientError, with_causes};
-use object_store::path::Path;
 use parking_lot::Mutex;
 use reqwest::header::{ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, ETAG, LAST_MODIFIED, RANGE};
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
@@ -38,7 +40,7 @@ const PROPERTY: &str = r#"mark xmlns="urn:holdfast:export""#;
 
 pub struct Webdav {
     http: Pool<reqwest::Client>,
-    lister: Arc<dyn object_store::ObjectStore>,
+    lister: Server,
     /// Without a slash at its end.
     url: Url,
     user: Option<(String, String)>,
@@ -51,7 +53,7 @@ pub struct Webdav {
 }
 
 impl Webdav {
-    pub fn new(settings: &Settings<'_>, opened: Opened, seal: Seal) -> Result<Webdav, ClientError> {
+    pub fn new(settings: &Settings<'_>, lister: Server, seal: Seal) -> Result<Webdav, ClientError> {
         let unusable = |error: &dyn std::error::Error| ClientError::Usage(format!("storage webdav: {error}"));
         let url = settings.url()?;
         let password = settings.any(&["password", "secret_access_key"]).unwrap_or_default();
@@ -62,7 +64,7 @@ impl Webdav {
         });
         Ok(Webdav {
             http: http.map_err(|why| ClientError::Usage(format!("storage webdav: {why}")))?,
-            lister: opened.bucket,
+            lister,
             url: Url::parse(url).map_err(|error| unusable(&error))?,
             user: settings.any(&["username", "user", "access_key_id"]).map(|user| (user.into(), password.into())),
             policy: settings.connector.policy,
@@ -187,17 +189,12 @@ impl Webdav {
     }
 
     async fn children(&self, folder: String) -> Result<Vec<String>, ObjectError> {
-        let path = Path::parse(&folder).map_err(|error| ObjectError::Refused(error.to_string()))?;
-        let listed = self.lister.list_with_delimiter(Some(&path).filter(|path| !path.is_root())).await;
-        let listed = listed.map_err(|error| failure(&self.cleaner, &error))?;
-        // Listed paths begin at the server's root. A collection lists itself, and a server may list more levels.
-        let above = format!("{}/{folder}", decoded(self.url.path()));
-        let child = |path: &Path, end: &str| {
-            let name = path.as_ref().strip_prefix(above.trim_start_matches('/'))?;
-            (!name.is_empty() && !name.contains('/')).then(|| format!("{folder}{name}{end}"))
-        };
-        let objects = listed.objects.iter().filter_map(|object| child(&object.location, ""));
-        Ok(objects.chain(listed.common_prefixes.iter().filter_map(|path| child(path, "/"))).collect())
+        match self.lister.collection(&folder).await {
+            Ok((entries, _)) => Ok(paths(entries)),
+            // The first export makes the top.
+            Err(ObjectError::NotFound(_)) => Ok(Vec::new()),
+            Err(error) => Err(unlisted(error)),
+        }
     }
 }
 
@@ -241,6 +238,10 @@ impl Target for Webdav {
     }
 
     async fn find(&self, key: &str) -> Result<Option<Found>, ObjectError> {
+        Ok(self.inspect(key).await?.map(|(found, _)| found))
+    }
+
+    async fn inspect(&self, key: &str) -> Result<Inspected, ObjectError> {
         let Some((size, state)) = self.state(key).await? else { return Ok(None) };
         let wanted = format!("<D:prop><{PROPERTY}/></D:prop>");
         let find = |request: RequestBuilder| xml(request.header("depth", "0"), "propfind", &wanted);
@@ -249,13 +250,15 @@ impl Target for Webdav {
             return Ok(None);
         }
         let body = self.body(reply, REPLY_BYTES_MAX).await?;
-        Ok(Some(Found { size, mark: self.seal.mark(key, &state, &String::from_utf8_lossy(&body)) }))
+        Ok(Some(inspected(&self.seal, (key, size, &state), &String::from_utf8_lossy(&body))))
     }
 
     async fn put(&self, key: &str, content: Arc<dyn Content>, mark: Mark) -> Result<(), ObjectError> {
         self.make_folders(key).await?;
         let size = content.size();
-        let put = |request: RequestBuilder| request.header(CONTENT_LENGTH, size).body(streamed(content.clone()));
+        let put = |request: RequestBuilder| {
+            request.header(CONTENT_LENGTH, size).header(CONTENT_TYPE, content_type(key)).body(streamed(content.clone()))
+        };
         self.ask(("PUT", key), &[], put).await?;
         // Servers may report success for an object that they do not have.
         match self.state(key).await? {

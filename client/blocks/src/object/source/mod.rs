@@ -2,12 +2,13 @@
 //! method that writes. Each read names a version, and gives bytes of that version or none.
 
 mod directory;
-mod server;
+mod headers;
+pub(super) mod server;
 
 use super::open::{self, settings_of};
 use super::rates::Rates;
 use super::retry::Requests;
-use super::{ObjectError, aside, kinds};
+use super::{ObjectError, aside, heads, kinds};
 use bytes::Bytes;
 use futures::FutureExt;
 use holdfast_common::error::ClientError;
@@ -19,6 +20,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use headers::Posix;
 pub use pages::Entry;
 
 /// Reads a page of a listing of S3, Google, Azure or WebDAV.
@@ -28,6 +31,7 @@ pub mod pages {
 
 pub struct Source {
     url: String,
+    kind: String,
     backend: Backend,
     requests: Requests,
 }
@@ -58,11 +62,23 @@ impl Source {
             _ => Backend::Server(Server::new(kinds::open(&settings)?, settings.cleaner())),
         };
         let requests = Requests::new(settings.connector.policy, requests_max, rates);
-        Ok(Source { url: storage.url.clone(), backend, requests })
+        Ok(Source { url: storage.url.clone(), kind: storage.kind.clone(), backend, requests })
     }
 
     pub fn url(&self) -> &str {
         &self.url
+    }
+
+    /// As in `pb::Storage`.
+    #[doc(hidden)]
+    pub fn kind(&self) -> &str {
+        &self.kind
+    }
+
+    /// Whether it has keys and no real directories.
+    #[doc(hidden)]
+    pub fn is_bucket(&self) -> bool {
+        !matches!(self.kind(), "file" | "webdav")
     }
 
     /// The name of an object, for people. It has no control characters.
@@ -91,6 +107,12 @@ impl Source {
 
     /// The object that has this key now, without its bytes. None: there is none.
     pub async fn look(&self, key: &Bytes) -> Result<Option<Entry>, ObjectError> {
+        Ok(self.describe(key).await?.map(|(entry, _)| entry))
+    }
+
+    /// The same, with what other tools have noted about its file.
+    #[doc(hidden)]
+    pub async fn describe(&self, key: &Bytes) -> Result<Option<(Entry, Posix)>, ObjectError> {
         checked(key)?;
         let look = || async {
             match &self.backend {
@@ -101,7 +123,12 @@ impl Source {
                 }
             }
         };
-        self.requests.run("head", &self.name_of(key), 0, look).await
+        let (found, said) = heads::with_headers(self.requests.run("head", &self.name_of(key), 0, look)).await;
+        let archived = headers::is_archived(&said).then_some(pages::ARCHIVED);
+        Ok(found?.map(|entry| {
+            let posix = headers::posix(&said, entry.size);
+            (Entry { obstacle: entry.obstacle.or(archived), ..entry }, posix)
+        }))
     }
 
     /// Object stores list by the bytes of the keys. Directories and WebDAV have no order.
@@ -119,6 +146,14 @@ impl Source {
 }
 
 impl Listing<'_> {
+    /// Leaves out the contents of folders that were listed so far, if each folder costs a request.
+    #[doc(hidden)]
+    pub fn prune(&mut self, is_wanted: impl Fn(&[u8]) -> bool) {
+        if let Walk::Server(walk) = &mut self.0 {
+            walk.prune(is_wanted);
+        }
+    }
+
     /// The next objects, which may be none. None: the listing is complete.
     pub async fn page(&mut self) -> Result<Option<Vec<Entry>>, ObjectError> {
         match &mut self.0 {

@@ -21,6 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 /// Directories of WebDAV that are listed at once.
 const COLLECTIONS_MAX: usize = 8;
 const UNASKABLE: &str = "its key has a control character or is no UTF-8, so no request can name it";
+const CLOSED: &str = "the server does not list this folder";
 
 pub struct Server {
     opened: Opened,
@@ -34,6 +35,7 @@ pub struct Server {
 /// What a listing asks for next.
 pub struct Walk<'a> {
     server: &'a Server,
+    folder: String,
     /// Tokens of pages, or keys of WebDAV's directories. Empty for the first request.
     due: Vec<String>,
 }
@@ -45,12 +47,20 @@ impl Server {
     }
 
     pub fn walk(&self) -> Walk<'_> {
-        Walk { server: self, due: vec![String::new()] }
+        self.walk_below("")
+    }
+
+    /// Only in a bucket, `folder` may be other than the top.
+    pub fn walk_below(&self, folder: &str) -> Walk<'_> {
+        Walk { server: self, folder: folder.to_owned(), due: vec![String::new()] }
     }
 
     fn path(&self, key: &[u8]) -> Result<Path, ObjectError> {
         let path = str::from_utf8(key).ok().and_then(|key| Path::parse(format!("{}{key}", self.prefix)).ok());
-        path.ok_or_else(|| ObjectError::Refused(format!("object {}: {UNASKABLE}", printable(key))))
+        // An empty part brings back the slash of a folder marker.
+        let is_marker = key.ends_with(b"/") && self.opened.pages.is_some();
+        path.map(|path| if is_marker { path.join("") } else { path })
+            .ok_or_else(|| ObjectError::Refused(format!("object {}: {UNASKABLE}", printable(key))))
     }
 
     fn error(&self, key: &[u8], error: &Error) -> ObjectError {
@@ -105,10 +115,11 @@ impl Server {
     async fn page(
         &self,
         pages: &dyn PaginatedListStore,
-        token: &str,
+        (folder, token): (&str, &str),
     ) -> Result<(Vec<Entry>, Vec<String>), ObjectError> {
         let page_token = (!token.is_empty()).then(|| token.to_owned());
-        let prefix = Some(&*self.prefix).filter(|prefix| !prefix.is_empty());
+        let prefix = format!("{}{folder}", self.prefix);
+        let prefix = Some(&*prefix).filter(|prefix| !prefix.is_empty());
         let list = pages.list_paginated(prefix, PaginatedListOptions { page_token, ..Default::default() });
         let Page { entries, next } = self.parsed("", raw_page(list).await)?;
         if next.as_deref() == Some(token) {
@@ -118,7 +129,7 @@ impl Server {
     }
 
     /// A directory of WebDAV, and the directories in it.
-    async fn collection(&self, dir: &str) -> Result<(Vec<Entry>, Vec<String>), ObjectError> {
+    pub async fn collection(&self, dir: &str) -> Result<(Vec<Entry>, Vec<String>), ObjectError> {
         let path = self.path(dir.as_bytes())?;
         let list = self.opened.bucket.list_with_delimiter(Some(&path).filter(|_| !dir.is_empty()));
         let entries = match self.parsed(dir, raw_page(list).await) {
@@ -133,6 +144,17 @@ impl Server {
         let is_dir = |entry: &&Entry| entry.key.ends_with(b"/") && entry.obstacle.is_none();
         let dirs = entries.iter().filter(is_dir).map(|entry| String::from_utf8_lossy(&entry.key).into()).collect();
         Ok((entries, dirs))
+    }
+
+    /// The same. A directory that fails while the top can be listed is an entry with an obstacle.
+    async fn collection_unless_closed(&self, dir: &str) -> Result<(Vec<Entry>, Vec<String>), ObjectError> {
+        match self.collection(dir).await {
+            Err(error) if !dir.is_empty() && self.collection("").await.is_ok() => {
+                tracing::debug!(?dir, %error, "cannot list a folder");
+                Ok((vec![Entry { key: dir.to_owned().into(), obstacle: Some(CLOSED), ..Entry::default() }], Vec::new()))
+            }
+            listed => listed,
+        }
     }
 
     /// The entries with their keys below a prefix, without the prefix itself.
@@ -152,14 +174,20 @@ impl Server {
 }
 
 impl Walk<'_> {
+    pub fn prune(&mut self, is_wanted: impl Fn(&[u8]) -> bool) {
+        if self.server.opened.pages.is_none() {
+            self.due.retain(|dir| dir.is_empty() || is_wanted(dir.as_bytes()));
+        }
+    }
+
     pub async fn page(&mut self) -> Result<Option<Vec<Entry>>, ObjectError> {
         let (server, now) = (self.server, self.due.split_off(self.due.len().saturating_sub(COLLECTIONS_MAX)));
         let list = async |due: &str| match &server.opened.pages {
-            Some(pages) => server.page(&**pages, due).await,
-            None => server.collection(due).await,
+            Some(pages) => server.page(&**pages, (&self.folder, due)).await,
+            None => server.collection_unless_closed(due).await,
         };
-        let mut page = Vec::new();
-        for (entries, due) in try_join_all(now.iter().map(|due| list(due))).await? {
+        let (mut page, listed) = (Vec::new(), try_join_all(now.iter().map(|due| list(due))).await?);
+        for (entries, due) in listed {
             page.extend(entries);
             self.due.extend(due);
         }
