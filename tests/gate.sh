@@ -46,6 +46,7 @@ tests/deps.sh take
 # These need no program, and fill the gaps of the build.
 beside fmt cargo fmt --all --check
 beside python nice tests/python.sh
+beside vendor nice vendor/patches.sh check
 beside install-stores nice tests/build.sh stores
 step build cargo build "${all[@]}" --bins --example s3_server
 join_besides
