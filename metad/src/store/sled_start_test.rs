@@ -76,3 +76,35 @@ fn a_crash_right_after_a_new_snapshot_loses_nothing_and_leaves_nothing() {
     assert_eq!([run_once(&dir), run_once(&dir)], [1, 2]);
     assert!(!old.exists());
 }
+
+#[test]
+fn a_log_that_cannot_be_read_is_not_taken_for_torn() {
+    let dir = new_image();
+    run_once(&dir);
+    let (log, aside) = (files(&dir, "log").remove(0), dir.path().join("aside"));
+    // A directory can be opened, and each read of it fails.
+    fs::rename(&log, &aside).and_then(|()| fs::create_dir(&log)).expect("replaces");
+    assert!(SledImage::open(dir.path(), CACHE_BYTES).is_err());
+    fs::remove_dir(&log).and_then(|()| fs::rename(&aside, &log)).expect("restores");
+    assert_eq!(run_once(&dir), 1);
+}
+
+#[test]
+fn the_error_of_a_failed_snapshot_stays() {
+    let dir = new_image();
+    let image = SledImage::open(dir.path(), CACHE_BYTES).expect("opens");
+    fs::create_dir(dir.path().join("metadata/snapshot_0000000000000001.tmp")).expect("takes the next snapshot's name");
+    let write = |run| {
+        image.write_batch(keys(run).iter().map(|key| (&key[..], Some(&b"value"[..]))))?;
+        image.finish(run + 1)
+    };
+    let first = (0..10_000).find_map(|run| write(run).err()).expect("fails");
+    for error in [first, write(0).expect_err("fails again")] {
+        let is_cause = matches!(&error, StoreError::Io { source, .. } if source.kind() == ErrorKind::IsADirectory);
+        if !is_cause {
+            // A close would wait for the flush that has panicked.
+            std::mem::forget(image);
+            panic!("{error:?}");
+        }
+    }
+}
