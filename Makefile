@@ -12,7 +12,7 @@ HOURS ?=
 SEEDS ?= 1000
 FROM ?= 1
 
-.PHONY: help package demo demo-stop jepsen unit test soak verify fix manual bench bench-peers sim clean-test
+.PHONY: help package demo demo-stop jepsen unit test soak verify semver fix manual bench bench-peers sim clean-test
 
 help:
 	@echo 'make demo        three nodes, a volume and a mount under target/demo, and a short tour'
@@ -22,6 +22,7 @@ help:
 	@echo 'make test        the gate: everything that .ci/run runs, half an hour (root)'
 	@echo 'make soak [HOURS=N]  everything at full size, beside your work (root)'
 	@echo 'make verify      formatting, clippy, tidy, ruff and mypy; writes nothing'
+	@echo 'make semver      fails if the public Rust interface breaks a program of the last release'
 	@echo 'make fix         formats, and applies what clippy can fix by itself'
 	@echo 'make manual      writes the generated tables of docs/reference, and checks all links'
 	@echo 'make bench       benchmarks of the demo'"'"'s mount and cluster'
@@ -54,6 +55,9 @@ verify:
 	cargo clippy --workspace --all-targets -- -D warnings
 	cargo test --workspace --test tidy
 	tests/python.sh
+
+semver:
+	@tests/semver/check.sh
 
 fix:
 	cargo fmt --all

@@ -31,6 +31,8 @@ parts() {
     echo "only-$target cargo test --workspace --test $target -- --exact $(sed -n "s/^$target //p" tests/soak-only.txt | xargs)"
   done
   cat <<END
+semver make semver
+vendor HOLDFAST_SEED=$((round * 240)) HOLDFAST_SEEDS=240 vendor/test.sh
 sim HOLDFAST_SIM_FROM=$((round * 5000 + 1)) HOLDFAST_SIM_SEEDS=5000 cargo test --workspace --test sim no_seed_breaks_a_promise -- --nocapture
 fsx FSX_SEED=$((round * 100)) FSX_OPS=100000 tests/suites/fsx.sh
 pjdfstest tests/suites/pjdfstest.sh plain killed
