@@ -177,7 +177,8 @@ impl Said {
 
 pub struct Digest {
     md5: Md5,
-    others: BTreeMap<Algorithm, Box<dyn Hasher>>,
+    /// Never locked: the mutex makes a digest `Sync`, which a `Hasher` is not.
+    others: parking_lot::Mutex<BTreeMap<Algorithm, Box<dyn Hasher>>>,
     said: Said,
 }
 
@@ -210,12 +211,12 @@ impl Digest {
     pub fn new(said: Said) -> Digest {
         let all = said.sums.iter().map(|(algorithm, _)| algorithm).chain(&said.trailing).chain(&said.wanted);
         let others = all.filter(|one| **one != Algorithm::Md5).map(|one| (*one, one.hasher())).collect();
-        Digest { md5: Md5::new(), others, said }
+        Digest { md5: Md5::new(), others: parking_lot::Mutex::new(others), said }
     }
 
     pub fn update(&mut self, bytes: &Bytes) {
         self.md5.update(bytes);
-        self.others.values_mut().for_each(|hasher| hasher.update(bytes));
+        self.others.get_mut().values_mut().for_each(|hasher| hasher.update(bytes));
     }
 
     /// `trailers`: headers behind the body.
@@ -224,7 +225,7 @@ impl Digest {
     /// BadDigest: something was damaged on the way. InvalidRequest: the trailers are not the announced ones.
     pub fn finish(self, trailers: Option<&TrailingHeaders>) -> S3Result<Digested> {
         let (md5, mut said) = (self.md5.finalize(), self.said);
-        let others = self.others.into_iter().map(|(algorithm, hasher)| (algorithm, hasher.finish()));
+        let others = self.others.into_inner().into_iter().map(|(algorithm, hasher)| (algorithm, hasher.finish()));
         let all = others.chain([(Algorithm::Md5, md5.to_vec())]);
         let all: BTreeMap<_, _> = all.map(|(one, sum)| (one.name().to_owned(), base64::encode(&sum))).collect();
         for (name, value) in &trailers.and_then(|trailers| trailers.read(Clone::clone)).unwrap_or_default() {

@@ -7,7 +7,8 @@ use crate::tree::Tree;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 use hyper::{Request, Response};
-use s3s::{Body, HttpError};
+use s3s::auth::{S3Auth, SecretKey};
+use s3s::{Body, HttpError, S3Result, s3_error};
 
 pub mod about {
     pub use crate::object_info::{ObjectInfo as About, *};
@@ -32,9 +33,36 @@ impl Service {
     }
 }
 
+#[async_trait::async_trait]
+impl S3Auth for Service {
+    async fn get_secret_key(&self, access_key: &str) -> S3Result<SecretKey> {
+        self.secrets.account(access_key).map(|account| account.secret).ok_or_else(|| s3_error!(InvalidAccessKeyId))
+    }
+}
+
 impl Front {
     /// As `answer`, in the form of `S3Service::call`. Never fails.
     pub async fn call(&self, request: Request<Body>) -> Result<Response<Body>, HttpError> {
         Ok(self.answer(request).await)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::digest::{Digest, Said};
+    use s3s::service::S3ServiceBuilder;
+    use std::sync::Arc;
+
+    /// A program can give the accounts of a `Service` to an s3s of its own.
+    const _: fn(&mut S3ServiceBuilder, Service) = S3ServiceBuilder::set_auth;
+
+    #[test]
+    fn a_digest_can_be_shared_between_threads() {
+        let mut digest = Digest::new(Said::default());
+        digest.update(&"abc".into());
+        let shared = Arc::new(digest);
+        let finish = move || Arc::into_inner(shared).expect("has one owner").finish(None).expect("is whole").etag();
+        assert_eq!(std::thread::spawn(finish).join().expect("ends"), "900150983cd24fb0d6963f7d28e17f72");
     }
 }
