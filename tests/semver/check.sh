@@ -27,7 +27,8 @@ trap 'rm -rf "$work"' EXIT
 if ! "$tool" --version 2>/dev/null | grep -qF " $tool_version"; then
   echo "installing cargo-semver-checks $tool_version"
   # To optimise more than its queries would take longer than it runs.
-  CARGO_TARGET_DIR=$work/build cargo install --quiet --debug --root "$tools" --locked "cargo-semver-checks@$tool_version" \
+  CARGO_TARGET_DIR=$work/build cargo install --quiet --debug --root "$tools" --locked \
+    "cargo-semver-checks@$tool_version" \
     --config 'profile.dev.package."*".opt-level=0' --config 'profile.dev.package."*".debug-assertions=false' \
     --config 'profile.dev.package.trustfall_core.opt-level=1'
 fi
@@ -59,8 +60,8 @@ if [ $# -ge 2 ]; then
   [ -d "$new" ] || git archive "$2" | document "$new"
 else
   new=$work/json
-  git ls-files -z --cached --others --exclude-standard | tar -c --null -T - --ignore-failed-read --warning=no-failed-read |
-    document "$new"
+  git ls-files -z --cached --others --exclude-standard |
+    tar -c --null -T - --ignore-failed-read --warning=no-failed-read | document "$new"
 fi
 
 passed=0 failed=0
