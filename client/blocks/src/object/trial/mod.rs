@@ -12,9 +12,9 @@ use super::source::Source;
 use super::{DELETE_ALL_MAX, ObjectError, ObjectStore, aside};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
+use holdfast_common::random;
 use holdfast_proto::pb;
 use parking_lot::Mutex;
-use rand::RngCore;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -93,7 +93,7 @@ impl Trial {
     /// `Usage`, if a setting is wrong.
     pub fn new(mut storage: pb::Storage, plan: Plan) -> Result<Trial, ClientError> {
         storage.options.entry("retry_deadline_ms".to_owned()).or_insert_with(|| DEADLINE_MS.to_string());
-        let prefix = format!("holdfast-objbench-{:016x}", rand::rng().next_u64());
+        let prefix = format!("holdfast-objbench-{:016x}", random::number());
         let (store, habits) = open_watched(&storage, &format!("{prefix}/"), Arc::default())?;
         let (url, cleaner) = (storage.url.trim().trim_end_matches('/'), settings_of(&storage)?.0.cleaner());
         if storage.kind != "file" && url.contains(['?', '#']) {
@@ -218,6 +218,6 @@ fn wrong(what: impl Into<String>) -> ObjectError {
 /// Bytes that no store can compress.
 fn noise(len: usize) -> Bytes {
     let mut bytes = vec![0; len];
-    rand::rng().fill_bytes(&mut bytes);
+    random::fill(&mut bytes);
     bytes.into()
 }
