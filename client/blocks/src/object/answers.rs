@@ -87,6 +87,10 @@ impl Read<'_> {
             let mut response = self.client.execute(request.clone()).await?;
             let is_gzip = |name| text(response.headers(), name) == Some("gzip");
             if accepts_gzip || !is_gzip("x-goog-stored-content-encoding") || is_gzip("content-encoding") {
+                // Before they are tidied: a header may have the target of a link.
+                if request.method() == Method::HEAD && response.status().is_success() {
+                    super::heads::notice(response.headers());
+                }
                 tidy(&mut response);
                 return Ok(response);
             }

@@ -23,7 +23,6 @@ impl Habits {
     pub fn notice(&self, method: &str, headers: &HeaderMap) {
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         match method {
-            "HEAD" => super::heads::notice(headers),
             "PUT" => {
                 self.deletes_by_age.fetch_or(text("x-amz-expiration").is_some(), Relaxed);
                 self.keeps_versions.fetch_or(text("x-ms-version-id").is_some(), Relaxed);
