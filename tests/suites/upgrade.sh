@@ -147,6 +147,28 @@ old_writeback_removes_links() {
     diff -r "$home/links" "$dir"
 }
 
+# A running mount of the release before goes to the new program with unsaved data, which then survives a death too.
+old_mount_is_handed_over() {
+  local dir=$home/mnt-handed-$1
+  mkdir "$dir" && "$old/holdfast" mount "$meta" "$dir" -d -o "$1" --log "$home/handed-$1.log" || return
+  python3 - "$bin/holdfast" "$dir" "$home/mnt-new" "handed-$1" <<'P'
+import os, subprocess, sys
+program, mount, other, name = sys.argv[1:]
+# Started first, because a child that closes its copy of the file would save it.
+later = subprocess.Popen(["sh", "-c", 'read x; "$0" remount "$1" --program "$0"', program, mount], stdin=subprocess.PIPE)
+data = os.urandom(5_000_000)
+with open(f"{mount}/{name}", "wb", buffering=0) as file:
+    file.write(data)
+    later.communicate(b"\n")
+    assert later.returncode == 0
+    file.write(data)
+    os.kill(int(os.getxattr(mount, "system.holdfast.daemon")), 9)
+    file.write(data)
+    os.fsync(file.fileno())
+assert open(f"{other}/{name}", "rb").read() == 3 * data
+P
+}
+
 cluster_verified() { "$bin/holdfast" cluster verify "$meta"; }
 
 [ -n "${RELEASED:-}" ] || released
@@ -167,6 +189,8 @@ check "the nodes are replaced one by one" rolling
 check "the feature level rises" within $((hold_s + 30)) level_rises
 check "the release before refuses the data" old_is_refused
 check "its client mounts a loaded volume that is encrypted" old_client_mounts_a_loaded_volume
+check "its mount is handed over" old_mount_is_handed_over rw
+check "so is one with writeback" old_mount_is_handed_over writeback
 touch "$home/end"
 check "the old mount has lost nothing" wait $writer_old
 check "nor has the old mount with writeback" wait $writer_ahead
