@@ -4,9 +4,9 @@
 //! Invariant: a process only allocates behind all that earlier processes have used. So their bytes stay as they are
 //! until they are freed.
 
-use crate::memory::{self, PAGE_BYTES, PARCEL_AT};
 use bytes::Bytes;
 use memmap2::{MmapMut, MmapOptions, MmapRaw};
+use nix::fcntl::{FallocateFlags, fallocate};
 use nix::libc;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -17,6 +17,7 @@ use std::os::fd::AsRawFd;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::{Arc, Weak};
 
+pub(crate) const PAGE_BYTES: usize = 4096;
 const HUGE_BYTES: usize = 2 << 20;
 /// The arena grows by segments. Each has extents of one size, a power of two from a page up to the whole segment.
 const SEGMENT_BYTES: usize = 32 << 20;
@@ -121,6 +122,13 @@ impl Kept {
     pub(crate) fn inherited(&self) -> Option<Bytes> {
         self.extent.inherited.is_some().then(|| Bytes::from_owner(Inherited(self.clone())))
     }
+}
+
+/// Gives memory back, to the end of its last page. If that fails, it stays in use.
+pub(crate) fn free(file: &File, range: Range<u64>) {
+    let hole = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
+    let len = range.end.next_multiple_of(PAGE_BYTES as u64).saturating_sub(range.start);
+    let _ = fallocate(file, hole, range.start as i64, len as i64);
 }
 
 fn size_index(len: usize) -> usize {
@@ -243,16 +251,16 @@ impl Arena {
         Ok(ranges.iter().map(kept).collect())
     }
 
-    /// The ranges behind the logs that this process will never use, without `also_used`.
-    pub(crate) fn unused(&self, also_used: Option<Range<u64>>) -> Vec<Range<u64>> {
+    /// The ranges from an offset on that this process will never use, without `also_used`.
+    pub(crate) fn unused(&self, mut from: u64, also_used: Option<Range<u64>>) -> Vec<Range<u64>> {
         let table = self.0.table.lock();
-        let end = self.0.file.metadata().map_or(PARCEL_AT, |file| file.len());
+        let end = self.0.file.metadata().map_or(from, |file| file.len());
         let segments = table.segments.iter().map(|(at, _)| *at..at + SEGMENT_BYTES as u64);
         let extents = table.used.values().map(|(range, _)| range.clone());
         let mut used: Vec<_> = segments.chain(extents).chain(also_used).chain(Some(end..end)).collect();
         drop(table);
         used.sort_unstable_by_key(|range| range.start);
-        let (mut unused, mut from) = (Vec::new(), PARCEL_AT);
+        let mut unused = Vec::new();
         for range in used {
             unused.extend((from < range.start).then_some(from..range.start));
             from = from.max(range.end.next_multiple_of(PAGE_BYTES as u64));
@@ -276,7 +284,7 @@ impl Table {
 impl Drop for Extent {
     fn drop(&mut self) {
         let Shared { file, table } = &*self.arena.0;
-        let free_pages = |spot: Spot, len: usize| memory::free(file, spot.at..spot.at + len as u64);
+        let free_pages = |spot: Spot, len: usize| free(file, spot.at..spot.at + len as u64);
         let mut table = table.lock();
         table.used.remove(&self.spot.address);
         if self.inherited.is_some() {

@@ -5,7 +5,7 @@
 
 use crate::arena::{Arena, Kept};
 use crate::kinds::{KeptBlock, KeptUpload};
-use crate::log::{Edit, Flaw, Key, Name, Note};
+use crate::log::{Edit, Flaw, Key, NAME_BYTES, Name, Note};
 use crate::memory::{self, failed};
 use crate::{Found, Notes};
 use bytes::Bytes;
@@ -33,9 +33,7 @@ impl NamesBytes for KeptUpload {
     }
 }
 
-pub(crate) fn names_bytes(kind: u8) -> bool {
-    [KeptBlock::KIND, KeptUpload::KIND].contains(&kind)
-}
+const _: () = assert!(matches!(NAME_BYTES, [KeptBlock::KIND, KeptUpload::KIND]));
 
 fn ranges<T: NamesBytes>(found: &Found) -> impl Iterator<Item = (Range<u64>, Name)> {
     let range = |(at, len): (u64, u32)| at..at.saturating_add(len.into());

@@ -3,7 +3,6 @@
 //! entry: kind u8 | key 2 * u64 LE | length u32 LE | value. The length `REMOVED` has no value.
 
 use crate::arena::Kept;
-use crate::kept::names_bytes;
 use bytes::{Buf, BufMut};
 use std::collections::HashMap;
 use std::ops::Range;
@@ -14,6 +13,8 @@ pub type Key = (u64, u64);
 pub(crate) type Name = (u8, Key);
 
 pub(crate) const HEAD_BYTES: usize = 21;
+/// The kinds that may name bytes in the arena.
+pub(crate) const NAME_BYTES: [u8; 2] = [31, 32];
 const REMOVED: u32 = u32::MAX;
 
 /// Why notes cannot be read.
@@ -66,7 +67,7 @@ impl Edit {
     }
 
     pub(crate) fn head(&mut self, (kind, (first, second)): Name, len: u32) {
-        if names_bytes(kind) {
+        if NAME_BYTES.contains(&kind) {
             self.1.push(((kind, (first, second)), None));
         }
         self.0.put_u8(kind);

@@ -6,18 +6,16 @@
 //! Invariant: bytes are written before the tip names them, and the tip changes in one store. So the notes are whole
 //! whenever their process dies.
 
-use crate::arena::Kept;
+use crate::arena::{Kept, PAGE_BYTES, free};
 use crate::log::{self, Edit, Flaw, Name};
 use bytes::Bytes;
 use memmap2::{MmapMut, MmapOptions};
-use nix::fcntl::{FallocateFlags, fallocate};
 use nix::libc;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
 use std::mem::ManuallyDrop;
-use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -27,7 +25,6 @@ const MAGIC: &[u8; 8] = b"holdfast";
 const VERSION_AT: usize = 8;
 const TIP_AT: usize = 16;
 const GIVEN_UP_AT: u64 = 24;
-pub(crate) const PAGE_BYTES: usize = 4096;
 /// Room for about three million open files.
 const LOG_BYTES: usize = 256 << 20;
 pub(crate) const PARCEL_AT: u64 = (PAGE_BYTES + 2 * LOG_BYTES) as u64;
@@ -77,13 +74,6 @@ pub(crate) fn failed(error: io::Error) -> Flaw {
 pub(crate) fn check_inside(file: &File, at: u64, len: u64) -> Result<(), Flaw> {
     let is_inside = at.saturating_add(len) <= file.metadata().map_err(failed)?.len();
     if is_inside { Ok(()) } else { Err(Flaw::Damaged(format!("{len} bytes at {at} are beyond their end"))) }
-}
-
-/// Gives memory back, to the end of its last page. If that fails, it stays in use.
-pub(crate) fn free(file: &File, range: Range<u64>) {
-    let hole = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
-    let len = range.end.next_multiple_of(PAGE_BYTES as u64).saturating_sub(range.start);
-    let _ = fallocate(file, hole, range.start as i64, len as i64);
 }
 
 fn read(file: &File, at: u64, len: u64) -> Result<Bytes, Flaw> {

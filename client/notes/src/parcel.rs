@@ -3,6 +3,7 @@
 //!
 //! Invariant: a parcel lies behind all earlier ones, and its bytes stay while the notes name it or a process maps it.
 
+use crate::arena::free;
 use crate::log::{Edit, Flaw, Key, Note};
 use crate::memory::{self, PARCEL_AT, failed};
 use crate::{Found, Notes, kinds};
@@ -55,7 +56,7 @@ impl AsRef<[u8]> for MappedBytes {
 impl Drop for Mapped {
     fn drop(&mut self) {
         if self.is_taken.load(Relaxed) {
-            memory::free(&self.file, self.range.clone());
+            free(&self.file, self.range.clone());
         }
     }
 }
@@ -138,9 +139,9 @@ impl Notes {
         self.remove::<kinds::Parcel>(kinds::ONLY);
         let Some(shared) = self.0.clone() else { return };
         let mapped = shared.parcel.lock().upgrade().inspect(|mapped| mapped.is_taken.store(true, Relaxed));
-        let unused = shared.arena.unused(mapped.map(|mapped| mapped.range.clone()));
-        let free = move || unused.into_iter().for_each(|range| memory::free(&shared.file, range));
+        let unused = shared.arena.unused(PARCEL_AT, mapped.map(|mapped| mapped.range.clone()));
+        let free_all = move || unused.into_iter().for_each(|range| free(&shared.file, range));
         // Programs do not wait for it. Without a thread, the next hand-over frees them.
-        let _ = std::thread::Builder::new().name("parcels".into()).spawn(free);
+        let _ = std::thread::Builder::new().name("parcels".into()).spawn(free_all);
     }
 }
