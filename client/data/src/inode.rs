@@ -73,6 +73,8 @@ pub struct State {
     pub kill_priv: bool,
     /// Why written data was dropped. It stays (loss.rs).
     pub loss: Option<ClientError>,
+    /// Why times that had waited were not set. Each close reports it, until an fsync has.
+    pub times_refused: Option<ClientError>,
     /// The last handle is gone. The next open makes another `Inode`, and the notes are of that one.
     pub is_released: bool,
     /// Running flushes. They commit, so no background commit is needed.
@@ -110,6 +112,7 @@ impl State {
             times: None,
             kill_priv: false,
             loss: None,
+            times_refused: None,
             is_released: false,
             flushes: 0,
             committing: false,

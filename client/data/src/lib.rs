@@ -252,22 +252,20 @@ impl<M: MetaApi> Data<M> {
         if flushed.is_err() {
             file.wrote.fetch_or(wrote, Relaxed);
         }
-        flushed
+        let refused = file.inode.state.lock().times_refused.take();
+        refused.map_or(flushed, Err)
     }
 
     /// The flush at an end. Others may write afterwards, so data that it cannot save is dropped: it must not arrive
     /// later. If this handle wrote nothing and `has_lock` is not set, failed data stays for its writers.
-    pub async fn last_flush(
-        &self,
-        file: &OpenFile,
-        _end: End,
-        has_lock: bool,
-    ) -> Result<Option<pb::Attr>, ClientError> {
+    pub async fn last_flush(&self, file: &OpenFile, end: End, has_lock: bool) -> Result<Option<pb::Attr>, ClientError> {
         let wrote = file.wrote.swap(false, Relaxed);
-        match has_lock || wrote {
+        let flushed = match has_lock || wrote {
             true => self.last_flush_inode(&file.inode).await,
             false => self.flush_inode(&file.inode).await,
-        }
+        };
+        let refused = file.inode.state.lock().times_refused.clone();
+        refused.filter(|_| end == End::Descriptor).map_or(flushed, Err)
     }
 
     /// `flush` by inode, for operations that need the server to know all data.

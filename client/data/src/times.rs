@@ -75,7 +75,7 @@ impl<M: MetaApi> Data<M> {
                 state.times.take_if(|waiting| *waiting == times);
                 if let Err(error) = &answer {
                     // Nobody may hear of this flush. The program was told that the times are set.
-                    state.lose(error.clone());
+                    state.times_refused = Some(error.clone());
                 }
             });
         }

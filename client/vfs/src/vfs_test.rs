@@ -388,14 +388,15 @@ async fn a_loss_is_told_also_while_the_task_for_pushes_waits_for_something_else(
     let meta = FakeMeta::new(|_| say_attr(file_attr(7, 4, 2)));
     let vfs = vfs(&meta, VfsConfig::default());
     let open = async |flags| vfs.open(Caller::ROOT, 7, Access::of_flags(flags)).await.expect("opens").fh;
-    let (writer, reader) = (open(libc::O_WRONLY).await, open(libc::O_RDONLY).await);
     let lose = |ino| meta.lose.send(vec![ino]).expect("is heard");
-    for fh in [writer, reader] {
-        lose(7);
-        assert!(vfs.fsync(fh).await.is_err());
+    for flags in [libc::O_WRONLY, libc::O_RDONLY] {
+        let fh = open(flags).await;
         assert_eq!(vfs.fsync(fh).await, Ok(()));
+        lose(7);
+        assert!(vfs.fsync(fh).await.is_err() && vfs.fsync(fh).await.is_err());
+        vfs.release(fh).await.expect("releases");
     }
-    assert!(vfs.fsync(writer).await.is_err());
+    let writer = open(libc::O_WRONLY).await;
     lose(7);
     assert!(vfs.close(writer, 0).await.is_err());
     lose(1);
