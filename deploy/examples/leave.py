@@ -49,13 +49,19 @@ def value(line, name):
     return os.fsencode(line[name]) if name in line else base64.b64decode(line[name + "_base64"])
 
 
+def has_header(name):
+    """Whether an object was written while its volume compressed. The number in its name says so."""
+    number = int(os.path.basename(name).split("_")[0])
+    return number >> 32 != 0 and number & 1 << 31 != 0
+
+
 def read(path):
     """Inodes by number, each with all that the dump says of it."""
     inodes, is_whole = {}, False
     for line in map(json.loads, open(path, encoding="utf-8")):
         is_whole = is_whole or line.get("end", False)
-        # This option only keeps older clients away.
-        if set(line.get("formats") or ()) - {"verify_puts"}:
+        formats = set(line.get("formats") or ()) - {"verify_puts"}  # which only keeps older clients away
+        if formats or line.get("object") and has_header(line["object"]):
             sys.exit("the objects of this volume are compressed, encrypted or renamed: copy the files from a mount")
         if "source" in line:
             sources[line["source"]["id"]] = line["source"]
