@@ -125,6 +125,7 @@ fn a_node_that_cannot_store_the_checkpoint_that_it_needs_stops_and_says_why() {
     let cluster = Cluster::start_as(with_disks(0));
     let (meta, victim) = (cluster.format("v"), cluster.follower());
     cluster.kill(victim);
+    let away_at = cluster.status(cluster.leader()).expect("answers").last_log;
     // The log before the older one of two checkpoints is purged.
     for files in [0..10, 10..20] {
         crowd::make(&meta, holdfast_proto::ROOT_INO, files);
@@ -133,6 +134,10 @@ fn a_node_that_cannot_store_the_checkpoint_that_it_needs_stops_and_says_why() {
             admin::checkpoint(&cluster.node(id).addr());
         }
     }
+    // A leader purges nothing that it is still trying to send.
+    process::wait_for("the others to purge their logs", || {
+        cluster.running().into_iter().all(|id| cluster.status(id).is_ok_and(|is| is.purged > away_at)).then_some(())
+    });
     let chattr = |change: &str| {
         let mut command = std::process::Command::new("chattr");
         command.arg(change).arg(cluster.node(victim).data_dir().join("checkpoint"));
