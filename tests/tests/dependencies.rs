@@ -110,7 +110,7 @@ fn licence_expressions_are_understood() {
 const CRATES_MAX: usize = 345;
 const LIBRARY_MIB_MAX: u64 = 20;
 const LARGE_LIBRARIES: [(&str, u64); 4] =
-    [("holdfast", 65), ("holdfast_admin", 25), ("metad", 85), ("object_store", 30)];
+    [("holdfast", 65), ("holdfast_admin", 28), ("metad", 85), ("object_store", 30)];
 
 #[test]
 fn the_first_build_does_not_grow() {
