@@ -14,6 +14,7 @@ use holdfast_proto::version::LaterFeature;
 use holdfast_rules::query::background;
 use holdfast_rules::store::{KvCommit, KvRead, StoreError, read};
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -90,9 +91,9 @@ impl OrphanReclaim {
                 through = through.min(answered);
                 ready.extend(is_ready.then_some((answered, session)));
             }
-            if !rests.contains_key(&volume) {
+            if let Entry::Vacant(until) = rests.entry(volume) {
                 let rest = self.ask(volume, ready, sessions.takes_news)?;
-                rests.insert(volume, Instant::now() + rest);
+                until.insert(Instant::now() + rest);
             }
             self.reclaim(volume, through).await?;
         }
