@@ -31,7 +31,7 @@ keep() {
   rm -rf "$links"
   mkdir -p "$links"
   cp -al target/debug "$links/debug"
-  packages=$(grep -hm1 '^name = ' ./*/Cargo.toml client/*/Cargo.toml vendor/*/Cargo.toml | sed 's/name = "\(.*\)"/-p \1/')
+  packages=$(grep -hm1 '^name = ' ./*/Cargo.toml client/*/Cargo.toml vendor/{chunked-wal,fuser,sled}/Cargo.toml | sed 's/name = "\(.*\)"/-p \1/')
   # shellcheck disable=SC2086
   CARGO_TARGET_DIR=$links cargo clean --quiet $packages
   rm -rf "$links/debug/incremental"
