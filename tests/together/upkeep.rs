@@ -38,8 +38,9 @@ pub fn check_all(world: &World) {
     });
     assert_eq!(from_totals, listed);
     world.sh(0, "holdfast config --trash-days 0; holdfast rmr $A/work $A/upkeep");
+    // An upload that a death or a remount has interrupted is garbage, which gc finds when the session has ended.
+    world.killed.umount_when_idle();
     if world.setup.has_remounts {
-        // An upload that a remount has interrupted is garbage, which gc finds when the session has ended.
         for mount in &world.mounts {
             mount.umount_when_idle();
             let key = world.setup.is_encrypted.then(|| format!("--encrypt-key={}", world.dir.join("key").display()));
