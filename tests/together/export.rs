@@ -13,7 +13,10 @@ fn export(world: &World, round: u64) {
         out /work/sqlite database >&2
         rm -rf exported/copy; cp -r exported/database exported/copy; sqlite3 exported/copy/db {CHECK_DATABASE}
         out /upkeep/still/below still >said-by-export; diff -r source/below exported/still
-        test $N = 0 || grep -q '^0 files written' said-by-export"
+        test $N = 0 || grep -q '^0 files written' said-by-export
+        mkdir $ONE/upkeep/links; ln -s ../still/text $ONE/upkeep/links/text; touch $ONE/upkeep/links/left-out
+        sync $ONE/upkeep/links; out '/upkeep/links --follow-links --exclude left-out' links >&2
+        cmp source/text exported/links/text; test ! -e exported/links/left-out; rm -r $ONE/upkeep/links"
     );
     assert_whole_database(&world.sh(round, &script));
 }

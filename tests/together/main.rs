@@ -9,6 +9,7 @@ mod export;
 mod import;
 mod jobs;
 mod library;
+mod locks;
 mod programs;
 mod quirks;
 mod remount;
@@ -32,7 +33,7 @@ type Work = (&'static str, fn(&World, u64));
 
 /// The works of a lane are done in turn, and the lanes side by side.
 fn lanes(setup: Setup) -> impl Iterator<Item = &'static [Work]> {
-    let features = [deaths::LANE, export::LANE, import::LANE, quirks::LANE, snapshots::LANE];
+    let features = [deaths::LANE, export::LANE, import::LANE, locks::LANE, quirks::LANE, snapshots::LANE];
     let remounts = setup.has_remounts.then_some(remount::LANE);
     programs::ALL.chunks(1).chain(upkeep::LANES.iter().copied()).chain(features).chain(remounts)
 }

@@ -1,0 +1,34 @@
+//! The lane of programs that exclude each other: by a lock file that its holder removes, and as LMDB does.
+
+use crate::Work;
+use crate::world::World;
+
+pub const LANE: &[Work] = &[("lock file", lock_file), ("lmdb", lmdb)];
+
+/// A waiter must see that its file is gone, also if the trash has it.
+fn lock_file(world: &World, round: u64) {
+    let script = "exec 3>$ONE/upkeep/lock; flock 3; rm $ONE/upkeep/lock; test $(stat -L -c %h /dev/fd/3) = 0";
+    world.sh(round, script);
+}
+
+/// Writes one key to the database at its first path. Meanwhile another process is refused at the second one.
+const TWO_WRITERS: &str = "
+import lmdb, os, sys
+def put(path):
+    db = lmdb.open(path)
+    with db.begin(write=True) as txn: txn.put(os.urandom(8), bytes(1))
+    return db
+written, tell = os.pipe()
+if os.fork() == 0:
+    os.close(tell); os.read(written, 1)
+    try: put(sys.argv[2])
+    except lmdb.Error as error: print(error)
+else:
+    db = put(sys.argv[1]); os.close(tell); os.wait(); print(db.stat())";
+
+fn lmdb(world: &World, round: u64) {
+    let script =
+        format!("/usr/bin/python3 -c '{TWO_WRITERS}' {{$ONE,$OTHER}}/upkeep/lmdb-$N; rm -r $ONE/upkeep/lmdb-$N");
+    let said = world.sh(round, &script);
+    assert!(said.contains("Device or resource busy") && said.contains("'entries': 1}"), "{said}");
+}
