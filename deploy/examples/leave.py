@@ -51,8 +51,8 @@ def value(line, name):
 
 def has_header(name):
     """Whether an object was written while its volume compressed. The number in its name says so."""
-    number = int(os.path.basename(name).split("_")[0])
-    return number >> 32 != 0 and number & 1 << 31 != 0
+    number = os.path.basename(name).split("_")[0]
+    return number.isdecimal() and int(number) >> 32 != 0 and int(number) & 1 << 31 != 0
 
 
 def read(path):
