@@ -22,7 +22,7 @@ use std::ops::{Bound, Range, RangeBounds};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How often the mark beside the log is updated (raft/wal/log_mark).
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
@@ -43,6 +43,9 @@ const READ_BYTES_MAX: usize = 512 << 10;
 const UNSENT_MAX: u64 = 4;
 /// Pause between such reads. To yield is not enough, because one change needs many turns on this thread.
 const READ_PAUSE: Duration = Duration::from_millis(1);
+/// How long an open waits for the lock of the WAL, and between its attempts.
+const UNLOCK_WAIT_MAX: Duration = Duration::from_secs(5);
+const UNLOCK_PAUSE: Duration = Duration::from_millis(1);
 
 #[derive(Clone)]
 pub struct LogStoreOptions {
@@ -59,10 +62,23 @@ impl Default for LogStoreOptions {
     }
 }
 
+/// A log that this process has closed stays locked until the WAL's thread has dropped the last flush's callback.
+fn open_when_unlocked(config: &Arc<raft_log::Config>) -> io::Result<RaftLog> {
+    let deadline = Instant::now() + UNLOCK_WAIT_MAX;
+    loop {
+        match RaftLog::open(config.clone()) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock && Instant::now() < deadline => {
+                std::thread::sleep(UNLOCK_PAUSE);
+            }
+            opened => return opened,
+        }
+    }
+}
+
 /// Opens and syncs the WAL, because an earlier process may have left records unsynced. Cuts off a torn end.
 fn open_whole(dir: &Path, config: raft_log::Config) -> io::Result<RaftLog> {
     let config = Arc::new(config);
-    let mut log = match RaftLog::open(config.clone()) {
+    let mut log = match open_when_unlocked(&config) {
         Err(error) if error.kind() == io::ErrorKind::InvalidData && torn_tail::cut(dir)? => RaftLog::open(config)?,
         opened => opened?,
     };

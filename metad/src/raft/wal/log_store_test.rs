@@ -16,16 +16,15 @@ fn open(dir: &Path) -> LogStore {
     LogStore::open(dir, LogStoreOptions::default(), Fatal::default()).expect("a fresh or intact WAL opens")
 }
 
-/// The WAL is locked until the last flush's callback has been dropped, on the WAL's own thread.
-fn reopen(dir: &Path) -> LogStore {
-    let attempt = || LogStore::open(dir, LogStoreOptions::default(), Fatal::default());
-    for _ in 0..2_000 {
-        if let Ok(store) = attempt() {
-            return store;
-        }
-        std::thread::sleep(Duration::from_millis(1));
-    }
-    attempt().expect("an intact WAL opens again")
+#[test]
+fn an_open_waits_for_a_log_that_is_about_to_be_closed() {
+    let dir = tempfile::tempdir().expect("temp dir");
+    let first = open(dir.path());
+    std::thread::spawn(move || {
+        std::thread::sleep(Duration::from_millis(100));
+        drop(first);
+    });
+    assert!(!open(dir.path()).has_vote());
 }
 
 #[tokio::test]
@@ -40,7 +39,7 @@ async fn vote_and_entries_survive_a_reopen() {
         store.save_committed(Some(entry(1, 1, b"").log_id)).await.expect("committed");
         store.flush().await.expect("flush");
     }
-    let mut store = reopen(&dir.path().join("wal"));
+    let mut store = open(&dir.path().join("wal"));
     assert!(store.has_vote());
     assert_eq!(store.read_vote().await.expect("vote"), Some(vote));
     assert_eq!(store.read_committed().await.expect("committed"), Some(entry(1, 1, b"").log_id));
@@ -63,7 +62,7 @@ async fn a_purge_removes_many_files_also_if_the_log_is_not_synced() {
     store.flush().await.expect("flush");
     assert!(files_count() < 8, "{} files", files_count());
     drop(store);
-    assert_eq!(reopen(&wal).entries(79..80).expect("entries"), [entry(1, 79, &[7; 1000])]);
+    assert_eq!(open(&wal).entries(79..80).expect("entries"), [entry(1, 79, &[7; 1000])]);
 }
 
 #[tokio::test]
@@ -107,7 +106,7 @@ async fn a_damaged_log_is_refused_with_what_to_do() {
             // Without this later flush, the damaged record could be the torn end after a power loss.
             store.blocking_append([entry(1, 50, b"body")]).await.expect("append");
         }
-        drop(reopen(&dir.path().join("wal")));
+        drop(open(&dir.path().join("wal")));
         let wal = wal_file(&dir.path().join("wal"));
         let mut bytes = std::fs::read(&wal).expect("reads");
         assert!(bytes.len() > 400, "{}", bytes.len());
@@ -164,7 +163,7 @@ async fn small_flushes_do_not_grow_the_file_and_only_the_open_one_has_zeros() {
     }
     let bytes = store.disk_bytes();
     drop(store);
-    let store = reopen(&wal);
+    let store = open(&wal);
     assert!(before.len() > 3 && lengths().iter().sum::<u64>() == bytes, "{:?}", lengths());
     assert_eq!(store.entries(0..40).expect("reads").len(), 40);
 }
@@ -206,20 +205,20 @@ async fn sectors_missing_from_the_last_flush_cost_only_that_flush() {
         store.blocking_append((20..90).map(|index| entry(1, index, b"in flight"))).await.expect("append");
         synced
     };
-    drop(reopen(dir.path()));
+    drop(open(dir.path()));
     let whole = std::fs::read(wal_file(dir.path())).expect("reads");
     for lost in (synced.next_multiple_of(512)..whole.len() - 512).step_by(512) {
         let mut torn = whole.clone();
         torn[lost..lost + 512].fill(0);
         std::fs::write(wal_file(dir.path()), &torn).expect("writes");
-        let mut store = reopen(dir.path());
+        let mut store = open(dir.path());
         let kept = store.try_get_log_entries(0..90).await.expect("entries");
         assert!((20..90).contains(&kept.len()), "without the sector at {lost}: {}", kept.len());
         // The log goes on from there, and new entries are kept.
         let next = kept.len() as u64;
         store.blocking_append([entry(2, next, b"after")]).await.expect("append");
         drop(store);
-        let mut store = reopen(dir.path());
+        let mut store = open(dir.path());
         assert_eq!(store.try_get_log_entries(0..200).await.expect("entries").len() as u64, next + 1);
     }
 }
@@ -307,7 +306,7 @@ async fn entries_that_a_leader_replaced_are_not_missed() {
     store.truncate_after(Some(entry(1, 9, b"").log_id)).await.expect("truncates");
     store.flush().await.expect("flush");
     drop(store);
-    let store = reopen(&dir.path().join("wal"));
+    let store = open(&dir.path().join("wal"));
     assert_eq!(store.last_log_id().map(|id| id.index), Some(9));
     store.write_mark().expect("marks");
 }
