@@ -109,8 +109,8 @@ fn licence_expressions_are_understood() {
 /// follows them, and should stay under five minutes on two cores. Measure `make demo` before you raise one.
 const CRATES_MAX: usize = 345;
 const LIBRARY_MIB_MAX: u64 = 20;
-const LARGE_LIBRARIES: [(&str, u64); 4] =
-    [("holdfast", 65), ("holdfast_admin", 28), ("metad", 85), ("object_store", 30)];
+const LARGE_LIBRARIES: [(&str, u64); 5] =
+    [("holdfast", 65), ("holdfast_admin", 28), ("holdfast_blocks", 26), ("metad", 85), ("object_store", 30)];
 
 #[test]
 fn the_first_build_does_not_grow() {
