@@ -2,10 +2,10 @@
 //! which outlasts a write, so it is sealed with the file's size and time.
 
 use super::mark::Seal;
-use super::{Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, folders, inspected, ranges, too_long, walk};
+use super::{Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, folders, inspected, keys, ranges, too_long};
+use crate::object::source::Listing;
 use crate::object::{ObjectError, aside};
 use async_trait::async_trait;
-use futures::{StreamExt, TryFutureExt, TryStreamExt, stream};
 use holdfast_common::random;
 use std::ffi::{CStr, CString};
 use std::fs::{self, DirBuilder, File, Metadata};
@@ -155,22 +155,6 @@ impl Directory {
         let (shared, key, path) = (self.0.clone(), key.to_owned(), self.0.top.join(key));
         aside(move || work(&shared, &key, &path).map_err(|error| failed(&path, &error))).await?
     }
-
-    /// A symbolic link is listed like an object, and never followed.
-    fn children(&self, folder: String) -> Keys<'static> {
-        let path = self.0.top.join(&folder);
-        let next = |(entries, folder): (Option<tokio::fs::ReadDir>, String)| async move {
-            let Some(mut entries) = entries else { return Ok(None) };
-            let Some(entry) = entries.next_entry().await? else { return Ok(None) };
-            let end = if entry.file_type().await?.is_dir() { "/" } else { "" };
-            Ok(Some((format!("{folder}{}{end}", entry.file_name().to_string_lossy()), (Some(entries), folder))))
-        };
-        let entries = tokio::fs::read_dir(path.clone())
-            .map_ok(Some)
-            .or_else(|error| async move { if error.kind() == ErrorKind::NotFound { Ok(None) } else { Err(error) } });
-        let keys = entries.map_ok(move |entries| stream::try_unfold((entries, folder), next)).try_flatten_stream();
-        keys.map_err(move |error| failed(&path, &error)).boxed()
-    }
 }
 
 #[async_trait]
@@ -179,8 +163,9 @@ impl Target for Directory {
         too_long(key, PATH_BYTES_MAX.saturating_sub(self.0.top.as_os_str().len()))
     }
 
+    /// A symbolic link is listed like an object, and never followed.
     fn list<'a>(&'a self, folder: &str) -> Keys<'a> {
-        walk(folder, move |folder| self.children(folder))
+        keys(Listing::of_directory(&self.0.top, folder), |error| error)
     }
 
     async fn find(&self, key: &str) -> Result<Option<Found>, ObjectError> {

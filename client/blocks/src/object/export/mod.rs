@@ -11,8 +11,8 @@ mod webdav;
 pub use mark::{Fingerprint, Fingerprinter, Mark, Seal};
 
 use super::open::settings_of;
-use super::source::Entry;
 use super::source::server::Server;
+use super::source::{Entry, Listing};
 use super::{ObjectError, kinds, place};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -156,19 +156,13 @@ fn folders(key: &str) -> impl Iterator<Item = &str> {
     std::iter::once("").chain(key.match_indices('/').map(|(at, _)| &key[..=at]))
 }
 
-/// Lists a tree of real directories, each after its contents. `children` gives the keys in one folder.
-fn walk<'a>(top: &str, children: impl Fn(String) -> Keys<'a> + Copy + Send + 'a) -> Keys<'a> {
-    let next = move |mut open: Vec<(String, Keys<'a>)>| async move {
-        while let Some((_, keys)) = open.last_mut() {
-            match keys.try_next().await? {
-                Some(key) if key.ends_with('/') => open.push((key.clone(), children(key))),
-                Some(key) => return Ok(Some((key, open))),
-                None => return Ok(open.pop().filter(|_| !open.is_empty()).map(|(folder, _)| (folder, open))),
-            }
-        }
-        Ok(None)
-    };
-    stream::try_unfold(vec![(top.to_owned(), children(top.to_owned()))], next).boxed()
+/// `explain`: makes the error of a listing.
+fn keys(listing: Listing<'_>, explain: fn(ObjectError) -> ObjectError) -> Keys<'_> {
+    let pages = stream::try_unfold(listing, move |mut listing| async move {
+        let page = listing.page().await.map_err(explain)?;
+        Ok::<_, ObjectError>(page.map(|page| (stream::iter(paths(page)).map(Ok), listing)))
+    });
+    pages.try_flatten().boxed()
 }
 
 /// The keys of a listing that an export could have written.
@@ -201,16 +195,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_directory_is_listed_after_its_contents() {
-        let children = |folder: String| {
-            let keys: &[&str] = match folder.as_str() {
-                "" => &["a/", "b"],
-                "a/" => &["a/empty/", "a/c"],
-                _ => &[],
-            };
-            stream::iter(keys).map(|key| Ok((*key).to_owned())).boxed()
-        };
-        let listed: Vec<String> = walk("", children).try_collect().await.expect("lists");
-        assert_eq!(listed, ["a/empty/", "a/c", "a/", "b"]);
+        let top = tempfile::tempdir().expect("a directory");
+        std::fs::create_dir_all(top.path().join("a/b/empty")).expect("makes");
+        let list = |folder| keys(Listing::of_directory(top.path(), folder), |error| error).try_collect::<Vec<_>>();
+        assert_eq!(list("").await.expect("lists"), ["a/b/empty/", "a/b/", "a/"]);
+        assert!(list("absent/").await.expect("lists").is_empty());
         assert_eq!(folders("a/empty/").collect::<Vec<_>>(), ["", "a/", "a/empty/"]);
     }
 }

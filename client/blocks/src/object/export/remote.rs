@@ -3,14 +3,14 @@
 
 use super::mark::Seal;
 use super::{
-    Buffers, Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, content_type, inspected, paths, ranges,
-    too_long,
+    Buffers, Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, content_type, inspected, keys, ranges, too_long,
 };
 use crate::object::place::decoded;
 use crate::object::progress::Progress;
 use crate::object::remote::Cleaner;
 use crate::object::retry::RetryPolicy;
 use crate::object::settings::Settings;
+use crate::object::source::Listing;
 use crate::object::source::server::Server;
 use crate::object::uploads::JOINING_MAX;
 use crate::object::{ObjectError, kinds, verdict};
@@ -206,11 +206,7 @@ impl Target for Remote {
     }
 
     fn list<'a>(&'a self, folder: &str) -> Keys<'a> {
-        let pages = stream::try_unfold(self.lister.walk_below(folder), |mut walk| async move {
-            let page = walk.page().await.map_err(unlisted)?;
-            Ok::<_, ObjectError>(page.map(|page| (stream::iter(paths(page)).map(Ok), walk)))
-        });
-        pages.try_flatten().boxed()
+        keys(Listing::of_server(&self.lister, folder), unlisted)
     }
 
     async fn find(&self, key: &str) -> Result<Option<Found>, ObjectError> {

@@ -4,20 +4,20 @@
 use super::mark::Seal;
 use super::remote::unlisted;
 use super::{
-    Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, content_type, folders, inspected, paths, ranges,
-    too_long, walk,
+    Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, content_type, folders, inspected, keys, ranges, too_long,
 };
 use crate::object::pool::Pool;
 use crate::object::progress::Progress;
 use crate::object::remote::Cleaner;
 use crate::object::retry::RetryPolicy;
 use crate::object::settings::Settings;
+use crate::object::source::Listing;
 use crate::object::source::server::Server;
 use crate::object::wire::CONNECT_MAX;
 use crate::object::{ObjectError, listing, verdict};
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::{StreamExt, TryFutureExt, TryStreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_common::error::{ClientError, with_causes};
 use parking_lot::Mutex;
 use reqwest::header::{ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, ETAG, LAST_MODIFIED, RANGE};
@@ -187,15 +187,6 @@ impl Webdav {
         let is_new = self.ask(("MKCOL", folder), expected, |request| request).await?.status().is_success();
         if is_new && !folder.is_empty() { self.set_mark(folder, "", Mark::default()).await } else { Ok(()) }
     }
-
-    async fn children(&self, folder: String) -> Result<Vec<String>, ObjectError> {
-        match self.lister.collection(&folder).await {
-            Ok((entries, _)) => Ok(paths(entries)),
-            // The first export makes the top.
-            Err(ObjectError::NotFound(_)) => Ok(Vec::new()),
-            Err(error) => Err(unlisted(error)),
-        }
-    }
 }
 
 fn xml(request: RequestBuilder, element: &str, inside: &str) -> RequestBuilder {
@@ -232,9 +223,7 @@ impl Target for Webdav {
     }
 
     fn list<'a>(&'a self, folder: &str) -> Keys<'a> {
-        walk(folder, move |folder| {
-            self.children(folder).map_ok(|keys| stream::iter(keys).map(Ok)).try_flatten_stream().boxed()
-        })
+        keys(Listing::of_server(&self.lister, folder), unlisted)
     }
 
     async fn find(&self, key: &str) -> Result<Option<Found>, ObjectError> {
@@ -273,7 +262,7 @@ impl Target for Webdav {
 
     async fn delete(&self, key: &str) -> Result<bool, ObjectError> {
         // The server would delete a collection with all that is in it.
-        if key.ends_with('/') && !self.children(key.to_owned()).await?.is_empty() {
+        if key.ends_with('/') && self.list(key).try_next().await?.is_some() {
             return Ok(false);
         }
         self.ask(("DELETE", key), &[404], |request| request).await.map(|_| true)

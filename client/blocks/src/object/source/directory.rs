@@ -69,11 +69,18 @@ pub struct Walk {
     top: Arc<Path>,
     /// The directories from the top to the one that is read, each with its key. None: it has not begun.
     open: Option<Vec<(Vec<u8>, ReadDir)>>,
+    /// For an export: the folder that is listed. Each directory comes after its contents, and must be readable.
+    whole: Option<String>,
 }
 
 impl Walk {
     pub fn new(top: Arc<Path>) -> Walk {
-        Walk { top, open: None }
+        Walk { top, open: None, whole: None }
+    }
+
+    /// Lists a folder of a target. One that does not exist is empty.
+    pub fn whole(top: Arc<Path>, folder: &str) -> Walk {
+        Walk { top, open: None, whole: Some(folder.to_owned()) }
     }
 
     pub fn has_ended(&self) -> bool {
@@ -81,41 +88,48 @@ impl Walk {
     }
 
     pub fn page(&mut self) -> Result<Vec<Entry>, ObjectError> {
-        let top = &self.top;
+        let (top, is_whole) = (&self.top, self.whole.is_some());
         let open = match &mut self.open {
             Some(open) => open,
-            none => none.insert(vec![(Vec::new(), fs::read_dir(top).map_err(|error| failed(top, &error))?)]),
+            none => {
+                let folder = self.whole.clone().unwrap_or_default().into_bytes();
+                none.insert(Vec::from_iter(enter(top, &folder, is_whole)?.map(|entries| (folder, entries))))
+            }
         };
         let mut page = Vec::new();
         while page.len() < PAGE_ENTRIES
             && let Some((above, entries)) = open.last_mut()
         {
-            let Some(found) = entries.next() else {
-                open.pop();
-                continue;
-            };
             let stopped = |key: Vec<u8>, why| Entry { key: key.into(), obstacle: Some(why), ..Entry::default() };
-            let found = match found {
-                Ok(found) => found,
-                Err(error) if above.is_empty() => return Err(failed(top, &error)),
-                Err(_) => {
+            let folder = |key: Vec<u8>| Entry { key: key.into(), ..Entry::default() };
+            let found = match entries.next() {
+                Some(Ok(found)) => found,
+                Some(Err(error)) if is_whole || above.is_empty() => return Err(failed(&path_of(top, above), &error)),
+                Some(Err(_)) => {
                     page.extend(open.pop().map(|(key, _)| stopped(key, CLOSED)));
+                    continue;
+                }
+                None => {
+                    page.extend(open.pop().filter(|_| is_whole && !open.is_empty()).map(|(key, _)| folder(key)));
                     continue;
                 }
             };
             let key = [above, found.file_name().as_bytes()].concat();
             match found.metadata() {
                 Ok(file) if file.is_file() => page.push(entry(key.into(), &file)),
+                Ok(file) if file.is_dir() && is_whole => {
+                    let key = [&key[..], b"/"].concat();
+                    open.extend(enter(top, &key, true)?.map(|entries| (key, entries)));
+                }
                 Ok(file) if file.is_dir() => {
                     let key = [&key[..], b"/"].concat();
-                    let entries = check_key(&key).and_then(|()| fs::read_dir(found.path()).map_err(|_| CLOSED));
-                    page.push(match entries {
+                    match check_key(&key).and_then(|()| fs::read_dir(found.path()).map_err(|_| CLOSED)) {
                         Ok(entries) => {
                             open.push((key.clone(), entries));
-                            Entry { key: key.into(), ..Entry::default() }
+                            page.push(folder(key));
                         }
-                        Err(why) => stopped(key, why),
-                    });
+                        Err(why) => page.push(stopped(key, why)),
+                    }
                 }
                 Ok(file) if file.is_symlink() => page.push(stopped(key, "it is a symbolic link")),
                 Ok(_) => page.push(stopped(key, "it is no regular file")),
@@ -124,5 +138,14 @@ impl Walk {
             }
         }
         Ok(page)
+    }
+}
+
+/// None: the folder does not exist, and `may_miss`.
+fn enter(top: &Path, folder: &[u8], may_miss: bool) -> Result<Option<ReadDir>, ObjectError> {
+    let path = if folder.is_empty() { top.to_owned() } else { path_of(top, folder) };
+    match fs::read_dir(&path) {
+        Err(error) if may_miss && error.kind() == ErrorKind::NotFound => Ok(None),
+        entries => entries.map(Some).map_err(|error| failed(&path, &error)),
     }
 }

@@ -145,7 +145,17 @@ impl Source {
     }
 }
 
-impl Listing<'_> {
+impl<'a> Listing<'a> {
+    /// Of a folder of an export's target.
+    pub(super) fn of_directory(top: &Path, folder: &str) -> Listing<'a> {
+        Listing(Walk::Directory(Some(directory::Walk::whole(top.into(), folder))))
+    }
+
+    /// The same in a bucket, or on a WebDAV server.
+    pub(super) fn of_server(server: &'a server::Server, folder: &str) -> Listing<'a> {
+        Listing(Walk::Server(server.walk_whole(folder)))
+    }
+
     /// Leaves out the contents of folders that were listed so far, if each folder costs a request.
     #[doc(hidden)]
     pub fn prune(&mut self, is_wanted: impl Fn(&[u8]) -> bool) {

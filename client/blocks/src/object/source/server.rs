@@ -38,6 +38,9 @@ pub struct Walk<'a> {
     folder: String,
     /// Tokens of pages, or keys of WebDAV's directories. Empty for the first request.
     due: Vec<String>,
+    /// For an export: the directories whose contents are not all listed yet. Each comes after its contents, and must
+    /// be readable.
+    unfinished: Option<Vec<Entry>>,
 }
 
 impl Server {
@@ -47,12 +50,13 @@ impl Server {
     }
 
     pub fn walk(&self) -> Walk<'_> {
-        self.walk_below("")
+        Walk { server: self, folder: String::new(), due: vec![String::new()], unfinished: None }
     }
 
-    /// Only in a bucket, `folder` may be other than the top.
-    pub fn walk_below(&self, folder: &str) -> Walk<'_> {
-        Walk { server: self, folder: folder.to_owned(), due: vec![String::new()] }
+    /// Lists a folder of a target. A directory that does not exist is empty.
+    pub fn walk_whole(&self, folder: &str) -> Walk<'_> {
+        let first = if self.opened.pages.is_some() { "" } else { folder };
+        Walk { server: self, folder: folder.to_owned(), due: vec![first.to_owned()], unfinished: Some(Vec::new()) }
     }
 
     fn path(&self, key: &[u8]) -> Result<Path, ObjectError> {
@@ -129,7 +133,7 @@ impl Server {
     }
 
     /// A directory of WebDAV, and the directories in it.
-    pub async fn collection(&self, dir: &str) -> Result<(Vec<Entry>, Vec<String>), ObjectError> {
+    async fn collection(&self, dir: &str) -> Result<(Vec<Entry>, Vec<String>), ObjectError> {
         let path = self.path(dir.as_bytes())?;
         let list = self.opened.bucket.list_with_delimiter(Some(&path).filter(|_| !dir.is_empty()));
         let entries = match self.parsed(dir, raw_page(list).await) {
@@ -141,9 +145,7 @@ impl Server {
         let mut entries = self.below(&top, entries)?;
         // A directory also lists itself, and a server may list more than one level.
         entries.retain(|entry| split_key(entry.key.strip_suffix(b"/").unwrap_or(&entry.key)).0 == dir.as_bytes());
-        let is_dir = |entry: &&Entry| entry.key.ends_with(b"/") && entry.obstacle.is_none();
-        let dirs = entries.iter().filter(is_dir).map(|entry| String::from_utf8_lossy(&entry.key).into()).collect();
-        Ok((entries, dirs))
+        Ok(with_dirs(entries))
     }
 
     /// The same. A directory that fails while the top can be listed is an entry with an obstacle.
@@ -157,6 +159,16 @@ impl Server {
         }
     }
 
+    /// The same for an export, which makes the top, and may write longer keys than an import takes.
+    async fn collection_of_target(&self, dir: &str) -> Result<(Vec<Entry>, Vec<String>), ObjectError> {
+        let mut entries = match self.collection(dir).await {
+            Err(ObjectError::NotFound(_)) => Vec::new(),
+            listed => listed?.0,
+        };
+        entries.iter_mut().filter(|entry| is_askable(&entry.key)).for_each(|entry| entry.obstacle = None);
+        Ok(with_dirs(entries))
+    }
+
     /// The entries with their keys below a prefix, without the prefix itself.
     fn below(&self, prefix: &str, mut entries: Vec<Entry>) -> Result<Vec<Entry>, ObjectError> {
         entries.retain(|entry| entry.key != prefix);
@@ -166,8 +178,8 @@ impl Server {
                 return Err(ObjectError::Refused(format!("the store lists {key}, which is not below {prefix}")));
             }
             entry.key = entry.key.slice(prefix.len()..);
-            let is_askable = str::from_utf8(&entry.key).is_ok() && !entry.key.iter().any(u8::is_ascii_control);
-            entry.obstacle = entry.obstacle.or(check_key(&entry.key).err()).or((!is_askable).then_some(UNASKABLE));
+            entry.obstacle =
+                entry.obstacle.or(check_key(&entry.key).err()).or((!is_askable(&entry.key)).then_some(UNASKABLE));
         }
         Ok(entries)
     }
@@ -184,15 +196,36 @@ impl Walk<'_> {
         let (server, now) = (self.server, self.due.split_off(self.due.len().saturating_sub(COLLECTIONS_MAX)));
         let list = async |due: &str| match &server.opened.pages {
             Some(pages) => server.page(&**pages, (&self.folder, due)).await,
-            None => server.collection_unless_closed(due).await,
+            None if self.unfinished.is_none() => server.collection_unless_closed(due).await,
+            None => server.collection_of_target(due).await,
         };
         let (mut page, listed) = (Vec::new(), try_join_all(now.iter().map(|due| list(due))).await?);
         for (entries, due) in listed {
             page.extend(entries);
             self.due.extend(due);
         }
+        if let Some(unfinished) = self.unfinished.as_mut().filter(|_| server.opened.pages.is_none()) {
+            unfinished.extend(page.extract_if(.., |entry| is_dir(entry)));
+            // Both are stacks of the same order, so a directory above the next due one has no contents left.
+            let is_due = |dir: &Entry| self.due.last().is_some_and(|due| dir.key == due.as_bytes());
+            page.extend(std::iter::from_fn(|| unfinished.pop_if(|dir| !is_due(dir))));
+        }
         Ok((!now.is_empty()).then_some(page))
     }
+}
+
+fn is_askable(key: &[u8]) -> bool {
+    str::from_utf8(key).is_ok() && !key.iter().any(u8::is_ascii_control)
+}
+
+fn with_dirs(entries: Vec<Entry>) -> (Vec<Entry>, Vec<String>) {
+    let dirs =
+        entries.iter().filter(|entry| is_dir(entry)).map(|dir| String::from_utf8_lossy(&dir.key).into()).collect();
+    (entries, dirs)
+}
+
+fn is_dir(entry: &Entry) -> bool {
+    entry.key.ends_with(b"/") && entry.obstacle.is_none()
 }
 
 fn with_slash(path: &str) -> String {
