@@ -1,7 +1,7 @@
 //! Compiles the .proto files with protox, so that no protoc is needed on the machine.
 use std::error::Error;
 
-const FILES: [&str; 20] = [
+const FILES: [&str; 21] = [
     "types.proto",
     "namespace.proto",
     "inode.proto",
@@ -21,6 +21,7 @@ const FILES: [&str; 20] = [
     "meta.proto",
     "raft.proto",
     "admin.proto",
+    "top.proto",
     "upkeep.proto",
 ];
 

@@ -18,6 +18,8 @@ pub mod nodes;
 pub mod pem_file;
 #[doc(hidden)]
 pub mod random;
+#[doc(hidden)]
+pub mod resources;
 pub mod show;
 pub mod text_file;
 pub mod tls;

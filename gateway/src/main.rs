@@ -15,6 +15,7 @@ use holdfast_gateway::secrets::{SecretFlags, Secrets};
 use holdfast_gateway::server::{Protocol, Server};
 use holdfast_gateway::service::Service;
 use holdfast_gateway::tree::Tree;
+use holdfast_vfs::pushes::Jobs;
 use holdfast_volume::layers::{Purpose, Setup};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -82,6 +83,9 @@ struct Args {
     /// Refuse all changes
     #[arg(long, env = "HOLDFAST_GATEWAY_READ_ONLY")]
     read_only: bool,
+    /// Leave deleting and packing the volume's objects to other clients; at least one must do it
+    #[arg(long, env = "HOLDFAST_GATEWAY_NO_BGJOB")]
+    no_bgjob: bool,
     /// Serve /metrics for Prometheus here, without authentication
     #[arg(long, value_name = "ADDRESS", env = "HOLDFAST_GATEWAY_METRICS")]
     metrics: Option<String>,
@@ -157,6 +161,7 @@ async fn run(args: Args) -> Result<(), ClientError> {
     (setup.key, setup.vfs.read_only) = (KeyFile::or_variable(args.encrypt_key.as_deref()), args.read_only);
     args.cache.without_mount(&name)?.apply(&mut setup)?;
     args.rates.apply(&mut setup);
+    setup.vfs.jobs = if args.no_bgjob { Jobs::None } else { Jobs::All };
     if let Some(address) = &args.metrics {
         metrics::install(&name, &shown)?;
         tokio::spawn(metrics::serve(listen(address).await?));

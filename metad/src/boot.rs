@@ -14,14 +14,15 @@ use crate::raft::peers::channel::{Caller, ClusterCell};
 use crate::raft::peers::dial::Dial;
 use crate::raft::peers::network::SNAPSHOT_FRAME_BYTES;
 use crate::raft::peers::reach::Reach;
-use crate::raft::state::state_machine::NodeStore;
+use crate::raft::state::state_machine::{NodeStore, Witness};
 use crate::raft::wal::log_flush::FlushWatch;
 use crate::rpc::clients::leases::Leases;
+use crate::rpc::clients::push::Hub;
 use crate::rpc::members::admission::Admission;
 use crate::rpc::members::raft_service::RaftService;
 use crate::rpc::members::standing::Standing;
 use crate::store::durable::DurableOptions;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use tokio::task::JoinSet;
 
 /// What a node runs on.
@@ -76,8 +77,9 @@ impl Node {
         fatal: &Fatal,
     ) -> Result<Node, MetadError> {
         let cluster = ClusterCell::new(identity.cluster());
-        let leases = Arc::<Leases>::default();
-        let raft = start_raft(config, &mut identity, &cluster, host, &leases, fatal).await?;
+        let (leases, hub) = (Arc::<Leases>::default(), Arc::<OnceLock<Arc<Hub>>>::default());
+        let witness = witness(leases.clone(), hub.clone());
+        let raft = start_raft(config, &mut identity, &cluster, host, &witness, fatal).await?;
         let standing = Standing::new(config.id, identity, cluster.clone(), !raft.node.blank);
         if standing.serves() && cluster.get().is_none() {
             // An earlier start founded the cluster alone, and ended before it recorded the cluster's id.
@@ -89,6 +91,7 @@ impl Node {
             source,
         })?;
         let parts = Parts::new(config, raft.node.clone(), standing.clone(), room.clone(), host.dial(), leases, fatal);
+        hub.get_or_init(|| parts.hub.clone());
         Ok(Node { raft, standing, room, parts })
     }
 
@@ -116,6 +119,16 @@ impl Node {
     }
 }
 
+/// The hub exists only after the log was replayed, and before any client is served.
+fn witness(leases: Arc<Leases>, hub: Arc<OnceLock<Arc<Hub>>>) -> Witness {
+    Arc::new(move |index, entry, outcomes| {
+        leases.applied(index, entry, outcomes);
+        if let Some(hub) = hub.get() {
+            hub.interests.applied(entry, outcomes);
+        }
+    })
+}
+
 /// Opens the state and starts Raft on it. If the log is damaged or gone, votes and acknowledged entries may be lost.
 /// The node then moves its old data aside and joins again like a new one.
 async fn start_raft(
@@ -123,7 +136,7 @@ async fn start_raft(
     identity: &mut Identity,
     cluster: &ClusterCell,
     host: &dyn Host,
-    leases: &Arc<Leases>,
+    witness: &Witness,
     fatal: &Fatal,
 ) -> Result<RunningRaft, MetadError> {
     let mut renewed = false;
@@ -141,7 +154,7 @@ async fn start_raft(
             open = Arc::downgrade(&state);
             Ok(state)
         };
-        match start::start_opening(raft_options(config, identity, cluster, host, leases, fatal), open_state).await {
+        match start::start_opening(raft_options(config, identity, cluster, host, witness, fatal), open_state).await {
             Err(lost) if lost.is_loss() => {
                 let why = lost.one_line();
                 closed(&open).await;
@@ -171,10 +184,9 @@ fn raft_options(
     identity: &Identity,
     cluster: &ClusterCell,
     host: &dyn Host,
-    leases: &Arc<Leases>,
+    witness: &Witness,
     fatal: &Fatal,
 ) -> RaftOptions {
-    let leases = leases.clone();
     RaftOptions {
         id: config.id,
         dir: config.data_dir.clone(),
@@ -188,9 +200,7 @@ fn raft_options(
         snapshot_frame_bytes: host.snapshot_frame_bytes(),
         admission_pending: identity.admission_pending(),
         skip_entry: config.skip_entry,
-        witness: Arc::new(move |index, entry, outcomes| {
-            leases.changed(index, outcomes, |at| entry.mutations.get(at).map_or(0, |mutation| mutation.session));
-        }),
+        witness: witness.clone(),
         own_thread: host.has_threads(),
         fatal: fatal.clone(),
     }

@@ -51,6 +51,7 @@ fn run(flags: Flags) -> Result<(), MetadError> {
     start_logging(config.log_format);
     abort_on_panic();
     keep_to_ourselves();
+    holdfast_daemon::resources::allow_all_descriptors();
     // Before any thread starts, because threads inherit the priority, and each would get an arena.
     metad::priority::raise();
     metad::memory::share_one_arena();

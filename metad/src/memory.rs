@@ -10,6 +10,11 @@ const FIXED_BYTES: u64 = 128 << 20;
 /// A restart applies a whole memtable's log entries again, so more memory does not make it larger.
 const DRAIN_BYTES_MAX: usize = 64 << 20;
 
+/// A directory that one client holds.
+const LEASE_BYTES: usize = 128;
+/// A connection with TLS, its stream and its session.
+const CONNECTION_BYTES: usize = 40 << 10;
+
 /// glibc gives each thread an arena, and what is freed in one serves no other. The image's cache is filled by one
 /// thread after the other, so it would be held many times. jemalloc, which packages have, gives such memory back.
 pub fn share_one_arena() {
@@ -44,6 +49,20 @@ impl Memory {
     /// For one run of the sort in a check.
     pub fn sort_bytes(self) -> usize {
         self.share(32)
+    }
+
+    /// For answers that clients have not taken yet.
+    pub(crate) fn unsent_bytes(self) -> usize {
+        self.share(64)
+    }
+
+    /// Leases of all clients together.
+    pub(crate) fn leases_max(self) -> usize {
+        self.share(16) / LEASE_BYTES
+    }
+
+    pub(crate) fn connections_max(self) -> usize {
+        self.share(3) / CONNECTION_BYTES
     }
 
     /// The largest default of `checkpoint-log-mib`. The newest file of the log is in memory, and so is an index of all

@@ -17,6 +17,7 @@ use crate::rpc::admin::upkeep::{UpkeepServer, UpkeepService};
 use crate::rpc::admin::verify::Verifier;
 use crate::rpc::clients::leases::Leases;
 use crate::rpc::clients::meta_service::{MetaServer, MetaService};
+use crate::rpc::clients::notices;
 use crate::rpc::clients::owners::Owners;
 use crate::rpc::clients::push::Hub;
 use crate::rpc::clients::relay::Relay;
@@ -60,6 +61,8 @@ impl Parts {
     ) -> Parts {
         let (cluster, sealing) = (standing.cluster.clone(), config.sealing.clone());
         let hub = Arc::new(Hub::new(config.session_lease));
+        hub.pool.set_max(config.memory.unsent_bytes());
+        leases.set_max(config.memory.leases_max());
         let runtime = tokio::runtime::Handle::current();
         let (clock, fitness) = (Arc::new(ClusterClock::new(Arc::new(SystemClock))), Arc::new(Fitness::default()));
         let audit = FileAudit::new(config.audit_files);
@@ -117,6 +120,7 @@ impl Parts {
         tasks.spawn(audit.run(node.clone()));
         tasks.spawn(proposer.clone().sweep());
         tasks.spawn(self.meta.0.leases.clone().watch());
+        tasks.spawn(notices::run(hub.clone()));
         tasks.spawn(self.owners.clone().run(proposer.clone()));
         tasks.spawn(reseal::run(node.clone(), proposer.clone(), sealing));
         tasks.spawn(leader_watch::run(node.clone(), hub.clone(), gauges));

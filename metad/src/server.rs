@@ -13,7 +13,9 @@ use crate::raft::node::RaftNode;
 use crate::raft::peers::channel::{CONNECTION_WINDOW_BYTES, PEER_MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES};
 use crate::raft::peers::dial::Dial;
 use crate::rpc::admin::admin_http;
+use crate::rpc::admin::top_service::TopServer;
 use crate::rpc::clients::meta_service::MetaServer;
+use crate::rpc::connections::connection_limit::ConnectionLimit;
 use crate::rpc::connections::handshake;
 use crate::rpc::connections::listener::{self, Taken};
 use crate::rpc::connections::principal::Principal;
@@ -23,6 +25,7 @@ use holdfast_proto::limits::{FRAME_BYTES_MAX, UPKEEP_MESSAGE_BYTES_MAX};
 use holdfast_proto::pb::admin_server::AdminServer as AdminRpc;
 use holdfast_proto::pb::meta_server::MetaServer as MetaRpc;
 use holdfast_proto::pb::raft_server::RaftServer as RaftRpc;
+use holdfast_proto::pb::top_server::TopServer as TopRpc;
 use holdfast_proto::pb::upkeep_server::UpkeepServer as UpkeepRpc;
 use holdfast_rules::store::KvCommit;
 use sd_notify::NotifyState;
@@ -87,7 +90,8 @@ pub async fn run(config: Config) -> Result<(), MetadError> {
         started = Node::start(&config, identity, &machine, &fatal) => started?,
         never = starting::extend() => match never {},
     };
-    let (split, accept) = listener::split(listener);
+    let (split, accept) =
+        listener::split_within(listener, Arc::new(ConnectionLimit::of(config.memory.connections_max())));
     let mut tasks = JoinSet::new();
     let (raft, parts) = (node.raft.node.clone(), &node.parts);
     let peers = node.peer_service(&dial);
@@ -134,6 +138,7 @@ async fn serve_clients(
     http: axum::Router,
 ) {
     let http = http.merge(page::for_peers(&parts)).merge(unsaved_copy::route(&parts));
+    let top = TopRpc::new(TopServer(parts.meta.clone()));
     let (health, health_service) = tonic_health::server::health_reporter();
     health.set_serving::<MetaRpc<MetaServer>>().await;
     let meta =
@@ -150,7 +155,7 @@ async fn serve_clients(
     let http = admin_http::for_monitors(parts.node.clone(), http);
     let http = Routes::from(Routes::default().into_axum_router().merge(http));
     let server = server_builder().add_routes(http).add_service(health_service);
-    let server = server.add_service(AdminRpc::new(parts.admin)).add_service(upkeep);
+    let server = server.add_service(AdminRpc::new(parts.admin)).add_service(upkeep).add_service(top);
     if let Err(error) = handshake::serve(server.add_service(meta), streams, certificates).await {
         tracing::error!(%error, "clients' server ended");
     }

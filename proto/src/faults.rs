@@ -103,6 +103,41 @@ impl Bug {
     }
 }
 
+/// Bugs of version 0.4 and later. `Bug` cannot grow, because programs may match on all its variants.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LaterBug {
+    /// metad: a client that has only looked a file up is not asked before the file is freed.
+    UnaskedReader,
+    /// Mount: it does not tell a new leader which files it has seen before.
+    ForgottenInterest,
+    /// metad: only the writer waits for a recall. Others see the change at once.
+    NarrowBarrier,
+}
+
+impl LaterBug {
+    pub const ALL: &[(&str, LaterBug)] = &[
+        ("unasked-reader", LaterBug::UnaskedReader),
+        ("forgotten-interest", LaterBug::ForgottenInterest),
+        ("narrow-barrier", LaterBug::NarrowBarrier),
+    ];
+
+    pub fn name(self) -> &'static str {
+        LaterBug::ALL.iter().find(|(_, bug)| *bug == self).map_or("", |(name, _)| name)
+    }
+}
+
+/// Whether this process has the bug.
+#[doc(hidden)]
+#[inline(always)]
+pub fn planted_later(_bug: LaterBug) -> bool {
+    #[cfg(feature = "faults")]
+    return armed::name() == Some(_bug.name());
+    #[cfg(not(feature = "faults"))]
+    false
+}
+
 /// Whether this process has the bug.
 #[cfg(not(feature = "faults"))]
 #[inline(always)]
@@ -122,7 +157,7 @@ pub use armed::{as_released, planted};
 
 #[cfg(feature = "faults")]
 mod armed {
-    use super::{AS_RELEASED, Bug, PLANTED};
+    use super::{AS_RELEASED, Bug, LaterBug, PLANTED};
     use std::sync::OnceLock;
 
     /// Whether this process behaves as the release before.
@@ -137,10 +172,17 @@ mod armed {
     /// The environment names an unknown bug: a test with it would prove nothing.
     pub fn planted(bug: Bug) -> bool {
         static BUG: OnceLock<Option<Bug>> = OnceLock::new();
-        let known = BUG.get_or_init(|| {
+        *BUG.get_or_init(|| name().and_then(Bug::named)) == Some(bug)
+    }
+
+    pub(super) fn name() -> Option<&'static str> {
+        static NAME: OnceLock<Option<String>> = OnceLock::new();
+        let name = NAME.get_or_init(|| {
             let name = std::env::var(PLANTED).ok()?;
-            Some(Bug::named(&name).unwrap_or_else(|| panic!("{PLANTED}={name}: there is no such bug")))
+            let is_known = Bug::named(&name).is_some() || LaterBug::ALL.iter().any(|(known, _)| *known == name);
+            assert!(is_known, "{PLANTED}={name}: there is no such bug");
+            Some(name)
         });
-        *known == Some(bug)
+        name.as_deref()
     }
 }

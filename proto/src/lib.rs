@@ -11,6 +11,8 @@ pub mod errno;
 pub mod faults;
 mod grpc_codec;
 pub mod import;
+#[doc(hidden)]
+pub mod interest;
 pub mod lease;
 pub mod limits;
 pub mod name;

@@ -88,7 +88,7 @@ pub const LOCK_LAST_BYTE: u64 = i64::MAX as u64;
 pub const LOCKS_FILE_MAX: usize = 4096;
 /// A session does not grant more by itself. Then the cluster decides.
 pub const DELEGATED_LOCKS_MAX: usize = 64;
-/// Most lock requests that may wait for one file (ENOLCK).
+/// Most lock requests that may wait for one file (ENOLCK). Clients ask again, and do not pass that error on.
 pub const LOCK_WAITS_FILE_MAX: usize = 1024;
 /// Most ranges that one session may hold or wait for, in all files together (ENOLCK). A new lock needs room for two.
 pub const LOCKS_SESSION_MAX: u64 = 16_384;

@@ -2,7 +2,9 @@
 
 use crate::disk_cache::bytes;
 use crate::take_turn;
-use holdfast::meta::MetaApi;
+use holdfast::meta::config::{MetaConfig, ReadFrom};
+use holdfast::meta::url::MetaUrl;
+use holdfast::meta::{MetaApi, MetaClient};
 use holdfast_proto::pb;
 use holdfast_tests::admin::{http_get, runtime};
 use holdfast_tests::cluster::{Cluster, Shape};
@@ -15,17 +17,17 @@ use serde_json::Value;
 use std::fs;
 use std::time::Duration;
 
-const BYTES: usize = 300_000;
+pub const BYTES: usize = 300_000;
 
-fn one_node() -> Cluster {
+pub fn one_node() -> Cluster {
     Cluster::start_as(Shape { node_count: 1, ..Shape::without_sync() })
 }
 
-fn open(meta: &str, choose: impl Fn(Options) -> Options) -> Volume {
+pub fn open(meta: &str, choose: impl Fn(Options) -> Options) -> Volume {
     runtime().block_on(Volume::open(choose(Options::new(meta).expect("a URL")))).expect("opens")
 }
 
-fn status(cluster: &Cluster, meta: &str) -> Value {
+pub fn status(cluster: &Cluster, meta: &str) -> Value {
     serde_json::from_str(&cluster.holdfast(&["status", meta]).ok("status").stdout).expect("JSON")
 }
 
@@ -33,7 +35,7 @@ fn metrics(cluster: &Cluster) -> String {
     http_get(cluster.node(cluster.leader()).admin_port, "/metrics")
 }
 
-fn wait_for_objects(cluster: &Cluster, volume: &str, count: usize) {
+pub fn wait_for_objects(cluster: &Cluster, volume: &str, count: usize) {
     wait_for("the objects to be deleted", || (object_count(&cluster.bucket(volume)) == count).then_some(()));
 }
 
@@ -82,12 +84,12 @@ fn a_job_moves_on_from_a_client_that_makes_no_progress() {
 }
 
 /// How many mutations of this kind the leader has answered.
-fn count_of(cluster: &Cluster, op: &str) -> u64 {
+pub fn count_of(cluster: &Cluster, op: &str) -> u64 {
     let (text, series) = (metrics(cluster), format!("holdfast_metad_operation_seconds_count{{op=\"{op}\"}} "));
     text.lines().find_map(|line| line.strip_prefix(&series)).map_or(0, |count| count.parse().expect("a count"))
 }
 
-fn wait_for_orphans(cluster: &Cluster, meta: &str, count: u64) {
+pub fn wait_for_orphans(cluster: &Cluster, meta: &str, count: u64) {
     wait_for("orphans to be freed", || (status(cluster, meta)["orphans"] == count).then_some(()));
 }
 
@@ -123,8 +125,11 @@ fn a_new_leader_frees_nothing_before_old_and_new_clients_have_answered() {
     let cluster = Cluster::start();
     let meta = cluster.format("fleet");
     let [writer, holder] = [(); 2].map(|()| open(&meta, |options| options));
-    // It answers as a client of 0.3 does, but not yet.
-    let old = crowd::with_client(&meta, |client| async { client });
+    // Like a client of 0.3, it declares no interest and answers with a mutation. But not yet.
+    let url = MetaUrl::from_arg_or_env(Some(&meta)).expect("a URL");
+    let config = MetaConfig { read_from: ReadFrom::Any, ..MetaConfig::new(&url, None) };
+    let old = runtime().block_on(MetaClient::connect(config)).expect("connects");
+    runtime().block_on(old.open_session("fleet", "test", "none")).expect("opens");
     for (seed, name) in [(1, "held"), (2, "held-by-old"), (3, "free")] {
         runtime().block_on(writer.write(name, bytes(BYTES, seed))).expect("writes");
     }
@@ -181,4 +186,58 @@ fn an_owner_loses_nothing_while_its_steps_wait_for_a_slow_cluster() {
     });
     assert!(owner.asked_count(&["ahead"]) > 0);
     assert!(!cluster.node(1).log().contains("did not return a directory in time"));
+}
+
+#[test]
+fn only_clients_that_have_seen_a_file_are_asked_about_it() {
+    let _turn = take_turn();
+    let cluster = one_node();
+    let meta = cluster.format("fleet");
+    let writer = open(&meta, |options| options);
+    let clients: Vec<_> = (0..50).map(|_| crowd::with_client(&meta, |client| async { client })).collect();
+    let mut pushes: Vec<_> = clients.iter().map(|client| client.take_pushes().expect("pushes")).collect();
+    for name in ["seen", "unseen"] {
+        runtime().block_on(writer.write(name, Vec::new())).expect("writes");
+    }
+    let look = |at: usize, name: &'static str| {
+        let lookup = pb::LookupQuery { parent: holdfast_proto::ROOT_INO, name: name.into() };
+        runtime().block_on(clients[at].query(&pb::Creds::default(), lookup)).ok()?.reply.attr
+    };
+    // Each has declared its interest before this answer.
+    assert!((0..50).all(|at| look(at, "absent").is_none()));
+    let seen = look(7, "seen").expect("is there").ino;
+    for name in ["seen", "unseen"] {
+        runtime().block_on(writer.remove_file(name)).expect("removes");
+    }
+    // None of the fifty ever answers.
+    wait_for_orphans(&cluster, &meta, 1);
+    let mut asked = Vec::new();
+    wait_for("the question", || {
+        for (at, pushes) in pushes.iter_mut().enumerate() {
+            while let Ok(push) = pushes.try_recv() {
+                if let Some(pb::push::Event::Orphaned(question)) = push.event {
+                    asked.push((at, question.inos));
+                }
+            }
+        }
+        (!asked.is_empty()).then_some(())
+    });
+    assert_eq!(asked, [(7, vec![seen])]);
+}
+
+#[test]
+fn bench_fleet_runs_all_its_scenes_and_leaves_nothing() {
+    let _turn = take_turn();
+    let env = vec![("HOLDFAST_METAD_SESSION_LEASE_S".to_owned(), "8".to_owned())];
+    let cluster = Cluster::start_as(Shape { node_count: 1, env, ..Shape::without_sync() });
+    let meta = cluster.format("fleet");
+    let ended = cluster.holdfast(&["bench-fleet", &meta, "--clients", "50", "--secs", "1", "--json"]).ok("bench-fleet");
+    let figures: Value = serde_json::from_str(&ended.stdout).expect("JSON");
+    for scene in ["start", "rest", "writer", "readers", "deaths"] {
+        assert_eq!([&figures[scene]["errors"], &figures[scene]["elections"]], [0.0, 0.0], "{scene}: {figures}");
+    }
+    assert_eq!(figures["deaths"]["died"], 5.0);
+    assert!(figures["readers"]["list_p50_ms"].as_f64() > Some(0.0));
+    assert_eq!(status(&cluster, &meta)["used_inodes"], status(&cluster, &cluster.format("empty"))["used_inodes"]);
+    cluster.holdfast(&["bench-fleet", &meta, "--clients", "1"]).refused(2, "--clients");
 }

@@ -24,6 +24,7 @@ mod file_times;
 mod fleet;
 mod follower_reads;
 mod forks;
+mod frozen;
 mod fsck;
 mod fstab;
 mod gateway;

@@ -62,6 +62,7 @@ fn what_clients_send() {
             follows_members: random.random(),
             jobs: random.random_range(0..5),
             no_orphans_through: random.random(),
+            interest: Some(pb::Interest { bounds: (0..random.random_range(0..5)).map(|_| random.random()).collect() }),
         }),
         requests: (0..random.random_range(0..4)).map(|_| request(random)).collect(),
         keep_alive: random.random_range(0..3),

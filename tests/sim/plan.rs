@@ -14,6 +14,10 @@ pub const LONG_EVERY: u64 = 20;
 const CALM_EVERY: u64 = 40;
 const LONG_REPAIR_EVERY: u64 = 4 * LONG_EVERY;
 const BACKUP_EVERY: u64 = 5;
+const CLIENTS: u64 = 3;
+/// One short run in so many has many clients.
+const CROWD_EVERY: u64 = 50;
+const CROWD: u64 = 30;
 
 impl Plan {
     /// Most runs are short: most bugs need only a few faults at the right moments.
@@ -31,6 +35,10 @@ impl Plan {
     pub fn damage(&self) -> Option<Damage> {
         let damage = if (self.seed / CALM_EVERY) % 3 == 2 { Damage::RootLinks } else { Damage::Usage };
         (self.is_calm() || self.seed.is_multiple_of(LONG_REPAIR_EVERY)).then_some(damage)
+    }
+
+    pub fn clients_count(&self) -> u64 {
+        if self.seed % CROWD_EVERY == CROWD_EVERY - 1 { CROWD } else { CLIENTS }
     }
 
     pub fn has_backup(&self) -> bool {

@@ -15,7 +15,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::runtime::Runtime;
 
-pub const CLIENTS: u64 = 3;
 /// Clients have addresses in the network too.
 const FIRST_CLIENT: u64 = 100;
 const ADMIN: u64 = 201;
@@ -39,7 +38,7 @@ pub fn start(
     if plan.has_backup() {
         runtime.spawn(admin().back_up());
     }
-    for id in 0..CLIENTS {
+    for id in 0..plan.clients_count() {
         let (rng, repair) = (StdRng::seed_from_u64(rng.random()), repair.clone());
         let mut client = Client::new(id, port(FIRST_CLIENT + id), servers.clone(), crowd.clone(), rng);
         if id == 1 && (repair.is_some() || plan.has_backup()) {

@@ -18,7 +18,7 @@ use crate::promises::Said;
 use crate::repair::Progress;
 use crate::tally::{self, Tally};
 use crate::trace::Trace;
-use crate::users::{self, CLIENTS};
+use crate::users;
 use holdfast_rules::store::node_record::{NodeRecord, StoreId};
 use holdfast_rules::store::{Batch, KvCommit, StoreError, keys, read};
 use metad::raft::node::RaftNode;
@@ -81,6 +81,7 @@ pub struct World {
     clients_began: Instant,
     pub wrong: Vec<String>,
     is_long: bool,
+    clients_count: u64,
     starts_count: u64,
 }
 
@@ -126,6 +127,7 @@ impl World {
             clients_began,
             wrong: Vec::new(),
             is_long: plan.is_long(),
+            clients_count: plan.clients_count(),
             starts_count: 0,
         }
     }
@@ -357,7 +359,7 @@ impl World {
         self.wait_for_repair(|repair| &repair.has_had_a_round);
         self.until(if self.is_long { 1_000 } else { 100 }, |_| false);
         self.crowd.stop.store(true, Ordering::SeqCst);
-        let answered = |world: &World| world.crowd.done.load(Ordering::SeqCst) == CLIENTS;
+        let answered = |world: &World| world.crowd.done.load(Ordering::SeqCst) == world.clients_count;
         if !self.until(ANSWERED_WITHIN, answered) && self.wrong.is_empty() {
             self.wrong
                 .push(format!("liveness: some requests had no answer {ANSWERED_WITHIN} ms after all faults had ended"));

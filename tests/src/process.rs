@@ -32,7 +32,7 @@ static LEFTOVERS: Mutex<Vec<Leftover>> = Mutex::new(Vec::new());
 static CHECKS: Mutex<Vec<(&'static str, Check)>> = Mutex::new(Vec::new());
 static FAILED: AtomicBool = AtomicBool::new(false);
 static FAULTY: AtomicBool = AtomicBool::new(false);
-static BUG: OnceLock<Bug> = OnceLock::new();
+static BUG: OnceLock<&str> = OnceLock::new();
 static INSTALL: Once = Once::new();
 
 /// The folder with the binaries: target/debug or target/release, like this test's executable. HOLDFAST_BIN_DIR
@@ -58,8 +58,13 @@ pub fn use_faulty_binaries() {
 
 /// Like `use_faulty_binaries`, and each of them has this bug.
 pub fn plant(bug: Bug) {
+    plant_named(bug.name());
+}
+
+/// The same for a `Bug` or a `LaterBug`.
+pub fn plant_named(name: &'static str) {
     use_faulty_binaries();
-    assert_eq!(*BUG.get_or_init(|| bug), bug, "a process has one bug");
+    assert_eq!(*BUG.get_or_init(|| name), name, "a process has one bug");
 }
 
 /// Path of one of the workspace's binaries.
@@ -91,7 +96,7 @@ pub fn command(name: &str) -> Command {
         command.envs(tls::env_of_clients());
     }
     if let Some(bug) = BUG.get() {
-        command.env(PLANTED, bug.name());
+        command.env(PLANTED, bug);
     }
     command.env("RUST_BACKTRACE", "1").stdin(Stdio::null());
     command

@@ -1,6 +1,8 @@
 //! Benchmarks: of a directory on any filesystem, and of the metadata cluster. They return figures, and print nothing.
 
 pub mod files;
+#[doc(hidden)]
+pub mod fleet;
 pub mod metadata;
 
 /// Sees how far a benchmark is.

@@ -8,6 +8,7 @@ use holdfast_common::error::ClientError;
 use holdfast_daemon::clusters::{self, Claim};
 use holdfast_proto::pb;
 use holdfast_proto::pb::admin_client::AdminClient;
+use holdfast_proto::pb::top_client::TopClient;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tonic::transport::Channel;
@@ -211,6 +212,22 @@ pub async fn ask_leader<T>(
     config: &MetaConfig,
     ask: impl AsyncFn(Admin) -> Result<Response<T>, Status>,
 ) -> Result<T, ClientError> {
+    call_leader(config, async |channel| ask(AdminClient::new(channel)).await).await
+}
+
+/// The leader's list of its clients.
+///
+/// # Errors
+/// As `ask_leader`.
+#[doc(hidden)]
+pub async fn top(config: &MetaConfig, request: pb::TopRequest) -> Result<pb::TopReply, ClientError> {
+    call_leader(config, async |channel| TopClient::new(channel).top(request.clone()).await).await
+}
+
+async fn call_leader<T>(
+    config: &MetaConfig,
+    ask: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
+) -> Result<T, ClientError> {
     let started = Instant::now();
     loop {
         match try_leader(config, &ask).await {
@@ -224,17 +241,20 @@ pub async fn ask_leader<T>(
 
 async fn try_leader<T>(
     config: &MetaConfig,
-    ask: &impl AsyncFn(Admin) -> Result<Response<T>, Status>,
+    ask: &impl AsyncFn(Channel) -> Result<Response<T>, Status>,
 ) -> Result<T, ClientError> {
     let views = cluster_status(config).await;
     let leader = &leading_view(&views)?.addr;
     let asked = async {
-        let admin = connect(config, leader).await.map_err(ClientError::Unavailable)?;
-        ask(admin).await.map(Response::into_inner).map_err(|status| match status.code() {
-            Code::FailedPrecondition | Code::PermissionDenied => ClientError::Failed(describe(&status)),
-            Code::Unimplemented => ClientError::Failed(format!("{leader} is too old for this: upgrade it")),
-            _ => ClientError::Unavailable(format!("{leader}: {}", describe(&status))),
-        })
+        let channel = channel::connect(leader, config.tls.as_ref()).await;
+        ask(channel.map_err(|error| ClientError::Unavailable(error.to_string()))?)
+            .await
+            .map(Response::into_inner)
+            .map_err(|status| match status.code() {
+                Code::FailedPrecondition | Code::PermissionDenied => ClientError::Failed(describe(&status)),
+                Code::Unimplemented => ClientError::Failed(format!("{leader} is too old for this: upgrade it")),
+                _ => ClientError::Unavailable(format!("{leader}: {}", describe(&status))),
+            })
     };
     let answer = tokio::time::timeout(CHANGE_TIMEOUT, asked).await;
     answer.unwrap_or_else(|_| Err(ClientError::Unavailable(format!("{leader} does not answer"))))

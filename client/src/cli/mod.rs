@@ -2,6 +2,7 @@
 //! that says what to do. Exit codes: 0 done, 1 failed, 2 wrong usage.
 
 pub mod bench;
+mod bench_fleet;
 pub mod bench_meta;
 pub mod cluster;
 pub mod csi;
@@ -15,6 +16,7 @@ mod objbench;
 mod process;
 mod released;
 mod terminal;
+mod top;
 mod trust;
 mod volumes;
 
@@ -92,6 +94,8 @@ enum Command {
     Warmup(mounted::warmup::Args),
     /// Show the current load of a mount
     Stats(mounted::stats::Args),
+    /// Show the busiest clients of the cluster, and those that are slow to answer
+    Top(top::Args),
     /// Show which process asks a mount for what, and how long that takes
     Profile(mounted::profile::Args),
     /// Collect logs, metrics and settings of a mount in one archive, to report a problem
@@ -122,6 +126,8 @@ enum Command {
     Bench(bench::Args),
     /// Measure the speed of the metadata cluster, without a mount
     BenchMeta(bench_meta::Args),
+    /// Try the metadata cluster with thousands of clients
+    BenchFleet(bench_fleet::Args),
     /// Check and measure an object store, and find the options that it needs
     Objbench(objbench::Args),
     /// Show, check, add or remove metadata nodes, or move their leadership
@@ -178,6 +184,8 @@ impl Command {
             Command::Destroy(args) => volumes::destroy::run(&args),
             Command::Bench(args) => bench::run(args),
             Command::BenchMeta(args) => bench_meta::run(args),
+            Command::BenchFleet(args) => bench_fleet::run(args),
+            Command::Top(args) => top::run(&args),
             Command::Objbench(args) => objbench::run(&args),
             Command::Cluster(args) => cluster::run(args),
             Command::Access(args) => trust::access::run(args),

@@ -241,7 +241,7 @@ mod tests {
         let used = Arc::new(Mutex::new(vec![7, 8]));
         vfs.set_kernel_cache(Box::new(Kernel { used: used.clone(), has_unused }));
         vfs.inodes.removed_here(7);
-        let question = pb::OrphanQuestion { through_index: 5, inos: vec![6, 7, 8], takes_news: true };
+        let question = pb::OrphanQuestion { through_index: 5, inos: vec![6, 7, 8], takes_news: true, inos_end: 0 };
         meta.push.send(pb::Push { event: Some(pb::push::Event::Orphaned(question)) }).expect("pushes");
         let pushes = tokio::spawn(pushes::run(vfs.clone()));
         tokio::time::sleep(time).await;

@@ -193,7 +193,7 @@ async fn an_orphan_question_is_answered_with_what_is_open_and_the_last_close_rel
     let pushes = tokio::spawn(pushes::run(vfs.clone()));
     let opened = vfs.open(Caller::ROOT, 7, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
     let ask = |through_index, inos| pb::Push {
-        event: Some(pb::push::Event::Orphaned(pb::OrphanQuestion { through_index, inos, takes_news: false })),
+        event: Some(pb::push::Event::Orphaned(pb::OrphanQuestion { through_index, inos, ..Default::default() })),
     };
     meta.push.send(ask(10, vec![6, 7])).expect("pushes");
     meta.push.send(ask(11, vec![8])).expect("pushes");
@@ -214,7 +214,7 @@ async fn an_orphan_question_waits_for_creates_under_way() {
     });
     let vfs = vfs(&meta, VfsConfig::default());
     let pushes = tokio::spawn(pushes::run(vfs.clone()));
-    let question = pb::OrphanQuestion { through_index: 5, inos: vec![9], takes_news: true };
+    let question = pb::OrphanQuestion { through_index: 5, inos: vec![9], takes_news: true, inos_end: 0 };
     let create = vfs.create(Caller::ROOT, 1, Bytes::from_static(b"f"), 0o644.into(), libc::O_RDWR);
     let question = pb::Push { event: Some(pb::push::Event::Orphaned(question)) };
     // The question arrives while the reply of the create, which made inode 9, is on its way.

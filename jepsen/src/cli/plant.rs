@@ -7,7 +7,7 @@ use crate::checker::suite::judge;
 use crate::checker::{Anomaly, Verdict};
 use crate::history::{History, Kind, Process};
 use clap::Args;
-use holdfast_proto::faults::Bug;
+use holdfast_proto::faults::{Bug, LaterBug};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -47,6 +47,17 @@ pub struct Trap {
     /// The anomalies that this bug causes.
     kinds: &'static [&'static str],
 }
+
+const FREED: Trap = Trap {
+    bug: Bug::OrphanFreed,
+    what: "metad frees the data of an unlinked file that is still open",
+    workload: "unlinked",
+    nemesis: "none",
+    setup: "usual",
+    time_s: 10,
+    checker: "unlinked",
+    kinds: &["freed"],
+};
 
 pub const TRAPS: &[Trap] = &[
     Trap {
@@ -109,16 +120,7 @@ pub const TRAPS: &[Trap] = &[
         checker: "conservation",
         kinds: &["unbalanced", "doubled", "lost"],
     },
-    Trap {
-        bug: Bug::OrphanFreed,
-        what: "metad frees the data of an unlinked file that is still open",
-        workload: "unlinked",
-        nemesis: "none",
-        setup: "usual",
-        time_s: 10,
-        checker: "unlinked",
-        kinds: &["freed"],
-    },
+    FREED,
     Trap {
         bug: Bug::LateUpload,
         what: "a mount commits data before it is uploaded to the object store",
@@ -298,20 +300,52 @@ struct Caught {
     anomaly: Anomaly,
 }
 
+/// Narrower forms of the bug that each trap names.
+const LATER_TRAPS: &[(LaterBug, Trap)] = &[
+    (LaterBug::UnaskedReader, Trap { what: "metad does not ask a client about a file that it has only read", ..FREED }),
+    (
+        LaterBug::ForgottenInterest,
+        Trap {
+            what: "a mount does not tell a new leader which files it has seen",
+            nemesis: "kill-leader",
+            time_s: 20,
+            ..FREED
+        },
+    ),
+    (
+        LaterBug::NarrowBarrier,
+        Trap {
+            bug: Bug::SilentRecall,
+            what: "others see a change while the holder of a lease does not know of it",
+            workload: "tree",
+            nemesis: "delay,partition-client",
+            setup: "usual",
+            time_s: 40,
+            checker: "linearizable-tree",
+            kinds: &["not-linearizable"],
+        },
+    ),
+];
+
+/// Each with the name of its bug.
+pub(crate) fn all_traps() -> impl Iterator<Item = (&'static str, &'static Trap)> {
+    TRAPS.iter().map(|trap| (trap.bug.name(), trap)).chain(LATER_TRAPS.iter().map(|(bug, trap)| (bug.name(), trap)))
+}
+
 impl Plant {
     /// # Errors
     /// An unknown bug, or a run that cannot be started.
     pub fn run(&self) -> Result<u8, String> {
-        let wanted = |trap: &&Trap| self.only.as_ref().is_none_or(|only| trap.bug.name() == only);
-        let traps: Vec<_> = TRAPS.iter().filter(wanted).collect();
+        let traps: Vec<_> =
+            all_traps().filter(|(name, _)| self.only.as_ref().is_none_or(|only| name == only)).collect();
         if traps.is_empty() {
             return Err("unknown bug; `jepsen list` shows all".to_owned());
         }
         let mut failed = 0;
         let mut table = format!("{TABLE_HEAD}\n");
         println!("{TABLE_HEAD}");
-        for trap in &traps {
-            let row = if self.sound { self.stays_silent(trap) } else { self.is_caught(trap) };
+        for &(name, trap) in &traps {
+            let row = if self.sound { self.stays_silent(name, trap) } else { self.is_caught(name, trap) };
             match row {
                 Ok(row) => {
                     println!("{row}");
@@ -319,7 +353,7 @@ impl Plant {
                 }
                 Err(why) => {
                     failed += 1;
-                    println!("test planted {} ... FAILED ({why})", trap.bug.name());
+                    println!("test planted {name} ... FAILED ({why})");
                 }
             }
         }
@@ -330,20 +364,20 @@ impl Plant {
     }
 
     /// A row of the table, or why no try caught the bug.
-    fn is_caught(&self, trap: &Trap) -> Result<String, String> {
+    fn is_caught(&self, name: &str, trap: &Trap) -> Result<String, String> {
         let mut whys = Vec::new();
         for seed in self.seed..self.seed + self.tries {
-            match self.one(trap, Some(trap.bug), seed).and_then(|(_, history)| caught(trap, &history)) {
-                Ok(caught) => return Ok(row(trap, seed, &caught)),
+            match self.one((name, trap), true, seed).and_then(|(_, history)| caught(trap, &history)) {
+                Ok(caught) => return Ok(row((name, trap), seed, &caught)),
                 Err(why) => whys.push(format!("seed {seed}: {why}")),
             }
         }
         Err(whys.join("; "))
     }
 
-    fn stays_silent(&self, trap: &Trap) -> Result<String, String> {
-        let (code, _) = self.one(trap, None, self.seed)?;
-        let (name, seed) = (trap.bug.name(), self.seed);
+    fn stays_silent(&self, name: &str, trap: &Trap) -> Result<String, String> {
+        let (code, _) = self.one((name, trap), false, self.seed)?;
+        let seed = self.seed;
         match code {
             Some(0) => Ok(format!(
                 "| none, as for {name} | {} | {} | no anomaly, seed {seed} | | |",
@@ -354,9 +388,9 @@ impl Plant {
     }
 
     /// Runs in a process of its own, with or without the bug. Returns the exit code and the history.
-    fn one(&self, trap: &Trap, bug: Option<Bug>, seed: u64) -> Result<(Option<i32>, History), String> {
-        let name = bug.map_or_else(|| format!("sound-{}", trap.bug.name()), |bug| bug.name().to_owned());
-        let dir = self.out.join(format!("{name}-{seed}"));
+    fn one(&self, (name, trap): (&str, &Trap), is_planted: bool, seed: u64) -> Result<(Option<i32>, History), String> {
+        let bug = is_planted.then_some(name);
+        let dir = self.out.join(format!("{}{name}-{seed}", if is_planted { "" } else { "sound-" }));
         // Left over from an earlier run.
         let _ = std::fs::remove_dir_all(&dir);
         std::fs::create_dir_all(&dir).map_err(|error| format!("make {}: {error}", dir.display()))?;
@@ -368,12 +402,12 @@ impl Plant {
         }
     }
 
-    fn start(&self, trap: &Trap, bug: Option<Bug>, seed: u64, dir: &Path) -> std::io::Result<Option<i32>> {
+    fn start(&self, trap: &Trap, bug: Option<&str>, seed: u64, dir: &Path) -> std::io::Result<Option<i32>> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["run", "--workload", trap.workload, "--nemesis", trap.nemesis, "--setup", trap.setup]);
         command.args(["--time", &trap.time_s.to_string(), "--seed", &seed.to_string()]).arg("--out").arg(dir);
         if let Some(bug) = bug {
-            command.args(["--planted", bug.name()]);
+            command.args(["--planted", bug]);
         }
         let log = File::create(dir.join("log"))?;
         // This process does not kill the run: the run gets Ctrl-C as well, and has to clean up.
@@ -383,9 +417,9 @@ impl Plant {
 
 const TABLE_HEAD: &str = "| bug | workload | fault | caught by | operations | seconds |\n|---|---|---|---|---|---|";
 
-fn row(trap: &Trap, seed: u64, Caught { operations, seconds, anomaly }: &Caught) -> String {
+fn row((name, trap): (&str, &Trap), seed: u64, Caught { operations, seconds, anomaly }: &Caught) -> String {
     let Trap { workload, nemesis, checker, .. } = trap;
-    let (name, kind) = (trap.bug.name(), &anomaly.kind);
+    let kind = &anomaly.kind;
     format!("| {name} | {workload} | {nemesis} | {checker}: {kind}, seed {seed} | {operations} | {seconds:.1} |")
 }
 

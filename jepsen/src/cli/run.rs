@@ -1,13 +1,13 @@
 //! run: one run from the command line, with a history and a report for each workload.
 
 use super::check::{exit_code, tell};
-use super::plant::TRAPS;
+use super::plant::all_traps;
 use crate::history::jsonl;
 use crate::run::setup::{self, Setup};
 use crate::run::{self, Judged, Plan};
 use crate::{nemesis, report, workload};
 use clap::Args;
-use holdfast_proto::faults::Bug;
+use holdfast_proto::faults::{Bug, LaterBug};
 use holdfast_tests::process;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -58,6 +58,8 @@ impl Run {
     pub fn run(&self) -> Result<u8, String> {
         let named =
             |name: &String| Bug::named(name).ok_or_else(|| format!("unknown bug {name:?}; `jepsen list` shows all"));
+        let later = LaterBug::ALL.iter().map(|(name, _)| *name).find(|name| self.planted.as_deref() == Some(name));
+        later.inspect(|name| process::plant_named(name));
         let setup = Setup::by_name(&self.setup)?;
         let suitable = workload::NAMES.iter().map(|(name, _)| *name).filter(|name| setup.suits(name));
         let plan = Plan {
@@ -69,11 +71,11 @@ impl Run {
             nodes: self.nodes,
             clients: self.clients,
             mounts: self.mounts,
-            planted: self.planted.as_ref().map(named).transpose()?,
+            planted: self.planted.as_ref().filter(|_| later.is_none()).map(named).transpose()?,
             at_once: self.at_once,
             setup,
         };
-        println!("{}", plan.command());
+        println!("{}{}", plan.command(), later.map(|name| format!(" --planted {name}")).unwrap_or_default());
         process::end_in_order();
         let judged = run::run(&plan, &|step| println!("  {step}"))?;
         let mut worst = 0;
@@ -119,7 +121,7 @@ pub fn list() -> u8 {
     println!("setups (--setup)");
     setup::ALL.iter().for_each(|setup| println!("  {:18} {}", setup.name, setup.what));
     println!("bugs to plant (--planted)");
-    TRAPS.iter().for_each(|trap| println!("  {:18} {}", trap.bug.name(), trap.what));
+    all_traps().for_each(|(name, trap)| println!("  {name:18} {}", trap.what));
     0
 }
 

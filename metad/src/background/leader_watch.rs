@@ -20,8 +20,11 @@ pub async fn run(node: Arc<RaftNode>, hub: Arc<Hub>, mut gauges: Gauges) {
         let now = heard_leadership(&node);
         if known.is_none_or(|known| (known.leader, known.is_self) != (now.leader, now.is_self)) {
             leader_changed(&node, &hub, known, now);
-            known = Some(now);
+        } else if now.is_self && known.is_some_and(|known| known.term != now.term) {
+            // Another node may have led in between.
+            hub.close_all("this node leads in a new term");
         }
+        known = Some(now);
         tokio::select! {
             _ = ticks.tick() => gauges.set(),
             changed = changes.changed() => {

@@ -4,7 +4,6 @@
 use crate::raft::node::RaftNode;
 use crate::rpc::clients::push::Hub;
 use crate::rpc::requests::propose::Proposer;
-use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb::{self, mutation};
 use holdfast_rules::apply::sessions::access;
 use holdfast_rules::query::background;
@@ -15,6 +14,9 @@ use std::time::{Duration, Instant};
 const INTERVAL: Duration = Duration::from_secs(1);
 /// After a pause this long, this process was not running, so clients could not renew their timeouts.
 const PAUSE_MAX: Duration = Duration::from_secs(4);
+
+/// Each session may wait for a lock beside a thousand others, and its end then rewrites them all.
+const ENDS_AN_ENTRY: usize = 32;
 
 /// What is remembered from one tick to the next.
 #[derive(Default)]
@@ -49,13 +51,11 @@ pub async fn run(node: Arc<RaftNode>, hub: Arc<Hub>, proposer: Arc<Proposer>) {
             reign = Reign::default();
             continue;
         }
-        if !reign.continues(leadership.term, Instant::now()) {
-            hub.renew_all();
-        }
-        match node.store().view(background::sessions) {
+        let is_new = !reign.continues(leadership.term, Instant::now());
+        match expired(&node, &hub, is_new) {
             Ok(sessions) => {
                 // If this fails, the next tick tries again.
-                let _ = expire(&proposer, hub.reconcile(&sessions), "did not renew their lease in time").await;
+                let _ = expire(&proposer, sessions, "did not renew their lease in time").await;
             }
             Err(error) => tracing::warn!(%error, "list sessions"),
         }
@@ -68,6 +68,23 @@ pub async fn run(node: Arc<RaftNode>, hub: Arc<Hub>, proposer: Arc<Proposer>) {
             Err(error) => tracing::warn!(%error, "check sessions against the grants"),
         }
     }
+}
+
+/// Reads all sessions only when a reign begins, and then the new ones.
+fn expired(node: &RaftNode, hub: &Hub, is_new_reign: bool) -> Result<Vec<u64>, StoreError> {
+    if is_new_reign {
+        hub.renew_all();
+        hub.reconcile(&node.store().view(background::sessions)?);
+    }
+    hub.learn_sessions(node.store())?;
+    let mut expired = Vec::new();
+    for session in hub.expired() {
+        match node.store().view(|view| read::session(view, session))? {
+            Some(_) => expired.push(session),
+            None => hub.forget(session),
+        }
+    }
+    Ok(expired)
 }
 
 /// After a change of the grants: the sessions whose rights differ from what the grants give now.
@@ -84,7 +101,7 @@ fn judge(view: &dyn KvRead, last: &mut Option<Rules>) -> Result<Vec<u64>, StoreE
 /// Ends the sessions. False: some could not be ended.
 async fn expire(proposer: &Arc<Proposer>, ended: Vec<u64>, why: &str) -> bool {
     let mut all = true;
-    for sessions in ended.chunks(BACKGROUND_BATCH_MAX) {
+    for sessions in ended.chunks(ENDS_AN_ENTRY) {
         let op = mutation::Op::ExpireSessions(pb::ExpireSessionsOp { sessions: sessions.to_vec() });
         match proposer.propose_local(op).await {
             Ok(_) => {

@@ -1,12 +1,15 @@
 //! Gathers what the page shows. Nodes speak for themselves. Volumes come from this node's own state, so the page needs
 //! no leader.
 
-use super::{ACTIVITY_PATH, problems};
+use super::{ACTIVITY_PATH, DELAYS_PATH, problems};
 use crate::parts::Parts;
 use crate::raft::peers::channel::connect_lazy;
 use crate::raft::peers::dial;
+use crate::raft::state::state_machine::NodeStore;
 use crate::rpc::admin::admin_http;
 use crate::rpc::clients::activity::Report;
+use crate::rpc::clients::push::answers::BATCH;
+use crate::rpc::clients::top::Delays;
 use crate::rpc::clients::unsaved;
 use futures::future::join_all;
 use holdfast_daemon::nodes::{self, NodeView};
@@ -16,6 +19,7 @@ use holdfast_proto::pb::{self, admin_client::AdminClient};
 use holdfast_rules::query::background;
 use holdfast_rules::store::{KvCommit, KvRead, StoreError, read};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::timeout;
 use tonic::codegen::StdError;
@@ -36,7 +40,12 @@ pub async fn gather(parts: &Parts) -> Result<Value, StdError> {
     let mut report = Report::default();
     reports.into_iter().for_each(|other| report.merge(other));
     let (node, unsaved) = (parts.node.clone(), parts.hub.unsaved.all());
-    let mut volumes = crate::blocking::spawn(move || node.store().view(|view| volumes(view, &unsaved))).await??;
+    let mut volumes = crate::blocking::spawn(move || {
+        let sessions = sessions(node.store())?;
+        node.store().view(|view| volumes(view, sessions, &unsaved))
+    })
+    .await??;
+    let delays = delays(parts, &views).await;
     for volume in &mut volumes {
         volume.waiting_jobs = volume.settings.as_ref().and_then(|settings| parts.hub.waiting_jobs.of(settings.id));
     }
@@ -46,9 +55,32 @@ pub async fn gather(parts: &Parts) -> Result<Value, StdError> {
     facts["node"] = own.id.into();
     facts["time"] = rfc3339(now as i64).into();
     facts["problems"] = problems::all(&views, &volumes, now).into();
-    facts["volumes"] = volumes.iter().map(|volume| shown(volume, &report)).collect();
     facts["slow"] = json!(report.slow);
+    // With thousands of sessions, this would hold up the clients of its thread.
+    let shown = move || volumes.iter().map(|volume| shown(volume, &report, &delays)).collect();
+    facts["volumes"] = crate::blocking::spawn(shown).await?;
     Ok(facts)
+}
+
+/// Only the leader knows them. One of an older version has none.
+async fn delays(parts: &Parts, views: &[NodeView]) -> BTreeMap<u64, Delays> {
+    let leader = nodes::leader_of(views).filter(|leader| leader.id != parts.node.id);
+    let Some(leader) = leader else { return parts.hub.delays() };
+    let Ok(channel) = connect_lazy(&leader.addr, parts.admin.0.dial.certificates.clone(), false) else {
+        return BTreeMap::new();
+    };
+    timeout(PEER_DEADLINE, admin_http::fetch(channel, DELAYS_PATH)).await.ok().and_then(Result::ok).unwrap_or_default()
+}
+
+/// By volume. Changes of the state wait for a reader, so this reads a batch at a time.
+fn sessions(store: &NodeStore) -> Result<BTreeMap<u32, Vec<pb::SessionInfo>>, StoreError> {
+    let (mut all, mut after) = (BTreeMap::<_, Vec<_>>::new(), 0);
+    loop {
+        let found = store.view(|view| background::sessions_after(view, after, BATCH))?;
+        let Some(last) = found.last() else { return Ok(all) };
+        after = last.info.session;
+        found.into_iter().for_each(|session| all.entry(session.info.volume).or_default().push(session.info));
+    }
 }
 
 async fn ask(parts: &Parts, addr: &str) -> (NodeView, Report) {
@@ -71,7 +103,11 @@ async fn ask(parts: &Parts, addr: &str) -> (NodeView, Report) {
     (view(status), report.ok().and_then(Result::ok).unwrap_or_default())
 }
 
-fn volumes(view: &dyn KvRead, unsaved: &[unsaved::Entry]) -> Result<Vec<pb::VolumeStatusReply>, StoreError> {
+fn volumes(
+    view: &dyn KvRead,
+    mut sessions: BTreeMap<u32, Vec<pb::SessionInfo>>,
+    unsaved: &[unsaved::Entry],
+) -> Result<Vec<pb::VolumeStatusReply>, StoreError> {
     let status = |settings: pb::VolumeSettings| {
         let usage = read::usage(view, settings.id)?;
         Ok(pb::VolumeStatusReply {
@@ -80,7 +116,7 @@ fn volumes(view: &dyn KvRead, unsaved: &[unsaved::Entry]) -> Result<Vec<pb::Volu
             orphans: usage.orphans,
             deleted_slices: usage.deleted_slices,
             inline_bytes: usage.inline_bytes,
-            sessions: background::sessions_of(view, settings.id)?.into_iter().map(|session| session.info).collect(),
+            sessions: sessions.remove(&settings.id).unwrap_or_default(),
             backed_up: read::backups(view, settings.id)?.map(|backups| backups.noted.into()),
             unsaved: unsaved::of_volume(unsaved, settings.id),
             settings: Some(settings),
@@ -90,12 +126,13 @@ fn volumes(view: &dyn KvRead, unsaved: &[unsaved::Entry]) -> Result<Vec<pb::Volu
     background::volumes(view)?.into_iter().map(status).collect()
 }
 
-/// As `holdfast status`, with the requests of each session, and without the way to the bucket.
-fn shown(volume: &pb::VolumeStatusReply, report: &Report) -> Value {
+/// As `holdfast status`, with the requests and delays of each session, and without the way to the bucket.
+fn shown(volume: &pb::VolumeStatusReply, report: &Report, delays: &BTreeMap<u64, Delays>) -> Value {
     let mut shown = show::status(volume);
     shown["storage"] = json!({ "kind": shown["storage"]["kind"] });
     for (at, session) in volume.sessions.iter().enumerate() {
         shown["sessions"][at]["requests"] = json!(report.requests.get(&session.session));
+        shown["sessions"][at]["delays"] = json!(delays.get(&session.session));
     }
     shown
 }

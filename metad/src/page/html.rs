@@ -86,7 +86,9 @@ pub fn page(facts: &Value) -> String {
         leader => format!("Node {} leads, in term {}.", text(leader), text(&facts["term"])),
     };
     let (node, time) = (text(&facts["node"]), time(&facts["time"]));
-    let parts = [problems(facts), nodes(facts), volumes(facts), unsaved(facts), mounts(facts), slow(facts)].concat();
+    let parts =
+        [problems(facts), nodes(facts), volumes(facts), unsaved(facts), late(facts), mounts(facts), slow(facts)]
+            .concat();
     format!(
         "<!doctype html>\n<html lang=en>\n<meta charset=utf-8>\n\
          <meta name=viewport content=\"width=device-width, initial-scale=1\">\n\
@@ -190,6 +192,27 @@ fn doing(session: &Value) -> (u64, String) {
         counts.iter().take(OPS_MAX).map(|(count, op)| format!("{}&nbsp;{count}", operation(op))).collect();
     let words = if words.is_empty() { "<span class=quiet>none</span>".to_owned() } else { words.join(", ") };
     (counts.iter().map(|(count, _)| count).sum(), words)
+}
+
+fn late(facts: &Value) -> String {
+    let ms = |session: &Value, key: &str| session["delays"][key].as_u64().unwrap_or(0);
+    let mut all: Vec<_> = sessions(facts).filter(|(_, session)| session["delays"].is_object()).collect();
+    all.sort_by_key(|(_, one)| Reverse((ms(one, "recall_ms") + ms(one, "unanswered_ms"), ms(one, "silent_ms"))));
+    let rows = all.into_iter().map(|(volume, one)| {
+        let [recalls, open, silent] =
+            ["recall_ms", "unanswered_ms", "silent_ms"].map(|key| format!("{:.1} s", ms(one, key) as f64 / 1000.0));
+        [
+            text(&one["session"]),
+            text(&volume["name"]),
+            place(one),
+            recalls,
+            text(&one["delays"]["missed_recalls"]),
+            open,
+            silent,
+        ]
+    });
+    let heads = ["Session", "Volume", "Where", "#Recalls took", "#Missed", "#Question open", "#Silent"];
+    table("Slow to answer", heads, rows.collect(), "None.")
 }
 
 fn mounts(facts: &Value) -> String {

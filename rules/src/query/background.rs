@@ -53,6 +53,20 @@ pub fn sessions_of(view: &dyn KvRead, volume: u32) -> Result<Vec<SessionState>, 
     with_info(view, found)
 }
 
+/// The next `max` live sessions after an id. Ids ascend, so this finds all that were opened since.
+///
+/// # Errors
+/// Storage or stored data is damaged: the node must stop.
+#[doc(hidden)]
+pub fn sessions_after(view: &dyn KvRead, after: u64, max: usize) -> Result<Vec<SessionState>, StoreError> {
+    let mut found = Vec::new();
+    read::scan(view, &keys::session(after.saturating_add(1)), &keys::sessions().end(), |key, value| {
+        found.push((keys::parse_number(key)?, Session::decode(value)?));
+        Ok(if found.len() < max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+    })?;
+    with_info(view, found)
+}
+
 fn with_info(view: &dyn KvRead, found: Vec<(u64, Session)>) -> Result<Vec<SessionState>, StoreError> {
     let state = |(id, session): (u64, Session)| {
         // The state is damaged. fsck repairs this, and the node need not stop.
@@ -213,14 +227,27 @@ pub fn reclaimable_through(view: &dyn KvRead, volume: u32, watermark: u64, max: 
         if orphaned_at > watermark {
             return Ok(ControlFlow::Break(()));
         }
+        found.extend(unheld(view, volume, &[(orphaned_at, ino)])?);
+        Ok(if found.len() < max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+    })?;
+    Ok(found)
+}
+
+/// The inodes of those orphans that no session holds. Each orphan comes with the log index at which it lost its name.
+///
+/// # Errors
+/// Storage or stored data is damaged: the node must stop.
+#[doc(hidden)]
+pub fn unheld(view: &dyn KvRead, volume: u32, orphans: &[(u64, u64)]) -> Result<Vec<u64>, StoreError> {
+    let mut found = Vec::new();
+    for &(orphaned_at, ino) in orphans {
         // An inode that is listed but is no orphan is damage. It is left to fsck, so that it is not proposed again and
         // again.
         let is_orphan = read::inode(view, volume, ino)?.is_some_and(|inode| inode.is_orphan());
-        if is_orphan && orphan::is_reclaimable(view, volume, orphaned_at, ino, watermark)? {
+        if is_orphan && orphan::is_reclaimable(view, volume, orphaned_at, ino, orphaned_at)? {
             found.push(ino);
         }
-        Ok(if found.len() < max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
-    })?;
+    }
     Ok(found)
 }
 

@@ -13,6 +13,8 @@ use prost::Message;
 
 pub mod background;
 mod deleted_slices;
+#[doc(hidden)]
+pub mod depends;
 mod get_lock;
 mod get_xattr;
 mod getattr;
@@ -34,6 +36,8 @@ pub mod readable;
 mod readdir;
 mod readlink;
 mod scan_slices;
+#[doc(hidden)]
+pub mod shown;
 mod source;
 mod statfs;
 mod totals;

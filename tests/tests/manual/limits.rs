@@ -26,7 +26,7 @@ fn the_reference_has_the_limits_of_the_code() {
         // A new lock needs room for two, because it may cut another one.
         ("locked ranges of a file", (LOCKS_FILE_MAX - 1).to_string(), "ENOLCK"),
         ("locked ranges of a mount", (LOCKS_SESSION_MAX - 1).to_string(), "ENOLCK"),
-        ("requests that wait for locks of a file", LOCK_WAITS_FILE_MAX.to_string(), "ENOLCK"),
+        ("requests that wait for locks of a file", LOCK_WAITS_FILE_MAX.to_string(), "others wait outside the queue"),
         ("owners in a cycle of locks", DEADLOCK_OWNERS_MAX.to_string(), "the deadlock is not detected"),
         ("changes of one mount in flight", SESSION_SLOTS_MAX.to_string(), "further ones wait"),
         ("clones under way in a volume", CLONES_MAX.to_string(), "further ones wait"),

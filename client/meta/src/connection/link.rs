@@ -285,6 +285,12 @@ impl Stream for Outbound {
             let hello = Some(pb::Hello { no_orphans_through, ..news(jobs) });
             return Poll::Ready(Some(OutFrame { hello, ..Default::default() }));
         }
+        if let Some(interest) = core.take_interest() {
+            // The frame names the session first.
+            core.keep_alive = core.session.id();
+            let hello = Some(pb::Hello { interest: Some(interest), ..news(jobs) });
+            return Poll::Ready(Some(OutFrame { hello, ..next_frame(&mut core) }));
+        }
         if core.outbox.is_empty() && core.keep_alive == 0 && !core.owes_frame {
             core.waker = Some(cx.waker().clone());
             return Poll::Pending;

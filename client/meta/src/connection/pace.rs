@@ -13,6 +13,9 @@ const REFUSED_MAX: Duration = Duration::from_millis(250);
 const SLOW: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(1_600));
 const WILL_ANNOUNCE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(8));
 
+const IDLE_PAUSE_A_CLIENT: Duration = Duration::from_millis(1);
+const IDLE_PAUSES_A_TIMEOUT: u32 = 6;
+
 /// The outcome of a round that has not ended the search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Said {
@@ -37,6 +40,12 @@ pub fn pause(said: Said, searched: Duration, count: u32, jitter: f32) -> (Durati
         Said::Slow => doubled(SLOW),
     };
     (least, most.mul_f32(0.5 + jitter / 2.0).max(least))
+}
+
+/// How long an idle client waits before it searches, so that busy ones come first. The others follow at a thousand a
+/// second, which the nodes can greet beside their work. `crowd`: the number of clients.
+pub fn idle_pause(crowd: u32, session_timeout: Duration, jitter: f32) -> Duration {
+    (IDLE_PAUSE_A_CLIENT * crowd).min(session_timeout / IDLE_PAUSES_A_TIMEOUT).mul_f32(0.2 + jitter)
 }
 
 /// Whether only a node that still leads can have sent this frame. A deposed one sends failures and empty promises.
@@ -72,6 +81,15 @@ mod tests {
         let of = |count, jitter| pause(Said::Slow, Duration::ZERO, count, jitter);
         assert!(of(3, 0.0).1 * 3 < of(3, 0.99).1 * 2);
         assert!(of(u32::MAX, 0.99).1 <= SLOW.1 && of(u32::MAX, 0.99).0 < Duration::from_millis(13));
+    }
+
+    #[test]
+    fn idle_clients_wait_only_in_a_crowd_and_never_risk_their_session() {
+        let ms = |crowd, timeout_s| idle_pause(crowd, Duration::from_secs(timeout_s), 0.3).as_secs_f32() * 1000.0;
+        assert_eq!(
+            [ms(0, 60), ms(200, 60), ms(u32::MAX, 60), ms(10_000, 6)].map(f32::round),
+            [0.0, 100.0, 5000.0, 500.0]
+        );
     }
 
     #[test]

@@ -3,9 +3,10 @@
 
 use super::leader::{self, Attached, Suspect};
 use super::link::Link;
-use super::pace::proves_leader;
+use super::pace::{idle_pause, proves_leader};
 use crate::requests::core::Effects;
 use futures::future::{BoxFuture, OptionFuture};
+use holdfast_daemon::gateway_name;
 use holdfast_proto::limits::KEEP_ALIVE_MS;
 use holdfast_proto::pb;
 use holdfast_proto::pb::push::Event;
@@ -52,6 +53,7 @@ pub async fn drive(link: Arc<Link>) {
                 None => break,
             },
         };
+        let session_timeout = attached.session_timeout;
         let mut run = Run::new(&link, attached);
         let end = run.run().await;
         let fruitful = run.frame_count > 0;
@@ -59,13 +61,32 @@ pub async fn drive(link: Arc<Link>) {
         fruitless_count = if fruitful { 0 } else { fruitless_count.saturating_add(1) };
         match end {
             End::Stopped => break,
-            End::Lost => {}
+            End::Lost => let_busy_clients_go_first(&link, session_timeout).await,
             End::Redirect(to) => hint = to,
             End::Switched(attached) => next = Some(*attached),
         }
     }
     link.core.lock().stop();
     link.room.notify_waiters();
+}
+
+/// Waits until this client has a request, or until its turn among the idle clients has come.
+async fn let_busy_clients_go_first(link: &Link, session_timeout: Duration) {
+    let pause = {
+        let mut core = link.core.lock();
+        let is_gateway = core.session.owner.as_ref().is_some_and(|opener| gateway_name::is_one(&opener.mountpoint));
+        // Others may wait for the directories of an owner or for locks, and a gateway has a short timeout.
+        if core.crowd == 0 || !core.flights.is_empty() || core.owned_dirs.is_some() || core.has_locked || is_gateway {
+            return;
+        }
+        core.driver_idle = true;
+        idle_pause(core.crowd, session_timeout, rand::random())
+    };
+    tokio::select! {
+        () = tokio::time::sleep(pause) => {}
+        () = link.poke.notified() => {}
+        () = link.stop.cancelled() => {}
+    }
 }
 
 /// Finds the leader, and checks deadlines meanwhile. None if the link was stopped.

@@ -21,7 +21,7 @@ fn lookup(name: &'static str) -> query::Ask {
 }
 
 fn promise(leases: &Leases, generation: u32) {
-    leases.promised(&pb::Promise { moment_us: leases.moment_us(), lasts_us: 60_000_000, generation });
+    leases.promised(&pb::Promise { moment_us: leases.moment_us(), lasts_us: 60_000_000, generation, crowd: 0 });
 }
 
 /// Knows the file "f" in a directory, since log index 10.
@@ -58,7 +58,7 @@ fn what_was_learnt_is_known_until_it_is_recalled() {
 #[test]
 fn nothing_is_known_without_a_promise() {
     let leases = holder();
-    leases.promised(&pb::Promise { moment_us: 1, lasts_us: 0, generation: 1 });
+    leases.promised(&pb::Promise { moment_us: 1, lasts_us: 0, generation: 1, crowd: 0 });
     assert_eq!(knows(&leases, "f"), None);
     promise(&leases, 1);
     assert!(knows(&leases, "f").is_some(), "nobody recalled it meanwhile");

@@ -8,10 +8,11 @@
 use super::answers;
 use super::clock::ClusterClock;
 use super::flight::{Flight, Flights, Kind};
+use super::interest::Shown;
 use super::retry::{self, Decision, Progress, SlotFate, Trouble};
 use super::session::{Live, Opener, Session, State};
 use super::slots::{Slots, Ticket};
-use crate::config::MetaConfig;
+use crate::config::{MetaConfig, ReadFrom};
 use crate::leases::{Changing, Leases};
 use crate::outcome::{Answered, Limits, Outcome, Waiter};
 use crate::transport::codec::{check_size, encode};
@@ -20,6 +21,7 @@ use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_notes::{Found, Key, Notes, kinds};
 use holdfast_proto::{FsErrno, pb};
+use holdfast_rules::query::shown::Shows;
 use pb::push::Event;
 use pb::request::Body;
 use pb::response::Result as Wire;
@@ -117,6 +119,11 @@ pub struct Core {
     pub recalled_at: Option<Instant>,
     /// The leader waits for a frame: it has recalled something, or a promise runs out.
     pub owes_frame: bool,
+    /// About so many clients would search for the next leader.
+    pub(crate) crowd: u32,
+    /// This client has asked for a lock, so others may have to wait for its answers.
+    pub(crate) has_locked: bool,
+    shown: Shown,
     notes: Notes,
     pid: u32,
     ticked: Instant,
@@ -146,6 +153,9 @@ impl Core {
             open_recalls: 0,
             recalled_at: None,
             owes_frame: false,
+            crowd: 0,
+            has_locked: false,
+            shown: Shown::new(config.read_from != ReadFrom::Leader),
             notes: config.notes.clone(),
             pid: config.pid,
             ticked: Instant::now(),
@@ -174,6 +184,8 @@ impl Core {
             return Err(NotTaken::Never(ClientError::SessionLost));
         }
         let ticket = live.slots.take().ok_or(NotTaken::Full)?;
+        self.shown.expect(id, op.as_ref().map(Shows::of_op).unwrap_or_default());
+        self.has_locked |= matches!(op, Some(pb::mutation::Op::SetLock(_)));
         let (session, key) = (live.id, live.key);
         let (slot, seq, creds) = (ticket.slot, ticket.seq, Some(creds.clone()));
         let mutation = pb::Mutation { session, slot, seq, creds, key, fingerprint: random::number(), op: op.take() };
@@ -195,6 +207,8 @@ impl Core {
     /// way, and notes it. Returns what tells when that is done.
     pub fn resume(&mut self, noted: kinds::Session, found: &Found, now: Instant) -> Vec<oneshot::Receiver<Outcome>> {
         let kinds::Session { id: session, key } = noted;
+        self.shown.inherit();
+        self.has_locked = true;
         let (mut slots, mut outcomes) = (Slots::new(self.slot_count), Vec::new());
         for ((slot, _), last) in found.all::<kinds::Slot>() {
             let (Some(ticket), Some(id)) = (slots.take_at(slot as u32, last.seq), self.flights.next_id()) else {
@@ -271,6 +285,7 @@ impl Core {
         limits: Limits,
     ) -> Result<(), NotTaken> {
         let id = self.next_id()?;
+        self.shown.expect(id, ask.as_ref().map(Shows::of_ask).unwrap_or_default());
         let query = pb::Query { session, key, creds: Some(creds.clone()), ask: ask.take(), ..Default::default() };
         let request = encode(id, Body::Query(query));
         check_size(&request).map_err(NotTaken::Never)?;
@@ -311,6 +326,7 @@ impl Core {
         self.leases.iter().for_each(|leases| leases.void());
         (self.recalled, self.newest_recall, self.open_recalls, self.recalled_at) = (0, 0, 0, None);
         self.outbox.clear();
+        self.shown.begin();
         self.keep_alive = self.session.id();
         for id in self.flights.ids() {
             let Some(flight) = self.flights.get_mut(id) else { continue };
@@ -366,12 +382,17 @@ impl Core {
                 Some(Event::RecallOwned(recall)) => {
                     effects.owned_recalls.extend(self.owned_dirs.iter().map(|owned| owned.recalled(&recall.dirs)));
                 }
+                Some(Event::Orphaned(question)) if question.inos_end != 0 => {
+                    self.shown.asked(question.inos_end, &self.flights);
+                    effects.pushes.push(push);
+                }
                 Some(_) => effects.pushes.push(push),
                 None => debug!("a push without an event"),
             }
         }
         if let (Some(leases), Some(promise)) = (&self.leases, frame.promise) {
             leases.promised(&promise);
+            self.crowd = promise.crowd;
             self.owned_dirs.iter().for_each(|owned| owned.heard(leases.moment_of(&promise)));
         }
         self.note_wakeups(effects);
@@ -413,6 +434,11 @@ impl Core {
         };
         effects.room = true;
         let answer = flight.answer_key();
+        if let (Kind::Bound { .. } | Kind::Query { .. }, Ok(Answered { reply: Ok(reply), .. })) =
+            (flight.kind, &outcome)
+        {
+            self.shown.answered(response.id, reply);
+        }
         // Before the caller has the answer.
         if let (Some(leases), Some(changing), Ok(answered)) = (&self.leases, flight.changing, &outcome) {
             leases.changed(changing, answered);
@@ -553,10 +579,19 @@ impl Core {
         self.note_wakeups(effects);
     }
 
+    fn owes_interest(&self) -> bool {
+        self.shown.is_due(&self.flights) && self.session.id() != 0
+    }
+
+    /// What the leader must learn now of the inodes that this client was shown.
+    pub(crate) fn take_interest(&mut self) -> Option<pb::Interest> {
+        self.owes_interest().then(|| self.shown.declare())
+    }
+
     /// Notes who must be woken after the lock is released.
     fn note_wakeups(&mut self, effects: &mut Effects) {
         effects.room &= self.waiting_count > 0;
-        if !self.outbox.is_empty() || self.keep_alive != 0 || self.owes_frame {
+        if !self.outbox.is_empty() || self.keep_alive != 0 || self.owes_frame || self.owes_interest() {
             effects.waker = self.waker.take();
         }
     }
@@ -702,6 +737,7 @@ impl Core {
         self.session.state = State::Live(live);
         // Named at once, so that the server knows which session this stream belongs to.
         self.keep_alive = session;
+        self.shown.begin();
         for id in self.flights.ids() {
             if self.flights.get_mut(id).is_some_and(|f| f.kind == Kind::Query { session: 0 }) {
                 self.ask_again(id, now);

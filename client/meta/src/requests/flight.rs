@@ -133,7 +133,7 @@ impl Flights {
     }
 }
 
-fn place_of(id: u64) -> usize {
+pub(super) fn place_of(id: u64) -> usize {
     (id & ((1 << PLACE_BITS) - 1)) as usize
 }
 

@@ -4,6 +4,7 @@ pub(crate) mod answers;
 pub mod clock;
 pub(crate) mod core;
 pub mod flight;
+mod interest;
 pub mod retry;
 pub mod session;
 pub mod slots;

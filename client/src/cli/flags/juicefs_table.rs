@@ -74,7 +74,7 @@ pub const COMMANDS: &[Row] = &[
     same("umount", "--force -f"),
     same(
         "gateway webdav",
-        "--cache-dir --cache-size --free-space-ratio --cache-partial-only --upload-limit --download-limit",
+        "--cache-dir --cache-size --free-space-ratio --cache-partial-only --upload-limit --download-limit --no-bgjob",
     ),
     same("gateway", "--multi-buckets --bucket-name --domain --head-dir --read-only --metrics"),
     same("webdav", "--cert-file --key-file --read-only --metrics"),

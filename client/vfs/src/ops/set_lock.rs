@@ -31,6 +31,9 @@ const RECALL_MAX: Duration = Duration::from_secs(3);
 const RECALL_PAUSE: Duration = Duration::from_millis(1);
 const RECALL_PAUSE_MAX: Duration = Duration::from_secs(2);
 
+/// Between two attempts to get into a full queue. Doubles up to the second value, and has jitter.
+const QUEUE_PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(8));
+
 /// A request to lock or unlock a range.
 #[derive(Clone, Copy, Debug)]
 pub struct LockRequest {
@@ -187,11 +190,12 @@ impl<M: MetaApi> Vfs<M> {
         waits: bool,
     ) -> Result<Attempt, ClientError> {
         let (mut op, mut patience) = (request.op(handle.ino), Patience::new());
+        let (mut is_queue_full, mut queue_pause) = (false, QUEUE_PAUSE.0);
         loop {
             let drops = self.locks.drops_ended(handle.ino).await;
             let attempt = match self.locks.way(handle.ino, self.config.leases).await? {
                 Way::Here(()) => self.lock_here(&op, waits).await,
-                Way::Cluster(asking) if waits => self.wait_for_lock(caller, &op, asking).await,
+                Way::Cluster(asking) if waits && !is_queue_full => self.wait_for_lock(caller, &op, asking).await,
                 Way::Cluster(asking) => self.try_lock(op, asking).await,
             };
             match attempt {
@@ -203,6 +207,17 @@ impl<M: MetaApi> Vfs<M> {
                         () = patience.pause() => {}
                         () = interrupted(caller.pid), if waits => return Err(FsErrno::Intr.into()),
                     }
+                }
+                // An attempt that does not wait tells a full queue from too many locks.
+                Err(ClientError::Refused(FsErrno::NoLck)) if waits && !is_queue_full => is_queue_full = true,
+                Ok(Attempt::Held) if is_queue_full => {
+                    is_queue_full = false;
+                    let percent = 50 + (holdfast_common::random::number() % 50) as u32;
+                    tokio::select! {
+                        () = tokio::time::sleep(queue_pause * percent / 100) => {}
+                        () = interrupted(caller.pid) => return Err(FsErrno::Intr.into()),
+                    }
+                    queue_pause = (queue_pause * 2).min(QUEUE_PAUSE.1);
                 }
                 // A close on this mount has released locks meanwhile.
                 Ok(Attempt::Held) if self.locks.overtaken(handle.ino, op.owner, drops).await => {}

@@ -185,6 +185,11 @@ pub fn applied_index(view: &dyn KvRead) -> Result<u64, StoreError> {
     Ok(read_applied(view)?.map_or(0, |id| id.index))
 }
 
+/// The same, with the term and the node of the leader that made the entry.
+pub(crate) fn applied_in(view: &dyn KvRead) -> Result<(u64, (u64, u64)), StoreError> {
+    Ok(read_applied(view)?.map(|id| (id.index, (id.leader_id.term, id.leader_id.node_id))).unwrap_or_default())
+}
+
 fn read_membership(view: &dyn KvRead) -> Result<StoredMembership, StoreError> {
     match view.get(&keys::raft_membership())? {
         Some(value) => convert::decode_stored_membership(&value).map_err(damaged("stored membership")),

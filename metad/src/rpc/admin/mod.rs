@@ -4,5 +4,6 @@ pub mod admin_http;
 pub mod admin_service;
 mod dump;
 mod dump_state;
+pub(crate) mod top_service;
 pub mod upkeep;
 pub mod verify;

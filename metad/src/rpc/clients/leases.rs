@@ -4,18 +4,19 @@
 //! - A client trusts its leases until a moment that the leader promises anew with each frame. The leader never promises
 //!   more than it is sure to lead. So a new leader finds no lease alive, and needs no table of its predecessor.
 //! - When a log entry changes a directory, the leader recalls it from all others who hold it. Until they have confirmed
-//!   that, or their promise has run out, no answer leaves this node that shows the new state of that volume.
+//!   that, or their promise has run out, no answer leaves this node that depends on the change (barriers.rs).
 //! - A promise that follows a recall also reaches the client after it. So each recall has a deadline that no later
 //!   promise moves.
 //!
 //! So no client sees what is new while another one still answers with what was. Only the table is here: `outbox` has
 //! the streams, and the state machine reports the changes before anybody can see them.
 
-use super::barriers::{ANY_VOLUME, Barriers};
+use super::barriers::{ANY_VOLUME, Barriers, ChangeId, Needs};
 use super::outbox::Outbox;
-use holdfast_proto::faults::{self, Bug};
+use holdfast_proto::faults::{self, Bug, LaterBug};
 use holdfast_proto::pb::{self, push};
 use holdfast_rules::apply::{EVERY_DIR, Outcome};
+use holdfast_rules::query::depends::{self, Depends};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -25,6 +26,8 @@ use tokio::sync::Notify;
 
 /// Directories of one client. With more, it starts again from none.
 const DIRS_MAX: usize = 16_384;
+/// Clients learn how many they are from this number on.
+const CROWD_MIN: usize = 100;
 /// A directory that clients took from each other is not leased for so long. Each time the pause doubles.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
@@ -52,14 +55,14 @@ struct Client {
 }
 
 struct Recall {
-    index: u64,
-    volume: u32,
+    change: ChangeId,
+    sent: Instant,
     /// The promises from before the recall have run out by then.
     deadline: Instant,
 }
 
 /// The recalled directories of each client.
-type Recalled = BTreeMap<u64, Vec<Dir>>;
+type Recalled = BTreeMap<u64, Vec<u64>>;
 
 struct Pause {
     until: Instant,
@@ -72,6 +75,9 @@ struct Table {
     latest: u64,
     clients: BTreeMap<u64, Client>,
     holders: HashMap<Dir, BTreeSet<u64>>,
+    /// Directories of all clients together, and their limit.
+    leased_count: usize,
+    leased_max: Option<usize>,
     pauses: HashMap<Dir, Pause>,
     barriers: Barriers<(Arc<Outbox>, pb::Response)>,
     /// When to look at the recalls of a client. They may be confirmed already.
@@ -101,6 +107,10 @@ impl Default for Leases {
 }
 
 impl Leases {
+    pub(crate) fn set_max(&self, leased_max: usize) {
+        self.table.lock().leased_max = Some(leased_max);
+    }
+
     /// A client that can hold leases has connected.
     pub fn join(&self, outbox: &Arc<Outbox>) {
         let client = Client {
@@ -137,13 +147,14 @@ impl Leases {
     pub fn renew(&self, outbox: &Outbox, frame: &pb::ClientFrame, lasts: Duration) {
         let (now, recalled) = (Instant::now(), frame.recalled);
         let mut table = self.table.lock();
+        let crowd = Some(table.clients.len()).filter(|count| *count >= CROWD_MIN).unwrap_or(0) as u32;
         let Some(client) = table.clients.get_mut(&outbox.number()) else { return };
         if !client.is_full {
-            client.promise(frame, now, lasts);
+            client.promise(frame, (now, lasts), crowd);
         } else if client.promised_until <= now {
             table.forget_dirs(outbox.number());
         }
-        table.end_recalls(outbox.number(), |recall| recall.index <= recalled);
+        table.end_recalls(outbox.number(), (now, true), |recall| recall.change.0 <= recalled);
         self.publish(&table);
     }
 
@@ -159,14 +170,16 @@ impl Leases {
         if index < table.latest || dirs.iter().any(is_paused) {
             return 0;
         }
-        let Table { clients, holders, .. } = &mut *table;
+        let dirs_max = table.dirs_max();
+        let Table { clients, holders, leased_count, .. } = &mut *table;
         let Some(client) = clients.get_mut(&outbox.number()).filter(|client| !client.is_full) else { return 0 };
-        client.is_full = client.dirs.len() + dirs.len() > DIRS_MAX;
+        client.is_full = client.dirs.len() + dirs.len() > dirs_max;
         if client.is_full {
             return 0;
         }
         for dir in dirs.iter().filter(|dir| client.dirs.insert(**dir)) {
             holders.entry(*dir).or_default().insert(outbox.number());
+            *leased_count += 1;
         }
         client.generation
     }
@@ -174,6 +187,25 @@ impl Leases {
     /// A log entry changes the state, and nobody can see it yet. `sender`: the session that sent a mutation. It forgets
     /// by itself what its operation changes.
     pub fn changed(&self, index: u64, outcomes: &[Outcome], sender: impl Fn(usize) -> u64) {
+        self.recall_for(index, outcomes, sender, |_| Depends::OnVolume);
+    }
+
+    /// The same, where it is known on what each mutation depends.
+    pub(crate) fn applied(&self, index: u64, entry: &pb::LogEntry, outcomes: &[Outcome]) {
+        let depends = |at: usize| match entry.mutations.get(at).and_then(|mutation| mutation.op.as_ref()) {
+            Some(op) => depends::of_mutation(op, &outcomes[at]),
+            None => Depends::OnVolume,
+        };
+        self.recall_for(index, outcomes, |at| entry.mutations.get(at).map_or(0, |mutation| mutation.session), depends);
+    }
+
+    fn recall_for(
+        &self,
+        index: u64,
+        outcomes: &[Outcome],
+        sender: impl Fn(usize) -> u64,
+        depends: impl Fn(usize) -> Depends,
+    ) {
         if !self.in_use.load(Ordering::SeqCst) || faults::planted(Bug::SilentRecall) {
             return;
         }
@@ -183,15 +215,22 @@ impl Leases {
         let mut recalls = Recalled::new();
         for (at, Outcome { effects, .. }) in outcomes.iter().enumerate() {
             let every = effects.dirs.contains(&EVERY_DIR).then(|| table.leased(effects.volume));
-            for dir in every.as_ref().unwrap_or(&effects.dirs) {
-                table.take_back((effects.volume, *dir), sender(at), now, &mut recalls);
+            let (volume, change) = (effects.volume, (index, at));
+            let dirs = every.as_ref().unwrap_or(&effects.dirs).iter();
+            let count = dirs.map(|dir| table.take_back((volume, *dir), (change, sender(at)), now, &mut recalls)).sum();
+            if count > 0 || (volume != ANY_VOLUME && table.barriers.has_open(volume)) {
+                let needs = table.barriers.needs(volume, change, depends(at));
+                let is_narrow = faults::planted_later(LaterBug::NarrowBarrier);
+                let inos = effects.inos.iter().chain(&effects.dirs).copied().filter(|_| !is_narrow).collect();
+                table.barriers.open((volume, change), inos, count, needs);
             }
         }
         if recalls.is_empty() {
             return;
         }
-        for (number, dirs) in recalls {
-            table.recall(number, &dirs, index, now);
+        for (client, dirs) in recalls.into_iter().filter_map(|(number, dirs)| Some((table.clients.get(&number)?, dirs)))
+        {
+            client.outbox.push(pb::Push { event: Some(push::Event::Recall(pb::Recall { log_index: index, dirs })) });
         }
         self.expire(&mut table, now);
         self.waits.notify_one();
@@ -204,15 +243,41 @@ impl Leases {
 
     /// The same for answers that show only one volume.
     pub(crate) fn answer_in(&self, volume: u32, outbox: &Arc<Outbox>, responses: Vec<pb::Response>) {
-        let newest = responses.iter().map(|response| response.log_index).max().unwrap_or(0);
-        if newest < self.contradicted_from.load(Ordering::SeqCst) {
-            return outbox.respond(responses);
+        let pass = |response| self.pass_query(volume, outbox, response, || Depends::OnVolume);
+        outbox.respond(responses.into_iter().filter_map(pass).collect::<Vec<_>>());
+    }
+
+    /// Keeps the answer to a query while it must wait, and then sends it. Returns any other.
+    pub(crate) fn pass_query(
+        &self,
+        volume: u32,
+        outbox: &Arc<Outbox>,
+        response: pb::Response,
+        depends: impl FnOnce() -> Depends,
+    ) -> Option<pb::Response> {
+        if response.log_index < self.contradicted_from.load(Ordering::SeqCst) {
+            return Some(response);
         }
-        let mut table = self.table.lock();
-        let pass = |answer: pb::Response| table.barriers.pass(volume, answer.log_index, (outbox.clone(), answer));
-        let go: Vec<_> = responses.into_iter().filter_map(pass).collect();
-        drop(table);
-        outbox.respond(go.into_iter().map(|(_, answer)| answer));
+        let (index, depends) = (response.log_index, depends());
+        let barriers = &mut self.table.lock().barriers;
+        let needs = barriers.needs(volume, (index, usize::MAX), depends);
+        barriers.pass(needs, index, (outbox.clone(), response)).map(|(_, response)| response)
+    }
+
+    /// The same for the answer to the mutation at this place of its log entry.
+    pub(crate) fn pass_mutation(
+        &self,
+        at: usize,
+        outbox: &Arc<Outbox>,
+        response: pb::Response,
+    ) -> Option<pb::Response> {
+        let index = response.log_index;
+        if index < self.contradicted_from.load(Ordering::SeqCst) {
+            return Some(response);
+        }
+        let passed =
+            self.table.lock().barriers.pass(Needs::These(vec![(index, at)]), index, (outbox.clone(), response));
+        passed.map(|(_, response)| response)
     }
 
     /// Up to this log index, no client contradicts the state any more.
@@ -249,12 +314,12 @@ impl Leases {
         while let Some(number) = pop_due(&mut table.looks, now) {
             let Some(promised_until) = table.clients.get(&number).map(|client| client.promised_until) else { continue };
             let end = |recall: &Recall| recall.deadline.min(promised_until);
-            table.end_recalls(number, |recall| end(recall) <= now);
+            table.end_recalls(number, (now, false), |recall| end(recall) <= now);
             let next = table.clients.get(&number).and_then(|client| client.recalls.front()).map(end);
             table.looks.extend(next.map(|at| (at, number)));
         }
         while let Some(number) = pop_due(&mut table.gone, now) {
-            table.end_recalls(number, |_| true);
+            table.end_recalls(number, (now, false), |_| true);
             table.forget_dirs(number);
             table.clients.remove(&number);
         }
@@ -262,7 +327,7 @@ impl Leases {
     }
 
     fn publish(&self, table: &Table) {
-        self.contradicted_from.store(table.barriers.first(ANY_VOLUME), Ordering::SeqCst);
+        self.contradicted_from.store(table.barriers.first(), Ordering::SeqCst);
     }
 }
 
@@ -272,24 +337,40 @@ fn pop_due(times: &mut BTreeSet<(Instant, u64)>, now: Instant) -> Option<u64> {
 }
 
 impl Client {
-    fn promise(&mut self, frame: &pb::ClientFrame, now: Instant, lasts: Duration) {
+    fn promise(&mut self, frame: &pb::ClientFrame, (now, lasts): (Instant, Duration), crowd: u32) {
         self.promised_until = self.promised_until.max(now + lasts);
         let (moment_us, lasts_us) = (frame.moment_us, lasts.as_micros() as u32);
-        let promise = pb::Promise { moment_us, lasts_us, generation: self.generation };
+        let promise = pb::Promise { moment_us, lasts_us, generation: self.generation, crowd };
         self.outbox.promise(promise, frame.requests.is_empty());
     }
 }
 
 impl Table {
+    /// Directories that one client may hold now. When half of the table is used, each gets an equal share of the rest.
+    fn dirs_max(&self) -> usize {
+        match self.leased_max {
+            Some(max) if self.leased_count >= max => 0,
+            Some(max) if self.leased_count >= max / 2 => (max / 2 / self.clients.len().max(1)).min(DIRS_MAX),
+            _ => DIRS_MAX,
+        }
+    }
+
     /// All directories of a volume that somebody holds.
     fn leased(&self, volume: u32) -> Vec<u64> {
         self.holders.keys().filter(|dir| dir.0 == volume).map(|dir| dir.1).collect()
     }
 
-    /// Takes a directory from all who hold it, except from the sender of the change.
-    fn take_back(&mut self, dir: Dir, sender: u64, now: Instant, recalls: &mut Recalled) {
-        let Some(holders) = self.holders.get_mut(&dir) else { return };
-        let clients = &mut self.clients;
+    /// Takes a directory from all who hold it, except from the sender of the change. Returns how many may trust their
+    /// leases without having heard of that.
+    fn take_back(
+        &mut self,
+        dir: Dir,
+        (change, sender): (ChangeId, u64),
+        now: Instant,
+        recalls: &mut Recalled,
+    ) -> usize {
+        let Some(holders) = self.holders.get_mut(&dir) else { return 0 };
+        let (clients, looks, mut trusting) = (&mut self.clients, &mut self.looks, 0);
         let before = holders.len();
         holders.retain(|number| {
             let Some(client) = clients.get_mut(number) else { return false };
@@ -297,7 +378,13 @@ impl Table {
                 return true;
             }
             client.dirs.remove(&dir);
-            recalls.entry(*number).or_default().push(dir);
+            recalls.entry(*number).or_default().push(dir.1);
+            if client.promised_until > now {
+                let deadline = client.promised_until.max(now + CONFIRM_WITHIN);
+                client.recalls.push_back(Recall { change, sent: now, deadline });
+                looks.insert((client.promised_until, *number));
+                trusting += 1;
+            }
             false
         });
         let (after, is_empty) = (holders.len(), holders.is_empty());
@@ -305,31 +392,20 @@ impl Table {
             self.holders.remove(&dir);
         }
         if after < before {
+            self.leased_count -= before - after;
             self.pause(dir, now);
         }
-    }
-
-    /// Tells a client, and holds back the new state for as long as it may trust its leases without having heard that.
-    fn recall(&mut self, number: u64, dirs: &[Dir], index: u64, now: Instant) {
-        let Some(client) = self.clients.get_mut(&number) else { return };
-        let recall = pb::Recall { log_index: index, dirs: dirs.iter().map(|dir| dir.1).collect() };
-        client.outbox.push(pb::Push { event: Some(push::Event::Recall(recall)) });
-        if client.promised_until <= now {
-            return;
-        }
-        let deadline = client.promised_until.max(now + CONFIRM_WITHIN);
-        self.looks.insert((client.promised_until, number));
-        for volume in dirs.iter().map(|dir| dir.0).collect::<BTreeSet<_>>() {
-            client.recalls.push_back(Recall { index, volume, deadline });
-            self.barriers.open(volume, index);
-        }
+        trusting
     }
 
     /// Ends the oldest recalls of a client, and sends the answers that waited only for them.
-    fn end_recalls(&mut self, number: u64, is_over: impl Fn(&Recall) -> bool) {
+    fn end_recalls(&mut self, number: u64, (now, is_confirmed): (Instant, bool), is_over: impl Fn(&Recall) -> bool) {
         let Some(client) = self.clients.get_mut(&number) else { return };
-        while let Some(Recall { index, volume, .. }) = client.recalls.pop_front_if(|recall| is_over(recall)) {
-            self.barriers.close(volume, index, |(outbox, answer)| outbox.respond([answer]));
+        if let Some(oldest) = client.recalls.front().filter(|recall| is_over(recall)) {
+            client.outbox.recalls.lock().ended(oldest.sent, now, is_confirmed);
+        }
+        while let Some(recall) = client.recalls.pop_front_if(|recall| is_over(recall)) {
+            self.barriers.close(recall.change, |(outbox, answer)| outbox.respond([answer]));
         }
     }
 
@@ -346,7 +422,8 @@ impl Table {
 
     fn forget_dirs(&mut self, number: u64) {
         let Some(client) = self.clients.get_mut(&number) else { return };
-        for dir in client.dirs.drain() {
+        self.leased_count -= client.dirs.len();
+        for dir in std::mem::take(&mut client.dirs) {
             let Some(holders) = self.holders.get_mut(&dir) else { continue };
             holders.remove(&number);
             if holders.is_empty() {

@@ -85,7 +85,8 @@ fn a_client_that_renews_has_time_for_its_kernel_and_a_silent_one_only_its_promis
         let client = holder(&leases, (1, DIR), HOUR);
         let until = leases.table.lock().clients[&client.number()].promised_until;
         let recalled = until - CONFIRM_WITHIN / 4;
-        leases.table.lock().recall(client.number(), &[(1, DIR)], 10, recalled);
+        let count = leases.table.lock().take_back((1, DIR), ((10, 0), 0), recalled, &mut Recalled::new());
+        leases.table.lock().barriers.open((1, (10, 0)), vec![DIR], count, Needs::These(Vec::new()));
         renew(&leases, &client, 0, 2 * lasts);
         let asker = asker(&leases, &[(1, 10)]);
         leases.expire(&mut leases.table.lock(), until);
@@ -112,6 +113,50 @@ fn a_client_whose_stream_has_ended_counts_until_its_promise_has_run_out() {
     assert_eq!(sent(&asker), [10]);
     let table = leases.table.lock();
     assert!(table.clients.is_empty() && table.holders.is_empty() && table.looks.is_empty() && table.gone.is_empty());
+}
+
+/// One mutation that changes these directories. Returns the stream of its sender.
+fn mutate(leases: &Leases, index: u64, dirs: &[u64]) -> Arc<Outbox> {
+    let effects = Effects { volume: 1, dirs: dirs.to_vec(), ..Effects::default() };
+    let outcome = Outcome { verdict: Verdict::Reply(Default::default()), effects };
+    leases.recall_for(index, &[outcome], |_| 0, |_| Depends::On(dirs.to_vec()));
+    let outbox = Arc::new(Outbox::default());
+    outbox.respond(leases.pass_mutation(0, &outbox, pb::Response { log_index: index, ..Default::default() }));
+    outbox
+}
+
+fn look(leases: &Leases, index: u64, dir: u64) -> Arc<Outbox> {
+    let (outbox, response) = (Arc::new(Outbox::default()), pb::Response { log_index: index, ..Default::default() });
+    outbox.respond(leases.pass_query(1, &outbox, response, || Depends::On(vec![dir])));
+    outbox
+}
+
+#[test]
+fn a_recall_delays_what_depends_on_its_change_also_through_other_changes_and_nothing_else() {
+    let leases = Leases::default();
+    let [slow, quick] = [1, 3].map(|dir| holder(&leases, (1, dir), HOUR));
+    // A file is made in 1, and moved to 2 and to 3. Directory 4 has nothing to do with it.
+    let writers =
+        [(10, &[1][..]), (11, &[1, 2]), (12, &[2, 3]), (13, &[4])].map(|(at, dirs)| mutate(&leases, at, dirs));
+    let readers = [1, 2, 3, 4].map(|dir| look(&leases, 13, dir));
+    let answered = || [&writers, &readers].map(|all| all.each_ref().map(|outbox| sent(outbox).len()));
+    renew(&leases, &quick, 12, HOUR);
+    assert_eq!(answered(), [[0, 0, 0, 1]; 2]);
+    renew(&leases, &slow, 10, HOUR);
+    assert_eq!((answered(), leases.undisputed(20)), ([[1, 1, 1, 0]; 2], 20));
+}
+
+#[test]
+fn a_full_table_leaves_each_client_its_share() {
+    let leases = Leases::default();
+    leases.set_max(100);
+    let [greedy, modest] = [1, 2].map(|dir| holder(&leases, (1, dir), HOUR));
+    let granted = |client: &Outbox, dirs: std::ops::Range<u64>| {
+        dirs.filter(|dir| leases.grant(client, &[(1, *dir)], 0) != 0).count()
+    };
+    assert_eq!((granted(&greedy, 1000..2000), granted(&modest, 2000..3000)), (48, 24));
+    leases.table.lock().forget_dirs(greedy.number());
+    assert_eq!(leases.table.lock().leased_count, 25);
 }
 
 #[tokio::test(start_paused = true)]

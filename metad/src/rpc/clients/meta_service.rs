@@ -63,6 +63,7 @@ impl Meta for MetaServer {
         principal.check_named()?;
         let outbox = Arc::new(Outbox::watched_by(self.0.activity.clone()));
         outbox.set_clock(self.0.proposer.clock());
+        outbox.set_pool(self.0.hub.pool.clone());
         let frames = Frames(outbox.clone());
         let service = self.0.clone();
         tokio::spawn(async move { service.serve(request.into_inner(), principal, outbox).await });
@@ -91,6 +92,7 @@ impl MetaService {
     ) -> Result<(), Status> {
         let mut greeted: Option<Signature> = None;
         let mut _roster = None;
+        let reign = (self.node.leadership().term, self.node.id);
         while let Some(frame) = inbound.message().await? {
             if outbox.is_closed() {
                 return Ok(());
@@ -105,7 +107,9 @@ impl MetaService {
             let Some(signature) = &greeted else {
                 return Err(Status::invalid_argument("the first frame of a stream says hello"));
             };
+            let interest = frame.hello.as_ref().and_then(|news| news.interest.clone());
             self.take_frame(frame, signature, outbox).await?;
+            interest.inspect(|interest| self.hub.declare(outbox, interest, reign));
             outbox.wait_for_room().await;
         }
         Ok(())

@@ -3,13 +3,16 @@
 
 pub mod activity;
 pub(crate) mod barriers;
+pub(crate) mod interests;
 pub(crate) mod jobs;
 pub mod leases;
 pub mod meta_service;
+pub(crate) mod notices;
 pub mod outbox;
 pub mod owners;
 pub mod push;
 pub mod relay;
 mod roster;
 pub mod session_rate;
+pub(crate) mod top;
 pub mod unsaved;

@@ -4,6 +4,7 @@
 
 use super::activity::{Activity, Watch};
 use super::jobs::Offer;
+use super::top::Recalls;
 use crate::cluster_clock::ClusterClock;
 use futures::Stream;
 use futures::task::AtomicWaker;
@@ -12,7 +13,7 @@ use holdfast_proto::pb::{Promise, Push, Request, Response, ServerFrame, Welcome,
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use tokio::sync::Notify;
@@ -24,13 +25,29 @@ const IN_FLIGHT_MAX: usize = 8_192;
 const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 /// With more bytes of unsent answers, the stream reads no more requests.
 const WAITING_BYTES_MAX: usize = 16 << 20;
+/// The same while the pool is full.
+const WAITING_BYTES_MIN: usize = 4 << 10;
 /// Most unsent pushes. A client that does not take them is disconnected, and starts over.
 const PUSHES_MAX: usize = 4_096;
 /// A frame is closed at this size, so that one more answer still fits into the limit.
 const FRAME_FILL_BYTES: usize = FRAME_BYTES_MAX / 2;
 
+/// Counts the bytes of unsent answers of all streams.
+#[derive(Default)]
+pub(crate) struct Pool {
+    used: AtomicUsize,
+    max: AtomicUsize,
+}
+
+impl Pool {
+    pub fn set_max(&self, bytes: usize) {
+        self.max.store(bytes, Ordering::Relaxed);
+    }
+}
+
 #[derive(Default)]
 struct State {
+    pool: Option<Arc<Pool>>,
     welcome: Option<Welcome>,
     responses: VecDeque<Response>,
     pushes: VecDeque<Push>,
@@ -45,6 +62,21 @@ struct State {
     /// The reason why the stream ends, once everything unsent has been sent.
     closed: Option<Status>,
     ended: bool,
+}
+
+impl State {
+    fn set_waiting_bytes(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.waiting_bytes, bytes);
+        if let Some(pool) = &self.pool {
+            pool.used.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
+        }
+    }
+
+    fn has_too_much_unsent(&self) -> bool {
+        let is_full = |pool: &Arc<Pool>| pool.used.load(Ordering::Relaxed) > pool.max.load(Ordering::Relaxed);
+        let is_much = self.waiting_bytes > WAITING_BYTES_MIN && self.pool.as_ref().is_some_and(is_full);
+        is_much || self.waiting_bytes > WAITING_BYTES_MAX
+    }
 }
 
 #[derive(Default)]
@@ -63,6 +95,7 @@ pub struct Outbox {
     leases: AtomicBool,
     reads: AtomicBool,
     pub(crate) offer: Mutex<Offer>,
+    pub(super) recalls: Mutex<Recalls>,
     /// How often the hub had closed all streams before this one was welcomed.
     pub(super) closings_before: AtomicU64,
 }
@@ -96,6 +129,10 @@ impl Outbox {
     pub fn set_clock(&self, clock: Arc<ClusterClock>) {
         // Called once for each stream, and the node has one clock.
         let _ = self.clock.set(clock);
+    }
+
+    pub(super) fn set_pool(&self, pool: Arc<Pool>) {
+        self.state.lock().pool = Some(pool);
     }
 
     /// The session of this stream. 0: none.
@@ -153,7 +190,7 @@ impl Outbox {
     /// Whether the stream must stop reading requests.
     fn is_full(state: &State) -> bool {
         let much = state.in_flight > IN_FLIGHT_MAX || state.in_flight_bytes > IN_FLIGHT_BYTES_MAX;
-        !state.ended && (much || state.waiting_bytes > WAITING_BYTES_MAX)
+        !state.ended && (much || state.has_too_much_unsent())
     }
 
     /// Waits until there is room for more requests, or the stream has ended.
@@ -169,7 +206,7 @@ impl Outbox {
 
     fn has_room_to_send(&self) -> bool {
         let state = self.state.lock();
-        state.ended || state.waiting_bytes <= WAITING_BYTES_MAX
+        state.ended || !state.has_too_much_unsent()
     }
 
     /// Waits until the unsent answers are below their limit, or the stream has ended.
@@ -193,10 +230,9 @@ impl Outbox {
         if state.ended {
             return;
         }
-        for response in responses {
-            state.waiting_bytes += response_bytes(&response);
-            state.responses.push_back(response);
-        }
+        let mut bytes = state.waiting_bytes;
+        state.responses.extend(responses.into_iter().inspect(|response| bytes += response_bytes(response)));
+        state.set_waiting_bytes(bytes);
         drop(state);
         self.waker.wake();
     }
@@ -251,21 +287,21 @@ impl Outbox {
         if is_silent && !state.sends_promise {
             return None;
         }
-        let was_full = Self::is_full(&state);
+        let was_full = Self::is_full(&state) || state.waiting_bytes > WAITING_BYTES_MIN;
         let mut frame = ServerFrame { welcome: state.welcome.take(), ..ServerFrame::default() };
         let mut bytes = 0;
         if state.waiting_bytes <= FRAME_FILL_BYTES {
             frame.responses = std::mem::take(&mut state.responses).into();
-            bytes = std::mem::take(&mut state.waiting_bytes);
+            bytes = state.waiting_bytes;
         }
         while bytes < FRAME_FILL_BYTES
             && let Some(response) = state.responses.pop_front()
         {
-            let size = response_bytes(&response);
-            bytes += size;
-            state.waiting_bytes -= size;
+            bytes += response_bytes(&response);
             frame.responses.push(response);
         }
+        let left = state.waiting_bytes - bytes;
+        state.set_waiting_bytes(left);
         state.in_flight = state.in_flight.saturating_sub(frame.responses.len());
         if state.in_flight == 0 {
             state.in_flight_bytes = 0;
@@ -316,6 +352,7 @@ impl Drop for Frames {
         let mut state = self.0.state.lock();
         state.ended = true;
         state.responses.clear();
+        state.set_waiting_bytes(0);
         state.pushes.clear();
         drop(state);
         self.0.room.notify_waiters();
@@ -368,6 +405,20 @@ mod tests {
             assert!(frames.next().now_or_never().is_some());
             assert!(outbox.wait_for_room().now_or_never().is_some());
         }
+    }
+
+    #[test]
+    fn a_full_pool_stops_only_the_streams_whose_clients_do_not_read() {
+        let pool = Arc::new(Pool::default());
+        pool.set_max(1 << 20);
+        let [deaf, other] = [(); 2].map(|()| Frames(Arc::new(Outbox::default())));
+        for (stream, len) in [(&deaf, 2 << 20), (&other, 100)] {
+            stream.0.set_pool(pool.clone());
+            stream.0.respond([reply(1, len)]);
+        }
+        assert_eq!([&deaf, &other].map(|stream| stream.0.wait_for_room().now_or_never()), [None, Some(())]);
+        drop((deaf, other));
+        assert_eq!(pool.used.load(Ordering::Relaxed), 0);
     }
 
     #[test]

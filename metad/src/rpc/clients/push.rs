@@ -1,8 +1,13 @@
 //! Hub: the sessions attached to this node, their timeouts, and the messages pushed to them. Everything is in memory
 //! and may be lost: clients ask again on a new stream, and a new leader gives every session a full timeout.
 
+pub(crate) mod answers;
+
+use super::interests::Interests;
 use super::jobs::{Offer, Waiting};
-use super::outbox::Outbox;
+use super::notices::{self, Notices};
+use super::outbox::{Outbox, Pool};
+use super::top::Delays;
 use super::unsaved::Unsaved;
 use holdfast_daemon::gateway_name;
 use holdfast_proto::ROOT_INO;
@@ -30,15 +35,40 @@ struct Member {
     outbox: Option<Arc<Outbox>>,
     /// Log index of the question about orphans that this stream has not answered yet.
     asked_through: u64,
-    /// The session has answered for the orphans up to this log index without a log entry.
+    asked_at: Instant,
+    /// The session has answered for the orphans up to this log index, or cannot be using them.
     answered_through: u64,
+    /// When its last stream, which has declared the client's interest, began. None: the interest is incomplete.
+    declared_in: Option<answers::Reign>,
+    is_gateway: bool,
     /// A session that may not write everywhere may not delete objects either.
     may_clean: bool,
 }
 
 impl Member {
     fn new(volume: u32, expires: Instant) -> Member {
-        Member { volume, expires, left: None, outbox: None, asked_through: 0, answered_through: 0, may_clean: false }
+        let (left, outbox, declared_in, asked_through, answered_through, is_gateway, may_clean) = Default::default();
+        let asked_at = Instant::now();
+        Member {
+            volume,
+            expires,
+            left,
+            outbox,
+            asked_through,
+            asked_at,
+            answered_through,
+            declared_in,
+            is_gateway,
+            may_clean,
+        }
+    }
+
+    fn has(&self, outbox: &Arc<Outbox>) -> bool {
+        self.outbox.as_ref().is_some_and(|current| Arc::ptr_eq(current, outbox))
+    }
+
+    fn is_expired(&self, now: Instant) -> bool {
+        self.expires <= now || self.left.is_some_and(|left| self.is_gateway && left + GATEWAY_TIMEOUT <= now)
     }
 }
 
@@ -56,8 +86,15 @@ pub struct Hub {
     members: Mutex<BTreeMap<u64, Member>>,
     /// Volume and session of each member whose stream wanted notices of changes. Locked after `members`.
     listeners: Mutex<BTreeSet<(u32, u64)>>,
-    /// Counts the calls of `close_all`.
+    /// Counts the calls of `close_all`. Changes only while `members` is locked.
     closings: AtomicU64,
+    /// `members` has all live sessions up to this id. Changes only while `members` is locked.
+    learned_through: AtomicU64,
+    /// Locked after `members`.
+    pub(crate) interests: Interests,
+    pub(super) notices: Notices,
+    /// The unsent answers of all streams.
+    pub(crate) pool: Arc<Pool>,
     /// Notified when there may be orphans to ask about or to reclaim.
     pub orphans: Notify,
     /// Number of frames with requests of clients so far.
@@ -73,7 +110,21 @@ fn push(event: push::Event) -> pb::Push {
 impl Hub {
     pub fn new(timeout: Duration) -> Hub {
         let (members, listeners, closings, orphans, asked_count, unsaved, waiting_jobs) = Default::default();
-        Hub { timeout, members, listeners, closings, orphans, asked_count, unsaved, waiting_jobs }
+        let (learned_through, interests, notices, pool) = Default::default();
+        Hub {
+            timeout,
+            members,
+            listeners,
+            closings,
+            learned_through,
+            interests,
+            notices,
+            pool,
+            orphans,
+            asked_count,
+            unsaved,
+            waiting_jobs,
+        }
     }
 
     /// Call it before the welcome of a stream is made. After a later `close_all`, it ends when it attaches.
@@ -92,8 +143,9 @@ impl Hub {
         let fresh = Member::new(volume, Instant::now() + self.timeout);
         let member = Member { outbox: Some(outbox.clone()), may_clean: access == access::ALL, ..fresh };
         let mut members = self.members.lock();
-        let answered_through = members.get(&session).map_or(0, |earlier| earlier.answered_through);
-        members.insert(session, Member { answered_through, ..member });
+        let earlier = members.get(&session).map(|earlier| (earlier.answered_through, earlier.is_gateway));
+        let (answered_through, is_gateway) = earlier.unwrap_or_default();
+        members.insert(session, Member { answered_through, is_gateway, ..member });
         self.listeners.lock().extend(outbox.wants_changes().then_some((volume, session)));
         drop(members);
         if outbox.closings_before.load(Ordering::SeqCst) != self.closings.load(Ordering::SeqCst) {
@@ -104,9 +156,7 @@ impl Hub {
 
     /// Forgets a stream that has ended. The session of a mount keeps its timeout.
     pub fn detach(&self, outbox: &Arc<Outbox>) {
-        if let Some(member) = self.members.lock().get_mut(&outbox.session())
-            && member.outbox.as_ref().is_some_and(|current| Arc::ptr_eq(current, outbox))
-        {
+        if let Some(member) = self.members.lock().get_mut(&outbox.session()).filter(|member| member.has(outbox)) {
             (member.outbox, member.left) = (None, Some(Instant::now()));
         }
     }
@@ -120,23 +170,36 @@ impl Hub {
 
     /// Updates the known sessions from the state. New ones get a full timeout. Returns those whose timeout has expired.
     pub fn reconcile(&self, state: &[SessionState]) -> Vec<u64> {
-        let now = Instant::now();
-        let known: BTreeMap<u64, u32> = state.iter().map(|known| (known.info.session, known.info.volume)).collect();
+        let known: BTreeSet<u64> = state.iter().map(|known| known.info.session).collect();
         // Session ids ascend, so a higher id belongs to a session that was opened after the list was read.
-        let newest = known.keys().next_back().copied().unwrap_or(0);
+        let may_live = |session: u64| known.contains(&session) || known.last().is_none_or(|newest| session > *newest);
         let mut members = self.members.lock();
-        members.retain(|session, _| *session > newest || known.contains_key(session));
-        self.listeners.lock().retain(|(_, session)| members.contains_key(session));
-        for (session, volume) in &known {
-            members.entry(*session).or_insert_with(|| Member::new(*volume, now + self.timeout));
+        members.retain(|session, _| may_live(*session));
+        self.listeners.lock().retain(|(_, session)| may_live(*session));
+        self.interests.retain(may_live);
+        state.iter().for_each(|known| self.learn(&mut members, known));
+        drop(members);
+        self.expired().into_iter().filter(|session| known.contains(session)).collect()
+    }
+
+    fn learn(&self, members: &mut BTreeMap<u64, Member>, SessionState { info, watermark, .. }: &SessionState) {
+        let new = || Member::new(info.volume, Instant::now() + self.timeout);
+        let member = members.entry(info.session).or_insert_with(new);
+        member.is_gateway = gateway_name::is_one(&info.mountpoint);
+        member.answered_through = member.answered_through.max(*watermark);
+    }
+
+    /// The known sessions whose timeout has expired.
+    pub(crate) fn expired(&self) -> Vec<u64> {
+        let now = Instant::now();
+        self.members.lock().iter().filter(|(_, member)| member.is_expired(now)).map(|(session, _)| *session).collect()
+    }
+
+    /// For a session that has ended.
+    pub(crate) fn forget(&self, session: u64) {
+        if let Some(member) = self.members.lock().remove(&session) {
+            self.listeners.lock().remove(&(member.volume, session));
         }
-        for gateway in state.iter().filter(|known| gateway_name::is_one(&known.info.mountpoint)) {
-            if let Some(Member { expires, left: Some(left), .. }) = members.get_mut(&gateway.info.session) {
-                *expires = (*left + GATEWAY_TIMEOUT).min(*expires);
-            }
-        }
-        let silent = members.iter().filter(|(session, member)| member.expires <= now && known.contains_key(session));
-        silent.map(|(session, _)| *session).collect()
     }
 
     /// Gives every session a full timeout, after a change of leader or a pause of this process.
@@ -150,9 +213,13 @@ impl Hub {
 
     /// Ends all streams with a session, because their welcome is outdated: it has the leader and the feature level.
     pub fn close_all(&self, why: &str) {
+        let mut members = self.members.lock();
         self.closings.fetch_add(1, Ordering::SeqCst);
-        let members = std::mem::take(&mut *self.members.lock());
-        for outbox in members.into_values().filter_map(|member| member.outbox) {
+        self.learned_through.store(0, Ordering::SeqCst);
+        self.listeners.lock().clear();
+        let ended = std::mem::take(&mut *members);
+        drop(members);
+        for outbox in ended.into_values().filter_map(|member| member.outbox) {
             outbox.close(tonic::Status::unavailable(why));
         }
     }
@@ -184,33 +251,24 @@ impl Hub {
         offers
     }
 
-    /// Pushes a question about orphans. A session has one open question at a time, so that answers cannot overtake each
-    /// other.
-    pub fn ask(&self, session: u64, question: pb::OrphanQuestion) {
-        if let Some(member) = self.members.lock().get_mut(&session)
-            && let Some(outbox) = &member.outbox
-        {
-            member.asked_through = question.through_index;
-            outbox.push(push(push::Event::Orphaned(question)));
-        }
+    /// The volume of each session.
+    pub(crate) fn volumes(&self) -> BTreeMap<u64, u32> {
+        self.members.lock().iter().map(|(session, member)| (*session, member.volume)).collect()
     }
 
-    /// A stream says that its session uses none of the orphans of a question. That counts only as far as it was asked.
-    pub(crate) fn answered(&self, outbox: &Arc<Outbox>, through_index: u64) {
-        if let Some(member) = self.members.lock().get_mut(&outbox.session())
-            && member.outbox.as_ref().is_some_and(|current| Arc::ptr_eq(current, outbox))
-        {
-            member.answered_through = member.answered_through.max(through_index.min(member.asked_through));
-        }
-    }
-
-    /// Up to which log index a session has answered for orphans, and whether it can be asked about more. `logged`: its
-    /// watermark in the state.
-    pub(crate) fn answers_of(&self, session: u64, logged: u64) -> (u64, bool) {
-        self.members.lock().get(&session).map_or((logged, false), |member| {
-            let through = logged.max(member.answered_through);
-            (through, member.outbox.is_some() && through >= member.asked_through)
-        })
+    /// The sessions that have made others wait lately, or are silent.
+    pub(crate) fn delays(&self) -> BTreeMap<u64, Delays> {
+        let now = Instant::now();
+        let of = |member: &Member| Delays {
+            unanswered_ms: match member.answered_through < member.asked_through {
+                true => now.duration_since(member.asked_at).as_millis() as u64,
+                false => 0,
+            },
+            silent_ms: (now + self.timeout).duration_since(member.expires).as_millis() as u64,
+            ..member.outbox.as_ref().map(|outbox| outbox.recalls.lock().lately(now)).unwrap_or_default()
+        };
+        let members = self.members.lock();
+        members.iter().map(|(session, member)| (*session, of(member))).filter(|(_, it)| it.is_notable()).collect()
     }
 
     pub fn tell_lost(&self, session: u64) {
@@ -223,12 +281,17 @@ impl Hub {
         }
     }
 
-    /// Tells clients what one applied log entry changed. `origin`: the session that sent a mutation. Runs on Raft's
-    /// thread, and costs little if nobody has to be told.
+    /// Tells clients what one applied log entry changed. `origin`: the session that sent a mutation.
     pub fn publish(&self, outcomes: &[Outcome], origin: impl Fn(usize) -> u64) {
+        self.applied(outcomes, origin);
+        self.send_notices();
+    }
+
+    /// The same for Raft's thread. It only gathers the notices of changes, which may concern thousands of clients.
+    pub(crate) fn applied(&self, outcomes: &[Outcome], origin: impl Fn(usize) -> u64) {
         for session in outcomes.iter().flat_map(|outcome| &outcome.effects.ended) {
             self.tell_lost(*session);
-            self.members.lock().remove(session);
+            self.forget(*session);
             self.unsaved.ended(*session);
         }
         if outcomes.iter().any(|outcome| !outcome.effects.orphaned.is_empty()) {
@@ -240,35 +303,41 @@ impl Hub {
         for (session, recall) in outcomes.iter().flat_map(|outcome| &outcome.effects.recalled_locks) {
             self.push_to(*session, push::Event::RecallLocks(*recall));
         }
-        let volumes: BTreeSet<u32> = outcomes.iter().map(|outcome| outcome.effects.volume).collect();
-        let (members, listeners) = (self.members.lock(), self.listeners.lock());
-        for (volume, session) in
-            volumes.into_iter().flat_map(|volume| listeners.range((volume, 0)..=(volume, u64::MAX)))
+        let listeners = self.listeners.lock();
+        for (at, outcome) in outcomes
+            .iter()
+            .enumerate()
+            .filter(|(_, outcome)| !outcome.effects.dirs.is_empty() || !outcome.effects.inos.is_empty())
         {
-            let outbox = members.get(session).and_then(|member| member.outbox.as_ref());
-            let Some(outbox) = outbox.filter(|outbox| outbox.wants_changes()) else { continue };
-            if let Some(changes) = changes_for(*session, *volume, outcomes, &origin) {
-                outbox.push(push(push::Event::Invalidate(changes)));
+            if listeners.range(of_volume(outcome.effects.volume)).next().is_some() {
+                self.notices.gather(outcome, origin(at));
             }
         }
     }
+
+    /// Sends the gathered notices. Returns how many clients it has looked at.
+    pub(super) fn send_notices(&self) -> u32 {
+        let mut count = 0;
+        for (volume, notices) in self.notices.take() {
+            let sessions: Vec<u64> = self.listeners.lock().range(of_volume(volume)).map(|(_, id)| *id).collect();
+            for session in sessions {
+                let listener = |member: &Member| {
+                    let outbox = member.outbox.clone().filter(|outbox| outbox.wants_changes())?;
+                    Some((outbox, self.answerer(session, member, (0, 0)).interest))
+                };
+                let Some((outbox, interest)) = self.members.lock().get(&session).and_then(listener) else { continue };
+                if let Some(stale) = notices::for_session(&notices, session, interest.as_deref()) {
+                    outbox.push(push(push::Event::Invalidate(stale)));
+                }
+                count += 1;
+            }
+        }
+        count
+    }
 }
 
-/// The changes of an entry in one volume, without those by this session itself.
-fn changes_for(
-    session: u64,
-    volume: u32,
-    outcomes: &[Outcome],
-    origin: impl Fn(usize) -> u64,
-) -> Option<pb::Invalidate> {
-    let mut changes = pb::Invalidate::default();
-    for (at, Outcome { effects, .. }) in outcomes.iter().enumerate() {
-        if effects.volume == volume && origin(at) != session {
-            changes.inos.extend_from_slice(&effects.inos);
-            changes.dentries.extend_from_slice(&effects.dentries);
-        }
-    }
-    (!changes.inos.is_empty() || !changes.dentries.is_empty()).then_some(changes)
+fn of_volume(volume: u32) -> std::ops::RangeInclusive<(u32, u64)> {
+    (volume, 0)..=(volume, u64::MAX)
 }
 
 #[cfg(test)]

@@ -121,7 +121,7 @@ fn a_new_stream_of_a_session_replaces_the_old_one_and_is_asked_afresh() {
     let hub = Hub::new(LEASE);
     let [old, new] = [(); 2].map(|()| Arc::new(Outbox::default()));
     hub.attach(1, (1, ALL), &old);
-    hub.ask(1, pb::OrphanQuestion { through_index: 4, inos: vec![8], takes_news: false });
+    hub.ask(1, pb::OrphanQuestion { through_index: 4, inos: vec![8], ..Default::default() });
     assert_eq!(hub.attached()[0].asked_through, 4);
     hub.attach(1, (1, ALL), &new);
     hub.detach(&old);
@@ -132,21 +132,36 @@ fn a_new_stream_of_a_session_replaces_the_old_one_and_is_asked_afresh() {
 fn an_answer_about_orphans_counts_only_for_what_its_own_stream_was_asked() {
     let hub = Hub::new(LEASE);
     let [old, new] = [(); 2].map(|()| Arc::new(Outbox::default()));
-    let ask = |through_index| hub.ask(1, pb::OrphanQuestion { through_index, inos: vec![8], takes_news: true });
+    let ask = |through_index| hub.ask(1, pb::OrphanQuestion { through_index, inos: vec![8], ..Default::default() });
+    let answered = || hub.members.lock()[&1].answered_through;
     hub.attach(1, (1, ALL), &old);
     hub.answered(&old, 9);
-    assert_eq!(hub.answers_of(1, 2), (2, true));
+    assert_eq!(answered(), 0);
     ask(4);
-    assert_eq!([hub.answers_of(1, 2), hub.answers_of(1, 4)], [(2, false), (4, true)]);
     hub.answered(&old, 9);
     hub.attach(1, (1, ALL), &new);
-    assert_eq!(hub.answers_of(1, 2), (4, true));
+    assert_eq!(answered(), 4);
     ask(7);
     hub.answered(&old, 7);
     hub.answered(&new, 4);
-    assert_eq!(hub.answers_of(1, 2), (4, false));
-    hub.close_all("another node leads");
-    assert_eq!(hub.answers_of(1, 2), (2, false));
+    assert_eq!(answered(), 4);
+}
+
+#[test]
+fn an_interest_counts_only_if_the_last_stream_has_declared_it_to_the_last_leader() {
+    let hub = Hub::new(LEASE);
+    let [old, new] = [(); 2].map(|()| Arc::new(Outbox::default()));
+    let is_known = |reign| hub.answerer(1, &hub.members.lock()[&1], reign).interest.is_some();
+    let interest = pb::Interest { bounds: vec![5, 5] };
+    hub.attach(1, (1, ALL), &old);
+    hub.declare(&old, &interest, (3, 1));
+    hub.publish(&[changed(1, 5), changed(1, 6)], |_| 9);
+    assert_eq!(pushed(&old), vec![push::Event::Invalidate(pb::Invalidate { inos: vec![5], dentries: vec![] })]);
+    hub.detach(&old);
+    assert_eq!([(2, 2), (3, 1), (3, 2), (4, 1)].map(is_known), [true, true, false, false]);
+    hub.attach(1, (1, ALL), &new);
+    hub.declare(&old, &interest, (3, 1));
+    assert!(!is_known((3, 1)));
 }
 
 #[test]

@@ -4,8 +4,8 @@
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
-/// All clients of a large cluster of machines may come back at once.
-const BURST: u32 = 20_000;
+/// Ten thousand machines may each start some short-lived programs at once.
+const BURST: u32 = 200_000;
 /// At this rate the ids last for thirteen years.
 const EVERY: Duration = Duration::from_millis(100);
 

@@ -8,8 +8,6 @@ use std::sync::Arc;
 
 /// Below the limit of file descriptors in the systemd unit.
 const ALL_MAX: usize = 32_768;
-/// Enough for a machine with many mounts, or a gateway with many machines behind it.
-const ADDR_MAX: usize = 4_096;
 /// For other nodes, so that clients cannot keep them out.
 const SPARE_MAX: usize = 256;
 
@@ -20,8 +18,13 @@ struct Taken {
     spare: usize,
 }
 
-#[derive(Default)]
-pub struct ConnectionLimit(Mutex<Taken>);
+pub struct ConnectionLimit(Mutex<Taken>, usize);
+
+impl Default for ConnectionLimit {
+    fn default() -> ConnectionLimit {
+        ConnectionLimit::of(ALL_MAX)
+    }
+}
 
 /// Allows one connection. Dropping it allows another one.
 pub struct ConnectionPermit {
@@ -31,11 +34,15 @@ pub struct ConnectionPermit {
 }
 
 impl ConnectionLimit {
-    /// None: the limit is reached.
+    pub(crate) fn of(all_max: usize) -> ConnectionLimit {
+        ConnectionLimit(Mutex::default(), all_max.min(ALL_MAX))
+    }
+
+    /// None: the limit is reached. A whole fleet may be behind one address, but it leaves a quarter to the others.
     pub fn take(self: &Arc<Self>, addr: IpAddr) -> Option<ConnectionPermit> {
         let mut taken = self.0.lock();
         let of_addr = taken.by_addr.get(&addr).copied().unwrap_or_default();
-        if taken.all >= ALL_MAX || of_addr >= ADDR_MAX {
+        if taken.all >= self.1 || of_addr >= self.1 / 4 * 3 {
             return None;
         }
         taken.all += 1;
@@ -81,6 +88,8 @@ impl Drop for ConnectionPermit {
 mod tests {
     use super::*;
 
+    const ADDR_MAX: usize = ALL_MAX / 4 * 3;
+
     #[test]
     fn one_address_cannot_take_all() {
         let limit = Arc::new(ConnectionLimit::default());
@@ -100,7 +109,7 @@ mod tests {
         let addr = |last: usize| IpAddr::from([10, 0, 0, last as u8]);
         let held: Vec<_> = (0..ALL_MAX).map(|at| limit.take(addr(at / ADDR_MAX)).expect("a permit")).collect();
         assert!(limit.take(addr(99)).is_none());
-        assert_eq!(limit.0.lock().by_addr.len(), ALL_MAX / ADDR_MAX);
+        assert_eq!(limit.0.lock().by_addr.len(), 2);
         assert_eq!(std::iter::from_fn(|| limit.take_spare()).collect::<Vec<_>>().len(), SPARE_MAX);
         drop(held);
         assert!(limit.take(addr(99)).is_some() && limit.take_spare().is_some());

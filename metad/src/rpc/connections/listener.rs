@@ -51,7 +51,7 @@ pub fn split(listener: TcpListener) -> (Split, impl Future<Output = ()>) {
     split_within(listener, Arc::default())
 }
 
-fn split_within(listener: TcpListener, limit: Arc<ConnectionLimit>) -> (Split, impl Future<Output = ()>) {
+pub(crate) fn split_within(listener: TcpListener, limit: Arc<ConnectionLimit>) -> (Split, impl Future<Output = ()>) {
     let (to_clients, clients) = mpsc::channel(BACKLOG);
     let (to_peers, peers) = mpsc::channel(BACKLOG);
     let accept = async move {

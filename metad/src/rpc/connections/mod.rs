@@ -1,6 +1,6 @@
 //! Incoming connections, before any request: the listening port, limits, the TLS handshake, and who the caller is.
 
-pub(super) mod connection_limit;
+pub(crate) mod connection_limit;
 pub mod handshake;
 pub mod listener;
 pub mod principal;

@@ -37,6 +37,10 @@ const OUTSTANDING_MAX: usize = 2;
 const SECOND_ENTRY_MUTATIONS: usize = 16;
 /// Limits of one log entry. Entries are applied on Raft's thread, and must not hold up heartbeats.
 const ENTRY_MUTATIONS_MAX: usize = 512;
+/// The same while several volumes are in use. A change waits for about three entries, so smaller ones keep a busy
+/// volume from slowing the others down. They cost it some throughput.
+const SHARED_ENTRY_MUTATIONS_MAX: usize = 64;
+const SHARED_FOR: Duration = Duration::from_secs(1);
 const ENTRY_BYTES_MAX: usize = 2 << 20;
 /// A commit of many slices takes as long as the same number of mutations.
 const ENTRY_SLICES_MAX: usize = 1024;
@@ -115,6 +119,9 @@ struct State {
     queue_bytes: usize,
     outstanding: BTreeMap<u64, Batch>,
     batches: u64,
+    /// The volume of the newest mutation, and when that last was another one.
+    volume: u32,
+    switched: Option<Instant>,
 }
 
 /// What a leader keeps in memory about its clients.
@@ -243,7 +250,7 @@ impl Proposer {
                 // The next entry goes out first, because it does not depend on these answers.
                 self.launch();
                 let waiters = batch.as_ref().map_or(&[][..], |batch| &batch.waiters);
-                self.hub.publish(&outcomes, |at| waiters.get(at).map_or(0, ReplyTo::session));
+                self.hub.applied(&outcomes, |at| waiters.get(at).map_or(0, ReplyTo::session));
                 self.owners.note(&outcomes);
                 if let Some(batch) = batch {
                     for ((waiter, (op, since)), outcome) in batch.waiters.iter().zip(&batch.asked).zip(&outcomes) {
@@ -325,7 +332,8 @@ impl Proposer {
                     }
                     let tight = tight && matches!(outcome.verdict, Verdict::Refused(FsErrno::NoSpc));
                     let response = status::response(request, index, status::of_verdict(outcome.verdict));
-                    to_streams.add_in(outcome.effects.volume, outbox, pb::Response { tight, ..response });
+                    let is_retry = outcome.effects.volume == 0 && !opens;
+                    to_streams.add_answer((at, is_retry), outbox, pb::Response { tight, ..response });
                 }
                 // The receiver may be gone.
                 ReplyTo::Local(sender) => drop(sender.send(Ok(outcome))),
@@ -390,6 +398,9 @@ impl State {
             return Some(reply_to);
         }
         self.queue_bytes = all_bytes;
+        if lane.0 != 0 && ![0, lane.0].contains(&std::mem::replace(&mut self.volume, lane.0)) {
+            self.switched = Some(since);
+        }
         self.queue.push(lane, Queued { reply_to, mutation, bytes, since });
         None
     }
@@ -421,7 +432,8 @@ impl State {
         let (waiters, asked, since) = (Vec::new(), Vec::new(), Instant::now());
         let mut batch = Batch { waiters, asked, entry: Bytes::new(), tight, since };
         let (mut bytes, mut slices, mut taken) = (0, 0, Vec::new());
-        while taken.len() < ENTRY_MUTATIONS_MAX
+        let is_shared = self.switched.is_some_and(|at| since.saturating_duration_since(at) < SHARED_FOR);
+        while taken.len() < if is_shared { SHARED_ENTRY_MUTATIONS_MAX } else { ENTRY_MUTATIONS_MAX }
             && slices < ENTRY_SLICES_MAX
             && let Some(queued) = self.queue.pop_if(|next| bytes == 0 || bytes + next.bytes <= ENTRY_BYTES_MAX)
         {

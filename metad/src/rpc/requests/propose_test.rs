@@ -30,9 +30,16 @@ fn a_volume_gets_half_of_an_entry_beside_one_with_eight_busy_clients() {
     let entry = next_entry(&mut state);
     for session in 1..=9 {
         let seqs: Vec<_> = entry.iter().filter(|mutation| mutation.session == session).map(|of| of.seq).collect();
-        assert_eq!(seqs, (0..if session == 9 { 256 } else { 32 }).collect::<Vec<_>>());
+        assert_eq!(seqs, (0..if session == 9 { 32 } else { 4 }).collect::<Vec<_>>());
     }
     assert_eq!(entry.chunk_by(|one, next| one.session == next.session).count(), 9);
+}
+
+#[test]
+fn a_volume_that_is_alone_gets_large_entries() {
+    let (mut state, outbox) = (State::default(), stream(1, 1));
+    assert!((0..1024).all(|seq| push(&mut state, &outbox, seq, pb::MkdirOp::default())));
+    assert_eq!(next_entry(&mut state).len(), ENTRY_MUTATIONS_MAX);
 }
 
 #[test]

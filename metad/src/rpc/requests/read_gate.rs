@@ -10,7 +10,6 @@ use super::propose::Clients;
 use super::status;
 use crate::error::Fatal;
 use crate::raft::node::{RaftNode, ReadError};
-use crate::rpc::clients::barriers::ANY_VOLUME;
 use crate::rpc::clients::leases::Leases;
 use crate::rpc::clients::outbox::{Outbox, response_bytes};
 use crate::rpc::clients::owners::Owners;
@@ -24,6 +23,7 @@ use holdfast_proto::op::ask_name;
 use holdfast_proto::pb;
 use holdfast_rules::apply::Verdict;
 use holdfast_rules::query;
+use holdfast_rules::query::depends::{self, Depends};
 use holdfast_rules::store::{KvCommit, StoreError, read};
 use parking_lot::Mutex;
 use prost::Message;
@@ -48,8 +48,8 @@ pub struct Ask {
     pub query: pb::Query,
 }
 
-/// Answers for one stream that show one volume.
-type Run = (Arc<Outbox>, u32, Vec<pb::Response>);
+/// Answers for one stream.
+type Run = (Arc<Outbox>, Vec<pb::Response>);
 
 struct Answered {
     volume: u32,
@@ -156,7 +156,7 @@ impl ReadGate {
                 Ok(undisputed) => {
                     let is_stuck = asks.is_empty() && early.iter().all(|(_, answer)| answer.log_index > undisputed);
                     for (outbox, response) in early {
-                        self.send((outbox, ANY_VOLUME, vec![response]), undisputed);
+                        self.send((outbox, vec![response]), undisputed);
                     }
                     self.answer_by_stream(asks, undisputed);
                     if is_stuck {
@@ -201,33 +201,25 @@ impl ReadGate {
         let mut last = started;
         let mut answered: Option<Run> = None;
         for ask in asks {
-            let (volume, response) = match self.answer(&ask.query) {
+            let response = match self.answer(&ask) {
                 Ok(Answered { volume, owned, .. }) if !owned.is_empty() => {
                     self.park(ask, volume, owned);
                     continue;
                 }
-                Ok(Answered { volume, index, verdict, .. }) => {
-                    let lease = self.lease(&ask, volume, index, &verdict);
-                    let response = status::response(ask.request, index, status::of_verdict(verdict));
-                    (volume, pb::Response { lease, ..response })
-                }
+                Ok(answered) => self.respond(&ask, answered, undisputed),
                 Err(error) => {
                     tracing::error!(%error, "a query found damaged data; this node stops");
                     self.fatal.raise(format!("answer a query: {}", with_causes(&error)));
                     let unknown = status::failure(pb::FailureCode::Unavailable, String::new(), "this node stops");
-                    (ANY_VOLUME, status::failed(ask.request, unknown))
+                    Some(status::failed(ask.request, unknown))
                 }
             };
             let now = Instant::now();
             let name = ask.query.ask.as_ref().map_or("none", ask_name);
             recorder::record(crate::metrics::QUERY_SECONDS, name, now - std::mem::replace(&mut last, now));
             match &mut answered {
-                Some((outbox, of, responses)) if Arc::ptr_eq(outbox, &ask.outbox) && *of == volume => {
-                    responses.push(response)
-                }
-                _ => {
-                    self.flush(answered.replace((ask.outbox.clone(), volume, vec![response])), undisputed);
-                }
+                Some((outbox, responses)) if Arc::ptr_eq(outbox, &ask.outbox) => responses.extend(response),
+                _ => self.flush(answered.replace((ask.outbox.clone(), Vec::from_iter(response))), undisputed),
             }
             if started.elapsed() > ANSWER_BUDGET {
                 self.flush(answered.take(), undisputed);
@@ -238,6 +230,20 @@ impl ReadGate {
             }
         }
         self.flush(answered, undisputed);
+    }
+
+    /// None: the leader holds the answer back, and sends it when no client can contradict it.
+    fn respond(
+        &self,
+        ask: &Ask,
+        Answered { volume, index, verdict, .. }: Answered,
+        undisputed: u64,
+    ) -> Option<pb::Response> {
+        let lease = self.lease(ask, volume, index, &verdict);
+        let response =
+            pb::Response { lease, ..status::response(ask.request, index, status::of_verdict(verdict.clone())) };
+        let depends = || ask.query.ask.as_ref().map_or(Depends::OnVolume, |ask| depends::of_query(ask, &verdict));
+        if undisputed == ALL { self.leases.pass_query(volume, &ask.outbox, response, depends) } else { Some(response) }
     }
 
     /// An answer that another session's work may change waits for that work. A follower leaves it to the leader.
@@ -253,11 +259,14 @@ impl ReadGate {
     }
 
     /// Answers one query from one state.
-    fn answer(&self, query: &pb::Query) -> Result<Answered, StoreError> {
+    fn answer(&self, Ask { query, outbox, .. }: &Ask) -> Result<Answered, StoreError> {
         self.node.store().view(|view| {
             let index = crate::raft::state::state_machine::applied_index(view)?;
             let volume = read::session(view, query.session)?.map_or(0, |session| session.volume);
             let verdict = query::answer_with(view, query, &|storage| self.sealing.open(storage))?;
+            if !outbox.only_reads() {
+                self.hub.interests.answered(query, &verdict);
+            }
             let owned = query::owned::in_the_way(view, query, &verdict)?;
             Ok(Answered { volume, index, verdict: self.with_unsaved(query, verdict), owned })
         })
@@ -295,10 +304,10 @@ impl ReadGate {
     }
 
     /// Sends answers up to the log index `undisputed`. The others wait for a further round.
-    fn send(self: &Arc<Self>, (outbox, volume, responses): Run, undisputed: u64) {
+    fn send(self: &Arc<Self>, (outbox, responses): Run, undisputed: u64) {
         let (go, early): (Vec<_>, Vec<_>) =
             responses.into_iter().partition(|response| response.log_index <= undisputed);
-        self.leases.answer_in(volume, &outbox, go);
+        outbox.respond(go);
         if !early.is_empty() {
             let mut state = self.state.lock();
             state.early_bytes += early.iter().map(response_bytes).sum::<usize>();
