@@ -4,7 +4,7 @@
 
 use super::link::{Link, Outbound};
 use super::nodes::Way;
-use super::pace::{Said, pause};
+use super::pace::{Said, handshake_patience, pause};
 use crate::transport::channel::{self, AttachError};
 use futures::StreamExt;
 use futures::future::{BoxFuture, OptionFuture};
@@ -69,7 +69,7 @@ pub async fn find(link: &Arc<Link>, suspect: Option<Suspect>, hint: Option<Strin
 pub async fn reach_directly(link: &Arc<Link>, leader: String) -> Attached {
     loop {
         tokio::time::sleep(RETURN_PAUSE).await;
-        if let Ok((welcome, attached)) = attempt(link, Way::Direct, &leader).await
+        if let Ok((welcome, attached)) = attempt(link, Way::Direct, &leader, 0).await
             && welcome.is_leader
         {
             return attached;
@@ -217,7 +217,7 @@ impl Search<'_> {
             if let Some(pause) = pause {
                 pause.wait(&addr).await;
             }
-            Round { result: attempt(&link, way, &addr).await, way, addr, count }
+            Round { result: attempt(&link, way, &addr, count).await, way, addr, count }
         }));
     }
 }
@@ -261,8 +261,17 @@ impl Pause {
 }
 
 /// Opens a stream to a node. Keeps the connection for the next attempt, if the node has answered on it.
-async fn attempt(link: &Arc<Link>, way: Way, addr: &str) -> Result<(pb::Welcome, Attached), AttachError> {
-    let asked = tokio::time::timeout(WELCOME_TIMEOUT, ask(link, way, addr)).await.unwrap_or(Err(AttachError::Silent));
+/// `count`: as in `Round`.
+async fn attempt(link: &Arc<Link>, way: Way, addr: &str, count: u32) -> Result<(pb::Welcome, Attached), AttachError> {
+    let needs_handshake = link.tls.read().is_some() && !link.spare.lock().contains_key(addr);
+    let mut asking = std::pin::pin!(ask(link, way, addr));
+    let mut asked = tokio::time::timeout(WELCOME_TIMEOUT, &mut asking).await;
+    if asked.is_err() && needs_handshake {
+        link.nodes.missed(addr);
+        link.nodes.note(addr, AttachError::Silent.to_string());
+        asked = tokio::time::timeout(handshake_patience(count), asking).await;
+    }
+    let asked = asked.unwrap_or(Err(AttachError::Silent));
     match (&asked, way) {
         (Ok(_) | Err(AttachError::Stranger), _) | (Err(AttachError::Stream(_)), Way::Relayed) => {}
         // Also after a refusal, because the certificate may have been renewed since.

@@ -13,6 +13,7 @@ const REFUSED_MAX: Duration = Duration::from_millis(250);
 const SLOW: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(1_600));
 const WILL_ANNOUNCE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(8));
 
+const HANDSHAKE: (Duration, Duration) = (Duration::from_secs(8), Duration::from_secs(32));
 const IDLE_PAUSE_A_CLIENT: Duration = Duration::from_millis(1);
 const IDLE_PAUSES_A_TIMEOUT: u32 = 6;
 
@@ -32,14 +33,23 @@ pub enum Said {
 /// The shortest and the longest pause. `count`: earlier rounds of the node. `jitter`: a random number in [0, 1).
 pub fn pause(said: Said, searched: Duration, count: u32, jitter: f32) -> (Duration, Duration) {
     let least = probe_pause(searched, jitter);
-    let doubled = |(first, max): (Duration, Duration)| first.saturating_mul(2u32.saturating_pow(count)).min(max);
     let most = match said {
-        Said::WillAnnounce => doubled(WILL_ANNOUNCE),
+        Said::WillAnnounce => doubled(WILL_ANNOUNCE, count),
         Said::NotLeader => Duration::ZERO,
         Said::Refused => (searched / REFUSED_DIVISOR).min(REFUSED_MAX),
-        Said::Slow => doubled(SLOW),
+        Said::Slow => doubled(SLOW, count),
     };
     (least, most.mul_f32(0.5 + jitter / 2.0).max(least))
+}
+
+fn doubled((first, max): (Duration, Duration), count: u32) -> Duration {
+    first.saturating_mul(2u32.saturating_pow(count)).min(max)
+}
+
+/// How much longer a new connection with TLS is waited for. A node greets a crowd in the order of arrival, so to
+/// connect again would only lose the place in that queue.
+pub fn handshake_patience(count: u32) -> Duration {
+    doubled(HANDSHAKE, count)
 }
 
 /// How long an idle client waits before it searches, so that busy ones come first. The others follow at a thousand a

@@ -11,6 +11,7 @@ use holdfast_daemon::tls;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
@@ -76,6 +77,10 @@ async fn handshake(
     stream: TcpStream,
     complaints: &LogThrottle,
 ) -> Option<TlsStream<TcpStream>> {
+    // In a crowd, many have given up or found the leader before their turn. To greet them would make the next ones late.
+    if stream.ready(Interest::READABLE).await.ok()?.is_read_closed() {
+        return None;
+    }
     let addr = stream.peer_addr().map_or_else(|error| error.to_string(), |addr| addr.to_string());
     let shaken = tokio::time::timeout(DEADLINE, acceptor.accept(stream).into_fallible()).await;
     let (error, mut stream) = match shaken.ok()? {
