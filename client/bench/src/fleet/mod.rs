@@ -159,9 +159,10 @@ impl Fleet<'_> {
             self.workers.push(Worker::start(&self.options.worker, clients)?);
         }
         let (changes, dir) = (self.changes("own", BUSY_EVERY), format!("{}/shared", self.dir));
+        let began = Instant::now();
         let (opened, other) = changes.beside(self.all_do(|clients| Order::Open(clients, dir.clone()))).await;
         let opened = opened?;
-        let figures = vec![("all_started_s", opened.ms(100) / 1000.0), ("other_client_max_ms", other.ms(100))];
+        let figures = vec![("all_started_s", began.elapsed().as_secs_f64()), ("other_client_max_ms", other.ms(100))];
         Ok((figures, Report::sum([opened, other])))
     }
 

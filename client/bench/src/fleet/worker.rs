@@ -1,7 +1,7 @@
 //! A process that holds many clients of the fleet, and the way to it: one line of text for each order and each report.
 //! It ends with its standard input, so it does not outlive the benchmark.
 
-use futures::future::join_all;
+use futures::{StreamExt, stream};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_meta::MetaApi;
@@ -14,7 +14,9 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
-/// All clients connect at once, and this process does all their handshakes.
+/// Clients that start at a time. This process does all their handshakes, and with more it would answer the nodes later
+/// than any machine does.
+const STARTING_MAX: usize = 256;
 const OPEN_DEADLINE: Duration = Duration::from_secs(120);
 /// Longer than any order may take beside its own duration.
 const REPORT_DEADLINE: Duration = Duration::from_secs(300);
@@ -163,8 +165,10 @@ pub async fn work(
         match Order::parse(&line).ok_or_else(|| broken("an unknown order"))? {
             Order::Open(count, dir) => {
                 setup.subdir = Some(dir);
-                let opening: Vec<_> = (0..count).map(|_| tokio::spawn(open(setup.clone()))).collect();
-                for (volume, report) in join_all(opening).await.into_iter().flatten() {
+                let opening = stream::iter(0..count).map(|_| tokio::spawn(open(setup.clone())));
+                for (volume, report) in
+                    opening.buffer_unordered(STARTING_MAX).collect::<Vec<_>>().await.into_iter().flatten()
+                {
                     clients.extend(volume.map(|volume| (volume.clone(), volume.layers().meta.session())));
                     tasks.spawn(async { report });
                 }

@@ -4,13 +4,14 @@
 
 use super::link::{Link, Outbound};
 use super::nodes::Way;
-use super::pace::{Said, handshake_patience, pause};
+use super::pace::{Said, crowd_factor, handshake_patience, pause};
 use crate::transport::channel::{self, AttachError};
 use futures::StreamExt;
 use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
 use holdfast_proto::limits::SESSION_LEASE_MS;
 use holdfast_proto::pb;
+use rand::seq::SliceRandom;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -26,6 +27,8 @@ const WELCOME_TIMEOUT: Duration = Duration::from_millis(1_000);
 const DIRECT_MAX: Duration = Duration::from_millis(200);
 /// A link for reads asks a node again after this time. The leader answers meanwhile.
 const READER_PAUSE: Duration = Duration::from_secs(1);
+/// Between the nodes that a client with time asks.
+const TURN: Duration = Duration::from_secs(1);
 /// Behind a relay, pause between two attempts to reach the leader directly.
 const RETURN_PAUSE: Duration = Duration::from_secs(1);
 
@@ -55,14 +58,21 @@ pub struct Suspect {
 
 /// Asks until a leader answers, or a node that relays to it. `hint`: the leader that another node named. A link for
 /// reads takes the first follower that answers.
-pub async fn find(link: &Arc<Link>, suspect: Option<Suspect>, hint: Option<String>) -> Attached {
+/// `has_time`: nobody waits, so a client in a crowd asks one node after the other, and spares some their handshake.
+pub async fn find(link: &Arc<Link>, suspect: Option<Suspect>, hint: Option<String>, has_time: bool) -> Attached {
     if let Some(hint) = hint {
         link.nodes.learn(&hint);
     }
     let started = Instant::now();
     let (asked, named, newly_named, direct) = <_>::default();
-    let relays = Relays::from_now();
-    Search { link, suspect, started, asked, named, newly_named, direct, relays, suspect_leads: false }.run().await
+    let factor = crowd_factor(link.core.lock().crowd);
+    let relays = Relays::from_now(factor);
+    let mut search =
+        Search { link, suspect, started, factor, asked, named, newly_named, direct, relays, suspect_leads: false };
+    if has_time && factor > 1 {
+        search.ask_in_turn();
+    }
+    search.run().await
 }
 
 /// Tries to reach a leader directly, until it answers.
@@ -84,6 +94,8 @@ struct Search<'a> {
     link: &'a Arc<Link>,
     suspect: Option<Suspect>,
     started: Instant,
+    /// As `crowd_factor`.
+    factor: u32,
     /// Addresses that have a round in `direct`.
     asked: BTreeSet<String>,
     /// Leaders that nodes have named so far. Each is news only once, because nodes may disagree for a while.
@@ -106,8 +118,8 @@ struct Relays {
 }
 
 impl Relays {
-    fn from_now() -> Relays {
-        Relays { from: Instant::now() + DIRECT_MAX, followers: BTreeMap::new(), rounds: Rounds::new() }
+    fn from_now(factor: u32) -> Relays {
+        Relays { from: Instant::now() + DIRECT_MAX * factor, followers: BTreeMap::new(), rounds: Rounds::new() }
     }
 }
 
@@ -133,6 +145,21 @@ impl Search<'_> {
             if let Some(attached) = self.take(done) {
                 return attached;
             }
+        }
+    }
+
+    fn ask_in_turn(&mut self) {
+        let mut addrs = self.link.nodes.addrs();
+        addrs.shuffle(&mut rand::rng());
+        for (turn, addr) in (0..).zip(addrs) {
+            let named = Some(self.newly_named.subscribe());
+            self.asked.insert(addr.clone());
+            self.ask_after(
+                Way::Direct,
+                addr,
+                0,
+                Some(Pause { least: Duration::ZERO, most: TURN * turn, held: None, named }),
+            );
         }
     }
 
@@ -185,6 +212,7 @@ impl Search<'_> {
             true => (READER_PAUSE, READER_PAUSE),
             false => pause(said, self.started.elapsed(), count, rand::random()),
         };
+        let most = if said == Said::Refused { most * self.factor } else { most };
         let named = (way == Way::Direct).then(|| self.newly_named.subscribe());
         self.ask_after(way, addr, count.saturating_add(1), Some(Pause { least, most, held, named }));
         None
@@ -203,7 +231,7 @@ impl Search<'_> {
             self.newly_named.send_replace(welcome.leader.clone());
             // A new leader gets its time to answer directly.
             let followers = self.relays.followers.keys().map(|follower| (follower.clone(), false)).collect();
-            self.relays = Relays { followers, ..Relays::from_now() };
+            self.relays = Relays { followers, ..Relays::from_now(self.factor) };
             // The suspect may not know yet that it was deposed.
             self.suspect_leads &= self.named.len() == 1;
         }

@@ -14,8 +14,10 @@ const SLOW: (Duration, Duration) = (Duration::from_millis(200), Duration::from_m
 const WILL_ANNOUNCE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(8));
 
 const HANDSHAKE: (Duration, Duration) = (Duration::from_secs(8), Duration::from_secs(32));
-const IDLE_PAUSE_A_CLIENT: Duration = Duration::from_millis(1);
-const IDLE_PAUSES_A_TIMEOUT: u32 = 6;
+const CROWD_A_FACTOR: u32 = 500;
+const CROWD_FACTOR_MAX: u32 = 32;
+const IDLE_PAUSE_A_CLIENT: Duration = Duration::from_millis(3);
+const IDLE_PAUSES_A_TIMEOUT: u32 = 2;
 
 /// The outcome of a round that has not ended the search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,8 +54,14 @@ pub fn handshake_patience(count: u32) -> Duration {
     doubled(HANDSHAKE, count)
 }
 
-/// How long an idle client waits before it searches, so that busy ones come first. The others follow at a thousand a
-/// second, which the nodes can greet beside their work. `crowd`: the number of clients.
+/// How many times as long a client waits for a node that is down, and for a leader before it asks for a relay. In a
+/// crowd, each such attempt takes time from the greetings that all are waiting for.
+pub fn crowd_factor(crowd: u32) -> u32 {
+    (1 + crowd / CROWD_A_FACTOR).min(CROWD_FACTOR_MAX)
+}
+
+/// How long an idle client waits before it searches, so that busy ones come first. The others follow at 333 a
+/// second, for which a node needs half a core with TLS. `crowd`: the number of clients.
 pub fn idle_pause(crowd: u32, session_timeout: Duration, jitter: f32) -> Duration {
     (IDLE_PAUSE_A_CLIENT * crowd).min(session_timeout / IDLE_PAUSES_A_TIMEOUT).mul_f32(0.2 + jitter)
 }
@@ -98,7 +106,7 @@ mod tests {
         let ms = |crowd, timeout_s| idle_pause(crowd, Duration::from_secs(timeout_s), 0.3).as_secs_f32() * 1000.0;
         assert_eq!(
             [ms(0, 60), ms(200, 60), ms(u32::MAX, 60), ms(10_000, 6)].map(f32::round),
-            [0.0, 100.0, 5000.0, 500.0]
+            [0.0, 300.0, 15_000.0, 1500.0]
         );
     }
 

@@ -43,12 +43,12 @@ enum End {
 /// Runs until the link is stopped.
 pub async fn drive(link: Arc<Link>) {
     let mut hint = None;
-    let mut next = None;
+    let (mut next, mut has_time) = (None, false);
     let mut fruitless_count = 0u32;
     loop {
         let attached = match next.take() {
             Some(attached) => attached,
-            None => match detached(&link, hint.take(), fruitless_count).await {
+            None => match detached(&link, (hint.take(), std::mem::take(&mut has_time)), fruitless_count).await {
                 Some(attached) => attached,
                 None => break,
             },
@@ -61,7 +61,7 @@ pub async fn drive(link: Arc<Link>) {
         fruitless_count = if fruitful { 0 } else { fruitless_count.saturating_add(1) };
         match end {
             End::Stopped => break,
-            End::Lost => let_busy_clients_go_first(&link, session_timeout).await,
+            End::Lost => has_time = let_busy_clients_go_first(&link, session_timeout).await,
             End::Redirect(to) => hint = to,
             End::Switched(attached) => next = Some(*attached),
         }
@@ -70,33 +70,37 @@ pub async fn drive(link: Arc<Link>) {
     link.room.notify_waiters();
 }
 
-/// Waits until this client has a request, or until its turn among the idle clients has come.
-async fn let_busy_clients_go_first(link: &Link, session_timeout: Duration) {
+/// Waits until this client has a request, or until its turn among the idle clients has come. True: the latter.
+async fn let_busy_clients_go_first(link: &Link, session_timeout: Duration) -> bool {
     let pause = {
         let mut core = link.core.lock();
         let is_gateway = core.session.owner.as_ref().is_some_and(|opener| gateway_name::is_one(&opener.mountpoint));
         // Others may wait for the directories of an owner or for locks, and a gateway has a short timeout.
         if core.crowd == 0 || !core.flights.is_empty() || core.owned_dirs.is_some() || core.has_locked || is_gateway {
-            return;
+            return false;
         }
         core.driver_idle = true;
         idle_pause(core.crowd, session_timeout, rand::random())
     };
     tokio::select! {
-        () = tokio::time::sleep(pause) => {}
-        () = link.poke.notified() => {}
-        () = link.stop.cancelled() => {}
+        () = tokio::time::sleep(pause) => true,
+        () = link.poke.notified() => false,
+        () = link.stop.cancelled() => false,
     }
 }
 
 /// Finds the leader, and checks deadlines meanwhile. None if the link was stopped.
-async fn detached(link: &Arc<Link>, hint: Option<String>, fruitless_count: u32) -> Option<Attached> {
+async fn detached(
+    link: &Arc<Link>,
+    (hint, has_time): (Option<String>, bool),
+    fruitless_count: u32,
+) -> Option<Attached> {
     let pause = Duration::from_millis((FRUITLESS_PAUSE_MS * u64::from(fruitless_count)).min(FRUITLESS_PAUSE_MS_MAX));
     let mut find = pin!(async {
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
-        leader::find(link, None, hint).await
+        leader::find(link, None, hint, has_time).await
     });
     let mut effects = Effects::default();
     let mut ticks = tokio::time::interval(TICK);
@@ -260,7 +264,7 @@ impl<'a> Run<'a> {
             (self.probe, self.probing) = (OptionFuture::default(), false);
         } else if !self.probing && !is_proved {
             let (link, suspect) = (self.link, Suspect { addr: self.addr.clone(), relayed: self.relayed });
-            let find: BoxFuture<'a, Attached> = Box::pin(leader::find(link, Some(suspect), None));
+            let find: BoxFuture<'a, Attached> = Box::pin(leader::find(link, Some(suspect), None, false));
             (self.probe, self.probing) = (OptionFuture::from(Some(find)), true);
         }
         if self.probing {

@@ -21,8 +21,8 @@ use tracing::debug;
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 /// The TLS handshake needs several round trips.
 const CONNECT_TIMEOUT_TLS: Duration = Duration::from_millis(1_000);
-/// Pings detect a peer that vanished without closing the connection.
-const PING_INTERVAL: Duration = Duration::from_secs(2);
+/// Pings detect a peer that vanished without closing the connection. They are most of what an idle client costs.
+const PING_INTERVAL: Duration = Duration::from_secs(4);
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;

@@ -6,7 +6,7 @@ use super::listener::{Accepted, Taken, incoming};
 use super::principal::{Principal, Proved};
 use crate::certificates::Certificates;
 use crate::log_throttle::LogThrottle;
-use futures::{Stream, StreamExt, TryStreamExt};
+use futures::{FutureExt, Stream, StreamExt, TryStreamExt};
 use holdfast_daemon::tls;
 use std::io;
 use std::sync::Arc;
@@ -21,8 +21,9 @@ use tonic::transport::server::Router;
 const DEADLINE: Duration = Duration::from_secs(5);
 /// How long a refused peer may take to read the reason.
 const LINGER: Duration = Duration::from_millis(200);
-/// Handshakes at one time. Further connections wait.
+/// Handshakes that begin at one time. Further connections wait, but only so long for a peer that is slow.
 const HANDSHAKES_MAX: usize = 256;
+const TURN: Duration = Duration::from_millis(250);
 
 /// Serves connections until the listener ends.
 ///
@@ -50,16 +51,27 @@ fn secured(
     let handshakes = streams.map(move |accepted| {
         let (acceptor, complaints) = (certificates.acceptor(), complaints.clone());
         // A task of its own, so that handshakes use all threads, and none waits for the server to take a connection.
-        tokio::spawn(async move {
+        let task = tokio::spawn(async move {
             match accepted {
                 Ok((stream, permit)) => {
                     handshake(&acceptor, stream, &complaints).await.map(|stream| Ok(prove(stream, permit)))
                 }
                 Err(error) => Some(Err(error)),
             }
-        })
+        });
+        async move {
+            let mut task = task;
+            match tokio::time::timeout(TURN, &mut task).await {
+                Ok(ended) => futures::future::ready(ended).left_future(),
+                Err(_) => task.right_future(),
+            }
+        }
     });
-    handshakes.buffer_unordered(HANDSHAKES_MAX).filter_map(|ended| futures::future::ready(ended.ok().flatten()))
+    // The limit of connections bounds the slow ones.
+    handshakes
+        .buffer_unordered(HANDSHAKES_MAX)
+        .buffer_unordered(usize::MAX)
+        .filter_map(|ended| futures::future::ready(ended.ok().flatten()))
 }
 
 fn prove(stream: TlsStream<TcpStream>, permit: ConnectionPermit) -> Proved<TlsStream<TcpStream>> {
@@ -77,7 +89,7 @@ async fn handshake(
     stream: TcpStream,
     complaints: &LogThrottle,
 ) -> Option<TlsStream<TcpStream>> {
-    // In a crowd, many have given up or found the leader before their turn. To greet them would make the next ones late.
+    // In a crowd, many have given up or found the leader before their turn. To greet them would delay the others.
     if stream.ready(Interest::READABLE).await.ok()?.is_read_closed() {
         return None;
     }
