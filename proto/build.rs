@@ -1,7 +1,7 @@
 //! Compiles the .proto files with protox, so that no protoc is needed on the machine.
 use std::error::Error;
 
-const FILES: [&str; 21] = [
+const FILES: [&str; 22] = [
     "types.proto",
     "namespace.proto",
     "inode.proto",
@@ -13,6 +13,7 @@ const FILES: [&str; 21] = [
     "access.proto",
     "session.proto",
     "dump.proto",
+    "group.proto",
     "volume.proto",
     "owner.proto",
     "clone.proto",

@@ -8,6 +8,9 @@ use std::time::Duration;
 use webpki::{ALL_VERIFICATION_ALGS, EndEntityCert, KeyUsage};
 
 const SCHEME: &str = "holdfast://";
+/// The names of clients that may serve a cache begin like this.
+#[doc(hidden)]
+pub const CACHE_PREFIX: &str = "cache@";
 const NAME_BYTES_MAX: usize = 128;
 /// Later than the end of any certificate (year 9999).
 const NEVER: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(253_402_300_800));
@@ -60,6 +63,12 @@ impl Identity {
             1..=NAME_BYTES_MAX if name.bytes().all(is_plain) => Ok(Identity { role, name: name.to_owned() }),
             _ => Err(format!("\"{name}\" is no name: 1 to {NAME_BYTES_MAX} letters, digits and . - _ : @")),
         }
+    }
+
+    /// Whether its owner may be a member of cache groups.
+    #[doc(hidden)]
+    pub fn serves_cache(&self) -> bool {
+        self.role == Role::Client && self.name.starts_with(CACHE_PREFIX)
     }
 
     /// The URI in the certificate.

@@ -38,6 +38,7 @@ pub fn status(status: &pb::VolumeStatusReply) -> Value {
     value["sessions"] = status.sessions.iter().map(session).collect();
     value["unsaved"] = status.unsaved.iter().map(unsaved).collect();
     value["waiting_jobs"] = status.waiting_jobs.as_ref().map(waiting_jobs).into();
+    value["cache_groups"] = status.cache_groups.iter().map(cache_group).collect();
     value["sources"] = status.sources.iter().map(|of| source(of, &status.sources_without_credentials)).collect();
     value
 }
@@ -51,6 +52,41 @@ fn source(source: &pb::Source, without_credentials: &[u64]) -> Value {
         "imported_bytes": source.shown_bytes,
         "lacks_credentials": without_credentials.contains(&source.id),
     })
+}
+
+/// Of the members that a group has now, since each has started.
+#[doc(hidden)]
+pub fn cache_group(group: &pb::GroupStatus) -> Value {
+    let member = |member: &pb::GroupMember| {
+        let pb::GroupCounts { reads, served_bytes, fetches, fetched_bytes } = member.counts.unwrap_or_default();
+        json!({
+            "address": member.address,
+            "host": member.host,
+            "identity": member.identity,
+            "capacity_bytes": member.capacity_bytes,
+            "reads": reads,
+            "hits": reads.saturating_sub(fetches),
+            "served_bytes": served_bytes,
+            "fetched_bytes": fetched_bytes,
+        })
+    };
+    let members: Vec<_> = group.members.iter().map(member).collect();
+    let sum = |key: &str| members.iter().filter_map(|member| member[key].as_u64()).fold(0, u64::saturating_add);
+    json!({
+        "name": group.name,
+        "capacity_bytes": sum("capacity_bytes"),
+        "reads": sum("reads"),
+        "hits": sum("hits"),
+        "spared_bytes": spared_bytes(group),
+        "members": members,
+    })
+}
+
+/// What the store would have sent in addition, without the group.
+#[doc(hidden)]
+pub fn spared_bytes(group: &pb::GroupStatus) -> u64 {
+    let counts = group.members.iter().filter_map(|member| member.counts);
+    counts.map(|counts| counts.served_bytes.saturating_sub(counts.fetched_bytes)).fold(0, u64::saturating_add)
 }
 
 fn waiting_jobs(jobs: &pb::WaitingJobs) -> Value {

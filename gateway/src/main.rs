@@ -2,6 +2,7 @@
 
 use clap::{ArgAction, CommandFactory, Parser};
 use holdfast::cli::flags::cache::{CacheFlags, RateFlags};
+use holdfast::cli::flags::group::GroupFlags;
 use holdfast::cli::tls::TlsFlags;
 use holdfast::cli::{ClusterFlags, logging};
 use holdfast_blocks::codec::key::KeyFile;
@@ -95,6 +96,8 @@ struct Args {
     #[command(flatten)]
     cache: CacheFlags,
     #[command(flatten)]
+    group: GroupFlags,
+    #[command(flatten)]
     rates: RateFlags,
     /// Flags of JuiceFS for what this gateway always does.
     #[arg(long = "keep-etag", aliases = ["object-meta", "head-dir", "no-banner"], hide = true, action = ArgAction::Count)]
@@ -161,6 +164,7 @@ async fn run(args: Args) -> Result<(), ClientError> {
     (setup.key, setup.vfs.read_only) = (KeyFile::or_variable(args.encrypt_key.as_deref()), args.read_only);
     args.cache.without_mount(&name)?.apply(&mut setup)?;
     args.rates.apply(&mut setup);
+    args.group.apply(&mut setup);
     setup.vfs.jobs = if args.no_bgjob { Jobs::None } else { Jobs::All };
     if let Some(address) = &args.metrics {
         metrics::install(&name, &shown)?;

@@ -47,6 +47,12 @@ pub(crate) const JOBS_WAITING_SINCE: (&str, &str) = (
     "holdfast_metad_jobs_waiting_since_timestamp_seconds",
     "Since when a volume has background jobs that no client takes, since 1970",
 );
+/// Name and description. Only the leader has these series, and only for groups with members.
+pub(crate) const GROUP_MEMBERS: (&str, &str) = ("holdfast_metad_cache_group_members", "Members of a cache group");
+pub(crate) const GROUP_SPARED_BYTES: (&str, &str) = (
+    "holdfast_metad_cache_group_spared_bytes",
+    "What the members of a cache group have served since their start, less what they have fetched from the store",
+);
 
 /// Installs the metrics recorder. Call it once in a process.
 ///

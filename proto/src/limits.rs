@@ -110,6 +110,20 @@ const _: () = assert!(INLINE_BYTES_MAX <= BLOCK_BYTES_MIN);
 const _: () = assert!(REQUEST_BYTES_MAX < FRAME_BYTES_MAX);
 const _: () = assert!(KEEP_ALIVE_MS * 4 < SESSION_LEASE_MS);
 
+/// Members of one cache group.
+pub const GROUP_MEMBERS_MAX: usize = 1024;
+/// The leader forgets a member of a cache group that is silent for so long.
+pub const GROUP_SILENCE: std::time::Duration = std::time::Duration::from_secs(5);
+/// Groups are named as volumes are.
+pub const GROUP_NAME_RULE: &str = "the name of a cache group has small letters, digits and hyphens, and a letter first";
+
+/// Whether a member of a cache group can have this address: host:port.
+pub fn group_address_ok(address: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:[]%".contains(&byte);
+    let (host, port) = address.rsplit_once(':').unwrap_or_default();
+    (1..=253).contains(&host.len()) && address.bytes().all(is_plain) && port.len() <= 5 && port.parse::<u16>().is_ok()
+}
+
 /// Whether this is a valid name for a volume.
 pub fn volume_name_ok(name: &str) -> bool {
     !name.is_empty()

@@ -167,6 +167,7 @@ table! { Ask, query, Ask, ask_name, ask_sender:
     SourceQuery => Source, "source", SourceReply, Session;
     OccupantsQuery => Occupants, "occupants", OccupantsReply, Session;
     TotalsQuery => Totals, "totals", TotalsReply, Session;
+    GroupQuery => Group, "group", GroupReply, Session;
     VolumeQuery => Volume, "volume", VolumeStatusReply, Anyone;
     ListVolumesQuery => ListVolumes, "list_volumes", ListVolumesReply, Anyone;
 }

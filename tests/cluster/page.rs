@@ -17,7 +17,7 @@ fn url(cluster: &Cluster, id: u64) -> String {
     format!("http://127.0.0.1:{}/", cluster.node(id).admin_port)
 }
 
-fn get(url: &str) -> String {
+pub fn get(url: &str) -> String {
     let mut curl = Command::new("curl");
     curl.args(["--silent", "--fail", "--noproxy", "*", url]);
     process::run(curl).ok("a page").stdout

@@ -4,9 +4,10 @@
 //! A bucket named `many-N` lists N objects that do not exist, in pages. In `many-N` with a file `changed`, ten of them
 //! have another ETag.
 //!
-//!     far_store ADDRESS DIRECTORY DELAY_MS MB_A_SECOND
+//!     far_store ADDRESS DIRECTORY DELAY_MS MB_A_SECOND [MB_A_SECOND_OF_ALL_READS]
 
 use holdfast_tests::files::files_below;
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -14,7 +15,7 @@ use std::net::{TcpListener, TcpStream};
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const BUFFER_BYTES: usize = 256 << 10;
 const PAGE_OBJECTS: u64 = 1000;
@@ -24,6 +25,8 @@ struct Store {
     directory: PathBuf,
     delay: Duration,
     bytes_a_second: f64,
+    /// The bytes a second of a line that all reads share, and until when it is busy.
+    line: Option<(f64, Mutex<Instant>)>,
     gets: AtomicU64,
     get_bytes: AtomicU64,
     puts: AtomicU64,
@@ -39,13 +42,17 @@ struct Request {
 
 fn main() -> io::Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [address, directory, delay_ms, speed] = &arguments[..] else {
-        return Err(io::Error::other("usage: far_store ADDRESS DIRECTORY DELAY_MS MB_A_SECOND"));
+    let [address, directory, delay_ms, speed, line @ ..] = &arguments[..] else {
+        return Err(io::Error::other(
+            "usage: far_store ADDRESS DIRECTORY DELAY_MS MB_A_SECOND [MB_A_SECOND_OF_ALL_READS]",
+        ));
     };
     let delay = Duration::from_millis(delay_ms.parse().map_err(io::Error::other)?);
     let bytes_a_second = speed.parse::<f64>().map_err(io::Error::other)? * 1e6;
+    let line = line.first().map(|speed| speed.parse::<f64>()).transpose().map_err(io::Error::other)?;
+    let line = line.map(|speed| (speed * 1e6, Mutex::new(Instant::now())));
     let (gets, get_bytes, puts) = Default::default();
-    let store = &Store { directory: directory.into(), delay, bytes_a_second, gets, get_bytes, puts };
+    let store = &Store { directory: directory.into(), delay, bytes_a_second, line, gets, get_bytes, puts };
     fs::create_dir_all(directory)?;
     std::thread::scope(|threads| {
         for connection in TcpListener::bind(address)?.incoming().flatten() {
@@ -107,6 +114,17 @@ impl Store {
         std::thread::sleep(self.delay + Duration::from_secs_f64(bytes as f64 / self.bytes_a_second));
     }
 
+    /// Waits for the line. Returns how many of these bytes may be sent.
+    fn take_turn(&self, bytes: u64) -> u64 {
+        let Some((bytes_a_second, busy_until)) = &self.line else { return bytes };
+        let (bytes, mut until) = (bytes.min(BUFFER_BYTES as u64), busy_until.lock());
+        *until = Instant::now().max(*until) + Duration::from_secs_f64(bytes as f64 / bytes_a_second);
+        let due = *until;
+        drop(until);
+        std::thread::sleep(due.saturating_duration_since(Instant::now()));
+        bytes
+    }
+
     fn get(&self, mut to: &TcpStream, request: &Request, path: &Path) -> io::Result<()> {
         let (file, is_get) = (File::open(path), request.method == "GET");
         let Some(file) = file.ok().filter(|_| path.is_file()) else {
@@ -129,8 +147,9 @@ impl Store {
         )?;
         let mut at = start as libc::off_t;
         while let left @ 1.. = start + sent - at as u64 {
+            let len = self.take_turn(left);
             // SAFETY: both descriptors are open, and the pointer is to a number of this function.
-            if unsafe { libc::sendfile(to.as_raw_fd(), file.as_raw_fd(), &raw mut at, left as usize) } <= 0 {
+            if unsafe { libc::sendfile(to.as_raw_fd(), file.as_raw_fd(), &raw mut at, len as usize) } <= 0 {
                 return Err(io::Error::last_os_error());
             }
         }

@@ -3,6 +3,7 @@
 use crate::records::number;
 use bytes::Bytes;
 use holdfast_proto::account::Account;
+use holdfast_proto::pb::group_query::About;
 use holdfast_proto::pb::mutation::Op;
 use holdfast_proto::pb::query::Ask;
 use holdfast_proto::{ROOT_INO, TRASH_INO, pb};
@@ -316,7 +317,7 @@ fn of_leaders_and_operators(random: &mut StdRng) -> Op {
 
 pub fn ask(random: &mut StdRng) -> Ask {
     let ino = ino(random);
-    match random.random_range(0..17) {
+    match random.random_range(0..18) {
         0 => Ask::Lookup(pb::LookupQuery { parent: ino, name: name(random) }),
         1 => Ask::Getattr(pb::GetattrQuery { ino }),
         2 => Ask::Open(pb::OpenQuery { ino }),
@@ -349,6 +350,12 @@ pub fn ask(random: &mut StdRng) -> Ask {
             ino,
             after: (0..random.random_range(0..3)).map(|_| number(random)).collect(),
         }),
+        16 => {
+            let member = pb::GroupMember { address: format!("h:{}", small(random)), ..Default::default() };
+            let about = [About::Members(ino), About::Serves(member), About::Reader(format!("client/{ino}"))];
+            let about = about.into_iter().nth(random.random_range(0..4));
+            Ask::Group(pb::GroupQuery { group: "g".repeat(random.random_range(0..3)), about })
+        }
         13 => Ask::LockWait(pb::LockWaitQuery { session: number(random), ino, wait: number(random) }),
         _ => Ask::ScanSlices(pb::ScanSlicesQuery {
             after: maybe(random, |random| pb::PieceKey { ino, chunk: small(random), order: number(random) }),

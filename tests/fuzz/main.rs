@@ -7,6 +7,7 @@ mod dumps;
 mod files;
 mod frames;
 mod gateway;
+mod group;
 mod hand_over;
 mod hostile;
 mod import;

@@ -113,11 +113,19 @@ made=$(make <<<'{encryptSecret: main-key, webdav: {enabled: true, volume: desks,
 has 1 'secretName: "desk-key"' "a gateway has the key of its own volume"
 has 1 'secretName: "main-key"' "and no other"
 
+made=$(make <<<'{driver: {cacheDir: /ssd/cache}, cacheGroup: {name: gpu, nodeSelector: {disk: large}}}')
+has 2 'cache-group=gpu' "the members and the class name the group"
+has 2 'path: /ssd/cache' "a member shares the cache of the mounts"
+has 1 '/etc/holdfast/cache.pem' "only members have their certificate"
+has 1 'disk: large' "the members' machines"
+has 0 '--insecure' "members speak TLS"
+refuses driver.cacheDir <<<'cacheGroup: {name: gpu}'
+
 # `helm upgrade --reuse-values` from 0.2 has no value for keys.
 made=$(make <<<'{encryptSecret: null, gateway: {enabled: true, encryptSecret: null}}') || wrong "$made"
 has 0 'HOLDFAST_ENCRYPT_KEY' "an upgrade adds no key"
 # `helm upgrade --reuse-values` from 0.1 has none of the newer defaults.
-made=$(make <<<'{snapshotSchedule: null, controller: null, gateway: null, webdav: null, driver: {cacheSize: null}}') || wrong "$made"
+made=$(make <<<'{snapshotSchedule: null, cacheGroup: null, controller: null, gateway: null, webdav: null, driver: {cacheSize: null}}') || wrong "$made"
 
 refuses cache-size <<<'{driver: {cacheDir: /ssd}, storageClass: {mountOptions: [cache-size=1G]}}'
 refuses updateStrategy <<<'driver: {updateStrategy: rolling}'

@@ -16,6 +16,7 @@ pub mod grpc_raw;
 pub mod library;
 pub mod locker;
 pub mod mapping;
+pub mod member;
 pub mod model;
 pub mod mount;
 pub mod net;

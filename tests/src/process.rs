@@ -257,6 +257,19 @@ pub fn spawn(mut command: Command) -> std::io::Result<Child> {
     reply.recv().expect("the spawner answers")
 }
 
+/// Appends its standard error to a file. The child opens that, so a thread with descriptors of its own can [`spawn`] it.
+pub fn log_to(command: &mut Command, path: &Path) {
+    let path = std::ffi::CString::new(path.as_os_str().as_encoded_bytes()).expect("a path");
+    let flags = libc::O_WRONLY | libc::O_CREAT | libc::O_APPEND | libc::O_CLOEXEC;
+    // SAFETY: open and dup2 are async-signal-safe, and the closure owns the path.
+    unsafe {
+        command.pre_exec(move || match libc::dup2(libc::open(path.as_ptr(), flags, 0o644), libc::STDERR_FILENO) {
+            -1 => Err(std::io::Error::last_os_error()),
+            _ => Ok(()),
+        });
+    }
+}
+
 /// Sends a signal; false if there is no such process.
 pub fn signal(pid: u32, signal: i32) -> bool {
     // SAFETY: kill(2) touches no memory of ours. Pids of children are positive and fit.

@@ -48,7 +48,11 @@ fn systemd_finds_nothing_wrong_in_the_units() {
     let dir = process::scratch_dir("units");
     let bin = process::bin_dir().to_string_lossy().into_owned();
     let services = ["metad.service", "holdfast@.service", "holdfast-gateway@.service", "holdfast-webdav@.service"];
-    for name in services.into_iter().chain(["holdfast-snapshot@.service", "holdfast-snapshot@.timer"]) {
+    for name in services.into_iter().chain([
+        "holdfast-cache@.service",
+        "holdfast-snapshot@.service",
+        "holdfast-snapshot@.timer",
+    ]) {
         let unit = std::fs::read_to_string(deploy().join("systemd").join(name)).expect("unit");
         // systemd-analyze needs existing programs. The package installs them in /usr/bin.
         std::fs::write(

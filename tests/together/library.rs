@@ -9,6 +9,9 @@ pub fn run(world: &World, round: u64) {
     if world.setup.is_encrypted {
         options = options.key_file(world.dir.join("key"));
     }
+    if world.setup.has_group {
+        options = options.cache_group(holdfast_tests::member::GROUP).fill_group_cache(true);
+    }
     if round % 4 >= 2 {
         // It shares the cache of a mount, if that has one.
         options = options.disk_cache(world.dir.join("cache-0"), 64 << 20);

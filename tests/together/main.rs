@@ -6,6 +6,7 @@
 
 mod deaths;
 mod export;
+mod group;
 mod import;
 mod jobs;
 mod library;
@@ -35,7 +36,8 @@ type Work = (&'static str, fn(&World, u64));
 fn lanes(setup: Setup) -> impl Iterator<Item = &'static [Work]> {
     let features = [deaths::LANE, export::LANE, import::LANE, locks::LANE, quirks::LANE, snapshots::LANE];
     let remounts = setup.has_remounts.then_some(remount::LANE);
-    programs::ALL.chunks(1).chain(upkeep::LANES.iter().copied()).chain(features).chain(remounts)
+    let group = setup.has_group.then_some(group::LANE);
+    programs::ALL.chunks(1).chain(upkeep::LANES.iter().copied()).chain(features).chain(remounts).chain(group)
 }
 
 /// A run in which nothing that is still due happens for so long has failed.

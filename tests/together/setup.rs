@@ -1,5 +1,6 @@
 //! The features of one run, drawn from its seed, and the flags that switch them on.
 
+use holdfast_tests::member::GROUP;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -18,6 +19,8 @@ pub struct Setup {
     pub mounts: [MountSetup; 2],
     pub gateway_has_cache: bool,
     pub has_remounts: bool,
+    /// All clients read through a cache group.
+    pub has_group: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -51,11 +54,17 @@ impl Setup {
             mounts,
             gateway_has_cache,
             has_remounts,
+            has_group: has(0.5),
         }
     }
 
     pub fn gateway_flags(&self, cache_dir: &str) -> String {
         if self.gateway_has_cache { format!("--cache-size 4MiB {}", cache_flags(cache_dir)) } else { String::new() }
+    }
+
+    /// `more`: how the client uses the group.
+    pub fn group_flags(&self, more: &str) -> String {
+        if self.has_group { format!("--cache-group {GROUP} {more}") } else { String::new() }
     }
 
     pub fn format_flags(&self) -> String {

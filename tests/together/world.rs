@@ -6,6 +6,7 @@ use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::damage::{damage, edit};
 use holdfast_tests::faulty_http::Quirk;
 use holdfast_tests::gateway::Gateway;
+use holdfast_tests::member::Member;
 use holdfast_tests::mount::{Mount, lasting};
 use holdfast_tests::process::{self, Ended};
 use parking_lot::Mutex;
@@ -26,6 +27,7 @@ pub struct World {
     pub mounts: [Mount; 2],
     /// Its server is killed again and again.
     pub killed: Mount,
+    pub members: Mutex<Vec<Member>>,
     pub cluster: Cluster,
     pub quirky: QuirkyBucket,
     pub meta: String,
@@ -43,9 +45,12 @@ impl World {
         let place = format!("--storage file --no-sync --bucket {}", bucket.display());
         cluster.holdfast(&words(&format!("format {meta} {place} {} {key}", setup.format_flags()))).ok("format");
         plant_damage(&cluster, Mount::start_with(&meta, &words(&key)));
+        let member = |_| Member::start(&meta, &words(&format!("--cache-size 32MiB {key}")));
+        let members = Mutex::new((0..2).filter(|_| setup.has_group).map(member).collect());
         let mounts = [0, 1].map(|at| {
             let flags = setup.mounts[at].flags(&dir.join(format!("cache-{at}")).to_string_lossy());
-            Mount::start_as(&meta, &words(&format!("{flags} {key}")), |mut command| {
+            let group = setup.group_flags(["--fill-group-cache", "--copy-group-cache"][at]);
+            Mount::start_as(&meta, &words(&format!("{flags} {group} {key}")), |mut command| {
                 command.env("HOLDFAST_LOG", "holdfast_data=debug,info");
                 lasting(command)
             })
@@ -53,9 +58,9 @@ impl World {
         let flags = setup.mounts[0].flags(&dir.join("cache-killed").to_string_lossy());
         let killed = Mount::start_lasting(&meta, &words(&format!("{flags} {key}")));
         let flags = setup.gateway_flags(&dir.join("cache-gateway").to_string_lossy());
-        let gateway = Gateway::s3(&meta, &words(&format!("{flags} {key}")));
+        let gateway = Gateway::s3(&meta, &words(&format!("{flags} {} {key}", setup.group_flags(""))));
         let quirky = QuirkyBucket::start(&Quirk::draw(setup.seed));
-        World { setup, gateway, mounts, killed, cluster, quirky, meta, dir, happened: Mutex::default() }
+        World { setup, gateway, mounts, killed, members, cluster, quirky, meta, dir, happened: Mutex::default() }
     }
 
     pub fn count(&self, what: &'static str) {

@@ -67,7 +67,7 @@ fn owner_params(identity: &Identity, hosts: &[String], days: u32) -> Result<Cert
     params.subject_alt_names.push(SanType::URI(identity.uri().try_into()?));
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-    if identity.role == Role::Node {
+    if identity.role == Role::Node || identity.serves_cache() {
         params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
     }
     params.use_authority_key_identifier_extension = true;

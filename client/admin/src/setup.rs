@@ -3,7 +3,7 @@
 use crate::Operator;
 use crate::authority::{self, Authority, PRIVATE};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::certificate::{Identity, Role};
+use holdfast_daemon::certificate::{CACHE_PREFIX, Identity, Role};
 use std::collections::BTreeSet;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -117,6 +117,12 @@ struct Setup {
 impl Setup {
     /// Writes the files that every machine needs: its certificate, named `called`, and how to reach the cluster.
     fn machine(&self, place: &str, identity: &Identity, called: &str, nodes: &[Node]) -> Result<PathBuf, ClientError> {
+        let dir = self.certificate(place, identity, called)?;
+        let mode = if identity.role == Role::Node { SHARED } else { PRIVATE };
+        authority::write(&dir.join("client.env"), &environment(nodes, called), mode).map(|()| dir)
+    }
+
+    fn certificate(&self, place: &str, identity: &Identity, called: &str) -> Result<PathBuf, ClientError> {
         let (dir, node) = (self.dir.join(place), identity.role == Role::Node);
         make_dir(&dir)?;
         let hosts = if node { vec![identity.name.clone()] } else { Vec::new() };
@@ -125,7 +131,6 @@ impl Setup {
         copy(&made, &dir.join(format!("{called}.pem")), mode)?;
         copy(&made.with_extension("key"), &dir.join(format!("{called}.key")), mode)?;
         copy(&self.authority.dir.join("ca.pem"), &dir.join("ca.pem"), 0o644)?;
-        authority::write(&dir.join("client.env"), &environment(nodes, called), mode)?;
         Ok(dir)
     }
 }
@@ -190,6 +195,9 @@ pub fn set_up(dir: &Path, given: &[String], operator: &dyn Operator) -> Result<(
             if role == Role::Client { "clients" } else { "administrators" }
         ));
     }
+    let identity = Identity::new(Role::Client, &format!("{CACHE_PREFIX}cache")).map_err(ClientError::Usage)?;
+    let dir = setup.certificate("cache", &identity, "cache")?;
+    operator.tell(&format!("{}: in addition, clients that serve their cache to others", dir.display()));
     Ok(())
 }
 

@@ -8,6 +8,7 @@ use crate::codec::frames::{self, Header};
 use crate::codec::key::{KeyError, KeyFile};
 use crate::codec::sums::PART_BYTES;
 use crate::error::{BlockError, Flaw};
+use crate::group::Group;
 use crate::keys::{BLOCKS_PREFIX, BlockName, volume_prefix};
 use crate::object::rates::Rates;
 use crate::object::{self, Body, ObjectError, ObjectStore, aside, cut};
@@ -33,6 +34,8 @@ pub struct Bucket {
     headers: Arc<Mutex<HashMap<BlockName, Arc<Header>>>>,
     /// Sources of imports keep to them too.
     pub(crate) rates: Arc<Rates>,
+    /// Stands before it, and before those sources. Only `BlockStore` asks it.
+    pub(crate) group: Option<Arc<dyn Group>>,
 }
 
 /// An object of a listing.
@@ -56,7 +59,7 @@ enum Kind {
 /// A bucket that neither compresses nor encrypts.
 impl From<Arc<dyn ObjectStore>> for Bucket {
     fn from(objects: Arc<dyn ObjectStore>) -> Bucket {
-        Bucket { objects, formats: None, cipher: Ok(None), headers: Arc::default(), rates: Arc::default() }
+        Bucket { objects, formats: None, cipher: Ok(None), headers: Arc::default(), rates: Arc::default(), group: None }
     }
 }
 

@@ -2,6 +2,7 @@
 //! here. So a reader first notes the origins of the pieces that it is about to read.
 
 use crate::error::{BlockError, Flaw};
+use crate::group::Shown;
 use crate::keys::BlockName;
 use crate::object::ObjectError;
 use crate::object::rates::Rates;
@@ -29,6 +30,7 @@ pub const REMEDY: &str = "put that version back, or run `holdfast import` again 
 struct Noted {
     origin: pb::Origin,
     block_bytes: u32,
+    shown: Option<Shown>,
 }
 
 struct Reached {
@@ -76,10 +78,16 @@ impl Imports {
 
     /// Remembers where the imported ones of these pieces are, for long enough to read them.
     pub fn note<'a>(&self, pieces: impl IntoIterator<Item = &'a pb::Piece>, block_bytes: u32) {
-        for (slice_id, origin) in pieces.into_iter().filter_map(|piece| Some((piece.slice_id, piece.origin.as_ref()?)))
-        {
+        self.note_in(None, pieces, block_bytes);
+    }
+
+    /// The same for pieces of this file. Only they can be read through a cache group.
+    #[doc(hidden)]
+    pub fn note_in<'a>(&self, ino: Option<u64>, pieces: impl IntoIterator<Item = &'a pb::Piece>, block_bytes: u32) {
+        for (piece, origin) in pieces.into_iter().filter_map(|piece| Some((piece, piece.origin.as_ref()?))) {
+            let (slice_id, shown) = (piece.slice_id, ino.map(|ino| Shown { ino, chunk: piece.chunk }));
             let mut state = self.state.lock();
-            if state.newer.contains_key(&slice_id) {
+            if state.newer.get(&slice_id).is_some_and(|old| shown.is_none() || old.shown == shown) {
                 continue;
             }
             if state.newer_bytes >= NOTED_BYTES_MAX {
@@ -88,13 +96,24 @@ impl Imports {
             state.newer_bytes += NOTE_BYTES + origin.text_bytes();
             // A copy, because the key is a part of the whole answer, which would stay in memory.
             let origin = pb::Origin { key: Bytes::copy_from_slice(&origin.key), ..(**origin).clone() };
-            state.newer.insert(slice_id, Arc::new(Noted { origin, block_bytes }));
+            state.newer.insert(slice_id, Arc::new(Noted { origin, block_bytes, shown }));
         }
     }
 
     /// Whether a slice was noted as imported.
     pub fn has(&self, slice_id: u64) -> bool {
         self.noted(slice_id).is_some()
+    }
+
+    /// Whether a slice was noted, and the way to its source is known.
+    #[doc(hidden)]
+    pub fn reaches(&self, slice_id: u64) -> bool {
+        self.noted(slice_id).is_some_and(|noted| !self.wants(noted.origin.source))
+    }
+
+    /// None: the slice is not imported.
+    pub(crate) fn shown(&self, slice_id: u64) -> Option<Option<Shown>> {
+        self.noted(slice_id).map(|noted| noted.shown)
     }
 
     /// Whether the cluster should be asked how to reach a source.

@@ -9,6 +9,8 @@ pub mod buffer;
 pub mod cache;
 pub mod codec;
 mod error;
+#[doc(hidden)]
+pub mod group;
 pub mod imports;
 pub mod keys;
 pub mod object;

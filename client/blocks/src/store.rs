@@ -1,10 +1,12 @@
-//! BlockStore: finds a block wherever it is. It asks the cache on disk, the stage in memory, the stage on disk and the
-//! bucket, in this order. An imported block is in the cache or in its source. Checksums are not checked here.
+//! BlockStore: finds a block wherever it is. It asks the cache on disk, the stage in memory, the stage on disk, the
+//! cache group and the bucket, in this order. An imported block has its source for a bucket. Checksums are not checked
+//! here.
 
 use crate::bucket::Bucket;
 use crate::cache::disk::DiskCache;
 use crate::codec::cipher::{self, Cipher, Kept};
 use crate::error::BlockError;
+use crate::group::{Group, Request, Verb};
 use crate::imports::Imports;
 use crate::keys::BlockName;
 use crate::object::{Body, ObjectError, ObjectStore, cut};
@@ -46,11 +48,41 @@ impl From<Arc<dyn ObjectStore>> for BlockStore {
 impl BlockStore {
     /// Returns when the block is durable, or when the stage in memory has it.
     pub async fn put(&self, name: BlockName, body: Body) -> Result<(), ObjectError> {
-        if !self.memory_stage.as_ref().is_some_and(|stage| stage.take(name, &body)) {
-            self.bucket.put(name, body.clone()).await?;
-        }
+        let is_staged = self.memory_stage.as_ref().is_some_and(|stage| stage.take(name, &body));
+        let stored = async { if is_staged { Ok(()) } else { self.bucket.put(name, body.clone()).await } };
+        tokio::join!(stored, self.share(name, &body)).0?;
         self.keep(name, body);
         Ok(())
+    }
+
+    #[doc(hidden)]
+    pub fn join(&mut self, group: Arc<dyn Group>) {
+        self.bucket.group = Some(group);
+    }
+
+    /// Whether a cache group keeps what is read, in place of the cache on disk.
+    #[doc(hidden)]
+    pub fn leaves_to_group(&self) -> bool {
+        self.bucket.group.as_ref().is_some_and(|group| !group.config().keeps_copies || self.disk_cache.is_none())
+    }
+
+    /// As `Group::ask`.
+    #[doc(hidden)]
+    pub async fn ask_group(&self, verb: Verb, name: BlockName) -> Option<Bytes> {
+        let group = self.bucket.group.as_ref()?;
+        let shown = match self.imports.shown(name.slice_id) {
+            Some(shown) => Some(shown?),
+            None => None,
+        };
+        group.ask(Request { verb, name, shown }).await
+    }
+
+    /// Gives a new block to the cache group, if that is wanted.
+    #[doc(hidden)]
+    pub async fn share(&self, name: BlockName, body: &Body) {
+        if self.bucket.group.as_ref().is_some_and(|group| group.config().fills) {
+            self.ask_group(Verb::Put(cipher::for_disk(&self.cipher, name, body.clone())), name).await;
+        }
     }
 
     /// As `Bucket::get`.
@@ -60,13 +92,17 @@ impl BlockStore {
         {
             return Ok(self.crypt(name, 0, bytes));
         }
+        if let Some(bytes) = self.read_group(Verb::Get, name).await {
+            self.disk_for_copies().inspect(|disk| disk.put(name, bytes.clone().into()));
+            return Ok(self.crypt(name, 0, bytes));
+        }
         self.fetch_and_keep(name).await
     }
 
-    /// Reads a block that came damaged once more, and not from the cache.
+    /// Reads a block that came damaged once more, and not from a cache.
     pub async fn get_again(&self, name: BlockName) -> Result<Bytes, BlockError> {
         self.forget(name);
-        self.fetch_and_keep(name).await
+        tokio::join!(self.fetch_and_keep(name), self.ask_group(Verb::Forget, name)).0
     }
 
     /// As `Bucket::get_range`.
@@ -74,6 +110,10 @@ impl BlockStore {
         if let Some(disk) = &self.disk_cache
             && let Some(bytes) = disk.get_range(name, &range).await
         {
+            return Ok(self.crypt(name, range.start, bytes));
+        }
+        if let Some(bytes) = self.read_group(Verb::GetRange(range.clone()), name).await {
+            self.disk_for_copies().inspect(|disk| disk.put_range(name, &range, bytes.clone()));
             return Ok(self.crypt(name, range.start, bytes));
         }
         let bytes = match self.imports.get(name, range.clone()).await {
@@ -98,9 +138,10 @@ impl BlockStore {
         self.bucket.delete_all(names).await
     }
 
-    /// As `ObjectStore::read_time`, of the bucket or of the slowest source.
+    /// As `ObjectStore::read_time`, of the slowest among the bucket, the sources and the cache group.
     pub fn read_time(&self, len: u64) -> Option<Duration> {
-        self.bucket.objects().read_time(len).max(self.imports.read_time(len))
+        let of_group = self.bucket.group.as_ref().and_then(|group| group.read_time());
+        self.bucket.objects().read_time(len).max(self.imports.read_time(len)).max(of_group)
     }
 
     /// As `ObjectStore::is_uploading`.
@@ -125,8 +166,11 @@ impl BlockStore {
         if let Some(disk) = &self.disk_cache
             && disk.takes(name).await
         {
-            let body = self.fetch(name).await?.into();
-            disk.put_patiently(name, cipher::for_disk(&self.cipher, name, body)).await;
+            let body = match self.read_group(Verb::Get, name).await {
+                Some(bytes) => bytes.into(),
+                None => cipher::for_disk(&self.cipher, name, self.fetch(name).await?.into()),
+            };
+            disk.put_patiently(name, body).await;
         }
         Ok(())
     }
@@ -144,6 +188,19 @@ impl BlockStore {
             }
             _ => Ok(()),
         }
+    }
+
+    /// A block on a stage of this machine is nearer, and no member could fetch it.
+    async fn read_group(&self, verb: Verb, name: BlockName) -> Option<Bytes> {
+        if self.bucket.group.is_none() || self.staged(name).await.is_some() {
+            None
+        } else {
+            self.ask_group(verb, name).await
+        }
+    }
+
+    fn disk_for_copies(&self) -> Option<&DiskCache> {
+        self.disk_cache.as_deref().filter(|_| !self.leaves_to_group())
     }
 
     async fn staged(&self, name: BlockName) -> Option<Bytes> {

@@ -25,6 +25,16 @@ pub const HEDGES: &str = "holdfast_mount_object_hedges_total";
 pub const DISK_HITS: &str = "holdfast_mount_disk_cache_hits_total";
 pub const DISK_MISSES: &str = "holdfast_mount_disk_cache_misses_total";
 pub const DISK_LATE: &str = "holdfast_mount_disk_cache_late_total";
+/// With `--cache-group`.
+pub const GROUP_HITS: &str = "holdfast_mount_cache_group_hits_total";
+pub const GROUP_MISSES: &str = "holdfast_mount_cache_group_misses_total";
+pub const GROUP_BYTES: &str = "holdfast_mount_cache_group_bytes_total";
+pub const GROUP_FAILURES: &str = "holdfast_mount_cache_group_failures_total";
+/// Of `holdfast cache serve`.
+pub const MEMBER_READS: &str = "holdfast_cache_reads_total";
+pub const MEMBER_SERVED_BYTES: &str = "holdfast_cache_served_bytes_total";
+pub const MEMBER_FETCHES: &str = "holdfast_cache_fetches_total";
+pub const MEMBER_FETCHED_BYTES: &str = "holdfast_cache_fetched_bytes_total";
 pub const PACKED_BYTES: &str = "holdfast_mount_settled_bytes_total";
 /// With `--writeback`: what the cluster does not have yet.
 pub const UNSENT_COUNT: &str = "holdfast_mount_unsent_operations";
@@ -85,6 +95,17 @@ fn describe() {
     describe_counter!(DISK_HITS, "Objects, or parts of them, read from the cache on disk");
     describe_counter!(DISK_MISSES, "The same that the cache on disk did not have");
     describe_counter!(DISK_LATE, "Those of the misses for which the disk did not answer in time");
+    describe_counter!(GROUP_HITS, "Objects, or parts of them, that the cache group has given");
+    describe_counter!(GROUP_MISSES, "The same that it has not given, so that they were read from the object store");
+    describe_counter!(GROUP_BYTES, "Bytes that the cache group has given");
+    describe_counter!(GROUP_FAILURES, "Requests to a member that was silent, slow or unable, or has refused");
+    describe_counter!(MEMBER_READS, "Only of a member of a cache group: objects, or parts of them, that it has served");
+    describe_counter!(MEMBER_SERVED_BYTES, "Bytes of these");
+    describe_counter!(
+        MEMBER_FETCHES,
+        "Only of a member: objects, or parts of them, that it has fetched from the store"
+    );
+    describe_counter!(MEMBER_FETCHED_BYTES, "Bytes of these");
     describe_counter!(PACKED_BYTES, "Bytes that this mount has packed or compacted: small data in new, larger objects");
     describe_counter!(CACHE_MISSES, "Blocks read from the cache on disk or from the object store");
 }

@@ -16,6 +16,7 @@ use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::pb;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Instant;
 
 /// The server may add the slices of this many further bytes, if they are few. So random reads rarely ask.
 const AHEAD_BYTES: u64 = 64 * CHUNK_BYTES as u64;
@@ -30,8 +31,10 @@ impl<M: MetaApi> Data<M> {
         let (plan, size) = self.plan(inode, offset, u64::from(len)).await?;
         let Some(end) = plan.last().map(|piece| piece.range.end) else { return Ok(Vec::new()) };
         let manner = self.read_ahead(file, &plan, offset..end, size);
-        let attempt = self.imported_attempt(&plan);
-        match self.gather(plan, manner).await {
+        let (attempt, began) = (self.imported_attempt(&plan), Instant::now());
+        let gathered = self.gather(plan, manner).await;
+        self.count_wait(inode.ino, &(offset..end), began.elapsed());
+        match gathered {
             Err(ClientError::Object(_))
                 if let Some(attempt) = &attempt
                     && self.may_go_better(inode, attempt).await =>
@@ -83,7 +86,7 @@ impl<M: MetaApi> Data<M> {
         while attempts < LIST_ATTEMPTS_MAX {
             let (from, to) = {
                 let state = inode.state.lock();
-                match self.plan_now(&state, offset, len) {
+                match self.plan_now(inode.ino, &state, offset, len) {
                     Ok(plan) => return Ok(plan),
                     Err(unknown) => (unknown, offset.saturating_add(len).min(state.size)),
                 }
@@ -110,7 +113,7 @@ impl<M: MetaApi> Data<M> {
     ///
     /// # Errors
     /// The first offset whose slices are unknown.
-    pub(super) fn plan_now(&self, state: &State, offset: u64, len: u64) -> Result<(Vec<Span>, u64), u64> {
+    pub(super) fn plan_now(&self, ino: u64, state: &State, offset: u64, len: u64) -> Result<(Vec<Span>, u64), u64> {
         let size = state.size_now();
         let end = offset.saturating_add(len).min(size);
         if offset >= end {
@@ -122,7 +125,7 @@ impl<M: MetaApi> Data<M> {
         while at < known_to {
             let map = state.map_at(at).ok_or(at)?;
             let to = known_to.min(map.range().end);
-            self.blocks.store.imports.note(map.slices_in(at..to), self.config.block_bytes);
+            self.blocks.store.imports.note_in(Some(ino), map.slices_in(at..to), self.config.block_bytes);
             map.pieces(at..to, self.config.block_bytes, &mut base);
             at = to;
         }
@@ -172,7 +175,7 @@ impl<M: MetaApi> Data<M> {
         };
         match self.guesser.guesses.take(block, range.clone()).await? {
             Some(bytes) => Ok(vec![bytes]),
-            None if reader == Manner::Sparing => self.parts.get_alone(block, range).await,
+            None if reader != Manner::Whole => self.parts.get_alone_as(block, range, manner).await,
             None => self.parts.get_as(block, range, manner).await,
         }
     }

@@ -142,7 +142,8 @@ impl<M: MetaApi> Data<M> {
         // At least two blocks, so that one can be uploaded while another is written.
         let pool = BufferPool::new(config.buffer_bytes_max.max(2 * config.block_bytes as usize));
         let part_max = (pool.bytes_max() / 2).min(config.block_bytes as usize) as u32;
-        let (disk, blocks) = (store.disk_cache.clone(), Arc::new(Blocks::new(store, cache)));
+        let (in_group, disk) = (store.leaves_to_group(), store.disk_cache.clone());
+        let (disk, blocks) = (disk.filter(|_| !in_group), Arc::new(Blocks::new(store, cache)));
         let (parts, stop) = (Arc::new(Parts::new(blocks.clone())), CancellationToken::new());
         let bounds = Bounds {
             block_bytes: config.block_bytes.into(),

@@ -1,12 +1,19 @@
-//! Near: how much of a file is in the caches of this machine, for `holdfast warmup`.
+//! Near: how much of a file is in the caches of this machine, or in its cache group, for `holdfast warmup`.
 
-use super::read_plan::Source;
+use super::read_plan::{Source, Span};
 use super::{Data, OpenFile};
+use futures::StreamExt;
 use holdfast_blocks::codec::sums::PART_BYTES;
+use holdfast_blocks::group::Verb;
+use holdfast_blocks::read::Block;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::limits::CHUNK_BYTES;
 use std::collections::HashSet;
+use std::ops::Range;
+
+/// Pieces about which a cache group is asked at a time.
+const ASKED_MAX: usize = 32;
 
 /// A part of a file. Holes and inline data do not count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,7 +41,47 @@ impl Aim {
     }
 }
 
+/// The block of a piece, the whole parts of it that the piece needs, and the length of the piece.
+fn stored(piece: &Span) -> Option<(Block, Range<u32>, u64)> {
+    let (Source::Block(block, offset) | Source::Part(block, offset)) = piece.source else { return None };
+    let len = piece.range.end - piece.range.start;
+    let end = offset + len as u32;
+    Some((block, offset / PART_BYTES * PART_BYTES..end.next_multiple_of(PART_BYTES).min(block.len), len))
+}
+
 impl<M: MetaApi> Data<M> {
+    /// Whether `near` is about a cache group, whose members fetch what they lack.
+    #[doc(hidden)]
+    pub fn is_near_in_group(&self) -> bool {
+        self.blocks.store.leaves_to_group()
+    }
+
+    /// Returns the bytes that the group has, and all.
+    async fn near_in_group(&self, plan: &[Span], aim: Aim) -> (u64, u64) {
+        let store = &self.blocks.store;
+        let look = |(block, parts, len): (Block, Range<u32>, u64)| async move {
+            let verb = if aim == Aim::Complete { Verb::Warm } else { Verb::Has(parts.start.into()..parts.end.into()) };
+            (if store.ask_group(verb, block.name()).await.is_some() { len } else { 0 }, len)
+        };
+        let pieces: Vec<_> = plan.iter().filter_map(stored).collect();
+        let looks = futures::stream::iter(pieces.clone()).map(look).buffer_unordered(ASKED_MAX);
+        let found = looks.fold((0, 0), |sums, more| std::future::ready((sums.0 + more.0, sums.1 + more.1))).await;
+        if aim == Aim::Evict {
+            let forget = |(block, ..): (Block, _, _)| async move {
+                self.evict(block);
+                store.ask_group(Verb::Forget, block.name()).await;
+            };
+            futures::stream::iter(pieces).for_each_concurrent(ASKED_MAX, forget).await;
+        }
+        found
+    }
+
+    fn evict(&self, block: Block) {
+        self.guesser.guesses.forget(block.id);
+        self.parts.forget(block);
+        self.blocks.store.forget(block.name());
+    }
+
     /// Looks at one chunk of a file, from an offset on. A warmup names each file that it wants, so what this handle
     /// reads afterwards brings no neighbours.
     pub async fn near(&self, file: &OpenFile, from: u64, aim: Aim) -> Result<Near, ClientError> {
@@ -45,23 +92,20 @@ impl<M: MetaApi> Data<M> {
         }
         let (plan, size) = self.plan(&file.inode, from, u64::from(CHUNK_BYTES)).await?;
         file.stop_counting(size);
+        let next = Some(from.saturating_add(u64::from(CHUNK_BYTES))).filter(|next| *next < size);
+        if self.is_near_in_group() {
+            let (near, total) = self.near_in_group(&plan, aim).await;
+            return Ok(Near { next, near, total });
+        }
         if let Some(disk) = store.disk_cache.as_ref().filter(|_| aim == Aim::Complete) {
             // Or the rest of the warmup would evict these blocks first, as data that nobody has read again.
-            for piece in &plan {
-                let (Source::Block(block, _) | Source::Part(block, _)) = &piece.source else { continue };
-                disk.note_use(block.name());
-            }
+            plan.iter().filter_map(stored).for_each(|(block, ..)| disk.note_use(block.name()));
             store.catch_up().await?;
         }
-        let next = from.saturating_add(u64::from(CHUNK_BYTES));
-        let mut found = Near { next: (next < size).then_some(next), ..Near::default() };
+        let mut found = Near { next, ..Near::default() };
         // A disk that is full does not keep them.
         let mut brought = HashSet::new();
-        for piece in plan {
-            let (Source::Block(block, offset) | Source::Part(block, offset)) = piece.source else { continue };
-            let len = piece.range.end - piece.range.start;
-            let end = offset + len as u32;
-            let parts = offset / PART_BYTES * PART_BYTES..end.next_multiple_of(PART_BYTES).min(block.len);
+        for (block, parts, len) in plan.iter().filter_map(stored) {
             let is_on_disk = || store.is_on_disk(block.name(), parts.start.into()..parts.end.into());
             let mut on_disk = is_on_disk().await;
             if aim == Aim::Complete && !on_disk && brought.insert(block.id) {
@@ -73,9 +117,7 @@ impl<M: MetaApi> Data<M> {
             let is_near = if store.disk_cache.is_some() { on_disk } else { self.parts.has(block, &parts) };
             found.near += if is_near { len } else { 0 };
             if aim == Aim::Evict {
-                self.guesser.guesses.forget(block.id);
-                self.parts.forget(block);
-                store.forget(block.name());
+                self.evict(block);
             }
         }
         if aim == Aim::Evict {

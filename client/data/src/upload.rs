@@ -177,6 +177,9 @@ impl<M: MetaApi> Data<M> {
         }
         crash_point(Point::UploadBegin);
         let is_staged = self.stage(inode, &job, &body).await;
+        if is_staged {
+            self.blocks.store.share(name, &body).await;
+        }
         let stored = if is_staged { Ok(()) } else { self.blocks.store.put(name, body).await };
         match stored {
             Ok(()) => {

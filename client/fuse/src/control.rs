@@ -44,6 +44,8 @@ pub const IOCTL_RELINK: u32 = ioctl_number(18);
 /// Adds up a part of the tree below a directory. In: as IOCTL_RELINK, with a `TotalsQuery`, and without a permit.
 /// Out: a `TotalsReply`, behind its length.
 pub const IOCTL_TOTALS: u32 = ioctl_number(19);
+/// Out: 1 if IOCTL_NEAR is about a cache group, or 0; u64 LE.
+pub(crate) const IOCTL_IN_GROUP: u32 = ioctl_number(20);
 /// Where the name begins.
 const NAME_AT: usize = 16;
 
@@ -121,6 +123,12 @@ pub fn compact(file: &File, from: u64) -> io::Result<Option<u64>> {
 pub fn near(file: &File, from: u64, aim: Aim) -> io::Result<(Option<u64>, u64, u64)> {
     let [next, near, total] = order(file, IOCTL_NEAR, [from, aim as u64])?;
     Ok((Some(next).filter(|next| *next != AT_END), near, total))
+}
+
+/// Whether `near` is about a cache group. Its members fetch what they lack, so nobody needs to read it.
+#[doc(hidden)]
+pub fn is_near_in_group(file: &File) -> bool {
+    order(file, IOCTL_IN_GROUP, [0, 0]).is_ok_and(|[is_in_group, ..]| is_in_group == 1)
 }
 
 /// Asks a mount to remove a part of a tree. Returns how many names are gone, and whether nothing is left.

@@ -66,8 +66,9 @@ impl MetaClient {
     /// Unavailable, with the names of the nodes, if no leader is found within the call deadline. Usage, for an invalid
     /// address.
     pub async fn connect(config: MetaConfig) -> Result<MetaClient, ClientError> {
-        for addr in &config.nodes {
-            channel::endpoint(addr, config.tls.as_ref())?;
+        // The keys are checked once, which takes as long as a handshake.
+        for (at, addr) in config.nodes.iter().enumerate() {
+            channel::endpoint(addr, config.tls.as_ref().filter(|_| at == 0))?;
         }
         let (sender, pushes) = mpsc::unbounded_channel();
         let (deadline, has_writeback) = (config.call_deadline, config.writeback);
@@ -195,6 +196,12 @@ impl MetaClient {
         self.reader.iter().for_each(|reader| reader.renew_tls(tls.clone()));
         *self.link.tls.write() = tls;
         Ok(())
+    }
+
+    /// The TLS files for new connections.
+    #[doc(hidden)]
+    pub fn tls(&self) -> Option<TlsConfig> {
+        self.link.tls.read().clone()
     }
 
     /// Whether this client has a stream to the leader.

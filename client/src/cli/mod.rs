@@ -4,6 +4,7 @@
 pub mod bench;
 mod bench_fleet;
 pub mod bench_meta;
+mod cache;
 pub mod cluster;
 pub mod csi;
 pub mod flags;
@@ -92,6 +93,8 @@ enum Command {
     Summary(mounted::summary::Args),
     /// Read files into the cache of a mount, or see how much of them is there
     Warmup(mounted::warmup::Args),
+    /// Share the cache of this machine with others
+    Cache(cache::Args),
     /// Show the current load of a mount
     Stats(mounted::stats::Args),
     /// Show the busiest clients of the cluster, and those that are slow to answer
@@ -168,6 +171,7 @@ impl Command {
             Command::Untrash(args) => mounted::untrash::run(&args),
             Command::Summary(args) => mounted::summary::run(&args),
             Command::Warmup(args) => mounted::warmup::run(&args),
+            Command::Cache(args) => cache::run(args),
             Command::Stats(args) => mounted::stats::run(&args),
             Command::Profile(args) => mounted::profile::run(&args),
             Command::Debug(args) => mounted::debug::run(&args),

@@ -3,9 +3,11 @@
 use crate::layers::{DiskSetup, Purpose, Setup};
 use crate::{Error, Result};
 use holdfast_blocks::codec::key::KeyFile;
+use holdfast_blocks::group::GroupConfig;
 use holdfast_daemon::pem_file::{self, Wanted};
 use holdfast_meta::config::{MetaConfig, TlsConfig};
 use holdfast_meta::url::MetaUrl;
+use holdfast_proto::limits;
 use holdfast_vfs::Caller;
 use holdfast_vfs::pushes::Jobs;
 use std::path::{Path, PathBuf};
@@ -134,6 +136,24 @@ impl Options {
         self
     }
 
+    /// Reads through the caches of this group of machines, so that the store sends each block once for all of them.
+    pub fn cache_group(mut self, name: impl Into<String>) -> Options {
+        self.setup.group.get_or_insert_default().name = name.into();
+        self
+    }
+
+    /// Also gives the [`cache_group`](Options::cache_group) the blocks that this client writes.
+    pub fn fill_group_cache(mut self, fills: bool) -> Options {
+        self.setup.group.get_or_insert_default().fills = fills;
+        self
+    }
+
+    /// Also keeps what the [`cache_group`](Options::cache_group) gives in the [`disk_cache`](Options::disk_cache).
+    pub fn copy_group_cache(mut self, keeps_copies: bool) -> Options {
+        self.setup.group.get_or_insert_default().keeps_copies = keeps_copies;
+        self
+    }
+
     /// So many bytes of new data may wait in the directory of [`disk_cache`](Options::disk_cache) for their upload.
     /// Until then only that disk has them. Needs [`writeback`](Options::writeback).
     pub fn stage(mut self, bytes: u64) -> Options {
@@ -160,6 +180,10 @@ impl Options {
         if stage_bytes > 0 {
             let alone = || Error::InvalidOptions("a stage needs writeback and a cache on disk".to_owned());
             setup.disks.as_mut().filter(|_| setup.meta.writeback).ok_or_else(alone)?.stage_bytes = stage_bytes;
+        }
+        setup.group.take_if(|group| *group == GroupConfig::default());
+        if setup.group.as_ref().is_some_and(|group| !limits::volume_name_ok(&group.name)) {
+            return Err(Error::InvalidOptions(limits::GROUP_NAME_RULE.to_owned()));
         }
         setup.meta.writeback &= !setup.vfs.read_only;
         Ok(setup)

@@ -53,6 +53,21 @@ driver:
   tolerations:
     - operator: Exists
 
+# The machines share their caches of the volume above; see docs/use/cache-groups.md. Needs driver.cacheDir.
+cacheGroup:
+  # Empty: no group.
+  name: ""
+  # Secret with ca.pem, cache.pem and cache.key, from holdfast-setup/cache.
+  tlsSecret: holdfast-cache
+  # On the network of each machine.
+  port: 9480
+  # Only these machines are members; the others just read. Empty: those of the driver.
+  nodeSelector: {}
+  # For instance [--any-grant].
+  flags: []
+  resources:
+    requests: {cpu: 100m, memory: 512Mi}
+
 controller:
   nodeSelector: {}
   tolerations: []

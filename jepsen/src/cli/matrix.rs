@@ -38,8 +38,18 @@ const FAULTS_LONG: usize = 16;
 const FAULT_S: u64 = 6;
 const FIXED_SEED: u64 = 1;
 /// Faults that the short matrix leaves out to save time.
-const ONLY_LONG: &[&str] =
-    &["client-remount", TAKE_OVER, "clock-client", "clock-leader", "partition-followers", "slow-disk", "store-loses"];
+const ONLY_LONG: &[&str] = &[
+    "client-remount",
+    TAKE_OVER,
+    "clock-client",
+    "clock-leader",
+    "partition-followers",
+    "slow-disk",
+    "store-loses",
+    "group-kill",
+    "group-pause",
+    "group-damage",
+];
 /// The same for workloads.
 const ONLY_LONG_WORKLOADS: &[&str] = &["journal"];
 /// All workloads that suit the setup.

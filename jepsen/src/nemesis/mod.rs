@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 mod client;
 mod clock;
 mod disk;
+mod group;
 mod members;
 mod network;
 mod process;
@@ -159,6 +160,10 @@ kinds! {
         store::Spoil::of(store::How::WrongBytes);
     "store-loses", "the object store acknowledges objects, but does not keep them", LosingStore,
         store::Spoil::of(store::How::Loses);
+    "group-kill", "kill -9 of a member of the cache group", Client, group::Spoil::of(group::How::Kill);
+    "group-pause", "SIGSTOP of a member of the cache group", Client, group::Spoil::of(group::How::Pause);
+    "group-damage", "bits flip in the blocks on the disk of a member of the cache group", Client,
+        group::Spoil::of(group::How::Damage);
 }
 
 /// # Errors

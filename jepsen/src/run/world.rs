@@ -13,13 +13,14 @@ use holdfast::meta::url::MetaUrl;
 use holdfast::meta::{Answer, MetaApi, MetaClient};
 use holdfast_proto::{Ask, FsErrno, Op, pb};
 use holdfast_tests::cluster::{Cluster, Shape};
+use holdfast_tests::member::{GROUP, Member};
 use holdfast_tests::mount::{Mount, detach, lasting, parent_of};
 use holdfast_tests::net::Net;
 use holdfast_tests::shim::Shim;
 use holdfast_tests::{process, tls};
 use nix::errno::Errno;
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
-use parking_lot::{RwLock, RwLockReadGuard};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use serde_json::{Value, json};
 use std::fs::Permissions;
 use std::ops::Deref;
@@ -49,6 +50,17 @@ fn format(cluster: &Cluster, store: &Store, verifies_puts: bool) -> String {
     command.args(["--option", &format!("verify_puts={verifies_puts}")]);
     process::run(command).ok("holdfast format");
     meta
+}
+
+/// It runs outside the namespaces, where all clients reach it.
+fn member(cluster: &Cluster, meta: &str, certificates: Option<&Path>) -> Member {
+    let mut flags = vec![format!("--listen={}:{}", cluster.net().outside(), holdfast_tests::ports::free_port())];
+    if let Some(dir) = certificates.map(Path::to_string_lossy) {
+        cluster.holdfast(&["cert", "cache", "all", "--dir", &dir]).ok("a certificate");
+        flags.extend([format!("--tls-cert={dir}/cache@all.pem"), format!("--tls-key={dir}/cache@all.key")]);
+    }
+    let flags: Vec<&str> = flags.iter().map(String::as_str).chain(["--insecure", "--cache-size=256MiB"]).collect();
+    Member::start_as(meta, &flags, |command| command)
 }
 
 /// A mount that workloads use.
@@ -95,6 +107,9 @@ pub struct World {
     pub mounts: Vec<Mounted>,
     /// A mount of the second volume, if the setup has one.
     pub second: Option<Mounted>,
+    /// The members of a cache group. Only if the plan has their faults.
+    pub(crate) group: Mutex<Vec<Member>>,
+    has_group: bool,
     pub cluster: Cluster,
     pub meta: String,
     pub client_count: u64,
@@ -146,7 +161,23 @@ impl World {
         };
         let (client_count, setup) = (plan.clients, plan.setup);
         let (mounts, takes_over) = (Vec::new(), plan.nemeses.iter().any(|name| name == TAKE_OVER));
-        let mut world = World { mounts, second: None, cluster, meta, client_count, takes_over, setup, store, shim };
+        let has_group = plan.nemeses.iter().any(|name| name.starts_with("group-"));
+        let group = Mutex::new(
+            (0..3).filter(|_| has_group).map(|_| member(&cluster, &meta, certificates.as_deref())).collect(),
+        );
+        let mut world = World {
+            mounts,
+            second: None,
+            group,
+            has_group,
+            cluster,
+            meta,
+            client_count,
+            takes_over,
+            setup,
+            store,
+            shim,
+        };
         world.mount_all(plan.mounts);
         // A power loss shall destroy what clients did, and not the volume itself: else there would be nothing to check.
         world.cluster.nodes.iter().for_each(|node| node.disk().sync());
@@ -220,8 +251,13 @@ impl World {
 
     /// One more mount on a client's machine.
     fn mount(&self, client: u64, meta: &str, options: &[&str]) -> Mount {
-        let options = [self.setup.options, options].concat();
+        let options = [&self.options(), options].concat();
         Mount::start_as(meta, &options, |command| self.mount_at(client, command))
+    }
+
+    fn options(&self) -> Vec<&'static str> {
+        let group = ["--cache-group", GROUP, "--fill-group-cache"].into_iter().filter(|_| self.has_group);
+        self.setup.options.iter().copied().chain(group).collect()
     }
 
     fn mount_at(&self, client: u64, command: Command) -> Command {
@@ -256,7 +292,7 @@ impl World {
         process::wait_for("a mount in place of the one whose process is gone", || {
             detach(&mounted.dir);
             let mount = |command| self.mount_at(number as u64, command);
-            (mounted.try_again_as(&self.meta, self.setup.options, mount).code == Some(0)).then_some(())
+            (mounted.try_again_as(&self.meta, &self.options(), mount).code == Some(0)).then_some(())
         });
         mounted.find_keeper();
     }

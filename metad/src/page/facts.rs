@@ -1,13 +1,14 @@
 //! Gathers what the page shows. Nodes speak for themselves. Volumes come from this node's own state, so the page needs
 //! no leader.
 
-use super::{ACTIVITY_PATH, DELAYS_PATH, problems};
+use super::{ACTIVITY_PATH, DELAYS_PATH, GROUPS_PATH, problems};
 use crate::parts::Parts;
 use crate::raft::peers::channel::connect_lazy;
 use crate::raft::peers::dial;
 use crate::raft::state::state_machine::NodeStore;
 use crate::rpc::admin::admin_http;
 use crate::rpc::clients::activity::Report;
+use crate::rpc::clients::push::Hub;
 use crate::rpc::clients::push::answers::BATCH;
 use crate::rpc::clients::top::Delays;
 use crate::rpc::clients::unsaved;
@@ -45,7 +46,8 @@ pub async fn gather(parts: &Parts) -> Result<Value, StdError> {
         node.store().view(|view| volumes(view, sessions, &unsaved))
     })
     .await??;
-    let delays = delays(parts, &views).await;
+    let (delays, groups) =
+        tokio::join!(of_leader(parts, &views, DELAYS_PATH, Hub::delays), of_leader(parts, &views, GROUPS_PATH, groups));
     for volume in &mut volumes {
         volume.waiting_jobs = volume.settings.as_ref().and_then(|settings| parts.hub.waiting_jobs.of(settings.id));
     }
@@ -57,19 +59,29 @@ pub async fn gather(parts: &Parts) -> Result<Value, StdError> {
     facts["problems"] = problems::all(&views, &volumes, now).into();
     facts["slow"] = json!(report.slow);
     // With thousands of sessions, this would hold up the clients of its thread.
-    let shown = move || volumes.iter().map(|volume| shown(volume, &report, &delays)).collect();
+    let shown = move || volumes.iter().map(|volume| shown(volume, &report, &delays, &groups)).collect();
     facts["volumes"] = crate::blocking::spawn(shown).await?;
     Ok(facts)
 }
 
-/// Only the leader knows them. One of an older version has none.
-async fn delays(parts: &Parts, views: &[NodeView]) -> BTreeMap<u64, Delays> {
+/// By volume.
+pub fn groups(hub: &Hub) -> BTreeMap<u32, Vec<Value>> {
+    let (mut shown, all) = (BTreeMap::<_, Vec<_>>::new(), hub.groups.lock().status(None, std::time::Instant::now()));
+    all.iter().for_each(|(volume, group)| shown.entry(*volume).or_default().push(show::cache_group(group)));
+    shown
+}
+
+/// What only the leader knows, and tells at `path`. One of an older version has nothing there.
+async fn of_leader<T>(parts: &Parts, views: &[NodeView], path: &str, own: fn(&Hub) -> T) -> T
+where
+    T: serde::de::DeserializeOwned + Default,
+{
     let leader = nodes::leader_of(views).filter(|leader| leader.id != parts.node.id);
-    let Some(leader) = leader else { return parts.hub.delays() };
+    let Some(leader) = leader else { return own(&parts.hub) };
     let Ok(channel) = connect_lazy(&leader.addr, parts.admin.0.dial.certificates.clone(), false) else {
-        return BTreeMap::new();
+        return T::default();
     };
-    timeout(PEER_DEADLINE, admin_http::fetch(channel, DELAYS_PATH)).await.ok().and_then(Result::ok).unwrap_or_default()
+    timeout(PEER_DEADLINE, admin_http::fetch(channel, path)).await.ok().and_then(Result::ok).unwrap_or_default()
 }
 
 /// By volume. Changes of the state wait for a reader, so this reads a batch at a time.
@@ -127,8 +139,15 @@ fn volumes(
 }
 
 /// As `holdfast status`, with the requests and delays of each session, and without the way to the bucket.
-fn shown(volume: &pb::VolumeStatusReply, report: &Report, delays: &BTreeMap<u64, Delays>) -> Value {
+fn shown(
+    volume: &pb::VolumeStatusReply,
+    report: &Report,
+    delays: &BTreeMap<u64, Delays>,
+    groups: &BTreeMap<u32, Vec<Value>>,
+) -> Value {
     let mut shown = show::status(volume);
+    let groups = volume.settings.as_ref().and_then(|settings| groups.get(&settings.id));
+    shown["cache_groups"] = groups.cloned().unwrap_or_default().into();
     shown["storage"] = json!({ "kind": shown["storage"]["kind"] });
     for (at, session) in volume.sessions.iter().enumerate() {
         shown["sessions"][at]["requests"] = json!(report.requests.get(&session.session));

@@ -86,9 +86,17 @@ pub fn page(facts: &Value) -> String {
         leader => format!("Node {} leads, in term {}.", text(leader), text(&facts["term"])),
     };
     let (node, time) = (text(&facts["node"]), time(&facts["time"]));
-    let parts =
-        [problems(facts), nodes(facts), volumes(facts), unsaved(facts), late(facts), mounts(facts), slow(facts)]
-            .concat();
+    let parts = [
+        problems(facts),
+        nodes(facts),
+        volumes(facts),
+        groups(facts),
+        unsaved(facts),
+        late(facts),
+        mounts(facts),
+        slow(facts),
+    ]
+    .concat();
     format!(
         "<!doctype html>\n<html lang=en>\n<meta charset=utf-8>\n\
          <meta name=viewport content=\"width=device-width, initial-scale=1\">\n\
@@ -160,6 +168,20 @@ fn volumes(facts: &Value) -> String {
         items(&facts["volumes"]).iter().map(row).collect(),
         "None. <code>holdfast format</code> makes one.",
     )
+}
+
+/// Most clusters have none.
+fn groups(facts: &Value) -> String {
+    let row = |volume: &Value, group: &Value| {
+        let [volume, name, reads, hits] = [&volume["name"], &group["name"], &group["reads"], &group["hits"]].map(text);
+        let members = items(&group["members"]).len().to_string();
+        [volume, name, members, size(&group["capacity_bytes"]), reads, hits, size(&group["spared_bytes"])]
+    };
+    let volumes = items(&facts["volumes"]).iter();
+    let rows = volumes.flat_map(|volume| items(&volume["cache_groups"]).iter().map(move |group| row(volume, group)));
+    let heads = ["Volume", "Group", "#Members", "#Capacity", "#Reads", "#Hits", "#Store was spared"];
+    let rows: Vec<_> = rows.collect();
+    if rows.is_empty() { String::new() } else { table("Cache groups", heads, rows, "") }
 }
 
 fn unsaved(facts: &Value) -> String {

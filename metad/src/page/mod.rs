@@ -20,6 +20,8 @@ use tokio::sync::Mutex;
 const ACTIVITY_PATH: &str = "/activity.json";
 /// And which of them are slow to answer.
 const DELAYS_PATH: &str = "/delays.json";
+/// And which cache groups there are.
+const GROUPS_PATH: &str = "/groups.json";
 const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; frame-ancestors 'none'";
 
 /// The routes of the local port. One page is made at a time.
@@ -29,10 +31,11 @@ pub fn routes(parts: Parts) -> Router {
 
 /// The route for the pages of other nodes.
 pub fn for_peers(parts: &Parts) -> Router {
-    let (activity, hub) = (parts.meta.0.activity.clone(), parts.hub.clone());
+    let (activity, hub, again) = (parts.meta.0.activity.clone(), parts.hub.clone(), parts.hub.clone());
     Router::new()
         .route(ACTIVITY_PATH, get(move || async move { serde_json::json!(activity.report()).to_string() }))
         .route(DELAYS_PATH, get(move || async move { serde_json::json!(hub.delays()).to_string() }))
+        .route(GROUPS_PATH, get(move || async move { serde_json::json!(facts::groups(&again)).to_string() }))
 }
 
 /// A web site can point its own name at 127.0.0.1, so the name that the browser used counts too.

@@ -18,6 +18,7 @@ pub mod depends;
 mod get_lock;
 mod get_xattr;
 mod getattr;
+mod group;
 mod holes;
 mod inline;
 pub mod leased;
@@ -134,6 +135,7 @@ fn ask(kv: &dyn KvRead, query: &pb::Query, unseal: Unseal<'_>) -> Ruling<Vec<u8>
         Ask::Source(query) => source::answer(&view, query)?.encode_to_vec(),
         Ask::Occupants(query) => occupants::answer(&view, query)?.encode_to_vec(),
         Ask::Totals(query) => totals::answer(&view, creds, query)?.encode_to_vec(),
+        Ask::Group(ask) => group::answer(&view, query.session, ask)?.encode_to_vec(),
         Ask::Volume(ask) => volume::answer(&view, &query.identity, ask)?.encode_to_vec(),
         Ask::ListVolumes(_) => list_volumes::answer(&view, &query.identity)?.encode_to_vec(),
     })

@@ -42,5 +42,6 @@ pub fn answer(view: &View<'_>, identity: &str, query: &pb::VolumeQuery) -> Rulin
         backed_up: read::backups(view.kv, volume)?.map(|backups| backups.noted.into()),
         unsaved: Vec::new(),
         waiting_jobs: None,
+        cache_groups: Vec::new(),
     })
 }

@@ -17,6 +17,14 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
     crc_fast::crc32_iscsi(bytes)
 }
 
+/// The same of both parts of a body in a row.
+#[doc(hidden)]
+pub fn of_body(body: &Body) -> u32 {
+    let mut digest = crc_fast::Digest::new(Crc32Iscsi);
+    [&body.bytes, &body.tail].into_iter().for_each(|part| digest.update(part));
+    digest.finalize() as u32
+}
+
 /// Length of the checksums behind a block of `block_len` bytes.
 pub const fn tail_len(block_len: u32) -> u32 {
     if block_len < BLOCK_BYTES_MIN { 0 } else { block_len.div_ceil(PART_BYTES) * SUM_BYTES as u32 }

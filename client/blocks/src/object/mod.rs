@@ -47,6 +47,8 @@ pub use crate::body::Body;
 pub(crate) use line::as_guess;
 pub use local::LocalStore;
 pub use open::{open, with_bucket_in_host};
+#[doc(hidden)]
+pub use progress::moves;
 pub use prove::prove;
 pub use refusing::refusing;
 pub use settings::MACHINE;

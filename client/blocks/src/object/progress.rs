@@ -17,6 +17,13 @@ const SENDING_FACTOR: u32 = 10;
 /// The last bytes fill the kernel's buffer, and need some times as long as the third of it did.
 const BUFFER_FACTOR: u32 = 4;
 
+static MOVES: AtomicU64 = AtomicU64::new(0);
+
+/// Grows while bytes move between this process and a store.
+pub fn moves() -> u64 {
+    MOVES.load(Relaxed)
+}
+
 tokio::task_local! {
     static CURRENT: Arc<Progress>;
 }
@@ -48,6 +55,7 @@ impl Progress {
     }
 
     pub fn moved(&self) {
+        MOVES.fetch_add(1, Relaxed);
         self.moved_at.store(self.start.elapsed().as_millis() as u64, Relaxed);
     }
 

@@ -79,6 +79,12 @@ impl Guesses {
         self.blocks.store.imports.note(pieces, block_bytes);
     }
 
+    /// The same for pieces of this file.
+    #[doc(hidden)]
+    pub fn note_in(&self, ino: u64, pieces: &[holdfast_proto::pb::Piece], block_bytes: u32) {
+        self.blocks.store.imports.note_in(Some(ino), pieces, block_bytes);
+    }
+
     /// Begins to fetch a range of a block, unless it is here or on its way. False: the budget has no room.
     pub fn begin(self: &Arc<Self>, block: Block, range: Range<u32>, manner: Manner, bet: Bet) -> bool {
         let (mut state, now) = (self.state.lock(), self.began.elapsed());

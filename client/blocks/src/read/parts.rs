@@ -12,7 +12,7 @@ use holdfast_common::metrics::{CACHE_HITS, CACHE_MISSES};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// Once this share of a block was read in parts, the rest comes as a whole: the readers seem to need it.
@@ -33,6 +33,8 @@ struct Known {
 pub struct Parts {
     blocks: Arc<Blocks>,
     known: Mutex<HashMap<BlockId, Known>>,
+    /// The last part of each fetch that runs. Its lock is free when the fetch has ended.
+    coming: Mutex<HashMap<BlockId, Weak<tokio::sync::Mutex<()>>>>,
 }
 
 /// Id of one part in the cache. A slice has fewer than 2^16 blocks.
@@ -51,7 +53,7 @@ fn is_much(block: &Block, parts_count: u32) -> bool {
 
 impl Parts {
     pub fn new(blocks: Arc<Blocks>) -> Parts {
-        Parts { blocks, known: Mutex::default() }
+        Parts { blocks, known: Mutex::default(), coming: Mutex::default() }
     }
 
     /// Whether the cache in memory has this range of a block, alone or with the rest.
@@ -140,6 +142,24 @@ impl Parts {
                 metrics::counter!(CACHE_HITS).increment(1);
                 return Ok(cut(cached, parts.start, range));
             }
+            // Reads that continue each other share a part.
+            let (first, border) = (part_id(block.id, parts.start), (parts.start + 1) * PART_BYTES);
+            let coming = self.coming.lock().get(&first).and_then(Weak::upgrade);
+            if !range.start.is_multiple_of(PART_BYTES)
+                && parts.len() > 1
+                && (coming.is_some() || self.blocks.cache.get(first).is_some())
+            {
+                let [head, rest] =
+                    [range.start..border, border..range.end].map(|range| Box::pin(self.get_as(block, range, manner)));
+                let head = async {
+                    if let Some(coming) = coming {
+                        drop(coming.lock().await);
+                    }
+                    head.await
+                };
+                return tokio::try_join!(head, rest).map(|(head, rest)| [head, rest].concat());
+            }
+            let _coming = self.announce(part_id(block.id, parts.end - 1));
             let in_parts = match manner {
                 Manner::Exact => self.worth_fetching(block, range.clone(), manner).len() < block.len as usize,
                 _ => self.begin(&block, parts.len() as u32).await,
@@ -152,11 +172,32 @@ impl Parts {
         Ok(vec![self.blocks.get(block).await?.slice(range.start as usize..range.end as usize)])
     }
 
+    /// The part counts as coming until the result is dropped.
+    fn announce(&self, part: BlockId) -> Option<tokio::sync::OwnedMutexGuard<()>> {
+        let (lock, mut coming) = (Arc::new(tokio::sync::Mutex::new(())), self.coming.lock());
+        if coming.len() == coming.capacity() {
+            coming.retain(|_, lock| lock.strong_count() > 0);
+        }
+        coming.insert(part, Arc::downgrade(&lock));
+        lock.try_lock_owned().ok()
+    }
+
     /// The same for a reader that does not need the bytes around them. A local disk gives it single pages.
     ///
     /// # Errors
     /// Those of `Blocks::get`.
     pub async fn get_alone(&self, block: Block, range: Range<u32>) -> Result<Vec<Bytes>, ClientError> {
+        self.get_alone_as(block, range, Manner::Sparing).await
+    }
+
+    /// The same in any manner.
+    #[doc(hidden)]
+    pub async fn get_alone_as(
+        &self,
+        block: Block,
+        range: Range<u32>,
+        manner: Manner,
+    ) -> Result<Vec<Bytes>, ClientError> {
         if range.len() < PART_BYTES as usize
             && tail_len(block.len) > 0
             && !self.has(block, &range)
@@ -166,7 +207,7 @@ impl Parts {
             metrics::counter!(CACHE_MISSES).increment(1);
             return Ok(vec![bytes]);
         }
-        self.get(block, range).await
+        self.get_as(block, range, manner).await
     }
 
     /// A range of whole parts, past the cache in memory. None if they cannot be verified.
@@ -281,6 +322,17 @@ mod tests {
         setup.check(131_071..200_000).await;
         assert_eq!(setup.gets(), 4);
         assert!(!setup.parts.blocks.has(setup.block), "the whole block was never fetched");
+    }
+
+    #[tokio::test]
+    async fn reads_that_continue_each_other_fetch_the_part_between_them_once() {
+        let setup = setup(true).await;
+        setup.check(0..1).await;
+        tokio::join!(setup.check(1..100_000), setup.check(100_000..200_000));
+        let parts = (0..4).map(|part| setup.parts.blocks.cache.get(part_id(setup.block.id, part)).expect("is there"));
+        let places: Vec<_> = parts.map(|part| part.as_ptr() as usize).collect();
+        assert!(places[3] - places[2] == PART_BYTES as usize && places[1] + PART_BYTES as usize != places[2]);
+        assert_eq!(setup.gets(), 4);
     }
 
     #[tokio::test]

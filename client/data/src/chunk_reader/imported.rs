@@ -4,9 +4,11 @@
 use crate::Data;
 use crate::inode::Inode;
 use crate::read_plan::Span;
+use holdfast_blocks::group::Shown;
 use holdfast_blocks::read::Manner;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::{FsErrno, pb};
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -34,6 +36,23 @@ impl<M: MetaApi> Data<M> {
                     Err(error) => return Err(error),
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// Learns where an imported slice is, from the file that shows it.
+    ///
+    /// # Errors
+    /// The file is gone, or the cluster does not answer.
+    #[doc(hidden)]
+    pub async fn learn_origin(&self, slice_id: u64, Shown { ino, chunk }: Shown) -> Result<(), ClientError> {
+        let (imports, from) = (&self.blocks.store.imports, u64::from(chunk) * u64::from(CHUNK_BYTES));
+        if !imports.reaches(slice_id) {
+            let to = from + u64::from(CHUNK_BYTES);
+            let ask = pb::ReadSlicesQuery { ino, from, to, ahead: to + super::AHEAD_BYTES };
+            let pieces = self.meta.query(&own_creds(), ask).await?.reply.slices;
+            self.reach_sources(ino, &pieces).await?;
+            imports.note(&pieces, self.config.block_bytes);
         }
         Ok(())
     }

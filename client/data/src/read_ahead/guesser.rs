@@ -23,11 +23,14 @@ const ASKING_MAX: usize = 512;
 /// Lists of slices that wait for an open: their memory, and how long. The objects of an old list may be gone.
 const LISTS_BYTES_MAX: usize = 16 << 20;
 const LISTS_FOR: Duration = Duration::from_secs(30);
+/// A shorter beginning of a long file is fetched without the rest of its block.
+const HEAD_BYTES_MAX: u64 = 1 << 20;
 /// Blocks of one file that go to the disk at once.
 const TO_DISK_MAX: usize = 8;
 
 struct List {
     version: u64,
+    size: u64,
     map: SliceMap,
     bytes: usize,
     at: Instant,
@@ -92,7 +95,8 @@ impl<M: MetaApi> Guesser<M> {
         let (this, Ok(place)) = (self.clone(), self.asking.clone().try_acquire_owned()) else { return };
         self.spawn(async move {
             let Some((list, spans)) = this.slices(ino, 0, len).await else { return };
-            this.begin_spans(NEIGHBOURS, &spans, Manner::Whole);
+            let is_head = len < HEAD_BYTES_MAX && list.size > 2 * len;
+            this.begin_spans(NEIGHBOURS, &spans, if is_head { Manner::Exact } else { Manner::Whole });
             this.keep(ino, list);
             drop(place);
         });
@@ -154,11 +158,11 @@ impl<M: MetaApi> Guesser<M> {
         let (mut reply, block_bytes) = (answer.reply, self.config.block_bytes);
         let attr = reply.attr.filter(|_| reply.end > from)?;
         self.config.crypt_inline(&mut reply.slices);
-        self.guesses.note(&reply.slices, block_bytes);
+        self.guesses.note_in(ino, &reply.slices, block_bytes);
         let bytes = size_of::<List>() + reply.slices.iter().map(crate::inode::bytes_of).sum::<usize>();
         let (map, mut spans) = (SliceMap::new(from..reply.end, reply.slices, block_bytes).ok()?, Vec::new());
         map.pieces(from..reply.end.min(to).min(attr.size).max(from), block_bytes, &mut spans);
         let version = if answer.log_index >= attr.data_version { attr.data_version } else { 0 };
-        Some((List { version, map, bytes, at: Instant::now() }, spans))
+        Some((List { version, size: attr.size, map, bytes, at: Instant::now() }, spans))
     }
 }

@@ -8,12 +8,14 @@ mod planner;
 mod planner_test;
 mod ranges;
 mod runs;
+mod waits;
 
 pub use guesser::Guesser;
 pub(crate) use planner::{Bounds, Planner};
 
 use crate::read_plan::Span;
 use crate::{Data, OpenFile};
+use holdfast_blocks::codec::sums::PART_BYTES;
 use holdfast_blocks::read::Manner;
 use holdfast_meta::MetaApi;
 use planner::File;
@@ -23,6 +25,9 @@ use std::time::Duration;
 
 /// How long a store takes for a block, until that is measured: as a cloud's does.
 const FETCH_TIME: Duration = Duration::from_millis(60);
+
+/// A shorter read has not waited for a store.
+const WAIT_MIN: Duration = Duration::from_millis(2);
 
 /// How far one handle has come with its file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +80,7 @@ impl<M: MetaApi> Data<M> {
         plan.iter().filter_map(|span| span.block_within(&advice.spent)).for_each(|id| self.blocks.cache.retire(id));
         for range in advice.guesses {
             let is_backward = range.end <= read.start;
-            let known = self.plan_now(&file.inode.state.lock(), range.start, range.end - range.start);
+            let known = self.plan_now(ino, &file.inode.state.lock(), range.start, range.end - range.start);
             if let Ok((spans, _)) = known {
                 self.guess(ino, spans, advice.manner, is_backward);
             } else if let Some(data) = self.me.upgrade() {
@@ -87,6 +92,20 @@ impl<M: MetaApi> Data<M> {
             }
         }
         advice.manner
+    }
+
+    /// Tells the planner how long a read has taken. What it has waited behind others does not count.
+    pub(crate) fn count_wait(&self, ino: u64, read: &Range<u64>, took: Duration) {
+        if took >= WAIT_MIN {
+            let most = self.blocks.store.read_time(self.config.block_bytes.into()).unwrap_or(FETCH_TIME);
+            self.planner.lock().on_wait(ino, read, took.min(most).min(2 * FETCH_TIME));
+        }
+    }
+
+    /// The bytes that are worth as much as one wait for the store.
+    #[doc(hidden)]
+    pub fn bytes_a_wait(&self) -> u64 {
+        waits::worth(self.blocks.store.read_time(PART_BYTES.into()).unwrap_or_default().min(FETCH_TIME))
     }
 
     fn guess(&self, ino: u64, mut spans: Vec<Span>, manner: Manner, is_backward: bool) {

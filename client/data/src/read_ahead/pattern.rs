@@ -2,7 +2,8 @@
 //! twice, and guesses that stay unread are a debt that makes the next ones smaller.
 
 use super::ranges::Ranges;
-use super::runs::{LONG_BYTES, Run, Runs, Stride};
+use super::runs::{LONG_BYTES, Run, Runs, STREAM_BYTES_MIN, Stride};
+use super::waits::Waits;
 use holdfast_blocks::read::Manner;
 use std::ops::Range;
 use std::time::Duration;
@@ -30,8 +31,8 @@ const LEADS_BYTES: u64 = 56 << 20;
 const ALONE_BYTES: u64 = 8 * LEADS_BYTES;
 /// So many bytes may be read twice in one pass, as a header is by each process.
 const REPEATED_BYTES_MAX: u64 = 4 << 20;
-/// Up to this size, a file is fetched whole when a quarter of it was read in several places.
-const SMALL_BYTES: u64 = 64 << 20;
+/// A run that ends within so many bytes is short: whole blocks would be mostly waste.
+const SHORT_BYTES: u64 = 3 << 19;
 
 /// What the mount allows one file now.
 #[derive(Clone, Copy, Debug)]
@@ -45,6 +46,8 @@ pub struct Terms {
     pub stake: u64,
     /// How long the store takes for a block.
     pub fetch_time: Duration,
+    /// Of the last files, only so many first bytes were read.
+    pub head_bytes: Option<u64>,
 }
 
 /// What to do about a read.
@@ -67,6 +70,9 @@ pub struct Pattern {
     longest: u64,
     /// Guessed, and not read yet.
     guessed: Ranges,
+    waits: Waits,
+    /// A read has waited since the last advice.
+    has_waited: bool,
     /// Bytes that were dropped unread.
     wasted: u64,
     /// Bytes that were read lately: older ones fade.
@@ -79,6 +85,8 @@ pub struct Pattern {
     has_follower: bool,
     /// It stays so when the processes that load a file drift apart, and leave gaps for a while.
     has_loader: bool,
+    /// It had left many holes before anybody filled one. So that is its own next pass, and no slower process.
+    makes_passes: bool,
     /// Its last read was followed by whole blocks, and was not the end.
     pub is_streaming: bool,
 }
@@ -104,18 +112,50 @@ impl Pattern {
         let spent = if self.size > terms.cache_bytes && !self.has_follower { solid } else { 0..0 };
         let run = self.runs.add(&read);
         let window = ((self.recent * WINDOW_FETCHES / SPEED_FETCHES) as u64).max(WINDOW_BYTES_MIN);
-        let (manner, wanted) = if let Some(evidence) = self.loading(&run) {
-            (Manner::Whole, self.for_loader(&run, window.min(evidence * terms.stake), terms))
-        } else if let Some(stride) = run.stride() {
-            (Manner::Exact, strides(&run, stride, window.min(terms.share), terms.stake))
-        } else if run.is_stream() || (read.end - read.start >= LONG_BYTES && self.runs.usual_bytes() > 2 * LONG_BYTES) {
-            let window = window.min(terms.share / self.runs.streams().max(1));
-            (Manner::Whole, vec![beyond(&run, self.earned(&run, window, terms), run.is_backward, terms)])
-        } else {
-            (if read.start == 0 { Manner::Whole } else { Manner::Sparing }, Vec::new())
-        };
+        let (len, has_waited) = (read.end - read.start, std::mem::take(&mut self.has_waited));
+        let loading = self.loading(&run);
+        let is_asked = (has_waited || len >= STREAM_BYTES_MIN) && (!self.has_loader || self.makes_passes);
+        let paid = is_asked.then(|| self.waits.paid(&self.read, &read, self.size)).flatten();
+        let (manner, wanted) =
+            if let Some(paid) = paid.filter(|_| self.wasted <= self.read.bytes().max(terms.cache_bytes / 4)) {
+                (Manner::Whole, self.for_any_order(&run, window.max(paid), has_waited, terms))
+            } else if let Some(evidence) = loading {
+                (Manner::Whole, self.for_loader(&run, window.min(evidence * terms.stake), terms))
+            } else if let Some(stride) = run.stride() {
+                (Manner::Exact, strides(&run, stride, window.min(terms.share), terms.stake))
+            } else if let Some(usual) = self.short_bytes(&run, terms) {
+                let rest = run.range.end..run.first + usual;
+                (Manner::Exact, Vec::from_iter((len >= STREAM_BYTES_MIN && terms.share > 0).then_some(rest)))
+            } else if run.is_stream() || (len >= LONG_BYTES && self.runs.usual_bytes() > 2 * LONG_BYTES) {
+                let window = window.min(terms.share / self.runs.streams().max(1));
+                (Manner::Whole, vec![beyond(&run, self.earned(&run, window, terms), run.is_backward, terms)])
+            } else {
+                (if read.start == 0 { Manner::Whole } else { Manner::Sparing }, Vec::new())
+            };
         self.is_streaming = manner == Manner::Whole && self.size > terms.block_bytes && self.read.bytes() < self.size;
         Advice { manner, guesses: self.take_new(wanted), spent }
+    }
+
+    /// A read has waited so long for its bytes.
+    pub fn on_wait(&mut self, read: &Range<u64>, wait: Duration, cache_bytes: u64) {
+        // A stream waits because the line is full, and more bytes would not help it.
+        if self.read.bytes_in(&(read.start.saturating_sub(LONG_BYTES)..read.start)) < LONG_BYTES {
+            self.waits.add(read.start, wait, cache_bytes);
+        }
+        self.has_waited = true;
+    }
+
+    /// How much was read, if that is a short piece at the beginning of a longer file.
+    pub fn head_bytes(&self) -> Option<u64> {
+        let bytes = self.read.bytes();
+        (bytes <= SHORT_BYTES.min(self.size / 2) && self.read.bytes_in(&(0..bytes)) == bytes).then_some(bytes)
+    }
+
+    /// If the runs or the files before were short, and this run is no longer yet: how long it will probably be.
+    fn short_bytes(&self, run: &Run, terms: Terms) -> Option<u64> {
+        let of_runs = Some(self.runs.lengths_before()[1]).filter(|_| run.bytes >= STREAM_BYTES_MIN);
+        let usual = terms.head_bytes.filter(|_| run.range.start == 0).or(of_runs)?;
+        (usual <= SHORT_BYTES && run.bytes <= usual + usual / 8).then_some(usual)
     }
 
     /// A guess was not made after all, or was dropped with so many fetched bytes.
@@ -154,16 +194,28 @@ impl Pattern {
             None
         } else if self.is_trusted && (LONG_BYTES / 2..TRUST_BYTES).contains(&read) {
             Some(TRUST_BYTES)
-        } else if self.has_loader {
-            Some(read)
         } else {
-            let is_mostly_read = self.size <= SMALL_BYTES && read >= self.size / 4 && self.runs.count > 2;
-            (is_mostly_read && run.stride().is_none()).then_some(self.size)
+            self.has_loader.then_some(read)
         }
     }
 
     fn holes(&self, run: &Run) -> (u64, u64) {
         self.read.holes(HOLE_BYTES_MAX, run.range.start)
+    }
+
+    fn for_any_order(&mut self, run: &Run, window: u64, has_waited: bool, terms: Terms) -> Vec<Range<u64>> {
+        self.makes_passes |= self.holes(run).0 > LEADS_BYTES;
+        // Blocks that were read in part need the memory more than a long window does.
+        let after = window.min(terms.share / 3);
+        let near = after.min(WINDOW_BYTES_MIN / 2);
+        let before = if run.is_backward || self.size <= terms.cache_bytes { after } else { near };
+        let wanted = [(near, true), (after, false), (before, true)]
+            .map(|(bytes, is_backward)| beyond(run, bytes, is_backward, terms));
+        if has_waited {
+            // The unread rest of a block may have been evicted. What is still there is not fetched again.
+            wanted.iter().for_each(|range| self.guessed.remove(range));
+        }
+        wanted.into()
     }
 
     /// Keeps the processes of a loader together, so that a block is still in the cache when the last one comes.

@@ -44,13 +44,16 @@ pub struct Planner {
     loaded: Option<(u64, u64)>,
     /// Files that are streamed, and when they were counted.
     streams: (u64, Duration),
+    /// Of the last two files that were closed, as `Pattern::head_bytes`.
+    heads: [Option<u64>; 2],
     used: u64,
     wasted: u64,
 }
 
 impl Planner {
     pub fn new(bounds: Bounds) -> Planner {
-        Planner { bounds, files: HashMap::new(), loaded: None, streams: (0, Duration::ZERO), used: 0, wasted: 0 }
+        let (files, loaded, streams, heads) = Default::default();
+        Planner { bounds, files, loaded, streams, heads, used: 0, wasted: 0 }
     }
 
     /// `fetch_time`: how long the store takes for a block.
@@ -59,7 +62,8 @@ impl Planner {
         let streams = self.count_streams(now).max(1);
         // The blocks that are being read come first.
         let share = budget_bytes.min(cache_bytes.saturating_sub(2 * streams * block_bytes)) / streams;
-        let terms = Terms { block_bytes, share, cache_bytes, stake: self.stake(), fetch_time };
+        let head_bytes = self.heads[0].zip(self.heads[1]).map(|(older, newer)| older.max(newer));
+        let terms = Terms { block_bytes, share, cache_bytes, stake: self.stake(), fetch_time, head_bytes };
         let pattern = self.pattern(file, now);
         let was_streaming = pattern.is_streaming;
         let mut advice = pattern.on_read(read, now, terms);
@@ -69,10 +73,16 @@ impl Planner {
             self.loaded = Some((file.ino, file.dir));
         }
         // So many readers would evict each other's blocks before they have read them.
-        if advice.manner == Manner::Whole && !has_disk && streams > 1 && streams * block_bytes > cache_bytes / 3 * 2 {
+        let is_crowded = !has_disk && streams > 1 && streams * block_bytes > cache_bytes / 3 * 2;
+        if (advice.manner == Manner::Whole && is_crowded) || budget_bytes == 0 {
             advice.manner = Manner::Exact;
         }
         advice
+    }
+
+    /// A read has waited so long for its bytes.
+    pub fn on_wait(&mut self, ino: u64, read: &Range<u64>, wait: Duration) {
+        self.files.entry(ino).and_modify(|(_, pattern)| pattern.on_wait(read, wait, self.bounds.cache_bytes));
     }
 
     /// Readers of guesses are named by their inodes.
@@ -94,7 +104,9 @@ impl Planner {
 
     /// Its pattern stays: a gateway opens a file anew for each range.
     pub fn closed(&mut self, ino: u64) {
-        self.files.entry(ino).and_modify(|(_, pattern)| pattern.is_streaming = false);
+        if let Some((_, pattern)) = self.files.get_mut(&ino) {
+            (pattern.is_streaming, self.heads) = (false, [self.heads[1], pattern.head_bytes()]);
+        }
     }
 
     fn stake(&self) -> u64 {

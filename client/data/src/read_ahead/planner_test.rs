@@ -45,6 +45,7 @@ impl Replay {
         let fetched = self.fetched.entry(ino).or_default();
         if fetched.bytes_in(&read) < len {
             (self.misses, self.now) = (self.misses + 1, self.now + FETCH_TIME);
+            self.planner.on_wait(ino, &read, if unit == BLOCK { FETCH_TIME } else { FETCH_TIME / 3 });
         }
         self.guessed += advice.guesses.iter().map(|range| range.end - range.start).sum::<u64>();
         for Range { start, end } in advice.guesses.into_iter().chain([read]) {
@@ -204,6 +205,57 @@ fn random_reads_bring_no_guesses_also_beside_a_stream() {
         stream_misses += replay.misses - before;
     }
     assert!(stream_misses <= 2 && replay.fetched[&2].bytes_in(&(0..1024 * MIB)) <= 320 * MIB, "{stream_misses}");
+}
+
+/// What the kernel has asked a mount for while a real program ran. Each read is OFFSET+LENGTH, in pages.
+#[test]
+fn loaders_of_a_real_model_wait_for_few_of_their_reads() {
+    let traces = [(include_str!("traces/from_pretrained.txt"), 4), (include_str!("traces/four_threads.txt"), 60)];
+    for (trace, misses_max) in traces {
+        let mut replay = Replay::new(945);
+        for read in trace.lines().filter(|line| !line.starts_with('#')).flat_map(str::split_whitespace) {
+            let (offset, len) = read.split_once('+').expect("a read");
+            let [offset, len] = [offset, len].map(|pages| pages.parse::<u64>().expect("a number") * 4096);
+            replay.read(1, offset, len);
+        }
+        replay.assert(misses_max, 112);
+    }
+}
+
+#[test]
+fn samples_bring_their_file_once_the_waits_have_paid_for_it() {
+    for (samples, misses_max, percent_max) in [(100, 100, 500), (8000, 330, 300)] {
+        let (mut replay, mut random) = (Replay::new(400), StdRng::seed_from_u64(1));
+        (0..samples).for_each(|_| _ = replay.read(1, random.random_range(1..20_000) * 20_000, 20_000));
+        replay.assert(misses_max, percent_max);
+    }
+}
+
+#[test]
+fn short_runs_and_heads_of_files_cost_little_more_than_their_bytes() {
+    let (mut replay, mut random) = (Replay::new(4096), StdRng::seed_from_u64(1));
+    for start in (0..200).map(|_| random.random_range(0..4095 << 8) << 12) {
+        (0..4).for_each(|part| _ = replay.read(1, start + part * MIB / 4, MIB / 4));
+    }
+    replay.assert(210, 135);
+    let mut replay = Replay::new(9);
+    for ino in 0..100 {
+        // As the kernel reads ahead for `head -c 64K`.
+        [(0, 32), (32, 128), (160, 256)].into_iter().for_each(|(at, len)| _ = replay.read(ino, at << 10, len << 10));
+        replay.planner.closed(ino);
+    }
+    replay.assert(200, 150);
+    replay.misses = 0;
+    replay.forwards(100, 0..9);
+    assert!(replay.misses <= 2);
+}
+
+#[test]
+fn without_a_budget_only_what_is_asked_is_fetched() {
+    let mut replay = Replay { planner: Planner::new(Bounds { budget_bytes: 0, ..BOUNDS }), ..Replay::new(64) };
+    replay.read(2, 0, 64 << 10);
+    replay.forwards(1, 0..30);
+    replay.assert(31, 100);
 }
 
 #[test]

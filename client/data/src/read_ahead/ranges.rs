@@ -70,6 +70,11 @@ impl Ranges {
         })
     }
 
+    /// How many of its ranges overlap or touch `range`.
+    pub fn count_in(&self, range: &Range<u64>) -> usize {
+        self.near(range).count()
+    }
+
     /// How many bytes of `range` are in the set.
     pub fn bytes_in(&self, range: &Range<u64>) -> u64 {
         self.near(range).map(|near| near.end.min(range.end).saturating_sub(near.start.max(range.start))).sum()

@@ -14,7 +14,7 @@ const PAGE_BYTES: f64 = 4096.0;
 const ERROR_SHARE: f64 = 0.125;
 const ERROR_BYTES_MAX: f64 = 262_144.0;
 /// A shorter run is a random read that spans some pages.
-const STREAM_BYTES_MIN: u64 = 128 << 10;
+pub const STREAM_BYTES_MIN: u64 = 128 << 10;
 /// Runs of this length are no accident.
 pub const LONG_BYTES: u64 = 1 << 20;
 /// A run is alive if it has had one of the file's last so many reads.
@@ -79,8 +79,6 @@ pub struct Runs {
     /// The one with the newest read is last.
     runs: Vec<Run>,
     reads: u64,
-    /// Runs that have begun.
-    pub count: u64,
     /// A long run has reached another one: the reader fills the gaps that it has left.
     pub have_met: bool,
 }
@@ -105,7 +103,6 @@ impl Runs {
     }
 
     fn begin(&mut self, read: &Range<u64>) -> Run {
-        self.count += 1;
         let (stride, bytes) = (self.stride_to(read.start), read.end - read.start);
         if self.runs.len() >= RUNS_MAX {
             // Random reads beside a stream must not make it forgotten.
@@ -138,9 +135,16 @@ impl Runs {
         self.runs.iter().filter(|run| run.is_stream() && run.last_read + ALIVE_READS > self.reads).count() as u64
     }
 
-    /// The length that each of the three runs before the newest one has reached.
+    /// The lengths of the three runs before the newest one, the shortest first. Zeros, if there are not so many.
+    pub fn lengths_before(&self) -> [u64; 3] {
+        let from = self.runs.len().checked_sub(4);
+        let mut lengths = std::array::from_fn(|at| from.map_or(0, |from| self.runs[from + at].bytes));
+        lengths.sort_unstable();
+        lengths
+    }
+
+    /// The length that each of them has reached.
     pub fn usual_bytes(&self) -> u64 {
-        let before = self.runs.len().checked_sub(4).map_or(&[][..], |from| &self.runs[from..from + 3]);
-        before.iter().map(|run| run.bytes).min().unwrap_or_default()
+        self.lengths_before()[0]
     }
 }

@@ -82,6 +82,7 @@ impl<M: MetaApi> Adapter<M> {
                     let near = vfs.near(fh, offset, aim.ok_or(FsErrno::Inval)?).await?;
                     Ok([near.next.unwrap_or(control::AT_END), near.near, near.total].map(u64::to_le_bytes).concat())
                 }
+                control::IOCTL_IN_GROUP => Ok(u64::from(vfs.data.is_near_in_group()).to_le_bytes().to_vec()),
                 control::IOCTL_REMOVE => {
                     let (count, is_done) = match vfs.remove_tree(caller, ino, name.ok_or(FsErrno::Inval)?).await {
                         // The last process of the mount has got to the end.

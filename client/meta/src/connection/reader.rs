@@ -47,7 +47,7 @@ fn may_ask(ask: &Ask) -> bool {
         Ask::GetXattr(_) | Ask::ListXattr(_) | Ask::ReadSlices(_) | Ask::Lseek(_) | Ask::Statfs(_) => true,
         Ask::Totals(_) => true,
         Ask::GetLock(_) | Ask::LockWait(_) | Ask::DeletedSlices(_) | Ask::ScanSlices(_) | Ask::Inline(_) => false,
-        Ask::Owned(_) | Ask::Source(_) | Ask::Occupants(_) => false,
+        Ask::Owned(_) | Ask::Source(_) | Ask::Occupants(_) | Ask::Group(_) => false,
         Ask::Volume(_) | Ask::ListVolumes(_) | Ask::Quotas(_) => false,
     }
 }

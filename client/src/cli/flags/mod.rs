@@ -3,6 +3,8 @@
 pub mod backup_key;
 pub mod cache;
 pub mod cache_dirs;
+#[doc(hidden)]
+pub mod group;
 pub mod juicefs_table;
 pub mod owner;
 pub mod size;

@@ -1,6 +1,7 @@
 //! The flags of `holdfast mount`. A field here is also an option of `-o` and of fstab (line.rs).
 
 use crate::cli::flags::cache::{CacheFlags, RateFlags};
+use crate::cli::flags::group::GroupFlags;
 use crate::cli::size;
 use crate::cli::tls::TlsFlags;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
@@ -34,6 +35,8 @@ pub struct Args {
     pub encrypt_key: Option<PathBuf>,
     #[command(flatten)]
     pub cache: CacheFlags,
+    #[command(flatten)]
+    pub group: GroupFlags,
     /// With --writeback: so much new data may wait in --cache-dir for its upload. Until then only this disk has it
     #[arg(long, value_name = "SIZE", value_parser = size::parse)]
     pub stage_size: Option<u64>,

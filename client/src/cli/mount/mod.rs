@@ -9,7 +9,7 @@ mod hand_over;
 pub mod helper;
 mod inputs;
 pub(super) mod line;
-mod metrics_port;
+pub(super) mod metrics_port;
 mod plan;
 mod reload;
 pub(super) mod remount;

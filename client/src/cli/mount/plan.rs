@@ -171,6 +171,7 @@ impl Plan {
         data.uploads_max = args.max_uploads.unwrap_or(data.uploads_max).max(1);
         data.pack_eagerly = args.pack_eagerly;
         args.rates.apply(&mut setup);
+        args.group.apply(&mut setup);
         args.cache.apply(&mut setup)?;
         setup.disks.iter_mut().for_each(|disks| disks.stage_bytes = args.stage_size.unwrap_or_default());
         Ok(setup)

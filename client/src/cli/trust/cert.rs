@@ -17,6 +17,7 @@ Examples:
   holdfast cert authority                      # once; copy ca.pem to every machine, and ca.key to none
   holdfast cert node meta1.example.net         # the name under which others reach the node, as in [peers]
   holdfast cert client ci-farm
+  holdfast cert cache gpu                      # cache@gpu: a client that may also serve its cache to others
   holdfast cert admin alice
   holdfast cert monitor prometheus             # may only read metrics
   holdfast cert show ci-farm.pem
@@ -55,6 +56,13 @@ enum What {
     /// Create or renew the certificate of a client
     Client {
         /// Name of the client, as in `holdfast access grant NAME`
+        name: String,
+        #[command(flatten)]
+        issue: Issue,
+    },
+    /// Create or renew the certificate of a member of cache groups, whose readers trust it
+    Cache {
+        /// The client is called cache@NAME, as in `holdfast access grant cache@NAME`
         name: String,
         #[command(flatten)]
         issue: Issue,
@@ -118,6 +126,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
             make(Role::Node, &host, &more_hosts, issue)?;
         }
         What::Client { name, issue } => make(Role::Client, &name, &[], issue)?,
+        What::Cache { name, issue } => make(Role::Client, &format!("{}{name}", certificate::CACHE_PREFIX), &[], issue)?,
         What::Admin { name, issue } => make(Role::Admin, &name, &[], issue)?,
         What::Monitor { name, issue } => make(Role::Monitor, &name, &[], issue)?,
         What::SealingKey => {

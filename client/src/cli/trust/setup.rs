@@ -13,6 +13,7 @@ Creates an authority, certificates and configurations, in one directory for each
   holdfast-setup/authority             keep this private: it can sign any certificate
   holdfast-setup/meta1.example.net     for this metadata node
   holdfast-setup/client                for every client
+  holdfast-setup/cache                 in addition, for clients that serve their cache to others
   holdfast-setup/admin                 for machines of administrators
 
 Copy the files of each directory to /etc/holdfast on its machines. docs/operate/install.md describes every step up to a

@@ -51,7 +51,10 @@ impl<M: MetaApi> Neighbours<M> {
             return;
         }
         if reading.begins {
-            let steps = self.walks.lock().on_read(reading.dir, file.ino, now);
+            let (bytes_a_wait, mut walks) = (data.bytes_a_wait(), self.walks.lock());
+            walks.bytes_a_wait = bytes_a_wait;
+            let steps = walks.on_read(reading.dir, file.ino, now);
+            drop(walks);
             self.take(steps);
         }
         let Some(bytes) = reading.bytes else { return };

@@ -1,9 +1,10 @@
 //! Pure: finds programs that read one file after the other, and names the files that come next. Each file that is read
-//! in order pays for two guesses, so a walk that ends or turns has cost twice its own requests at most.
+//! in order pays for two guesses, so a walk that ends or turns has cost twice its own requests at most. A directory
+//! that is read in no order is fetched once its last reads have cost as much as that would.
 
 use super::directories::Directories;
 use super::listing::{Entry, Listing, ORDERS};
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +29,8 @@ const UNLISTED_FILES: u32 = 8;
 const BEYOND_BYTES_MIN: u64 = 2 << 20;
 /// What a fetch of a few bytes brings.
 const FETCH_BYTES_MIN: u64 = 64 << 10;
+/// So much of each file is fetched for a reader in no order.
+const FIRST_BYTES: u64 = 4 << 20;
 /// Most bytes of one file. The rest follows when it is read.
 const HEAD_BYTES_MAX: u64 = 32 << 20;
 
@@ -37,6 +40,8 @@ struct Chain {
     len: u32,
     /// It passes over files that have another suffix.
     only: Option<u32>,
+    /// Files with its suffix that it has passed over before its last one.
+    passes: u32,
     /// It has gone from one directory to another.
     has_crossed: bool,
     /// The most bytes that were read of one of its last files.
@@ -76,6 +81,10 @@ pub struct Walks {
     best: [(Chain, u64, Duration); ORDERS],
     /// Files that may be guessed.
     credit: u32,
+    /// The directories of the last `RECENT_READS` files.
+    recent: VecDeque<u64>,
+    /// Fetching so many bytes costs as much as waiting for one file.
+    pub bytes_a_wait: u64,
 }
 
 /// One look ahead.
@@ -96,8 +105,18 @@ impl Look {
 
 impl Walks {
     pub fn new(window: u64) -> Walks {
-        let (reads, guessed, best) = Default::default();
-        Walks { window, dirs: Directories::default(), tick: 0, reads, guessed, best, credit: 2 * CHAIN_MIN }
+        let (reads, guessed, best, recent, bytes_a_wait) = Default::default();
+        Walks {
+            window,
+            dirs: Directories::default(),
+            tick: 0,
+            reads,
+            guessed,
+            best,
+            credit: 2 * CHAIN_MIN,
+            recent,
+            bytes_a_wait,
+        }
     }
 
     /// A program begins to read a file.
@@ -109,6 +128,8 @@ impl Walks {
             self.guessed.retain(|_, tick| *tick > oldest);
         }
         self.reads.insert(ino, Read { tick: self.tick, ..Read::default() });
+        self.recent.push_front(dir);
+        self.recent.truncate(RECENT_READS as usize);
         let is_walking = (0..ORDERS).any(|order| self.crossing(order, now).len >= 2);
         let list = self.dirs.on_read(dir, ino, is_walking, now);
         let mut steps = self.follow(dir, ino, now);
@@ -120,7 +141,7 @@ impl Walks {
     pub fn on_progress(&mut self, ino: u64, bytes: u64, is_whole: bool) -> bool {
         let Some(read) = self.reads.get_mut(&ino) else { return false };
         (read.bytes, read.is_whole) = (bytes, is_whole);
-        read.chains.iter().all(|chain| chain.len < 2)
+        read.chains.iter().all(|chain| chain.len < 2 + u32::from(chain.passes > 0))
     }
 
     pub fn on_listing(&mut self, dir: u64, listing: Listing, now: Duration) -> Steps {
@@ -144,7 +165,9 @@ impl Walks {
         }
         let order = (0..ORDERS).rev().max_by_key(|order| chains[*order].len).unwrap_or_default();
         let chain = chains[order];
-        let Some(place) = listing.place(ino, order).filter(|_| chain.len >= CHAIN_MIN) else { return Steps::default() };
+        let Some(place) = listing.place(ino, order).filter(|_| chain.len >= CHAIN_MIN) else {
+            return Steps { fetch: self.rest_if_paid(dir, &listing, ino).unwrap_or_default(), list: Vec::new() };
+        };
         self.credit = (self.credit + 2).min(AHEAD_MAX);
         let files = (2 * chain.len).min(AHEAD_MAX);
         let mut look = Look { order, chain, files, bytes: self.window, entries: STEPS_MAX, steps: Steps::default() };
@@ -156,6 +179,23 @@ impl Walks {
             self.look_beyond(dir, listing, place, now, &mut look);
         }
         look.steps
+    }
+
+    /// The other files of a directory that are like this one, if its recent reads have paid for all of them.
+    fn rest_if_paid(&mut self, dir: u64, listing: &Listing, ino: u64) -> Option<Vec<(u64, u64)>> {
+        let reads = self.recent.iter().filter(|recent| **recent == dir).count() as u64;
+        let mut paid = Some((reads * self.bytes_a_wait).min(self.window)).filter(|_| reads > 1 && !listing.is_cut)?;
+        let (suffix, mut rest) = (listing.at(0, listing.place(ino, 0)?).suffix, Vec::new());
+        for entry in (0..listing.len().min(STEPS_MAX)).map(|place| listing.at(0, place)) {
+            let is_known = self.reads.contains_key(&entry.ino) || self.guessed.contains_key(&entry.ino);
+            if let Some(size) = entry.size.filter(|_| entry.suffix == suffix && !is_known) {
+                paid = paid.checked_sub(size.clamp(FETCH_BYTES_MIN, FIRST_BYTES))?;
+                rest.push((entry.ino, size.min(FIRST_BYTES)));
+            }
+        }
+        rest.truncate(AHEAD_MAX as usize);
+        self.guessed.extend(rest.iter().map(|(ino, _)| (*ino, self.tick)));
+        Some(rest)
     }
 
     /// The chain that a file at the beginning of a directory would continue.
@@ -180,11 +220,15 @@ impl Walks {
                 Some(before) if before.tick + RECENT_READS >= self.tick => {
                     let (chain, is_alike) = (before.chains[order], entry.suffix == suffix);
                     let skipped = if is_alike { alike } else { alike + others };
-                    let len = (chain.len.max(1) + 1).saturating_sub(2 * skipped).clamp(1, CHAIN_MAX);
+                    // Workers that overtake each other skip a file now and then. That makes no stride of a long walk.
+                    let passes = if chain.len >= CHAIN_MIN + 2 * skipped { chain.passes } else { skipped };
+                    let len = (chain.len.max(1) + 1)
+                        .saturating_sub(if skipped == chain.passes { 0 } else { 2 * skipped })
+                        .clamp(1, CHAIN_MAX);
                     let only = (is_alike && (others > 0 || chain.only.is_some())).then_some(suffix);
                     let bytes = chain.bytes.saturating_add(before.bytes);
                     let reach = before.bytes.max(chain.reach / 16 * 15);
-                    return Chain { len, only, reach, bytes, is_whole: before.is_whole, ..chain };
+                    return Chain { len, only, passes, reach, bytes, is_whole: before.is_whole, ..chain };
                 }
                 // The walk is back from a subdirectory.
                 Some(_) if has_dirs => return crossed(alike),
@@ -200,6 +244,7 @@ impl Walks {
     fn look_at_files(&mut self, listing: &Listing, from: usize, look: &mut Look) {
         // Earlier reads belong to an earlier pass.
         let since = u64::from(look.chain.len).max(RECENT_READS);
+        let mut to_pass = look.chain.passes;
         for place in from..listing.len() {
             if look.is_over() {
                 return;
@@ -207,7 +252,12 @@ impl Walks {
             look.entries -= 1;
             let Entry { ino, size: Some(size), suffix } = listing.at(look.order, place) else { continue };
             let is_read = self.reads.get(&ino).is_some_and(|read| read.tick + since > self.tick);
-            if is_read || look.chain.only.is_some_and(|only| only != suffix) {
+            if look.chain.only.is_some_and(|only| only != suffix) {
+                continue;
+            }
+            let is_passed = to_pass > 0;
+            to_pass = to_pass.checked_sub(1).unwrap_or(look.chain.passes);
+            if is_read || is_passed {
                 continue;
             }
             // A program that reads only the beginning of each file gets no more than that.

@@ -143,13 +143,34 @@ fn workers_that_overtake_each_other_are_one_walk() {
 }
 
 #[test]
+fn files_at_equal_distances_are_a_walk() {
+    for step in [2, 3, 8] {
+        let mut replay = Replay::new();
+        let files = replay.files(ROOT, 1200, |number| number.to_string());
+        replay.read(ROOT, files.into_iter().step_by(step));
+        replay.assert(5, 0);
+    }
+}
+
+#[test]
+fn a_directory_that_is_read_in_no_order_is_fetched_when_the_waits_have_paid_for_it() {
+    for (count, misses, wasted) in [(53, 6, 24), (2003, 30, 0)] {
+        let mut replay = Replay::new();
+        replay.walks.bytes_a_wait = 14 * SIZE;
+        let files = replay.files(ROOT, count, |number| format!("{number:04}.pyc"));
+        replay.files(ROOT, 9, |number| format!("{number:04}.py"));
+        replay.read(ROOT, (1..=30).map(|at| files[at * at * at * 97 % count]));
+        replay.assert(misses, wasted);
+    }
+}
+
+#[test]
 fn samples_and_walks_that_end_cost_little() {
     let mut replay = Replay::new();
     let files = replay.files(ROOT, 20_000, |number| format!("{number:05}"));
     replay.read(ROOT, [files[5], files[700]]);
     assert_eq!(replay.listed, 2048, "a large directory is not listed for two reads");
     replay.read(ROOT, (0..1000).map(|at| files[at * 7919 % 20_000]));
-    replay.read(ROOT, files[..2000].iter().step_by(3).copied());
     replay.assert(usize::MAX, 0);
     replay.read(ROOT, files[10_000..10_020].iter().copied());
     replay.assert(usize::MAX, 2 * 20);

@@ -168,6 +168,13 @@ impl Parts {
             let (bucket, uploads) = (stores.blocks.bucket.clone(), (uploads, data.uploads_max));
             stores.blocks.memory_stage = Some(MemoryStage::with_notes(bucket, rates, uploads, meta.notes()));
         }
+        if let Some(mut group) = setup.group.clone() {
+            if group.fills && !session.path.is_empty() {
+                tracing::warn!("the cache group takes new blocks only from clients with a grant for the whole volume");
+                group.fills = false;
+            }
+            stores.blocks.join(Arc::new(holdfast_group::Reader::new(meta.clone(), &settings, group)));
+        }
         let data = DataConfig { stage: stores.blocks.disk_stage.clone(), ..data };
         let data = Data::on(meta.clone(), stores.blocks.clone(), data, Tuning::default());
         let below =

@@ -2,6 +2,7 @@
 
 use holdfast_blocks::cache::disk::DiskConfig;
 use holdfast_blocks::codec::key::KeyFile;
+use holdfast_blocks::group::GroupConfig;
 use holdfast_data::DataConfig;
 use holdfast_meta::config::MetaConfig;
 use holdfast_vfs::{Caller, VfsConfig};
@@ -55,6 +56,7 @@ pub struct Setup {
     /// In whose name `Volume` and `File` work.
     pub caller: Caller,
     pub disks: Option<DiskSetup>,
+    pub group: Option<GroupConfig>,
     /// With `meta.writeback`: a close returns before its blocks are uploaded.
     pub stages_in_memory: bool,
     /// Bytes a second. 0: no limit. None: that of the volume.
@@ -76,6 +78,7 @@ impl Setup {
             subdir: None,
             caller: Caller::ROOT,
             disks: None,
+            group: None,
             stages_in_memory: true,
             upload_limit: None,
             download_limit: None,

@@ -30,6 +30,9 @@ parameters:
 {{- $size := required "driver.cacheDir needs driver.cacheSize" $.Values.driver.cacheSize }}
 {{- $options = concat $options (list (printf "cache-dir=%s" .) (printf "cache-size=%s" $size)) }}
 {{- end }}
+{{- with (.Values.cacheGroup | default dict).name }}
+{{- $options = append $options (printf "cache-group=%s" .) }}
+{{- end }}
 {{- with $options }}
 mountOptions: {{- toYaml . | nindent 2 }}
 {{- end }}

@@ -101,6 +101,7 @@ pub struct Hub {
     pub asked_count: AtomicU64,
     pub unsaved: Unsaved,
     pub(crate) waiting_jobs: Waiting,
+    pub(crate) groups: Mutex<super::groups::Groups>,
 }
 
 fn push(event: push::Event) -> pb::Push {
@@ -110,7 +111,7 @@ fn push(event: push::Event) -> pb::Push {
 impl Hub {
     pub fn new(timeout: Duration) -> Hub {
         let (members, listeners, closings, orphans, asked_count, unsaved, waiting_jobs) = Default::default();
-        let (learned_through, interests, notices, pool) = Default::default();
+        let (learned_through, interests, notices, pool, groups) = Default::default();
         Hub {
             timeout,
             members,
@@ -124,6 +125,7 @@ impl Hub {
             asked_count,
             unsaved,
             waiting_jobs,
+            groups,
         }
     }
 

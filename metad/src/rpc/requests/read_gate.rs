@@ -268,13 +268,17 @@ impl ReadGate {
                 self.hub.interests.answered(query, &verdict);
             }
             let owned = query::owned::in_the_way(view, query, &verdict)?;
-            Ok(Answered { volume, index, verdict: self.with_unsaved(query, verdict), owned })
+            Ok(Answered { volume, index, verdict: self.with_memory(volume, query, verdict), owned })
         })
     }
 
-    /// Adds to the status of a volume what only its clients have. The state does not know that.
-    fn with_unsaved(&self, query: &pb::Query, verdict: Verdict) -> Verdict {
+    /// Adds what clients have told the leader. The state does not know that.
+    fn with_memory(&self, volume: u32, query: &pb::Query, verdict: Verdict) -> Verdict {
         let status = match (&query.ask, &verdict) {
+            (Some(pb::query::Ask::Group(ask)), Verdict::Reply(reply)) => {
+                let now = (self.node.leadership().term, Instant::now());
+                return self.hub.groups.lock().answer(volume, ask, reply.clone(), now);
+            }
             (Some(pb::query::Ask::Volume(ask)), Verdict::Reply(reply)) if !ask.without_sessions => {
                 pb::VolumeStatusReply::decode(reply.clone()).ok()
             }
@@ -284,6 +288,8 @@ impl ReadGate {
         let volume = status.settings.as_ref().map_or(0, |settings| settings.id);
         status.unsaved = unsaved::of_volume(&self.hub.unsaved.all(), volume);
         status.waiting_jobs = self.hub.waiting_jobs.of(volume);
+        let groups = self.hub.groups.lock().status(Some(volume), Instant::now());
+        status.cache_groups = groups.into_iter().map(|(_, group)| group).collect();
         Verdict::Reply(status.encode_to_vec().into())
     }
 

@@ -229,7 +229,7 @@ pub fn check_ask(view: &dyn KvRead, session: (u64, &Session), ask: &Ask) -> Ruli
         Ask::Lseek(ask) => ask.ino,
         Ask::Statfs(ask) => ask.ino,
         Ask::Totals(ask) => ask.ino,
-        Ask::LockWait(_) => 0,
+        Ask::LockWait(_) | Ask::Group(_) => 0,
         Ask::Owned(ask) => ask.ino,
         Ask::ScanSlices(ask) if ask.ino != 0 => ask.ino,
         Ask::Source(ask) if ask.ino != 0 => ask.ino,

@@ -24,6 +24,7 @@ use walk::Walk;
 
 const EXAMPLES: &str = "\
 With --cache-dir, the mount keeps what it has read across restarts. Without, it has only its memory.
+With --cache-group, the cache is that of the group, and each member fetches its own share.
 Symbolic links are followed if they lead to a holdfast mount. The result says what is in the cache at the end.
 
 Examples:
@@ -103,8 +104,8 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
 fn left_undone(aim: Aim, Totals { near, total, .. }: Totals) -> Option<String> {
     match aim {
         Aim::Complete if near < total => Some(format!(
-            "the cache has not kept {}: see --cache-size, --free-space-ratio and --cache-partial-only of the mount, \
-             and its log",
+            "the cache has not kept {}: see --cache-size, --free-space-ratio and --cache-partial-only of the mount or of \
+             the members of its group, and their logs",
             size::show(total - near)
         )),
         Aim::Evict if near > 0 => {
@@ -190,7 +191,8 @@ impl Pass<'_> {
 fn visit(path: &Path, aim: Aim) -> io::Result<(u64, u64)> {
     let file = open(path, 0)?;
     // Past the kernel's pages, which the mount would not hear of.
-    let direct = (aim == Aim::Complete).then(|| open(path, libc::O_DIRECT)).transpose()?;
+    let direct =
+        (aim == Aim::Complete && !control::is_near_in_group(&file)).then(|| open(path, libc::O_DIRECT)).transpose()?;
     if let Some(direct) = &direct {
         // Or the mount would take these reads for a walk, and fetch the files that come next in the directory.
         control::near(direct, 0, Aim::Check)?;
