@@ -98,6 +98,10 @@ pub enum LaterFeature {
     RelativeAtimes,
     /// A source of imports can get another URL.
     MovedSources,
+    /// Everybody may make a whiteout, as since Linux 5.8.
+    Whiteouts,
+    /// What is in a snapshot keeps its times of change and of birth.
+    SnapshotTimes,
 }
 
 impl LaterFeature {
@@ -106,7 +110,7 @@ impl LaterFeature {
         match self {
             LaterFeature::CopiedSessions | LaterFeature::HiddenTrash => 3,
             LaterFeature::UnloggedAnswers | LaterFeature::RelativeAtimes => 3,
-            LaterFeature::MovedSources => 3,
+            LaterFeature::MovedSources | LaterFeature::Whiteouts | LaterFeature::SnapshotTimes => 3,
         }
     }
 

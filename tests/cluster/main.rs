@@ -70,6 +70,7 @@ mod page;
 mod pid_namespace;
 mod pods;
 mod poison;
+mod privileges;
 mod random_reads;
 mod rates;
 mod read_ahead;

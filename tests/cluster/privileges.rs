@@ -59,7 +59,9 @@ fn capabilities_count_as_on_a_local_disk_but_not_under_root_squash() {
     expected.lines().zip(found.lines()).for_each(|(expected, found)| assert_eq!(found, expected));
     assert_eq!(found.lines().count(), 2 * CALLS.len() * CALLERS.len());
 
-    fs::write(mount.path("near"), "").and(std::os::unix::fs::chown(mount.path("near"), Some(200_070), Some(200_070))).expect("makes");
+    fs::write(mount.path("near"), "")
+        .and(std::os::unix::fs::chown(mount.path("near"), Some(200_070), Some(200_070)))
+        .expect("makes");
     let (squashed, mut chown) = (Mount::start_with(&meta, &["-o", "root_squash"]), Command::new("nsenter"));
     chown.args(["-U", "-t", &sleeper.id().to_string(), "chown", "5"]).arg(squashed.path("near"));
     assert!(process::run(chown).stderr.contains("not permitted"));

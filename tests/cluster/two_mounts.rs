@@ -33,6 +33,20 @@ fn an_overwrite_in_place_is_read_by_the_next_open_there() {
 }
 
 #[test]
+fn a_descriptor_that_stays_open_reads_an_overwrite_after_fstat() {
+    use std::os::unix::fs::FileExt;
+    let (here, there) = shared::fresh_dir_on_both();
+    fs::write(here.join("f"), vec![0; 30_000]).unwrap();
+    let (reader, mut byte) = (File::open(there.join("f")).unwrap(), [9]);
+    for round in 0..20_u8 {
+        reader.metadata().and_then(|_| reader.read_exact_at(&mut byte, 0)).unwrap();
+        assert_eq!(byte, [round]);
+        let writer = File::options().write(true).open(here.join("f")).unwrap();
+        writer.write_all_at(&[round + 1], 0).and_then(|()| writer.set_len(30_000 + u64::from(round / 2))).unwrap();
+    }
+}
+
+#[test]
 fn names_come_and_go_at_once() {
     let (here, there) = shared::fresh_dir_on_both();
     for round in 0..60 {

@@ -190,7 +190,10 @@ fn a_whiteout_stays_behind(fs: &dyn Fs) {
         assert_eq!((left.kind, left.rdev, left.mode, left.nlink), (Kind::Char, 0, 0, 1), "{path}");
     }
     assert_eq!((stat(fs, "c").kind, stat(fs, "d/b").kind), (Kind::File, Kind::File));
-    assert_eq!(fs.by(&alice()).rename("d/b", "d/c", WHITEOUT), Err(libc::EPERM));
+    fs.mkdir("d/alice", 0o777).unwrap();
+    fs.by(&alice()).create("d/alice/a", 0o644, true).unwrap();
+    fs.by(&alice()).rename("d/alice/a", "d/alice/b", WHITEOUT).unwrap();
+    assert_eq!((stat(fs, "d/alice/a").kind, stat(fs, "d/alice/a").uid), (Kind::Char, alice().uid));
 }
 
 fn flags_at_odds_are_refused(fs: &dyn Fs) {

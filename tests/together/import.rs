@@ -22,10 +22,11 @@ fn import(world: &World, round: u64) {
     assert!(served == std::fs::read_to_string(world.dir.join("source/text")).expect("reads"), "the gateway differs");
 }
 
-/// A reader goes on meanwhile.
+/// The source moves first. A reader goes on meanwhile.
 fn copy(world: &World, round: u64) {
     let script = "
         from=imports/$N; to=upkeep/imported-$N
+        cp -a $from $from.moved; holdfast import --moved-from $PWD/$from --storage file --bucket $from.moved
         holdfast import /$to --copy & diff -r $from.expected $ONE/$to; wait $!
         holdfast summary --sources --json $OTHER/$to >$from.summary; if grep $from $from.summary; then exit 1; fi
         diff -r $from.expected $OTHER/$to; rm -r $ONE/$to";

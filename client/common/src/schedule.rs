@@ -5,6 +5,9 @@ use holdfast_proto::date::rfc3339;
 
 /// The directory that has the snapshots, in the directory that they show.
 pub const DIRECTORY: &str = ".snapshots";
+/// That directory is left out of listings if it has this extended attribute.
+#[doc(hidden)]
+pub const HIDDEN: &str = "user.holdfast.hidden";
 /// Everybody may enter it. The modes in each snapshot decide who reads what.
 pub const MODE: u32 = 0o755;
 /// The label of the package's timer and of the Helm chart.

@@ -59,6 +59,8 @@ pub struct State {
     pub version: u64,
     /// Since this data version, nobody but this mount has changed the data.
     pub own_since: u64,
+    /// Others have changed the data of the open file, and not its size. The kernel notices only a new size.
+    pub is_overwritten: bool,
     /// Known slices, by the offset at which each list begins.
     maps: BTreeMap<u64, Arc<SliceMap>>,
     /// Memory of slices that were added to `maps` since they were fetched.
@@ -104,6 +106,7 @@ impl State {
             quota: 0,
             version: 0,
             own_since: 0,
+            is_overwritten: false,
             maps: BTreeMap::new(),
             added_bytes: 0,
             dirty: Dirty::new(block_bytes),
@@ -175,6 +178,7 @@ impl State {
     pub fn observe(&mut self, attr: &pb::Attr) {
         if attr.data_version > self.version {
             self.write_time.observe(attr);
+            self.is_overwritten |= self.version > 0 && attr.size == self.size;
             (self.version, self.own_since) = (attr.data_version, attr.data_version);
             self.forget_slices();
             self.size = attr.size;

@@ -38,6 +38,12 @@ impl<M: MetaApi> Data<M> {
         })
     }
 
+    /// Whether others have overwritten an open file since the last call, and left its size as it was.
+    #[doc(hidden)]
+    pub fn take_overwritten(&self, ino: u64) -> bool {
+        self.inode(ino).is_some_and(|inode| std::mem::take(&mut inode.state.lock().is_overwritten))
+    }
+
     /// Commits what makes attributes unsure. Until the guard is dropped, no other commit of the file begins. So
     /// attributes that are asked for meanwhile are sure. None: the file is not open.
     pub async fn quiet(&self, ino: u64) -> Option<OwnedMutexGuard<()>> {

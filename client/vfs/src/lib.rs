@@ -24,6 +24,7 @@ mod neighbours;
 pub mod ops;
 pub mod orphans;
 pub mod path;
+mod privileges;
 pub mod process;
 pub mod pushes;
 mod removed;

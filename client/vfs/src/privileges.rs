@@ -42,14 +42,21 @@ impl Caller {
 impl<M: MetaApi> Vfs<M> {
     /// The credentials for a change of an inode: root's, if the caller has one of these capabilities over it.
     pub(crate) async fn creds_over(&self, caller: &Caller, ino: u64, capabilities: u64) -> pb::Creds {
-        if caller.has_any(capabilities) && self.attr_after_change(caller, ino).await.is_ok_and(|attr| caller.reaches(&attr)) {
+        if caller.has_any(capabilities)
+            && self.attr_after_change(caller, ino).await.is_ok_and(|attr| caller.reaches(&attr))
+        {
             return Caller::ROOT.creds();
         }
         caller.creds_with_groups()
     }
 
     /// As `remove_name`. Few directories are sticky, so privileges are looked for only after a refusal.
-    pub(crate) async fn remove_names_at<O>(&self, caller: &Caller, op: O, places: &[&NameInDir]) -> Result<(), ClientError>
+    pub(crate) async fn remove_names_at<O>(
+        &self,
+        caller: &Caller,
+        op: O,
+        places: &[&NameInDir],
+    ) -> Result<(), ClientError>
     where
         O: Op<Reply = pb::RemovedReply> + Clone,
     {

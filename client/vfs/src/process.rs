@@ -61,6 +61,11 @@ pub fn command_line(process: u32) -> io::Result<Vec<String>> {
     Ok(text.split(|byte| *byte == 0).map(|word| String::from_utf8_lossy(word).into_owned()).collect())
 }
 
+/// `uid_map` or `gid_map` of a thread.
+pub(crate) fn id_map(thread: u32, map: &str) -> io::Result<String> {
+    fs::read_to_string(format!("/proc/{thread}/{map}"))
+}
+
 /// A thread's time on cores, nanoseconds. None if /proc does not tell.
 pub fn ran_ns(thread: u32) -> Option<u64> {
     fs::read_to_string(format!("/proc/{thread}/schedstat")).ok()?.split(' ').next()?.parse().ok()

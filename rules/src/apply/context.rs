@@ -7,7 +7,7 @@ use super::writeback::ahead::Ahead;
 use crate::store::inode_record::Inode;
 use crate::store::records::Stamp;
 use crate::store::{StoreError, keys, read, txn::Txn};
-use holdfast_proto::version::Feature;
+use holdfast_proto::version::{Feature, LaterFeature};
 use holdfast_proto::{FsErrno, Name, acl, pb};
 
 /// Why a mutation was not done.
@@ -78,6 +78,10 @@ impl Context<'_> {
 
     pub fn is_root(&self) -> bool {
         self.creds.uid == 0
+    }
+
+    pub(super) fn may_make_whiteouts(&self) -> bool {
+        self.is_root() || LaterFeature::Whiteouts.is_at(self.level)
     }
 
     pub fn in_group(&self, gid: u32) -> bool {

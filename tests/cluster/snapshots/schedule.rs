@@ -77,6 +77,16 @@ fn a_user_copies_his_file_back_and_reads_no_more_than_before() {
 }
 
 #[test]
+fn tools_that_walk_a_tree_pass_its_snapshots_by_and_find_unchanged_files_unchanged_there() {
+    let (_, mount) = shared::own_volume();
+    let script = "set -e; mkdir d; echo x >d/f; times=$(stat -c '%z %w' d/f); $0 snapshot d --label a >&2
+        test \"$times\" = \"$(stat -c '%z %w' d/.snapshots/a-*/f)\"
+        chown -R 999:999 d; $0 snapshot d --label b >&2; ls -A d; ls d/.snapshots | wc -l
+        setfattr -x user.holdfast.hidden d/.snapshots; ls -A d";
+    assert_eq!(bash(&mount, script).ok("two snapshots").stdout, "f\n2\n.snapshots\nf\n");
+}
+
+#[test]
 fn nothing_is_written_to_a_wrong_place() {
     let ((_, mount), local) = (shared::own_volume(), process::scratch_dir("unmounted"));
     holdfast(&["snapshot", &local.display().to_string()], 0).refused(1, "not on a holdfast mount");

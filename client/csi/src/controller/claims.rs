@@ -4,7 +4,7 @@
 
 use super::class::{self, Parameters};
 use super::jobs::{
-    Job, capacity, is_our_claim, is_our_volume, jobs, name_of, requested, volume_for, without_finalizer,
+    Job, capacity, check, is_our_claim, is_our_volume, jobs, name_of, requested, volume_for, without_finalizer,
 };
 use super::kube::{Kube, Refusal, Seen, Send, text};
 use super::sources;
@@ -116,9 +116,7 @@ impl Provisioner {
         let metadata = &claim["metadata"];
         class::add_claim(&mut parameters, text(&metadata["namespace"]), text(&metadata["name"]), name_of(claim));
         let secret = class::secret(&parameters)?;
-        if claim["spec"]["volumeMode"] == "Block" {
-            return Err("volumeMode Block is not supported".to_owned());
-        }
+        check(claim)?;
         let wanted = requested(claim).and_then(|bytes| i64::try_from(bytes).ok()).ok_or("the claim names no size")?;
         let mode = AccessMode { mode: Mode::MultiNodeMultiWriter.into() };
         let ability =

@@ -64,6 +64,22 @@ pub fn requested(claim: &Value) -> Option<u64> {
     quantity::parse(claim["spec"]["resources"]["requests"]["storage"].as_str()?)
 }
 
+/// # Errors
+/// Why no new volume can be what a claim asks for.
+pub fn check(claim: &Value) -> Result<(), &'static str> {
+    let spec = &claim["spec"];
+    if spec["volumeMode"] == "Block" {
+        Err("volumeMode Block is not supported")
+    } else if !spec["selector"].is_null() {
+        // Velero restores so: an empty volume would take the place of the one that it is filling.
+        Err("a claim with a selector gets no new volume: it waits for a PersistentVolume with those labels")
+    } else if spec["volumeAttributesClassName"].as_str().is_some_and(|name| !name.is_empty()) {
+        Err("VolumeAttributesClasses are not supported")
+    } else {
+        Ok(())
+    }
+}
+
 /// All that is to do now.
 pub fn jobs(claims: &HashMap<String, Value>, volumes: &HashMap<String, Value>) -> Vec<Job> {
     let by_name: HashMap<&str, &Value> =
@@ -198,5 +214,11 @@ mod tests {
         let csi = &made("")["spec"]["csi"];
         assert_eq!(csi["nodePublishSecretRef"], json!({"name": "holdfast-c", "namespace": "team"}));
         assert_eq!(csi["volumeAttributes"], json!({"secret": "team/holdfast-c"}));
+    }
+
+    #[test]
+    fn a_claim_that_wants_a_certain_volume_gets_no_new_one() {
+        let wants = [json!({}), json!({"selector": {"matchLabels": {"a": "b"}}}), json!({"volumeMode": "Block"})];
+        assert_eq!(wants.map(|spec| check(&json!({"spec": spec})).is_ok()), [true, false, false]);
     }
 }

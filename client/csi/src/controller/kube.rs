@@ -63,14 +63,21 @@ pub enum Send {
     Delete,
 }
 
+/// Kubernetes names an IPv6 address without brackets.
+fn url_of(host: &str, port: &str) -> String {
+    if host.parse::<std::net::Ipv6Addr>().is_ok() {
+        format!("https://[{host}]:{port}")
+    } else {
+        format!("https://{host}:{port}")
+    }
+}
+
 impl Kube {
     /// # Errors
     /// Usage: this does not run in a pod, and `access` does not say where the API is.
     pub fn new(access: &ApiAccess) -> Result<Kube, ClientError> {
         let variable = |name: &str| std::env::var(name).ok();
-        let own = || {
-            Some(format!("https://{}:{}", variable("KUBERNETES_SERVICE_HOST")?, variable("KUBERNETES_SERVICE_PORT")?))
-        };
+        let own = || Some(url_of(&variable("KUBERNETES_SERVICE_HOST")?, &variable("KUBERNETES_SERVICE_PORT")?));
         let url = access.url.clone().or_else(own).ok_or_else(|| {
             ClientError::Usage("this is no pod of Kubernetes: say where its API is with --kube-api".to_owned())
         })?;
@@ -244,5 +251,13 @@ mod tests {
         take("DELETED", "c", true);
         assert!(seen.objects.lock().is_empty());
         assert_eq!((take("ERROR", "", false), seen.take_in(b"{")), (None, None));
+    }
+
+    #[test]
+    fn the_api_is_found_at_addresses_of_both_kinds() {
+        assert_eq!(
+            ["fd00::1", "10.0.0.1"].map(|host| url_of(host, "443")),
+            ["https://[fd00::1]:443", "https://10.0.0.1:443"]
+        );
     }
 }

@@ -10,9 +10,9 @@ use super::volumes::{Volumes, status};
 use holdfast_admin::time::now;
 use holdfast_admin::tree::Tree;
 use holdfast_common::error::ClientError;
-use holdfast_common::schedule::{self, DIRECTORY, Label, MODE, NEEDS_LEVEL};
-use holdfast_meta::MetaApi;
-use holdfast_proto::pb::Attr;
+use holdfast_common::schedule::{self, DIRECTORY, HIDDEN, Label, MODE, NEEDS_LEVEL};
+use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::pb::{self, Attr};
 use holdfast_proto::version::Feature;
 use std::collections::HashSet;
 
@@ -68,6 +68,10 @@ async fn take(tree: &Tree, ino: u64, schedule: &Schedule) -> Result<String, Clie
     let entries = dirs::list(tree, dir).await?;
     if !entries.is_empty() && !tree.has_quota(dir).await? {
         return Err(ClientError::Failed(format!("the claim has a directory {DIRECTORY} of its own: rename it")));
+    }
+    if entries.is_empty() {
+        let hide = pb::SetXattrOp { ino: dir, name: HIDDEN.into(), value: "1".into(), flags: 0 };
+        tree.meta.mutate(&own_creds(), hide).await?;
     }
     let is_own = |(name, attr): &(String, Attr)| attr.read_only && schedule.label.own(name.as_bytes()).is_some();
     let earlier = entries.into_iter().filter(is_own).map(|(name, _)| name).collect();

@@ -7,7 +7,7 @@ use super::clone::{self, explain};
 use super::files::{Failures, failed};
 use crate::cli::{now, print_line};
 use holdfast_common::error::ClientError;
-use holdfast_common::schedule::{self, DIRECTORY, Label, MODE, NEEDS_LEVEL};
+use holdfast_common::schedule::{self, DIRECTORY, HIDDEN, Label, MODE, NEEDS_LEVEL};
 use holdfast_fuse::control;
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, openat};
@@ -23,6 +23,7 @@ use std::time::Duration;
 
 const EXAMPLES: &str = "\
 The snapshot is DIR/.snapshots/LABEL-TIME, with the time in UTC. It leaves out the snapshots that lie in DIR.
+A new .snapshots is left out of listings, so that chown -R and du pass it by. Its name still finds it.
 If root takes it, all files keep their owners and permissions, so users get their files back with cp.
 --keep removes only snapshots with such a name and this label, and none if the new one has failed.
 The timer holdfast-snapshot@VOLUME runs this command each day.
@@ -120,6 +121,9 @@ fn open_snapshots(source: &File) -> io::Result<File> {
     if is_new {
         // The umask or a default ACL may have closed it to the users.
         snapshots.set_permissions(Permissions::from_mode(MODE))?;
+        let name = std::ffi::CString::new(HIDDEN)?;
+        // SAFETY: the descriptor is open, and both pointers are to live bytes.
+        Errno::result(unsafe { libc::fsetxattr(snapshots.as_raw_fd(), name.as_ptr(), b"1".as_ptr().cast(), 1, 0) })?;
     }
     Ok(snapshots)
 }

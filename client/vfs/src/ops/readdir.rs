@@ -6,6 +6,7 @@ use crate::removed::is_in_trash;
 use crate::{Caller, DirHandle, Fh, Vfs, attr_of};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
+use holdfast_common::schedule::{DIRECTORY, HIDDEN};
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::pb::{self, DirEntry, FileKind};
 use std::time::Instant;
@@ -88,6 +89,15 @@ impl<M: MetaApi> Vfs<M> {
         let bytes_max = if for_kernel { PAGE_BYTES_WITH_ATTRS } else { PAGE_BYTES };
         let ask = pb::ReaddirQuery { ino, after, bytes_max, with_attrs: for_kernel || self.config.leases };
         let mut reply = self.meta.query(&caller.creds(), ask).await?.reply;
+        let is_snapshots = |entry: &DirEntry| entry.name == DIRECTORY && entry.kind() == FileKind::Directory;
+        if let Some(at) = reply.entries.iter().position(is_snapshots)
+            && self.is_hidden(reply.entries[at].ino).await?
+        {
+            let hidden = reply.entries.remove(at);
+            if reply.entries.is_empty() && !reply.end {
+                return Box::pin(self.page(caller, ino, hidden.cookie)).await;
+            }
+        }
         if !for_kernel {
             reply.entries.iter_mut().for_each(|entry| entry.attr = None);
         }
@@ -95,6 +105,13 @@ impl<M: MetaApi> Vfs<M> {
             return Err(ClientError::Protocol("a page of a directory is empty and not the last".into()));
         }
         Ok((reply.entries, reply.end))
+    }
+
+    async fn is_hidden(&self, ino: u64) -> Result<bool, ClientError> {
+        match self.meta.query(&own_creds(), pb::GetXattrQuery { ino, name: HIDDEN.into() }).await {
+            Err(ClientError::Refused(_)) => Ok(false),
+            found => found.map(|_| true),
+        }
     }
 
     /// Brings the attributes of an entry up to date. Those that have waited here are fetched again. False: the inode is

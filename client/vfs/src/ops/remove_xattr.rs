@@ -1,5 +1,6 @@
 //! removexattr(2).
 
+use crate::privileges::FOWNER;
 use crate::{Caller, Vfs, attr_of};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
@@ -12,7 +13,8 @@ impl<M: MetaApi> Vfs<M> {
     pub async fn remove_xattr(&self, caller: Caller, ino: u64, name: Bytes) -> Result<(), ClientError> {
         self.writable()?;
         self.admit_xattr_change(&caller, ino, &name).await?;
-        let answer = self.meta.mutate(&caller.creds(), pb::RemoveXattrOp { ino, name }).await?;
+        let answer =
+            self.meta.mutate(&self.creds_over(&caller, ino, FOWNER).await, pb::RemoveXattrOp { ino, name }).await?;
         self.changed_here(&mut attr_of(answer.reply)?);
         Ok(())
     }

@@ -27,12 +27,16 @@ impl<M: MetaApi> Vfs<M> {
         self.store_replacement(caller, &from, &to).await?;
         let op = pb::RenameOp {
             parent: from.parent,
-            name: wire_name(from.name)?,
+            name: wire_name(from.name.clone())?,
             new_parent: to.parent,
-            new_name: wire_name(to.name)?,
+            new_name: wire_name(to.name.clone())?,
             flags,
         };
-        self.remove_name(&caller, op).await
+        if flags & libc::RENAME_WHITEOUT != 0 {
+            // The whiteout must be the caller's.
+            return self.remove_name(&caller, op).await;
+        }
+        self.remove_names_at(&caller, op, &[&from, &to]).await
     }
 
     /// A file that only this machine's disk has must not replace another one: that disk could take both with it.

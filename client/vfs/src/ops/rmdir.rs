@@ -1,7 +1,7 @@
 //! rmdir(2): removes an empty directory, even while a process has it open.
 
 use crate::ops::access::{W_OK, X_OK};
-use crate::{Caller, Vfs, wire_name};
+use crate::{Caller, NameInDir, Vfs, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -13,7 +13,7 @@ impl<M: MetaApi> Vfs<M> {
     pub async fn rmdir(&self, caller: Caller, parent: u64, name: Bytes) -> Result<(), ClientError> {
         self.writable()?;
         self.admit(&caller, parent, W_OK | X_OK).await?;
-        let op = pb::RmdirOp { parent, name: wire_name(name)? };
-        self.remove_name(&caller, op).await
+        let op = pb::RmdirOp { parent, name: wire_name(name.clone())? };
+        self.remove_names_at(&caller, op, &[&NameInDir { parent, name }]).await
     }
 }

@@ -1,6 +1,7 @@
 //! setxattr(2). The server checks names, sizes and permission.
 
 use crate::ops::access::W_OK;
+use crate::privileges::FOWNER;
 use crate::{Caller, Vfs, attr_of};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
@@ -32,7 +33,7 @@ impl<M: MetaApi> Vfs<M> {
             self.data.flush_ino(ino).await?;
         }
         // With groups: an ACL clears set-group-ID if the caller is not in the file's group.
-        let creds = caller.creds_with_groups();
+        let creds = self.creds_over(&caller, ino, FOWNER).await;
         let answer = self.meta.mutate(&creds, pb::SetXattrOp { ino, name, value, flags }).await?;
         self.changed_here(&mut attr_of(answer.reply)?);
         Ok(())

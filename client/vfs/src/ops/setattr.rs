@@ -1,6 +1,7 @@
 //! chmod(2), chown(2), truncate(2) and utimensat(2). The server and the kernel check permission. This file keeps the
 //! order of earlier writes.
 
+use crate::privileges::{CHOWN, DAC_OVERRIDE, FOWNER, FSETID};
 use crate::{Caller, Vfs, attr_of};
 use holdfast_common::error::ClientError;
 use holdfast_data::Times;
@@ -46,6 +47,16 @@ impl SetattrRequest {
         (is_set && !is_now(atime) && !is_now(mtime)).then_some(times)
     }
 
+    /// The capabilities of which one lets anybody do this.
+    fn privileges(&self) -> u64 {
+        let is_given = |time: &Option<pb::SetTime>| time.as_ref().is_some_and(|time| !time.now);
+        match self {
+            _ if self.uid.is_some() || self.gid.is_some() => CHOWN,
+            _ if self.mode.is_some() || is_given(&self.atime) || is_given(&self.mtime) => FOWNER | FSETID,
+            _ => FOWNER | DAC_OVERRIDE,
+        }
+    }
+
     fn sets_only_rights(&self) -> bool {
         self.size.is_none() && self.atime.is_none() && self.mtime.is_none()
     }
@@ -86,7 +97,7 @@ impl<M: MetaApi> Vfs<M> {
         if set.atime.is_some() {
             self.inodes.atime_is_set(ino);
         }
-        let (creds, op) = (caller.creds_with_groups(), set.into_op(ino));
+        let (creds, op) = (self.creds_over(&caller, ino, set.privileges()).await, set.into_op(ino));
         // Earlier times must not arrive after these.
         let keeps_order = !sets_times || !self.data.has_times(ino);
         let together = !resizes && !sets_id && keeps_order && self.data.has_one_commit(ino);

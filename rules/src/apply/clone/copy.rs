@@ -21,7 +21,7 @@ use holdfast_proto::FsErrno;
 use holdfast_proto::acl::{self, Acl};
 use holdfast_proto::limits::{CHUNK_BYTES, INLINE_VOLUME_BYTES_MAX};
 use holdfast_proto::pb::{FailureCode, FileKind};
-use holdfast_proto::version::Feature;
+use holdfast_proto::version::{Feature, LaterFeature};
 use holdfast_proto::xattr::ACL_ACCESS;
 
 /// Each record is one unit of work, and one more for so many of its bytes.
@@ -174,7 +174,10 @@ impl Copier<'_, '_, '_> {
         let Job { quota, read_only, .. } = *self.job;
         // The owners of the files cannot remove them from root's snapshot. A user's own snapshots count for that user.
         let uncharged = read_only && cx.is_root() && cx.has(Feature::UnchargedSnapshots);
-        let copy = Inode { rdev, size, atime, mtime, quota, read_only, uncharged, ..blank };
+        // Backup tools take a file for changed by its ctime. That of the top is the time of the snapshot.
+        let keeps_times = read_only && parent != workshop::INO && LaterFeature::SnapshotTimes.is_at(cx.level);
+        let Inode { ctime, btime, .. } = if keeps_times { *source } else { blank };
+        let copy = Inode { rdev, size, atime, mtime, ctime, btime, quota, read_only, uncharged, ..blank };
         quota::check_inode(self.txn, cx, &self.usage, &copy)?;
         quota::check_size(self.txn, cx, &self.usage, &Inode { size: 0, ..copy }, copy.charge_bytes())?;
         quota::enter(self.txn, cx.volume, &copy)?;

@@ -12,6 +12,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::MknodOp) -> Rulin
     match kind {
         FileKind::Regular | FileKind::Fifo | FileKind::Socket => {}
         FileKind::Char | FileKind::Block if cx.is_root() => {}
+        FileKind::Char if op.rdev == 0 && cx.may_make_whiteouts() => {}
         FileKind::Char | FileKind::Block => return Err(FsErrno::Perm.into()),
         FileKind::Unspecified | FileKind::Directory | FileKind::Symlink => return Err(FsErrno::Inval.into()),
     }

@@ -25,8 +25,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RenameOp) -> Ruli
     if op.flags & !(NOREPLACE | EXCHANGE | WHITEOUT) != 0 || (has(EXCHANGE) && op.flags != EXCHANGE) {
         return Err(FsErrno::Inval.into());
     }
-    if has(WHITEOUT) && !cx.is_root() {
-        // A whiteout is a device, which only root may make (mknod(2)).
+    if has(WHITEOUT) && !cx.may_make_whiteouts() {
         return Err(FsErrno::Perm.into());
     }
     let (name, new_name) = (dir::name(&op.name)?, dir::name(&op.new_name)?);
