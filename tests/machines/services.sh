@@ -89,6 +89,31 @@ run_gateways() {
   check "both stop" inside client2 systemctl disable --now holdfast-{gateway,webdav}@myvolume
 }
 
+# ---- a cache group ---------------------------------------------------------------------------------------------------
+
+member_starts() {
+  inside client1 bash -euc "$(printed 'enable --now holdfast-cache@' ../use/cache-groups | sed s/models/myvolume/)"
+}
+group_has() { inside client2 holdfast status myvolume | grep -E "$1"; }
+# The group has the file, so the reader's counter of the store stays at 0.
+reads_from_group() {
+  inside client2 bash -euc "head -c 9M /dev/urandom >shard && cp shard $mount/ && mkdir -p /mnt/near
+    holdfast mount myvolume /mnt/near -d --cache-group gpu
+    trap 'holdfast umount /mnt/near' EXIT
+    holdfast warmup /mnt/near/shard
+    cmp shard /mnt/near/shard
+    ! grep -E '^holdfast_.*object_bytes_total.*get.* [1-9]' /mnt/near/.stats"
+}
+
+run_group() {
+  check "a member, as the page has it" member_starts
+  check "the cluster knows it" within 60 group_has '"fetched_bytes"'
+  check "another machine reads from it" reads_from_group
+  check "it has fetched the file" within 60 group_has '"fetched_bytes": *9437184'
+  check "an upgrade restarts it" restarted holdfast-cache@myvolume upgraded client1
+  check "it stops" inside client1 systemctl disable --now holdfast-cache@myvolume
+}
+
 # ---- uninstall -------------------------------------------------------------------------------------------------------
 
 is_gone() { ! inside "$1" test -e /usr/bin/holdfast; }

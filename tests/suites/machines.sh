@@ -16,8 +16,8 @@
 mount=/mnt/myvolume
 nodes=(meta1 meta2 meta3)
 clients=(client1 client2)
-long=(reboot shutdown absent late killed hung reload full away copied upgrade moved services gateways purge grown
-  access timer watched recovered lost)
+long=(reboot shutdown absent late killed hung reload full away copied upgrade moved services gateways group purge
+  grown access timer watched recovered lost)
 runs=("$@")
 [ ${#runs[@]} != 0 ] || runs=(short)
 
