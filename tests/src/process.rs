@@ -257,7 +257,7 @@ pub fn spawn(mut command: Command) -> std::io::Result<Child> {
     reply.recv().expect("the spawner answers")
 }
 
-/// Appends its standard error to a file. The child opens that, so a thread with descriptors of its own can [`spawn`] it.
+/// Appends its standard error to a file. The child opens the file, so any thread can [`spawn`] the command.
 pub fn log_to(command: &mut Command, path: &Path) {
     let path = std::ffi::CString::new(path.as_os_str().as_encoded_bytes()).expect("a path");
     let flags = libc::O_WRONLY | libc::O_CREAT | libc::O_APPEND | libc::O_CLOEXEC;

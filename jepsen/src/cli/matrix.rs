@@ -43,12 +43,12 @@ const ONLY_LONG: &[&str] = &[
     TAKE_OVER,
     "clock-client",
     "clock-leader",
+    "group-damage",
+    "group-kill",
+    "group-pause",
     "partition-followers",
     "slow-disk",
     "store-loses",
-    "group-kill",
-    "group-pause",
-    "group-damage",
 ];
 /// The same for workloads.
 const ONLY_LONG_WORKLOADS: &[&str] = &["journal"];

@@ -43,6 +43,7 @@ pub async fn serve(
     }
 }
 
+#[expect(clippy::async_yields_async, reason = "the turn of a handshake yields its rest, which needs no turn")]
 fn secured(
     certificates: Arc<Certificates>,
     streams: impl Stream<Item = Accepted> + Send + 'static,
