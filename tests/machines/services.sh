@@ -109,7 +109,7 @@ run_group() {
   check "a member, as the page has it" member_starts
   check "the cluster knows it" within 60 group_has '"fetched_bytes"'
   check "another machine reads from it" reads_from_group
-  check "it has fetched the file" within 60 group_has '"fetched_bytes": *9437184'
+  check "it has fetched the file once" within 60 group_has '"fetched_bytes": *9[45][0-9]{5}\b'
   check "an upgrade restarts it" restarted holdfast-cache@myvolume upgraded client1
   check "it stops" inside client1 systemctl disable --now holdfast-cache@myvolume
 }

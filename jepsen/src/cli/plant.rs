@@ -312,19 +312,6 @@ const LATER_TRAPS: &[(LaterBug, Trap)] = &[
             ..FREED
         },
     ),
-    (
-        LaterBug::NarrowBarrier,
-        Trap {
-            bug: Bug::SilentRecall,
-            what: "others see a change while the holder of a lease does not know of it",
-            workload: "tree",
-            nemesis: "delay,partition-client",
-            setup: "usual",
-            time_s: 40,
-            checker: "linearizable-tree",
-            kinds: &["not-linearizable"],
-        },
-    ),
 ];
 
 /// Each with the name of its bug.

@@ -146,6 +146,15 @@ fn a_recall_delays_what_depends_on_its_change_also_through_other_changes_and_not
     assert_eq!((answered(), leases.undisputed(20)), ([[1, 1, 1, 0]; 2], 20));
 }
 
+#[cfg(feature = "faults")]
+#[test]
+fn that_test_catches_the_planted_narrow_barrier() {
+    let mut test = std::process::Command::new(std::env::current_exe().expect("is known"));
+    test.arg("a_recall_delays_what_depends").env(faults::PLANTED, LaterBug::NarrowBarrier.name());
+    let printed = String::from_utf8(test.output().expect("runs").stdout).expect("text");
+    assert!(printed.contains("0 passed; 1 failed") && printed.contains("left == right"), "{printed}");
+}
+
 #[test]
 fn a_full_table_leaves_each_client_its_share() {
     let leases = Leases::default();
