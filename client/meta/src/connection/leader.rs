@@ -58,8 +58,17 @@ pub struct Suspect {
 
 /// Asks until a leader answers, or a node that relays to it. `hint`: the leader that another node named. A link for
 /// reads takes the first follower that answers.
+pub async fn find(link: &Arc<Link>, suspect: Option<Suspect>, hint: Option<String>) -> Attached {
+    search(link, suspect, hint, false).await
+}
+
 /// `has_time`: nobody waits, so a client in a crowd asks one node after the other, and spares some their handshake.
-pub async fn find(link: &Arc<Link>, suspect: Option<Suspect>, hint: Option<String>, has_time: bool) -> Attached {
+pub(super) async fn search(
+    link: &Arc<Link>,
+    suspect: Option<Suspect>,
+    hint: Option<String>,
+    has_time: bool,
+) -> Attached {
     if let Some(hint) = hint {
         link.nodes.learn(&hint);
     }

@@ -100,7 +100,7 @@ async fn detached(
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
-        leader::find(link, None, hint, has_time).await
+        leader::search(link, None, hint, has_time).await
     });
     let mut effects = Effects::default();
     let mut ticks = tokio::time::interval(TICK);
@@ -264,7 +264,7 @@ impl<'a> Run<'a> {
             (self.probe, self.probing) = (OptionFuture::default(), false);
         } else if !self.probing && !is_proved {
             let (link, suspect) = (self.link, Suspect { addr: self.addr.clone(), relayed: self.relayed });
-            let find: BoxFuture<'a, Attached> = Box::pin(leader::find(link, Some(suspect), None, false));
+            let find: BoxFuture<'a, Attached> = Box::pin(leader::find(link, Some(suspect), None));
             (self.probe, self.probing) = (OptionFuture::from(Some(find)), true);
         }
         if self.probing {
