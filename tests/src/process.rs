@@ -273,7 +273,20 @@ pub fn log_to(command: &mut Command, path: &Path) {
 /// Sends a signal; false if there is no such process.
 pub fn signal(pid: u32, signal: i32) -> bool {
     // SAFETY: kill(2) touches no memory of ours. Pids of children are positive and fit.
-    unsafe { libc::kill(pid as i32, signal) == 0 }
+    let sent = unsafe { libc::kill(pid as i32, signal) == 0 };
+    // One thread takes SIGSTOP and then stops the others. On a busy machine they work on until it has had its turn.
+    if sent && signal == libc::SIGSTOP {
+        wait_for("the threads of a stopped process to stand still", || stands_still(pid).then_some(()));
+    }
+    sent
+}
+
+/// Whether the stop has begun, and no thread runs. One that waits in the kernel stops on its way back.
+fn stands_still(pid: u32) -> bool {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let stats = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("stat")).ok());
+    let states: String = stats.filter_map(|stat| stat.rsplit_once(") ")?.1.chars().next()).collect();
+    !states.contains('R') && (states.contains('T') || states.chars().all(|state| state == 'Z'))
 }
 
 /// Exit code and output of a command.
