@@ -1,7 +1,7 @@
 //! Compiles the .proto files with protox, so that no protoc is needed on the machine.
 use std::error::Error;
 
-const FILES: [&str; 22] = [
+const FILES: [&str; 24] = [
     "types.proto",
     "namespace.proto",
     "inode.proto",
@@ -19,6 +19,8 @@ const FILES: [&str; 22] = [
     "clone.proto",
     "import.proto",
     "totals.proto",
+    "changes.proto",
+    "digest.proto",
     "meta.proto",
     "raft.proto",
     "admin.proto",

@@ -12,6 +12,10 @@ pub mod gateway_name;
 pub mod journal;
 pub mod key_ring;
 #[cfg(feature = "manual")]
+#[doc(hidden)]
+pub mod listen;
+#[doc(hidden)]
+pub mod machine;
 pub mod manual;
 pub mod metrics;
 pub mod nodes;

@@ -8,22 +8,27 @@ use serde_json::{Value, json};
 pub fn settings(settings: &pb::VolumeSettings) -> Value {
     let storage = settings.storage.clone().unwrap_or_default();
     json!({
-        "name": settings.name,
-        "id": settings.id,
-        "uuid": hex(&settings.uuid),
-        "storage": {
-            "kind": storage.kind,
-            "url": storage.url,
-            "options": storage.options,
-            "credentials": storage.secrets.keys().chain(storage.sealed.keys()).collect::<Vec<_>>(),
-        },
-        "block_size": settings.block_size,
-        "capacity_bytes": settings.capacity_bytes,
-        "inodes_max": settings.inodes_max,
-        "trash_days": settings.trash_days,
-        "inline_max": settings.inline_max,
-        "created": settings.created.as_ref().map(time),
-    })
+            "name": settings.name,
+            "id": settings.id,
+            "uuid": hex(&settings.uuid),
+            "storage": {
+                "kind": storage.kind,
+                "url": storage.url,
+                "options": storage.options,
+                "credentials": storage.secrets.keys().chain(storage.sealed.keys()).collect::<Vec<_>>(),
+            },
+            "block_size": settings.block_size,
+            "capacity_bytes": settings.capacity_bytes,
+            "inodes_max": settings.inodes_max,
+            "trash_days": settings.trash_days,
+            "inline_max": settings.inline_max,
+    "keep_changes_seconds": settings.keep_changes_s,
+    "keep_changes_bytes": match settings.keep_changes_bytes {
+    0 => holdfast_proto::limits::CHANGES_BYTES_DEFAULT,
+    bytes => bytes,
+    },
+            "created": settings.created.as_ref().map(time),
+        })
 }
 
 /// A volume's settings, usage and sessions.

@@ -242,7 +242,7 @@ spec:
             - name: HOLDFAST_METAD_PEERS
               value: 1=holdfast-metad-0.holdfast-metad.holdfast.svc:9460,2=holdfast-metad-1.holdfast-metad.holdfast.svc:9460,3=holdfast-metad-2.holdfast-metad.holdfast.svc:9460
             - {name: REQUEST_MIB, valueFrom: {resourceFieldRef: {resource: requests.memory, divisor: 1Mi}}}
-            - {name: HOLDFAST_METAD_LISTEN, value: "0.0.0.0:9460"}
+            - {name: HOLDFAST_METAD_LISTEN, value: "[::]:9460"}
             - {name: HOLDFAST_METAD_DATA_DIR, value: /var/lib/holdfast/data}
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: HOLDFAST_METAD_TLS_CA, value: /etc/holdfast/ca.pem}

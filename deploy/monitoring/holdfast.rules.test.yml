@@ -110,6 +110,26 @@ tests:
           - {labels: '{alertname="HoldfastBackupOld"}', value: 1}
           - {labels: '{alertname="HoldfastVersionsDiffer"}', value: 1}
 
+  - name: one schedule of snapshots fails, one has stopped, and one works
+    interval: 5m
+    input_series:
+      - {series: 'holdfast_snapshot_failed{directory="/failing", label="hourly"}', values: '1x400'}
+      - {series: 'holdfast_snapshot_failed{directory="/working", label="auto"}', values: '0x400'}
+      - {series: 'holdfast_snapshot_timestamp_seconds{directory="/stopped", label="auto"}', values: '0x400'}
+      - {series: 'holdfast_snapshot_timestamp_seconds{directory="/working", label="auto"}', values: '0+300x400'}
+      - {series: 'kube_cronjob_status_last_schedule_time{cronjob="holdfast-snapshots"}', values: '0x100 30000x300'}
+      - {series: 'kube_cronjob_status_last_successful_time{cronjob="holdfast-snapshots"}', values: '9x400'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertname=~".*SnapshotsStopped", alertstate="firing"})
+        eval_time: 5h
+        exp_samples:
+          - {labels: '{alertname="HoldfastSnapshotsStopped"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertname=~".*SnapshotsStopped", alertstate="firing"})
+        eval_time: 27h
+        exp_samples:
+          - {labels: '{alertname="HoldfastSnapshotsStopped"}', value: 2}
+          - {labels: '{alertname="HoldfastClaimSnapshotsStopped"}', value: 1}
+
   - name: one machine cannot upload its stage for a quarter of an hour, and another keeps up
     interval: 15s
     input_series:

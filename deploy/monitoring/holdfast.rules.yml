@@ -95,6 +95,26 @@ groups:
           summary: The metadata of volume {{ $labels.volume }} was not backed up for three hours, or never.
           action: "`systemctl status holdfast-backup@{{ $labels.volume }}` on the machine that makes the backups."
 
+      - alert: HoldfastSnapshotsStopped
+        # From node_exporter's textfile collector. The package's timer has the label "auto", and runs each day.
+        expr: holdfast_snapshot_failed == 1 or time() - holdfast_snapshot_timestamp_seconds{label="auto"} > 26 * 3600
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: The last snapshot of {{ $labels.directory }} on {{ $labels.instance }} has failed, or is overdue.
+          action: "`journalctl -u 'holdfast-snapshot@*'` on that machine."
+
+      - alert: HoldfastClaimSnapshotsStopped
+        # From kube-state-metrics: the chart's CronJob has not succeeded since it was started last.
+        expr: >
+          kube_cronjob_status_last_schedule_time{cronjob="holdfast-snapshots"}
+          unless kube_cronjob_status_last_successful_time >= kube_cronjob_status_last_schedule_time
+        for: 2h
+        labels: {severity: ticket}
+        annotations:
+          summary: The scheduled snapshots of {{ $labels.cronjob }} fail for some claims.
+          action: The log of its last pod names them.
+
       - alert: HoldfastDataOnlyOnClient
         # Only the leader has the series, so the range bridges a change of leader.
         expr: >

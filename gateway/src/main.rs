@@ -139,7 +139,9 @@ fn cannot(what: &str) -> impl Fn(std::io::Error) -> ClientError {
 /// ":9000" means all addresses, as with JuiceFS.
 async fn listen(address: &str) -> Result<TcpListener, ClientError> {
     let host = if address.starts_with(':') { "0.0.0.0" } else { "" };
-    TcpListener::bind(format!("{host}{address}")).await.map_err(cannot(&format!("listen on {address}")))
+    TcpListener::bind(holdfast_daemon::listen::usable(&format!("{host}{address}")))
+        .await
+        .map_err(cannot(&format!("listen on {address}")))
 }
 
 async fn run(args: Args) -> Result<(), ClientError> {

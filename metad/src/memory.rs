@@ -13,7 +13,9 @@ const DRAIN_BYTES_MAX: usize = 64 << 20;
 /// A directory that one client holds.
 const LEASE_BYTES: usize = 128;
 /// A connection with TLS, its stream and its session.
-const CONNECTION_BYTES: usize = 40 << 10;
+const CONNECTION_BYTES: usize = 68 << 10;
+/// A file that one client follows.
+const FOLLOWED_BYTES: usize = 64;
 
 /// glibc gives each thread an arena, and what is freed in one serves no other. The image's cache is filled by one
 /// thread after the other, so it would be held many times. jemalloc, which packages have, gives such memory back.
@@ -61,8 +63,13 @@ impl Memory {
         self.share(16) / LEASE_BYTES
     }
 
+    /// Followed files of all clients together.
+    pub(crate) fn followed_max(self) -> usize {
+        self.share(128) / FOLLOWED_BYTES
+    }
+
     pub(crate) fn connections_max(self) -> usize {
-        self.share(3) / CONNECTION_BYTES
+        self.share(8) * 3 / CONNECTION_BYTES
     }
 
     /// The largest default of `checkpoint-log-mib`. The newest file of the log is in memory, and so is an index of all

@@ -96,6 +96,13 @@ pub const LOCKS_SESSION_MAX: u64 = 16_384;
 pub const LOCK_OWNERS_MAX: usize = 512;
 /// Owners that the search for a deadlock visits. If there are more, the wait is assumed to be harmless.
 pub const DEADLOCK_OWNERS_MAX: usize = 256;
+/// Size of a volume's change log unless its settings say otherwise, bytes.
+pub const CHANGES_BYTES_DEFAULT: u64 = 1 << 30;
+/// Longest path that the change log records, bytes.
+pub const CHANGE_PATH_BYTES_MAX: usize = 4096;
+/// The change log reports a write under so many hard links of the file.
+pub const CHANGE_NAMES_MAX: usize = 16;
+
 /// Most members of a metadata cluster.
 pub const NODES_MAX: usize = 9;
 /// Longest time that a volume keeps removed files, days.

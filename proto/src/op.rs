@@ -85,6 +85,7 @@ macro_rules! operations {
 
 operations! {
     CreateOp => Create, "create", EntryReply, User, Grows;
+    TmpfileOp => Tmpfile, "tmpfile", EntryReply, User, Grows;
     MkdirOp => Mkdir, "mkdir", EntryReply, User, Grows;
     MknodOp => Mknod, "mknod", EntryReply, User, Grows;
     SymlinkOp => Symlink, "symlink", EntryReply, User, Grows;
@@ -111,6 +112,8 @@ operations! {
     RemoveSnapshotOp => RemoveSnapshot, "remove_snapshot", RemovedReply, User, Changes;
     SweepOp => Sweep, "sweep", Empty, Leader, Changes;
     TouchAtimesOp => TouchAtimes, "touch_atimes", Empty, Session, Changes;
+    FinishOp => Finish, "finish", Empty, Session, Changes;
+    TendChangesOp => TendChanges, "tend_changes", Empty, Leader, Changes;
     SetLockOp => SetLock, "set_lock", SetLockReply, Session, Keeps;
     CancelLockOp => CancelLock, "cancel_lock", CancelLockReply, Session, Keeps;
     DropLocksOp => DropLocks, "drop_locks", Empty, Session, Keeps;
@@ -168,6 +171,9 @@ table! { Ask, query, Ask, ask_name, ask_sender:
     OccupantsQuery => Occupants, "occupants", OccupantsReply, Session;
     TotalsQuery => Totals, "totals", TotalsReply, Session;
     GroupQuery => Group, "group", GroupReply, Session;
+    ChangesQuery => Changes, "changes", ChangesReply, Session;
+    FollowQuery => Follow, "follow", FollowReply, Session;
+    DigestsQuery => Digests, "digests", DigestsReply, Session;
     VolumeQuery => Volume, "volume", VolumeStatusReply, Anyone;
     ListVolumesQuery => ListVolumes, "list_volumes", ListVolumesReply, Anyone;
 }

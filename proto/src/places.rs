@@ -29,6 +29,8 @@ pub fn places(op: &Op) -> Vec<Place<'_>> {
         Op::JoinQuota(op) => op.inos.iter().map(|ino| (*ino, None)).collect(),
         Op::TouchAtimes(op) => op.reads.iter().map(|read| (read.ino, None)).collect(),
         Op::SetLock(op) => vec![(op.ino, None)],
+        Op::Tmpfile(op) => vec![(op.parent, None)],
+        Op::Finish(op) => op.files.iter().map(|file| (file.ino, None)).collect(),
         Op::Own(op) => vec![(op.ino, None)],
         Op::Import(op) => vec![(op.top, None)],
         Op::BeginClone(op) => vec![(op.ino, None), (op.parent, Some(&op.name))],
@@ -36,7 +38,7 @@ pub fn places(op: &Op) -> Vec<Place<'_>> {
         Op::RemoveSnapshot(op) => vec![(op.parent, Some(&op.name))],
         // They change nothing that has a path.
         Op::ContinueClone(_) | Op::CancelClone(_) | Op::Sweep(_) => Vec::new(),
-        Op::CountQuotas(_) | Op::CountTotals(_) => Vec::new(),
+        Op::CountQuotas(_) | Op::CountTotals(_) | Op::TendChanges(_) => Vec::new(),
         // They only give up what a session has.
         Op::CancelLock(_) | Op::DropLocks(_) | Op::ReturnLocks(_) | Op::Hold(_) | Op::Release(_) => Vec::new(),
         // They change neither names nor attributes.

@@ -100,8 +100,14 @@ pub enum LaterFeature {
     MovedSources,
     /// Everybody may make a whiteout, as since Linux 5.8.
     Whiteouts,
-    /// What is in a snapshot keeps its times of change and of birth.
+    /// What is in a snapshot keeps its times of change and of birth, and knows the inode that it shows.
     SnapshotTimes,
+    /// Files that are immutable or append-only.
+    FileFlags,
+    /// Files that are made without a name.
+    Tmpfiles,
+    /// Change logs, followed files, and the digests of a directory.
+    Changes,
 }
 
 impl LaterFeature {
@@ -111,6 +117,7 @@ impl LaterFeature {
             LaterFeature::CopiedSessions | LaterFeature::HiddenTrash => 3,
             LaterFeature::UnloggedAnswers | LaterFeature::RelativeAtimes => 3,
             LaterFeature::MovedSources | LaterFeature::Whiteouts | LaterFeature::SnapshotTimes => 3,
+            LaterFeature::FileFlags | LaterFeature::Tmpfiles | LaterFeature::Changes => 3,
         }
     }
 
@@ -123,7 +130,7 @@ impl LaterFeature {
 /// The level that a node names to a client that knows the levels up to `newest` (0: it does not say).
 ///
 /// A mount stops working ahead when it hears of a level that it does not know, even with steps still unsent. Levels 2
-/// and 3 change no result of a step, so older clients are told their own level and go on.
+/// and 3 change no result of a step unless a file has flags, so older clients are told their own level and go on.
 pub fn level_for_client(level: u32, newest: u32) -> u32 {
     if level <= 3 { level.min(newest.max(1)) } else { level }
 }

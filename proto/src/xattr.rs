@@ -8,6 +8,26 @@ pub const ACL_DEFAULT: &[u8] = b"system.posix_acl_default";
 /// File capabilities (capabilities(7)). The next write removes them.
 pub const CAPABILITY: &[u8] = b"security.capability";
 
+/// chattr(1)'s `i`. This and the next two are the filesystem's own: no program sees them as attributes.
+#[doc(hidden)]
+pub const IMMUTABLE: &[u8] = b"system.holdfast.immutable";
+/// chattr(1)'s `a`.
+#[doc(hidden)]
+pub const APPEND_ONLY: &[u8] = b"system.holdfast.append_only";
+/// The file has never had a name. The value is the session that may give it one.
+#[doc(hidden)]
+pub const UNNAMED: &[u8] = b"system.holdfast.unnamed";
+
+#[doc(hidden)]
+pub fn is_own(name: &[u8]) -> bool {
+    name == UNNAMED || is_flag(name)
+}
+
+#[doc(hidden)]
+pub fn is_flag(name: &[u8]) -> bool {
+    name == IMMUTABLE || name == APPEND_ONLY
+}
+
 /// Bits of `Attr.xattrs`.
 pub mod mark {
     /// At least one attribute, with any name.
@@ -15,6 +35,11 @@ pub mod mark {
     pub const ACL_ACCESS: u32 = 2;
     pub const ACL_DEFAULT: u32 = 4;
     pub const CAPABILITY: u32 = 8;
+    pub const IMMUTABLE: u32 = 16;
+    pub const APPEND_ONLY: u32 = 32;
+    pub const UNNAMED: u32 = 64;
+    /// Both flags of chattr(1).
+    pub const FLAGS: u32 = IMMUTABLE | APPEND_ONLY;
 }
 
 /// The marks of an inode that has an attribute with this name.
@@ -24,6 +49,9 @@ pub fn marks_of(name: &[u8]) -> u32 {
             ACL_ACCESS => mark::ACL_ACCESS,
             ACL_DEFAULT => mark::ACL_DEFAULT,
             CAPABILITY => mark::CAPABILITY,
+            IMMUTABLE => mark::IMMUTABLE,
+            APPEND_ONLY => mark::APPEND_ONLY,
+            UNNAMED => mark::UNNAMED,
             _ => 0,
         }
 }

@@ -107,3 +107,18 @@ fn what_only_administrators_may_do_is_refused_at_once_and_changes_nothing() {
     assert_eq!(files_below(&bucket), before, "a refused command has changed the bucket");
     admin(&["backup", &meta]);
 }
+
+#[test]
+fn a_watcher_learns_no_name_beyond_its_grant() {
+    let _turn = take_turn();
+    let (dir, _cluster, meta) = cluster(&["team"]);
+    let admin = |args: &[&str]| holdfast(&dir, Some("admin"), args).ok("an administrator's command");
+    admin(&["config", &meta, "--keep-changes", "1d"]);
+    let whole = mount(&dir, &meta, "admin", "subdir=/");
+    fs::create_dir_all(whole.path("secret/team")).and(fs::create_dir(whole.path("secret/plan"))).expect("makes");
+    fs::rename(whole.path("secret/plan"), whole.path("secret/team/open")).expect("moves");
+    admin(&["access", "grant", &meta, "team", "--subdir", "/secret/team"]);
+    admin(&["access", "enforce", &meta]);
+    let said = holdfast(&dir, Some("team"), &["watch", &meta, "--since", "oldest", "--once"]).ok("watch").stdout;
+    assert_eq!(said.split_whitespace().skip(1).collect::<Vec<_>>(), ["created", "/open", "(whole)"]);
+}

@@ -16,16 +16,16 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
 use tokio::runtime::Runtime;
 
-fn runtime() -> Runtime {
+pub fn runtime() -> Runtime {
     Runtime::new().expect("a runtime")
 }
 
-fn options(url: &str) -> Options {
+pub fn options(url: &str) -> Options {
     Options::new(url).expect("a URL")
 }
 
 /// Runs a test on a new volume, which is also mounted.
-fn beside_a_mount(test: impl AsyncFnOnce(&Volume, &Mount) -> Result<(), Box<dyn std::error::Error>>) {
+pub fn beside_a_mount(test: impl AsyncFnOnce(&Volume, &Mount) -> Result<(), Box<dyn std::error::Error>>) {
     let (url, mount) = shared::own_volume();
     runtime().block_on(async {
         let volume = Volume::open(options(&url)).await.expect("opens");
@@ -34,7 +34,7 @@ fn beside_a_mount(test: impl AsyncFnOnce(&Volume, &Mount) -> Result<(), Box<dyn 
     });
 }
 
-fn refusal<T: std::fmt::Debug>(result: Result<T, Error>) -> Errno {
+pub fn refusal<T: std::fmt::Debug>(result: Result<T, Error>) -> Errno {
     match result {
         Err(Error::Refused(errno)) => errno,
         other => panic!("not refused: {other:?}"),

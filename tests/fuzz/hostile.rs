@@ -111,8 +111,26 @@ pub fn op(random: &mut StdRng, session: u64) -> Op {
 pub fn of_trees(random: &mut StdRng, ids: &[u64]) -> Op {
     let id = if ids.is_empty() { number(random) } else { pick(random, ids) };
     let (parent, name, user) = (ino(random), name(random), Account::User(creds(random).uid).number());
-    match random.random_range(0..18) {
-        16.. => Op::CountTotals(pb::CountTotalsOp { volume: random.random_range(0..3) }),
+    match random.random_range(0..25) {
+        24 => {
+            let keep_changes_s = Some(number(random) % 3);
+            Op::ConfigVolume(pb::ConfigVolumeOp {
+                name: "vol".into(),
+                keep_changes_s,
+                keep_changes_bytes: Some(number(random)),
+                ..Default::default()
+            })
+        }
+        23 => Op::TendChanges(pb::TendChangesOp { volume: random.random_range(0..3) }),
+        22 => {
+            Op::Finish(pb::FinishOp { files: vec![pb::FileVersion { ino: ino(random), data_version: number(random) }] })
+        }
+        20..22 => Op::Tmpfile(pb::TmpfileOp { parent, mode: random.random(), umask: random.random() }),
+        18..20 => {
+            let name = pick(random, &[holdfast_proto::xattr::IMMUTABLE, holdfast_proto::xattr::APPEND_ONLY]).into();
+            Op::SetXattr(pb::SetXattrOp { ino: ino(random), name, ..Default::default() })
+        }
+        16..18 => Op::CountTotals(pb::CountTotalsOp { volume: random.random_range(0..3) }),
         0..2 => Op::BeginClone(pb::BeginCloneOp { ino: ino(random), parent, name, read_only: random.random() }),
         2..5 => Op::ContinueClone(pb::ContinueCloneOp { id }),
         5..8 => Op::FinishClone(pb::FinishCloneOp { id, parent, name }),
@@ -296,6 +314,8 @@ fn of_leaders_and_operators(random: &mut StdRng) -> Op {
             }),
         }),
         5 => Op::ConfigVolume(pb::ConfigVolumeOp {
+            keep_changes_s: maybe(random, number),
+            keep_changes_bytes: maybe(random, number),
             moves: random.random(),
             name: pick(random, &["vol", "x"]).to_owned(),
             capacity_bytes: maybe(random, number),
@@ -317,7 +337,7 @@ fn of_leaders_and_operators(random: &mut StdRng) -> Op {
 
 pub fn ask(random: &mut StdRng) -> Ask {
     let ino = ino(random);
-    match random.random_range(0..18) {
+    match random.random_range(0..21) {
         0 => Ask::Lookup(pb::LookupQuery { parent: ino, name: name(random) }),
         1 => Ask::Getattr(pb::GetattrQuery { ino }),
         2 => Ask::Open(pb::OpenQuery { ino }),
@@ -356,6 +376,15 @@ pub fn ask(random: &mut StdRng) -> Ask {
             let about = about.into_iter().nth(random.random_range(0..4));
             Ask::Group(pb::GroupQuery { group: "g".repeat(random.random_range(0..3)), about })
         }
+        17 => {
+            let after = random.random::<bool>().then(|| pb::ChangeCursor { number: number(random), time: None });
+            Ask::Changes(pb::ChangesQuery { after, from_oldest: random.random(), root: ino, below: name(random) })
+        }
+        18 => Ask::Follow(pb::FollowQuery {
+            files: vec![pb::FileVersion { ino, data_version: number(random) }],
+            closed: vec![ino],
+        }),
+        19 => Ask::Digests(pb::DigestsQuery { ino, after: number(random) }),
         13 => Ask::LockWait(pb::LockWaitQuery { session: number(random), ino, wait: number(random) }),
         _ => Ask::ScanSlices(pb::ScanSlicesQuery {
             after: maybe(random, |random| pb::PieceKey { ino, chunk: small(random), order: number(random) }),

@@ -121,12 +121,17 @@ fn no_request_about_trees_leaves_a_state_that_is_not_sound() {
         let seed = fuzz::seed() << 32 | round;
         let random = &mut StdRng::seed_from_u64(seed);
         let mut state = State::new(random);
-        state.send(0, pb::Creds::default(), Op::RaiseLevel(pb::RaiseLevelOp { level: 2 })).expect("a sound state");
+        state
+            .send(0, pb::Creds::default(), Op::RaiseLevel(pb::RaiseLevelOp { level: 2 + round as u32 % 2 }))
+            .expect("a sound state");
         for _ in 0..OPS {
             state.anything(random).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
             let ids: Vec<u64> = read::clones(&state.pairs, 1).expect("reads").iter().map(|job| job.id).collect();
             let op = hostile::of_trees(random, &ids);
-            let session = if matches!(op, Op::Sweep(_) | Op::CountQuotas(_) | Op::CountTotals(_)) {
+            let session = if matches!(
+                op,
+                Op::Sweep(_) | Op::CountQuotas(_) | Op::CountTotals(_) | Op::TendChanges(_) | Op::ConfigVolume(_)
+            ) {
                 0
             } else {
                 state.sessions[0]

@@ -25,6 +25,7 @@ pub mod ports;
 pub mod process;
 pub mod proxy;
 pub mod relay;
+pub mod replica;
 pub mod s3;
 pub mod scene;
 pub mod shared;

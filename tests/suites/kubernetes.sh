@@ -103,6 +103,16 @@ goes_on() {
   before=$(in_pod "$1" 'wc -l </v/log') && sleep 3 && [ "$(in_pod "$1" 'wc -l </v/log')" -gt "$before" ]
 }
 
+# Needs containerd 2 and runc 1.2 on PATH. Those of Debian 12 are older.
+in_user_namespace() {
+  containerd --version | grep -q ' v\?[2-9]\.[0-9]*\.' || { say "not tried: this containerd has no user namespaces"; return; }
+  pod_text mapped shared 'sleep 100000' | sed 's/^spec:/&\n  hostUsers: false/; s/, mountPropagation: [A-Za-z]*//' |
+    kubectl apply -f - && running mapped || return
+  in_pod mapped '! grep -q " 0 *4294967295" /proc/self/uid_map && touch /v/own /v/given && chown 70:71 /v/given' &&
+    [ "$(in_pod reader 'stat -c %u:%g /v/own /v/given' | xargs)" = "0:0 70:71" ] &&
+    in_pod mapped 'chmod 600 /v/given && rm /v/own /v/given' && kubectl delete pod mapped --timeout=60s
+}
+
 # The manifests for clusters without Helm are those of the chart.
 manifests_are_current() {
   helm template holdfast "$root/deploy/kubernetes/holdfast" -n holdfast --kube-version 1.34.0 | sed '/^ *$/d' |
@@ -233,6 +243,7 @@ check "a pod" pod writer shared 'while true; do date >>/v/log; sleep 0.3; done'
 check "a second pod" pod reader shared 'sleep 100000'
 check "both run" running writer reader
 check "both see the same files" within 10 in_pod reader 'grep -q : /v/log'
+check "a pod in a user namespace owns its files" in_user_namespace
 check "the volume is as large as its claim" is_full
 check "it grows with its claim" enlarged
 check "a namespace with a certificate of its own" make_tenant

@@ -4,6 +4,7 @@
 //!
 //! HOLDFAST_SEEDS runs begin at HOLDFAST_SEED. Seed 0 has every feature. A seed repeats the setup, but not the timing.
 
+mod changes;
 mod deaths;
 mod export;
 mod group;
@@ -34,7 +35,8 @@ type Work = (&'static str, fn(&World, u64));
 
 /// The works of a lane are done in turn, and the lanes side by side.
 fn lanes(setup: Setup) -> impl Iterator<Item = &'static [Work]> {
-    let features = [deaths::LANE, export::LANE, import::LANE, locks::LANE, quirks::LANE, snapshots::LANE];
+    let features =
+        [changes::LANE, deaths::LANE, export::LANE, import::LANE, locks::LANE, quirks::LANE, snapshots::LANE];
     let remounts = setup.has_remounts.then_some(remount::LANE);
     let group = setup.has_group.then_some(group::LANE);
     programs::ALL.chunks(1).chain(upkeep::LANES.iter().copied()).chain(features).chain(remounts).chain(group)
@@ -54,6 +56,7 @@ fn all_features_work_together() {
         programs::prepare(&world);
         let happened = run(&world, rounds);
         process::report(&format!("together: {happened:?}"));
+        changes::check(&world);
         programs::check_all(&world);
         upkeep::check_all(&world);
     }

@@ -67,6 +67,10 @@ impl Setup {
         if self.has_group { format!("--cache-group {GROUP} {more}") } else { String::new() }
     }
 
+    pub fn has_changes(&self) -> bool {
+        self.seed % 3 != 2
+    }
+
     pub fn format_flags(&self) -> String {
         let Setup { block_size, inline_max, compress, .. } = self;
         let limits = if self.has_limits { "--capacity 100GiB --inodes 10000000" } else { "" };

@@ -45,6 +45,9 @@ impl World {
         let place = format!("--storage file --no-sync --bucket {}", bucket.display());
         cluster.holdfast(&words(&format!("format {meta} {place} {} {key}", setup.format_flags()))).ok("format");
         plant_damage(&cluster, Mount::start_with(&meta, &words(&key)));
+        if setup.has_changes() {
+            cluster.holdfast(&["config", &meta, "--keep-changes", "1d"]).ok("a change log");
+        }
         let member = |_| Member::start(&meta, &words(&format!("--cache-size 32MiB {key}")));
         let members = Mutex::new((0..2).filter(|_| setup.has_group).map(member).collect());
         let mounts = [0, 1].map(|at| {

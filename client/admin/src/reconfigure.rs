@@ -10,7 +10,8 @@ use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_meta::client::explain_volume;
 use holdfast_meta::config::MetaConfig;
-use holdfast_meta::{MetaApi, MetaClient};
+use holdfast_meta::{MetaApi, MetaClient, own_creds};
+use holdfast_proto::version::LaterFeature;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_volume::layers::limits;
 use std::path::PathBuf;
@@ -100,9 +101,47 @@ pub async fn reconfigure(
         storage,
         trash_days: options.trash_days,
         inline_max: options.inline_max,
+        ..Default::default()
     };
     let answer = meta.mutate_unbound(op).await.map_err(|error| explain(error, name))?;
     Ok(answer.reply.settings.unwrap_or_default())
+}
+
+/// Turns the change log on or off, or sets its limits. Returns when it records, with the settings.
+///
+/// # Errors
+/// One line that names what to do.
+#[doc(hidden)]
+pub async fn keep_changes(
+    config: MetaConfig,
+    name: &str,
+    (keep_changes_s, keep_changes_bytes): (Option<u64>, Option<u64>),
+    operator: &dyn Operator,
+) -> Result<pb::VolumeSettings, ClientError> {
+    let meta = MetaClient::connect(config).await?;
+    if !LaterFeature::Changes.is_at(meta.level()) {
+        let why = "a change log needs feature level 3: upgrade all nodes, and see `holdfast cluster status`";
+        return Err(ClientError::Failed(why.to_owned()));
+    }
+    let op = pb::ConfigVolumeOp { name: name.to_owned(), keep_changes_s, keep_changes_bytes, ..Default::default() };
+    let settings =
+        meta.mutate_unbound(op).await.map_err(|error| explain(error, name))?.reply.settings.unwrap_or_default();
+    if settings.keep_changes_s == 0 {
+        return Ok(settings);
+    }
+    if refuse_older_mounts(&meta.volume(name).await?.sessions, 4, "").is_err() {
+        operator.remark("clients before version 0.4 use the volume: the log has their writes, but not `finished`");
+    }
+    meta.open_session(name, &holdfast_meta::config::host(), "holdfast config").await?;
+    let mut progress = None;
+    while matches!(
+        meta.query(&own_creds(), pb::ChangesQuery::default()).await,
+        Err(ClientError::Refused(FsErrno::Again))
+    ) {
+        progress.get_or_insert_with(|| operator.stage("indexing the names of all files", None));
+        tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+    }
+    meta.close_session().await.map(|()| settings)
 }
 
 fn explain(error: ClientError, name: &str) -> ClientError {

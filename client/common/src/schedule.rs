@@ -23,6 +23,12 @@ const TIME: &[u8] = b"0000-00-00T000000Z";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Label(String);
 
+impl std::fmt::Display for Label {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
 impl Label {
     /// # Errors
     /// What is wrong with the text.
@@ -46,6 +52,12 @@ impl Label {
         let is_time = time.len() == TIME.len() && time.iter().zip(TIME).all(fits);
         std::str::from_utf8(name).ok().filter(|_| is_time)
     }
+}
+
+/// A name that nobody can foresee, for what a user has put in the place of `DIRECTORY`.
+#[doc(hidden)]
+pub fn aside_name(random: u64) -> String {
+    format!("{DIRECTORY}.moved-{random:016x}")
 }
 
 /// The snapshots to remove after a new one, oldest first. `keep` counts the new one.

@@ -86,6 +86,13 @@ pub struct OpenFile {
     wrote: AtomicBool,
 }
 
+impl OpenFile {
+    #[doc(hidden)]
+    pub fn dir(&self) -> u64 {
+        self.dir
+    }
+}
+
 impl fmt::Debug for OpenFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("OpenFile").field("ino", &self.ino).finish_non_exhaustive()

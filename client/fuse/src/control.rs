@@ -3,7 +3,7 @@
 //! cluster is unreachable, and an open would wait for the cluster.
 
 use holdfast_common::random;
-use holdfast_proto::pb::{CloneReply, RelinkOp, TotalsQuery, TotalsReply};
+use holdfast_proto::pb::{CloneReply, DigestsReply, ReadSlicesReply, RelinkOp, TotalsQuery, TotalsReply};
 use holdfast_vfs::ops::info::Aim;
 use prost::Message;
 use std::ffi::{CStr, CString};
@@ -46,6 +46,10 @@ pub const IOCTL_RELINK: u32 = ioctl_number(18);
 pub const IOCTL_TOTALS: u32 = ioctl_number(19);
 /// Out: 1 if IOCTL_NEAR is about a cache group, or 0; u64 LE.
 pub(crate) const IOCTL_IN_GROUP: u32 = ioctl_number(20);
+/// In: a cookie, u64 LE. Out: the `DigestsReply` of the directory, behind its length.
+pub(crate) const IOCTL_DIGESTS: u32 = ioctl_number(21);
+/// In: an offset, u64 LE. Out: a `ReadSlicesReply` of the file without data, behind its length.
+pub(crate) const IOCTL_PIECES: u32 = ioctl_number(22);
 /// Where the name begins.
 const NAME_AT: usize = 16;
 
@@ -190,6 +194,24 @@ pub fn totals(dir: &File, after: Vec<u64>) -> io::Result<TotalsReply> {
     let ask = TotalsQuery { ino: 0, after }.encode_to_vec();
     let answer = exchange(dir, IOCTL_TOTALS, [ask.len() as u64, 0], &ask)?;
     Ok(TotalsReply::decode_length_delimited(&answer[..])?)
+}
+
+/// Asks a mount for the entries of a directory behind a cookie.
+///
+/// # Errors
+/// Those of `Vfs::digests`. ENOTTY: the mount has a version before 0.4.
+#[doc(hidden)]
+pub fn digests(dir: &File, after: u64) -> io::Result<DigestsReply> {
+    Ok(DigestsReply::decode_length_delimited(&exchange(dir, IOCTL_DIGESTS, [after, 0], &[])?[..])?)
+}
+
+/// Asks a mount which slices a file shows from an offset on.
+///
+/// # Errors
+/// As `digests`.
+#[doc(hidden)]
+pub fn pieces(file: &File, from: u64) -> io::Result<ReadSlicesReply> {
+    Ok(ReadSlicesReply::decode_length_delimited(&exchange(file, IOCTL_PIECES, [from, 0], &[])?[..])?)
 }
 
 /// # Errors

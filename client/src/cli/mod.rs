@@ -13,6 +13,7 @@ pub mod juicefs;
 mod manual;
 pub mod mount;
 mod mounted;
+mod names;
 mod objbench;
 mod process;
 mod released;
@@ -85,6 +86,10 @@ enum Command {
     Clone(mounted::clone::Args),
     /// Take a snapshot of a directory, and remove its oldest ones
     Snapshot(mounted::snapshot::Args),
+    /// List what was added, removed and changed between two snapshots or trees
+    Diff(mounted::diff::Args),
+    /// Print the changes of a volume as they happen, by any client
+    Watch(volumes::watch::Args),
     /// Remove directories with all that is in them, much faster than rm -r
     Rmr(mounted::rmr::Args),
     /// Bring back from the trash what was removed
@@ -167,6 +172,8 @@ impl Command {
             Command::Compact(args) => mounted::compact::run(&args),
             Command::Clone(args) => mounted::clone::run(&args),
             Command::Snapshot(args) => mounted::snapshot::run(args),
+            Command::Diff(args) => mounted::diff::run(&args),
+            Command::Watch(args) => volumes::watch::run(args),
             Command::Rmr(args) => mounted::rmr::run(&args),
             Command::Untrash(args) => mounted::untrash::run(&args),
             Command::Summary(args) => mounted::summary::run(&args),

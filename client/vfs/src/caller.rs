@@ -60,6 +60,14 @@ impl Caller {
         Caller { uid, gid, pid, squashed: uid != 0, ids: &IDENTITY }
     }
 
+    /// The kernel does not name the callers of a mount that can be idmapped. Their ids are then those of /proc, without
+    /// any mapping.
+    #[doc(hidden)]
+    pub fn identified(self) -> Caller {
+        let found = (self.uid == u32::MAX && self.pid != 0).then(|| Status::read(self.pid).ok()?.file_ids());
+        found.flatten().map_or(self, |(uid, gid)| Caller::local(uid, gid, self.pid, self.ids))
+    }
+
     pub fn creds(&self) -> pb::Creds {
         pb::Creds { uid: self.uid, gid: self.gid, groups: Vec::new() }
     }
@@ -76,7 +84,7 @@ impl Caller {
     }
 
     pub fn is_in_group(&self, gid: u32) -> bool {
-        self.gid == gid || self.creds_with_groups().groups.contains(&gid)
+        self.identified().gid == gid || self.creds_with_groups().groups.contains(&gid)
     }
 
     /// Whether the thread waits in F_OFD_SETLKW. The kernel's request does not tell. /proc does, if this process is
@@ -86,17 +94,20 @@ impl Caller {
     }
 
     fn creds_with_groups_if(&self, needed: bool) -> pb::Creds {
+        self.creds_of(needed.then(|| self.status()).flatten().as_ref())
+    }
+
+    /// What /proc says, if it counts. None also if the thread is gone or hidden, which can only refuse more.
+    pub(crate) fn status(&self) -> Option<Status> {
         let was_root = self.squashed && self.ids.squash.is_some();
-        let asks = needed && self.uid != 0 && self.pid != 0 && !was_root;
-        let mut groups = if asks { groups_of(self.pid) } else { Vec::new() };
+        (self.uid != 0 && self.pid != 0 && !was_root).then(|| Status::read(self.pid).ok())?
+    }
+
+    pub(crate) fn creds_of(&self, status: Option<&Status>) -> pb::Creds {
+        let mut groups = status.map(Status::groups).unwrap_or_default();
         groups.iter_mut().for_each(|gid| *gid = self.ids.gid_to_volume(*gid));
         pb::Creds { uid: self.uid, gid: self.gid, groups }
     }
-}
-
-/// Supplementary groups of a thread. None if the thread is gone or hidden, which can only refuse more.
-fn groups_of(thread: u32) -> Vec<u32> {
-    Status::read(thread).map(|status| status.groups()).unwrap_or_default()
 }
 
 #[cfg(test)]

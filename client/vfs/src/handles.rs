@@ -167,6 +167,16 @@ impl Handles {
         self.files.read().values().any(|handle| handle.writable && handle.ino == ino)
     }
 
+    /// The open files.
+    pub(crate) fn inos(&self) -> Vec<u64> {
+        self.files.read().values().map(|handle| handle.ino).collect()
+    }
+
+    /// User and group of an open file, as some open has found them.
+    pub(crate) fn owners_of(&self, ino: u64) -> Option<(u32, u32)> {
+        self.files.read().values().find(|handle| handle.ino == ino).map(|handle| handle.owners)
+    }
+
     /// The handles that may write a file.
     pub(crate) fn writers(&self, ino: u64) -> Vec<(Fh, Arc<FileHandle>)> {
         let files = self.files.read();

@@ -48,6 +48,7 @@ impl Kind {
 
     /// Only root and the user who has mounted may see the settings, and what other users do.
     fn is_for(self, caller: &Caller) -> bool {
+        let caller = caller.identified();
         let owners = [0, nix::unistd::geteuid().as_raw()];
         self == Kind::Stats || caller.squashed || owners.iter().any(|uid| caller.ids.uid_to_volume(*uid) == caller.uid)
     }

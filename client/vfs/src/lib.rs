@@ -7,6 +7,9 @@ mod attributes;
 pub mod caller;
 pub mod dir_stream;
 mod fh;
+mod finishes;
+#[doc(hidden)]
+pub mod follow;
 pub mod generations;
 mod hand_over;
 pub mod handles;
@@ -122,6 +125,10 @@ pub struct Vfs<M: MetaApi> {
     pub(crate) shared_memory: SharedMemory,
     pub(crate) lmdb: lmdb::Lmdb,
     pub(crate) visited: removed::Visited,
+    pub(crate) followed: follow::Followed,
+    pub(crate) finishes: finishes::Finishes,
+    #[doc(hidden)]
+    pub news: pushes::News,
     pub(crate) neighbours: Arc<neighbours::Neighbours<M>>,
     pub config: VfsConfig,
     pub notes: Notes,
@@ -153,6 +160,9 @@ impl<M: MetaApi> Vfs<M> {
             shared_memory: SharedMemory::new(notes.clone()),
             lmdb: lmdb::Lmdb::new(notes.clone()),
             visited: removed::Visited::default(),
+            followed: follow::Followed::default(),
+            finishes: finishes::Finishes::default(),
+            news: pushes::News::default(),
             config,
             notes,
             unsynced: Mutex::default(),
@@ -213,7 +223,9 @@ impl<M: MetaApi> Vfs<M> {
 
     /// One open of `ino` has ended.
     pub(crate) fn closed(&self, ino: u64) {
-        if self.inodes.closed(ino) == Closed::LastOfHeld {
+        let closed = self.inodes.closed(ino);
+        self.followed.closed(ino, || self.inodes.is_open(ino));
+        if closed == Closed::LastOfHeld {
             // Fails only after pushes::run has ended, at unmount. The end of the session releases the inode then.
             let _ = self.uses.send(Use::Ended(ino));
         }

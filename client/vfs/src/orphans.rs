@@ -27,6 +27,8 @@ pub(crate) enum Use {
     Begins(u64, oneshot::Sender<Result<(), ClientError>>),
     /// A held orphan was closed for the last time.
     Ended(u64),
+    /// A file that was made without a name has got one. The server has dropped its holds.
+    Named(u64),
     /// An earlier process of the mount has held this orphan. If it is not open, it is held while the kernel uses it.
     Inherited(u64, kinds::Orphan),
 }
@@ -117,6 +119,7 @@ impl<M: MetaApi> Keeper<M> {
             match noted {
                 Use::Ended(ino) if self.used_by_kernel.contains_key(&ino) => {}
                 Use::Ended(ino) => ended.push(ino),
+                Use::Named(ino) => ended.extend(self.used_by_kernel.remove(&ino).map(|_| ino)),
                 Use::Inherited(ino, note) => {
                     self.used_by_kernel.insert(ino, note.is_limited.then(|| Instant::now() + REMOVED_ELSEWHERE_FOR));
                 }

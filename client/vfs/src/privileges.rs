@@ -15,6 +15,7 @@ pub const CHOWN: u64 = 1 << 0;
 pub const DAC_OVERRIDE: u64 = 1 << 1;
 pub const FOWNER: u64 = 1 << 3;
 pub const FSETID: u64 = 1 << 4;
+pub const LINUX_IMMUTABLE: u64 = 1 << 9;
 
 /// Whether a uid_map or gid_map of /proc has this id of our namespace.
 fn is_mapped(map: &str, id: u32) -> bool {
@@ -26,10 +27,10 @@ fn is_mapped(map: &str, id: u32) -> bool {
 
 impl Caller {
     /// Root that is squashed or mapped to another user shall have no privileges, and neither shall anybody beside it.
-    fn has_any(&self, capabilities: u64) -> bool {
+    fn has_any(&self, status: Option<&Status>, capabilities: u64) -> bool {
         let may_have = !self.squashed && self.ids.squash.is_none() && self.ids.uid_to_volume(0) == 0;
-        let effective = || u64::from_str_radix(Status::read(self.pid).ok()?.field("CapEff")?, 16).ok();
-        may_have && self.uid != 0 && self.pid != 0 && effective().is_some_and(|has| has & capabilities != 0)
+        let effective = || u64::from_str_radix(status?.field("CapEff")?, 16).ok();
+        may_have && effective().is_some_and(|has| has & capabilities != 0)
     }
 
     /// Linux: privileged_wrt_inode_uidgid.
@@ -42,12 +43,23 @@ impl Caller {
 impl<M: MetaApi> Vfs<M> {
     /// The credentials for a change of an inode: root's, if the caller has one of these capabilities over it.
     pub(crate) async fn creds_over(&self, caller: &Caller, ino: u64, capabilities: u64) -> pb::Creds {
-        if caller.has_any(capabilities)
+        let status = caller.status();
+        if caller.has_any(status.as_ref(), capabilities)
             && self.attr_after_change(caller, ino).await.is_ok_and(|attr| caller.reaches(&attr))
         {
             return Caller::ROOT.creds();
         }
-        caller.creds_with_groups()
+        caller.creds_of(status.as_ref())
+    }
+
+    /// User and group of an inode: as they are now, and as an open has found them.
+    ///
+    /// # Errors
+    /// ESTALE: the inode is gone.
+    #[doc(hidden)]
+    pub async fn owners(&self, ino: u64) -> Result<((u32, u32), Option<(u32, u32)>), ClientError> {
+        let attr = self.attr_after_change(&Caller::ROOT, ino).await?;
+        Ok(((attr.uid, attr.gid), self.handles.owners_of(ino)))
     }
 
     /// As `remove_name`. Few directories are sticky, so privileges are looked for only after a refusal.
@@ -61,7 +73,7 @@ impl<M: MetaApi> Vfs<M> {
         O: Op<Reply = pb::RemovedReply> + Clone,
     {
         let removed = self.remove_name(caller, op.clone()).await;
-        if removed != Err(FsErrno::Perm.into()) || !caller.has_any(FOWNER) {
+        if removed != Err(FsErrno::Perm.into()) || !caller.has_any(caller.status().as_ref(), FOWNER) {
             return removed;
         }
         for NameInDir { parent, name } in places {

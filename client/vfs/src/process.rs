@@ -43,6 +43,12 @@ impl Status {
         groups.split_ascii_whitespace().filter_map(|gid| gid.parse().ok()).collect()
     }
 
+    /// The ids with which it uses files.
+    pub(crate) fn file_ids(&self) -> Option<(u32, u32)> {
+        let last = |name| self.field(name)?.split_ascii_whitespace().last()?.parse().ok();
+        last("Uid").zip(last("Gid"))
+    }
+
     /// Whether a signal is pending for the thread or its process, and neither blocked nor ignored.
     pub fn has_signal(&self) -> bool {
         let mask = |name| self.field(name).and_then(|mask| u64::from_str_radix(mask, 16).ok()).unwrap_or(0);

@@ -9,7 +9,7 @@ use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb::{self, push::Event};
 use std::future::poll_fn;
 use std::sync::Arc;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::MissedTickBehavior;
 
 /// The kernel's caches of a mount. Calls must not wait for a request to this filesystem.
@@ -36,6 +36,15 @@ pub enum Jobs {
     /// Needs no key.
     OnlyDeletions,
     None,
+}
+
+/// Wakes those who wait for something of the volume.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct News {
+    /// The change log may have grown since the last question about it.
+    pub changes: watch::Sender<()>,
+    pub settings: watch::Sender<()>,
 }
 
 /// The last byte of a file.
@@ -112,7 +121,19 @@ fn handle<M: MetaApi>(vfs: &Arc<Vfs<M>>, event: Event) {
         Event::Reclaim(_) if vfs.config.jobs == Jobs::None => {}
         Event::Pack(_) | Event::Repack(_) if vfs.config.jobs != Jobs::All => {}
         Event::Reclaim(_) | Event::Pack(_) | Event::Repack(_) => work(&vfs.data, event),
-        Event::LockGranted(over) => vfs.locks.granted(&over.waits),
+        Event::LockGranted(over) => {
+            // Without any, it says that the stream is new.
+            if over.waits.is_empty() {
+                vfs.followed.stream_is_new();
+                vfs.news.changes.send_replace(());
+            }
+            vfs.locks.granted(&over.waits);
+        }
+        Event::Changed(changed) => {
+            vfs.followed.ask_again(&changed.inos, std::time::Duration::ZERO);
+            changed.has_changes.then(|| vfs.news.changes.send_replace(()));
+            changed.has_settings.then(|| vfs.news.settings.send_replace(()));
+        }
         Event::RecallLocks(recall) => vfs.recall_locks(&recall),
         Event::SessionLost(lost) => session_lost(vfs, lost.session),
     }

@@ -28,6 +28,7 @@ impl From<Error> for ClientError {
                 ClientError::Failed(format!("{left}{again}; see the mount's log"))
             }
             Error::InvalidUrl(_) | Error::InvalidOptions(_) => ClientError::Usage(error.to_string()),
+            Error::NoChangeLog | Error::ScanAgain => ClientError::Failed(error.to_string()),
             Error::Closed | Error::Inherited | Error::Failed(_) => ClientError::Failed(error.to_string()),
         }
     }

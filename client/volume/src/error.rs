@@ -73,6 +73,14 @@ pub enum Error {
     /// The volume was opened before a fork, and this is the child.
     #[error("the volume belongs to the process that opened it: open it again after a fork, in a new runtime")]
     Inherited,
+    /// The volume keeps no change log.
+    #[error("the volume keeps no changes: turn that on with `holdfast config --keep-changes 1d`")]
+    NoChangeLog,
+    /// The change log does not have all changes behind a cursor. Take a new one, and then scan the files.
+    #[error(
+        "scan again: the cursor is too old, or the volume was restored or repaired, or its change log was turned off"
+    )]
+    ScanAgain,
     /// Anything else, such as a loss of changes that [`Options::writeback`](crate::Options::writeback) had
     /// acknowledged.
     #[error("{0}")]
@@ -121,6 +129,8 @@ impl Error {
             Error::Refused(errno) | Error::Subdir { errno, .. } => {
                 io::Error::from_raw_os_error(errno.number() as i32).kind()
             }
+            Error::NoChangeLog => io::ErrorKind::Unsupported,
+            Error::ScanAgain => io::ErrorKind::StaleNetworkFileHandle,
             Error::InvalidUrl(_) | Error::InvalidOptions(_) | Error::Key(_) => io::ErrorKind::InvalidInput,
             Error::NoSuchVolume(_) | Error::GrantIsGone(_) => io::ErrorKind::NotFound,
             Error::NotGranted(_) => io::ErrorKind::PermissionDenied,

@@ -1,13 +1,16 @@
 //! File: opens, reads, writes and closes. stream.rs adds a position.
 
+mod lock;
+mod publish;
 mod stream;
 
-use crate::paths::{UMASK, names_a_dir, while_stale};
+use crate::paths::{names_a_dir, while_stale};
 use crate::{Errno, Error, Metadata, Result, Volume};
 use bytes::{Buf, Bytes};
+use holdfast_proto::limits::COPY_BYTES_MAX;
 use holdfast_proto::pb::FileKind;
 use holdfast_vfs::path::Follow;
-use holdfast_vfs::{Access, AskedMode, Fh, SetattrRequest};
+use holdfast_vfs::{Access, AskedMode, Fh, SetattrRequest, Spot};
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
@@ -123,6 +126,7 @@ struct Open {
     /// A write of the stream has failed, and nobody has heard of it yet.
     pub has_untold_failure: AtomicBool,
     is_closed: AtomicBool,
+    wish: Arc<lock::Wish>,
 }
 
 impl Volume {
@@ -159,6 +163,24 @@ impl Volume {
         file.close().await.map(|()| bytes)
     }
 
+    /// Makes or empties `to`, and gives it the content of `from`. No data moves. Returns its length.
+    pub async fn copy(&self, from: impl AsRef<Path>, to: impl AsRef<Path>) -> Result<u64> {
+        let source = self.open_file(from).await?;
+        let target = self.open_with(to, OpenOptions::new().write(true).create(true)).await?;
+        if source.open.ino == target.open.ino {
+            return Err(Errno::Inval.into());
+        }
+        target.set_len(0).await?;
+        let mut offset = 0;
+        loop {
+            let [from, to] = [&source, &target].map(|file| Spot { fh: file.open.fh, offset });
+            match self.vfs().copy_file_range(self.caller(), from, to, COPY_BYTES_MAX).await? {
+                0 => return source.close().await.and(target.close().await).map(|()| offset),
+                done => offset += done,
+            }
+        }
+    }
+
     /// Makes or empties a file, writes it, and closes it.
     pub async fn write(&self, path: impl AsRef<Path>, data: impl Into<Bytes>) -> Result<()> {
         let file = self.create(path).await?;
@@ -175,7 +197,8 @@ impl Volume {
                     return Err(Errno::IsDir.into());
                 }
                 let at = self.last_name(path).await?;
-                let mode = AskedMode { mode: options.mode.unwrap_or(0o666), umask: options.mode.map_or(UMASK, |_| 0) };
+                let mode =
+                    AskedMode { mode: options.mode.unwrap_or(0o666), umask: options.mode.map_or(self.umask(), |_| 0) };
                 return match vfs.create(caller, at.parent, at.name, mode, flags).await.map_err(Error::from) {
                     Ok((attr, opened)) => Ok(File::new(self, attr.ino, opened.fh, access)),
                     // A link that leads nowhere.
@@ -202,7 +225,7 @@ impl Volume {
 impl File {
     fn new(volume: &Volume, ino: u64, fh: Fh, access: Access) -> File {
         let (volume, has_untold_failure, is_closed) = (volume.clone(), false.into(), false.into());
-        let open = Arc::new(Open { volume, ino, fh, access, has_untold_failure, is_closed });
+        let open = Arc::new(Open { volume, ino, fh, access, has_untold_failure, is_closed, wish: Arc::default() });
         File { open, stream: Stream::default() }
     }
 
@@ -210,6 +233,33 @@ impl File {
     pub async fn read_at(&self, offset: u64, len: usize) -> Result<Bytes> {
         self.open.volume.parts()?;
         self.open.read(offset, len).await
+    }
+
+    /// Fills `buffer`, or its beginning at the end of the file. Returns how many bytes that were.
+    pub async fn read_into(&self, offset: u64, buffer: &mut [u8]) -> Result<usize> {
+        self.open.volume.parts()?;
+        let mut done = 0;
+        while done < buffer.len() {
+            let (wanted, before) = (STEP_BYTES.min(buffer.len() - done), done);
+            for piece in self.open.pieces(offset.saturating_add(done as u64), wanted).await? {
+                buffer[done..done + piece.len()].copy_from_slice(&piece);
+                done += piece.len();
+            }
+            if done < before + wanted {
+                break;
+            }
+        }
+        Ok(done)
+    }
+
+    /// As [`Metadata::ino`].
+    pub fn ino(&self) -> u64 {
+        self.open.ino
+    }
+
+    /// The length as of the open or the last [`metadata`](File::metadata), with this client's writes. It asks nobody.
+    pub fn known_len(&self) -> Result<u64> {
+        Ok(self.open.volume.parts()?.0.known_size(self.open.fh)?)
     }
 
     /// Writes all of `data`. Waits while the volume's buffer for writes is full.

@@ -24,6 +24,7 @@
 
 #[cfg(feature = "layers")]
 mod advice;
+mod attributes;
 mod error;
 mod file;
 #[cfg(feature = "layers")]
@@ -33,16 +34,21 @@ pub mod layers;
 #[allow(dead_code, reason = "some of it is only for Holdfast's own programs")]
 mod layers;
 mod listing;
+mod many;
 mod metadata;
 mod options;
 mod paths;
 mod volume;
+mod watch;
 
+pub use attributes::Usage;
 pub use error::{Error, Result, Unsaved};
 pub use file::{File, OpenOptions};
 pub use holdfast_blocks::codec::key::KeyError;
 pub use holdfast_proto::FsErrno as Errno;
 pub use listing::{DirEntry, ReadDir};
+pub use many::Wanted;
 pub use metadata::{FileType, Metadata};
 pub use options::Options;
 pub use volume::Volume;
+pub use watch::{Change, ChangeKind, Cursor, Since, Watch};

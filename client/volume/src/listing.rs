@@ -1,13 +1,11 @@
 //! The entries of a directory, page by page.
 
-use crate::{Error, FileType, Result, Volume};
-use holdfast_meta::MetaApi;
+use crate::{FileType, Metadata, Result, Volume};
+
 use holdfast_proto::pb;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::vec;
-
-const PAGE_BYTES: u32 = 128 << 10;
 
 /// A name in a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,6 +17,8 @@ pub struct DirEntry {
     pub ino: u64,
     /// A symbolic link is not followed.
     pub file_type: FileType,
+    /// As of the listing. None if the caller may list the directory, but not enter it.
+    pub metadata: Option<Metadata>,
 }
 
 /// The entries of a directory, without `.` and `..`, in no useful order. It holds one page of them in memory. A name
@@ -30,11 +30,12 @@ pub struct ReadDir {
     page: vec::IntoIter<pb::DirEntry>,
     /// Where the next page begins. None: there is none.
     after: Option<u64>,
+    may_enter: bool,
 }
 
 impl ReadDir {
-    pub(crate) fn new(volume: Volume, ino: u64) -> ReadDir {
-        ReadDir { volume, ino, page: Vec::new().into_iter(), after: Some(0) }
+    pub(crate) fn new(volume: Volume, ino: u64, may_enter: bool) -> ReadDir {
+        ReadDir { volume, ino, page: Vec::new().into_iter(), after: Some(0), may_enter }
     }
 
     /// None: that was all.
@@ -42,18 +43,14 @@ impl ReadDir {
         self.volume.check_process()?;
         if let Some(after) = self.after.filter(|_| self.page.len() == 0) {
             let (vfs, caller) = self.volume.parts()?;
-            // With attributes, a lease can answer the questions that usually follow.
-            let ask = pb::ReaddirQuery { ino: self.ino, after, bytes_max: PAGE_BYTES, with_attrs: true };
-            let page = vfs.meta.query(&caller.creds(), ask).await?.reply;
-            if page.entries.is_empty() && !page.end {
-                return Err(Error::Protocol("a page of a directory is empty and not the last".to_owned()));
-            }
+            let page = vfs.list(caller, self.ino, after).await?;
             self.after = page.entries.last().map(|last| last.cookie).filter(|_| !page.end);
             self.page = page.entries.into_iter();
         }
         Ok(self.page.next().map(|entry| {
             let file_type = FileType::of(entry.kind());
-            DirEntry { name: OsString::from_vec(entry.name.into()), ino: entry.ino, file_type }
+            let metadata = entry.attr.as_ref().filter(|_| self.may_enter).map(Metadata::of);
+            DirEntry { name: OsString::from_vec(entry.name.into()), ino: entry.ino, file_type, metadata }
         }))
     }
 

@@ -17,7 +17,18 @@ pub enum FileType {
 }
 
 impl FileType {
-    pub(crate) fn of(kind: FileKind) -> FileType {
+    /// `file`, `directory`, `symlink` or `special`.
+    pub fn name(self) -> &'static str {
+        match self {
+            FileType::File => "file",
+            FileType::Dir => "directory",
+            FileType::Symlink => "symlink",
+            FileType::Special => "special",
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn of(kind: FileKind) -> FileType {
         match kind {
             FileKind::Regular => FileType::File,
             FileKind::Directory => FileType::Dir,
@@ -55,6 +66,8 @@ pub struct Metadata {
     pub created: SystemTime,
     /// It is a part of a snapshot, and nobody can change it.
     pub in_snapshot: bool,
+    /// Grows with each change of the content. With `ino`, it names one content of a file.
+    pub version: u64,
 }
 
 impl Metadata {
@@ -72,6 +85,7 @@ impl Metadata {
             changed: time(attr.ctime),
             created: time(attr.btime),
             in_snapshot: attr.read_only,
+            version: attr.data_version,
         }
     }
 
@@ -86,7 +100,7 @@ impl Metadata {
     }
 }
 
-fn time(spec: Option<pb::TimeSpec>) -> SystemTime {
+pub(crate) fn time(spec: Option<pb::TimeSpec>) -> SystemTime {
     let pb::TimeSpec { sec, nsec } = spec.unwrap_or_default();
     let (zero, seconds) = (SystemTime::UNIX_EPOCH, Duration::from_secs(sec.unsigned_abs()));
     let whole = if sec < 0 { zero.checked_sub(seconds) } else { zero.checked_add(seconds) };

@@ -4,17 +4,19 @@ use crate::layers::{DiskSetup, Purpose, Setup};
 use crate::{Error, Result};
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_blocks::group::GroupConfig;
+use holdfast_daemon::machine;
 use holdfast_daemon::pem_file::{self, Wanted};
-use holdfast_meta::config::{MetaConfig, TlsConfig};
-use holdfast_meta::url::MetaUrl;
+use holdfast_meta::config::{MetaConfig, ReadFrom, TlsConfig};
+use holdfast_meta::url::{CLUSTER_ENV, META_ENV, MetaUrl};
 use holdfast_proto::limits;
 use holdfast_vfs::Caller;
+use holdfast_vfs::atimes::AtimePolicy;
 use holdfast_vfs::pushes::Jobs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Which volume [`Volume::open`](crate::Volume::open) opens, and how. The defaults are those of a mount. Neither the
-/// environment nor `/etc/holdfast` changes them.
+/// Which volume [`Volume::open`](crate::Volume::open) opens, and how. The defaults are those of a mount. Only
+/// [`from_env`](Options::from_env) reads the environment and `/etc/holdfast`.
 ///
 /// ```
 /// use holdfast_volume::{Options, Volume};
@@ -49,6 +51,35 @@ impl Options {
         let (uid, gid) = (nix::unistd::geteuid().as_raw(), nix::unistd::getegid().as_raw());
         setup.caller = Caller::unchecked(uid, gid, std::process::id());
         Ok(Options { setup, stage_bytes: 0 })
+    }
+
+    /// Finds cluster, certificates and key as the commands do: in `HOLDFAST_META`, `HOLDFAST_CLUSTER`, the
+    /// variables of TLS and `HOLDFAST_ENCRYPT_KEY`, or else in `/etc/holdfast/client.env`. `meta` is a URL, or the name
+    /// of a volume. None: `HOLDFAST_META`.
+    ///
+    /// # Errors
+    /// [`Error::InvalidUrl`], [`Error::InvalidOptions`].
+    pub fn from_env(meta: Option<&str>) -> Result<Options> {
+        let missing = |what: &str| Error::InvalidOptions(what.to_owned());
+        let meta = meta.map(str::to_owned).or_else(|| machine::variable(META_ENV));
+        let meta = meta.ok_or_else(|| missing("no volume is named, and HOLDFAST_META is not set"))?;
+        let mut options = match machine::variable(CLUSTER_ENV) {
+            Some(cluster) if limits::volume_name_ok(&meta) => Options::new(&format!("holdfast://{cluster}/{meta}")),
+            _ => Options::new(&meta),
+        }?;
+        options.setup.key =
+            machine::variable("HOLDFAST_ENCRYPT_KEY").map_or(KeyFile::None, |path| KeyFile::IfNeeded(path.into()));
+        match ["CA", "CERT", "KEY"].map(|part| machine::variable(&format!("HOLDFAST_TLS_{part}"))) {
+            [None, None, None] => Ok(options),
+            [Some(ca), Some(cert), Some(key)] => options.tls(ca, cert, key),
+            _ => Err(missing("TLS needs all of HOLDFAST_TLS_CA, HOLDFAST_TLS_CERT and HOLDFAST_TLS_KEY")),
+        }
+    }
+
+    /// As [`tls`](Options::tls), with the contents of those files.
+    pub fn tls_pem(mut self, ca: impl Into<Vec<u8>>, cert: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Options {
+        self.setup.meta.tls = Some(TlsConfig { ca_pem: ca.into(), cert_pem: cert.into(), key_pem: key.into() });
+        self
     }
 
     /// Turns on mutual TLS, with PEM files: the certificate of the cluster's authority, and this client's own with its
@@ -87,6 +118,48 @@ impl Options {
     /// Who owns new files, and whose permissions count. Default: the user and the groups of the process.
     pub fn user(mut self, uid: u32, gid: u32) -> Options {
         self.setup.caller = Caller::unchecked(uid, gid, 0);
+        self
+    }
+
+    /// The permission bits that new files and directories lack. Default: `0o022`.
+    pub fn umask(mut self, umask: u32) -> Options {
+        self.setup.umask = umask;
+        self
+    }
+
+    /// Whether reads move access times, as with `relatime`. Default: they do.
+    pub fn access_times(mut self, moves: bool) -> Options {
+        self.setup.vfs.atime = if moves { AtimePolicy::Relatime } else { AtimePolicy::Noatime };
+        self
+    }
+
+    /// How long a call waits for a cluster that does not answer. Default: a minute.
+    pub fn timeout(mut self, timeout: Duration) -> Options {
+        self.setup.meta.op_deadline = timeout;
+        self
+    }
+
+    /// Lets followers answer what no lease covers. That takes load off the leader, and the answers are as new.
+    pub fn read_from_followers(mut self, may: bool) -> Options {
+        self.setup.meta.read_from = if may { ReadFrom::Any } else { ReadFrom::Leader };
+        self
+    }
+
+    /// For so long, a file is opened again without asking the cluster. Default: zero, which keeps close-to-open.
+    pub fn open_cache(mut self, time: Duration) -> Options {
+        (self.setup.vfs.open_cache, self.setup.meta.quiet) = (time, time.is_zero());
+        self
+    }
+
+    /// Most bytes that are fetched before they are read. Default: three quarters of the cache in memory.
+    pub fn read_ahead(mut self, bytes: u64) -> Options {
+        self.setup.data.read_ahead_max = bytes;
+        self
+    }
+
+    /// Most uploads at the same time. Default: 32.
+    pub fn max_uploads(mut self, count: usize) -> Options {
+        self.setup.data.uploads_max = count.max(1);
         self
     }
 

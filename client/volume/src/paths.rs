@@ -4,22 +4,20 @@ use crate::{Errno, Error, Metadata, ReadDir, Result, Volume};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb::{self, FileKind};
-use holdfast_vfs::ops::access::R_OK;
+use holdfast_vfs::ops::access::{R_OK, X_OK};
 use holdfast_vfs::path::{self, Follow};
-use holdfast_vfs::{AskedMode, NameInDir, SetattrRequest};
+use holdfast_vfs::{AskedMode, NameInDir};
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Counts unless the directory has a default ACL.
-pub(crate) const UMASK: u32 = 0o022;
 /// How often a path is followed again, because somebody has replaced what it led to.
 const TRIES_MAX: u32 = 16;
 /// Pause while the volume has too many clones under way.
 const BUSY_PAUSE: Duration = Duration::from_millis(100);
 
-fn bytes(path: &Path) -> &[u8] {
+pub(crate) fn bytes(path: &Path) -> &[u8] {
     path.as_os_str().as_bytes()
 }
 
@@ -67,10 +65,11 @@ impl Volume {
     pub async fn read_dir(&self, path: impl AsRef<Path>) -> Result<ReadDir> {
         let dir = self.find_dir(&path::names(bytes(path.as_ref()))).await?;
         self.vfs().access(self.caller(), dir, R_OK).await?;
-        Ok(ReadDir::new(self.clone(), dir))
+        let may_enter = self.vfs().access(self.caller(), dir, X_OK).await.is_ok();
+        Ok(ReadDir::new(self.clone(), dir, may_enter))
     }
 
-    /// Makes a directory, with the mode `0o755`.
+    /// Makes a directory, with the mode `0o777` less the [`umask`](crate::Options::umask).
     pub async fn create_dir(&self, path: impl AsRef<Path>) -> Result<()> {
         self.make_dir(self.last_name(path.as_ref()).await?).await
     }
@@ -126,11 +125,20 @@ impl Volume {
     /// # Ok(()) });
     /// ```
     pub async fn rename(&self, from: impl AsRef<Path>, to: impl AsRef<Path>) -> Result<()> {
-        if names_a_dir(to.as_ref()) && !self.symlink_metadata(from.as_ref()).await?.is_dir() {
+        self.rename_with(from.as_ref(), to.as_ref(), 0).await
+    }
+
+    /// The same, but it fails with EEXIST if the name is taken.
+    pub async fn rename_new(&self, from: impl AsRef<Path>, to: impl AsRef<Path>) -> Result<()> {
+        self.rename_with(from.as_ref(), to.as_ref(), libc::RENAME_NOREPLACE).await
+    }
+
+    async fn rename_with(&self, from: &Path, to: &Path, flags: u32) -> Result<()> {
+        if names_a_dir(to) && !self.symlink_metadata(from).await?.is_dir() {
             return Err(Errno::NotDir.into());
         }
-        let (from, to) = (self.existing_name(from.as_ref()).await?, self.last_name(to.as_ref()).await?);
-        Ok(self.vfs().rename(self.caller(), from, to, 0).await?)
+        let (from, to) = (self.existing_name(from).await?, self.last_name(to).await?);
+        Ok(self.vfs().rename(self.caller(), from, to, flags).await?)
     }
 
     /// Gives a file one more name.
@@ -150,13 +158,6 @@ impl Volume {
     pub async fn read_link(&self, path: impl AsRef<Path>) -> Result<PathBuf> {
         let link = self.find(path.as_ref(), Follow::AllButLast).await?;
         Ok(OsString::from_vec(self.vfs().readlink(self.caller(), link.ino).await?.into()).into())
-    }
-
-    /// Sets the permission bits, as chmod(2) does.
-    pub async fn set_mode(&self, path: impl AsRef<Path>, mode: u32) -> Result<()> {
-        let found = self.find(path.as_ref(), Follow::All).await?;
-        let set = SetattrRequest { mode: Some(mode), ..SetattrRequest::default() };
-        Ok(self.vfs().setattr(self.caller(), found.ino, set).await.map(drop)?)
     }
 
     /// Copies a directory or file as it is at one moment, without copying its data. `to` must be new, and appears when
@@ -194,7 +195,7 @@ impl Volume {
     }
 
     async fn make_dir(&self, at: NameInDir) -> Result<()> {
-        let mode = AskedMode { mode: 0o777, umask: UMASK };
+        let mode = AskedMode { mode: 0o777, umask: self.umask() };
         Ok(self.vfs().mkdir(self.caller(), at.parent, at.name, mode).await.map(drop)?)
     }
 

@@ -25,6 +25,7 @@ pub struct Volume(Arc<Shared>);
 struct Shared {
     layers: Layers,
     caller: Caller,
+    umask: u32,
     runtime: Handle,
     /// The process that opened the volume.
     pid: u32,
@@ -61,20 +62,21 @@ impl Volume {
     /// and [`Error::Key`].
     pub async fn open(options: Options) -> Result<Volume> {
         let setup = options.checked()?;
-        let caller = setup.caller;
-        Ok(Volume::of(Layers::open(setup).await?, caller))
+        let (caller, umask) = (setup.caller, setup.umask);
+        Ok(Volume::of(Layers::open(setup).await?, caller, umask))
     }
 
     /// For layers that were taken over from another process.
     #[cfg(feature = "layers")]
     #[doc(hidden)]
     pub fn taken_over(layers: Layers) -> Volume {
-        Volume::of(layers, Caller::ROOT)
+        Volume::of(layers, Caller::ROOT, 0)
     }
 
-    fn of(layers: Layers, caller: Caller) -> Volume {
+    fn of(layers: Layers, caller: Caller, umask: u32) -> Volume {
         Volume(Arc::new(Shared {
             caller,
+            umask,
             layers,
             runtime: Handle::current(),
             pid: std::process::id(),
@@ -136,6 +138,14 @@ impl Volume {
 
     pub(crate) fn caller(&self) -> Caller {
         self.0.caller
+    }
+
+    pub(crate) fn runtime(&self) -> &Handle {
+        &self.0.runtime
+    }
+
+    pub(crate) fn umask(&self) -> u32 {
+        self.0.umask
     }
 
     /// Comes before anything that takes a lock or waits for a task.

@@ -159,6 +159,8 @@ impl World {
             Some(store) => format(&cluster, store, loses),
             None => cluster.format(VOLUME),
         };
+        // A cluster of the last release refuses that, and its runs do without.
+        cluster.holdfast(&["config", &meta, "--keep-changes", "1d"]);
         let (client_count, setup) = (plan.clients, plan.setup);
         let (mounts, takes_over) = (Vec::new(), plan.nemeses.iter().any(|name| name == TAKE_OVER));
         let has_group = plan.nemeses.iter().any(|name| name.starts_with("group-"));

@@ -22,6 +22,7 @@ mod lock;
 mod manifest;
 mod once;
 mod register;
+mod replayed;
 mod set;
 mod times;
 mod token;

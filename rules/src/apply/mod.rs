@@ -10,13 +10,14 @@ use context::{Context, Ruling, SliceOrders, Stop, Work};
 use holdfast_proto::op::{Impact, Sender, op_impact, op_sender};
 use holdfast_proto::pb::FailureCode;
 use holdfast_proto::pb::mutation::Op;
-use holdfast_proto::version::Feature;
+use holdfast_proto::version::{Feature, LaterFeature};
 use holdfast_proto::{FsErrno, limits, pb};
 use rules::Rules;
 use sessions::dedup::{self, Seen};
 use watch::Watch;
 
 pub(crate) mod attributes;
+pub(crate) mod changes;
 pub mod clone;
 pub mod context;
 pub(crate) mod data;
@@ -119,7 +120,7 @@ fn apply_within(
         };
         outcomes.push(Outcome { verdict, effects });
     }
-    watch.end(&mut txn)?;
+    watch.end(&mut txn, now, entry.tight)?;
     totals::follow::entry(&mut txn)?;
     Ok(Applied { batch: txn.into_batch(), outcomes })
 }
@@ -137,7 +138,7 @@ fn apply_mutation(
     mutation: &pb::Mutation,
 ) -> Result<Verdict, StoreError> {
     let malformed = Ok(Verdict::Failed(pb::FailureCode::Malformed));
-    let is_known = |op: &&Op| feature_of(op).is_none_or(|feature| cx.has(feature));
+    let is_known = |op: &&Op| cx.level >= level_of(op);
     let Some(op) = mutation.op.as_ref().filter(is_known) else { return malformed };
     match op_sender(op) {
         Sender::Anyone | Sender::Admin | Sender::Leader if mutation.session == 0 => return run(txn, cx, watch, op),
@@ -170,17 +171,19 @@ fn apply_mutation(
     Ok(verdict)
 }
 
-/// The feature that brings an operation. Older versions cannot decode it, and find a mutation without an operation.
-fn feature_of(op: &Op) -> Option<Feature> {
+/// The level that brings an operation. Older versions cannot decode it, and find a mutation without an operation.
+fn level_of(op: &Op) -> u32 {
     match op {
-        Op::BeginClone(_) | Op::ContinueClone(_) | Op::FinishClone(_) | Op::CancelClone(_) => Some(Feature::Clones),
-        Op::RemoveSnapshot(_) | Op::Sweep(_) => Some(Feature::Clones),
-        Op::CountQuotas(_) => Some(Feature::AccountQuotas),
-        Op::CountTotals(_) => Some(Feature::Totals),
-        Op::UnlinkMany(_) => Some(Feature::UnlinkMany),
-        Op::Relink(_) => Some(Feature::TrashNotes),
-        Op::Import(_) | Op::SetSource(_) => Some(Feature::Imports),
-        _ => None,
+        Op::BeginClone(_) | Op::ContinueClone(_) | Op::FinishClone(_) | Op::CancelClone(_) => Feature::Clones.level(),
+        Op::RemoveSnapshot(_) | Op::Sweep(_) => Feature::Clones.level(),
+        Op::CountQuotas(_) => Feature::AccountQuotas.level(),
+        Op::CountTotals(_) => Feature::Totals.level(),
+        Op::UnlinkMany(_) => Feature::UnlinkMany.level(),
+        Op::Relink(_) => Feature::TrashNotes.level(),
+        Op::Import(_) | Op::SetSource(_) => Feature::Imports.level(),
+        Op::Tmpfile(_) => LaterFeature::Tmpfiles.level(),
+        Op::Finish(_) | Op::TendChanges(_) => LaterFeature::Changes.level(),
+        _ => 0,
     }
 }
 
@@ -199,6 +202,7 @@ fn run(txn: &mut Txn<'_>, cx: &mut Context<'_>, watch: &mut Watch, op: &Op) -> R
         let owned = owner::in_the_way(txn, cx, op)?;
         if !owned.is_empty() {
             txn.rollback();
+            watch.take_back();
             cx.effects = Effects { owned, ..Effects::default() };
             return Ok(Verdict::Failed(FailureCode::Owned));
         }
@@ -217,6 +221,9 @@ fn run(txn: &mut Txn<'_>, cx: &mut Context<'_>, watch: &mut Watch, op: &Op) -> R
 fn dispatch(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op) -> Ruling<Bytes> {
     match op {
         Op::Create(op) => reply(ops::create::apply(txn, cx, op)),
+        Op::Tmpfile(op) => reply(ops::tmpfile::apply(txn, cx, op)),
+        Op::Finish(op) => reply(ops::finish::apply(txn, cx, op)),
+        Op::TendChanges(op) => reply(ops::tend_changes::apply(txn, cx, op)),
         Op::Mkdir(op) => reply(ops::mkdir::apply(txn, cx, op)),
         Op::Mknod(op) => reply(ops::mknod::apply(txn, cx, op)),
         Op::Symlink(op) => reply(ops::symlink::apply(txn, cx, op)),

@@ -1,15 +1,18 @@
-//! Watches the operations of one log entry for the clones, the quotas of accounts and the sources of their volumes. A
-//! volume that has none of them costs three lookups for each entry.
+//! Watches the operations of one log entry for the clones, the quotas of accounts, the sources and the change logs of
+//! their volumes. A volume that has none of them costs four lookups for each entry.
 
+use super::changes::log;
 use super::clone::{moment, workshop};
 use super::context::{Context, Ruling};
 use super::data::imported;
 use super::dispatch;
 use super::quotas::account;
+use crate::store::change_record::Gathered;
+use crate::store::records::Stamp;
 use crate::store::{KvRead, StoreError, keys, txn::Txn};
 use bytes::Bytes;
 use holdfast_proto::pb::mutation::Op;
-use holdfast_proto::version::Feature;
+use holdfast_proto::version::{Feature, LaterFeature};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
@@ -17,11 +20,16 @@ use std::collections::btree_map::Entry;
 struct Has {
     clones: bool,
     accounts: bool,
+    /// None: it has no change log.
+    gathered: Option<Gathered>,
 }
 
-/// By volume.
 #[derive(Default)]
-pub struct Watch(BTreeMap<u32, Has>);
+pub struct Watch {
+    volumes: BTreeMap<u32, Has>,
+    /// The volume of the last operation, and how many changes it had before.
+    last: Option<(u32, usize)>,
+}
 
 impl Watch {
     /// Does an operation.
@@ -33,14 +41,21 @@ impl Watch {
             Op::Sweep(op) => op.volume,
             _ => cx.volume,
         };
+        self.last = None;
+        if LaterFeature::Changes.is_at(cx.level)
+            && matches!(op, Op::ConfigVolume(_) | Op::TendChanges(_) | Op::Repair(_))
+        {
+            return self.between_logs(txn, cx, op);
+        }
         if !cx.has(Feature::Clones) || volume == keys::CLUSTER {
             return dispatch(txn, cx, op);
         }
-        let has = match self.0.entry(volume) {
+        let has = match self.volumes.entry(volume) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => new.insert(Has {
                 clones: txn.get(&keys::clones(volume))?.is_some(),
                 accounts: account::has_quotas(txn, volume, 1)?,
+                gathered: log::is_kept(txn, volume)?.then(Gathered::default),
             }),
         };
         has.clones |= matches!(op, Op::BeginClone(_));
@@ -48,20 +63,60 @@ impl Watch {
         if has.clones {
             workshop::check_outside(txn, volume, op)?;
         }
-        if !has.accounts {
-            return dispatch(txn, cx, op);
+        self.last = has.gathered.as_ref().map(|gathered| (volume, gathered.changes.len()));
+        let reply = match has.accounts {
+            true => charged(txn, cx, op, (volume, has)),
+            false => gathering(txn, cx, op, has),
+        };
+        reply.inspect_err(|_| self.take_back())
+    }
+
+    /// Forgets the changes of the last operation, which was not done.
+    pub fn take_back(&mut self) {
+        if let Some((volume, count)) = self.last
+            && let Some(gathered) = self.volumes.get_mut(&volume).and_then(|has| has.gathered.as_mut())
+        {
+            gathered.changes.truncate(count);
+            gathered.paths.clear();
         }
-        let mut trial = txn.nested();
-        let reply = dispatch(&mut trial, cx, op)?;
-        let changes = trial.into_batch();
-        // What a mount has done ahead is answered already.
-        account::charge(txn, volume, changes, cx.session != 0 && !matches!(op, Op::Ahead(_)))?;
-        Ok(reply)
+    }
+
+    /// Does an operation that may begin or end a change log.
+    fn between_logs(&mut self, txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op) -> Ruling<Bytes> {
+        let reply = dispatch(txn, cx, op);
+        for (volume, has) in &mut self.volumes {
+            has.gathered = log::is_kept(txn, *volume)?.then(|| has.gathered.take().unwrap_or_default());
+        }
+        reply
     }
 
     /// Call it after the last operation.
-    pub fn end(self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
-        self.0.keys().try_for_each(|volume| imported::count_changes(txn, *volume))?;
-        self.0.into_iter().filter(|(_, has)| has.clones).try_for_each(|(volume, _)| moment::keep(txn, volume))
+    pub fn end(self, txn: &mut Txn<'_>, now: Stamp, is_tight: bool) -> Result<(), StoreError> {
+        self.volumes.keys().try_for_each(|volume| imported::count_changes(txn, *volume))?;
+        for (volume, Has { clones, gathered, .. }) in self.volumes {
+            if clones {
+                moment::keep(txn, volume)?;
+            }
+            if let Some(Gathered { changes, .. }) = gathered.filter(|gathered| !gathered.changes.is_empty()) {
+                log::append(txn, (volume, now, is_tight), changes)?;
+            }
+        }
+        Ok(())
     }
+}
+
+fn gathering(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op, has: &mut Has) -> Ruling<Bytes> {
+    txn.gathered = has.gathered.take();
+    let reply = dispatch(txn, cx, op);
+    has.gathered = txn.gathered.take();
+    reply
+}
+
+fn charged(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op, (volume, has): (u32, &mut Has)) -> Ruling<Bytes> {
+    let mut trial = txn.nested();
+    let reply = gathering(&mut trial, cx, op, has)?;
+    let changes = trial.into_batch();
+    // What a mount has done ahead is answered already.
+    account::charge(txn, volume, changes, cx.session != 0 && !matches!(op, Op::Ahead(_)))?;
+    Ok(reply)
 }

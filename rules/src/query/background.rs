@@ -1,6 +1,7 @@
 //! What the leader's background tasks ask before they propose or push: live sessions, orphans that a session has not
 //! answered for, and what can be reclaimed.
 
+use crate::apply::changes;
 use crate::apply::clone::workshop;
 use crate::apply::quotas::account;
 use crate::apply::sessions::access;
@@ -273,7 +274,11 @@ pub fn chores(view: &dyn KvRead, now: Stamp) -> Result<Vec<mutation::Op>, StoreE
     if !Feature::Clones.is_at(level) {
         return Ok(due);
     }
-    for volume in volumes(view)?.into_iter().map(|settings| settings.id) {
+    for settings in volumes(view)? {
+        let volume = settings.id;
+        if changes::log::needs_tending(view, &settings, now)? {
+            due.push(mutation::Op::TendChanges(pb::TendChangesOp { volume }));
+        }
         if workshop::needs_sweeping(view, volume, now)? {
             due.push(mutation::Op::Sweep(pb::SweepOp { volume }));
         }

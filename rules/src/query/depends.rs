@@ -31,7 +31,7 @@ pub fn of_query(ask: &Ask, verdict: &Verdict) -> Depends {
         Ask::GetLock(ask) => ask.ino,
         Ask::LockWait(ask) => ask.ino,
         // No lease covers settings and sums.
-        Ask::Statfs(_) | Ask::Quotas(_) | Ask::Volume(_) | Ask::ListVolumes(_) | Ask::Group(_) => {
+        Ask::Follow(_) | Ask::Statfs(_) | Ask::Quotas(_) | Ask::Volume(_) | Ask::ListVolumes(_) | Ask::Group(_) => {
             return Depends::On(Vec::new());
         }
         _ => return Depends::OnVolume,

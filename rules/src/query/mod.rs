@@ -12,9 +12,12 @@ use holdfast_proto::{FsErrno, ROOT_INO, pb};
 use prost::Message;
 
 pub mod background;
+mod changes;
 mod deleted_slices;
 #[doc(hidden)]
 pub mod depends;
+mod digests;
+mod follow;
 mod get_lock;
 mod get_xattr;
 mod getattr;
@@ -136,6 +139,9 @@ fn ask(kv: &dyn KvRead, query: &pb::Query, unseal: Unseal<'_>) -> Ruling<Vec<u8>
         Ask::Occupants(query) => occupants::answer(&view, query)?.encode_to_vec(),
         Ask::Totals(query) => totals::answer(&view, creds, query)?.encode_to_vec(),
         Ask::Group(ask) => group::answer(&view, query.session, ask)?.encode_to_vec(),
+        Ask::Changes(query) => changes::answer(&view, query)?.encode_to_vec(),
+        Ask::Follow(ask) => follow::answer(&view, query.session, ask)?.encode_to_vec(),
+        Ask::Digests(query) => digests::answer(&view, creds, query)?.encode_to_vec(),
         Ask::Volume(ask) => volume::answer(&view, &query.identity, ask)?.encode_to_vec(),
         Ask::ListVolumes(_) => list_volumes::answer(&view, &query.identity)?.encode_to_vec(),
     })

@@ -118,6 +118,7 @@ pub fn in_the_way(view: &dyn KvRead, query: &pb::Query, verdict: &Verdict) -> Re
     match ask {
         Ask::Lookup(ask) => dirs.push(ask.parent),
         Ask::Readdir(ask) => dirs.push(ask.ino),
+        Ask::Digests(ask) => dirs.push(ask.ino),
         _ => {
             if let Some(ino) = subject(ask) {
                 dirs.push(read::inode(view, session.volume, ino)?.map_or(0, |inode| owner::home(&inode)));

@@ -26,7 +26,7 @@ impl Shows {
     pub fn of_op(op: &Op) -> Shows {
         match op {
             Op::Create(_) | Op::Mkdir(_) | Op::Mknod(_) | Op::Symlink(_) | Op::FinishClone(_) => Shows::Entry,
-            Op::Link(_) | Op::Relink(_) | Op::Setattr(_) => Shows::Entry,
+            Op::Tmpfile(_) | Op::Link(_) | Op::Relink(_) | Op::Setattr(_) => Shows::Entry,
             Op::Unlink(_) | Op::Rmdir(_) | Op::Rename(_) | Op::RemoveSnapshot(_) => Shows::Removed,
             Op::UnlinkMany(_) => Shows::RemovedMany,
             Op::Own(_) => Shows::Ownership,

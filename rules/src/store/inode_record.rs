@@ -31,7 +31,7 @@ pub struct Inode {
     pub mtime: Stamp,
     pub ctime: Stamp,
     pub btime: Stamp,
-    /// Log index at which the inode was created.
+    /// Log index at which the inode was created. In a snapshot, see `holdfast_proto::stat::source_ino`.
     pub generation: u64,
     /// Log index of the last change of the data.
     pub data_version: u64,

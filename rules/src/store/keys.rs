@@ -52,6 +52,9 @@
 //!   vvvvvvvv 37 | parent u64 | ino u64            TOTALS        the sums of a directory's entries
 //!   vvvvvvvv 38 | ino u64                         HOLES         bytes of a file that have no data, if there are any
 //!   vvvvvvvv 39                                   COUNTED       which inodes those two kinds know
+//!   vvvvvvvv 3a                                   CHANGE_LOG    the state of the change log, if there is one
+//!   vvvvvvvv 3b | number u64                      CHANGES       the changes that end at this number
+//!   vvvvvvvv 3c | ino u64 | parent u64 | name     NAMED         a DENTRY by its inode, while there is a change log
 //!   vvvvvvvv 54                                   REPAIRED      log index of the last repair; older findings are void
 //! volume ffffffff belongs to the store itself (see sled_image) and is no part of the state.
 //! ```
@@ -339,6 +342,14 @@ pub fn counted(volume: u32) -> Key {
     Key::new(volume, kind::COUNTED)
 }
 
+pub(crate) fn change_log(volume: u32) -> Key {
+    Key::new(volume, kind::CHANGE_LOG)
+}
+
+pub(crate) fn named(volume: u32, ino: u64, parent: u64, name: &[u8]) -> Key {
+    numbered(volume, kind::NAMED, ino).with_u64(parent).with(name)
+}
+
 pub fn repaired(volume: u32) -> Key {
     Key::new(volume, kind::REPAIRED)
 }
@@ -456,6 +467,12 @@ pub fn parse_slice(key: &[u8]) -> Result<PieceKey, StoreError> {
 pub fn parse_xattr(key: &[u8]) -> Result<(u64, &[u8]), StoreError> {
     let mut fields = Fields::of(key);
     Ok((fields.u64()?, fields.rest()))
+}
+
+/// Directory and name of a NAMED key.
+pub(crate) fn parse_named(key: &[u8]) -> Result<(u64, &[u8]), StoreError> {
+    let mut fields = Fields::of(key);
+    Ok((fields.pair()?.1, fields.rest()))
 }
 
 /// Log index and inode of an ORPHAN key.

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
+pub(crate) mod change_record;
 pub mod clone_record;
 pub mod codec;
 pub mod inode_record;

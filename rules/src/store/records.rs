@@ -29,7 +29,7 @@
 //! HOME         names u32
 //! QUOTA        see quota_record; SOURCE, SOURCE_SECRETS and version 2 of SLICE: see source_record
 //! REPAIRED     log index u64
-//! OWNER        see owner_record; OWNERS: count u32
+//! OWNER        see owner_record; OWNERS: count u32; CHANGE_LOG, CHANGES and NAMED: see change_record
 //! NODE         see node_record; FOUNDING: nothing
 //! LOCK         see lock_record; SESSION_LOCK 00: count u64; 01 and 02: nothing
 //! ```

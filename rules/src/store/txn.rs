@@ -1,6 +1,7 @@
 //! Txn: the writes of one log entry, on top of a state. Reads see the earlier writes of the entry. All writes become
 //! one batch, so that the entry becomes visible as one step.
 
+use super::change_record::Gathered;
 use super::codec::Record;
 use super::keys::Key;
 use super::memtable::{Changes, Layered, is_beyond};
@@ -15,6 +16,8 @@ pub struct Txn<'a> {
     writes_count: usize,
     /// None: nothing is noted for a `rollback`.
     undo: Option<Undo>,
+    /// None: the volume of the operation has no change log.
+    pub(crate) gathered: Option<Gathered>,
 }
 
 /// What `rollback` puts back.
@@ -23,11 +26,12 @@ struct Undo {
     /// Keys with their earlier change, if there was one. The oldest comes first.
     earlier: Vec<(Bytes, Option<Option<Bytes>>)>,
     writes_count: usize,
+    gathered_count: usize,
 }
 
 impl<'a> Txn<'a> {
     pub fn new(view: &'a dyn KvRead) -> Txn<'a> {
-        Txn { view, base: view, changes: Changes::new(), writes_count: 0, undo: None }
+        Txn { view, base: view, changes: Changes::new(), writes_count: 0, undo: None, gathered: None }
     }
 
     /// A state with these changes on top.
@@ -96,12 +100,17 @@ impl<'a> Txn<'a> {
 
     /// Notes all writes from here on, so that `rollback` can take them back.
     pub fn begin(&mut self) {
-        self.undo = Some(Undo { earlier: Vec::new(), writes_count: self.writes_count });
+        let gathered_count = self.gathered.as_ref().map_or(0, |gathered| gathered.changes.len());
+        self.undo = Some(Undo { earlier: Vec::new(), writes_count: self.writes_count, gathered_count });
     }
 
     /// Takes back everything that was written since `begin`.
     pub fn rollback(&mut self) {
-        let Some(Undo { earlier, writes_count }) = self.undo.take() else { return };
+        let Some(Undo { earlier, writes_count, gathered_count }) = self.undo.take() else { return };
+        if let Some(gathered) = &mut self.gathered {
+            gathered.changes.truncate(gathered_count);
+            gathered.paths.clear();
+        }
         for (key, old) in earlier.into_iter().rev() {
             match old {
                 Some(old) => drop(self.changes.insert(key, old)),

@@ -73,7 +73,8 @@ fn a_user_copies_his_file_back_and_reads_no_more_than_before() {
     let ann = mount.path("ann").display().to_string();
     holdfast(&["snapshot", &ann, "--keep", "1"], 1000).ok("a user's own schedule");
     assert!(holdfast(&["snapshot", &ann, "--keep", "1"], 1000).ok("again").stdout.contains("removed"));
-    holdfast(&["snapshot", &ann], 0).refused(1, "must belong to user 0");
+    holdfast(&["snapshot", &ann], 0).ok("root takes the directory over");
+    holdfast(&["snapshot", &ann], 1000).refused(1, "must belong to user 1000");
 }
 
 #[test]
@@ -87,11 +88,36 @@ fn tools_that_walk_a_tree_pass_its_snapshots_by_and_find_unchanged_files_unchang
 }
 
 #[test]
+fn no_user_stops_the_schedule_of_root_and_nothing_of_his_is_lost() {
+    let (_, mount) = shared::own_volume();
+    let script = "n=0; for taken in 'touch .snapshots' 'mkdir -m 777 .snapshots; touch .snapshots/his' \
+            '$0 clone --read-only sub .snapshots' '$0 snapshot . --label a; chown -R 7 .snapshots || chmod 777 .snapshots'; do
+            mkdir -p $((++n))/sub; cd $n; eval \"$taken\" >&2; $0 snapshot . --label a >&2
+            echo $(stat -c %u:%a .snapshots; ls .snapshots | wc -l; ls -A | cut -d- -f1); cd ..
+        done; ls 2/.snapshots.moved-*";
+    let expected = ["0:755 1 .snapshots.moved sub\n".repeat(3), "0:755 2 sub\nhis\n".to_owned()].concat();
+    assert_eq!(bash(&mount, script).ok("snapshots").stdout, expected);
+}
+
+#[test]
+fn a_failure_is_a_metric_and_keeps_the_time_of_the_last_success() {
+    let ((_, mount), metrics) = (shared::own_volume(), process::scratch_dir("metrics").display().to_string());
+    let script = format!(
+"mkdir 'a \"b'; take() {{ $0 snapshot 'a \"b' --metrics-dir {metrics} >&2 || true; cat {metrics}/*.prom | grep -v ^#; }}
+        take; chattr +i 'a \"b/.snapshots'; take; cat {metrics}/*.prom | promtool check metrics 2>&1 | grep -c error || true"
+);
+    let said = bash(&mount, &script).ok("snapshots").stdout;
+    let lines: Vec<_> = said.lines().collect();
+    let failed = format!("holdfast_snapshot_failed{{directory=\"{}/a \\\"b\",label=\"manual\"}}", mount.dir.display());
+    assert_eq!((lines[0], lines[2]), (&format!("{failed} 0")[..], &format!("{failed} 1")[..]));
+    assert_eq!((lines[1], lines[4]), (lines[3], "0"));
+}
+
+#[test]
 fn nothing_is_written_to_a_wrong_place() {
     let ((_, mount), local) = (shared::own_volume(), process::scratch_dir("unmounted"));
     holdfast(&["snapshot", &local.display().to_string()], 0).refused(1, "not on a holdfast mount");
-    bash(&mount, "mkdir d other; ln -s ../other d/.snapshots; $0 snapshot d").refused(1, "d/.snapshots");
-    bash(&mount, "rm d/.snapshots; mkdir -m 777 d/.snapshots; $0 snapshot d").refused(1, "mode 777");
+    bash(&mount, "mkdir d other; ln -s ../other d/.snapshots; $0 snapshot d").ok("beside the link");
     bash(&mount, "$0 snapshot other --keep 0").refused(2, "--keep");
     bash(&mount, "$0 snapshot other --label ../x").refused(2, "a label");
     assert!(names(&local).is_empty() && names(&mount.path("other")).is_empty());
@@ -109,6 +135,7 @@ fn the_service_of_the_package_takes_snapshots_of_the_directories_that_its_file_n
         let mut shell = Command::new("sh");
         shell.args(["-uc", &line.replace("/usr/bin/holdfast", &process::bin("holdfast").to_string_lossy())]);
         shell.envs(values("Environment=").flat_map(str::split_whitespace).filter_map(|pair| pair.split_once('=')));
+        shell.env("HOLDFAST_SNAPSHOT_METRICS_DIR", "/missing");
         shell.env("HOLDFAST_MOUNTPOINT", &mount.dir).envs(dirs.map(|dirs| ("HOLDFAST_SNAPSHOT_DIRS", dirs)));
         process::run(shell).ok("the service");
     }

@@ -34,8 +34,8 @@ use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::account::Account;
 use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb::{self, dump_record::Record};
-use holdfast_proto::version::Feature;
-use holdfast_proto::{FsErrno, slice_id};
+use holdfast_proto::version::{Feature, LaterFeature};
+use holdfast_proto::{FsErrno, slice_id, xattr};
 use names::Names;
 use sink::{Head, Item, Sink};
 use std::path::PathBuf;
@@ -52,6 +52,7 @@ const READER_PAUSE: Duration = Duration::from_millis(1);
 const OTHER_VOLUME: &str = "to load it again, remove the other volume first (`holdfast destroy --keep-objects`)";
 const OLDER_NODES: &str = "nodes before version 0.3 let mounts delete the old objects of files that are removed or \
                            compacted: upgrade all nodes before you mount the volume for writing";
+const NO_FLAGS: &str = "files that were immutable or append-only (chattr) can be changed: flags need feature level 3";
 const MISSING: &str = "is this the bucket of the dumped volume? If JuiceFS was mounted with --writeback, mount it \
                        again, unmount it with `juicefs umount --flush`, and dump again. --incomplete loads it as it is";
 /// A dump of JuiceFS is read recursively, a directory in a directory. Only the part in use takes memory.
@@ -219,6 +220,11 @@ impl Loading<'_> {
             Item::Head(_) => {}
             Item::Note(note) => self.notes.push(note),
             Item::Extent(extent) => self.takeover.extent = extent,
+            Item::Record(Record::Xattr(flag))
+                if xattr::is_flag(&flag.name) && !LaterFeature::FileFlags.is_at(level) =>
+            {
+                self.notes.extend((!self.notes.iter().any(|note| note == NO_FLAGS)).then(|| NO_FLAGS.to_owned()));
+            }
             Item::Record(Record::Quota(quota))
                 if !Feature::AccountQuotas.is_at(level) && Account::of(quota.ino).is_some() =>
             {

@@ -4,7 +4,8 @@
 
 use super::class::{self, Parameters};
 use super::jobs::{
-    Job, capacity, check, is_our_claim, is_our_volume, jobs, name_of, requested, volume_for, without_finalizer,
+    Job, capacity, check, check_class, class_of, is_our_claim, is_our_volume, jobs, name_of, requested, volume_for,
+    without_finalizer,
 };
 use super::kube::{Kube, Refusal, Seen, Send, text};
 use super::sources;
@@ -107,8 +108,8 @@ impl Provisioner {
     }
 
     async fn make(&self, claim: &Value) -> Result<&'static str, String> {
-        let class = claim["spec"]["storageClassName"].as_str().unwrap_or_default();
-        let class = self.kube.get(&format!("{CLASSES}/{class}")).await.map_err(words)?;
+        let class = self.kube.get(&format!("{CLASSES}/{}", class_of(claim)?)).await.map_err(words)?;
+        check_class(claim, &class)?;
         let mut parameters = match &class["parameters"] {
             Value::Null => Parameters::new(),
             given => serde_json::from_value(given.clone()).map_err(words)?,

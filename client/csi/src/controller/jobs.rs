@@ -80,6 +80,25 @@ pub fn check(claim: &Value) -> Result<(), &'static str> {
     }
 }
 
+/// The name of a claim's StorageClass. As in Kubernetes, the old annotation comes first.
+pub(super) fn class_of(claim: &Value) -> Result<&str, &'static str> {
+    let noted = &claim["metadata"]["annotations"]["volume.beta.kubernetes.io/storage-class"];
+    let name = if noted.is_null() { &claim["spec"]["storageClassName"] } else { noted };
+    super::sources::name_in(name).ok_or("the claim names no StorageClass")
+}
+
+/// Users can write the annotation that names this driver, so the class must agree.
+pub(super) fn check_class(claim: &Value, class: &Value) -> Result<(), &'static str> {
+    let has_node = !claim["metadata"]["annotations"]["volume.kubernetes.io/selected-node"].is_null();
+    if class["provisioner"].as_str().is_some_and(|provisioner| provisioner != DRIVER) {
+        Err("the claim's StorageClass belongs to another provisioner")
+    } else if class["volumeBindingMode"] == "WaitForFirstConsumer" && !has_node {
+        Err("the claim's StorageClass waits for the first pod")
+    } else {
+        Ok(())
+    }
+}
+
 /// All that is to do now.
 pub fn jobs(claims: &HashMap<String, Value>, volumes: &HashMap<String, Value>) -> Vec<Job> {
     let by_name: HashMap<&str, &Value> =

@@ -12,6 +12,7 @@ use holdfast_admin::tree::Tree;
 use holdfast_common::error::ClientError;
 use holdfast_common::schedule::{self, DIRECTORY, HIDDEN, Label, MODE, NEEDS_LEVEL};
 use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, Attr};
 use holdfast_proto::version::Feature;
 use std::collections::HashSet;
@@ -59,16 +60,29 @@ pub async fn run(kube: &Kube, volumes: &Volumes, schedule: &Schedule) -> Result<
     if failed == 0 { Ok(()) } else { Err(ClientError::Failed(format!("{failed} of {count} claims have failed"))) }
 }
 
+/// What a pod has put in the place of the snapshots gets another name. No pod can give a directory a quota.
+async fn move_stranger_aside(tree: &Tree, parent: u64) -> Result<(), ClientError> {
+    let creds = own_creds();
+    let found = match tree.meta.query(&creds, pb::LookupQuery { parent, name: DIRECTORY.into() }).await {
+        Err(ClientError::Refused(FsErrno::NoEnt)) => return Ok(()),
+        found => found?.reply.attr.unwrap_or_default(),
+    };
+    let is_dir = found.kind() == pb::FileKind::Directory && !found.read_only;
+    if is_dir && (tree.has_quota(found.ino).await? || dirs::list(tree, found.ino).await?.is_empty()) {
+        return Ok(());
+    }
+    let (name, new_name) = (DIRECTORY.into(), schedule::aside_name(holdfast_common::random::number()).into());
+    tree.meta.mutate(&creds, pb::RenameOp { parent, name, new_parent: parent, new_name, flags: 0 }).await.map(drop)
+}
+
 /// Returns the name of the new snapshot.
 async fn take(tree: &Tree, ino: u64, schedule: &Schedule) -> Result<String, ClientError> {
     if !Feature::SnapshotsSkipSnapshots.is_at(tree.meta.level()) {
         return Err(ClientError::Failed(NEEDS_LEVEL.to_owned()));
     }
+    move_stranger_aside(tree, ino).await?;
     let dir = dirs::make(tree, (ino, DIRECTORY), MODE).await?;
     let entries = dirs::list(tree, dir).await?;
-    if !entries.is_empty() && !tree.has_quota(dir).await? {
-        return Err(ClientError::Failed(format!("the claim has a directory {DIRECTORY} of its own: rename it")));
-    }
     if entries.is_empty() {
         let hide = pb::SetXattrOp { ino: dir, name: HIDDEN.into(), value: "1".into(), flags: 0 };
         tree.meta.mutate(&own_creds(), hide).await?;

@@ -43,7 +43,7 @@ pub async fn of(kube: &Kube, claim: &Value) -> Result<Option<VolumeContentSource
 }
 
 /// The name of an object, which becomes a part of a URL. Kubernetes checks no name that refers to another object.
-fn name_in(value: &Value) -> Option<&str> {
+pub(super) fn name_in(value: &Value) -> Option<&str> {
     let is_plain = |name: &&str| name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.'));
     value.as_str().filter(is_plain).filter(|name| name.starts_with(|first: char| first.is_ascii_alphanumeric()))
 }

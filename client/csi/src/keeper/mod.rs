@@ -357,6 +357,10 @@ fn holdfast(words: &[&str], entry: &Entry) -> Result<(), ClientError> {
 fn mount(entry: &Entry, wanted: &Wanted, own: &TlsFiles, more: &[&str]) -> Result<(), ClientError> {
     let options = wanted.options.join(",");
     let mut words = vec!["mount", "--background", "--options", &options];
+    // For pods with hostUsers: false. This process sees all pods of its node.
+    if !options.split([',', '=']).any(|word| ["idmap", "no-idmap", "no_idmap", "root_squash"].contains(&word)) {
+        words.push("--idmap");
+    }
     // The mount writes where this process does.
     let log = format!("/proc/{}/fd/2", std::process::id());
     if fs::OpenOptions::new().append(true).open(&log).is_ok() {

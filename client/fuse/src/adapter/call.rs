@@ -3,7 +3,7 @@
 use fuser::{Errno, Request};
 use holdfast_common::metrics;
 use holdfast_vfs::access_log::{self, Entry};
-use holdfast_vfs::internal;
+use holdfast_vfs::{Caller, internal};
 use std::time::Instant;
 use tracing::Span;
 
@@ -42,6 +42,9 @@ impl Call {
         let took = self.began.elapsed();
         metrics::record(metrics::REQUEST_SECONDS, self.op, took);
         let Call { op, ino, uid, gid, pid, .. } = *self;
-        access_log::write(|| Entry { op, ino, uid, gid, pid, errno: errno.map_or(0, i32::from), took });
+        access_log::write(|| {
+            let Caller { uid, gid, .. } = Caller { uid, gid, pid, ..Caller::ROOT }.identified();
+            Entry { op, ino, uid, gid, pid, errno: errno.map_or(0, i32::from), took }
+        });
     }
 }

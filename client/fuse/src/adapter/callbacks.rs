@@ -1,5 +1,5 @@
 //! Callbacks: fuser::Filesystem over Vfs. A callback decodes, runs and replies, without logic. Requests that this
-//! filesystem does not serve (poll, bmap, tmpfile, interrupt) get ENOSYS, without fuser's warning. The kernel remembers
+//! filesystem does not serve (poll, bmap, interrupt) get ENOSYS, without fuser's warning. The kernel remembers
 //! that, and does not ask again.
 //!
 //! Long, because it is one trait, and a trait has one impl.
@@ -8,6 +8,7 @@ use super::capabilities;
 use super::direct::WriteAt;
 use super::drive::Needs;
 use super::entries::{self, Page};
+use super::idmap::{Judged, as_allowed};
 use super::ioctl::Ioctl;
 use super::lock::RawLock;
 use super::reply;
@@ -40,6 +41,10 @@ use std::time::SystemTime;
 impl<M: MetaApi> Filesystem for Adapter<M> {
     fn init(&mut self, _req: &Request, config: &mut KernelConfig) -> io::Result<()> {
         capabilities::ask(config, self.view.ttl.any() || self.names.is_on());
+        capabilities::avoid_timeout(config);
+        if self.may_be_idmapped {
+            capabilities::allow_idmap(config);
+        }
         Ok(())
     }
 
@@ -59,7 +64,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     }
 
     fn lookup(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let (caller, parent, name) = (self.caller(req), self.ino(parent), bytes(name));
+        let (caller, parent, name) = (self.passer_by(req), self.ino(parent), bytes(name));
         let (names, thread, place) = (self.names.clone(), req.pid(), NameInDir { parent, name: name.clone() });
         let work = move |vfs: Arc<Vfs<M>>| async move {
             vfs.lookup_for_kernel(caller, parent, name).await.map(|attr| (vfs, attr))
@@ -77,7 +82,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     fn forget(&self, _req: &Request, _ino: INodeNo, _nlookup: u64) {}
 
     fn getattr(&self, req: &Request, ino: INodeNo, _fh: Option<FileHandle>, reply: ReplyAttr) {
-        let (caller, ino) = (self.caller(req), self.ino(ino));
+        let (caller, ino) = (self.passer_by(req), self.ino(ino));
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.getattr(caller, ino).await };
         self.run(Needs::Names, (req, "getattr", ino), reply, work, View::attr);
     }
@@ -91,7 +96,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         _mask: fuser::StatxMask,
         reply: ReplyStatx,
     ) {
-        let (caller, ino) = (self.caller(req), self.ino(ino));
+        let (caller, ino) = (self.passer_by(req), self.ino(ino));
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.getattr(caller, ino).await };
         self.run(Needs::Names, (req, "getattr", ino), reply, work, View::statx);
     }
@@ -120,7 +125,9 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let (uid, gid) = self.view.owner_to_volume(uid, gid);
         let (by_handle, lacks_fsetid) = (fh.is_some(), kill_suid_gid || caller.squashed);
         let set = SetattrRequest { mode, uid, gid, size, atime, mtime, by_handle, lacks_fsetid };
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.setattr(caller, ino, set).await };
+        let work = move |vfs: Arc<Vfs<M>>| async move {
+            as_allowed((&vfs, caller), Judged::Inode(ino), |caller| vfs.setattr(caller, ino, set.clone())).await
+        };
         self.run(Needs::Data, (req, "setattr", ino), reply, work, View::attr);
     }
 
@@ -139,37 +146,53 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         mode: u32,
         umask: u32,
         rdev: u32,
-        _: Owner,
+        owner: Owner,
         reply: ReplyEntry,
     ) {
         let (caller, parent, name, asked) =
-            (self.caller(req), self.ino(parent), bytes(name), AskedMode { mode, umask });
+            (self.maker(req, owner), self.ino(parent), bytes(name), AskedMode { mode, umask });
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.mknod(caller, parent, name, asked, rdev).await };
         self.run(Needs::Names, (req, "mknod", parent), reply, work, View::entry);
     }
 
-    fn mkdir(&self, req: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, _: Owner, reply: ReplyEntry) {
+    fn mkdir(
+        &self,
+        req: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        umask: u32,
+        owner: Owner,
+        reply: ReplyEntry,
+    ) {
         let (caller, parent, name, asked) =
-            (self.caller(req), self.ino(parent), bytes(name), AskedMode { mode, umask });
+            (self.maker(req, owner), self.ino(parent), bytes(name), AskedMode { mode, umask });
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.mkdir(caller, parent, name, asked).await };
         self.run(Needs::Names, (req, "mkdir", parent), reply, work, View::entry);
     }
 
     fn unlink(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (caller, parent, name) = (self.caller(req), self.ino(parent), bytes(name));
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.unlink(caller, parent, name).await };
+        let work = move |vfs: Arc<Vfs<M>>| async move {
+            let at = [NameInDir { parent, name }];
+            as_allowed((&vfs, caller), Judged::Names(&at), |caller| vfs.unlink(caller, parent, at[0].name.clone()))
+                .await
+        };
         self.run(Needs::Names, (req, "unlink", parent), reply, work, View::empty);
     }
 
     fn rmdir(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (caller, parent, name) = (self.caller(req), self.ino(parent), bytes(name));
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.rmdir(caller, parent, name).await };
+        let work = move |vfs: Arc<Vfs<M>>| async move {
+            let at = [NameInDir { parent, name }];
+            as_allowed((&vfs, caller), Judged::Names(&at), |caller| vfs.rmdir(caller, parent, at[0].name.clone())).await
+        };
         self.run(Needs::Names, (req, "rmdir", parent), reply, work, View::empty);
     }
 
-    fn symlink(&self, req: &Request, parent: INodeNo, name: &OsStr, target: &Path, _: Owner, reply: ReplyEntry) {
+    fn symlink(&self, req: &Request, parent: INodeNo, name: &OsStr, target: &Path, owner: Owner, reply: ReplyEntry) {
         let (caller, parent, name, target) =
-            (self.caller(req), self.ino(parent), bytes(name), bytes(target.as_os_str()));
+            (self.maker(req, owner), self.ino(parent), bytes(name), bytes(target.as_os_str()));
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.symlink(caller, parent, name, target).await };
         self.run(Needs::Names, (req, "symlink", parent), reply, work, View::entry);
     }
@@ -182,15 +205,17 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         newparent: INodeNo,
         newname: &OsStr,
         flags: fuser::RenameFlags,
-        _: Option<Owner>,
+        owner: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         let from = NameInDir { parent: self.ino(parent), name: bytes(name) };
         let to = NameInDir { parent: self.ino(newparent), name: bytes(newname) };
-        let (caller, flags, parent) = (self.caller(req), flags.bits(), from.parent);
+        let caller = owner.map_or_else(|| self.caller(req), |owner| self.maker(req, owner));
+        let (flags, parent) = (flags.bits(), from.parent);
         let names = self.names.clone();
         let work = move |vfs: Arc<Vfs<M>>| async move {
-            vfs.rename(caller, from.clone(), to.clone(), flags).await?;
+            let rename = |caller| vfs.rename(caller, from.clone(), to.clone(), flags);
+            as_allowed((&vfs, caller), Judged::Names(&[from.clone(), to.clone()]), rename).await?;
             names.renamed((&from, &to), |dir| vfs.meta.has_lease(dir)).await;
             Ok(())
         };
@@ -212,7 +237,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
 
     // The kernel truncates by setattr, so an open takes no set-ID bits away.
     fn open(&self, req: &Request, ino: INodeNo, flags: OpenFlags, _kill_suid_gid: bool, reply: ReplyOpen) {
-        let (caller, ino, access) = (self.caller(req), self.ino(ino), Access::of_flags(flags.0));
+        let (caller, ino, access) = (self.passer_by(req), self.ino(ino), Access::of_flags(flags.0));
         let names = self.names.clone();
         let work = move |vfs: Arc<Vfs<M>>| async move { entries::open((&vfs, &names), caller, ino, access).await };
         let done = move |_: View, reply: ReplyOpen, opened: Opened| {
@@ -230,11 +255,11 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         umask: u32,
         flags: i32,
         _kill_suid_gid: bool,
-        _: Owner,
+        owner: Owner,
         reply: ReplyCreate,
     ) {
         let (caller, parent, name, asked) =
-            (self.caller(req), self.ino(parent), bytes(name), AskedMode { mode, umask });
+            (self.maker(req, owner), self.ino(parent), bytes(name), AskedMode { mode, umask });
         let named = name.clone();
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.create(caller, parent, name, asked, flags).await };
         let done = move |view: View, reply, created| view.of_name(&named).created(reply, created);
@@ -362,14 +387,14 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     }
 
     fn opendir(&self, req: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
-        let (caller, ino, access) = (self.caller(req), self.ino(ino), Access::of_flags(flags.0));
+        let (caller, ino, access) = (self.passer_by(req), self.ino(ino), Access::of_flags(flags.0));
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.opendir(caller, ino, access).await };
         let done = |_: View, reply: ReplyOpen, fh: Fh| reply.opened(FileHandle(fh.0), FopenFlags::empty());
         self.run(Needs::Names, (req, "opendir", ino), reply, work, done);
     }
 
     fn readdir(&self, req: &Request, ino: INodeNo, fh: FileHandle, offset: u64, mut reply: ReplyDirectory) {
-        let (caller, fh, map) = (self.caller(req), Fh(fh.0), self.view.map);
+        let (caller, fh, map) = (self.passer_by(req), Fh(fh.0), self.view.map);
         let work = move |vfs: Arc<Vfs<M>>| async move {
             let mut fill = |item: &DirItem| {
                 let kind = reply::file_type(item.kind);
@@ -381,7 +406,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     }
 
     fn readdirplus(&self, req: &Request, ino: INodeNo, fh: FileHandle, offset: u64, reply: ReplyDirectoryPlus) {
-        let (caller, fh, dir) = (self.caller(req), Fh(fh.0), self.ino(ino));
+        let (caller, fh, dir) = (self.passer_by(req), Fh(fh.0), self.ino(ino));
         let mut page = Page::new((self.vfs.clone(), self.names.clone()), self.view, (req.pid(), dir), reply);
         let work = move |vfs: Arc<Vfs<M>>| async move {
             (vfs.readdir(caller, fh, offset, &mut |item| page.add(item)).await, page)
@@ -450,7 +475,10 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         }
         let value = xattr::to_volume(self.view.ids, name, value);
         let (caller, ino, name) = (self.caller(req), self.ino(ino), bytes(name));
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.set_xattr(caller, ino, name, value, flags as u32).await };
+        let work = move |vfs: Arc<Vfs<M>>| async move {
+            let set = |caller| vfs.set_xattr(caller, ino, name.clone(), value.clone(), flags as u32);
+            as_allowed((&vfs, caller), Judged::Inode(ino), set).await
+        };
         self.run(Needs::Names, (req, "setxattr", ino), reply, work, View::empty);
     }
 
@@ -458,7 +486,9 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         if let Some(value) = xattr::of_mount(name) {
             return xattr::reply(reply, size, value.as_bytes());
         }
-        let (caller, ino, name) = (self.caller(req), self.ino(ino), bytes(name));
+        // Only root sees trusted attributes.
+        let caller = if name.as_bytes().starts_with(b"trusted.") { self.caller(req) } else { self.passer_by(req) };
+        let (ino, name) = (self.ino(ino), bytes(name));
         let asked = name.clone();
         let work = move |vfs: Arc<Vfs<M>>| async move {
             vfs.get_xattr(caller, ino, name.clone()).await.map_err(|error| xattr::failure(&name, error))
@@ -478,7 +508,9 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
 
     fn removexattr(&self, req: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (caller, ino, name) = (self.caller(req), self.ino(ino), bytes(name));
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.remove_xattr(caller, ino, name).await };
+        let work = move |vfs: Arc<Vfs<M>>| async move {
+            as_allowed((&vfs, caller), Judged::Inode(ino), |caller| vfs.remove_xattr(caller, ino, name.clone())).await
+        };
         self.run(Needs::Names, (req, "removexattr", ino), reply, work, View::empty);
     }
 
@@ -514,8 +546,20 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         reply.error(Errno::ENOSYS);
     }
 
-    fn tmpfile(&self, _: &Request, _: INodeNo, _: u32, _: u32, _: i32, _: bool, _: Owner, reply: ReplyCreate) {
-        reply.error(Errno::ENOSYS);
+    fn tmpfile(
+        &self,
+        req: &Request,
+        parent: INodeNo,
+        mode: u32,
+        umask: u32,
+        flags: i32,
+        _: bool,
+        owner: Owner,
+        reply: ReplyCreate,
+    ) {
+        let (caller, parent, asked) = (self.maker(req, owner), self.ino(parent), AskedMode { mode, umask });
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.tmpfile(caller, parent, asked, flags).await };
+        self.run(Needs::Names, (req, "tmpfile", parent), reply, work, View::created);
     }
 
     // Requests that may wait for long look for their caller's signals in /proc.

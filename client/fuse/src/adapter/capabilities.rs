@@ -31,3 +31,29 @@ pub fn ask(config: &mut KernelConfig, caches_names: bool) {
     let _ = config.set_max_write(REQUEST_BYTES_MAX);
     let _ = config.set_max_readahead(REQUEST_BYTES_MAX).or_else(|most| config.set_max_readahead(most));
 }
+
+pub(super) fn allow_idmap(config: &mut KernelConfig) {
+    if config.add_capabilities(InitFlags::FUSE_ALLOW_IDMAP).is_err() {
+        tracing::debug!("the kernel has no idmapped mounts of FUSE, or only one user may use this mount");
+    }
+}
+
+/// The kernel ends a mount whose request takes longer than these settings allow, and a program may wait for a lock for
+/// any time. A mount can replace the default, but not the maximum.
+pub(super) fn avoid_timeout(config: &mut KernelConfig) {
+    let seconds = |name| {
+        let text = std::fs::read_to_string(format!("/proc/sys/fs/fuse/{name}_request_timeout")).ok()?;
+        text.trim().parse::<u16>().ok().filter(|seconds| *seconds > 0)
+    };
+    let (name, seconds) = match (seconds("max"), seconds("default")) {
+        (Some(max), _) => ("max", max),
+        (None, Some(_)) => ("default", u16::MAX),
+        (None, None) => return,
+    };
+    // A kernel with these settings takes it.
+    let _ = config.set_request_timeout(std::time::Duration::from_secs(seconds.into()));
+    tracing::warn!(
+        "fs.fuse.{name}_request_timeout is set: the kernel ends this mount if a program waits {seconds} s for a lock, \
+         the cluster or the store. Set it to 0, and mount again"
+    );
+}

@@ -87,7 +87,7 @@ pub struct WriteAt {
 impl<M: MetaApi> Adapter<M> {
     pub(super) fn take_write(&self, asked: (&Request, u64), at: WriteAt, data: &[u8], reply: ReplyWrite) {
         let ((request, ino), data) = (asked, Bytes::copy_from_slice(data));
-        let writer = self.caller(request);
+        let writer = self.passer_by(request);
         let lacks_fsetid = at.flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         let unprivileged = (lacks_fsetid || writer.squashed).then_some(writer);
         let page_reads = self.page_reads.clone();

@@ -1,10 +1,9 @@
-//! Ioctl: requests through an open file or directory: reports for `holdfast info`, and the file flags of lsattr(1) and
-//! chattr(1). Files have no flags, and none can be set.
+//! Ioctl: requests of our own commands, through an open file or directory.
 
-use super::Adapter;
 use super::drive::Needs;
 use super::repeats::id_of;
 use super::view::View;
+use super::{Adapter, flags};
 use crate::control;
 use bytes::Bytes;
 use fuser::{Errno, ReplyIoctl, Request};
@@ -15,13 +14,6 @@ use holdfast_vfs::ops::info::Aim;
 use holdfast_vfs::{Fh, Vfs};
 use prost::Message;
 use std::sync::Arc;
-
-/// Numbers of linux/fs.h.
-const FS_IOC_GETFLAGS: u32 = libc::FS_IOC_GETFLAGS as u32;
-const FS_IOC_SETFLAGS: u32 = libc::FS_IOC_SETFLAGS as u32;
-/// _IOR('X', 31, struct fsxattr) and _IOW('X', 32, struct fsxattr).
-const FS_IOC_FSGETXATTR: u32 = 0x801c_581f;
-const FS_IOC_FSSETXATTR: u32 = 0x401c_5820;
 
 pub(super) struct Ioctl<'a> {
     pub ino: u64,
@@ -39,10 +31,10 @@ impl<M: MetaApi> Adapter<M> {
         Ioctl { ino, fh, command, question, out_size }: Ioctl<'_>,
         reply: ReplyIoctl,
     ) {
+        if let Some(interface) = flags::interface_of(command) {
+            return self.answer_flags((request, ino), (interface, command), (question, out_size), reply);
+        }
         match command {
-            // Both structures are all zeros where no flag is set. The kernel wants exactly `out_size` bytes.
-            FS_IOC_GETFLAGS | FS_IOC_FSGETXATTR => return reply.ioctl(0, &vec![0; out_size as usize]),
-            FS_IOC_SETFLAGS | FS_IOC_FSSETXATTR => return reply.error(Errno::EOPNOTSUPP),
             control::IOCTL_REMOVE | control::IOCTL_CLONE | control::IOCTL_RELINK
                 if !self.permits.take(ino, control::second_in(question), id_of(request)) =>
             {
@@ -82,6 +74,8 @@ impl<M: MetaApi> Adapter<M> {
                     let near = vfs.near(fh, offset, aim.ok_or(FsErrno::Inval)?).await?;
                     Ok([near.next.unwrap_or(control::AT_END), near.near, near.total].map(u64::to_le_bytes).concat())
                 }
+                control::IOCTL_DIGESTS => Ok(vfs.digests(caller, ino, offset).await?.encode_length_delimited_to_vec()),
+                control::IOCTL_PIECES => Ok(vfs.pieces(fh, offset).await?.encode_length_delimited_to_vec()),
                 control::IOCTL_IN_GROUP => Ok(u64::from(vfs.data.is_near_in_group()).to_le_bytes().to_vec()),
                 control::IOCTL_REMOVE => {
                     let (count, is_done) = match vfs.remove_tree(caller, ino, name.ok_or(FsErrno::Inval)?).await {

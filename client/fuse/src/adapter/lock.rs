@@ -46,7 +46,7 @@ impl<M: MetaApi> Adapter<M> {
             Err(errno) => return reply.error(errno),
         };
         let (request, ino) = asked;
-        let caller = self.caller(request);
+        let caller = self.passer_by(request);
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.set_lock(caller, lock, waits).await };
         self.run(Needs::Data, (request, "set_lock", ino), reply, work, View::empty);
     }

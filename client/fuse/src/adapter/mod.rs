@@ -6,7 +6,9 @@ pub mod capabilities;
 mod direct;
 pub mod drive;
 mod entries;
+mod flags;
 pub(crate) mod gate;
+pub(crate) mod idmap;
 mod ioctl;
 pub mod lock;
 pub mod names;
@@ -61,6 +63,8 @@ pub struct Adapter<M: MetaApi> {
     pub(super) repeats: Arc<Repeats>,
     pub(super) gate: Arc<Gate>,
     solo: Solo,
+    /// A new mount asks the kernel to allow idmapped mounts of it.
+    pub(crate) may_be_idmapped: bool,
     /// Fires when the kernel has ended the connection.
     pub(super) ended: Mutex<Option<oneshot::Sender<()>>>,
 }
@@ -87,6 +91,7 @@ impl<M: MetaApi> Adapter<M> {
             repeats: Arc::new(Repeats::new(vfs.notes.clone())),
             gate: Arc::default(),
             solo: Solo::default(),
+            may_be_idmapped: false,
             vfs,
             runtimes,
             view,
@@ -159,6 +164,19 @@ impl<M: MetaApi> Adapter<M> {
     }
 
     pub(super) fn caller(&self, req: &Request) -> Caller {
+        self.passer_by(req).identified()
+    }
+
+    /// The caller of a request that makes an inode, as its mount maps it.
+    pub(super) fn maker(&self, req: &Request, owner: fuser::Owner) -> Caller {
+        Caller::local(owner.uid, owner.gid, req.pid(), self.view.ids)
+    }
+
+    /// For frequent requests whose answer is the same for everybody. The kernel may not have named the caller.
+    pub(super) fn passer_by(&self, req: &Request) -> Caller {
+        if req.uid().is_none() {
+            idmap::begin();
+        }
         let (uid, gid) = call::ids(req);
         Caller::local(uid, gid, req.pid(), self.view.ids)
     }

@@ -1,15 +1,16 @@
 //! View: turns values of vfs into replies: inode numbers and ids as the kernel knows them, cache timeouts, open flags.
 
-use super::names;
 use super::reply::{self, InoMap};
+use super::{idmap, names};
 use bytes::Bytes;
 use fuser::{Errno, FileAttr, FileHandle, FopenFlags, Generation, INodeNo, StatxAttr};
 use fuser::{ReplyAttr, ReplyCreate, ReplyData, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyStatx};
-use holdfast_proto::pb;
+use holdfast_proto::{pb, stat};
 use holdfast_vfs::ids::IdMap;
 use holdfast_vfs::{DirItem, Opened, internal, lmdb};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 /// How long the kernel may cache attributes and names. Zero keeps metadata linearizable.
@@ -30,6 +31,21 @@ impl CacheTtl {
 /// Every later call by name looks the name up anew.
 const TTL_MIN: Duration = Duration::from_millis(1);
 
+/// A process has one mount.
+static SHOWS_SOURCES: AtomicBool = AtomicBool::new(false);
+
+/// From now on, stat(2) of what is in a snapshot has the inode number of its source.
+#[doc(hidden)]
+pub fn show_source_inodes() {
+    SHOWS_SOURCES.store(true, Relaxed);
+}
+
+/// The number that stat(2) shows, if it is not the one by which the kernel names the inode. A reply to a lookup has
+/// room for only one of them. So the kernel may not cache such attributes, and asks for each stat.
+fn source_of(attr: &pb::Attr) -> Option<INodeNo> {
+    stat::source_ino(attr.generation).filter(|_| SHOWS_SOURCES.load(Relaxed)).map(INodeNo)
+}
+
 /// What a reply needs besides the value.
 #[derive(Clone, Copy)]
 pub struct View {
@@ -40,6 +56,7 @@ pub struct View {
 
 impl View {
     fn shown(self, attr: &pb::Attr) -> FileAttr {
+        idmap::tell(attr);
         let mut shown = reply::file_attr(self.map, attr);
         shown.uid = self.ids.uid_to_local(attr.uid);
         shown.gid = self.ids.gid_to_local(attr.gid);
@@ -65,7 +82,7 @@ impl View {
 
     pub fn entry(self, reply: ReplyEntry, attr: pb::Attr) {
         let shown = self.shown(&attr);
-        let attr_ttl = self.ttl.attr.max(TTL_MIN);
+        let attr_ttl = source_of(&attr).map_or(self.ttl.attr.max(TTL_MIN), |_| Duration::ZERO);
         reply.entry_with_ttls(&attr_ttl, &self.ttl.entry, &shown, self.generation(&attr));
     }
 
@@ -94,18 +111,23 @@ impl View {
     }
 
     pub fn attr(self, reply: ReplyAttr, attr: pb::Attr) {
-        reply.attr(&self.attr_ttl(&attr), &self.shown(&attr));
+        reply.attr(&self.attr_ttl(&attr), &self.of_stat(&attr));
     }
 
     /// The same with the time of birth, which only statx(2) shows.
     pub fn statx(self, reply: ReplyStatx, attr: pb::Attr) {
-        let shown = self.shown(&attr);
+        let shown = self.of_stat(&attr);
         reply.statx(&self.attr_ttl(&attr), &StatxAttr { btime: Some(shown.crtime), ..shown.into() });
+    }
+
+    fn of_stat(self, attr: &pb::Attr) -> FileAttr {
+        let shown = self.shown(attr);
+        FileAttr { ino: source_of(attr).unwrap_or(shown.ino), ..shown }
     }
 
     fn attr_ttl(self, attr: &pb::Attr) -> Duration {
         let grace = if attr.kind() == pb::FileKind::Directory { TTL_MIN } else { Duration::ZERO };
-        self.ttl.attr.max(grace)
+        source_of(attr).map_or(self.ttl.attr.max(grace), |_| Duration::ZERO)
     }
 
     pub fn empty(self, reply: ReplyEmpty, (): ()) {
@@ -129,7 +151,7 @@ impl View {
             // 0: the kernel takes only the name and the kind.
             (None, None) => (INodeNo(0), bare, Duration::ZERO),
         };
-        let ttl = if lmdb::is_lock_name(&item.name) { Duration::ZERO } else { ttl };
+        let ttl = if lmdb::is_lock_name(&item.name) || source_of(&attr).is_some() { Duration::ZERO } else { ttl };
         let (shown, generation) = (self.shown(&attr), self.generation(&attr));
         reply.add(ino, item.next, OsStr::from_bytes(&item.name), &ttl, &shown, generation)
     }

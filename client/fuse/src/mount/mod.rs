@@ -14,13 +14,13 @@ pub mod verdict;
 
 use self::hand_over::Threads;
 use self::options::MountOptions;
-use crate::adapter::Adapter;
 use crate::adapter::capabilities::REQUEST_BYTES_MAX;
 use crate::adapter::drive::Runtimes;
 use crate::adapter::notify::KernelNotifier;
 use crate::adapter::reply::InoMap;
 use crate::adapter::solo::READERS_COUNT;
 use crate::adapter::view::{CacheTtl, View};
+use crate::adapter::{Adapter, idmap};
 use fuser::{BackgroundSession, Config, InitFlags, MountOption, Session, SessionACL};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -80,7 +80,23 @@ pub fn mount_with<M: MetaApi>(
     config: &MountConfig,
     may_resend: bool,
 ) -> Result<Mounted, ClientError> {
-    let (adapter, ended) = adapter(vfs, runtimes, config);
+    mount_as(vfs, runtimes, config, (may_resend, None))
+}
+
+/// The same. `idmap`: whether others may make idmapped mounts of it. None: with `allow_other`, if that loses nothing.
+///
+/// # Errors
+/// As `mount`.
+#[doc(hidden)]
+pub fn mount_as<M: MetaApi>(
+    vfs: &Arc<Vfs<M>>,
+    runtimes: Runtimes,
+    config: &MountConfig,
+    (may_resend, idmap): (bool, Option<bool>),
+) -> Result<Mounted, ClientError> {
+    let (mut adapter, ended) = adapter(vfs, runtimes, config);
+    let by_default = || config.options.allow_other && idmap::sees_all_callers();
+    adapter.may_be_idmapped = config.options.ids.squash.is_none() && idmap.unwrap_or_else(by_default);
     let (threads, failed) = (Threads::of(&adapter), |error| config.failure(&error));
     let session = Session::new(adapter, &config.dir, &fuser_config(config)).map_err(failed)?;
     let mut handshake = session.handshake_result();

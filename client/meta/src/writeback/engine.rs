@@ -194,8 +194,8 @@ impl Engine {
             return Tried::Unsure;
         }
         (self.rehearsal, self.last_time) = (Some(rehearsal), time);
-        // An open of a file that exists changes nothing.
-        if !done.batch.0.is_empty() {
+        // An open of a file that exists changes nothing. A finish changes the change log, which only the nodes have.
+        if !done.batch.0.is_empty() || matches!(op, Op::Finish(_)) {
             self.commit(step, bytes, done, now);
         }
         Tried::Done(reply)
@@ -271,6 +271,7 @@ impl Engine {
             Ask::ListXattr(ask) => ask.ino,
             Ask::ReadSlices(ask) => ask.ino,
             Ask::Lseek(ask) => ask.ino,
+            Ask::Follow(_) => return Asked::Ask,
             _ => return if self.queue.is_empty() { Asked::Ask } else { Asked::Flush },
         };
         if self.known.has(ino) {

@@ -89,7 +89,7 @@ pub const COMMANDS: &[Row] = &[
     answered("mdtest", "", "`holdfast bench-meta` measures the metadata"),
     answered("version", "", "`holdfast --version` shows it"),
     answered("tier", "", "a volume has one class: `holdfast config --option storage_class=CLASS`"),
-    answered("changelog", "", "there is no stream of changes; `.accesslog` shows the requests of one mount"),
+    answered("changelog", "", "`holdfast watch`"),
     answered("quota", "check --repair", "quotas are always exact, and `holdfast fsck` checks them"),
 ];
 
@@ -114,7 +114,11 @@ pub const OTHER_FLAGS: &[Row] = &[
     answered("config", "--force", "new settings of the store are always tested first"),
     answered("config", "--encrypt-secret", "the nodes encrypt credentials with their `secrets-key`"),
     answered("config", "--min-client-version --max-client-version", "a client refuses a volume that it cannot read"),
-    answered("config", "--changelog --changelog-max-age --changelog-max-lines", "there is no stream of changes"),
+    answered(
+        "config",
+        "--changelog --changelog-max-age --changelog-max-lines",
+        "`--keep-changes`, `--keep-changes-size`",
+    ),
     answered("quota", "--create", "make the directory first"),
     answered("destroy", "--yes -y --force", "`--confirm VOLUME` asks no question"),
     answered("gc", "--compact", "`holdfast compact DIR` does that"),

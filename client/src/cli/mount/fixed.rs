@@ -18,6 +18,7 @@ pub fn check(old_line: &Line, new_line: &Line) -> Result<(), ClientError> {
         ("attr-cache", seconds(old.attr_cache) != seconds(new.attr_cache)),
         ("entry-cache", seconds(old.entry_cache) != seconds(new.entry_cache)),
         ("no-leases", old.no_leases != new.no_leases),
+        ("source-inodes", old.source_inodes != new.source_inodes),
         ("no-internal-files", old.no_internal_files != new.no_internal_files),
         ("stage-size (to or from 0)", is_staged != (new.stage_size > Some(0))),
         ("cache-dir (it has the stage)", is_staged && old.cache.cache_dir != new.cache.cache_dir),
@@ -35,6 +36,15 @@ pub fn check(old_line: &Line, new_line: &Line) -> Result<(), ClientError> {
     match names[..] {
         [] => Ok(()),
         _ => Err(ClientError::Usage(format!("{} cannot change: unmount, and mount again", names.join(", ")))),
+    }
+}
+
+/// Only for `remount`. The CSI driver names `--idmap` also when it takes a mount of an older version over.
+pub fn check_idmap(old_line: &Line, new_line: &Line) -> Result<(), ClientError> {
+    let ((old, _), (new, _)) = (old_line.parse()?, new_line.parse()?);
+    match (old.idmap, old.no_idmap) == (new.idmap, new.no_idmap) {
+        true => Ok(()),
+        false => Err(ClientError::Usage("idmap cannot change: unmount, and mount again".to_owned())),
     }
 }
 

@@ -89,6 +89,19 @@ pub struct Args {
     /// Let the mount end when its process dies, as $HOLDFAST_TAKE_OVER=off does; otherwise a new one takes over
     #[arg(long)]
     pub no_take_over: bool,
+    /// Allow idmapped mounts of this one, as pods with hostUsers: false need [default: with allow_other, outside of
+    /// containers]
+    #[arg(long, conflicts_with = "no_idmap")]
+    pub idmap: bool,
+
+    /// Do not allow them
+    #[arg(long)]
+    pub no_idmap: bool,
+
+    /// Show files in snapshots with the inode numbers of their sources, so that backup tools find them unchanged
+    #[arg(long)]
+    pub source_inodes: bool,
+
     /// For tests: pack and compact after each commit
     #[arg(long = "settle-eagerly", hide = true)]
     pub pack_eagerly: bool,

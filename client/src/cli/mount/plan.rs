@@ -86,6 +86,11 @@ impl Plan {
             let why = "root_squash cannot be combined with --attr-cache and --entry-cache: it checks each lookup";
             return Err(ClientError::Usage(why.into()));
         }
+        if options.ids.squash.is_some() && args.idmap {
+            return Err(ClientError::Usage(
+                "root_squash cannot be combined with --idmap: the kernel would not name root".into(),
+            ));
+        }
         let open_cache = seconds("open-cache", args.open_cache)?;
         let connect_timeout = connect_timeout(args.connect_timeout.as_deref())?;
         Ok(Plan { meta, volume, dir, line, args, options, ttl, open_cache, connect_timeout, notes })

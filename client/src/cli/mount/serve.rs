@@ -61,6 +61,9 @@ fn serve(line: Line, keeper: &Arc<Keeper>) -> Result<(), ClientError> {
     let inputs = Inputs::inherit(&order, &mut inherited);
     let plan = Plan::on(inputs.settle(line), order.args().pop().map(PathBuf::from))?;
     inputs.watch_reads(&plan);
+    if plan.args.source_inodes {
+        holdfast_fuse::adapter::view::show_source_inodes();
+    }
     // A mount may cover its logs. Only its first process can open those.
     let is_first = order.kind() == Kind::Mount;
     let mut lost_logs = Vec::new();
@@ -217,7 +220,8 @@ impl Server {
         }
         layers.stores.blocks.disk_stage.as_deref().map_or(Ok(()), holdfast_csi::stage::check)?;
         let config = plan.mount_config(self.describe(layers));
-        let mut mounted = mount::mount_with(vfs, self.runtimes.clone(), &config, !plan.args.no_resend)?;
+        let idmap = (plan.args.idmap || plan.args.no_idmap).then_some(plan.args.idmap);
+        let mut mounted = mount::mount_as(vfs, self.runtimes.clone(), &config, (!plan.args.no_resend, idmap))?;
         let silent =
             |error| ClientError::Failed(format!("{} is mounted but does not answer: {error}", plan.dir.display()));
         let update_fstab = |_| match plan.args.update_fstab {

@@ -3,6 +3,7 @@
 pub mod clone;
 pub mod compact;
 pub mod debug;
+pub mod diff;
 mod files;
 pub mod info;
 pub mod profile;

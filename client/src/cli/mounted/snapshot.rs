@@ -7,16 +7,19 @@ use super::clone::{self, explain};
 use super::files::{Failures, failed};
 use crate::cli::{now, print_line};
 use holdfast_common::error::ClientError;
+use holdfast_common::random;
 use holdfast_common::schedule::{self, DIRECTORY, HIDDEN, Label, MODE, NEEDS_LEVEL};
+use holdfast_daemon::journal;
 use holdfast_fuse::control;
+use holdfast_proto::name::cookie;
 use nix::errno::Errno;
-use nix::fcntl::{OFlag, openat};
+use nix::fcntl::{OFlag, RenameFlags, openat, renameat2};
 use nix::sys::stat::{Mode, mkdirat};
 use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -49,6 +52,10 @@ pub struct Args {
     /// First part of the snapshot's name. Each schedule of a directory has its own
     #[arg(long, value_name = "LABEL", default_value = "manual", value_parser = Label::parse)]
     pub label: Label,
+
+    /// Write the result for Prometheus into this directory of node_exporter's textfile collector, if it exists
+    #[arg(long, value_name = "DIR")]
+    pub metrics_dir: Option<PathBuf>,
 }
 
 /// # Errors
@@ -56,9 +63,11 @@ pub struct Args {
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let mut failures = Failures::default();
     for dir in &args.dirs {
-        if let Err(error) = take(dir, &args) {
-            failures.add(error);
-        }
+        let taken = take(dir, &args);
+        let metrics = args.metrics_dir.iter().filter(|metrics| metrics.is_dir());
+        let reported =
+            metrics.map(|to| report(to, (dir, &args.label), taken.is_ok()).map_err(|error| failed(to, &error)));
+        reported.chain([taken.clone()]).filter_map(Result::err).for_each(|error| failures.add(error));
     }
     failures.end().map(|()| ExitCode::SUCCESS)
 }
@@ -66,7 +75,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
 fn take(dir: &Path, args: &Args) -> Result<(), ClientError> {
     let source = open_on_mount(dir).map_err(|error| failed(dir, &error))?;
     let place = dir.join(DIRECTORY);
-    let snapshots = open_snapshots(&source).map_err(|error| failed(&place, &error))?;
+    let snapshots = open_snapshots(&source, &args.label).map_err(|error| failed(&place, &error))?;
     let earlier = list(&snapshots, &args.label).map_err(|error| failed(&place, &error))?;
     let refused = |why: &str| ClientError::Failed(format!("cannot take a snapshot of {}: {why}", dir.display()));
     let (name, count) = add(&source, &snapshots, &args.label).map_err(|error| refused(&explain(&error, true)))?;
@@ -104,13 +113,36 @@ fn open_in(dir: &File, name: &str) -> Result<File, Errno> {
     openat(dir, name, flags, Mode::empty()).map(File::from)
 }
 
-/// Makes the directory if it is missing. Only the caller may be able to change its names.
-fn open_snapshots(source: &File) -> io::Result<File> {
-    let is_new = match mkdirat(source, DIRECTORY, Mode::from_bits_truncate(MODE)) {
-        Err(Errno::EEXIST) => false,
-        made => made.map(|()| true)?,
+/// Makes the directory if it is missing. Only the caller may be able to change its names. Root does not let a user stop
+/// its schedule: it takes the directory back after a `chown -R`, and moves anything else with that name aside.
+fn open_snapshots(source: &File, label: &Label) -> io::Result<File> {
+    let found = match make_snapshots(source, DIRECTORY) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => open_in(source, DIRECTORY).map_err(Into::into),
+        made => return made,
     };
-    let snapshots = open_in(source, DIRECTORY)?;
+    if !nix::unistd::geteuid().is_root() {
+        return found.and_then(own);
+    }
+    if let Ok(snapshots) = found
+        && !is_in_snapshot(&snapshots)?
+    {
+        if own(snapshots.try_clone()?).is_ok() {
+            return Ok(snapshots);
+        }
+        if !list(&snapshots, label)?.is_empty() {
+            fchown(&snapshots, Some(0), None)?;
+            snapshots.set_permissions(Permissions::from_mode(snapshots.metadata()?.mode() & MODE))?;
+            return Ok(snapshots);
+        }
+    }
+    let aside = schedule::aside_name(random::number());
+    let snapshots = make_snapshots(source, &aside)?;
+    renameat2(source, aside.as_str(), source, DIRECTORY, RenameFlags::RENAME_EXCHANGE)?;
+    journal::print_error(&format!("holdfast: what somebody else had put at {DIRECTORY} is now called {aside}"));
+    Ok(snapshots)
+}
+
+fn own(snapshots: File) -> io::Result<File> {
     let (found, caller) = (snapshots.metadata()?, nix::unistd::geteuid().as_raw());
     if found.uid() != caller || found.mode() & 0o022 != 0 {
         let (uid, mode) = (found.uid(), found.mode() & 0o7777);
@@ -118,14 +150,33 @@ fn open_snapshots(source: &File) -> io::Result<File> {
             "it must belong to user {caller}, and nobody else may write to it; it has user {uid} and mode {mode:o}"
         )));
     }
-    if is_new {
-        // The umask or a default ACL may have closed it to the users.
-        snapshots.set_permissions(Permissions::from_mode(MODE))?;
-        let name = std::ffi::CString::new(HIDDEN)?;
-        // SAFETY: the descriptor is open, and both pointers are to live bytes.
-        Errno::result(unsafe { libc::fsetxattr(snapshots.as_raw_fd(), name.as_ptr(), b"1".as_ptr().cast(), 1, 0) })?;
-    }
     Ok(snapshots)
+}
+
+fn make_snapshots(source: &File, name: &str) -> io::Result<File> {
+    mkdirat(source, name, Mode::from_bits_truncate(MODE))?;
+    let snapshots = own(open_in(source, name)?)?;
+    // The umask or a default ACL may have closed it to the users.
+    snapshots.set_permissions(Permissions::from_mode(MODE))?;
+    let name = std::ffi::CString::new(HIDDEN)?;
+    // SAFETY: the descriptor is open, and both pointers are to live bytes.
+    Errno::result(unsafe { libc::fsetxattr(snapshots.as_raw_fd(), name.as_ptr(), b"1".as_ptr().cast(), 1, 0) })?;
+    Ok(snapshots)
+}
+
+/// Leaves the result for the textfile collector of node_exporter. A failure keeps the time of the last success.
+fn report(metrics: &Path, (dir, label): (&Path, &Label), is_taken: bool) -> io::Result<()> {
+    let dir =
+        std::path::absolute(dir)?.to_string_lossy().replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+    let labels = format!("{{directory=\"{dir}\",label=\"{label}\"}}");
+    let values = [("failed", Some(i64::from(!is_taken))), ("timestamp_seconds", is_taken.then(now))];
+    for (name, value) in values.into_iter().filter_map(|(name, value)| Some((name, value?))) {
+        let path = metrics.join(format!("holdfast-snapshot-{:016x}-{name}", cookie(labels.as_bytes())));
+        let metric = format!("holdfast_snapshot_{name}");
+        fs::write(path.with_extension("new"), format!("# TYPE {metric} gauge\n{metric}{labels} {value}\n"))?;
+        fs::rename(path.with_extension("new"), path.with_extension("prom"))?;
+    }
+    Ok(())
 }
 
 /// The snapshots of a schedule. Anything else with such a name is somebody's data.

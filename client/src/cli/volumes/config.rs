@@ -4,10 +4,11 @@ use crate::cli::flags::store::StoreFlags;
 use crate::cli::flags::volume::{inline_max, trash_days};
 use crate::cli::terminal::Terminal;
 use crate::cli::{ClusterFlags, block_on, print_json, show, size};
-use holdfast_admin::reconfigure::{Options, reconfigure};
+use holdfast_admin::reconfigure::{Options, keep_changes, reconfigure};
 use holdfast_admin::storage::names;
 use holdfast_blocks::codec::formats::Compression;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::units;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -16,6 +17,7 @@ Examples:
   holdfast config                           # shows the settings
   holdfast config --capacity 20T --inodes 0
   holdfast config --trash-days 7            # keeps removed files for a week
+  holdfast config --keep-changes 1d         # for `holdfast watch`
   holdfast config --update-credentials      # from the environment, --credentials-file or a prompt
   holdfast config --bucket http://new-host:9000/bucket      # after all objects were copied there
 
@@ -38,6 +40,14 @@ pub struct Args {
     /// Store files and writes of up to this size in the metadata first; 0 writes an object for each
     #[arg(long, value_name = "SIZE", value_parser = inline_max)]
     pub inline_max: Option<u64>,
+    /// Keep a log of all changes for `holdfast watch`, for so long, e.g. 1d; 0 turns it off
+    #[arg(long, value_name = "TIME", value_parser = units::whole_seconds)]
+    pub keep_changes: Option<u64>,
+
+    /// Largest size of that log on each metadata node; the oldest changes go first [default: 1GiB]
+    #[arg(long, value_name = "SIZE", value_parser = size::parse_capacity)]
+    pub keep_changes_size: Option<u64>,
+
     /// Compress new data: lz4, zstd, zstd:LEVEL or none; what is there stays as it is
     #[arg(long, value_name = "CODEC")]
     pub compress: Option<Compression>,
@@ -85,6 +95,10 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         update_credentials: args.update_credentials,
         store: args.store.into(),
     };
-    print_json(&show::settings(&block_on(reconfigure(config, name, &options, &Terminal))?));
+    let mut settings = block_on(reconfigure(config.clone(), name, &options, &Terminal))?;
+    if args.keep_changes.is_some() || args.keep_changes_size.is_some() {
+        settings = block_on(keep_changes(config, name, (args.keep_changes, args.keep_changes_size), &Terminal))?;
+    }
+    print_json(&show::settings(&settings));
     Ok(ExitCode::SUCCESS)
 }

@@ -13,3 +13,4 @@ pub mod load;
 pub mod quota;
 pub mod restore;
 pub mod status;
+pub mod watch;

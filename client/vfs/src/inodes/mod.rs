@@ -250,6 +250,11 @@ impl Inodes {
         }
     }
 
+    /// The marks of the last attributes, however old.
+    pub(crate) fn marks(&self, ino: u64) -> u32 {
+        self.table.lock().inodes.get(ino).and_then(|inode| inode.xattrs).map_or(0, |(_, marks)| marks)
+    }
+
     /// Whether an inode certainly lacks an extended attribute that the kernel asks for by itself: an ACL after the
     /// attributes, file capabilities before a write. Mostly there is none, and the attributes have said so.
     pub fn lacks_xattr(&self, ino: u64, name: &[u8], now: Instant) -> bool {
@@ -317,6 +322,11 @@ impl Inodes {
     /// Whether the kernel's pages of an inode are those of `version`.
     pub fn has_pages_of(&self, ino: u64, version: u64) -> bool {
         self.table.lock().inodes.get(ino).is_some_and(|inode| inode.pages == version)
+    }
+
+    /// Whether they are those of one of these versions.
+    pub(crate) fn has_pages_among(&self, ino: u64, versions: &RangeInclusive<u64>) -> bool {
+        self.table.lock().inodes.get(ino).is_some_and(|inode| versions.contains(&inode.pages))
     }
 
     /// For an open that makes the kernel drop its old pages, if `version` says so.

@@ -2,12 +2,13 @@
 
 use crate::Opened;
 use crate::ops::access::{R_OK, W_OK, X_OK};
+use crate::ops::flags::check_flags;
 use crate::{Access, AskedMode, Caller, SetattrRequest, Vfs, attr_of, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, FileKind};
+use holdfast_proto::{FsErrno, Op};
 use std::time::Instant;
 
 impl<M: MetaApi> Vfs<M> {
@@ -28,7 +29,7 @@ impl<M: MetaApi> Vfs<M> {
         let AskedMode { mode, umask } = asked.clean();
         let exclusive = flags & libc::O_EXCL != 0;
         let op = pb::CreateOp { parent, name: wire_name(name.clone())?, mode, exclusive, umask };
-        let reply = self.create_counted(&caller, op).await?;
+        let reply = self.create_counted(&caller, mode, op).await?;
         let created = reply.created;
         let mut attr = attr_of(reply)?;
         self.shared_memory.note(&name, attr.ino);
@@ -46,9 +47,14 @@ impl<M: MetaApi> Vfs<M> {
 
     /// Sends the operation. Counts the open before the create counts as ended, so that no question about orphans misses
     /// it.
-    async fn create_counted(&self, caller: &Caller, op: pb::CreateOp) -> Result<pb::EntryReply, ClientError> {
+    pub(super) async fn create_counted(
+        &self,
+        caller: &Caller,
+        mode: u32,
+        op: impl Op<Reply = pb::EntryReply>,
+    ) -> Result<pb::EntryReply, ClientError> {
         let _ticket = self.under_way.begin();
-        let answer = self.meta.mutate(&caller.creds_for_mode(op.mode), op).await;
+        let answer = self.meta.mutate(&caller.creds_for_mode(mode), op).await;
         if let Ok(answer) = &answer
             && let Some(attr) = &answer.reply.attr
         {
@@ -74,6 +80,7 @@ impl<M: MetaApi> Vfs<M> {
         if !self.allows(&caller, &attr, wanted).await? {
             return Err(FsErrno::Access.into());
         }
+        check_flags(&attr, Access::of_flags(flags))?;
         if flags & libc::O_TRUNC == 0 {
             return self.checked_attr(&caller, attr).await;
         }

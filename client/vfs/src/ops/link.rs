@@ -25,8 +25,16 @@ impl<M: MetaApi> Vfs<M> {
         if !LaterFeature::HiddenTrash.is_at(self.meta.level()) && self.fresh_attr(&caller, ino).await?.nlink == 0 {
             return Err(FsErrno::NoEnt.into());
         }
+        let is_first = self.inodes.is_open(ino) && self.is_unnamed(&caller, ino).await?;
+        if is_first {
+            // The name leads to all that was written before.
+            self.data.flush_ino(ino).await?;
+        }
         let op = pb::LinkOp { ino, new_parent, new_name: wire_name(new_name)?, from_trash };
         let attr = attr_of(self.meta.mutate(&caller.creds(), op).await?.reply)?;
+        if is_first {
+            self.has_got_name(ino);
+        }
         self.checked_attr(&caller, attr).await
     }
 

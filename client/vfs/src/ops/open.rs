@@ -3,6 +3,7 @@
 
 use crate::atimes::clock;
 use crate::ops::access::{R_OK, W_OK};
+use crate::ops::flags::check_flags;
 use crate::{Access, Caller, Fh, FileHandle, Opened, Vfs, attr_of, internal};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -47,6 +48,7 @@ impl<M: MetaApi> Vfs<M> {
         if access.writes && attr.read_only {
             return Err(FsErrno::ROFs.into());
         }
+        check_flags(&attr, access)?;
         let opened = self.opened(&attr, access, false);
         opening.keep();
         Ok(opened)
@@ -69,6 +71,9 @@ impl<M: MetaApi> Vfs<M> {
         self.opened_for_lmdb(&handle);
         let (bypasses_pages, note) = (handle.bypasses_pages, self.note_of(&handle));
         let fh = self.handles.insert_file(handle);
+        if access.reads && !attr.read_only && self.kernel().is_some() {
+            self.followed.opened(attr.ino);
+        }
         self.notes.put((fh.0, 0), &note);
         Opened { fh, keep_cache, bypasses_pages, is_read }
     }

@@ -9,6 +9,15 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 impl<M: MetaApi> Vfs<M> {
+    /// The size of an open file, as far as this client knows.
+    ///
+    /// # Errors
+    /// EBADF.
+    #[doc(hidden)]
+    pub fn known_size(&self, fh: Fh) -> Result<u64, ClientError> {
+        Ok(self.data.size(&self.file(fh)?.file))
+    }
+
     /// Returns pieces as they lie in the cache, together shorter than `len` only at the end of the file. `keeps_atime`:
     /// the descriptor has O_NOATIME now, which fcntl(2) can change after the open.
     ///

@@ -88,23 +88,46 @@ impl<M: MetaApi> Vfs<M> {
         let for_kernel = self.config.kernel_caches;
         let bytes_max = if for_kernel { PAGE_BYTES_WITH_ATTRS } else { PAGE_BYTES };
         let ask = pb::ReaddirQuery { ino, after, bytes_max, with_attrs: for_kernel || self.config.leases };
-        let mut reply = self.meta.query(&caller.creds(), ask).await?.reply;
-        let is_snapshots = |entry: &DirEntry| entry.name == DIRECTORY && entry.kind() == FileKind::Directory;
-        if let Some(at) = reply.entries.iter().position(is_snapshots)
-            && self.is_hidden(reply.entries[at].ino).await?
-        {
-            let hidden = reply.entries.remove(at);
-            if reply.entries.is_empty() && !reply.end {
-                return Box::pin(self.page(caller, ino, hidden.cookie)).await;
-            }
-        }
+        let mut reply = self.listed(caller, ask).await?;
         if !for_kernel {
             reply.entries.iter_mut().for_each(|entry| entry.attr = None);
         }
-        if reply.entries.is_empty() && !reply.end {
-            return Err(ClientError::Protocol("a page of a directory is empty and not the last".into()));
-        }
         Ok((reply.entries, reply.end))
+    }
+
+    /// A page of a directory for a program without a kernel, with attributes as `getattr` has them.
+    ///
+    /// # Errors
+    /// ENOTDIR, ESTALE.
+    #[doc(hidden)]
+    pub async fn list(&self, caller: Caller, ino: u64, after: u64) -> Result<pb::ReaddirReply, ClientError> {
+        let ask = pb::ReaddirQuery { ino, after, bytes_max: PAGE_BYTES, with_attrs: true };
+        let mut reply = self.listed(&caller, ask).await?;
+        for attr in reply.entries.iter_mut().filter_map(|entry| entry.attr.as_mut()) {
+            if self.inodes.is_open(attr.ino) {
+                *attr = self.checked_attr(&caller, *attr).await.unwrap_or(*attr);
+            }
+        }
+        Ok(reply)
+    }
+
+    /// Without a hidden `.snapshots`. Only the last page is empty.
+    async fn listed(&self, caller: &Caller, mut ask: pb::ReaddirQuery) -> Result<pb::ReaddirReply, ClientError> {
+        loop {
+            let mut reply = self.meta.query(&caller.creds(), ask).await?.reply;
+            if reply.entries.is_empty() && !reply.end {
+                return Err(ClientError::Protocol("a page of a directory is empty and not the last".into()));
+            }
+            let is_snapshots = |entry: &DirEntry| entry.name == DIRECTORY && entry.kind() == FileKind::Directory;
+            if let Some(at) = reply.entries.iter().position(is_snapshots)
+                && self.is_hidden(reply.entries[at].ino).await?
+            {
+                ask.after = reply.entries.remove(at).cookie;
+            }
+            if !reply.entries.is_empty() || reply.end {
+                return Ok(reply);
+            }
+        }
     }
 
     async fn is_hidden(&self, ino: u64) -> Result<bool, ClientError> {

@@ -20,11 +20,15 @@ impl<M: MetaApi> Vfs<M> {
         // A mapping may have written after the close. The handle stays in the table until then, so that an unmount
         // finds it.
         let was_whole = handle.file.check_death().is_ok();
-        if let (Err(error), true) = (self.last_flush(&handle, End::File, dropping.is_some()).await, was_whole) {
+        let flushed = self.last_flush(&handle, End::File, dropping.is_some()).await;
+        if let (Err(error), true) = (&flushed, was_whole) {
             tracing::error!(ino = handle.ino, %error, "data written through a mapping was lost");
         }
         if let Some(dropping) = dropping {
             self.drop_locks(dropping).await;
+        }
+        if handle.writable && was_whole && flushed.is_ok() {
+            self.finish(handle.ino, handle.file.dir()).await;
         }
         if self.handles.remove_file(fh).is_none() {
             return Ok(()); // an unmount has taken it

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::limits::XATTR_VALUE_BYTES_MAX;
-use holdfast_proto::xattr::CAPABILITY;
+use holdfast_proto::xattr::{CAPABILITY, is_own};
 use holdfast_proto::{FsErrno, pb};
 
 impl<M: MetaApi> Vfs<M> {
@@ -42,6 +42,9 @@ impl<M: MetaApi> Vfs<M> {
     /// Checks a squashed root, whom the kernel does not check. It may change `user` attributes of files that it can
     /// write to, and ACLs of its own files.
     pub(crate) async fn admit_xattr_change(&self, caller: &Caller, ino: u64, name: &[u8]) -> Result<(), ClientError> {
+        if is_own(name) {
+            return Err(FsErrno::OpNotSupp.into());
+        }
         if !caller.squashed || name.starts_with(b"system.") {
             return Ok(());
         }

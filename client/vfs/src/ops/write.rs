@@ -43,6 +43,7 @@ impl<M: MetaApi> Vfs<M> {
         if start.checked_add(len).is_none_or(|end| end > FILE_BYTES_MAX) {
             return Err(FsErrno::FBig.into());
         }
+        self.check_flags_of_write(&handle, appends).await?;
         if let Some(writer) = &unprivileged
             && let Some((mode, gid)) = self.inodes.set_id(handle.ino)
         {

@@ -4,6 +4,7 @@
 use holdfast_blocks::object::rates::Rates;
 use holdfast_meta::MetaClient;
 use holdfast_proto::pb;
+use holdfast_vfs::Vfs;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +37,12 @@ impl Limits {
 
     /// Looks for new settings of the volume. If the cluster does not answer, the old ones stay.
     pub async fn refresh(&self) {
-        let Ok(new) = self.meta.settings(&self.volume).await.map(|settings| limits(&settings)) else { return };
+        self.look().await;
+    }
+
+    async fn look(&self) -> Option<pb::VolumeSettings> {
+        let settings = self.meta.settings(&self.volume).await.ok()?;
+        let new = limits(&settings);
         let old = std::mem::replace(&mut *self.known.lock(), new);
         let rates = [(UPLOAD, &self.rates.uploads), (DOWNLOAD, &self.rates.downloads)];
         for (at, (name, rate)) in rates.into_iter().enumerate() {
@@ -45,13 +51,16 @@ impl Limits {
                 tracing::info!(bytes_a_second = new[at], "the volume has a new {name}");
             }
         }
+        Some(settings)
     }
 
     /// Never returns.
-    pub(super) async fn follow(self: Arc<Self>) {
+    pub(super) async fn follow(self: Arc<Self>, vfs: Arc<Vfs<MetaClient>>) {
+        let mut news = vfs.news.settings.subscribe();
         loop {
-            tokio::time::sleep(LOOKS_EVERY).await;
-            self.refresh().await;
+            // The leader tells of new settings, but a message may get lost with its stream.
+            let _ = tokio::time::timeout(LOOKS_EVERY, news.changed()).await;
+            self.look().await.inspect(|settings| vfs.take_settings(settings));
         }
     }
 }

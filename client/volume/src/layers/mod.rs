@@ -23,7 +23,7 @@ use holdfast_notes::kinds;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::path::{self, Follow};
 use holdfast_vfs::pushes::{self, Jobs};
-use holdfast_vfs::{Caller, Vfs, VfsConfig, atimes};
+use holdfast_vfs::{Caller, Vfs, VfsConfig, atimes, follow};
 use limits::Limits;
 use parking_lot::Mutex;
 use std::fs::File;
@@ -87,7 +87,9 @@ impl Layers {
         let mut tasks = self.tasks.lock();
         tasks.spawn(pushes::run(self.vfs.clone()));
         if setup.purpose == Purpose::Files {
-            tasks.spawn(self.limits.clone().follow());
+            self.vfs.take_settings(&self.settings);
+            tasks.spawn(self.limits.clone().follow(self.vfs.clone()));
+            tasks.spawn(follow::run(self.vfs.clone()));
             tasks.spawn(unsaved::report(self.meta.clone(), self.stores.blocks.disk_stage.clone()));
             tasks.spawn(atimes::run(self.vfs.clone()));
         }

@@ -55,6 +55,8 @@ pub struct Setup {
     pub subdir: Option<String>,
     /// In whose name `Volume` and `File` work.
     pub caller: Caller,
+    /// Of `Volume` and `File`. It counts unless the directory has a default ACL.
+    pub umask: u32,
     pub disks: Option<DiskSetup>,
     pub group: Option<GroupConfig>,
     /// With `meta.writeback`: a close returns before its blocks are uploaded.
@@ -77,6 +79,7 @@ impl Setup {
             key: KeyFile::None,
             subdir: None,
             caller: Caller::ROOT,
+            umask: 0o022,
             disks: None,
             group: None,
             stages_in_memory: true,

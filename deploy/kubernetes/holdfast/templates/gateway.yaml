@@ -31,10 +31,10 @@ spec:
         - name: {{ $name }}
           image: {{ $.Values.image }}
           imagePullPolicy: {{ $.Values.imagePullPolicy }}
-          command: [holdfast, {{ $name }}, {{ $own.volume | default $.Values.volume | quote }}, "0.0.0.0:{{ $port }}"]
+          command: [holdfast, {{ $name }}, {{ $own.volume | default $.Values.volume | quote }}, "[::]:{{ $port }}"]
           args:
             - --accounts=/etc/gateway/accounts/accounts.toml
-            - --metrics=0.0.0.0:9568
+            - "--metrics=[::]:9568"
             {{- if $own.httpsSecret }}
             - --cert-file=/etc/gateway/https/tls.crt
             - --key-file=/etc/gateway/https/tls.key

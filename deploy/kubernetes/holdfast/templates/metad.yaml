@@ -68,7 +68,7 @@ spec:
             - name: HOLDFAST_METAD_PEERS
               value: {{ range $i := until 3 }}{{ if $i }},{{ end }}{{ add1 $i }}=holdfast-metad-{{ $i }}.holdfast-metad.{{ $.Release.Namespace }}.svc:9460{{ end }}
             - {name: REQUEST_MIB, valueFrom: {resourceFieldRef: {resource: requests.memory, divisor: 1Mi}}}
-            - {name: HOLDFAST_METAD_LISTEN, value: "0.0.0.0:9460"}
+            - {name: HOLDFAST_METAD_LISTEN, value: "[::]:9460"}
             - {name: HOLDFAST_METAD_DATA_DIR, value: /var/lib/holdfast/data}
             {{- if .Values.metad.tlsSecret }}
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
@@ -80,7 +80,7 @@ spec:
             - {name: HOLDFAST_METAD_INSECURE, value: "true"}
             {{- end }}
           {{- if .Values.metad.openMetrics }}
-            - {name: HOLDFAST_METAD_ADMIN_LISTEN, value: "0.0.0.0:9470"}
+            - {name: HOLDFAST_METAD_ADMIN_LISTEN, value: "[::]:9470"}
           {{- end }}
           ports: [{name: metad, containerPort: 9460}{{ if .Values.metad.openMetrics }}, {name: metrics, containerPort: 9470}{{ end }}]
           # The port for this listens on loopback.

@@ -13,6 +13,7 @@ use crate::sealing::Sealing;
 use holdfast_proto::pb::mutation::Op;
 use holdfast_proto::pb::upkeep_server::Upkeep;
 use holdfast_proto::version::Feature;
+use holdfast_proto::version::LaterFeature;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_rules::apply::Verdict;
 use holdfast_rules::apply::invariants::{self, Bounds, sorter::Scratch};
@@ -182,6 +183,10 @@ impl Upkeep for UpkeepServer {
         }
         if !Feature::Clones.is_at(level) && lasting::needs_level_1(&op) {
             let why = "snapshots, clones and quotas of users and groups need feature level 1: upgrade all nodes first";
+            return Err(Status::invalid_argument(why));
+        }
+        if !LaterFeature::FileFlags.is_at(level) && lasting::has_flags(&op.pairs) {
+            let why = "the flags of chattr in this backup need feature level 3: upgrade all nodes first";
             return Err(Status::invalid_argument(why));
         }
         let pieces = lasting::pieces_with_objects(&op.pairs);

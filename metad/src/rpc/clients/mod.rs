@@ -3,6 +3,7 @@
 
 pub mod activity;
 pub(crate) mod barriers;
+pub(crate) mod followers;
 pub(crate) mod groups;
 pub(crate) mod interests;
 pub(crate) mod jobs;

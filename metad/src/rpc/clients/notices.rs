@@ -1,5 +1,5 @@
 //! Tells clients with caches that time out what others have changed. Raft's thread only gathers the changes. A task
-//! sends them, and each client gets those within its interest.
+//! sends them, and each client gets those within its interest. The same task tells followers (followers.rs).
 
 use super::push::Hub;
 use holdfast_proto::interest::Interest;
@@ -25,7 +25,7 @@ pub(super) struct Notice {
 #[derive(Default)]
 pub(super) struct Notices {
     by_volume: Mutex<BTreeMap<u32, Vec<Notice>>>,
-    gathered: Notify,
+    pub(super) gathered: Notify,
 }
 
 impl Notices {
@@ -65,7 +65,7 @@ pub(super) fn for_session(notices: &[Notice], session: u64, interest: Option<&In
 pub(crate) async fn run(hub: Arc<Hub>) {
     loop {
         hub.notices.gathered.notified().await;
-        let count = hub.send_notices();
+        let count = hub.send_notices() + hub.send_news();
         tokio::time::sleep(REST_A_CLIENT * count).await;
     }
 }

@@ -27,6 +27,9 @@ use tokio::sync::Notify;
 /// dead one, and unlike a mount, a gateway loses nothing with its session that it has acknowledged.
 const GATEWAY_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Followers that are told in one step.
+const NEWS_MAX: usize = 1024;
+
 struct Member {
     volume: u32,
     expires: Instant,
@@ -102,6 +105,8 @@ pub struct Hub {
     pub unsaved: Unsaved,
     pub(crate) waiting_jobs: Waiting,
     pub(crate) groups: Mutex<super::groups::Groups>,
+    /// No other lock is taken while it is held.
+    pub(crate) followers: Mutex<super::followers::Followers>,
 }
 
 fn push(event: push::Event) -> pb::Push {
@@ -126,6 +131,7 @@ impl Hub {
             unsaved,
             waiting_jobs,
             groups,
+            followers: Mutex::default(),
         }
     }
 
@@ -138,6 +144,7 @@ impl Hub {
     pub fn attach(&self, session: u64, (volume, access): (u32, Access), outbox: &Arc<Outbox>) {
         outbox.set_session(session);
         outbox.set_volume(volume);
+        self.followers.lock().forget(session);
         if access.root != ROOT_INO {
             // Notices of changes contain names that this session may not see.
             outbox.set_quiet();
@@ -199,6 +206,7 @@ impl Hub {
 
     /// For a session that has ended.
     pub(crate) fn forget(&self, session: u64) {
+        self.followers.lock().forget(session);
         if let Some(member) = self.members.lock().remove(&session) {
             self.listeners.lock().remove(&(member.volume, session));
         }
@@ -219,6 +227,7 @@ impl Hub {
         self.closings.fetch_add(1, Ordering::SeqCst);
         self.learned_through.store(0, Ordering::SeqCst);
         self.listeners.lock().clear();
+        self.followers.lock().clear();
         let ended = std::mem::take(&mut *members);
         drop(members);
         for outbox in ended.into_values().filter_map(|member| member.outbox) {
@@ -305,6 +314,11 @@ impl Hub {
         for (session, recall) in outcomes.iter().flat_map(|outcome| &outcome.effects.recalled_locks) {
             self.push_to(*session, push::Event::RecallLocks(*recall));
         }
+        let mut followers = self.followers.lock();
+        if outcomes.iter().enumerate().filter(|(at, outcome)| followers.touch(outcome, origin(*at))).count() > 0 {
+            self.notices.gathered.notify_one();
+        }
+        drop(followers);
         let listeners = self.listeners.lock();
         for (at, outcome) in outcomes
             .iter()
@@ -315,6 +329,25 @@ impl Hub {
                 self.notices.gather(outcome, origin(at));
             }
         }
+    }
+
+    /// Tells the clients of a volume that it has new settings.
+    pub(crate) fn configured(&self, volume: u32) {
+        let news = push(push::Event::Changed(pb::Changed { has_settings: true, ..pb::Changed::default() }));
+        let members = self.members.lock();
+        let streams = members.values().filter(|member| member.volume == volume).flat_map(|member| &member.outbox);
+        streams.for_each(|outbox| outbox.push(news.clone()));
+    }
+
+    /// Tells followers of changes. Returns how many.
+    pub(super) fn send_news(&self) -> u32 {
+        let news = self.followers.lock().take_news(NEWS_MAX);
+        let count = news.len() as u32;
+        news.into_iter().for_each(|(session, changed)| self.push_to(session, push::Event::Changed(changed)));
+        if count > 0 {
+            self.notices.gathered.notify_one();
+        }
+        count
     }
 
     /// Sends the gathered notices. Returns how many clients it has looked at.

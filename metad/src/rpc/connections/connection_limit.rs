@@ -38,11 +38,11 @@ impl ConnectionLimit {
         ConnectionLimit(Mutex::default(), all_max.min(ALL_MAX))
     }
 
-    /// None: the limit is reached. A whole fleet may be behind one address, but it leaves a quarter to the others.
+    /// None: the limit is reached. A whole fleet may be behind one address, but it leaves a sixteenth to others.
     pub fn take(self: &Arc<Self>, addr: IpAddr) -> Option<ConnectionPermit> {
         let mut taken = self.0.lock();
         let of_addr = taken.by_addr.get(&addr).copied().unwrap_or_default();
-        if taken.all >= self.1 || of_addr >= self.1 / 4 * 3 {
+        if taken.all >= self.1 || of_addr >= self.1 / 16 * 15 {
             return None;
         }
         taken.all += 1;
@@ -88,7 +88,7 @@ impl Drop for ConnectionPermit {
 mod tests {
     use super::*;
 
-    const ADDR_MAX: usize = ALL_MAX / 4 * 3;
+    const ADDR_MAX: usize = ALL_MAX / 16 * 15;
 
     #[test]
     fn one_address_cannot_take_all() {

@@ -40,7 +40,7 @@ pub(crate) async fn bind(addr: &str) -> io::Result<TcpListener> {
         socket.listen(KERNEL_BACKLOG)
     };
     let mut bound = Err(io::Error::new(io::ErrorKind::InvalidInput, "the name has no address"));
-    for addr in tokio::net::lookup_host(addr).await? {
+    for addr in tokio::net::lookup_host(holdfast_daemon::listen::usable(addr)).await? {
         bound = bound.or_else(|_| listen(addr));
     }
     bound

@@ -257,6 +257,9 @@ impl Proposer {
                         if *op == pb::AheadOp::NAME && matches!(outcome.verdict, Verdict::Reply(_)) {
                             self.owners.heard(waiter.session());
                         }
+                        if *op == pb::ConfigVolumeOp::NAME {
+                            self.hub.configured(outcome.effects.volume);
+                        }
                         // The client logs the same index with the request that caused it.
                         tracing::debug!(log_index, op, session = waiter.session(), took = ?since.elapsed(), "applied");
                     }

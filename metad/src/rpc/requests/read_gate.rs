@@ -14,7 +14,7 @@ use crate::rpc::clients::leases::Leases;
 use crate::rpc::clients::outbox::{Outbox, response_bytes};
 use crate::rpc::clients::owners::Owners;
 use crate::rpc::clients::push::Hub;
-use crate::rpc::clients::unsaved;
+use crate::rpc::clients::{followers, unsaved};
 use crate::sealing::Sealing;
 use crate::store::failure::with_causes;
 use holdfast_daemon::metrics as recorder;
@@ -272,12 +272,23 @@ impl ReadGate {
         })
     }
 
-    /// Adds what clients have told the leader. The state does not know that.
+    /// Adds what clients have told the leader, and notes what they tell it. The state does not know that.
     fn with_memory(&self, volume: u32, query: &pb::Query, verdict: Verdict) -> Verdict {
         let status = match (&query.ask, &verdict) {
             (Some(pb::query::Ask::Group(ask)), Verdict::Reply(reply)) => {
                 let now = (self.node.leadership().term, Instant::now());
                 return self.hub.groups.lock().answer(volume, ask, reply.clone(), now);
+            }
+            (Some(pb::query::Ask::Follow(ask)), Verdict::Reply(reply)) => {
+                let mut reply = pb::FollowReply::decode(reply.clone()).unwrap_or_default();
+                let mut followers = self.hub.followers.lock();
+                ask.closed.iter().for_each(|ino| followers.remove(query.session, *ino));
+                reply.followed.retain(|ino| followers.add((volume, query.session), *ino));
+                return Verdict::Reply(reply.encode_to_vec().into());
+            }
+            (Some(pb::query::Ask::Changes(_)), Verdict::Reply(_)) => {
+                self.hub.followers.lock().add((volume, query.session), followers::CHANGE_LOG);
+                None
             }
             (Some(pb::query::Ask::Volume(ask)), Verdict::Reply(reply)) if !ask.without_sessions => {
                 pb::VolumeStatusReply::decode(reply.clone()).ok()

@@ -85,6 +85,7 @@ pub fn slices_max(mutation: &Mutation) -> usize {
         Some(mutation::Op::RestoreVolume(op)) => op.pairs.len() + op.records.len(),
         Some(mutation::Op::TouchAtimes(op)) => op.reads.len(),
         Some(mutation::Op::Hold(op)) => op.inos.len(),
+        Some(mutation::Op::Finish(op)) => op.files.len(),
         Some(mutation::Op::Release(op)) => op.inos.len(),
         // Each rewrites all locks and waits of its file, which may be thousands.
         Some(mutation::Op::SetLock(_) | mutation::Op::CancelLock(_) | mutation::Op::DropLocks(_)) => 32,

@@ -2,5 +2,6 @@
 //! the mode.
 
 pub(crate) mod acl;
+pub(crate) mod flags;
 pub(super) mod inode;
 pub(crate) mod xattr;

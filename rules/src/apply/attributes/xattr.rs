@@ -1,6 +1,7 @@
 //! Extended attributes: valid names, and who may see and change them (xattr(7)). The client's kernel has already
 //! checked permission classes and capabilities. Checked here is what no client may do.
 
+use super::flags;
 use crate::apply::context::{Context, Ruling};
 use crate::apply::tree::trash;
 use crate::store::inode_record::Inode;
@@ -8,7 +9,7 @@ use crate::store::records::Xattr;
 use crate::store::{KvRead, StoreError, keys, read, txn::Txn};
 use bytes::Bytes;
 use holdfast_proto::limits::XATTR_NAME_BYTES_MAX;
-use holdfast_proto::xattr::{ACL_ACCESS, ACL_DEFAULT, CAPABILITY, mark, marks_of};
+use holdfast_proto::xattr::{ACL_ACCESS, ACL_DEFAULT, CAPABILITY, is_own, mark, marks_of};
 use holdfast_proto::{FsErrno, pb};
 use std::ops::ControlFlow;
 
@@ -28,20 +29,29 @@ pub fn check_name(name: &[u8]) -> Ruling<()> {
     if known && !name.contains(&0) { Ok(()) } else { Err(FsErrno::OpNotSupp.into()) }
 }
 
-/// The ACLs are the only attributes of the system namespace.
+/// As `check_name`, for an attribute that is set, removed or loaded. That may also be a flag.
+pub fn check_stored_name(cx: &Context<'_>, name: &[u8]) -> Ruling<()> {
+    if flags::is_one(cx, name) { Ok(()) } else { check_name(name) }
+}
+
+/// The ACLs are the only attributes of the system namespace that programs see.
 pub fn is_acl(name: &[u8]) -> bool {
     name == ACL_ACCESS || name == ACL_DEFAULT
 }
 
 /// Whether the caller may know that this attribute exists.
 pub fn is_visible(creds: &pb::Creds, name: &[u8]) -> bool {
-    creds.uid == 0 || !name.starts_with(TRUSTED)
+    (creds.uid == 0 || !name.starts_with(TRUSTED)) && !is_own(name)
 }
 
 /// EPERM unless the caller may change this attribute. Trusted attributes are for root, user attributes for files and
 /// directories, and in a sticky directory for its owner.
 pub fn check_change(cx: &Context<'_>, inode: &Inode, name: &[u8]) -> Ruling<()> {
     trash::check_changes(inode.ino)?;
+    if flags::is_one(cx, name) {
+        return if cx.is_root() && (inode.is_regular() || inode.is_dir()) { Ok(()) } else { Err(FsErrno::Perm.into()) };
+    }
+    flags::check_changes(inode)?;
     let user = name.starts_with(USER);
     let has_user = inode.is_regular() || inode.is_dir();
     let sticky = inode.is_dir() && inode.mode & libc::S_ISVTX != 0;

@@ -6,6 +6,7 @@ use super::{pop_task, push_task, workshop};
 use crate::apply::attributes::acl::may_access;
 use crate::apply::attributes::inode::{self, S_ISGID, S_ISUID};
 use crate::apply::attributes::xattr;
+use crate::apply::changes;
 use crate::apply::context::{Context, Ruling, Stop};
 use crate::apply::data::{pieces, slices};
 use crate::apply::quotas::quota;
@@ -17,12 +18,12 @@ use crate::store::keys::{self, PieceKey, SETTLED, kind};
 use crate::store::records::{Dentry, Usage, Xattr};
 use crate::store::{KvRead, read, txn::Txn};
 use bytes::Bytes;
-use holdfast_proto::FsErrno;
 use holdfast_proto::acl::{self, Acl};
 use holdfast_proto::limits::{CHUNK_BYTES, INLINE_VOLUME_BYTES_MAX};
 use holdfast_proto::pb::{FailureCode, FileKind};
 use holdfast_proto::version::{Feature, LaterFeature};
-use holdfast_proto::xattr::ACL_ACCESS;
+use holdfast_proto::xattr::{ACL_ACCESS, is_own};
+use holdfast_proto::{FsErrno, stat};
 
 /// Each record is one unit of work, and one more for so many of its bytes.
 const WORK_BYTES: usize = 1024;
@@ -140,6 +141,7 @@ impl Copier<'_, '_, '_> {
             self.txn.put(&link, &Linked(ino));
         }
         self.txn.put(&keys::dentry(volume, dir.ino, name), &Dentry { ino, kind: source.kind });
+        changes::index(self.txn, volume, (dir.ino, name), ino);
         dir.entries += 1;
         dir.nlink += u32::from(source.is_dir());
         self.job.count += 1;
@@ -177,7 +179,11 @@ impl Copier<'_, '_, '_> {
         // Backup tools take a file for changed by its ctime. That of the top is the time of the snapshot.
         let keeps_times = read_only && parent != workshop::INO && LaterFeature::SnapshotTimes.is_at(cx.level);
         let Inode { ctime, btime, .. } = if keeps_times { *source } else { blank };
-        let copy = Inode { rdev, size, atime, mtime, ctime, btime, quota, read_only, uncharged, ..blank };
+        let generation = match read_only && LaterFeature::SnapshotTimes.is_at(cx.level) {
+            true => stat::SHOWS_SOURCE | stat::source_ino(source.generation).unwrap_or(source.ino),
+            false => blank.generation,
+        };
+        let copy = Inode { rdev, size, atime, mtime, ctime, btime, generation, quota, read_only, uncharged, ..blank };
         quota::check_inode(self.txn, cx, &self.usage, &copy)?;
         quota::check_size(self.txn, cx, &self.usage, &Inode { size: 0, ..copy }, copy.charge_bytes())?;
         quota::enter(self.txn, cx.volume, &copy)?;
@@ -237,8 +243,9 @@ impl Copier<'_, '_, '_> {
     }
 
     /// Copies an extended attribute, if the caller could set it. So no user gets a file with capabilities.
+    /// As with `cp -a`, flags are not copied.
     fn xattr(&mut self, copy: &mut Inode, name: &[u8], Xattr(value): Xattr) {
-        if self.cx.is_root() || name.starts_with(xattr::USER) || xattr::is_acl(name) {
+        if (self.cx.is_root() && !is_own(name)) || name.starts_with(xattr::USER) || xattr::is_acl(name) {
             xattr::put(self.txn, self.cx.volume, copy, name, value);
         }
     }

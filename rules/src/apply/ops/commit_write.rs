@@ -4,7 +4,8 @@
 //! A slice id is committed only once. The slice then has one piece, and more where it is copied or cut (slices.rs).
 //! Small slices may share an object: then one commit names all pieces of it.
 
-use crate::apply::attributes::inode;
+use crate::apply::attributes::{flags, inode};
+use crate::apply::changes;
 use crate::apply::context::{Context, Ruling, Stop};
 use crate::apply::data::chunk::Chunk;
 use crate::apply::data::slices::{self, end_of};
@@ -30,6 +31,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CommitWriteOp) ->
     let mut usage = read::usage(txn, cx.volume)?;
     check_slices(&usage, cx.session, &op.slices)?;
     let slices = &*placed(cx, &inode, op, usage.block_bytes)?;
+    slices.iter().try_for_each(|slice| flags::check_writes(&inode, end_of(slice) - u64::from(slice.len)))?;
     let new_size = slices.iter().map(end_of).fold(inode.size, u64::max);
     if new_size > FILE_BYTES_MAX {
         return Err(FsErrno::FBig.into());
@@ -67,6 +69,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CommitWriteOp) ->
         inode.ctime = if written >= changed { written } else { cx.now };
     }
     inode::save(txn, cx, &inode);
+    changes::of_inode(txn, cx.volume, pb::ChangeKind::Written, &inode)?;
     if usage != before {
         txn.put(&keys::usage(cx.volume), &usage);
     }

@@ -1,11 +1,12 @@
 //! Config volume: changes limits, the time in the trash, and the object store's options and credentials. All values are
 //! absolute. The objects may also have moved, if nobody uses the volume.
 
+use crate::apply::changes;
 use crate::apply::context::{Context, Ruling};
 use crate::apply::volumes::volume;
 use crate::store::records::Settings;
 use crate::store::{keys, read, txn::Txn};
-use holdfast_proto::version::Feature;
+use holdfast_proto::version::{Feature, LaterFeature};
 use holdfast_proto::{FsErrno, limits, pb};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ConfigVolumeOp) -> Ruling<pb::VolumeReply> {
@@ -38,6 +39,11 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ConfigVolumeOp) -
         storage.options = new.options.clone();
         storage.secrets = new.secrets.clone();
         storage.sealed = new.sealed.clone();
+    }
+    if LaterFeature::Changes.is_at(cx.level) {
+        settings.keep_changes_s = op.keep_changes_s.unwrap_or(settings.keep_changes_s);
+        settings.keep_changes_bytes = op.keep_changes_bytes.unwrap_or(settings.keep_changes_bytes);
+        changes::log::tend(txn, &settings, cx.now)?;
     }
     usage.capacity_bytes = settings.capacity_bytes;
     usage.inodes_max = settings.inodes_max;

@@ -1,7 +1,8 @@
 //! Copy file range: adds pieces to one file that show slices of another. No data moves, and holes stay holes. The reply
 //! says how many bytes are done; those are copied whole.
 
-use crate::apply::attributes::inode;
+use crate::apply::attributes::{flags, inode};
+use crate::apply::changes;
 use crate::apply::context::{Context, Ruling, Stop};
 use crate::apply::data::chunk::{Chunk, Limit};
 use crate::apply::data::{slices, truncate};
@@ -28,6 +29,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CopyFileRangeOp) 
         return Ok(pb::RangeReply { attr: Some(target.to_attr()), done: 0 });
     }
     check_ranges(op, len)?;
+    flags::check_writes(&target, op.offset_out)?;
     truncate::check_grows(txn, cx, &target, op.offset_out + len)?;
     let mut usage = read::usage(txn, cx.volume)?;
     quota::check_size(txn, cx, &usage, &target, op.offset_out + len)?;
@@ -56,6 +58,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CopyFileRangeOp) 
     target.data_version = cx.version_after(target.data_version);
     inode::note_write(txn, cx, &mut target, !cx.is_root())?;
     inode::save(txn, cx, &target);
+    changes::of_inode(txn, cx.volume, pb::ChangeKind::Written, &target)?;
     if usage != before {
         txn.put(&keys::usage(cx.volume), &usage);
     }

@@ -3,7 +3,8 @@
 //! Room means the volume's capacity, and a file is charged by its size, holes included (quota.rs). So a range below the
 //! size has its room already, and reserving means growing. Deleting is bounded: the reply says how far it came.
 
-use crate::apply::attributes::inode;
+use crate::apply::attributes::{flags, inode};
+use crate::apply::changes;
 use crate::apply::context::{Context, Ruling};
 use crate::apply::data::chunk::Chunk;
 use crate::apply::data::{slices, truncate};
@@ -44,6 +45,7 @@ impl Mode {
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::FallocateOp) -> Ruling<pb::RangeReply> {
     let mode = Mode::new(op.mode)?;
     let mut inode = inode::load_file(txn, cx, op.ino)?;
+    if mode.zeroes { flags::check_changes(&inode) } else { flags::check_grows(&inode) }?;
     if op.len == 0 {
         return Err(FsErrno::Inval.into());
     }
@@ -68,6 +70,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::FallocateOp) -> R
     inode.size = new_size;
     inode::note_write(txn, cx, &mut inode, !cx.is_root())?;
     inode::save(txn, cx, &inode);
+    changes::of_inode(txn, cx.volume, pb::ChangeKind::Written, &inode)?;
     if usage != before {
         txn.put(&keys::usage(cx.volume), &usage);
     }

@@ -1,6 +1,7 @@
 //! Finish clone: moves a whole clone from the workshop to its name.
 
 use crate::apply::attributes::inode;
+use crate::apply::changes;
 use crate::apply::clone::{self, workshop};
 use crate::apply::context::{Context, Ruling};
 use crate::apply::tree::dir;
@@ -22,5 +23,6 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::FinishCloneOp) ->
     (top.parent, top.ctime) = (parent.ino, cx.now);
     inode::save(txn, cx, &top);
     dir::add_entry(txn, cx, &mut parent, &name, &top);
+    changes::of_name(txn, (cx.volume, (parent.ino, name.as_bytes())), (pb::ChangeKind::Created, true), &top)?;
     Ok(pb::EntryReply { attr: Some(top.to_attr()), created: true, dirs: vec![parent.to_attr()], ..Default::default() })
 }

@@ -28,7 +28,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::FormatVolumeOp) -
     cx.volume = id;
     counters.next_volume += 1;
     txn.put(&keys::counters(), &counters);
-    let settings = pb::VolumeSettings { id, created: Some(cx.now.into()), ..wanted.clone() };
+    let settings = pb::VolumeSettings { id, created: Some(cx.now.into()), ..volume::at_level(cx, wanted) };
     volume::write_new(txn, cx, &settings, root);
     if cx.has(Feature::Totals) {
         totals::begin(txn, id);

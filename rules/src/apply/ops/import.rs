@@ -6,6 +6,7 @@
 
 use crate::apply::attributes::inode::{self, MODE_BITS};
 use crate::apply::attributes::xattr;
+use crate::apply::changes;
 use crate::apply::context::{Context, Ruling, Stop};
 use crate::apply::data::{imported, pieces, slices};
 use crate::apply::quotas::quota;
@@ -207,6 +208,9 @@ impl<'s> Importer<'s, '_, '_> {
         }
         self.txn.put(&keys::usage(volume), &usage);
         inode::save(self.txn, self.cx, &file);
+        if file.size == object.size {
+            changes::of_inode(self.txn, volume, pb::ChangeKind::Finished, &file)?;
+        }
         Ok((file.size == object.size).then_some(file.ino))
     }
 }

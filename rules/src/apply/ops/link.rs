@@ -1,6 +1,8 @@
 //! Link: adds a name to an inode that is not a directory.
 
-use crate::apply::attributes::inode;
+use super::tmpfile;
+use crate::apply::attributes::{flags, inode};
+use crate::apply::changes;
 use crate::apply::context::{Context, Ruling};
 use crate::apply::tree::{dir, home, trash};
 use crate::store::inode_record::Inode;
@@ -27,16 +29,20 @@ pub fn link(
         return Err(FsErrno::Perm.into());
     }
     let is_hidden = trash::is_hour(target.parent) && !op.from_trash && LaterFeature::HiddenTrash.is_at(cx.level);
-    if target.is_orphan() || is_hidden {
+    if is_hidden {
         return Err(FsErrno::NoEnt.into());
+    }
+    flags::check_changes(&target)?;
+    let is_new = target.is_orphan();
+    if is_new {
+        tmpfile::adopt(txn, cx, &mut target, &parent)?;
     }
     if target.nlink >= limits::NLINK_MAX {
         return Err(FsErrno::MLink.into());
     }
-    if !may_cross(&target, &parent) {
+    if !is_new && !may_cross(&target, &parent) {
         return Err(FsErrno::XDev.into());
     }
-
     // The directory that has all its names now.
     cx.changed_inode(&target);
     home::gain(txn, cx.volume, &mut target, parent.ino)?;
@@ -44,6 +50,7 @@ pub fn link(
     target.ctime = cx.now;
     inode::save(txn, cx, &target);
     dir::add_entry(txn, cx, &mut parent, &name, &target);
+    changes::of_name(txn, (cx.volume, (parent.ino, name.as_bytes())), (pb::ChangeKind::Created, true), &target)?;
     Ok(pb::EntryReply {
         attr: Some(target.to_attr()),
         created: true,

@@ -1,12 +1,13 @@
 //! Remove xattr: removexattr(2).
 
 use crate::apply::attributes::{inode, xattr};
+use crate::apply::changes;
 use crate::apply::context::{Context, Ruling};
 use crate::store::txn::Txn;
 use holdfast_proto::{FsErrno, pb};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RemoveXattrOp) -> Ruling<pb::EntryReply> {
-    xattr::check_name(&op.name)?;
+    xattr::check_stored_name(cx, &op.name)?;
     let mut inode = inode::load(txn, cx, op.ino)?;
     xattr::check_change(cx, &inode, &op.name)?;
     if xattr::get(txn, cx.volume, op.ino, &op.name)?.is_none() {
@@ -18,6 +19,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RemoveXattrOp) ->
     xattr::remove(txn, cx.volume, &mut inode, &op.name)?;
     inode.ctime = cx.now;
     inode::save(txn, cx, &inode);
+    changes::of_inode(txn, cx.volume, pb::ChangeKind::Attributes, &inode)?;
     Ok(pb::EntryReply { attr: Some(inode.to_attr()), ..Default::default() })
 }
 

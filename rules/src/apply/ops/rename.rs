@@ -1,7 +1,8 @@
 //! Rename: moves a name in one step, also onto an existing one, or exchanges two names. POSIX: rename(2), renameat2(2).
 //! The order of the checks is Linux's.
 
-use crate::apply::attributes::inode;
+use crate::apply::attributes::{flags, inode};
+use crate::apply::changes;
 use crate::apply::context::{Context, Ruling};
 use crate::apply::quotas::quota;
 use crate::apply::tree::dir::{self, NewInode};
@@ -98,6 +99,7 @@ fn check_loops(
 
 fn check_move(cx: &Context<'_>, (from, moved): (&Place, &Inode), (to, target): (&Place, Option<&Inode>)) -> Ruling<()> {
     dir::check_sticky(cx, &from.dir, moved)?;
+    flags::check_grows(&to.dir)?;
     let Some(target) = target else {
         return if from.dir.ino == to.dir.ino { Ok(()) } else { dir::check_subdir_room(&to.dir, moved.kind) };
     };
@@ -137,6 +139,7 @@ fn move_entry(
         None => dir::add_entry(txn, cx, &mut to.dir, &to.name, &moved),
     }
     let moved = arrive(txn, cx, moved, (from_ino, &to.dir))?;
+    changes::renamed(txn, cx.volume, [(from_ino, from.name.as_bytes()), (to.dir.ino, to.name.as_bytes())], &moved)?;
     if leaves_whiteout {
         let dir = if to.dir.ino == from.dir.ino { &mut to.dir } else { &mut from.dir };
         // Character device 0:0: "there is nothing of this name", for union filesystems (renameat2(2)).
@@ -166,6 +169,10 @@ fn exchange(
     dir::replace_entry(txn, cx, &mut to.dir, &to.name, (&target, &moved));
     arrive(txn, cx, moved, (from_ino, &to.dir))?;
     arrive(txn, cx, target, (to.dir.ino, &from.dir))?;
+    for (place, inode) in [(&to, &moved), (&from, &target)] {
+        let at = (cx.volume, (place.dir.ino, place.name.as_bytes()));
+        changes::of_name(txn, at, (pb::ChangeKind::Created, true), inode)?;
+    }
     Ok(())
 }
 

@@ -4,7 +4,7 @@
 use crate::apply::context::{Context, Ruling, Stop};
 use crate::apply::quotas::quota;
 use crate::apply::writeback::owner;
-use crate::apply::{EVERY_DIR, clone, totals};
+use crate::apply::{EVERY_DIR, changes, clone, totals};
 use crate::store::keys::{self, DentryKey, Key, kind};
 use crate::store::records::{Repaired, Usage};
 use crate::store::{KvRead, StoreError, read, txn::Txn};
@@ -43,6 +43,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RepairOp) -> Ruli
         // Their moments have the damage.
         clone::end(txn, op.volume, |_| true)?;
         totals::give_up(txn, op.volume)?;
+        changes::log::restart(txn, op.volume)?;
     }
     txn.put(&keys::repaired(op.volume), &Repaired(cx.log_index));
     Ok(reply)

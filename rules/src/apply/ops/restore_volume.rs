@@ -63,7 +63,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RestoreVolumeOp) 
     counters.next_session = counters.next_session.max(op.next_session);
     txn.put(&keys::counters(), &counters);
     if op.is_end {
-        let settings = pb::VolumeSettings { id: part.volume, ..(**wanted).clone() };
+        let settings = pb::VolumeSettings { id: part.volume, ..volume::at_level(cx, wanted) };
         txn.put(&keys::settings(part.volume), &Settings(settings));
         txn.put(&keys::volume_name(&wanted.name), &VolumeRef(part.volume));
         txn.delete(&keys::part_volume(&wanted.name));

@@ -2,6 +2,7 @@
 
 use crate::apply::attributes::acl::{self, Change};
 use crate::apply::attributes::{inode, xattr};
+use crate::apply::changes;
 use crate::apply::context::{Context, Ruling};
 use crate::store::txn::Txn;
 use holdfast_proto::{FsErrno, limits, pb};
@@ -12,7 +13,7 @@ const XATTR_CREATE: u32 = 1;
 const XATTR_REPLACE: u32 = 2;
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::SetXattrOp) -> Ruling<pb::EntryReply> {
-    xattr::check_name(&op.name)?;
+    xattr::check_stored_name(cx, &op.name)?;
     if op.value.len() > limits::XATTR_VALUE_BYTES_MAX {
         return Err(FsErrno::TooBig.into());
     }
@@ -48,6 +49,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::SetXattrOp) -> Ru
     }
     inode.ctime = cx.now;
     inode::save(txn, cx, &inode);
+    changes::of_inode(txn, cx.volume, pb::ChangeKind::Attributes, &inode)?;
     Ok(pb::EntryReply { attr: Some(inode.to_attr()), created: !exists, ..Default::default() })
 }
 

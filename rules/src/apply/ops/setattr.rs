@@ -4,7 +4,8 @@
 //! setattr_prepare).
 
 use crate::apply::attributes::inode::{self, MODE_BITS, S_ISGID, S_ISUID};
-use crate::apply::attributes::{acl, xattr};
+use crate::apply::attributes::{acl, flags, xattr};
+use crate::apply::changes;
 use crate::apply::context::{Context, Ruling};
 use crate::apply::data::truncate;
 use crate::apply::quotas::quota;
@@ -18,6 +19,7 @@ use holdfast_proto::{FsErrno, limits, pb};
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::SetattrOp) -> Ruling<pb::EntryReply> {
     let old = inode::load(txn, cx, op.ino)?;
     trash::check_changes(old.ino)?;
+    check_flags(&old, op)?;
     check_mode(cx, &old, op)?;
     check_owner(cx, &old, op)?;
     check_times(txn, cx, &old, op)?;
@@ -43,6 +45,8 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::SetattrOp) -> Rul
     if changes_anything(op) {
         new.ctime = cx.now;
         inode::save(txn, cx, &new);
+        let kind = if op.size.is_some() { pb::ChangeKind::Written } else { pb::ChangeKind::Attributes };
+        changes::of_inode(txn, cx.volume, kind, &new)?;
     }
     Ok(pb::EntryReply { attr: Some(new.to_attr()), ..Default::default() })
 }
@@ -51,6 +55,14 @@ fn changes_anything(op: &pb::SetattrOp) -> bool {
     let pb::SetattrOp { ino: _, mode, uid, gid, size, atime, mtime, by_handle: _, kill_priv } = op;
     let sets = mode.is_some() || uid.is_some() || gid.is_some() || size.is_some() || atime.is_some() || mtime.is_some();
     sets || *kill_priv
+}
+
+/// Of an append-only inode, only the times may be set, and only to the present.
+fn check_flags(inode: &Inode, op: &pb::SetattrOp) -> Ruling<()> {
+    // A write clears set-id bits.
+    let sets_rights = (op.mode.is_some() && !op.kill_priv) || op.uid.is_some() || op.gid.is_some();
+    let sets_times = [&op.atime, &op.mtime].into_iter().flatten().any(|set| !set.now);
+    if sets_rights || sets_times || op.size.is_some() { flags::check_changes(inode) } else { flags::check_grows(inode) }
 }
 
 /// Whether file capabilities are lost: by each change of data or owner, also by root.

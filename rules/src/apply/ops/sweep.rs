@@ -1,6 +1,7 @@
 //! Sweep: ends abandoned clones, and deletes some old notes and some litter of the workshop. The leader only names the
 //! volume. A directory's subdirectories move up into the workshop, so that no step has to descend.
 
+use crate::apply::changes;
 use crate::apply::clone::{self, workshop};
 use crate::apply::context::{Context, Ruling};
 use crate::apply::tree::{home, orphan};
@@ -37,7 +38,8 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::SweepOp) -> Rulin
 }
 
 fn remove(txn: &mut Txn<'_>, cx: &mut Context<'_>, key: &Key, entry: Dentry) -> Result<(), StoreError> {
-    let dir = keys::parse_dentry(key)?.parent;
+    let keys::DentryKey { parent: dir, name, .. } = keys::parse_dentry(key)?;
+    changes::unindex(txn, cx.volume, (dir, name), entry.ino);
     workshop::take(txn, cx.volume, key, entry.kind)?;
     cx.changed_dir(dir);
     // In a damaged state the entry may lead nowhere, or to an inode that lives elsewhere.

@@ -161,6 +161,9 @@ pub fn check_op(view: &dyn KvRead, session: (u64, &Session), op: &Op) -> Ruling<
     match op {
         Op::Create(op) => check(&[op.parent]),
         Op::Mkdir(op) => check(&[op.parent]),
+        Op::Tmpfile(op) => check(&[op.parent]),
+        Op::Finish(op) => op.files.iter().try_for_each(|file| check(&[file.ino])),
+        Op::TendChanges(_) => denied(),
         Op::Mknod(op) => check(&[op.parent]),
         Op::Symlink(op) => check(&[op.parent]),
         Op::Unlink(op) => check(&[op.parent]),
@@ -229,7 +232,10 @@ pub fn check_ask(view: &dyn KvRead, session: (u64, &Session), ask: &Ask) -> Ruli
         Ask::Lseek(ask) => ask.ino,
         Ask::Statfs(ask) => ask.ino,
         Ask::Totals(ask) => ask.ino,
-        Ask::LockWait(_) | Ask::Group(_) => 0,
+        Ask::Digests(ask) => ask.ino,
+        Ask::Changes(ask) => ask.root,
+        // query/follow.rs checks each file.
+        Ask::LockWait(_) | Ask::Group(_) | Ask::Follow(_) => 0,
         Ask::Owned(ask) => ask.ino,
         Ask::ScanSlices(ask) if ask.ino != 0 => ask.ino,
         Ask::Source(ask) if ask.ino != 0 => ask.ino,

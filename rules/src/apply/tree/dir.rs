@@ -1,8 +1,9 @@
 //! Directory entries. Each change of an entry also updates the directory's link count, entry count and times.
 
 use super::trash;
-use crate::apply::attributes::acl;
 use crate::apply::attributes::inode::{self, S_ISVTX};
+use crate::apply::attributes::{acl, flags};
+use crate::apply::changes;
 use crate::apply::clone::workshop;
 use crate::apply::context::{Context, Ruling, Stop};
 use crate::apply::quotas::quota;
@@ -46,6 +47,7 @@ pub fn check_free(view: &dyn KvRead, cx: &Context<'_>, dir: &Inode, name: &Name,
         return Err(FsErrno::Exist.into());
     }
     trash::check_adds_to(dir)?;
+    flags::check_grows(dir)?;
     check_subdir_room(dir, kind)
 }
 
@@ -57,8 +59,9 @@ pub fn check_subdir_room(dir: &Inode, kind: FileKind) -> Ruling<()> {
 }
 
 /// In a sticky directory only root and the owners of the file and of the directory may remove a name (unlink(2),
-/// EPERM).
+/// EPERM). Nobody may if one of the two has a flag.
 pub fn check_sticky(cx: &Context<'_>, dir: &Inode, victim: &Inode) -> Ruling<()> {
+    flags::check_changes(dir).and(flags::check_changes(victim))?;
     let free = dir.mode & S_ISVTX == 0 || cx.is_root() || cx.creds.uid == victim.uid || cx.creds.uid == dir.uid;
     if free { Ok(()) } else { Err(FsErrno::Perm.into()) }
 }
@@ -96,6 +99,7 @@ pub fn add_new(
     new: NewInode,
     shape: impl FnOnce(&mut Txn<'_>, &mut Inode),
 ) -> Ruling<pb::EntryReply> {
+    flags::check_grows(dir)?;
     let mut usage = read::usage(txn, cx.volume)?;
     quota::check_inode(txn, cx, &usage, dir)?;
     if cx.ahead.is_some_and(|ahead| !ahead.owner.has_ino()) {
@@ -109,6 +113,7 @@ pub fn add_new(
     txn.put(&keys::usage(cx.volume), &usage);
     inode::save(txn, cx, &child);
     add_entry(txn, cx, dir, name, &child);
+    changes::of_name(txn, (cx.volume, (dir.ino, name.as_bytes())), (pb::ChangeKind::Created, false), &child)?;
     Ok(pb::EntryReply { attr: Some(child.to_attr()), created: true, dirs: vec![dir.to_attr()], ..Default::default() })
 }
 
@@ -116,6 +121,7 @@ pub fn add_new(
 pub fn add_entry(txn: &mut Txn<'_>, cx: &mut Context<'_>, dir: &mut Inode, name: &Name, child: &Inode) {
     let dentry = Dentry { ino: child.ino, kind: child.kind };
     txn.put(&keys::dentry(cx.volume, dir.ino, name.as_bytes()), &dentry);
+    changes::index(txn, cx.volume, (dir.ino, name.as_bytes()), child.ino);
     dir.entries += 1;
     dir.nlink += u32::from(child.is_dir());
     touch(txn, cx, dir, name);
@@ -124,6 +130,7 @@ pub fn add_entry(txn: &mut Txn<'_>, cx: &mut Context<'_>, dir: &mut Inode, name:
 /// Removes an entry. Updates and saves `dir`.
 pub fn remove_entry(txn: &mut Txn<'_>, cx: &mut Context<'_>, dir: &mut Inode, name: &Name, child: &Inode) {
     txn.delete(&keys::dentry(cx.volume, dir.ino, name.as_bytes()));
+    changes::unindex(txn, cx.volume, (dir.ino, name.as_bytes()), child.ino);
     dir.entries = dir.entries.saturating_sub(1);
     dir.nlink = dir.nlink.saturating_sub(u32::from(child.is_dir()));
     touch(txn, cx, dir, name);
@@ -138,6 +145,8 @@ pub fn replace_entry(
     (old, new): (&Inode, &Inode),
 ) {
     txn.put(&keys::dentry(cx.volume, dir.ino, name.as_bytes()), &Dentry { ino: new.ino, kind: new.kind });
+    changes::unindex(txn, cx.volume, (dir.ino, name.as_bytes()), old.ino);
+    changes::index(txn, cx.volume, (dir.ino, name.as_bytes()), new.ino);
     dir.nlink = (dir.nlink + u32::from(new.is_dir())).saturating_sub(u32::from(old.is_dir()));
     touch(txn, cx, dir, name);
 }

@@ -4,6 +4,7 @@
 use super::trash_notes::{self, Entry};
 use super::{dir, home, orphan, trash};
 use crate::apply::attributes::{inode, xattr};
+use crate::apply::changes;
 use crate::apply::context::{Context, Ruling};
 use crate::apply::quotas::quota;
 use crate::store::inode_record::Inode;
@@ -29,6 +30,7 @@ pub fn remove(
     trash::check_removes(victim.ino)?;
     check(&victim)?;
     dir::remove_entry(txn, cx, &mut dir, &name, &victim);
+    changes::of_name(txn, (cx.volume, (parent, name.as_bytes())), (pb::ChangeKind::Removed, false), &victim)?;
     let orphaned = lose_name(txn, cx, (parent, &name), victim)?;
     Ok(pb::RemovedReply { ino: victim.ino, orphaned, attrs: vec![dir.to_attr()] })
 }

@@ -10,6 +10,7 @@ use crate::store::records::{Deleted, Dentry, HomeNames, SliceRefs, Symlink, Usag
 use crate::store::source_record::Source;
 use bytes::Bytes;
 use holdfast_proto::account::Account;
+use holdfast_proto::xattr::mark;
 use holdfast_proto::{pb, slice_id};
 
 /// Replaces log indexes of the old cluster, which mean nothing in another one. It is older than everything that happens
@@ -114,6 +115,12 @@ fn values_of(pairs: &[pb::StatePair], wanted: u8) -> impl Iterator<Item = &[u8]>
 /// Whether the pairs of a backup have a part of a snapshot that counts in no quota of a user or group.
 pub fn has_uncharged(pairs: &[pb::StatePair]) -> bool {
     values_of(pairs, kind::INODE).any(|value| Inode::decode(value).is_ok_and(|inode| inode.uncharged))
+}
+
+/// Whether the pairs of a backup have a file that is immutable or append-only.
+#[doc(hidden)]
+pub fn has_flags(pairs: &[pb::StatePair]) -> bool {
+    values_of(pairs, kind::INODE).any(|value| Inode::decode(value).is_ok_and(|inode| inode.xattrs & mark::FLAGS != 0))
 }
 
 /// Whether a step of a restoration has a source or an imported piece.

@@ -203,7 +203,7 @@ fn put_target(txn: &mut Txn<'_>, cx: &Context<'_>, link: &pb::DumpSymlink) -> Ru
 
 fn put_xattr(txn: &mut Txn<'_>, cx: &Context<'_>, attribute: &pb::DumpXattr) -> Ruling<()> {
     let mut inode = inode(txn, cx, attribute.ino)?;
-    xattr::check_name(&attribute.name)?;
+    xattr::check_stored_name(cx, &attribute.name)?;
     sound(attribute.value.len() <= XATTR_VALUE_BYTES_MAX)?;
     // An invalid ACL would count as damage later.
     sound(!xattr::is_acl(&attribute.name) || Acl::parse(&attribute.value)?.is_some())?;

@@ -7,7 +7,16 @@ use crate::store::records::{Settings, Usage, VolumeRef};
 use crate::store::{keys, read, txn::Txn};
 use bytes::Bytes;
 use holdfast_proto::pb::{self, FileKind};
+use holdfast_proto::version::LaterFeature;
 use holdfast_proto::{FsErrno, Name, ROOT_INO, TRASH_INO, limits};
+
+/// The settings without what older nodes cannot decode.
+pub(in crate::apply) fn at_level(cx: &Context<'_>, wanted: &pb::VolumeSettings) -> pb::VolumeSettings {
+    match LaterFeature::Changes.is_at(cx.level) {
+        true => wanted.clone(),
+        false => pb::VolumeSettings { keep_changes_s: 0, keep_changes_bytes: 0, ..wanted.clone() },
+    }
+}
 
 /// EINVAL for settings that no volume can have.
 pub fn check_settings(settings: &pb::VolumeSettings) -> Ruling<()> {

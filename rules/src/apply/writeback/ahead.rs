@@ -54,6 +54,7 @@ pub fn is_possible(op: &Op) -> bool {
             | Op::SetXattr(_)
             | Op::RemoveXattr(_)
             | Op::TouchAtimes(_)
+            | Op::Finish(_)
     );
     on_names || on_inodes
 }

@@ -10,14 +10,14 @@ use holdfast_proto::account::Account;
 use holdfast_proto::acl::{self, Acl};
 use holdfast_proto::limits::ACCOUNTS_MAX;
 use holdfast_proto::pb::{self, FileKind, dump_record::Record};
-use holdfast_proto::xattr::ACL_ACCESS;
+use holdfast_proto::xattr::{ACL_ACCESS, APPEND_ONLY, IMMUTABLE};
 use holdfast_proto::{ROOT_INO, TRASH_INO, slice_id};
 use serde::Deserialize;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// chattr(1)'s immutable and append-only.
-const PROTECTING_FLAGS: u8 = 1 | 2;
+const FLAGS: [(u8, &[u8]); 2] = [(1, IMMUTABLE), (2, APPEND_ONLY)];
 const NAMESPACES: [&[u8]; 3] = [b"user.", b"trusted.", b"security."];
 
 #[derive(Debug, Default, Deserialize)]
@@ -229,9 +229,10 @@ impl<'a> Converter<'a> {
                 let trash = self.trash.take();
                 self.sink.records(trash.into_iter().chain([inode]))?;
             }
-            if attr.flags & PROTECTING_FLAGS != 0 {
-                self.note(1, "files that were immutable or append-only (chattr) can be changed");
-            }
+            let flags = FLAGS.into_iter().filter(|(bit, _)| attr.flags & bit != 0 && ino < TRASH_INO);
+            self.sink.records(
+                flags.map(|(_, name)| Record::Xattr(pb::DumpXattr { ino, name: name.into(), value: Bytes::new() })),
+            )?;
         }
         if own.is_some() {
             self.sink.records([Record::Quota(pb::Quota { ino, limits: own, ..Default::default() })])?;

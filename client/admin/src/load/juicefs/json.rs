@@ -365,24 +365,27 @@ mod tests {
             "FSTree": {tree}, "Trash": {trash}}}"#
         );
         let (mut quotas, mut accounts, mut names, mut notes) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut attributes = Vec::new();
         for item in read_items(&text).expect("reads") {
             match item {
                 Item::Head(head) => assert_eq!((head.capacity_bytes, head.trash_days), (50, TRASH_DAYS_MAX)),
                 Item::Record(Record::Inode(attr)) => quotas.push((attr.ino, attr.quota)),
                 Item::Record(Record::Name(name)) => names.push((name.parent, name.ino)),
                 Item::Record(Record::Quota(quota)) => accounts.extend(Account::of(quota.ino)),
-                Item::Record(Record::Xattr(xattr)) => unreachable!("a mode says the same: {xattr:?}"),
+                // Of an ACL, a mode says the same.
+                Item::Record(Record::Xattr(xattr)) => attributes.push((xattr.ino, xattr.name)),
                 Item::Record(_) => {}
                 Item::Extent(extent) => unreachable!("the root is inode 1: {extent:?}"),
                 Item::Note(note) => notes.push(note),
             }
         }
         assert_eq!(accounts, [Account::User(5), Account::Group(5)]);
+        assert_eq!(attributes, [(4, "system.holdfast.immutable".into())]);
         // 2026-12-22 21:00 UTC is hour 499 437 since 1970.
         let hour = TRASH_INO + 1 + 499_437;
         assert_eq!(quotas, [(1, 0), (2, 2), (3, 3), (4, 2), (TRASH_INO, 0), (hour, 0), (9, 0)]);
         assert_eq!(names, [(1, 2), (2, 3), (2, 4), (TRASH_INO, hour), (hour, 9)]);
-        for part in ["3650 days", "bandwidth", "s3-etag", "chattr", "not deleted yet", "alone (1)"] {
+        for part in ["3650 days", "bandwidth", "s3-etag", "not deleted yet", "alone (1)"] {
             assert!(notes.iter().any(|note| note.contains(part)), "{part}: {notes:?}");
         }
         assert!(notes.iter().any(|note| note.ends_with("(3)")), "{notes:?}");

@@ -1,0 +1,63 @@
+//! The ioctls of lsattr(1) and chattr(1). The kernel has checked owner and capability, and that the mount is writable.
+
+use super::Adapter;
+use super::drive::Needs;
+use super::view::View;
+use fuser::{Errno, ReplyIoctl, Request};
+use holdfast_meta::MetaApi;
+use holdfast_proto::xattr::mark;
+use holdfast_vfs::Vfs;
+use std::sync::Arc;
+
+/// One of the two interfaces of linux/fs.h. Its structure begins with the flags.
+pub(super) struct Interface {
+    get: u32,
+    set: u32,
+    /// Immutable and append-only.
+    bits: [u32; 2],
+}
+
+const INTERFACES: [Interface; 2] = [
+    Interface { get: libc::FS_IOC_GETFLAGS as u32, set: libc::FS_IOC_SETFLAGS as u32, bits: [0x10, 0x20] },
+    // FS_IOC_FSGETXATTR and FS_IOC_FSSETXATTR.
+    Interface { get: 0x801c_581f, set: 0x401c_5820, bits: [0x08, 0x10] },
+];
+const MARKS: [u32; 2] = [mark::IMMUTABLE, mark::APPEND_ONLY];
+
+pub(super) fn interface_of(command: u32) -> Option<&'static Interface> {
+    INTERFACES.iter().find(|interface| [interface.get, interface.set].contains(&command))
+}
+
+fn translated(flags: u32, from: [u32; 2], to: [u32; 2]) -> u32 {
+    from.into_iter().zip(to).filter(|(bit, _)| flags & bit != 0).map(|(_, bit)| bit).sum()
+}
+
+impl<M: MetaApi> Adapter<M> {
+    pub(super) fn answer_flags(
+        &self,
+        (request, ino): (&Request, u64),
+        (&Interface { get, bits, .. }, command): (&Interface, u32),
+        (question, out_size): (&[u8], u32),
+        reply: ReplyIoctl,
+    ) {
+        let (caller, asked) = (self.caller(request), (request, "ioctl", ino));
+        if command == get {
+            let done = move |_: View, reply: ReplyIoctl, marks| {
+                // The kernel wants exactly so many bytes.
+                let mut answer = translated(marks, MARKS, bits).to_ne_bytes().to_vec();
+                answer.resize(out_size as usize, 0);
+                reply.ioctl(0, &answer);
+            };
+            let work = move |vfs: Arc<Vfs<M>>| async move { vfs.flags(caller, ino).await };
+            return self.run(Needs::Names, asked, reply, work, done);
+        }
+        let Some((flags, rest)) = question.split_first_chunk() else { return reply.error(Errno::EINVAL) };
+        let flags = u32::from_ne_bytes(*flags);
+        if flags & !(bits[0] | bits[1]) != 0 || rest.iter().any(|byte| *byte != 0) {
+            return reply.error(Errno::EOPNOTSUPP);
+        }
+        let marks = translated(flags, bits, MARKS);
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.set_flags(caller, ino, marks).await };
+        self.run(Needs::Data, asked, reply, work, |_: View, reply: ReplyIoctl, (): ()| reply.ioctl(0, &[]));
+    }
+}

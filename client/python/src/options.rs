@@ -1,0 +1,55 @@
+//! The keyword arguments of `holdfast.Volume`.
+
+use crate::call::exception;
+use holdfast_volume::Options;
+use pyo3::exceptions::{PyTypeError, PyValueError};
+use pyo3::prelude::*;
+use pyo3::types::PyDict;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Of a cache on disk, as on a mount.
+const CACHE_BYTES: u64 = 100 << 30;
+
+pub fn of(meta: Option<&str>, given: &Bound<'_, PyDict>) -> PyResult<Options> {
+    let mut options = Options::from_env(meta).map_err(|error| exception(&error, None))?;
+    for (name, value) in given.iter().filter(|(_, value)| !value.is_none()) {
+        let seconds = || {
+            Duration::try_from_secs_f64(value.extract()?)
+                .map_err(|error| PyValueError::new_err(format!("{name}: {error}")))
+        };
+        options = match name.extract::<String>()?.as_str() {
+            "tls" => {
+                let [ca, cert, key]: [PathBuf; 3] = value.extract()?;
+                options.tls(ca, cert, key).map_err(|error| exception(&error, None))?
+            }
+            "cache_dir" => {
+                let size = given.get_item("cache_size")?.map(|size| size.extract::<Option<u64>>()).transpose()?;
+                options.disk_cache(value.extract::<PathBuf>()?, size.flatten().unwrap_or(CACHE_BYTES))
+            }
+            "cache_size" if given.get_item("cache_dir")?.is_some_and(|dir| !dir.is_none()) => options,
+            "cache_size" | "memory_cache" => options.memory_cache(value.extract()?),
+            "key_file" => options.key_file(value.extract::<PathBuf>()?),
+            "label" => options.label(value.extract::<String>()?),
+            "subdir" => options.subdir(value.extract::<String>()?),
+            "read_only" => options.read_only(value.extract()?),
+            "umask" => options.umask(value.extract()?),
+            "access_times" => options.access_times(value.extract()?),
+            "background_jobs" => options.background_jobs(value.extract()?),
+            "timeout" => options.timeout(seconds()?),
+            "connect_timeout" => options.connect_timeout(seconds()?),
+            "open_cache" => options.open_cache(seconds()?),
+            "read_from_followers" => options.read_from_followers(value.extract()?),
+            "write_buffer" => options.write_buffer(value.extract()?),
+            "read_ahead" => options.read_ahead(value.extract()?),
+            "max_uploads" => options.max_uploads(value.extract()?),
+            "cache_group" => options.cache_group(value.extract::<String>()?),
+            "fill_group_cache" => options.fill_group_cache(value.extract()?),
+            "copy_group_cache" => options.copy_group_cache(value.extract()?),
+            "upload_limit" => options.upload_limit(value.extract()?),
+            "download_limit" => options.download_limit(value.extract()?),
+            other => return Err(PyTypeError::new_err(format!("a volume has no option {other:?}"))),
+        };
+    }
+    Ok(options)
+}

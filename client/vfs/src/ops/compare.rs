@@ -1,0 +1,50 @@
+//! `holdfast diff`: what it needs to know of a directory and of a file, without reading data.
+
+use crate::ops::access::{R_OK, X_OK};
+use crate::{Caller, Fh, Vfs};
+use holdfast_common::error::ClientError;
+use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::limits::CHUNK_BYTES;
+use holdfast_proto::version::LaterFeature;
+use holdfast_proto::{FsErrno, pb};
+
+/// So many fit into the answer to an ioctl.
+const PIECES_MAX: usize = 160;
+/// Bytes of a file that one question is about.
+const RANGE_BYTES: u64 = 64 * CHUNK_BYTES as u64;
+
+impl<M: MetaApi> Vfs<M> {
+    /// # Errors
+    /// EACCES, ENOTDIR. EOPNOTSUPP: the cluster's feature level has no digests.
+    #[doc(hidden)]
+    pub async fn digests(&self, caller: Caller, ino: u64, after: u64) -> Result<pb::DigestsReply, ClientError> {
+        if !LaterFeature::Changes.is_at(self.meta.level()) {
+            return Err(FsErrno::OpNotSupp.into());
+        }
+        if caller.uid != 0 {
+            self.access(caller, ino, R_OK | X_OK).await?;
+        }
+        Ok(self.meta.query(&caller.creds(), pb::DigestsQuery { ino, after }).await?.reply)
+    }
+
+    /// Which slices an open file shows from `from` on, and only that.
+    ///
+    /// # Errors
+    /// EBADF.
+    #[doc(hidden)]
+    pub async fn pieces(&self, fh: Fh, from: u64) -> Result<pb::ReadSlicesReply, ClientError> {
+        let ask = pb::ReadSlicesQuery { ino: self.file(fh)?.ino, from, to: from.saturating_add(RANGE_BYTES), ahead: 0 };
+        let pb::ReadSlicesReply { slices, end, .. } = self.meta.query(&own_creds(), ask).await?.reply;
+        let start = |piece: &pb::Piece| u64::from(piece.chunk) * u64::from(CHUNK_BYTES) + u64::from(piece.chunk_offset);
+        let end = slices.get(PIECES_MAX).map_or(end, start);
+        let bare = |pb::Piece { chunk, chunk_offset, len, slice_id, slice_offset, .. }| pb::Piece {
+            chunk,
+            chunk_offset,
+            len,
+            slice_id,
+            slice_offset,
+            ..pb::Piece::default()
+        };
+        Ok(pb::ReadSlicesReply { attr: None, slices: slices.into_iter().take(PIECES_MAX).map(bare).collect(), end })
+    }
+}

@@ -1,0 +1,69 @@
+//! The flags of chattr(1): immutable and append-only. The cluster enforces them. The kernel does not know them, so this
+//! mount refuses opens and writes whose commit would be refused.
+
+use crate::privileges::LINUX_IMMUTABLE;
+use crate::{Access, Caller, FileHandle, Vfs, attr_of};
+use bytes::Bytes;
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_proto::version::LaterFeature;
+use holdfast_proto::xattr::{APPEND_ONLY, IMMUTABLE, mark};
+use holdfast_proto::{FsErrno, pb};
+
+/// # Errors
+/// EPERM: the file may not be opened in this way.
+pub(crate) fn check_flags(attr: &pb::Attr, access: Access) -> Result<(), FsErrno> {
+    if access.writes && forbids(attr.xattrs, access.appends) { Err(FsErrno::Perm) } else { Ok(()) }
+}
+
+fn forbids(marks: u32, appends: bool) -> bool {
+    marks & if appends { mark::IMMUTABLE } else { mark::FLAGS } != 0
+}
+
+impl<M: MetaApi> Vfs<M> {
+    /// The marks of the flags that an inode has.
+    ///
+    /// # Errors
+    /// ESTALE: the inode is gone.
+    #[doc(hidden)]
+    pub async fn flags(&self, caller: Caller, ino: u64) -> Result<u32, ClientError> {
+        Ok(self.getattr(caller, ino).await?.xattrs & mark::FLAGS)
+    }
+
+    /// # Errors
+    /// EPERM without CAP_LINUX_IMMUTABLE. EOPNOTSUPP: the cluster's feature level has no flags.
+    #[doc(hidden)]
+    pub async fn set_flags(&self, caller: Caller, ino: u64, marks: u32) -> Result<(), ClientError> {
+        self.writable()?;
+        let old = self.flags(caller, ino).await?;
+        if marks == old {
+            return Ok(());
+        }
+        if !LaterFeature::FileFlags.is_at(self.meta.level()) {
+            return Err(FsErrno::OpNotSupp.into());
+        }
+        // What was written before must not be refused.
+        self.data.flush_ino(ino).await?;
+        let creds = self.creds_over(&caller, ino, LINUX_IMMUTABLE).await;
+        let among = |marks: u32| {
+            let all = [(mark::IMMUTABLE, IMMUTABLE), (mark::APPEND_ONLY, APPEND_ONLY)].into_iter();
+            all.filter(move |(mark, _)| marks & mark != 0).map(|(_, name)| Bytes::from_static(name)).collect::<Vec<_>>()
+        };
+        // New flags come first, so that the file is never unprotected in between.
+        for name in among(marks & !old) {
+            let set = pb::SetXattrOp { ino, name, ..pb::SetXattrOp::default() };
+            self.changed_here(&mut attr_of(self.meta.mutate(&creds, set).await?.reply)?);
+        }
+        for name in among(old & !marks) {
+            self.changed_here(&mut attr_of(self.meta.mutate(&creds, pb::RemoveXattrOp { ino, name }).await?.reply)?);
+        }
+        Ok(())
+    }
+
+    /// For a flag that was set after the open. Asks the cluster only if the last attributes had one.
+    pub(super) async fn check_flags_of_write(&self, handle: &FileHandle, appends: bool) -> Result<(), ClientError> {
+        let is_forbidden = forbids(self.inodes.marks(handle.ino), appends)
+            && forbids(self.attr_after_change(&Caller::ROOT, handle.ino).await?.xattrs, appends);
+        if is_forbidden { Err(FsErrno::Perm.into()) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,48 @@
+//! open(2) with O_TMPFILE: a file without a name. It is gone after its last close, unless link(2) has given it one.
+
+use crate::ops::access::{W_OK, X_OK};
+use crate::orphans::Use;
+use crate::{Access, AskedMode, Caller, Opened, Vfs, attr_of};
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_proto::version::LaterFeature;
+use holdfast_proto::xattr::mark;
+use holdfast_proto::{FsErrno, pb};
+
+impl<M: MetaApi> Vfs<M> {
+    /// # Errors
+    /// As `create`. EOPNOTSUPP: the cluster's feature level has no such files.
+    #[doc(hidden)]
+    pub async fn tmpfile(
+        &self,
+        caller: Caller,
+        parent: u64,
+        asked: AskedMode,
+        flags: i32,
+    ) -> Result<(pb::Attr, Opened), ClientError> {
+        self.writable()?;
+        if !LaterFeature::Tmpfiles.is_at(self.meta.level()) {
+            return Err(FsErrno::OpNotSupp.into());
+        }
+        self.admit(&caller, parent, W_OK | X_OK).await?;
+        let (AskedMode { mode, umask }, ticket) = (asked.clean(), self.under_way.begin());
+        let attr = attr_of(self.create_counted(&caller, mode, pb::TmpfileOp { parent, mode, umask }).await?)?;
+        let opening = self.counted_opening(attr.ino);
+        self.inodes.removed_here(attr.ino);
+        drop(ticket);
+        let opened = self.opened(&attr, Access::of_flags(flags), true);
+        opening.keep();
+        Ok((attr, opened))
+    }
+
+    /// Whether an open file has never had a name.
+    pub(super) async fn is_unnamed(&self, caller: &Caller, ino: u64) -> Result<bool, ClientError> {
+        Ok(self.attr_after_change(caller, ino).await?.xattrs & mark::UNNAMED != 0)
+    }
+
+    pub(super) fn has_got_name(&self, ino: u64) {
+        self.inodes.take_removed_here(&[ino]);
+        // Fails only at unmount.
+        let _ = self.uses.send(Use::Named(ino));
+    }
+}

@@ -1,0 +1,84 @@
+//! Defaults for all commands of a machine: lines NAME=VALUE in /etc/holdfast/client.env, which `holdfast setup` writes.
+//! Variables of the environment win.
+
+use crate::env_file::{self, Setting};
+use crate::text_file::{self, Mistake};
+use crate::{environment, journal};
+use std::io::ErrorKind;
+use std::path::PathBuf;
+
+const FILE: &str = "/etc/holdfast/client.env";
+/// Names another file. If it is empty, no file is read.
+const FILE_ENV: &str = "HOLDFAST_ENV_FILE";
+/// Variables of other programs are ignored.
+const OURS: &str = "HOLDFAST_";
+
+fn path() -> PathBuf {
+    std::env::var_os(FILE_ENV).map_or_else(|| PathBuf::from(FILE), PathBuf::from)
+}
+
+/// Sets the variables that the environment lacks. Call this while the process has only one thread.
+pub fn load() {
+    environment::clean();
+    let path = path();
+    let warn = |why: &dyn std::fmt::Display| journal::print_error(&format!("holdfast: {}, {why}", path.display()));
+    let text = match text_file::read(&path) {
+        Ok(text) => text,
+        // Most machines have no such file, and not every user may read it.
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => return,
+        Err(error) => return warn(&error),
+    };
+    let (settings, mistakes) = ours(&text);
+    mistakes.iter().for_each(|mistake| warn(mistake));
+    // Of two lines with the same name, the last one counts.
+    for Setting { name, value, .. } in settings.into_iter().rev() {
+        if std::env::var_os(&name).is_none() {
+            // SAFETY: no other thread can read the environment.
+            unsafe { std::env::set_var(name, value) };
+        }
+    }
+}
+
+/// A variable as a command would have it, for a library, which must not change the environment. None if it is empty.
+pub fn variable(name: &str) -> Option<String> {
+    match std::env::var_os(name) {
+        Some(_) => environment::variable(name),
+        None => setting(name).filter(|value| !value.is_empty()),
+    }
+}
+
+/// What the file says of a variable now.
+pub fn setting(name: &str) -> Option<String> {
+    let (settings, _) = ours(&text_file::read(&path()).ok()?);
+    env_file::value_of(&settings, name).map(|setting| setting.value.clone())
+}
+
+/// The settings of Holdfast, and the mistakes in lines about it. The shell may read the file too.
+fn ours(text: &str) -> (Vec<Setting>, Vec<Mistake>) {
+    let lines: Vec<&str> = text.lines().collect();
+    let is_ours = |number: usize| lines.get(number - 1).is_some_and(|line| line.to_ascii_uppercase().contains(OURS));
+    let (mut settings, mut mistakes) = (Vec::new(), Vec::new());
+    for line in env_file::parse(text) {
+        match line {
+            Ok(setting) if setting.name.starts_with(OURS) => settings.push(setting),
+            Err(mistake) if is_ours(mistake.line) => mistakes.push(mistake),
+            _ => {}
+        }
+    }
+    (settings, mistakes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_lines_about_holdfast_count() {
+        let text = "# HOLDFAST_A=1\n HOLDFAST_B=x=y \nPATH=/tmp\n\nHOLDFAST_C=\nPS1='it\n;HOLDFAST_D=1\n\
+                    exported=HOLDFAST_\nHOLDFAST_E: x";
+        let (settings, mistakes) = ours(text);
+        let settings: Vec<_> = settings.iter().map(|one| (one.line, one.name.as_str(), one.value.as_str())).collect();
+        assert_eq!(settings, [(2, "HOLDFAST_B", "x=y"), (5, "HOLDFAST_C", "")]);
+        assert_eq!(mistakes.iter().map(|mistake| mistake.line).collect::<Vec<_>>(), [9]);
+    }
+}

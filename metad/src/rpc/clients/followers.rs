@@ -1,0 +1,127 @@
+//! Pure: the sessions that want to hear of the next change of a file, or of a volume's change log. Each hears once, and
+//! asks again when it has dealt with that. So a file that nobody changes costs nothing, and neither does a frozen
+//! client.
+
+use holdfast_proto::pb;
+use holdfast_rules::apply::{Outcome, Verdict};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Stands for the change log. No inode has this number.
+pub const CHANGE_LOG: u64 = 0;
+/// Most files that one session follows, so that it cannot take all the room.
+const SESSION_FILES_MAX: usize = 16_384;
+
+pub struct Followers {
+    /// Volume, inode and session.
+    by_file: BTreeSet<(u32, u64, u64)>,
+    by_session: BTreeMap<u64, (u32, BTreeSet<u64>)>,
+    /// What has changed, and the session that did it. 0: several.
+    touched: BTreeMap<(u32, u64), u64>,
+    pub files_max: usize,
+}
+
+impl Default for Followers {
+    fn default() -> Followers {
+        let (by_file, by_session, touched) = Default::default();
+        Followers { by_file, by_session, touched, files_max: SESSION_FILES_MAX }
+    }
+}
+
+impl Followers {
+    /// False: there is no room.
+    pub fn add(&mut self, (volume, session): (u32, u64), ino: u64) -> bool {
+        let (_, inos) = self.by_session.entry(session).or_insert((volume, BTreeSet::new()));
+        let has_room = ino == CHANGE_LOG || (inos.len() < SESSION_FILES_MAX && self.by_file.len() < self.files_max);
+        if has_room {
+            inos.insert(ino);
+            self.by_file.insert((volume, ino, session));
+        }
+        has_room
+    }
+
+    pub fn remove(&mut self, session: u64, ino: u64) {
+        if let Some((volume, inos)) = self.by_session.get_mut(&session) {
+            inos.remove(&ino);
+            self.by_file.remove(&(*volume, ino, session));
+        }
+    }
+
+    pub fn forget(&mut self, session: u64) {
+        let (volume, inos) = self.by_session.remove(&session).unwrap_or_default();
+        inos.into_iter().for_each(|ino| _ = self.by_file.remove(&(volume, ino, session)));
+    }
+
+    pub fn clear(&mut self) {
+        *self = Followers { files_max: self.files_max, ..Followers::default() };
+    }
+
+    fn of(&self, (volume, ino): (u32, u64)) -> impl Iterator<Item = u64> {
+        self.by_file.range((volume, ino, 0)..=(volume, ino, u64::MAX)).map(|(_, _, session)| *session)
+    }
+
+    /// Notes what a mutation of `origin` has changed. True: somebody may have to hear of it.
+    pub fn touch(&mut self, Outcome { verdict, effects }: &Outcome, origin: u64) -> bool {
+        if self.by_file.is_empty() || !matches!(verdict, Verdict::Reply(_)) {
+            return false;
+        }
+        // A client also hears of its own changes in the log.
+        for (ino, origin) in effects.inos.iter().map(|ino| (*ino, origin)).chain([(CHANGE_LOG, 0)]) {
+            if self.of((effects.volume, ino)).any(|session| session != origin) {
+                let first = self.touched.entry((effects.volume, ino)).or_insert(origin);
+                *first = if *first == origin { origin } else { 0 };
+            }
+        }
+        !self.touched.is_empty()
+    }
+
+    /// The next messages, for about `count` sessions. They do not follow those things any more.
+    pub fn take_news(&mut self, count: usize) -> BTreeMap<u64, pb::Changed> {
+        let (mut news, mut left) = (BTreeMap::<u64, pb::Changed>::new(), count);
+        while left > 0
+            && let Some(((volume, ino), origin)) = self.touched.pop_first()
+        {
+            let sessions: Vec<u64> = self.of((volume, ino)).filter(|session| *session != origin).take(left).collect();
+            left -= sessions.len();
+            if left == 0 {
+                self.touched.insert((volume, ino), origin);
+            }
+            for session in sessions {
+                self.remove(session, ino);
+                let changed = news.entry(session).or_default();
+                if ino == CHANGE_LOG { changed.has_changes = true } else { changed.inos.push(ino) }
+            }
+        }
+        news
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_rules::apply::Effects;
+
+    fn change_of(ino: u64) -> Outcome {
+        let effects = Effects { volume: 1, inos: vec![ino], ..Effects::default() };
+        Outcome { verdict: Verdict::Reply(Default::default()), effects }
+    }
+
+    #[test]
+    fn only_the_other_followers_of_a_file_hear_of_it_and_only_once() {
+        let mut followers = Followers::default();
+        (1..=10_000).for_each(|session| assert!(followers.add((1, session), 7 + session / 9_998)));
+        assert!(!followers.touch(&change_of(9), 1), "nobody follows it");
+        assert!(followers.touch(&change_of(8), 10_000));
+        assert_eq!(followers.take_news(100).into_keys().collect::<Vec<_>>(), [9_998, 9_999]);
+        assert!(!followers.touch(&change_of(8), 10_000));
+        followers.touch(&change_of(7), 10_000);
+        assert_eq!([6_000, 6_000, 6_000].map(|count| followers.take_news(count).len()), [6_000, 3_997, 0]);
+    }
+
+    #[test]
+    fn files_take_bounded_room_which_the_end_of_a_session_frees() {
+        let mut followers = Followers { files_max: 2, ..Followers::default() };
+        assert_eq!([5, 6, 7, CHANGE_LOG].map(|ino| followers.add((1, 1), ino)), [true, true, false, true]);
+        followers.forget(1);
+        assert!(followers.add((1, 2), 7));
+    }
+}

@@ -1,0 +1,135 @@
+//! What operations tell the change log of their volume (docs/internals/changes.md). Each change has the paths of its
+//! moment. The NAMED keys lead from an inode to them. Without a log, every function here returns at once.
+
+#[cfg(test)]
+mod changes_test;
+pub(crate) mod log;
+
+use super::tree::trash;
+use crate::store::inode_record::Inode;
+use crate::store::keys::{self, kind};
+use crate::store::{StoreError, read, records, txn::Txn};
+use holdfast_proto::ROOT_INO;
+use holdfast_proto::limits::{CHANGE_NAMES_MAX, CHANGE_PATH_BYTES_MAX};
+use holdfast_proto::pb::{self, ChangeKind, ChangedPath};
+use std::ops::ControlFlow;
+
+/// A directory, and a name in it.
+type Place<'a> = (u64, &'a [u8]);
+
+enum Path {
+    Is(ChangedPath),
+    /// In the trash, or in a clone that has no name yet.
+    Hidden,
+    TooLong,
+}
+
+/// An entry was added.
+pub fn index(txn: &mut Txn<'_>, volume: u32, (dir, name): Place<'_>, ino: u64) {
+    if txn.gathered.is_some() && !trash::is_own(dir) {
+        txn.put_bytes(&keys::named(volume, ino, dir, name), records::marker());
+    }
+}
+
+/// An entry was removed.
+pub fn unindex(txn: &mut Txn<'_>, volume: u32, (dir, name): Place<'_>, ino: u64) {
+    let Some(gathered) = txn.gathered.as_mut().filter(|_| !trash::is_own(dir)) else { return };
+    if gathered.paths.contains_key(&ino) {
+        gathered.paths.clear();
+    }
+    txn.delete(&keys::named(volume, ino, dir, name));
+}
+
+/// An inode has got a name, or lost it. `whole`: with content that no change tells of.
+pub fn of_name(
+    txn: &mut Txn<'_>,
+    (volume, place): (u32, Place<'_>),
+    (kind, whole): (ChangeKind, bool),
+    inode: &Inode,
+) -> Result<(), StoreError> {
+    if txn.gathered.is_some() {
+        let at = path_of(txn, volume, place, inode.ino)?;
+        gather(txn, at, pb::Change { whole, ..change(kind, inode) });
+    }
+    Ok(())
+}
+
+/// What comes out of the trash is new.
+pub fn renamed(txn: &mut Txn<'_>, volume: u32, [from, to]: [Place<'_>; 2], moved: &Inode) -> Result<(), StoreError> {
+    if txn.gathered.is_none() {
+        return Ok(());
+    }
+    let at = path_of(txn, volume, to, moved.ino)?;
+    match path_of(txn, volume, from, moved.ino)? {
+        Path::Is(from) => gather(txn, at, pb::Change { from: Some(from), ..change(ChangeKind::Renamed, moved) }),
+        Path::Hidden => gather(txn, at, pb::Change { whole: true, ..change(ChangeKind::Created, moved) }),
+        Path::TooLong => gather(txn, Path::TooLong, pb::Change::default()),
+    }
+    Ok(())
+}
+
+/// A change of the inode itself, under each of its names.
+pub fn of_inode(txn: &mut Txn<'_>, volume: u32, kind: ChangeKind, inode: &Inode) -> Result<(), StoreError> {
+    if txn.gathered.is_none() {
+        return Ok(());
+    }
+    if inode.ino == ROOT_INO {
+        gather(txn, Path::Is(ChangedPath::default()), change(kind, inode));
+    }
+    let count = if inode.is_dir() { 1 } else { CHANGE_NAMES_MAX.min(inode.nlink as usize) };
+    let names = names_of(txn, volume, inode.ino, count)?;
+    names.iter().try_for_each(|(dir, name)| of_name(txn, (volume, (*dir, name)), (kind, false), inode))
+}
+
+fn change(kind: ChangeKind, inode: &Inode) -> pb::Change {
+    let (kind, file_kind) = (kind.into(), inode.kind.into());
+    pb::Change { kind, ino: inode.ino, file_kind, size: inode.charge_bytes(), ..pb::Change::default() }
+}
+
+fn gather(txn: &mut Txn<'_>, at: Path, change: pb::Change) {
+    let change = match at {
+        Path::Is(at) => pb::Change { at: Some(at), ..change },
+        Path::Hidden => return,
+        Path::TooLong => pb::Change { kind: ChangeKind::Unknown.into(), ..pb::Change::default() },
+    };
+    if let Some(gathered) = &mut txn.gathered {
+        gathered.changes.push(change);
+    }
+}
+
+fn names_of(txn: &Txn<'_>, volume: u32, ino: u64, count: usize) -> Result<Vec<(u64, Vec<u8>)>, StoreError> {
+    let (prefix, mut names) = (keys::numbered(volume, kind::NAMED, ino), Vec::new());
+    read::scan(txn, &prefix, &prefix.end(), |key, _| {
+        let (dir, name) = keys::parse_named(key)?;
+        names.push((dir, name.to_vec()));
+        Ok(if names.len() < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+    })?;
+    Ok(names)
+}
+
+fn joined(above: &ChangedPath, name: &[u8], ino: u64) -> ChangedPath {
+    let slash = if above.path.is_empty() { &b""[..] } else { b"/" };
+    ChangedPath { path: [&above.path[..], slash, name].concat().into(), inos: [&above.inos[..], &[ino]].concat() }
+}
+
+/// Remembers every directory on the way, so that `unindex` can tell whether a known path leads through one.
+fn path_of(txn: &mut Txn<'_>, volume: u32, (dir, name): Place<'_>, ino: u64) -> Result<Path, StoreError> {
+    let (mut at, mut way, mut bytes) = (dir, Vec::new(), name.len());
+    let mut above = loop {
+        match txn.gathered.as_ref().and_then(|gathered| gathered.paths.get(&at)) {
+            Some(known) => break known.clone(),
+            None if at == ROOT_INO => break ChangedPath::default(),
+            None if bytes > CHANGE_PATH_BYTES_MAX => return Ok(Path::TooLong),
+            None => {}
+        }
+        let Some((parent, name)) = names_of(txn, volume, at, 1)?.pop() else { return Ok(Path::Hidden) };
+        bytes += 1 + name.len();
+        way.push((std::mem::replace(&mut at, parent), name));
+    };
+    for (dir, name) in way.into_iter().rev() {
+        above = joined(&above, &name, dir);
+        txn.gathered.iter_mut().for_each(|gathered| drop(gathered.paths.insert(dir, above.clone())));
+    }
+    let found = joined(&above, name, ino);
+    Ok(if found.path.len() > CHANGE_PATH_BYTES_MAX { Path::TooLong } else { Path::Is(found) })
+}

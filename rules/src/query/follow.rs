@@ -1,0 +1,24 @@
+//! Follow: which open files of a client have newer data. The leader follows the others, in its memory.
+
+use super::View;
+use crate::apply::context::Ruling;
+use crate::apply::sessions::access;
+use crate::store::read;
+use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
+use holdfast_proto::{FsErrno, pb};
+
+pub fn answer(view: &View<'_>, id: u64, query: &pb::FollowQuery) -> Ruling<pb::FollowReply> {
+    if query.files.len().max(query.closed.len()) > BACKGROUND_BATCH_MAX {
+        return Err(FsErrno::Inval.into());
+    }
+    let (session, mut reply) = (read::session(view.kv, id)?.ok_or(FsErrno::Access)?, pb::FollowReply::default());
+    for known in &query.files {
+        match read::inode(view.kv, view.volume, known.ino)? {
+            Some(_) if !access::reaches(view.kv, (id, &session), known.ino)? => {}
+            Some(file) if file.data_version > known.data_version => reply.changed.push(known.ino),
+            // With writeback, the cluster may not have the file yet.
+            _ => reply.followed.push(known.ino),
+        }
+    }
+    Ok(reply)
+}
