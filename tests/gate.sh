@@ -48,7 +48,7 @@ beside fmt cargo fmt --all --check
 beside python nice tests/python.sh
 beside vendor nice vendor/patches.sh check
 beside install-stores nice tests/build.sh stores
-step build cargo build "${all[@]}" --bins --example s3_server
+step build cargo build "${all[@]}" --lib --bins --example s3_server
 join_besides
 note_idle build
 
@@ -66,6 +66,7 @@ later pjdfstest sh -c 'tests/suites/pjdfstest.sh plain && MOUNT_OPTIONS=writebac
 later realwork env BIG_FILE_MIB=150 SQLITE_KILLS=3 GIT_COMMITS=3 \
   tests/suites/realwork.sh git sqlite bigfile tar vim mmap flock
 later machines tests/suites/machines.sh short
+later python-package env TIMEOUT=600 tests/suites/python.sh
 later fsx env FSX_OPS=4000 tests/suites/fsx.sh
 # To build Kubernetes takes too long for the gate, so this runs where the soak has done it.
 if [ -x "${XDG_CACHE_HOME:-$HOME/.cache}/holdfast/tools/kubernetes/bin/kubelet" ]; then

@@ -55,6 +55,8 @@ samba tests/suites/samba.sh
 upgrade tests/suites/upgrade.sh
 builders tests/suites/builders.sh 20
 container tests/suites/container.sh
+python tests/suites/python.sh globs install programs
+containers tests/suites/containers.sh
 gateway tests/suites/gateway.sh
 csi tests/suites/csi.sh
 kubernetes tests/suites/kubernetes.sh
@@ -82,7 +84,7 @@ END
 
 build() {
   tests/deps.sh take
-  cargo build --workspace --bins --examples && tests/build.sh faults stores tests
+  cargo build --workspace --lib --bins --examples && tests/build.sh faults stores tests
 }
 
 # Where the last call stopped: the round, and how many of its parts are done.

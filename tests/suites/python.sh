@@ -1,0 +1,86 @@
+#!/usr/bin/env bash
+# The Python package on a real cluster, as an ordinary user. Needs root.
+#
+#   tests/suites/python.sh [PART...]
+#
+#   short      (default) tests/python without test_programs.py, on the library that cargo has built
+#   globs      the hundred tests of patterns that `short` leaves out
+#   install    builds the wheel; installs it, and the last commit by a git URL, each into an empty venv
+#   programs   pandas, pyarrow, DuckDB, zarr, datasets and torch, while leaders are killed
+#
+# PYTHON names the interpreter (default: /usr/bin/python3); packages that it has are not installed again. WHEEL names
+# a wheel that `short` and `programs` test in place of cargo's library. Ends with "N passed, N failed".
+. "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+python=${PYTHON:-/usr/bin/python3}
+# Outside the checkout, which the user may not be able to enter.
+top=$(mktemp -d) && chmod 755 "$top" && install -d -o nobody "$top"/{home,objects} || die "no directory for the tests"
+
+pip() { "$top/$1/bin/pip" --quiet --disable-pip-version-check "${@:2}"; }
+
+as_user() (
+  cd "$top/home" && exec setpriv --reuid=nobody --regid=nogroup --clear-groups \
+    env HOME="$top/home" PYTHONDONTWRITEBYTECODE=1 HF_HUB_OFFLINE=1 "$@"
+)
+
+volume_make() {
+  . "$DEMO_DIR/env"
+  export HOLDFAST_META=${HOLDFAST_META%/*}/python
+  holdfast format --storage file --bucket "$top/objects" --owner nobody >/dev/null && holdfast config --keep-changes 1h >/dev/null &&
+    chown -R nobody "$top/objects" && cp -r "$root/tests/python" "$top/tests" &&
+    sed -n '/^```python/,/^```$/{/^```/!p;/^```$/q}' "$root/docs/use/python.md" >"$top/tests/python_page.py" &&
+    sed -n '/^```python/,/^```$/{/^```/!p;/^```$/q}' "$root/docs/use/watch.md" >"$top/tests/watch_page.py"
+}
+
+# Makes the venv `tested`: the package as a wheel would install it, and these beside it.
+venv_with() {
+  [ -d "$top/tested" ] || "$python" -m venv --system-site-packages "$top/tested" || return
+  pip tested install --no-compile pytest==8.4.2 fsspec "$@" ${WHEEL:+"$WHEEL"} || return
+  [ -z "${WHEEL:-}" ] || return 0
+  local site info
+  site=$(echo "$top"/tested/lib/python3*/site-packages) info=$site/holdfast-0.dist-info
+  cp -r "$root/client/python/holdfast" "$site" && cp "$bin/libholdfast_python.so" "$site/holdfast/_core.abi3.so" &&
+    mkdir -p "$info" && printf 'Name: holdfast\nVersion: 0\n' >"$info/METADATA" &&
+    { echo '[fsspec.specs]' && sed -n '/fsspec.specs/{n;s/"//g;p}' "$root/client/python/pyproject.toml"; } \
+      >"$info/entry_points.txt"
+}
+
+pytest() { as_user timeout --foreground "${TIMEOUT:-1800}" "$top/tested/bin/python" -m pytest -q -p no:cacheprovider --tb=short --maxfail=20 -o faulthandler_timeout=120 "$@"; }
+
+# own_tests WHICH: an expression for pytest's -k.
+own_tests() { venv_with && pytest "$top/tests" --ignore "$top/tests/test_programs.py" -k "$1"; }
+
+programs() {
+  venv_with pandas pyarrow duckdb zarr datasets torch || return
+  killer_start
+  pytest "$top/tests/test_programs.py"
+  local status=$?
+  killer_stop
+  [ "$status" = 0 ] && leaders_died 3
+}
+
+# installs VENV WHAT: pip installs WHAT into an empty venv, where the example of the manual then runs.
+installs() {
+  "$python" -m venv "$top/$1" && (cd "$top" && pip "$1" install "$2") &&
+    as_user "$top/$1/bin/python" "$top/tests/python_page.py"
+}
+
+install_both() {
+  export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$root/target}
+  "$python" -m venv "$top/builder" && pip builder wheel --no-deps -w "$top/wheels" "$root/client/python" &&
+    installs from-wheel "$top"/wheels/holdfast-*-abi3-*.whl &&
+    installs from-git "git+file://$root#subdirectory=client/python"
+}
+
+cluster_start
+trap 'cluster_stop; rm -rf --one-file-system "$top"' EXIT
+volume_make || die "no volume for the tests"
+for part in "${@:-short}"; do
+  case $part in
+    short) check "the package's own tests, fsspec's, and the examples of the manual" own_tests 'not edge_cases' ;;
+    globs) check "fsspec's tests of patterns" own_tests edge_cases ;;
+    programs) check "real programs, while leaders are killed" programs ;;
+    install) check "pip installs the wheel, and a git URL" install_both ;;
+    *) die "$part: no such part; see the head of $0" ;;
+  esac
+done
+finish
