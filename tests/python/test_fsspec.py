@@ -46,7 +46,7 @@ class TestPipe(abstract.AbstractPipeTests, Fixtures):
 def test_a_url_needs_no_import_and_no_hosts(url, place, monkeypatch):
     with fsspec.open(f"{url}/a/b.txt.gz", "wt", compression="infer") as file:
         file.write("Grüße\n")
-    cluster, _, name = os.environ["HOLDFAST_META"].rpartition("/")
+    cluster, _, name = os.environ["HOLDFAST_META"].removeprefix("holdfast://").rpartition("/")
     monkeypatch.setenv("HOLDFAST_CLUSTER", cluster)
     with fsspec.open(f"holdfast:///{name}{place}/a/b.txt.gz", "rt", compression="infer") as file:
         assert file.read() == "Grüße\n"
