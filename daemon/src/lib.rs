@@ -11,11 +11,11 @@ pub mod environment;
 pub mod gateway_name;
 pub mod journal;
 pub mod key_ring;
-#[cfg(feature = "manual")]
 #[doc(hidden)]
 pub mod listen;
 #[doc(hidden)]
 pub mod machine;
+#[cfg(feature = "manual")]
 pub mod manual;
 pub mod metrics;
 pub mod nodes;
