@@ -64,6 +64,8 @@ build() {
 
 configure() {
   mkdir -p "$dir/cni"
+  # Root of a pod in a user namespace must reach its files.
+  install -d -m 711 "$dir/containers"
   cat >"$dir/cni/10-pods.conflist" <<END
 {"cniVersion": "0.4.0", "name": "pods", "plugins": [{"type": "bridge", "bridge": "$bridge", "isGateway": true,
  "ipam": {"type": "host-local", "subnet": "$pods.0/24", "dataDir": "$dir/addresses", "routes": [{"dst": "0.0.0.0/0"}]}}]}
