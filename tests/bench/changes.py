@@ -83,7 +83,7 @@ def open_reader() -> None:
         (top / "file").write_bytes(bytes(1 << 20))
         waits = []
         with open(other / "file", "rb") as reader:
-            for number in range(1, 60):
+            for number in range(1, 40):
                 time.sleep(0.3 * (number % 3))
                 with open(top / "file", "r+b") as writer:
                     writer.write(bytes([number]))

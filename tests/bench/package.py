@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """The Python package beside a mount, and beside s3fs through our gateway. Each read is by a new process with empty
-caches. Needs root, HOLDFAST_META, BIN with examples/s3_server, and a Python with the wheel and s3fs.
+caches. Needs root, HOLDFAST_META, and a Python with the wheel and s3fs.
 
-usage: package.py [DELAY]     of the store, in milliseconds; default: 0
+usage: package.py [DELAY]     of an S3 server from $BIN/examples, in milliseconds; default: the store is a directory
 """
 
 import multiprocessing
@@ -73,7 +73,7 @@ def apart(*call: Any) -> Any:
 
 
 def main(base: Path) -> None:
-    system = Holdfast(base, Store(base, 19200, int(sys.argv[1]) if sys.argv[1:] else 0), "package")
+    system = Holdfast(base, Store(base, 19200, int(sys.argv[1])) if sys.argv[1:] else None, "package")
     fs, top = fsspec.url_to_fs(f"{system.meta}/{BUCKET}")
     fs.pipe_file(f"{top}/large", os.urandom(MIB) * LARGE_MIB)
     with ThreadPoolExecutor(32) as pool:
