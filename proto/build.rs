@@ -43,6 +43,10 @@ fn main() -> Result<(), Box<dyn Error>> {
         .boxed("holdfast.v1.RestoreVolumeOp.settings")
         // Few pieces have one.
         .boxed("holdfast.v1.Piece.origin")
+        // prost derives neither for a message with a list of messages, and programs of 0.3 rely on both.
+        .message_attribute(".holdfast.v1.FollowQuery", "#[derive(Eq, Hash)]")
+        .message_attribute(".holdfast.v1.Query", "#[derive(Eq, Hash)]")
+        .enum_attribute(".holdfast.v1.Query.ask", "#[derive(Eq, Hash)]")
         .compile_fds(descriptors)?;
     Ok(())
 }

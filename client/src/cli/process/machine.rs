@@ -1,3 +1,11 @@
 //! Defaults for all commands of a machine, from /etc/holdfast/client.env.
 
-pub use holdfast_daemon::machine::{load, setting};
+/// Sets the variables that the environment lacks. Call this while the process has only one thread.
+pub fn load() {
+    holdfast_daemon::machine::load();
+}
+
+/// What the file says of a variable now.
+pub fn setting(name: &str) -> Option<String> {
+    holdfast_daemon::machine::setting(name)
+}
