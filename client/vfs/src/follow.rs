@@ -121,6 +121,10 @@ impl<M: MetaApi> Vfs<M> {
         let ask = pb::FollowQuery { files: inos.iter().filter_map(known).collect(), closed: closed.to_vec() };
         let pb::FollowReply { followed, changed } = self.meta.query(&own_creds(), ask).await?.reply;
         let refresh = async |ino: u64| {
+            // The grant refreshes the file. A second refresh beside it could leave the holder with the old size.
+            if self.locks.is_asked_for(ino) {
+                return self.followed.ask_again(&[ino], AGAIN);
+            }
             let is_changed = changed.contains(&ino);
             let is_fresh = !is_changed || self.fresh_attr(&Caller::ROOT, ino).await.is_ok();
             self.drop_old_pages(ino).await;
