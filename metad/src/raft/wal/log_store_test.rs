@@ -71,6 +71,10 @@ async fn a_failure_between_two_flushes_stops_the_node() {
     let options = LogStoreOptions { sync: false, chunk_bytes: 1000, watch: None };
     let mut store = LogStore::open(dir.path(), options, fatal.clone()).expect("opens");
     store.blocking_append((0..8).map(|index| entry(1, index, &[7; 1000]))).await.expect("append");
+    // A flush answers before it ends. Both of the next flushes would wait for it, and become one.
+    while store.state().flushing {
+        tokio::task::yield_now().await;
+    }
     // The WAL's worker fails when it removes this file, after the first flush. The second one is queued by then.
     let files = std::fs::read_dir(dir.path()).expect("lists").map(|file| file.expect("lists").path());
     let oldest = files.filter(|path| path.extension().is_some_and(|end| end == "wal")).min().expect("a file");
