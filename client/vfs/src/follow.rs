@@ -41,11 +41,37 @@ struct Files {
 pub(crate) struct Followed {
     files: Mutex<Files>,
     is_due: Notify,
-    /// Held while the kernel drops pages. It then ignores attributes that are on their way to it.
-    pub dropping: tokio::sync::Mutex<()>,
+    refreshed: Mutex<HashSet<u64>>,
+    turn_has_ended: Notify,
+}
+
+/// The right to invalidate the kernel's pages of one file. An invalidation makes the kernel ignore attributes that are
+/// on their way to it, so none may be under way when a program gets a lock: it would read up to the old size.
+pub(crate) struct Turn<'a>(&'a Followed, u64);
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        self.0.refreshed.lock().remove(&self.1);
+        self.0.turn_has_ended.notify_waiters();
+    }
 }
 
 impl Followed {
+    fn try_turn(&self, ino: u64) -> Option<Turn<'_>> {
+        let is_free = self.refreshed.lock().insert(ino);
+        is_free.then(|| Turn(self, ino))
+    }
+
+    pub async fn turn(&self, ino: u64) -> Turn<'_> {
+        loop {
+            let ended = self.turn_has_ended.notified();
+            if let Some(turn) = self.try_turn(ino) {
+                return turn;
+            }
+            ended.await;
+        }
+    }
+
     pub fn opened(&self, ino: u64) {
         let mut files = self.files.lock();
         if !files.told.contains(&ino) {
@@ -116,18 +142,15 @@ pub async fn run<M: MetaApi>(vfs: Arc<Vfs<M>>) {
 }
 
 impl<M: MetaApi> Vfs<M> {
-    async fn follow(&self, inos: &[u64], closed: &[u64]) -> Result<(), ClientError> {
+    async fn follow(self: &Arc<Self>, inos: &[u64], closed: &[u64]) -> Result<(), ClientError> {
         let known = |ino: &u64| Some(pb::FileVersion { ino: *ino, data_version: self.data.version(*ino)? });
         let ask = pb::FollowQuery { files: inos.iter().filter_map(known).collect(), closed: closed.to_vec() };
         let pb::FollowReply { followed, changed } = self.meta.query(&own_creds(), ask).await?.reply;
         let refresh = async |ino: u64| {
-            // The grant refreshes the file. A second refresh beside it could leave the holder with the old size.
-            if self.locks.is_asked_for(ino) {
-                return self.followed.ask_again(&[ino], AGAIN);
-            }
             let is_changed = changed.contains(&ino);
             let is_fresh = !is_changed || self.fresh_attr(&Caller::ROOT, ino).await.is_ok();
-            self.drop_old_pages(ino).await;
+            // In a task, so that its turn lasts until the kernel is done.
+            let _ = tokio::time::timeout(DROPPED_WITHIN, tokio::spawn(self.clone().drop_old_pages(ino))).await;
             if !followed.contains(&ino) {
                 self.followed.ask_again(&[ino], if is_changed && is_fresh { Duration::ZERO } else { AGAIN });
             }
@@ -138,15 +161,15 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Also for a change of which this mount has learnt in another way.
-    async fn drop_old_pages(&self, ino: u64) {
-        let _dropping = self.followed.dropping.lock().await;
+    pub(crate) async fn drop_old_pages(self: Arc<Self>, ino: u64) {
+        let Some(_turn) = self.followed.try_turn(ino) else { return self.followed.ask_again(&[ino], Duration::ZERO) };
         let (Some(kernel), Some(own)) = (self.kernel(), self.data.own_versions(ino)) else { return };
         if self.inodes.has_pages_among(ino, &own) {
             return;
         }
         let (done, dropped) = oneshot::channel();
         kernel.drop_pages(ino, 0, 0, done);
-        if tokio::time::timeout(DROPPED_WITHIN, dropped).await.is_ok() {
+        if dropped.await.is_ok() {
             self.inodes.pages_are(ino, *own.end());
         }
     }

@@ -144,3 +144,12 @@ fn what_was_removed_here_is_told_once() {
     assert_eq!(inodes.take_removed_here(&[6, 7]), HashSet::from([7]));
     assert!(inodes.take_removed_here(&[6, 7]).is_empty());
 }
+
+#[test]
+fn an_early_open_does_not_make_newer_pages_count_as_old() {
+    let inodes = inodes();
+    let opened = inodes.new_pages(Some(3));
+    inodes.pages_are(7, 5);
+    inodes.pages_are_dropped(7, &opened);
+    assert!(inodes.has_pages_of(7, 5));
+}

@@ -343,7 +343,9 @@ impl Inodes {
         let mut table = self.table.lock();
         let version = new.version.swap(0, Ordering::Relaxed);
         if version != 0 && new.pages_lost == table.pages_lost {
-            table.inodes.entry(ino).pages = version;
+            // A lock may have brought newer pages since the open.
+            let pages = &mut table.inodes.entry(ino).pages;
+            *pages = version.max(*pages);
         }
     }
 

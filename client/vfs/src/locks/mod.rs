@@ -236,11 +236,6 @@ impl Locks {
         drops > 0 || now != begun
     }
 
-    /// Whether a program waits for a lock of this file.
-    pub(crate) fn is_asked_for(&self, ino: u64) -> bool {
-        self.inodes.locks(ino).owners.values().flat_map(|owner| &owner.marks).any(|mark| mark.pending > 0)
-    }
-
     /// A new number to wait under. In a mount it is that of the request. So the request keeps its place in the
     /// cluster's queue if it comes again in the next process.
     pub fn wait(&self) -> Waiting<'_> {

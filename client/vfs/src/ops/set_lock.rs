@@ -359,13 +359,12 @@ impl<M: MetaApi> Vfs<M> {
             }
         };
         let Some(kernel) = self.kernel() else { return Ok(()) };
-        let drop_pages = !self.inodes.has_pages_of(handle.ino, attr.data_version);
 
         // The kernel's size may be older than its pages: an open drops pages, and leaves the size as the lookup found
         // it.
         let last = self.last_byte(handle, attr.size).await;
-        // Otherwise the pages might be dropped once more while the program reads under its lock.
-        let _dropping = futures::future::OptionFuture::from(drop_pages.then(|| self.followed.dropping.lock())).await;
+        let _turn = self.followed.turn(handle.ino).await;
+        let drop_pages = !self.inodes.has_pages_of(handle.ino, attr.data_version);
         if drop_pages || last.is_some() {
             let (done, refreshed) = oneshot::channel();
             kernel.refresh(handle.ino, drop_pages, last, done);
