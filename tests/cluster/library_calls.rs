@@ -68,7 +68,20 @@ fn a_published_file_appears_whole_and_a_lock_is_that_of_flock() {
         file.publish("f").await?;
         assert_eq!(bash(mount, "ls -A; cat f").ok("ls").stdout, "f\nnew");
 
-        let other = fs::File::open(mount.path("f"))?;
+        let (other, began) = (fs::File::open(mount.path("f"))?, std::time::Instant::now());
+        // A caller gives up when its grant has arrived, and has not read it.
+        other.lock()?;
+        let mut waiting = Box::pin(file.lock());
+        assert!(tokio::time::timeout(Duration::from_millis(200), &mut waiting).await.is_err());
+        other.unlock()?;
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        drop(waiting);
+        while other.try_lock().is_err() {
+            assert!(began.elapsed() < Duration::from_secs(60), "the lock stays");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        other.unlock()?;
+
         file.lock().await?;
         assert!(other.try_lock_shared().is_err());
         file.unlock().await?;

@@ -8,6 +8,7 @@ use holdfast_vfs::Caller;
 use holdfast_vfs::locks::LockKind;
 use holdfast_vfs::ops::set_lock::LockRequest;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use tokio::sync::oneshot;
 
 /// Whether the owner of a file has a lock or waits for one. A request goes on when its caller has given up, and then
 /// releases what nobody wants.
@@ -62,7 +63,8 @@ impl File {
         let caller = Caller { pid: 0, ..volume.parts()?.1 };
         let request =
             LockRequest { fh, owner: fh.0, kind: LockKind::Flock, mode, first: 0, last: LOCK_LAST_BYTE, pid: 0 };
-        let (wish, (tell, told)) = (self.open.wish.clone(), tokio::sync::oneshot::channel());
+        let (wish, (tell, told), (confirm, confirmed)) =
+            (self.open.wish.clone(), oneshot::channel(), oneshot::channel());
         let wishing = {
             let _turn = wish.turn.lock().await;
             wish.is_on.store(mode != LockMode::Unlock, SeqCst);
@@ -70,7 +72,13 @@ impl File {
         };
         // In a task, which a close ends. Others of this client would wait for a request that stands still.
         volume.runtime().clone().spawn(async move {
-            let Err(Ok(())) = tell.send(volume.vfs().set_lock(caller, request, waits).await) else { return };
+            let done = volume.vfs().set_lock(caller, request, waits).await;
+            let has_failed = done.is_err();
+            // The caller may give up before the answer, or with the answer unread.
+            let _ = tell.send(done);
+            if has_failed || confirmed.await.is_ok() {
+                return;
+            }
             let _turn = wish.turn.lock().await;
             if !wish.is_on.load(SeqCst) {
                 let _ = volume.vfs().set_lock(caller, LockRequest { mode: LockMode::Unlock, ..request }, false).await;
@@ -78,6 +86,7 @@ impl File {
         });
         told.await.map_err(|_| Error::Closed)??;
         std::mem::forget(wishing);
+        let _ = confirm.send(());
         Ok(())
     }
 }
