@@ -1,5 +1,5 @@
 //! Imports: finds the blocks of imported slices in their sources. A block is known by its name alone, in caches as
-//! here. So a reader first notes the origins of the pieces that it is about to read.
+//! here. So a reader first notes the origins of the pieces that it is about to read, and pins them while it waits.
 
 use crate::error::{BlockError, Flaw};
 use crate::group::Shown;
@@ -7,6 +7,7 @@ use crate::keys::BlockName;
 use crate::object::ObjectError;
 use crate::object::rates::Rates;
 use crate::object::source::Source;
+
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
@@ -16,7 +17,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Memory of the origins that were noted last. As many older ones are kept too.
+/// Memory of the origins that were noted last. As many older ones are kept too, and all that are pinned.
 const NOTED_BYTES_MAX: usize = 16 << 20;
 const NOTE_BYTES: usize = 200;
 
@@ -31,7 +32,12 @@ struct Noted {
     origin: pb::Origin,
     block_bytes: u32,
     shown: Option<Shown>,
+    pins: Arc<()>,
 }
+
+/// Keeps the origin of a slice known, however many others are noted meanwhile.
+#[doc(hidden)]
+pub struct Pin(#[allow(dead_code, reason = "it is only counted")] Arc<()>);
 
 struct Reached {
     /// What the cluster has said of it, without its count of bytes.
@@ -48,6 +54,12 @@ struct State {
     newer_bytes: usize,
     sources: HashMap<u64, Reached>,
     renewals: u64,
+}
+
+impl State {
+    fn noted(&self, slice_id: u64) -> Option<&Arc<Noted>> {
+        self.newer.get(&slice_id).or_else(|| self.older.get(&slice_id))
+    }
 }
 
 pub struct Imports {
@@ -91,13 +103,24 @@ impl Imports {
                 continue;
             }
             if state.newer_bytes >= NOTED_BYTES_MAX {
-                (state.older, state.newer_bytes) = (std::mem::take(&mut state.newer), 0);
+                let State { newer, older, newer_bytes, .. } = &mut *state;
+                older.retain(|_, noted| Arc::strong_count(&noted.pins) > 1);
+                older.extend(newer.drain());
+                *newer_bytes = 0;
             }
             state.newer_bytes += NOTE_BYTES + origin.text_bytes();
             // A copy, because the key is a part of the whole answer, which would stay in memory.
             let origin = pb::Origin { key: Bytes::copy_from_slice(&origin.key), ..(**origin).clone() };
-            state.newer.insert(slice_id, Arc::new(Noted { origin, block_bytes, shown }));
+            let pins = state.noted(slice_id).map(|old| old.pins.clone()).unwrap_or_default();
+            state.older.remove(&slice_id);
+            state.newer.insert(slice_id, Arc::new(Noted { origin, block_bytes, shown, pins }));
         }
+    }
+
+    /// For the time of a read. None: the slice is not imported.
+    #[doc(hidden)]
+    pub fn pin(&self, slice_id: u64) -> Option<Pin> {
+        self.noted(slice_id).map(|noted| Pin(noted.pins.clone()))
     }
 
     /// Whether a slice was noted as imported.
@@ -178,11 +201,30 @@ impl Imports {
     }
 
     fn noted(&self, slice_id: u64) -> Option<Arc<Noted>> {
-        let state = self.state.lock();
-        state.newer.get(&slice_id).or_else(|| state.older.get(&slice_id)).cloned()
+        self.state.lock().noted(slice_id).cloned()
     }
 
     fn source(&self, noted: &Noted) -> Option<Result<Arc<Source>, ObjectError>> {
         Some(self.state.lock().sources.get(&noted.origin.source)?.source.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_origin_is_forgotten_among_many_others_unless_it_is_pinned() {
+        let imports = Imports::new(Arc::default());
+        let piece = |slice_id| pb::Piece { slice_id, origin: Some(Box::default()), ..pb::Piece::default() };
+        let note_many = || (3..3 * (NOTED_BYTES_MAX / NOTE_BYTES) as u64).for_each(|id| imports.note([&piece(id)], 1));
+        imports.note(&[piece(1), piece(2)], 1);
+        let pin = imports.pin(1);
+        imports.note_in(Some(7), [&piece(1)], 1);
+        note_many();
+        assert!(imports.has(1) && !imports.has(2));
+        drop(pin);
+        note_many();
+        assert!(!imports.has(1));
     }
 }

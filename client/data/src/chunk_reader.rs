@@ -173,6 +173,7 @@ impl<M: MetaApi> Data<M> {
                 _ => zeros((span.range.end - span.range.start) as usize),
             });
         };
+        let _pin = block.crc32c.is_none().then(|| self.blocks.store.imports.pin(block.id.slice_id));
         match self.guesser.guesses.take(block, range.clone()).await? {
             Some(bytes) => Ok(vec![bytes]),
             None if reader != Manner::Whole => self.parts.get_alone_as(block, range, manner).await,

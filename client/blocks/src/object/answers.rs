@@ -23,6 +23,10 @@ const UNSIZED_BYTES_MAX: u64 = 2 * BLOCK_BYTES_MAX as u64;
 #[derive(Clone, Copy)]
 struct KnownSize(u64);
 
+/// In the extensions of the reply to a HEAD. Crate object_store drops the headers of archives and of other tools.
+#[derive(Clone, Default)]
+pub struct RawHeaders(pub HeaderMap);
+
 /// The extensions of a request for a range of an object that has this size.
 pub fn of_size(size: u64) -> Extensions {
     let mut extensions = Extensions::new();
@@ -89,7 +93,8 @@ impl Read<'_> {
             if accepts_gzip || !is_gzip("x-goog-stored-content-encoding") || is_gzip("content-encoding") {
                 // Before they are tidied: a header may have the target of a link.
                 if request.method() == Method::HEAD && response.status().is_success() {
-                    super::heads::notice(response.headers());
+                    let headers = RawHeaders(response.headers().clone());
+                    response.extensions_mut().insert(headers);
                 }
                 tidy(&mut response);
                 return Ok(response);

@@ -14,7 +14,7 @@ pub mod export;
 #[doc(hidden)]
 pub mod fault;
 mod habits;
-mod heads;
+
 mod kinds;
 mod line;
 mod listing;

@@ -133,6 +133,7 @@ impl Guesses {
     /// Fetches a block into the cache on disk, unless it is there. Returns when the disk has it, or has failed.
     pub async fn bring_to_disk(self: &Arc<Self>, block: Block, bet: Bet) {
         let (store, whole) = (&self.blocks.store, 0..block.len);
+        let _pin = store.imports.pin(block.id.slice_id);
         let Ok(_share) = self.to_disk.acquire_many(block.len.min(TO_DISK_BYTES_MAX)).await else { return };
         if store.is_on_disk(block.name(), 0..block.len.into()).await {
             return;
@@ -176,7 +177,9 @@ impl Guesses {
     fn launch(self: &Arc<Self>, block: Block, key: Key, number: u64) -> Flight {
         let (this, wanted, stop) = (self.clone(), CancellationToken::new(), self.stop.child_token());
         let (is_wanted, _ends_task) = (wanted.clone(), stop.clone().drop_guard());
+        let pin = self.blocks.store.imports.pin(block.id.slice_id);
         let task = tokio::spawn(async move {
+            let _pin = pin;
             let fetch = as_guess(is_wanted, this.fetch(block, key.1..key.2));
             let fetched = stop.run_until_cancelled(fetch).await.unwrap_or(Ok(None));
             this.arrived(key, number, fetched.clone().ok().flatten());

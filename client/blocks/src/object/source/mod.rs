@@ -5,10 +5,11 @@ mod directory;
 mod headers;
 pub(super) mod server;
 
+use super::answers::RawHeaders;
 use super::open::{self, settings_of};
 use super::rates::Rates;
 use super::retry::Requests;
-use super::{ObjectError, aside, heads, kinds};
+use super::{ObjectError, aside, kinds};
 use bytes::Bytes;
 use futures::FutureExt;
 use holdfast_common::error::ClientError;
@@ -119,13 +120,13 @@ impl Source {
                 Backend::Server(server) => server.look(key).await,
                 Backend::Directory(top) => {
                     let (top, key) = (top.clone(), key.clone());
-                    aside(move || directory::look(&top, key)).await?
+                    Ok(aside(move || directory::look(&top, key)).await??.map(|entry| (entry, RawHeaders::default())))
                 }
             }
         };
-        let (found, said) = heads::with_headers(self.requests.run("head", &self.name_of(key), 0, look)).await;
-        let archived = headers::is_archived(&said).then_some(pages::ARCHIVED);
-        Ok(found?.map(|entry| {
+        let found = self.requests.run("head", &self.name_of(key), 0, look).await?;
+        Ok(found.map(|(entry, RawHeaders(said))| {
+            let archived = headers::is_archived(&said).then_some(pages::ARCHIVED);
             let posix = headers::posix(&said, entry.size);
             (Entry { obstacle: entry.obstacle.or(archived), ..entry }, posix)
         }))

@@ -3,18 +3,19 @@
 
 use super::pages::{self, Entry, Page, bare_etag};
 use super::printable;
+use crate::object::ObjectError;
+use crate::object::answers::{self, RawHeaders};
 use crate::object::kinds::percent_decoded;
 use crate::object::remote::{Cleaner, received};
 use crate::object::settings::Opened;
 use crate::object::wire::raw_page;
-use crate::object::{ObjectError, answers};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use holdfast_proto::import::{check_key, split_key};
 use holdfast_proto::pb;
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
-use object_store::{Error, GetOptions, GetRange, ObjectStoreExt};
+use object_store::{Error, GetOptions, GetRange, GetResult};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -71,14 +72,16 @@ impl Server {
         self.cleaner.error(&printable(key), error)
     }
 
-    pub async fn look(&self, key: &Bytes) -> Result<Option<Entry>, ObjectError> {
-        let found = match self.opened.bucket.head(&self.path(key)?).await.map_err(|error| self.error(key, &error)) {
+    pub async fn look(&self, key: &Bytes) -> Result<Option<(Entry, RawHeaders)>, ObjectError> {
+        let head = self.opened.bucket.get_opts(&self.path(key)?, GetOptions::new().with_head(true)).await;
+        let GetResult { meta: found, mut extensions, .. } = match head.map_err(|error| self.error(key, &error)) {
             Err(ObjectError::NotFound(_)) => return Ok(None),
             found => found?,
         };
         let version = bare_etag(&found.e_tag.unwrap_or_default()).to_owned();
         let modified = pb::TimeSpec { sec: found.last_modified.timestamp(), nsec: 0 };
-        Ok(Some(Entry { key: key.clone(), size: found.size, version, modified, obstacle: None }))
+        let entry = Entry { key: key.clone(), size: found.size, version, modified, obstacle: None };
+        Ok(Some((entry, extensions.remove().unwrap_or_default())))
     }
 
     pub async fn read(&self, origin: &pb::Origin, range: Range<u64>) -> Result<Bytes, ObjectError> {
