@@ -5,6 +5,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
+use holdfast_meta::pages::Pages;
 use holdfast_meta::{MetaApi, MetaClient, own_creds};
 use holdfast_proto::account::Account;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
@@ -193,25 +194,22 @@ impl Tree {
     ) -> Result<(), ClientError> {
         self.do_it(pb::SetQuotaOp { ino, limits }).await?;
         // Directories, and how far each is listed. Depth first, so that memory grows with the depth alone.
-        let (mut dirs, mut count) = (vec![(ino, 0)], 0);
+        let (mut dirs, mut count) = (vec![Pages::new(ino, PAGE_BYTES, true)], 0);
         // Each directory joins before its entries are listed, so new entries join by themselves.
-        while let Some((dir, after)) = dirs.pop() {
-            let page = match self.page(dir, after).await {
-                Err(error) if is(&error, FsErrno::Stale) || is(&error, FsErrno::NoEnt) => continue,
-                page => page?,
-            };
-            let entries = || page.entries.iter().filter_map(|entry| entry.attr.as_ref());
+        while let Some(mut dir) = dirs.pop() {
+            let Some(page) = self.page(&mut dir).await? else { continue };
+            let entries = || page.iter().filter_map(|entry| entry.attr.as_ref());
             // What counts there already is skipped, but its directories are searched.
             let joins = |attr: &&pb::Attr| attr.quota != attr.ino && (limits.is_none() || attr.quota != ino);
             let inos: Vec<u64> = entries().filter(joins).map(|attr| attr.ino).collect();
             for inos in inos.chunks(BACKGROUND_BATCH_MAX) {
                 self.do_it(pb::JoinQuotaOp { inos: inos.to_vec() }).await?;
             }
-            count += page.entries.len() as u64;
+            count += page.len() as u64;
             progress(count);
-            dirs.extend(page.entries.last().filter(|_| !page.end).map(|last| (dir, last.cookie)));
+            dirs.extend((!dir.is_over()).then_some(dir));
             let below = entries().filter(|attr| attr.kind() == FileKind::Directory && attr.quota != attr.ino);
-            dirs.extend(below.map(|attr| (attr.ino, 0)));
+            dirs.extend(below.map(|attr| Pages::new(attr.ino, PAGE_BYTES, true)));
         }
         Ok(())
     }
@@ -237,9 +235,12 @@ impl Tree {
         Ok(())
     }
 
-    async fn page(&self, ino: u64, after: u64) -> Result<pb::ReaddirReply, ClientError> {
-        let ask = pb::ReaddirQuery { ino, after, bytes_max: PAGE_BYTES, with_attrs: true };
-        Ok(self.meta.query(&own_creds(), ask).await?.reply)
+    /// None: the directory was removed.
+    async fn page(&self, dir: &mut Pages) -> Result<Option<Vec<pb::DirEntry>>, ClientError> {
+        match dir.next(&*self.meta, &own_creds()).await {
+            Err(error) if is(&error, FsErrno::Stale) || is(&error, FsErrno::NoEnt) => Ok(None),
+            page => page.map(Some),
+        }
     }
 
     /// Removes a directory with all that is in it. If it is interrupted, the next call goes on. It is no error if the
@@ -260,17 +261,14 @@ impl Tree {
         };
         let mut open = vec![(parent, name, ino)];
         while let Some((parent, name, ino)) = open.last().cloned() {
-            let page = match self.page(ino, 0).await {
-                Err(error) if is(&error, FsErrno::Stale) || is(&error, FsErrno::NoEnt) => pb::ReaddirReply::default(),
-                page => page?,
-            };
-            let may_be_snapshot = page.entries.iter().any(|entry| entry.attr.is_some_and(|attr| attr.read_only));
+            let page = self.page(&mut Pages::new(ino, PAGE_BYTES, true)).await?.unwrap_or_default();
+            let may_be_snapshot = page.iter().any(|entry| entry.attr.is_some_and(|attr| attr.read_only));
             if may_be_snapshot && self.lookup(parent, &name).await?.read_only {
                 unless(FsErrno::NoEnt, self.do_it(pb::RemoveSnapshotOp { parent, name }).await.map(drop))?;
                 open.pop();
                 continue;
             }
-            if page.entries.is_empty() {
+            if page.is_empty() {
                 match self.do_it(pb::RmdirOp { parent, name }).await.map(drop) {
                     // Somebody still adds files.
                     Err(error) if is(&error, FsErrno::NotEmpty) => {}
@@ -282,7 +280,7 @@ impl Tree {
                 continue;
             }
             let (dirs, files): (Vec<_>, Vec<_>) =
-                page.entries.into_iter().partition(|entry| entry.kind() == FileKind::Directory);
+                page.into_iter().partition(|entry| entry.kind() == FileKind::Directory);
             let removals = files.into_iter().map(|entry| async move {
                 let done = self.do_it(pb::UnlinkOp { parent: ino, name: entry.name }).await.map(drop);
                 unless(FsErrno::NoEnt, done)

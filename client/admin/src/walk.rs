@@ -5,7 +5,8 @@ use crate::tree::Tree;
 use bytes::Bytes;
 use futures::stream::{self, Stream};
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, MetaClient, own_creds};
+use holdfast_meta::pages::Pages;
+use holdfast_meta::{MetaClient, own_creds};
 use holdfast_proto::FsErrno;
 use holdfast_proto::limits::IMPORTS_MAX;
 use holdfast_proto::pb::{self, FileKind};
@@ -22,11 +23,9 @@ pub enum Step {
 }
 
 struct Directory {
-    ino: u64,
+    pages: Pages,
     path: Vec<u8>,
     page: std::vec::IntoIter<pb::DirEntry>,
-    /// Where the next page begins. None: there is none.
-    after: Option<u64>,
 }
 
 pub struct Walk<'a> {
@@ -45,29 +44,25 @@ impl<'a> Walk<'a> {
 
     /// The entries of this directory come next. `path` ends with a slash.
     pub fn enter(&mut self, ino: u64, path: Vec<u8>) {
-        self.open.push(Directory { ino, path, page: Vec::new().into_iter(), after: Some(0) });
+        self.open.push(Directory {
+            pages: Pages::new(ino, PAGE_BYTES, self.with_attrs),
+            path,
+            page: Vec::new().into_iter(),
+        });
     }
 
     /// The directories from the top down to that of the last entry.
     pub fn way(&self) -> impl Iterator<Item = u64> {
-        self.open.iter().map(|dir| dir.ino)
+        self.open.iter().map(|dir| dir.pages.ino)
     }
 
     pub async fn next(&mut self) -> Result<Option<Step>, ClientError> {
         let Some(dir) = self.open.last_mut() else { return Ok(None) };
         let mut was_removed = false;
-        if let Some(after) = dir.after.filter(|_| dir.page.len() == 0) {
-            let ask = pb::ReaddirQuery { ino: dir.ino, after, bytes_max: PAGE_BYTES, with_attrs: self.with_attrs };
-            match self.meta.query(&self.creds, ask).await.map(|answer| answer.reply) {
+        if dir.page.len() == 0 {
+            match dir.pages.next(self.meta, &self.creds).await {
                 Err(ClientError::Refused(FsErrno::Stale | FsErrno::NoEnt)) => was_removed = true,
-                Err(error) => return Err(error),
-                Ok(page) if page.entries.is_empty() && !page.end => {
-                    return Err(ClientError::Protocol("a page of a directory is empty and not the last".to_owned()));
-                }
-                Ok(page) => {
-                    dir.after = page.entries.last().map(|last| last.cookie).filter(|_| !page.end);
-                    dir.page = page.entries.into_iter();
-                }
+                page => dir.page = page?.into_iter(),
             }
         }
         Ok(match dir.page.next() {

@@ -11,6 +11,8 @@ pub mod config;
 pub mod connection;
 pub mod leases;
 pub mod outcome;
+#[doc(hidden)]
+pub mod pages;
 pub mod requests;
 #[cfg(test)]
 mod test_fake;

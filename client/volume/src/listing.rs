@@ -44,7 +44,7 @@ impl ReadDir {
         if let Some(after) = self.after.filter(|_| self.page.len() == 0) {
             let (vfs, caller) = self.volume.parts()?;
             let page = vfs.list(caller, self.ino, after).await?;
-            self.after = page.entries.last().map(|last| last.cookie).filter(|_| !page.end);
+            self.after = holdfast_meta::pages::next_cookie(&page)?;
             self.page = page.entries.into_iter();
         }
         Ok(self.page.next().map(|entry| {

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use holdfast_admin::tree::Tree;
 use holdfast_common::error::ClientError;
+use holdfast_meta::pages::Pages;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::{FsErrno, Op, pb};
 use holdfast_vfs::Caller;
@@ -58,17 +59,12 @@ pub async fn lookup(tree: &Tree, (parent, name): Place<'_>) -> Result<Option<pb:
 
 /// The entries of a directory whose names are text.
 pub async fn list(tree: &Tree, ino: u64) -> Result<Vec<(String, pb::Attr)>, ClientError> {
-    let (mut found, mut after) = (Vec::new(), 0);
-    loop {
-        let ask = pb::ReaddirQuery { ino, after, bytes_max: PAGE_BYTES, with_attrs: true };
-        let page = tree.meta.query(&own_creds(), ask).await?.reply;
-        let named = |entry: &pb::DirEntry| Some((String::from_utf8(entry.name.to_vec()).ok()?, entry.attr?));
-        found.extend(page.entries.iter().filter_map(named));
-        match page.entries.last() {
-            Some(last) if !page.end => after = last.cookie,
-            _ => return Ok(found),
-        }
+    let (mut found, mut pages) = (Vec::new(), Pages::new(ino, PAGE_BYTES, true));
+    let named = |entry: &pb::DirEntry| Some((String::from_utf8(entry.name.to_vec()).ok()?, entry.attr?));
+    while !pages.is_over() {
+        found.extend(pages.next(&*tree.meta, &own_creds()).await?.iter().filter_map(named));
     }
+    Ok(found)
 }
 
 /// Clones a directory. EEXIST: the name is taken.

@@ -11,6 +11,7 @@ mod walks_test;
 use data_set::{DataSet, Turn};
 use futures::StreamExt;
 use holdfast_data::{Data, Guesser, OpenFile};
+use holdfast_meta::pages::Pages;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::pb;
 use listing::Listing;
@@ -80,25 +81,16 @@ impl<M: MetaApi> Neighbours<M> {
 
     /// About the first `count` entries of a directory.
     async fn list(&self, dir: u64, count: usize) -> Option<Listing> {
-        let creds = own_creds();
-        let (first, about) = futures::join!(self.page(dir, 0), self.meta.query(&creds, pb::GetattrQuery { ino: dir }));
+        let (creds, mut pages) = (own_creds(), Pages::new(dir, PAGE_BYTES, true));
+        let (first, about) =
+            futures::join!(pages.next(&*self.meta, &creds), self.meta.query(&creds, pb::GetattrQuery { ino: dir }));
         let parent = Some(about.ok()?.reply.attr?.parent).filter(|_| dir != self.root).unwrap_or_default();
-        let (mut entries, mut next) = first?;
-        while let Some(after) = next.filter(|_| entries.len() < count) {
-            let (more, behind) = self.page(dir, after).await?;
-            entries.extend(more);
-            next = behind;
+        let mut entries = first.ok()?;
+        while !pages.is_over() && entries.len() < count {
+            entries.extend(pages.next(&*self.meta, &creds).await.ok()?);
         }
         // Sorting many names takes long.
-        tokio::task::spawn_blocking(move || Listing::new(parent, entries, next.is_some())).await.ok()
-    }
-
-    /// The entries after a cookie, and the cookie of the next page.
-    async fn page(&self, ino: u64, after: u64) -> Option<(Vec<pb::DirEntry>, Option<u64>)> {
-        let ask = pb::ReaddirQuery { ino, after, bytes_max: PAGE_BYTES, with_attrs: true };
-        let page = self.meta.query(&own_creds(), ask).await.ok()?.reply;
-        let next = page.entries.last().filter(|_| !page.end).map(|last| last.cookie);
-        Some((page.entries, next))
+        tokio::task::spawn_blocking(move || Listing::new(parent, entries, !pages.is_over())).await.ok()
     }
 
     async fn fetch_data_set(self: Arc<Self>) {
@@ -110,7 +102,10 @@ impl<M: MetaApi> Neighbours<M> {
 
     /// The files of a directory with their sizes, each when its turn has come.
     fn files_to_fetch(&self, dir: u64, cache_bytes: u64) -> impl futures::Stream<Item = (u64, u64)> + Send {
-        let pages = futures::stream::unfold(Some(0), move |after| async move { self.page(dir, after?).await });
+        let pages = futures::stream::unfold(Pages::new(dir, PAGE_BYTES, true), move |mut pages| async move {
+            let page = pages.next(&*self.meta, &own_creds()).await.ok().filter(|page| !page.is_empty())?;
+            Some((page, pages))
+        });
         let sized = |entry: pb::DirEntry| Some((entry.ino, listing::size_of(&entry)?));
         let files = pages.flat_map(move |entries| futures::stream::iter(entries.into_iter().filter_map(sized)));
         files.take_while(move |&(_, size)| self.has_turn(size, cache_bytes))

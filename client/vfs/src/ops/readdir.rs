@@ -7,7 +7,7 @@ use crate::{Caller, DirHandle, Fh, Vfs, attr_of};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_common::schedule::{DIRECTORY, HIDDEN};
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::{MetaApi, own_creds, pages};
 use holdfast_proto::pb::{self, DirEntry, FileKind};
 use std::time::Instant;
 
@@ -115,9 +115,7 @@ impl<M: MetaApi> Vfs<M> {
     async fn listed(&self, caller: &Caller, mut ask: pb::ReaddirQuery) -> Result<pb::ReaddirReply, ClientError> {
         loop {
             let mut reply = self.meta.query(&caller.creds(), ask).await?.reply;
-            if reply.entries.is_empty() && !reply.end {
-                return Err(ClientError::Protocol("a page of a directory is empty and not the last".into()));
-            }
+            pages::next_cookie(&reply)?;
             let is_snapshots = |entry: &DirEntry| entry.name == DIRECTORY && entry.kind() == FileKind::Directory;
             if let Some(at) = reply.entries.iter().position(is_snapshots)
                 && self.is_hidden(reply.entries[at].ino).await?

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
+use holdfast_meta::pages::Pages;
 use holdfast_proto::FsErrno;
 use holdfast_proto::limits::UNLINKS_MAX;
 use holdfast_proto::pb::{self, FileKind};
@@ -105,7 +106,7 @@ impl<M: MetaApi> Vfs<M> {
 
     /// Removes what is in a directory, without its directories, and returns those. A snapshot goes as a whole.
     async fn remove_files(&self, caller: Caller, dir: Dir, call: &Call) -> Result<Vec<Dir>, ClientError> {
-        let (Dir { parent, name, ino }, mut after, mut dirs) = (dir, 0, Vec::new());
+        let (Dir { parent, name, ino }, mut dirs) = (dir, Vec::new());
         if call.is_over() {
             return Ok(dirs);
         }
@@ -120,13 +121,11 @@ impl<M: MetaApi> Vfs<M> {
                 removed => removed.map(|_| dirs),
             };
         }
+        let mut pages = Pages::new(ino, PAGE_BYTES, false);
         loop {
-            let ask = pb::ReaddirQuery { ino, after, bytes_max: PAGE_BYTES, with_attrs: false };
-            let Some(answer) = unless_gone(self.meta.query(&caller.creds(), ask).await)? else { return Ok(dirs) };
-            let page = answer.reply;
-            after = page.entries.last().map_or(after, |entry| entry.cookie);
+            let Some(page) = unless_gone(pages.next(&*self.meta, &caller.creds()).await)? else { return Ok(dirs) };
             let (below, files): (Vec<_>, Vec<_>) =
-                page.entries.into_iter().partition(|entry| entry.kind() == FileKind::Directory);
+                page.into_iter().partition(|entry| entry.kind() == FileKind::Directory);
             dirs.extend(below.into_iter().map(|entry| Dir { parent: ino, name: entry.name, ino: entry.ino }));
             // Level 1: older nodes take one name at a time.
             let (names_max, requests_max) =
@@ -134,7 +133,7 @@ impl<M: MetaApi> Vfs<M> {
             let removals: Vec<_> =
                 files.chunks(names_max).map(|some| self.unlink_all(caller, ino, some, call)).collect();
             stream::iter(removals).buffer_unordered(requests_max).try_collect::<()>().await?;
-            if page.end || dirs.len() >= LEVEL_MAX || call.is_over() {
+            if pages.is_over() || dirs.len() >= LEVEL_MAX || call.is_over() {
                 return Ok(dirs);
             }
         }
