@@ -1,7 +1,7 @@
 //! Pure: the query and the headers of an S3 request, wherever its client has put them. A presigned URL carries headers
 //! in its query, and a form carries them in its fields. Checks and operations read them here, so all three are alike.
 
-use crate::digest::Algorithm;
+use crate::algorithm::Algorithm;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, Uri};
 use s3s::{S3Result, s3_error};

@@ -155,3 +155,17 @@ impl Drop for File {
         });
     }
 }
+
+impl Tree {
+    /// Waits until no other request, on any gateway, has the turn for this name. The turn ends with the file.
+    pub async fn turn(&self, name: &[u8]) -> Result<File, ClientError> {
+        let at = place(self.make_own("locks").await?, &"names".into());
+        let file = match self.lookup(at.parent, &at.name).await? {
+            Some(found) => File::open(self, found.ino, libc::O_WRONLY).await?,
+            None => File::create(self, CALLER, at).await?,
+        };
+        // All versions must choose the same byte.
+        file.lock(crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, name)).await?;
+        Ok(file)
+    }
+}

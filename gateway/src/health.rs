@@ -1,7 +1,7 @@
 //! The URLs for health checks, for both protocols and without an account. They lie below /.s3, where no bucket, object
 //! or file can be.
 
-use crate::server::plain;
+use crate::http::plain;
 use crate::tree::{CALLER, Tree};
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;

@@ -1,7 +1,7 @@
 //! Bounds the memory of request bodies. Forms, XML and signed chunks stay in memory until their end, however long a
 //! client takes. Each request may hold a little, and all share one bound for the rest.
 
-use crate::server::plain;
+use crate::http::plain;
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 use hyper::{Response, StatusCode};

@@ -4,8 +4,10 @@
 //! main -> server -> {front -> service -> ops, dav} -> {tree, file} -> holdfast_vfs
 
 pub mod accounts;
+mod algorithm;
 pub mod asked;
 pub mod body;
+mod buckets;
 pub mod chores;
 pub mod chunks;
 pub mod cors;
@@ -18,6 +20,7 @@ pub mod health;
 pub mod held;
 pub mod honoured;
 pub mod hosts;
+mod http;
 pub mod keys;
 pub mod listing;
 pub mod metrics;

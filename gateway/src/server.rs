@@ -1,5 +1,7 @@
 //! HTTP and HTTPS for both protocols. A change is durable before its client gets the answer.
 
+pub use crate::http::{only_reads, plain};
+
 use crate::body::{SILENCE_MAX, Watched};
 use crate::dav::Dav;
 use crate::front::Front;
@@ -10,7 +12,7 @@ use crate::secrets::Secrets;
 use crate::tree::Tree;
 use holdfast_meta::MetaApi;
 use hyper::server::conn::http1;
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use s3s::Body;
@@ -37,18 +39,6 @@ pub struct Server {
     pub tree: Arc<Tree>,
     pub secrets: Arc<Secrets>,
     pub protocol: Protocol,
-}
-
-/// Whether requests with this method change nothing.
-pub fn only_reads(method: &Method) -> bool {
-    matches!(method.as_str(), "GET" | "HEAD" | "OPTIONS" | "PROPFIND")
-}
-
-/// A response with one line of text.
-pub fn plain(status: StatusCode, text: &str) -> Response<Body> {
-    let mut response = Response::new(Body::from(format!("{text}\n")));
-    *response.status_mut() = status;
-    response
 }
 
 /// A client that takes nothing of a response for so long loses its connection, and the file that is open for it.

@@ -1,16 +1,15 @@
 //! Service: the requests of S3. Each is held to the grant of its account and to the table of what its operation
 //! honours, and then passed on to that operation.
 
+pub use crate::buckets::Service;
+pub use crate::ops::gateway::Gateway;
+
 use crate::asked::Asked;
 use crate::digest::Digest;
 use crate::honoured;
-use crate::keys::Key;
-use crate::names::Names;
+
 use crate::ops::{Conditions, failure};
-use crate::secrets::Secrets;
-use crate::tree::Tree;
-use bytes::Bytes;
-use holdfast_vfs::Caller;
+
 use hyper::http::Extensions;
 use hyper::{HeaderMap, Method, Uri, header};
 use parking_lot::Mutex;
@@ -22,36 +21,11 @@ use s3s::host::{S3Host, VirtualHost};
 use s3s::path::S3Path;
 use s3s::route::S3Route;
 use s3s::service::{S3Service, S3ServiceBuilder};
-use s3s::{Body, S3, S3Request, S3Response, S3Result, TrailingHeaders, s3_error};
+use s3s::{Body, S3, S3Request, S3Response, S3Result, s3_error};
 use std::sync::Arc;
 
 /// s3s keeps the file of an HTML form in memory.
 const FORM_BYTES_MAX: u64 = 64 << 20;
-
-#[derive(Clone)]
-pub struct Service {
-    pub tree: Arc<Tree>,
-    pub secrets: Arc<Secrets>,
-    pub names: Arc<Names>,
-    /// Name of the only bucket.
-    pub name: String,
-    /// Each directory in the root is a bucket.
-    pub has_many: bool,
-}
-
-/// The volume as one request sees it.
-pub struct Gateway<'a> {
-    pub service: &'a Service,
-    pub tree: &'a Tree,
-    /// The directory of the account's grant.
-    pub root: u64,
-    pub owner: Caller,
-    /// If-Match and If-None-Match of a write. s3s does not read them for a copy.
-    pub conditions: Conditions,
-    pub asked: &'a Asked,
-    /// Headers behind the body.
-    pub trailers: Option<TrailingHeaders>,
-}
 
 /// One request, as `Front` has read it.
 pub struct Call {
@@ -67,16 +41,6 @@ pub struct Call {
 /// What s3s calls.
 #[derive(Clone)]
 struct Hooks(Arc<Call>);
-
-impl Service {
-    /// The names from the directory of an account to that of a bucket. None: there can be no such bucket.
-    pub fn path_of(&self, bucket: &str) -> Option<Vec<Bytes>> {
-        match self.has_many {
-            true => Key::parse(bucket).ok().map(|key| vec![key.name]),
-            false => (bucket == self.name).then(Vec::new),
-        }
-    }
-}
 
 impl Call {
     /// An s3s for this request alone, because its settings depend on the request.
@@ -118,20 +82,6 @@ impl Call {
         let conditions = Conditions { if_match, if_none_match, ..Conditions::default() };
         let (owner, trailers) = (account.owner(), request.trailing_headers);
         Ok((Gateway { service, tree, root, owner, conditions, asked, trailers }, request.input))
-    }
-}
-
-impl Gateway<'_> {
-    /// The directory of a bucket.
-    ///
-    /// # Errors
-    /// NoSuchBucket.
-    pub async fn bucket(&self, name: &str) -> S3Result<u64> {
-        let found = match self.service.path_of(name) {
-            Some(path) => self.tree.walk(self.root, &path).await.map_err(failure)?,
-            None => None,
-        };
-        found.ok_or_else(|| s3_error!(NoSuchBucket))
     }
 }
 

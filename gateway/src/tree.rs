@@ -1,6 +1,5 @@
 //! Tree: the files of a volume by path. Everything is done through the same layers as on a mount.
 
-use crate::file::File;
 use crate::keys::{KEY_BYTES_MAX, Key, OWN};
 use crate::object_info::{self, METADATA_PREFIX, ObjectInfo, XATTR};
 use bytes::Bytes;
@@ -9,6 +8,7 @@ use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_meta::config::MetaConfig;
+use holdfast_meta::pages::Pages;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::{FsErrno, ROOT_INO};
@@ -125,18 +125,6 @@ impl Tree {
         let (made, _) = self.make_dir(CALLER, place(all, &self.temporary_name(session)), OWN_MODE).await?;
         *self.temporary.lock() = (session, made);
         Ok(made)
-    }
-
-    /// Waits until no other request, on any gateway, has the turn for this name. The turn ends with the file.
-    pub async fn turn(&self, name: &[u8]) -> Result<File, ClientError> {
-        let at = place(self.make_own("locks").await?, &"names".into());
-        let file = match self.lookup(at.parent, &at.name).await? {
-            Some(found) => File::open(self, found.ino, libc::O_WRONLY).await?,
-            None => File::create(self, CALLER, at).await?,
-        };
-        // All versions must choose the same byte.
-        file.lock(crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, name)).await?;
-        Ok(file)
     }
 
     pub async fn remove_all(&self, dir: u64, name: &Bytes) -> Result<(), ClientError> {
@@ -288,13 +276,11 @@ impl Tree {
         with_attrs: bool,
         first_bytes: u32,
     ) -> impl Stream<Item = Result<pb::DirEntry, ClientError>> + use<> {
-        let pages = stream::try_unfold((self.meta.clone(), Some(0)), move |(meta, after)| async move {
-            let Some(after) = after else { return Ok::<_, ClientError>(None) };
-            let bytes_max = if after == 0 { first_bytes } else { PAGE_BYTES };
-            let ask = pb::ReaddirQuery { ino, after, bytes_max, with_attrs };
-            let Some(page) = or_none(meta.query(&CALLER.creds(), ask).await)? else { return Ok(None) };
-            let next = page.reply.entries.last().map(|entry| entry.cookie).filter(|_| !page.reply.end);
-            Ok(Some((stream::iter(page.reply.entries.into_iter().map(Ok)), (meta, next))))
+        let first = (self.meta.clone(), Pages::new(ino, first_bytes, with_attrs));
+        let pages = stream::try_unfold(first, |(meta, mut pages)| async move {
+            let page = or_none(pages.next(&*meta, &CALLER.creds()).await)?.filter(|page| !page.is_empty());
+            pages.bytes_max = PAGE_BYTES;
+            Ok::<_, ClientError>(page.map(|page| (stream::iter(page.into_iter().map(Ok)), (meta, pages))))
         });
         pages.try_flatten()
     }

@@ -1,7 +1,7 @@
 //! The locks of WebDAV, in the memory of one gateway. Each expires, and their number is bounded. The table of
 //! dav-server does neither, so a laptop that is shut would keep its document locked.
 
-use super::fs::names;
+use super::view::names;
 use bytes::Bytes;
 use dav_server::davpath::DavPath;
 use dav_server::ls::{DavLock, DavLockSystem, LsFuture};

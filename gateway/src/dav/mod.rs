@@ -6,18 +6,18 @@ mod locks;
 mod open;
 mod props;
 mod times;
+mod view;
 
 use crate::accounts::{self, Account};
 use crate::body::Watched;
+use crate::http::{only_reads, plain};
 use crate::keys;
 use crate::secrets::Secrets;
-use crate::server::{only_reads, plain};
 use crate::tree::Tree;
 use bytes::Bytes;
 use dav_server::DavHandler;
 use dav_server::davpath::DavPath;
 use dav_server::fs::FsError;
-use fs::View;
 use futures::{StreamExt, TryStreamExt, stream};
 use http_body_util::{BodyExt, Full, Limited, StreamBody};
 use hyper::body::Frame;
@@ -28,6 +28,7 @@ use locks::Locks;
 use s3s::Body;
 use std::sync::Arc;
 use times::Times;
+use view::View;
 
 const XML_BYTES_MAX: usize = 64 << 10;
 const READ_BYTES: usize = 1 << 20;
@@ -145,7 +146,7 @@ impl Dav {
             {
                 return Err((StatusCode::BAD_GATEWAY, "the destination has another quota: copy the directory"));
             }
-            view.replaced = from.is_ok_and(|from| !fs::is_dir(&from)).then(|| to.clone());
+            view.replaced = from.is_ok_and(|from| !view::is_dir(&from)).then(|| to.clone());
             view.removed = Some(to);
         }
         Ok(view)

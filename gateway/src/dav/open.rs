@@ -1,6 +1,6 @@
 //! A file that a request of WebDAV reads or writes. A put of a whole file replaces the old one in one step.
 
-use super::fs::{Meta, View, etag, is_dir};
+use super::view::{Meta, View, etag, is_dir};
 use crate::file::File;
 use crate::ops::ATTEMPTS_MAX;
 use crate::tree::{CALLER, or_none};

@@ -1,6 +1,6 @@
 //! The properties that clients of WebDAV give a file. One extended attribute has them all, so a patch is one step.
 
-use super::fs::{View, names};
+use super::view::{View, names};
 use crate::object_info;
 use crate::tree::CALLER;
 use dav_server::davpath::DavPath;

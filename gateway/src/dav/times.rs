@@ -1,7 +1,7 @@
 //! The file times that Windows sets with PROPPATCH after it has copied a file. dav-server answers them with 200 and
 //! drops them, so they are read from the request beside it.
 
-use super::fs::View;
+use super::view::View;
 use crate::tree::CALLER;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;

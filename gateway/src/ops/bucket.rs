@@ -1,10 +1,10 @@
 //! Buckets: the directory of an account, or each directory in it.
 
 use super::failure;
+use super::gateway::Gateway;
 use crate::keys::Key;
 use crate::listing::{self, Ask};
 use crate::object_info;
-use crate::service::Gateway;
 use crate::token::Token;
 use crate::tree::{CALLER, DIR_MODE, place};
 use holdfast_common::error::ClientError;

@@ -1,11 +1,11 @@
 //! Copy: the new object shares the data of the old one.
 
+use super::gateway::Gateway;
 use super::{Conditions, failure, info_of};
 use crate::file::File;
 use crate::keys::Key;
 use crate::object_info::ObjectInfo;
 use crate::ops::get::Found;
-use crate::service::Gateway;
 use s3s::dto::*;
 use s3s::{S3ErrorCode, S3Result, s3_error};
 use std::ops::Range;

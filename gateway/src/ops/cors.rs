@@ -1,8 +1,8 @@
 //! The CORS rules of a bucket. They are an extended attribute of its directory, so all gateways have the same ones.
 
 use super::failure;
+use super::gateway::Gateway;
 use crate::cors;
-use crate::service::Gateway;
 use crate::tree::{CALLER, Tree};
 use holdfast_common::error::ClientError;
 use holdfast_proto::FsErrno;

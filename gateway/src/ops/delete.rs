@@ -1,10 +1,10 @@
 //! Delete: it is no error if there is nothing.
 
 use super::failure;
+use super::gateway::Gateway;
 use crate::keys::Key;
 use crate::object_info;
 use crate::ops::get::Found;
-use crate::service::Gateway;
 use futures::{StreamExt, stream};
 use s3s::dto::*;
 use s3s::{S3Result, s3_error};

@@ -1,10 +1,10 @@
 //! Get and head: an object with its headers, or a part of it. Both belong to one file, also while others replace it.
 
+use super::gateway::Gateway;
 use super::{ATTEMPTS_MAX, Conditions, failure};
 use crate::file::File;
 use crate::keys::Key;
 use crate::object_info::{self, ObjectInfo};
-use crate::service::Gateway;
 use crate::tree::or_none;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;

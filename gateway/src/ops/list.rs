@@ -1,9 +1,9 @@
 //! List: objects in both versions of the request.
 
 use super::failure;
+use super::gateway::Gateway;
 use crate::listing::{self, Ask};
 use crate::object_info;
-use crate::service::Gateway;
 use crate::token::Token;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_proto::pb::{self, FileKind};

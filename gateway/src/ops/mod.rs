@@ -4,6 +4,7 @@ pub mod bucket;
 pub mod copy;
 pub mod cors;
 pub mod delete;
+pub(crate) mod gateway;
 pub mod get;
 pub mod list;
 pub mod multipart;

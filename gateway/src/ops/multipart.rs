@@ -1,12 +1,12 @@
 //! Uploads in parts. Each has a directory, and each part is a file there. The whole object shares their data.
 
+use super::gateway::Gateway;
 use super::{Conditions, failure, info_of, with_sums};
 use crate::digest::{Algorithm, Said, hex, unhex};
 use crate::file::File;
 use crate::keys::Key;
 use crate::object_info::{self, ObjectInfo};
 use crate::ops::get::Found;
-use crate::service::Gateway;
 use crate::tree::{CALLER, fresh_name, place};
 use bytes::Bytes;
 use futures::TryStreamExt;

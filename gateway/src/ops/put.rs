@@ -1,11 +1,11 @@
 //! Put: an object appears whole, with its headers, or not at all. Of several puts with the same condition, one wins.
 
+use super::gateway::Gateway;
 use super::{ATTEMPTS_MAX, failure, info_of, with_sums};
 use crate::digest::{Digest, Digested, Said};
 use crate::file::File;
 use crate::keys::Key;
 use crate::object_info::{ObjectInfo, exact_mtime};
-use crate::service::Gateway;
 use crate::tree::{or_none, place};
 use futures::StreamExt;
 use s3s::dto::*;

@@ -1,13 +1,13 @@
 //! RenameObject: one rename of a file, which keeps its data, ETag and metadata. A request with a client token takes
 //! effect once, on whichever gateway it is repeated.
 
+use super::gateway::Gateway;
 use super::get::Found;
 use super::{ATTEMPTS_MAX, failure, is_named};
 use crate::digest::hex;
 use crate::file::File;
 use crate::keys::Key;
 use crate::object_info;
-use crate::service::Gateway;
 use crate::tree::{CALLER, Tree, or_none, place};
 use bytes::Bytes;
 use crc_fast::CrcAlgorithm;

@@ -2,11 +2,11 @@
 //! the parts have stored. Only a part without one, such as a copied part, is read again.
 
 use super::failure;
+use super::gateway::Gateway;
 use super::multipart::Part;
 use crate::digest::{Algorithm, claims};
 use crate::file::File;
 use crate::object_info::ObjectInfo;
-use crate::service::Gateway;
 use crc_fast::CrcAlgorithm;
 use holdfast_blocks::codec::base64;
 use s3s::dto::{ChecksumType, CompletedPart};

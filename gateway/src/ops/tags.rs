@@ -1,7 +1,7 @@
 //! Tags: an object keeps those with which it was written. No rule depends on them.
 
 use super::Conditions;
-use crate::service::Gateway;
+use super::gateway::Gateway;
 use s3s::dto::{GetObjectTaggingInput, GetObjectTaggingOutput, Tag};
 use s3s::{S3Result, s3_error};
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! No modules side by side in a client crate import each other, directly or through others. A folder counts with all
+//! No modules side by side in the client or the gateway import each other, directly or through others. A folder counts with all
 //! its files. A child may use what its parent defines, as the operations use `Vfs`.
 
 use super::{Source, report, sources};
@@ -103,9 +103,9 @@ fn circles(sources: &[Source]) -> BTreeSet<String> {
 }
 
 #[test]
-fn modules_of_the_client_import_in_no_circle() {
+fn modules_of_client_and_gateway_import_in_no_circle() {
     let mut sources = sources();
-    sources.retain(|source| source.path.starts_with("client/"));
+    sources.retain(|source| source.path.starts_with("client/") || source.path.starts_with("gateway/"));
     let advice = "move the shared type down, or let the caller pass it in";
     report(&circles(&sources).iter().map(|circle| format!("{circle} import each other: {advice}")).collect::<Vec<_>>());
 }

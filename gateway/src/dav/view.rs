@@ -1,0 +1,138 @@
+//! The files of an account as one request of WebDAV sees them, and their attributes.
+
+use crate::tree::{CALLER, Tree, or_none, place};
+use crate::{keys, object_info};
+use bytes::Bytes;
+use dav_server::davpath::DavPath;
+use dav_server::fs::{DavMetaData, FsError, FsFuture, FsResult};
+use futures::{FutureExt, TryStreamExt};
+use holdfast_common::error::ClientError;
+use holdfast_proto::FsErrno;
+use holdfast_proto::pb::{self, FileKind};
+use holdfast_vfs::{Caller, NameInDir};
+use hyper::StatusCode;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
+use std::time::SystemTime;
+
+#[derive(Clone)]
+pub struct View {
+    pub tree: Arc<Tree>,
+    pub root: u64,
+    pub owner: Caller,
+    /// The path that this request removes. Below it, listings include links and devices.
+    pub removed: Option<Vec<Bytes>>,
+    pub if_match: Option<String>,
+    pub overwrites: bool,
+    /// The file that a copy or a move replaces. That takes one step, so the file is not removed before.
+    pub replaced: Option<Vec<Bytes>>,
+    /// The request is a PROPFIND.
+    pub finds_props: bool,
+    /// The status of the request, where dav-server would ignore an error or name it wrongly.
+    pub failure: Arc<OnceLock<StatusCode>>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Meta {
+    pub attr: pb::Attr,
+    /// dav-server puts quotes around an ETag in headers, and none in the property getetag.
+    pub quotes_etag: bool,
+}
+
+pub fn is_dir(attr: &pb::Attr) -> bool {
+    attr.kind() == FileKind::Directory
+}
+
+pub fn is_shown(kind: FileKind) -> bool {
+    matches!(kind, FileKind::Directory | FileKind::Regular)
+}
+
+pub fn names(path: &DavPath) -> Vec<Bytes> {
+    keys::names(path.as_bytes())
+}
+
+pub fn etag(attr: &pb::Attr) -> String {
+    format!("{:x}-{:x}", attr.ino, attr.data_version)
+}
+
+impl View {
+    pub fn error(&self, error: ClientError) -> FsError {
+        match error.errno() {
+            FsErrno::NoEnt | FsErrno::Stale | FsErrno::NotDir | FsErrno::NoData => FsError::NotFound,
+            FsErrno::Exist | FsErrno::NotEmpty => FsError::Exists,
+            FsErrno::NoSpc | FsErrno::DQuot => FsError::InsufficientStorage,
+            FsErrno::FBig | FsErrno::TooBig => FsError::TooLarge,
+            FsErrno::XDev => FsError::IsRemote,
+            FsErrno::Io => {
+                tracing::error!(%error, "a request failed");
+                self.failure.get_or_init(|| StatusCode::SERVICE_UNAVAILABLE);
+                FsError::GeneralFailure
+            }
+            _ => FsError::Forbidden,
+        }
+    }
+
+    pub fn run<'a, T>(&'a self, work: impl Future<Output = Result<T, ClientError>> + Send + 'a) -> FsFuture<'a, T> {
+        work.map(|done| done.map_err(|error| self.error(error))).boxed()
+    }
+
+    pub async fn place(&self, names: Vec<Bytes>) -> Result<NameInDir, ClientError> {
+        let (name, dirs) = names.split_last().filter(|_| keys::is_served(&names)).ok_or(FsErrno::Access)?;
+        Ok(place(self.tree.walk(self.root, dirs).await?.ok_or(FsErrno::NoEnt)?, name))
+    }
+
+    pub async fn at(&self, at: &NameInDir) -> Result<Option<pb::Attr>, ClientError> {
+        Ok(self.tree.lookup(at.parent, &at.name).await?.filter(|attr| is_shown(attr.kind())))
+    }
+
+    pub async fn find(&self, names: Vec<Bytes>) -> Result<pb::Attr, ClientError> {
+        if names.is_empty() {
+            return self.tree.vfs.getattr(CALLER, self.root).await;
+        }
+        Ok(self.at(&self.place(names).await?).await?.ok_or(FsErrno::NoEnt)?)
+    }
+
+    pub async fn meta(&self, attr: pb::Attr) -> Result<Box<dyn DavMetaData>, ClientError> {
+        let attr = if self.finds_props { or_none(self.with_created(attr).await)?.unwrap_or(attr) } else { attr };
+        Ok(Box::new(Meta { attr, quotes_etag: self.finds_props }))
+    }
+
+    /// Whether a move of this directory would remove its destination, and then fail with EXDEV.
+    pub async fn fails_half_way(&self, dir: &pb::Attr, to: Vec<Bytes>) -> Result<bool, ClientError> {
+        let to = self.place(to).await?;
+        let quota = self.tree.vfs.getattr(CALLER, to.parent).await?.quota;
+        let crosses = is_dir(dir) && ![dir.ino, quota].contains(&dir.quota);
+        Ok(crosses
+            && self.overwrites
+            && self.at(&to).await?.is_some()
+            && pin!(self.tree.entries(dir.ino, false)).try_next().await?.is_some())
+    }
+}
+
+impl DavMetaData for Meta {
+    fn len(&self) -> u64 {
+        self.attr.size
+    }
+
+    fn is_dir(&self) -> bool {
+        is_dir(&self.attr)
+    }
+
+    fn modified(&self) -> FsResult<SystemTime> {
+        Ok(object_info::time(self.attr.mtime))
+    }
+
+    fn accessed(&self) -> FsResult<SystemTime> {
+        Ok(object_info::time(self.attr.atime))
+    }
+
+    fn created(&self) -> FsResult<SystemTime> {
+        Ok(object_info::time(self.attr.btime))
+    }
+
+    fn etag(&self) -> Option<String> {
+        let changed = self.attr.ctime.unwrap_or_default();
+        let tag = if self.is_dir() { format!("{:x}-{:x}", changed.sec, changed.nsec) } else { etag(&self.attr) };
+        Some(if self.quotes_etag { format!("\"{tag}\"") } else { tag })
+    }
+}
