@@ -10,6 +10,8 @@ use std::os::unix::ffi::OsStringExt;
 use std::sync::mpsc;
 use tokio::sync::oneshot;
 
+pub(crate) const THREAD_NAME: &str = "notify";
+
 /// A message to the kernel, as `KernelCache` asks for it.
 enum Notice {
     DropInode(u64),
@@ -32,7 +34,7 @@ impl KernelNotifier {
     pub fn start(notifier: Notifier, map: InoMap) -> std::io::Result<KernelNotifier> {
         let (queue, notices) = mpsc::channel();
         let of_thread = notifier.clone();
-        std::thread::Builder::new().name("notify".into()).spawn(move || serve(&of_thread, map, &notices))?;
+        std::thread::Builder::new().name(THREAD_NAME.into()).spawn(move || serve(&of_thread, map, &notices))?;
         Ok(KernelNotifier { queue, notifier, map })
     }
 

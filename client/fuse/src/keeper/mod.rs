@@ -7,6 +7,7 @@ pub mod channel;
 pub mod held;
 pub mod remote;
 mod server;
+mod state;
 
 pub use server::FLAG;
 
@@ -20,6 +21,7 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::sys::socket::{Backlog, getsockopt, listen, sockopt::PeerCredentials};
 use server::{LOOKS_EVERY, Program, Server};
+use state::{Event, Next, Outcome, State};
 use std::ffi::OsString;
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixListener;
@@ -30,9 +32,6 @@ use std::time::{Duration, Instant};
 pub const SIGNALS: [Signal; 4] = [Signal::SIGHUP, Signal::SIGINT, Signal::SIGTERM, Signal::SIGCHLD];
 /// Programs wait so long for a server after a death, as when the cluster is away. Then they get errors.
 const TAKE_OVER_DEADLINE: Duration = Duration::from_secs(120);
-/// The mount ends when so many servers in a row have not served for `LIFE_MIN`.
-const SHORT_LIVES_MAX: u32 = 8;
-const LIFE_MIN: Duration = Duration::from_secs(1);
 /// After a server that has failed to start.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// For the steps of a remount during which the old server serves.
@@ -61,18 +60,9 @@ struct Keeper {
     held: Held,
     /// None: the mount has not begun, or ends.
     control: Option<UnixListener>,
-    /// Of the mount. None: as for `control`.
-    device: Option<(u32, u32)>,
-    takes_over: bool,
-    /// Since when the server serves.
-    since: Option<Instant>,
-    short_lives: u32,
+    state: State,
     /// SIGTERM or SIGINT has come.
     stop: Option<Signal>,
-    /// The last word of the server.
-    result: Option<Result<(), ClientError>>,
-    /// The mount waits for another keeper.
-    has_left: bool,
 }
 
 /// Keeps a mount until it has ended, or is left to another keeper. `args`: those of `holdfast mount`. `adopted`: what
@@ -107,13 +97,8 @@ pub fn run(
         former: Vec::new(),
         held: Held::default(),
         control: None,
-        device: None,
-        takes_over: false,
-        since: None,
-        short_lives: 0,
+        state: State::default(),
         stop: None,
-        result: None,
-        has_left: false,
     };
     match adopted {
         Some(held) => {
@@ -143,7 +128,7 @@ fn claim(held: &Held) -> Result<(), ClientError> {
 
 impl Keeper {
     fn keep(&mut self, signals: &SignalFd, starter: &mut impl Starter) -> Result<(), ClientError> {
-        while !self.has_left {
+        while !self.state.has_left() {
             self.listen();
             let ends = [signals.as_fd(), self.server.channel.0.as_fd()]
                 .into_iter()
@@ -157,7 +142,7 @@ impl Keeper {
             // Asked first, so that its last words are heard.
             let has_ended = self.server.has_ended();
             let is_gone = !self.hear(starter)? || has_ended;
-            if is_gone && !self.takes_over {
+            if is_gone && !self.state.takes_over() {
                 return self.end();
             } else if is_gone {
                 let why = self.server.end(Duration::ZERO);
@@ -195,9 +180,8 @@ impl Keeper {
                     starter.ready();
                 }
                 Kind::Ending => self.let_go(),
-                Kind::Done => self.result = Some(Ok(())),
-                // Otherwise it is the late answer to a step of a remount.
-                Kind::Failed if self.since.is_none() || self.server.is_ending => self.result = Some(Err(word.error())),
+                Kind::Done => self.state.on(Event::Reported(Ok(()))),
+                Kind::Failed => self.state.on(Event::Reported(Err(word.error()))),
                 Kind::Lent => {
                     drop(held);
                     self.held.lock(Role::Keeper);
@@ -210,10 +194,12 @@ impl Keeper {
     fn serves(&mut self, word: &Word, held: Held) {
         // Whoever connects learns the id of the last process that has called listen(2), and waits for its end.
         let _ = held.get(held::VERDICT).map(|socket| listen(&socket, Backlog::MAXCONN));
-        (self.takes_over, self.since, self.result) = (word.takes_over, Some(Instant::now()), None);
+        let device = word.device.first().copied().zip(word.device.get(1).copied());
+        self.state.on(Event::Serves { at: Instant::now(), device, takes_over: word.takes_over });
         self.program.file = self.server.program_file();
-        self.hold(held);
-        self.device = word.device.first().copied().zip(word.device.get(1).copied());
+        self.held = held;
+        self.drop_needless();
+        self.held.lock(Role::Keeper);
         self.listen();
         self.stop.inspect(|signal| self.server.signal(*signal));
     }
@@ -222,34 +208,35 @@ impl Keeper {
     /// `holdfast remount` does not find this one.
     fn listen(&mut self) {
         if self.control.is_none() {
-            self.control = self.device.and_then(|device| verdict::bind(remote::KIND, device).ok());
+            self.control = self.state.device().and_then(|device| verdict::bind(remote::KIND, device).ok());
         }
     }
 
     /// If no server follows a death, the mount ends with its process, and frees its stage and its ports at once.
-    fn hold(&mut self, mut held: Held) {
-        held.0.retain(|(name, _)| self.takes_over || name == held::NOTES);
-        self.held = held;
-        self.held.lock(Role::Keeper);
+    fn drop_needless(&mut self) {
+        self.held.0.retain(|(name, _)| self.state.takes_over() || name == held::NOTES);
     }
 
     /// The mount ends, and its device may go to another one.
     fn let_go(&mut self) {
-        (self.takes_over, self.control, self.device, self.server.is_ending) = (false, None, None, true);
-        self.held.0.retain(|(name, _)| name == held::NOTES);
+        self.state.on(Event::Ends);
+        self.control = None;
+        self.drop_needless();
     }
 
     fn end(&mut self) -> Result<(), ClientError> {
         self.let_go();
-        let how = self.server.end(if self.result.is_some() { STEP_DEADLINE } else { EXIT_GRACE });
+        let outcome = self.state.outcome();
+        let how = self.server.end(if matches!(outcome, Outcome::Reported(_)) { STEP_DEADLINE } else { EXIT_GRACE });
         guard::reap();
-        self.result.take().unwrap_or_else(|| match self.since {
-            Some(_) => Err(ClientError::Failed(format!("the mount's process has died ({how})"))),
-            None => {
+        match outcome {
+            Outcome::Reported(result) => result,
+            Outcome::Died => Err(ClientError::Failed(format!("the mount's process has died ({how})"))),
+            Outcome::NeverServed => {
                 checks::take_away_if_dead(&self.dir)?;
                 Err(ClientError::Failed(format!("the mount's process ended before it was ready ({how})")))
             }
-        })
+        }
     }
 
     /// Starts servers until one serves. They run the same file with the same arguments as the last one that did.
@@ -257,16 +244,14 @@ impl Keeper {
         let deadline = Instant::now() + TAKE_OVER_DEADLINE;
         loop {
             self.server.silence(deadline)?;
-            let has_served = self.since.take().is_some_and(|since| since.elapsed() >= LIFE_MIN);
-            self.short_lives = if has_served { 0 } else { self.short_lives + 1 };
-            if self.short_lives >= SHORT_LIVES_MAX || Instant::now() > deadline {
-                let dir = self.dir.display();
-                return Err(ClientError::Failed(format!(
-                    "no process can serve {dir}, so it has ended; the last one: {why}"
-                )));
-            }
-            if self.short_lives == SHORT_LIVES_MAX - 1 {
-                self.give_up_data();
+            match self.state.replace(Instant::now(), deadline) {
+                Next::Start => {}
+                Next::StartWithoutData => self.held.get(held::NOTES).into_iter().for_each(holdfast_notes::give_up_data),
+                Next::GiveUp => {
+                    let dir = self.dir.display();
+                    let why = format!("no process can serve {dir}, so it has ended; the last one: {why}");
+                    return Err(ClientError::Failed(why));
+                }
             }
             let started = Server::start(&self.program).map(|next| self.replace(next));
             match started.and_then(|()| self.bring_up(self.order(Kind::Prepare).with_text(&why), deadline)) {
@@ -275,12 +260,6 @@ impl Keeper {
             }
             std::thread::sleep(RETRY_PAUSE);
         }
-    }
-
-    /// Before the last attempt. Unsaved data may be why servers die, as when it fills their memory. It would be lost
-    /// with the mount anyway.
-    fn give_up_data(&self) {
-        self.held.get(held::NOTES).into_iter().for_each(holdfast_notes::give_up_data);
     }
 
     fn replace(&mut self, next: Server) {
@@ -311,10 +290,10 @@ impl Keeper {
         // The asker may be gone, so errors of the socket do not count.
         let _ = match is_owner.then(hear).map(|word| word.map(|word| word.kind())) {
             None => asker.say(refuse("only root and the user who has mounted it may do that")),
-            Some(Some(Kind::Lend)) if self.takes_over => {
+            Some(Some(Kind::Lend)) if self.state.takes_over() => {
                 asker.give(Word::new(Kind::Lent).with_args(&self.program.args), &self.held)
             }
-            Some(Some(Kind::Leave)) if self.takes_over => asker.say(Word::of(&self.leave()?)),
+            Some(Some(Kind::Leave)) if self.state.takes_over() => asker.say(Word::of(&self.leave()?)),
             Some(Some(Kind::Lend | Kind::Leave)) => asker.say(refuse("this mount ends with its process")),
             Some(Some(Kind::Remount)) => {
                 let asked =
@@ -346,7 +325,8 @@ impl Keeper {
         self.replace(next);
         match self.server.tell(Kind::Go, Kind::Serving, deadline) {
             Ok((word, held)) => {
-                (self.program, self.short_lives) = (program, 0);
+                self.program = program;
+                self.state.on(Event::Remounted);
                 self.serves(&word, held);
                 Ok(Ok(()))
             }
@@ -361,7 +341,8 @@ impl Keeper {
         }
         self.server.silence(Instant::now() + TAKE_OVER_DEADLINE)?;
         // The next keeper may come at once, and needs the socket's name and the lock of the notes.
-        (self.control, self.held, self.has_left) = (None, Held::default(), true);
+        (self.control, self.held) = (None, Held::default());
+        self.state.on(Event::Left);
         Ok(Ok(()))
     }
 
@@ -383,10 +364,10 @@ impl Keeper {
     fn go_on(&mut self, error: ClientError) -> ClientError {
         // If it has died, that is noticed next.
         let _ = self.server.channel.say(Word::new(Kind::Continue));
-        match self.server.is_ending {
-            true => self.let_go(),
-            false if !self.takes_over => self.held.0.retain(|(name, _)| name == held::NOTES),
-            false => {}
+        if self.server.is_ending {
+            self.let_go()
+        } else {
+            self.drop_needless()
         }
         error
     }

@@ -2,6 +2,7 @@
 
 use super::channel::{Channel, Kind, Word};
 use super::held::Held;
+use crate::adapter::notify;
 use crate::mount::process::is_alive;
 use holdfast_common::error::ClientError;
 use holdfast_vfs::process::{Status, has_own_proc};
@@ -25,6 +26,18 @@ pub(super) const LOOKS_EVERY: Duration = Duration::from_millis(100);
 /// A killed thread may still be in a call to a disk. It is waited for so long.
 const DISK_GRACE: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(1);
+
+/// Whether a thread that was killed `since` ago can do no more harm. It never runs our code again, but a reader may
+/// still take a request inside the kernel. Only the name of a thread tells an ordinary user what the thread does.
+fn is_silent(thread: &Status, since: Duration) -> bool {
+    let name = thread.field("Name").unwrap_or_default();
+    let hangs = thread.state() == Some('D') && !name.starts_with(fuser::READER_NAME);
+    // A thread gives up its memory when it ends.
+    thread.field("VmSize").is_none() || (hangs && (name == notify::THREAD_NAME || since > DISK_GRACE))
+}
+
+// Keepers of earlier releases know the threads by these names.
+const _: () = assert!(matches!((fuser::READER_NAME.as_bytes(), notify::THREAD_NAME.as_bytes()), (b"fuser", b"notify")));
 
 /// How a server is started.
 #[derive(Debug)]
@@ -94,17 +107,11 @@ impl Server {
     pub fn silence(&mut self, deadline: Instant) -> Result<(), ClientError> {
         self.signal(Signal::SIGKILL);
         let (began, tasks) = (Instant::now(), format!("/proc/{}/task", self.child.id()));
-        let is_silent = |thread: &Status| {
-            let name = thread.field("Name").unwrap_or_default();
-            let hangs = thread.state() == Some('D') && !name.starts_with("fuser");
-            // A thread gives up its memory when it ends.
-            thread.field("VmSize").is_none() || (hangs && (name == "notify" || began.elapsed() > DISK_GRACE))
-        };
         while !self.is_reaped() {
             let threads = std::fs::read_dir(&tasks).into_iter().flatten().flatten();
             let mut threads =
                 threads.filter_map(|thread| Status::read(thread.file_name().to_str()?.parse().ok()?).ok());
-            if has_own_proc() && threads.all(|thread| is_silent(&thread)) {
+            if has_own_proc() && threads.all(|thread| is_silent(&thread, began.elapsed())) {
                 break;
             }
             if Instant::now() > deadline {
