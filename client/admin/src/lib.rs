@@ -27,6 +27,8 @@ pub mod tree;
 mod waiting;
 mod walk;
 mod watched;
+#[doc(hidden)]
+pub mod wildcard;
 
 pub use operator::Operator;
 

@@ -3,7 +3,6 @@
 use super::ClusterFlags;
 use super::flags::cache::{CacheFlags, RateFlags};
 use super::flags::{group, size};
-use super::mount::metrics_port;
 use super::stop::Stop;
 use super::tls::TlsFlags;
 use holdfast_blocks::codec::key::KeyFile;
@@ -12,6 +11,7 @@ use holdfast_common::metrics;
 use holdfast_daemon::resources;
 use holdfast_group::member::{Member, Offer, id};
 use holdfast_meta::MetaClient;
+use holdfast_mount::metrics_port;
 use holdfast_proto::{FsErrno, limits};
 use holdfast_vfs::pushes::Jobs;
 use holdfast_volume::Volume;

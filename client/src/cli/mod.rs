@@ -38,7 +38,7 @@ use holdfast_daemon::journal;
 use holdfast_fuse::keeper;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::url::MetaUrl;
-use process::stop;
+use holdfast_mount::stop;
 use std::ffi::OsString;
 use std::future::Future;
 use std::process::ExitCode;

@@ -1,7 +1,7 @@
 //! `holdfast objbench`: checks and measures an object store, without a cluster.
 
 use super::flags::store::BucketFlags;
-use super::process::stop::Stop;
+use super::stop::Stop;
 use super::terminal::{Terminal, spinner};
 use super::volumes::format::{BlockSize, block_size, check_block_size};
 use super::{print_json, print_line, size};

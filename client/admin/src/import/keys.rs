@@ -1,15 +1,16 @@
 //! Pure: which objects of a listing are wanted, and which of them stand in the way of a directory.
 
+use crate::wildcard::Wildcard;
 use holdfast_blocks::object::source::Entry;
 use holdfast_proto::import::names_in;
-use std::ffi::CString;
+
 use std::str::FromStr;
 
 /// A pattern of the shell. Without a slash it matches any name in a key, and with one the key from its beginning. What
 /// matches a directory matches all below it.
 #[derive(Clone, Debug)]
 pub struct Pattern {
-    text: CString,
+    names: Vec<Wildcard>,
     is_anchored: bool,
 }
 
@@ -18,31 +19,23 @@ impl FromStr for Pattern {
 
     fn from_str(text: &str) -> Result<Pattern, &'static str> {
         let is_anchored = text.trim_end_matches('/').contains('/');
-        let text = CString::new(text.trim_matches('/')).ok().filter(|text| !text.is_empty());
-        Ok(Pattern { text: text.ok_or("write a pattern such as '*.parquet' or 'logs/2026-*'")?, is_anchored })
+        let names = text.split('/').filter(|name| !name.is_empty()).map(Wildcard::new).collect::<Option<Vec<_>>>();
+        let names = names.filter(|names| !names.is_empty());
+        Ok(Pattern { names: names.ok_or("write a pattern such as '*.parquet' or 'logs/2026-*'")?, is_anchored })
     }
 }
 
 impl Pattern {
     fn matches(&self, key: &[u8]) -> bool {
-        let names: Vec<&[u8]> = names_in(key).collect();
-        let depth = names_in(self.text.as_bytes()).count();
-        let is_match = |path: &[u8]| {
-            // SAFETY: both strings end with a NUL, and outlive the call.
-            CString::new(path)
-                .is_ok_and(|path| unsafe { libc::fnmatch(self.text.as_ptr(), path.as_ptr(), libc::FNM_PATHNAME) } == 0)
-        };
         match self.is_anchored {
-            true => names.get(..depth).is_some_and(|names| is_match(&names.join(&b'/'))),
-            false => names.into_iter().any(is_match),
+            true => names_in(key).count() >= self.names.len() && self.may_match_below(key),
+            false => names_in(key).any(|name| self.names.iter().all(|wildcard| wildcard.matches(name))),
         }
     }
 
     /// Whether it can match a key in a folder.
     fn may_match_below(&self, folder: &[u8]) -> bool {
-        let first: Vec<&[u8]> = names_in(self.text.as_bytes()).take(names_in(folder).count()).collect();
-        let begins = |text| Pattern { text, is_anchored: true }.matches(folder);
-        !self.is_anchored || CString::new(first.join(&b'/')).is_ok_and(begins)
+        !self.is_anchored || self.names.iter().zip(names_in(folder)).all(|(wildcard, name)| wildcard.matches(name))
     }
 }
 

@@ -1,9 +1,10 @@
 //! The directories that `--cache-dir` names. As in JuiceFS, `memory` is none, and a name may have wildcards. No cache
 //! lies in the volume that it caches.
 
+use holdfast_admin::wildcard::Wildcard;
 use holdfast_common::error::ClientError;
 use holdfast_fuse::table;
-use std::ffi::{CStr, CString, OsStr};
+use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 use std::{env, fs, io};
@@ -81,25 +82,32 @@ pub fn find(given: &[PathBuf], mount_point: Option<&Path>, volume: &str) -> Resu
 /// The directories that a path with wildcards means. What follows the last wildcard need not exist yet. A directory
 /// that has such a name itself is taken as it is.
 fn expand(path: &Path) -> Vec<PathBuf> {
-    let has_wildcard = |name: &OsStr| name.as_bytes().iter().any(|byte| b"*?[".contains(byte));
     let pattern = path.ancestors().find(|above| above.file_name().is_some_and(has_wildcard));
     let Some(pattern) = pattern.filter(|pattern| !pattern.exists()) else { return vec![path.to_owned()] };
     let rest = path.strip_prefix(pattern).unwrap_or(path);
     glob(pattern).into_iter().filter(|dir| dir.is_dir()).map(|dir| dir.join(rest)).collect()
 }
 
-/// The matches of glob(3), sorted.
+fn has_wildcard(name: &OsStr) -> bool {
+    name.as_bytes().iter().any(|byte| b"*?[".contains(byte))
+}
+
+/// The paths that a shell would make of a pattern, sorted. Only a dot matches the dot of a hidden name.
 fn glob(pattern: &Path) -> Vec<PathBuf> {
-    let Ok(pattern) = CString::new(pattern.as_os_str().as_bytes()) else { return Vec::new() };
-    // SAFETY: zeros are an empty glob_t. glob fills it with `gl_pathc` strings, which are copied before globfree.
-    unsafe {
-        let mut found: libc::glob_t = std::mem::zeroed();
-        let count = if libc::glob(pattern.as_ptr(), 0, None, &raw mut found) == 0 { found.gl_pathc } else { 0 };
-        let names = (0..count).map(|at| CStr::from_ptr(*found.gl_pathv.add(at)));
-        let paths = names.map(|name| OsStr::from_bytes(name.to_bytes()).into()).collect();
-        libc::globfree(&raw mut found);
-        paths
+    let mut paths = vec![PathBuf::new()];
+    for part in pattern {
+        if !has_wildcard(part) && !part.as_bytes().contains(&b'\\') {
+            paths.iter_mut().for_each(|path| path.push(part));
+            continue;
+        }
+        let Some(wildcard) = part.to_str().and_then(Wildcard::new) else { return Vec::new() };
+        let is_hidden = |name: &OsStr| name.as_bytes().starts_with(b".");
+        let matches = |name: &OsStr| wildcard.matches(name.as_bytes()) && (is_hidden(part) || !is_hidden(name));
+        let entries = paths.iter().flat_map(|dir| fs::read_dir(Path::new(".").join(dir))).flatten().flatten();
+        paths = entries.filter(|entry| matches(&entry.file_name())).map(|entry| entry.path()).collect();
     }
+    paths.sort_by(|one, other| one.as_os_str().cmp(other.as_os_str()));
+    paths
 }
 
 /// An absolute path without links and "..". Unlike `canonicalize`, it takes names that do not exist yet.

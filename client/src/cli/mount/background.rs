@@ -42,7 +42,7 @@ pub(crate) fn start(plan: &Plan) -> Result<(), ClientError> {
     let said =
         last_word(lines.into_iter().flatten()).map_err(|error| failed("read from the mount's process", error))?;
     match said.trim() {
-        // This process asks the mounted directory, and never the child itself: see `serve::attach`.
+        // This process asks the mounted directory, and never the child itself: see `Server::attach`.
         READY if !checks::is_dead(&plan.dir) => Ok(()),
         READY | "" => {
             let status = child.wait().map_or_else(|error| error.to_string(), |status| status.to_string());

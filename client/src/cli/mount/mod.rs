@@ -5,13 +5,13 @@ mod background;
 mod fixed;
 mod flags;
 pub(super) mod guard;
-mod hand_over;
+
 pub mod helper;
-mod inputs;
+
 pub(super) mod line;
-pub(super) mod metrics_port;
+
 mod plan;
-mod reload;
+
 pub(super) mod remount;
 mod serve;
 mod sizes;

@@ -14,6 +14,7 @@ use holdfast_fuse::mount::options::MountOptions;
 use holdfast_fuse::mount::{MountConfig, checks, fstab};
 use holdfast_meta::config::{CALL_DEADLINE, MetaConfig};
 use holdfast_meta::url::MetaUrl;
+use holdfast_mount::config::{Config, Paths, covers};
 use holdfast_proto::pb;
 use holdfast_vfs::pushes::Jobs;
 use holdfast_volume::layers::{Purpose, Setup};
@@ -109,20 +110,34 @@ impl Plan {
     }
 
     /// The file with the key of an encrypted volume.
-    pub fn key_file(&self) -> Option<PathBuf> {
+    fn key_file(&self) -> Option<PathBuf> {
         match KeyFile::or_variable(self.args.encrypt_key.as_deref()) {
             KeyFile::None => None,
             KeyFile::IfNeeded(path) | KeyFile::Chosen(path) => Some(path),
         }
     }
 
-    pub fn mount_config(&self, read_only: bool) -> MountConfig {
-        let options = MountOptions { read_only, ..self.options.clone() };
-        MountConfig { dir: self.dir.clone(), source: self.meta.to_string(), options, ttl: self.ttl }
+    pub fn config(&self) -> Config {
+        let Plan { args, dir, meta, options, ttl, .. } = self.clone();
+        let Args { tls, cache, log, access_log, .. } = args;
+        Config {
+            volume: self.volume.clone(),
+            mount: MountConfig { dir, source: meta.to_string(), options, ttl },
+            connect_timeout: self.connect_timeout,
+            takes_over: self.takes_over(),
+            resends: !args.no_resend,
+            idmap: (args.idmap || args.no_idmap).then_some(args.idmap),
+            metrics_address: args.metrics,
+            paths: Paths {
+                fixed: [tls.ca, tls.cert, tls.key, self.key_file()].into_iter().flatten().collect(),
+                cache_dirs: cache.cache_dir,
+                logs: [log, access_log].into_iter().flatten().collect(),
+            },
+        }
     }
 
     /// Whether a new process takes over when the one that serves has died.
-    pub fn takes_over(&self) -> bool {
+    fn takes_over(&self) -> bool {
         let by_variable =
             std::env::var(TAKE_OVER).ok().is_none_or(|value| value != "off" && truth(&value) != Some(false));
         by_variable && !self.args.no_take_over
@@ -181,13 +196,6 @@ impl Plan {
         setup.disks.iter_mut().for_each(|disks| disks.stage_bytes = args.stage_size.unwrap_or_default());
         Ok(setup)
     }
-}
-
-/// Whether a mount on `dir` covers the file.
-pub fn covers(dir: &Path, file: &Path) -> bool {
-    // From the root on, so that nothing below the directory is asked for.
-    let above: Vec<_> = file.ancestors().collect();
-    above.iter().rev().any(|above| above.canonicalize().is_ok_and(|above| above.starts_with(dir)))
 }
 
 /// Writes a mount to /etc/fstab.

@@ -6,6 +6,7 @@ use holdfast_common::error::ClientError;
 use holdfast_daemon::journal;
 use holdfast_fuse::keeper::remote::Remote;
 use holdfast_meta::url::MetaUrl;
+use holdfast_mount::config::covers;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -62,7 +63,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let (source, dir) = (places.first().cloned().unwrap_or_default(), remote.dir.clone());
     let new_files =
         ["log", "access-log", "encrypt-key"].into_iter().filter_map(|flag| Some((flag, changes.value(flag)?)));
-    if let Some((flag, file)) = new_files.into_iter().find(|(_, file)| plan::covers(&dir, file.as_ref())) {
+    if let Some((flag, file)) = new_files.into_iter().find(|(_, file)| covers(&dir, file.as_ref())) {
         return Err(failed(ClientError::Usage(format!("--{flag} {file} is on the mount itself: choose a local disk"))));
     }
     let program = args.program.map(|program| std::path::absolute(&program).unwrap_or(program));

@@ -1,76 +1,52 @@
-//! The process that serves a mount. Its keeper tells it to mount anew, or to take over from another process. It ends
-//! only when all data is uploaded, or when it is killed because the next process has all of it.
+//! Turns the options of a mount into what its server needs (crate holdfast-mount), and opens its logs.
 
-use super::hand_over::{self, Keeper};
-use super::inputs::Inputs;
+use super::background;
 use super::line::Line;
 use super::plan::{self, Plan};
-use super::reload::Reload;
-use super::{background, metrics_port};
 use crate::cli::logging::{self, LogFile};
-use crate::cli::stop::Stop;
 use holdfast_common::error::ClientError;
-use holdfast_common::metrics;
-use holdfast_daemon::core_dump;
-use holdfast_fuse::adapter::drive::Runtimes;
-use holdfast_fuse::keeper;
-use holdfast_fuse::keeper::channel::{Kind, Word};
-use holdfast_fuse::keeper::held::{self, Held};
-use holdfast_fuse::mount::verdict::Watchers;
-use holdfast_fuse::mount::{self, Mounted, guard};
-use holdfast_meta::config::CALL_DEADLINE;
-use holdfast_notes::{Notes, kinds};
-use holdfast_proto::ROOT_INO;
-use holdfast_proto::crash_points::{Point, crash_point};
-use holdfast_vfs::{Caller, access_log};
-use holdfast_volume::layers::{Layers, Setup, Standby};
-use holdfast_volume::{Error, Volume};
-use nix::sys::signal::SigSet;
+use holdfast_meta::config::TlsConfig;
+use holdfast_mount::config::Command;
+use holdfast_mount::server::{self, Configured, Start};
+use holdfast_proto::pb;
+use holdfast_vfs::access_log;
+use holdfast_volume::layers::{Layers, Setup};
 use std::io::Write;
-use std::os::fd::{AsFd, RawFd};
-use std::path::PathBuf;
+use std::os::fd::RawFd;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-use tokio::runtime::Runtime;
 
-/// How long the kernel may take to end the mount after an unmount. After that, a busy mount is left behind.
-const END_DEADLINE: Duration = Duration::from_secs(10);
-
-/// One process of a mount.
-struct Server {
+struct Served {
     plan: Plan,
-    keeper: Arc<Keeper>,
-    runtimes: Runtimes,
-    /// The keeper's first word, with what the last process had.
-    order: Word,
-    inherited: Held,
-    inputs: Arc<Inputs>,
+    /// The log and the access log. None: there is none, or the mount covers its name.
+    logs: [Option<Arc<LogFile>>; 2],
 }
 
-/// The keeper reports the result. `fd`: the socket to it.
+/// `fd`: the socket to the keeper.
 pub fn run(line: Line, fd: RawFd) -> Result<ExitCode, ClientError> {
-    let keeper = Keeper::connect(fd)?;
-    let done = serve(line, &keeper);
-    keeper.say(Word::of(&done));
-    Ok(done.map_or_else(|error| error.exit_code().into(), |()| ExitCode::SUCCESS))
+    server::run(fd, &|start| configure(line.clone(), &start))
 }
 
-fn serve(line: Line, keeper: &Arc<Keeper>) -> Result<(), ClientError> {
-    let (order, mut inherited) = keeper.hear()?;
-    let inputs = Inputs::inherit(&order, &mut inherited);
-    let plan = Plan::on(inputs.settle(line), order.args().pop().map(PathBuf::from))?;
-    inputs.watch_reads(&plan);
+fn configure(mut line: Line, start: &Start<'_>) -> Configured {
+    if let Some(dirs) = start.inputs.settled_cache_dirs() {
+        line.set("cache-dir", dirs);
+    }
+    let plan = Plan::on(line, start.dir.clone())?;
     if plan.args.source_inodes {
         holdfast_fuse::adapter::view::show_source_inodes();
     }
+    let logs = open_logs(&plan, start)?;
+    Ok((plan.config(), Arc::new(Served { plan, logs })))
+}
+
+fn open_logs(plan: &Plan, start: &Start<'_>) -> Result<[Option<Arc<LogFile>>; 2], ClientError> {
     // A mount may cover its logs. Only its first process can open those.
-    let is_first = order.kind() == Kind::Mount;
     let mut lost_logs = Vec::new();
     let mut open = |path: &Option<PathBuf>| {
-        let Some(path) = path.as_deref().filter(|path| is_first || !plan.covers(path)) else { return Ok(None) };
+        let Some(path) = path.as_deref().filter(|path| start.is_first || !plan.covers(path)) else { return Ok(None) };
         match LogFile::open(path) {
-            Err(error) if inputs.had_log(path) => {
+            Err(error) if start.inputs.had_log(path) => {
                 lost_logs.push(error);
                 Ok(None)
             }
@@ -88,204 +64,51 @@ fn serve(line: Line, keeper: &Arc<Keeper>) -> Result<(), ClientError> {
         // A full disk must not stop the mount.
         access_log::start(move |line| drop((&*file).write_all(line)));
     }
-    if let Err(error) = core_dump::forbid() {
-        tracing::warn!(%error, "cannot turn off core dumps, which would contain keys and file data");
+    Ok([unless_covered(plan, &plan.args.log, log), unless_covered(plan, &plan.args.access_log, access_log)])
+}
+
+/// The mount would write a log below its own directory through itself, and wait for itself. So it keeps the file that
+/// it has opened before.
+fn unless_covered(plan: &Plan, path: &Option<PathBuf>, log: Option<Arc<LogFile>>) -> Option<Arc<LogFile>> {
+    let is_covered = path.as_deref().is_some_and(|path| plan.covers(path));
+    if is_covered {
+        let (log, dir) = (path.as_deref().unwrap_or(Path::new("")).display(), plan.dir.display());
+        tracing::warn!(%log, "SIGHUP does not open this log again, because {dir} will be mounted over it");
     }
-    let cores_count = std::thread::available_parallelism().map_or(1, usize::from);
-    let (meta, data) = (runtime("meta", 1)?, runtime("data", cores_count)?);
-    let runtimes = Runtimes { meta: meta.handle().clone(), data: data.handle().clone() };
-    let server = Server { plan, keeper: keeper.clone(), runtimes, order, inherited, inputs };
-    let saved = data.block_on(server.serve_until_ended([log, access_log]));
-    // Requests of processes that are gone may still wait. They must not delay the end.
-    data.shutdown_background();
-    meta.shutdown_background();
-    saved
+    log.filter(|_| !is_covered)
 }
 
-fn runtime(name: &'static str, threads_count: usize) -> Result<Runtime, ClientError> {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(threads_count)
-        .enable_all()
-        .thread_name(name)
-        .build()
-        .map_err(|error| ClientError::Failed(format!("cannot start threads: {error}")))
-}
+impl Command for Served {
+    fn setup(&self) -> Result<Setup, ClientError> {
+        self.plan.setup()
+    }
 
-impl Server {
-    /// # Errors
-    /// The volume was not mounted, or something was not saved at the end.
-    async fn serve_until_ended(mut self, logs: [Option<Arc<LogFile>>; 2]) -> Result<(), ClientError> {
-        let (mut stop, reload) = (Stop::listen()?, Reload::listen(&self.plan, logs, self.inputs.clone())?);
-        // The keeper has blocked them. This fails only for signals that do not exist.
-        let _ = SigSet::from_iter(keeper::SIGNALS).thread_unblock();
-        metrics::install(&self.plan.volume, &self.plan.dir.to_string_lossy())?;
-        let mut held = Held::default();
-        let port = metrics_port::of_mount(self.plan.args.metrics.as_deref(), &mut self.inherited, &mut held).await?;
-        let (volume, mut mounted) = if self.order.kind() == Kind::Mount {
-            port.into_iter().for_each(|port| drop(tokio::spawn(metrics_port::serve(port))));
-            let volume = tokio::select! {
-                opened = self.open() => opened?,
-                // Nothing is mounted yet.
-                _ = stop.told() => return Ok(()),
-            };
-            let mounted = self.attach(volume.layers()).await;
-            if mounted.is_err() {
-                // The CSI driver tries again and again.
-                volume.layers().abandon().await;
-            }
-            (volume, mounted?)
-        } else {
-            let taken = self.take_over().await?;
-            port.into_iter().for_each(|port| drop(tokio::spawn(metrics_port::serve(port))));
-            taken
-        };
-        let Server { plan, keeper, mut inherited, inputs, .. } = self;
-        let mut watchers = match (inherited.take(held::VERDICT), mounted.device()) {
-            (Some(listener), _) => Watchers::inherit(listener),
-            (None, Some(device)) => Watchers::listen(device).await,
-            (None, None) => Watchers::default(),
-        };
-        drop(inherited);
-        if plan.args.background_child {
+    fn check(&self, layers: &Layers) -> Result<(), ClientError> {
+        layers.stores.blocks.disk_stage.as_deref().map_or(Ok(()), holdfast_csi::stage::check)
+    }
+
+    fn mounted(&self) -> Result<(), ClientError> {
+        let Plan { args, line, meta, dir, .. } = &self.plan;
+        if args.update_fstab { plan::update_fstab(line, &meta.to_string(), dir) } else { Ok(()) }
+    }
+
+    fn describe(&self, settings: &pb::VolumeSettings, read_only: bool) -> Option<String> {
+        (!self.plan.args.no_internal_files).then(|| self.plan.describe(settings, read_only))
+    }
+
+    fn serves(&self) {
+        if self.plan.args.background_child {
             background::leave_parent();
         }
-        let _guard = mounted.device().and_then(|device| guard::start(device, &plan.dir));
-        let inputs = inputs.serves(&plan, &volume.layers().settings);
-        let held = hand_over::to_hold(held, (volume.layers(), inputs), &mounted, watchers.listener().map(AsFd::as_fd))?;
-        keeper.serving(held, &volume, &mounted, plan.takes_over())?;
-        tokio::spawn(reload.run(volume.layers().meta.clone(), volume.layers().limits.clone()));
-        tokio::select! {
-            () = wait_for_end(&mut mounted, &mut stop, &keeper) => {}
-            () = watchers.keep() => {}
-        }
-        watchers.ending();
-        let saved = volume.close().await.map_err(ClientError::from);
-        match &saved {
-            Ok(()) => tracing::info!(dir = %plan.dir.display(), clean = true, "unmounted"),
-            Err(error) => tracing::error!(dir = %plan.dir.display(), clean = false, %error, "unmounted"),
-        }
-        watchers.tell(&saved);
-        saved
     }
 
-    /// If the cluster does not answer, tries again until `timeout`.
-    async fn join<T>(
-        &self,
-        (notes, timeout): (&Notes, Duration),
-        open: impl AsyncFn(Setup) -> Result<T, Error>,
-    ) -> Result<T, ClientError> {
-        let began = Instant::now();
-        if self.plan.takes_over() {
-            notes.keep_data();
+    fn reload(&self) -> Result<Option<TlsConfig>, ClientError> {
+        self.logs.iter().flatten().try_for_each(|log| log.reopen())?;
+        // In the background, stderr goes to the log too.
+        if let Some(log) = self.logs[0].as_ref().filter(|_| self.plan.args.background_child) {
+            let failed = |error| ClientError::Failed(format!("cannot send stderr to the log file: {error}"));
+            log.take_stderr().map_err(failed)?;
         }
-        loop {
-            let mut setup = self.plan.setup()?;
-            setup.meta.call_deadline = timeout.saturating_sub(began.elapsed()).min(CALL_DEADLINE);
-            (setup.meta.notes, setup.meta_runtime) = (notes.clone(), Some(self.runtimes.meta.clone()));
-            // The session outlives this process, and the cluster keeps the number that it gets first.
-            setup.meta.pid = std::os::unix::process::parent_id();
-            match open(setup).await {
-                Err(Error::Unavailable(why)) if began.elapsed() < timeout => {
-                    self.keeper.say(Word::new(Kind::Waiting).with_text(why));
-                }
-                done => return Ok(done?),
-            }
-        }
-    }
-
-    async fn open(&self) -> Result<Volume, ClientError> {
-        let complain = |error: &std::io::Error| tracing::warn!(%error, "no other process can take this mount over");
-        let notes = Notes::create().inspect_err(complain).unwrap_or_default();
-        self.join((&notes, self.plan.connect_timeout), async |setup: Setup| Volume::open(setup.into()).await).await
-    }
-
-    /// Returns whether the mount is read-only.
-    fn describe(&self, layers: &Layers) -> bool {
-        let read_only = self.plan.options.read_only || layers.session.read_only;
-        if !self.plan.args.no_internal_files {
-            layers.vfs.internal.turn_on(self.plan.describe(&layers.settings, read_only));
-        }
-        read_only
-    }
-
-    /// Gives the volume to the kernel, checks that it answers, and updates fstab.
-    ///
-    /// Never asks the mounted directory. If this process died meanwhile, its own question would keep it from ending,
-    /// and everybody who uses the directory would wait for ever.
-    async fn attach(&self, layers: &Layers) -> Result<Mounted, ClientError> {
-        let (plan, vfs) = (&self.plan, &layers.vfs);
-        if layers.session.root != ROOT_INO && plan.ttl.any() {
-            let why = "this client may use only one directory of the volume, and gets no invalidations";
-            return Err(ClientError::Usage(format!("{why}: mount without --attr-cache and --entry-cache")));
-        }
-        layers.stores.blocks.disk_stage.as_deref().map_or(Ok(()), holdfast_csi::stage::check)?;
-        let config = plan.mount_config(self.describe(layers));
-        let idmap = (plan.args.idmap || plan.args.no_idmap).then_some(plan.args.idmap);
-        let mut mounted = mount::mount_as(vfs, self.runtimes.clone(), &config, (!plan.args.no_resend, idmap))?;
-        let silent =
-            |error| ClientError::Failed(format!("{} is mounted but does not answer: {error}", plan.dir.display()));
-        let update_fstab = |_| match plan.args.update_fstab {
-            true => plan::update_fstab(&plan.line, &plan.meta.to_string(), &plan.dir),
-            false => Ok(()),
-        };
-        vfs.statfs(Caller::ROOT, vfs.root())
-            .await
-            .map_err(silent)
-            .and_then(update_fstab)
-            .inspect_err(|_| mounted.unmount())?;
-        mounted.device().into_iter().for_each(mount::raise_readahead);
-        tracing::info!(dir = %plan.dir.display(), meta = %plan.meta, "mounted");
-        Ok(mounted)
-    }
-
-    /// Until the keeper says `Go`, the last process may live, and nothing here disturbs it.
-    async fn take_over(&mut self) -> Result<(Volume, Mounted), ClientError> {
-        let failed = |flaw: holdfast_notes::Flaw| ClientError::Failed(flaw.to_string());
-        let missing = || ClientError::Failed("this mount has no notes: see its log".into());
-        let (fuse, notes) =
-            self.inherited.take(held::FUSE).zip(self.inherited.take(held::NOTES)).ok_or_else(missing)?;
-        let (notes, death) = (Notes::open(notes.into()).map_err(failed)?, self.order.text.clone());
-        let has_parcel = || notes.read().is_ok_and(|found| found.get::<kinds::Parcel>(kinds::ONLY).is_some());
-        let was_left = self.order.is_adopted && has_parcel();
-        if !death.is_empty() && !was_left {
-            tracing::error!(how = death, "the process of this mount has died: taking over");
-        }
-        // After a death, the keeper decides when to give up.
-        let timeout = if death.is_empty() { self.plan.connect_timeout.min(CALL_DEADLINE) } else { Duration::MAX };
-        let earlier = self.inputs.earlier_settings();
-        let standby = self.join((&notes, timeout), async |setup| Standby::after(setup, earlier).await).await?;
-        crash_point(Point::TakeOverPrepared);
-        self.keeper.step(Kind::Prepared, Kind::Check)?;
-        let found = notes.read().map_err(failed)?;
-        let parcel = notes.read_parcel(&found).map_err(failed)?;
-        let left = (&found, parcel.as_ref());
-        standby.check(&found)?;
-        mount::hand_over::check(left.0, left.1)?;
-        crash_point(Point::TakeOverChecked);
-        self.keeper.step(Kind::Checked, Kind::Go)?;
-        crash_point(Point::TakeOverBegin);
-        let (layers, inherited) = standby.take_over(left, self.inherited.take_stage()).await?;
-        crash_point(Point::TakeOverResumed);
-        let config = self.plan.mount_config(self.describe(&layers));
-        let mounted = mount::hand_over::resume((&layers.vfs, self.runtimes.clone(), &config), fuse, left, || {
-            layers.go_on(inherited)
-        })?;
-        crash_point(Point::TakeOverServed);
-        let version = holdfast_proto::version::BUILD;
-        tracing::info!(dir = %self.plan.dir.display(), meta = %self.plan.meta, version, "taken over");
-        Ok((Volume::taken_over(layers), mounted))
-    }
-}
-
-/// Returns when the mount is gone. A signal unmounts it.
-async fn wait_for_end(mounted: &mut Mounted, stop: &mut Stop, keeper: &Keeper) {
-    tokio::select! {
-        () = mounted.ended() => return keeper.ending(),
-        name = stop.told() => tracing::info!(signal = name, "unmounting"),
-    }
-    keeper.ending();
-    mounted.unmount();
-    if tokio::time::timeout(END_DEADLINE, mounted.ended()).await.is_err() {
-        tracing::warn!("processes still use the mount: it is detached, and their next accesses fail");
+        self.plan.args.tls.load()
     }
 }

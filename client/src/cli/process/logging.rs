@@ -12,7 +12,7 @@ use std::sync::Arc;
 use tracing_subscriber::EnvFilter;
 
 const LOG_ENV: &str = "HOLDFAST_LOG";
-const MOVED: [(&str, &str); 10] = [
+const MOVED: [(&str, &str); 11] = [
     ("holdfast::meta", "holdfast_meta"),
     ("holdfast::data", "holdfast_data"),
     ("holdfast::vfs", "holdfast_vfs"),
@@ -23,6 +23,7 @@ const MOVED: [(&str, &str); 10] = [
     ("holdfast::cache", "holdfast_blocks::cache"),
     ("holdfast::cli", "holdfast_admin"),
     ("holdfast::cli::mount", "holdfast_volume"),
+    ("holdfast::cli::mount", "holdfast_mount"),
 ];
 
 /// A log file that can be opened again by its name.

@@ -1,5 +1,4 @@
-//! What the process of each command needs: the settings of its machine, a log, and signals.
+//! What the process of each command needs: the settings of its machine, and a log.
 
 pub mod logging;
 pub mod machine;
-pub mod stop;

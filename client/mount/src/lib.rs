@@ -1,0 +1,10 @@
+//! The process that serves a mount: it joins a volume to the kernel, and hands both over to the next process
+//! (docs/internals/hand-over.md). It knows no command line. Its caller describes the mount with a `Config`.
+
+pub mod config;
+mod hand_over;
+pub mod inputs;
+pub mod metrics_port;
+mod reload;
+pub mod server;
+pub mod stop;

@@ -1,0 +1,72 @@
+//! Reload on SIGHUP, which logrotate(8) and `systemctl reload` send. The mount opens its log files again, uses the
+//! current TLS files for new connections, and the volume's current limits of speed. File access is not interrupted.
+//! Warns when the certificate is about to end.
+
+use crate::config::Command;
+use crate::inputs::Inputs;
+use holdfast_common::error::ClientError;
+use holdfast_daemon::tls;
+use holdfast_meta::MetaClient;
+use holdfast_volume::layers::limits::Limits;
+
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+pub(crate) struct Reload {
+    asked: Signal,
+    command: Arc<dyn Command>,
+    inputs: Arc<Inputs>,
+}
+
+impl Reload {
+    /// From now on SIGHUP does not end the process. Call it before the mount.
+    ///
+    /// # Errors
+    /// Failed, if the signal handler cannot be installed.
+    pub fn listen(command: Arc<dyn Command>, inputs: Arc<Inputs>) -> Result<Reload, ClientError> {
+        let asked = signal(SignalKind::hangup())
+            .map_err(|error| ClientError::Failed(format!("cannot listen for SIGHUP: {error}")))?;
+        Ok(Reload { asked, command, inputs })
+    }
+
+    /// Runs as long as the mount.
+    pub async fn run(mut self, meta: Arc<MetaClient>, limits: Arc<Limits>) {
+        let mut days = tokio::time::interval(DAY);
+        loop {
+            tokio::select! {
+                _ = days.tick() => warn_of_end(&meta),
+                asked = self.asked.recv() => match asked {
+                    Some(()) => self.reload(&meta, &limits).await,
+                    None => return,
+                },
+            }
+        }
+    }
+
+    async fn reload(&self, meta: &MetaClient, limits: &Limits) {
+        let command = self.command.clone();
+        // The files may be on this mount, whose threads must not wait for them.
+        let tls = tokio::task::spawn_blocking(move || command.reload()).await;
+        let tls = tls.unwrap_or_else(|error| Err(ClientError::Failed(format!("cannot read TLS files: {error}"))));
+        match tls.and_then(|tls| meta.renew_tls(tls)) {
+            Ok(()) => {
+                self.inputs.renewed();
+                tracing::info!("SIGHUP: opened the log files and the TLS files again");
+            }
+            Err(error) => tracing::error!(%error, "SIGHUP: cannot open the files again, keeping the old ones"),
+        }
+        limits.refresh().await;
+        warn_of_end(meta);
+    }
+}
+
+fn warn_of_end(meta: &MetaClient) {
+    if let Some(ending) = tls::ending(meta.certificate_ends(), UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()) {
+        tracing::warn!(
+            "the certificate of this mount {ending}: renew it with `holdfast cert client`, and reload the mount"
+        );
+    }
+}

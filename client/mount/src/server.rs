@@ -1,0 +1,274 @@
+//! The process that serves a mount. Its keeper tells it to mount anew, or to take over from another process. It ends
+//! only when all data is uploaded, or when it is killed because the next process has all of it.
+
+use crate::config::{Command, Config};
+use crate::hand_over::{self, Keeper};
+use crate::inputs::Inputs;
+use crate::metrics_port;
+use crate::reload::Reload;
+use crate::stop::Stop;
+use holdfast_common::error::ClientError;
+use holdfast_common::metrics;
+use holdfast_daemon::core_dump;
+use holdfast_fuse::adapter::drive::Runtimes;
+use holdfast_fuse::keeper;
+use holdfast_fuse::keeper::channel::{Kind, Word};
+use holdfast_fuse::keeper::held::{self, Held};
+use holdfast_fuse::mount::verdict::Watchers;
+use holdfast_fuse::mount::{self, MountConfig, Mounted, guard};
+use holdfast_meta::config::CALL_DEADLINE;
+use holdfast_notes::{Notes, kinds};
+use holdfast_proto::ROOT_INO;
+use holdfast_proto::crash_points::{Point, crash_point};
+use holdfast_vfs::Caller;
+use holdfast_volume::layers::{Layers, Setup, Standby};
+use holdfast_volume::{Error, Volume};
+use nix::sys::signal::SigSet;
+
+use std::os::fd::{AsFd, RawFd};
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::runtime::Runtime;
+
+/// How long the kernel may take to end the mount after an unmount. After that, a busy mount is left behind.
+const END_DEADLINE: Duration = Duration::from_secs(10);
+
+pub type Configured = Result<(Config, Arc<dyn Command>), ClientError>;
+
+/// One process of a mount.
+struct Server {
+    config: Config,
+    command: Arc<dyn Command>,
+    keeper: Arc<Keeper>,
+    runtimes: Runtimes,
+    /// The keeper's first word, with what the last process had.
+    order: Word,
+    inherited: Held,
+    inputs: Arc<Inputs>,
+}
+
+/// What a server knows before it has read its options.
+pub struct Start<'a> {
+    /// The mount point, which the keeper has checked.
+    pub dir: Option<PathBuf>,
+    /// No other process has served this mount.
+    pub is_first: bool,
+    pub inputs: &'a Inputs,
+}
+
+/// Serves until the mount has ended, and gives the result to the keeper, which reports it. `fd`: the socket to the
+/// keeper.
+///
+/// # Errors
+/// There is no keeper.
+pub fn run(fd: RawFd, configure: &dyn Fn(Start<'_>) -> Configured) -> Result<ExitCode, ClientError> {
+    let keeper = Keeper::connect(fd)?;
+    let done = serve(&keeper, configure);
+    keeper.say(Word::of(&done));
+    Ok(done.map_or_else(|error| error.exit_code().into(), |()| ExitCode::SUCCESS))
+}
+
+fn serve(keeper: &Arc<Keeper>, configure: &dyn Fn(Start<'_>) -> Configured) -> Result<(), ClientError> {
+    let (order, mut inherited) = keeper.hear()?;
+    let inputs = Inputs::inherit(&order, &mut inherited);
+    let (dir, is_first) = (order.args().pop().map(PathBuf::from), order.kind() == Kind::Mount);
+    let (config, command) = configure(Start { dir, is_first, inputs: &inputs })?;
+    inputs.watch_reads(&config);
+    if let Err(error) = core_dump::forbid() {
+        tracing::warn!(%error, "cannot turn off core dumps, which would contain keys and file data");
+    }
+    let cores_count = std::thread::available_parallelism().map_or(1, usize::from);
+    let (meta, data) = (runtime("meta", 1)?, runtime("data", cores_count)?);
+    let runtimes = Runtimes { meta: meta.handle().clone(), data: data.handle().clone() };
+    let server = Server { config, command, keeper: keeper.clone(), runtimes, order, inherited, inputs };
+    let saved = data.block_on(server.serve_until_ended());
+    // Requests of processes that are gone may still wait. They must not delay the end.
+    data.shutdown_background();
+    meta.shutdown_background();
+    saved
+}
+
+fn runtime(name: &'static str, threads_count: usize) -> Result<Runtime, ClientError> {
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(threads_count)
+        .enable_all()
+        .thread_name(name)
+        .build()
+        .map_err(|error| ClientError::Failed(format!("cannot start threads: {error}")))
+}
+
+impl Server {
+    /// # Errors
+    /// The volume was not mounted, or something was not saved at the end.
+    async fn serve_until_ended(mut self) -> Result<(), ClientError> {
+        let (mut stop, reload) = (Stop::listen()?, Reload::listen(self.command.clone(), self.inputs.clone())?);
+        // The keeper has blocked them. This fails only for signals that do not exist.
+        let _ = SigSet::from_iter(keeper::SIGNALS).thread_unblock();
+        metrics::install(&self.config.volume, &self.config.mount.dir.to_string_lossy())?;
+        let mut held = Held::default();
+        let port =
+            metrics_port::of_mount(self.config.metrics_address.as_deref(), &mut self.inherited, &mut held).await?;
+        let (volume, mut mounted) = if self.order.kind() == Kind::Mount {
+            port.into_iter().for_each(|port| drop(tokio::spawn(metrics_port::serve(port))));
+            let volume = tokio::select! {
+                opened = self.open() => opened?,
+                // Nothing is mounted yet.
+                _ = stop.told() => return Ok(()),
+            };
+            let mounted = self.attach(volume.layers()).await;
+            if mounted.is_err() {
+                // The CSI driver tries again and again.
+                volume.layers().abandon().await;
+            }
+            (volume, mounted?)
+        } else {
+            let taken = self.take_over().await?;
+            port.into_iter().for_each(|port| drop(tokio::spawn(metrics_port::serve(port))));
+            taken
+        };
+        let Server { config, command, keeper, mut inherited, inputs, .. } = self;
+        let mut watchers = match (inherited.take(held::VERDICT), mounted.device()) {
+            (Some(listener), _) => Watchers::inherit(listener),
+            (None, Some(device)) => Watchers::listen(device).await,
+            (None, None) => Watchers::default(),
+        };
+        drop(inherited);
+        command.serves();
+        let _guard = mounted.device().and_then(|device| guard::start(device, &config.mount.dir));
+        let inputs = inputs.serves(&config.paths, &volume.layers().settings);
+        let held = hand_over::to_hold(held, (volume.layers(), inputs), &mounted, watchers.listener().map(AsFd::as_fd))?;
+        keeper.serving(held, &volume, &mounted, config.takes_over)?;
+        tokio::spawn(reload.run(volume.layers().meta.clone(), volume.layers().limits.clone()));
+        tokio::select! {
+            () = wait_for_end(&mut mounted, &mut stop, &keeper) => {}
+            () = watchers.keep() => {}
+        }
+        watchers.ending();
+        let saved = volume.close().await.map_err(ClientError::from);
+        match &saved {
+            Ok(()) => tracing::info!(dir = %config.mount.dir.display(), clean = true, "unmounted"),
+            Err(error) => tracing::error!(dir = %config.mount.dir.display(), clean = false, %error, "unmounted"),
+        }
+        watchers.tell(&saved);
+        saved
+    }
+
+    /// If the cluster does not answer, tries again until `timeout`.
+    async fn join<T>(
+        &self,
+        (notes, timeout): (&Notes, Duration),
+        open: impl AsyncFn(Setup) -> Result<T, Error>,
+    ) -> Result<T, ClientError> {
+        let began = Instant::now();
+        if self.config.takes_over {
+            notes.keep_data();
+        }
+        loop {
+            let mut setup = self.command.setup()?;
+            setup.meta.call_deadline = timeout.saturating_sub(began.elapsed()).min(CALL_DEADLINE);
+            (setup.meta.notes, setup.meta_runtime) = (notes.clone(), Some(self.runtimes.meta.clone()));
+            // The session outlives this process, and the cluster keeps the number that it gets first.
+            setup.meta.pid = std::os::unix::process::parent_id();
+            match open(setup).await {
+                Err(Error::Unavailable(why)) if began.elapsed() < timeout => {
+                    self.keeper.say(Word::new(Kind::Waiting).with_text(why));
+                }
+                done => return Ok(done?),
+            }
+        }
+    }
+
+    async fn open(&self) -> Result<Volume, ClientError> {
+        let complain = |error: &std::io::Error| tracing::warn!(%error, "no other process can take this mount over");
+        let notes = Notes::create().inspect_err(complain).unwrap_or_default();
+        self.join((&notes, self.config.connect_timeout), async |setup: Setup| Volume::open(setup.into()).await).await
+    }
+
+    /// Also turns on the internal files, which show these options.
+    fn mount_config(&self, layers: &Layers) -> MountConfig {
+        let mut config = self.config.mount.clone();
+        config.options.read_only |= layers.session.read_only;
+        if let Some(text) = self.command.describe(&layers.settings, config.options.read_only) {
+            layers.vfs.internal.turn_on(text);
+        }
+        config
+    }
+
+    /// Gives the volume to the kernel, and checks that it answers.
+    ///
+    /// Never asks the mounted directory. If this process died meanwhile, its own question would keep it from ending,
+    /// and everybody who uses the directory would wait for ever.
+    async fn attach(&self, layers: &Layers) -> Result<Mounted, ClientError> {
+        let (config, vfs) = (&self.config, &layers.vfs);
+        if layers.session.root != ROOT_INO && config.mount.ttl.any() {
+            let why = "this client may use only one directory of the volume, and gets no invalidations";
+            return Err(ClientError::Usage(format!("{why}: mount without --attr-cache and --entry-cache")));
+        }
+        self.command.check(layers)?;
+        let mount = self.mount_config(layers);
+        let mut mounted = mount::mount_as(vfs, self.runtimes.clone(), &mount, (config.resends, config.idmap))?;
+        let dir = config.mount.dir.display();
+        let silent = |error| ClientError::Failed(format!("{dir} is mounted but does not answer: {error}"));
+        vfs.statfs(Caller::ROOT, vfs.root())
+            .await
+            .map_err(silent)
+            .and_then(|_| self.command.mounted())
+            .inspect_err(|_| mounted.unmount())?;
+        mounted.device().into_iter().for_each(mount::raise_readahead);
+        tracing::info!(%dir, meta = %mount.source, "mounted");
+        Ok(mounted)
+    }
+
+    /// Until the keeper says `Go`, the last process may live, and nothing here disturbs it.
+    async fn take_over(&mut self) -> Result<(Volume, Mounted), ClientError> {
+        let failed = |flaw: holdfast_notes::Flaw| ClientError::Failed(flaw.to_string());
+        let missing = || ClientError::Failed("this mount has no notes: see its log".into());
+        let (fuse, notes) =
+            self.inherited.take(held::FUSE).zip(self.inherited.take(held::NOTES)).ok_or_else(missing)?;
+        let (notes, death) = (Notes::open(notes.into()).map_err(failed)?, self.order.text.clone());
+        let has_parcel = || notes.read().is_ok_and(|found| found.get::<kinds::Parcel>(kinds::ONLY).is_some());
+        let was_left = self.order.is_adopted && has_parcel();
+        if !death.is_empty() && !was_left {
+            tracing::error!(how = death, "the process of this mount has died: taking over");
+        }
+        // After a death, the keeper decides when to give up.
+        let timeout = if death.is_empty() { self.config.connect_timeout.min(CALL_DEADLINE) } else { Duration::MAX };
+        let earlier = self.inputs.earlier_settings();
+        let standby = self.join((&notes, timeout), async |setup| Standby::after(setup, earlier).await).await?;
+        crash_point(Point::TakeOverPrepared);
+        self.keeper.step(Kind::Prepared, Kind::Check)?;
+        let found = notes.read().map_err(failed)?;
+        let parcel = notes.read_parcel(&found).map_err(failed)?;
+        let left = (&found, parcel.as_ref());
+        standby.check(&found)?;
+        mount::hand_over::check(left.0, left.1)?;
+        crash_point(Point::TakeOverChecked);
+        self.keeper.step(Kind::Checked, Kind::Go)?;
+        crash_point(Point::TakeOverBegin);
+        let (layers, inherited) = standby.take_over(left, self.inherited.take_stage()).await?;
+        crash_point(Point::TakeOverResumed);
+        let config = self.mount_config(&layers);
+        let mounted = mount::hand_over::resume((&layers.vfs, self.runtimes.clone(), &config), fuse, left, || {
+            layers.go_on(inherited)
+        })?;
+        crash_point(Point::TakeOverServed);
+        let version = holdfast_proto::version::BUILD;
+        tracing::info!(dir = %config.dir.display(), meta = %config.source, version, "taken over");
+        Ok((Volume::taken_over(layers), mounted))
+    }
+}
+
+/// Returns when the mount is gone. A signal unmounts it.
+async fn wait_for_end(mounted: &mut Mounted, stop: &mut Stop, keeper: &Keeper) {
+    tokio::select! {
+        () = mounted.ended() => return keeper.ending(),
+        name = stop.told() => tracing::info!(signal = name, "unmounting"),
+    }
+    keeper.ending();
+    mounted.unmount();
+    if tokio::time::timeout(END_DEADLINE, mounted.ended()).await.is_err() {
+        tracing::warn!("processes still use the mount: it is detached, and their next accesses fail");
+    }
+}
