@@ -201,15 +201,16 @@ pub fn encode_vote_request(request: &VoteRequest<TypeConfig>) -> Bytes {
     let mut buf = BytesMut::with_capacity(48);
     put_vote(&mut buf, &request.vote);
     put_option(&mut buf, &request.last_log_id);
-    buf.put_u8(request.leadership_transfer as u8);
+    buf.put_u8(request.leadership_transfer_from.is_some() as u8);
     buf.freeze()
 }
 
 pub fn decode_vote_request(mut buf: Bytes) -> Decoded<VoteRequest<TypeConfig>> {
     let vote = get_vote(&mut buf)?;
     let last_log_id = get_option(&mut buf)?;
-    let leadership_transfer = get_bool(&mut buf, "vote request")?;
-    end(&buf, VoteRequest { vote, last_log_id, leadership_transfer })
+    // The wire says only whether a leader has asked for this election. `RaftNode::vote` needs no more.
+    let leadership_transfer_from = get_bool(&mut buf, "vote request")?.then_some(vote);
+    end(&buf, VoteRequest { vote, last_log_id, leadership_transfer_from })
 }
 
 pub fn encode_vote_response(response: &VoteResponse<TypeConfig>) -> Bytes {

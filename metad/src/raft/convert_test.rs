@@ -78,7 +78,8 @@ fn append_results_survive_the_wire() {
 
 #[test]
 fn votes_and_transfers_survive_the_wire() {
-    let request = VoteRequest { vote: vote(), last_log_id: Some(log_id(1, 1, 9)), leadership_transfer: true };
+    let request =
+        VoteRequest { vote: vote(), last_log_id: Some(log_id(1, 1, 9)), leadership_transfer_from: Some(vote()) };
     assert_eq!(decode_vote_request(encode_vote_request(&request)), Ok(request));
     let response = VoteResponse { vote: vote(), vote_granted: false, last_log_id: None };
     assert_eq!(decode_vote_response(encode_vote_response(&response)), Ok(response));

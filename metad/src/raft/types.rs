@@ -46,6 +46,8 @@ impl RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = openraft::impls::Vote<LeaderId>;
+    type Membership = openraft::Membership<u64, BasicNode>;
+    type MembershipEdit = openraft::ChangeMembers<u64, BasicNode>;
     type Payload = Payload;
     type Entry = openraft::Entry<<LeaderId as openraft::vote::RaftLeaderId>::Committed, Payload>;
     type Responder<T>
@@ -61,7 +63,7 @@ impl RaftTypeConfig for TypeConfig {
 }
 
 pub type LeaderId = leader_id_adv::LeaderId<u64, u64>;
-pub type Payload = EntryPayload<Command, u64, BasicNode>;
+pub type Payload = EntryPayload<Command, openraft::Membership<u64, BasicNode>>;
 pub type LogId = openraft::alias::LogIdOf<TypeConfig>;
 pub type VoteQuestion = openraft::raft::VoteRequest<TypeConfig>;
 pub type VoteAnswer = openraft::raft::VoteResponse<TypeConfig>;

@@ -148,12 +148,12 @@ impl RaftNode {
     /// # Errors
     /// Raft has stopped.
     pub async fn vote(&self, question: VoteQuestion) -> Result<VoteAnswer, MetadError> {
-        if !question.leadership_transfer && self.has_leader() {
+        if question.leadership_transfer_from.is_none() && self.has_leader() {
             return Ok(VoteAnswer::new(self.own_vote(), self.log.last_log_id(), false));
         }
         // The tenure was checked above. The core must not check it again, because its tenure is as long as the deadline
-        // of a vote.
-        let question = VoteQuestion { leadership_transfer: true, ..question };
+        // of a vote. If the core has a newer vote than the log, it has just voted or heard a leader.
+        let question = VoteQuestion { leadership_transfer_from: Some(self.own_vote()), ..question };
         self.raft.vote(question).await.map_err(|error| MetadError::Raft(format!("vote: {error}")))
     }
 }

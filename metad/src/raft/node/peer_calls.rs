@@ -109,7 +109,7 @@ impl PeerCalls {
         let (listening, left) = oneshot::channel::<()>();
         Box::pin(self.node.raft.stream_append(admitted.take_until(left)).map(move |result| {
             let _ends_with_the_answers = &listening;
-            encode_result(result)
+            encode_result(result.map(|answer| answer.map_err(Into::into)))
         }))
     }
 
@@ -171,7 +171,7 @@ impl RaftNode {
     /// Installs a snapshot, and returns this node's vote when all that the snapshot covers is on the disk.
     async fn take_snapshot(&self, vote: Vote, snapshot: Snapshot) -> Result<Vote, Status> {
         let answer = self.raft.install_full_snapshot(vote, snapshot).await.map_err(fatal)?;
-        // openraft ignores a snapshot of entries that it has. Before 0.10.2 it answers although they are not synced.
+        // openraft ignores a snapshot of entries that it has. They must be synced before the answer.
         self.log.flush().await.map_err(fatal)?;
         Ok(answer.vote)
     }
@@ -181,7 +181,7 @@ impl RaftNode {
     /// longer serve reads.
     async fn take_heartbeat(&self, heartbeat: AppendRequest) -> Result<AppendResult, MetadError> {
         let stopped = |error: &dyn Display| MetadError::Raft(format!("take a heartbeat: {error}"));
-        let before = heartbeat.prev_log_id;
+
         let mut answer = Box::pin(self.raft.append_entries(heartbeat));
         // The core handles messages in order, and answers a refusal at once. So when it answers the second message, it
         // has either refused the heartbeat or noted it.
@@ -194,7 +194,7 @@ impl RaftNode {
             }
         };
         match refused {
-            Some(answer) => Ok(answer.map_err(|error| stopped(&error))?.into_stream_result(before, None)),
+            Some(answer) => Ok(answer.map_err(|error| stopped(&error))?.map_err(Into::into)),
             None => Ok(Ok(None)),
         }
     }

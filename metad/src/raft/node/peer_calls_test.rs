@@ -70,7 +70,7 @@ async fn a_snapshot_of_known_entries_is_acknowledged_only_when_they_are_synced()
             leader_commit: Some(id(index)),
         })
     };
-    append(0).await.expect("appends");
+    append(0).await.expect("runs").expect("appends");
     *disk.0.lock() = Some(Vec::new());
     let moment = Duration::from_millis(300);
     assert!(tokio::time::timeout(moment, append(1)).await.is_err());
@@ -118,7 +118,7 @@ async fn far_behind(voters: &[u64], taken: std::ops::Range<usize>) {
         entries: (first..=last).map(|index| Entry { log_id: id(index), payload: payload(index) }).collect(),
         leader_commit: Some(id(last)),
     };
-    raft.node.raft.append_entries(append(0, SLOW)).await.expect("appends");
+    raft.node.raft.append_entries(append(0, SLOW)).await.expect("runs").expect("appends");
     let small = Vec::from_iter((SLOW + 1..).take(SMALL).map(|index| append(index, index)));
     let calls = PeerCalls::new(raft.node.clone());
     let mut answers = calls.take_appends(futures::stream::iter(small));

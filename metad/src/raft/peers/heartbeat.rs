@@ -1,4 +1,4 @@
-//! Sends all heartbeats to a peer over one long-lived call. openraft gives up each heartbeat after one interval. With a
+//! Sends all heartbeats to a peer over one long-lived call. Each heartbeat is given up after one interval. With a
 //! call for each, a peer that was late for a second saw so many resets that HTTP/2 closed the connection.
 
 use super::channel::Caller;
@@ -80,7 +80,7 @@ async fn call(caller: &Caller, line: &Line, first: Beat, beats: &mut inbox::Rece
                 let Some(answer) = unanswered.pop_front() else {
                     return Err(Status::internal("an answer that nobody asked for"));
                 };
-                // openraft may have given up this heartbeat.
+                // Its sender may have given up.
                 let _ = answer.send(convert::decode_append_result(frame.data).map_err(network_error));
             }
             beat = beats.recv() => {

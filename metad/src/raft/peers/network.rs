@@ -14,7 +14,7 @@ use crate::raft::convert;
 use crate::raft::node::timing::VOTE_DEADLINE;
 use crate::raft::state::snapshot::SnapshotFile;
 use crate::raft::state::state_machine::NodeStore;
-use crate::raft::types::{TypeConfig, Vote, VoteAnswer, VoteQuestion};
+use crate::raft::types::{self, TypeConfig, Vote, VoteAnswer, VoteQuestion};
 use bytes::Bytes;
 use futures::channel::mpsc;
 use futures::{SinkExt, Stream, StreamExt};
@@ -27,7 +27,7 @@ use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption, RaftNetworkFactory,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
 };
 use openraft::{AnyError, BasicNode, OptionalSend};
 use std::fs::File;
@@ -208,15 +208,20 @@ impl NetStreamAppend<TypeConfig> for PeerConnection {
     fn stream_append<'s, S>(
         &'s mut self,
         requests: S,
-        _option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>>
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RpcError>>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
             if let Some(heartbeats) = &self.heartbeats {
-                let answers = requests.then(async |request| heartbeats.send(&request).await);
-                return Ok(Box::pin(answers) as BoxStream<'s, _>);
+                // openraft sends no further heartbeat until this one has ended.
+                let patience = option.hard_ttl();
+                let answers = requests.then(move |request| async move {
+                    let answer = tokio::time::timeout(patience, heartbeats.send(&request)).await;
+                    answer.map_err(|_| network_error("a heartbeat is late"))?
+                });
+                return Ok(Box::pin(answers.map(without_hint)) as BoxStream<'s, _>);
             }
             tokio::time::sleep_until(self.open_from).await;
             let mut client = self.client()?;
@@ -229,9 +234,14 @@ impl NetStreamAppend<TypeConfig> for PeerConnection {
                 self.open_from = Instant::now() + BACKOFF;
             }
             let incoming = opened?;
-            Ok(Box::pin(Pump::new(self.target, requests, outgoing, incoming)) as BoxStream<'s, _>)
+            Ok(Box::pin(Pump::new(self.target, requests, outgoing, incoming).map(without_hint)) as BoxStream<'s, _>)
         })
     }
+}
+
+/// The wire has no hint of where the logs part, so openraft searches for that place.
+fn without_hint(answer: Result<types::AppendResult, RpcError>) -> Result<AppendResult<TypeConfig>, RpcError> {
+    Ok(answer?.map_err(Into::into))
 }
 
 impl NetVote<TypeConfig> for PeerConnection {

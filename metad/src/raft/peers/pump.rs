@@ -162,6 +162,8 @@ where
             }
             Poll::Ready(None) if self.sent.is_empty() => Poll::Ready(None),
             Poll::Ready(None) => Poll::Ready(Some(Err(network_error("append stream ended before its answers")))),
+            // openraft polls a stream that it has stopped until its end, and the peer may be frozen.
+            Poll::Pending if self.outgoing.is_none() && self.sent.is_empty() => Poll::Ready(None),
             Poll::Pending => self.poll_deadline(cx),
         }
     }
@@ -220,6 +222,13 @@ mod tests {
     use super::*;
     use crate::raft::types::{Entry, Payload, Vote};
     use futures::stream;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_without_requests_ends_although_its_peer_is_silent() {
+        let (outgoing, _body) = mpsc::channel(1);
+        let mut pump = Pump::new(2, stream::empty(), outgoing, stream::pending());
+        assert!(tokio::time::timeout(ANSWER_DEADLINE, pump.next()).await.is_ok_and(|end| end.is_none()));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_stream_lasts_as_long_as_answers_come() {
