@@ -12,12 +12,14 @@ HOURS ?=
 SEEDS ?= 1000
 FROM ?= 1
 
-.PHONY: help package demo demo-stop jepsen unit test soak verify semver fix manual bench bench-peers sim clean-test
+.PHONY: help package dist ci demo demo-stop jepsen unit test soak verify semver fix manual bench bench-peers sim clean-test
 
 help:
 	@echo 'make demo        three nodes, a volume and a mount under target/demo, and a short tour'
 	@echo 'make demo-stop   leaves nothing of it behind'
 	@echo 'make package     a Debian package of the programs, with their units'
+	@echo 'make dist        the files of a release in target/dist-files: tar, deb, rpm, wheel, chart'
+	@echo 'make ci          installs what the tests need on Debian 12, and runs the gate (root)'
 	@echo 'make unit        the unit tests of metad and holdfast; needs neither root nor a mount'
 	@echo 'make test        the gate: everything that .ci/run runs, half an hour (root)'
 	@echo 'make soak [HOURS=N]  everything at full size, beside your work (root)'
@@ -33,6 +35,12 @@ help:
 
 package:
 	@deploy/package.sh
+
+dist:
+	@deploy/dist/build.sh
+
+ci:
+	@.ci/run
 
 demo:
 	@PROFILE=$(PROFILE) deploy/demo.sh start

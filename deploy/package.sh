@@ -3,13 +3,16 @@
 #
 #   deploy/package.sh [FILE.deb]     default: target/holdfast_VERSION_ARCHITECTURE.deb
 #
-# HOLDFAST_BIN_DIR=DIR packs the programs in DIR instead of building them. Needs dpkg-deb and strip.
+# HOLDFAST_BIN_DIR=DIR packs the programs in DIR instead of building them. Needs dpkg-deb and binutils.
+# HOLDFAST_CREDITS=FILE adds the licences of the dependencies.
+# HOLDFAST_ARCHITECTURE, HOLDFAST_BINUTILS (a prefix) and HOLDFAST_RUNNER are for the programs of another processor.
 # HOLDFAST_COMPRESSOR=none saves time, for a package that stays on this machine.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
-architecture=$(dpkg --print-architecture)
+architecture=${HOLDFAST_ARCHITECTURE:-$(dpkg --print-architecture)}
+read -ra runner <<<"${HOLDFAST_RUNNER:-}"
 package=${1:-target/holdfast_${version}_$architecture.deb}
 bin=${HOLDFAST_BIN_DIR:-target/dist}
 [ -n "${HOLDFAST_BIN_DIR:-}" ] || cargo build --profile dist --workspace --features jemalloc --bin metad --bin holdfast --bin holdfast-gateway
@@ -23,16 +26,16 @@ put() { install -D --mode "$1" "$2" "$stage/$3"; }
 
 for program in metad holdfast holdfast-gateway; do
   mkdir -p "$stage/usr/bin"
-  strip -o "$stage/usr/bin/$program" "$bin/$program"
+  "${HOLDFAST_BINUTILS:-}strip" -o "$stage/usr/bin/$program" "$bin/$program"
 done
 mkdir -p "$stage/usr/sbin"
 ln -s ../bin/holdfast "$stage/usr/sbin/mount.holdfast"
 ln -s ../bin/holdfast "$stage/usr/sbin/umount.fuse.holdfast"
 
-"$bin/holdfast" manual "$stage/made"
-"$bin/metad" --manual "$stage/made"
+"${runner[@]}" "$bin/holdfast" manual "$stage/made"
+"${runner[@]}" "$bin/metad" --manual "$stage/made"
 # Replaces the pages of `holdfast gateway` and `holdfast webdav`, whose flags only this program knows.
-"$bin/holdfast-gateway" --manual "$stage/made"
+"${runner[@]}" "$bin/holdfast-gateway" --manual "$stage/made"
 gzip -9n "$stage"/made/man/*
 for page in "$stage"/made/man/*; do put 644 "$page" "usr/share/man/man1/${page##*/}"; done
 for program in metad holdfast; do
@@ -52,6 +55,7 @@ done
 for file in deploy/monitoring/*; do put 644 "$file" "usr/share/doc/holdfast/examples/monitoring/${file##*/}"; done
 put 755 deploy/examples/leave.py usr/share/doc/holdfast/examples/leave.py
 put 644 deploy/debian/copyright usr/share/doc/holdfast/copyright
+[ -z "${HOLDFAST_CREDITS:-}" ] || put 644 "$HOLDFAST_CREDITS" "usr/share/doc/holdfast/${HOLDFAST_CREDITS##*/}"
 gzip -9nc CHANGELOG.md >"$stage/usr/share/doc/holdfast/changelog.gz"
 cp -r --no-preserve=mode docs "$stage/usr/share/doc/holdfast/"
 chmod -R u=rwX,go=rX "$stage/usr/share/doc/holdfast/docs"
@@ -64,7 +68,9 @@ done
 mkdir "$stage/DEBIAN"
 for script in postinst prerm postrm; do install -m 755 "deploy/debian/$script" "$stage/DEBIAN/"; done
 printf '%s\n' /etc/logrotate.d/holdfast /etc/needrestart/conf.d/holdfast.conf >"$stage/DEBIAN/conffiles"
-sed -e "s/@VERSION@/$version/" -e "s/@ARCHITECTURE@/$architecture/" \
+glibc=$("${HOLDFAST_BINUTILS:-}objdump" -T "$stage"/usr/bin/* | grep -o 'GLIBC_2[0-9.]*' | sort -uV | tail -n 1)
+url=$(sed -n 's/^repository = "\(.*\)"/\1/p' Cargo.toml)
+sed -e "s/@GLIBC@/${glibc#GLIBC_}/" -e "s|@URL@|$url|" -e "s/@VERSION@/$version/" -e "s/@ARCHITECTURE@/$architecture/" \
   -e "s/@SIZE@/$(du -sk "$stage/usr" | cut -f 1)/" deploy/debian/control >"$stage/DEBIAN/control"
 
 mkdir -p "$(dirname "$package")"

@@ -1,0 +1,17 @@
+name: Release
+on:
+  push: {tags: ["v*"]}
+permissions: {contents: read}
+jobs:
+  dist:
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    container: {image: "rust:1.95-bookworm"}
+    steps:
+      - uses: actions/checkout@v4
+        with: {fetch-depth: 0}
+      - run: git config --global --add safe.directory '*'
+      - run: apt-get update && apt-get install -y --no-install-recommends cmake python3-venv rpm rsync
+      - run: make semver dist
+      - uses: actions/upload-artifact@v4
+        with: {name: holdfast, path: target/dist-files}

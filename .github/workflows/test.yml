@@ -1,0 +1,16 @@
+name: Test
+on:
+  push: {branches: [main]}
+  pull_request:
+permissions: {contents: read}
+jobs:
+  test:
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    # The tests need root, FUSE and network namespaces. The image has the oldest Rust that Cargo.toml allows.
+    container: {image: "rust:1.95-bookworm", options: --privileged --init}
+    steps:
+      - uses: actions/checkout@v4
+        with: {fetch-depth: 0}
+      - run: git config --global --add safe.directory '*'
+      - run: make ci
