@@ -48,6 +48,22 @@ tool() {
   rm -rf "$work/build"
 }
 
+# Builds the programs and the package of the release before in $release_before, once. It takes the compiled dependencies
+# of this clone, if the manifests are the same.
+release_before=$tools/released/afe836a
+build_release_before() {
+  local commit=${release_before##*/}
+  [ -e "$release_before/holdfast.deb" ] && return
+  mkdir -p "$release_before"
+  rm -rf "$work/tree"
+  git -C "$root" worktree prune
+  git -C "$root" worktree add --detach "$work/tree" "$commit" >/dev/null 2>&1 || die "commit $commit is not in this clone"
+  (cd "$work/tree" && tests/deps.sh take && cargo build --workspace --bin metad --bin holdfast --bin holdfast-gateway &&
+    cp target/debug/{metad,holdfast} "$release_before" &&
+    HOLDFAST_BIN_DIR=target/debug deploy/package.sh "$release_before/holdfast.deb") || die "$commit does not build"
+  git -C "$root" worktree remove --force "$work/tree"
+}
+
 # ---- the cluster -----------------------------------------------------------------------------------------------------
 
 cluster_start() {

@@ -4,6 +4,8 @@
 # and two clients. client1 mounts by the systemd unit, client2 by fstab. The volume is on S3.
 #
 #   tests/suites/machines.sh [short|long|install|RUN...]     default: short. Each begins with the installation
+#   tests/suites/machines.sh release    installs the release before, and upgrades it under load
+#   PACKAGE=FILE.deb tests/suites/machines.sh     installs this package, not one of the debug build
 #   KEEP=1 tests/suites/machines.sh     leaves the machines running; tests/machines/lib.sh says how to enter them
 #
 # Needs root and debootstrap, systemd-container, iproute2. The first run builds the machines' image (a minute). Ends
@@ -11,6 +13,7 @@
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 . "$root/tests/machines/lib.sh"
 . "$root/tests/machines/hand_over.sh"
+. "$root/tests/machines/release.sh"
 . "$root/tests/machines/services.sh"
 . "$root/tests/machines/shutdown.sh"
 mount=/mnt/myvolume
@@ -44,7 +47,15 @@ as_printed() {
 
 make_package() {
   mkdir -p "$machines/shared" "$machines/objects/my-bucket"
-  HOLDFAST_BIN_DIR=$bin HOLDFAST_COMPRESSOR=none "$root/deploy/package.sh" "$machines/shared/holdfast_0_amd64.deb"
+  if [ "${runs[0]}" = release ]; then
+    build_release_before && cp "$release_before/holdfast.deb" "$machines/shared/holdfast_0_amd64.deb"
+  else
+    new_package "$machines/shared/holdfast_0_amd64.deb"
+  fi
+}
+new_package() {
+  if [ -n "${PACKAGE:-}" ]; then cp "$PACKAGE" "$1"; return; fi
+  HOLDFAST_BIN_DIR=$bin HOLDFAST_COMPRESSOR=none "$root/deploy/package.sh" "$1"
 }
 
 start_s3() {

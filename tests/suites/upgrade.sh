@@ -6,26 +6,12 @@
 #
 # RELEASED names a directory with the old programs, to save that build.
 . "$(dirname "$0")/lib.sh"
-commit=afe836a # the release before
 port=24021 hold_s=8
 home=$work/cluster
 addrs=127.0.0.1:$port,127.0.0.1:$((port + 1)),127.0.0.1:$((port + 2))
 meta=holdfast://$addrs/v
 export HOLDFAST_METAD_UPGRADE_HOLD_S=$hold_s
 declare -A nodes=()
-
-# Builds the old programs with the compiled dependencies of this clone, if the manifests are the same.
-released() {
-  local tree=$tools/released/$commit
-  [ -x "$tree/metad" ] && [ -x "$tree/holdfast" ] && return
-  mkdir -p "$tree"
-  rm -rf "$work/tree"
-  git -C "$root" worktree prune
-  git -C "$root" worktree add --detach "$work/tree" "$commit" >/dev/null 2>&1 || die "commit $commit is not in this clone"
-  (cd "$work/tree" && tests/deps.sh take && cargo build --workspace --bin metad --bin holdfast) || die "$commit does not build"
-  cp "$work/tree/target/debug/metad" "$work/tree/target/debug/holdfast" "$tree/"
-  git -C "$root" worktree remove --force "$work/tree"
-}
 
 # start BIN ID
 start() {
@@ -171,8 +157,8 @@ P
 
 cluster_verified() { "$bin/holdfast" cluster verify "$meta"; }
 
-[ -n "${RELEASED:-}" ] || released
-old=${RELEASED:-$tools/released/$commit}
+[ -n "${RELEASED:-}" ] || build_release_before
+old=${RELEASED:-$release_before}
 rm -rf "$home"
 mkdir -p "$home/objects" "$home/mnt-old" "$home/mnt-old-ahead" "$home/mnt-new"
 trap end_all EXIT

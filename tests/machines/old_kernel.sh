@@ -1,0 +1,61 @@
+#!/bin/bash
+# The first process of the machine of tests/suites/kernels.sh: one node, and mounts on /a, /b and, with --writeback, /w.
+export PATH=/bin HOLDFAST_META=holdfast://127.0.0.1:9460/old
+/bin/busybox --install -s /bin
+mkdir -p /proc /sys /dev /tmp /second /run /var/log /a /b /w
+mount -t proc proc /proc && mount -t sysfs sysfs /sys && mount -t devtmpfs dev /dev && mount -t tmpfs tmpfs /second
+insmod /fuse.ko && mount -t fusectl fusectl /sys/fs/fuse/connections && ifconfig lo up
+
+check() { if ("${@:2}") </dev/null; then echo "check passed $1"; else echo "check failed $1"; fi; }
+soon() { for _ in $(seq 100); do "$@" && return; sleep 0.2; done; false; }
+has() { [ "$(cat "$1")" = "$2" ]; }
+
+starts() {
+  metad --id 1 --peers 1=127.0.0.1:9460 --data-dir /tmp/node --admin-listen off --init 2>/tmp/node.log &
+  holdfast format --storage file --bucket /tmp/objects >/dev/null &&
+    holdfast mount -d /a -o allow_other,suid,dev && holdfast mount -d /b && holdfast mount -d /w --writeback
+}
+posix() {
+  pjdfstest -c /pjdfstest.toml -p /a -s /second >/tmp/log 2>&1
+  grep -A1 -E 'FAILED$|^Summary' /tmp/log
+  ! grep -q 'FAILED$' /tmp/log && [ "$(grep -c ' ok$' /tmp/log)" -ge 380 ]
+}
+large_file() { head -c 20000000 /dev/urandom | tee /a/large >/tmp/large && cmp /tmp/large /b/large; }
+names() { mkdir /a/d && ls /b/d && echo 1 >/a/d/f && has /b/d/f 1 && mv /a/d/f /a/d/g && [ "$(ls /b/d)" = g ]; }
+acl() { setfacl -m u:daemon:r /a/large && getfacl -p /b/large | grep -q daemon; }
+count_in() {
+  for _ in $(seq 20); do flock "$1/count" bash -c 'echo $(($(wc -l <"$0") + 1)) >>"$0"' "$1/count"; done
+}
+locks() { count_in /a & count_in /b; wait $! && has /a/count "$(seq 40)"; }
+database() {
+  sqlite3 /a/db 'pragma journal_mode=wal; create table t(x); insert into t values (7)' >/dev/null &&
+    [ "$(sqlite3 /b/db 'pragma integrity_check; select x from t')" = $'ok\n7' ]
+}
+removed_while_open() { echo kept >/a/gone && exec 3</a/gone && rm /b/gone && [ "$(cat <&3)" = kept ]; }
+writeback() { cp -r /lib /w/lib && diff -r /lib /b/lib; }
+remounts() { exec 3>"$1/open" && echo 1 >&3 && holdfast remount "$1" 3>&- && echo 2 >&3 && exec 3>&- && has /b/open $'1\n2'; }
+is_dead() { ! ls /a >/dev/null 2>&1 || [ -z "$(ls /a)" ]; }
+killed() {
+  kill -9 "$(sed -n 's/.*"Pid": \([0-9]*\).*/\1/p' /a/.jfs.config)" && soon is_dead && holdfast umount --force /a
+  holdfast mount -d /a && cmp /tmp/large /a/large
+}
+ends() { holdfast umount /a && holdfast umount /b && holdfast umount /w; }
+
+check "Linux $(uname -r) mounts" starts
+check "pjdfstest" posix
+check "fsx" fsx -q -N 2000 -S 1 -P /tmp /a/fsx
+check "fsx with --writeback" fsx -q -N 2000 -S 2 -P /tmp /w/fsx-w
+check "another mount reads a large file" large_file
+check "it sees new names" names
+check "and ACLs" acl
+check "appends under a lock, from two mounts" locks
+check "SQLite" database
+check "a removed file stays while it is open" removed_while_open
+check "another mount sees what --writeback holds" writeback
+check "remount under an open file" remounts /a
+check "the same with --writeback" remounts /w
+check "kill -9 ends the mount, and nothing hangs" killed
+check "unmounts" ends
+grep -hE 'WARN|ERROR' /var/log/holdfast-old.log
+echo 'the end'
+reboot -f
