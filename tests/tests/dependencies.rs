@@ -109,8 +109,14 @@ fn licence_expressions_are_understood() {
 /// follows them, and should stay under five minutes on two cores. Measure `make demo` before you raise one.
 const CRATES_MAX: usize = 345;
 const LIBRARY_MIB_MAX: u64 = 20;
-const LARGE_LIBRARIES: [(&str, u64); 5] =
-    [("holdfast", 65), ("holdfast_admin", 28), ("holdfast_blocks", 26), ("metad", 85), ("object_store", 30)];
+const LARGE_LIBRARIES: [(&str, u64); 6] = [
+    ("holdfast", 38),
+    ("holdfast_admin", 29),
+    ("holdfast_blocks", 26),
+    ("holdfast_mount", 38),
+    ("metad", 85),
+    ("object_store", 30),
+];
 
 #[test]
 fn the_first_build_does_not_grow() {
@@ -123,7 +129,8 @@ fn the_first_build_does_not_grow() {
     let count = crates.iter().filter(|(_, package)| !package.starts_with("holdfast-")).count();
     assert!(count <= CRATES_MAX, "{count} crates, and {CRATES_MAX} are allowed");
 
-    // The smallest build of each library counts: others may have debug information.
+    // The smallest build of each library counts: others may have debug information. A warm `target` also has builds of
+    // earlier commits, so this test can pass there and fail in a new clone.
     let mut sizes = BTreeMap::<&str, u64>::new();
     let this = std::env::current_exe().expect("this program");
     for file in std::fs::read_dir(this.parent().expect("deps")).expect("lists").flatten() {

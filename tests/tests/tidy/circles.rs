@@ -1,5 +1,5 @@
-//! No modules side by side in the client or the gateway import each other, directly or through others. A folder counts with all
-//! its files. A child may use what its parent defines, as the operations use `Vfs`.
+//! No modules side by side in the client or the gateway import each other, directly or through others. A folder counts
+//! with all its files. A child may use what its parent defines, as the operations use `Vfs`.
 
 use super::{Source, report, sources};
 use std::collections::{BTreeMap, BTreeSet};
