@@ -40,10 +40,10 @@ fn past_an_entry_that_stops_every_node_the_operator_gets_the_cluster_by_its_inde
 
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime");
     runtime.block_on(unlink(&meta, "lost")).expect_err("no node can answer");
-    // The third node stops at the entry only if it is committed, and one node is no quorum.
-    process::wait_for("two nodes to stop", || (cluster.running().len() == 1).then_some(()));
-    let last = cluster.running()[0];
-    let stopped: Vec<u64> = cluster.ids().into_iter().filter(|id| *id != last).collect();
+    // The third node stops only if it has heard that the entry is committed.
+    process::wait_for("two nodes to stop", || (cluster.running().len() <= 1).then_some(()));
+    
+    let stopped: Vec<u64> = cluster.ids().into_iter().filter(|id| !cluster.is_running(*id)).collect();
     let log = cluster.node(stopped[0]).log();
     let index = log.split("apply log entry ").nth(1).and_then(|rest| rest.split(':').next()).expect("is named");
     assert!(log.contains("--skip-entry"), "{log}");
@@ -53,7 +53,7 @@ fn past_an_entry_that_stops_every_node_the_operator_gets_the_cluster_by_its_inde
         cluster.reap(id);
         cluster.start_node(id);
     }
-    process::wait_for("two nodes to stop again", || (cluster.running().len() == 1).then_some(()));
+    process::wait_for("two nodes to stop again", || (cluster.running().len() <= 1).then_some(()));
     cluster.ids().into_iter().for_each(|id| match cluster.is_running(id) {
         true => drop(cluster.terminate(id)),
         false => cluster.reap(id),
