@@ -61,7 +61,7 @@ impl RaftNode {
             let replication = metrics.replication.iter().flatten();
             Some(MemberView {
                 voters: membership.voter_ids().collect(),
-                learners: membership.learner_ids().collect(),
+                learners: membership.non_write_voter_ids().collect(),
                 is_committed: effective.log_id() == committed.log_id(),
                 joint: membership.get_joint_config().len() > 1,
                 last_log: metrics.last_log_index.unwrap_or(0),
