@@ -42,7 +42,7 @@ fn past_an_entry_that_stops_every_node_the_operator_gets_the_cluster_by_its_inde
     runtime.block_on(unlink(&meta, "lost")).expect_err("no node can answer");
     // The third node stops only if it has heard that the entry is committed.
     process::wait_for("two nodes to stop", || (cluster.running().len() <= 1).then_some(()));
-    
+
     let stopped: Vec<u64> = cluster.ids().into_iter().filter(|id| !cluster.is_running(*id)).collect();
     let log = cluster.node(stopped[0]).log();
     let index = log.split("apply log entry ").nth(1).and_then(|rest| rest.split(':').next()).expect("is named");

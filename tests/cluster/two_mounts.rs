@@ -47,6 +47,21 @@ fn a_descriptor_that_stays_open_reads_an_overwrite_after_fstat() {
 }
 
 #[test]
+fn a_lock_holder_reads_a_file_that_has_grown_unseen_and_was_overwritten_then() {
+    use std::os::unix::fs::FileExt;
+    let (here, there) = shared::fresh_dir_on_both();
+    let writer = File::create(here.join("f")).unwrap();
+    let (reader, mut bytes) = (File::open(there.join("f")).unwrap(), [0; 3]);
+    // With each lock the mount learns the size, and its kernel does not.
+    for text in [b"one", b"two"] {
+        reader.unlock().unwrap();
+        writer.write_all_at(text, 0).and_then(|()| writer.sync_all()).unwrap();
+        reader.lock().unwrap();
+    }
+    assert_eq!((reader.read_at(&mut bytes, 0).unwrap(), &bytes), (3, b"two"));
+}
+
+#[test]
 fn names_come_and_go_at_once() {
     let (here, there) = shared::fresh_dir_on_both();
     for round in 0..60 {

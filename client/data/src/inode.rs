@@ -59,8 +59,9 @@ pub struct State {
     pub version: u64,
     /// Since this data version, nobody but this mount has changed the data.
     pub own_since: u64,
-    /// Others have changed the data of the open file, and not its size. The kernel notices only a new size.
-    pub is_overwritten: bool,
+    /// Others have changed the data since the kernel got attributes, and the size by so much. The kernel notices only a
+    /// new size.
+    pub unshown_growth: Option<i64>,
     /// Known slices, by the offset at which each list begins.
     maps: BTreeMap<u64, Arc<SliceMap>>,
     /// Memory of slices that were added to `maps` since they were fetched.
@@ -106,7 +107,7 @@ impl State {
             quota: 0,
             version: 0,
             own_since: 0,
-            is_overwritten: false,
+            unshown_growth: None,
             maps: BTreeMap::new(),
             added_bytes: 0,
             dirty: Dirty::new(block_bytes),
@@ -178,7 +179,10 @@ impl State {
     pub fn observe(&mut self, attr: &pb::Attr) {
         if attr.data_version > self.version {
             self.write_time.observe(attr);
-            self.is_overwritten |= self.version > 0 && attr.size == self.size;
+            if self.version > 0 {
+                let growth = self.unshown_growth.get_or_insert(0);
+                *growth = growth.wrapping_add(attr.size.wrapping_sub(self.size) as i64);
+            }
             (self.version, self.own_since) = (attr.data_version, attr.data_version);
             self.forget_slices();
             self.size = attr.size;
@@ -360,6 +364,15 @@ mod tests {
         // Version 7 is somebody else's.
         state.commit(&attr(40, 8), (7, false), &[slice(0, 1)]);
         assert_eq!((state.map_at(0).is_none(), state.size, state.own_since), (true, 40, 8));
+    }
+
+    #[test]
+    fn an_overwrite_after_growth_counts_as_growth_until_the_kernel_has_the_size() {
+        let mut state = State::new(1 << 20);
+        [attr(0, 1), attr(9, 2), attr(9, 3)].iter().for_each(|attr| state.observe(attr));
+        assert_eq!(state.unshown_growth.take(), Some(9));
+        [attr(5, 4), attr(9, 5)].iter().for_each(|attr| state.observe(attr));
+        assert_eq!(state.unshown_growth, Some(0));
     }
 
     #[test]

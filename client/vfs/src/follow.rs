@@ -160,6 +160,11 @@ impl<M: MetaApi> Vfs<M> {
         Ok(())
     }
 
+    /// False: the kernel has nothing from before the last change by others, as under a lock.
+    pub(crate) fn has_old_pages(&self, ino: u64) -> bool {
+        self.data.own_versions(ino).is_some_and(|own| !self.inodes.has_pages_among(ino, &own))
+    }
+
     /// Also for a change of which this mount has learnt in another way.
     pub(crate) async fn drop_old_pages(self: Arc<Self>, ino: u64) {
         let Some(_turn) = self.followed.try_turn(ino) else { return self.followed.ask_again(&[ino], Duration::ZERO) };

@@ -17,7 +17,7 @@ impl<M: MetaApi> Vfs<M> {
         }
         let attr = self.fresh_attr(&caller, ino).await?;
         // The kernel drops its pages by itself if the size is new. It would not take that size after an invalidation.
-        if let Some(kernel) = self.kernel().filter(|_| self.data.take_overwritten(ino)) {
+        if let Some(kernel) = self.kernel().filter(|_| self.data.take_overwritten(ino) && self.has_old_pages(ino)) {
             let (done, dropped) = tokio::sync::oneshot::channel();
             kernel.drop_pages(ino, 0, 0, done);
             // The kernel may be waiting for a page that this caller holds.

@@ -41,6 +41,6 @@ impl<M: MetaApi> Vfs<M> {
         self.shared_memory.note(&name, attr.ino);
         self.lmdb.note(parent, &name, attr.ino);
         self.visited.note(&attr);
-        self.checked_attr(&caller, attr).await
+        self.checked_attr(&caller, attr).await.inspect(|attr| self.data.size_is_shown(attr.ino))
     }
 }
