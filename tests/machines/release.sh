@@ -3,21 +3,16 @@
 # get the new one while programs write.
 
 # Appends numbers to an open file under a lock, and makes a synced file for each. Ends at the first error.
-writer='import fcntl, itertools, os, sys
-os.mkdir(sys.argv[1])
-log = os.open(sys.argv[1] + ".log", os.O_WRONLY | os.O_CREAT | os.O_APPEND)
-fcntl.flock(log, fcntl.LOCK_EX)
-for number in itertools.count(1):
-    with open(f"{sys.argv[1]}/{number}", "w") as file:
-        file.write(f"{number}\n" * (30000 if number % 20 == 0 else 1))
-        file.flush()
-        os.fsync(file.fileno())
-    os.write(log, f"{number}\n".encode())
-    if os.path.exists("/run/stop"):
-        os.fsync(log)
-        print(number, file=open("/run/count", "w"))
-        break'
-writer_starts() { inside "$1" systemd-run --quiet --unit writer python3 -c "$writer" "$mount/$1"; }
+writer='mkdir "$1"; exec 3>>"$1.log"; flock 3
+for ((number = 1; ; number++)); do
+  yes $number | head -n $((number % 20 ? 1 : 30000)) | dd of="$1/$number" conv=fsync status=none
+  echo $number >&3
+  if [ -e /run/stop ]; then sync "$1.log"; echo $number >/run/count; exit; fi
+done'
+writer_starts() {
+  inside "$1" bash -c 'echo "$1" >writer' bash "$writer" &&
+    inside "$1" systemd-run --quiet --unit writer bash -e /root/writer "$mount/$1"
+}
 writer_goes_on() {
   local next
   next=$(($(inside "$1" bash -c "ls $mount/$1 | wc -l") + 20)) && within 60 inside "$1" test -e "$mount/$1/$next"
@@ -36,7 +31,7 @@ gets_new_package() {
     $(printed 'apt-get install -y ./holdfast' upgrade)" >"$machines/upgrade" 2>&1 || ! tail "$machines/upgrade"
 }
 node_runs_installed() { inside "$1" test "/proc/$(process_of "$1")/exe" -ef /usr/bin/metad; }
-holds_briefly() { inside "$1" sed -i '1i upgrade-hold-s = 10' /etc/holdfast/metad.toml; }
+holds_briefly() { inside "$1" sed -i 's/^upgrade-hold-s = .*/upgrade-hold-s = 10/' /etc/holdfast/metad.toml; }
 level() { inside client1 holdfast cluster status --json | sed -n 's/.*"level": *\([0-9]*\).*/\1/p' | head -n 1; }
 level_is_above() { [ "$(level)" -gt "$1" ]; }
 
