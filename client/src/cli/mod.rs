@@ -109,7 +109,7 @@ enum Command {
     /// Collect logs, metrics and settings of a mount in one archive, to report a problem
     Debug(mounted::debug::Args),
     /// Show or change a volume's settings
-    Config(volumes::config::Args),
+    Config(volumes::config::AllArgs),
     /// Limit what a directory, user or group may have
     Quota(volumes::quota::Args),
     /// Check a volume's metadata and objects, and repair them
@@ -182,7 +182,7 @@ impl Command {
             Command::Stats(args) => mounted::stats::run(&args),
             Command::Profile(args) => mounted::profile::run(&args),
             Command::Debug(args) => mounted::debug::run(&args),
-            Command::Config(args) => volumes::config::run(args),
+            Command::Config(args) => volumes::config::run_all(args),
             Command::Quota(args) => volumes::quota::run(args),
             Command::Fsck(args) => volumes::fsck::run(&args),
             Command::Gc(args) => volumes::gc::run(&args),

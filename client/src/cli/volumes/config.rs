@@ -23,6 +23,20 @@ Examples:
 
 Mounts use new limits at once. They use new credentials and another compression after they are mounted again.";
 
+// `Args` is released, so it takes no new field.
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct AllArgs {
+    #[command(flatten)]
+    args: Args,
+    /// Keep a log of all changes for `holdfast watch`, for so long, e.g. 1d; 0 turns it off
+    #[arg(long, value_name = "TIME", value_parser = units::whole_seconds)]
+    keep_changes: Option<u64>,
+    /// Largest size of that log on each metadata node; the oldest changes go first [default: 1GiB]
+    #[arg(long, value_name = "SIZE", value_parser = size::parse_capacity)]
+    keep_changes_size: Option<u64>,
+}
+
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Args {
@@ -40,14 +54,6 @@ pub struct Args {
     /// Store files and writes of up to this size in the metadata first; 0 writes an object for each
     #[arg(long, value_name = "SIZE", value_parser = inline_max)]
     pub inline_max: Option<u64>,
-    /// Keep a log of all changes for `holdfast watch`, for so long, e.g. 1d; 0 turns it off
-    #[arg(long, value_name = "TIME", value_parser = units::whole_seconds)]
-    pub keep_changes: Option<u64>,
-
-    /// Largest size of that log on each metadata node; the oldest changes go first [default: 1GiB]
-    #[arg(long, value_name = "SIZE", value_parser = size::parse_capacity)]
-    pub keep_changes_size: Option<u64>,
-
     /// Compress new data: lz4, zstd, zstd:LEVEL or none; what is there stays as it is
     #[arg(long, value_name = "CODEC")]
     pub compress: Option<Compression>,
@@ -79,6 +85,11 @@ pub struct Args {
 /// # Errors
 /// One line that names what to do.
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
+    run_all(AllArgs { args, keep_changes: None, keep_changes_size: None })
+}
+
+pub(crate) fn run_all(all: AllArgs) -> Result<ExitCode, ClientError> {
+    let (args, log) = (all.args, (all.keep_changes, all.keep_changes_size));
     let (url, config) = args.cluster.load()?;
     let name = url.volume()?;
     let options = Options {
@@ -96,8 +107,8 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         store: args.store.into(),
     };
     let mut settings = block_on(reconfigure(config.clone(), name, &options, &Terminal))?;
-    if args.keep_changes.is_some() || args.keep_changes_size.is_some() {
-        settings = block_on(keep_changes(config, name, (args.keep_changes, args.keep_changes_size), &Terminal))?;
+    if log != (None, None) {
+        settings = block_on(keep_changes(config, name, log, &Terminal))?;
     }
     print_json(&show::settings(&settings));
     Ok(ExitCode::SUCCESS)
