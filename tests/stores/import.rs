@@ -85,9 +85,11 @@ fn a_listing_of_several_pages_and_reads_survive_faults_and_another_etag_is_notic
     proxy.inject("GET", "/0000", Fault::CutBody, 1);
     proxy.inject("GET", "/0000", Fault::Status(503), 1);
     scene.mount("");
-    scene.sh("holdfast import /data $FROM --include '?00?'; [ $(cat $A/data/0000 $A/data/1000) = 00001000 ]");
-    assert_eq!(proxy.count(&Fault::CutBody), 2);
+    scene.sh("holdfast import /data $FROM --include '?00?'");
+    // Before any read, because the mount may then prefetch the neighbours of a file.
     fs::write(server.dir.join("0007"), "same").expect("writes");
+    scene.sh("[ $(cat $A/data/0000 $A/data/1000) = 00001000 ]");
+    assert_eq!(proxy.count(&Fault::CutBody), 2);
     scene.sh("unreadable $A/data/0007");
 }
 
