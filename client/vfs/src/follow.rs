@@ -163,13 +163,14 @@ impl<M: MetaApi> Vfs<M> {
     /// False: the kernel has nothing from before the last change by others, as under a lock.
     pub(crate) fn has_old_pages(&self, ino: u64) -> bool {
         self.data.own_versions(ino).is_some_and(|own| !self.inodes.has_pages_among(ino, &own))
+            && !self.is_written_by_lmdb(ino)
     }
 
     /// Also for a change of which this mount has learnt in another way.
     pub(crate) async fn drop_old_pages(self: Arc<Self>, ino: u64) {
         let Some(_turn) = self.followed.try_turn(ino) else { return self.followed.ask_again(&[ino], Duration::ZERO) };
         let (Some(kernel), Some(own)) = (self.kernel(), self.data.own_versions(ino)) else { return };
-        if self.inodes.has_pages_among(ino, &own) {
+        if !self.has_old_pages(ino) {
             return;
         }
         let (done, dropped) = oneshot::channel();

@@ -110,6 +110,13 @@ pub struct NewPages {
     pages_lost: u64,
 }
 
+impl NewPages {
+    /// The kernel may not have dropped the old pages yet.
+    pub(crate) fn is_pending(&self) -> bool {
+        self.version.load(Ordering::Relaxed) != 0
+    }
+}
+
 #[derive(Debug)]
 struct Table {
     inodes: Generations<Inode>,

@@ -62,7 +62,7 @@ impl<M: MetaApi> Vfs<M> {
         let file = self.data.open(attr);
         let mut shown = *attr;
         self.inodes.received(&mut shown, Instant::now());
-        let keep_cache = self.inodes.has_pages_of(attr.ino, attr.data_version);
+        let keep_cache = self.inodes.has_pages_of(attr.ino, attr.data_version) || self.is_written_by_lmdb(attr.ino);
         let due = access.reads && self.config.atime.is_due(&shown, clock().sec);
         // The kernel does not ask for pages that it has, so the open counts as the read.
         let is_read = due && keep_cache && !access.keeps_atime && self.note_read(&shown);
