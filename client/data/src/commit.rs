@@ -45,10 +45,7 @@ struct TimeChoice<'a>(&'a Inode);
 
 impl Drop for TimeChoice<'_> {
     fn drop(&mut self) {
-        self.0.change(|state| {
-            state.write_time.commit_ended();
-            state.in_commit.clear();
-        });
+        self.0.change(State::commit_ended);
     }
 }
 
@@ -210,8 +207,7 @@ impl<M: MetaApi> Data<M> {
                 state.commit(attr, (reply.found_version, moved), &batch.slices);
             }
             state.dirty.remove(&batch.seqs);
-            state.in_commit.clear();
-            state.write_time.commit_ended();
+            state.commit_ended();
             state.kill_priv &= !state.dirty.is_empty();
             state.dirty_since = if state.dirty.is_empty() { None } else { Some(Instant::now()) };
         });

@@ -48,6 +48,14 @@ pub struct Inode {
     losses: Arc<Losses>,
 }
 
+/// What was known before the last newer attributes arrived.
+#[derive(Clone, Copy)]
+struct Before {
+    version: u64,
+    own_since: u64,
+    unshown_growth: Option<i64>,
+}
+
 pub struct State {
     /// Handles of this mount. (`vfs` counts opens, which begin before they have a handle.)
     pub handles: usize,
@@ -62,6 +70,8 @@ pub struct State {
     /// Others have changed the data since the kernel got attributes, and the size by so much. The kernel notices only a
     /// new size.
     pub unshown_growth: Option<i64>,
+    /// Newer attributes have overtaken the answer to a commit. Only that answer tells whose change they show.
+    overtaken: Option<Before>,
     /// Known slices, by the offset at which each list begins.
     maps: BTreeMap<u64, Arc<SliceMap>>,
     /// Memory of slices that were added to `maps` since they were fetched.
@@ -108,6 +118,7 @@ impl State {
             version: 0,
             own_since: 0,
             unshown_growth: None,
+            overtaken: None,
             maps: BTreeMap::new(),
             added_bytes: 0,
             dirty: Dirty::new(block_bytes),
@@ -178,6 +189,8 @@ impl State {
     /// Takes newer attributes, and drops the slices of the older version.
     pub fn observe(&mut self, attr: &pb::Attr) {
         if attr.data_version > self.version {
+            let State { version, own_since, unshown_growth, .. } = *self;
+            self.overtaken = (!self.in_commit.is_empty()).then_some(Before { version, own_since, unshown_growth });
             self.write_time.observe(attr);
             if self.version > 0 {
                 let growth = self.unshown_growth.get_or_insert(0);
@@ -189,6 +202,18 @@ impl State {
         }
     }
 
+    /// Whether `own_since` may still move back.
+    pub fn is_overtaken(&self) -> bool {
+        self.overtaken.is_some()
+    }
+
+    /// With an answer or without.
+    pub fn commit_ended(&mut self) {
+        self.write_time.commit_ended();
+        self.in_commit.clear();
+        self.overtaken = None;
+    }
+
     /// The next read asks for the slices again.
     pub fn forget_slices(&mut self) {
         self.maps.clear();
@@ -198,6 +223,11 @@ impl State {
     /// This mount has committed these slices. `found`: the data version that the cluster had before. `moved`: the
     /// slices are not where they say, because the end of the file was elsewhere.
     pub fn commit(&mut self, attr: &pb::Attr, (found, moved): (u64, bool), slices: &[pb::Piece]) {
+        let is_own = |before: &Before| (before.version, self.version) == (found, attr.data_version) && !moved;
+        if let Some(before) = self.overtaken.filter(is_own) {
+            (self.own_since, self.unshown_growth) = (before.own_since, before.unshown_growth);
+            return;
+        }
         if found != self.version || attr.data_version < found || moved {
             // Somebody else has changed the file as well.
             return self.observe(attr);
@@ -364,6 +394,18 @@ mod tests {
         // Version 7 is somebody else's.
         state.commit(&attr(40, 8), (7, false), &[slice(0, 1)]);
         assert_eq!((state.map_at(0).is_none(), state.size, state.own_since), (true, 40, 8));
+    }
+
+    #[test]
+    fn an_own_commit_stays_own_when_its_attributes_are_faster_than_its_answer() {
+        for (found, moved, own_since, growth) in [(3, false, 3, None), (4, false, 5, Some(9)), (3, true, 5, Some(9))] {
+            let mut state = State::new(1 << 20);
+            state.observe(&attr(0, 3));
+            state.in_commit.push(1);
+            state.observe(&attr(9, 5));
+            state.commit(&attr(9, 5), (found, moved), &[slice(0, 9)]);
+            assert_eq!((state.own_since, state.version, state.unshown_growth), (own_since, 5, growth));
+        }
     }
 
     #[test]

@@ -334,6 +334,21 @@ impl<M: MetaApi> Data<M> {
         Some(state.own_since..=state.version)
     }
 
+    /// The same, after the answer to a commit that newer attributes have overtaken. Until then, that commit looks like
+    /// another client's.
+    #[doc(hidden)]
+    pub async fn settled_versions(&self, ino: u64) -> Option<RangeInclusive<u64>> {
+        let inode = self.inode(ino)?;
+        {
+            let state = inode.state.lock();
+            if !state.is_overtaken() {
+                return Some(state.own_since..=state.version);
+            }
+        }
+        let _no_commit = inode.commits.lock().await;
+        self.own_versions(ino)
+    }
+
     /// Newest known data version of an open inode.
     pub fn version(&self, ino: u64) -> Option<u64> {
         Some(self.inode(ino)?.state.lock().version)

@@ -23,7 +23,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// A file that the leader does not follow is asked about again after this time.
 const AGAIN: Duration = Duration::from_millis(600);
 /// The kernel may be waiting for a page whose read waits for the store.
-const DROPPED_WITHIN: Duration = Duration::from_secs(1);
+pub(crate) const DROPPED_WITHIN: Duration = Duration::from_secs(1);
 /// Files that are refreshed at the same time.
 const REFRESHES_MAX: usize = 32;
 
@@ -150,7 +150,7 @@ impl<M: MetaApi> Vfs<M> {
             let is_changed = changed.contains(&ino);
             let is_fresh = !is_changed || self.fresh_attr(&Caller::ROOT, ino).await.is_ok();
             // In a task, so that its turn lasts until the kernel is done.
-            let _ = tokio::time::timeout(DROPPED_WITHIN, tokio::spawn(self.clone().drop_old_pages(ino))).await;
+            let _ = tokio::time::timeout(DROPPED_WITHIN, tokio::spawn(self.clone().follow_pages(ino))).await;
             if !followed.contains(&ino) {
                 self.followed.ask_again(&[ino], if is_changed && is_fresh { Duration::ZERO } else { AGAIN });
             }
@@ -160,23 +160,29 @@ impl<M: MetaApi> Vfs<M> {
         Ok(())
     }
 
-    /// False: the kernel has nothing from before the last change by others, as under a lock.
-    pub(crate) fn has_old_pages(&self, ino: u64) -> bool {
-        self.data.own_versions(ino).is_some_and(|own| !self.inodes.has_pages_among(ino, &own))
-            && !self.is_written_by_lmdb(ino)
+    /// The data version to note when the kernel has dropped its pages of an open file. None: they can stay, because
+    /// only this mount has changed the file since. Then they must stay: a page that is dropped and read again during a
+    /// write keeps its old bytes.
+    pub(crate) async fn pages_are_behind(&self, ino: u64) -> Option<u64> {
+        let own = self.data.settled_versions(ino).await?;
+        (!self.inodes.has_pages_among(ino, &own)).then_some(*own.end())
     }
 
     /// Also for a change of which this mount has learnt in another way.
-    pub(crate) async fn drop_old_pages(self: Arc<Self>, ino: u64) {
-        let Some(_turn) = self.followed.try_turn(ino) else { return self.followed.ask_again(&[ino], Duration::ZERO) };
-        let (Some(kernel), Some(own)) = (self.kernel(), self.data.own_versions(ino)) else { return };
-        if !self.has_old_pages(ino) {
-            return;
+    pub(crate) async fn follow_pages(self: Arc<Self>, ino: u64) {
+        match self.followed.try_turn(ino) {
+            Some(turn) => self.drop_old_pages(turn).await,
+            None => self.followed.ask_again(&[ino], Duration::ZERO),
         }
+    }
+
+    pub(crate) async fn drop_old_pages(&self, turn: Turn<'_>) {
+        let ino = turn.1;
+        let (Some(kernel), Some(version)) = (self.kernel(), self.pages_are_behind(ino).await) else { return };
         let (done, dropped) = oneshot::channel();
         kernel.drop_pages(ino, 0, 0, done);
         if dropped.await.is_ok() {
-            self.inodes.pages_are(ino, *own.end());
+            self.inodes.pages_are(ino, version);
         }
     }
 }

@@ -26,6 +26,8 @@ mod losses;
 mod neighbours;
 pub mod ops;
 pub mod orphans;
+#[cfg(test)]
+mod pages_test;
 pub mod path;
 mod privileges;
 pub mod process;

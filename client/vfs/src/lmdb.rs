@@ -282,16 +282,6 @@ impl<M: MetaApi> Vfs<M> {
         self.note_handle(fh, handle);
     }
 
-    /// Whether this is a data file that only this mount may write, so that the kernel's pages of it are right. They
-    /// must stay: a page that is dropped and read again during a write keeps its old bytes, and LMDB maps its header.
-    pub(crate) fn is_written_by_lmdb(&self, ino: u64) -> bool {
-        let writes = |(_, handle): &(Fh, Arc<FileHandle>)| {
-            role_of(handle, OF_DATA) == Some(self.meta.session()) && !handle.new_pages.is_pending()
-        };
-        let is_data = self.lmdb.data_files.lock().contains_key(&ino);
-        is_data && self.inodes.has_pages_among(ino, &(1..=u64::MAX)) && self.handles.writers(ino).iter().any(writes)
-    }
-
     /// Gives a new handle of a data file the role of this mount.
     pub(crate) fn opened_for_lmdb(&self, handle: &FileHandle) {
         let lock_ino = handle.writable.then(|| self.lmdb.data_files.lock().get(&handle.ino).copied()).flatten();

@@ -2,13 +2,12 @@
 
 use super::locks::LockKind;
 use super::ops::set_lock::LockRequest;
-use super::test_meta::{Call, FakeMeta, Said, file_attr, say, say_attr, vfs};
+use super::test_meta::{Call, FakeMeta, Said, SlowKernel, file_attr, say, say_attr, vfs};
 use super::*;
 use holdfast_proto::limits::LOCK_LAST_BYTE;
 use holdfast_proto::pb::{mutation::Op as WireOp, push::Event, query::Ask as WireAsk};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use tokio::sync::oneshot;
 
 const INO: u64 = 7;
 const OWNER: u64 = 99;
@@ -377,28 +376,13 @@ async fn who_shared_memory_under_a_lost_session_gets_no_more_locks() {
     vfs.set_lock(Caller::ROOT, byte(anew, 124), false).await.expect("locks");
 }
 
-/// A kernel that drops pages only when the test says so.
-#[derive(Clone, Default)]
-struct SlowKernel(Arc<Mutex<Vec<oneshot::Sender<()>>>>);
-
-impl KernelCache for SlowKernel {
-    fn drop_inode(&self, _: u64) {}
-    fn drop_attr(&self, _: u64) {}
-    fn refresh(&self, _: u64, _: bool, _: Option<pushes::LastByte>, _: oneshot::Sender<()>) {}
-    fn drop_pages(&self, _: u64, _: u64, _: u32, done: oneshot::Sender<()>) {
-        self.0.lock().push(done);
-    }
-    fn drop_name(&self, _: u64, _: &[u8]) {}
-    fn find_used(&self, _: Vec<u64>, _: oneshot::Sender<orphans::KernelUse>) {}
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_lock_is_not_given_while_an_invalidation_could_hide_the_size_of_its_file() {
     let meta = FakeMeta::new(|call| answer(call, true));
     let ((vfs, fh), kernel) = (opened(&meta).await, SlowKernel::default());
     vfs.set_kernel_cache(Box::new(kernel.clone()));
     let long = std::time::Duration::from_secs(10);
-    tokio::spawn(vfs.clone().drop_old_pages(INO));
+    tokio::spawn(vfs.clone().follow_pages(INO));
     tokio::time::sleep(long).await;
     // As by another open, so the lock itself has no pages to drop.
     vfs.inodes.pages_are(INO, 1);

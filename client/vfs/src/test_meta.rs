@@ -1,7 +1,8 @@
 //! A metadata cluster for unit tests, which script its answers and see the order of calls. What operations do is tested
 //! with the real state machine, in the crate `tests`.
 
-use crate::{Vfs, VfsConfig};
+use crate::pushes::{self, KernelCache};
+use crate::{Vfs, VfsConfig, orphans};
 use holdfast_blocks::object::LocalStore;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Data, DataConfig};
@@ -13,7 +14,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 /// A request of vfs.
 #[derive(Clone, Debug, PartialEq)]
@@ -34,6 +35,8 @@ pub struct FakeMeta {
     pub lose: mpsc::UnboundedSender<Vec<u64>>,
     pub session: AtomicU64,
     pub level: AtomicU32,
+    /// While it is held, commits of data happen, but their answers wait.
+    pub late_commits: tokio::sync::Mutex<()>,
 }
 
 impl FakeMeta {
@@ -50,6 +53,7 @@ impl FakeMeta {
             lose,
             session: AtomicU64::new(1),
             level: AtomicU32::new(levels().newest),
+            late_commits: tokio::sync::Mutex::default(),
         })
     }
 
@@ -67,6 +71,9 @@ impl FakeMeta {
         tokio::task::yield_now().await;
         self.calls.lock().push(call.clone());
         let reply = R::decode(&(self.answer)(&call)?[..]).expect("the script's reply fits the call");
+        if matches!(call, Call::Op(WireOp::CommitWrite(_))) {
+            drop(self.late_commits.lock().await);
+        }
         Ok(Answer { reply, log_index: 1 })
     }
 }
@@ -99,6 +106,23 @@ impl MetaApi for FakeMeta {
     fn take_losses(&self) -> Option<mpsc::UnboundedReceiver<Vec<u64>>> {
         self.losses.lock().take()
     }
+}
+
+/// A kernel that drops pages only when the test says so.
+#[derive(Clone, Default)]
+pub struct SlowKernel(pub Arc<Mutex<Vec<oneshot::Sender<()>>>>);
+
+impl KernelCache for SlowKernel {
+    fn drop_inode(&self, _: u64) {}
+    fn drop_attr(&self, _: u64) {}
+    fn refresh(&self, _: u64, _: bool, _: Option<pushes::LastByte>, done: oneshot::Sender<()>) {
+        self.0.lock().push(done);
+    }
+    fn drop_pages(&self, _: u64, _: u64, _: u32, done: oneshot::Sender<()>) {
+        self.0.lock().push(done);
+    }
+    fn drop_name(&self, _: u64, _: &[u8]) {}
+    fn find_used(&self, _: Vec<u64>, _: oneshot::Sender<orphans::KernelUse>) {}
 }
 
 pub fn say(reply: &impl Message) -> Said {

@@ -110,13 +110,6 @@ pub struct NewPages {
     pages_lost: u64,
 }
 
-impl NewPages {
-    /// The kernel may not have dropped the old pages yet.
-    pub(crate) fn is_pending(&self) -> bool {
-        self.version.load(Ordering::Relaxed) != 0
-    }
-}
-
 #[derive(Debug)]
 struct Table {
     inodes: Generations<Inode>,
@@ -331,9 +324,10 @@ impl Inodes {
         self.table.lock().inodes.get(ino).is_some_and(|inode| inode.pages == version)
     }
 
-    /// Whether they are those of one of these versions.
-    pub(crate) fn has_pages_among(&self, ino: u64, versions: &RangeInclusive<u64>) -> bool {
-        self.table.lock().inodes.get(ino).is_some_and(|inode| versions.contains(&inode.pages))
+    /// Whether they differ from the newest of these versions only by what this mount has written, through them.
+    pub(crate) fn has_pages_among(&self, ino: u64, own: &RangeInclusive<u64>) -> bool {
+        let is_among = |inode: &Inode| (1.max(*own.start())..=inode.committed.max(*own.end())).contains(&inode.pages);
+        self.table.lock().inodes.get(ino).is_some_and(is_among)
     }
 
     /// For an open that makes the kernel drop its old pages, if `version` says so.

@@ -40,7 +40,7 @@ impl<M: MetaApi> Vfs<M> {
         } else {
             self.inodes.stamped(attr.ino, Instant::now());
         }
-        let opened = self.opened(&attr, Access::of_flags(flags), created);
+        let opened = self.opened(&attr, Access::of_flags(flags), created).await;
         opening.keep();
         Ok((attr, opened))
     }

@@ -1,12 +1,10 @@
 //! stat(2) of an inode, with uncommitted writes of this mount. Afterwards open descriptors read what it tells of.
 
+use crate::follow::DROPPED_WITHIN;
 use crate::{Caller, Vfs, internal};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
-use std::time::Duration;
-
-const DROPPED_WITHIN: Duration = Duration::from_secs(1);
 
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
@@ -17,9 +15,8 @@ impl<M: MetaApi> Vfs<M> {
         }
         let attr = self.fresh_attr(&caller, ino).await?;
         // The kernel drops its pages by itself if the size is new. It would not take that size after an invalidation.
-        if let Some(kernel) = self.kernel().filter(|_| self.data.take_overwritten(ino) && self.has_old_pages(ino)) {
-            let (done, dropped) = tokio::sync::oneshot::channel();
-            kernel.drop_pages(ino, 0, 0, done);
+        if self.data.take_overwritten(ino) {
+            let dropped = async { self.drop_old_pages(self.followed.turn(ino).await).await };
             // The kernel may be waiting for a page that this caller holds.
             let _ = tokio::time::timeout(DROPPED_WITHIN, dropped).await;
         }

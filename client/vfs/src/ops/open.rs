@@ -49,24 +49,26 @@ impl<M: MetaApi> Vfs<M> {
             return Err(FsErrno::ROFs.into());
         }
         check_flags(&attr, access)?;
-        let opened = self.opened(&attr, access, false);
+        let opened = self.opened(&attr, access, false).await;
         opening.keep();
         Ok(opened)
     }
 
     /// Makes the handle of an open that is counted already. `is_new`: it has made the file.
-    pub(crate) fn opened(&self, attr: &pb::Attr, access: Access, is_new: bool) -> Opened {
+    pub(crate) async fn opened(&self, attr: &pb::Attr, access: Access, is_new: bool) -> Opened {
         if let Some(opened) = self.opened_earlier(attr) {
             return opened;
         }
+        self.data.observe(attr);
+        let own = self.data.settled_versions(attr.ino).await.unwrap_or(attr.data_version..=attr.data_version);
         let file = self.data.open(attr);
         let mut shown = *attr;
         self.inodes.received(&mut shown, Instant::now());
-        let keep_cache = self.inodes.has_pages_of(attr.ino, attr.data_version) || self.is_written_by_lmdb(attr.ino);
+        let keep_cache = self.inodes.has_pages_among(attr.ino, &own);
         let due = access.reads && self.config.atime.is_due(&shown, clock().sec);
         // The kernel does not ask for pages that it has, so the open counts as the read.
         let is_read = due && keep_cache && !access.keeps_atime && self.note_read(&shown);
-        let new_pages = self.inodes.new_pages((!keep_cache).then_some(attr.data_version));
+        let new_pages = self.inodes.new_pages((!keep_cache).then_some(*own.end()));
         let handle = FileHandle::new(file, (attr.uid, attr.gid), access, is_new, due, new_pages);
         self.opened_for_lmdb(&handle);
         let (bypasses_pages, note) = (handle.bypasses_pages, self.note_of(&handle));

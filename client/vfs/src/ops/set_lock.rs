@@ -364,15 +364,15 @@ impl<M: MetaApi> Vfs<M> {
         // it.
         let last = self.last_byte(handle, attr.size).await;
         let _turn = self.followed.turn(handle.ino).await;
-        let drop_pages = !self.inodes.has_pages_of(handle.ino, attr.data_version);
-        if drop_pages || last.is_some() {
+        let behind = self.pages_are_behind(handle.ino).await;
+        if behind.is_some() || last.is_some() {
             let (done, refreshed) = oneshot::channel();
-            kernel.refresh(handle.ino, drop_pages, last, done);
+            kernel.refresh(handle.ino, behind.is_some(), last, done);
             // There is no answer after an unmount.
             let _ = refreshed.await;
         }
-        if drop_pages {
-            self.inodes.pages_are(handle.ino, attr.data_version);
+        if let Some(version) = behind {
+            self.inodes.pages_are(handle.ino, version);
         }
         Ok(())
     }

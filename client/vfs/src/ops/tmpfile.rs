@@ -30,7 +30,7 @@ impl<M: MetaApi> Vfs<M> {
         let opening = self.counted_opening(attr.ino);
         self.inodes.removed_here(attr.ino);
         drop(ticket);
-        let opened = self.opened(&attr, Access::of_flags(flags), true);
+        let opened = self.opened(&attr, Access::of_flags(flags), true).await;
         opening.keep();
         Ok((attr, opened))
     }

@@ -1,0 +1,120 @@
+//! Unit tests of when the kernel's pages are dropped. A page that is dropped and read again during a write keeps its
+//! old bytes, so a commit by this mount must never be the reason.
+
+use super::locks::LockKind;
+use super::ops::set_lock::LockRequest;
+use super::test_meta::{Call, FakeMeta, SlowKernel, file_attr, say, say_attr, vfs};
+use super::*;
+use bytes::Bytes;
+use holdfast_proto::pb::mutation::Op as WireOp;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use tokio::time::{Duration, sleep, timeout};
+
+const INO: u64 = 7;
+const LONG: Duration = Duration::from_millis(500);
+
+/// An open file whose pages the kernel has.
+struct Scene {
+    meta: Arc<FakeMeta>,
+    vfs: Arc<Vfs<FakeMeta>>,
+    kernel: SlowKernel,
+    fh: Fh,
+    /// The data version in the cluster.
+    version: Arc<AtomicU64>,
+}
+
+impl Scene {
+    async fn new() -> Scene {
+        let version = Arc::new(AtomicU64::new(1));
+        let now = version.clone();
+        let meta = FakeMeta::new(move |call| match call {
+            Call::Op(WireOp::CommitWrite(_)) => {
+                let found_version = now.fetch_add(1, Relaxed);
+                let attr = Some(file_attr(INO, 1, found_version + 1));
+                say(&pb::EntryReply { attr, found_version, ..Default::default() })
+            }
+            Call::Op(WireOp::SetLock(_)) => say(&pb::SetLockReply { granted: true, ..Default::default() }),
+            _ => say_attr(file_attr(INO, 1, now.load(Relaxed))),
+        });
+        let (vfs, kernel) = (vfs(&meta, VfsConfig::default()), SlowKernel::default());
+        vfs.set_kernel_cache(Box::new(kernel.clone()));
+        let fh = vfs.open(Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
+        vfs.write(fh, (0, false), Bytes::from_static(b"x"), None).await.expect("writes");
+        Scene { meta, vfs, kernel, fh, version }
+    }
+
+    /// Runs `work` after a commit has happened, and before its answer arrives.
+    async fn overtaking<T>(&self, work: impl Future<Output = T>) -> T {
+        let commit = async { self.vfs.data.flush_ino(INO).await.expect("commits") };
+        let late = self.meta.late_commits.lock().await;
+        let answer = async {
+            sleep(2 * LONG).await;
+            drop(late);
+        };
+        let work = async {
+            sleep(LONG).await;
+            work.await
+        };
+        tokio::join!(commit, answer, work).2
+    }
+
+    async fn open_keeps_pages(&self) -> bool {
+        self.vfs.open(Caller::ROOT, INO, Access::of_flags(libc::O_RDONLY)).await.expect("opens").keep_cache
+    }
+
+    async fn lock(&self) {
+        let (kind, mode) = (LockKind::Range, pb::LockMode::Exclusive);
+        let request = LockRequest { fh: self.fh, owner: 9, kind, mode, first: 0, last: 0, pid: 1 };
+        self.vfs.set_lock(Caller::ROOT, request, false).await.expect("locks");
+    }
+
+    async fn stat(&self) {
+        self.vfs.getattr(Caller::ROOT, INO).await.expect("stats");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_open_keeps_the_pages_of_a_commit_that_no_close_has_followed() {
+    let scene = Scene::new().await;
+    scene.vfs.data.flush_ino(INO).await.expect("commits");
+    assert!(scene.open_keeps_pages().await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_open_that_overtakes_the_answer_to_a_commit_drops_pages_only_if_others_have_written() {
+    for (before, after) in [(0, 0), (1, 0), (0, 1)] {
+        let scene = Scene::new().await;
+        scene.version.fetch_add(before, Relaxed);
+        let open = async {
+            scene.version.fetch_add(after, Relaxed);
+            scene.open_keeps_pages().await
+        };
+        assert_eq!(scene.overtaking(open).await, before + after == 0, "{before} before, {after} after");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stat_a_lock_and_the_follower_that_overtake_the_answer_to_a_commit_drop_nothing() {
+    let scene = Scene::new().await;
+    let follow = async {
+        scene.vfs.data.observe(&file_attr(INO, 1, 2));
+        scene.vfs.clone().follow_pages(INO).await;
+    };
+    let all = scene.overtaking(async { tokio::join!(follow, scene.stat(), scene.lock()) });
+    assert!(timeout(10 * LONG, all).await.is_ok() && scene.kernel.0.lock().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_waits_for_the_pages_that_a_stat_drops_and_drops_them_no_second_time() {
+    let scene = Scene::new().await;
+    scene.vfs.data.flush_ino(INO).await.expect("commits");
+    scene.version.fetch_add(1, Relaxed);
+    let lock = async {
+        sleep(LONG / 5).await;
+        let mut lock = std::pin::pin!(scene.lock());
+        assert!(timeout(LONG, &mut lock).await.is_err());
+        scene.kernel.0.lock().remove(0).send(()).expect("is awaited");
+        timeout(LONG, lock).await.expect("needs no other invalidation");
+    };
+    tokio::join!(scene.stat(), lock);
+}
