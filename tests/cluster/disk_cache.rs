@@ -231,11 +231,15 @@ fn the_store_answers_for_a_disk_that_hangs() {
     cached(&first.path("d"), "--threads=2");
     first.umount_when_idle();
     // The open of a pipe waits for a writer.
-    for file in files_below(&cache).into_iter().filter(|file| file.to_string_lossy().ends_with("_100000")) {
+    let small: Vec<_> =
+        files_below(&cache).into_iter().filter(|file| file.to_string_lossy().ends_with("_100000")).collect();
+    assert_eq!(small.len(), 5);
+    for file in small {
         fs::remove_file(&file).expect("removes");
         nix::unistd::mkfifo(&file, nix::sys::stat::Mode::S_IRWXU).expect("makes");
     }
-    let second = Mount::start_with(&meta, &["--cache-dir", &cache.to_string_lossy()]);
+    // On a disk that is nearly full, the mount would evict the pipes.
+    let second = Mount::start_with(&meta, &["--cache-dir", &cache.to_string_lossy(), "-o", "free-space-ratio=0"]);
     check(&second);
     assert_ne!(json(&["stats", "--json"], &second.dir)["cache"]["disk_late"], 0);
     crate::stage::kill(&second);
