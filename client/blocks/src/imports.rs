@@ -7,7 +7,6 @@ use crate::keys::BlockName;
 use crate::object::ObjectError;
 use crate::object::rates::Rates;
 use crate::object::source::Source;
-
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;

@@ -3,14 +3,14 @@
 use crate::wildcard::Wildcard;
 use holdfast_blocks::object::source::Entry;
 use holdfast_proto::import::names_in;
-
 use std::str::FromStr;
 
 /// A pattern of the shell. Without a slash it matches any name in a key, and with one the key from its beginning. What
 /// matches a directory matches all below it.
 #[derive(Clone, Debug)]
 pub struct Pattern {
-    names: Vec<Wildcard>,
+    /// None matches no name.
+    names: Vec<Option<Wildcard>>,
     is_anchored: bool,
 }
 
@@ -19,8 +19,8 @@ impl FromStr for Pattern {
 
     fn from_str(text: &str) -> Result<Pattern, &'static str> {
         let is_anchored = text.trim_end_matches('/').contains('/');
-        let names = text.split('/').filter(|name| !name.is_empty()).map(Wildcard::new).collect::<Option<Vec<_>>>();
-        let names = names.filter(|names| !names.is_empty());
+        let names: Vec<_> = text.split('/').filter(|name| !name.is_empty()).map(Wildcard::new).collect();
+        let names = Some(names).filter(|names| !names.is_empty());
         Ok(Pattern { names: names.ok_or("write a pattern such as '*.parquet' or 'logs/2026-*'")?, is_anchored })
     }
 }
@@ -29,14 +29,18 @@ impl Pattern {
     fn matches(&self, key: &[u8]) -> bool {
         match self.is_anchored {
             true => names_in(key).count() >= self.names.len() && self.may_match_below(key),
-            false => names_in(key).any(|name| self.names.iter().all(|wildcard| wildcard.matches(name))),
+            false => names_in(key).any(|name| self.names.iter().all(|wildcard| is_match((wildcard, name)))),
         }
     }
 
     /// Whether it can match a key in a folder.
     fn may_match_below(&self, folder: &[u8]) -> bool {
-        !self.is_anchored || self.names.iter().zip(names_in(folder)).all(|(wildcard, name)| wildcard.matches(name))
+        !self.is_anchored || self.names.iter().zip(names_in(folder)).all(is_match)
     }
+}
+
+fn is_match((wildcard, name): (&Option<Wildcard>, &[u8])) -> bool {
+    wildcard.as_ref().is_some_and(|wildcard| wildcard.matches(name))
 }
 
 #[derive(Clone, Debug, Default)]
@@ -112,6 +116,7 @@ mod tests {
         assert!(matches("*.log", "a/b.log") && matches("tmp/", "a/tmp/b") && matches("a/*", "a/b/c"));
         assert!(matches("/a", "a/b") && !matches("/a", "b/a") && !matches("a/*.log", "a/b/c.log"));
         assert!(!matches("*.log", "a.log.gz") && "/".parse::<Pattern>().is_err());
+        assert!(!matches("[z-a]", "a") && !matches("a\\", "a"), "the shell takes these too");
     }
 
     #[test]

@@ -14,7 +14,6 @@ pub mod export;
 #[doc(hidden)]
 pub mod fault;
 mod habits;
-
 mod kinds;
 mod line;
 mod listing;

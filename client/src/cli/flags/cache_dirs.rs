@@ -100,9 +100,14 @@ fn glob(pattern: &Path) -> Vec<PathBuf> {
             paths.iter_mut().for_each(|path| path.push(part));
             continue;
         }
-        let Some(wildcard) = part.to_str().and_then(Wildcard::new) else { return Vec::new() };
+        let Some(wildcard) = Wildcard::new(&part.to_string_lossy()) else { return Vec::new() };
         let is_hidden = |name: &OsStr| name.as_bytes().starts_with(b".");
-        let matches = |name: &OsStr| wildcard.matches(name.as_bytes()) && (is_hidden(part) || !is_hidden(name));
+        // A pattern that is not UTF-8 has lost its odd bytes, so names lose theirs too.
+        let fits = |name: &OsStr| match part.to_str() {
+            Some(_) => wildcard.matches(name.as_bytes()),
+            None => wildcard.matches(name.to_string_lossy().as_bytes()),
+        };
+        let matches = |name: &OsStr| fits(name) && (is_hidden(part) || !is_hidden(name));
         let entries = paths.iter().flat_map(|dir| fs::read_dir(Path::new(".").join(dir))).flatten().flatten();
         paths = entries.filter(|entry| matches(&entry.file_name())).map(|entry| entry.path()).collect();
     }
@@ -124,4 +129,17 @@ fn resolve(path: &Path, links: &mut u32) -> PathBuf {
         }
     }
     real
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wildcard_matches_also_in_a_name_that_is_not_utf_8() {
+        let top = tempfile::tempdir().expect("a directory");
+        let path = |name: &[u8]| top.path().join(OsStr::from_bytes(name));
+        [&b"d\xe9-1"[..], b"de-2"].iter().for_each(|name| fs::create_dir(path(name)).expect("makes"));
+        assert_eq!(glob(&path(b"d\xe9-*")), [path(b"d\xe9-1")]);
+    }
 }

@@ -5,13 +5,9 @@ mod background;
 mod fixed;
 mod flags;
 pub(super) mod guard;
-
 pub mod helper;
-
 pub(super) mod line;
-
 mod plan;
-
 pub(super) mod remount;
 mod serve;
 mod sizes;
