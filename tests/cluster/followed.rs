@@ -6,6 +6,7 @@ use holdfast_tests::process::{self, wait_for};
 use holdfast_tests::shared;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// Makes a file, and opens it on the other mount, whose kernel then has its pages.
@@ -62,4 +63,31 @@ fn a_file_that_nobody_changes_costs_nothing_and_keeps_its_pages() {
         std::thread::sleep(Duration::from_secs(1));
         (head(&still) == 0 && costs() == before && before.0 > 0).then_some(())
     });
+}
+
+/// A page that is dropped and read again during a write would keep its old bytes.
+#[test]
+fn own_commits_cost_no_pages_while_other_threads_open_lock_and_stat_the_file() {
+    const COMMITS: u64 = 200;
+    let (_, mount) = shared::own_volume();
+    let (path, is_done) = (mount.path("f"), AtomicBool::new(false));
+    let written = File::create_new(&path).expect("creates");
+    written.write_all_at(&[0; 4096], 0).expect("writes");
+    let look = || {
+        while !is_done.load(Relaxed) {
+            let file = File::open(&path).expect("opens");
+            file.lock_shared().and_then(|()| file.metadata()).expect("locks and stats");
+            head(&file);
+        }
+    };
+    std::thread::scope(|scope| {
+        (0..3).for_each(|_| drop(scope.spawn(look)));
+        let commit = |round: u64| written.write_all_at(&[round as u8], 0).and_then(|()| written.sync_data());
+        let committed = (0..COMMITS).try_for_each(commit);
+        is_done.store(true, Relaxed);
+        committed.expect("commits");
+    });
+    // The kernel may also reclaim the page.
+    let reads = mount.request_count("read");
+    assert!(reads < COMMITS / 20, "{reads} reads");
 }
