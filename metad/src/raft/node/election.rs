@@ -58,14 +58,14 @@ impl RaftNode {
                 // After a vote for another node, wait for that node to win.
                 let voted = vote != known && vote.leader_id.node_id != self.id;
                 let doublings = failed_count.min(DOUBLINGS_MAX);
-                if !voted && self.would_win(vote).await {
-                    self.elect().await;
+                if !voted && self.elect_if(self.would_win(vote)).await {
                     failed_count += 1;
                 }
                 since = Instant::now();
                 wait = random(&patience.candidate) * (1 << doublings) + self.log.flush_took() * SYNCS;
             }
             known = self.own_vote();
+            self.voting.has_voted.store(false, Ordering::SeqCst);
         }
     }
 
@@ -84,6 +84,16 @@ impl RaftNode {
 
     fn voters(&self) -> Vec<u64> {
         self.metrics(|metrics| metrics.membership_config.membership().voter_ids().collect())
+    }
+
+    /// Stands for election, unless another node has been faster while the others were asked. A higher term would
+    /// depose that node, and then lose to its longer log.
+    pub(super) async fn elect_if(&self, would_win: impl Future<Output = bool>) -> bool {
+        let stands = would_win.await && !self.voting.has_voted.load(Ordering::SeqCst) && !self.has_leader();
+        if stands {
+            self.elect().await;
+        }
+        stands
     }
 
     /// Stands for election in the next term, and returns when this node's own vote is on disk.
@@ -150,6 +160,9 @@ impl RaftNode {
     pub async fn vote(&self, question: VoteQuestion) -> Result<VoteAnswer, MetadError> {
         if question.leadership_transfer_from.is_none() && self.has_leader() {
             return Ok(VoteAnswer::new(self.own_vote(), self.log.last_log_id(), false));
+        }
+        if question.vote > self.own_vote() && question.last_log_id >= self.log.last_log_id() {
+            self.voting.has_voted.store(true, Ordering::SeqCst);
         }
         // The tenure was checked above. The core must not check it again, because its tenure is as long as the deadline
         // of a vote. If the core has a newer vote than the log, it has just voted or heard a leader.

@@ -127,6 +127,8 @@ pub(super) struct Voting {
     pub patience: Patience,
     pub heartbeat_interval: Duration,
     pub stands: AtomicBool,
+    /// Since the election timer last looked, the core has got a request for a vote that it grants.
+    pub has_voted: AtomicBool,
 }
 
 /// What this node remembers from one checkpoint to the next.

@@ -9,7 +9,7 @@ use crate::raft::peers::channel::{Caller, ClusterCell};
 use crate::raft::peers::dial::Dial;
 use crate::raft::state::snapshot::SnapshotFile;
 use crate::raft::state::state_machine::{NodeStore, Witness};
-use crate::raft::types::{Command, Entry, LogId, Payload, SnapshotMeta, StoredMembership};
+use crate::raft::types::{Command, Entry, LogId, Payload, SnapshotMeta, StoredMembership, VoteQuestion};
 use crate::raft::wal::log_flush::{FlushEnd, FlushWatch};
 use crate::store::durable::DurableOptions;
 use parking_lot::Mutex;
@@ -146,4 +146,14 @@ async fn a_voter_that_has_much_to_apply_takes_many_appends_and_still_answers() {
 #[tokio::test]
 async fn the_log_of_a_learner_does_not_run_ahead_of_its_state() {
     far_behind(&[1], 1..10).await;
+}
+
+#[tokio::test]
+async fn a_node_that_votes_while_it_asks_for_votes_does_not_stand_for_election() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let raft = follower(dir.path(), Arc::default(), Arc::new(|_, _, _| ())).await;
+    assert!(raft.node.elect_if(async { true }).await);
+    let votes = async { raft.node.vote(VoteQuestion::new(Vote::new(5, 3), None)).await.expect("answers").vote_granted };
+    assert!(!raft.node.elect_if(votes).await);
+    assert_eq!(raft.node.log.vote(), Some(Vote::new(5, 3)));
 }

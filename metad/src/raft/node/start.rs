@@ -178,6 +178,7 @@ async fn build(options: &RaftOptions, store: Opening) -> Result<(RaftNode, LogSt
             patience: Patience::new(&options.timing),
             heartbeat_interval: Duration::from_millis(options.timing.heartbeat_ms),
             stands: AtomicBool::new(false),
+            has_voted: AtomicBool::new(false),
         },
         reachable: AtomicBool::new(true),
         checkpoints: Checkpointing::new(fresh),
