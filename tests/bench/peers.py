@@ -52,6 +52,7 @@ BASE = ROOT / "target/peers"
 PARTS = ["operations", "everyday", "sqlite", "far", "pgbench", "trees", "disk", "gateway", "rclone", "cold", "pauses",
          "readers", "failover", "network"]
 NETWORK_US = 250
+ROOM_GIB = 12
 
 
 def parse_arguments():
@@ -97,6 +98,13 @@ def prepare():
     BASE.mkdir(parents=True)
     os.environ["PEERS_DIR"] = str(BASE)
     start_redis(BASE)
+
+
+def check_room():
+    """The caches of both systems take nothing on a disk of which less than a tenth is free."""
+    disk = shutil.disk_usage(BASE)
+    if disk.free - disk.total // 10 < ROOM_GIB << 30:
+        sys.exit(f"{BASE} needs {ROOM_GIB} GiB, and a tenth of its disk must stay free")
 
 
 def clean():
@@ -166,9 +174,9 @@ def measure(part, arguments):
 
 
 def print_table(part, columns):
-    print(f"\n{part:<66}" + "".join(f"{name:>24}" for name in columns))
+    print(f"\n{part:<66}" + "".join(f" {name:>23}" for name in columns))
     for row in next(iter(columns.values())):
-        print(f"{row:<66}" + "".join(f"{column.get(row, '-'):>24}" for column in columns.values()), flush=True)
+        print(f"{row:<66}" + "".join(f" {column.get(row, '-'):>23}" for column in columns.values()), flush=True)
 
 
 def main():
@@ -182,6 +190,7 @@ def main():
         for part in sorted(arguments.parts, key="network".__eq__):
             if part == "network" and not arguments.distance_us:
                 start_distance(NETWORK_US)
+            check_room()
             begun = time.monotonic()
             measure(part, arguments)
             say(f"{part} took {time.monotonic() - begun:.0f} s")
