@@ -172,14 +172,7 @@ async fn build(options: &RaftOptions, store: Opening) -> Result<(RaftNode, LogSt
             transferred_term: AtomicU64::new(0),
             promised_until: Mutex::new(Instant::now()),
         },
-        voting: Voting {
-            from: votes_from,
-            heard: Mutex::new(None),
-            patience: Patience::new(&options.timing),
-            heartbeat_interval: Duration::from_millis(options.timing.heartbeat_ms),
-            stands: AtomicBool::new(false),
-            has_voted: AtomicBool::new(false),
-        },
+        voting: voting(&options.timing, votes_from),
         reachable: AtomicBool::new(true),
         checkpoints: Checkpointing::new(fresh),
         history,
@@ -188,6 +181,17 @@ async fn build(options: &RaftOptions, store: Opening) -> Result<(RaftNode, LogSt
         fatal: options.fatal.clone(),
     };
     Ok((node, log))
+}
+
+fn voting(timing: &Timing, from: Instant) -> Voting {
+    Voting {
+        from,
+        heard: Mutex::new(None),
+        patience: Patience::new(timing),
+        heartbeat_interval: Duration::from_millis(timing.heartbeat_ms),
+        stands: AtomicBool::new(false),
+        has_voted: AtomicBool::new(false),
+    }
 }
 
 /// Starts Raft and returns when the committed log has been applied.
