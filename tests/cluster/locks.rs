@@ -3,13 +3,15 @@
 
 use crate::take_turn;
 use holdfast_tests::cluster::{Cluster, Shape};
-use holdfast_tests::locker::{Locker, flock};
+use holdfast_tests::damage::objects;
+use holdfast_tests::locker::{self, Locker, flock};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{report, spawn_with_own_fds, wait_for};
 use holdfast_tests::shared;
-use libc::{EAGAIN, EIO, F_RDLCK, F_UNLCK, F_WRLCK, LOCK_EX, LOCK_NB, LOCK_UN};
+use libc::{EAGAIN, EIO, F_OFD_SETLK, F_RDLCK, F_UNLCK, F_WRLCK, LOCK_EX, LOCK_NB, LOCK_UN};
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom, Write};
+use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -171,14 +173,14 @@ fn two_mounts_append_to_one_log_under_flock_and_nothing_is_lost() {
 fn count_up(path: PathBuf, rounds: usize) {
     let mut file = File::options().read(true).write(true).open(path).unwrap();
     for _ in 0..rounds {
-        holdfast_tests::locker::set(&file, libc::F_SETLKW, F_WRLCK, (0, 8)).unwrap();
+        locker::set(&file, libc::F_SETLKW, F_WRLCK, (0, 8)).unwrap();
         let mut text = String::new();
         file.seek(SeekFrom::Start(0)).unwrap();
         file.read_to_string(&mut text).unwrap();
         let next = text.trim().parse::<u64>().unwrap() + 1;
         file.seek(SeekFrom::Start(0)).unwrap();
         file.write_all(format!("{next:08}").as_bytes()).unwrap();
-        holdfast_tests::locker::set(&file, libc::F_SETLK, F_UNLCK, (0, 8)).unwrap();
+        locker::set(&file, libc::F_SETLK, F_UNLCK, (0, 8)).unwrap();
     }
 }
 
@@ -195,4 +197,71 @@ fn who_locks_reads_what_others_wrote_under_the_lock() {
         .collect();
     counters.into_iter().for_each(|counter| counter.join().unwrap());
     assert_eq!(std::fs::read_to_string(dirs[0].join("n")).unwrap(), "00000160");
+}
+
+/// Closes a locked file while the kernel reads ahead in it, which holds its release back. Then tries to lock new open
+/// files. Since Linux 6.7, one of them has the address of the closed one, and so its number as an owner.
+fn lock_before_the_last_release(path: &Path, lock: fn(&File) -> locker::Result<()>, files: &mut Vec<File>) {
+    let first = locker::open(path);
+    lock(&first).expect("locks");
+    // SAFETY: takes no pointers.
+    assert_eq!(unsafe { libc::posix_fadvise(first.as_raw_fd(), 0, 4096, libc::POSIX_FADV_WILLNEED) }, 0);
+    drop(first);
+    files.extend((0..8).map(|_| locker::open(path)));
+    files.retain(|file| lock(file).is_ok());
+}
+
+#[test]
+fn the_late_release_of_a_closed_file_does_not_end_the_lock_of_a_new_one() {
+    let _turn = take_turn();
+    let cluster = Cluster::start_as(Shape { node_count: 1, ..Shape::without_sync() });
+    let meta = cluster.format("v");
+    let there = Mount::start(&meta);
+    std::fs::write(there.path("f"), vec![7; 1 << 20]).unwrap();
+    let block = objects(&cluster, "v").remove(0);
+    let kinds: [fn(&File) -> locker::Result<()>; 2] =
+        [|file| flock(file, LOCK_EX | LOCK_NB), |file| locker::set(file, F_OFD_SETLK, F_WRLCK, (0, 0))];
+    for lock in kinds {
+        // The store answers when the fifo has had a writer.
+        let (away, fifo) = (block.with_extension("away"), block.with_extension("fifo"));
+        std::fs::rename(&block, &away).unwrap();
+        nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRWXU).unwrap();
+        std::fs::hard_link(&fifo, &block).unwrap();
+        let here = Mount::start(&meta);
+        let (holder, other, path) = (Locker::new(&[]), Locker::new(&[&there.path("f")]), here.path("f"));
+        let is_held = holder.run(move |files| {
+            lock_before_the_last_release(&path, lock, files);
+            !files.is_empty()
+        });
+        std::fs::rename(&away, &block).unwrap();
+        wait_for("the late release", || {
+            drop(locker::open(&fifo));
+            (here.request_count("release") == 9 - u64::from(is_held)).then_some(())
+        });
+        std::fs::remove_file(&fifo).unwrap();
+        report(&format!("the kernel has reused the owner: {is_held}"));
+        assert_eq!(other.run(move |files| lock(&files[0])), if is_held { Err(EAGAIN) } else { Ok(()) });
+        drop(holder);
+        wait_for("the lock", || other.run(move |files| lock(&files[0])).ok());
+    }
+}
+
+#[test]
+fn a_lock_that_ends_with_a_descriptor_for_reading_commits_what_another_one_wrote() {
+    for by_flock in [true, false] {
+        let (here, there) = locker::file();
+        let (holder, next) = (Locker::new(&[&here]), Locker::new(&[&there]));
+        holder.run(move |files| {
+            let reading = File::open(here).unwrap();
+            let locked = match by_flock {
+                true => flock(&reading, LOCK_EX),
+                false => locker::set(&files[0], libc::F_SETLK, F_WRLCK, (0, 0)),
+            };
+            locked.expect("locks");
+            files[0].write_all(b"changed").unwrap();
+        });
+        let locked = if by_flock { next.flock(LOCK_EX) } else { next.wait(F_WRLCK, (0, 0)).recv().unwrap() };
+        let text = next.run(|files| std::io::read_to_string(&files[0]).unwrap());
+        assert_eq!((locked, &*text), (Ok(()), "changed"), "by flock: {by_flock}");
+    }
 }

@@ -195,24 +195,35 @@ impl Locks {
 
     /// A process closes one of its descriptors of the file, which ends all its range locks. None if it has no locks.
     pub fn close_of(self: &Arc<Self>, ino: u64, owner: u64) -> Option<Dropping> {
-        self.begin_drop(ino, |number, _| number == owner)
+        self.inodes.with_locks(ino, |file| self.begin_drop(ino, file, |number, _| number == owner))?
     }
 
-    /// The last descriptor of an open file is gone, and with it all that was locked with it.
+    /// The last descriptor of an open file is gone, and with it all that was locked with it. The kernel may have given
+    /// its number as an owner to a new open file already. If that one has asked for a lock, the owner goes with it.
     pub fn release_of(self: &Arc<Self>, ino: u64, fh: Fh) -> Option<Dropping> {
-        self.begin_drop(ino, |_, locks| locks.fhs.contains(&fh))
+        self.inodes.with_locks(ino, |file| {
+            let dropping = self.begin_drop(ino, file, |_, locks| locks.fhs.iter().eq([&fh]));
+            let owners = file.owners.iter_mut();
+            let staying: Vec<_> = owners.filter_map(|(owner, locks)| locks.fhs.remove(&fh).then_some(*owner)).collect();
+            staying.into_iter().for_each(|owner| self.note_owner(ino, owner, file));
+            dropping
+        })?
     }
 
-    fn begin_drop(self: &Arc<Self>, ino: u64, goes: impl Fn(u64, &OwnerLocks) -> bool) -> Option<Dropping> {
-        let (owners, waits) = self.inodes.with_locks(ino, |file| {
-            let gone: Vec<_> = file.owners.extract_if(|owner, locks| goes(*owner, locks)).collect();
-            let begins = u32::from(!gone.is_empty());
-            file.drops += begins;
-            file.drops_begun += u64::from(begins);
-            let waits = gone.iter().flat_map(|(_, locks)| locks.abandoned.union(&locks.inherited).copied()).collect();
-            (gone.iter().map(|(owner, _)| *owner).collect::<Vec<_>>(), waits)
-        })?;
-        (!owners.is_empty()).then(|| Dropping { locks: self.clone(), ino, owners, waits })
+    fn begin_drop(
+        self: &Arc<Self>,
+        ino: u64,
+        file: &mut FileLocks,
+        goes: impl Fn(u64, &OwnerLocks) -> bool,
+    ) -> Option<Dropping> {
+        let gone: Vec<_> = file.owners.extract_if(|owner, locks| goes(*owner, locks)).collect();
+        if gone.is_empty() {
+            return None;
+        }
+        file.drops += 1;
+        file.drops_begun += 1;
+        let waits = gone.iter().flat_map(|(_, locks)| locks.abandoned.union(&locks.inherited).copied()).collect();
+        Some(Dropping { locks: self.clone(), ino, owners: gone.iter().map(|(owner, _)| *owner).collect(), waits })
     }
 
     /// Waits until no close releases locks of the file. Returns how many ever did, so that a refusal can be told from

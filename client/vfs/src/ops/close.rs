@@ -44,7 +44,8 @@ impl<M: MetaApi> Vfs<M> {
     /// `Data::last_flush`.
     pub(crate) async fn last_flush(&self, handle: &FileHandle, end: End, has_lock: bool) -> Result<(), ClientError> {
         if !handle.writable {
-            return Ok(());
+            // Another descriptor of the file may have written under the lock.
+            return if has_lock { self.data.last_flush_ino(handle.ino).await } else { Ok(()) };
         }
         self.hear_losses();
         let flushed = self.data.last_flush(&handle.file, end, has_lock).await;

@@ -160,11 +160,7 @@ impl<M: MetaApi> Vfs<M> {
             self.set_lock_session(request.fh, handle, 0);
         }
         let Some(newest) = self.locks.begin_unlock(handle.ino, owner, kind) else { return Ok(()) };
-        let saved = match handle.writable {
-            true => self.last_flush(handle, End::Lock, true).await,
-            // Another descriptor of the file may have written.
-            false => self.data.last_flush_ino(handle.ino).await,
-        };
+        let saved = self.last_flush(handle, End::Lock, true).await;
         for wait in self.locks.abandoned(handle.ino, owner) {
             self.meta.mutate(&own_creds(), pb::CancelLockOp { ino: handle.ino, wait }).await?;
             self.locks.cancelled(handle.ino, owner, wait);
