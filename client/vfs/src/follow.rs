@@ -47,9 +47,9 @@ pub(crate) struct Followed {
 
 /// The right to invalidate the kernel's pages of one file. An invalidation makes the kernel ignore attributes that are
 /// on their way to it, so none may be under way when a program gets a lock: it would read up to the old size.
-pub(crate) struct Turn<'a>(&'a Followed, u64);
+pub(crate) struct Turn(Arc<Followed>, u64);
 
-impl Drop for Turn<'_> {
+impl Drop for Turn {
     fn drop(&mut self) {
         self.0.refreshed.lock().remove(&self.1);
         self.0.turn_has_ended.notify_waiters();
@@ -57,12 +57,12 @@ impl Drop for Turn<'_> {
 }
 
 impl Followed {
-    fn try_turn(&self, ino: u64) -> Option<Turn<'_>> {
+    fn try_turn(self: &Arc<Self>, ino: u64) -> Option<Turn> {
         let is_free = self.refreshed.lock().insert(ino);
-        is_free.then(|| Turn(self, ino))
+        is_free.then(|| Turn(self.clone(), ino))
     }
 
-    pub async fn turn(&self, ino: u64) -> Turn<'_> {
+    pub async fn turn(self: &Arc<Self>, ino: u64) -> Turn {
         loop {
             let ended = self.turn_has_ended.notified();
             if let Some(turn) = self.try_turn(ino) {
@@ -142,16 +142,15 @@ pub async fn run<M: MetaApi>(vfs: Arc<Vfs<M>>) {
 }
 
 impl<M: MetaApi> Vfs<M> {
-    async fn follow(self: &Arc<Self>, inos: &[u64], closed: &[u64]) -> Result<(), ClientError> {
+    async fn follow(&self, inos: &[u64], closed: &[u64]) -> Result<(), ClientError> {
         let known = |ino: &u64| Some(pb::FileVersion { ino: *ino, data_version: self.data.version(*ino)? });
         let ask = pb::FollowQuery { files: inos.iter().filter_map(known).collect(), closed: closed.to_vec() };
         let pb::FollowReply { followed, changed } = self.meta.query(&own_creds(), ask).await?.reply;
         let refresh = async |ino: u64| {
             let is_changed = changed.contains(&ino);
             let is_fresh = !is_changed || self.fresh_attr(&Caller::ROOT, ino).await.is_ok();
-            // In a task, so that its turn lasts until the kernel is done.
-            let _ = tokio::time::timeout(DROPPED_WITHIN, tokio::spawn(self.clone().follow_pages(ino))).await;
-            if !followed.contains(&ino) {
+            let is_late = tokio::time::timeout(DROPPED_WITHIN, self.follow_pages(ino)).await.is_err();
+            if is_late || !followed.contains(&ino) {
                 self.followed.ask_again(&[ino], if is_changed && is_fresh { Duration::ZERO } else { AGAIN });
             }
         };
@@ -169,20 +168,26 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Also for a change of which this mount has learnt in another way.
-    pub(crate) async fn follow_pages(self: Arc<Self>, ino: u64) {
+    pub(crate) async fn follow_pages(&self, ino: u64) {
         match self.followed.try_turn(ino) {
             Some(turn) => self.drop_old_pages(turn).await,
             None => self.followed.ask_again(&[ino], Duration::ZERO),
         }
     }
 
-    pub(crate) async fn drop_old_pages(&self, turn: Turn<'_>) {
+    /// The turn lasts until the kernel is done, also if the caller stops waiting.
+    pub(crate) async fn drop_old_pages(&self, turn: Turn) {
         let ino = turn.1;
         let (Some(kernel), Some(version)) = (self.kernel(), self.pages_are_behind(ino).await) else { return };
         let (done, dropped) = oneshot::channel();
         kernel.drop_pages(ino, 0, 0, done);
-        if dropped.await.is_ok() {
-            self.inodes.pages_are(ino, version);
-        }
+        let inodes = self.inodes.clone();
+        let task = tokio::spawn(async move {
+            if dropped.await.is_ok() {
+                inodes.pages_are(ino, version);
+            }
+            drop(turn);
+        });
+        let _ = task.await;
     }
 }

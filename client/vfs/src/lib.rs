@@ -127,7 +127,7 @@ pub struct Vfs<M: MetaApi> {
     pub(crate) shared_memory: SharedMemory,
     pub(crate) lmdb: lmdb::Lmdb,
     pub(crate) visited: removed::Visited,
-    pub(crate) followed: follow::Followed,
+    pub(crate) followed: Arc<follow::Followed>,
     pub(crate) finishes: finishes::Finishes,
     #[doc(hidden)]
     pub news: pushes::News,
@@ -162,7 +162,7 @@ impl<M: MetaApi> Vfs<M> {
             shared_memory: SharedMemory::new(notes.clone()),
             lmdb: lmdb::Lmdb::new(notes.clone()),
             visited: removed::Visited::default(),
-            followed: follow::Followed::default(),
+            followed: Arc::default(),
             finishes: finishes::Finishes::default(),
             news: pushes::News::default(),
             config,

@@ -382,7 +382,8 @@ async fn a_lock_is_not_given_while_an_invalidation_could_hide_the_size_of_its_fi
     let ((vfs, fh), kernel) = (opened(&meta).await, SlowKernel::default());
     vfs.set_kernel_cache(Box::new(kernel.clone()));
     let long = std::time::Duration::from_secs(10);
-    tokio::spawn(vfs.clone().follow_pages(INO));
+    let follower = vfs.clone();
+    tokio::spawn(async move { follower.follow_pages(INO).await });
     tokio::time::sleep(long).await;
     // As by another open, so the lock itself has no pages to drop.
     vfs.inodes.pages_are(INO, 1);
@@ -390,4 +391,21 @@ async fn a_lock_is_not_given_while_an_invalidation_could_hide_the_size_of_its_fi
     assert!(tokio::time::timeout(long, &mut lock).await.is_err());
     kernel.0.lock().pop().expect("pages are being dropped").send(()).expect("is awaited");
     lock.await.expect("locks");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_that_comes_after_the_next_lock_of_its_owner_leaves_that_lock() {
+    for kind in [LockKind::Flock, LockKind::Range] {
+        let meta = FakeMeta::new(|call| answer(call, true));
+        let (vfs, old) = opened(&meta).await;
+        let new = vfs.open(Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
+        for fh in [old, new] {
+            vfs.set_lock(Caller::ROOT, LockRequest { kind, ..flock(fh) }, false).await.expect("locks");
+        }
+        meta.take_calls();
+        vfs.release(old).await.expect("releases");
+        assert_eq!(meta.call_count(), 0, "{kind:?}");
+        vfs.release(new).await.expect("releases");
+        assert_eq!(names(&meta.take_calls()), ["drop_locks"], "{kind:?}");
+    }
 }

@@ -98,7 +98,7 @@ async fn a_stat_a_lock_and_the_follower_that_overtake_the_answer_to_a_commit_dro
     let scene = Scene::new().await;
     let follow = async {
         scene.vfs.data.observe(&file_attr(INO, 1, 2));
-        scene.vfs.clone().follow_pages(INO).await;
+        scene.vfs.follow_pages(INO).await;
     };
     let all = scene.overtaking(async { tokio::join!(follow, scene.stat(), scene.lock()) });
     assert!(timeout(10 * LONG, all).await.is_ok() && scene.kernel.0.lock().is_empty());
@@ -117,4 +117,17 @@ async fn a_lock_waits_for_the_pages_that_a_stat_drops_and_drops_them_no_second_t
         timeout(LONG, lock).await.expect("needs no other invalidation");
     };
     tokio::join!(scene.stat(), lock);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_waits_for_those_pages_also_when_the_stat_has_stopped_waiting() {
+    let scene = Scene::new().await;
+    scene.vfs.data.flush_ino(INO).await.expect("commits");
+    scene.version.fetch_add(1, Relaxed);
+    scene.stat().await;
+    let mut lock = std::pin::pin!(scene.lock());
+    assert!(timeout(LONG, &mut lock).await.is_err());
+    assert_eq!(scene.kernel.0.lock().len(), 1);
+    scene.kernel.0.lock().remove(0).send(()).expect("is awaited");
+    timeout(LONG, lock).await.expect("needs no other invalidation");
 }
