@@ -21,11 +21,15 @@ const CLASSES: [(&str, &str); 12] = [
 ];
 
 #[derive(Clone, Debug)]
-pub struct Wildcard(GlobMatcher);
+pub struct Wildcard(Option<GlobMatcher>);
 
 impl Wildcard {
-    /// None: it cannot match a name, such as `[z-a]`.
-    pub fn new(pattern: &str) -> Option<Wildcard> {
+    /// Every text is a pattern. Some match no name, such as `[z-a]`.
+    pub fn new(pattern: &str) -> Wildcard {
+        Wildcard(Wildcard::compile(pattern))
+    }
+
+    fn compile(pattern: &str) -> Option<GlobMatcher> {
         let pattern = CLASSES.iter().fold(pattern.to_owned(), |pattern, (name, set)| pattern.replace(name, set));
         let (mut glob, mut rest) = (String::new(), pattern.chars());
         while let Some(next) = rest.next() {
@@ -41,11 +45,11 @@ impl Wildcard {
                 _ => glob.push(next),
             }
         }
-        Some(Wildcard(GlobBuilder::new(&glob).backslash_escape(true).build().ok()?.compile_matcher()))
+        Some(GlobBuilder::new(&glob).backslash_escape(true).build().ok()?.compile_matcher())
     }
 
     pub fn matches(&self, name: &[u8]) -> bool {
-        self.0.is_match(OsStr::from_bytes(name))
+        self.0.as_ref().is_some_and(|glob| glob.is_match(OsStr::from_bytes(name)))
     }
 }
 
@@ -82,8 +86,7 @@ mod tests {
                 let [of_c, name_of_c] = [&*pattern, name].map(|text| CString::new(text).expect("no NUL"));
                 // SAFETY: both strings end with a NUL, and outlive the call.
                 let expected = unsafe { libc::fnmatch(of_c.as_ptr(), name_of_c.as_ptr(), 0) } == 0;
-                let matches = wildcard.as_ref().is_some_and(|wildcard| wildcard.matches(name.as_bytes()));
-                assert_eq!(matches, expected, "{pattern} and {name}");
+                assert_eq!(wildcard.matches(name.as_bytes()), expected, "{pattern} and {name}");
             }
         }
     }

@@ -9,8 +9,7 @@ use std::str::FromStr;
 /// matches a directory matches all below it.
 #[derive(Clone, Debug)]
 pub struct Pattern {
-    /// None matches no name.
-    names: Vec<Option<Wildcard>>,
+    names: Vec<Wildcard>,
     is_anchored: bool,
 }
 
@@ -29,18 +28,14 @@ impl Pattern {
     fn matches(&self, key: &[u8]) -> bool {
         match self.is_anchored {
             true => names_in(key).count() >= self.names.len() && self.may_match_below(key),
-            false => names_in(key).any(|name| self.names.iter().all(|wildcard| is_match((wildcard, name)))),
+            false => names_in(key).any(|name| self.names.iter().all(|wildcard| wildcard.matches(name))),
         }
     }
 
     /// Whether it can match a key in a folder.
     fn may_match_below(&self, folder: &[u8]) -> bool {
-        !self.is_anchored || self.names.iter().zip(names_in(folder)).all(is_match)
+        !self.is_anchored || self.names.iter().zip(names_in(folder)).all(|(wildcard, name)| wildcard.matches(name))
     }
-}
-
-fn is_match((wildcard, name): (&Option<Wildcard>, &[u8])) -> bool {
-    wildcard.as_ref().is_some_and(|wildcard| wildcard.matches(name))
 }
 
 #[derive(Clone, Debug, Default)]

@@ -100,7 +100,7 @@ fn glob(pattern: &Path) -> Vec<PathBuf> {
             paths.iter_mut().for_each(|path| path.push(part));
             continue;
         }
-        let Some(wildcard) = Wildcard::new(&part.to_string_lossy()) else { return Vec::new() };
+        let wildcard = Wildcard::new(&part.to_string_lossy());
         let is_hidden = |name: &OsStr| name.as_bytes().starts_with(b".");
         // A pattern that is not UTF-8 has lost its odd bytes, so names lose theirs too.
         let fits = |name: &OsStr| match part.to_str() {
