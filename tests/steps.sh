@@ -44,6 +44,7 @@ record() {
 # why NAME: prints the lines of a failed step that say what was wrong, for the end of a log that is shortened.
 why() {
   grep -a -A 2 -E 'panicked at|^INVALID|^demo: .* FAILED|^error(\[|:)' "$log/$1" | cut -c 1-300 | head -n 24 || true
+  grep -a -B 8 -E '^(realwork|suites): .* FAILED' "$log/$1" | cut -c 1-300 | head -n 27 || true
   grep -a -E '^(no end|waits):' "$log/$1" | cut -c 1-300 | head -n 60 || true
 }
 
