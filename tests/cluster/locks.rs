@@ -200,7 +200,7 @@ fn who_locks_reads_what_others_wrote_under_the_lock() {
 }
 
 /// Closes a locked file while the kernel reads ahead in it, which holds its release back. Then tries to lock new open
-/// files. Since Linux 6.7, one of them has the address of the closed one, and so its number as an owner.
+/// files. One of them may have the address of the closed one, and so its number as an owner.
 fn lock_before_the_last_release(path: &Path, lock: fn(&File) -> locker::Result<()>, files: &mut Vec<File>) {
     let first = locker::open(path);
     lock(&first).expect("locks");
@@ -263,5 +263,32 @@ fn a_lock_that_ends_with_a_descriptor_for_reading_commits_what_another_one_wrote
         let locked = if by_flock { next.flock(LOCK_EX) } else { next.wait(F_WRLCK, (0, 0)).recv().unwrap() };
         let text = next.run(|files| std::io::read_to_string(&files[0]).unwrap());
         assert_eq!((locked, &*text), (Ok(()), "changed"), "by flock: {by_flock}");
+    }
+}
+
+#[test]
+fn the_close_of_a_reader_with_a_lock_leaves_unsaved_data_to_its_writer() {
+    for by_flock in [true, false] {
+        let (meta, mount) = shared::own_volume();
+        let (bucket, path) = (shared::bucket_of(&meta), mount.path("f"));
+        let (away, written) = (bucket.with_extension("away"), path.clone());
+        let (writer, reader) = (Locker::new(&[]), Locker::new(&[]));
+        writer.run(|files| files.push(File::create(written).unwrap()));
+        std::fs::rename(&bucket, &away).unwrap();
+        std::fs::write(&bucket, b"no directory").unwrap();
+        writer.run(|files| files[0].write_all(&[7; 300_000])).unwrap();
+        reader.run(move |_| {
+            let file = File::open(path).unwrap();
+            let locked = match by_flock {
+                true => flock(&file, libc::LOCK_SH),
+                false => locker::set(&file, libc::F_SETLK, F_RDLCK, (0, 0)),
+            };
+            locked.expect("locks");
+        });
+        wait_for("the release", || (mount.request_count("release") == 1).then_some(()));
+        std::fs::remove_file(&bucket).unwrap();
+        std::fs::rename(&away, &bucket).unwrap();
+        assert!(writer.run(|files| files[0].sync_all()).is_ok(), "by flock: {by_flock}");
+        assert!(std::fs::read(Mount::start(&meta).path("f")).unwrap() == [7; 300_000]);
     }
 }

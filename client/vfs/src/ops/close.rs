@@ -44,8 +44,13 @@ impl<M: MetaApi> Vfs<M> {
     /// `Data::last_flush`.
     pub(crate) async fn last_flush(&self, handle: &FileHandle, end: End, has_lock: bool) -> Result<(), ClientError> {
         if !handle.writable {
-            // Another descriptor of the file may have written under the lock.
-            return if has_lock { self.data.last_flush_ino(handle.ino).await } else { Ok(()) };
+            // Another descriptor of the file may have written under the lock. What a close cannot save stays with that
+            // descriptor: its writer may be a stranger to the lock.
+            return match end {
+                _ if !has_lock => Ok(()),
+                End::Lock => self.data.last_flush_ino(handle.ino).await,
+                End::Descriptor | End::File => self.data.flush_ino(handle.ino).await,
+            };
         }
         self.hear_losses();
         let flushed = self.data.last_flush(&handle.file, end, has_lock).await;
