@@ -1,5 +1,6 @@
-//! Planted bugs: jepsen/ must catch each of them. Without the feature `faults` they do nothing, and the compiler
-//! removes them. The binaries with the feature are `metad-faulty` and `holdfast-faulty`; they have `crash_points` too.
+//! Planted bugs: jepsen/ or the model of the kernel must catch each of them. Without the feature `faults` they do
+//! nothing, and the compiler removes them. The binaries with the feature are `metad-faulty` and `holdfast-faulty`; they
+//! have `crash_points` too.
 
 #[cfg(all(feature = "faults", not(debug_assertions)))]
 compile_error!("the feature `faults` is for tests: no release build has it");
@@ -114,6 +115,30 @@ pub enum LaterBug {
     ForgottenInterest,
     /// metad: only the writer waits for a recall. Others see the change at once.
     NarrowBarrier,
+    /// Mount: it offers a larger size only in replies, which the kernel may ignore.
+    UnpushedSize,
+    /// Mount: a reply shows a larger size while the kernel has the old last page.
+    SizeBeforePages,
+    /// Mount: an open drops old pages, and leaves the size to the lookup before it.
+    OpenWithoutRefresh,
+    /// Mount: a lock leaves the kernel its pages and its size.
+    LockWithoutRefresh,
+    /// Mount: a page that was read again during a write keeps its old bytes.
+    RefilledPageStays,
+    /// Mount: a direct write leaves the pages that were read during it.
+    DirectWriteKeepsPages,
+    /// Mount: it answers a read behind a new end, although the kernel may keep its old size.
+    HastyShortRead,
+    /// Mount: the first read of a file makes its pages count as old.
+    VersionSetBack,
+    /// Mount: it takes its own commit for another client's if attributes overtake the answer.
+    OwnCommitIsForeign,
+    /// Mount: the late release of an open file ends the locks of a new one at the same address.
+    LateReleaseUnlocks,
+    /// Mount: that new open file keeps the ranges of the old one.
+    InheritedRange,
+    /// Mount: a write lock becomes a read lock without a commit.
+    UnsavedDowngrade,
 }
 
 impl LaterBug {
@@ -121,6 +146,18 @@ impl LaterBug {
         ("unasked-reader", LaterBug::UnaskedReader),
         ("forgotten-interest", LaterBug::ForgottenInterest),
         ("narrow-barrier", LaterBug::NarrowBarrier),
+        ("unpushed-size", LaterBug::UnpushedSize),
+        ("size-before-pages", LaterBug::SizeBeforePages),
+        ("open-without-refresh", LaterBug::OpenWithoutRefresh),
+        ("lock-without-refresh", LaterBug::LockWithoutRefresh),
+        ("refilled-page-stays", LaterBug::RefilledPageStays),
+        ("direct-write-keeps-pages", LaterBug::DirectWriteKeepsPages),
+        ("hasty-short-read", LaterBug::HastyShortRead),
+        ("version-set-back", LaterBug::VersionSetBack),
+        ("own-commit-is-foreign", LaterBug::OwnCommitIsForeign),
+        ("late-release-unlocks", LaterBug::LateReleaseUnlocks),
+        ("inherited-range", LaterBug::InheritedRange),
+        ("unsaved-downgrade", LaterBug::UnsavedDowngrade),
     ];
 
     pub fn name(self) -> &'static str {

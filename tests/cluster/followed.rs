@@ -65,7 +65,6 @@ fn a_file_that_nobody_changes_costs_nothing_and_keeps_its_pages() {
     });
 }
 
-/// A page that is dropped and read again during a write would keep its old bytes.
 #[test]
 fn own_commits_cost_no_pages_while_other_threads_open_lock_and_stat_the_file() {
     const COMMITS: u64 = 200;

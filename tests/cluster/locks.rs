@@ -267,8 +267,8 @@ fn a_lock_that_ends_with_a_descriptor_for_reading_commits_what_another_one_wrote
 }
 
 #[test]
-fn the_close_of_a_reader_with_a_lock_leaves_unsaved_data_to_its_writer() {
-    for by_flock in [true, false] {
+fn the_end_of_a_read_lock_leaves_unsaved_data_to_its_writer() {
+    for (by_flock, unlocks, may_write) in [(true, false, false), (false, false, true), (true, true, false)] {
         let (meta, mount) = shared::own_volume();
         let (bucket, path) = (shared::bucket_of(&meta), mount.path("f"));
         let (away, written) = (bucket.with_extension("away"), path.clone());
@@ -278,12 +278,13 @@ fn the_close_of_a_reader_with_a_lock_leaves_unsaved_data_to_its_writer() {
         std::fs::write(&bucket, b"no directory").unwrap();
         writer.run(|files| files[0].write_all(&[7; 300_000])).unwrap();
         reader.run(move |_| {
-            let file = File::open(path).unwrap();
+            let file = File::options().read(true).write(may_write).open(path).unwrap();
             let locked = match by_flock {
                 true => flock(&file, libc::LOCK_SH),
                 false => locker::set(&file, libc::F_SETLK, F_RDLCK, (0, 0)),
             };
             locked.expect("locks");
+            assert!(!unlocks || flock(&file, LOCK_UN) == Err(EIO));
         });
         wait_for("the release", || (mount.request_count("release") == 1).then_some(()));
         std::fs::remove_file(&bucket).unwrap();

@@ -6,6 +6,7 @@ mod backup;
 mod bad_input;
 mod bad_node;
 mod bad_wire;
+mod bytes;
 mod cache_groups;
 mod cache_room;
 mod changes;

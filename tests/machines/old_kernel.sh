@@ -27,6 +27,7 @@ count_in() {
   for _ in $(seq 20); do flock "$1/count" bash -c 'echo $(($(wc -l <"$0") + 1)) >>"$0"' "$1/count"; done
 }
 locks() { count_in /a & count_in /b; wait $! && has /a/count "$(seq 40)"; }
+right_bytes() { mkdir "/b/bytes$2" && bytes --seconds 60 --seed "$2" "$1/bytes$2" "/b/bytes$2"; }
 database() {
   sqlite3 /a/db 'pragma journal_mode=wal; create table t(x); insert into t values (7)' >/dev/null &&
     [ "$(sqlite3 /b/db 'pragma integrity_check; select x from t')" = $'ok\n7' ]
@@ -49,6 +50,8 @@ check "another mount reads a large file" large_file
 check "it sees new names" names
 check "and ACLs" acl
 check "appends under a lock, from two mounts" locks
+check "every read gives the right bytes" right_bytes /a 1
+check "the same with --writeback" right_bytes /w 2
 check "SQLite" database
 check "a removed file stays while it is open" removed_while_open
 check "another mount sees what --writeback holds" writeback

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Fails if the public Rust interface breaks a program of the last release, whatever the version numbers say.
 #
-#   tests/semver/check.sh [OLD [NEW]]    commits; by default the last release and the files as they are now
+#   tests/semver/check.sh [OLD [NEW]]    commits; by default the last two releases and the files as they are now
 #
 # All clones share ~/.cache/holdfast/semver, which has the checked dependencies and rustdoc's JSON of each commit.
 set -euo pipefail
@@ -10,8 +10,12 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 if [ -n "${SEMVER_IS_RUSTDOC:-}" ]; then RUSTC_BOOTSTRAP=1 exec rustdoc "$@"; fi
 cd "$here/../.."
 
-# Version 0.3.0.
-released=afe836a7
+# Versions 0.3.0 and 0.4.0.
+released=(afe836a7 08538c42)
+if [ $# = 0 ]; then
+  for commit in "${released[@]}"; do "$here/check.sh" "$commit"; done
+  exit
+fi
 tool_version=0.51.0
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/holdfast/semver
 tools=${XDG_CACHE_HOME:-$HOME/.cache}/holdfast/tools
@@ -53,8 +57,8 @@ document() {
 # place_of COMMIT: prints where the JSON of a commit is kept. Each compiler has its own format.
 place_of() { echo "$cache/json-$(git rev-parse --short=12 "$1^{commit}")-$(rustc --version | cut -d' ' -f2)"; }
 
-old=$(place_of "${1:-$released}")
-[ -d "$old" ] || git archive "${1:-$released}" | document "$old"
+old=$(place_of "$1")
+[ -d "$old" ] || git archive "$1" | document "$old"
 if [ $# -ge 2 ]; then
   new=$(place_of "$2")
   [ -d "$new" ] || git archive "$2" | document "$new"

@@ -7,6 +7,7 @@
 # Debug builds are too slow for it. HOLDFAST_BIN_DIR names other programs. Ends with "N passed, N failed".
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 bin=${HOLDFAST_BIN_DIR:-$bin}
+workload=$root/target/debug/examples/bytes
 mirror=http://deb.debian.org/debian
 releases=("$@")
 [ ${#releases[@]} != 0 ] || releases=(bullseye bookworm)
@@ -23,7 +24,7 @@ fetch_kernel() {
 make_image() {
   local tree=$work/$1 program programs
   mapfile -t programs < <(type -P bash busybox dd flock getfacl setfacl sqlite3 stat)
-  programs+=("$bin/metad" "$bin/holdfast" "$tools/bin/pjdfstest" "$tools/bin/fsx")
+  programs+=("$bin/metad" "$bin/holdfast" "$workload" "$tools/bin/pjdfstest" "$tools/bin/fsx")
   rm -rf "$tree" && mkdir -p "$tree"/{bin,etc} && cp "${programs[@]}" "$tree/bin" || return
   for program in "${programs[@]}"; do ldd "$program" 2>/dev/null; done | grep -o '/[^ ]*' | sort -u |
     xargs cp --parents --target-directory "$tree"
@@ -42,6 +43,7 @@ boots() {
 
 tool pjdfstest 0.2.2
 tool fsx 0.3.2
+[ -x "$workload" ] || cargo build --manifest-path "$root/Cargo.toml" --workspace --example bytes
 for release in "${releases[@]}"; do
   check "$release: its kernel" fetch_kernel "$release"
   check "$release: an image" make_image "$release"

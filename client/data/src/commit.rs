@@ -1,10 +1,11 @@
 //! Commits uploaded slices in the order in which they were written. A flush brings all dirty data there. Data that can
 //! never be committed is dropped, and its writers get an error.
 
-use super::Data;
 use super::chunk_writer::{Batch, Uploads};
 use super::inode::{Inode, State};
 use super::layout::range_of;
+use super::loss::give_up;
+use super::{Data, OpenFile, Unsaved};
 use holdfast_blocks::keys;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
@@ -16,6 +17,7 @@ use holdfast_proto::{FsErrno, pb};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
@@ -78,27 +80,42 @@ impl<M: MetaApi> Data<M> {
         inode.check().map(|()| attr)
     }
 
-    /// The last flush for this data. Data that it cannot save is dropped, and its writers get an error.
+    /// The flush of a handle: uploads and commits all data written to its file. Returns the attributes of the last
+    /// commit, if there was one.
     ///
     /// # Errors
-    /// The data is lost.
-    pub(super) async fn last_flush_inode(&self, inode: &Arc<Inode>) -> Result<Option<pb::Attr>, ClientError> {
+    /// The data could not be saved, and `unsaved` says what has become of it. Or the file has lost data before.
+    #[doc(hidden)]
+    pub async fn save(&self, file: &OpenFile, unsaved: Unsaved) -> Result<Option<pb::Attr>, ClientError> {
+        let (inode, wrote) = (&file.inode, file.wrote.swap(false, Relaxed));
         let through = inode.state.lock().dirty.last_seq();
         let flushed = self.flush_inode(inode).await;
         let Err(error) = &flushed else { return flushed };
+        if unsaved == Unsaved::Stays || (unsaved == Unsaved::GoesIfOwn && !wrote) {
+            file.wrote.fetch_or(wrote, Relaxed);
+            return flushed;
+        }
         // A running commit ends first: none of this data may arrive after the caller has the error.
         let _turn = inode.commits.lock().await;
-        let (bytes, unnamed) = inode.change(|state| match state.dirty.has_any(through) || state.times.is_some() {
-            true => state.lose(error.clone()),
-            false => (0, Vec::new()),
-        });
-        if bytes > 0 {
-            tracing::error!(ino = inode.ino, bytes, %error, "closed or unlocked: data that could not be saved is lost");
-        }
+        let unnamed = give_up(inode, error, |state| state.dirty.has_any(through) || state.times.is_some());
         if matches!(error, ClientError::Refused(_)) {
             self.delete_unnamed(&unnamed).await;
         }
         flushed
+    }
+
+    /// A flush for many writes that come side by side: those that wait share the next commit. Data that it cannot save
+    /// stays, and the next flush reports why.
+    #[doc(hidden)]
+    pub async fn flush_together(&self, file: &OpenFile) {
+        let inode = &file.inode;
+        let through = inode.state.lock().dirty.last_seq();
+        let _turn = inode.flush_turn.lock().await;
+        let is_due =
+            |state: &State| state.dirty.has_any(through) && !matches!(state.dirty.uploads(through), Uploads::Failed(_));
+        if is_due(&inode.state.lock()) {
+            let _ = self.flush_inode(inode).await;
+        }
     }
 
     async fn wait_uploaded(&self, inode: &Inode, through: u64) -> Result<(), ClientError> {
@@ -125,8 +142,7 @@ impl<M: MetaApi> Data<M> {
                 let state = inode.state.lock();
                 if state.dirty.has_foreign(through, session) {
                     drop(state);
-                    let (bytes, _) = inode.change(|state| state.lose_all(ClientError::SessionLost));
-                    tracing::error!(ino = inode.ino, bytes, "the session was lost: data written under it is lost");
+                    give_up(inode, &ClientError::SessionLost, |state| state.is_dirty());
                     return Err(ClientError::SessionLost);
                 }
                 (state.dirty.ready(through, self.config.inline_max), state.kill_priv)
@@ -256,8 +272,7 @@ impl<M: MetaApi> Data<M> {
             return Ok(Some(batch));
         }
         let error = ClientError::Unavailable("a commit had no answer, and the file was changed by others since".into());
-        let (bytes, _) = inode.change(|state| state.lose_all(error.clone()));
-        tracing::error!(ino = inode.ino, bytes, "{error}: written data may be lost");
+        give_up(inode, &error, |state| state.is_dirty());
         Err(error)
     }
 
@@ -304,8 +319,7 @@ impl<M: MetaApi> Data<M> {
     async fn commit_failed(&self, inode: &Arc<Inode>, seqs: &[u64], error: ClientError) -> ClientError {
         match &error {
             ClientError::Refused(FsErrno::Stale | FsErrno::NoEnt) | ClientError::SessionLost => {
-                let (bytes, unnamed) = inode.change(|state| state.lose_all(error.clone()));
-                tracing::error!(ino = inode.ino, bytes, %error, "written data can no longer be committed: it is lost");
+                let unnamed = give_up(inode, &error, |state| state.is_dirty());
                 if error != ClientError::SessionLost {
                     self.delete_unnamed(&unnamed).await;
                 }

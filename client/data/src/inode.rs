@@ -44,6 +44,8 @@ pub struct Inode {
     pub appends: tokio::sync::Mutex<()>,
     /// Held while `State::times` are sent.
     pub times_turn: tokio::sync::Mutex<()>,
+    /// Held by `Data::flush_together`.
+    pub flush_turn: tokio::sync::Mutex<()>,
     notes: Notes,
     losses: Arc<Losses>,
 }
@@ -53,7 +55,6 @@ pub struct Inode {
 struct Before {
     version: u64,
     own_since: u64,
-    unshown_growth: Option<i64>,
 }
 
 pub struct State {
@@ -67,9 +68,6 @@ pub struct State {
     pub version: u64,
     /// Since this data version, nobody but this mount has changed the data.
     pub own_since: u64,
-    /// Others have changed the data since the kernel got attributes, and the size by so much. The kernel notices only a
-    /// new size.
-    pub unshown_growth: Option<i64>,
     /// Newer attributes have overtaken the answer to a commit. Only that answer tells whose change they show.
     overtaken: Option<Before>,
     /// Known slices, by the offset at which each list begins.
@@ -117,7 +115,6 @@ impl State {
             quota: 0,
             version: 0,
             own_since: 0,
-            unshown_growth: None,
             overtaken: None,
             maps: BTreeMap::new(),
             added_bytes: 0,
@@ -189,13 +186,9 @@ impl State {
     /// Takes newer attributes, and drops the slices of the older version.
     pub fn observe(&mut self, attr: &pb::Attr) {
         if attr.data_version > self.version {
-            let State { version, own_since, unshown_growth, .. } = *self;
-            self.overtaken = (!self.in_commit.is_empty()).then_some(Before { version, own_since, unshown_growth });
+            let State { version, own_since, .. } = *self;
+            self.overtaken = (!self.in_commit.is_empty()).then_some(Before { version, own_since });
             self.write_time.observe(attr);
-            if self.version > 0 {
-                let growth = self.unshown_growth.get_or_insert(0);
-                *growth = growth.wrapping_add(attr.size.wrapping_sub(self.size) as i64);
-            }
             (self.version, self.own_since) = (attr.data_version, attr.data_version);
             self.forget_slices();
             self.size = attr.size;
@@ -225,7 +218,7 @@ impl State {
     pub fn commit(&mut self, attr: &pb::Attr, (found, moved): (u64, bool), slices: &[pb::Piece]) {
         let is_own = |before: &Before| (before.version, self.version) == (found, attr.data_version) && !moved;
         if let Some(before) = self.overtaken.filter(is_own) {
-            (self.own_since, self.unshown_growth) = (before.own_since, before.unshown_growth);
+            self.own_since = before.own_since;
             return;
         }
         if found != self.version || attr.data_version < found || moved {
@@ -287,12 +280,7 @@ impl State {
         (map.range().end > offset).then_some(map)
     }
 
-    /// Drops all dirty data because of `error`, if there is any. Returns what `Dirty::drop_all` does.
-    pub fn lose_all(&mut self, error: ClientError) -> (u64, Vec<(u64, u32)>) {
-        if self.is_dirty() { self.lose(error) } else { (0, Vec::new()) }
-    }
-
-    /// The same for a file that has lost something in any case.
+    /// Drops all dirty data because of `error`. Returns what `Dirty::drop_all` does.
     pub fn lose(&mut self, error: ClientError) -> (u64, Vec<(u64, u32)>) {
         self.loss.get_or_insert(error);
         (self.in_commit, self.times, self.dirty_since) = (Vec::new(), None, None);
@@ -311,6 +299,7 @@ impl Inode {
             progress: Notify::new(),
             commits: Arc::default(),
             appends: tokio::sync::Mutex::default(),
+            flush_turn: tokio::sync::Mutex::default(),
             times_turn: tokio::sync::Mutex::default(),
         }
     }
@@ -398,23 +387,14 @@ mod tests {
 
     #[test]
     fn an_own_commit_stays_own_when_its_attributes_are_faster_than_its_answer() {
-        for (found, moved, own_since, growth) in [(3, false, 3, None), (4, false, 5, Some(9)), (3, true, 5, Some(9))] {
+        for (found, moved, own_since) in [(3, false, 3), (4, false, 5), (3, true, 5)] {
             let mut state = State::new(1 << 20);
             state.observe(&attr(0, 3));
             state.in_commit.push(1);
             state.observe(&attr(9, 5));
             state.commit(&attr(9, 5), (found, moved), &[slice(0, 9)]);
-            assert_eq!((state.own_since, state.version, state.unshown_growth), (own_since, 5, growth));
+            assert_eq!((state.own_since, state.version), (own_since, 5));
         }
-    }
-
-    #[test]
-    fn an_overwrite_after_growth_counts_as_growth_until_the_kernel_has_the_size() {
-        let mut state = State::new(1 << 20);
-        [attr(0, 1), attr(9, 2), attr(9, 3)].iter().for_each(|attr| state.observe(attr));
-        assert_eq!(state.unshown_growth.take(), Some(9));
-        [attr(5, 4), attr(9, 5)].iter().for_each(|attr| state.observe(attr));
-        assert_eq!(state.unshown_growth, Some(0));
     }
 
     #[test]

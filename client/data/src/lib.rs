@@ -34,6 +34,7 @@ pub use config::{DataConfig, Tuning};
 pub use inode::Times;
 pub use near::{Aim, Near};
 pub use read_ahead::{Guesser, Reading};
+pub use released::End;
 pub use shown::Shown;
 
 mod buffer_pool;
@@ -54,6 +55,7 @@ mod patience;
 mod read_ahead;
 mod read_plan;
 mod reclaim;
+mod released;
 mod repack;
 mod shown;
 mod times;
@@ -65,14 +67,15 @@ mod fault_test;
 #[cfg(test)]
 mod model_test;
 
-/// What ends with `Data::last_flush`.
+/// What becomes of data that a flush cannot save. Data that others may overwrite next must go: it may not arrive later.
+#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
-    /// One descriptor.
-    Descriptor,
-    Lock,
-    /// The last descriptor and the last mapping.
-    File,
+pub enum Unsaved {
+    /// The next flush tries again.
+    Stays,
+    /// It goes if this handle has written some of it.
+    GoesIfOwn,
+    Goes,
 }
 
 /// One open of a file. `Data::open` makes it, and `Data::release` takes it back.
@@ -90,6 +93,13 @@ impl OpenFile {
     #[doc(hidden)]
     pub fn dir(&self) -> u64 {
         self.dir
+    }
+
+    /// # Errors
+    /// Times that had waited for data were not set, and no fsync has reported it yet.
+    #[doc(hidden)]
+    pub fn check_times(&self) -> Result<(), ClientError> {
+        self.inode.state.lock().times_refused.clone().map_or(Ok(()), Err)
     }
 }
 
@@ -255,39 +265,15 @@ impl<M: MetaApi> Data<M> {
     /// Uploads and commits all data written to the inode. Fails if the file has lost data.
     /// Returns the attributes of the last commit, if there was one.
     pub async fn flush(&self, file: &OpenFile) -> Result<Option<pb::Attr>, ClientError> {
-        let wrote = file.wrote.swap(false, Relaxed);
-        let flushed = self.flush_inode(&file.inode).await;
-        if flushed.is_err() {
-            file.wrote.fetch_or(wrote, Relaxed);
-        }
+        let flushed = self.save(file, Unsaved::Stays).await;
         let refused = file.inode.state.lock().times_refused.take();
         refused.map_or(flushed, Err)
-    }
-
-    /// The flush at an end. Others may write afterwards, so data that it cannot save is dropped: it must not arrive
-    /// later. If this handle wrote nothing and `has_lock` is not set, failed data stays for its writers.
-    pub async fn last_flush(&self, file: &OpenFile, end: End, has_lock: bool) -> Result<Option<pb::Attr>, ClientError> {
-        let wrote = file.wrote.swap(false, Relaxed);
-        let flushed = match has_lock || wrote {
-            true => self.last_flush_inode(&file.inode).await,
-            false => self.flush_inode(&file.inode).await,
-        };
-        let refused = file.inode.state.lock().times_refused.clone();
-        refused.filter(|_| end == End::Descriptor).map_or(flushed, Err)
     }
 
     /// `flush` by inode, for operations that need the server to know all data.
     pub async fn flush_ino(&self, ino: u64) -> Result<(), ClientError> {
         match self.inode(ino) {
             Some(inode) => self.flush_inode(&inode).await.map(drop),
-            None => Ok(()),
-        }
-    }
-
-    /// `last_flush` by inode, for a caller with a lock.
-    pub async fn last_flush_ino(&self, ino: u64) -> Result<(), ClientError> {
-        match self.inode(ino) {
-            Some(inode) => self.last_flush_inode(&inode).await.map(drop),
             None => Ok(()),
         }
     }
@@ -326,27 +312,21 @@ impl<M: MetaApi> Data<M> {
         futures::future::join_all(grown.map(|inode| self.flush_inode(inode))).await;
     }
 
-    /// Data versions of an open inode, of which the newest is known. Between them, nobody but this mount has changed
-    /// the data.
-    pub fn own_versions(&self, ino: u64) -> Option<RangeInclusive<u64>> {
+    /// Data versions of an open inode, of which the newest is known, and its size with uncommitted writes. Between
+    /// those versions, nobody but this mount has changed the data.
+    #[doc(hidden)]
+    pub fn known(&self, ino: u64) -> Option<(RangeInclusive<u64>, u64)> {
         let inode = self.inode(ino)?;
         let state = inode.state.lock();
-        Some(state.own_since..=state.version)
+        Some((state.own_since..=state.version, state.size_now()))
     }
 
-    /// The same, after the answer to a commit that newer attributes have overtaken. Until then, that commit looks like
-    /// another client's.
+    /// Waits for the answer to a commit that newer attributes have overtaken.
     #[doc(hidden)]
-    pub async fn settled_versions(&self, ino: u64) -> Option<RangeInclusive<u64>> {
-        let inode = self.inode(ino)?;
-        {
-            let state = inode.state.lock();
-            if !state.is_overtaken() {
-                return Some(state.own_since..=state.version);
-            }
+    pub async fn settle(&self, ino: u64) {
+        if let Some(inode) = self.inode(ino).filter(|inode| inode.state.lock().is_overtaken()) {
+            drop(inode.commits.lock().await);
         }
-        let _no_commit = inode.commits.lock().await;
-        self.own_versions(ino)
     }
 
     /// Newest known data version of an open inode.
@@ -380,7 +360,9 @@ impl<M: MetaApi> Data<M> {
         if !last {
             return;
         }
-        let result = self.flush_inode(inode).await;
+        if let Err(error) = self.flush_inode(inode).await {
+            loss::give_up(inode, &error, |state| state.handles == 0 && state.is_dirty());
+        }
         self.planner.lock().closed(inode.ino);
         self.guesser.guesses.closed(inode.ino);
         self.compact_after(inode, 0, true);
@@ -389,10 +371,6 @@ impl<M: MetaApi> Data<M> {
             // The file may have been opened meanwhile, and also released.
             if state.handles > 0 || state.is_released {
                 return false;
-            }
-            if let (Err(error), true) = (result, state.is_dirty()) {
-                let (bytes, _) = state.lose(error.clone());
-                tracing::error!(ino = inode.ino, bytes, %error, "last close: data that could not be saved is lost");
             }
             // What a later handle has written, its own release saves.
             state.is_released = !state.is_dirty();

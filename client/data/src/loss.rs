@@ -4,6 +4,7 @@
 //! reads, writes and flushes fail until its last handle is released. Programs are written for that: it is what a power
 //! cut does to them. An error that comes once, they ignore.
 
+use super::inode::{Inode, State};
 use super::{Data, OpenFile};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -53,8 +54,18 @@ impl OpenFile {
     }
 }
 
+/// The one place where unsaved data is given up: all of the file's, if `is_due` says so. Returns the slices whose objects
+/// no file names.
+pub(crate) fn give_up(inode: &Inode, error: &ClientError, is_due: impl FnOnce(&mut State) -> bool) -> Vec<(u64, u32)> {
+    let (bytes, unnamed) = inode.change(|state| is_due(state).then(|| state.lose(error.clone()))).unwrap_or_default();
+    if bytes > 0 {
+        tracing::error!(ino = inode.ino, bytes, %error, "data that could not be saved is lost");
+    }
+    unnamed
+}
+
 impl<M: MetaApi> Data<M> {
-    /// `listener` gets each file that loses data. It must take no lock.
+    /// `listener` gets each file that loses data.
     #[doc(hidden)]
     pub fn on_loss(&self, listener: Box<dyn Fn(u64) + Send + Sync>) {
         // The first one stays.
@@ -94,23 +105,20 @@ impl<M: MetaApi> Data<M> {
     /// The session was lost. Drops its uncommitted data.
     pub fn fence(&self) {
         for inode in self.all_inodes() {
-            let (bytes, _) = inode.change(|state| {
+            give_up(&inode, &ClientError::SessionLost, |state| {
                 state.forget_slices();
-                state.lose_all(ClientError::SessionLost)
+                state.is_dirty()
             });
-            if bytes > 0 {
-                tracing::error!(ino = inode.ino, bytes, "the session was lost: data written under it is lost");
-            }
         }
     }
 
     /// The cluster has not taken what this mount had done in this file. What is known of it is dropped.
     pub fn lost(&self, ino: u64) {
         let Some(inode) = self.inode(ino) else { return };
-        inode.change(|state| {
+        give_up(&inode, &holdfast_meta::writeback::lost(), |state| {
             state.forget_slices();
             (state.version, state.own_since) = (0, 0);
-            state.lose(holdfast_meta::writeback::lost());
+            true
         });
     }
 }

@@ -38,16 +38,10 @@ impl<M: MetaApi> Data<M> {
         })
     }
 
-    /// Whether others have overwritten an open file since the last call, and left its size as it was.
+    /// Whether others have moved the end of the file since data was appended here.
     #[doc(hidden)]
-    pub fn take_overwritten(&self, ino: u64) -> bool {
-        self.inode(ino).is_some_and(|inode| inode.state.lock().unshown_growth.take() == Some(0))
-    }
-
-    /// The kernel gets the size of a file in another way than by getattr. If the size is new, it drops its pages.
-    #[doc(hidden)]
-    pub fn size_is_shown(&self, ino: u64) {
-        self.inode(ino).and_then(|inode| inode.state.lock().unshown_growth.take_if(|growth| *growth != 0));
+    pub fn is_displaced(&self, ino: u64) -> bool {
+        self.inode(ino).is_some_and(|inode| inode.state.lock().is_displaced())
     }
 
     /// Commits what makes attributes unsure. Until the guard is dropped, no other commit of the file begins. So

@@ -6,6 +6,7 @@ use crate::{Caller, DirItem, Vfs, attr_of};
 use holdfast_common::error::ClientError;
 use holdfast_data::Shown;
 use holdfast_meta::MetaApi;
+use holdfast_proto::lease::covering;
 use holdfast_proto::pb::{self, FileKind};
 use std::time::Instant;
 
@@ -49,12 +50,45 @@ impl<M: MetaApi> Vfs<M> {
         let attr = self.meta.leased_attr(parent, &item.name).filter(|attr| attr.ino == item.ino)?;
         let has_set_id = attr.mode & (libc::S_ISUID | libc::S_ISGID) != 0;
         let may_change = attr.kind() == FileKind::Regular && (has_set_id || self.inodes.is_open(attr.ino));
-        if may_change { None } else { self.received(attr, false) }
+        if may_change { None } else { self.received(attr, false).filter(|attr| self.pages.show_closed(attr)) }
     }
 
     /// Makes the kernel ask for the attributes of a file again.
     pub fn drop_kernel_attr(&self, ino: u64) {
-        self.kernel().into_iter().for_each(|kernel| kernel.drop_attr(ino));
+        self.pages.drop_attr(ino);
+    }
+
+    /// Whether a reply may give attributes a lifetime. fstat(2) does not ask while that lasts, so those of an open file
+    /// need a lease or the leader's invalidations.
+    #[doc(hidden)]
+    pub fn may_cache_attr(&self, attr: &pb::Attr) -> bool {
+        self.pages.may_cache_attr(attr.ino, || self.is_covered(attr))
+    }
+
+    pub(crate) fn is_covered(&self, attr: &pb::Attr) -> bool {
+        self.config.kernel_caches || attr.read_only || self.meta.has_lease(covering(attr))
+    }
+
+    /// Call it before the recall of a lease is confirmed.
+    #[doc(hidden)]
+    pub fn lease_is_recalled(&self) {
+        if !self.config.kernel_caches {
+            self.pages.drop_open_attrs();
+        }
+    }
+
+    /// Returns when the descriptors of an open file show all commits before the call. `attr`: of an answer since then.
+    pub(crate) async fn catch_up(&self, ino: u64, attr: Option<pb::Attr>) -> Result<(), ClientError> {
+        let seen = match attr {
+            Some(attr) => self.checked_attr(&Caller::ROOT, attr).await,
+            None => self.fresh_attr(&Caller::ROOT, ino).await,
+        };
+        match seen {
+            // Nobody changes a file that is gone.
+            Ok(_) | Err(ClientError::Refused(_)) => self.pages.refresh(ino).await,
+            Err(error) => return Err(error),
+        }
+        Ok(())
     }
 
     /// None if the server read these attributes before a change by this mount, or if a commit is about to change them.

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// A file is followed when it has been open for so long.
@@ -23,7 +23,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// A file that the leader does not follow is asked about again after this time.
 const AGAIN: Duration = Duration::from_millis(600);
 /// The kernel may be waiting for a page whose read waits for the store.
-pub(crate) const DROPPED_WITHIN: Duration = Duration::from_secs(1);
+const DROPPED_WITHIN: Duration = Duration::from_secs(1);
 /// Files that are refreshed at the same time.
 const REFRESHES_MAX: usize = 32;
 
@@ -41,37 +41,9 @@ struct Files {
 pub(crate) struct Followed {
     files: Mutex<Files>,
     is_due: Notify,
-    refreshed: Mutex<HashSet<u64>>,
-    turn_has_ended: Notify,
-}
-
-/// The right to invalidate the kernel's pages of one file. An invalidation makes the kernel ignore attributes that are
-/// on their way to it, so none may be under way when a program gets a lock: it would read up to the old size.
-pub(crate) struct Turn(Arc<Followed>, u64);
-
-impl Drop for Turn {
-    fn drop(&mut self) {
-        self.0.refreshed.lock().remove(&self.1);
-        self.0.turn_has_ended.notify_waiters();
-    }
 }
 
 impl Followed {
-    fn try_turn(self: &Arc<Self>, ino: u64) -> Option<Turn> {
-        let is_free = self.refreshed.lock().insert(ino);
-        is_free.then(|| Turn(self.clone(), ino))
-    }
-
-    pub async fn turn(self: &Arc<Self>, ino: u64) -> Turn {
-        loop {
-            let ended = self.turn_has_ended.notified();
-            if let Some(turn) = self.try_turn(ino) {
-                return turn;
-            }
-            ended.await;
-        }
-    }
-
     pub fn opened(&self, ino: u64) {
         let mut files = self.files.lock();
         if !files.told.contains(&ino) {
@@ -149,7 +121,7 @@ impl<M: MetaApi> Vfs<M> {
         let refresh = async |ino: u64| {
             let is_changed = changed.contains(&ino);
             let is_fresh = !is_changed || self.fresh_attr(&Caller::ROOT, ino).await.is_ok();
-            let is_late = tokio::time::timeout(DROPPED_WITHIN, self.follow_pages(ino)).await.is_err();
+            let is_late = tokio::time::timeout(DROPPED_WITHIN, self.pages.refresh(ino)).await.is_err();
             if is_late || !followed.contains(&ino) {
                 self.followed.ask_again(&[ino], if is_changed && is_fresh { Duration::ZERO } else { AGAIN });
             }
@@ -157,37 +129,5 @@ impl<M: MetaApi> Vfs<M> {
         let refreshes: Vec<_> = inos.iter().map(|ino| refresh(*ino)).collect();
         futures::stream::iter(refreshes).buffer_unordered(REFRESHES_MAX).count().await;
         Ok(())
-    }
-
-    /// The data version to note when the kernel has dropped its pages of an open file. None: they can stay, because
-    /// only this mount has changed the file since. Then they must stay: a page that is dropped and read again during a
-    /// write keeps its old bytes.
-    pub(crate) async fn pages_are_behind(&self, ino: u64) -> Option<u64> {
-        let own = self.data.settled_versions(ino).await?;
-        (!self.inodes.has_pages_among(ino, &own)).then_some(*own.end())
-    }
-
-    /// Also for a change of which this mount has learnt in another way.
-    pub(crate) async fn follow_pages(&self, ino: u64) {
-        match self.followed.try_turn(ino) {
-            Some(turn) => self.drop_old_pages(turn).await,
-            None => self.followed.ask_again(&[ino], Duration::ZERO),
-        }
-    }
-
-    /// The turn lasts until the kernel is done, also if the caller stops waiting.
-    pub(crate) async fn drop_old_pages(&self, turn: Turn) {
-        let ino = turn.1;
-        let (Some(kernel), Some(version)) = (self.kernel(), self.pages_are_behind(ino).await) else { return };
-        let (done, dropped) = oneshot::channel();
-        kernel.drop_pages(ino, 0, 0, done);
-        let inodes = self.inodes.clone();
-        let task = tokio::spawn(async move {
-            if dropped.await.is_ok() {
-                inodes.pages_are(ino, version);
-            }
-            drop(turn);
-        });
-        let _ = task.await;
     }
 }

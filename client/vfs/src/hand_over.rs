@@ -94,7 +94,7 @@ impl<M: MetaApi> Vfs<M> {
         let fh = Fh(request::is_repeated().then(request::id)??);
         let handle = self.handles.file(fh).ok().filter(|handle| handle.ino == attr.ino)?;
         self.closed(attr.ino);
-        Some(Opened { fh, keep_cache: false, bypasses_pages: handle.bypasses_pages, is_read: false })
+        Some(Opened { fh, keep_cache: true, bypasses_pages: handle.bypasses_pages, is_read: false })
     }
 
     /// An open file whose size is known.
@@ -127,7 +127,7 @@ impl<M: MetaApi> Vfs<M> {
         let unsynced = found.all::<kinds::Unsynced>().map(|((ino, _), _)| ino);
         self.unsynced.lock().extend(unsynced.chain(damaged.iter().filter(|(_, is_new)| *is_new).map(|(ino, _)| *ino)));
         let files = found.all::<kinds::Handle>().filter_map(|((fh, _), _)| self.handles.file(Fh(fh)).ok());
-        files.for_each(|handle| self.data.may_have_written(&handle.file));
+        files.filter(|handle| handle.writable).for_each(|handle| self.data.may_have_written(&handle.file));
         for ((fh, _), kinds::Dir { ino, keeps_atime, losses }) in found.all() {
             self.handles.put_dir(Fh(fh), ino, keeps_atime, losses);
         }
@@ -165,13 +165,15 @@ impl<M: MetaApi> Vfs<M> {
             )
         };
         self.handles.put_file(fh, handle);
+        // The notes do not tell.
+        noted.writes.then(|| self.handles.note_close(fh));
     }
 
     /// Begins the work that the earlier process has left. Call it when the parcel is gone and the kernel's cache is
     /// set, before the first request.
     pub fn go_on(self: &Arc<Self>, Resumed { stale, lost, closed, delegated }: Resumed) {
         self.lost(&lost);
-        self.kernel().inspect(|kernel| stale.iter().for_each(|ino| kernel.drop_inode(*ino)));
+        stale.into_iter().for_each(|ino| self.pages.spoil(ino));
         self.data.save_inherited();
         delegated.into_iter().for_each(|ino| self.begin_to_return_locks(ino));
         for dropping in closed.into_iter().filter_map(|(ino, owner)| self.locks.close_of(ino, owner)) {

@@ -8,7 +8,7 @@ use holdfast_data::OpenFile;
 use holdfast_notes::request;
 use holdfast_proto::FsErrno;
 use parking_lot::{Mutex, RwLock};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -75,6 +75,7 @@ pub struct FileHandle {
     /// Session under which a process attached to shared memory with this handle (shared_memory.rs). 0: none.
     /// The files of LMDB have their role here (lmdb.rs).
     pub attached_session: AtomicU64,
+    /// Not used.
     pub new_pages: NewPages,
     /// An earlier process of the mount has opened the file, and this one has not asked for its size yet.
     pub is_inherited: AtomicBool,
@@ -136,6 +137,8 @@ pub struct DirHandle {
 pub struct Handles {
     next_fh: AtomicU64,
     files: RwLock<HashMap<Fh, Arc<FileHandle>>>,
+    /// Handles that may write, and of which a descriptor was closed.
+    closed: Mutex<HashSet<Fh>>,
     dirs: RwLock<HashMap<Fh, Arc<DirHandle>>>,
 }
 
@@ -187,7 +190,17 @@ impl Handles {
             .collect()
     }
 
+    pub(crate) fn note_close(&self, fh: Fh) {
+        self.closed.lock().insert(fh);
+    }
+
+    /// Whether a mapping may be all that is left of this handle.
+    pub(crate) fn was_closed(&self, fh: Fh) -> bool {
+        self.closed.lock().contains(&fh)
+    }
+
     pub fn remove_file(&self, fh: Fh) -> Option<Arc<FileHandle>> {
+        self.closed.lock().remove(&fh);
         self.files.write().remove(&fh)
     }
 

@@ -17,6 +17,7 @@ pub mod ids;
 pub mod inodes;
 pub mod internal;
 mod interrupt;
+mod kernel;
 #[doc(hidden)]
 pub mod lmdb;
 #[cfg(test)]
@@ -26,6 +27,7 @@ mod losses;
 mod neighbours;
 pub mod ops;
 pub mod orphans;
+mod pages;
 #[cfg(test)]
 mod pages_test;
 pub mod path;
@@ -52,6 +54,10 @@ pub use ops::copy_file_range::Spot;
 pub use ops::lseek::Seek;
 pub use ops::setattr::SetattrRequest;
 pub use ops::statfs::FsUsage;
+#[doc(hidden)]
+pub use ops::write::Transfer;
+#[doc(hidden)]
+pub use pages::Route;
 pub use path::NameInDir;
 
 use atimes::AtimePolicy;
@@ -70,7 +76,7 @@ use pushes::{Jobs, KernelCache};
 use room::Room;
 use shared_memory::SharedMemory;
 use std::collections::BTreeSet;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use under_way::UnderWay;
@@ -127,7 +133,7 @@ pub struct Vfs<M: MetaApi> {
     pub(crate) shared_memory: SharedMemory,
     pub(crate) lmdb: lmdb::Lmdb,
     pub(crate) visited: removed::Visited,
-    pub(crate) followed: Arc<follow::Followed>,
+    pub(crate) followed: follow::Followed,
     pub(crate) finishes: finishes::Finishes,
     #[doc(hidden)]
     pub news: pushes::News,
@@ -137,7 +143,7 @@ pub struct Vfs<M: MetaApi> {
     /// As `kinds::Unsynced`.
     unsynced: Mutex<BTreeSet<u64>>,
     losses: Mutex<Option<mpsc::UnboundedReceiver<Vec<u64>>>>,
-    kernel: OnceLock<Arc<dyn KernelCache>>,
+    pub(crate) pages: Arc<pages::PageCache<M>>,
     /// Messages to `pushes::run`.
     pub(crate) uses: mpsc::UnboundedSender<Use>,
     uses_rx: Mutex<Option<mpsc::UnboundedReceiver<Use>>>,
@@ -150,6 +156,7 @@ impl<M: MetaApi> Vfs<M> {
         let notes = meta.notes();
         Arc::new(Vfs {
             neighbours: neighbours::Neighbours::new(meta.clone(), &data, config.root),
+            pages: pages::PageCache::new(data.clone(), inodes::unused_max(config.open_cache)),
             meta,
             data,
             handles: Handles::default(),
@@ -162,14 +169,13 @@ impl<M: MetaApi> Vfs<M> {
             shared_memory: SharedMemory::new(notes.clone()),
             lmdb: lmdb::Lmdb::new(notes.clone()),
             visited: removed::Visited::default(),
-            followed: Arc::default(),
+            followed: follow::Followed::default(),
             finishes: finishes::Finishes::default(),
             news: pushes::News::default(),
             config,
             notes,
             unsynced: Mutex::default(),
             losses: Mutex::default(),
-            kernel: OnceLock::new(),
             uses,
             uses_rx: Mutex::new(Some(uses_rx)),
         })
@@ -183,13 +189,18 @@ impl<M: MetaApi> Vfs<M> {
     /// How to invalidate the kernel's caches. Tests have no kernel, and leave it out.
     pub fn set_kernel_cache(&self, kernel: Box<dyn KernelCache>) {
         // A second call would mean two mounts of one Vfs. That never happens, and the first one stays.
-        let kernel = self.kernel.get_or_init(|| kernel.into()).clone();
+        if self.pages.kernel.set(kernel).is_err() {
+            return;
+        }
+        // Those of an earlier process of the mount.
+        self.handles.inos().into_iter().for_each(|ino| _ = self.pages.open(ino, false));
         // Or programs would go on reading the lost data from the kernel's pages.
-        self.data.on_loss(Box::new(move |ino| kernel.drop_inode(ino)));
+        let pages = Arc::downgrade(&self.pages);
+        self.data.on_loss(Box::new(move |ino| pages.upgrade().iter().for_each(|pages| pages.spoil(ino))));
     }
 
     pub fn kernel(&self) -> Option<&dyn KernelCache> {
-        self.kernel.get().map(|kernel| &**kernel)
+        self.pages.kernel.get().map(|kernel| &**kernel)
     }
 
     /// Makes all written data durable, at unmount. Failures are logged. True if there were none, and a mount has lost
@@ -233,14 +244,10 @@ impl<M: MetaApi> Vfs<M> {
         }
     }
 
-    /// An open file. The request proves that the kernel has dropped the pages that the open told it to drop.
-    ///
     /// # Errors
     /// EBADF for a number that is not open.
     pub(crate) fn file(&self, fh: Fh) -> Result<Arc<FileHandle>, FsErrno> {
-        let handle = self.handles.file(fh)?;
-        self.inodes.pages_are_dropped(handle.ino, &handle.new_pages);
-        Ok(handle)
+        self.handles.file(fh)
     }
 
     pub(crate) fn writable(&self) -> Result<(), ClientError> {

@@ -22,7 +22,6 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use tokio::sync::oneshot;
 
 /// The first word of a lock file that is set up.
 const MAGIC: [u8; 4] = 0xBEEF_C0DE_u32.to_ne_bytes();
@@ -239,12 +238,8 @@ impl<M: MetaApi> Vfs<M> {
 
     /// The kernel writes its changed pages of the lock file, and forgets all. Those of earlier readers are void.
     async fn begin_role(&self, lock_ino: u64) {
-        if let Some(kernel) = self.kernel() {
-            let (done, dropped) = oneshot::channel();
-            kernel.drop_pages(lock_ino, 0, 0, done);
-            // There is no answer after an unmount.
-            let _ = dropped.await;
-        }
+        self.pages.spoil(lock_ino);
+        self.pages.refresh(lock_ino).await;
         self.lmdb.drop_private(|ino| ino == lock_ino || !self.inodes.is_open(ino));
     }
 

@@ -383,10 +383,8 @@ async fn a_lock_is_not_given_while_an_invalidation_could_hide_the_size_of_its_fi
     vfs.set_kernel_cache(Box::new(kernel.clone()));
     let long = std::time::Duration::from_secs(10);
     let follower = vfs.clone();
-    tokio::spawn(async move { follower.follow_pages(INO).await });
+    tokio::spawn(async move { follower.pages.refresh(INO).await });
     tokio::time::sleep(long).await;
-    // As by another open, so the lock itself has no pages to drop.
-    vfs.inodes.pages_are(INO, 1);
     let mut lock = std::pin::pin!(vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Exclusive), false));
     assert!(tokio::time::timeout(long, &mut lock).await.is_err());
     kernel.0.lock().pop().expect("pages are being dropped").send(()).expect("is awaited");

@@ -48,7 +48,8 @@ impl<M: MetaApi> Vfs<M> {
             self.data.lost(*ino);
             self.notes.remove::<kinds::Lost>((*ino, 0));
             self.inodes.lost(*ino);
-            self.kernel().inspect(|kernel| kernel.drop_inode(*ino));
+            self.pages.spoil(*ino);
+            self.pages.drop_attr(*ino);
         }
     }
 }

@@ -2,6 +2,8 @@
 //! session holds it. Invariant: this mount holds each orphan that is open here, or that the kernel can still open (a
 //! working directory, an O_PATH descriptor). One task owns the `Keeper`, so holds and releases leave in order.
 
+pub use crate::kernel::KernelUse;
+
 use crate::{Caller, Vfs, attr_of};
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
@@ -31,14 +33,6 @@ pub(crate) enum Use {
     Named(u64),
     /// An earlier process of the mount has held this orphan. If it is not open, it is held while the kernel uses it.
     Inherited(u64, kinds::Orphan),
-}
-
-/// Orphans that the kernel refers to.
-#[derive(Debug, Default)]
-pub struct KernelUse {
-    pub inos: Vec<u64>,
-    /// For some of them the only reference may be an unused name in the kernel's cache.
-    pub has_unused: bool,
 }
 
 /// Decides which orphans this mount holds.

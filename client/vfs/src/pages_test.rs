@@ -1,5 +1,4 @@
-//! Unit tests of when the kernel's pages are dropped. A page that is dropped and read again during a write keeps its
-//! old bytes, so a commit by this mount must never be the reason.
+//! Unit tests of when the kernel's pages are dropped. A commit by this mount is never the reason.
 
 use super::locks::LockKind;
 use super::ops::set_lock::LockRequest;
@@ -38,6 +37,7 @@ impl Scene {
         });
         let (vfs, kernel) = (vfs(&meta, VfsConfig::default()), SlowKernel::default());
         vfs.set_kernel_cache(Box::new(kernel.clone()));
+        vfs.getattr(Caller::ROOT, INO).await.expect("looks up");
         let fh = vfs.open(Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
         vfs.write(fh, (0, false), Bytes::from_static(b"x"), None).await.expect("writes");
         Scene { meta, vfs, kernel, fh, version }
@@ -59,7 +59,9 @@ impl Scene {
     }
 
     async fn open_keeps_pages(&self) -> bool {
-        self.vfs.open(Caller::ROOT, INO, Access::of_flags(libc::O_RDONLY)).await.expect("opens").keep_cache
+        let opened = timeout(4 * LONG, self.vfs.open(Caller::ROOT, INO, Access::of_flags(libc::O_RDONLY))).await;
+        assert_eq!(opened.is_ok(), self.kernel.0.lock().is_empty(), "it waits for a drop, and for nothing else");
+        opened.is_ok_and(|opened| opened.expect("opens").keep_cache)
     }
 
     async fn lock(&self) {
@@ -98,7 +100,7 @@ async fn a_stat_a_lock_and_the_follower_that_overtake_the_answer_to_a_commit_dro
     let scene = Scene::new().await;
     let follow = async {
         scene.vfs.data.observe(&file_attr(INO, 1, 2));
-        scene.vfs.follow_pages(INO).await;
+        scene.vfs.pages.refresh(INO).await;
     };
     let all = scene.overtaking(async { tokio::join!(follow, scene.stat(), scene.lock()) });
     assert!(timeout(10 * LONG, all).await.is_ok() && scene.kernel.0.lock().is_empty());
@@ -124,7 +126,7 @@ async fn a_lock_waits_for_those_pages_also_when_the_stat_has_stopped_waiting() {
     let scene = Scene::new().await;
     scene.vfs.data.flush_ino(INO).await.expect("commits");
     scene.version.fetch_add(1, Relaxed);
-    scene.stat().await;
+    assert!(timeout(LONG, scene.stat()).await.is_err());
     let mut lock = std::pin::pin!(scene.lock());
     assert!(timeout(LONG, &mut lock).await.is_err());
     assert_eq!(scene.kernel.0.lock().len(), 1);

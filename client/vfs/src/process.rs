@@ -83,18 +83,35 @@ pub fn locks_by_description(waiting_thread: u32) -> bool {
     fs::read_to_string(format!("/proc/{waiting_thread}/syscall")).is_ok_and(|call| is_ofd_wait(&call))
 }
 
-/// The path that a thread opens only to read it. None: it does something else, or /proc does not tell. Call it only for
-/// a thread that waits for this mount, and with a deadline: the memory of its process may be busy.
-pub fn path_opened_to_read(waiting_thread: u32, patience: Duration) -> Option<Vec<u8>> {
+pub(crate) fn is_visible(thread: u32) -> bool {
+    fs::exists(format!("/proc/{thread}")).unwrap_or(false)
+}
+
+fn waiting_call(waiting_thread: u32, patience: Duration) -> Option<String> {
     let began = Instant::now();
-    let address = loop {
+    loop {
         let call = fs::read_to_string(format!("/proc/{waiting_thread}/syscall")).ok()?;
         // The thread has sent its request, and does not sleep yet.
         if !call.starts_with("running") || began.elapsed() > patience {
-            break address_opened_to_read(&call)?;
+            return Some(call);
         }
         std::thread::sleep(Duration::from_millis(1));
-    };
+    }
+}
+
+/// Whether a thread waits in pwritev2(2) with RWF_APPEND. Only root is told. Call it aside, and with a deadline.
+pub(crate) fn appends_by_flag(waiting_thread: u32, patience: Duration) -> bool {
+    let call = waiting_call(waiting_thread, patience).unwrap_or_default();
+    let mut words = call.split_ascii_whitespace();
+    let is_write = words.next().and_then(|number| number.parse().ok()) == Some(libc::SYS_pwritev2);
+    let flags = words.nth(5).and_then(|word| u64::from_str_radix(word.trim_start_matches("0x"), 16).ok());
+    is_write && flags.is_some_and(|flags| flags & libc::RWF_APPEND as u64 != 0)
+}
+
+/// The path that a thread opens only to read it. None: it does something else, or /proc does not tell. Call it only for
+/// a thread that waits for this mount, and with a deadline: the memory of its process may be busy.
+pub fn path_opened_to_read(waiting_thread: u32, patience: Duration) -> Option<Vec<u8>> {
+    let address = address_opened_to_read(&waiting_call(waiting_thread, patience)?)?;
     let mut path = vec![0; libc::PATH_MAX as usize];
     fs::File::open(format!("/proc/{waiting_thread}/mem")).ok()?.read_at(&mut path, address).ok()?;
     path.truncate(path.iter().position(|byte| *byte == 0)?);

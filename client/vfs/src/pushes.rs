@@ -1,33 +1,18 @@
 //! Messages that the server sends on its own: stale caches, questions about orphans, granted locks, the end of the
 //! session. One task serves them, so holds and releases of an inode leave in order.
 
+pub use crate::kernel::{KernelCache, LastByte};
+
 use crate::Vfs;
-use crate::orphans::{ASK_KERNEL_EVERY, Keeper, KernelUse};
+use crate::orphans::{ASK_KERNEL_EVERY, Keeper};
 use holdfast_data::Data;
 use holdfast_meta::MetaApi;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb::{self, push::Event};
 use std::future::poll_fn;
 use std::sync::Arc;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
-
-/// The kernel's caches of a mount. Calls must not wait for a request to this filesystem.
-pub trait KernelCache: Send + Sync + 'static {
-    /// Attributes and pages of an inode are stale.
-    fn drop_inode(&self, ino: u64);
-    /// Drops the attributes of a file that the caller has open, before it returns.
-    fn drop_attr(&self, ino: u64);
-    /// Drops attributes, also pages if `drop_pages` says so, and moves the end of the file behind `last`. Then reports
-    /// to `done`.
-    fn refresh(&self, ino: u64, drop_pages: bool, last: Option<LastByte>, done: oneshot::Sender<()>);
-    /// Drops the pages of a part of a file, or from `offset` to the end if `len` is 0. Then reports to `done`.
-    fn drop_pages(&self, ino: u64, offset: u64, len: u32, done: oneshot::Sender<()>);
-    /// The inode behind a name is stale.
-    fn drop_name(&self, parent: u64, name: &[u8]);
-    /// Reports which of `inos` the kernel refers to.
-    fn find_used(&self, inos: Vec<u64>, tell: oneshot::Sender<KernelUse>);
-}
 
 /// The background jobs that a client takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,13 +30,6 @@ pub struct News {
     /// The change log may have grown since the last question about it.
     pub changes: watch::Sender<()>,
     pub settings: watch::Sender<()>,
-}
-
-/// The last byte of a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LastByte {
-    pub offset: u64,
-    pub byte: u8,
 }
 
 /// Serves the messages of a session until the client is closed. Returns at once if another task serves them.
@@ -142,7 +120,7 @@ fn handle<M: MetaApi>(vfs: &Arc<Vfs<M>>, event: Event) {
 fn invalidate<M: MetaApi>(vfs: &Arc<Vfs<M>>, stale: &pb::Invalidate) {
     stale.inos.iter().for_each(|ino| vfs.inodes.changed_elsewhere(*ino));
     let Some(kernel) = vfs.kernel() else { return };
-    stale.inos.iter().for_each(|ino| kernel.drop_inode(*ino));
+    stale.inos.iter().for_each(|ino| vfs.pages.drop_attr(*ino));
     stale.dentries.iter().for_each(|dentry| kernel.drop_name(dentry.parent, &dentry.name));
 }
 
@@ -176,8 +154,5 @@ fn session_lost<M: MetaApi>(vfs: &Arc<Vfs<M>>, session: u64) {
             "locks were lost with the session: writes by the descriptors that held them fail with EIO"
         );
     }
-    let open = vfs.inodes.session_is_lost();
-    if let Some(kernel) = vfs.kernel() {
-        open.into_iter().for_each(|ino| kernel.drop_inode(ino));
-    }
+    vfs.inodes.session_is_lost().into_iter().for_each(|ino| vfs.pages.spoil(ino));
 }

@@ -1,6 +1,6 @@
 //! Unit tests of `Vfs` with scripted metadata: which requests it sends, in which order, and which it saves.
 
-use super::test_meta::{Call, FakeMeta, Said, file_attr, say, say_attr, vfs};
+use super::test_meta::{Call, FakeMeta, Said, SlowKernel, file_attr, say, say_attr, vfs};
 use super::*;
 use holdfast_proto::pb::{DirEntry, mutation::Op as WireOp, query::Ask as WireAsk};
 use std::collections::VecDeque;
@@ -156,11 +156,13 @@ async fn an_open_that_is_refused_is_not_counted() {
 
 #[tokio::test]
 async fn pages_are_kept_while_nobody_commits() {
-    let versions = Mutex::new(VecDeque::from([3, 3, 4]));
+    let versions = Mutex::new(VecDeque::from([3, 3, 3, 3, 4, 4]));
     let meta = FakeMeta::new(move |_| say_attr(file_attr(7, 0, versions.lock().pop_front().unwrap_or_default())));
     let vfs = vfs(&meta, VfsConfig::default());
+    vfs.set_kernel_cache(Box::new(SlowKernel::default()));
     let mut kept = Vec::new();
     for _ in 0..3 {
+        vfs.getattr(Caller::ROOT, 7).await.expect("looks up");
         let opened = vfs.open(Caller::ROOT, 7, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
         kept.push(opened.keep_cache);
         vfs.release(opened.fh).await.expect("releases");
@@ -168,19 +170,23 @@ async fn pages_are_kept_while_nobody_commits() {
     assert_eq!(kept, [false, true, false]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn pages_are_not_kept_for_an_open_while_the_kernel_has_yet_to_drop_them_for_another() {
-    let meta = FakeMeta::new(|_| say_attr(file_attr(7, 0, 3)));
-    let vfs = vfs(&meta, VfsConfig::default());
-    let open = || async { vfs.open(Caller::ROOT, 7, Access::of_flags(libc::O_RDONLY)).await.expect("opens") };
-    let (first, second) = (open().await, open().await);
-    assert!(!first.keep_cache && !second.keep_cache);
-    vfs.read(first.fh, 0, 10, false).await.expect("reads: so the kernel has heard of its open");
-    assert!(open().await.keep_cache);
-    // What was lost with the session counts no more, though an open from before is used for the first time.
-    vfs.inodes.session_is_lost();
-    vfs.read(second.fh, 0, 10, false).await.expect("reads");
-    assert!(!open().await.keep_cache);
+    for has_read in [false, true] {
+        let meta = FakeMeta::new(|_| say_attr(file_attr(7, 0, 3)));
+        let (vfs, kernel) = (vfs(&meta, VfsConfig::default()), SlowKernel::default());
+        vfs.set_kernel_cache(Box::new(kernel.clone()));
+        vfs.getattr(Caller::ROOT, 7).await.expect("looks up");
+        let open = || vfs.open(Caller::ROOT, 7, Access::of_flags(libc::O_RDONLY));
+        let first = open().await.expect("opens");
+        assert!(!first.keep_cache);
+        if has_read {
+            let transfer = Transfer { fh: first.fh, offset: 0, thread: 0, route: Route::Pages };
+            vfs.read_for_kernel(transfer, 10, false).await.expect("reads: so the kernel has heard of its open");
+        }
+        let second = tokio::time::timeout(Duration::from_secs(1), open()).await;
+        assert_eq!((second.is_ok(), kernel.0.lock().is_empty()), (has_read, has_read));
+    }
 }
 
 #[tokio::test]

@@ -10,6 +10,8 @@ pub mod after_run;
 pub mod ahead;
 pub mod append;
 pub mod availability;
+#[doc(hidden)]
+pub mod bytes;
 pub mod calls;
 pub mod close_to_open;
 pub mod conservation;

@@ -4,6 +4,7 @@ use super::after_run::{self, AfterRun};
 use super::ahead::Ahead;
 use super::append::Append;
 use super::availability::Availability;
+use super::bytes::Bytes;
 use super::close_to_open::CloseToOpen;
 use super::conservation::Conservation;
 use super::exactly_once::ExactlyOnce;
@@ -74,6 +75,11 @@ pub const PROMISES: &[Promise] = &[
         workload: "file",
         shows: "a new lock holder sees the changes of the last one",
         checkers: || vec![Box::new(LockedFile)],
+    },
+    Promise {
+        workload: "bytes",
+        shows: "every read gives the right bytes, whatever other processes do",
+        checkers: || vec![Box::new(Bytes)],
     },
     Promise {
         workload: "times",

@@ -312,6 +312,19 @@ const LATER_TRAPS: &[(LaterBug, Trap)] = &[
             ..FREED
         },
     ),
+    (
+        LaterBug::UnpushedSize,
+        Trap {
+            bug: Bug::StaleTail,
+            what: "a mount offers a larger size only in replies, which the kernel may ignore",
+            workload: "bytes",
+            nemesis: "none",
+            setup: "usual",
+            time_s: 10,
+            checker: "bytes",
+            kinds: &["too-short", "old-bytes", "zeros"],
+        },
+    ),
 ];
 
 /// Each with the name of its bug.

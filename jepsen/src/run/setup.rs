@@ -37,11 +37,11 @@ const USUAL: Setup = Setup {
 
 /// Workloads whose clients all have a mount.
 const ON_MOUNTS: &[&str] =
-    &["ahead", "set", "close-to-open", "manifest", "unlinked", "lock", "file", "times", "journal"];
+    &["ahead", "set", "close-to-open", "manifest", "unlinked", "lock", "file", "times", "journal", "bytes"];
 /// The same without those that call stat(2) right after a change on another mount.
-const WITH_CACHES: &[&str] = &["ahead", "set", "close-to-open", "manifest", "unlinked", "lock", "journal"];
+const WITH_CACHES: &[&str] = &["ahead", "set", "close-to-open", "manifest", "unlinked", "lock", "journal", "bytes"];
 /// Workloads that sync what must survive the death of a mount.
-const SYNCED: &[&str] = &["ahead", "manifest", "unlinked", "lock", "times", "journal"];
+const SYNCED: &[&str] = &["ahead", "manifest", "unlinked", "lock", "times", "journal", "bytes"];
 
 pub const ALL: &[Setup] = &[
     USUAL,

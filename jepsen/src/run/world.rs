@@ -115,7 +115,7 @@ pub struct World {
     pub client_count: u64,
     /// A mount outlives the process that serves it. Only if the plan has that fault.
     pub takes_over: bool,
-    setup: &'static Setup,
+    pub(crate) setup: &'static Setup,
     store: Option<Store>,
     shim: Option<Shim>,
 }

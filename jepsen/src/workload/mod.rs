@@ -15,6 +15,8 @@ use std::{fs, io};
 
 mod ahead;
 mod append;
+#[doc(hidden)]
+pub mod bytes;
 mod close_to_open;
 mod file;
 mod journal;
@@ -121,6 +123,7 @@ pub const NAMES: &[(&str, &str)] = &[
     ("once", "names that only one client uses, and a counter; nothing may happen twice"),
     ("close-to-open", "whole versions of files, written on one mount and read on others"),
     ("file", "files written, truncated, mapped, copied and replaced under a lock, and read by the next holder"),
+    ("bytes", "files that grow and shrink under locks, while bystanders open, stat, map and read them"),
     ("times", "files changed on one mount; another mount reads their times"),
     ("manifest", "files written and synced, and read back by a new mount after the run"),
     ("ahead", "files made in a directory that one mount syncs now and then, while others list it"),
@@ -142,6 +145,7 @@ pub fn by_name(name: &str) -> Result<Arc<dyn Workload>, String> {
         "once" => Arc::new(once::Once),
         "close-to-open" => Arc::new(close_to_open::CloseToOpen),
         "file" => Arc::new(file::Files::default()),
+        "bytes" => Arc::new(bytes::Bytes::default()),
         "times" => Arc::new(times::Times),
         "ahead" => Arc::new(ahead::Ahead::default()),
         "unlinked" => Arc::new(unlinked::Unlinked),

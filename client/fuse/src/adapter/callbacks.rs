@@ -5,7 +5,6 @@
 //! Long, because it is one trait, and a trait has one impl.
 
 use super::capabilities;
-use super::direct::WriteAt;
 use super::drive::Needs;
 use super::entries::{self, Page};
 use super::idmap::{Judged, as_allowed};
@@ -30,7 +29,9 @@ use holdfast_proto::limits::NAME_BYTES_MAX;
 use holdfast_proto::pb;
 use holdfast_vfs::locks::LockKind;
 use holdfast_vfs::ops::statfs::STATFS_BLOCK_BYTES;
-use holdfast_vfs::{Access, AskedMode, DirItem, Fh, FsUsage, NameInDir, Opened, SetattrRequest, Spot, Vfs};
+use holdfast_vfs::{
+    Access, AskedMode, DirItem, Fh, FsUsage, NameInDir, Opened, Route, SetattrRequest, Spot, Transfer, Vfs,
+};
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -73,6 +74,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
             Some(dir) if dir.kind() == pb::FileKind::Directory => {
                 entries::dir((&vfs, &names), (thread, place), view, reply, dir);
             }
+            Some(file) if !vfs.may_cache_attr(&file) => view.of_name(&place.name).entry_with(reply, file, false),
             attr => view.of_name(&place.name).entry_or_none(reply, attr),
         };
         self.run(Needs::Names, (req, "lookup", parent), reply, work, done);
@@ -81,10 +83,10 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     // Inode numbers are stable, so there is no table to drop them from.
     fn forget(&self, _req: &Request, _ino: INodeNo, _nlookup: u64) {}
 
-    fn getattr(&self, req: &Request, ino: INodeNo, _fh: Option<FileHandle>, reply: ReplyAttr) {
+    fn getattr(&self, req: &Request, ino: INodeNo, fh: Option<FileHandle>, reply: ReplyAttr) {
         let (caller, ino) = (self.passer_by(req), self.ino(ino));
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.getattr(caller, ino).await };
-        self.run(Needs::Names, (req, "getattr", ino), reply, work, View::attr);
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.getattr_for_kernel(caller, ino, fh.is_some()).await };
+        self.run(Needs::Names, (req, "getattr", ino), reply, work, self.with_lifetime(View::attr));
     }
 
     fn statx(
@@ -98,7 +100,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     ) {
         let (caller, ino) = (self.passer_by(req), self.ino(ino));
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.getattr(caller, ino).await };
-        self.run(Needs::Names, (req, "getattr", ino), reply, work, View::statx);
+        self.run(Needs::Names, (req, "getattr", ino), reply, work, self.with_lifetime(View::statx));
     }
 
     fn setattr(
@@ -128,7 +130,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let work = move |vfs: Arc<Vfs<M>>| async move {
             as_allowed((&vfs, caller), Judged::Inode(ino), |caller| vfs.setattr(caller, ino, set.clone())).await
         };
-        self.run(Needs::Data, (req, "setattr", ino), reply, work, View::attr);
+        self.run(Needs::Data, (req, "setattr", ino), reply, work, self.with_lifetime(View::attr));
     }
 
     fn readlink(&self, req: &Request, ino: INodeNo, reply: ReplyData) {
@@ -230,9 +232,10 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
             if covering(&attr) == 0 {
                 names.linked().await;
             }
-            Ok(attr)
+            Ok((attr, vfs.may_cache_attr(&attr)))
         };
-        self.run(Needs::Names, (req, "link", ino), reply, work, View::entry);
+        let done = |view: View, reply, (attr, is_cached)| view.entry_with(reply, attr, is_cached);
+        self.run(Needs::Names, (req, "link", ino), reply, work, done);
     }
 
     // The kernel truncates by setattr, so an open takes no set-ID bits away.
@@ -278,9 +281,11 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         reply: ReplyData,
     ) {
         self.solo.note_copy(size as usize);
-        self.page_reads.note(self.ino(ino), owner);
-        let (fh, keeps_atime) = (Fh(fh.0), Access::of_flags(flags.0).keeps_atime);
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.read(fh, offset, size, keeps_atime).await };
+        // Only a direct read or write names an owner.
+        let route = if owner.is_some() { Route::Direct } else { Route::Pages };
+        let transfer = Transfer { fh: Fh(fh.0), offset, thread: req.pid(), route };
+        let keeps_atime = Access::of_flags(flags.0).keeps_atime;
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.read_for_kernel(transfer, size, keeps_atime).await };
         self.run(Needs::Data, (req, "read", self.ino(ino)), reply, work, View::data);
     }
 
@@ -297,9 +302,19 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         reply: ReplyWrite,
     ) {
         self.solo.note_copy(data.len());
-        let appends = Access::of_flags(open_flags.0).appends;
-        let at = WriteAt { fh: Fh(fh.0), offset, appends, flags };
-        self.take_write((req, self.ino(ino)), at, data, reply);
+        let route = match flags {
+            _ if flags.contains(fuser::WriteFlags::FUSE_WRITE_CACHE) => Route::Mapping,
+            _ if flags.contains(fuser::WriteFlags::FUSE_WRITE_LOCKOWNER) => Route::Direct,
+            _ => Route::Pages,
+        };
+        let (transfer, writer) = (Transfer { fh: Fh(fh.0), offset, thread: req.pid(), route }, self.passer_by(req));
+        let lacks_fsetid = flags.contains(fuser::WriteFlags::FUSE_WRITE_KILL_SUIDGID);
+        let unprivileged = (lacks_fsetid || writer.squashed).then_some(writer);
+        let (appends, data) = (Access::of_flags(open_flags.0).appends, Bytes::copy_from_slice(data));
+        let work =
+            move |vfs: Arc<Vfs<M>>| async move { vfs.write_for_kernel(transfer, appends, data, unprivileged).await };
+        let done = |_: View, reply: ReplyWrite, written: u32| reply.written(written);
+        self.run(Needs::Data, (req, "write", self.ino(ino)), reply, work, done);
     }
 
     fn flush(&self, req: &Request, ino: INodeNo, fh: FileHandle, owner: LockOwner, reply: ReplyEmpty) {

@@ -19,6 +19,7 @@ pub fn ask(config: &mut KernelConfig, caches_names: bool) {
         | InitFlags::FUSE_PARALLEL_DIROPS
         | InitFlags::FUSE_EXPORT_SUPPORT
         | InitFlags::FUSE_ASYNC_DIO
+        | InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP
         | InitFlags::FUSE_CACHE_SYMLINKS
         | InitFlags::FUSE_POSIX_LOCKS
         | InitFlags::FUSE_FLOCK_LOCKS;

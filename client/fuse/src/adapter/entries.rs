@@ -1,17 +1,38 @@
 //! Entries: replies that give the kernel names with attributes. It may cache them for a moment if leases cover them.
 
 use super::Refuse;
-use super::names::{KernelNames, Sending};
+use super::names::{self, KernelNames, Sending};
 use super::view::View;
 use fuser::{Errno, ReplyDirectoryPlus, ReplyEntry};
+use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
+use holdfast_meta::{MetaApi, NameCache};
 use holdfast_proto::pb;
 use holdfast_vfs::{Access, Caller, DirItem, NameInDir, Opened, Vfs};
-use std::sync::Arc;
+use std::fmt;
+use std::sync::{Arc, Weak};
 
 /// So many names in one reply may be cached. The kernel takes them in less time than `thread::Answered` allows.
 const CACHED_MAX: usize = 1_024;
+
+/// What the kernel caches under leases: names, and the attributes of open files.
+pub struct Recalls<M: MetaApi> {
+    pub names: names::Recalls,
+    pub vfs: Weak<Vfs<M>>,
+}
+
+impl<M: MetaApi> fmt::Debug for Recalls<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.names.fmt(f)
+    }
+}
+
+impl<M: MetaApi> NameCache for Recalls<M> {
+    fn recalled(&self, dirs: &[u64]) -> Option<BoxFuture<'static, ()>> {
+        self.vfs.upgrade().inspect(|vfs| vfs.lease_is_recalled());
+        self.names.recalled(dirs)
+    }
+}
 
 /// Replies to a thread that looked up a directory.
 pub fn dir<M: MetaApi>(

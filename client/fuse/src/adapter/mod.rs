@@ -3,7 +3,6 @@
 mod call;
 mod callbacks;
 pub mod capabilities;
-mod direct;
 pub mod drive;
 mod entries;
 mod flags;
@@ -23,7 +22,6 @@ pub mod view;
 mod xattr;
 
 use self::call::{Asked, Call};
-use self::direct::PageReads;
 use self::drive::{Needs, Runtimes};
 use self::gate::Gate;
 use self::names::KernelNames;
@@ -40,6 +38,7 @@ use fuser::{ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrit
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_notes::Found;
+use holdfast_proto::pb;
 use holdfast_vfs::{Caller, Vfs};
 use parking_lot::Mutex;
 use std::ffi::OsStr;
@@ -56,7 +55,6 @@ pub struct Adapter<M: MetaApi> {
     pub(super) view: View,
     /// The kernel's cache of names.
     pub(super) names: Arc<KernelNames>,
-    pub(super) page_reads: Arc<PageReads>,
     pub(super) permits: Permits,
     /// Sources of clones. Nobody may clone what he cannot open.
     pub(super) sources: Permits,
@@ -83,7 +81,10 @@ impl<M: MetaApi> Adapter<M> {
     pub fn new(vfs: Arc<Vfs<M>>, runtimes: Runtimes, view: View, ended: oneshot::Sender<()>) -> Self {
         // With --entry-cache, the kernel caches all names. With root_squash, each lookup checks permissions.
         let names = KernelNames::new(view.ttl.entry.is_zero() && view.ids.squash.is_none() && thread::are_visible());
-        vfs.meta.set_name_cache(Box::new(names::Recalls(names.clone())));
+        vfs.meta.set_name_cache(Box::new(entries::Recalls {
+            names: names::Recalls(names.clone()),
+            vfs: Arc::downgrade(&vfs),
+        }));
         let permits = |are_sources| Permits::new(vfs.notes.clone(), are_sources, &Found::default());
         Adapter {
             permits: permits(false),
@@ -96,7 +97,6 @@ impl<M: MetaApi> Adapter<M> {
             runtimes,
             view,
             names,
-            page_reads: Arc::default(),
             ended: Mutex::new(Some(ended)),
         }
     }
@@ -156,6 +156,12 @@ impl<M: MetaApi> Adapter<M> {
                 (Err(error), reply) => refuse(&call, reply, &error),
             }
         });
+    }
+
+    /// Replies with attributes that last as long as `Vfs::may_cache_attr` allows.
+    fn with_lifetime<R>(&self, done: fn(View, R, pb::Attr)) -> impl FnOnce(View, R, pb::Attr) + Send + use<M, R> {
+        let vfs = self.vfs.clone();
+        move |view, reply, attr| done(view.of_attr(&vfs, &attr), reply, attr)
     }
 
     fn begin(&self, asked: Asked<'_>) -> Call {

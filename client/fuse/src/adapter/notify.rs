@@ -1,23 +1,31 @@
-//! Notify: sends invalidations to the kernel, from a thread of its own. The kernel locks a directory to invalidate a
+//! Notify: sends invalidations to the kernel, from threads of its own. The kernel locks a directory to invalidate a
 //! name in it, and an application may hold that lock while it waits for our reply. So no thread that replies may do it.
+//! A notification about pages waits for reads of them, so each gets a thread, and holds up no other file.
 
 use super::reply::InoMap;
-use fuser::Notifier;
+use fuser::{INodeNo, InitFlags, Notifier};
 use holdfast_vfs::orphans::KernelUse;
 use holdfast_vfs::pushes::{KernelCache, LastByte};
+use nix::errno::Errno;
 use std::ffi::OsString;
+use std::io;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStringExt;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 
 pub(crate) const THREAD_NAME: &str = "notify";
+/// Notifications about pages that may wait at the same time.
+const THREADS_MAX: usize = 64;
+/// Of the FUSE protocol.
+const NOTIFY_STORE: u32 = 4;
 
 /// A message to the kernel, as `KernelCache` asks for it.
 enum Notice {
     DropInode(u64),
     DropName(u64, OsString),
     Refresh { ino: u64, drop_pages: bool, last: Option<LastByte>, done: oneshot::Sender<()> },
-    DropPages { ino: u64, offset: u64, len: u32, done: oneshot::Sender<()> },
     FindUsed(Vec<u64>, oneshot::Sender<KernelUse>),
 }
 
@@ -26,6 +34,17 @@ pub struct KernelNotifier {
     queue: mpsc::Sender<Notice>,
     notifier: Notifier,
     map: InoMap,
+    /// Only its pool of threads is used. None after the drop.
+    pool: Option<Runtime>,
+    /// `/dev/fuse`
+    device: Option<Arc<OwnedFd>>,
+    maps_direct_files: bool,
+}
+
+impl Drop for KernelNotifier {
+    fn drop(&mut self) {
+        self.pool.take().into_iter().for_each(Runtime::shutdown_background);
+    }
 }
 
 impl KernelNotifier {
@@ -35,7 +54,26 @@ impl KernelNotifier {
         let (queue, notices) = mpsc::channel();
         let of_thread = notifier.clone();
         std::thread::Builder::new().name(THREAD_NAME.into()).spawn(move || serve(&of_thread, map, &notices))?;
-        Ok(KernelNotifier { queue, notifier, map })
+        let pool = Builder::new_current_thread().thread_name(THREAD_NAME).max_blocking_threads(THREADS_MAX).build()?;
+        Ok(KernelNotifier { queue, notifier, map, pool: Some(pool), device: None, maps_direct_files: false })
+    }
+
+    /// `agreed`: the features of the connection.
+    pub(crate) fn on(mut self, device: OwnedFd, agreed: InitFlags) -> KernelNotifier {
+        self.device = Some(Arc::new(device));
+        self.maps_direct_files = agreed.contains(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP);
+        self
+    }
+
+    fn send_aside(&self, done: oneshot::Sender<()>, send: impl FnOnce() -> io::Result<()> + Send + 'static) {
+        let Some(pool) = &self.pool else { return };
+        pool.spawn_blocking(move || {
+            if let Err(error) = send() {
+                tracing::debug!(%error, "the kernel refused a notification");
+            }
+            // The caller may have given up.
+            let _ = done.send(());
+        });
     }
 
     fn send(&self, notice: Notice) {
@@ -61,7 +99,18 @@ impl KernelCache for KernelNotifier {
     }
 
     fn drop_pages(&self, ino: u64, offset: u64, len: u32, done: oneshot::Sender<()>) {
-        self.send(Notice::DropPages { ino, offset, len, done });
+        let (notifier, ino) = (self.notifier.clone(), self.map.to_kernel(ino));
+        self.send_aside(done, move || notifier.inval_inode(ino, offset as i64, len.into()));
+    }
+
+    fn grow(&self, ino: u64, size: u64, done: oneshot::Sender<()>) {
+        let Some(device) = self.device.clone() else { return self.refresh(ino, false, None, done) };
+        let ino = self.map.to_kernel(ino);
+        self.send_aside(done, move || grow(&device, ino, size));
+    }
+
+    fn maps_direct_files(&self) -> bool {
+        self.maps_direct_files
     }
 
     fn drop_name(&self, parent: u64, name: &[u8]) {
@@ -88,10 +137,6 @@ fn serve(notifier: &Notifier, map: InoMap, notices: &mpsc::Receiver<Notice>) {
                 // Storing a byte is the only way to tell the kernel that a file has grown.
                 last.map_or(dropped, |last| notifier.store(ino, last.offset, &[last.byte]))
             }
-            Notice::DropPages { ino, offset, len, done } => {
-                waiting = Some(done);
-                notifier.inval_inode(map.to_kernel(ino), offset as i64, i64::from(len))
-            }
             Notice::FindUsed(inos, tell) => {
                 // Nobody waits for the answer if the mount has ended.
                 let _ = tell.send(find_used(notifier, map, inos));
@@ -103,6 +148,34 @@ fn serve(notifier: &Notifier, map: InoMap, notices: &mpsc::Receiver<Notice>) {
         }
         // The caller may have given up.
         let _ = waiting.map(|done| done.send(()));
+    }
+}
+
+/// Only a store behind the end sets a size that the kernel cannot ignore. A real byte could replace a newer one that a
+/// program writes meanwhile. So the byte lies at an address that cannot be read: the kernel sets the size before it
+/// copies (`fuse_notify_store`).
+fn grow(device: &OwnedFd, ino: INodeNo, size: u64) -> io::Result<()> {
+    /// `fuse_out_header` and `fuse_notify_store_out`
+    #[repr(C)]
+    struct Store {
+        len: u32,
+        code: u32,
+        unique: u64,
+        ino: u64,
+        offset: u64,
+        size: u32,
+        padding: u32,
+    }
+    let (len, offset) = (size_of::<Store>() as u32 + 1, size.saturating_sub(1));
+    let mut store = Store { len, code: NOTIFY_STORE, unique: 0, ino: ino.0, offset, size: 1, padding: 0 };
+    let parts = [
+        libc::iovec { iov_base: (&raw mut store).cast(), iov_len: size_of::<Store>() },
+        libc::iovec { iov_base: std::ptr::null_mut(), iov_len: 1 },
+    ];
+    // SAFETY: the kernel only reads these addresses, and checks them.
+    match Errno::result(unsafe { libc::writev(device.as_raw_fd(), parts.as_ptr(), 2) }) {
+        Ok(_) | Err(Errno::EFAULT) => Ok(()),
+        Err(errno) => Err(errno.into()),
     }
 }
 

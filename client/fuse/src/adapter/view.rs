@@ -5,9 +5,10 @@ use super::{idmap, names};
 use bytes::Bytes;
 use fuser::{Errno, FileAttr, FileHandle, FopenFlags, Generation, INodeNo, StatxAttr};
 use fuser::{ReplyAttr, ReplyCreate, ReplyData, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyStatx};
+use holdfast_meta::MetaApi;
 use holdfast_proto::{pb, stat};
 use holdfast_vfs::ids::IdMap;
-use holdfast_vfs::{DirItem, Opened, internal, lmdb};
+use holdfast_vfs::{DirItem, Opened, Vfs, internal, lmdb};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -80,9 +81,21 @@ impl View {
         View { ttl: CacheTtl { entry, ..self.ttl }, ..self }
     }
 
+    /// For a reply that has only these attributes.
+    pub(super) fn of_attr<M: MetaApi>(self, vfs: &Vfs<M>, attr: &pb::Attr) -> View {
+        let attr = if self.ttl.attr.is_zero() || !vfs.may_cache_attr(attr) { Duration::ZERO } else { self.ttl.attr };
+        View { ttl: CacheTtl { attr, ..self.ttl }, ..self }
+    }
+
     pub fn entry(self, reply: ReplyEntry, attr: pb::Attr) {
+        self.entry_with(reply, attr, true);
+    }
+
+    /// `is_cached`: as `Vfs::may_cache_attr`.
+    pub(super) fn entry_with(self, reply: ReplyEntry, attr: pb::Attr, is_cached: bool) {
         let shown = self.shown(&attr);
-        let attr_ttl = source_of(&attr).map_or(self.ttl.attr.max(TTL_MIN), |_| Duration::ZERO);
+        let attr_ttl =
+            if is_cached && source_of(&attr).is_none() { self.ttl.attr.max(TTL_MIN) } else { Duration::ZERO };
         reply.entry_with_ttls(&attr_ttl, &self.ttl.entry, &shown, self.generation(&attr));
     }
 

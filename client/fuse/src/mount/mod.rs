@@ -130,9 +130,10 @@ fn serve<M: MetaApi>(
     if !hand_over::resends(&connection) {
         threads.repeats.keep_copies();
     }
-    vfs.set_kernel_cache(Box::new(KernelNotifier::start(session.notifier(), InoMap { root: vfs.root() })?));
-    first(&session)?;
     let fuse = session.as_fd().try_clone_to_owned()?;
+    let notifier = KernelNotifier::start(session.notifier(), InoMap { root: vfs.root() })?;
+    vfs.set_kernel_cache(Box::new(notifier.on(fuse.try_clone()?, InitFlags::from_bits_retain(connection.agreed))));
+    first(&session)?;
     Ok(Mounted {
         dir: config.dir.clone(),
         _session: ManuallyDrop::new(session.spawn()?),

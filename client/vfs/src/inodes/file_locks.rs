@@ -1,24 +1,112 @@
-//! The locks of one file that this mount may hold: a part of what the mount knows about the inode.
+//! The state machine of one file's locks on this mount: who may hold which bytes, and what an unlock, a close or a
+//! release ends. It does no IO and reads no clock.
+//!
+//! Invariant: the cluster has no lock of this mount that is not in a `Mark`, or being dropped.
 
 use crate::Fh;
 use holdfast_proto::delegated_locks::DelegatedLocks;
+use holdfast_proto::faults::{LaterBug, planted_later};
 use holdfast_proto::pb;
+use holdfast_proto::range_lock::{Held, Mode, Owner, Range, RangeLocks};
 use std::collections::{BTreeSet, HashMap};
 use tokio::time::Instant;
 
+/// The two kinds of locks, which do not see each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LockKind {
+    Flock,
+    Range,
+}
+
+impl LockKind {
+    pub fn to_wire(self) -> pb::LockKind {
+        match self {
+            LockKind::Flock => pb::LockKind::Flock,
+            LockKind::Range => pb::LockKind::Range,
+        }
+    }
+}
+
+/// Whether a request has taken a lock, as far as the close of the file is concerned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Took {
+    Yes(pb::LockMode),
+    /// The request changed nothing.
+    No,
+    /// There was no answer.
+    Perhaps,
+}
+
+/// A request for a lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Claim {
+    pub kind: LockKind,
+    pub fh: Fh,
+    pub range: Range,
+    pub mode: Mode,
+}
+
+/// What ends locks.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Ending {
+    /// An owner unlocks these bytes, or locks them anew.
+    Range(u64, LockKind, Range),
+    /// A close.
+    Owner(u64),
+    /// A release.
+    Handle(Fh),
+}
+
+/// Owners whose locks are to be dropped, with their abandoned waits. It counts in `FileLocks::drops`.
+pub(crate) struct Gone {
+    pub owners: Vec<u64>,
+    pub waits: Vec<u64>,
+}
+
+/// In a `Mark`, ranges belong to the handles that have locked them.
+fn taker(fh: Fh) -> Owner {
+    Owner { session: 0, number: fh.0 }
+}
+
+fn unlock_all(ranges: &mut RangeLocks, range: Range) {
+    while let Some(held) = ranges.as_slice().iter().find(|held| held.range.overlaps(&range)) {
+        ranges.unlock(held.owner, range);
+    }
+}
+
 /// Locks of one kind of one owner of one file.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Mark {
     /// Requests that are sent or wait.
-    pub(crate) pending: u32,
+    pending: Vec<Range>,
+    /// What the owner may hold.
+    taken: RangeLocks,
+    /// What it may hold for open files that are gone.
+    left: RangeLocks,
     /// The newest request, by a number that is never used again.
-    pub(crate) newest: u64,
+    newest: u64,
     /// Two requests were under way at the same time, and nobody knows which was decided last.
-    pub(crate) overlaps: bool,
-    pub(crate) may_hold: bool,
+    overlaps: bool,
     pub(crate) holds: bool,
     /// The lock that is held, where that is certain.
     pub(crate) mode: Option<pb::LockMode>,
+}
+
+impl Mark {
+    /// Of an earlier process of the mount, whose notes have no ranges. `fh`: the owner's newest handle.
+    pub(crate) fn inherited(fh: Option<Fh>) -> Mark {
+        let mut mark = Mark { holds: true, ..Mark::default() };
+        mark.taken.lock(Held { range: Range::ALL, owner: taker(fh.unwrap_or(Fh(0))), mode: Mode::Exclusive, pid: 0 });
+        mark
+    }
+
+    fn is_idle(&self) -> bool {
+        self.pending.is_empty() && self.taken.is_empty() && self.left.is_empty()
+    }
+
+    fn held(&self) -> impl Iterator<Item = &Held> {
+        self.taken.as_slice().iter().chain(self.left.as_slice())
+    }
 }
 
 #[derive(Debug, Default)]
@@ -39,7 +127,7 @@ pub(crate) struct OwnerLocks {
 impl OwnerLocks {
     pub(crate) fn is_idle(&self) -> bool {
         let has_waits = !self.abandoned.is_empty() || !self.inherited.is_empty();
-        self.marks.iter().all(|mark| mark.pending == 0 && !mark.may_hold) && !has_waits
+        self.marks.iter().all(Mark::is_idle) && !has_waits
     }
 }
 
@@ -84,7 +172,136 @@ impl FileLocks {
         self.owners.is_empty() && self.drops == 0 && is_plain
     }
 
-    pub(crate) fn remove_if_idle(&mut self, owner: u64) {
+    /// `number` is never used again. `request`: the kernel's.
+    pub(crate) fn begin(&mut self, owner: u64, claim: Claim, number: u64, request: Option<u64>) {
+        let locks = self.owners.entry(owner).or_default();
+        locks.fhs.insert(claim.fh);
+        if let Some(id) = request {
+            locks.inherited.remove(&id);
+            locks.requests.insert(id);
+        }
+        let mark = &mut locks.marks[claim.kind as usize];
+        (mark.mode, mark.overlaps, mark.newest) = (None, !mark.pending.is_empty(), number);
+        mark.pending.push(claim.range);
+    }
+
+    pub(crate) fn end(&mut self, owner: u64, claim: Claim, took: Took, request: Option<u64>) -> Option<Gone> {
+        // A close may have removed the owner meanwhile.
+        let (locks, Claim { kind, fh, range, mode }) = (self.owners.entry(owner).or_default(), claim);
+        locks.fhs.insert(fh);
+        request.inspect(|id| _ = locks.requests.remove(id));
+        let mark = &mut locks.marks[kind as usize];
+        if let Some(at) = mark.pending.iter().position(|pending| *pending == range) {
+            mark.pending.swap_remove(at);
+        }
+        if took != Took::No {
+            // Without a certain order, a write lock may have outlasted this request.
+            let is_sure = took != Took::Perhaps && mark.pending.is_empty() && !mark.overlaps;
+            let earlier = mark.held().filter(|held| !is_sure && held.range.overlaps(&range));
+            let mode = earlier.map(|held| held.mode).fold(mode, Mode::max);
+            unlock_all(&mut mark.left, range);
+            unlock_all(&mut mark.taken, range);
+            mark.taken.lock(Held { range, owner: taker(fh), mode, pid: 0 });
+            if let Took::Yes(mode) = took {
+                (mark.holds, mark.mode) = (true, is_sure.then_some(mode));
+            }
+        }
+        let has_leftovers = !mark.left.is_empty();
+        self.remove_if_idle(owner);
+        has_leftovers.then(|| self.begin_drop(Vec::new()))
+    }
+
+    /// Returns the newest request of an owner that may hold a lock of this kind.
+    pub(crate) fn begin_unlock(&mut self, owner: u64, kind: LockKind) -> Option<u64> {
+        let mark = &mut self.owners.get_mut(&owner)?.marks[kind as usize];
+        mark.mode = None;
+        (!mark.is_idle()).then_some(mark.newest)
+    }
+
+    /// The owner has unlocked these bytes. That counts unless there was a request after `newest`.
+    pub(crate) fn unlocked(&mut self, owner: u64, (kind, range): (LockKind, Range), newest: u64) {
+        let Some(locks) = self.owners.get_mut(&owner) else { return };
+        let mark = &mut locks.marks[kind as usize];
+        if mark.newest == newest && mark.pending.is_empty() {
+            unlock_all(&mut mark.taken, range);
+            mark.holds &= !mark.taken.is_empty();
+        }
+        self.remove_if_idle(owner);
+    }
+
+    /// The strongest lock that may end.
+    pub(crate) fn ending(&self, ending: Ending) -> Option<Mode> {
+        let held = match ending {
+            Ending::Range(owner, kind, range) => {
+                let mark = &self.owners.get(&owner)?.marks[kind as usize];
+                mark.held().filter(|held| held.range.overlaps(&range)).max_by_key(|held| held.mode)
+            }
+            Ending::Owner(owner) => {
+                self.owners.get(&owner)?.marks.iter().flat_map(Mark::held).max_by_key(|held| held.mode)
+            }
+            Ending::Handle(fh) => {
+                let all = self.owners.values().flat_map(|locks| &locks.marks).flat_map(Mark::held);
+                all.filter(|held| held.owner == taker(fh)).max_by_key(|held| held.mode)
+            }
+        };
+        held.map(|held| held.mode)
+    }
+
+    pub(crate) fn close(&mut self, owner: u64) -> Option<Gone> {
+        self.owners.remove_entry(&owner).map(|gone| self.begin_drop(vec![gone]))
+    }
+
+    /// The kernel may have given the number of an owner to a new open file already. Such an owner stays, and what the
+    /// old file has locked becomes a leftover. Returns those owners too.
+    pub(crate) fn release(&mut self, fh: Fh) -> (Option<Gone>, Vec<u64>) {
+        let is_last = |locks: &OwnerLocks| locks.fhs.len() == 1 || planted_later(LaterBug::LateReleaseUnlocks);
+        let gone: Vec<_> = self.owners.extract_if(|_, locks| locks.fhs.contains(&fh) && is_last(locks)).collect();
+        let (mut staying, mut has_leftovers) = (Vec::new(), false);
+        for (owner, locks) in &mut self.owners {
+            staying.extend(locks.fhs.remove(&fh).then_some(*owner));
+            for Mark { taken, left, .. } in locks.marks.iter_mut().filter(|_| !planted_later(LaterBug::InheritedRange))
+            {
+                for held in taken.as_slice().iter().filter(|held| held.owner == taker(fh)) {
+                    left.lock(*held);
+                    has_leftovers = true;
+                }
+                taken.drop_owners(|owner| owner == taker(fh));
+            }
+        }
+        ((has_leftovers || !gone.is_empty()).then(|| self.begin_drop(gone)), staying)
+    }
+
+    fn begin_drop(&mut self, gone: Vec<(u64, OwnerLocks)>) -> Gone {
+        self.drops += 1;
+        self.drops_begun += 1;
+        let waits = gone.iter().flat_map(|(_, locks)| locks.abandoned.union(&locks.inherited).copied()).collect();
+        Gone { owners: gone.into_iter().map(|(owner, _)| owner).collect(), waits }
+    }
+
+    /// The unlocks that end leftovers. They spare the bytes that the new open file is asking for.
+    pub(crate) fn leftovers(&self, ino: u64) -> Vec<(pb::SetLockOp, Range)> {
+        let mut unlocks = Vec::new();
+        for (owner, locks) in &self.owners {
+            for (kind, mark) in [LockKind::Flock, LockKind::Range].into_iter().zip(&locks.marks) {
+                let (mut left, kind, mode) = (mark.left.clone(), kind.to_wire().into(), pb::LockMode::Unlock.into());
+                mark.pending.iter().for_each(|range| unlock_all(&mut left, *range));
+                let op = pb::SetLockOp { ino, owner: *owner, kind, mode, ..Default::default() };
+                let unlock = |held: &Held| (pb::SetLockOp { range: Some(held.range.to_wire()), ..op }, held.range);
+                unlocks.extend(left.as_slice().iter().map(unlock));
+            }
+        }
+        unlocks
+    }
+
+    pub(crate) fn forget_leftover(&mut self, unlock: &pb::SetLockOp, range: Range) {
+        let kind = if unlock.kind() == pb::LockKind::Flock { LockKind::Flock } else { LockKind::Range };
+        if let Some(locks) = self.owners.get_mut(&unlock.owner) {
+            unlock_all(&mut locks.marks[kind as usize].left, range);
+        }
+        self.remove_if_idle(unlock.owner);
+    }
+
+    fn remove_if_idle(&mut self, owner: u64) {
         if self.owners.get(&owner).is_some_and(OwnerLocks::is_idle) {
             self.owners.remove(&owner);
         }

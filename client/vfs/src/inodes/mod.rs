@@ -1,8 +1,11 @@
 //! Everything that this mount knows about an inode, in one record each. Operations report events by the verbs of
 //! `Inodes` (`opening`, `received`, `changed_here`, `wrote`, ...), and the record keeps its parts in step.
-//! The bytes of open files are in `data`.
+//! The bytes of open files are in `data`, and what the kernel has of them in `pages`.
 
 pub(crate) mod file_locks;
+mod released;
+
+pub use released::NewPages;
 
 use crate::generations::{Generations, InUse};
 use file_locks::FileLocks;
@@ -11,7 +14,6 @@ use holdfast_proto::xattr::{ACL_ACCESS, ACL_DEFAULT, CAPABILITY, is_absent};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::collections::HashSet;
 use std::ops::RangeInclusive;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// Requests about one inode that are no further apart belong to the same system call. The kernel itself is no more
@@ -25,6 +27,10 @@ const UNUSED_MAX_WITH_OPEN_CACHE: usize = 128 * 1024;
 const UNTOLD_READS_MAX: usize = 64 * 1024;
 /// The server's time of a read and the one that this mount shows differ by less.
 const SAME_READ: Duration = Duration::from_secs(1);
+
+pub(crate) fn unused_max(open_cache: Duration) -> usize {
+    if open_cache.is_zero() { UNUSED_MAX } else { UNUSED_MAX_WITH_OPEN_CACHE }
+}
 
 /// One inode. All parts may be forgotten unless the inode is in use.
 #[derive(Debug, Default)]
@@ -43,8 +49,7 @@ struct Inode {
     stamped: Option<Instant>,
     /// Data version of the newest change by this mount. Attributes with a lower one are stale.
     committed: u64,
-    /// Data version of the pages in the kernel's cache. 0: unknown.
-    pages: u64,
+    pages: released::PagesVersion,
     /// When attributes arrived last, and which extended attributes they announced.
     xattrs: Option<(Instant, u32)>,
     /// Answer to the last open, for `--open-cache`.
@@ -100,16 +105,6 @@ pub enum Closed {
     LastOfHeld,
 }
 
-/// The data version that the kernel's pages will have. At an open the kernel is told to drop its old pages. It has done
-/// so when it sends the next request about the same handle.
-#[derive(Debug, Default)]
-pub struct NewPages {
-    /// 0: nothing pending.
-    version: AtomicU64,
-    /// `Table::pages_lost` at the open.
-    pages_lost: u64,
-}
-
 #[derive(Debug)]
 struct Table {
     inodes: Generations<Inode>,
@@ -129,8 +124,7 @@ pub struct Inodes {
 impl Inodes {
     /// `open_cache`: how long an open may use the answer to an earlier one.
     pub fn new(open_cache: Duration) -> Inodes {
-        let unused_max = if open_cache.is_zero() { UNUSED_MAX } else { UNUSED_MAX_WITH_OPEN_CACHE };
-        let table = Table { inodes: Generations::new(unused_max), untold: HashSet::new(), pages_lost: 0 };
+        let table = Table { inodes: Generations::new(unused_max(open_cache)), untold: HashSet::new(), pages_lost: 0 };
         Inodes { open_cache, table: Mutex::new(table) }
     }
 
@@ -232,10 +226,7 @@ impl Inodes {
         if inode.written {
             inode.committed = inode.committed.max(*own.end());
         }
-        // What was written is also in the kernel's pages.
-        if inode.pages != 0 && own.contains(&inode.pages) {
-            inode.pages = *own.end();
-        }
+        inode.pages.flushed(own);
     }
 
     /// Whether attributes with this data version are older than a change by this mount.
@@ -317,54 +308,6 @@ impl Inodes {
         }
     }
 
-    // ---- the kernel's pages ------------------------------------------------------------------------------------
-
-    /// Whether the kernel's pages of an inode are those of `version`.
-    pub fn has_pages_of(&self, ino: u64, version: u64) -> bool {
-        self.table.lock().inodes.get(ino).is_some_and(|inode| inode.pages == version)
-    }
-
-    /// Whether they differ from the newest of these versions only by what this mount has written, through them.
-    pub(crate) fn has_pages_among(&self, ino: u64, own: &RangeInclusive<u64>) -> bool {
-        let is_among = |inode: &Inode| (1.max(*own.start())..=inode.committed.max(*own.end())).contains(&inode.pages);
-        self.table.lock().inodes.get(ino).is_some_and(is_among)
-    }
-
-    /// For an open that makes the kernel drop its old pages, if `version` says so.
-    pub fn new_pages(&self, version: Option<u64>) -> NewPages {
-        let version = AtomicU64::new(version.unwrap_or(0));
-        NewPages { version, pages_lost: self.table.lock().pages_lost }
-    }
-
-    /// The kernel has sent a request about a handle: it has dropped what the open told it to drop.
-    pub fn pages_are_dropped(&self, ino: u64, new: &NewPages) {
-        if new.version.load(Ordering::Relaxed) == 0 {
-            return;
-        }
-        let mut table = self.table.lock();
-        let version = new.version.swap(0, Ordering::Relaxed);
-        if version != 0 && new.pages_lost == table.pages_lost {
-            // A lock may have brought newer pages since the open.
-            let pages = &mut table.inodes.entry(ino).pages;
-            *pages = version.max(*pages);
-        }
-    }
-
-    /// The kernel has dropped all pages older than `version`.
-    pub fn pages_are(&self, ino: u64, version: u64) {
-        self.table.lock().inodes.entry(ino).pages = version;
-    }
-
-    /// The kernel's pages may have what the file does not: lost data, or data in another place. The next open makes the
-    /// kernel drop them.
-    pub fn pages_are_wrong(&self, ino: u64) {
-        let mut table = self.table.lock();
-        table.pages_lost += 1;
-        if let Some(inode) = table.inodes.get_mut(ino) {
-            inode.pages = 0;
-        }
-    }
-
     /// The cluster has not taken what this mount had done. Attributes of the cluster count again.
     pub fn lost(&self, ino: u64) {
         self.pages_are_wrong(ino);
@@ -381,7 +324,7 @@ impl Inodes {
         table.pages_lost += 1;
         let mut open = Vec::new();
         for (ino, inode) in table.inodes.iter_mut() {
-            (inode.held, inode.removed_here, inode.committed, inode.pages, inode.opened) = (false, false, 0, 0, None);
+            (inode.held, inode.removed_here, inode.committed, inode.pages.0, inode.opened) = (false, false, 0, 0, None);
             if inode.opens > 0 {
                 open.push(ino);
             }

@@ -1,48 +1,25 @@
-//! Pure bookkeeping: the locks that this mount may hold, and those that it waits for. Only metad, or delegation.rs in
-//! its place, knows who holds a lock. With it the close of a file without locks costs nothing, a lost session reaches
-//! the descriptors that held locks, and a grant finds its waiting thread.
+//! The locks that this mount may hold, and those that it waits for. `FileLocks` decides; this module notes its changes
+//! for the next process, and wakes those who wait. Only metad, or delegation.rs in its place, knows who holds a lock.
 
 mod closing;
 pub(crate) mod delegation;
 mod noted;
+mod released;
+
+pub use crate::inodes::file_locks::{LockKind, Took};
 
 use crate::Fh;
 use crate::inodes::Inodes;
-use crate::inodes::file_locks::{Authority, FileLocks, Mark, OwnerLocks};
+use crate::inodes::file_locks::{Authority, Claim, Ending, FileLocks, Gone};
 use holdfast_notes::{Notes, request};
 use holdfast_proto::pb;
+use holdfast_proto::range_lock::{Mode, Range};
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
-
-/// The two kinds of locks, which do not see each other.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LockKind {
-    Flock,
-    Range,
-}
-
-impl LockKind {
-    pub fn to_wire(self) -> pb::LockKind {
-        match self {
-            LockKind::Flock => pb::LockKind::Flock,
-            LockKind::Range => pb::LockKind::Range,
-        }
-    }
-}
-
-/// Whether a request has taken a lock, as far as the close of the file is concerned.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Took {
-    Yes(pb::LockMode),
-    /// The request changed nothing.
-    No,
-    /// There was no answer.
-    Perhaps,
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitState {
@@ -118,64 +95,43 @@ impl Locks {
         }
     }
 
-    /// Call it before a request for a lock is sent, and `end` after the answer.
-    pub fn begin(&self, ino: u64, owner: u64, kind: LockKind, fh: Fh) {
+    /// Changes the record of one owner.
+    pub(crate) fn change<R>(&self, ino: u64, owner: u64, change: impl FnOnce(&mut FileLocks) -> R) -> R {
         let mut file = self.inodes.locks(ino);
-        let locks = file.owners.entry(owner).or_default();
-        locks.fhs.insert(fh);
-        if let Some(id) = request::id() {
-            locks.inherited.remove(&id);
-            locks.requests.insert(id);
-        }
-        let mark = &mut locks.marks[kind as usize];
-        mark.mode = None;
-        mark.overlaps = mark.pending > 0;
-        mark.pending += 1;
-        mark.newest = self.next_request.fetch_add(1, Ordering::Relaxed) + 1;
+        let changed = change(&mut file);
         self.note_owner(ino, owner, &file);
+        changed
     }
 
-    pub fn end(&self, ino: u64, owner: u64, kind: LockKind, fh: Fh, took: Took) {
-        let mut file = self.inodes.locks(ino);
-        // A close may have removed the owner meanwhile.
-        let locks = file.owners.entry(owner).or_default();
-        locks.fhs.insert(fh);
-        request::id().inspect(|id| _ = locks.requests.remove(id));
-        let mark = &mut locks.marks[kind as usize];
-        mark.pending = mark.pending.saturating_sub(1);
-        mark.may_hold |= took != Took::No;
-        if let Took::Yes(mode) = took {
-            mark.holds = true;
-            mark.mode = Some(mode).filter(|_| mark.pending == 0 && !mark.overlaps);
-        }
-        file.remove_if_idle(owner);
-        self.note_owner(ino, owner, &file);
+    /// Call it before a request for a lock is sent, and `end_claim` after the answer.
+    pub(crate) fn begin_claim(&self, ino: u64, owner: u64, claim: Claim) {
+        let number = self.next_request.fetch_add(1, Ordering::Relaxed) + 1;
+        self.change(ino, owner, |file| file.begin(owner, claim, number, request::id()));
+    }
+
+    /// Returns the leftovers that have waited for this answer.
+    pub(crate) fn end_claim(self: &Arc<Self>, ino: u64, owner: u64, claim: Claim, took: Took) -> Option<Dropping> {
+        self.change(ino, owner, |file| file.end(owner, claim, took, request::id())).map(|gone| self.dropping(ino, gone))
     }
 
     /// Call it before an unlock is sent. Returns the newest request of an owner that may hold a lock of this kind.
     pub fn begin_unlock(&self, ino: u64, owner: u64, kind: LockKind) -> Option<u64> {
         let begin = |file: &mut FileLocks| {
-            let mark = &mut file.owners.get_mut(&owner)?.marks[kind as usize];
-            let newest = (mark.may_hold || mark.pending > 0).then_some(mark.newest);
-            if mark.mode.take().is_some() && kind == LockKind::Flock {
-                self.note_owner(ino, owner, file);
-            }
-            newest
+            let newest = file.begin_unlock(owner, kind)?;
+            (kind == LockKind::Flock).then(|| self.note_owner(ino, owner, file));
+            Some(newest)
         };
-        self.inodes.with_locks(ino, begin).flatten()
+        self.inodes.with_locks(ino, begin)?
     }
 
-    /// The owner has unlocked the whole file. That counts unless there was a request after `newest`.
-    pub fn unlocked(&self, ino: u64, owner: u64, kind: LockKind, newest: u64) {
-        self.inodes.with_locks(ino, |file| {
-            let Some(locks) = file.owners.get_mut(&owner) else { return };
-            let mark = &mut locks.marks[kind as usize];
-            if mark.newest == newest && mark.pending == 0 {
-                *mark = Mark::default();
-            }
-            file.remove_if_idle(owner);
-            self.note_owner(ino, owner, file);
-        });
+    /// The strongest lock that may end.
+    pub(crate) fn ending(&self, ino: u64, ending: Ending) -> Option<Mode> {
+        self.inodes.with_locks(ino, |file| file.ending(ending))?
+    }
+
+    /// As `FileLocks::leftovers`.
+    pub(crate) fn leftovers(&self, ino: u64) -> Vec<(pb::SetLockOp, Range)> {
+        self.inodes.with_locks(ino, |file| file.leftovers(ino)).unwrap_or_default()
     }
 
     /// A wait has ended, and nobody knows whether it stands in the cluster's queue.
@@ -195,35 +151,21 @@ impl Locks {
 
     /// A process closes one of its descriptors of the file, which ends all its range locks. None if it has no locks.
     pub fn close_of(self: &Arc<Self>, ino: u64, owner: u64) -> Option<Dropping> {
-        self.inodes.with_locks(ino, |file| self.begin_drop(ino, file, |number, _| number == owner))?
+        self.inodes.with_locks(ino, |file| file.close(owner))?.map(|gone| self.dropping(ino, gone))
     }
 
-    /// The last descriptor of an open file is gone, and with it all that was locked with it. The kernel may have given
-    /// its number as an owner to a new open file already. If that one has asked for a lock, the owner goes with it.
+    /// The last descriptor of an open file is gone, and with it all that was locked with it.
     pub fn release_of(self: &Arc<Self>, ino: u64, fh: Fh) -> Option<Dropping> {
-        self.inodes.with_locks(ino, |file| {
-            let dropping = self.begin_drop(ino, file, |_, locks| locks.fhs.iter().eq([&fh]));
-            let owners = file.owners.iter_mut();
-            let staying: Vec<_> = owners.filter_map(|(owner, locks)| locks.fhs.remove(&fh).then_some(*owner)).collect();
+        let release = |file: &mut FileLocks| {
+            let (gone, staying) = file.release(fh);
             staying.into_iter().for_each(|owner| self.note_owner(ino, owner, file));
-            dropping
-        })?
+            gone
+        };
+        self.inodes.with_locks(ino, release)?.map(|gone| self.dropping(ino, gone))
     }
 
-    fn begin_drop(
-        self: &Arc<Self>,
-        ino: u64,
-        file: &mut FileLocks,
-        goes: impl Fn(u64, &OwnerLocks) -> bool,
-    ) -> Option<Dropping> {
-        let gone: Vec<_> = file.owners.extract_if(|owner, locks| goes(*owner, locks)).collect();
-        if gone.is_empty() {
-            return None;
-        }
-        file.drops += 1;
-        file.drops_begun += 1;
-        let waits = gone.iter().flat_map(|(_, locks)| locks.abandoned.union(&locks.inherited).copied()).collect();
-        Some(Dropping { locks: self.clone(), ino, owners: gone.iter().map(|(owner, _)| *owner).collect(), waits })
+    fn dropping(self: &Arc<Self>, ino: u64, Gone { owners, waits }: Gone) -> Dropping {
+        Dropping { locks: self.clone(), ino, owners, waits }
     }
 
     /// Waits until no close releases locks of the file. Returns how many ever did, so that a refusal can be told from

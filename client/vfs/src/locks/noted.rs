@@ -22,7 +22,7 @@ impl OwnerLocks {
     }
 
     fn of_note(note: &kinds::LockOwner) -> OwnerLocks {
-        let mut marks = [Mark { may_hold: true, holds: true, ..Mark::default() }; 2];
+        let mut marks = [(); 2].map(|()| Mark::inherited(note.handles.iter().copied().max().map(Fh)));
         marks[LockKind::Flock as usize].mode = note.flock.and_then(|mode| pb::LockMode::try_from(mode).ok());
         let (fhs, inherited) = (note.handles.iter().copied().map(Fh).collect(), note.waits.iter().copied().collect());
         // A release may be among the requests that come again.

@@ -1,11 +1,13 @@
 //! close(2) of a descriptor. It returns when all data written to the file is durable and committed, or fails. Data that
-//! a close could not save is dropped: it must not arrive later, over the writes of others.
+//! its writer or the holder of a write lock could not save is dropped: it must not arrive later, over the writes of
+//! others.
 
+use crate::inodes::file_locks::Ending;
 use crate::{Fh, FileHandle, Vfs};
 use holdfast_common::error::ClientError;
-use holdfast_data::End;
+use holdfast_data::Unsaved;
 use holdfast_meta::MetaApi;
-use holdfast_proto::pb;
+use holdfast_proto::range_lock::Mode;
 
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
@@ -16,8 +18,9 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(());
         }
         self.hear_losses();
-        let flushed = self.data.flush(&handle.file).await;
-        self.flushed(&handle, flushed)
+        self.data.flush(&handle.file).await?;
+        self.note_saved(handle.ino);
+        Ok(())
     }
 
     /// Flushes, then ends all range locks of the process in this file, taken with whichever descriptor (fcntl(2)).
@@ -29,8 +32,17 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(());
         }
         let handle = self.file(fh)?;
+        let ending = self.locks.ending(handle.ino, Ending::Owner(owner));
         let dropping = self.locks.close_of(handle.ino, owner);
-        let flushed = self.last_flush(&handle, End::Descriptor, dropping.is_some()).await;
+        let mut flushed = self.save(&handle, ending, Unsaved::GoesIfOwn).await;
+        if handle.writable {
+            self.handles.note_close(fh);
+            self.pages.tell(handle.ino, |pages| pages.is_restless = false);
+            flushed = handle.file.check_times().and(flushed);
+            if flushed.is_ok() {
+                flushed = self.data.secure_staged(&handle.file).await;
+            }
+        }
         if let Some(dropping) = dropping {
             self.drop_locks(dropping).await;
         }
@@ -41,35 +53,25 @@ impl<M: MetaApi> Vfs<M> {
         flushed
     }
 
-    /// `Data::last_flush`.
-    pub(crate) async fn last_flush(&self, handle: &FileHandle, end: End, has_lock: bool) -> Result<(), ClientError> {
-        if !handle.writable {
-            // Another descriptor of the file may have written under the lock. What a close cannot save stays with that
-            // descriptor: its writer may be a stranger to the lock.
-            return match end {
-                _ if !has_lock => Ok(()),
-                End::Lock => self.data.last_flush_ino(handle.ino).await,
-                End::Descriptor | End::File => self.data.flush_ino(handle.ino).await,
-            };
+    /// The flush before a descriptor or a lock ends. `lock`: the strongest lock that ends. `unsaved` counts unless that
+    /// is a write lock.
+    pub(crate) async fn save(
+        &self,
+        handle: &FileHandle,
+        lock: Option<Mode>,
+        unsaved: Unsaved,
+    ) -> Result<(), ClientError> {
+        // Other descriptors of the file may have written under a lock.
+        if !handle.writable && lock.is_none() {
+            return Ok(());
         }
         self.hear_losses();
-        let flushed = self.data.last_flush(&handle.file, end, has_lock).await;
-        self.flushed(handle, flushed)?;
-        if end == End::Descriptor { self.data.secure_staged(&handle.file).await } else { Ok(()) }
+        self.data.save(&handle.file, if lock == Some(Mode::Exclusive) { Unsaved::Goes } else { unsaved }).await?;
+        self.note_saved(handle.ino);
+        Ok(())
     }
 
-    fn flushed(&self, handle: &FileHandle, flushed: Result<Option<pb::Attr>, ClientError>) -> Result<(), ClientError> {
-        match flushed {
-            Ok(_) => {
-                if let Some(own) = self.data.own_versions(handle.ino) {
-                    self.inodes.flushed(handle.ino, &own);
-                }
-                Ok(())
-            }
-            Err(error) => {
-                self.inodes.pages_are_wrong(handle.ino);
-                Err(error)
-            }
-        }
+    fn note_saved(&self, ino: u64) {
+        self.data.known(ino).inspect(|(own, _)| self.inodes.flushed(ino, own));
     }
 }

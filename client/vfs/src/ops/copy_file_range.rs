@@ -23,6 +23,7 @@ impl<M: MetaApi> Vfs<M> {
         if !target.writable {
             return Err(FsErrno::BadF.into());
         }
+        let _resizing = self.pages.resizing(target.ino);
         // The server knows only committed data. And earlier writes to the target must not hide the copy.
         self.data.flush_ino(source.ino).await?;
         self.data.flush_ino(target.ino).await?;
@@ -49,6 +50,7 @@ impl<M: MetaApi> Vfs<M> {
                 }
             }
         }
+        self.pages.extended(target.ino, caller.pid, if done > 0 { to.offset + done } else { 0 });
         Ok(done)
     }
 

@@ -40,8 +40,11 @@ impl<M: MetaApi> Vfs<M> {
         } else {
             self.inodes.stamped(attr.ino, Instant::now());
         }
-        let opened = self.opened(&attr, Access::of_flags(flags), created).await;
         opening.keep();
+        let opened = self.opened(caller.pid, &attr, Access::of_flags(flags), created).await?;
+        if !created {
+            self.pages.force(caller.pid, &mut attr, false).await;
+        }
         Ok((attr, opened))
     }
 
@@ -86,6 +89,6 @@ impl<M: MetaApi> Vfs<M> {
         }
         let lacks_fsetid = caller.uid != 0;
         let truncate = SetattrRequest { size: Some(0), by_handle: true, lacks_fsetid, ..SetattrRequest::default() };
-        self.setattr(caller, attr.ino, truncate).await
+        self.change_attr(caller, attr.ino, truncate).await
     }
 }

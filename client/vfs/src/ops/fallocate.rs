@@ -15,6 +15,7 @@ impl<M: MetaApi> Vfs<M> {
             return Err(FsErrno::BadF.into());
         }
         let end = offset.checked_add(len).filter(|end| *end <= FILE_BYTES_MAX).ok_or(FsErrno::FBig)?;
+        let _resizing = self.pages.resizing(handle.ino);
         // Earlier writes are committed first. A later commit would fill a punched hole again.
         self.data.flush_ino(handle.ino).await?;
         let mut at = offset;
@@ -25,6 +26,8 @@ impl<M: MetaApi> Vfs<M> {
                 done => at += done,
             }
         }
+        let keeps_size = mode & libc::FALLOC_FL_KEEP_SIZE as u32 != 0;
+        self.pages.extended(handle.ino, caller.pid, if keeps_size { 0 } else { end });
         Ok(())
     }
 }

@@ -1,7 +1,8 @@
 //! fsync(2). It returns when the data of a file and everything that this mount did before are on the disks of a quorum.
-//! Without `writeback`, operations on names are there when they return.
+//! Without `writeback`, operations on names are there when they return. Afterwards the file shows all earlier commits.
 
 use crate::hand_over::reported_earlier;
+use crate::pages::Pages;
 use crate::{Fh, Vfs};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -13,17 +14,28 @@ impl<M: MetaApi> Vfs<M> {
     /// As `flush`. EIO: a lock was lost, or operations that the mount had answered.
     pub async fn fsync(&self, fh: Fh) -> Result<(), ClientError> {
         reported_earlier()?;
-        let flushed = match self.file(fh)? {
+        let handle = self.file(fh)?;
+        self.pages.tell(handle.ino, Pages::seen_alone);
+        self.hear_losses();
+        let flushed = match handle.writable {
+            true => self.data.flush(&handle.file).await,
             // It counts for the file, whoever has written: sync(1) opens it only for reading.
-            handle if !handle.writable => self.data.flush_ino(handle.ino).await,
-            _ => self.flush(fh).await,
+            false => self.data.flush_ino(handle.ino).await.map(|()| None),
         };
-        flushed.and(self.take_unsynced(self.file(fh)?.ino))?;
+        let unsynced = self.take_unsynced(handle.ino);
+        let committed = flushed?;
+        unsynced?;
         self.meta.barrier().await?;
         // Steps may have been lost just before the barrier.
-        self.take_unsynced(self.file(fh)?.ino)?;
-        self.data.drain_stage(Some(self.file(fh)?.ino)).await?;
-        Ok(self.file(fh)?.check_locks(self.meta.session())?)
+        self.take_unsynced(handle.ino)?;
+        self.data.drain_stage(Some(handle.ino)).await?;
+        handle.check_locks(self.meta.session())?;
+        // The answer to a commit has told of those before it.
+        if committed.is_none() && self.kernel().is_some() {
+            return self.catch_up(handle.ino, None).await;
+        }
+        self.pages.refresh(handle.ino).await;
+        Ok(())
     }
 
     /// # Errors

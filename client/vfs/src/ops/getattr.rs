@@ -1,6 +1,5 @@
 //! stat(2) of an inode, with uncommitted writes of this mount. Afterwards open descriptors read what it tells of.
 
-use crate::follow::DROPPED_WITHIN;
 use crate::{Caller, Vfs, internal};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -10,16 +9,22 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// ENOENT or ESTALE: the inode is gone.
     pub async fn getattr(&self, caller: Caller, ino: u64) -> Result<pb::Attr, ClientError> {
+        self.getattr_for_kernel(caller, ino, false).await
+    }
+
+    /// `is_for_size`: the kernel asks for itself, before a read behind its end of the file or a seek to it.
+    #[doc(hidden)]
+    pub async fn getattr_for_kernel(
+        &self,
+        caller: Caller,
+        ino: u64,
+        is_for_size: bool,
+    ) -> Result<pb::Attr, ClientError> {
         if let Some(kind) = internal::Kind::of_ino(ino) {
             return Ok(kind.attr());
         }
-        let attr = self.fresh_attr(&caller, ino).await?;
-        // The kernel drops its pages by itself if the size is new. It would not take that size after an invalidation.
-        if self.data.take_overwritten(ino) {
-            let dropped = async { self.drop_old_pages(self.followed.turn(ino).await).await };
-            // The kernel may be waiting for a page that this caller holds.
-            let _ = tokio::time::timeout(DROPPED_WITHIN, dropped).await;
-        }
+        let mut attr = self.fresh_attr(&caller, ino).await?;
+        self.pages.show(caller.pid, &mut attr, is_for_size).await;
         Ok(attr)
     }
 }

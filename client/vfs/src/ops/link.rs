@@ -1,6 +1,7 @@
 //! link(2): another name for a file. `holdfast untrash` also gives files the names that they had.
 
 use crate::ops::access::{W_OK, X_OK};
+use crate::pages::Pages;
 use crate::{Caller, Vfs, attr_of, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
@@ -35,7 +36,10 @@ impl<M: MetaApi> Vfs<M> {
         if is_first {
             self.has_got_name(ino);
         }
-        self.checked_attr(&caller, attr).await
+        let mut attr = self.checked_attr(&caller, attr).await?;
+        self.pages.tell(ino, Pages::seen_alone);
+        self.pages.force(caller.pid, &mut attr, false).await;
+        Ok(attr)
     }
 
     /// # Errors
@@ -51,12 +55,7 @@ impl<M: MetaApi> Vfs<M> {
         if op.hour != 0 {
             self.tell_kernel_of(op.hour, &op.entry).await;
         }
-        if let Some(kernel) = self.kernel() {
-            let (done, forgotten) = tokio::sync::oneshot::channel();
-            kernel.refresh(op.ino, false, None, done);
-            // There is no answer if the mount ends.
-            let _ = forgotten.await;
-        }
+        self.pages.drop_attr(op.ino);
         Ok(())
     }
 }

@@ -21,7 +21,11 @@ impl<M: MetaApi> Vfs<M> {
                 self.internal.lookup(&caller, name).await.map(Some).ok_or(error)
             }
             (Err(ClientError::Refused(FsErrno::NoEnt)), None) => Ok(None),
-            (found, _) => found.map(Some),
+            (found, _) => {
+                let mut attr = found?;
+                self.pages.show(caller.pid, &mut attr, false).await;
+                Ok(Some(attr))
+            }
         }
     }
 
@@ -41,6 +45,6 @@ impl<M: MetaApi> Vfs<M> {
         self.shared_memory.note(&name, attr.ino);
         self.lmdb.note(parent, &name, attr.ino);
         self.visited.note(&attr);
-        self.checked_attr(&caller, attr).await.inspect(|attr| self.data.size_is_shown(attr.ino))
+        self.checked_attr(&caller, attr).await
     }
 }

@@ -38,4 +38,4 @@ mod symlink;
 mod tmpfile;
 mod totals;
 mod unlink;
-mod write;
+pub(crate) mod write;

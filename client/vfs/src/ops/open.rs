@@ -2,12 +2,14 @@
 //! client has committed before (close-to-open).
 
 use crate::atimes::clock;
+use crate::inodes::NewPages;
 use crate::ops::access::{R_OK, W_OK};
 use crate::ops::flags::check_flags;
 use crate::{Access, Caller, Fh, FileHandle, Opened, Vfs, attr_of, internal};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_notes::{kinds, request};
+use holdfast_proto::faults::{LaterBug, planted_later};
 use holdfast_proto::{FsErrno, pb};
 use std::time::Instant;
 
@@ -49,27 +51,59 @@ impl<M: MetaApi> Vfs<M> {
             return Err(FsErrno::ROFs.into());
         }
         check_flags(&attr, access)?;
-        let opened = self.opened(&attr, access, false).await;
         opening.keep();
+        self.opened(caller.pid, &attr, access, false).await
+    }
+
+    /// Makes the handle of an open that is counted already, and brings the kernel up to date. A failure ends the count.
+    /// `is_new`: the open has made the file.
+    pub(crate) async fn opened(
+        &self,
+        thread: u32,
+        attr: &pb::Attr,
+        access: Access,
+        is_new: bool,
+    ) -> Result<Opened, ClientError> {
+        let ino = attr.ino;
+        is_new.then(|| self.pages.show_closed(attr));
+        self.data.observe(attr);
+        let opened = self.opened_earlier(attr).unwrap_or_else(|| self.new_handle(thread, attr, access, is_new));
+        if planted_later(LaterBug::OpenWithoutRefresh) {
+            return Ok(Opened { keep_cache: false, ..opened });
+        }
+        // Appends that wait here get their place behind what others have committed.
+        if self.pages.is_ahead(ino) || self.data.is_displaced(ino) {
+            let seen = Box::pin(self.catch_up(ino, None)).await;
+            if seen.is_err() {
+                Box::pin(self.release(opened.fh)).await?;
+            }
+            seen?;
+        }
+        self.pages.refresh(ino).await;
+        if !is_new && !self.is_covered(attr) {
+            self.pages.drop_attr(ino);
+        }
         Ok(opened)
     }
 
-    /// Makes the handle of an open that is counted already. `is_new`: it has made the file.
-    pub(crate) async fn opened(&self, attr: &pb::Attr, access: Access, is_new: bool) -> Opened {
-        if let Some(opened) = self.opened_earlier(attr) {
-            return opened;
-        }
-        self.data.observe(attr);
-        let own = self.data.settled_versions(attr.ino).await.unwrap_or(attr.data_version..=attr.data_version);
+    fn new_handle(&self, thread: u32, attr: &pb::Attr, access: Access, is_new: bool) -> Opened {
         let file = self.data.open(attr);
+        let keep_cache = self.pages.open(attr.ino, true);
+        let is_restless = self.pages.tell(attr.ino, |pages| {
+            pages.seen(thread);
+            pages.is_restless |= access.bypasses_pages(is_new);
+            pages.is_restless
+        });
         let mut shown = *attr;
         self.inodes.received(&mut shown, Instant::now());
-        let keep_cache = self.inodes.has_pages_among(attr.ino, &own);
         let due = access.reads && self.config.atime.is_due(&shown, clock().sec);
         // The kernel does not ask for pages that it has, so the open counts as the read.
         let is_read = due && keep_cache && !access.keeps_atime && self.note_read(&shown);
-        let new_pages = self.inodes.new_pages((!keep_cache).then_some(*own.end()));
-        let handle = FileHandle::new(file, (attr.uid, attr.gid), access, is_new, due, new_pages);
+        let mut handle = FileHandle::new(file, (attr.uid, attr.gid), access, is_new, due, NewPages::default());
+        // Pages would not last, and a direct read does not depend on the kernel's size.
+        handle.bypasses_pages |= !access.writes
+            && is_restless == Some(true)
+            && self.kernel().is_some_and(|kernel| kernel.maps_direct_files());
         self.opened_for_lmdb(&handle);
         let (bypasses_pages, note) = (handle.bypasses_pages, self.note_of(&handle));
         let fh = self.handles.insert_file(handle);

@@ -1,7 +1,7 @@
 //! read(2): bytes of an open file, with all earlier writes of this mount.
 
 use crate::atimes::{AtimePolicy, clock};
-use crate::{Fh, Vfs};
+use crate::{Caller, Fh, Route, Transfer, Vfs};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -25,6 +25,19 @@ impl<M: MetaApi> Vfs<M> {
     /// EBADF. EIO: a block is missing or damaged, or the object store does not answer. Or the file has lost
     /// written data.
     pub async fn read(&self, fh: Fh, offset: u64, len: u32, keeps_atime: bool) -> Result<Vec<Bytes>, ClientError> {
+        self.read_for_kernel(Transfer { fh, offset, thread: 0, route: Route::Direct }, len, keeps_atime).await
+    }
+
+    /// # Errors
+    /// As `read`. EINTR: another client has just shortened the file, and the kernel must ask again.
+    #[doc(hidden)]
+    pub async fn read_for_kernel(
+        &self,
+        transfer: Transfer,
+        len: u32,
+        keeps_atime: bool,
+    ) -> Result<Vec<Bytes>, ClientError> {
+        let Transfer { fh, offset, thread, route } = transfer;
         if self.internal.has(fh) {
             return Ok(vec![self.internal.read(fh, offset, len).await?]);
         }
@@ -43,6 +56,14 @@ impl<M: MetaApi> Vfs<M> {
             self.inodes.read(handle.ino, Instant::now(), clock());
         }
         self.neighbours.on_read(&self.data, &handle.file, offset, len);
+        let end = offset.saturating_add(len.into());
+        if route == Route::Pages {
+            return self.pages.fill(thread, &handle.file, offset..end).await;
+        }
+        // For other handles, the kernel asks whether the file has grown.
+        if handle.bypasses_pages && !handle.writable && end > self.data.size(&handle.file) {
+            Box::pin(self.fresh_attr(&Caller::ROOT, handle.ino)).await?;
+        }
         self.data.read(&handle.file, offset, len).await
     }
 }

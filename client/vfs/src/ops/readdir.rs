@@ -143,7 +143,7 @@ impl<M: MetaApi> Vfs<M> {
         let checked =
             if fresh { self.checked_attr(caller, attr).await } else { self.fresh_attr(caller, attr.ino).await };
         match checked {
-            Ok(attr) => item.attr = Some(attr),
+            Ok(attr) => item.attr = self.pages.show_closed(&attr).then_some(attr),
             Err(ClientError::Refused(_)) => return Ok(false),
             Err(error) => return Err(error),
         }

@@ -1,9 +1,10 @@
 //! The end of an open file: its last descriptor and its last mapping are gone. Ends its flock(2) and OFD locks. No
 //! application sees the result, so errors of close(2) were reported by `close`.
 
+use crate::inodes::file_locks::Ending;
 use crate::{Fh, Vfs};
 use holdfast_common::error::ClientError;
-use holdfast_data::End;
+use holdfast_data::Unsaved;
 use holdfast_meta::MetaApi;
 use holdfast_notes::kinds;
 
@@ -16,12 +17,13 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(());
         }
         let handle = self.file(fh)?;
+        let ending = self.locks.ending(handle.ino, Ending::Handle(fh));
         let dropping = self.locks.release_of(handle.ino, fh);
         // A mapping may have written after the close. The handle stays in the table until then, so that an unmount
         // finds it.
         let was_whole = handle.file.check_death().is_ok();
-        let flushed = self.last_flush(&handle, End::File, dropping.is_some()).await;
-        if let (Err(error), true) = (&flushed, was_whole) {
+        let flushed = self.save(&handle, ending, Unsaved::GoesIfOwn).await;
+        if let (Err(error), true) = (&flushed, was_whole && handle.file.check_death().is_err()) {
             tracing::error!(ino = handle.ino, %error, "data written through a mapping was lost");
         }
         if let Some(dropping) = dropping {
@@ -33,6 +35,7 @@ impl<M: MetaApi> Vfs<M> {
         if self.handles.remove_file(fh).is_none() {
             return Ok(()); // an unmount has taken it
         }
+        self.pages.release(handle.ino).await;
         self.data.release(handle.file.clone()).await;
         self.notes.remove::<kinds::Handle>((fh.0, 0));
         self.closed(handle.ino);

@@ -2,23 +2,24 @@
 //! cluster leaves the file's locks to this mount (delegation.rs), and further ones cost nothing. Else the caller gets
 //! EAGAIN, or waits in the cluster's queue until the server grants the lock.
 //!
-//! As on NFS, locks order data. Written data is committed before a lock is released. The next holder sees it, also
-//! through descriptors that were open before.
+//! As on NFS, locks order data. Written data is committed before a lock is released or weakened. The next holder sees
+//! it, also through descriptors that were open before.
 
+use crate::inodes::file_locks::{Claim, Ending};
 use crate::interrupt::interrupted;
 use crate::locks::delegation::{Asking, Decided, Way, range_of};
 use crate::locks::{Dropping, LockKind, Took, WaitState, Waiting};
-use crate::pushes::LastByte;
 use crate::{Caller, Fh, FileHandle, Vfs};
 use holdfast_common::error::ClientError;
-use holdfast_data::End;
+use holdfast_data::Unsaved;
 use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::faults::{LaterBug, planted_later};
 use holdfast_proto::limits::{LOCK_LAST_BYTE, LOCK_OWNERS_MAX};
+use holdfast_proto::range_lock::Mode;
 use holdfast_proto::{FsErrno, pb};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
-use tokio::sync::oneshot;
 
 /// How often a waiting request asks whether it still waits. A lost connection or leader may have lost the grant.
 const ASK_INTERVAL: Duration = Duration::from_secs(5);
@@ -108,6 +109,7 @@ impl<M: MetaApi> Vfs<M> {
     /// EAGAIN, EDEADLK, ENOLCK, EINTR. EIO: the session was lost, or the cluster does not answer.
     pub async fn set_lock(&self, caller: Caller, request: LockRequest, waits: bool) -> Result<(), ClientError> {
         let handle = self.file(request.fh)?;
+        self.pages.tell(handle.ino, |pages| pages.seen(caller.pid));
         let request = self.with_own_pids(&handle, request);
         if request.mode == pb::LockMode::Unlock {
             return self.unlock(&handle, &request).await;
@@ -130,7 +132,16 @@ impl<M: MetaApi> Vfs<M> {
         waits: bool,
     ) -> Result<(), ClientError> {
         let LockRequest { fh, owner, kind, .. } = *request;
-        self.locks.begin(handle.ino, owner, kind, fh);
+        let (range, mode) =
+            range_of(&request.op(handle.ino)).zip(Mode::from_wire(request.mode)).ok_or(FsErrno::Inval)?;
+        let weakens = mode == Mode::Shared
+            && self.locks.ending(handle.ino, Ending::Range(owner, kind, range)) == Some(Mode::Exclusive);
+        if weakens && !planted_later(LaterBug::UnsavedDowngrade) {
+            // After a failure the write lock stays, and so does the data.
+            self.save(handle, Some(mode), Unsaved::Stays).await?;
+        }
+        let claim = Claim { kind, fh, range, mode };
+        self.locks.begin_claim(handle.ino, owner, claim);
         let session = self.meta.session();
         let taken = self.take_lock(caller, handle, request, waits).await;
         let took = match &taken {
@@ -138,11 +149,13 @@ impl<M: MetaApi> Vfs<M> {
             Ok(Attempt::Held | Attempt::Open) | Err(ClientError::Refused(_)) => Took::No,
             Err(_) => Took::Perhaps,
         };
-        self.locks.end(handle.ino, owner, kind, fh, took);
+        if let Some(dropping) = self.locks.end_claim(handle.ino, owner, claim, took) {
+            self.drop_locks(dropping).await;
+        }
         match taken? {
             Attempt::Granted(attr) => {
                 self.set_lock_session(fh, handle, session);
-                self.locked(caller, handle, attr).await
+                if planted_later(LaterBug::LockWithoutRefresh) { Ok(()) } else { self.catch_up(handle.ino, attr).await }
             }
             Attempt::Held | Attempt::Open => Err(FsErrno::Again.into()),
         }
@@ -160,21 +173,20 @@ impl<M: MetaApi> Vfs<M> {
             self.set_lock_session(request.fh, handle, 0);
         }
         let Some(newest) = self.locks.begin_unlock(handle.ino, owner, kind) else { return Ok(()) };
-        let saved = self.last_flush(handle, End::Lock, true).await;
+        let op = request.op(handle.ino);
+        let range = range_of(&op).ok_or(FsErrno::Inval)?;
+        let ending = self.locks.ending(handle.ino, Ending::Range(owner, kind, range));
+        let saved = self.save(handle, ending, Unsaved::Stays).await;
         for wait in self.locks.abandoned(handle.ino, owner) {
             self.meta.mutate(&own_creds(), pb::CancelLockOp { ino: handle.ino, wait }).await?;
             self.locks.cancelled(handle.ino, owner, wait);
         }
-        let op = request.op(handle.ino);
-        let range = range_of(&op).ok_or(FsErrno::Inval)?;
         // Lives until the mark is gone, so that no close on the way takes the lock again (return_locks.rs).
         let unlocked = self.locks.decide(handle.ino, || self.locks.unlock_here(&op, range)).await?;
         if let Way::Cluster(_) = &unlocked {
             self.meta.mutate(&own_creds(), op).await?;
         }
-        if request.is_whole() {
-            self.locks.unlocked(handle.ino, owner, kind, newest);
-        }
+        self.locks.change(handle.ino, owner, |file| file.unlocked(owner, (kind, range), newest));
         saved
     }
 
@@ -340,52 +352,6 @@ impl<M: MetaApi> Vfs<M> {
         }
     }
 
-    /// The caller has the lock. Makes the kernel see what others have committed before.
-    async fn locked(&self, caller: Caller, handle: &FileHandle, attr: Option<pb::Attr>) -> Result<(), ClientError> {
-        let seen = match attr {
-            Some(attr) => self.checked_attr(&caller, attr).await,
-            None => self.fresh_attr(&caller, handle.ino).await,
-        };
-        let attr = match seen {
-            Ok(attr) => attr,
-            // The lock is taken. Reads will ask again.
-            Err(error) => {
-                tracing::warn!(ino = handle.ino, %error, "cannot refresh a file that was just locked");
-                return Ok(());
-            }
-        };
-        let Some(kernel) = self.kernel() else { return Ok(()) };
-
-        // The kernel's size may be older than its pages: an open drops pages, and leaves the size as the lookup found
-        // it.
-        let last = self.last_byte(handle, attr.size).await;
-        let _turn = self.followed.turn(handle.ino).await;
-        let behind = self.pages_are_behind(handle.ino).await;
-        if behind.is_some() || last.is_some() {
-            let (done, refreshed) = oneshot::channel();
-            kernel.refresh(handle.ino, behind.is_some(), last, done);
-            // There is no answer after an unmount.
-            let _ = refreshed.await;
-        }
-        if let Some(version) = behind {
-            self.inodes.pages_are(handle.ino, version);
-        }
-        Ok(())
-    }
-
-    /// The last byte of a file opened with O_APPEND: the kernel must know the end before it writes. For other files it
-    /// asks.
-    async fn last_byte(&self, handle: &FileHandle, size: u64) -> Option<LastByte> {
-        let offset = size.checked_sub(1).filter(|_| handle.appends)?;
-        match self.data.read(&handle.file, offset, 1).await {
-            Ok(pieces) => pieces.concat().first().map(|byte| LastByte { offset, byte: *byte }),
-            Err(error) => {
-                tracing::warn!(ino = handle.ino, %error, "cannot read the end of a file that was just locked");
-                None
-            }
-        }
-    }
-
     /// Releases the locks that a close ends. If the cluster does not answer, the close returns and a task goes on
     /// trying.
     pub(crate) async fn drop_locks(&self, dropping: Dropping) {
@@ -405,6 +371,12 @@ async fn drop_once<M: MetaApi>(meta: &M, dropping: &Dropping) -> Result<(), Clie
     let ino = dropping.ino;
     for wait in &dropping.waits {
         meta.mutate(&own_creds(), pb::CancelLockOp { ino, wait: *wait }).await?;
+    }
+    for (op, range) in dropping.locks.leftovers(ino) {
+        if let Way::Cluster(_asking) = dropping.locks.decide(ino, || dropping.locks.unlock_here(&op, range)).await? {
+            meta.mutate(&own_creds(), op).await?;
+        }
+        dropping.locks.change(ino, op.owner, |file| file.forget_leftover(&op, range));
     }
     let _asking = match dropping.locks.decide(ino, || dropping.locks.drop_here(ino, &dropping.owners)).await? {
         Way::Here(()) => return Ok(()),

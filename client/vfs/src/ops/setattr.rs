@@ -1,6 +1,7 @@
 //! chmod(2), chown(2), truncate(2) and utimensat(2). The server and the kernel check permission. This file keeps the
 //! order of earlier writes.
 
+use crate::pages::Pages;
 use crate::privileges::{CHOWN, DAC_OVERRIDE, FOWNER, FSETID};
 use crate::{Caller, Vfs, attr_of};
 use holdfast_common::error::ClientError;
@@ -72,6 +73,20 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EPERM, EACCES, EROFS, EFBIG, ENOSPC, EINVAL. EIO: earlier writes could not be made durable.
     pub async fn setattr(&self, caller: Caller, ino: u64, set: SetattrRequest) -> Result<pb::Attr, ClientError> {
+        self.pages.tell(ino, Pages::seen_alone);
+        let truncating = set.size.map(|_| self.pages.resizing(ino));
+        let mut attr = self.change_attr(caller, ino, set).await?;
+        self.pages.force(caller.pid, &mut attr, truncating.is_some()).await;
+        Ok(attr)
+    }
+
+    /// The same as a part of another request.
+    pub(crate) async fn change_attr(
+        &self,
+        caller: Caller,
+        ino: u64,
+        set: SetattrRequest,
+    ) -> Result<pb::Attr, ClientError> {
         self.writable()?;
         if set.size.is_some_and(|size| size > FILE_BYTES_MAX) {
             return Err(FsErrno::FBig.into());

@@ -1,13 +1,37 @@
 //! write(2): buffers bytes of an open file. They are durable after `flush`, `close` or `fsync`.
 
-use crate::{Caller, Fh, FileHandle, Vfs};
+use crate::pages::{Route, Write};
+use crate::{Caller, Fh, FileHandle, Vfs, process};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::limits::FILE_BYTES_MAX;
 use holdfast_proto::version::Feature;
 use holdfast_proto::{FsErrno, pb};
+use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+/// A read or a write of the kernel.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct Transfer {
+    pub fh: Fh,
+    pub offset: u64,
+    /// As `Caller::pid`.
+    pub thread: u32,
+    pub route: Route,
+}
+
+/// No request tells of RWF_APPEND.
+async fn appends_by_flag(thread: u32) -> bool {
+    const PATIENCE: Duration = Duration::from_secs(1);
+    if !process::is_visible(thread) {
+        return false;
+    }
+    let asked = tokio::task::spawn_blocking(move || process::appends_by_flag(thread, PATIENCE));
+    matches!(Box::pin(tokio::time::timeout(PATIENCE, asked)).await, Ok(Ok(true)))
+}
 
 impl<M: MetaApi> Vfs<M> {
     /// Takes `data`, or the part of it that fits into the volume, and returns its length. Waits while the buffers are
@@ -27,45 +51,84 @@ impl<M: MetaApi> Vfs<M> {
         data: Bytes,
         unprivileged: Option<Caller>,
     ) -> Result<u32, ClientError> {
+        self.write_for_kernel(Transfer { fh, offset, thread: 0, route: Route::Pages }, appends, data, unprivileged)
+            .await
+    }
+
+    /// # Errors
+    /// As `write`.
+    #[doc(hidden)]
+    pub async fn write_for_kernel(
+        &self,
+        transfer: Transfer,
+        appends: bool,
+        data: Bytes,
+        unprivileged: Option<Caller>,
+    ) -> Result<u32, ClientError> {
+        let Transfer { fh, offset, thread, route } = transfer;
         let handle = self.known_file(fh).await?;
+        if route == Route::Mapping {
+            return Box::pin(self.write_back(transfer, &handle, data)).await;
+        }
+        let appends = appends || (self.pages.may_be_old_end(handle.ino, offset) && appends_by_flag(thread).await);
+        let write = Write { thread, route, range: offset..offset.saturating_add(data.len() as u64), appends };
+        let _writing = self.pages.writing(handle.ino, &write);
+        let place = self.take_write(&handle, (offset, appends), data, unprivileged).await?;
+        let len = place.end - place.start;
+        self.pages.wrote(handle.ino, &Write { range: offset..offset.saturating_add(len), ..write }, place.start).await;
+        Ok(len as u32)
+    }
+
+    /// Takes pages that a mapping has changed.
+    async fn write_back(&self, transfer: Transfer, handle: &FileHandle, data: Bytes) -> Result<u32, ClientError> {
+        // A mapping never extends a file, but the kernel may not know that another client has shortened it.
+        let inside = self.data.size(&handle.file).saturating_sub(transfer.offset).min(data.len() as u64);
+        let place = self.take_write(handle, (transfer.offset, false), data.slice(..inside as usize), None).await?;
+        // No close may follow, and munmap(2) does not wait for the release.
+        if self.handles.was_closed(transfer.fh) {
+            self.pages.commit_mapped(&handle.file, &place).await;
+        }
+        Ok((data.len() as u64 - inside + (place.end - place.start)) as u32)
+    }
+
+    /// Returns where the bytes are that fit.
+    async fn take_write(
+        &self,
+        handle: &FileHandle,
+        (offset, appends): (u64, bool),
+        data: Bytes,
+        unprivileged: Option<Caller>,
+    ) -> Result<Range<u64>, ClientError> {
         if !handle.writable {
             return Err(FsErrno::BadF.into());
         }
         self.hear_losses();
         handle.file.check_death()?;
         handle.check_locks(self.meta.session())?;
-        self.check_lmdb_write(&handle)?;
-        if self.write_private(&handle, offset, &data).await? {
-            return Ok(data.len() as u32);
+        self.check_lmdb_write(handle)?;
+        if self.write_private(handle, offset, &data).await? {
+            return Ok(offset..offset + data.len() as u64);
         }
         let len = data.len() as u64;
-        let start = self.start_of_write(&handle, (offset, appends)).await;
+        let start = self.start_of_write(handle, (offset, appends)).await;
         if start.checked_add(len).is_none_or(|end| end > FILE_BYTES_MAX) {
             return Err(FsErrno::FBig.into());
         }
-        self.check_flags_of_write(&handle, appends).await?;
+        self.check_flags_of_write(handle, appends).await?;
         if let Some(writer) = &unprivileged
             && let Some((mode, gid)) = self.inodes.set_id(handle.ino)
         {
             self.drop_set_id(writer, &mut pb::Attr { ino: handle.ino, mode, gid, ..pb::Attr::default() }).await?;
         }
-        let fits = self.room_for(&handle, start, len).await?;
+        let fits = self.room_for(handle, start, len).await?;
         let (data, kill_priv) = (data.slice(..fits as usize), unprivileged.is_some());
         let found_place = match appends && Feature::MovedAppends.is_at(self.meta.level()) {
             true => self.data.append_by(&handle.file, data, kill_priv).await?,
             false => self.data.write_by(&handle.file, start, data, kill_priv).await.map(|()| start)?,
         };
-        if appends && !handle.bypasses_pages {
-            // The commit may put the bytes elsewhere than the kernel has them, so the next open drops its pages.
-            self.inodes.pages_are_wrong(handle.ino);
-        }
-        if found_place != offset {
-            // The kernel has the bytes in its pages where it believed the end.
-            self.kernel().inspect(|kernel| kernel.drop_inode(handle.ino));
-        }
         self.inodes.wrote(handle.ino);
         handle.atime_due.store(true, Relaxed);
-        Ok(fits as u32)
+        Ok(found_place..found_place + fits)
     }
 
     /// Where a write begins, as far as this mount knows.

@@ -1,0 +1,256 @@
+//! Pure: the rules of `Pages` for reads that fill pages, and for writes.
+//!
+//! Invariant: when a write has its reply, no page has the bytes from before it.
+
+use super::{GRACE, Known, Next, Pages, Pending, WHOLE};
+use holdfast_proto::faults::{LaterBug, planted_later};
+use std::ops::Range;
+use std::time::Instant;
+
+/// Fills that are remembered for the next write. Only those between its copy into the pages and its request matter.
+const FILLS_MAX: usize = 256;
+/// After so many direct writes without a fill, all pages go, so that later writes have nothing to drop.
+const IDLE_DROPS_MAX: u32 = 256;
+/// So many pages, each written back after the last, are those of a drop or a truncation, and not of an munmap(2).
+const LONE_PAGES_MAX: u32 = 8;
+
+/// How the bytes of a request pass the kernel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Route {
+    Pages,
+    /// O_DIRECT, or a handle that bypasses the pages.
+    Direct,
+    /// The kernel writes back what a mapping has changed.
+    Mapping,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Write {
+    pub thread: u32,
+    pub route: Route,
+    /// Where the kernel believes the bytes.
+    pub range: Range<u64>,
+    pub appends: bool,
+}
+
+/// A read into the kernel's pages, which stay locked until its reply.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fill {
+    pub thread: u32,
+    pub range: Range<u64>,
+    /// It has several pages, so it is read-ahead. The kernel reports its error to nobody.
+    pub is_ahead: bool,
+    pub came: Instant,
+}
+
+/// What to do with the bytes for a fill that has met the end of the file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    Answer,
+    ReadAgain,
+    /// The kernel might ignore that the answer is short, and show zeros. It asks again after an error.
+    Refuse,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Transfers {
+    /// Since the last write through the pages, each with its number.
+    fills: Vec<(u64, Fill)>,
+    pub fills_count: u64,
+    /// Requests without a reply.
+    open_fills: Vec<Range<u64>>,
+    open_writes: Vec<Range<u64>>,
+    /// Replies to writes.
+    pub written: Pending,
+    /// Replies to fills behind the end. They lower the kernel's size, but not enough.
+    overshot: Pending,
+    idle_drops: u32,
+    /// The last reply to a write-back, if none has come since, and where it ended.
+    written_back: Option<(Instant, u64)>,
+    lone_pages: u32,
+}
+
+impl Transfers {
+    pub fn forget_fills(&mut self) {
+        self.fills.clear();
+    }
+}
+
+fn overlap(a: &Range<u64>, b: &Range<u64>) -> Option<Range<u64>> {
+    Some(a.start.max(b.start)..a.end.min(b.end)).filter(|both| !both.is_empty())
+}
+
+fn hull(a: Range<u64>, b: Range<u64>) -> Range<u64> {
+    if a.is_empty() { b } else { a.start.min(b.start)..a.end.max(b.end) }
+}
+
+fn remove(ranges: &mut Vec<Range<u64>>, range: &Range<u64>) {
+    if let Some(at) = ranges.iter().position(|known| known == range) {
+        ranges.swap_remove(at);
+    }
+}
+
+impl Pages {
+    fn cache(&mut self, range: &Range<u64>) {
+        self.kept.cached = hull(self.kept.cached.clone(), range.clone());
+        (self.transfers.fills_count, self.transfers.idle_drops) = (self.transfers.fills_count + 1, 0);
+    }
+
+    /// The kernel has dropped these pages. `fills_count`: as of the beginning of the drop.
+    pub fn dropped(&mut self, range: &Range<u64>, fills_count: u64) {
+        if *range == WHOLE {
+            self.transfers.fills.retain(|(number, _)| *number > fills_count);
+        }
+        if fills_count == self.transfers.fills_count && range.end >= self.kept.cached.end {
+            self.kept.cached.end = self.kept.cached.end.min(range.start);
+        }
+    }
+
+    // ---- fills -------------------------------------------------------------------------------------------------
+
+    pub fn begin_fill(&mut self, fill: &Fill) {
+        self.is_unproven = false;
+        if planted_later(LaterBug::VersionSetBack) && self.transfers.fills_count == 0 {
+            self.kept.version = 1;
+        }
+        if self.kept.forced.is_some_and(|(reply, _)| reply.is_of(fill.thread)) {
+            self.end_forced();
+        }
+        self.cache(&fill.range);
+        let Transfers { fills, fills_count, open_fills, open_writes, .. } = &mut self.transfers;
+        if fills.len() >= FILLS_MAX {
+            let is_spare = |old: &Fill| open_writes.iter().all(|write| overlap(write, &old.range).is_none());
+            fills.remove(fills.iter().position(|(_, old)| is_spare(old)).unwrap_or(0));
+        }
+        fills.push((*fills_count, fill.clone()));
+        open_fills.push(fill.range.clone());
+    }
+
+    pub fn end_fill(&mut self, fill: &Fill) {
+        remove(&mut self.transfers.open_fills, &fill.range);
+    }
+
+    pub fn is_filling(&self, range: &Range<u64>) -> bool {
+        self.transfers.open_fills.iter().any(|fill| overlap(fill, range).is_some())
+    }
+
+    /// The bytes for a fill stop at `end`, and the kernel will put zeros behind them. Those must lie behind its size.
+    pub fn judge_short(&mut self, fill: &Fill, end: u64, known: Known, now: Instant) -> Next<Verdict> {
+        let coming = self.running.as_ref().map_or(0, |running| running.known.size);
+        if end >= self.kept.ceiling.max(self.size).max(coming) || planted_later(LaterBug::HastyShortRead) {
+            return Next::Done(Verdict::Answer);
+        }
+        if end != known.size.max(fill.range.start) {
+            return Next::Done(Verdict::ReadAgain);
+        }
+        if end < self.kept.ceiling {
+            if self.kept.resizes > 0 || self.kept.forced.is_some() {
+                return Next::Wait(self.kept.forced.and_then(|(reply, _)| reply.until));
+            }
+            if end > known.size && fill.is_ahead {
+                return self.refuse(fill);
+            }
+            // It would overtake the seek to the end with which a new holder of a lock may begin.
+            if end > known.size && self.refreshed.lasts(now) && fill.came + GRACE > now {
+                return Next::Wait(self.refreshed.until);
+            }
+            // The answer must lower the kernel's size, and does so only if nothing overtakes it.
+            let shown = (self.size > end).then_some(self.kept.shown);
+            let rivals = [self.notified, self.transfers.written, self.transfers.overshot].into_iter().chain(shown);
+            let calm = rivals.filter(|rival| !rival.is_of(fill.thread)).filter_map(|rival| rival.until).max();
+            if let Some(calm) = calm.filter(|calm| *calm > fill.came) {
+                self.hush = Pending { thread: 0, until: Some(calm.max(now) + GRACE) };
+                return if calm > now { Next::Wait(Some(calm)) } else { self.refuse(fill) };
+            }
+            self.hush.add(fill.thread, now);
+            match end > known.size {
+                true => self.transfers.overshot.add(0, now),
+                false => self.lowered = Some(end),
+            }
+        }
+        self.cut(end);
+        Next::Done(Verdict::Answer)
+    }
+
+    fn refuse(&mut self, fill: &Fill) -> Next<Verdict> {
+        self.transfers.fills.retain(|(_, other)| other != fill);
+        Next::Done(Verdict::Refuse)
+    }
+
+    // ---- writes of mappings ------------------------------------------------------------------------------------
+
+    /// Whether it may be that of an munmap(2).
+    pub fn begin_write_back(&mut self, offset: u64, is_one_page: bool, now: Instant) -> bool {
+        let Transfers { written_back, lone_pages, .. } = &mut self.transfers;
+        let follows = written_back.take().is_some_and(|(at, end)| now < at + GRACE && offset >= end);
+        *lone_pages = if follows && is_one_page { lone_pages.saturating_add(1) } else { 0 };
+        *lone_pages < LONE_PAGES_MAX
+    }
+
+    pub fn end_write_back(&mut self, end: u64, now: Instant) {
+        self.transfers.written_back = Some((now, end));
+    }
+
+    // ---- other writes ------------------------------------------------------------------------------------------
+
+    pub fn begin_write(&mut self, write: &Write) {
+        self.is_unproven = false;
+        self.end_forced();
+        self.hush.end_by(write.thread);
+        self.transfers.open_writes.push(write.range.clone());
+    }
+
+    pub fn end_write(&mut self, write: &Write) {
+        remove(&mut self.transfers.open_writes, &write.range);
+    }
+
+    /// Whether a write may now do what overtakes a short read. To hold an append back is of no use: the kernel would
+    /// take its end for the size afterwards.
+    fn passes(&mut self, write: &Write, now: Instant) -> bool {
+        if !write.appends && !self.hush.lasts(now) {
+            self.transfers.written.add(write.thread, now);
+            return true;
+        }
+        write.appends
+    }
+
+    /// `data` has the bytes, at `place`. Gives the pages that must go before the reply, and the argument for `dropped`.
+    /// `is_repeated`: an earlier process of the mount has seen the request, and perhaps fills.
+    pub fn took(&mut self, write: &Write, place: u64, is_repeated: bool, now: Instant) -> Next<(Range<u64>, u64)> {
+        if !self.passes(write, now) {
+            return Next::Wait(self.hush.until);
+        }
+        let range = &write.range;
+        self.may_grow(range.end);
+        let stale = if write.route == Route::Direct {
+            let end = if write.appends || range.end >= self.size { u64::MAX } else { range.end };
+            self.is_restless |= range.end > self.size;
+            let stale = overlap(&(range.start.min(place)..end), &self.kept.cached);
+            self.transfers.idle_drops += u32::from(stale.is_some());
+            let stale = stale.map(|stale| if self.transfers.idle_drops > IDLE_DROPS_MAX { WHOLE } else { stale });
+            stale.filter(|_| !planted_later(LaterBug::DirectWriteKeepsPages))
+        } else {
+            self.cache(range);
+            let fills = self.transfers.fills.drain(..).map(|(_, fill)| fill);
+            let of_others = fills.filter(|fill| fill.thread == 0 || fill.thread != write.thread);
+            let refilled = of_others.filter_map(|fill| overlap(&fill.range, range)).reduce(hull);
+            match refilled {
+                _ if place != range.start => Some(range.start.min(place)..u64::MAX),
+                _ if is_repeated => Some(range.clone()),
+                refilled => refilled.filter(|_| !planted_later(LaterBug::RefilledPageStays)),
+            }
+        };
+        Next::Done((stale.unwrap_or_default(), self.transfers.fills_count))
+    }
+
+    /// The write gets its reply.
+    pub fn wrote(&mut self, write: &Write, place: u64, known: Known, now: Instant) -> Next<()> {
+        if !self.passes(write, now) {
+            return Next::Wait(self.hush.until);
+        }
+        // The file may have been cut since.
+        let end = known.size.min(place + (write.range.end - write.range.start));
+        self.grown(write.thread, write.range.end, end);
+        Next::Done(())
+    }
+}

@@ -1,0 +1,283 @@
+//! System calls on one file, as the kernel's FUSE turns them into work on its inode and into requests.
+
+use crate::dice::{self, pause};
+use crate::inode::{ALL, Inode, Page};
+use crate::server::{Cell, PAGE, Route, Thread, bytes_of, cells_of};
+use holdfast_proto::FsErrno;
+use holdfast_proto::pb::LockMode;
+use holdfast_vfs::locks::LockKind;
+use holdfast_vfs::ops::set_lock::LockRequest;
+use holdfast_vfs::{Access, Fh, SetattrRequest};
+use std::ops::{Range, RangeInclusive};
+use std::sync::Arc;
+use tokio::sync::RwLock;
+use tokio::time::Instant;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lock {
+    Flock,
+    Fcntl,
+    Ofd,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Read {
+    Plain,
+    Direct,
+    /// Uses the size that the kernel has.
+    Sendfile,
+    /// Ends at the first SIGBUS.
+    Mapped,
+}
+
+/// An open file of one thread.
+pub struct File {
+    pub inode: Arc<Inode>,
+    pub access: Access,
+    thread: Thread,
+    fh: Fh,
+    address: u64,
+    bypasses_pages: bool,
+    /// Read-ahead shares it, and the release waits for it.
+    in_use: Arc<RwLock<()>>,
+}
+
+/// stat(2) by name.
+pub async fn stat(inode: &Inode, thread: Thread) -> usize {
+    let version = inode.state.lock().attr_version;
+    let (size, has_lifetime) = inode.server.lookup(thread).await;
+    inode.take_attr(version, size, has_lifetime).await;
+    update_attr(inode, thread, false).await
+}
+
+/// `fuse_update_get_attr`: the caller gets the size of the reply, also if the inode does not.
+async fn update_attr(inode: &Inode, thread: Thread, has_fh: bool) -> usize {
+    if inode.state.lock().attr_until > Some(Instant::now()) {
+        return inode.size();
+    }
+    let version = inode.state.lock().attr_version;
+    let size = inode.server.getattr(thread, has_fh).await;
+    inode.take_attr(version, size, false).await;
+    size
+}
+
+/// `fuse_do_setattr`: truncate(2), or chmod(2). Nothing makes the kernel ignore this reply.
+pub async fn setattr(inode: &Inode, thread: Thread, size: Option<usize>) {
+    let (_lock, server) = (inode.lock.lock().await, &inode.server);
+    let no_write_backs = if size.is_some() { Some(inode.write_backs.write().await) } else { None };
+    inode.state.lock().is_size_unstable = size.is_some();
+    let set = SetattrRequest { size: size.map(bytes_of), mode: size.is_none().then_some(0o644), ..Default::default() };
+    let work = async { Ok(cells_of(server.vfs.setattr(thread.caller(), server.ino, set).await?.size)) };
+    let size = thread.ask(("setattr", size), work).await;
+    inode.state.lock().invalidate_attr();
+    drop(no_write_backs);
+    inode.resize(size).await;
+    inode.state.lock().is_size_unstable = false;
+}
+
+impl File {
+    pub async fn open(inode: &Arc<Inode>, thread: Thread, flags: i32) -> File {
+        let address = (1 << 32..).find(|address| inode.state.lock().addresses.insert(*address)).expect("a free one");
+        stat(inode, thread).await;
+        let (access, server) = (Access::of_flags(flags), &inode.server);
+        let opened = thread.ask(("open", flags), server.vfs.open(thread.caller(), server.ino, access)).await;
+        if !opened.keep_cache {
+            inode.state.lock().drops_count += 1;
+            inode.invalidate(ALL).await;
+        }
+        let (fh, bypasses_pages) = (opened.fh, opened.bypasses_pages);
+        File { inode: inode.clone(), access, thread, fh, address, bypasses_pages, in_use: Arc::default() }
+    }
+
+    /// The release comes later, when the address is free for the next open already.
+    pub async fn close(self) {
+        let File { inode, thread, fh, address, in_use, .. } = self;
+        inode.write_back().await;
+        drop(inode.lock.lock().await);
+        thread.ask("flush", inode.server.vfs.close(fh, thread.number.into())).await;
+        inode.state.lock().addresses.remove(&address);
+        tokio::spawn(async move {
+            drop(in_use.write().await);
+            dice::sleep(dice::pick(&[0, 0, 40])).await;
+            Thread::KERNEL.ask(("release", inode.machine, fh), inode.server.vfs.release(fh)).await;
+        });
+    }
+
+    pub async fn fstat(&self) -> usize {
+        update_attr(&self.inode, self.thread, false).await
+    }
+
+    pub async fn seek_end(&self) -> usize {
+        let _lock = self.inode.lock.lock().await;
+        update_attr(&self.inode, self.thread, true).await;
+        self.inode.size()
+    }
+
+    pub async fn fsync(&self) {
+        let _lock = self.inode.lock.lock().await;
+        self.inode.write_back().await;
+        self.thread.ask("fsync", self.inode.server.vfs.fsync(self.fh)).await;
+    }
+
+    pub async fn lock(&self, lock: Lock, mode: LockMode, bytes: &RangeInclusive<u64>) {
+        let owner = if lock == Lock::Fcntl { self.thread.number.into() } else { self.address };
+        let kind = if lock == Lock::Flock { LockKind::Flock } else { LockKind::Range };
+        let request = LockRequest { fh: self.fh, owner, kind, mode, first: *bytes.start(), last: *bytes.end(), pid: 0 };
+        let work = async {
+            loop {
+                match self.inode.server.vfs.set_lock(self.thread.caller(), request, true).await {
+                    // A real mount learns from /proc that the lock is of an open file, and looks for no deadlock.
+                    Err(error) if lock == Lock::Ofd && error.errno() == FsErrno::Deadlk => dice::sleep(99).await,
+                    ended => return ended,
+                }
+            }
+        };
+        self.thread.ask((lock, mode, owner, bytes), work).await;
+    }
+
+    pub async fn fallocate(&self, end: usize) {
+        let (inode, _lock) = (&self.inode, self.inode.lock.lock().await);
+        inode.state.lock().is_size_unstable = true;
+        let work = inode.server.vfs.fallocate(self.thread.caller(), self.fh, 0, bytes_of(end), 0);
+        self.thread.ask(("fallocate", end), work).await;
+        self.clear_gap(end).await;
+        inode.state.lock().extend(end);
+        inode.state.lock().is_size_unstable = false;
+    }
+
+    /// New kernels clear what their pages have between the old end and a place behind it.
+    async fn clear_gap(&self, to: usize) {
+        if self.inode.is_new && to > self.inode.size() {
+            self.inode.truncate_pages(self.inode.size()..to).await;
+        }
+    }
+
+    // ---- reading -----------------------------------------------------------------------------------------------
+
+    /// None: a read of a page has failed.
+    pub async fn read(&self, way: Read, cells: Range<usize>) -> Option<Vec<Cell>> {
+        let inode = &self.inode;
+        if way == Read::Direct || (self.bypasses_pages && way != Read::Mapped) {
+            return inode.server.read(self.thread, self.fh, Route::Direct, cells.start, cells.len()).await;
+        }
+        if self.bypasses_pages {
+            inode.invalidate(ALL).await;
+        }
+        if way == Read::Plain && cells.end > inode.size() {
+            update_attr(inode, self.thread, true).await;
+        }
+        let end = || cells.end.min(inode.size().next_multiple_of(if way == Read::Mapped { PAGE } else { 1 }));
+        let (mut read, mut at) = (Vec::new(), cells.start);
+        while at < end() {
+            // `filemap_read` looks at the size again when it has the page.
+            let (page, stop) = (self.get_page(at / PAGE).await?, end().min((at / PAGE + 1) * PAGE));
+            read.extend((at..stop).map(|at| page[at % PAGE]));
+            at = at.max(stop);
+            pause().await;
+        }
+        Some(read)
+    }
+
+    /// `filemap_get_pages`: reads ahead, ignores a failure of that, and then reads the one page.
+    async fn get_page(&self, index: usize) -> Option<[Cell; PAGE]> {
+        let (inode, uptodate) = (&self.inode, |page: &Page| page.is_uptodate.then_some(page.cells));
+        let mut has_read_ahead = false;
+        loop {
+            if let Some(cells) = inode.state.lock().pages.get(&index).and_then(uptodate) {
+                return Some(cells);
+            }
+            if !std::mem::replace(&mut has_read_ahead, true) {
+                let next = self.read_ahead(index);
+                dice::one_in(3).then(|| self.read_ahead(next));
+            }
+            inode.lock_page(index, true).await;
+            match inode.page(index, |page| page.is_uptodate) {
+                true => inode.unlock_page(index),
+                false => inode.fill(self.thread, self.fh, index..index + 1).await.then_some(())?,
+            }
+        }
+    }
+
+    /// Returns the first page that it has left out.
+    fn read_ahead(&self, first: usize) -> usize {
+        let state = &mut *self.inode.state.lock();
+        let wanted = first..state.size.div_ceil(PAGE).min(first + dice::below(4));
+        let end = first + wanted.take_while(|index| !state.pages.contains_key(index)).count();
+        if end > first {
+            state.pages.extend((first..end).map(|index| (index, Page { is_locked: true, ..Page::default() })));
+            let (inode, thread, fh) = (self.inode.clone(), self.thread, self.fh);
+            let in_use = self.in_use.clone().try_read_owned();
+            tokio::spawn(async move {
+                inode.fill(thread, fh, first..end).await;
+                drop(in_use);
+            });
+        }
+        end
+    }
+
+    // ---- writing -----------------------------------------------------------------------------------------------
+
+    /// Without `at`, it writes at the kernel's end of the file: O_APPEND, or RWF_APPEND, of which no request tells.
+    pub async fn write(&self, at: Option<usize>, cells: &[Cell], is_direct: bool) {
+        let (inode, _lock) = (&self.inode, self.inode.lock.lock().await);
+        let start = at.unwrap_or(inode.size());
+        let end = start + cells.len();
+        if is_direct || self.bypasses_pages {
+            if inode.is_new || !self.bypasses_pages {
+                inode.invalidate(start..end).await;
+            }
+            inode.server.write(self.thread, self.fh, Route::Direct, start, self.access.appends, cells).await;
+        } else {
+            self.clear_gap(start).await;
+            inode.state.lock().is_size_unstable = end > inode.size();
+            let mut at = start;
+            while at < end {
+                at += self.write_pages(at, &cells[at - start..]).await;
+            }
+        }
+        inode.state.lock().extend(end);
+        inode.state.lock().is_size_unstable = false;
+    }
+
+    /// `fuse_fill_write_pages`: pages that are up to date are unlocked before the request. Any other one ends it.
+    async fn write_pages(&self, start: usize, cells: &[Cell]) -> usize {
+        let (inode, mut len, mut locked) = (&self.inode, 0, None);
+        while len < cells.len() && locked.is_none() {
+            let (index, from) = ((start + len) / PAGE, (start + len) % PAGE);
+            let part = &cells[len..cells.len().min(len + PAGE - from)];
+            inode.lock_page(index, true).await;
+            let is_uptodate = inode.page(index, |page| {
+                page.cells[from..from + part.len()].copy_from_slice(part);
+                page.is_uptodate |= part.len() == PAGE;
+                page.is_uptodate
+            });
+            if is_uptodate {
+                inode.unlock_page(index)
+            } else {
+                locked = Some(index)
+            }
+            len += part.len();
+            pause().await;
+        }
+        inode.server.write(self.thread, self.fh, Route::Pages, start, self.access.appends, &cells[..len]).await;
+        locked.inspect(|index| inode.unlock_page(*index));
+        len
+    }
+
+    /// A store through a mapping. None: a read of the page has failed.
+    pub async fn store(&self, at: usize, cell: Cell) -> Option<()> {
+        let (inode, index) = (&self.inode, at / PAGE);
+        loop {
+            assert!(index < inode.size().div_ceil(PAGE), "SIGBUS for a store inside the file");
+            self.get_page(index).await?;
+            if inode.lock_page(index, false).await {
+                let store = |page: &mut Page| (page.cells[at % PAGE], page.dirty) = (cell, Some(self.fh));
+                let stored = inode.page(index, |page| page.is_uptodate.then(|| store(page)));
+                inode.unlock_page(index);
+                if stored.is_some() {
+                    return stored;
+                }
+            }
+        }
+    }
+}

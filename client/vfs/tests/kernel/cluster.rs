@@ -1,0 +1,202 @@
+//! metad's state machine with several sessions, and an object store. Answers and pushes come late, and in any order.
+
+use crate::dice;
+use bytes::Bytes;
+use holdfast_blocks::object::{Body, ObjectError, ObjectStore};
+use holdfast_common::error::ClientError;
+use holdfast_meta::{Answer, MetaApi, NameCache};
+use holdfast_proto::pb::{self, push::Event};
+use holdfast_proto::{Ask, Op, session_key};
+use holdfast_rules::apply::{self, Verdict};
+use holdfast_rules::store::{KvCommit, mem_store::MemStore};
+use parking_lot::Mutex;
+use prost::Message;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+/// After a recall, a client has no lease for so long.
+const LEASE_PAUSE: Duration = Duration::from_millis(50);
+
+struct Client {
+    /// All mutations use slot 0.
+    seq: u64,
+    pushes: mpsc::UnboundedSender<pb::Push>,
+    cache: Option<Box<dyn NameCache>>,
+    leased_from: Instant,
+}
+
+#[derive(Default)]
+pub struct Cluster {
+    store: MemStore,
+    log_index: u64,
+    clients: BTreeMap<u64, Client>,
+}
+
+impl Cluster {
+    pub fn start(inline_max: u32) -> Arc<Mutex<Cluster>> {
+        let mut cluster = Cluster::default();
+        cluster.set_up(pb::RaiseLevelOp { level: holdfast_proto::version::levels().newest });
+        let settings = pb::VolumeSettings {
+            name: "v".into(),
+            uuid: Bytes::from_static(&[7; 16]),
+            storage: Some(pb::Storage { kind: "file".into(), url: "memory".into(), ..Default::default() }),
+            block_size: holdfast_proto::limits::BLOCK_BYTES_DEFAULT,
+            inline_max,
+            ..Default::default()
+        };
+        cluster.set_up(pb::FormatVolumeOp { settings: Some(settings), ..Default::default() });
+        Arc::new(Mutex::new(cluster))
+    }
+
+    fn set_up<O: Op>(&mut self, op: O) -> O::Reply {
+        let mutation = pb::Mutation { op: Some(op.into_wire()), creds: Some(Default::default()), ..Default::default() };
+        let verdict = self.apply(mutation);
+        self.answer(verdict).expect("the set-up works").reply
+    }
+
+    fn apply(&mut self, mutation: pb::Mutation) -> Verdict {
+        self.log_index += 1;
+        let (author, time) = (mutation.session, Some(pb::TimeSpec { sec: 1_780_000_000, nsec: self.log_index as u32 }));
+        let entry = pb::LogEntry { time, mutations: vec![mutation], ..Default::default() };
+        let mut applied = self.store.view(|view| apply::apply_entry(view, self.log_index, &entry)).expect("applies");
+        self.store.commit(self.log_index, applied.batch).expect("commits");
+        let apply::Outcome { verdict, effects } = applied.outcomes.remove(0);
+        for (session, client) in &mut self.clients {
+            let granted = effects.granted.iter().filter(|(to, _)| to == session);
+            granted.for_each(|(_, wait)| client.push(Event::LockGranted(pb::LockGranted { waits: vec![*wait] })));
+            let recalls = effects.recalled_locks.iter().filter(|(to, _)| to == session);
+            recalls.for_each(|(_, recall)| client.push(Event::RecallLocks(*recall)));
+            if *session != author && !effects.inos.is_empty() {
+                client.push(Event::Changed(pb::Changed { inos: effects.inos.clone(), ..Default::default() }));
+                client.leased_from = Instant::now() + LEASE_PAUSE;
+                client.cache.iter().for_each(|cache| drop(cache.recalled(&effects.dirs)));
+            }
+        }
+        verdict
+    }
+
+    fn answer<R: Message + Default>(&self, verdict: Verdict) -> Result<Answer<R>, ClientError> {
+        match verdict {
+            Verdict::Reply(bytes) => {
+                Ok(Answer { reply: R::decode(bytes).expect("decodes"), log_index: self.log_index })
+            }
+            Verdict::Refused(errno) => Err(errno.into()),
+            Verdict::Failed(code) => panic!("the cluster fails with {code:?}"),
+        }
+    }
+}
+
+impl Client {
+    fn push(&self, event: Event) {
+        let pushes = self.pushes.clone();
+        tokio::spawn(async move {
+            dice::pause().await;
+            let _ = pushes.send(pb::Push { event: Some(event), ..Default::default() });
+        });
+    }
+}
+
+pub struct Session {
+    cluster: Arc<Mutex<Cluster>>,
+    /// Has the session and its key.
+    blank: pb::Mutation,
+    pushes: Mutex<Option<mpsc::UnboundedReceiver<pb::Push>>>,
+}
+
+impl Session {
+    pub fn open(shared: &Arc<Mutex<Cluster>>) -> Arc<Session> {
+        let mut cluster = shared.lock();
+        let (uuid, (pushes, receiver)) = ([cluster.log_index as u8; 16], mpsc::unbounded_channel());
+        let key = session_key::stored(&uuid, "");
+        let open = pb::OpenSessionOp { uuid: uuid.to_vec().into(), volume: "v".into(), ..Default::default() };
+        let session = cluster.set_up(open).session;
+        cluster.clients.insert(session, Client { seq: 0, pushes, cache: None, leased_from: Instant::now() });
+        let blank = pb::Mutation { session, key, ..Default::default() };
+        Arc::new(Session { cluster: shared.clone(), blank, pushes: Mutex::new(Some(receiver)) })
+    }
+
+    fn client<T>(&self, visit: impl FnOnce(&mut Client) -> T) -> T {
+        visit(self.cluster.lock().clients.get_mut(&self.session()).expect("the session is open"))
+    }
+}
+
+impl MetaApi for Session {
+    async fn mutate<O: Op>(&self, creds: &pb::Creds, op: O) -> Result<Answer<O::Reply>, ClientError> {
+        dice::pause().await;
+        self.client(|client| client.seq += 1);
+        let (seq, creds, op) = (self.client(|client| client.seq), Some(creds.clone()), Some(op.into_wire()));
+        let verdict = self.cluster.lock().apply(pb::Mutation { seq, creds, op, ..self.blank.clone() });
+        let answer = self.cluster.lock().answer(verdict);
+        dice::pause().await;
+        answer
+    }
+
+    async fn query<Q: Ask>(&self, creds: &pb::Creds, ask: Q) -> Result<Answer<Q::Reply>, ClientError> {
+        dice::pause().await;
+        let (pb::Mutation { session, key, .. }, creds) = (self.blank.clone(), Some(creds.clone()));
+        let query = pb::Query { session, key, creds, ask: Some(ask.into_wire()), ..Default::default() };
+        let verdict = self.cluster.lock().store.view(|view| holdfast_rules::query::answer(view, &query));
+        let answer = self.cluster.lock().answer(verdict.expect("answers"));
+        dice::pause().await;
+        answer
+    }
+
+    async fn outcomes_known(&self) -> Result<(), ClientError> {
+        Ok(())
+    }
+
+    fn session(&self) -> u64 {
+        self.blank.session
+    }
+
+    fn has_lease(&self, _: u64) -> bool {
+        self.client(|client| client.leased_from <= Instant::now())
+    }
+
+    fn set_name_cache(&self, cache: Box<dyn NameCache>) {
+        self.client(|client| client.cache = Some(cache));
+    }
+
+    fn take_pushes(&self) -> Option<mpsc::UnboundedReceiver<pb::Push>> {
+        self.pushes.lock().take()
+    }
+}
+
+/// Some of its reads take longer than any timer of a mount.
+#[derive(Debug, Default)]
+pub struct SlowStore(Mutex<BTreeMap<String, Bytes>>);
+
+#[async_trait::async_trait]
+impl ObjectStore for SlowStore {
+    async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
+        dice::pause().await;
+        self.0.lock().insert(key.into(), [body.bytes, body.tail].concat().into());
+        Ok(())
+    }
+
+    async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {
+        dice::sleep(if dice::one_in(12) { 400 } else { 3 }).await;
+        self.0.lock().get(key).cloned().ok_or_else(|| ObjectError::NotFound(key.into()))
+    }
+
+    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
+        self.get(key).await.map(|whole| whole.slice(range.start as usize..whole.len().min(range.end as usize)))
+    }
+
+    async fn head(&self, key: &str) -> Result<u64, ObjectError> {
+        Ok(self.get(key).await?.len() as u64)
+    }
+
+    async fn delete(&self, key: &str) -> Result<(), ObjectError> {
+        self.0.lock().remove(key);
+        Ok(())
+    }
+
+    async fn list(&self, _: &str) -> Result<Vec<(String, u64)>, ObjectError> {
+        panic!("a mount lists no objects")
+    }
+}

@@ -1,0 +1,271 @@
+//! The kernel's inode of one file: its size, its attributes and its pages, and what notifications do to them. Comments
+//! name the functions of Linux whose behaviour this follows.
+
+use crate::dice::{self, pause};
+use crate::server::{Cell, PAGE, Route, Server, Thread, bytes_of, cells_of};
+use holdfast_vfs::Fh;
+use holdfast_vfs::orphans::KernelUse;
+use holdfast_vfs::pushes::{KernelCache, LastByte};
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::sync::{Notify, RwLock, oneshot};
+use tokio::time::Instant;
+
+pub const ALL: Range<usize> = 0..usize::MAX;
+/// Attributes with the shortest lifetime last for some requests.
+const TICKS: Duration = Duration::from_millis(30);
+
+#[derive(Debug, Default)]
+pub struct Page {
+    pub cells: [Cell; PAGE],
+    pub is_uptodate: bool,
+    pub is_locked: bool,
+    /// The handle of the mapping that has changed it.
+    pub dirty: Option<Fh>,
+}
+
+#[derive(Debug, Default)]
+pub struct State {
+    pub size: usize,
+    /// Each change counts. A reply is ignored if there was one since its request.
+    pub attr_version: u64,
+    pub attr_until: Option<Instant>,
+    /// A truncation or an extending write is under way.
+    pub is_size_unstable: bool,
+    /// That has made the kernel ignore a short read.
+    pub has_missed_end: bool,
+    pub pages: BTreeMap<usize, Page>,
+    /// Of open files. They name the owners of locks, and the next open takes the lowest free one.
+    pub addresses: BTreeSet<u64>,
+    /// How often the mount has had all pages dropped.
+    pub drops_count: u32,
+}
+
+impl State {
+    pub fn invalidate_attr(&mut self) {
+        (self.attr_version, self.attr_until) = (self.attr_version + 1, None);
+    }
+
+    /// `fuse_write_update_attr`
+    pub fn extend(&mut self, end: usize) {
+        self.size = self.size.max(end);
+        self.invalidate_attr();
+    }
+}
+
+pub struct Inode {
+    pub machine: usize,
+    pub server: Server,
+    /// Linux 7 rather than 5.10.
+    pub is_new: bool,
+    pub state: Mutex<State>,
+    /// `i_rwsem`
+    pub lock: tokio::sync::Mutex<()>,
+    /// Shared by write-backs. A truncation excludes them (`fuse_set_nowrite`).
+    pub write_backs: RwLock<()>,
+    unlocked: Notify,
+}
+
+impl Inode {
+    pub fn new(machine: usize, server: Server, is_new: bool) -> Inode {
+        let (state, lock, write_backs, unlocked) = Default::default();
+        Inode { machine, server, is_new, state, lock, write_backs, unlocked }
+    }
+
+    pub fn size(&self) -> usize {
+        self.state.lock().size
+    }
+
+    /// A page that the caller has locked.
+    pub fn page<T>(&self, index: usize, visit: impl FnOnce(&mut Page) -> T) -> T {
+        visit(self.state.lock().pages.get_mut(&index).expect("a locked page stays"))
+    }
+
+    /// False: there is no such page. Those who wait get the lock in any order.
+    pub async fn lock_page(&self, index: usize, creates: bool) -> bool {
+        loop {
+            let unlocked = self.unlocked.notified();
+            if !creates && !self.state.lock().pages.contains_key(&index) {
+                return false;
+            }
+            if !std::mem::replace(&mut self.state.lock().pages.entry(index).or_default().is_locked, true) {
+                return true;
+            }
+            unlocked.await;
+            pause().await;
+        }
+    }
+
+    pub fn unlock_page(&self, index: usize) {
+        self.page(index, |page| page.is_locked = false);
+        self.unlocked.notify_waiters();
+    }
+
+    fn remove_page(&self, index: usize) {
+        self.state.lock().pages.remove(&index);
+        self.unlocked.notify_waiters();
+    }
+
+    /// Locks the first page with some of these cells, and moves their start behind it.
+    async fn lock_next(&self, cells: &mut Range<usize>) -> Option<usize> {
+        loop {
+            let index = *self.state.lock().pages.range(cells.start / PAGE..).next()?.0;
+            (index * PAGE < cells.end).then(|| cells.start = (index + 1) * PAGE)?;
+            if self.lock_page(index, false).await {
+                return Some(index);
+            }
+        }
+    }
+
+    /// `invalidate_inode_pages2_range`
+    pub async fn invalidate(&self, mut cells: Range<usize>) {
+        while let Some(index) = self.lock_next(&mut cells).await {
+            self.write_page(index).await;
+            self.remove_page(index);
+            pause().await;
+        }
+    }
+
+    /// `truncate_pagecache_range`: it writes nothing back, and clears parts of pages.
+    pub async fn truncate_pages(&self, cells: Range<usize>) {
+        let mut rest = cells.clone();
+        while let Some(index) = self.lock_next(&mut rest).await {
+            let inside: Vec<_> = (0..PAGE).filter(|at| cells.contains(&(index * PAGE + at))).collect();
+            inside.iter().for_each(|at| self.page(index, |page| page.cells[*at] = 0));
+            if inside.len() == PAGE { self.remove_page(index) } else { self.unlock_page(index) }
+        }
+    }
+
+    pub async fn write_back(&self) {
+        while let Some(index) = self.first_dirty() {
+            if self.lock_page(index, false).await {
+                self.write_page(index).await;
+                self.unlock_page(index);
+            }
+        }
+    }
+
+    fn first_dirty(&self) -> Option<usize> {
+        self.state.lock().pages.iter().find_map(|(index, page)| page.dirty.map(|_| *index))
+    }
+
+    /// `fuse_send_writepage`: only what lies before the kernel's size.
+    async fn write_page(&self, index: usize) {
+        let (Some(fh), cells) = self.page(index, |page| (page.dirty, page.cells)) else { return };
+        let _shared = self.write_backs.read().await;
+        let len = self.size().saturating_sub(index * PAGE).min(PAGE);
+        if len > 0 {
+            self.server.write(Thread::KERNEL, fh, Route::Mapping, index * PAGE, false, &cells[..len]).await;
+        }
+        self.page(index, |page| page.dirty = None);
+    }
+
+    /// Reads locked pages, and unlocks them. A short answer is filled with zeros (`fuse_short_read`). False: an error.
+    pub async fn fill(&self, thread: Thread, fh: Fh, pages: Range<usize>) -> bool {
+        let (version, at, len) = (self.state.lock().attr_version, pages.start * PAGE, pages.len() * PAGE);
+        let mut read = self.server.read(thread, fh, Route::Pages, at, len).await;
+        if let Some(cells) = &mut read {
+            let (mut state, end) = (self.state.lock(), at + cells.len());
+            if cells.len() < len && end < state.size && state.attr_version == version && !state.is_size_unstable {
+                (state.size, state.attr_version) = (end, version + 1);
+            }
+            state.has_missed_end |= cells.len() < len && end < state.size && state.is_size_unstable;
+            dice::trace(format_args!("{}   filled {pages:?}, size {}", thread.number, state.size));
+            cells.resize(len, 0);
+            for ((_, page), cells) in state.pages.range_mut(pages.clone()).zip(cells.chunks(PAGE)) {
+                page.cells.copy_from_slice(cells);
+                page.is_uptodate = true;
+            }
+        }
+        pages.for_each(|index| self.unlock_page(index));
+        read.is_some()
+    }
+
+    /// `fuse_change_attributes`. `version`: as of the request.
+    pub async fn take_attr(&self, version: u64, size: usize, has_lifetime: bool) {
+        {
+            let state = &mut *self.state.lock();
+            if state.attr_version != version || state.is_size_unstable {
+                return;
+            }
+            (state.attr_version, state.attr_until) = (version + 1, has_lifetime.then(|| Instant::now() + TICKS));
+        }
+        self.resize(size).await;
+    }
+
+    /// The size changes first, and the old pages go afterwards.
+    pub async fn resize(&self, size: usize) {
+        if std::mem::replace(&mut self.state.lock().size, size) != size {
+            dice::trace(format_args!("{}x   size {size}", self.machine));
+            self.truncate_pages(size..usize::MAX).await;
+            pause().await;
+            self.invalidate(ALL).await;
+        }
+    }
+}
+
+/// Each notification has a thread of its own.
+pub struct Notifier(pub Weak<Inode>);
+
+impl Notifier {
+    fn aside<F: Future + Send>(&self, done: oneshot::Sender<()>, work: impl FnOnce(Arc<Inode>) -> F + Send + 'static) {
+        let Some(inode) = self.0.upgrade() else { return };
+        tokio::spawn(async move {
+            pause().await;
+            work(inode.clone()).await;
+            pause().await;
+            dice::trace(format_args!("{}x   notified", inode.machine));
+            let _ = done.send(());
+        });
+    }
+}
+
+impl KernelCache for Notifier {
+    fn drop_attr(&self, _: u64) {
+        self.0.upgrade().inspect(|inode| inode.state.lock().invalidate_attr());
+    }
+
+    /// `fuse_reverse_inval_inode`
+    fn drop_pages(&self, _: u64, offset: u64, len: u32, done: oneshot::Sender<()>) {
+        let end = if len == 0 { usize::MAX } else { cells_of(offset + u64::from(len) + bytes_of(1) - 1) };
+        let cells = cells_of(offset)..end;
+        self.aside(done, move |inode| async move {
+            dice::trace(format_args!("{}x   drop {cells:?}", inode.machine));
+            inode.state.lock().invalidate_attr();
+            inode.state.lock().drops_count += u32::from(cells == ALL);
+            inode.invalidate(cells).await;
+        });
+    }
+
+    /// `fuse_notify_store`
+    fn grow(&self, _: u64, size: u64, done: oneshot::Sender<()>) {
+        let size = cells_of(size);
+        self.aside(done, move |inode| async move {
+            dice::trace(format_args!("{}x   grow {size}", inode.machine));
+            if size > inode.size() {
+                inode.state.lock().extend(size);
+            }
+            inode.lock_page((size - 1) / PAGE, true).await;
+            inode.unlock_page((size - 1) / PAGE);
+        });
+    }
+
+    fn maps_direct_files(&self) -> bool {
+        self.0.upgrade().is_some_and(|inode| inode.is_new)
+    }
+
+    fn drop_inode(&self, _: u64) {
+        panic!("only `pages` may drop the pages of a file");
+    }
+
+    fn refresh(&self, _: u64, _: bool, _: Option<LastByte>, _: oneshot::Sender<()>) {
+        panic!("only `pages` may refresh a file");
+    }
+
+    fn drop_name(&self, _: u64, _: &[u8]) {}
+
+    fn find_used(&self, _: Vec<u64>, _: oneshot::Sender<KernelUse>) {}
+}

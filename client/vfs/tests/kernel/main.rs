@@ -1,0 +1,192 @@
+//! A model of the kernel's side of FUSE. It drives the real `Vfs` and `Data` of several mounts, with several processes
+//! on each, and checks all that they read (docs/internals/pages.md).
+//!
+//! `HOLDFAST_SEED` is the first seed, and `HOLDFAST_SEEDS` their number. A single seed that fails prints its trace.
+
+mod calls;
+mod cluster;
+mod dice;
+mod inode;
+mod oracle;
+#[path = "../../../../tests/sim/os.rs"]
+mod os;
+mod programs;
+mod server;
+
+use calls::{File, Lock};
+use cluster::{Cluster, Session, SlowStore};
+use dice::{below, one_in, pick};
+use holdfast_data::{Data, DataConfig};
+use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::{ROOT_INO, pb};
+use holdfast_vfs::{Vfs, VfsConfig, follow, pushes};
+use inode::{Inode, Notifier};
+use oracle::Oracle;
+use programs::{HEADER, Plan, Process, WHOLE, World};
+use server::{NAME, Recalls, Server, Thread};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// Of the simulated clock. A run takes a few seconds.
+const HANGS_AFTER: Duration = Duration::from_secs(60);
+
+fn draw() -> Plan {
+    let lock = pick(&[None, None, Some(Lock::Flock), Some(Lock::Fcntl), Some(Lock::Ofd)]);
+    let has_records = matches!(lock, Some(Lock::Fcntl | Lock::Ofd)) && one_in(2);
+    let resizes = !has_records && one_in(2);
+    Plan {
+        machines_count: pick(&[1, 2, 2, 2, 3]),
+        lock,
+        has_records,
+        resizes,
+        has_header: one_in(4),
+        bystanders_count: below(4),
+    }
+}
+
+async fn start_machines(count: usize) -> Vec<Arc<Inode>> {
+    let (inline_max, store) = (pick(&[0, 4096]), Arc::new(SlowStore::default()));
+    let cluster = Cluster::start(inline_max);
+    let create = pb::CreateOp { parent: ROOT_INO, name: NAME, mode: 0o644, ..Default::default() };
+    let created = Session::open(&cluster).mutate(&own_creds(), create).await.expect("creates");
+    let ino = created.reply.attr.expect("has attributes").ino;
+    let start = |machine| {
+        let meta = Session::open(&cluster);
+        let data = Data::new(meta.clone(), store.clone(), DataConfig { inline_max, ..DataConfig::default() });
+        let vfs = Vfs::new(meta.clone(), data, VfsConfig { leases: !one_in(4), ..VfsConfig::default() });
+        let inode = Arc::new(Inode::new(machine, Server { vfs: vfs.clone(), ino }, one_in(2)));
+        vfs.set_kernel_cache(Box::new(Notifier(Arc::downgrade(&inode))));
+        meta.set_name_cache(Box::new(Recalls(Arc::downgrade(&vfs))));
+        tokio::spawn(pushes::run(vfs.clone()));
+        tokio::spawn(follow::run(vfs));
+        inode
+    };
+    (0..count).map(start).collect()
+}
+
+async fn run() {
+    let (plan, is_hidden) = (draw(), one_in(4));
+    dice::trace(format_args!("{plan:?}, hidden threads: {is_hidden}"));
+    let machines = start_machines(plan.machines_count).await;
+    let (oracle, (turns, is_over)) = (Oracle::new(machines.len(), plan.has_records).into(), Default::default());
+    let world = Arc::new(World { plan, oracle, turns, last_cell: HEADER.into(), is_over });
+    let process = |machine: usize, number: usize| {
+        let inode = machines[machine % machines.len()].clone();
+        let thread = Thread { number: (100 * inode.machine + number) as u32, is_hidden };
+        Process { world: world.clone(), inode, thread }
+    };
+
+    let first = File::open(&machines[0], process(0, 1).thread, libc::O_RDWR).await;
+    first.write(Some(0), &[HEADER], false).await;
+    let stays_open = one_in(2);
+    if stays_open {
+        first.fsync().await
+    } else {
+        first.close().await
+    }
+    world.oracle.lock().write(0, &[HEADER]);
+    world.oracle.lock().publish(None, &WHOLE);
+    let drops_count = machines[0].state.lock().drops_count;
+
+    let mut tasks: JoinSet<()> = (0..2 + below(3)).map(|number| process(number, 10 + number).writer()).collect();
+    let others_count = plan.bystanders_count + usize::from(plan.has_header);
+    for number in 0..others_count {
+        let other = process(below(6), 20 + number);
+        match number == 0 && plan.has_header {
+            true => tasks.spawn(other.header_writer()),
+            false => tasks.spawn(other.bystander()),
+        };
+    }
+    while let Some(ended) = tasks.join_next().await {
+        ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
+        if tasks.len() == others_count {
+            world.oracle.lock().publish(None, &WHOLE);
+            world.is_over.store(true, Relaxed);
+        }
+    }
+
+    for last in (0..machines.len()).map(|machine| process(machine, 2)) {
+        let horizon = world.oracle.lock().horizon(0);
+        last.read(&File::open(&last.inode, last.thread, libc::O_RDONLY).await, horizon, WHOLE).await;
+    }
+    let keeps_pages = machines[0].state.lock().drops_count == drops_count;
+    assert!(
+        keeps_pages || !stays_open || machines.len() > 1 || plan.resizes,
+        "a needless drop: only this mount has written"
+    );
+}
+
+/// Returns what went wrong, and the trace if one is wanted.
+fn run_seed(seed: u64, traces: bool) -> (Option<String>, Vec<String>) {
+    let run = move || {
+        os::seed_process(0);
+        os::set_clock(0);
+        dice::TRACE.set(traces.then(Vec::new));
+        let ended = std::panic::catch_unwind(|| {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+            runtime.expect("a runtime").block_on(async {
+                dice::begin(seed);
+                tokio::time::timeout(HANGS_AFTER, run()).await.expect("a hang");
+            });
+        });
+        let text = |panic: Box<dyn std::any::Any + Send>| {
+            let plain = panic.downcast_ref::<&str>().map(ToString::to_string);
+            plain.or(panic.downcast_ref::<String>().cloned()).unwrap_or_default()
+        };
+        (ended.err().map(text), dice::TRACE.take().unwrap_or_default())
+    };
+    std::thread::spawn(run).join().expect("the run ends")
+}
+
+fn setting(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|text| text.parse().expect("a number"))
+}
+
+#[test]
+fn no_seed_reads_wrong_bytes() {
+    let first = setting("HOLDFAST_SEED");
+    let count = setting("HOLDFAST_SEEDS").unwrap_or(first.map_or(500, |_| 1));
+    let failure = |seed| {
+        let (failure, trace) = run_seed(seed, count == 1);
+        failure.map(|failure| format!("{}\nHOLDFAST_SEED={seed} {failure}", trace.join("\n")))
+    };
+    let failures = (first.unwrap_or(1)..).take(count as usize).filter_map(failure);
+    let failures: String = failures.take(setting("HOLDFAST_FAILURES").unwrap_or(1) as usize).collect();
+    assert!(failures.is_empty(), "{failures}");
+}
+
+#[test]
+fn a_seed_always_makes_the_same_run() {
+    (1..=10).for_each(|seed| assert!(run_seed(seed, true) == run_seed(seed, true), "seed {seed}"));
+}
+
+#[cfg(feature = "faults")]
+#[test]
+fn each_planted_bug_is_found() {
+    use holdfast_proto::faults::{LaterBug, PLANTED};
+    let wrong = &["zeros", "old bytes", "too short", "too long", "SIGBUS"][..];
+    for (bug, symptoms) in [
+        (LaterBug::UnpushedSize, wrong),
+        (LaterBug::SizeBeforePages, wrong),
+        (LaterBug::OpenWithoutRefresh, wrong),
+        (LaterBug::LockWithoutRefresh, wrong),
+        (LaterBug::RefilledPageStays, wrong),
+        (LaterBug::DirectWriteKeepsPages, wrong),
+        (LaterBug::HastyShortRead, wrong),
+        (LaterBug::UnsavedDowngrade, wrong),
+        (LaterBug::VersionSetBack, &["a needless drop"]),
+        (LaterBug::OwnCommitIsForeign, &["a needless drop"]),
+        (LaterBug::LateReleaseUnlocks, &["two holders"]),
+        (LaterBug::InheritedRange, &["a hang"]),
+    ] {
+        let mut test = std::process::Command::new(std::env::current_exe().expect("this program"));
+        test.arg("no_seed_reads_wrong_bytes").env(PLANTED, bug.name());
+        let output = test.env("HOLDFAST_SEED", "1").env("HOLDFAST_SEEDS", "5000").output().expect("runs");
+        let output = String::from_utf8_lossy(&output.stdout);
+        let found = output.lines().find(|line| line.starts_with("HOLDFAST_SEED=")).unwrap_or("nothing");
+        println!("{}: {found}", bug.name());
+        assert!(symptoms.iter().any(|symptom| found.contains(symptom)), "{}: found {found}", bug.name());
+    }
+}
