@@ -4,6 +4,7 @@
 use holdfast_tests::mount::Mount;
 use holdfast_tests::{process, shared};
 use std::process::Command;
+use std::time::Duration;
 
 /// `here` and `there` are one file on two mounts. Python's own mappings would call fstat.
 const PRELUDE: &str = r#"
@@ -23,7 +24,7 @@ fn run(options: &[&str], program: &str) {
     let (meta, there) = shared::own_volume();
     let (here, mut python) = (Mount::start_with(&meta, options), Command::new("python3"));
     python.arg("-c").arg(format!("{PRELUDE}{program}")).args([here.path("f"), there.path("f")]);
-    process::run(python).ok("the program");
+    process::run_within(python, Duration::from_secs(300)).ok("the program");
 }
 
 #[test]

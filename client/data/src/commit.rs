@@ -4,7 +4,6 @@
 use super::chunk_writer::{Batch, Uploads};
 use super::inode::{Inode, State};
 use super::layout::range_of;
-use super::loss::give_up;
 use super::{Data, OpenFile, Unsaved};
 use holdfast_blocks::keys;
 use holdfast_common::error::ClientError;
@@ -97,7 +96,7 @@ impl<M: MetaApi> Data<M> {
         }
         // A running commit ends first: none of this data may arrive after the caller has the error.
         let _turn = inode.commits.lock().await;
-        let unnamed = give_up(inode, error, |state| state.dirty.has_any(through) || state.times.is_some());
+        let unnamed = inode.give_up(error, |state| state.dirty.has_any(through) || state.times.is_some());
         if matches!(error, ClientError::Refused(_)) {
             self.delete_unnamed(&unnamed).await;
         }
@@ -142,7 +141,7 @@ impl<M: MetaApi> Data<M> {
                 let state = inode.state.lock();
                 if state.dirty.has_foreign(through, session) {
                     drop(state);
-                    give_up(inode, &ClientError::SessionLost, |state| state.is_dirty());
+                    inode.give_up(&ClientError::SessionLost, |state| state.is_dirty());
                     return Err(ClientError::SessionLost);
                 }
                 (state.dirty.ready(through, self.config.inline_max), state.kill_priv)
@@ -272,7 +271,7 @@ impl<M: MetaApi> Data<M> {
             return Ok(Some(batch));
         }
         let error = ClientError::Unavailable("a commit had no answer, and the file was changed by others since".into());
-        give_up(inode, &error, |state| state.is_dirty());
+        inode.give_up(&error, |state| state.is_dirty());
         Err(error)
     }
 
@@ -319,7 +318,7 @@ impl<M: MetaApi> Data<M> {
     async fn commit_failed(&self, inode: &Arc<Inode>, seqs: &[u64], error: ClientError) -> ClientError {
         match &error {
             ClientError::Refused(FsErrno::Stale | FsErrno::NoEnt) | ClientError::SessionLost => {
-                let unnamed = give_up(inode, &error, |state| state.is_dirty());
+                let unnamed = inode.give_up(&error, |state| state.is_dirty());
                 if error != ClientError::SessionLost {
                     self.delete_unnamed(&unnamed).await;
                 }

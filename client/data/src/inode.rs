@@ -339,6 +339,17 @@ impl Inode {
         result
     }
 
+    /// The one place where unsaved data is given up: all of the file's, if `is_due` says so. Returns the slices whose
+    /// objects no file names.
+    pub fn give_up(&self, error: &ClientError, is_due: impl FnOnce(&mut State) -> bool) -> Vec<(u64, u32)> {
+        let (bytes, unnamed) =
+            self.change(|state| is_due(state).then(|| state.lose(error.clone()))).unwrap_or_default();
+        if bytes > 0 {
+            tracing::error!(ino = self.ino, bytes, %error, "data that could not be saved is lost");
+        }
+        unnamed
+    }
+
     /// # Errors
     /// The file has lost data.
     pub fn check(&self) -> Result<(), ClientError> {

@@ -361,7 +361,7 @@ impl<M: MetaApi> Data<M> {
             return;
         }
         if let Err(error) = self.flush_inode(inode).await {
-            loss::give_up(inode, &error, |state| state.handles == 0 && state.is_dirty());
+            inode.give_up(&error, |state| state.handles == 0 && state.is_dirty());
         }
         self.planner.lock().closed(inode.ino);
         self.guesser.guesses.closed(inode.ino);

@@ -4,7 +4,6 @@
 //! reads, writes and flushes fail until its last handle is released. Programs are written for that: it is what a power
 //! cut does to them. An error that comes once, they ignore.
 
-use super::inode::{Inode, State};
 use super::{Data, OpenFile};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -54,16 +53,6 @@ impl OpenFile {
     }
 }
 
-/// The one place where unsaved data is given up: all of the file's, if `is_due` says so. Returns the slices whose objects
-/// no file names.
-pub(crate) fn give_up(inode: &Inode, error: &ClientError, is_due: impl FnOnce(&mut State) -> bool) -> Vec<(u64, u32)> {
-    let (bytes, unnamed) = inode.change(|state| is_due(state).then(|| state.lose(error.clone()))).unwrap_or_default();
-    if bytes > 0 {
-        tracing::error!(ino = inode.ino, bytes, %error, "data that could not be saved is lost");
-    }
-    unnamed
-}
-
 impl<M: MetaApi> Data<M> {
     /// `listener` gets each file that loses data.
     #[doc(hidden)]
@@ -105,7 +94,7 @@ impl<M: MetaApi> Data<M> {
     /// The session was lost. Drops its uncommitted data.
     pub fn fence(&self) {
         for inode in self.all_inodes() {
-            give_up(&inode, &ClientError::SessionLost, |state| {
+            inode.give_up(&ClientError::SessionLost, |state| {
                 state.forget_slices();
                 state.is_dirty()
             });
@@ -115,7 +104,7 @@ impl<M: MetaApi> Data<M> {
     /// The cluster has not taken what this mount had done in this file. What is known of it is dropped.
     pub fn lost(&self, ino: u64) {
         let Some(inode) = self.inode(ino) else { return };
-        give_up(&inode, &holdfast_meta::writeback::lost(), |state| {
+        inode.give_up(&holdfast_meta::writeback::lost(), |state| {
             state.forget_slices();
             (state.version, state.own_since) = (0, 0);
             true

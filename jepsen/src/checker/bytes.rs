@@ -1,4 +1,4 @@
-//! Bytes: each cell of a file has one order of values, because its writers hold a lock. A reader gets none that is older
+//! Bytes: each cell of a file has one order of values, because its writers hold a lock. A reader gets none older
 //! than what was committed, or written on its own mount, before its last `open`, `acquire`, `fstat` or `fsync`.
 //!
 //! A file is judged up to the first turn in which a call has failed.

@@ -89,10 +89,9 @@ impl<M: MetaApi> Vfs<M> {
     fn new_handle(&self, thread: u32, attr: &pb::Attr, access: Access, is_new: bool) -> Opened {
         let file = self.data.open(attr);
         let keep_cache = self.pages.open(attr.ino, true);
-        let is_restless = self.pages.tell(attr.ino, |pages| {
+        self.pages.tell(attr.ino, |pages| {
             pages.seen(thread);
-            pages.is_restless |= access.bypasses_pages(is_new);
-            pages.is_restless
+            pages.has_direct_writer |= access.bypasses_pages(is_new);
         });
         let mut shown = *attr;
         self.inodes.received(&mut shown, Instant::now());
@@ -100,10 +99,7 @@ impl<M: MetaApi> Vfs<M> {
         // The kernel does not ask for pages that it has, so the open counts as the read.
         let is_read = due && keep_cache && !access.keeps_atime && self.note_read(&shown);
         let mut handle = FileHandle::new(file, (attr.uid, attr.gid), access, is_new, due, NewPages::default());
-        // Pages would not last, and a direct read does not depend on the kernel's size.
-        handle.bypasses_pages |= !access.writes
-            && is_restless == Some(true)
-            && self.kernel().is_some_and(|kernel| kernel.maps_direct_files());
+        handle.bypasses_pages |= !access.writes && self.pages.is_better_bypassed(attr.ino);
         self.opened_for_lmdb(&handle);
         let (bypasses_pages, note) = (handle.bypasses_pages, self.note_of(&handle));
         let fh = self.handles.insert_file(handle);

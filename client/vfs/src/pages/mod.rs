@@ -146,6 +146,12 @@ impl<M: MetaApi> PageCache<M> {
         self.with(ino, |pages, known, _| pages.open(known, may_drop)).unwrap_or(false)
     }
 
+    /// The pages of a restless file would not last, and a direct read does not depend on the kernel's size.
+    pub fn is_better_bypassed(&self, ino: u64) -> bool {
+        self.kernel.get().is_some_and(|kernel| kernel.maps_direct_files())
+            && self.with(ino, |pages, _, now| pages.is_restless(now)) == Some(true)
+    }
+
     /// Whether the kernel was given newer attributes than `data` knows of.
     pub fn is_ahead(&self, ino: u64) -> bool {
         self.with(ino, |pages, known, _| pages.kept.newest > known.version).unwrap_or(false)

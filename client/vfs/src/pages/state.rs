@@ -12,6 +12,8 @@ pub use transfers::{Fill, Route, Verdict, Write};
 
 /// The kernel does not confirm a reply. A thread that sends no further request is given so long to take it.
 pub const GRACE: Duration = Duration::from_millis(100);
+/// A file whose size another client has moved under its readers counts as restless for so long.
+const RESTLESS: Duration = Duration::from_secs(5);
 pub const WHOLE: Range<u64> = 0..u64::MAX;
 
 /// A file as `data` knows it.
@@ -86,6 +88,7 @@ pub struct Kept {
     shown: Pending,
     /// A reply whose size the kernel takes however old it is, and that size.
     forced: Option<(Pending, u64)>,
+    restless_until: Option<Instant>,
     /// Truncations, fallocates and copies through this mount that have no reply yet.
     pub resizes: u32,
 }
@@ -123,8 +126,8 @@ pub struct Pages {
     gap: Option<u64>,
     /// The size that the kernel has at least when this thread's call has returned.
     growth: (u32, u64),
-    /// The size moves without the kernel's pages: by another client, or by a direct write.
-    pub is_restless: bool,
+    /// A writer that bypasses the pages may extend the file.
+    pub has_direct_writer: bool,
     notified: Pending,
     /// While it lasts, nothing may overtake a short read.
     hush: Pending,
@@ -258,6 +261,11 @@ impl Pages {
         self.kept.ceiling > self.size
     }
 
+    /// Whether the size moves without the kernel's pages.
+    pub fn is_restless(&self, now: Instant) -> bool {
+        self.has_direct_writer || self.kept.restless_until > Some(now)
+    }
+
     fn is_dropping(&self) -> bool {
         self.running.as_ref().is_some_and(|running| running.step == Step::Drop)
     }
@@ -275,8 +283,10 @@ impl Pages {
     }
 
     /// The kernel is told that the file ends here at the latest.
-    fn cut(&mut self, size: u64) {
-        self.is_restless |= size < self.size;
+    fn cut(&mut self, size: u64, now: Instant) {
+        if size < self.size {
+            self.kept.restless_until = Some(now + RESTLESS);
+        }
         self.set_size(self.size.min(size));
         self.running.iter_mut().for_each(|running| running.known.size = running.known.size.min(size));
     }
@@ -333,7 +343,9 @@ impl Pages {
         if let Step::Grow(size) = step {
             return self.raise_floor(size.min(known.size));
         }
-        self.is_restless |= known.size != self.size && self.kept.version != 0;
+        if known.size != self.size && self.kept.version != 0 {
+            self.kept.restless_until = Some(now + RESTLESS);
+        }
         self.set_size(known.size);
         self.gap = (self.kept.floor < self.size).then_some(self.kept.floor);
         (self.kept.version, self.swept) = (known.version, spoils);
@@ -379,7 +391,7 @@ impl Pages {
         let is_current = (attr.version, attr.size) == (known.version, known.size);
         let shows = self.handles > 0 && is_current && attr.size <= self.kept.floor && attr.size < self.kept.ceiling;
         if shows {
-            self.cut(attr.size);
+            self.cut(attr.size, now);
             self.kept.shown.add(thread, now);
         }
         shows

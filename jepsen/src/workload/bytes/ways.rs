@@ -52,7 +52,7 @@ fn by_ring(entry: &squeue::Entry) -> Option<io::Result<usize>> {
     }
 }
 
-/// Runs `work` on a mapping of the first bytes of a file. It gets a process of its own, because a mapping that waits for
+/// Runs `work` on a mapping of the start of a file. It gets a process of its own, because a mapping that waits for
 /// a stopped mount holds up all threads. The descriptors are shared, so its end closes nothing.
 fn mapped(file: &File, len: usize, protection: i32, work: impl FnOnce(*mut u8) -> bool) -> io::Result<()> {
     // SAFETY: the child makes only system calls.

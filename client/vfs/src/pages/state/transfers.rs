@@ -168,7 +168,7 @@ impl Pages {
                 false => self.lowered = Some(end),
             }
         }
-        self.cut(end);
+        self.cut(end, now);
         Next::Done(Verdict::Answer)
     }
 
@@ -224,7 +224,7 @@ impl Pages {
         self.may_grow(range.end);
         let stale = if write.route == Route::Direct {
             let end = if write.appends || range.end >= self.size { u64::MAX } else { range.end };
-            self.is_restless |= range.end > self.size;
+            self.has_direct_writer |= range.end > self.size;
             let stale = overlap(&(range.start.min(place)..end), &self.kept.cached);
             self.transfers.idle_drops += u32::from(stale.is_some());
             let stale = stale.map(|stale| if self.transfers.idle_drops > IDLE_DROPS_MAX { WHOLE } else { stale });
