@@ -119,7 +119,7 @@ pub enum LaterBug {
     UnpushedSize,
     /// Mount: a reply shows a larger size while the kernel has the old last page.
     SizeBeforePages,
-    /// Mount: an open drops old pages, and leaves the size to the lookup before it.
+    /// Mount: an open leaves pages and size to the lookup before it.
     OpenWithoutRefresh,
     /// Mount: a lock leaves the kernel its pages and its size.
     LockWithoutRefresh,

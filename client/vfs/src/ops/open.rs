@@ -69,7 +69,7 @@ impl<M: MetaApi> Vfs<M> {
         self.data.observe(attr);
         let opened = self.opened_earlier(attr).unwrap_or_else(|| self.new_handle(thread, attr, access, is_new));
         if planted_later(LaterBug::OpenWithoutRefresh) {
-            return Ok(Opened { keep_cache: false, ..opened });
+            return Ok(opened);
         }
         // Appends that wait here get their place behind what others have committed.
         if self.pages.is_ahead(ino) || self.data.is_displaced(ino) {
