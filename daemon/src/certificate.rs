@@ -2,6 +2,7 @@
 //! names, such as `holdfast://client/ci-farm`. `holdfast cert` writes such certificates, and any other authority can,
 //! too.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use std::fmt;
 use std::time::Duration;
@@ -11,6 +12,7 @@ const SCHEME: &str = "holdfast://";
 /// The names of clients that may serve a cache begin like this.
 #[doc(hidden)]
 pub const CACHE_PREFIX: &str = "cache@";
+const KEY_ID_BYTES: usize = 16;
 const NAME_BYTES_MAX: usize = 128;
 /// Later than the end of any certificate (year 9999).
 const NEVER: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(253_402_300_800));
@@ -105,6 +107,18 @@ pub fn ends(certificate: &CertificateDer<'_>) -> Option<UnixTime> {
         webpki::Error::CertExpired { not_after, .. } => Some(not_after),
         _ => None,
     }
+}
+
+/// Names the key of a certificate: the first half of the SHA-256 of its public key, in hex. A renewal keeps it.
+#[doc(hidden)]
+pub fn key_id(certificate: &CertificateDer<'_>) -> Option<String> {
+    let hash = digest(&SHA256, &EndEntityCert::try_from(certificate).ok()?.subject_public_key_info());
+    Some(hash.as_ref()[..KEY_ID_BYTES].iter().map(|byte| format!("{byte:02x}")).collect())
+}
+
+#[doc(hidden)]
+pub fn is_key_id(text: &str) -> bool {
+    text.len() == 2 * KEY_ID_BYTES && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
 
 /// Checks that `authority` signed the certificate, and that it is valid now.

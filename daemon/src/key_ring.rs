@@ -7,6 +7,9 @@ use aws_lc_rs::digest::{SHA256, digest};
 use std::fmt;
 use std::path::Path;
 
+/// A node that has no `secrets.key` reads the file with this further extension. So copying that one replaces no key.
+#[doc(hidden)]
+pub const FALLBACK: &str = "default";
 const KEY_BYTES: usize = 32;
 /// The first bytes of a key's hash. They stand before each value that the key encrypted.
 const ID_BYTES: usize = 4;

@@ -17,9 +17,17 @@ pub enum Concern {
     Room,
 }
 
+/// Programs may match `Concern` exhaustively, so later ones are here.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Cause {
+    Machine(Concern),
+    /// It cannot decrypt the credentials of a store, which clients ask the leader for.
+    Secrets,
+}
+
 #[derive(Debug, Default)]
 pub struct Fitness {
-    reasons: Mutex<BTreeMap<Concern, String>>,
+    reasons: Mutex<BTreeMap<Cause, String>>,
     fit_peers: Mutex<BTreeSet<u64>>,
     unreached_peers: Mutex<BTreeSet<u64>>,
     became_unfit: Notify,
@@ -28,6 +36,10 @@ pub struct Fitness {
 impl Fitness {
     /// Reports one concern. `None`: the concern is over. Logs only changes.
     pub fn report(&self, concern: Concern, reason: Option<String>) {
+        self.report_cause(Cause::Machine(concern), reason);
+    }
+
+    pub(crate) fn report_cause(&self, concern: Cause, reason: Option<String>) {
         let mut reasons = self.reasons.lock();
         match reason {
             Some(reason) => {
@@ -53,7 +65,7 @@ impl Fitness {
     }
 
     pub fn unfit_for(&self, concern: Concern) -> bool {
-        self.reasons.lock().contains_key(&concern)
+        self.reasons.lock().contains_key(&Cause::Machine(concern))
     }
 
     /// Returns when a reason was reported that was not known before.

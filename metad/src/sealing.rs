@@ -3,36 +3,53 @@
 //! plain credentials.
 
 use crate::error::MetadError;
-use holdfast_daemon::key_ring::KeyRing;
+use holdfast_daemon::key_ring::{FALLBACK, KeyRing};
 use holdfast_proto::pb::Storage;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Without a key, credentials are stored in plain text.
 #[derive(Debug, Default)]
-pub struct Sealing(KeyRing);
+pub struct Sealing {
+    keys: KeyRing,
+    /// As it was configured.
+    path: PathBuf,
+}
 
 impl Sealing {
     /// # Errors
     /// The file cannot be read, or a line is not a key.
     pub fn load(path: &Path) -> Result<Sealing, MetadError> {
-        KeyRing::load(path).map(Sealing).map_err(MetadError::Config)
+        let fallback = path.with_added_extension(FALLBACK);
+        let file = if path.symlink_metadata().is_err() && fallback.exists() { &fallback } else { path };
+        Ok(Sealing { keys: KeyRing::load(file).map_err(MetadError::Config)?, path: path.to_owned() })
+    }
+
+    /// The keys that the next start would read. None: that is not known.
+    pub(crate) fn after_restart(&self) -> Option<Sealing> {
+        // A pipe can be read only once.
+        let is_special = self.path.metadata().is_ok_and(|file| !file.is_file());
+        if is_special || self.keys.is_empty() { None } else { Sealing::load(&self.path).ok() }
+    }
+
+    pub(crate) fn opens(&self, storage: &Storage) -> bool {
+        storage.sealed.iter().all(|(name, value)| self.keys.open(name, value).is_some())
     }
 
     /// Whether `seal` would change `storage`.
     pub fn is_due(&self, storage: &Storage) -> bool {
-        let is_old = || storage.sealed.values().any(|sealed| !self.0.is_newest(sealed));
-        !self.0.is_empty() && (!storage.secrets.is_empty() || is_old())
+        let is_old = || storage.sealed.values().any(|sealed| !self.keys.is_newest(sealed));
+        !self.keys.is_empty() && (!storage.secrets.is_empty() || is_old())
     }
 
     /// Encrypts all credentials, if there is a key.
     pub fn seal(&self, storage: &mut Storage) {
-        if self.0.is_empty() {
+        if self.keys.is_empty() {
             return;
         }
         self.open(storage);
         for (name, value) in std::mem::take(&mut storage.secrets) {
             // None only for values of many gigabytes.
-            if let Some(sealed) = self.0.seal(&name, value.as_bytes()) {
+            if let Some(sealed) = self.keys.seal(&name, value.as_bytes()) {
                 storage.sealed.insert(name, sealed.into());
             }
         }
@@ -41,7 +58,7 @@ impl Sealing {
     /// Decrypts the credentials. Values that no key can decrypt stay encrypted.
     pub fn open(&self, storage: &mut Storage) {
         for (name, value) in std::mem::take(&mut storage.sealed) {
-            match self.0.open(&name, &value).and_then(|plain| String::from_utf8(plain).ok()) {
+            match self.keys.open(&name, &value).and_then(|plain| String::from_utf8(plain).ok()) {
                 Some(opened) => drop(storage.secrets.insert(name, opened)),
                 None => drop(storage.sealed.insert(name, value)),
             }
@@ -63,7 +80,7 @@ mod tests {
     }
 
     fn sealing(text: &str) -> Sealing {
-        Sealing(KeyRing::parse(text).expect("keys"))
+        Sealing { keys: KeyRing::parse(text).expect("keys"), path: PathBuf::new() }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! - Start: identity, listener, the node itself (boot), peers, clients, background tasks.
 //! - Stop: hand over leadership, background tasks, clients, peers, Raft (which flushes its log).
 
-use crate::background::{checkpointer, unsaved_copy};
+use crate::background::{checkpointer, secrets_watch, unsaved_copy};
 use crate::boot::{Host, Node};
 use crate::certificates::Certificates;
 use crate::config::Config;
@@ -106,6 +106,7 @@ pub async fn run(config: Config) -> Result<(), MetadError> {
         tasks.spawn(admin_http::serve(admin, http.merge(page::routes(parts.clone()))));
     }
     tasks.spawn(node.room.clone().watch(parts.fitness.clone()));
+    tasks.spawn(secrets_watch::run(parts.clone()));
     tasks.spawn(unsaved_copy::run(parts.clone()));
     tasks.spawn(checkpointer::run(raft.clone(), node.room.clone(), config.checkpoint_log_bytes));
     node.begin(&config, dial, fatal.clone(), &mut tasks);

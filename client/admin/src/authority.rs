@@ -1,5 +1,8 @@
 //! The certificate authority of a cluster: a directory with `ca.pem`, `ca.key` and the certificates that it signed.
 
+#[doc(hidden)]
+pub mod subject;
+
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_daemon::certificate::{self, Identity, Role};
@@ -7,14 +10,15 @@ use holdfast_daemon::pem_file::{self, Wanted};
 use holdfast_proto::date::civil;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, SerialNumber, date_time_ymd,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType, SerialNumber, date_time_ymd,
 };
-use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
+use subject::Subject;
 
 const SUBJECT: &str = "Holdfast authority";
 const DAY_S: u64 = 86_400;
@@ -84,7 +88,7 @@ pub fn read(path: &Path) -> Result<CertificateDer<'static>, ClientError> {
 }
 
 impl Authority {
-    fn path(&self, name: &str, kind: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str, kind: &str) -> PathBuf {
         self.dir.join(format!("{name}.{kind}"))
     }
 
@@ -113,7 +117,50 @@ impl Authority {
     /// # Errors
     /// There is no authority, or its certificate and key do not match.
     pub fn issue(&self, identity: &Identity, hosts: &[String], days: u32) -> Result<PathBuf, ClientError> {
-        let (own, key) = (self.path("ca", "pem"), self.path("ca", "key"));
+        let issuer = self.issuer()?;
+        let path = self.path(&identity.name, "pem");
+        if path.exists() && Identity::of(&read(&path)?).as_ref() != Ok(identity) {
+            return Err(ClientError::Usage(format!(
+                "{} belongs to another identity: choose another name",
+                path.display()
+            )));
+        }
+        let params = owner_params(identity, hosts, days).map_err(|error| failed(&path, error))?;
+        self.sign(&issuer, &params, &key_of(&self.path(&identity.name, "key"))?, &path)?;
+        Ok(path)
+    }
+
+    /// The owners of the certificates in the directory, by name.
+    pub(crate) fn owners(&self) -> Result<Vec<Identity>, ClientError> {
+        let mut owners = Vec::new();
+        for entry in std::fs::read_dir(&self.dir).map_err(|error| failed(&self.dir, error))? {
+            let path = entry.map_err(|error| failed(&self.dir, error))?.path();
+            if path.extension().is_some_and(|kind| kind == "pem") {
+                let owner = read(&path).ok().and_then(|certificate| Identity::of(&certificate).ok());
+                owners.extend(owner.filter(|owner| self.path(&owner.name, "pem") == path));
+            }
+        }
+        owners.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(owners)
+    }
+
+    /// Renews a certificate for at least `days`, with the same hosts. Its private key may have left the directory.
+    pub(crate) fn renew(&self, owner: &Identity, days: u32) -> Result<(), ClientError> {
+        let path = self.path(&owner.name, "pem");
+        let old = read(&path)?;
+        let subject =
+            Subject::of(&old).ok_or_else(|| failed(&path, "cannot be renewed: make it again, or remove it"))?;
+        let ends = certificate::ends(&old).map_or(0, |ends| ends.as_secs());
+        let days = days.max((ends.saturating_sub(UnixTime::now().as_secs()) / DAY_S) as u32);
+        if self.path(&owner.name, "key").exists() {
+            return self.issue(owner, &subject.hosts, days).map(drop);
+        }
+        let params = owner_params(owner, &subject.hosts, days).map_err(|error| failed(&path, error))?;
+        self.sign(&self.issuer()?, &params, &subject.key, &path)
+    }
+
+    fn issuer(&self) -> Result<Issuer<'static, KeyPair>, ClientError> {
+        let key = self.path("ca", "key");
         let text = pem_file::read(&key, Wanted::Key).map_err(|error| match error.kind() {
             ErrorKind::NotFound => ClientError::Usage(format!(
                 "{} has no authority (ca.key); make one with `holdfast cert authority`, or name its directory (--dir)",
@@ -121,32 +168,31 @@ impl Authority {
             )),
             _ => failed(&key, error),
         })?;
-        let issuer = KeyPair::from_pem(&text).map_err(|error| failed(&key, error))?;
-        let issuer = Issuer::new(authority_params(days), issuer);
-        let (path, key_path) = (self.path(&identity.name, "pem"), self.path(&identity.name, "key"));
-        if path.exists() && Identity::of(&read(&path)?).as_ref() != Ok(identity) {
-            return Err(ClientError::Usage(format!(
-                "{} belongs to another identity: choose another name",
-                path.display()
-            )));
+        Ok(Issuer::new(authority_params(0), KeyPair::from_pem(&text).map_err(|error| failed(&key, error))?))
+    }
+
+    /// Writes the certificate to `path`, if ca.pem vouches for it. That file has two authorities during a replacement.
+    fn sign(
+        &self,
+        issuer: &Issuer<'_, KeyPair>,
+        params: &CertificateParams,
+        key: &impl PublicKeyData,
+        path: &Path,
+    ) -> Result<(), ClientError> {
+        let signed = params.signed_by(key, issuer).map_err(|error| failed(path, error))?;
+        let own = self.path("ca", "pem");
+        let text = pem_file::read(&own, Wanted::Certificate).map_err(|error| failed(&own, error))?;
+        let mut trusted = CertificateDer::pem_slice_iter(text.as_bytes()).flatten();
+        if !trusted.any(|authority| certificate::verify(signed.der(), &authority).is_ok()) {
+            let advice = "use the two files that `holdfast cert authority` made together";
+            return Err(failed(&own, format!("does not match {}: {advice}", self.path("ca", "key").display())));
         }
-        let owned = key_of(&key_path)?;
-        let signed = owner_params(identity, hosts, days).and_then(|params| params.signed_by(&owned, &issuer));
-        let signed = signed.map_err(|error| failed(&path, error))?;
-        certificate::verify(signed.der(), &read(&own)?).map_err(|error| {
-            let why = format!(
-                "does not match {} ({error:?}): use the two files that `holdfast cert authority` made together",
-                key.display()
-            );
-            failed(&own, why)
-        })?;
-        write(&path, &signed.pem(), PUBLIC)?;
-        Ok(path)
+        write(path, &signed.pem(), PUBLIC)
     }
 }
 
 /// Reads the key, or creates one.
-fn key_of(path: &Path) -> Result<KeyPair, ClientError> {
+pub(crate) fn key_of(path: &Path) -> Result<KeyPair, ClientError> {
     match pem_file::read(path, Wanted::Key) {
         Ok(text) => KeyPair::from_pem(&text).map_err(|error| failed(path, error)),
         Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -183,7 +229,6 @@ pub fn write(path: &Path, text: &str, mode: u32) -> Result<(), ClientError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rustls::pki_types::UnixTime;
     use std::os::unix::fs::PermissionsExt;
 
     fn authority() -> (tempfile::TempDir, Authority) {

@@ -183,6 +183,8 @@ async fn changed_storage(
     }
     if options.renews_credentials() || storage.kind != old_kind {
         storage.secrets.clear();
+        // What the nodes could not decrypt.
+        storage.sealed.clear();
         gather(&mut storage, &options.store, operator)?;
         warn_if_they_end(&storage, operator);
     } else {

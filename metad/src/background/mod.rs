@@ -14,6 +14,7 @@ pub mod orphan_reclaim;
 pub mod reach;
 pub mod reseal;
 mod reseal_sources;
+pub(crate) mod secrets_watch;
 pub mod session_reaper;
 pub mod trash;
 pub mod unsaved_copy;

@@ -2,8 +2,9 @@
 
 use crate::cli::print_line;
 use crate::cli::terminal::Terminal;
-use holdfast_admin::setup::set_up;
+use holdfast_admin::setup::set_up_with;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::certificate::{CACHE_PREFIX, Identity, Role};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -15,6 +16,7 @@ Creates an authority, certificates and configurations, in one directory for each
   holdfast-setup/client                for every client
   holdfast-setup/cache                 in addition, for clients that serve their cache to others
   holdfast-setup/admin                 for machines of administrators
+  holdfast-setup/NAME                  for one machine: --client, --admin; cache@NAME for --cache
 
 Copy the files of each directory to /etc/holdfast on its machines. docs/operate/install.md describes every step up to a
 mounted volume.
@@ -23,7 +25,8 @@ Examples:
   holdfast setup meta1.example.net meta2.example.net meta3.example.net
   scp holdfast-setup/meta1.example.net/* root@meta1.example.net:/etc/holdfast/
 
-Run the same command again to renew all certificates. It keeps keys and configurations.
+Run it again to renew all certificates of the authority, or with other nodes to update the lists of nodes. It keeps keys,
+ids and your other settings. To renew, copy only *.pem to the machines.
 
 Exit codes: 0 done, 1 failed, 2 wrong usage.";
 
@@ -36,12 +39,25 @@ pub struct Args {
     /// Directory to write to
     #[arg(long, default_value = "holdfast-setup")]
     dir: PathBuf,
+    /// Give this client a certificate of its own, which can be revoked alone; may be repeated
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    client: Vec<String>,
+    /// The same for an administrator
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    admin: Vec<String>,
+    /// The same for a member of cache groups
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    cache: Vec<String>,
 }
 
 /// # Errors
 /// One line that names what to do.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
-    set_up(&args.dir, &args.nodes, &Terminal)?;
-    print_line("copy the files of each directory to /etc/holdfast on its machines");
+    let clients = args.client.iter().map(|name| Identity::new(Role::Client, name));
+    let admins = args.admin.iter().map(|name| Identity::new(Role::Admin, name));
+    let caches = args.cache.iter().map(|name| Identity::new(Role::Client, &format!("{CACHE_PREFIX}{name}")));
+    let machines: Vec<_> = clients.chain(admins).chain(caches).collect::<Result<_, _>>().map_err(ClientError::Usage)?;
+    set_up_with(&args.dir, &args.nodes, &machines, &Terminal)?;
+    print_line("copy the files of each directory to /etc/holdfast on its machines; to renew, copy only *.pem");
     Ok(ExitCode::SUCCESS)
 }
