@@ -3,7 +3,6 @@
 use clap::{ArgAction, CommandFactory, Parser};
 use holdfast::cli::flags::cache::{CacheFlags, RateFlags};
 use holdfast::cli::flags::group::GroupFlags;
-use holdfast::cli::tls::TlsFlags;
 use holdfast::cli::{ClusterFlags, logging};
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
@@ -188,7 +187,7 @@ async fn run(args: Args) -> Result<(), ClientError> {
         served = serve(server, address) => served,
         why = chores::dead_end(&tree) => return Err(why),
         never = chores.run() => never,
-        never = reload(hangup, &secrets, &args.cluster.tls, &tree) => never,
+        never = reload(hangup, &secrets) => never,
     };
     if tokio::time::timeout(CLOSE_DEADLINE, tree.close()).await.is_err() {
         tracing::warn!("the cluster does not answer: the session ends by its timeout");
@@ -206,12 +205,12 @@ async fn serve(server: Arc<Server>, address: &str) -> Result<(), ClientError> {
     server.run(listener).await.map_err(cannot("listen for signals"))
 }
 
-async fn reload(mut hangup: Signal, secrets: &Secrets, tls: &TlsFlags, tree: &Tree) -> ! {
+async fn reload(mut hangup: Signal, secrets: &Secrets) -> ! {
     let mut last = Ok(());
     loop {
         // Kubernetes changes the files of a Secret without a signal.
         let _ = tokio::time::timeout(RELOAD_EVERY, hangup.recv()).await;
-        let loaded = secrets.reload().and(tls.load().and_then(|tls| tree.meta.renew_tls(tls)));
+        let loaded = secrets.reload();
         if let Some(error) = loaded.as_ref().err().filter(|_| loaded != last) {
             tracing::error!(%error, "keeping the earlier contents of a file");
         }

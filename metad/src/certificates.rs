@@ -1,7 +1,8 @@
 //! This node's certificate and key, and the certificate authority that it trusts. Renewed files are loaded without a
-//! restart: on SIGHUP, and within a minute.
+//! restart: on SIGHUP, and within seconds.
 
 use crate::error::MetadError;
+use crate::log_throttle::LogThrottle;
 use holdfast_daemon::pem_file::{self, Wanted};
 use holdfast_daemon::{certificate, tls};
 use parking_lot::RwLock;
@@ -12,12 +13,12 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-const LOOK_INTERVAL: Duration = Duration::from_secs(60);
+const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 /// One warning in this many looks, which is one a day.
-const WARN_LOOKS: u32 = 24 * 60;
+const WARN_LOOKS: u32 = 86_400 / LOOK_INTERVAL.as_secs() as u32;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsPaths {
@@ -29,6 +30,7 @@ pub struct TlsPaths {
 pub struct Certificates {
     paths: TlsPaths,
     loaded: RwLock<Loaded>,
+    complaints: LogThrottle,
 }
 
 /// PEM.
@@ -101,7 +103,11 @@ impl Certificates {
     /// A file cannot be read, is damaged, or does not fit the others.
     pub fn open(paths: &TlsPaths) -> Result<Arc<Certificates>, MetadError> {
         let loaded = load(paths, Files::read(paths)?)?;
-        Ok(Arc::new(Certificates { paths: paths.clone(), loaded: RwLock::new(loaded) }))
+        Ok(Arc::new(Certificates {
+            paths: paths.clone(),
+            loaded: RwLock::new(loaded),
+            complaints: LogThrottle::default(),
+        }))
     }
 
     pub fn acceptor(&self) -> TlsAcceptor {
@@ -129,6 +135,7 @@ impl Certificates {
                 *self.loaded.write() = loaded;
                 tracing::info!(until = tls::day(self.ends()), "loaded renewed certificates");
             }
+            Err(_) if !self.complaints.is_due(Instant::now()) => {}
             Err(error) => {
                 let error = error.one_line();
                 tracing::error!(error, "renewed certificates cannot be used: the old ones stay");
@@ -153,7 +160,9 @@ impl Certificates {
             }
             metrics::gauge!(crate::metrics::CERTIFICATE_ENDS).set(self.ends() as f64);
             tokio::time::sleep(LOOK_INTERVAL).await;
-            self.reload();
+            let this = self.clone();
+            // A busy disk must not hold up a thread that serves clients.
+            let _ = crate::blocking::spawn(move || this.reload()).await;
         }
     }
 }

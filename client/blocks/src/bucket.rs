@@ -11,6 +11,7 @@ use crate::error::{BlockError, Flaw};
 use crate::group::Group;
 use crate::keys::{BLOCKS_PREFIX, BlockName, volume_prefix};
 use crate::object::rates::Rates;
+use crate::object::rotation::Rotation;
 use crate::object::{self, Body, ObjectError, ObjectStore, aside, cut};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
@@ -78,8 +79,22 @@ impl Bucket {
     /// # Errors
     /// `Usage`, if a setting is wrong. The message says how to write it.
     pub fn open(settings: &pb::VolumeSettings, key: &KeyFile, rates: Arc<Rates>) -> Result<Bucket, ClientError> {
+        Bucket::open_rotating(settings, key, rates, None)
+    }
+
+    /// The same, with a source of new credentials.
+    ///
+    /// # Errors
+    /// As `open`.
+    #[doc(hidden)]
+    pub fn open_rotating(
+        settings: &pb::VolumeSettings,
+        key: &KeyFile,
+        rates: Arc<Rates>,
+        rotation: Option<&Arc<Rotation>>,
+    ) -> Result<Bucket, ClientError> {
         let storage = settings.storage.clone().unwrap_or_default();
-        let objects = object::open(&storage, &volume_prefix(settings), rates.clone())?;
+        let objects = object::open_rotating(&storage, &volume_prefix(settings), rates.clone(), rotation)?;
         let formats = Formats::of(&storage).map_err(ClientError::Usage)?;
         Ok(Bucket { rates, ..Bucket::new(objects, formats, Cipher::open(&storage, key)) })
     }

@@ -1,8 +1,9 @@
-//! The driver's own certificate: notices when Kubernetes has put a renewed one into its files.
+//! The driver's own certificate: notices when Kubernetes has put a renewed one into its files. Mounts before
+//! version 0.5 do not notice that by themselves.
 
 use crate::mounts::digest;
-use holdfast_daemon::pem_file::{self, Wanted};
 use holdfast_meta::config::TlsConfig;
+use holdfast_meta::renewal;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -19,13 +20,8 @@ pub struct TlsFiles {
 
 impl TlsFiles {
     /// None, unless all three can be read.
-    fn read(&self) -> Option<TlsConfig> {
-        let read = |file: &Option<PathBuf>, wanted| Some(pem_file::read(file.as_ref()?, wanted).ok()?.into_bytes());
-        Some(TlsConfig {
-            ca_pem: read(&self.ca, Wanted::Certificate)?,
-            cert_pem: read(&self.cert, Wanted::Certificate)?,
-            key_pem: read(&self.key, Wanted::Key)?,
-        })
+    pub(crate) fn read(&self) -> Option<TlsConfig> {
+        renewal::load(self.ca.as_ref()?, self.cert.as_ref()?, self.key.as_ref()?).ok()
     }
 }
 
@@ -55,7 +51,8 @@ impl Certificate {
 
     fn read(&mut self) -> Option<TlsConfig> {
         // Files that cannot be read are just being replaced.
-        let tls = self.files.read()?;
+        let mut tls = self.files.read()?;
+        renewal::forget_paths(&mut tls);
         let text = [&tls.ca_pem, &tls.cert_pem, &tls.key_pem].map(|pem| String::from_utf8_lossy(pem));
         let found = digest(&text.join("\0"));
         let is_new = found != self.digest;

@@ -2,7 +2,8 @@
 
 use crate::config::MetaConfig;
 use crate::connection::known::Known;
-use crate::transport::channel::{self, describe, refused};
+use crate::renewal;
+use crate::transport::channel::{describe, refused};
 use futures::future::join_all;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::clusters::{self, Claim};
@@ -28,7 +29,7 @@ pub type Admin = AdminClient<Channel>;
 
 /// A channel to one node's admin service.
 pub async fn connect(config: &MetaConfig, addr: &str) -> Result<Admin, String> {
-    let channel = channel::connect(addr, config.tls.as_ref()).await;
+    let channel = renewal::connect(addr, config).await;
     channel.map(AdminClient::new).map_err(|error| error.to_string())
 }
 
@@ -246,7 +247,7 @@ async fn try_leader<T>(
     let views = cluster_status(config).await;
     let leader = &leading_view(&views)?.addr;
     let asked = async {
-        let channel = channel::connect(leader, config.tls.as_ref()).await;
+        let channel = renewal::connect(leader, config).await;
         ask(channel.map_err(|error| ClientError::Unavailable(error.to_string()))?)
             .await
             .map(Response::into_inner)

@@ -18,19 +18,16 @@ use crate::requests::core::{Effects, OwnedDirs, closed};
 use crate::requests::session::{Opener, State};
 use crate::transport::channel;
 use crate::writeback::Writeback;
-use crate::{Answer, MetaApi, NameCache};
+use crate::{Answer, MetaApi, NameCache, renewal};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_common::uploads::Uploads;
-use holdfast_daemon::certificate;
 use holdfast_notes::Notes;
 use holdfast_proto::version::{Feature, levels};
 use holdfast_proto::{Ask, Op, pb};
 use parking_lot::Mutex;
 use prost::Message;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -74,6 +71,7 @@ impl MetaClient {
         let (deadline, has_writeback) = (config.call_deadline, config.writeback);
         let link = Link::new(config, sender);
         let reader = Reader::new(&link);
+        renewal::watch(&link, reader.as_ref().map(|reader| &reader.link));
         let new_writeback = || Writeback::with_notes(link.config.notes.clone());
         let leases = link.core.lock().leases.clone();
         let wire = Wire { link: link.clone(), leases: leases.clone() };
@@ -185,7 +183,7 @@ impl MetaClient {
         asked.map(|answer| answer.reply.settings.unwrap_or_default()).map_err(|error| explain_volume(error, name))
     }
 
-    /// Uses other TLS files for new connections. The current connection goes on.
+    /// Uses other TLS files from now on. The current connection goes on until the leader has accepted them.
     ///
     /// # Errors
     /// Usage, if a file is invalid. Then the old ones stay in use.
@@ -193,9 +191,15 @@ impl MetaClient {
         for addr in &self.link.config.nodes {
             channel::endpoint(addr, tls.as_ref())?;
         }
-        self.reader.iter().for_each(|reader| reader.renew_tls(tls.clone()));
-        *self.link.tls.write() = tls;
+        self.reader.iter().for_each(|reader| reader.link.renew_tls(tls.clone()));
+        self.link.renew_tls(tls);
         Ok(())
+    }
+
+    /// Changes with the TLS files.
+    #[doc(hidden)]
+    pub fn renewals(&self) -> tokio::sync::watch::Receiver<()> {
+        self.link.renewals.subscribe()
     }
 
     /// The TLS files for new connections.
@@ -222,9 +226,7 @@ impl MetaClient {
 
     /// When the certificate for new connections expires, in seconds since 1970. 0: there is none, or it is unreadable.
     pub fn certificate_ends(&self) -> u64 {
-        let tls = self.link.tls.read();
-        let first = tls.as_ref().and_then(|tls| CertificateDer::from_pem_slice(&tls.cert_pem).ok());
-        first.and_then(|first| certificate::ends(&first)).map_or(0, |ends| ends.as_secs())
+        self.link.tls.read().as_ref().map_or(0, renewal::ends)
     }
 
     /// Addresses of all known nodes.

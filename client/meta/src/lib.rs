@@ -13,6 +13,8 @@ pub mod leases;
 pub mod outcome;
 #[doc(hidden)]
 pub mod pages;
+#[doc(hidden)]
+pub mod renewal;
 pub mod requests;
 #[cfg(test)]
 mod test_fake;

@@ -3,7 +3,8 @@
 
 use crate::admin::{NodeView, cluster_status, leader_of, no_leader};
 use crate::config::MetaConfig;
-use crate::transport::channel::{self, describe};
+use crate::renewal;
+use crate::transport::channel::describe;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_proto::limits::{GARBAGE_SLICES_MAX, UPKEEP_MESSAGE_BYTES_MAX};
@@ -184,8 +185,7 @@ impl Upkeep {
             leader_of(views).is_some_and(|leader| view.status.as_ref().is_ok_and(|status| status.id == leader.id))
         };
         let Some(view) = views.iter().find(is_leader) else { return Err(no_leader(views)) };
-        let channel =
-            channel::connect(&view.addr, self.config.tls.as_ref()).await.map_err(|error| error.to_string())?;
+        let channel = renewal::connect(&view.addr, &self.config).await.map_err(|error| error.to_string())?;
         Ok(UpkeepClient::new(channel)
             .max_decoding_message_size(UPKEEP_MESSAGE_BYTES_MAX)
             .max_encoding_message_size(UPKEEP_MESSAGE_BYTES_MAX))

@@ -1,19 +1,15 @@
 //! Reload on SIGHUP, which logrotate(8) and `systemctl reload` send. The mount opens its log files again, uses the
 //! current TLS files for new connections, and the volume's current limits of speed. File access is not interrupted.
-//! Warns when the certificate is about to end.
+//! TLS files that the client has renewed by itself are left with the keeper too.
 
 use crate::config::Command;
 use crate::inputs::Inputs;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::tls;
 use holdfast_meta::MetaClient;
 use holdfast_volume::layers::limits::Limits;
 
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-
-const DAY: Duration = Duration::from_secs(86_400);
 
 pub(crate) struct Reload {
     asked: Signal,
@@ -34,10 +30,10 @@ impl Reload {
 
     /// Runs as long as the mount.
     pub async fn run(mut self, meta: Arc<MetaClient>, limits: Arc<Limits>) {
-        let mut days = tokio::time::interval(DAY);
+        let mut renewals = meta.renewals();
         loop {
             tokio::select! {
-                _ = days.tick() => warn_of_end(&meta),
+                _ = renewals.changed() => self.inputs.renewed(),
                 asked = self.asked.recv() => match asked {
                     Some(()) => self.reload(&meta, &limits).await,
                     None => return,
@@ -59,14 +55,5 @@ impl Reload {
             Err(error) => tracing::error!(%error, "SIGHUP: cannot open the files again, keeping the old ones"),
         }
         limits.refresh().await;
-        warn_of_end(meta);
-    }
-}
-
-fn warn_of_end(meta: &MetaClient) {
-    if let Some(ending) = tls::ending(meta.certificate_ends(), UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()) {
-        tracing::warn!(
-            "the certificate of this mount {ending}: renew it with `holdfast cert client`, and reload the mount"
-        );
     }
 }

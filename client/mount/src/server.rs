@@ -1,7 +1,7 @@
 //! The process that serves a mount. Its keeper tells it to mount anew, or to take over from another process. It ends
 //! only when all data is uploaded, or when it is killed because the next process has all of it.
 
-use crate::config::{Command, Config};
+use crate::config::{Command, Config, covers};
 use crate::hand_over::{self, Keeper};
 use crate::inputs::Inputs;
 use crate::metrics_port;
@@ -17,6 +17,7 @@ use holdfast_fuse::keeper::held::{self, Held};
 use holdfast_fuse::mount::verdict::Watchers;
 use holdfast_fuse::mount::{self, MountConfig, Mounted, guard};
 use holdfast_meta::config::CALL_DEADLINE;
+use holdfast_meta::renewal;
 use holdfast_notes::{Notes, kinds};
 use holdfast_proto::ROOT_INO;
 use holdfast_proto::crash_points::{Point, crash_point};
@@ -167,6 +168,11 @@ impl Server {
         }
         loop {
             let mut setup = self.command.setup()?;
+            // A thread that waits for its own mount would keep this process from ending.
+            let is_covered = |paths: [PathBuf; 3]| paths.iter().any(|path| covers(&self.config.mount.dir, path));
+            if let Some(tls) = setup.meta.tls.as_mut().filter(|tls| renewal::paths(tls).is_some_and(is_covered)) {
+                renewal::forget_paths(tls);
+            }
             setup.meta.call_deadline = timeout.saturating_sub(began.elapsed()).min(CALL_DEADLINE);
             (setup.meta.notes, setup.meta_runtime) = (notes.clone(), Some(self.runtimes.meta.clone()));
             // The session outlives this process, and the cluster keeps the number that it gets first.

@@ -49,6 +49,8 @@ pub struct Args {
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let (url, mut config) = args.cluster.load()?;
     config.leases = true;
+    // Thousands of clients would all read the files on this one machine.
+    config.tls.iter_mut().for_each(holdfast_meta::renewal::forget_paths);
     let mut setup = Setup::new(config, url.volume()?, "bench-fleet", Purpose::Files);
     setup.key = KeyFile::or_variable(args.encrypt_key.as_deref());
     holdfast_daemon::resources::allow_all_descriptors();

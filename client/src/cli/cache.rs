@@ -4,13 +4,11 @@ use super::ClusterFlags;
 use super::flags::cache::{CacheFlags, RateFlags};
 use super::flags::{group, size};
 use super::stop::Stop;
-use super::tls::TlsFlags;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_daemon::resources;
 use holdfast_group::member::{Member, Offer, id};
-use holdfast_meta::MetaClient;
 use holdfast_mount::metrics_port;
 use holdfast_proto::{FsErrno, limits};
 use holdfast_vfs::pushes::Jobs;
@@ -25,7 +23,7 @@ use tokio::net::{TcpListener, TcpSocket, UdpSocket, lookup_host};
 const EXAMPLES: &str = "\
 Each block belongs to one member of the group, which fetches it from the store once for all. Mounts and gateways use the
 group with --cache-group. Members find each other through the cluster, and may come and go at any time.
-With TLS, a member needs a certificate from `holdfast cert cache`. It reads that file again every 10 seconds.
+With TLS, a member needs a certificate from `holdfast cert cache`.
 
 Examples:
   holdfast cache serve models --cache-dir /ssd/holdfast --cache-size 2T --cache-group gpu --listen 0.0.0.0:9480
@@ -34,7 +32,6 @@ Examples:
 
 Exit codes: 0 ended by a signal; 1 failed, or the volume or its cluster was replaced; 2 wrong usage.";
 
-const RELOAD_EVERY: Duration = Duration::from_secs(10);
 const CLOSE_WITHIN: Duration = Duration::from_secs(5);
 /// New connections that wait in the kernel: a job starts on all machines at once.
 const BACKLOG: u32 = 4096;
@@ -139,7 +136,6 @@ async fn serve(args: Serve) -> Result<(), ClientError> {
         tracing::info!(address, "serving");
         tokio::select! {
             never = member.clone().serve(listener) => never,
-            never = reload(&args.cluster.tls, &layers.meta) => never,
             why = member.stay() => return Err(why),
             _ = stop.told() => member.leave().await,
         }
@@ -201,16 +197,4 @@ async fn advertised(given: Option<String>, local: SocketAddr, nodes: &[String]) 
         }
     }
     Err(ClientError::Failed("this machine has no route to the cluster: name its address with --advertise".to_owned()))
-}
-
-async fn reload(files: &TlsFlags, meta: &MetaClient) -> ! {
-    let mut last = Ok(());
-    loop {
-        tokio::time::sleep(RELOAD_EVERY).await;
-        let loaded = files.load().and_then(|tls| meta.renew_tls(tls));
-        if let Some(error) = loaded.as_ref().err().filter(|_| loaded != last) {
-            tracing::error!(%error, "keeping the earlier TLS files");
-        }
-        last = loaded;
-    }
 }

@@ -5,8 +5,8 @@ use crate::{Error, Result};
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_blocks::group::GroupConfig;
 use holdfast_daemon::machine;
-use holdfast_daemon::pem_file::{self, Wanted};
 use holdfast_meta::config::{MetaConfig, ReadFrom, TlsConfig};
+use holdfast_meta::renewal;
 use holdfast_meta::url::{CLUSTER_ENV, META_ENV, MetaUrl};
 use holdfast_proto::limits;
 use holdfast_vfs::Caller;
@@ -76,24 +76,20 @@ impl Options {
         }
     }
 
-    /// As [`tls`](Options::tls), with the contents of those files.
+    /// As [`tls`](Options::tls), with the contents of those files. These are never renewed.
     pub fn tls_pem(mut self, ca: impl Into<Vec<u8>>, cert: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Options {
         self.setup.meta.tls = Some(TlsConfig { ca_pem: ca.into(), cert_pem: cert.into(), key_pem: key.into() });
         self
     }
 
     /// Turns on mutual TLS, with PEM files: the certificate of the cluster's authority, and this client's own with its
-    /// private key. They are read now.
+    /// private key. They are read now, and again within seconds of a renewal.
     ///
     /// # Errors
     /// [`Error::InvalidOptions`]: a file cannot be read.
     pub fn tls(mut self, ca: impl AsRef<Path>, cert: impl AsRef<Path>, key: impl AsRef<Path>) -> Result<Options> {
-        let read = |path: &Path, wanted| {
-            let unreadable = |why| Error::InvalidOptions(format!("cannot read the TLS file {}: {why}", path.display()));
-            pem_file::read(path, wanted).map(String::into_bytes).map_err(unreadable)
-        };
-        let (ca_pem, cert_pem) = (read(ca.as_ref(), Wanted::Certificate)?, read(cert.as_ref(), Wanted::Certificate)?);
-        self.setup.meta.tls = Some(TlsConfig { ca_pem, cert_pem, key_pem: read(key.as_ref(), Wanted::Key)? });
+        let loaded = renewal::load(ca.as_ref(), cert.as_ref(), key.as_ref());
+        self.setup.meta.tls = Some(loaded.map_err(|error| Error::InvalidOptions(error.to_string()))?);
         Ok(self)
     }
 

@@ -7,6 +7,7 @@ use super::{Job, PART_BYTES, keep, make};
 use crate::time::now;
 use futures::FutureExt;
 use holdfast_blocks::codec::formats::options_of;
+use holdfast_blocks::object::rotation::has_new_credentials;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 use std::pin::pin;
@@ -40,12 +41,14 @@ impl Job {
         Ok(self.meta.query_unbound(ask).await?.reply.settings.unwrap_or_default())
     }
 
-    /// Returns when the volume has another key, format or bucket. A backup has those of its beginning.
+    /// Returns when the volume has other keys, another format or bucket. A backup has those of its beginning.
     async fn until_changed(&self, old: &pb::Storage) {
         loop {
             tokio::time::sleep(RETRY_PAUSE).await;
             let new = self.settings_now().await.ok().and_then(|settings| settings.storage);
-            if new.is_some_and(|new| new.url != old.url || options_of(&new) != options_of(old)) {
+            if new.is_some_and(|new| {
+                new.url != old.url || options_of(&new) != options_of(old) || has_new_credentials(old, &new)
+            }) {
                 return;
             }
         }

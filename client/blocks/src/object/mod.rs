@@ -1,5 +1,5 @@
 //! Immutable objects in any object store. Nothing here knows of blocks.
-//! `open` builds the stack retry(verify(backend)), one wrapper for each concern.
+//! `open` builds the stack retry(verify(rotation(backend))), one wrapper for each concern.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -33,6 +33,8 @@ mod refusing;
 mod remote;
 mod renewal;
 pub mod retry;
+#[doc(hidden)]
+pub mod rotation;
 mod settings;
 pub mod source;
 #[doc(hidden)]
@@ -45,6 +47,8 @@ mod wire;
 pub use crate::body::Body;
 pub(crate) use line::as_guess;
 pub use local::LocalStore;
+#[doc(hidden)]
+pub use open::open_rotating;
 pub use open::{open, with_bucket_in_host};
 #[doc(hidden)]
 pub use progress::moves;

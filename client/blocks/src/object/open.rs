@@ -24,6 +24,7 @@
 use super::habits::Habits;
 use super::rates::Rates;
 use super::retry::{RetryPolicy, RetryStore};
+use super::rotation::Rotation;
 use super::settings::{BucketUrl, Settings, bucket_url};
 use super::verify::VerifyStore;
 use super::wire::Connector;
@@ -44,7 +45,20 @@ const REQUESTS_MAX: usize = 64;
 /// # Errors
 /// `Usage`, if a setting is wrong. The message says how to write it.
 pub fn open(storage: &pb::Storage, prefix: &str, rates: Arc<Rates>) -> Result<Arc<dyn ObjectStore>, ClientError> {
-    open_watched(storage, prefix, rates).map(|(store, _)| store)
+    open_rotating(storage, prefix, rates, None)
+}
+
+/// The same, with a source of new credentials.
+///
+/// # Errors
+/// As `open`.
+pub fn open_rotating(
+    storage: &pb::Storage,
+    prefix: &str,
+    rates: Arc<Rates>,
+    rotation: Option<&Arc<Rotation>>,
+) -> Result<Arc<dyn ObjectStore>, ClientError> {
+    open_watched(storage, prefix, rates, rotation).map(|(store, _)| store)
 }
 
 /// The same, with what the store's replies will tell.
@@ -52,11 +66,16 @@ pub(super) fn open_watched(
     storage: &pb::Storage,
     prefix: &str,
     rates: Arc<Rates>,
+    rotation: Option<&Arc<Rotation>>,
 ) -> Result<(Arc<dyn ObjectStore>, Arc<Habits>), ClientError> {
     let (settings, requests_max) = settings_of(storage)?;
     let backend: Arc<dyn ObjectStore> = match storage.kind.as_str() {
         "file" => Arc::new(LocalStore::new(directory(&storage.url)?.join(prefix), !settings.flag("no_sync")?)),
         _ => settings.remote(prefix, kinds::open(&settings)?),
+    };
+    let backend = match rotation.filter(|_| storage.kind != "file") {
+        Some(rotation) => rotation.wrap(backend, &settings, prefix),
+        None => backend,
     };
     // WebDAV servers may report success for an object that they do not have.
     let backend = match settings.flag_or(formats::verify_name(storage), storage.kind == "webdav")? {

@@ -22,7 +22,7 @@ pub(crate) use volumes::check_abilities;
 
 use self::kube::Kube;
 use self::volumes::Volumes;
-use crate::certificate::{Certificate, TlsFiles};
+use crate::certificate::TlsFiles;
 use crate::identity::Driver;
 use crate::server::{listen, serve};
 use crate::spec::controller_server::ControllerServer;
@@ -46,7 +46,7 @@ pub enum Requests {
     Both(ApiAccess, PathBuf),
 }
 
-/// Works until `stop` resolves, and then ends its sessions. A renewed certificate in `tls` replaces that of `config`.
+/// Works until `stop` resolves, and then ends its sessions. A certificate in `tls` replaces that of `config`.
 ///
 /// # Errors
 /// The socket or the access to the API cannot be used, or a new cluster has replaced the metadata nodes.
@@ -57,8 +57,7 @@ pub async fn run(
     requests: &Requests,
     stop: impl Future,
 ) -> Result<(), ClientError> {
-    let volumes = Arc::new(Volumes::new(url, config));
-    tokio::spawn(volumes.clone().renew_certificate(Certificate::new(tls)));
+    let volumes = Arc::new(Volumes::new(url, MetaConfig { tls: tls.read().or(config.tls), ..config }));
     let (access, socket) = match requests {
         Requests::Claims(access) => (Some(access), None),
         Requests::Socket(socket) => (None, Some(socket)),

@@ -3,7 +3,6 @@
 use super::class::{Class, Parameters};
 use super::dirs::{self, OWN, capacity};
 use super::turns::Turns;
-use crate::certificate::Certificate;
 use crate::spec::volume_capability::{AccessType, access_mode};
 use crate::spec::{CapacityRange, Volume, VolumeCapability};
 use crate::volume_id::VolumeId;
@@ -22,7 +21,6 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tonic::Status;
 
-const LOOKS_EVERY: Duration = Duration::from_secs(1);
 const MEMBERS_EVERY: Duration = Duration::from_secs(5);
 /// After so many looks in a row that found only another cluster, ours counts as replaced.
 const REPLACED_LOOKS: u32 = 3;
@@ -30,7 +28,7 @@ const REPLACED_LOOKS: u32 = 3;
 /// Makes volumes in one metadata cluster.
 pub struct Volumes {
     url: MetaUrl,
-    config: parking_lot::Mutex<MetaConfig>,
+    config: MetaConfig,
     /// A session in each Holdfast volume that was used.
     trees: Mutex<HashMap<String, Arc<Tree>>>,
     pub(super) turns: Turns,
@@ -79,7 +77,7 @@ pub(super) fn sizes(range: Option<CapacityRange>) -> Result<(u64, u64), Status> 
 
 impl Volumes {
     pub fn new(url: MetaUrl, config: MetaConfig) -> Volumes {
-        Volumes { url, config: config.into(), trees: Mutex::default(), turns: Turns::default() }
+        Volumes { url, config, trees: Mutex::default(), turns: Turns::default() }
     }
 
     pub(super) async fn tree(&self, volume: &str) -> Result<Arc<Tree>, Status> {
@@ -87,7 +85,7 @@ impl Volumes {
         if let Some(tree) = trees.get(volume) {
             return Ok(tree.clone());
         }
-        let config = self.config.lock().clone();
+        let config = self.config.clone();
         // With jobs, or the files of the last deleted claim would stay in the store until the next pod needs a volume.
         let opened = Tree::open_for(Purpose::Jobs, config, volume, "csi").await;
         let tree = Arc::new(opened.map_err(|error| match error {
@@ -101,28 +99,12 @@ impl Volumes {
         Ok(tree)
     }
 
-    /// Uses each renewed certificate for new connections. Ends never.
-    pub async fn renew_certificate(self: Arc<Self>, mut certificate: Certificate) {
-        loop {
-            tokio::time::sleep(LOOKS_EVERY).await;
-            let Some(tls) = certificate.renewed() else { continue };
-            let trees = self.trees.lock().await;
-            self.config.lock().tls = Some(tls.clone());
-            let renewed = trees.values().try_for_each(|tree| tree.meta.renew_tls(Some(tls.clone())));
-            match renewed {
-                Ok(()) => tracing::info!("the driver has a new certificate"),
-                Err(error) => tracing::error!(%error, "cannot use the new certificate"),
-            }
-        }
-    }
-
     /// Follows the members, also while no volume is open. Returns when another cluster has replaced ours: the process
     /// stays with one cluster, so only a new process can go on.
     pub(super) async fn follow_cluster(&self) -> ClientError {
         let (mut has_answered, mut looks) = (false, 0);
         loop {
-            let config = self.config.lock().clone();
-            let views = cluster_status(&config).await;
+            let views = cluster_status(&self.config).await;
             let answers = views.iter().any(|view| view.status.is_ok());
             has_answered |= answers;
             match strangers(&views).filter(|_| has_answered && !answers) {

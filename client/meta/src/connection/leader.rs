@@ -31,6 +31,8 @@ const READER_PAUSE: Duration = Duration::from_secs(1);
 const TURN: Duration = Duration::from_secs(1);
 /// Behind a relay, pause between two attempts to reach the leader directly.
 const RETURN_PAUSE: Duration = Duration::from_secs(1);
+/// Longest pause between two attempts with renewed certificates.
+const RENEWAL_PAUSE_MAX: Duration = Duration::from_secs(300);
 
 /// A new stream to the leader.
 #[derive(Debug)]
@@ -93,6 +95,23 @@ pub async fn reach_directly(link: &Arc<Link>, leader: String) -> Attached {
         {
             return attached;
         }
+    }
+}
+
+/// Opens a second stream through `addr` with renewed certificates. So the cluster knows which ones are in use, and a
+/// wrong one shows while the old stream still works.
+pub(super) async fn reconnect(link: &Arc<Link>, addr: String, is_relayed: bool) -> Attached {
+    // A whole fleet may get its files at once.
+    let spread = Duration::from_millis(link.core.lock().crowd.into());
+    let (way, mut pause) = (if is_relayed { Way::Relayed } else { Way::Direct }, spread.mul_f64(rand::random()));
+    loop {
+        tokio::time::sleep(pause).await;
+        match attempt(link, way, &addr, 0).await {
+            Ok((welcome, attached)) if welcome.is_leader => return attached,
+            Err(AttachError::Tls(why)) => tracing::warn!("cannot connect with the renewed certificates: {addr} {why}"),
+            Ok(_) | Err(_) => {}
+        }
+        pause = (2 * pause).clamp(RETURN_PAUSE, RENEWAL_PAUSE_MAX);
     }
 }
 

@@ -5,6 +5,7 @@ use super::known::Known;
 use super::nodes::{Nodes, Way};
 use crate::NameCache;
 use crate::config::{MetaConfig, TlsConfig};
+use crate::renewal::contents;
 use crate::requests::core::{Core, Effects, NotTaken};
 use crate::transport::codec::OutFrame;
 use futures::Stream;
@@ -30,6 +31,7 @@ pub struct Link {
     pub config: MetaConfig,
     /// The TLS files for new connections.
     pub tls: RwLock<Option<TlsConfig>>,
+    pub(crate) renewals: watch::Sender<()>,
     pub core: Mutex<Core>,
     pub nodes: Nodes,
     /// Connections of the last searches for a leader, by address.
@@ -67,6 +69,7 @@ impl Link {
             nodes: Nodes::knowing(&config.nodes, known),
             spare: Mutex::default(),
             tls: RwLock::new(config.tls.take()),
+            renewals: watch::Sender::new(()),
             config,
             room: Notify::new(),
             poke: Notify::new(),
@@ -80,6 +83,14 @@ impl Link {
             jobs: Mutex::default(),
             no_orphans_through: AtomicU64::new(0),
         })
+    }
+
+    pub(crate) fn renew_tls(&self, tls: Option<TlsConfig>) {
+        if self.tls.read().as_ref().map(contents) != tls.as_ref().map(contents) {
+            *self.tls.write() = tls;
+            self.spare.lock().clear();
+            self.renewals.send_replace(());
+        }
     }
 
     /// Queues a request with `take`, and wakes the tasks that send it.

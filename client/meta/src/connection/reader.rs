@@ -4,7 +4,7 @@
 
 use super::link::Link;
 use super::stream::drive;
-use crate::config::{MetaConfig, ReadFrom, TlsConfig};
+use crate::config::{MetaConfig, ReadFrom};
 use crate::outcome::{Answered, Limits};
 use holdfast_proto::pb::{self, query::Ask};
 use parking_lot::Mutex;
@@ -34,7 +34,7 @@ struct Pause {
 
 #[derive(Debug)]
 pub struct Reader {
-    link: Arc<Link>,
+    pub link: Arc<Link>,
     pause: Mutex<Pause>,
     /// The leader's answers without a lease, one after the other, by the inode asked for; and the time of the last one.
     refused: Mutex<HashMap<u64, (u32, Instant)>>,
@@ -136,10 +136,6 @@ impl Reader {
     fn is_refused(&self, ino: u64) -> bool {
         let refused = self.refused.lock();
         refused.get(&ino).is_some_and(|(count, last)| *count >= REFUSALS_MAX && last.elapsed() < REFUSED_FOR)
-    }
-
-    pub fn renew_tls(&self, tls: Option<TlsConfig>) {
-        *self.link.tls.write() = tls;
     }
 
     fn rests(&self, now: Instant) -> bool {

@@ -13,6 +13,7 @@ use holdfast_proto::pb::push::Event;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::sync::watch;
 use tracing::{info, warn};
 
 /// How often the driver checks deadlines and silence while requests are in flight.
@@ -45,6 +46,7 @@ pub async fn drive(link: Arc<Link>) {
     let mut hint = None;
     let (mut next, mut has_time) = (None, false);
     let mut fruitless_count = 0u32;
+    let mut renewals = link.renewals.subscribe();
     loop {
         let attached = match next.take() {
             Some(attached) => attached,
@@ -55,7 +57,7 @@ pub async fn drive(link: Arc<Link>) {
         };
         let session_timeout = attached.session_timeout;
         let mut run = Run::new(&link, attached);
-        let end = run.run().await;
+        let end = run.run(&mut renewals).await;
         let fruitful = run.frame_count > 0;
         run.finish();
         fruitless_count = if fruitful { 0 } else { fruitless_count.saturating_add(1) };
@@ -109,6 +111,21 @@ async fn detached(
             attached = &mut find => return Some(attached),
             _ = ticks.tick() => link.tick(&mut effects),
             () = link.stop.cancelled() => return None,
+        }
+    }
+}
+
+/// Ends the stream to `addr` after the client has got other certificates.
+async fn renewed(link: &Arc<Link>, addr: String, is_relayed: bool, renewals: &mut watch::Receiver<()>) -> End {
+    // The link has the sender.
+    let _ = renewals.changed().await;
+    if link.config.only_reads {
+        return End::Redirect(None);
+    }
+    loop {
+        tokio::select! {
+            attached = leader::reconnect(link, addr.clone(), is_relayed) => return End::Switched(Box::new(attached)),
+            _ = renewals.changed() => {}
         }
     }
 }
@@ -175,8 +192,10 @@ impl<'a> Run<'a> {
         }
     }
 
-    async fn run(&mut self) -> End {
+    async fn run(&mut self, renewals: &mut watch::Receiver<()>) -> End {
         let link = self.link;
+        // Made once, so that a frame does not cost a registration.
+        let mut renewed = Box::pin(renewed(link, self.addr.clone(), self.relayed, renewals));
         let mut stopped = pin!(link.stop.cancelled());
         let mut timer = pin!(tokio::time::sleep(TICK));
         loop {
@@ -210,6 +229,7 @@ impl<'a> Run<'a> {
                     info!(relay = self.addr, leader = attached.addr, "the leader can be reached directly again");
                     return End::Switched(Box::new(attached));
                 }
+                end = &mut renewed => return end,
                 () = &mut stopped => return End::Stopped,
             }
         }

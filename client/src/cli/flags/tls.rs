@@ -1,9 +1,9 @@
 //! The flags for mutual TLS.
 
 use holdfast_common::error::ClientError;
-use holdfast_daemon::pem_file::{self, Wanted};
 use holdfast_meta::config::TlsConfig;
-use std::path::{Path, PathBuf};
+use holdfast_meta::renewal;
+use std::path::PathBuf;
 
 const TLS_CA_ENV: &str = "HOLDFAST_TLS_CA";
 const TLS_CERT_ENV: &str = "HOLDFAST_TLS_CERT";
@@ -31,22 +31,12 @@ impl TlsFlags {
     pub fn load(&self) -> Result<Option<TlsConfig>, ClientError> {
         match (&self.ca, &self.cert, &self.key) {
             (None, None, None) => Ok(None),
-            (Some(ca), Some(cert), Some(key)) => Ok(Some(TlsConfig {
-                ca_pem: read(ca, Wanted::Certificate)?,
-                cert_pem: read(cert, Wanted::Certificate)?,
-                key_pem: read(key, Wanted::Key)?,
-            })),
+            (Some(ca), Some(cert), Some(key)) => renewal::load(ca, cert, key).map(Some),
             _ => Err(ClientError::Usage(format!(
                 "TLS needs all of --tls-ca, --tls-cert and --tls-key (or {TLS_CA_ENV}, {TLS_CERT_ENV}, {TLS_KEY_ENV})"
             ))),
         }
     }
-}
-
-fn read(path: &Path, wanted: Wanted) -> Result<Vec<u8>, ClientError> {
-    pem_file::read(path, wanted)
-        .map(String::into_bytes)
-        .map_err(|error| ClientError::Usage(format!("cannot read the TLS file {}: {error}", path.display())))
 }
 
 #[cfg(test)]

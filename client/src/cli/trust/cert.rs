@@ -23,7 +23,7 @@ Examples:
   holdfast cert show ci-farm.pem
 
 Each command writes NAME.pem and its key, NAME.key. Run it again to renew the certificate; the key stays the same.
-Then copy NAME.pem to the machine. Nodes load it within a minute, and mounts when they are reloaded.
+Then copy NAME.pem to the machine. Running programs load it within seconds.
 
 Exit codes: 0 done, 1 failed, 2 wrong usage.";
 

@@ -21,7 +21,7 @@ Examples:
   holdfast config --update-credentials      # from the environment, --credentials-file or a prompt
   holdfast config --bucket http://new-host:9000/bucket      # after all objects were copied there
 
-Mounts use new limits at once. They use new credentials and another compression after they are mounted again.";
+Running clients use new limits and credentials at once. Mounts use another compression after they are mounted again.";
 
 // `Args` is released, so it takes no new field.
 #[derive(Debug, clap::Args)]

@@ -1,7 +1,8 @@
 //! How fast a client transfers data: by its own options, or else by the settings of the volume. A later change of
-//! these settings replaces both.
+//! these settings replaces both. The same look at the settings finds new credentials of the store.
 
 use holdfast_blocks::object::rates::Rates;
+use holdfast_blocks::object::rotation::Rotation;
 use holdfast_meta::MetaClient;
 use holdfast_proto::pb;
 use holdfast_vfs::Vfs;
@@ -17,6 +18,7 @@ const LOOKS_EVERY: Duration = Duration::from_secs(60);
 
 pub struct Limits {
     rates: Arc<Rates>,
+    rotation: Arc<Rotation>,
     meta: Arc<MetaClient>,
     volume: String,
     /// The volume's limits at the last look.
@@ -24,8 +26,13 @@ pub struct Limits {
 }
 
 impl Limits {
-    pub(super) fn new(rates: Arc<Rates>, meta: Arc<MetaClient>, settings: &pb::VolumeSettings) -> Limits {
-        Limits { rates, meta, volume: settings.name.clone(), known: limits(settings).into() }
+    pub(super) fn new(
+        rates: Arc<Rates>,
+        rotation: Arc<Rotation>,
+        meta: Arc<MetaClient>,
+        settings: &pb::VolumeSettings,
+    ) -> Limits {
+        Limits { rates, rotation, meta, volume: settings.name.clone(), known: limits(settings).into() }
     }
 
     /// None: that of the volume.
@@ -42,6 +49,7 @@ impl Limits {
 
     async fn look(&self) -> Option<pb::VolumeSettings> {
         let settings = self.meta.settings(&self.volume).await.ok()?;
+        settings.storage.iter().for_each(|storage| self.rotation.take(storage));
         let new = limits(&settings);
         let old = std::mem::replace(&mut *self.known.lock(), new);
         let rates = [(UPLOAD, &self.rates.uploads), (DOWNLOAD, &self.rates.downloads)];

@@ -14,6 +14,7 @@ pub use setup::{DiskSetup, Purpose, Setup};
 use crate::error::Error;
 use holdfast_blocks::codec::key::KeyError;
 use holdfast_blocks::object::rates::Rates;
+use holdfast_blocks::object::rotation::Rotation;
 use holdfast_blocks::staging::memory::MemoryStage;
 use holdfast_blocks::{BlockStore, Bucket, object};
 use holdfast_common::error::ClientError;
@@ -122,11 +123,22 @@ async fn connect(setup: &Setup) -> Result<(Arc<MetaClient>, pb::VolumeSettings),
     Ok((meta, settings.ok_or_else(|| Error::Protocol("a volume came without its settings".to_owned()))?))
 }
 
+/// Lets one store of a volume ask the cluster for new credentials, for as long as `meta` lives.
+#[doc(hidden)]
+pub fn rotation(meta: &Arc<MetaClient>, volume: &str) -> Arc<Rotation> {
+    let (meta, volume) = (Arc::downgrade(meta), volume.to_owned());
+    Rotation::new(Box::new(move || {
+        let (meta, volume) = (meta.upgrade(), volume.clone());
+        Box::pin(async move { meta?.settings(&volume).await.ok()?.storage })
+    }))
+}
+
 /// What needs no session.
 struct Parts {
     meta: Arc<MetaClient>,
     settings: pb::VolumeSettings,
     rates: Arc<Rates>,
+    rotation: Arc<Rotation>,
     stores: Stores,
     jobs: Jobs,
 }
@@ -139,14 +151,15 @@ impl Parts {
                 tracing::warn!("{warning}");
             }
         }
-        let stores = match Bucket::open(&settings, &setup.key, rates.clone()) {
+        let rotation = rotation(&meta, &settings.name);
+        let stores = match Bucket::open_rotating(&settings, &setup.key, rates.clone(), Some(&rotation)) {
             Ok(bucket) => Stores { blocks: bucket.into(), unusable: None },
             Err(error) if setup.purpose == Purpose::Files => return Err(error.into()),
             Err(error) => Stores { blocks: object::refusing(error.to_string()).into(), unusable: Some(error) },
         };
         let possible = jobs(setup.purpose, &stores)?;
         let jobs = if setup.vfs.jobs == Jobs::None { Jobs::None } else { possible };
-        Ok(Parts { jobs, meta, settings, rates, stores })
+        Ok(Parts { jobs, meta, settings, rates, rotation, stores })
     }
 
     /// `earlier`: the root and the locked directories of the stage, if another process has had the session.
@@ -156,9 +169,9 @@ impl Parts {
         session: pb::OpenSessionReply,
         earlier: Option<(u64, Vec<(PathBuf, File)>)>,
     ) -> Result<Layers, Error> {
-        let Parts { meta, settings, rates, mut stores, jobs } = self;
+        let Parts { meta, settings, rates, rotation, mut stores, jobs } = self;
         let (read_only, (root, locked)) = (setup.vfs.read_only || session.read_only, earlier.unzip());
-        let limits = Arc::new(Limits::new(rates.clone(), meta.clone(), &settings));
+        let limits = Arc::new(Limits::new(rates.clone(), rotation, meta.clone(), &settings));
         if setup.purpose == Purpose::Files {
             limits.apply(setup.upload_limit, setup.download_limit);
         }

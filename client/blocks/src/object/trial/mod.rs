@@ -94,7 +94,7 @@ impl Trial {
     pub fn new(mut storage: pb::Storage, plan: Plan) -> Result<Trial, ClientError> {
         storage.options.entry("retry_deadline_ms".to_owned()).or_insert_with(|| DEADLINE_MS.to_string());
         let prefix = format!("holdfast-objbench-{:016x}", random::number());
-        let (store, habits) = open_watched(&storage, &format!("{prefix}/"), Arc::default())?;
+        let (store, habits) = open_watched(&storage, &format!("{prefix}/"), Arc::default(), None)?;
         let (url, cleaner) = (storage.url.trim().trim_end_matches('/'), settings_of(&storage)?.0.cleaner());
         if storage.kind != "file" && url.contains(['?', '#']) {
             return Err(ClientError::Usage("the bucket URL has a query: give it without".to_owned()));

@@ -1,0 +1,168 @@
+//! A store that takes new credentials while it is in use. It is told of them, and asks for them when a request is
+//! refused. Invariant: it never moves to another bucket.
+
+use super::settings::Settings;
+use super::wire::Connector;
+use super::{Body, ObjectError, ObjectStore, kinds};
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use holdfast_proto::pb;
+use parking_lot::RwLock;
+use std::fmt;
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// A store that refuses everything costs the cluster one query in this time.
+const ASK_PAUSE: Duration = Duration::from_secs(1);
+const ASK_DEADLINE: Duration = Duration::from_secs(3);
+
+type Backend = Arc<dyn ObjectStore>;
+type Ask = Box<dyn Fn() -> BoxFuture<'static, Option<pb::Storage>> + Send + Sync>;
+
+/// The source of new credentials for one store.
+pub struct Rotation {
+    ask: Ask,
+    /// When the last query has ended. Locked during a query.
+    asked: tokio::sync::Mutex<Option<Instant>>,
+    /// Empty for a store without credentials.
+    current: OnceLock<Arc<RwLock<Current>>>,
+}
+
+struct Current {
+    storage: pb::Storage,
+    prefix: String,
+    connector: Connector,
+    backend: Backend,
+}
+
+impl Rotation {
+    /// `ask` returns the storage settings that the cluster has now.
+    pub fn new(ask: Ask) -> Arc<Rotation> {
+        Arc::new(Rotation { ask, asked: tokio::sync::Mutex::default(), current: OnceLock::new() })
+    }
+
+    pub(super) fn wrap(self: &Arc<Self>, backend: Backend, settings: &Settings<'_>, prefix: &str) -> Backend {
+        let (storage, connector) = (settings.storage.clone(), settings.connector.clone());
+        let first = || Arc::new(RwLock::new(Current { storage, prefix: prefix.to_owned(), connector, backend }));
+        Arc::new(RotatingStore { current: self.current.get_or_init(first).clone(), rotation: self.clone() })
+    }
+
+    /// Uses the credentials of `new` for the next requests, with the options that belong to them.
+    pub fn take(&self, new: &pb::Storage) {
+        let Some(current) = self.current.get() else { return };
+        let (old, connector) = {
+            let current = current.read();
+            (current.storage.clone(), current.connector.clone())
+        };
+        if (&old.kind, &old.url) != (&new.kind, &new.url) || !has_new_credentials(&old, new) {
+            return;
+        }
+        let settings = Settings { storage: new, connector };
+        match kinds::open(&settings) {
+            Ok(opened) => {
+                let mut current = current.write();
+                (current.backend, current.storage) = (settings.remote(&current.prefix, opened), new.clone());
+                tracing::info!("using the new credentials of the store");
+            }
+            Err(error) => tracing::error!(%error, "cannot use the new credentials of the store: the old ones stay"),
+        }
+    }
+
+    async fn refresh(&self) {
+        let mut asked = self.asked.lock().await;
+        if asked.is_none_or(|asked| asked.elapsed() >= ASK_PAUSE) {
+            timeout(ASK_DEADLINE, (self.ask)()).await.unwrap_or_default().inspect(|new| self.take(new));
+            *asked = Some(Instant::now());
+        }
+    }
+}
+
+/// Credentials that the nodes cannot decrypt are none.
+pub fn has_new_credentials(old: &pb::Storage, new: &pb::Storage) -> bool {
+    let differs = |option: &str| old.options.get(option) != new.options.get(option);
+    let options = [super::MACHINE, "service_account_path", "skip_signature"];
+    new.sealed.is_empty() && (old.secrets != new.secrets || options.into_iter().any(differs))
+}
+
+struct RotatingStore {
+    current: Arc<RwLock<Current>>,
+    rotation: Arc<Rotation>,
+}
+
+impl fmt::Debug for RotatingStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.backend().fmt(f)
+    }
+}
+
+impl RotatingStore {
+    fn backend(&self) -> Backend {
+        self.current.read().backend.clone()
+    }
+
+    /// Repeats a refused request if there are other credentials by now.
+    async fn run<T, F>(&self, request: impl Fn(Backend) -> F) -> Result<T, ObjectError>
+    where
+        F: Future<Output = Result<T, ObjectError>>,
+    {
+        let used = self.backend();
+        let result = request(used.clone()).await;
+        if !matches!(result, Err(ObjectError::Refused(_))) {
+            return result;
+        }
+        self.rotation.refresh().await;
+        let newest = self.backend();
+        if Arc::ptr_eq(&used, &newest) { result } else { request(newest).await }
+    }
+}
+
+#[async_trait]
+impl ObjectStore for RotatingStore {
+    async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
+        let body = &body;
+        self.run(|store| async move { store.put_body(key, body.clone()).await }).await
+    }
+
+    async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {
+        self.run(|store| async move { store.get(key).await }).await
+    }
+
+    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
+        self.run(|store| async move { store.get_range(key, range.start..range.end).await }).await
+    }
+
+    async fn copy(&self, from: &str, to: &str) -> Result<(), ObjectError> {
+        self.run(|store| async move { store.copy(from, to).await }).await
+    }
+
+    async fn head(&self, key: &str) -> Result<u64, ObjectError> {
+        self.run(|store| async move { store.head(key).await }).await
+    }
+
+    async fn delete(&self, key: &str) -> Result<(), ObjectError> {
+        self.run(|store| async move { store.delete(key).await }).await
+    }
+
+    async fn delete_all(&self, keys: &[String]) -> Result<(), ObjectError> {
+        self.run(|store| async move { store.delete_all(keys).await }).await
+    }
+
+    async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {
+        self.run(|store| async move { store.list(prefix).await }).await
+    }
+
+    async fn prepare(&self) -> Result<(), ObjectError> {
+        self.run(|store| async move { store.prepare().await }).await
+    }
+
+    fn lists_patiently(&self) -> bool {
+        self.backend().lists_patiently()
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        self.backend().warnings()
+    }
+}
