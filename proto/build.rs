@@ -1,7 +1,7 @@
 //! Compiles the .proto files with protox, so that no protoc is needed on the machine.
 use std::error::Error;
 
-const FILES: [&str; 24] = [
+const FILES: &[&str] = &[
     "types.proto",
     "namespace.proto",
     "inode.proto",
@@ -11,6 +11,7 @@ const FILES: [&str; 24] = [
     "quota.proto",
     "member.proto",
     "access.proto",
+    "trust.proto",
     "session.proto",
     "dump.proto",
     "group.proto",

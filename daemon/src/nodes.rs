@@ -4,6 +4,7 @@ use crate::units::show_size;
 use crate::{clusters, tls};
 use holdfast_proto::pb;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 /// A node, and its answer.
 #[derive(Clone, Debug)]
@@ -62,6 +63,7 @@ pub fn as_json(views: &[NodeView]) -> Value {
             "unfit": Some(&node.unfit).filter(|reason| !reason.is_empty()),
             "clock_ahead_ms": node.clock_ahead_ms,
             "certificate_ends": Some(node.certificate_ends).filter(|ends| *ends != 0).map(tls::day),
+            "client_certificates_ending": node.ending.iter().map(certificate_as_json).collect::<Vec<_>>(),
             "reachable": true,
             "version": node.version,
             "level": node.level,
@@ -84,6 +86,26 @@ pub fn as_json(views: &[NodeView]) -> Value {
         "access_enforced": leader.map(|leader| leader.enforced),
         "nodes": views.iter().map(node).collect::<Vec<_>>(),
     })
+}
+
+#[doc(hidden)]
+pub fn certificate_as_json(used: &pb::UsedCertificate) -> Value {
+    json!({
+        "key_id": used.key_id,
+        "identity": used.identity,
+        "until": tls::day(used.ends),
+        "addresses": used.addresses,
+        "address_count": used.address_count,
+    })
+}
+
+/// The machines that use a certificate.
+#[doc(hidden)]
+pub fn users(used: &pb::UsedCertificate) -> String {
+    match (used.address_count as usize).saturating_sub(used.addresses.len()) {
+        0 => used.addresses.join(", "),
+        more => format!("{} and {more} more", used.addresses.join(", ")),
+    }
 }
 
 /// Says why applications get ENOSPC although the volumes have room: the voters with free space are no majority.
@@ -114,6 +136,11 @@ pub fn notes(views: &[NodeView], now: u64) -> Vec<String> {
         let ending = tls::ending(node.certificate_ends, now)?;
         Some(format!("the certificate of node {} {ending}: renew it with `holdfast cert node`", node.id))
     }));
+    let of_clients = nodes().flat_map(|node| &node.ending).filter_map(|used| {
+        let (owner, ending) = (&used.identity, tls::ending(used.ends, now)?);
+        Some(format!("the certificate of {owner} at {} {ending}: renew it with `holdfast setup`", users(used)))
+    });
+    notes.extend(of_clients.collect::<BTreeSet<_>>());
     if leader_of(views).is_some_and(|leader| leader.certificate_ends != 0 && !leader.enforced) {
         notes.push("every certificate of the authority may do everything; see `holdfast access`".to_owned());
     }

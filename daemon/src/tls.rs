@@ -62,6 +62,7 @@ pub fn mismatch(error: &(dyn std::error::Error + 'static)) -> Option<&'static st
         .then_some("the certificate and the key do not belong together: use the key that the certificate was made for")
 }
 
+const REVOKED: &str = "it is revoked; its owner needs a new key";
 const OTHER_AUTHORITY: &str = "another authority signed it; both sides need certificates of the same CA";
 
 fn of_certificate(why: &CertificateError) -> String {
@@ -82,6 +83,7 @@ fn of_certificate(why: &CertificateError) -> String {
                 "it is for {names}, not for {wanted}; call the node by that name, or make a certificate with {wanted}"
             )
         }
+        CertificateError::Revoked => REVOKED.to_owned(),
         other => other.to_string(),
     }
 }
@@ -93,10 +95,10 @@ fn of_alert(alert: AlertDescription) -> Option<&'static str> {
         AlertDescription::CertificateExpired => {
             Some("it has expired, or is not valid yet by the clock there; renew it, or correct that clock")
         }
+        AlertDescription::CertificateRevoked => Some(REVOKED),
         AlertDescription::CertificateRequired => Some("it has seen none"),
         AlertDescription::BadCertificate
         | AlertDescription::UnsupportedCertificate
-        | AlertDescription::CertificateRevoked
         | AlertDescription::CertificateUnknown
         | AlertDescription::AccessDenied => Some("see the log there for the reason"),
         _ => None,

@@ -93,6 +93,21 @@ tests:
           - {labels: '{alertname="HoldfastClockWrong"}', value: 1}
           - {labels: '{alertname="HoldfastLeaderChangesOften"}', value: 1}
 
+  - name: a client was not renewed, and a node has a wrong key
+    interval: 5m
+    input_series:
+      - {series: 'holdfast_metad_is_leader{instance="a"}', values: '1x10'}
+      - {series: 'holdfast_metad_client_certificate_ends_timestamp_seconds{instance="a"}', values: '1000000x10'}
+      - {series: 'holdfast_metad_client_certificate_ends_timestamp_seconds{instance="b"}', values: '0x10'}
+      - {series: 'holdfast_metad_secrets_unreadable{instance="a"}', values: '0x10'}
+      - {series: 'holdfast_metad_secrets_unreadable{instance="b"}', values: '1x10'}
+    promql_expr_test:
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="HoldfastClientCertificateEnds"}', value: 1}
+          - {labels: '{alertname="HoldfastSecretsUnreadable"}', value: 1}
+
   - name: nobody has renewed a certificate, made a backup or finished an upgrade
     interval: 5m
     input_series:

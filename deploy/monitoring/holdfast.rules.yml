@@ -87,6 +87,23 @@ groups:
             {{ if lt $value 0.0 }}has expired{{ else }}ends in {{ $value | humanizeDuration }}{{ end }}.
           action: Renew it as docs/operate/access.md says.
 
+      - alert: HoldfastClientCertificateEnds
+        expr: (holdfast_metad_client_certificate_ends_timestamp_seconds > 0) - time() < 21 * 86400
+        labels: {severity: ticket}
+        annotations:
+          summary: >-
+            The certificate of a client of {{ $labels.instance }}
+            {{ if lt $value 0.0 }}has expired{{ else }}ends in {{ $value | humanizeDuration }}{{ end }}.
+          action: Find the client with `holdfast cluster status`, and renew it as docs/operate/access.md says.
+
+      - alert: HoldfastSecretsUnreadable
+        expr: holdfast_metad_secrets_unreadable == 1
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: The secrets.key of {{ $labels.instance }} cannot decrypt the credentials of a store.
+          action: Do what `holdfast cluster status` says, before you restart any node.
+
       - alert: HoldfastBackupOld
         expr: time() - holdfast_metad_backup_timestamp_seconds > 3 * 3600
         for: 10m

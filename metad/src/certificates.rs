@@ -1,8 +1,12 @@
 //! This node's certificate and key, and the certificate authority that it trusts. Renewed files are loaded without a
 //! restart: on SIGHUP, and within seconds.
 
+pub(crate) mod callers;
+mod verifier;
+
 use crate::error::MetadError;
 use crate::log_throttle::LogThrottle;
+use callers::Callers;
 use holdfast_daemon::pem_file::{self, Wanted};
 use holdfast_daemon::{certificate, tls};
 use parking_lot::RwLock;
@@ -15,6 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
+use verifier::Unrevoked;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 /// One warning in this many looks, which is one a day.
@@ -31,6 +36,7 @@ pub struct Certificates {
     paths: TlsPaths,
     loaded: RwLock<Loaded>,
     complaints: LogThrottle,
+    pub(crate) callers: Arc<Callers>,
 }
 
 /// PEM.
@@ -46,6 +52,7 @@ struct Loaded {
     acceptor: TlsAcceptor,
     connector: TlsConnector,
     ends: Option<UnixTime>,
+    key_id: String,
 }
 
 fn read(what: &'static str, path: &Path, wanted: Wanted) -> Result<Vec<u8>, MetadError> {
@@ -69,7 +76,7 @@ impl Files {
 impl Loaded {
     /// Mutual TLS. One authority signs the certificates of peers and clients, and this node's certificate serves for
     /// both directions.
-    fn new(files: Files) -> Result<Loaded, Box<dyn Error + Send + Sync>> {
+    fn new(files: Files, callers: &Arc<Callers>) -> Result<Loaded, Box<dyn Error + Send + Sync>> {
         let mut roots = RootCertStore::empty();
         for root in CertificateDer::pem_slice_iter(&files.ca) {
             roots.add(root?)?;
@@ -77,8 +84,10 @@ impl Loaded {
         let roots = Arc::new(roots);
         let chain = CertificateDer::pem_slice_iter(&files.cert).collect::<Result<Vec<_>, _>>()?;
         let ends = chain.first().and_then(certificate::ends);
+        let key_id = chain.first().and_then(certificate::key_id).unwrap_or_default();
         let key = PrivateKeyDer::from_pem_slice(&files.key)?;
-        let verifier = WebPkiClientVerifier::builder(roots.clone()).build()?;
+        let inner = WebPkiClientVerifier::builder(roots.clone()).build()?;
+        let verifier = Arc::new(Unrevoked { inner, callers: callers.clone() });
         let mut server = ServerConfig::builder()
             .with_client_cert_verifier(verifier)
             .with_single_cert(chain.clone(), key.clone_key())?;
@@ -86,12 +95,12 @@ impl Loaded {
         server.alpn_protocols = vec![b"h2".to_vec()];
         client.alpn_protocols.clone_from(&server.alpn_protocols);
         let (acceptor, connector) = (TlsAcceptor::from(Arc::new(server)), TlsConnector::from(Arc::new(client)));
-        Ok(Loaded { files, acceptor, connector, ends })
+        Ok(Loaded { files, acceptor, connector, ends, key_id })
     }
 }
 
-fn load(paths: &TlsPaths, files: Files) -> Result<Loaded, MetadError> {
-    Loaded::new(files).map_err(|error| {
+fn load(paths: &TlsPaths, files: Files, callers: &Arc<Callers>) -> Result<Loaded, MetadError> {
+    Loaded::new(files, callers).map_err(|error| {
         let why = tls::mismatch(&*error).map_or_else(|| error.to_string(), str::to_owned);
         let TlsPaths { ca, cert, key } = paths;
         MetadError::Tls(format!("{} with {}, and {}: {why}", cert.display(), key.display(), ca.display()))
@@ -102,12 +111,9 @@ impl Certificates {
     /// # Errors
     /// A file cannot be read, is damaged, or does not fit the others.
     pub fn open(paths: &TlsPaths) -> Result<Arc<Certificates>, MetadError> {
-        let loaded = load(paths, Files::read(paths)?)?;
-        Ok(Arc::new(Certificates {
-            paths: paths.clone(),
-            loaded: RwLock::new(loaded),
-            complaints: LogThrottle::default(),
-        }))
+        let callers = Arc::default();
+        let loaded = RwLock::new(load(paths, Files::read(paths)?, &callers)?);
+        Ok(Arc::new(Certificates { paths: paths.clone(), loaded, callers, complaints: LogThrottle::default() }))
     }
 
     pub fn acceptor(&self) -> TlsAcceptor {
@@ -123,11 +129,15 @@ impl Certificates {
         self.loaded.read().ends.map_or(0, |ends| ends.as_secs())
     }
 
+    pub(crate) fn key_id(&self) -> String {
+        self.loaded.read().key_id.clone()
+    }
+
     /// Loads the files if they have changed. Keeps the old ones if the new ones cannot be used.
     pub fn reload(&self) {
         let renewed = Files::read(&self.paths).and_then(|files| match files == self.loaded.read().files {
             true => Ok(None),
-            false => load(&self.paths, files).map(Some),
+            false => load(&self.paths, files, &self.callers).map(Some),
         });
         match renewed {
             Ok(None) => {}
@@ -159,6 +169,7 @@ impl Certificates {
                 self.warn();
             }
             metrics::gauge!(crate::metrics::CERTIFICATE_ENDS).set(self.ends() as f64);
+            metrics::gauge!(crate::metrics::CLIENT_CERTIFICATE_ENDS).set(self.callers.first_end() as f64);
             tokio::time::sleep(LOOK_INTERVAL).await;
             let this = self.clone();
             // A busy disk must not hold up a thread that serves clients.

@@ -32,6 +32,7 @@ pub const LOG_BYTES: &str = "holdfast_metad_log_bytes";
 pub const CLOCK_AHEAD_SECONDS: &str = "holdfast_metad_clock_ahead_seconds";
 pub const UNFIT: &str = "holdfast_metad_unfit_to_lead";
 pub const CERTIFICATE_ENDS: &str = "holdfast_metad_certificate_ends_timestamp_seconds";
+pub(crate) const CLIENT_CERTIFICATE_ENDS: &str = "holdfast_metad_client_certificate_ends_timestamp_seconds";
 pub(crate) const SECRETS_UNREADABLE: &str = "holdfast_metad_secrets_unreadable";
 pub const FAILURES: &str = "holdfast_metad_failures_total";
 pub const SESSIONS_EXPIRED: &str = "holdfast_metad_sessions_expired_total";
@@ -110,4 +111,5 @@ fn describe_state() {
     describe_gauge!(UNFIT, "1 while this node should not lead; the log and `cluster status` say why");
     describe_gauge!(SECRETS_UNREADABLE, "1 while this node's `secrets.key` cannot decrypt the credentials of a store");
     describe_gauge!(CERTIFICATE_ENDS, Unit::Seconds, "When this node's certificate ends, since 1970; 0: not known");
+    describe_gauge!(CLIENT_CERTIFICATE_ENDS, Unit::Seconds, "The same for the first of its clients; 0: it has none");
 }

@@ -14,6 +14,7 @@ use crate::raft::peers::channel::{CONNECTION_WINDOW_BYTES, PEER_MESSAGE_BYTES_MA
 use crate::raft::peers::dial::Dial;
 use crate::rpc::admin::admin_http;
 use crate::rpc::admin::top_service::TopServer;
+use crate::rpc::admin::trust_service::TrustServer;
 use crate::rpc::clients::meta_service::MetaServer;
 use crate::rpc::connections::connection_limit::ConnectionLimit;
 use crate::rpc::connections::handshake;
@@ -26,6 +27,7 @@ use holdfast_proto::pb::admin_server::AdminServer as AdminRpc;
 use holdfast_proto::pb::meta_server::MetaServer as MetaRpc;
 use holdfast_proto::pb::raft_server::RaftServer as RaftRpc;
 use holdfast_proto::pb::top_server::TopServer as TopRpc;
+use holdfast_proto::pb::trust_server::TrustServer as TrustRpc;
 use holdfast_proto::pb::upkeep_server::UpkeepServer as UpkeepRpc;
 use holdfast_rules::store::KvCommit;
 use sd_notify::NotifyState;
@@ -47,6 +49,7 @@ const HANDOVER_DEADLINE: Duration = Duration::from_secs(1);
 const DRAIN: Duration = Duration::from_millis(100);
 /// After a failure, parts of the node may wait for the disk for ever. The node ends without them.
 const FAILED_STOP_DEADLINE: Duration = Duration::from_secs(5);
+const REVOCATIONS_INTERVAL: Duration = Duration::from_millis(250);
 const WATCHDOG_CORE_DEADLINE: Duration = Duration::from_secs(2);
 
 fn server_builder() -> Server {
@@ -98,10 +101,12 @@ pub async fn run(config: Config) -> Result<(), MetadError> {
     tasks.spawn_on(serve_peers(peers, split.peers, certificates.clone()), &node.raft.handle);
     let http = admin_http::routes(raft.clone(), parts.hub.clone(), prometheus);
     tasks.spawn(serve_clients(parts.clone(), split.clients, certificates.clone(), http.clone()));
-    tasks.spawn(accept);
     if let Some(certificates) = certificates.clone() {
+        raft.store().view(|view| certificates.callers.follow(view));
+        tasks.spawn(follow_revocations(raft.clone(), certificates.clone()));
         tasks.spawn(certificates.watch());
     }
+    tasks.spawn(accept);
     if let Some(admin) = admin {
         tasks.spawn(admin_http::serve(admin, http.merge(page::routes(parts.clone()))));
     }
@@ -156,6 +161,7 @@ async fn serve_clients(
     let http = admin_http::for_monitors(parts.node.clone(), http);
     let http = Routes::from(Routes::default().into_axum_router().merge(http));
     let server = server_builder().add_routes(http).add_service(health_service);
+    let server = server.add_service(TrustRpc::new(TrustServer(parts.admin.0.clone())));
     let server = server.add_service(AdminRpc::new(parts.admin)).add_service(upkeep).add_service(top);
     if let Err(error) = handshake::serve(server.add_service(meta), streams, certificates).await {
         tracing::error!(%error, "clients' server ended");
@@ -172,6 +178,13 @@ async fn serve_peers(service: RaftService, streams: mpsc::Receiver<Taken>, certi
     });
     if let Err(error) = handshake::serve(server_builder().add_service(raft), streams, certificates).await {
         tracing::error!(%error, "peers' server ended");
+    }
+}
+
+async fn follow_revocations(node: Arc<RaftNode>, certificates: Arc<Certificates>) {
+    loop {
+        tokio::time::sleep(REVOCATIONS_INTERVAL).await;
+        node.store().view(|view| certificates.callers.follow(view));
     }
 }
 

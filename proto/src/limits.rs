@@ -81,6 +81,9 @@ pub const ACCOUNTS_MAX: usize = 16_384;
 pub const QUOTAS_TOLD_MAX: usize = 48;
 /// Most grants that a cluster has.
 pub const GRANTS_MAX: usize = 4096;
+/// Most revoked certificates that a cluster has.
+#[doc(hidden)]
+pub const REVOCATIONS_MAX: usize = 4096;
 /// Last byte that a lock may cover: OFFSET_MAX of Linux, which stands for "to the end of the file".
 pub const LOCK_LAST_BYTE: u64 = i64::MAX as u64;
 /// Most locked ranges in one file, both kinds together (ENOLCK). A new lock needs room for two, because it may cut

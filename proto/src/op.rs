@@ -143,6 +143,7 @@ operations! {
     SeizeOp => Seize, "seize", Empty, Leader, Keeps;
     GrantAccessOp => GrantAccess, "grant_access", Empty, Admin, Keeps;
     RevokeAccessOp => RevokeAccess, "revoke_access", Empty, Admin, Keeps;
+    RevokeKeyOp => RevokeKey, "revoke_key", Empty, Admin, Keeps;
     EnforceAccessOp => EnforceAccess, "enforce_access", Empty, Admin, Keeps;
     RestoreVolumeOp => RestoreVolume, "restore_volume", Empty, Admin, Grows;
     RemoveVolumeOp => RemoveVolume, "remove_volume", RemoveVolumeReply, Admin, Changes;

@@ -108,6 +108,8 @@ pub enum LaterFeature {
     Tmpfiles,
     /// Change logs, followed files, and the digests of a directory.
     Changes,
+    /// The key of a certificate can be revoked.
+    Revocations,
 }
 
 impl LaterFeature {
@@ -118,6 +120,7 @@ impl LaterFeature {
             LaterFeature::UnloggedAnswers | LaterFeature::RelativeAtimes => 3,
             LaterFeature::MovedSources | LaterFeature::Whiteouts | LaterFeature::SnapshotTimes => 3,
             LaterFeature::FileFlags | LaterFeature::Tmpfiles | LaterFeature::Changes => 3,
+            LaterFeature::Revocations => 4,
         }
     }
 

@@ -56,6 +56,7 @@ fn what_clients_send() {
             quiet: true,
             relay: random.random(),
             identity: "client/a".into(),
+            key_id: "0".repeat(32),
             leases: random.random(),
             reads: random.random(),
             newest_level: random.random(),

@@ -374,7 +374,11 @@ pub fn ask(random: &mut StdRng) -> Ask {
             let member = pb::GroupMember { address: format!("h:{}", small(random)), ..Default::default() };
             let about = [About::Members(ino), About::Serves(member), About::Reader(format!("client/{ino}"))];
             let about = about.into_iter().nth(random.random_range(0..4));
-            Ask::Group(pb::GroupQuery { group: "g".repeat(random.random_range(0..3)), about })
+            Ask::Group(pb::GroupQuery {
+                group: "g".repeat(random.random_range(0..3)),
+                about,
+                reader_key_id: "0".repeat(random.random_range(0..99)),
+            })
         }
         17 => {
             let after = random.random::<bool>().then(|| pb::ChangeCursor { number: number(random), time: None });

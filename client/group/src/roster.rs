@@ -123,7 +123,8 @@ impl Roster {
 
     async fn ask(self: Arc<Self>) {
         let ((mut list, told), group) = (self.list.borrow().clone(), &self.group);
-        let ask = pb::GroupQuery { group: group.clone(), about: Some(About::Members(list.version)) };
+        let ask =
+            pb::GroupQuery { group: group.clone(), about: Some(About::Members(list.version)), ..Default::default() };
         let is_news = told.is_none() || !list.peers.is_empty();
         match self.meta.query(&own_creds(), ask).await {
             Ok(answer) if answer.reply.version != list.version => list = Arc::new(list.after(answer.reply)),
@@ -148,7 +149,7 @@ mod tests {
     fn reply(ids: &[u64], may_lack_some: bool) -> pb::GroupReply {
         let member = |id: &u64| pb::GroupMember { id: *id, address: format!("m:{id}"), ..Default::default() };
         let (members, version) = (ids.iter().map(member).collect(), ids.iter().sum());
-        pb::GroupReply { version, members, may_lack_some, right: 0 }
+        pb::GroupReply { version, members, may_lack_some, ..Default::default() }
     }
 
     #[tokio::test(start_paused = true)]

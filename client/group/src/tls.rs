@@ -1,7 +1,7 @@
 //! Mutual TLS between readers and members, with the certificate that the client shows to the cluster. A member is known
 //! by its identity, not by a host name: its certificate has none, so it cannot pass for a node.
 
-use holdfast_daemon::certificate::Identity;
+use holdfast_daemon::certificate::{Identity, key_id};
 use holdfast_meta::config::TlsConfig;
 use parking_lot::Mutex;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -24,6 +24,13 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 pub type Stream = Box<dyn Duplex>;
 
 type Sides = (TlsConnector, TlsAcceptor);
+
+/// Who has connected to a member. Both are empty without TLS.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Caller {
+    pub identity: String,
+    pub key_id: String,
+}
 
 pub struct Tls {
     /// The files that count now. None: the cluster has no TLS.
@@ -57,13 +64,13 @@ impl Tls {
         }
     }
 
-    /// Also returns who the reader is. Empty: there is no TLS.
-    pub async fn accept(&self, socket: TcpStream) -> io::Result<(Stream, String)> {
+    pub async fn accept(&self, socket: TcpStream) -> io::Result<(Stream, Caller)> {
         socket.set_nodelay(true)?;
-        let Some((_, acceptor)) = self.sides()? else { return Ok((Box::new(socket), String::new())) };
+        let Some((_, acceptor)) = self.sides()? else { return Ok((Box::new(socket), Caller::default())) };
         let stream = acceptor.accept(socket).await?;
         let identity = identity_of(stream.get_ref().1)?.to_string();
-        Ok((Box::new(stream), identity))
+        let key_id = stream.get_ref().1.peer_certificates().and_then(|shown| key_id(shown.first()?));
+        Ok((Box::new(stream), Caller { identity, key_id: key_id.ok_or(io::ErrorKind::PermissionDenied)? }))
     }
 }
 

@@ -10,6 +10,7 @@ use holdfast_daemon::clusters::{self, Claim};
 use holdfast_proto::pb;
 use holdfast_proto::pb::admin_client::AdminClient;
 use holdfast_proto::pb::top_client::TopClient;
+use holdfast_proto::pb::trust_client::TrustClient;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tonic::transport::Channel;
@@ -223,6 +224,24 @@ pub async fn ask_leader<T>(
 #[doc(hidden)]
 pub async fn top(config: &MetaConfig, request: pb::TopRequest) -> Result<pb::TopReply, ClientError> {
     call_leader(config, async |channel| TopClient::new(channel).top(request.clone()).await).await
+}
+
+/// The certificates of the leader's clients, and the revoked ones.
+///
+/// # Errors
+/// As `ask_leader`.
+#[doc(hidden)]
+pub async fn certificates(config: &MetaConfig) -> Result<pb::ListCertificatesReply, ClientError> {
+    let request = pb::ListCertificatesRequest {};
+    call_leader(config, async |channel| TrustClient::new(channel).list_certificates(request).await).await
+}
+
+/// # Errors
+/// As `ask_leader`.
+#[doc(hidden)]
+pub async fn revoke_key(config: &MetaConfig, revocation: pb::Revocation, undo: bool) -> Result<(), ClientError> {
+    let op = pb::RevokeKeyOp { revocation: Some(revocation), undo, ..Default::default() };
+    call_leader(config, async |channel| TrustClient::new(channel).revoke_key(op.clone()).await).await.map(drop)
 }
 
 async fn call_leader<T>(

@@ -181,6 +181,7 @@ fn level_of(op: &Op) -> u32 {
         Op::UnlinkMany(_) => Feature::UnlinkMany.level(),
         Op::Relink(_) => Feature::TrashNotes.level(),
         Op::Import(_) | Op::SetSource(_) => Feature::Imports.level(),
+        Op::RevokeKey(_) => LaterFeature::Revocations.level(),
         Op::Tmpfile(_) => LaterFeature::Tmpfiles.level(),
         Op::Finish(_) | Op::TendChanges(_) => LaterFeature::Changes.level(),
         _ => 0,
@@ -282,6 +283,7 @@ fn dispatch(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op) -> Ruling<Bytes> {
         Op::Seize(op) => reply(ops::seize::apply(txn, cx, op)),
         Op::GrantAccess(op) => reply(ops::grant_access::apply(txn, op)),
         Op::RevokeAccess(op) => reply(ops::revoke_access::apply(txn, op)),
+        Op::RevokeKey(op) => reply(ops::revoke_key::apply(txn, op)),
         Op::EnforceAccess(op) => reply(ops::enforce_access::apply(txn, op)),
     }
 }

@@ -20,6 +20,8 @@
 //!   00000000 0d                                   OWNERS        how many of them there are
 //!   00000000 10                                   RAFT_APPLIED  opaque, written by raft/state/state_machine
 //!   00000000 11                                   RAFT_MEMBERSHIP
+//!   00000000 41 | key id                          REVOKED       certificates with this key are refused
+//!   00000000 42                                   REVOCATIONS   how often those have changed
 //!   00000000 50 | node u64                        NODE          a member of the cluster, and the id of its store
 //!   00000000 51                                   FOUNDING      exists while the cluster is being created
 //! volume 1 and up:
@@ -141,6 +143,13 @@ pub fn grants_of(client: &str) -> Key {
 /// All grants, by client.
 pub fn grants() -> Key {
     Key::new(CLUSTER, kind::GRANT)
+}
+/// With an empty id: all revoked keys.
+pub(crate) fn revoked(key_id: &str) -> Key {
+    Key::new(CLUSTER, kind::REVOKED).with(key_id.as_bytes())
+}
+pub(crate) fn revocations() -> Key {
+    Key::new(CLUSTER, kind::REVOCATIONS)
 }
 /// Raft's last applied log id: opaque here, put into each batch by raft/state/state_machine.
 pub fn raft_applied() -> Bytes {

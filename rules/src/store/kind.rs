@@ -62,4 +62,6 @@ kinds! {
     REPAIRED = 0x54,
     NODE = 0x50,
     FOUNDING = 0x51,
+    REVOKED = 0x41,
+    REVOCATIONS = 0x42,
 }

@@ -23,6 +23,8 @@ pub mod quota_record;
 pub mod read;
 pub mod records;
 #[doc(hidden)]
+pub mod revocation_record;
+#[doc(hidden)]
 pub mod slot_record;
 pub mod source_record;
 pub mod totals_record;

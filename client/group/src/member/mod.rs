@@ -5,7 +5,7 @@ pub mod id;
 mod rights;
 mod shelf;
 
-use crate::tls::{Stream, Tls};
+use crate::tls::{Caller, Stream, Tls};
 use crate::volume_tag;
 use crate::wire::{self, HEAD_BYTES, Head, Status};
 use bytes::Bytes;
@@ -86,7 +86,9 @@ impl Member {
         let Offer { group, id, address, .. } = self.offer.clone();
         let (capacity_bytes, counts) = (self.capacity_bytes, Some(self.shelf.counts()));
         let about = Some(about(pb::GroupMember { id, address, capacity_bytes, counts, ..Default::default() }));
-        self.meta.query(&own_creds(), pb::GroupQuery { group, about }).await.map(drop)
+        let answer = self.meta.query(&own_creds(), pb::GroupQuery { group, about, ..Default::default() }).await?;
+        self.rights.note_revocations(answer.reply.revocations);
+        Ok(())
     }
 
     /// # Errors
@@ -138,13 +140,13 @@ impl Member {
     }
 
     async fn converse(&self, socket: TcpStream) -> io::Result<()> {
-        let (mut stream, identity) = timeout(HANDSHAKE_WITHIN, self.tls.accept(socket)).await??;
+        let (mut stream, caller) = timeout(HANDSHAKE_WITHIN, self.tls.accept(socket)).await??;
         loop {
             let mut bytes = [0; HEAD_BYTES];
             timeout(IDLE_FOR, stream.read_exact(&mut bytes)).await??;
             let head =
                 Head::decode(&bytes).filter(|head| head.volume == self.volume).ok_or(io::ErrorKind::InvalidData)?;
-            let answer = self.answer(&mut stream, &identity, head).await?;
+            let answer = self.answer(&mut stream, &caller, head).await?;
             match &answer {
                 Ok(bytes) => send(&mut stream, &wire::yes(bytes), bytes).await?,
                 Err(status) => send(&mut stream, &[*status as u8], &[]).await?,
@@ -155,14 +157,14 @@ impl Member {
         }
     }
 
-    async fn answer(&self, stream: &mut Stream, identity: &str, head: Head) -> io::Result<Result<Bytes, Status>> {
+    async fn answer(&self, stream: &mut Stream, caller: &Caller, head: Head) -> io::Result<Result<Bytes, Status>> {
         let Request { verb, name, .. } = &head.request;
         if !matches!(verb, Verb::Put(_)) {
             // Nobody reads what a warmup waits for.
             let is_patient = matches!(verb, Verb::Warm | Verb::Forget);
-            return self.while_waiting(stream, is_patient, self.work(identity, &head.request)).await;
+            return self.while_waiting(stream, is_patient, self.work(caller, &head.request)).await;
         }
-        let admitted = async { self.check(identity, GroupRight::Write).await.and(Ok(self.shelf.share(head.body.0))) };
+        let admitted = async { self.check(caller, GroupRight::Write).await.and(Ok(self.shelf.share(head.body.0))) };
         let share = match self.while_waiting(stream, false, async { admitted.await?.await }).await? {
             Ok(share) => share,
             Err(status) => return Ok(Err(status)),
@@ -198,14 +200,13 @@ impl Member {
         }
     }
 
-    async fn check(&self, identity: &str, needed: GroupRight) -> Result<(), Status> {
-        let right = self.rights.of(identity).await.ok_or(Status::Unable)?;
+    async fn check(&self, caller: &Caller, needed: GroupRight) -> Result<(), Status> {
+        let right = self.rights.of(caller).await.ok_or(Status::Unable)?;
         if right >= needed { Ok(()) } else { Err(Status::Denied) }
     }
 
-    async fn work(&self, identity: &str, Request { verb, name, shown }: &Request) -> Result<Bytes, Status> {
-        self.check(identity, if self.offer.serves_any_grant { GroupRight::Directory } else { GroupRight::Read })
-            .await?;
+    async fn work(&self, caller: &Caller, Request { verb, name, shown }: &Request) -> Result<Bytes, Status> {
+        self.check(caller, if self.offer.serves_any_grant { GroupRight::Directory } else { GroupRight::Read }).await?;
         if let (Some(shown), Verb::Get | Verb::GetRange(_) | Verb::Warm) = (shown, verb) {
             self.data.learn_origin(name.slice_id, *shown).await.map_err(|_| Status::No)?;
         }

@@ -1,10 +1,12 @@
-//! Rights: what each reader may do, as the cluster has said within the last minute.
+//! Rights: what each reader may do, as the cluster has said within the last minute and since the last revocation.
 
+use crate::tls::Caller;
 use holdfast_meta::{MetaApi, MetaClient, own_creds};
 use holdfast_proto::pb::{self, GroupRight, group_query::About};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -19,26 +21,35 @@ type Known = tokio::sync::Mutex<Option<(GroupRight, Instant)>>;
 pub struct Rights {
     meta: Arc<MetaClient>,
     group: String,
-    known: Mutex<HashMap<String, Arc<Known>>>,
+    known: Mutex<HashMap<Caller, Arc<Known>>>,
+    revocations: AtomicU64,
 }
 
 impl Rights {
     pub fn new(meta: Arc<MetaClient>, group: String) -> Rights {
-        Rights { meta, group, known: Mutex::default() }
+        Rights { meta, group, known: Mutex::default(), revocations: AtomicU64::new(0) }
+    }
+
+    /// `version`: as in `pb::GroupReply`.
+    pub fn note_revocations(&self, version: u64) {
+        if self.revocations.swap(version, Ordering::Relaxed) != version {
+            self.known.lock().clear();
+        }
     }
 
     /// None: the cluster does not say.
-    pub async fn of(&self, identity: &str) -> Option<GroupRight> {
+    pub async fn of(&self, caller: &Caller) -> Option<GroupRight> {
         let known = {
             let mut all = self.known.lock();
             if all.len() >= KNOWN_MAX {
                 all.clear();
             }
-            all.entry(identity.to_owned()).or_default().clone()
+            all.entry(caller.clone()).or_default().clone()
         };
         let mut known = known.lock().await;
         if known.is_none_or(|(_, until)| until < Instant::now()) {
-            let ask = pb::GroupQuery { group: self.group.clone(), about: Some(About::Reader(identity.to_owned())) };
+            let (about, reader_key_id) = (Some(About::Reader(caller.identity.clone())), caller.key_id.clone());
+            let ask = pb::GroupQuery { group: self.group.clone(), about, reader_key_id };
             let right = self.meta.query(&own_creds(), ask).await.ok()?.reply.right();
             *known = Some((right, Instant::now() + if right < GroupRight::Read { REFUSED_FOR } else { KNOWN_FOR }));
         }

@@ -1,5 +1,6 @@
 //! `holdfast cert`: a certificate authority for clusters whose operators have none.
 
+use super::revocation;
 use crate::cli::{print_json, print_line};
 use holdfast_admin::authority::{self, Authority, read};
 use holdfast_common::error::ClientError;
@@ -21,6 +22,7 @@ Examples:
   holdfast cert admin alice
   holdfast cert monitor prometheus             # may only read metrics
   holdfast cert show ci-farm.pem
+  holdfast cert revoke ci-farm.pem             # as an administrator
 
 Each command writes NAME.pem and its key, NAME.key. Run it again to renew the certificate; the key stays the same.
 Then copy NAME.pem to the machine. Running programs load it within seconds.
@@ -83,6 +85,10 @@ enum What {
     },
     /// Print a new key: for `secrets-key` in metad.toml, which encrypts credentials of object stores, or for backups
     SealingKey,
+    /// Show the certificates of connected clients, and the revoked ones
+    List(revocation::ListArgs),
+    /// Make the cluster refuse a certificate and its renewals, and close its connections
+    Revoke(revocation::RevokeArgs),
     /// Show the owner and the last day of a certificate
     Show {
         /// Certificate (PEM file)
@@ -132,6 +138,8 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         What::SealingKey => {
             print_line(authority::new_sealing_key().trim_end());
         }
+        What::List(args) => revocation::list(&args)?,
+        What::Revoke(args) => revocation::revoke(&args)?,
         What::Show { file, json } => show(&file, json)?,
     }
     Ok(ExitCode::SUCCESS)
@@ -153,7 +161,8 @@ fn show(file: &Path, json: bool) -> Result<(), ClientError> {
     let identity = Identity::of(&read(file)?);
     let until = last_day(file)?;
     if json {
-        print_json(&json!({ "identity": identity.as_ref().ok().map(ToString::to_string), "until": until }));
+        let (identity, key_id) = (identity.as_ref().ok().map(ToString::to_string), certificate::key_id(&read(file)?));
+        print_json(&json!({ "identity": identity, "until": until, "key_id": key_id }));
         return Ok(());
     }
     match identity {

@@ -2,4 +2,5 @@
 
 pub mod access;
 pub mod cert;
+mod revocation;
 pub mod setup;

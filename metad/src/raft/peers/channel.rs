@@ -125,7 +125,11 @@ impl Service<Uri> for Connector {
             }
             let Some(certificates) = certificates else { return Ok(TokioIo::new(Either::Left(stream))) };
             let name = ServerName::try_from(host).map_err(|_| invalid())?;
-            Ok(TokioIo::new(Either::Right(certificates.connector().connect(name, stream).await?)))
+            let stream = certificates.connector().connect(name, stream).await?;
+            if let Some([shown, ..]) = stream.get_ref().1.peer_certificates() {
+                certificates.callers.check(shown).map_err(io::Error::other)?;
+            }
+            Ok(TokioIo::new(Either::Right(stream)))
         })
     }
 }

@@ -63,7 +63,7 @@ pub fn routes(node: Arc<RaftNode>, hub: Arc<Hub>, prometheus: PrometheusHandle) 
 /// The same routes for callers that must show a certificate.
 pub fn for_monitors(node: Arc<RaftNode>, routes: Router) -> Router {
     routes.layer(middleware::from_fn(move |request: Request, next: Next| {
-        let principal: Principal = request.extensions().get().cloned().unwrap_or_default();
+        let principal = Principal::among(request.extensions());
         let checked = node.store().view(|view| principal.check_monitor(view));
         async move {
             match checked {

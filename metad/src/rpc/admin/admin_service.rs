@@ -13,6 +13,7 @@ use crate::rpc::clients::push::Hub;
 use crate::rpc::connections::principal::Principal;
 use crate::rpc::members::standing::Standing;
 use crate::rpc::requests::propose::Proposer;
+use holdfast_daemon::tls::ENDS_SOON_S;
 use holdfast_proto::limits::NODES_MAX;
 use holdfast_proto::pb::admin_server::Admin;
 use holdfast_proto::pb::mutation::Op;
@@ -26,6 +27,7 @@ use holdfast_rules::apply::sessions::access;
 use holdfast_rules::query::background;
 use holdfast_rules::store::node_record::NodeRecord;
 use holdfast_rules::store::{KvCommit, StoreError, keys, read};
+use rustls::pki_types::UnixTime;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -35,6 +37,8 @@ use tonic::{Request, Response, Status, Streaming};
 const TRANSFER_DEADLINE: Duration = Duration::from_secs(5);
 /// Most sessions that one answer names.
 const FOREIGN_MAX: usize = 100;
+/// Most certificates that a status warns of.
+const ENDING_MAX: usize = 10;
 
 pub struct AdminService {
     pub node: Arc<RaftNode>,
@@ -87,7 +91,10 @@ impl AdminService {
         status.dispute = self.node.dispute().unwrap_or_default();
         status.unfit = self.fitness.unfit().unwrap_or_default();
         status.clock_ahead_ms = self.clock.wall_ahead_ns() / 1_000_000;
-        status.certificate_ends = self.dial.certificates.as_ref().map_or(0, |certificates| certificates.ends());
+        if let Some(certificates) = &self.dial.certificates {
+            (status.certificate_ends, status.key_id) = (certificates.ends(), certificates.key_id());
+            status.ending = certificates.callers.used(UnixTime::now().as_secs() + ENDS_SOON_S, ENDING_MAX);
+        }
         status.enforced = self.node.store().view(access::is_open).is_ok_and(|is_open| !is_open);
         status
     }
@@ -116,13 +123,13 @@ impl AdminService {
     }
 
     /// The members as the leader sees them. Fails on other nodes.
-    fn lead(&self) -> Result<MemberView, Status> {
+    pub(super) fn lead(&self) -> Result<MemberView, Status> {
         let view = self.node.member_view().filter(|_| self.node.has_applied_own_term() && self.node.is_founded());
         view.ok_or_else(|| Status::unavailable("this node does not lead, or not yet"))
     }
 
     /// Checks that the caller is an administrator, and returns the caller's identity.
-    fn admit<T>(&self, request: &Request<T>) -> Result<String, Status> {
+    pub(super) fn admit<T>(&self, request: &Request<T>) -> Result<String, Status> {
         self.node.store().view(|view| Principal::of(request).check_admin(view))
     }
 
@@ -169,7 +176,7 @@ impl AdminService {
         }
     }
 
-    async fn change_access(&self, who: &str, op: Op) -> Result<Response<ChangeAccessReply>, Status> {
+    pub(super) async fn change_access(&self, who: &str, op: Op) -> Result<Response<ChangeAccessReply>, Status> {
         self.lead()?;
         let did = format!("{op:?}");
         let changed = self.propose(op).await;
@@ -271,7 +278,12 @@ fn check_remove(records: &BTreeMap<u64, NodeRecord>, view: &MemberView, id: u64)
 impl Admin for AdminServer {
     async fn status(&self, request: Request<NodeStatusQuery>) -> Result<Response<NodeStatus>, Status> {
         Principal::of(&request).check_named()?;
-        Ok(Response::new(self.0.status()))
+        let mut status = self.0.status();
+        if !status.ending.is_empty() && self.0.admit(&request).is_err() {
+            // Other clients' names and addresses are for administrators.
+            status.ending.retain(|used| used.identity == Principal::of(&request).identity());
+        }
+        Ok(Response::new(status))
     }
 
     async fn verify(&self, request: Request<VerifyRequest>) -> Result<Response<VerifyReply>, Status> {

@@ -5,5 +5,6 @@ pub mod admin_service;
 mod dump;
 mod dump_state;
 pub(crate) mod top_service;
+pub(crate) mod trust_service;
 pub mod upkeep;
 pub mod verify;

@@ -146,7 +146,12 @@ mod tests {
     fn ask(groups: &mut Groups, about: About, at: (u64, Instant)) -> Result<pb::GroupReply, Verdict> {
         let members = if let About::Serves(member) = &about { vec![member.clone()] } else { Vec::new() };
         let reply = pb::GroupReply { members, ..Default::default() }.encode_to_vec().into();
-        match groups.answer(1, &pb::GroupQuery { group: "g".into(), about: Some(about) }, reply, at) {
+        match groups.answer(
+            1,
+            &pb::GroupQuery { group: "g".into(), about: Some(about), ..Default::default() },
+            reply,
+            at,
+        ) {
             Verdict::Reply(reply) => Ok(pb::GroupReply::decode(reply).expect("a reply")),
             other => Err(other),
         }

@@ -13,12 +13,14 @@ use super::unsaved;
 use crate::raft::node::RaftNode;
 use crate::raft::peers::channel::ClusterCell;
 use crate::rpc::connections::principal::Principal;
+use crate::rpc::connections::revocable::caller_of;
 use crate::rpc::file_audit::FileAudit;
 use crate::rpc::requests::propose::{Proposer, ReplyTo};
 use crate::rpc::requests::read_gate::{Ask, ReadGate};
 use crate::rpc::requests::signature::Signature;
 use crate::rpc::requests::{shape, status};
 use crate::sealing::Sealing;
+use holdfast_daemon::certificate::{Role, is_key_id};
 use holdfast_proto::FsErrno;
 use holdfast_proto::limits::FRAME_REQUESTS_MAX;
 use holdfast_proto::pb::meta_server::Meta;
@@ -27,7 +29,7 @@ use holdfast_proto::version::{PROTOCOL, level_for_client};
 use holdfast_rules::apply::Verdict;
 use holdfast_rules::apply::sessions::access;
 use holdfast_rules::store::records::Session;
-use holdfast_rules::store::{KvCommit, read};
+use holdfast_rules::store::{KvCommit, read, revocation_record};
 use prost::Message;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -61,20 +63,23 @@ impl Meta for MetaServer {
     async fn attach(&self, request: Request<Streaming<ClientFrame>>) -> Result<Response<Frames>, Status> {
         let principal = Principal::of(&request);
         principal.check_named()?;
+        // A node reports its own certificate.
+        caller_of(&request).filter(|_| principal.role() != Some(Role::Node)).inspect(|caller| caller.mark_as_client());
+        let key_id = caller_of(&request).map(|caller| caller.key_id.clone()).unwrap_or_default();
         let outbox = Arc::new(Outbox::watched_by(self.0.activity.clone()));
         outbox.set_clock(self.0.proposer.clock());
         outbox.set_pool(self.0.hub.pool.clone());
         let frames = Frames(outbox.clone());
         let service = self.0.clone();
-        tokio::spawn(async move { service.serve(request.into_inner(), principal, outbox).await });
+        tokio::spawn(async move { service.serve(request.into_inner(), principal, key_id, outbox).await });
         Ok(Response::new(frames))
     }
 }
 
 impl MetaService {
-    async fn serve(&self, inbound: Streaming<ClientFrame>, principal: Principal, outbox: Arc<Outbox>) {
+    async fn serve(&self, inbound: Streaming<ClientFrame>, principal: Principal, key_id: String, outbox: Arc<Outbox>) {
         metrics::gauge!(crate::metrics::STREAMS).increment(1);
-        let end = match self.read_frames(inbound, principal, &outbox).await {
+        let end = match self.read_frames(inbound, principal, key_id, &outbox).await {
             Ok(()) => Status::ok(""),
             Err(status) => status,
         };
@@ -88,31 +93,46 @@ impl MetaService {
         &self,
         mut inbound: Streaming<ClientFrame>,
         principal: Principal,
+        key_id: String,
         outbox: &Arc<Outbox>,
     ) -> Result<(), Status> {
         let mut greeted: Option<Signature> = None;
         let mut _roster = None;
+        let mut relayed_key_id = String::new();
         let reign = (self.node.leadership().term, self.node.id);
-        while let Some(frame) = inbound.message().await? {
+        while let Some(mut frame) = inbound.message().await? {
             if outbox.is_closed() {
                 return Ok(());
             }
-            if let Some(hello) = frame.hello.as_ref().filter(|_| greeted.is_none()) {
+            if let Some(hello) = frame.hello.as_mut().filter(|_| greeted.is_none()) {
                 if self.relay.is_due(hello) {
+                    hello.key_id = key_id;
                     return self.relay.run(frame, inbound, (&principal, outbox)).await;
                 }
+                relayed_key_id = std::mem::take(&mut hello.key_id);
                 _roster = Some(self.greet(hello, outbox)?);
                 greeted = Some(Signature::new(&principal.clone().passed_on(&hello.identity), self.sealing.clone()));
             }
             let Some(signature) = &greeted else {
                 return Err(Status::invalid_argument("the first frame of a stream says hello"));
             };
+            self.check_relayed(&relayed_key_id)?;
             let interest = frame.hello.as_ref().and_then(|news| news.interest.clone());
             self.take_frame(frame, signature, outbox).await?;
             interest.inspect(|interest| self.hub.declare(outbox, interest, reign));
             outbox.wait_for_room().await;
         }
         Ok(())
+    }
+
+    /// A relay that lags may not know of a revocation. `key_id` is empty for other streams.
+    fn check_relayed(&self, key_id: &str) -> Result<(), Status> {
+        // A state that cannot be read stops the node elsewhere.
+        let is_revoked = || self.node.store().view(|view| revocation_record::is_revoked(view, key_id)).unwrap_or(true);
+        match is_key_id(key_id) && is_revoked() {
+            true => Err(Status::permission_denied("your certificate is revoked")),
+            false => Ok(()),
+        }
     }
 
     fn greet(&self, hello: &pb::Hello, outbox: &Arc<Outbox>) -> Result<JoinSet<()>, Status> {

@@ -4,6 +4,7 @@
 use super::connection_limit::ConnectionPermit;
 use super::listener::{Accepted, Taken, incoming};
 use super::principal::{Principal, Proved};
+use super::revocable::Revocable;
 use crate::certificates::Certificates;
 use crate::log_throttle::LogThrottle;
 use futures::{FutureExt, Stream, StreamExt, TryStreamExt};
@@ -47,15 +48,17 @@ pub async fn serve(
 fn secured(
     certificates: Arc<Certificates>,
     streams: impl Stream<Item = Accepted> + Send + 'static,
-) -> impl Stream<Item = io::Result<Proved<TlsStream<TcpStream>>>> + Send + 'static {
+) -> impl Stream<Item = io::Result<Revocable>> + Send + 'static {
     let complaints = Arc::new(LogThrottle::default());
     let handshakes = streams.map(move |accepted| {
         let (acceptor, complaints) = (certificates.acceptor(), complaints.clone());
+        let callers = certificates.callers.clone();
         // A task of its own, so that handshakes use all threads, and none waits for the server to take a connection.
         let task = tokio::spawn(async move {
             match accepted {
                 Ok((stream, permit)) => {
-                    handshake(&acceptor, stream, &complaints).await.map(|stream| Ok(prove(stream, permit)))
+                    let stream = handshake(&acceptor, stream, &complaints).await?;
+                    Revocable::new(prove(stream, permit), callers).map(Ok)
                 }
                 Err(error) => Some(Err(error)),
             }

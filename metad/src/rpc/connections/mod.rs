@@ -4,3 +4,4 @@ pub(crate) mod connection_limit;
 pub mod handshake;
 pub mod listener;
 pub mod principal;
+pub(crate) mod revocable;

@@ -1,6 +1,7 @@
 //! Principal: who is at the other end of a connection, as its certificate says.
 
 use super::connection_limit::ConnectionPermit;
+use super::revocable::Certified;
 use holdfast_daemon::certificate::{Identity, Role};
 use holdfast_rules::apply::sessions::access;
 use holdfast_rules::store::KvRead;
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::server::Connected;
-use tonic::{Request, Status};
+use tonic::{Extensions, Request, Status};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Principal {
@@ -33,7 +34,12 @@ impl Principal {
 
     /// The principal of a request. Calls in the simulation have no connection.
     pub fn of<T>(request: &Request<T>) -> Principal {
-        request.extensions().get().cloned().unwrap_or_default()
+        Principal::among(request.extensions())
+    }
+
+    pub(crate) fn among(extensions: &Extensions) -> Principal {
+        let certified = extensions.get::<Certified>().map(|certified| &certified.principal);
+        certified.or(extensions.get()).cloned().unwrap_or_default()
     }
 
     /// The principal of a stream that another node relays. Only nodes may name somebody else.

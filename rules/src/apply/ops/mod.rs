@@ -50,6 +50,7 @@ pub mod repair;
 pub mod restore_volume;
 pub mod return_locks;
 pub mod revoke_access;
+pub(crate) mod revoke_key;
 pub mod rmdir;
 pub mod seize;
 pub mod set_lock;
