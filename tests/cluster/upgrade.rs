@@ -63,7 +63,7 @@ struct Released {
     level: u32,
 }
 
-const RELEASES: [Released; 4] = [
+const RELEASES: [Released; 5] = [
     Released {
         archive: "b71b13f.tar.xz",
         first_port: 24001,
@@ -91,6 +91,13 @@ const RELEASES: [Released; 4] = [
         home: "/tmp/holdfast-released-afe836a",
         pages_count: 1500,
         level: 2,
+    },
+    Released {
+        archive: "08538c42.tar.xz",
+        first_port: 32721,
+        home: "/tmp/holdfast-released-08538c42",
+        pages_count: 1500,
+        level: 3,
     },
 ];
 
@@ -127,6 +134,11 @@ fn a_cluster_of_version_0_2_opens_whole_and_is_raised() {
 #[test]
 fn a_cluster_of_version_0_3_opens_whole_and_is_raised() {
     open_and_raise(&RELEASES[3]);
+}
+
+#[test]
+fn a_cluster_of_version_0_4_opens_whole_and_is_raised() {
+    open_and_raise(&RELEASES[4]);
 }
 
 fn open_and_raise(release: &Released) {

@@ -2,6 +2,7 @@
 //! tests/suites/upgrade.sh does the same with that release's own programs.
 
 use holdfast_proto::faults::AS_RELEASED;
+use holdfast_proto::version::levels;
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process;
@@ -36,7 +37,7 @@ fn nodes_are_upgraded_one_by_one_and_the_way_back_ends_with_the_new_level() {
     cluster.terminate(2);
     start_as_released(&cluster, 2);
     cluster.wait_ready();
-    assert_eq!(level(&cluster), 2);
+    assert_eq!(level(&cluster), levels().newest - 1);
     cluster.terminate(2);
     cluster.start_node(2);
     cluster.wait_ready();
@@ -46,7 +47,7 @@ fn nodes_are_upgraded_one_by_one_and_the_way_back_ends_with_the_new_level() {
         cluster.start_node(id);
         cluster.wait_ready();
     }
-    process::wait_for("the level to rise", || (level(&cluster) == 3).then_some(()));
+    process::wait_for("the level to rise", || (level(&cluster) == levels().newest).then_some(()));
     write("after");
 
     for id in 1..=3 {
