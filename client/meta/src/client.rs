@@ -71,7 +71,7 @@ impl MetaClient {
         let (deadline, has_writeback) = (config.call_deadline, config.writeback);
         let link = Link::new(config, sender);
         let reader = Reader::new(&link);
-        renewal::watch(&link, reader.as_ref().map(|reader| &reader.link));
+        link.watch_tls(reader.as_ref().map(|reader| reader.link.clone()));
         let new_writeback = || Writeback::with_notes(link.config.notes.clone());
         let leases = link.core.lock().leases.clone();
         let wire = Wire { link: link.clone(), leases: leases.clone() };

@@ -2,7 +2,6 @@
 //! and a single call reads them before it connects. Files that cannot be used never replace those that can.
 
 use crate::config::{MetaConfig, TlsConfig};
-use crate::connection::link::Link;
 use crate::transport::channel::{self, AttachError};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::pem_file::{self, Wanted};
@@ -12,7 +11,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 use std::time::Duration;
 use tonic::transport::Channel;
 
@@ -78,21 +77,15 @@ pub(crate) async fn connect(addr: &str, config: &MetaConfig) -> Result<Channel, 
     channel::connect(addr, Some(renewed(first).await.unwrap_or_default().as_ref().unwrap_or(first))).await
 }
 
-/// Renews the files of a client's links until it stops, and warns once a day if the certificate ends soon.
-pub(crate) fn watch(main: &Arc<Link>, reader: Option<&Arc<Link>>) {
-    let Some(first) = main.tls.read().clone().filter(|tls| paths(tls).is_some()) else { return };
-    let links = [main].into_iter().chain(reader).cloned().collect();
-    tokio::spawn(main.stop.clone().run_until_cancelled_owned(follow(first, links)));
-}
-
-async fn follow(mut current: TlsConfig, links: Vec<Arc<Link>>) {
+/// Passes each renewal of the files to `renew`, and warns once a day if the certificate ends soon. Never returns.
+pub(crate) async fn follow(mut current: TlsConfig, renew: impl Fn(&TlsConfig)) {
     let mut failure_count = 0;
     for look in 0.. {
         let found = renewed(&current).await;
         failure_count = if found.is_err() { failure_count + 1 } else { 0 };
         match found {
             Ok(Some(new)) => {
-                links.iter().for_each(|link| link.renew_tls(Some(new.clone())));
+                renew(&new);
                 tracing::info!(until = tls::day(ends(&new)), "loaded renewed certificates");
                 current = new;
             }

@@ -1,7 +1,7 @@
 //! Pure: reads what a renewal keeps of a certificate (RFC 5280, section 4.1). webpki shows no addresses.
 
+use core::net::IpAddr;
 use rcgen::{PublicKeyData, SignatureAlgorithm};
-use std::net::IpAddr;
 use yasna::Tag;
 use yasna::models::TaggedDerValue;
 

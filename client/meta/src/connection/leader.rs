@@ -229,7 +229,9 @@ impl Search<'_> {
             Err(error) => {
                 debug!(addr, ?way, %error, "cannot be asked");
                 link.nodes.missed(&addr);
-                if link.nodes.note(&addr, error.to_string()) && error == AttachError::Stranger {
+                // A client that is starting names the reason in its error.
+                let is_shut_out = matches!(error, AttachError::Tls(_)) && link.session.load(Ordering::Relaxed) != 0;
+                if link.nodes.note(&addr, error.to_string()) && (is_shut_out || error == AttachError::Stranger) {
                     warn!(addr, "this node {error}");
                 }
                 (if error == AttachError::Silent { Said::Slow } else { Said::Refused }, None)

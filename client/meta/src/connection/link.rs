@@ -5,7 +5,7 @@ use super::known::Known;
 use super::nodes::{Nodes, Way};
 use crate::NameCache;
 use crate::config::{MetaConfig, TlsConfig};
-use crate::renewal::contents;
+use crate::renewal::{self, contents};
 use crate::requests::core::{Core, Effects, NotTaken};
 use crate::transport::codec::OutFrame;
 use futures::Stream;
@@ -83,6 +83,14 @@ impl Link {
             jobs: Mutex::default(),
             no_orphans_through: AtomicU64::new(0),
         })
+    }
+
+    /// Renews the TLS files of this link and of its reader's, until it stops.
+    pub(crate) fn watch_tls(self: &Arc<Self>, reader: Option<Arc<Link>>) {
+        let Some(first) = self.tls.read().clone().filter(|tls| renewal::paths(tls).is_some()) else { return };
+        let links = [Some(self.clone()), reader];
+        let renew = move |tls: &TlsConfig| links.iter().flatten().for_each(|link| link.renew_tls(Some(tls.clone())));
+        tokio::spawn(self.stop.clone().run_until_cancelled_owned(renewal::follow(first, renew)));
     }
 
     pub(crate) fn renew_tls(&self, tls: Option<TlsConfig>) {
