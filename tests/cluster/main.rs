@@ -84,6 +84,7 @@ mod readers;
 mod readiness;
 mod recovery;
 mod remount;
+mod renewal;
 mod restart;
 mod rmr;
 mod second_cluster;

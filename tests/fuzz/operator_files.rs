@@ -1,7 +1,9 @@
 //! The files and words that an operator writes: their encoding, lines NAME=VALUE, PEM, and the URLs of buckets.
 
 use crate::records::number;
+use holdfast_admin::authority::{self, Authority, subject::Subject};
 use holdfast_admin::storage::names as store_names;
+use holdfast_daemon::certificate::Identity;
 use holdfast_daemon::pem_file::{self, Wanted};
 use holdfast_daemon::{env_file, text_file};
 use holdfast_tests::fuzz::{Decoder, Law};
@@ -111,6 +113,16 @@ fn blocks_of_pem() {
         format!("-----BEGIN CERTIFICATE-----\n{}\nAA==\n-----END CERTIFICATE-----\n", number(random)).repeat(2).into()
     };
     Decoder { name: "pem_file", law: Law::Normal, cases: 2000, valid: &valid, read: &certificates }.run();
+}
+
+#[test]
+fn certificates_that_are_renewed() {
+    let authority = Authority { dir: holdfast_tests::process::scratch_dir("authority") };
+    let (owner, hosts) = (Identity::parse("node/a").expect("a name"), ["a", "10.0.0.1", "::1"].map(str::to_owned));
+    let made = authority.found(1).and_then(|_| authority::read(&authority.issue(&owner, &hosts, 1)?)).expect("issues");
+    // It has no encoder: no input may panic, or take much memory.
+    let read = |bytes: &[u8]| Subject::of(bytes).map(|_| bytes.to_vec()).ok_or_else(|| "refused".to_owned());
+    Decoder { name: "subject", law: Law::Normal, cases: 2000, valid: &|_| made.to_vec(), read: &read }.run();
 }
 
 #[test]

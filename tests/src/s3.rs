@@ -105,7 +105,7 @@ pub fn service_behind(directory: &Path, access: impl S3Access) -> S3Service {
     builder.build()
 }
 
-fn builder(directory: &Path) -> S3ServiceBuilder {
+pub fn builder(directory: &Path) -> S3ServiceBuilder {
     S3ServiceBuilder::new(s3s_fs::FileSystem::new(directory).expect("serve the directory"))
 }
 

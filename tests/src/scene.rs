@@ -15,7 +15,7 @@ const SCRIPT_MAX: Duration = Duration::from_secs(240);
 
 /// Functions of each script. `fails CODE COMMAND...` leaves what the command said in the file `said`. `says TEXT` looks
 /// for a text there. `unreadable FILE` wants EIO.
-const FUNCTIONS: &str = r#"
+pub const FUNCTIONS: &str = r#"
 fails() { local code=0; "${@:2}" >said 2>&1 || code=$?; cat said >&2; [ $code = $1 ]; }
 works() { fails 0 "$@"; }
 says() { grep -qF -- "$1" said; }

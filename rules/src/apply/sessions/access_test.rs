@@ -198,3 +198,18 @@ fn a_session_is_worth_nothing_without_its_key() {
         pb::Query { session: fs.session(), ask: Some(Ask::Statfs(pb::StatfsQuery::default())), ..Default::default() };
     assert_eq!(fs.store().view(|view| crate::query::answer(view, &ask)).expect("answers"), lost);
 }
+
+#[test]
+fn of_two_administrators_who_revoke_each_other_one_stays() {
+    use crate::store::revocation_record::{all, version};
+    let mut fs = TestFs::new();
+    let mut revoke = |sender: &str, key: &str, undo| {
+        let revocation = Some(pb::Revocation { key_id: key.repeat(32), identity: String::new() });
+        let result = fs.unsessioned(pb::RevokeKeyOp { revocation, undo, sender_key_id: sender.repeat(32) });
+        result.map(|_| fs.store().view(|view| (all(view).expect("reads").len(), version(view).expect("reads"))))
+    };
+    assert_eq!([revoke("a", "b", false), revoke("a", "b", false)], [Ok((1, 1)); 2]);
+    assert_eq!([revoke("b", "a", false), revoke("b", "b", true), revoke("a", "a", false)], [Err(FsErrno::Perm); 3]);
+    assert_eq!([revoke("a", "", false), revoke("a", "B", false)], [Err(FsErrno::Inval); 2]);
+    assert_eq!(revoke("a", "b", true), Ok((0, 2)));
+}
