@@ -26,7 +26,7 @@ fn every_program_outlasts_the_authority_and_the_keys_that_it_has_started_with() 
     // As the controller for Kubernetes, it follows no settings, and learns of new keys from a refusal.
     let config = site.config("client");
     let jobs = runtime.block_on(Volume::open(Setup::new(config, "vol", "jobs", Purpose::Jobs).into())).expect("opens");
-    site.sh("soon grep -q following backup.log; warns 'the certificate of client/client at 127.0.0.1 ends on'
+    site.sh("soon grep -q following backup.log; soon warns 'the certificate of client/client at 127.0.0.1 ends on'
         loaded() { (($(grep -c 'loaded renewed' n1.log) > $1)); }
         renew() {
           local before=$(grep -c 'loaded renewed' n1.log); holdfast setup $N1

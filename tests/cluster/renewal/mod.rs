@@ -66,7 +66,8 @@ impl Site {
         let addr = listener.local_addr().expect("an address");
         std::thread::spawn(move || admin::runtime().block_on(s3::serve(listener, store.build())));
         site.sh(&format!(
-            "holdfast cluster wait; AWS_ACCESS_KEY_ID=OLD holdfast format vol --storage s3 --bucket http://{addr}/bucket"
+            "holdfast cluster wait
+            AWS_ACCESS_KEY_ID=OLD holdfast format vol --storage s3 --bucket http://{addr}/bucket"
         ));
         site
     }

@@ -12,7 +12,7 @@ fn a_changed_secrets_key_outlasts_a_renewal_and_a_lost_one_is_reported_and_repai
         AWS_ACCESS_KEY_ID=OLD holdfast config vol --update-credentials; soon warns_not secrets.key
         holdfast setup $N1; copy $N1 n1");
     site.start_node(1);
-    site.sh("holdfast cluster wait; warns_not secrets.key");
+    site.sh("holdfast cluster wait; soon warns_not secrets.key");
     let _mount = site.mount("client", &[]);
     site.sh("cp data client/mnt; cmp data client/mnt/data");
 }
