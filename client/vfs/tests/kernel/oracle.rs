@@ -11,6 +11,14 @@ pub const CELLS_MAX: usize = 20;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Horizon([usize; CELLS_MAX]);
 
+impl Horizon {
+    /// For these cells, `newer` counts.
+    pub fn with(mut self, newer: Horizon, cells: &Range<usize>) -> Horizon {
+        self.0[cells.clone()].copy_from_slice(&newer.0[cells.clone()]);
+        self
+    }
+}
+
 #[derive(Debug)]
 pub struct Oracle {
     /// None: the cell is behind the end. The last value may still be on its way.

@@ -89,8 +89,8 @@ impl Process {
         size
     }
 
-    async fn seek_end(&self, file: &File) {
-        let (plan, horizon, mut end) = (self.world.plan, self.horizon(), file.seek_end().await);
+    async fn seek_end(&self, file: &File, horizon: Horizon) {
+        let (plan, mut end) = (self.world.plan, file.seek_end().await);
         // A limit of FUSE: the kernel ignores a smaller size if the call of another process overtakes it.
         while (plan.has_header || plan.bystanders_count > 0)
             && plan.is_cut_elsewhere()
@@ -128,10 +128,11 @@ impl Process {
             true => (first..first + RECORD, bytes_of(first)..=bytes_of(first + RECORD) - 1),
             false => (WHOLE, 0..=LOCK_LAST_BYTE),
         };
+        let before = self.horizon();
         file.lock(lock, LockMode::Exclusive, &bytes).await;
         let turn = self.world.turns[cells.start].try_lock().expect("two holders of one lock");
         self.world.oracle.lock().publish(None, &cells);
-        self.work(&file, &cells).await;
+        self.work(&file, before, &cells).await;
         if one_in(4) {
             file.lock(lock, LockMode::Shared, &bytes).await;
             self.world.oracle.lock().publish(None, &cells);
@@ -154,7 +155,7 @@ impl Process {
             None => {}
         }
         let file = self.open_to_write(kept).await;
-        self.work(&file, &WHOLE).await;
+        self.work(&file, self.horizon(), &WHOLE).await;
         let mut kept = None;
         if one_in(2) {
             kept.insert(file).fsync().await
@@ -165,11 +166,13 @@ impl Process {
         kept
     }
 
-    async fn work(&self, file: &File, cells: &Range<usize>) {
+    /// `before`: as of the request for the turn. It counts for the cells of others.
+    async fn work(&self, file: &File, before: Horizon, cells: &Range<usize>) {
         for _ in 0..=below(4) {
+            let horizon = before.with(self.horizon(), cells);
             match below(8) {
-                0..2 if file.access.reads => _ = self.read(file, self.horizon(), cells.clone()).await,
-                2 => self.seek_end(file).await,
+                0..2 if file.access.reads => _ = self.read(file, horizon, cells.clone()).await,
+                2 => self.seek_end(file, horizon).await,
                 _ if self.world.plan.has_records => self.write(file, Some(cells.start), RECORD).await,
                 _ => self.change(file).await,
             }
@@ -213,7 +216,7 @@ impl Process {
             _ if size < CELLS_MAX => {
                 // A limit of FUSE: nothing lowers the kernel's size before it has asked.
                 if plan.is_cut_elsewhere() && (plan.bystanders_count > 0 || !file.access.appends) {
-                    self.seek_end(file).await;
+                    self.seek_end(file, self.horizon()).await;
                 }
                 self.write(file, None, 1 + below(2)).await;
             }

@@ -110,7 +110,7 @@ impl Pages {
 
     pub fn begin_fill(&mut self, fill: &Fill) {
         self.is_unproven = false;
-        if planted_later(LaterBug::VersionSetBack) && self.transfers.fills_count == 0 {
+        if planted_later(LaterBug::VersionSetBack) && self.transfers.fills.is_empty() {
             self.kept.version = 1;
         }
         if self.kept.forced.is_some_and(|(reply, _)| reply.is_of(fill.thread)) {
