@@ -389,7 +389,10 @@ impl Pages {
     /// Whether a reply may show this smaller size without a refresh, which would make the kernel ignore it.
     pub fn show_shorter(&mut self, (thread, attr): (u32, Known), known: Known, now: Instant) -> bool {
         let is_current = (attr.version, attr.size) == (known.version, known.size);
-        let shows = self.handles > 0 && is_current && attr.size <= self.kept.floor && attr.size < self.kept.ceiling;
+        let shows = self.handles > 0
+            && is_current
+            && attr.size <= self.kept.floor.max(self.growth.1)
+            && attr.size < self.kept.ceiling;
         if shows {
             self.cut(attr.size, now);
             self.kept.shown.add(thread, now);

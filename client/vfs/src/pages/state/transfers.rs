@@ -62,8 +62,8 @@ pub(super) struct Transfers {
     open_writes: Vec<Range<u64>>,
     /// Replies to writes.
     pub written: Pending,
-    /// Replies to fills behind the end. They lower the kernel's size, but not enough.
-    overshot: Pending,
+    /// The last short answer that lowers the kernel's size, and its end.
+    short: (Pending, u64),
     idle_drops: u32,
     /// The last reply to a write-back, if none has come since, and where it ended.
     written_back: Option<(Instant, u64)>,
@@ -150,23 +150,25 @@ impl Pages {
             if end > known.size && fill.is_ahead {
                 return self.refuse(fill);
             }
+            if self.lowered.is_some_and(|lowered| lowered < end) {
+                return Next::Wait(self.hush.until);
+            }
             // It would overtake the seek to the end with which a new holder of a lock may begin.
             if end > known.size && self.refreshed.lasts(now) && fill.came + GRACE > now {
                 return Next::Wait(self.refreshed.until);
             }
             // The answer must lower the kernel's size, and does so only if nothing overtakes it.
             let shown = (self.size > end).then_some(self.kept.shown);
-            let rivals = [self.notified, self.transfers.written, self.transfers.overshot].into_iter().chain(shown);
+            let short = (self.transfers.short.1 != end).then_some(self.transfers.short.0);
+            let rivals = [self.notified, self.transfers.written].into_iter().chain(shown).chain(short);
             let calm = rivals.filter(|rival| !rival.is_of(fill.thread)).filter_map(|rival| rival.until).max();
             if let Some(calm) = calm.filter(|calm| *calm > fill.came) {
                 self.hush = Pending { thread: 0, until: Some(calm.max(now) + GRACE) };
                 return if calm > now { Next::Wait(Some(calm)) } else { self.refuse(fill) };
             }
             self.hush.add(fill.thread, now);
-            match end > known.size {
-                true => self.transfers.overshot.add(0, now),
-                false => self.lowered = Some(end),
-            }
+            self.transfers.short = (Pending { thread: 0, ..self.hush }, end);
+            self.lowered = (end == known.size).then_some(end);
         }
         self.cut(end, now);
         Next::Done(Verdict::Answer)
