@@ -129,6 +129,8 @@ pub struct Pages {
     /// A writer that bypasses the pages may extend the file.
     pub has_direct_writer: bool,
     notified: Pending,
+    /// Forced replies. No drop voids them, so they may overtake a read after it.
+    imposed: Pending,
     /// While it lasts, nothing may overtake a short read.
     hush: Pending,
     /// The ceiling when the hush has ended.
@@ -410,6 +412,7 @@ impl Pages {
             return Next::Wait(self.hush.until);
         }
         self.kept.shown.add(thread, now);
+        self.imposed.add(thread, now);
         if self.handles == 0 || (is_truncation && self.kept.version < attr.version) {
             self.set_size(attr.size);
             self.kept.newest = self.kept.newest.max(attr.version);

@@ -137,7 +137,7 @@ fn run_seed(seed: u64, traces: bool) -> (Option<String>, Vec<String>) {
         };
         (ended.err().map(text), dice::TRACE.take().unwrap_or_default())
     };
-    std::thread::spawn(run).join().expect("the run ends")
+    std::thread::Builder::new().name(format!("seed {seed}")).spawn(run).expect("a thread").join().expect("the run ends")
 }
 
 fn setting(name: &str) -> Option<u64> {
@@ -155,6 +155,12 @@ fn no_seed_reads_wrong_bytes() {
     let failures = (first.unwrap_or(1)..).take(count as usize).filter_map(failure);
     let failures: String = failures.take(setting("HOLDFAST_FAILURES").unwrap_or(1) as usize).collect();
     assert!(failures.is_empty(), "{failures}");
+}
+
+/// They mean these runs only as long as the model does not change.
+#[test]
+fn seeds_that_have_found_rare_races_pass() {
+    [7862, 10280, 37368, 47225].into_iter().for_each(|seed| assert_eq!(run_seed(seed, false).0, None, "seed {seed}"));
 }
 
 #[test]

@@ -160,7 +160,7 @@ impl Pages {
             // The answer must lower the kernel's size, and does so only if nothing overtakes it.
             let shown = (self.size > end).then_some(self.kept.shown);
             let short = (self.transfers.short.1 != end).then_some(self.transfers.short.0);
-            let rivals = [self.notified, self.transfers.written].into_iter().chain(shown).chain(short);
+            let rivals = [self.notified, self.imposed, self.transfers.written].into_iter().chain(shown).chain(short);
             let calm = rivals.filter(|rival| !rival.is_of(fill.thread)).filter_map(|rival| rival.until).max();
             if let Some(calm) = calm.filter(|calm| *calm > fill.came) {
                 self.hush = Pending { thread: 0, until: Some(calm.max(now) + GRACE) };
