@@ -100,6 +100,7 @@ struct Running {
     known: Known,
     spoils: u64,
     fills: u64,
+    blank_end: u64,
 }
 
 /// What one caller of `refresh` waits for. Each part is fixed once, so a file that changes all the time starves nobody.
@@ -155,6 +156,7 @@ impl Pages {
             return true;
         }
         self.set_size(known.size);
+        self.leave_blank(self.kept.cached.end);
         let kept = &mut self.kept;
         let has_size = (kept.newest, kept.floor, kept.ceiling) == (known.version, known.size, known.size);
         if kept.version == known.version && kept.version != 0 {
@@ -260,7 +262,7 @@ impl Pages {
 
     /// Whether the kernel may take the file for longer than it is.
     pub fn may_be_long(&self) -> bool {
-        self.kept.ceiling > self.size
+        self.kept.ceiling > self.running.as_ref().map_or(self.size, |running| running.known.size.min(self.size))
     }
 
     /// Whether the size moves without the kernel's pages.
@@ -334,14 +336,16 @@ impl Pages {
         }
         if let Step::Grow(size) = step {
             self.may_grow(size);
+            self.leave_blank(size);
         }
         self.notified.add(0, now);
-        self.running = Some(Running { step, known, spoils: self.spoils, fills: self.transfers.fills_count });
+        self.running =
+            Some(Running { step, known, spoils: self.spoils, fills: self.transfers.fills_count, blank_end: 0 });
         Next::Take(step)
     }
 
     pub fn stepped(&mut self, now: Instant) {
-        let Some(Running { step, known, spoils, fills }) = self.running.take() else { return };
+        let Some(Running { step, known, spoils, fills, blank_end }) = self.running.take() else { return };
         if let Step::Grow(size) = step {
             return self.raise_floor(size.min(known.size));
         }
@@ -353,6 +357,7 @@ impl Pages {
         (self.kept.version, self.swept) = (known.version, spoils);
         // The drop has waited for each read that these could overtake.
         (self.notified, self.kept.shown) = Default::default();
+        self.transfers.blank_end = blank_end;
         self.refreshed.add(0, now);
         self.dropped(&WHOLE, fills);
     }

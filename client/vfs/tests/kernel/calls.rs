@@ -154,7 +154,7 @@ impl File {
 
     // ---- reading -----------------------------------------------------------------------------------------------
 
-    /// None: a read of a page has failed.
+    /// None: a read of a page has failed. After the first page, read(2) returns what it has instead.
     pub async fn read(&self, way: Read, cells: Range<usize>) -> Option<Vec<Cell>> {
         let inode = &self.inode;
         if way == Read::Direct || (self.bypasses_pages && way != Read::Mapped) {
@@ -170,7 +170,10 @@ impl File {
         let (mut read, mut at) = (Vec::new(), cells.start);
         while at < end() {
             // `filemap_read` looks at the size again when it has the page.
-            let (page, stop) = (self.get_page(at / PAGE).await?, end().min((at / PAGE + 1) * PAGE));
+            let Some(page) = self.get_page(at / PAGE, way == Read::Mapped).await else {
+                return (way != Read::Mapped && !read.is_empty()).then_some(read);
+            };
+            let stop = end().min((at / PAGE + 1) * PAGE);
             read.extend((at..stop).map(|at| page[at % PAGE]));
             at = at.max(stop);
             pause().await;
@@ -179,18 +182,21 @@ impl File {
     }
 
     /// `filemap_get_pages`: reads ahead, ignores a failure of that, and then reads the one page.
-    async fn get_page(&self, index: usize) -> Option<[Cell; PAGE]> {
+    async fn get_page(&self, index: usize, is_fault: bool) -> Option<[Cell; PAGE]> {
         let (inode, uptodate) = (&self.inode, |page: &Page| page.is_uptodate.then_some(page.cells));
-        let mut has_read_ahead = false;
+        // MADV_RANDOM
+        let reads_ahead = !is_fault || !dice::one_in(4);
         loop {
             if let Some(cells) = inode.state.lock().pages.get(&index).and_then(uptodate) {
                 return Some(cells);
             }
-            if !std::mem::replace(&mut has_read_ahead, true) {
+            if reads_ahead {
                 let next = self.read_ahead(index);
                 dice::one_in(3).then(|| self.read_ahead(next));
             }
-            inode.lock_page(index, true).await;
+            if !inode.lock_page(index, !reads_ahead || index * PAGE >= inode.size()).await {
+                continue;
+            }
             match inode.page(index, |page| page.is_uptodate) {
                 true => inode.unlock_page(index),
                 false => inode.fill(self.thread, self.fh, index..index + 1).await.then_some(())?,
@@ -201,7 +207,7 @@ impl File {
     /// Returns the first page that it has left out.
     fn read_ahead(&self, first: usize) -> usize {
         let state = &mut *self.inode.state.lock();
-        let wanted = first..state.size.div_ceil(PAGE).min(first + dice::below(4));
+        let wanted = first..state.size.div_ceil(PAGE).min(first + 1 + dice::below(3));
         let end = first + wanted.take_while(|index| !state.pages.contains_key(index)).count();
         if end > first {
             state.pages.extend((first..end).map(|index| (index, Page { is_locked: true, ..Page::default() })));
@@ -269,7 +275,7 @@ impl File {
         let (inode, index) = (&self.inode, at / PAGE);
         loop {
             assert!(index < inode.size().div_ceil(PAGE), "SIGBUS for a store inside the file");
-            self.get_page(index).await?;
+            self.get_page(index, true).await?;
             if inode.lock_page(index, false).await {
                 let store = |page: &mut Page| (page.cells[at % PAGE], page.dirty) = (cell, Some(self.fh));
                 let stored = inode.page(index, |page| page.is_uptodate.then(|| store(page)));

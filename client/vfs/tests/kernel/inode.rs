@@ -35,7 +35,7 @@ pub struct State {
     pub attr_until: Option<Instant>,
     /// A truncation or an extending write is under way.
     pub is_size_unstable: bool,
-    /// That has made the kernel ignore a short read.
+    /// It has ignored a short read because of that, or one that the mount could not refuse without cutting a read(2).
     pub has_missed_end: bool,
     pub pages: BTreeMap<usize, Page>,
     /// Of open files. They name the owners of locks, and the next open takes the lowest free one.
@@ -172,7 +172,8 @@ impl Inode {
             if cells.len() < len && end < state.size && state.attr_version == version && !state.is_size_unstable {
                 (state.size, state.attr_version) = (end, version + 1);
             }
-            state.has_missed_end |= cells.len() < len && end < state.size && state.is_size_unstable;
+            let is_lone_last = len == PAGE && at > 0 && !cells.is_empty();
+            state.has_missed_end |= cells.len() < len && end < state.size && (state.is_size_unstable || is_lone_last);
             dice::trace(format_args!("{}   filled {pages:?}, size {}", thread.number, state.size));
             cells.resize(len, 0);
             for ((_, page), cells) in state.pages.range_mut(pages.clone()).zip(cells.chunks(PAGE)) {

@@ -157,12 +157,6 @@ fn no_seed_reads_wrong_bytes() {
     assert!(failures.is_empty(), "{failures}");
 }
 
-/// They mean these runs only as long as the model does not change.
-#[test]
-fn seeds_that_have_found_rare_races_pass() {
-    [7862, 10280, 37368, 47225].into_iter().for_each(|seed| assert_eq!(run_seed(seed, false).0, None, "seed {seed}"));
-}
-
 #[test]
 fn a_seed_always_makes_the_same_run() {
     (1..=10).for_each(|seed| assert!(run_seed(seed, true) == run_seed(seed, true), "seed {seed}"));

@@ -73,7 +73,7 @@ impl Process {
             self.say((way, &cells));
             if let Some(read) = file.read(way, cells.clone()).await {
                 self.say(("has read", &read));
-                // A limit of FUSE: the mount cannot know of a resize whose request has not come yet.
+                // A limit of FUSE: no answer is safe for some reads at an end that another machine has lowered.
                 let has_tail = way == Read::Mapped
                     || (self.world.plan.is_cut_elsewhere() && self.inode.state.lock().has_missed_end);
                 self.world.oracle.lock().check_read(&horizon, &cells, &read, has_tail);

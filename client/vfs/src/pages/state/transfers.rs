@@ -64,6 +64,8 @@ pub(super) struct Transfers {
     pub written: Pending,
     /// The last short answer that lowers the kernel's size, and its end.
     short: (Pending, u64),
+    /// Before this offset, the kernel may have pages without bytes. It reads those without read-ahead.
+    pub blank_end: u64,
     idle_drops: u32,
     /// The last reply to a write-back, if none has come since, and where it ended.
     written_back: Option<(Instant, u64)>,
@@ -94,6 +96,11 @@ impl Pages {
     fn cache(&mut self, range: &Range<u64>) {
         self.kept.cached = hull(self.kept.cached.clone(), range.clone());
         (self.transfers.fills_count, self.transfers.idle_drops) = (self.transfers.fills_count + 1, 0);
+    }
+
+    pub(super) fn leave_blank(&mut self, end: u64) {
+        self.transfers.blank_end = self.transfers.blank_end.max(end);
+        self.running.iter_mut().for_each(|running| running.blank_end = running.blank_end.max(end));
     }
 
     /// The kernel has dropped these pages. `fills_count`: as of the beginning of the drop.
@@ -163,6 +170,11 @@ impl Pages {
             let rivals = [self.notified, self.imposed, self.transfers.written].into_iter().chain(shown).chain(short);
             let calm = rivals.filter(|rival| !rival.is_of(fill.thread)).filter_map(|rival| rival.until).max();
             if let Some(calm) = calm.filter(|calm| *calm > fill.came) {
+                // An error for a later page of a read(2) cuts it short, which programs take for the end of the file.
+                if !fill.is_ahead && (1..end.min(self.transfers.blank_end)).contains(&fill.range.start) {
+                    self.cut(end, now);
+                    return Next::Done(Verdict::Answer);
+                }
                 self.hush = Pending { thread: 0, until: Some(calm.max(now) + GRACE) };
                 return if calm > now { Next::Wait(Some(calm)) } else { self.refuse(fill) };
             }
@@ -176,6 +188,7 @@ impl Pages {
 
     fn refuse(&mut self, fill: &Fill) -> Next<Verdict> {
         self.transfers.fills.retain(|(_, other)| other != fill);
+        self.leave_blank(fill.range.end);
         Next::Done(Verdict::Refuse)
     }
 
@@ -233,6 +246,7 @@ impl Pages {
             stale.filter(|_| !planted_later(LaterBug::DirectWriteKeepsPages))
         } else {
             self.cache(range);
+            self.leave_blank(range.end);
             let fills = self.transfers.fills.drain(..).map(|(_, fill)| fill);
             let of_others = fills.filter(|fill| fill.thread == 0 || fill.thread != write.thread);
             let refilled = of_others.filter_map(|fill| overlap(&fill.range, range)).reduce(hull);
