@@ -8,6 +8,7 @@ use crate::encryption::{contains, format, new_key, size_of};
 use crate::{take_turn, tls};
 use holdfast_tests::admin::http_get;
 use holdfast_tests::cluster::Cluster;
+use holdfast_tests::disk::Disk;
 use holdfast_tests::files::files_below;
 use holdfast_tests::gateway::Gateway;
 use holdfast_tests::member::{self, GROUP, Member};
@@ -244,4 +245,66 @@ fn serving_is_a_right_of_its_own_and_a_reader_needs_a_grant_for_the_whole_volume
     member.end(libc::SIGTERM);
     let _member = Member::start(&meta, &[&cache[..], &["--any-grant"]].concat());
     reads_from_group(&meta, &part, "file", &data);
+}
+
+#[test]
+fn a_member_offers_what_its_smallest_disk_can_hold_also_when_that_changes() {
+    let (cluster, dir) = (shared::cluster(), process::scratch_dir("small").join("disk"));
+    let (meta, disk) = (format(cluster, "small-disk", &[]), Disk::new(&dir, 48));
+    // Beside the directory that each member has on the large disk.
+    let _member = Member::start(&meta, &["--cache-dir", &dir.to_string_lossy()]);
+    let offers = |mib: std::ops::Range<u64>| {
+        wait_for("the offer", || {
+            group(cluster, &meta)["capacity_bytes"].as_u64().filter(|all| mib.contains(&(all >> 20)))
+        })
+    };
+    offers(48..96);
+    disk.fill(8 << 20);
+    offers(12..18);
+    disk.empty();
+    offers(48..96);
+}
+
+#[test]
+fn a_mount_with_a_smaller_cache_leaves_the_blocks_of_a_member_also_while_that_is_away() {
+    let meta = format(shared::cluster(), "shared-directory", &SMALL_BLOCKS);
+    let (mut member, writer) = (Member::start(&meta, &[]), reader(&meta, &[]));
+    fs::write(writer.path("file"), bytes(LEN, 8)).expect("writes");
+    fs::write(writer.path("more"), bytes(200_000, 9)).expect("writes");
+    warm(&writer.path("file"));
+    member.end(libc::SIGTERM);
+    let cache = member.dir.join("cache");
+    let small = crate::disk_cache::mount_with(&meta, &cache, &["--cache-size", "1MiB"]);
+    warm(&small.path("more"));
+    assert!(size_of(&cache) > LEN as u64, "{} bytes are left", size_of(&cache));
+}
+
+#[test]
+fn the_commands_of_the_manual_serve_files_that_a_writer_replaces_and_removes() {
+    let (cluster, dir) = (shared::cluster(), process::scratch_dir("page"));
+    let meta = format(cluster, "as-printed", &SMALL_BLOCKS);
+    let flags = |command: &str| {
+        let mut lines = include_str!("../../docs/use/cache-groups.md").lines();
+        lines.find_map(|line| line.trim().strip_prefix(command)).expect("is on the page").to_owned()
+    };
+    let serve = flags("holdfast cache serve models ").replace("/ssd", &dir.to_string_lossy());
+    let (serve, volume) = (serve.replace("0.0.0.0:9480", "127.0.0.1:0"), meta.clone());
+    let _member = Member::start_as(&meta, &[], move |_| {
+        let mut command = process::command("holdfast");
+        command.args(["cache", "serve", &volume, "--free-space-ratio=0"]).args(serve.split(' '));
+        command
+    });
+    let mount = flags("holdfast mount models /mnt/models -d ");
+    let (reader, writer) = (Mount::start_with(&meta, &mount.split(' ').collect::<Vec<_>>()), Mount::start(&meta));
+    for round in 0..4 {
+        let data = bytes(600_000, round);
+        fs::write(writer.path("new"), &data).expect("writes");
+        fs::rename(writer.path("new"), writer.path("model")).expect("replaces");
+        warm(&reader.path("model"));
+        assert!(fs::read(reader.path("model")).expect("reads") == data);
+        if round == 1 {
+            fs::remove_file(writer.path("model")).expect("removes");
+        }
+    }
+    wait_for("the member to tell", || (fetched_by_members(&group(cluster, &meta)) > 0).then_some(()));
 }

@@ -8,6 +8,7 @@ mod directory;
 pub mod entry;
 mod eviction;
 mod listing;
+mod offers;
 mod room;
 pub mod space;
 
@@ -91,8 +92,22 @@ impl DiskCache {
     pub async fn capacity(&self) -> u64 {
         let usable = self.disks.iter().filter(|disk| !self.only_parts && !disk.directory.rests());
         let directories: Vec<_> = usable.map(|disk| disk.directory.clone()).collect();
-        let sum = move || directories.iter().map(|directory| directory.room.capacity()).sum();
+        let sum = move || {
+            let each = directories.iter().map(|directory| directory.room.capacity());
+            let each: Vec<_> = each.filter(|bytes| *bytes > 0).collect();
+            // All disks get equal shares of the blocks, so the smallest is full first.
+            each.iter().min().map_or(0, |least| least * each.len() as u64)
+        };
         tokio::task::spawn_blocking(sum).await.unwrap_or_default()
+    }
+
+    /// Tells all who share the directories that a member of this cache group needs its size. Repeat it daily.
+    #[doc(hidden)]
+    pub async fn offer(&self, group: &str) -> io::Result<()> {
+        let directories: Vec<_> = self.disks.iter().map(|disk| disk.directory.clone()).collect();
+        let group = group.to_owned();
+        let offer = move || directories.iter().map(|directory| directory.room.offer(&group)).collect::<Vec<_>>();
+        tokio::task::spawn_blocking(offer).await?.into_iter().collect()
     }
 
     /// Each object has its disk. If one is taken away, the others keep theirs.

@@ -11,6 +11,7 @@ use crate::wire::{self, HEAD_BYTES, Head, Status};
 use bytes::Bytes;
 use holdfast_blocks::BlockStore;
 use holdfast_blocks::buffer::AlignedBuf;
+use holdfast_blocks::cache::disk::DiskCache;
 use holdfast_blocks::codec::sums::crc32c;
 use holdfast_blocks::group::{Request, Verb};
 use holdfast_common::error::ClientError;
@@ -22,6 +23,7 @@ use rights::Rights;
 use shelf::Shelf;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -39,6 +41,10 @@ const PIECE_BYTES: usize = 256 << 10;
 const WAIT_EVERY: Duration = Duration::from_millis(100);
 /// How long this machine may keep a read waiting by itself.
 const OWN_DELAY_MAX: Duration = Duration::from_millis(700);
+const MEASURE_EVERY: Duration = Duration::from_secs(2);
+const MEASURES_PER_RENEWAL: u32 = 30;
+/// A smaller change of the capacity is not reported: each moves blocks, and makes all readers fetch the list.
+const STEADY_PERCENT: u64 = 5;
 
 /// What a member says of itself.
 #[derive(Clone, Debug)]
@@ -53,7 +59,8 @@ pub struct Offer {
 pub struct Member {
     offer: Offer,
     volume: u64,
-    capacity_bytes: u64,
+    capacity_bytes: AtomicU64,
+    disk: Arc<DiskCache>,
     meta: Arc<MetaClient>,
     data: Arc<Data<MetaClient>>,
     tls: Tls,
@@ -75,16 +82,39 @@ impl Member {
         let full = || ClientError::Failed("the cache has no room: see --cache-size and --free-space-ratio".to_owned());
         let disk = store.disk_cache.clone().ok_or_else(full)?;
         disk.catch_up().await;
-        let capacity_bytes = Some(disk.capacity().await).filter(|bytes| *bytes > 0).ok_or_else(full)?;
+        let capacity_bytes = Some(disk.capacity().await).filter(|bytes| *bytes > 0).ok_or_else(full)?.into();
         let (rights, files) = (Rights::new(meta.clone(), offer.group.clone()), meta.clone());
-        let (tls, shelf) = (Tls::new(move || files.tls()), Shelf::new(store, disk));
+        let (tls, shelf) = (Tls::new(move || files.tls()), Shelf::new(store, disk.clone()));
         let (volume, places) = (volume_tag(settings), Arc::new(Semaphore::new(CONNECTIONS_MAX)));
-        Ok(Arc::new(Member { offer, volume, capacity_bytes, meta, data, tls, rights, shelf, places }))
+        let member = Member { offer, volume, capacity_bytes, disk, meta, data, tls, rights, shelf, places };
+        member.renew_offer().await;
+        Ok(Arc::new(member))
+    }
+
+    async fn renew_offer(&self) {
+        if let Err(error) = self.disk.offer(&self.offer.group).await {
+            tracing::warn!(%error, "cannot write the member's size beside its cache: mounts that share it may evict blocks");
+        }
+    }
+
+    /// Apart from the reports, which a disk that hangs must not delay.
+    async fn follow_disks(&self) -> ! {
+        loop {
+            for _ in 0..MEASURES_PER_RENEWAL {
+                sleep(MEASURE_EVERY).await;
+                let (before, bytes) = (self.capacity_bytes.load(Relaxed), self.disk.capacity().await);
+                if bytes.abs_diff(before) > before / 100 * STEADY_PERCENT {
+                    tracing::info!(before, bytes, "the room on the member's disks has changed");
+                    self.capacity_bytes.store(bytes, Relaxed);
+                }
+            }
+            self.renew_offer().await;
+        }
     }
 
     async fn tell(&self, about: fn(pb::GroupMember) -> About) -> Result<(), ClientError> {
         let Offer { group, id, address, .. } = self.offer.clone();
-        let (capacity_bytes, counts) = (self.capacity_bytes, Some(self.shelf.counts()));
+        let (capacity_bytes, counts) = (self.capacity_bytes.load(Relaxed), Some(self.shelf.counts()));
         let about = Some(about(pb::GroupMember { id, address, capacity_bytes, counts, ..Default::default() }));
         let answer = self.meta.query(&own_creds(), pb::GroupQuery { group, about, ..Default::default() }).await?;
         self.rights.note_revocations(answer.reply.revocations);
@@ -104,6 +134,13 @@ impl Member {
 
     /// Stays in the group. Returns why this process never can again.
     pub async fn stay(&self) -> ClientError {
+        tokio::select! {
+            why = self.report() => why,
+            never = self.follow_disks() => never,
+        }
+    }
+
+    async fn report(&self) -> ClientError {
         let mut last = Ok(());
         loop {
             sleep(GROUP_SILENCE / 5).await;

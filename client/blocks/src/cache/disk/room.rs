@@ -5,6 +5,7 @@
 //! number is only an estimate from above: each eviction counts the files again.
 
 use super::eviction::{self, Cached, bytes_of};
+use super::offers::{self, Bounds};
 use super::{listing, space};
 use parking_lot::Mutex;
 use std::fs::{self, File, OpenOptions};
@@ -27,9 +28,9 @@ const CROWDED_PAUSE: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub struct Room {
     dir: PathBuf,
-    bytes_max: u64,
-    /// Share of the disk that stays free for others.
-    free_ratio: f64,
+    own: Bounds,
+    /// The same, or those of a member that shares the directory.
+    bounds: Mutex<Bounds>,
     /// The disk on which the directory was made.
     device: Mutex<Option<u64>>,
     /// Until then, a lack of free space causes no further eviction.
@@ -46,7 +47,29 @@ pub struct Turn {
 impl Room {
     pub fn new(dir: PathBuf, bytes_max: u64, free_ratio: f64) -> Room {
         let (device, waits_until) = (Mutex::default(), Mutex::new(Instant::now()));
-        Room { dir, bytes_max, free_ratio, device, waits_until, is_crowded: false.into() }
+        let own = Bounds { bytes_max, free_ratio };
+        Room { dir, own, bounds: own.into(), device, waits_until, is_crowded: false.into() }
+    }
+
+    /// # Errors
+    /// The disk has failed, or is full.
+    pub fn offer(&self, group: &str) -> io::Result<()> {
+        offers::write(&self.dir, group, self.own)?;
+        self.follow_offers();
+        Ok(())
+    }
+
+    fn bounds(&self) -> Bounds {
+        *self.bounds.lock()
+    }
+
+    fn follow_offers(&self) {
+        let bounds = offers::widest(&self.dir).map_or(self.own, |offered| offered.or_wider(self.own));
+        let before = std::mem::replace(&mut *self.bounds.lock(), bounds);
+        if bounds != before && bounds != self.own {
+            let (dir, Bounds { bytes_max, free_ratio }) = (self.dir.display(), bounds);
+            tracing::info!(%dir, bytes_max, free_ratio, "the cache keeps to the limits of a member of a cache group");
+        }
     }
 
     /// Makes the directory, also after somebody has removed the cache.
@@ -68,7 +91,7 @@ impl Room {
     /// Bytes that must go, so that others have their share of the disk after a write of `coming` bytes. A disk that
     /// fails lacks nothing: the write finds it.
     fn lacks(&self, coming: u64) -> u64 {
-        space::lacking_after(&self.dir, self.free_ratio, coming).unwrap_or_default()
+        space::lacking_after(&self.dir, self.bounds().free_ratio, coming).unwrap_or_default()
     }
 
     fn waits(&self) -> bool {
@@ -82,13 +105,15 @@ impl Room {
 
     /// The size of the cache, or less if the disk cannot spare that.
     pub fn capacity(&self) -> u64 {
-        let coming = self.bytes_max.saturating_sub(self.used().unwrap_or_default());
-        self.bytes_max.saturating_sub(self.lacks(coming))
+        // The caches of other volumes give way, but members would take their room back.
+        let others = listing::neighbours(&self.dir).into_iter().filter(|dir| offers::widest(dir).is_none());
+        let used = others.chain([self.dir.clone()]).filter_map(|dir| used(&dir)).fold(0, u64::saturating_add);
+        space::capacity(&self.dir, self.bounds().free_ratio, used).unwrap_or(u64::MAX).min(self.own.bytes_max)
     }
 
     /// Whether room can be made for a file of this size.
     pub fn takes(&self, bytes: u64) -> bool {
-        bytes <= self.bytes_max && (!self.waits() || self.lacks(bytes) == 0)
+        bytes <= self.own.bytes_max && (!self.waits() || self.lacks(bytes) == 0)
     }
 
     /// Makes room for a file, and counts it. Create the file during the turn. None: there is no room.
@@ -100,11 +125,11 @@ impl Room {
             return Ok(None);
         }
         let turn = self.turn()?;
-        let used = match self.used() {
-            Some(used) if used <= self.bytes_max - bytes && self.lacks(bytes) == 0 => used,
+        let used = match used(&self.dir) {
+            Some(used) if used <= self.bounds().bytes_max - bytes && self.lacks(bytes) == 0 => used,
             _ => self.make_room(bytes, false)?,
         };
-        let fits = self.takes(bytes) && used <= self.bytes_max - bytes;
+        let fits = self.takes(bytes) && used <= self.bounds().bytes_max - bytes;
         self.set_used(if fits { used + bytes } else { used })?;
         Ok(fits.then_some(turn))
     }
@@ -132,12 +157,6 @@ impl Room {
         Ok(Turn { _locked: dir })
     }
 
-    fn used(&self) -> Option<u64> {
-        let mut number = [0; 8];
-        File::open(self.dir.join(USED)).ok()?.read_exact_at(&mut number, 0).ok()?;
-        Some(u64::from_le_bytes(number))
-    }
-
     fn set_used(&self, bytes: u64) -> io::Result<()> {
         let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(self.dir.join(USED))?;
         file.write_all_at(&bytes.to_le_bytes(), 0)
@@ -148,8 +167,10 @@ impl Room {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64);
         let own = listing::list(&self.dir, now)?;
         let used = bytes_of(&own.files) + own.unfinished_bytes;
-        let share = |percent| self.bytes_max - self.bytes_max / 100 * percent;
-        let is_over = used + coming > if coming > 0 { share(FULL_PERCENT) } else { self.bytes_max };
+        self.follow_offers();
+        let bytes_max = self.bounds().bytes_max;
+        let share = |percent| bytes_max - bytes_max / 100 * percent;
+        let is_over = used + coming > if coming > 0 { share(FULL_PERCENT) } else { bytes_max };
         let over = if is_over { used + coming - share(SPARE_PERCENT) } else { 0 };
         let lacks = self.lacks(coming);
         let gone = match lacks > over || is_full {
@@ -172,7 +193,7 @@ impl Room {
         let is_crowded = lacks > total;
         *self.waits_until.lock() = Instant::now() + if is_crowded { CROWDED_PAUSE } else { FREED_WITHIN };
         if !self.is_crowded.swap(is_crowded, Relaxed) && is_crowded {
-            let (dir, share) = (self.dir.display(), self.free_ratio);
+            let (dir, share) = (self.dir.display(), self.bounds().free_ratio);
             tracing::warn!(%dir, "the cache takes nothing: its disk has less free space than free-space-ratio={share}");
         }
         if is_crowded {
@@ -194,6 +215,12 @@ impl Room {
         }
         eviction::choose(own, over.max(wanted.saturating_sub(freed)))
     }
+}
+
+fn used(dir: &Path) -> Option<u64> {
+    let mut number = [0; 8];
+    File::open(dir.join(USED)).ok()?.read_exact_at(&mut number, 0).ok()?;
+    Some(u64::from_le_bytes(number))
 }
 
 fn remove(dir: &Path, files: &[Cached]) -> io::Result<()> {
