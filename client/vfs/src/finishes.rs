@@ -1,22 +1,56 @@
 //! Tells the change log of the volume, if it has one, that a writer has closed a file. Closes share their requests.
+//! The kernel also closes the files of a process that dies, and those are not finished.
 
-use crate::Vfs;
+use crate::process::{self, Status};
+use crate::{Fh, FileHandle, Vfs};
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb;
 use parking_lot::Mutex;
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 /// Between two requests of a mount. No program waits for that, because the kernel releases files in the background.
 const PAUSE: Duration = Duration::from_millis(10);
+/// In /proc/N/stat, counted from 0 behind the thread's name.
+const EXIT_CODE_FIELD: usize = 49;
 
 #[derive(Debug, Default)]
 pub(crate) struct Finishes {
     are_wanted: AtomicBool,
     waiting: Mutex<VecDeque<pb::FileVersion>>,
     sending: tokio::sync::Mutex<()>,
+    /// Of open handles that may write.
+    writers: Mutex<HashMap<Fh, Writer>>,
+}
+
+/// Processes share a handle, such as a shell and its command. The last writer and the last closer both count.
+#[derive(Clone, Copy, Debug, Default)]
+struct Writer {
+    /// The thread that has written last. 0: unknown, or it has closed its descriptor since.
+    thread: u32,
+    has_failed: bool,
+    has_closer_failed: bool,
+}
+
+/// Whether `writer` is gone, or belongs to the process of the `dying` thread. It reads no file of the writer, which
+/// could delay the mount.
+fn has_ended(writer: u32, dying: u32) -> bool {
+    let exists = |path: String| std::fs::exists(path).unwrap_or_default();
+    exists(format!("/proc/{dying}/task/{writer}")) || !exists(format!("/proc/{writer}"))
+}
+
+/// Whether a thread that waits for its close was killed, or exits with a failure.
+fn is_failing(thread: u32) -> bool {
+    // `stat` would wait for a thread in execve(2), which an exiting one is not (docs/internals/kernel.md).
+    let exit_code = || {
+        let stat = std::fs::read_to_string(format!("/proc/{thread}/stat")).ok()?;
+        stat.rsplit_once(')')?.1.split_ascii_whitespace().nth(EXIT_CODE_FIELD)?.parse::<i32>().ok()
+    };
+    // A thread loses its memory before its files.
+    let is_exiting = Status::read(thread).is_ok_and(|status| status.field("VmSize").is_none());
+    is_exiting && process::has_own_proc() && exit_code().is_some_and(|code| code != 0)
 }
 
 impl<M: MetaApi> Vfs<M> {
@@ -25,10 +59,52 @@ impl<M: MetaApi> Vfs<M> {
         self.finishes.are_wanted.store(settings.keep_changes_s > 0, Relaxed);
     }
 
-    /// Call it when the file's data is committed, and its handle is still there: if this process dies, the next one
-    /// gets the release again.
-    pub(crate) async fn finish(&self, ino: u64, dir: u64) {
-        let Finishes { are_wanted, waiting, sending } = &self.finishes;
+    fn may_finish(&self, fh: Fh) -> bool {
+        self.finishes.are_wanted.load(Relaxed) && self.handles.file(fh).is_ok_and(|handle| handle.writable)
+    }
+
+    #[doc(hidden)]
+    pub fn note_writer(&self, fh: Fh, thread: u32) {
+        if thread != 0 && self.may_finish(fh) {
+            self.finishes.writers.lock().insert(fh, Writer { thread, ..Writer::default() });
+        }
+    }
+
+    /// Call it while the thread waits for its close.
+    #[doc(hidden)]
+    pub fn note_closer(&self, fh: Fh, thread: u32) {
+        if thread == 0 || !self.may_finish(fh) {
+            return;
+        }
+        let fails = is_failing(thread);
+        let wrote = self.finishes.writers.lock().get(&fh).map_or(0, |writer| writer.thread);
+        // Any thread of a dying process may be the one that closes its files.
+        let is_writer = wrote == thread || (fails && wrote != 0 && has_ended(wrote, thread));
+        let mut writers = self.finishes.writers.lock();
+        let writer = writers.entry(fh).or_default();
+        writer.has_closer_failed = fails;
+        if is_writer {
+            (writer.thread, writer.has_failed) = (0, fails);
+        }
+    }
+
+    /// For a writer that gives up. Call it before the release.
+    #[doc(hidden)]
+    pub fn leave_unfinished(&self, fh: Fh) {
+        if self.may_finish(fh) {
+            self.finishes.writers.lock().entry(fh).or_default().has_failed = true;
+        }
+    }
+
+    /// Call it for each release, while the handle is still there: if this process dies, the next one gets the release
+    /// again. `is_saved`: all data of the file is committed.
+    pub(crate) async fn finish(&self, fh: Fh, handle: &FileHandle, is_saved: bool) {
+        let Finishes { are_wanted, waiting, sending, writers } = &self.finishes;
+        let writer = writers.lock().remove(&fh).unwrap_or_default();
+        if !handle.writable || !is_saved || writer.has_failed || writer.has_closer_failed {
+            return;
+        }
+        let (ino, dir) = (handle.ino, handle.file.dir());
         let Some(data_version) = are_wanted.load(Relaxed).then(|| self.data.version(ino)).flatten() else { return };
         let file = pb::FileVersion { ino, data_version };
         if self.meta.owns(dir) {

@@ -302,6 +302,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         reply: ReplyWrite,
     ) {
         self.solo.note_copy(data.len());
+        self.vfs.note_writer(Fh(fh.0), req.pid());
         let route = match flags {
             _ if flags.contains(fuser::WriteFlags::FUSE_WRITE_CACHE) => Route::Mapping,
             _ if flags.contains(fuser::WriteFlags::FUSE_WRITE_LOCKOWNER) => Route::Direct,
@@ -319,6 +320,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
 
     fn flush(&self, req: &Request, ino: INodeNo, fh: FileHandle, owner: LockOwner, reply: ReplyEmpty) {
         let (fh, owner) = (Fh(fh.0), owner.0);
+        self.vfs.note_closer(fh, req.pid());
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.close(fh, owner).await };
         self.run(Needs::Data, (req, "flush", self.ino(ino)), reply, work, View::empty);
     }

@@ -29,9 +29,7 @@ impl<M: MetaApi> Vfs<M> {
         if let Some(dropping) = dropping {
             self.drop_locks(dropping).await;
         }
-        if handle.writable && was_whole && flushed.is_ok() {
-            self.finish(handle.ino, handle.file.dir()).await;
-        }
+        self.finish(fh, &handle, was_whole && flushed.is_ok()).await;
         if self.handles.remove_file(fh).is_none() {
             return Ok(()); // an unmount has taken it
         }
