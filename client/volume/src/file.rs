@@ -1,7 +1,7 @@
 //! File: opens, reads, writes and closes. stream.rs adds a position.
 
 mod lock;
-mod publish;
+pub(crate) mod publish;
 mod stream;
 
 use crate::paths::{names_a_dir, while_stale};
@@ -126,6 +126,8 @@ struct Open {
     /// A write of the stream has failed, and nobody has heard of it yet.
     pub has_untold_failure: AtomicBool,
     is_closed: AtomicBool,
+    /// It has never had a name, so nobody misses its data.
+    is_unnamed: AtomicBool,
     wish: Arc<lock::Wish>,
 }
 
@@ -174,7 +176,8 @@ impl Volume {
         let mut offset = 0;
         loop {
             let [from, to] = [&source, &target].map(|file| Spot { fh: file.open.fh, offset });
-            match self.vfs().copy_file_range(self.caller(), from, to, COPY_BYTES_MAX).await? {
+            let copied = self.vfs().copy_file_range(self.caller(), from, to, COPY_BYTES_MAX).await;
+            match copied.inspect_err(|_| target.leave_unfinished())? {
                 0 => return source.close().await.and(target.close().await).map(|()| offset),
                 done => offset += done,
             }
@@ -184,8 +187,10 @@ impl Volume {
     /// Makes or empties a file, writes it, and closes it.
     pub async fn write(&self, path: impl AsRef<Path>, data: impl Into<Bytes>) -> Result<()> {
         let file = self.create(path).await?;
-        let written = file.write_at(0, data).await;
-        written.and(file.close().await)
+        match file.write_at(0, data).await {
+            Ok(()) => file.close().await,
+            failed => failed.and(file.discard().await),
+        }
     }
 
     async fn open_once(&self, path: &Path, options: OpenOptions) -> Result<File> {
@@ -225,7 +230,8 @@ impl Volume {
 impl File {
     fn new(volume: &Volume, ino: u64, fh: Fh, access: Access) -> File {
         let (volume, has_untold_failure, is_closed) = (volume.clone(), false.into(), false.into());
-        let open = Arc::new(Open { volume, ino, fh, access, has_untold_failure, is_closed, wish: Arc::default() });
+        let (is_unnamed, wish) = Default::default();
+        let open = Arc::new(Open { volume, ino, fh, access, has_untold_failure, is_closed, is_unnamed, wish });
         File { open, stream: Stream::default() }
     }
 
@@ -301,6 +307,9 @@ impl File {
     /// Data is lost. It will not arrive later.
     pub async fn close(self) -> Result<()> {
         let written = self.stream.written(&self.open).await;
+        if written.is_err() {
+            self.leave_unfinished();
+        }
         // In a task, or a caller that gives up would leave it half closed.
         let open = self.open.clone();
         let closing = self.open.volume.spawn(async move {
@@ -310,6 +319,20 @@ impl File {
         let closed = closing.await.unwrap_or(Err(Error::Closed));
         self.open.has_untold_failure.store(false, SeqCst);
         written.and(closed)
+    }
+
+    /// Closes a file that its writer gives up: a [watch](Volume::watch) does not report it as finished. A file with a
+    /// name keeps what was written. For one that was never published, the call does not wait.
+    pub async fn discard(self) -> Result<()> {
+        self.leave_unfinished();
+        if self.open.is_unnamed.load(SeqCst) { Ok(()) } else { self.close().await }
+    }
+
+    #[doc(hidden)]
+    pub fn leave_unfinished(&self) {
+        if let Ok((vfs, _)) = self.open.volume.parts() {
+            vfs.leave_unfinished(self.open.fh);
+        }
     }
 }
 
@@ -374,9 +397,13 @@ impl Drop for Open {
             return;
         }
         let (volume, fh, ino) = (self.volume.clone(), self.fh, self.ino);
+        let (is_unnamed, has_panicked) = (*self.is_unnamed.get_mut(), std::thread::panicking());
         // A volume that is being closed saves the file itself.
         let _ = self.volume.spawn(async move {
-            if let Err(error) = close(&volume, fh).await {
+            if has_panicked {
+                volume.vfs().leave_unfinished(fh);
+            }
+            if let (Err(error), false) = (close(&volume, fh).await, is_unnamed) {
                 tracing::error!(ino, %error, "data of a file that was dropped is lost");
                 volume.note_lost_file();
             }

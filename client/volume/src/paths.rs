@@ -71,7 +71,10 @@ impl Volume {
 
     /// Makes a directory, with the mode `0o777` less the [`umask`](crate::Options::umask).
     pub async fn create_dir(&self, path: impl AsRef<Path>) -> Result<()> {
-        self.make_dir(self.last_name(path.as_ref()).await?).await
+        match self.last_name(path.as_ref()).await {
+            Err(Error::Refused(Errno::Inval)) => self.metadata(path).await.and(Err(Errno::Exist.into())),
+            at => self.make_dir(at?).await,
+        }
     }
 
     /// Makes a directory and those above it, as far as they are missing.

@@ -92,6 +92,13 @@ impl Volume {
         &self.0.layers.settings.name
     }
 
+    /// Whether both have the same root in the same volume, whichever addresses they were opened with. A restored copy
+    /// is another volume.
+    pub fn is_same(&self, other: &Volume) -> bool {
+        let identity = |of: &Volume| (of.0.layers.meta.cluster_id(), of.0.layers.settings.id, of.vfs().root());
+        identity(self) == identity(other)
+    }
+
     /// Returns when all changes of names, and all files that were closed, are durable. Without
     /// [`Options::writeback`] they are that anyway.
     ///

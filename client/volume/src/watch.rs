@@ -1,5 +1,6 @@
 //! Reads the change log of a volume.
 
+use crate::file::publish;
 use crate::metadata::time;
 use crate::{Errno, Error, FileType, Result, Volume, paths};
 use bytes::Bytes;
@@ -152,6 +153,25 @@ impl Change {
         let (path, from) = (path(at.unwrap_or_default()), from.map(path));
         Change { kind, path, from, whole, file_type, ino, len, time: time(cursor.time), cursor: Cursor(cursor) }
     }
+
+    /// Our temporary names count as outside of the watched path.
+    fn without_temporaries(self) -> Option<Change> {
+        match (is_temporary(&self.path), self.from.as_deref().map(is_temporary)) {
+            (false, None | Some(false)) => Some(self),
+            (false, Some(true)) => Some(Change { kind: ChangeKind::Created, from: None, whole: true, ..self }),
+            (true, Some(false)) => {
+                Some(Change { kind: ChangeKind::Removed, path: self.from?, from: None, whole: true, ..self })
+            }
+            (true, None | Some(true)) => None,
+        }
+    }
+}
+
+/// The paths of atomic files, of the uploads of gateways, and of the snapshots of exports.
+fn is_temporary(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| publish::is_temporary(name.as_encoded_bytes()))
+        || path.starts_with("/.s3")
+        || paths::bytes(path).starts_with(b"/.holdfast-export-")
 }
 
 /// The changes below a path, each once and in order. It holds nothing back in the cluster, however slow its owner is.
@@ -181,6 +201,13 @@ impl Volume {
         let mut watch = Watch { volume: self.clone(), ask, news: vfs.news.changes.subscribe(), ended: None };
         let first = watch.ask().await?;
         watch.ask.after = after.or(first.began);
+        for above in path.as_ref().components().collect::<PathBuf>().ancestors() {
+            if let Ok(target) = self.read_link(above).await {
+                tracing::warn!(
+                    "{above:?} is a symbolic link, which a watch does not follow: watch its target {target:?}"
+                );
+            }
+        }
         Ok(watch)
     }
 }
@@ -227,7 +254,7 @@ impl Watch {
         self.news.mark_unchanged();
         let reply = self.ask().await?;
         (self.ask.after, self.ended) = (reply.reached, reply.is_end.then(Instant::now));
-        Ok(reply.changes.into_iter().map(Change::of).collect())
+        Ok(reply.changes.into_iter().map(Change::of).filter_map(Change::without_temporaries).collect())
     }
 
     async fn ask(&self) -> Result<pb::ChangesReply> {

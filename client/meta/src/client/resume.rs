@@ -8,6 +8,12 @@ use holdfast_notes::{Found, kinds};
 use std::time::Instant;
 
 impl MetaClient {
+    /// The cluster with which this client stays, also through a hand-over.
+    #[doc(hidden)]
+    pub fn cluster_id(&self) -> String {
+        self.link.nodes.known.get().id
+    }
+
     /// In place of `open_session`. Returns when the notes have the answer to each mutation that was under way. If the
     /// session has ended meanwhile, it is replaced as usual. `volume`: its id.
     ///

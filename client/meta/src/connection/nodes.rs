@@ -29,7 +29,7 @@ pub struct Nodes {
     /// Until the cluster is chosen: what each of those has said. None: it could not be asked.
     claims: Mutex<BTreeMap<String, Option<Claim>>>,
     /// Nodes of other clusters are refused.
-    pub(super) known: Known,
+    pub(crate) known: Known,
     /// Since when another cluster has a leader at our addresses, and no node of ours has answered.
     replaced: Mutex<Option<Instant>>,
 }

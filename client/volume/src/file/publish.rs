@@ -1,12 +1,23 @@
 //! Files that get their name when they are whole. If the process dies before, nothing is left of them.
 
-use super::File;
+use super::{File, Open};
 use crate::{Errno, Error, Result, Volume};
 use bytes::Bytes;
 use holdfast_common::random;
+use holdfast_proto::xattr::{ACL_ACCESS, mark};
+use holdfast_vfs::ops::access::W_OK;
 use holdfast_vfs::path::Follow;
-use holdfast_vfs::{Access, AskedMode, NameInDir};
+use holdfast_vfs::{Access, AskedMode, NameInDir, SetattrRequest};
 use std::path::Path;
+use std::sync::atomic::Ordering::SeqCst;
+
+const TEMPORARY: &str = ".holdfast-";
+
+/// Whether `File::publish` makes names like this one.
+pub(crate) fn is_temporary(name: &[u8]) -> bool {
+    name.strip_prefix(TEMPORARY.as_bytes())
+        .is_some_and(|rest| rest.len() == 16 && rest.iter().all(u8::is_ascii_hexdigit))
+}
 
 impl Volume {
     /// Makes a file without a name, for reading and writing. It takes its group and ACL from the directory `dir`.
@@ -36,7 +47,9 @@ impl Volume {
     async fn unnamed_in(&self, dir: u64) -> Result<File> {
         let ((vfs, caller), mode) = (self.parts()?, AskedMode { mode: 0o666, umask: self.umask() });
         let (attr, opened) = vfs.tmpfile(caller, dir, mode, libc::O_RDWR).await?;
-        Ok(File::new(self, attr.ino, opened.fh, Access::of_flags(libc::O_RDWR)))
+        let file = File::new(self, attr.ino, opened.fh, Access::of_flags(libc::O_RDWR));
+        file.open.is_unnamed.store(true, SeqCst);
+        Ok(file)
     }
 }
 
@@ -53,19 +66,60 @@ impl File {
             Err(Error::Refused(Errno::Exist)) => {}
             linked => return linked,
         }
-        let beside = NameInDir { parent: at.parent, name: format!(".holdfast-{:016x}", random::number()).into() };
-        self.link(beside.clone()).await?;
-        let renamed = volume.vfs().rename(volume.caller(), beside.clone(), at, 0).await;
-        if renamed.is_err() {
-            // The first error says more.
-            let _ = volume.vfs().unlink(volume.caller(), beside.parent, beside.name).await;
+        let beside = NameInDir { parent: at.parent, name: format!("{TEMPORARY}{:016x}", random::number()).into() };
+        let open = self.open.clone();
+        // In a task, or a caller that gives up would leave the temporary name behind.
+        let replacing = volume.spawn(async move {
+            let (vfs, caller) = (open.volume.vfs(), open.volume.caller());
+            open.link(beside.clone()).await?;
+            let renamed = vfs.rename(caller, beside.clone(), at, 0).await;
+            if renamed.is_err() {
+                // The first error says more.
+                let _ = vfs.unlink(caller, beside.parent, beside.name).await;
+            }
+            Ok(renamed?)
+        });
+        replacing?.await.unwrap_or(Err(Error::Closed))
+    }
+
+    /// Takes the permission bits and the ACL of the file that this one will replace. It also takes its group and its
+    /// owner, as far as this user may give them away.
+    ///
+    /// # Errors
+    /// EACCES: this user may not write to that file.
+    pub async fn take_rights_of(&self, path: impl AsRef<Path>) -> Result<()> {
+        let ((vfs, caller), ino) = (self.open.volume.parts()?, self.open.ino);
+        let (old, new) = (self.open.volume.find(path.as_ref(), Follow::All).await?, self.metadata().await?);
+        vfs.access(caller, old.ino, W_OK).await?;
+        if old.mode & 0o777 != new.mode {
+            vfs.setattr(caller, ino, SetattrRequest { mode: Some(old.mode & 0o777), ..Default::default() }).await?;
         }
-        Ok(renamed?)
+        if old.xattrs & mark::ACL_ACCESS != 0 {
+            let acl = vfs.get_xattr(caller, old.ino, ACL_ACCESS.into()).await?;
+            vfs.set_xattr(caller, ino, ACL_ACCESS.into(), acl, 0).await?;
+        }
+        let group = (old.gid != new.gid).then(|| SetattrRequest { gid: Some(old.gid), ..Default::default() });
+        let owner = (old.uid != new.uid).then(|| SetattrRequest { uid: Some(old.uid), ..Default::default() });
+        for set in group.into_iter().chain(owner) {
+            match vfs.setattr(caller, ino, set).await.map_err(Error::from) {
+                Ok(_) | Err(Error::Refused(Errno::Perm)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
     }
 
     async fn link(&self, at: NameInDir) -> Result<()> {
         self.stream.written(&self.open).await?;
-        let (vfs, caller) = self.open.volume.parts()?;
-        Ok(vfs.link(caller, self.open.ino, at.parent, at.name).await.map(drop)?)
+        self.open.volume.parts()?;
+        self.open.link(at).await
+    }
+}
+
+impl Open {
+    async fn link(&self, at: NameInDir) -> Result<()> {
+        self.volume.vfs().link(self.volume.caller(), self.ino, at.parent, at.name).await?;
+        self.is_unnamed.store(false, SeqCst);
+        Ok(())
     }
 }
