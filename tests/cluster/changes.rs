@@ -83,6 +83,7 @@ fn a_consumer_can_tell_when_any_writer_has_finished_a_file() {
     gateway.ask("PUT /put", &["-d", "x"]).is(201);
     let lines = all(&meta, "/put");
     assert!(lines == ["created /put (whole)"] || lines.last().is_some_and(|last| last == "finished /put"), "{lines:?}");
+    assert_eq!(all(&meta, "/.s3"), [""; 0]);
     bash(&mount, r"mkdir $'odd\e[2J\xff'").ok("a name");
     assert_eq!(all(&meta, "/").last().expect("a line"), r"created /odd\u{1b}[2J\xff");
 }
@@ -109,4 +110,67 @@ fn a_cursor_from_before_a_restore_or_a_pause_of_the_log_says_scan_again() {
     fs::write(&file, "").expect("writes");
     watch(&meta).refused(1, "is no cursor");
     cluster.holdfast(&["watch", &meta, "--since", "yesterday"]).refused(2, "is no cursor");
+}
+
+#[test]
+fn a_writer_that_dies_on_a_mount_does_not_finish_its_file() {
+    let (cluster, meta) = (shared::cluster(), shared::cluster().format("dying-writers"));
+    keep(cluster, &meta, "1h");
+    let mount = Mount::start(&meta);
+    let script = r#"
+        sh -c 'exec >killed; echo half; kill -9 $$' || true
+        sh -c 'exec >failed; echo half; exit 1' || true
+        { sh -c 'echo half; kill $$' || true; } >closed-by-its-shell
+        sh -c 'exec >good-at-exit; echo all'
+        { echo all; sh -c 'kill -9 $$' || true; } >good-beside-a-dead-child"#;
+    bash(&mount, script).ok("writers");
+    let mut finished = wait_for("the last files", || {
+        let lines: Vec<_> = all(&meta, "/").into_iter().filter(|line| line.starts_with("finished")).collect();
+        (lines.iter().filter(|line| line.contains("good")).count() == 2).then_some(lines)
+    });
+    finished.sort();
+    assert_eq!(finished, ["finished /good-at-exit", "finished /good-beside-a-dead-child"]);
+}
+
+#[test]
+fn the_cursor_passes_only_what_a_consumer_has_got() {
+    let ((meta, mount), cluster) = (shared::own_volume(), shared::cluster());
+    keep(cluster, &meta, "1h");
+    all(&meta, "/");
+    bash(&mount, "mkdir $(seq -f %0200g 60)").ok("changes");
+    let file = process::scratch_dir("watch").join("cursor");
+    let watch = |more: &[&str]| {
+        let mut watch = process::command("holdfast");
+        watch.args(["watch", &meta, "--since", "oldest", "--once", "--cursor-file"]).arg(&file).args(more);
+        watch
+    };
+    // Returns its output, which nobody reads before its end.
+    let stopped = |more: &[&str]| {
+        let (mut reader, writer) = std::io::pipe().expect("a pipe");
+        nix::fcntl::fcntl(&writer, nix::fcntl::FcntlArg::F_SETPIPE_SZ(4096)).expect("shrinks");
+        let mut child = watch(more).stdout(writer).spawn().expect("starts");
+        std::io::Read::read_exact(&mut reader, &mut [0]).expect("it has begun");
+        process::signal(child.id(), libc::SIGTERM);
+        wait_for("its end", || child.try_wait().expect("is known"));
+        assert!(child.wait().expect("has ended").success());
+        std::io::read_to_string(reader).expect("reads")
+    };
+    let failed = process::run(watch(&["--exec", "cat >/dev/null; exit 5"]));
+    assert!(failed.code == Some(1) && failed.stderr.contains("the cursor stays"), "{}", failed.stderr);
+    stopped(&["--exec", "echo; sleep 1000"]);
+    let (first, rest) = (stopped(&[]), process::run(watch(&["--exec", "cat"])).ok("the rest").stdout);
+    assert!(first.ends_with('\n') && !rest.is_empty());
+    assert_eq!(first.lines().count() + rest.lines().count(), 60);
+    process::run(watch(&["--exec", "false"])).ok("nothing is left");
+}
+
+#[test]
+fn a_path_of_a_mount_or_through_a_link_gets_a_warning() {
+    let ((meta, mount), cluster) = (shared::own_volume(), shared::cluster());
+    keep(cluster, &meta, "1h");
+    bash(&mount, "mkdir -p real/below; ln -s real link").ok("a link");
+    let said = |path: &str| cluster.holdfast(&["watch", &meta, path, "--once"]).ok("watch").stderr;
+    assert!(said(&mount.path("real").to_string_lossy()).contains("leave out the mount point"));
+    assert!(said("/link/").contains("symbolic link") && said("link/below").contains("symbolic link"));
+    assert!(!said("/real/later").contains("/real"));
 }

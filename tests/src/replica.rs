@@ -80,7 +80,11 @@ fn compare(node: &Node, path: &Path) -> usize {
     if node.is_known && real.is_dir() {
         for entry in fs::read_dir(path).expect("lists") {
             let name = entry.expect("lists").file_name().to_string_lossy().into_owned();
-            assert!(node.entries.contains_key(&name), "no change has made {name} in {}", path.display());
+            assert!(
+                node.entries.contains_key(&name) || name == ".s3",
+                "no change has made {name} in {}",
+                path.display()
+            );
         }
     }
     1 + node.entries.iter().map(|(name, node)| compare(node, &path.join(name))).sum::<usize>()

@@ -47,6 +47,6 @@ pub fn check(world: &World) {
     }
     world.sh(0, "cp -a source $A/upkeep/last; mv $B/upkeep/last $B/upkeep/moved; sync $A $B");
     let mut replica = Replica::new(false);
-    replica.apply(&world.sh(0, "holdfast watch --since oldest --once --json"));
+    replica.apply(&world.sh(0, "holdfast watch --since oldest --once --json --exec cat"));
     assert!(replica.assert_is(&world.mounts[0].dir) > 5);
 }

@@ -1,12 +1,16 @@
 //! `holdfast watch`: prints the change log of a volume, and keeps its place in it.
 
+mod deliver;
+
 use crate::cli::stop::Stop;
 use crate::cli::{ClusterFlags, block_on, names};
+use deliver::Delivered;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::{journal, text_file};
+use holdfast_fuse::mount::table;
 use holdfast_proto::date::rfc3339;
 use holdfast_volume::layers::{Purpose, Setup};
-use holdfast_volume::{Change, Cursor, Error, Since, Volume};
+use holdfast_volume::{Change, Cursor, Error, Since, Volume, Watch};
 use serde_json::{Map, Value};
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
@@ -21,7 +25,7 @@ a file or tree has come or gone with its content. After `unknown`, scan PATH.
 
 Examples:
   holdfast watch data /segments
-  holdfast watch data --json --cursor-file /var/lib/indexer/cursor | indexer
+  holdfast watch data --json --cursor-file /var/lib/indexer/cursor --exec indexer
   holdfast watch data --since oldest --once
 
 Exit codes: 0 done; 1 failed; 2 wrong usage; 3 changes behind the cursor are lost, so scan again.";
@@ -43,9 +47,13 @@ pub struct Args {
     #[arg(long, value_name = "CURSOR", value_parser = |text: &str| text.parse::<Since>().map_err(|error| error.to_string()))]
     since: Option<Since>,
 
-    /// Keep the cursor behind the last printed change in this file. If it exists, begin there
+    /// Keep the cursor behind the last delivered change in this file. If it exists, begin there
     #[arg(long, value_name = "FILE")]
     cursor_file: Option<PathBuf>,
+
+    /// Run this shell command for each batch, with the lines as its input. The cursor moves only if it exits with 0
+    #[arg(long, value_name = "COMMAND")]
+    exec: Option<String>,
 
     /// End when there are no further changes, instead of waiting for them
     #[arg(long)]
@@ -81,10 +89,25 @@ pub fn run(mut args: Args) -> Result<ExitCode, ClientError> {
     })
 }
 
-/// A signal ends it only between two batches, when the file has the cursor of all that is printed.
+/// PATH need not exist yet, so one that looks like a mistake is still watched.
+async fn begin(volume: &Volume, path: &Path, since: Since) -> Result<Watch, Error> {
+    let watch = volume.watch(path, since).await?;
+    let mounts = table::read().unwrap_or_default();
+    if let Some(mount) = mounts.iter().rfind(|mount| mount.is_holdfast() && path.starts_with(&mount.dir))
+        && volume.metadata(path).await.is_err()
+    {
+        tracing::warn!(
+            "the volume has no {path:?}: PATH begins at its root, so leave out the mount point {:?}",
+            mount.dir
+        );
+    }
+    Ok(watch)
+}
+
+/// At its end, the file has the cursor of all that is delivered.
 async fn print(volume: &Volume, since: Since, args: &Args, mut stop: Stop) -> Result<(), Error> {
     let mut watch = tokio::select! {
-        watch = volume.watch(args.path.as_deref().unwrap_or(Path::new("")), since) => watch?,
+        watch = begin(volume, args.path.as_deref().unwrap_or(Path::new("")), since) => watch?,
         _ = stop.told() => return Ok(()),
     };
     let save = |cursor| args.cursor_file.as_deref().map_or(Ok(()), |file| write_cursor(file, cursor));
@@ -103,10 +126,14 @@ async fn print(volume: &Volume, since: Since, args: &Args, mut stop: Stop) -> Re
             changes => changes?,
         };
         let line = |change| if args.json { as_json(change) } else { as_text(change) } + "\n";
-        let mut out = io::stdout().lock();
-        match out.write_all(changes.iter().map(line).collect::<String>().as_bytes()).and_then(|()| out.flush()) {
-            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
-            written => written.map_err(|error| Error::Failed(format!("cannot print: {error}")))?,
+        let lines = changes.iter().map(line).collect();
+        let delivered = match &args.exec {
+            _ if changes.is_empty() => Delivered::All,
+            Some(command) => deliver::exec(command, lines, &mut stop).await?,
+            None => deliver::print(lines, &mut stop).await?,
+        };
+        if let Delivered::Last(count) = delivered {
+            return changes[..count].last().map_or(Ok(()), |last| save(last.cursor));
         }
         if !changes.is_empty() || saved.elapsed() > QUIET_SAVE {
             saved = save(watch.cursor()).map(|()| Instant::now())?;
