@@ -58,7 +58,7 @@ samba tests/suites/samba.sh
 upgrade tests/suites/upgrade.sh
 builders tests/suites/builders.sh 20
 container tests/suites/container.sh
-python tests/suites/python.sh globs install programs
+python tests/suites/python.sh globs random install programs dist
 containers tests/suites/containers.sh
 gateway tests/suites/gateway.sh
 csi tests/suites/csi.sh

@@ -2,7 +2,7 @@
 # Builds the files of a release in target/dist-files. `make dist` calls it. Zig links the programs against an old glibc,
 # so that they run on older systems than the one that builds them.
 #
-# Needs python3 with venv, dpkg-deb and rpmbuild (Debian's package rpm).
+# Needs python3 with venv, dpkg-deb and rpmbuild (Debian's package rpm). `build.sh wheel [DIR]` builds only the wheel.
 # MACHINE=aarch64 builds for arm64. That needs Rust's standard library for it, and three more packages:
 # binutils-aarch64-linux-gnu, libc6-arm64-cross and qemu-user-static, with which the programs write their man pages.
 set -euo pipefail
@@ -31,7 +31,6 @@ fi
 [ "$machine" != aarch64 ] || export JEMALLOC_SYS_WITH_LG_PAGE=16
 
 install_tools() {
-  hash dpkg-deb rpmbuild || { echo "dist: run: apt-get install dpkg rpm" >&2; exit 1; }
   [ ! -e "$venv/ready" ] || return 0
   python3 -m venv "$venv"
   "$venv/bin/pip" install --quiet --disable-pip-version-check "${packages[@]}"
@@ -65,6 +64,11 @@ build_wheel() {
 }
 
 install_tools
+if [ "${1:-}" = wheel ]; then
+  out=${2:-$out} build_wheel
+  exit
+fi
+hash dpkg-deb rpmbuild || { echo "dist: run: apt-get install dpkg rpm" >&2; exit 1; }
 rm -rf "$out" "$work" && mkdir -p "$out" "$work"
 build_deb
 repack

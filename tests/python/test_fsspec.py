@@ -3,6 +3,10 @@
 import os
 import pickle
 import posixpath
+import signal
+import socket
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 import fsspec
 import pytest
@@ -88,3 +92,85 @@ def test_a_filesystem_can_be_pickled(url):
     fs, path = fsspec.url_to_fs(url, read_ahead=1 << 20)
     fs.pipe_file(f"{path}/a", b"data")
     assert pickle.loads(pickle.dumps(fs)).cat_file(f"{path}/a") == b"data"
+
+
+def test_threads_share_one_volume(url):
+    with ThreadPoolExecutor(1) as thread:
+        ours, theirs = fsspec.filesystem("holdfast"), thread.submit(fsspec.filesystem, "holdfast").result()
+    assert ours.locate(url).volume is theirs.locate(url).volume
+
+
+def test_patterns_work_below_a_name_that_looks_like_one(url, tmp_path):
+    fs, path = fsspec.url_to_fs(url)
+    fs.pipe({f"{path}/{run}/{name}": run.encode() for run in ("r1", "r[1]") for name in ("a.x", "b.y", "c.z", "d/e")})
+    fs.get(f"{path}/r[1]", str(tmp_path), recursive=True)
+    fs.put(f"{tmp_path}/r[1]/*.y", f"{path}/put")
+    fs.rm(f"{path}/r[1]/*.y")
+    ino = fs.info(f"{path}/r[1]/a.x")["ino"]
+    fs.mv(f"{path}/r[1]/*", f"{path}/r[1]/", recursive=True)
+    fs.mv(f"{path}/r[1]/*", f"{path}/r[1]/d", recursive=True)
+    fs.mv([f"{path}/r[1]/d/a.x"], f"{path}/new")
+    fs.mv(f"{path}/r[1]", f"{path}/flat", recursive=True, maxdepth=1)
+    found = {name.removeprefix(path): data for name, data in fs.cat(fs.find(path)).items()}
+    moved = [name for name, data in found.items() if data == b"r[1]"]
+    assert moved == ["/new/a.x", "/put/b.y", "/r[1]/d/c.z", "/r[1]/d/e"] and len(found) == 8
+    assert fs.info(f"{path}/new/a.x")["ino"] == ino
+
+
+@pytest.mark.parametrize("elsewhere", ["-other", "/limited"])
+def test_a_move_to_another_volume_or_quota_keeps_modes_and_links(url, place, volume, elsewhere):
+    fs, target = fsspec.filesystem("holdfast"), os.environ["HOLDFAST_META"] + elsewhere + place
+    fs.pipe_file(f"{url}/tree/inner/file", b"data")
+    volume.chmod("tree/inner/file", 0o600)
+    volume.symlink("inner/file", "tree/link")
+    fs.mv(f"{url}/tree", target, recursive=True)
+    info = fs.info(f"{target}/link")
+    assert (info["islink"], info["mode"], fs.cat(f"{target}/link"), volume.listdir()) == (True, 0o600, b"data", [])
+
+
+def test_a_file_is_not_copied_onto_itself_through_a_mount(url, place):
+    fs, local = fsspec.filesystem("holdfast"), f"{os.environ['MOUNT']}{place}/file"
+    fs.pipe_file(f"{url}/file", b"data")
+    for call in (lambda: fs.get(f"{url}/file", local), lambda: fs.put(local, f"{url}/file")):
+        with pytest.raises(OSError, match="same file"):
+            call()
+    assert fs.cat(f"{url}/file") == b"data"
+
+
+def test_a_transaction_takes_touched_and_unclosed_files(url, volume):
+    fs = fsspec.filesystem("holdfast")
+    with fs.transaction:
+        fs.touch(f"{url}/touched")
+        (file := fs.open(f"{url}/open", "w")).write("text")
+    assert file.closed and volume.read_many(["touched", "open"]) == [b"", b"text"]
+
+
+def test_the_block_cache_keeps_a_file(url, volume, tmp_path):
+    volume.write("file", b"data")
+    for _ in range(2):
+        with fsspec.open(f"blockcache::{url}/file", blockcache={"cache_storage": str(tmp_path)}) as file:
+            assert file.read() == b"data"
+    assert b"data" in [path.read_bytes() for path in tmp_path.iterdir()]
+
+
+def test_an_outage_is_no_empty_directory(tmp_path):
+    with socket.create_server(("127.0.0.1", 0)) as one, socket.create_server(("127.0.0.1", 0)) as other:
+        node, admin = (f"127.0.0.1:{free.getsockname()[1]}" for free in (one, other))
+    flags = f"--id 1 --listen {node} --peers 1={node} --admin-listen {admin} --data-dir {tmp_path}/node --init"
+    with subprocess.Popen(["metad", *flags.split()]) as metad:
+        try:
+            url = f"holdfast://{node}/away"
+            subprocess.run(["holdfast", "format", url, "--storage", "file", "--bucket", tmp_path / "data"], check=True)
+            fsspec.filesystem("holdfast", skip_instance_cache=True).pipe_file(f"{url}/table/rows", b"data")
+            fs = fsspec.filesystem("holdfast", timeout=2, connect_timeout=60)
+            calls = [fs.glob, fs.find, fs.du, fs.isfile, fs.isdir, fs.lexists, lambda path: list(fs.walk(path))]
+            calls += [lambda path: fs.glob(f"{path}/*"), lambda path: fs.cat([f"{path}/rows"], on_error="omit")]
+            with fs.locate(url).volume, ThreadPoolExecutor(len(calls)) as threads:
+                metad.send_signal(signal.SIGSTOP)
+                os.waitpid(metad.pid, os.WUNTRACED)
+                begun = [threads.submit(call, f"{url}/table") for call in calls]
+                errors = [type(call.exception()) for call in begun]
+                metad.send_signal(signal.SIGCONT)
+            assert errors == [TimeoutError] * len(calls)
+        finally:
+            metad.kill()

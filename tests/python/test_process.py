@@ -8,12 +8,9 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import holdfast
 import pytest
-
-HERE = Path(__file__).parent
 
 
 def test_other_threads_run_while_a_call_waits(volume, other):
@@ -119,22 +116,3 @@ def test_data_outlives_the_program(volume, place, end, status):
     program = f"import holdfast, os; file = holdfast.Volume().open('{place}/file', 'wb'); file.write(b'x' * 9999999)"
     assert subprocess.run([sys.executable, "-c", f"{program}; {end}"], check=False).returncode == status
     assert volume.read("file") == b"x" * 9999999
-
-
-def test_the_example_of_the_python_page(root):
-    subprocess.run([sys.executable, HERE / "python_page.py"], check=True)
-    assert root.read("/models/latest/weights") == bytes(1 << 20)
-
-
-def test_the_reader_of_the_watch_page_loads_each_segment(root):
-    root.makedirs("/segments")
-    root.write("/segments/0", b"old")
-    command = [sys.executable, "-u", HERE / "watch_page.py"]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as reader:
-        try:
-            assert reader.stdout.readline() == "/segments/0: 3 bytes\n"
-            for number in range(1, 6):
-                root.write(f"/segments/{number}", bytes(number << 20), atomic=number % 2 == 0)
-                assert reader.stdout.readline() == f"/segments/{number}: {number << 20} bytes\n"
-        finally:
-            reader.kill()

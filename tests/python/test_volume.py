@@ -4,7 +4,6 @@ import array
 import errno
 import io
 import os
-import random
 import socket
 
 import holdfast
@@ -59,27 +58,6 @@ def test_errors_are_those_of_os(volume, tmp_path, monkeypatch):
     with pytest.raises(FileNotFoundError, match="'none'"):
         volume.read("none")
     os.chmod("closed", 0o700)
-
-
-@pytest.mark.parametrize("mode", ["w+b", "a+b"])
-def test_a_file_behaves_as_a_local_one(volume, other, tmp_path, mode):
-    dice = random.Random(1)
-    with open(tmp_path / "file", mode, buffering=0) as local, volume.open("file", mode) as ours:
-        for _ in range(300):
-            size = dice.choice([0, 1, 100, 70_000])
-            name, *arguments = dice.choice(
-                [
-                    ("write", dice.randbytes(size + 1)),
-                    ("read", size),
-                    ("readline",),
-                    ("seek", dice.randrange(200_000)),
-                    ("seek", 0, os.SEEK_END),
-                    ("truncate", dice.randrange(200_000)),
-                    ("tell",),
-                ]
-            )
-            assert getattr(ours, name)(*arguments) == getattr(local, name)(*arguments), name
-    assert other.read("file") == (tmp_path / "file").read_bytes()
 
 
 def test_buffers_of_any_type(volume):

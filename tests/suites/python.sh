@@ -3,8 +3,10 @@
 #
 #   tests/suites/python.sh [PART...]
 #
-#   short      (default) tests/python without test_programs.py, on the library that cargo has built
+#   short      (default) tests/python without test_programs*.py, on the library that cargo has built
 #   globs      the hundred tests of patterns that `short` leaves out
+#   random     the comparison with a local disk, with 200 new seeds
+#   dist       `short` on the wheel as `make dist` links it; name it last
 #   install    builds the wheel; installs it, and the last commit by a git URL, each into an empty venv
 #   programs   pandas, pyarrow, DuckDB, zarr, datasets and torch, while leaders are killed
 #
@@ -19,16 +21,21 @@ pip() { "$top/$1/bin/pip" --quiet --disable-pip-version-check "${@:2}"; }
 
 as_user() (
   cd "$top/home" && exec setpriv --reuid=nobody --regid=nogroup --clear-groups \
-    env HOME="$top/home" PYTHONDONTWRITEBYTECODE=1 HF_HUB_OFFLINE=1 "$@"
+    env PATH="$top/bin:$PATH" MOUNT="$top/mnt" HOME="$top/home" PYTHONDONTWRITEBYTECODE=1 HF_HUB_OFFLINE=1 "$@"
 )
 
 volume_make() {
   . "$DEMO_DIR/env"
   export HOLDFAST_META=${HOLDFAST_META%/*}/python
-  holdfast format --storage file --bucket "$top/objects" --owner nobody >/dev/null && holdfast config --keep-changes 1h >/dev/null &&
-    chown -R nobody "$top/objects" && cp -r "$root/tests/python" "$top/tests" &&
-    sed -n '/^```python/,/^```$/{/^```/!p;/^```$/q}' "$root/docs/use/python.md" >"$top/tests/python_page.py" &&
-    sed -n '/^```python/,/^```$/{/^```/!p;/^```$/q}' "$root/docs/use/watch.md" >"$top/tests/watch_page.py"
+  for meta in "$HOLDFAST_META"{,-other}; do
+    holdfast format "$meta" --storage file --bucket "$top/objects" --owner nobody >/dev/null || return
+  done
+  holdfast config --keep-changes 1h >/dev/null && chown -R nobody "$top/objects" && mkdir "$top"/{mnt,bin} &&
+    holdfast mount "$top/mnt" -d -o allow_other --no-bgjob --log "$work/python-mount.log" >/dev/null &&
+    install -d -o nobody "$top/mnt/limited" && holdfast quota set /limited --inodes 1000 >/dev/null &&
+    cp "$(command -v holdfast)" "$(command -v metad)" "$top/bin" && cp -r "$root/tests/python" "$top/tests" &&
+    cp "$root"/docs/use/{python,watch}.md "$top/tests" &&
+    sed -n '/^```python/,/^```$/{/^```/!p;/^```$/q}' "$root/docs/use/python.md" >"$top/tests/python_page.py"
 }
 
 # Makes the venv `tested`: the package as a wheel would install it, and these beside it.
@@ -47,12 +54,12 @@ venv_with() {
 pytest() { as_user timeout --foreground "${TIMEOUT:-1800}" "$top/tested/bin/python" -m pytest -q -p no:cacheprovider --tb=short --maxfail=20 -o faulthandler_timeout=120 "$@"; }
 
 # own_tests WHICH: an expression for pytest's -k.
-own_tests() { venv_with && pytest "$top/tests" --ignore "$top/tests/test_programs.py" -k "$1"; }
+own_tests() { venv_with && pytest "$top/tests" --ignore-glob "$top/tests/test_programs*" -k "$1"; }
 
 programs() {
-  venv_with pandas pyarrow duckdb zarr datasets torch || return
+  venv_with pandas pyarrow polars duckdb zarr datasets torch || return
   killer_start
-  pytest "$top/tests/test_programs.py"
+  pytest "$top"/tests/test_programs*.py
   local status=$?
   killer_stop
   [ "$status" = 0 ] && leaders_died 3
@@ -64,6 +71,11 @@ installs() {
     as_user "$top/$1/bin/python" "$top/tests/python_page.py"
 }
 
+dist_wheel() {
+  "$root/deploy/dist/build.sh" wheel "$top/dist" && rm -rf "$top/tested" &&
+    WHEEL=$(echo "$top"/dist/*.whl) own_tests 'not edge_cases'
+}
+
 install_both() {
   export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$root/target}
   "$python" -m venv "$top/builder" && pip builder wheel --no-deps -w "$top/wheels" "$root/client/python" &&
@@ -72,12 +84,14 @@ install_both() {
 }
 
 cluster_start
-trap 'cluster_stop; rm -rf --one-file-system "$top"' EXIT
+trap 'holdfast umount "$top/mnt" >/dev/null; cluster_stop; rm -rf --one-file-system "$top"' EXIT
 volume_make || die "no volume for the tests"
 for part in "${@:-short}"; do
   case $part in
     short) check "the package's own tests, fsspec's, and the examples of the manual" own_tests 'not edge_cases' ;;
     globs) check "fsspec's tests of patterns" own_tests edge_cases ;;
+    random) HOLDFAST_SEED=${HOLDFAST_SEED:-$RANDOM} HOLDFAST_SEEDS=${HOLDFAST_SEEDS:-200} check "random calls" own_tests like_local ;;
+    dist) check "the wheel that Zig links" dist_wheel ;;
     programs) check "real programs, while leaders are killed" programs ;;
     install) check "pip installs the wheel, and a git URL" install_both ;;
     *) die "$part: no such part; see the head of $0" ;;

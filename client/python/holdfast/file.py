@@ -1,13 +1,16 @@
 """An open file of a volume."""
 
+import contextlib
 import errno
 import io
+import operator
 import os
 import posixpath
 import sys
+import threading
 from typing import TYPE_CHECKING, Any
 
-from . import _core
+from . import _core, _wrappers
 from .records import Stat, stat_of
 
 if TYPE_CHECKING:
@@ -16,6 +19,25 @@ if TYPE_CHECKING:
     from .volume import Volume
 
 _CREATE = {"r": 0, "w": os.O_CREAT | os.O_TRUNC, "x": os.O_CREAT | os.O_EXCL, "a": os.O_CREAT | os.O_APPEND}
+# As in Linux.
+_LINKS_MAX = 40
+
+
+def refusal(number: int, path: str) -> OSError:
+    return OSError(number, os.strerror(number), path)
+
+
+def behind_links(volume: "Volume", path: str) -> tuple[str, Stat | None]:
+    """The name that a write to `path` reaches, and what is there now."""
+    for _ in range(_LINKS_MAX):
+        try:
+            stat = volume.stat(path, follow_symlinks=False)
+        except FileNotFoundError:
+            return path, None
+        if stat.type != "symlink":
+            return path, stat
+        path = posixpath.join(posixpath.dirname(path), volume.readlink(path))
+    raise refusal(errno.ELOOP, path)
 
 
 class File(io.RawIOBase):
@@ -34,22 +56,58 @@ class File(io.RawIOBase):
         self.volume, self.name, self.mode = volume, path, mode
         self._kind, self._atomic, self._position, self._pid = kind, atomic, 0, os.getpid()
         self._reads, self._writes = kind == "r" or "+" in mode, kind != "r" or "+" in mode
-        if atomic:
-            self._core = volume._core.open_unnamed(posixpath.dirname(path))
-        else:
-            access = os.O_RDWR if self._reads and self._writes else os.O_WRONLY if self._writes else os.O_RDONLY
-            self._core = volume._core.open(path, access | _CREATE[kind])
+        self._moving = threading.RLock()
+        self._is_given_up, self._handled_at_open = False, sys.exception() if self._writes else None
+        self._core = self._open_unnamed() if atomic else self._open_named()
         self._ino = self._core.ino()
+        if self._writes and not atomic:
+            volume._open().writers[id(self)] = self
         if kind == "a":
             self.seek(0, os.SEEK_END)
 
+    def _open_named(self) -> _core.File:
+        access = os.O_RDWR if self._reads and self._writes else os.O_WRONLY if self._writes else os.O_RDONLY
+        flags = access | _CREATE[self._kind]
+        try:
+            return self.volume._core.open(self.name, flags)
+        except FileNotFoundError:
+            if self._kind not in "wa" or (target := behind_links(self.volume, self.name)[0]) == self.name:
+                raise
+        return self.volume._core.open(target, flags)
+
+    def _open_unnamed(self) -> _core.File:
+        self._target, old = behind_links(self.volume, self.name) if self._kind == "w" else (self.name, None)
+        if old and old.type == "directory":
+            raise refusal(errno.EISDIR, self.name)
+        core = self.volume._core.open_unnamed(posixpath.dirname(self._target))
+        try:
+            if old:
+                core.take_rights_of(self._target)
+        except OSError as error:
+            # Another client may have removed or replaced it meanwhile.
+            if error.errno not in (errno.ENOENT, errno.ESTALE):
+                raise
+        return core
+
+    def _is_own(self) -> bool:
+        """After a fork, the parent saves the file."""
+        return self._pid == os.getpid()
+
+    @property
+    def _turn(self) -> threading.RLock:
+        """Guards the position. After a fork, a thread of the parent may have had it."""
+        if not self._is_own():
+            self._moving = threading.RLock()
+        return self._moving
+
     @property
     def _file(self) -> _core.File:
-        if self._core is None:
+        if (core := self._core) is None:
             raise ValueError("I/O operation on closed file")
-        if self._pid != os.getpid() and not self._writes:
-            self._core, self._pid = self._same(self.volume._core.open(self.name, os.O_RDONLY), self._ino), os.getpid()
-        return self._core
+        if not self._is_own() and not self._writes:
+            core = self._same(self.volume._core.open(self.name, os.O_RDONLY), self._ino)
+            self._core, self._moving, self._pid = core, threading.RLock(), os.getpid()
+        return core
 
     def _same(self, core: _core.File, ino: int) -> _core.File:
         if core.ino() != ino:
@@ -91,24 +149,30 @@ class File(io.RawIOBase):
     def seek(self, offset: int, whence: int = os.SEEK_SET, /) -> int:
         if self.closed or whence not in (os.SEEK_SET, os.SEEK_CUR, os.SEEK_END):
             raise ValueError("I/O operation on closed file" if self.closed else f"invalid whence: {whence}")
-        position = offset + (self.size if whence == os.SEEK_END else self._position if whence == os.SEEK_CUR else 0)
-        if position < 0:
-            raise OSError(errno.EINVAL, os.strerror(errno.EINVAL), self.name)
-        self._position = position
-        return position
+        with self._turn:
+            base = self.size if whence == os.SEEK_END else self._position if whence == os.SEEK_CUR else 0
+            self._position = self._checked(base + offset)
+            return self._position
+
+    def _checked(self, offset: int) -> int:
+        if (offset := operator.index(offset)) < 0:
+            raise refusal(errno.EINVAL, self.name)
+        return offset
 
     def _for(self, is_allowed: bool, what: str) -> _core.File:
+        file = self._file
         if not is_allowed:
             raise io.UnsupportedOperation(f"the file is not open for {what}")
-        return self._file
+        return file
 
     def pread(self, size: int, offset: int) -> bytes:
         """Reads without the position, so many threads can do it at once."""
         return self._for(self._reads, "reading").read(offset, size)
 
     def read(self, size: int | None = -1, /) -> bytes:
-        data = self.pread(sys.maxsize if size is None or size < 0 else size, self._position)
-        self._position += len(data)
+        with self._turn:
+            data = self.pread(sys.maxsize if size is None or size < 0 else size, self._position)
+            self._position += len(data)
         return data
 
     def readall(self) -> bytes:
@@ -120,27 +184,30 @@ class File(io.RawIOBase):
     def readline(self, size: int | None = -1, /) -> bytes:
         parts: list[bytes] = []
         left, step = sys.maxsize if size is None or size < 0 else size, 256
-        while left and (part := self.pread(min(left, step), self._position)):
-            line, end, _ = part.partition(b"\n")
-            parts.append(line + end)
-            self._position += len(parts[-1])
-            left, step = 0 if end else left - len(part), min(4 * step, 1 << 20)
+        with self._turn:
+            while left and (part := self.pread(min(left, step), self._position)):
+                line, end, _ = part.partition(b"\n")
+                parts.append(line + end)
+                self._position += len(parts[-1])
+                left, step = 0 if end else left - len(part), min(4 * step, 1 << 20)
         return b"".join(parts)
 
     def readinto(self, buffer: "WriteableBuffer", /) -> int:
-        count = self._for(self._reads, "reading").read_into(self._position, memoryview(buffer).cast("B"))
-        self._position += count
+        with self._turn:
+            count = self._for(self._reads, "reading").read_into(self._position, memoryview(buffer).cast("B"))
+            self._position += count
         return count
 
     def write(self, data: "ReadableBuffer", /) -> int:
         file, view = self._for(self._writes, "writing"), memoryview(data)
-        count = file.write(self._position, view.cast("B") if view.nbytes else b"")
-        self._position = file.known_len() if self._kind == "a" else self._position + count
+        with self._turn:
+            count = file.write(self._position, view.cast("B") if view.nbytes else b"")
+            self._position = file.known_len() if self._kind == "a" and count else self._position + count
         return count
 
     def truncate(self, size: int | None = None, /) -> int:
         size = self._position if size is None else size
-        self._for(self._writes, "writing").truncate(size)
+        self._for(self._writes, "writing").truncate(self._checked(size))
         return size
 
     def sync(self) -> None:
@@ -156,23 +223,37 @@ class File(io.RawIOBase):
         self._file.unlock()
 
     def discard(self) -> None:
-        """Closes the file. An atomic one never appears."""
-        self._atomic = False
-        self.close()
+        """Closes the file. An atomic one never appears, and a watch reports no other one as finished."""
+        self._is_given_up = True
+        File.close(self)
+
+    def _has_failed(self) -> bool:
+        return self._is_given_up or _wrappers.is_leaving_with(self._handled_at_open)
 
     def close(self) -> None:
         core, self._core = self._core, None
         super().close()
-        # After a fork, the parent saves the file.
-        if core is not None and self._pid == os.getpid():
+        if core is None or not self._is_own():
+            return
+        is_finished, self._handled_at_open = not self._has_failed(), None
+        if is_finished and self._atomic:
             try:
-                if self._atomic:
-                    core.publish(self.name, self._kind == "w")
-            finally:
-                core.close()
+                core.publish(self._target, self._kind == "w")
+            except BaseException:
+                core.close(False)
+                raise
+        # The volume is closed, and has saved this file.
+        with contextlib.suppress(ValueError):
+            core.close(is_finished)
+
+    def _dealloc_warn(self, _: object) -> None:
+        """The wrappers of `io` call it before a close that is only the work of the garbage collector."""
+        self._is_given_up = True
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         self.close() if kind is None else self.discard()
 
-    def __del__(self) -> None:
-        self.discard()
+    def __del__(self, is_finalizing: Any = sys.is_finalizing) -> None:
+        # By then the volume is closed, and modules may be gone.
+        if not is_finalizing():
+            self.discard()

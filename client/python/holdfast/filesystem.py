@@ -1,42 +1,66 @@
-"""Volumes for fsspec. A path is NODES/VOLUME/PATH, as that of S3 begins with a bucket."""
+"""Volumes for fsspec. A path is NODES/VOLUME/PATH, as that of S3 begins with a bucket.
 
-import contextlib
+fsspec's defaults are made for object stores. The model here is its `LocalFileSystem`, and docs/use/python.md lists
+the differences.
+"""
+# mypy: disable-error-code="import-not-found, import-untyped"
+
 import datetime
 import errno
 import itertools
+import os
 import posixpath
+import weakref
 from collections.abc import Iterable
 from typing import Any
 
-from fsspec import AbstractFileSystem  # type: ignore[import-not-found, import-untyped, unused-ignore]
-from fsspec.utils import stringify_path  # type: ignore[import-not-found, import-untyped, unused-ignore]
+from fsspec import AbstractFileSystem
+from fsspec.callbacks import DEFAULT_CALLBACK
+from fsspec.compression import compr
+from fsspec.core import get_compression
+from fsspec.implementations.local import LocalFileSystem
+from fsspec.utils import stringify_path
 
-from .file import File
+from . import _patterns, _process, _transfer
+from ._fsspec_files import Cacheable, Staged
+from ._log import logger
+from ._transfer import Place
+from ._wrappers import Compressed, Text
+from .file import File, refusal
 from .records import Stat
 from .volume import Volume
 
 _SCHEME = "holdfast://"
 _PORT = 9460
 _TYPES = {"file": "file", "directory": "directory", "symlink": "link", "special": "other"}
+# The cluster has answered that a path leads to nothing for this user. After any other error, nobody knows.
+_ABSENT = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG, errno.ESTALE, errno.EACCES)
+
+# fsspec makes a filesystem for each thread. They share their volumes, and so the sessions and the caches.
+_shared: weakref.WeakValueDictionary[str, Volume] = weakref.WeakValueDictionary()
+
+
+def _shared_volume(meta: str, options: dict[str, Any]) -> Volume:
+    variables = sorted(pair for pair in os.environ.items() if pair[0].startswith("HOLDFAST_"))
+    key = repr((meta, sorted(options.items()), variables, os.geteuid()))
+    with _process.current.opening:
+        if (volume := _shared.get(key)) is None or volume._is_closed:
+            volume = _shared[key] = Volume(meta, **options)
+        return volume
+
+
+def _omit_absent(error: Exception) -> None:
+    if not isinstance(error, OSError) or error.errno not in (*_ABSENT, errno.EISDIR):
+        raise error
+    if error.errno == errno.EACCES:
+        logger.warning("left out: %s", error)
 
 
 def _info(name: str, stat: Stat) -> dict[str, Any]:
     fields = {"size": stat.size, "mode": stat.mode, "uid": stat.uid, "gid": stat.gid, "ino": stat.ino}
     times = {"mtime": stat.mtime_ns / 1e9, "created": stat.birthtime_ns / 1e9, "version": stat.version}
-    return {"name": name, "type": _TYPES[stat.type], "islink": stat.type == "symlink", **fields, **times}
-
-
-class _Staged(File):
-    """A file of a transaction. It stays open and without a name until the commit."""
-
-    def close(self) -> None:
-        if self._atomic:
-            self.sync()
-        else:
-            super().close()
-
-    def commit(self) -> None:
-        super().close()
+    links = {"islink": stat.type == "symlink", "nlink": stat.nlink}
+    return {"name": name, "type": _TYPES[stat.type], **links, **fields, **times}
 
 
 class HoldfastFileSystem(AbstractFileSystem):  # type: ignore[misc]
@@ -61,36 +85,70 @@ class HoldfastFileSystem(AbstractFileSystem):  # type: ignore[misc]
             return [cls._strip_protocol(one) for one in path]
         return stringify_path(path).removeprefix(_SCHEME).rstrip("/")
 
-    def locate(self, path: str) -> tuple[Volume, str]:
+    def locate(self, path: str) -> Place:
         """The volume of a URL, and the path in it."""
         nodes, _, rest = self._strip_protocol(path).partition("/")
         name, _, inner = rest.partition("/")
         if not name:
             raise FileNotFoundError(errno.ENOENT, "the path names no volume", path)
-        if (nodes, name) not in self._volumes:
+        if (nodes, name) not in self._volumes or self._volumes[nodes, name]._is_closed:
             hosts = (host if host.rpartition(":")[2].isdigit() else f"{host}:{_PORT}" for host in nodes.split(","))
             meta = f"{_SCHEME}{','.join(hosts)}/{name}" if nodes else name
-            self._volumes.setdefault((nodes, name), Volume(meta, **self._options))
-        return self._volumes[nodes, name], f"/{inner}"
+            self._volumes[nodes, name] = _shared_volume(meta, self._options)
+        return Place(self._volumes[nodes, name], f"/{inner}")
 
     def info(self, path: str, **_: Any) -> dict[str, Any]:
-        volume, inner = self.locate(path)
-        return _info(self._strip_protocol(path), volume.stat(inner))
+        (volume, inner), path = self.locate(path), self._strip_protocol(path)
+        if (stat := volume.stat(inner, follow_symlinks=False)).type != "symlink":
+            return _info(path, stat)
+        return _info(path, volume.stat(inner)) | {"islink": True, "destination": volume.readlink(inner)}
+
+    def _stat(self, path: str, follow_symlinks: bool = True) -> Stat | None:
+        """A cluster that does not answer is an error, and no missing file. So is a volume that refuses this client."""
+        try:
+            volume, inner = self.locate(path)
+        except FileNotFoundError:
+            return None
+        try:
+            return volume.stat(inner, follow_symlinks=follow_symlinks)
+        except OSError as error:
+            if error.errno not in _ABSENT:
+                raise
+            return None
+
+    def _type(self, path: str, follow_symlinks: bool = True) -> str | None:
+        return stat.type if (stat := self._stat(path, follow_symlinks)) else None
 
     def exists(self, path: str, **_: Any) -> bool:
-        """A cluster that does not answer is an error, and no missing file."""
-        try:
-            return bool(self.info(path))
-        except (FileNotFoundError, NotADirectoryError):
-            return False
+        return self._type(path) is not None
+
+    def lexists(self, path: str, **_: Any) -> bool:
+        return self._type(path, follow_symlinks=False) is not None
+
+    def isfile(self, path: str) -> bool:
+        return self._type(path) == "file"
+
+    def isdir(self, path: str) -> bool:
+        return self._type(path) == "directory"
+
+    def islink(self, path: str) -> bool:
+        return self._type(path, follow_symlinks=False) == "symlink"
 
     def _entry(self, name: str, stat: Stat) -> dict[str, Any]:
         """A link to a file counts as that file. No walk follows a link to a directory."""
-        if stat.type == "symlink":
-            with contextlib.suppress(FileNotFoundError, NotADirectoryError, PermissionError):
-                if (target := self.info(name))["type"] == "file":
-                    return target | {"islink": True}
+        if stat.type == "symlink" and (target := self._stat(name)) and target.type == "file":
+            return _info(name, target) | {"islink": True}
         return _info(name, stat)
+
+    def walk(
+        self, path: str, maxdepth: int | None = None, topdown: bool = True, on_error: Any = "omit", **options: Any
+    ) -> Any:
+        # fsspec passes only the other options on to the directories below.
+        on_error = options.setdefault("on_error_below", _omit_absent if on_error == "omit" else on_error)
+        return super().walk(path, maxdepth, topdown, on_error, **options)
+
+    def expand_path(self, path: Any, recursive: bool = False, maxdepth: int | None = None, **_: Any) -> list[str]:
+        return _patterns.expand(self, path, recursive, maxdepth)
 
     def ls(self, path: str, detail: bool = True, **_: Any) -> list[Any]:
         (volume, inner), path = self.locate(path), self._strip_protocol(path)
@@ -118,53 +176,163 @@ class HoldfastFileSystem(AbstractFileSystem):  # type: ignore[misc]
         volume, inner = self.locate(path)
         volume.remove(inner)
 
+    def chmod(self, path: str, mode: int) -> None:
+        volume, inner = self.locate(path)
+        volume.chmod(inner, mode)
+
     def rm(self, path: str | list[str], recursive: bool = False, maxdepth: int | None = None) -> None:
-        at_once = recursive and maxdepth is None
-        for one in reversed(self.expand_path(path, recursive=recursive and not at_once, maxdepth=maxdepth)):
-            volume, inner = self.locate(one)
-            if volume.stat(inner, follow_symlinks=False).type != "directory" or not recursive:
-                volume.remove(inner)
-            elif at_once:
-                volume.rmtree(inner)
-            elif not volume.listdir(inner):
+        paths = self._strip_protocol(_patterns.listed(path))
+        found = {match: one for one in paths for match in _patterns.matches(self, one, maxdepth, removes=True)}
+        if paths and not found:
+            raise refusal(errno.ENOENT, paths[0])
+        # Entries go before their directories.
+        for match, one in sorted(found.items(), reverse=True):
+            if recursive:
+                self._rm_tree(self.locate(match), _patterns.depth_below(match, one, maxdepth))
+            else:
+                self.rm_file(match)
+
+    def _rm_tree(self, place: Place, depth: int | None) -> None:
+        volume, inner = place
+        if volume.stat(inner, follow_symlinks=False).type != "directory":
+            volume.remove(inner)
+        elif depth is None:
+            volume.rmtree(inner)
+        else:
+            for name in volume.listdir(inner) if depth else ():
+                self._rm_tree(place.below(name), depth - 1)
+            if not volume.listdir(inner):
                 volume.rmdir(inner)
 
-    def _target(self, path: str) -> tuple[Volume, str]:
-        volume, inner = self.locate(path)
+    def _target(self, path: str) -> Place:
+        volume, inner = place = self.locate(path)
         if self.auto_mkdir and not volume.exists(above := posixpath.dirname(inner)):
             volume.makedirs(above, exist_ok=True)
-        return volume, inner
+        return place
 
     def _open(self, path: str, mode: str = "rb", autocommit: bool = True, **options: Any) -> File:
         volume, inner = self.locate(path) if "r" in mode else self._target(path)
+        if mode == "rb" and options.get("cache_type") == "none":
+            file = Cacheable(volume, inner, mode)
+            file.path, file.blocksize = path, options.get("block_size") or file.blocksize
+            return file
         if autocommit or "r" in mode:
             return File(volume, inner, mode, options.get("atomic", False))
-        return _Staged(volume, inner, mode, atomic=True)
+        return Staged(volume, inner, mode, atomic=True)
+
+    def open(
+        self,
+        path: str,
+        mode: str = "rb",
+        block_size: int | None = None,
+        cache_options: Any = None,
+        compression: str | None = None,
+        **options: Any,
+    ) -> Any:
+        if "r" in mode:
+            return super().open(path, mode, block_size, cache_options, compression, **options)
+        text = {name: options.pop(name) for name in ("encoding", "errors", "newline") if name in options}
+        # An unknown one fails before the file is emptied.
+        compression = get_compression(self._strip_protocol(path), compression)
+        file = super().open(path, mode if "b" in mode else mode.replace("t", "") + "b", **options)
+        binary = Compressed(file, compr[compression](file, mode=mode[0])) if compression else file
+        return binary if "b" in mode else Text(file, binary, **text)
 
     def cp_file(self, path1: str, path2: str, **_: Any) -> None:
-        if self.info(path1)["type"] == "directory":
-            return self.makedirs(path2, exist_ok=True)
-        (volume, source), (other, target) = self.locate(path1), self._target(path2)
-        if volume is other:
-            return volume.copy(source, target)
-        with volume.open(source) as reader, other.open(target, "wb") as writer:
-            while data := reader.read(4 << 20):
-                writer.write(data)
-        return None
+        if (kind := self._type(path1)) is None:
+            # A recursive copy skips this error, so a missing permission must not look like it.
+            self.locate(path1).volume.stat(self.locate(path1).path, follow_symlinks=False)
+            raise refusal(errno.ENOENT, path1)
+        if kind == "directory":
+            self.makedirs(path2, exist_ok=True)
+        else:
+            _transfer.copy(self.locate(path1), self._target(path2))
+
+    def copy(
+        self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, *more: Any, **options: Any
+    ) -> None:
+        pairs = _patterns.pairs((self, self), path1, path2, recursive, maxdepth)
+        super().copy(*pairs, recursive, maxdepth, *more, **options)
+
+    def get(
+        self,
+        rpath: Any,
+        lpath: Any,
+        recursive: bool = False,
+        callback: Any = DEFAULT_CALLBACK,
+        maxdepth: int | None = None,
+        **options: Any,
+    ) -> None:
+        pairs = _patterns.pairs((self, LocalFileSystem()), rpath, lpath, recursive, maxdepth)
+        super().get(*pairs, recursive, callback, maxdepth, **options)
+
+    def put(
+        self,
+        lpath: Any,
+        rpath: Any,
+        recursive: bool = False,
+        callback: Any = DEFAULT_CALLBACK,
+        maxdepth: int | None = None,
+        **options: Any,
+    ) -> None:
+        pairs = _patterns.pairs((LocalFileSystem(), self), lpath, rpath, recursive, maxdepth)
+        super().put(*pairs, recursive, callback, maxdepth, **options)
+
+    def _refuse_same(self, path: str, local: Any) -> None:
+        """The local path may lead to the same file through a mount. A copy would empty it."""
+        if isinstance(local, str | os.PathLike) and os.path.isfile(local) and (stat := self._stat(path)):
+            other = os.stat(local)
+            if (stat.ino, stat.size, stat.ctime_ns) == (other.st_ino, other.st_size, other.st_ctime_ns):
+                raise OSError(errno.EINVAL, "both are the same file", path, None, os.fspath(local))
+
+    def get_file(self, rpath: str, lpath: Any = None, *more: Any, **options: Any) -> None:
+        self._refuse_same(rpath, lpath)
+        super().get_file(rpath, lpath, *more, **options)
+
+    def put_file(self, lpath: Any, rpath: str, *more: Any, **options: Any) -> None:
+        self._refuse_same(rpath, lpath)
+        super().put_file(lpath, rpath, *more, **options)
 
     def mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **_: Any) -> None:
-        """One rename, where that means the same as a copy and a removal."""
-        is_plain = isinstance(path1, str) and isinstance(path2, str) and maxdepth is None and self.exists(path1)
-        if is_plain and not path2.endswith("/") and not self.isdir(path2):
-            (volume, source), (other, target) = self.locate(path1), self._target(path2)
-            try:
-                if volume is other:
-                    return volume.rename(source, target)
-            except OSError as error:
-                if error.errno != errno.EXDEV:
-                    raise
-        super().mv(path1, path2, recursive=recursive, maxdepth=maxdepth)
-        return None
+        """Renames, as `shutil.move` does. The paths of a list or of a pattern go into the directory `path2`."""
+        if isinstance(path2, list | tuple):
+            sources = [one for path in _patterns.listed(path1) for one in _patterns.matches(self, path, removes=True)]
+            for source, target in list(zip(sources, path2, strict=True)):
+                self._move(source, target, replace=True)
+            return
+        top = self._strip_protocol(path2)
+        is_directory = isinstance(path1, list | tuple) or stringify_path(path2).endswith("/")
+        for path in self._strip_protocol(_patterns.listed(path1)):
+            if (found := _patterns.matches(self, path, maxdepth, removes=True)) != [path]:
+                self._move_matches(path, found, top, recursive, maxdepth)
+            elif not (is_directory or self.isdir(top)) or self._is_same(path, top):
+                self._move(path, top, replace=True, depth=maxdepth)
+            else:
+                self._move(path, f"{top}/{posixpath.basename(path)}", replace=False, depth=maxdepth)
+
+    def _is_same(self, path1: str, path2: str) -> bool:
+        stats = (self._stat(path1, False), self._stat(path2, False), self._stat(path2))
+        one, *others = (stat.ino if stat else None for stat in stats)
+        return one in others and self.locate(path1).shares_volume(self.locate(path2))
+
+    def _move_matches(self, pattern: str, found: list[str], top: str, recursive: bool, maxdepth: int | None) -> None:
+        if not found:
+            raise refusal(errno.ENOENT, pattern)
+        base = posixpath.commonprefix([f"{posixpath.dirname(match)}/" for match in found]).rpartition("/")[0]
+        for match in found:
+            # It may have moved with its directory, or be the target itself.
+            kind = self._type(match, follow_symlinks=False)
+            if kind and (recursive or kind != "directory") and match != top:
+                depth = _patterns.depth_below(match, pattern, maxdepth)
+                self._move(match, top + match.removeprefix(base), replace=True, depth=depth)
+
+    def _move(self, source: str, target: str, replace: bool, depth: int | None = None) -> None:
+        volume, inner = place = self.locate(source)
+        if volume.stat(inner, follow_symlinks=False).type != "directory" or depth is None:
+            _transfer.move(place, self._target(target), replace)
+        elif depth:
+            for name in volume.listdir(inner):
+                self._move(f"{source}/{name}", f"{target}/{name}", replace, depth - 1)
 
     def cat_file(self, path: str, start: int | None = None, end: int | None = None, **_: Any) -> bytes:
         volume, inner = self.locate(path)
@@ -191,18 +359,24 @@ class HoldfastFileSystem(AbstractFileSystem):  # type: ignore[misc]
         if not isinstance(path, list) and paths == [self._strip_protocol(path)]:
             return self.cat_file(path, **options)
         read = self._read(((one, options.get("start"), options.get("end")) for one in paths), on_error)
+        for one in read if on_error == "omit" else ():
+            if isinstance(one, Exception):
+                _omit_absent(one)
         pairs = zip(paths, read, strict=True)
         return {name: one for name, one in pairs if on_error != "omit" or not isinstance(one, Exception)}
 
     def pipe_file(self, path: str, value: bytes, mode: str = "overwrite", **options: Any) -> None:
         """As with an object store, others see the old file or the whole new one."""
-        with self.open(path, "xb" if mode == "create" else "wb", **({"atomic": True} | options)) as file:
+        options.setdefault("atomic", True)
+        with self.open(path, "xb" if mode == "create" else "wb", **options) as file:
             file.write(value)
 
     def touch(self, path: str, truncate: bool = True, **_: Any) -> None:
-        self.open(path, "wb" if truncate else "ab").close()
-        volume, inner = self.locate(path)
-        volume.utime(inner)
+        if not truncate and self.exists(path):
+            volume, inner = self.locate(path)
+            volume.utime(inner)
+        else:
+            self.open(path, "wb" if truncate or self._intrans else "ab").close()
 
     def created(self, path: str) -> datetime.datetime:
         return datetime.datetime.fromtimestamp(self.info(path)["created"], datetime.UTC)

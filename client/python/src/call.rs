@@ -1,6 +1,7 @@
 //! Runs a call of the library for Python: without the GIL, awake for signals, and with exceptions for its errors. No
 //! thread of the runtime ever takes the GIL, so a busy interpreter cannot make the cluster wait.
 
+use crate::exit::Gate;
 use holdfast_volume::Error;
 use parking_lot::Mutex;
 use pyo3::exceptions::{PyOSError, PyRuntimeError, PyValueError};
@@ -18,17 +19,30 @@ const SIGNALS_EVERY: Duration = Duration::from_millis(50);
 /// Many workers of one program each have a runtime.
 const THREADS_MAX: usize = 8;
 
-/// The runtime, and the process that has its threads. It is locked only with the GIL, which a fork holds too.
-static RUNTIME: Mutex<Option<(u32, &'static Runtime)>> = Mutex::new(None);
+/// What a fork does not inherit.
+struct Process {
+    pid: u32,
+    runtime: Runtime,
+    gate: Gate,
+}
 
-fn runtime(_: Python<'_>) -> PyResult<&'static Runtime> {
-    let mut known = RUNTIME.lock();
-    if let Some((_, runtime)) = known.filter(|(pid, _)| *pid == std::process::id()) {
-        return Ok(runtime);
+/// It is locked only with the GIL, which a fork holds too.
+static PROCESS: Mutex<Option<&'static Process>> = Mutex::new(None);
+
+fn process(_: Python<'_>) -> PyResult<&'static Process> {
+    let (mut known, pid) = (PROCESS.lock(), std::process::id());
+    if let Some(process) = known.filter(|process| process.pid == pid) {
+        return Ok(process);
     }
     let count = std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX);
     let runtime = Builder::new_multi_thread().worker_threads(count).thread_name("holdfast").enable_all().build()?;
-    Ok(known.insert((std::process::id(), Box::leak(runtime.into()))).1)
+    Ok(*known.insert(Box::leak(Box::new(Process { pid, runtime, gate: Gate::default() }))))
+}
+
+/// No call of another thread returns from now on.
+#[pyfunction]
+pub fn stop_other_threads(py: Python<'_>) -> PyResult<()> {
+    process(py).map(|process| process.gate.close(py))
 }
 
 /// `path` goes into an `OSError`. A change that a signal interrupts may still happen.
@@ -37,16 +51,32 @@ pub fn run<T: Send>(
     path: Option<&Path>,
     call: impl Future<Output = Result<T, Error>> + Send,
 ) -> PyResult<T> {
-    let (runtime, mut call) = (runtime(py)?, Box::pin(call));
+    let (Process { runtime, gate, .. }, mut call) = (process(py)?, Box::pin(call));
+    // What the call drops may need its runtime.
+    let give_up = |call| {
+        let _entered = runtime.enter();
+        drop(call);
+    };
     loop {
-        let step = || runtime.block_on(async { tokio::time::timeout(SIGNALS_EVERY, call.as_mut()).await });
-        match py.detach(|| catch_unwind(AssertUnwindSafe(step))) {
+        let (stepped, rest, pass) = py.detach(move || {
+            let step = || runtime.block_on(async { tokio::time::timeout(SIGNALS_EVERY, call.as_mut()).await });
+            let stepped = catch_unwind(AssertUnwindSafe(step));
+            let Some(pass) = gate.pass() else {
+                // The close of the volume may need a lock that the call holds.
+                give_up(call);
+                loop {
+                    std::thread::park();
+                }
+            };
+            (stepped, call, pass)
+        });
+        drop(pass);
+        call = rest;
+        match stepped {
             Ok(Ok(done)) => return done.map_err(|error| exception(&error, path)),
             Ok(Err(_)) => {
-                // What the call drops may need its runtime.
                 if let Err(signal) = py.check_signals() {
-                    let _entered = runtime.enter();
-                    drop(call);
+                    give_up(call);
                     return Err(signal);
                 }
             }

@@ -120,11 +120,19 @@ impl File {
         run(py, Some(&path), async { if replaces { file.publish(&path).await } else { file.publish_new(&path).await } })
     }
 
+    fn take_rights_of(&self, py: Python<'_>, path: PathBuf) -> PyResult<()> {
+        run(py, Some(&path), self.get()?.take_rights_of(&path))
+    }
+
     /// If another thread still uses the file, this saves the data, and the end of that call closes it.
-    fn close(&self, py: Python<'_>) -> PyResult<()> {
+    fn close(&self, py: Python<'_>, is_finished: bool) -> PyResult<()> {
         let Some(file) = self.file.lock().take() else { return Ok(()) };
+        if !is_finished {
+            file.leave_unfinished();
+        }
         match Arc::try_unwrap(file) {
-            Ok(file) => self.run(py, file.close()),
+            Ok(file) if is_finished => self.run(py, file.close()),
+            Ok(file) => self.run(py, file.discard()),
             Err(shared) => self.run(py, shared.sync()),
         }
     }

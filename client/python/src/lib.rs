@@ -5,7 +5,9 @@
 #![cfg(not(test))]
 
 mod call;
+mod exit;
 mod file;
+mod log;
 mod options;
 mod records;
 mod volume;
@@ -24,6 +26,9 @@ fn core(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("VERSION", env!("CARGO_PKG_VERSION"))?;
     module.add("ScanAgain", module.py().get_type::<call::ScanAgain>())?;
     module.add_function(wrap_pyfunction!(panic, module)?)?;
+    module.add_function(wrap_pyfunction!(call::stop_other_threads, module)?)?;
+    module.add_function(wrap_pyfunction!(exit::fail_at_exit, module)?)?;
+    module.add_function(wrap_pyfunction!(log::log_to, module)?)?;
     module.add_class::<volume::Volume>()?;
     module.add_class::<file::File>()?;
     module.add_class::<watch::Watch>()

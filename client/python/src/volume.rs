@@ -25,6 +25,10 @@ impl Volume {
         run(py, None, self.0.close())
     }
 
+    fn is_same(&self, other: &Volume) -> bool {
+        self.0.is_same(&other.0)
+    }
+
     /// `flags` are those of open(2).
     fn open(&self, py: Python<'_>, path: PathBuf, flags: i32) -> PyResult<File> {
         let (has, access) = (|flag| flags & flag != 0, flags & libc::O_ACCMODE);
