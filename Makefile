@@ -19,9 +19,9 @@ help:
 	@echo 'make demo-stop   leaves nothing of it behind'
 	@echo 'make package     a Debian package of the programs, with their units'
 	@echo 'make dist        the files of a release in target/dist-files: tar, deb, rpm, wheel, chart'
-	@echo 'make ci          installs what the tests need on Debian 12, and runs the gate (root)'
+	@echo 'make ci          make test, with a log and a clean-up (root)'
 	@echo 'make unit        the unit tests of metad and holdfast; needs neither root nor a mount'
-	@echo 'make test        the gate: everything that .ci/run runs, half an hour (root)'
+	@echo 'make test        installs what the tests need on Debian 12, and runs the gate: half an hour (root)'
 	@echo 'make soak [HOURS=N]  everything at full size, beside your work (root)'
 	@echo 'make verify      formatting, clippy, tidy, ruff and mypy; writes nothing'
 	@echo 'make semver      fails if the public Rust interface breaks a program of the last release'
@@ -53,6 +53,7 @@ unit:
 	cargo test --workspace --lib --exclude holdfast-volume --exclude holdfast-gateway --exclude holdfast-tests --exclude holdfast-jepsen
 
 test:
+	@tests/install.sh
 	@tests/gate.sh
 
 soak:
