@@ -42,6 +42,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         .skip_debug(["holdfast.v1.Storage"])
         // All operations share one enum, which is as large as the largest.
         .boxed("holdfast.v1.RestoreVolumeOp.settings")
+        .boxed("holdfast.v1.RestoreVolumeOp.access")
+        .boxed("holdfast.v1.NoteBackupOp.recovery")
         // Few pieces have one.
         .boxed("holdfast.v1.Piece.origin")
         // prost derives neither for a message with a list of messages, and programs of 0.3 rely on both.

@@ -110,6 +110,10 @@ pub enum LaterFeature {
     Changes,
     /// The key of a certificate can be revoked.
     Revocations,
+    /// A restore brings grants back.
+    RestoredAccess,
+    /// The record of a volume's backups knows of moves and recoveries.
+    PlacedBackups,
 }
 
 impl LaterFeature {
@@ -121,6 +125,7 @@ impl LaterFeature {
             LaterFeature::MovedSources | LaterFeature::Whiteouts | LaterFeature::SnapshotTimes => 3,
             LaterFeature::FileFlags | LaterFeature::Tmpfiles | LaterFeature::Changes => 3,
             LaterFeature::Revocations => 4,
+            LaterFeature::RestoredAccess | LaterFeature::PlacedBackups => 4,
         }
     }
 

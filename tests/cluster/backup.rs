@@ -17,11 +17,11 @@ fn cluster() -> Cluster {
 }
 
 /// One node is enough where none fails.
-fn small_cluster() -> Cluster {
+pub fn small_cluster() -> Cluster {
     Cluster::start_as(Shape { node_count: 1, ..Shape::without_sync() })
 }
 
-fn restore(cluster: &Cluster, bucket: &Path, args: &[&str]) -> Ended {
+pub fn restore(cluster: &Cluster, bucket: &Path, args: &[&str]) -> Ended {
     let (meta, bucket) = (cluster.meta("photos"), bucket.to_string_lossy().into_owned());
     cluster.holdfast(&[&["restore", &meta, "--storage", "file", "--no-sync", "--bucket", &bucket], args].concat())
 }
@@ -91,7 +91,7 @@ fn a_volume_comes_back_from_its_bucket_when_all_nodes_are_lost() {
 }
 
 /// Makes a backup, and returns its time. The next one gets another time.
-fn back_up(cluster: &Cluster) -> String {
+pub fn back_up(cluster: &Cluster) -> String {
     let meta = cluster.meta("photos");
     cluster.holdfast(&["backup", &meta]).ok("backup");
     std::thread::sleep(Duration::from_secs(1));
@@ -100,11 +100,11 @@ fn back_up(cluster: &Cluster) -> String {
 }
 
 /// Too large to be inline, so that there are objects to keep.
-fn write_text(mount: &Mount, name: &str, text: &str) {
+pub fn write_text(mount: &Mount, name: &str, text: &str) {
     fs::write(mount.path(name), text.repeat(20_000)).expect("writes");
 }
 
-fn has_text(mount: &Mount, name: &str, text: &str) -> bool {
+pub fn has_text(mount: &Mount, name: &str, text: &str) -> bool {
     fs::read_to_string(mount.path(name)).expect("reads") == text.repeat(20_000)
 }
 

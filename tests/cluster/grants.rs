@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 const AT_ONCE: Duration = Duration::from_secs(8);
 
 /// One node with certificates, and the volume `photos`.
-fn cluster(clients: &[&str]) -> (PathBuf, Cluster, String) {
+pub fn cluster(clients: &[&str]) -> (PathBuf, Cluster, String) {
     let dir = certificates(clients);
     let shape = Shape { node_count: 1, env: env_of_nodes(&dir), unverified: true, ..Shape::without_sync() };
     let cluster = Cluster::prepare(shape);
@@ -28,7 +28,7 @@ fn cluster(clients: &[&str]) -> (PathBuf, Cluster, String) {
     (dir, cluster, meta)
 }
 
-fn mount(dir: &Path, meta: &str, name: &str, subdir: &str) -> Mount {
+pub fn mount(dir: &Path, meta: &str, name: &str, subdir: &str) -> Mount {
     let flags = tls_flags(dir, name);
     let own: Vec<_> = flags.iter().map(String::as_str).chain(["-o", subdir]).collect();
     Mount::start_with(meta, &own)

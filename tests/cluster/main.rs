@@ -86,6 +86,7 @@ mod recovery;
 mod remount;
 mod renewal;
 mod restart;
+mod restore;
 mod rmr;
 mod second_cluster;
 mod self_wait;

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use holdfast_proto::range_lock::{Held, Mode, Owner, Range, RangeLocks};
 use holdfast_proto::{FsErrno, pb};
+use holdfast_rules::store::backup_record::Recovery;
 use holdfast_rules::store::clone_record::{Earlier, Job, Jobs, Linked, Task};
 use holdfast_rules::store::codec::Record;
 use holdfast_rules::store::inode_record::{Inode, SlicePiece};
@@ -176,6 +177,10 @@ fn the_clusters_and_the_volumes_own() {
         next_volume: small(random),
     });
     check("record-volume-ref", Law::Canonical, |random| VolumeRef(small(random)));
+    check("record-recovery", Law::Canonical, |random| {
+        let (recovered, last_change) = (number(random) as i64, number(random) as i64);
+        Recovery(pb::Recovery { recovered, last_change, log_index: number(random) })
+    });
     check("record-repaired", Law::Canonical, |random| Repaired(number(random)));
     check("record-part-volume", Law::Canonical, |random| PartVolume { volume: small(random), steps: number(random) });
     check("record-backups", Law::Canonical, |random| Backups {

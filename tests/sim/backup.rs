@@ -38,7 +38,8 @@ impl Admin {
     }
 
     async fn keep_objects(&mut self, index: u64) {
-        let note = &pb::NoteBackupOp { name: VOLUME.into(), oldest_index: index, newest_index: index };
+        let note =
+            &pb::NoteBackupOp { name: VOLUME.into(), oldest_index: index, newest_index: index, ..Default::default() };
         self.call(PATIENCE, |mut node| async move { node.note_backup(note.clone()).await }).await;
     }
 

@@ -56,8 +56,10 @@ pub fn check_all(world: &World) {
 /// A backup names blocks that are still staged. Its restore is refused until they are uploaded.
 fn backup(world: &World, round: u64) {
     world.sh(round, "holdfast backup --keep 1");
+    // The path of the root takes all files through the selection.
+    let path = if round.is_multiple_of(2) { "" } else { "--path /" };
     wait_for("a restore", || {
-        let ended = world.try_sh(round, "HOLDFAST_SORT_KIB=1 holdfast restore --as copy");
+        let ended = world.try_sh(round, &format!("HOLDFAST_SORT_KIB=1 holdfast restore --as copy {path}"));
         (!ended.stderr.contains("lack objects")).then(|| ended.ok("restore"))
     });
     let script = format!(

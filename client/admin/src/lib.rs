@@ -15,6 +15,7 @@ pub mod inspection;
 pub mod load;
 mod objects;
 pub mod operator;
+mod path_search;
 mod places;
 pub mod reconfigure;
 pub mod restore;

@@ -79,6 +79,7 @@ pub async fn reconfigure(
         relocate::needs_level(meta.level())?;
     }
     let mut current = status.settings.unwrap_or_default();
+    let old_url = current.storage.as_ref().map(|storage| storage.url.clone());
     let storage =
         if options.changes_storage() { Some(changed_storage(&current, options, operator).await?) } else { None };
     if options.capacity.is_none()
@@ -91,7 +92,7 @@ pub async fn reconfigure(
     }
     if options.bucket.is_some() {
         current.storage = storage.clone();
-        relocate::check(config, &current, &status.sessions, operator).await?;
+        relocate::check(config.clone(), &current, &status.sessions, operator).await?;
     }
     let op = pb::ConfigVolumeOp {
         moves: options.bucket.is_some(),
@@ -104,6 +105,9 @@ pub async fn reconfigure(
         ..Default::default()
     };
     let answer = meta.mutate_unbound(op).await.map_err(|error| explain(error, name))?;
+    if status.backed_up.is_some() && current.storage.map(|storage| storage.url) != old_url {
+        relocate::leave_backups(config, name, meta.level(), operator).await?;
+    }
     Ok(answer.reply.settings.unwrap_or_default())
 }
 

@@ -10,7 +10,7 @@ use crate::raft::node::RaftNode;
 use crate::raft::node::members::MemberView;
 use crate::rpc::clients::push::Hub;
 use holdfast_rules::query::background;
-use holdfast_rules::store::{KvCommit, StoreError, read};
+use holdfast_rules::store::{KvCommit, StoreError, backup_record};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -92,7 +92,7 @@ impl Gauges {
         self.node.store().view(|view| {
             let volumes = background::volumes(view)?.into_iter();
             let time = |volume: holdfast_proto::pb::VolumeSettings| {
-                let noted = read::backups(view, volume.id)?.map_or(0, |backups| backups.noted.sec);
+                let noted = backup_record::backed_up(view, volume.id)?.map_or(0, |time| time.sec);
                 Ok((volume.name, noted))
             };
             volumes.map(time).collect()

@@ -18,7 +18,7 @@ use holdfast_daemon::{clusters, show};
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::pb::{self, admin_client::AdminClient};
 use holdfast_rules::query::background;
-use holdfast_rules::store::{KvCommit, KvRead, StoreError, read};
+use holdfast_rules::store::{KvCommit, KvRead, StoreError, backup_record, read};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
@@ -129,7 +129,7 @@ fn volumes(
             deleted_slices: usage.deleted_slices,
             inline_bytes: usage.inline_bytes,
             sessions: sessions.remove(&settings.id).unwrap_or_default(),
-            backed_up: read::backups(view, settings.id)?.map(|backups| backups.noted.into()),
+            backed_up: backup_record::backed_up(view, settings.id)?,
             unsaved: unsaved::of_volume(unsaved, settings.id),
             settings: Some(settings),
             ..Default::default()

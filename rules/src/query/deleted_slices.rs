@@ -95,7 +95,8 @@ mod tests {
             fs.ask(ask).expect("asks").slices.len()
         };
         let first = delete_one(&mut fs);
-        let note = pb::NoteBackupOp { name: "vol".into(), oldest_index: first, newest_index: first };
+        let note =
+            pb::NoteBackupOp { name: "vol".into(), oldest_index: first, newest_index: first, ..Default::default() };
         fs.unsessioned(note.clone()).expect("notes");
         delete_one(&mut fs);
         assert_eq!((listed(&fs, true), listed(&fs, false)), (1, 2));

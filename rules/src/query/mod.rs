@@ -12,6 +12,8 @@ use holdfast_proto::{FsErrno, ROOT_INO, pb};
 use prost::Message;
 
 pub mod background;
+#[doc(hidden)]
+pub mod backup_settings;
 mod changes;
 mod deleted_slices;
 #[doc(hidden)]

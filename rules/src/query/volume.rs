@@ -4,7 +4,7 @@
 use super::{View, background};
 use crate::apply::context::Ruling;
 use crate::apply::sessions::access;
-use crate::store::{read, source_record};
+use crate::store::{backup_record, read, source_record};
 use holdfast_proto::limits::SOURCES_MAX;
 use holdfast_proto::{FsErrno, pb};
 
@@ -39,7 +39,8 @@ pub fn answer(view: &View<'_>, identity: &str, query: &pb::VolumeQuery) -> Rulin
         deleted_slices: usage.deleted_slices,
         inline_bytes: usage.inline_bytes,
         sessions: sessions.into_iter().map(|session| session.info).collect(),
-        backed_up: read::backups(view.kv, volume)?.map(|backups| backups.noted.into()),
+        backed_up: backup_record::backed_up(view.kv, volume)?,
+        recovery: backup_record::recovery(view.kv, volume)?,
         unsaved: Vec::new(),
         waiting_jobs: None,
         cache_groups: Vec::new(),

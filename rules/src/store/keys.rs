@@ -57,6 +57,7 @@
 //!   vvvvvvvv 3a                                   CHANGE_LOG    the state of the change log, if there is one
 //!   vvvvvvvv 3b | number u64                      CHANGES       the changes that end at this number
 //!   vvvvvvvv 3c | ino u64 | parent u64 | name     NAMED         a DENTRY by its inode, while there is a change log
+//!   vvvvvvvv 3d                                   RECOVERY      the state that the last `metad --recover` began with
 //!   vvvvvvvv 54                                   REPAIRED      log index of the last repair; older findings are void
 //! volume ffffffff belongs to the store itself (see sled_image) and is no part of the state.
 //! ```
@@ -179,6 +180,9 @@ pub fn all_of(volume: u32) -> Key {
 }
 pub fn backups(volume: u32) -> Key {
     Key::new(volume, kind::BACKUPS)
+}
+pub(crate) fn recovery(volume: u32) -> Key {
+    Key::new(volume, kind::RECOVERY)
 }
 pub fn usage(volume: u32) -> Key {
     Key::new(volume, kind::USAGE)

@@ -59,6 +59,7 @@ kinds! {
     CHANGE_LOG = 0x3a,
     CHANGES = 0x3b,
     NAMED = 0x3c,
+    RECOVERY = 0x3d,
     REPAIRED = 0x54,
     NODE = 0x50,
     FOUNDING = 0x51,

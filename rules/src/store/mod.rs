@@ -5,6 +5,8 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
+#[doc(hidden)]
+pub mod backup_record;
 pub(crate) mod change_record;
 pub mod clone_record;
 pub mod codec;

@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 pub struct Changes {
     pairs: BTreeMap<Bytes, Option<Bytes>>,
     bytes: usize,
+    /// The newest ones, if they have changed. They are stored apart from the pairs.
+    pub settings: Option<pb::BackupSettings>,
 }
 
 impl Changes {
@@ -23,6 +25,7 @@ impl Changes {
 
     /// Adds later changes.
     pub fn take(&mut self, frame: pb::DumpFrame) {
+        self.settings = frame.settings.or(self.settings.take());
         let kept = frame.pairs.into_iter().map(|pair| (pair.key, Some(pair.value)));
         for (key, value) in kept.chain(frame.removed.into_iter().map(|key| (key, None))) {
             self.bytes += key.len() + value.as_ref().map_or(0, Bytes::len);

@@ -3,7 +3,7 @@
 
 use super::changes::{Arriving, Changes};
 use super::store::{Backup, Backups};
-use super::{Job, PART_BYTES, keep, make};
+use super::{Job, PART_BYTES, keep, keep_objects, make};
 use crate::time::now;
 use futures::FutureExt;
 use holdfast_blocks::codec::formats::options_of;
@@ -36,16 +36,16 @@ impl Job {
         tokio::task::LocalSet::new().run_until(run(Arc::new(self), stop)).await;
     }
 
-    async fn settings_now(&self) -> Result<pb::VolumeSettings, ClientError> {
+    async fn status_now(&self) -> Result<pb::VolumeStatusReply, ClientError> {
         let ask = pb::VolumeQuery { name: self.settings.name.clone(), without_sessions: true };
-        Ok(self.meta.query_unbound(ask).await?.reply.settings.unwrap_or_default())
+        Ok(self.meta.query_unbound(ask).await?.reply)
     }
 
     /// Returns when the volume has other keys, another format or bucket. A backup has those of its beginning.
     async fn until_changed(&self, old: &pb::Storage) {
         loop {
             tokio::time::sleep(RETRY_PAUSE).await;
-            let new = self.settings_now().await.ok().and_then(|settings| settings.storage);
+            let new = self.status_now().await.ok().and_then(|status| status.settings?.storage);
             if new.is_some_and(|new| {
                 new.url != old.url || options_of(&new) != options_of(old) || has_new_credentials(old, &new)
             }) {
@@ -140,17 +140,20 @@ async fn follow(
     due: Arc<Notify>,
     stop: Arc<Notify>,
 ) -> Result<(), ClientError> {
-    let settings = job.settings_now().await?;
+    let status = job.status_now().await?;
+    let settings = status.settings.unwrap_or_default();
     let storage = settings.storage.clone().unwrap_or_default();
     let backups = Backups::open(&storage, &job.settings.name, job.keys.clone())?;
     backups.prepare().await?;
-    let (backup, mut frames) = make(&job.upkeep, &backups, &settings, true, &*job.operator).await?;
+    keep_objects(&job.upkeep, &settings.name, status.backed_up).await?;
+    let (backup, mut frames) = make(&job, &backups, &settings, true).await?;
     // A busy volume has more than one backup an hour. They must not push out those of the last day.
     let since = backup.made - (EVERY.as_secs() * job.keep as u64) as i64;
-    keep(&job.upkeep, &backups, &backup, (job.keep, since)).await?;
+    keep(&job, &backups, &settings, &backup, since).await?;
     // The receiver is gone if a signal came.
     let _ = ready.send(backup.clone());
-    let mut written = Written { backups: &backups, backup: &backup, count: 0, bytes: 0 };
+    let mut written =
+        Written { backups: &backups, backup: &backup, cluster: &job.cluster, settings_count: 1, count: 0, bytes: 0 };
     let (mut arriving, mut changes) = (Arriving::default(), Changes::default());
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -196,12 +199,19 @@ async fn take_rest(frames: &mut Streaming<pb::DumpFrame>, mut arriving: Arriving
 struct Written<'a> {
     backups: &'a Backups,
     backup: &'a Backup,
+    cluster: &'a str,
+    settings_count: u64,
     count: u64,
     bytes: u64,
 }
 
 impl Written<'_> {
     async fn add(&mut self, changes: &mut Changes) -> Result<(), ClientError> {
+        if let Some(settings) = changes.settings.take() {
+            let settings = pb::BackupSettings { cluster: self.cluster.to_owned(), ..settings };
+            self.backups.add_settings(self.backup, self.settings_count, settings).await?;
+            self.settings_count += 1;
+        }
         if changes.is_empty() {
             return Ok(());
         }

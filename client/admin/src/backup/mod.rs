@@ -1,25 +1,30 @@
 //! Backups of a volume's metadata, in its bucket. A backup is the state at one moment. Clients do not wait for
 //! it. The cluster keeps the objects that the remaining backups need.
 
+pub(crate) mod chain;
 pub(crate) mod changes;
 mod follow;
+pub(crate) mod newer;
 pub(crate) mod replay;
 pub(crate) mod store;
 
 pub use store::Backup;
 
+use crate::operator::Unattended;
+use crate::storage::BucketOptions;
 use crate::time::now;
 use crate::{Operator, upkeep, waiting};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_meta::MetaClient;
-use holdfast_meta::admin::check_admin;
+use holdfast_meta::admin::{check_admin, cluster_status, leader_of};
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::upkeep::Upkeep;
+use holdfast_proto::limits::BACKUP_KEEPS_OBJECTS_S;
 use holdfast_proto::pb;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use store::{Backups, load_keys};
+use store::{Backups, Stored, load_keys};
 use tonic::Streaming;
 
 /// Approximate size of a backup's objects.
@@ -30,11 +35,40 @@ const PART_BYTES: usize = 8 << 20;
 /// # Errors
 /// The cluster or the object store does not answer.
 pub async fn list(config: MetaConfig, volume: &str, key_file: Option<&Path>) -> Result<Vec<Backup>, ClientError> {
-    let meta = MetaClient::connect(config).await?;
-    let storage = meta.volume(volume).await?.settings.and_then(|settings| settings.storage).unwrap_or_default();
-    let backups = Backups::open(&storage, volume, load_keys(key_file)?)?;
-    backups.prepare().await?;
-    backups.list().await
+    load_keys(key_file)?;
+    list_in(config, volume, None, &Unattended).await
+}
+
+/// The same, with a warning for each damaged backup. With a bucket, the cluster is not asked.
+///
+/// # Errors
+/// As `list`.
+#[doc(hidden)]
+pub async fn list_in(
+    config: MetaConfig,
+    volume: &str,
+    bucket: Option<BucketOptions>,
+    operator: &dyn Operator,
+) -> Result<Vec<Backup>, ClientError> {
+    let storage = match &bucket {
+        Some(bucket) => bucket.storage(operator)?,
+        None => {
+            let settings = MetaClient::connect(config).await?.volume(volume).await?.settings;
+            settings.and_then(|settings| settings.storage).unwrap_or_default()
+        }
+    };
+    let backups = Backups::open(&storage, volume, KeyRing::default())?;
+    if bucket.is_none() {
+        backups.prepare().await?;
+    }
+    let all = backups.stored().await?;
+    all.iter().filter_map(Stored::damage).for_each(|damage| operator.remark(&format!("warning: {damage}")));
+    Ok(all.into_iter().filter(|stored| stored.missing_part.is_none()).map(|stored| stored.backup).collect())
+}
+
+/// Empty if no node leads.
+pub(crate) async fn cluster_id(config: &MetaConfig) -> String {
+    leader_of(&cluster_status(config).await).map(|leader| leader.cluster.clone()).unwrap_or_default()
 }
 
 #[derive(Clone, Debug)]
@@ -54,6 +88,8 @@ pub struct Job {
     backups: Backups,
     keys: Arc<KeyRing>,
     keep: usize,
+    recovery: Option<pb::Recovery>,
+    cluster: String,
     operator: Arc<dyn Operator>,
 }
 
@@ -69,20 +105,22 @@ impl Job {
         operator: Arc<dyn Operator>,
     ) -> Result<Job, ClientError> {
         let meta = MetaClient::connect(config.clone()).await?;
-        let pb::VolumeStatusReply { settings, backed_up, sources, .. } = meta.volume(volume).await?;
-        let settings = settings.unwrap_or_default();
+        let status = meta.volume(volume).await?;
+        let settings = status.settings.clone().unwrap_or_default();
         let keys = Arc::new(load_keys(options.key_file.as_deref())?);
         let backups = Backups::open(&settings.storage.clone().unwrap_or_default(), volume, keys.clone())?;
         check_admin(&config).await?;
         backups.prepare().await?;
         let upkeep = upkeep(config, settings.id);
-        keep_objects(&upkeep, volume, backed_up).await?;
-        for pb::Source { url, .. } in sources.iter().filter(|source| source.shown_bytes > 0) {
+        keep_objects(&upkeep, volume, status.backed_up).await?;
+        newer::warn(&status, &*operator).await?;
+        for pb::Source { url, .. } in status.sources.iter().filter(|source| source.shown_bytes > 0) {
             operator.remark(&format!(
                 "note: no backup keeps the imported objects of {url}; `import --copy` ends that need"
             ));
         }
-        Ok(Job { upkeep, meta, settings, backups, keys, keep: options.keep, operator })
+        let (recovery, cluster) = (status.recovery, cluster_id(&upkeep.config).await);
+        Ok(Job { upkeep, meta, settings, backups, keys, keep: options.keep, recovery, cluster, operator })
     }
 
     /// Makes one backup, and deletes the old ones. Returns it, and all that are kept.
@@ -90,8 +128,8 @@ impl Job {
     /// # Errors
     /// The cluster or the object store does not answer.
     pub async fn once(self) -> Result<(Backup, Vec<Backup>), ClientError> {
-        let (made, _) = make(&self.upkeep, &self.backups, &self.settings, false, &*self.operator).await?;
-        let kept = keep(&self.upkeep, &self.backups, &made, (self.keep, i64::MAX)).await?;
+        let (made, _) = make(&self, &self.backups, &self.settings, false).await?;
+        let kept = keep(&self, &self.backups, &self.settings, &made, i64::MAX).await?;
         Ok((made, kept))
     }
 }
@@ -102,10 +140,10 @@ impl Job {
 /// # Errors
 /// The cluster does not answer.
 async fn keep_objects(upkeep: &Upkeep, volume: &str, backed_up: Option<pb::TimeSpec>) -> Result<(), ClientError> {
-    if backed_up.is_some_and(|time| now() - time.sec < holdfast_proto::limits::BACKUP_KEEPS_OBJECTS_S) {
+    if backed_up.is_some_and(|time| now() - time.sec < BACKUP_KEEPS_OBJECTS_S) {
         return Ok(());
     }
-    upkeep.note_backup(pb::NoteBackupOp { name: volume.to_owned(), oldest_index: 0, newest_index: 0 }).await
+    upkeep.note_backup(pb::NoteBackupOp { name: volume.to_owned(), ..Default::default() }).await
 }
 
 /// Makes a complete backup. With `follow`, the returned stream has all later changes.
@@ -113,15 +151,14 @@ async fn keep_objects(upkeep: &Upkeep, volume: &str, backed_up: Option<pb::TimeS
 /// # Errors
 /// The cluster or the object store does not answer.
 async fn make(
-    upkeep: &Upkeep,
+    job: &Job,
     backups: &Backups,
     settings: &pb::VolumeSettings,
     follow: bool,
-    operator: &dyn Operator,
 ) -> Result<(Backup, Streaming<pb::DumpFrame>), ClientError> {
-    let mut backup = Backup::of(settings, now());
+    let (mut backup, operator) = (backups.begin(settings).await?, &*job.operator);
     let request = pb::DumpRequest { volume: settings.name.clone(), follow, ..Default::default() };
-    let mut frames = waiting::dump(upkeep, operator, request).await?;
+    let mut frames = waiting::dump(&job.upkeep, operator, request).await?;
     let progress = operator.stage("copying metadata", None);
     let (mut pairs, mut bytes, mut is_whole) = (Vec::new(), 0, false);
     let broken =
@@ -132,6 +169,9 @@ async fn make(
         pairs.extend(frame.pairs);
         is_whole = frame.is_end;
         (backup.log_index, backup.next_session) = (frame.index, frame.next_session);
+        if let Some(settings) = frame.settings {
+            backups.add_settings(&backup, 0, pb::BackupSettings { cluster: job.cluster.clone(), ..settings }).await?;
+        }
         if bytes >= PART_BYTES || is_whole {
             bytes = 0;
             backups.add_part(&mut backup, std::mem::take(&mut pairs)).await?;
@@ -151,21 +191,28 @@ async fn make(
 /// # Errors
 /// The cluster or the object store does not answer.
 async fn keep(
-    upkeep: &Upkeep,
+    job: &Job,
     backups: &Backups,
+    settings: &pb::VolumeSettings,
     made: &Backup,
-    newest: (usize, i64),
+    since: i64,
 ) -> Result<Vec<Backup>, ClientError> {
     let mut all = backups.list().await?;
     all.retain(|backup| backup.uuid == made.uuid);
-    let kept = all.split_off(first_kept(&all, newest, now()));
+    // The operator needs some days to get back what a recovery has lost.
+    let recovery = job.recovery.filter(|recovery| now() - recovery.recovered < BACKUP_KEEPS_OBJECTS_S);
+    let since = recovery.and_then(|recovery| newer::than(&recovery, &all)).map_or(since, |newer| since.min(newer.made));
+    let kept = all.split_off(first_kept(&all, (job.keep, since), now()));
     let oldest = kept.first().unwrap_or(made);
     let note = pb::NoteBackupOp {
         name: made.volume.clone(),
         oldest_index: kept.iter().map(|backup| needed_after(backup, made)).min().unwrap_or(0),
         newest_index: made.log_index,
+        uuid: settings.uuid.clone(),
+        url: settings.storage.as_ref().map(|storage| storage.url.clone()).unwrap_or_default(),
+        recovery: None,
     };
-    upkeep.note_backup(note).await?;
+    job.upkeep.note_backup(note).await?;
     if !all.is_empty() {
         backups.forget_before(oldest).await?;
     }
@@ -175,7 +222,7 @@ async fn keep(
 /// The log index after which deleted objects may belong to the backup. 0, which keeps all objects, if the backup has
 /// the index of another log, because the volume was restored since.
 fn needed_after(backup: &Backup, made: &Backup) -> u64 {
-    let is_comparable = backup.log_index <= made.log_index && !backup.is_before_restore(made.next_session);
+    let is_comparable = backup.log_index <= made.log_index && !backup.is_of_another_history(made.next_session);
     if is_comparable { backup.log_index } else { 0 }
 }
 

@@ -2,15 +2,19 @@
 //!
 //! ```text
 //!   backup-VOLUME/<seconds since 1970>-<8 digits of the volume's uuid>/
+//!     begun-<random>            written first: no other backup may use this directory
 //!     part-<number>_<crc32c>    pb::DumpFrame: pairs of the state, in order; compressed
 //!     whole.json                written last: without it, the backup is incomplete
-//!     changes-<seconds since 1970>-<number>_<crc32c>    pb::DumpFrame: later changes, in the order of their names
+//!     changes-<seconds since 1970>-<number>_<crc32c>    pb::DumpFrame: later changes, in the order of their numbers
+//!     settings-<seconds since 1970>-<number>_<crc32c>   pb::DumpFrame: settings and grants; the newest one counts
 //!     held-<seconds since 1970>-<random>    a restoration reads the backup, so it is kept until then
 //! ```
 
+use super::chain::{Chain, Numbered};
 use super::changes::Changes;
 use super::replay::{Recording, Replay};
 use crate::objects::listing::REQUESTS_MAX;
+use crate::time::now;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::codec::formats;
@@ -25,14 +29,17 @@ use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb;
 use prost::Message;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Before the volume's name, in the bucket.
 pub const BACKUPS_PREFIX: &str = "backup-";
 pub const WHOLE: &str = "whole.json";
 const CHANGES: &str = "changes-";
+const SETTINGS: &str = "settings-";
+const BEGUN: &str = "begun-";
 const HELD: &str = "held-";
 const VERSION: u32 = 2;
 /// The version without `formats`, which older programs know.
@@ -132,9 +139,15 @@ impl Backup {
 
     /// Whether the volume was restored after this backup. Then its log indexes are those of another log, and its
     /// objects may be unknown to the metadata. `next_session`: of the volume's cluster, after the backup. Only a
-    /// restoration skips so many numbers, or a dump that is loaded: then more objects are kept than necessary.
+    /// restoration or a recovery skips so many numbers, or a load: then more objects are kept than necessary.
     pub fn is_before_restore(&self, next_session: u64) -> bool {
         next_session >= self.next_session + SESSIONS_SKIPPED / 2
+    }
+
+    /// Whether the volume has gone back in time since this backup. If it has done so without a skip, the backup may
+    /// know sessions that the cluster has not reached.
+    pub(crate) fn is_of_another_history(&self, next_session: u64) -> bool {
+        self.is_before_restore(next_session) || self.next_session > next_session
     }
 
     /// The volume's settings, on the store where its objects are now.
@@ -164,6 +177,43 @@ impl Backup {
 /// Usage, if the file has no key.
 pub fn load_keys(file: Option<&Path>) -> Result<KeyRing, ClientError> {
     file.map_or(Ok(KeyRing::default()), KeyRing::load).map_err(ClientError::Usage)
+}
+
+/// A backup, with what the listing of the bucket says about it.
+#[derive(Clone, Debug)]
+pub struct Stored {
+    pub backup: Backup,
+    pub changes: Chain,
+    pub missing_part: Option<String>,
+    /// The newest ones. Versions before 0.5 stored none.
+    pub settings: Option<Numbered>,
+}
+
+impl Stored {
+    fn of(backup: Backup, listed: &[(String, u64)]) -> Stored {
+        let dir = format!("{}/", backup.name());
+        let keys: BTreeSet<&str> = listed.iter().map(|(key, _)| &**key).filter(|key| key.starts_with(&dir)).collect();
+        let numbered = |kind| {
+            let prefix = format!("{dir}{kind}");
+            keys.iter().filter_map(move |key| Numbered::parse(&prefix, key))
+        };
+        let (changes, settings) = (Chain::new(numbered(CHANGES).collect()), numbered(SETTINGS).max());
+        let held_until = keys.iter().filter_map(|key| time_in(&backup, HELD, key)).max();
+        let missing_part = backup.parts.iter().find(|part| !keys.contains(&*format!("{dir}{part}"))).cloned();
+        Stored {
+            backup: Backup { changes_until: changes.until(), held_until, ..backup },
+            changes,
+            missing_part,
+            settings,
+        }
+    }
+
+    /// Says which of its objects is missing.
+    pub fn damage(&self) -> Option<String> {
+        let gap = self.changes.gap.map(|(number, _)| format!("{CHANGES}*-{number:08}_*"));
+        let (object, made) = (self.missing_part.clone().or(gap)?, self.backup.made());
+        Some(format!("the object {object} of the backup of {made} is missing"))
+    }
 }
 
 /// All backups of one volume.
@@ -197,10 +247,19 @@ impl Backups {
     /// # Errors
     /// The store does not answer, or a backup is of a newer version.
     pub async fn list(&self) -> Result<Vec<Backup>, ClientError> {
+        Ok(self.stored().await?.into_iter().map(|stored| stored.backup).collect())
+    }
+
+    /// The same with their objects.
+    pub async fn stored(&self) -> Result<Vec<Stored>, ClientError> {
         let listed = self.store.list("").await.map_err(of_store)?;
         let mut found = Vec::new();
         for (key, _) in listed.iter().filter(|(key, _)| key.ends_with(WHOLE)) {
-            let text = self.store.get(key).await.map_err(of_store)?;
+            let text = match self.store.get(key).await {
+                // Another command has deleted this backup since the listing.
+                Err(ObjectError::NotFound(_)) => continue,
+                text => text.map_err(of_store)?,
+            };
             let backup: Backup =
                 serde_json::from_slice(&text).map_err(|error| ClientError::Damaged(format!("{key}: {error}")))?;
             if backup.version > VERSION {
@@ -209,12 +268,24 @@ impl Backups {
                     "{key} has version {version}, this program knows only {VERSION}: upgrade it"
                 )));
             }
-            let newest = |kind| listed.iter().filter_map(|(key, _)| time_in(&backup, kind, key)).max();
-            let (changes_until, held_until) = (newest(CHANGES), newest(HELD));
-            found.push(Backup { changes_until, held_until, ..backup });
+            found.push(Stored::of(backup, &listed));
         }
-        found.sort_by_key(|backup| backup.made);
+        found.sort_by_key(|stored| stored.backup.made);
         Ok(found)
+    }
+
+    /// A new backup with a directory of its own. Two of the same second would mix their parts and changes.
+    pub async fn begin(&self, settings: &pb::VolumeSettings) -> Result<Backup, ClientError> {
+        loop {
+            let backup = Backup::of(settings, now());
+            let claim = format!("{}/{BEGUN}{:016x}", backup.name(), random::number());
+            self.store.put(&claim, Bytes::from_static(b"A backup has begun here.\n")).await.map_err(of_store)?;
+            if self.store.list(&backup.name()).await.map_err(of_store)?.iter().all(|(key, _)| *key == claim) {
+                return Ok(backup);
+            }
+            self.release(&claim).await?;
+            tokio::time::sleep(Duration::from_millis(random::number() % 1000)).await;
+        }
     }
 
     /// # Errors
@@ -250,23 +321,44 @@ impl Backups {
     /// # Errors
     /// The store refuses it.
     pub async fn add_changes(&self, backup: &Backup, at: (i64, u64), changes: &Changes) -> Result<(), ClientError> {
-        let name = format!("{CHANGES}{:012}-{:08}", at.0, at.1);
-        let body = self.pack(&backup.name(), &name, &changes.to_frame())?;
+        self.add_numbered(backup, CHANGES, at, &changes.to_frame()).await
+    }
+
+    /// Adds the settings as they are now. `number`: how many were added before.
+    pub async fn add_settings(
+        &self,
+        backup: &Backup,
+        number: u64,
+        settings: pb::BackupSettings,
+    ) -> Result<(), ClientError> {
+        let frame = pb::DumpFrame { settings: Some(settings), ..Default::default() };
+        self.add_numbered(backup, SETTINGS, (now(), number), &frame).await
+    }
+
+    async fn add_numbered(
+        &self,
+        backup: &Backup,
+        kind: &str,
+        at: (i64, u64),
+        frame: &pb::DumpFrame,
+    ) -> Result<(), ClientError> {
+        let name = format!("{kind}{:012}-{:08}", at.0, at.1);
+        let body = self.pack(&backup.name(), &name, frame)?;
         let key = format!("{}/{name}_{:08x}", backup.name(), crc32c(&body));
         self.store.put(&key, body).await.map_err(of_store)
     }
 
-    /// The changes of a backup whose time satisfies `until`.
+    pub async fn settings(&self, object: &Numbered) -> Result<pb::BackupSettings, ClientError> {
+        Ok(self.frame(&object.key).await?.settings.unwrap_or_default())
+    }
+
+    /// The changes in these objects.
     ///
     /// # Errors
     /// They cannot be read, or are damaged.
-    pub async fn changes(&self, backup: &Backup, until: impl Fn(i64) -> bool) -> Result<Replay, ClientError> {
-        let listed = self.store.list(&backup.name()).await.map_err(of_store)?;
-        let wanted = |key: &String| time_in(backup, CHANGES, key).is_some_and(&until);
-        let mut keys: Vec<String> = listed.into_iter().map(|(key, _)| key).filter(wanted).collect();
-        keys.sort();
+    pub async fn changes(&self, objects: &[Numbered]) -> Result<Replay, ClientError> {
         // An hour may have 1800 objects, so read many at once.
-        let mut frames = futures::stream::iter(&keys).map(|key| self.frame(key)).buffered(REQUESTS_MAX);
+        let mut frames = futures::stream::iter(objects).map(|object| self.frame(&object.key)).buffered(REQUESTS_MAX);
         let mut changes = Recording::default();
         while let Some(frame) = frames.try_next().await? {
             changes.take(frame)?;
@@ -364,66 +456,5 @@ fn of_store(error: ObjectError) -> ClientError {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::backup::replay::tests::state;
-
-    fn settings() -> pb::VolumeSettings {
-        pb::VolumeSettings {
-            name: "photos".into(),
-            uuid: Bytes::from_static(b"0123456789abcdef"),
-            block_size: 4 << 20,
-            trash_days: 7,
-            inline_max: 4096,
-            created: Some(pb::TimeSpec { sec: 5, nsec: 0 }),
-            ..Default::default()
-        }
-    }
-
-    fn pair(key: &'static [u8]) -> pb::StatePair {
-        pb::StatePair { key: Bytes::from_static(key), value: Bytes::from_static(b"value") }
-    }
-
-    #[tokio::test]
-    async fn only_whole_backups_count_and_old_ones_go() {
-        let dir = tempfile::tempdir().expect("directory");
-        let storage =
-            pb::Storage { kind: "file".into(), url: dir.path().to_string_lossy().into(), ..Default::default() };
-        let backups = Backups::open(&storage, "photos", KeyRing::default()).expect("opens");
-        backups.prepare().await.expect("prepares");
-        for made in [100, 200, 300, 400] {
-            let mut backup = Backup::of(&settings(), made);
-            backups.add_part(&mut backup, vec![pair(b"a"), pair(b"b")]).await.expect("adds");
-            if made != 200 {
-                backups.finish(&backup).await.expect("finishes");
-            }
-        }
-        let found = backups.list().await.expect("lists");
-        assert_eq!(found.iter().map(|backup| backup.made).collect::<Vec<_>>(), [100, 300, 400]);
-        let restored = found[0].settings(storage.clone());
-        assert_eq!(restored, pb::VolumeSettings { storage: Some(storage), ..settings() });
-        assert_eq!(backups.part(&found[1], &found[1].parts[0]).await.expect("reads"), [pair(b"a"), pair(b"b")]);
-        let mut changes = Changes::default();
-        for (number, key) in [b"a", b"b", b"c"].into_iter().enumerate() {
-            changes.take(pb::DumpFrame { pairs: vec![pair(key)], ..Default::default() });
-            backups.add_changes(&found[1], (310 + number as i64, number as u64), &changes).await.expect("adds");
-        }
-        assert_eq!(backups.list().await.expect("lists")[1].changes_until, Some(312));
-        assert_eq!(state(backups.changes(&found[1], |_| true).await.expect("reads"), Vec::new()).len(), 3);
-        assert_eq!(state(backups.changes(&found[1], |at| at < 311).await.expect("reads"), Vec::new()), [pair(b"a")]);
-        let held = backups.hold(&found[2], 9000).await.expect("holds");
-        assert_eq!(backups.list().await.expect("lists")[2].held_until, Some(9000));
-        backups.release(&held).await.expect("releases");
-        assert_eq!(backups.list().await.expect("lists")[2].held_until, None);
-        let namesake = pb::VolumeSettings { uuid: Bytes::from_static(b"another cluster."), ..settings() };
-        backups.finish(&Backup::of(&namesake, 150)).await.expect("finishes");
-        backups.forget_before(&found[1]).await.expect("forgets");
-        assert_eq!(backups.list().await.expect("lists").iter().map(|at| at.made).collect::<Vec<_>>(), [150, 300, 400]);
-        assert_eq!(backups.store.list("").await.expect("lists").len(), 8);
-
-        let part = dir.path().join("backup-photos").join(found[2].name()).join(&found[2].parts[0]);
-        std::fs::write(part, b"other bytes").expect("writes");
-        let damaged = backups.part(&found[2], &found[2].parts[0]).await.expect_err("damaged");
-        assert!(damaged.to_string().contains("checksum"), "{damaged}");
-    }
-}
+#[path = "store_test.rs"]
+mod tests;

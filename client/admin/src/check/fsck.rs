@@ -2,6 +2,7 @@
 //! no guess.
 
 use super::blocks::{Damages, Looked, ObjectCheck, Untold};
+use crate::backup::newer;
 use crate::dependence::is_trashed;
 use crate::inspection::Inspection;
 use crate::objects::listing::Listing;
@@ -46,6 +47,7 @@ pub struct Report {
 /// The cluster or the store does not answer, or the nodes differ before a repair. Problems are no error.
 pub async fn examine(volume: &Inspection<'_>, options: Options) -> Result<Report, ClientError> {
     let mut report = Report::default();
+    newer::warn(&volume.meta.volume(&volume.settings.name).await?, volume.operator).await?;
     if options.repair {
         repair(volume, &mut report).await?;
     }

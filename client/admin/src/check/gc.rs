@@ -10,8 +10,8 @@
 //! The leader decides this at one state (rules/src/query/upkeep.rs), for slices that are in the list of objects but
 //! were not found in the metadata. Garbage stays garbage for ever. So clients may write meanwhile, and the list may be
 //! old.
-//! Backups from before a restoration may need objects that the restored metadata does not know. Those are not deleted
-//! as long as there is such a backup.
+//! Backups from before a restoration or a recovery may need objects that the metadata does not know. Those are not
+//! deleted as long as there is such a backup.
 //!
 //! The objects and the slices are sorted on the disk, and merged. The leader is asked about a million at a time.
 //! The store is asked for each object, because those of files that were just removed may be gone already.
@@ -94,11 +94,11 @@ pub async fn adopt(volume: &mut Inspection<'_>) -> Result<(), ClientError> {
 /// # Errors
 /// The cluster or the store does not answer, or it is not safe to delete.
 pub async fn collect(volume: &Inspection<'_>, delete: bool) -> Result<Report, ClientError> {
-    let mut report = Report::default();
+    let (for_backups, mut report) = (sessions_of_backups(volume).await?, Report::default());
     let blocks = volume.list(|object| count(&mut report, object)).await?;
     report.foreign.sort();
     let mut garbage = garbage(volume, blocks, &mut report).await?.sorted()?;
-    let (for_backups, mut unneeded) = (sessions_of_backups(volume).await?, Spill::default());
+    let mut unneeded = Spill::default();
     while let Some(object) = garbage.next().await? {
         match slice_id::session(object.name.slice_id) < for_backups {
             true => report.for_backups.add(object.size),
@@ -182,20 +182,27 @@ async fn judge(
     Ok(garbage)
 }
 
-/// Backups from before a restoration may need slices of all sessions below this number. 0 if there are none.
+/// Backups of another history may need slices of all sessions below this number. 0 if there are none.
 async fn sessions_of_backups(volume: &Inspection<'_>) -> Result<u64, ClientError> {
-    let newest = volume.meta.session();
-    if newest < SESSIONS_SKIPPED / 2 {
-        // No volume of this cluster was ever restored.
+    let (newest, name) = (volume.meta.session(), &volume.settings.name);
+    let status = volume.meta.volume(name).await?;
+    if newest < SESSIONS_SKIPPED / 2 && status.backed_up.is_none() {
+        // This cluster has never restored a volume, nor backed this one up.
         return Ok(0);
     }
-    let name = &volume.settings.name;
-    let storage = volume.meta.volume(name).await?.settings.and_then(|settings| settings.storage).unwrap_or_default();
+    let storage = status.settings.and_then(|settings| settings.storage).unwrap_or_default();
     let backups = Backups::open(&storage, name, KeyRing::default())?;
     backups.prepare().await?;
     let all = backups.list().await?;
-    let older = all.iter().filter(|backup| backup.is_before_restore(newest));
-    Ok(older.map(Backup::session_after_restore).max().unwrap_or(0))
+    // A namesake in another cluster may be ahead. One from before a load has the same objects.
+    let uuid = Backup::of(&volume.settings, 0).uuid;
+    let others = all.iter().filter(|backup| match backup.uuid == uuid {
+        true => backup.is_of_another_history(newest + 1),
+        false => backup.is_before_restore(newest),
+    });
+    // The changes of a backup may know any session before the last skip.
+    let before_skip = newest.saturating_sub(SESSIONS_SKIPPED / 2);
+    Ok(others.map(|backup| backup.session_after_restore().max(before_skip)).max().unwrap_or(0))
 }
 
 /// Calls `act` for many objects at once. Counts those for which it returned true, and gives them to `keep`.

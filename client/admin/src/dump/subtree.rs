@@ -2,7 +2,7 @@
 //! root. The directories are sorted on the disk. Memory grows by up to three bits for each inode number.
 
 use crate::bits::Bits;
-use crate::spill::Spill;
+use crate::path_search::PathSearch;
 use holdfast_common::error::ClientError;
 use holdfast_proto::ROOT_INO;
 use serde::Deserialize;
@@ -22,52 +22,21 @@ struct LineKeys {
     read_only: bool,
 }
 
-/// Entries that name directories: parent, inode, and the first place of the name in the path, or `ELSEWHERE`.
-type Entries = Spill<[u64; 3]>;
-const ELSEWHERE: u64 = u64::MAX;
-
-/// Visits the entries by their parent. Returns those for which `keep` returned true.
-fn sweep(entries: Entries, mut keep: impl FnMut([u64; 3]) -> bool) -> Result<Entries, ClientError> {
-    let (mut entries, mut kept) = (entries.sorted()?, Entries::default());
-    while let Some(entry) = entries.pop()? {
-        if keep(entry) {
-            kept.push(entry)?;
-        }
-    }
-    Ok(kept)
-}
-
 /// The directory at a path, and all directories from there down.
 fn directories(dump: &File, path: &str) -> Result<(u64, Bits), ClientError> {
-    let names: Vec<&str> = path.split('/').filter(|name| !name.is_empty()).collect();
-    let place_of = |name: &str| names.iter().position(|step| *step == name).map_or(ELSEWHERE, |at| at as u64);
-    let (mut dirs, mut entries) = (Bits::default(), Entries::default());
+    let (mut dirs, mut search) = (Bits::default(), PathSearch::new(path.as_bytes()));
     each(dump, |_, keys| {
         match (keys.ino, keys.kind.as_deref(), keys.parent) {
             (Some(ino), Some("directory"), _) => drop(dirs.insert(ino)),
             (Some(ino), None, Some(parent)) if dirs.contains(ino) => {
-                entries.push([parent, ino, keys.name.as_deref().map_or(ELSEWHERE, place_of)])?;
+                search.add(parent, keys.name.unwrap_or_default().as_bytes(), ino)?;
             }
             _ => {}
         }
         Ok(())
     })?;
-    let mut top = ROOT_INO;
-    for name in &names {
-        let (wanted, mut found) = ((top, place_of(name)), None);
-        entries = sweep(entries, |[parent, ino, place]| {
-            found = found.or(((parent, place) == wanted).then_some(ino));
-            true
-        })?;
-        top = found.ok_or_else(|| ClientError::Failed(format!("the volume has no directory \"{path}\"")))?;
-    }
-    // Most directories are newer than their parent, so one sweep finds many levels.
-    let (mut below, mut left) = (Bits::default(), u64::MAX);
-    below.insert(top);
-    while std::mem::replace(&mut left, entries.count()) > left {
-        entries = sweep(entries, |[parent, ino, _]| !(below.contains(parent) && below.insert(ino)))?;
-    }
-    Ok((top, below))
+    let found = search.end()?.ok_or_else(|| ClientError::Failed(format!("the volume has no directory \"{path}\"")))?;
+    Ok((found.top, found.below))
 }
 
 fn failed(error: &dyn std::fmt::Display) -> ClientError {

@@ -7,7 +7,7 @@ mod keys;
 mod lines;
 mod names;
 pub mod owners;
-mod pieces;
+pub(crate) mod pieces;
 pub mod sink;
 
 pub use keys::Keys;
@@ -53,6 +53,8 @@ const OTHER_VOLUME: &str = "to load it again, remove the other volume first (`ho
 const OLDER_NODES: &str = "nodes before version 0.3 let mounts delete the old objects of files that are removed or \
                            compacted: upgrade all nodes before you mount the volume for writing";
 const NO_FLAGS: &str = "files that were immutable or append-only (chattr) can be changed: flags need feature level 3";
+const NOT_DUMPED: &str = "a dump has no grants, options of the store, limits of rates or change log: set them again \
+                          (`holdfast access`, `holdfast config`), and start backups of this volume";
 const MISSING: &str = "is this the bucket of the dumped volume? If JuiceFS was mounted with --writeback, mount it \
                        again, unmount it with `juicefs umount --flush`, and dump again. --incomplete loads it as it is";
 /// A dump of JuiceFS is read recursively, a directory in a directory. Only the part in use takes memory.
@@ -122,6 +124,7 @@ pub async fn load(
     upkeep.volume = there.settings.unwrap_or_default().id;
     operator.tell(&format!("volume \"{name}\" has {} files and directories{reservation}", there.used_inodes));
     notes.iter().for_each(|note| operator.tell(&format!("note: {note}")));
+    operator.remark(NOT_DUMPED);
     match waiting::check(&upkeep, operator).await?.count {
         0 => failure.filter(|_| !options.incomplete).map_or(Ok(()), Err),
         problems => Err(ClientError::Failed(format!("it has {problems} problems: see `holdfast fsck {name}`"))),
@@ -291,7 +294,10 @@ async fn receive(items: &mut mpsc::Receiver<Item>, some: &mut Vec<Item>) -> bool
 
 /// Makes the trash of a volume that keeps removed files: the dump may have none, as that of one directory. Returns why
 /// it could not.
-async fn make_trash(meta: &MetaClient, settings: &pb::VolumeSettings) -> Result<Option<String>, ClientError> {
+pub(crate) async fn make_trash(
+    meta: &MetaClient,
+    settings: &pb::VolumeSettings,
+) -> Result<Option<String>, ClientError> {
     let config =
         |days| pb::ConfigVolumeOp { name: settings.name.clone(), trash_days: Some(days), ..Default::default() };
     if settings.trash_days == 0 {

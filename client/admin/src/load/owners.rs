@@ -22,7 +22,7 @@ pub fn record_key(first_session: u64) -> String {
 }
 
 /// The first sessions of the parts that were loaded.
-async fn loads(store: &dyn ObjectStore) -> Result<Vec<u64>, ClientError> {
+pub(crate) async fn loads(store: &dyn ObjectStore) -> Result<Vec<u64>, ClientError> {
     let listed = store.list(LOADS).await?;
     Ok(listed.iter().filter_map(|(key, _)| key.rsplit('/').next()?.parse().ok()).collect())
 }
@@ -83,7 +83,10 @@ impl Authors {
     pub async fn of(volume: &Inspection<'_>) -> Result<Authors, ClientError> {
         let owns = Ownership::of(&volume.settings, volume.meta.session());
         let parts = if owns == Ownership::ALL { Vec::new() } else { loads(&**volume.bucket.objects()).await? };
-        let next_part = parts.into_iter().filter(|first| *first > owns.first_session).min().unwrap_or(u64::MAX);
+        // A restore or a recovery gives an earlier part numbers beyond those of the last one.
+        let has_earlier = parts.iter().any(|first| *first < owns.first_session);
+        let end = if has_earlier { owns.first_session + SESSIONS_SKIPPED } else { u64::MAX };
+        let next_part = parts.into_iter().filter(|first| *first > owns.first_session).fold(end, u64::min);
         Ok(Authors { owns, next_part })
     }
 

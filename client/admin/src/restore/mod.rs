@@ -2,9 +2,15 @@
 //! there; or it is a new one with copies of them. So no two volumes share objects, and none can delete what the other
 //! needs.
 
+mod access;
+mod choice;
 mod copies;
 mod names;
+mod part;
+mod saved;
+mod settings;
 mod source;
+mod state;
 mod steps;
 
 use crate::backup::store::{Backup, Backups, load_keys};
@@ -12,8 +18,7 @@ use crate::dependence::{self, Dependence};
 use crate::import::sources;
 use crate::objects::sharing;
 use crate::storage::BucketOptions;
-use crate::time::{self, now};
-use crate::{Operator, upkeep, waiting};
+use crate::{Operator, load, time, upkeep, waiting};
 use holdfast_blocks::codec::formats::DATA_KEY;
 use holdfast_blocks::codec::key;
 use holdfast_common::error::ClientError;
@@ -25,6 +30,7 @@ use holdfast_proto::limits::volume_name_ok;
 use holdfast_proto::{FsErrno, pb};
 use source::Source;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 #[derive(Clone, Debug, Default)]
 pub struct Options {
@@ -42,6 +48,15 @@ pub struct Options {
     pub is_confirmed: bool,
 }
 
+/// What is left out. `Options` cannot grow, because programs build it.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct Selection {
+    /// Only this directory or file. Needs `Options::beside`.
+    pub path: Option<PathBuf>,
+    pub without_grants: bool,
+}
+
 /// Restores the volume `name`. `interruption` is polled only while a volume beside it is filled. When it is ready, the
 /// copies are deleted and its error is returned.
 ///
@@ -54,46 +69,121 @@ pub async fn restore(
     operator: &dyn Operator,
     interruption: impl Future<Output = ClientError>,
 ) -> Result<(), ClientError> {
+    restore_selection(config, name, options, &Selection::default(), operator, interruption).await
+}
+
+/// The same for a part of what the backup has.
+///
+/// # Errors
+/// As `restore`.
+#[doc(hidden)]
+pub async fn restore_selection(
+    config: MetaConfig,
+    name: &str,
+    options: &Options,
+    selection: &Selection,
+    operator: &dyn Operator,
+    interruption: impl Future<Output = ClientError>,
+) -> Result<(), ClientError> {
+    // In the old volume's place, the objects of all other files would be garbage.
+    if selection.path.is_some() && options.beside.is_none() {
+        return Err(ClientError::Usage(format!("--path makes a second volume: add --as {name}-restored")));
+    }
     let meta = MetaClient::connect(config.clone()).await?;
     check_admin(&config).await?;
     refuse_existing(&meta, name, options.beside.as_deref()).await?;
-    let Origin { storage, uuid } = origin(&meta, name, options, operator).await?;
-    let backups = Backups::open(&storage, name, load_keys(options.key_file.as_deref())?)?;
-    let mut all = match backups.list().await {
+    let (mut from, saved) = find(&meta, config.clone(), name, options, operator).await?;
+    let new_name = options.beside.as_deref().unwrap_or(name);
+    let plan = match selection.without_grants {
+        true => access::Plan::default(),
+        false => saved::plan_access(&meta, &config, saved.as_ref(), name, new_name).await?,
+    };
+    (from.access, from.path) = (plan.added, selection.path.as_deref());
+    if options.beside.is_some() {
+        from.restore_beside(new_name, interruption).await?;
+    } else {
+        let advice = format!("to get an earlier state as another volume, add --as {name}-restored");
+        sharing::refuse(&meta, &from.settings, &advice).await?;
+        let question = format!("are you sure that no other cluster uses the volume \"{name}\"?");
+        if !options.is_confirmed && !operator.confirm(&question)? {
+            return Err(ClientError::Failed("nothing was changed".to_owned()));
+        }
+        from.restore().await?;
+    }
+    plan.notes.iter().for_each(|note| operator.tell(note));
+    let state = time::show(from.choice.time);
+    if from.access.enforced && matches!(check_admin(&config).await, Err(ClientError::Failed(_))) {
+        operator.tell(&format!(
+            "volume \"{new_name}\" is back as it was at {state}. By its grants, this certificate is no administrator's: \
+             run `holdfast fsck {new_name}` and further restores with one that is"
+        ));
+        return Ok(());
+    }
+    if saved.is_none() {
+        sources::share_credentials(&meta, config, (name, new_name)).await?;
+    }
+    if from.path.is_some() {
+        let settings = meta.volume(new_name).await?.settings.unwrap_or_default();
+        load::make_trash(&meta, &settings).await?.iter().for_each(|note| operator.remark(note));
+    }
+    report(&meta, from.upkeep, new_name, (&state, options.incomplete), operator).await
+}
+
+/// Chooses the state, and changes nothing. Also returns the saved settings, unless the cluster has the volume.
+async fn find<'a>(
+    meta: &MetaClient,
+    config: MetaConfig,
+    name: &str,
+    options: &Options,
+    operator: &'a dyn Operator,
+) -> Result<(Source<'a>, Option<pb::BackupSettings>), ClientError> {
+    let Origin { storage, living } = origin(meta, name, options, operator).await?;
+    let keys = Arc::new(load_keys(options.key_file.as_deref())?);
+    let backups = Backups::open(&storage, name, keys.clone())?;
+    let mut all = match backups.stored().await {
         Ok(all) if !all.is_empty() => all,
         other => return Err(names::none_of(name, &storage, other.err()).await),
     };
-    all.retain(|backup| uuid.as_ref().is_none_or(|uuid| backup.uuid == *uuid));
-    // If the volume is in this cluster, no later session has a number of the backup.
-    let next_session = if uuid.is_some() { None } else { all.iter().map(Backup::session_after_restore).max() };
-    let (mut backup, state) = choose(all, name, options.at)?;
-    let shares_streams = uuid.is_some() && take_key(&storage, &mut backup);
-    backups.check_key(&backup)?;
-    let state = time::show(state);
-    operator.tell(&format!("restoring \"{name}\" as it was at {state}"));
-    let settings = backup.settings(storage);
-    if options.beside.is_none() {
-        let advice = format!("to get an earlier state as another volume, add --as {name}-restored");
-        sharing::refuse(&meta, &settings, &advice).await?;
+    all.retain(|stored| living.as_ref().is_none_or(|living| stored.backup.uuid == Backup::of(living, 0).uuid));
+    let mut choice = choice::choose(&all, name, options.at)?;
+    match &choice.damage {
+        Some(damage) if options.incomplete => operator.remark(&format!("warning: {damage}, so later changes are lost")),
+        _ => choice.refuse_damage()?,
     }
-    let question = format!("are you sure that no other cluster uses the volume \"{name}\"?");
-    if options.beside.is_none() && !options.is_confirmed && !operator.confirm(&question)? {
-        return Err(ClientError::Failed("nothing was changed".to_owned()));
+    let shares_streams = living.is_some() && take_key(&storage, &mut choice.backup);
+    backups.check_key(&choice.backup)?;
+    operator.tell(&format!("restoring \"{name}\" as it was at {}", time::show(choice.time)));
+    let saved = match living {
+        Some(_) => None,
+        None => Some(saved::newest(&backups, &all, &choice.backup, operator).await?),
+    };
+    let last = living.or_else(|| saved.as_ref()?.volume.clone()).unwrap_or_default();
+    let (settings, settings::Earlier { taken, left_out }) = settings::merged(&choice.backup, storage, last);
+    if !taken.is_empty() {
+        operator.tell(&format!("the store gets its options again: {}", taken.join(", ")));
     }
-    let upkeep = upkeep(config, 0);
-    let next_session = next_session.unwrap_or(0);
-    let (at, incomplete, level) = (options.at, options.incomplete, meta.level());
-    let from =
-        Source { upkeep, backups, backup, at, settings, next_session, incomplete, level, shares_streams, operator };
-    let new_name = options.beside.as_deref().unwrap_or(name);
-    match options.beside {
-        Some(_) => from.restore_beside(new_name, interruption).await?,
-        None => from.restore().await?,
+    if !left_out.is_empty() {
+        operator.remark(&format!(
+            "warning: these options belong to the old bucket or its credentials, and are left out: {}; `holdfast \
+             config --option` sets them",
+            left_out.join(", ")
+        ));
     }
-    if uuid.is_some() {
-        sources::share_credentials(&meta, from.upkeep.config.clone(), (name, new_name)).await?;
-    }
-    report(&meta, from.upkeep, new_name, (&state, options.incomplete), operator).await
+    let source = Source {
+        upkeep: upkeep(config, 0),
+        // The bucket may refuse puts without the volume's options.
+        backups: Backups::open(&settings.storage.clone().unwrap_or_default(), name, keys)?,
+        choice,
+        path: None,
+        settings,
+        access: pb::VolumeAccess::default(),
+        last_session: all.iter().map(|stored| stored.backup.next_session).max().filter(|_| saved.is_some()),
+        incomplete: options.incomplete,
+        level: meta.level(),
+        shares_streams,
+        operator,
+    };
+    Ok((source, saved))
 }
 
 /// Gives a backup the data key of its living volume, because the users' key may have changed since. Returns whether the
@@ -128,7 +218,7 @@ async fn refuse_existing(meta: &MetaClient, name: &str, beside: Option<&str>) ->
 struct Origin {
     storage: pb::Storage,
     /// If the volume is in this cluster. Another cluster may have a volume of the same name in the bucket.
-    uuid: Option<String>,
+    living: Option<pb::VolumeSettings>,
 }
 
 async fn origin(
@@ -138,32 +228,13 @@ async fn origin(
     operator: &dyn Operator,
 ) -> Result<Origin, ClientError> {
     if let Some(bucket) = &options.bucket {
-        return Ok(Origin { storage: bucket.storage(operator)?, uuid: None });
+        return Ok(Origin { storage: bucket.storage(operator)?, living: None });
     }
     let there = meta.volume(name).await.map_err(|error| {
         ClientError::Failed(format!("{error}; if the volume is lost, name its bucket: --storage and --bucket"))
     })?;
     let settings = there.settings.unwrap_or_default();
-    let uuid = Some(Backup::of(&settings, 0).uuid);
-    Ok(Origin { storage: settings.storage.unwrap_or_default(), uuid })
-}
-
-/// The newest backup that is not newer than `at`, and the time of the state that it gives back.
-fn choose(mut backups: Vec<Backup>, name: &str, at: Option<i64>) -> Result<(Backup, i64), ClientError> {
-    let Some((oldest, newest)) = backups.first().zip(backups.last()).map(|(first, last)| (first.made, last.until()))
-    else {
-        return Err(ClientError::Failed(format!("the bucket has no backup of a volume \"{name}\"")));
-    };
-    if let Some(at) = at.filter(|at| *at > newest.max(now())) {
-        return Err(ClientError::Usage(format!("--at {} is in the future", time::show(at))));
-    }
-    backups.retain(|backup| at.is_none_or(|at| backup.made <= at));
-    let backup = backups.pop().ok_or_else(|| {
-        let oldest = time::show(oldest);
-        ClientError::Failed(format!("the oldest backup is of {oldest}: choose that time or a later one"))
-    })?;
-    let until = backup.until();
-    Ok((backup, at.map_or(until, |at| at.min(until))))
+    Ok(Origin { storage: settings.storage.clone().unwrap_or_default(), living: Some(settings) })
 }
 
 async fn report(
@@ -187,23 +258,4 @@ async fn report(
         return Err(ClientError::Failed(advice));
     }
     failure.filter(|_| !incomplete).map_or(Ok(()), Err)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_newest_backup_that_is_old_enough_is_taken() {
-        let backup = |made| Backup::of(&pb::VolumeSettings::default(), made);
-        let followed = Backup { changes_until: Some(5000), ..backup(3600) };
-        let chosen =
-            |at| choose(vec![backup(0), followed.clone(), backup(7200)], "v", at).map(|(of, state)| (of.made, state));
-        assert_eq!(chosen(None), Ok((7200, 7200)));
-        assert_eq!(chosen(Some(7199)), Ok((3600, 5000)));
-        assert_eq!(chosen(Some(4000)), Ok((3600, 4000)));
-        assert!(chosen(Some(-1)).expect_err("older").to_string().contains("oldest backup"));
-        assert!(chosen(Some(now() + 9)).expect_err("later").to_string().contains("future"));
-        assert!(choose(Vec::new(), "v", None).expect_err("none").to_string().contains("no backup"));
-    }
 }

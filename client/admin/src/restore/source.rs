@@ -1,9 +1,12 @@
 //! Fills a volume from the backup that was chosen, and takes back what a failure leaves.
 
+use super::choice::Choice;
 use super::copies::Copies;
+use super::part::Part;
+use super::state::State;
 use super::steps::{Needs, Slices, Steps};
 use crate::Operator;
-use crate::backup::store::{Backup, Backups};
+use crate::backup::store::Backups;
 use crate::storage::prove;
 use crate::time::now;
 use bytes::Bytes;
@@ -14,6 +17,7 @@ use holdfast_meta::upkeep::Upkeep;
 use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb;
 use holdfast_proto::version::Feature;
+use std::path::Path;
 
 /// Seconds for which a backup is kept while its objects are copied.
 const HOLD_S: i64 = 2 * 86_400;
@@ -22,11 +26,15 @@ const HOLD_S: i64 = 2 * 86_400;
 pub struct Source<'a> {
     pub upkeep: Upkeep,
     pub backups: Backups,
-    pub backup: Backup,
-    pub at: Option<i64>,
+    pub choice: Choice,
+    /// None: all files.
+    pub path: Option<&'a Path>,
     /// Of the volume in the backup, where its objects are now.
     pub settings: pb::VolumeSettings,
-    pub next_session: u64,
+    /// To add to the cluster.
+    pub access: pb::VolumeAccess,
+    /// The newest one that any backup knows. None: the cluster has the volume, so its sessions are later anyway.
+    pub last_session: Option<u64>,
     pub incomplete: bool,
     /// The cluster's feature level.
     pub level: u32,
@@ -45,12 +53,12 @@ impl Source<'_> {
             self.upkeep.remove_volume(&name, &Bytes::new()).await?;
         }
         let is_atomic = Feature::RestoreKeepsBackups.is_at(self.level);
-        filled?.finish(self.next_session, is_atomic, true).await?;
+        filled?.finish(&self.access, is_atomic, true).await?;
         if is_atomic {
             return Ok(());
         }
         // Older backups need objects of slices that the restored state lists as deleted.
-        self.upkeep.note_backup(pb::NoteBackupOp { name, oldest_index: 0, newest_index: 0 }).await
+        self.upkeep.note_backup(pb::NoteBackupOp { name, ..Default::default() }).await
     }
 
     /// The new volume gets copies of the objects.
@@ -70,7 +78,7 @@ impl Source<'_> {
         };
         prove(&new, self.operator).await?;
         let copies = Copies::new(&self.settings, &new)?;
-        let held = self.backups.hold(&self.backup, now() + HOLD_S).await?;
+        let held = self.backups.hold(&self.choice.backup, now() + HOLD_S).await?;
         let filled = tokio::select! {
             filled = self.fill_and_copy(&new, &copies) => filled,
             error = interruption => Err(error),
@@ -78,7 +86,7 @@ impl Source<'_> {
         let released = self.backups.release(&held).await;
         match filled {
             // After an error of this step, the volume may exist. So its objects stay.
-            Ok(steps) => steps.finish(self.next_session, false, !self.shares_streams).await.and(released),
+            Ok(steps) => steps.finish(&self.access, false, !self.shares_streams).await.and(released),
             Err(error) => {
                 self.upkeep.remove_volume(name, &Bytes::new()).await?;
                 copies.delete(&new, self.operator).await?;
@@ -94,13 +102,26 @@ impl Source<'_> {
         Ok(steps)
     }
 
+    async fn state(&self, stage: &'static str) -> Result<State<'_>, ClientError> {
+        let progress = self.operator.stage(stage, Some(self.choice.backup.parts.len() as u64));
+        State::open(&self.backups, &self.choice, progress).await
+    }
+
     /// All steps except for the last one, which makes the volume visible. `slices`: as in `Needs::end`.
     async fn fill(&self, new: &pb::VolumeSettings, slices: Option<&mut Slices>) -> Result<Steps<'_>, ClientError> {
         self.upkeep.remove_volume(&new.name, &Bytes::new()).await?;
-        let changes = self.backups.changes(&self.backup, |changed| self.at.is_none_or(|at| changed <= at)).await?;
+        let part = match self.path {
+            Some(path) => {
+                Some(Part::find(path, self.state("looking for the path").await?, new.block_size.max(1)).await?)
+            }
+            None => None,
+        };
         let mut needs = Needs::of(&self.settings, self.operator).await?;
         let mut steps = Steps::new(&self.upkeep, new, self.level);
-        steps.send_all(&self.backups, &self.backup, changes, &mut needs, self.operator).await?;
+        steps.send_all(self.state("restoring").await?, part, &mut needs).await?;
+        if let Some(last) = self.last_session {
+            steps.skip_sessions(last.max(needs.last_session));
+        }
         match Some(needs.end(slices, self.operator).await?).filter(|found| found.incomplete > 0) {
             Some(missing) if !self.incomplete => Err(ClientError::Failed(format!(
                 "nothing was restored: {missing}. Objects are kept only for backups of the last days: choose a later \

@@ -1,29 +1,39 @@
 //! Sends the state in a backup to the cluster, in steps. Nobody sees the volume before the last one. The leader says
 //! which objects the state needs, because only nodes can read its records.
 
-use crate::backup::replay::Replay;
-use crate::backup::store::{Backup, Backups};
+use super::part::Part;
+use super::state::State;
+use crate::backup::store::SESSIONS_SKIPPED;
+use crate::load::owners;
 use crate::objects::listing::{Listing, bucket_of, list};
 use crate::objects::search::{Found, Search};
 use crate::spill::Spill;
 use crate::{Operator, import};
+use holdfast_blocks::Listed;
 use holdfast_blocks::codec::{formats, key};
 use holdfast_common::error::ClientError;
+use holdfast_common::random;
 use holdfast_meta::upkeep::{Restoring, Upkeep};
-use holdfast_proto::pb;
+use holdfast_proto::pb::{self, dump_record::Record};
+use holdfast_proto::slice_id;
 use holdfast_proto::version::Feature;
 use holdfast_rules::apply::lasting;
-use std::collections::VecDeque;
+use holdfast_rules::store::codec::Record as _;
+use holdfast_rules::store::keys::kind;
+use holdfast_rules::store::records::Usage;
 
 /// Maximum size of one step. The size of a request is limited, and a large step would block the state machine.
 const STEP_BYTES: usize = 256 << 10;
 const STEP_PAIRS: usize = 2048;
+const STEP_RECORDS: usize = 1024;
 
 /// What the files of a state need from the bucket.
 pub struct Needs {
     search: Search,
     /// Whether each step was answered by a node that names the objects.
     is_known: bool,
+    /// The newest session that has left a trace among the objects.
+    pub last_session: u64,
 }
 
 impl Needs {
@@ -32,8 +42,15 @@ impl Needs {
     /// # Errors
     /// The store cannot list them.
     pub async fn of(settings: &pb::VolumeSettings, operator: &dyn Operator) -> Result<Needs, ClientError> {
-        let blocks = list((settings, &bucket_of(settings)?), operator, |_| ()).await?;
-        Ok(Needs { search: Search::new(Listing::new(blocks)?, settings.block_size), is_known: true })
+        let (bucket, mut last_session) = (bucket_of(settings)?, 0);
+        let see = |object: &Listed| {
+            if let Listed::Block(name, _) = object {
+                last_session = owners::later(last_session, slice_id::session(name.slice_id));
+            }
+        };
+        let search = Search::new(Listing::new(list((settings, &bucket), operator, see).await?)?, settings.block_size);
+        let last_session = owners::loads(&**bucket.objects()).await?.into_iter().fold(last_session, owners::later);
+        Ok(Needs { search, is_known: true, last_session })
     }
 
     fn take(&mut self, replies: impl IntoIterator<Item = pb::RestoreVolumeReply>) -> Result<(), ClientError> {
@@ -62,9 +79,9 @@ pub type Slices = Spill<[u64; 2]>;
 pub struct Steps<'a> {
     sent: Restoring<'a>,
     op: pb::RestoreVolumeOp,
-    /// Size of the pairs in `op`.
+    /// Size of the pairs and records in `op`.
     bytes: usize,
-    /// The newest session that has written a piece of the state.
+    /// The volume's sessions get later numbers.
     last_session: u64,
     /// The cluster's feature level.
     level: u32,
@@ -77,47 +94,88 @@ impl Steps<'_> {
         Steps { sent: Restoring::new(upkeep), op, bytes: 0, last_session: 0, level }
     }
 
-    /// Sends the backup with its changes.
+    /// Sends the state, or a part of it.
     ///
     /// # Errors
     /// The backup cannot be read, or the cluster refuses it.
     pub async fn send_all(
         &mut self,
-        backups: &Backups,
-        backup: &Backup,
-        mut changes: Replay,
+        mut state: State<'_>,
+        mut part: Option<Part<'_>>,
         needs: &mut Needs,
-        operator: &dyn Operator,
     ) -> Result<(), ClientError> {
-        let progress = operator.stage("restoring", Some(backup.parts.len() as u64));
-        for part in &backup.parts {
-            let mut old = VecDeque::from(backups.part(backup, part).await?);
-            while !old.is_empty() {
-                self.add(changes.step(&mut old)?, needs).await?;
+        while let Some(pair) = state.next().await? {
+            self.take_limits(&pair);
+            if let Some(part) = &mut part {
+                self.add_records(part.take(&pair)?, needs).await?;
+            } else {
+                self.bytes += pair.key.len() + pair.value.len();
+                self.op.pairs.push(pair);
+                self.step_if_full(needs).await?;
             }
-            progress.advance(1);
         }
-        while !changes.is_done() {
-            self.add(changes.step(&mut VecDeque::new())?, needs).await?;
+        if let Some((last, shared)) = part.map(Part::end).transpose()? {
+            self.add_records(last, needs).await?;
+            let mut shared = shared.sorted()?;
+            while let Some([slice_id, pieces]) = shared.pop()? {
+                self.add_records(vec![Record::Shared(pb::DumpShared { slice_id, pieces })], needs).await?;
+            }
         }
         needs.take(self.step().await?)?;
         needs.take(self.sent.settle().await?)
     }
 
-    async fn add(&mut self, pair: Option<pb::StatePair>, needs: &mut Needs) -> Result<(), ClientError> {
-        self.bytes += pair.as_ref().map_or(0, |pair| pair.key.len() + pair.value.len());
-        self.op.pairs.extend(pair);
-        let is_full = self.bytes >= STEP_BYTES || self.op.pairs.len() >= STEP_PAIRS;
+    /// The nodes go by the limits in the usage, so the settings must show those.
+    fn take_limits(&mut self, pair: &pb::StatePair) {
+        if pair.key[..] == [kind::USAGE]
+            && let Ok(usage) = Usage::decode(&pair.value)
+        {
+            let settings = self.op.settings.get_or_insert_default();
+            (settings.capacity_bytes, settings.inodes_max) = (usage.capacity_bytes, usage.inodes_max);
+            (settings.trash_days, settings.inline_max) = (usage.trash_days, usage.inline_max);
+        }
+    }
+
+    async fn add_records(&mut self, records: Vec<Record>, needs: &mut Needs) -> Result<(), ClientError> {
+        for record in records {
+            if let Record::Piece(piece) = &record {
+                needs.search.add(piece)?;
+                let id = piece.slice.as_ref().map_or(0, |slice| slice.slice_id);
+                self.last_session = self.last_session.max(slice_id::session(id));
+            }
+            self.bytes += record.encoded_len();
+            self.op.records.push(pb::DumpRecord { record: Some(record) });
+            self.step_if_full(needs).await?;
+        }
+        Ok(())
+    }
+
+    async fn step_if_full(&mut self, needs: &mut Needs) -> Result<(), ClientError> {
+        let is_full =
+            self.bytes >= STEP_BYTES || self.op.pairs.len() >= STEP_PAIRS || self.op.records.len() >= STEP_RECORDS;
         if is_full { needs.take(self.step().await?) } else { Ok(()) }
     }
 
-    /// Makes the volume visible. Its sessions get numbers from `next_session` on. `has_backups`: the cluster keeps all
+    /// Leaves a gap after this session, and after all that the state knows: later ones may have objects on their way.
+    /// Its size is random, because an earlier restore of the same state may have left no trace in the bucket yet.
+    pub fn skip_sessions(&mut self, last: u64) {
+        let gap = SESSIONS_SKIPPED + random::number() % (SESSIONS_SKIPPED / 4);
+        self.last_session = self.last_session.max(last).saturating_add(gap).min(u64::from(u32::MAX) - 1);
+    }
+
+    /// Makes the volume visible, and adds `access` in the same log entry. `has_backups`: the cluster keeps all
     /// objects for them. Only from feature level 1 on. `renews`: an encrypted volume gets new keystreams.
     ///
     /// # Errors
     /// The cluster refuses it, or does not answer. Then the volume may exist.
-    pub async fn finish(mut self, next_session: u64, has_backups: bool, renews: bool) -> Result<(), ClientError> {
-        let next_session = next_session.max(self.last_session + 1);
+    pub async fn finish(
+        mut self,
+        access: &pb::VolumeAccess,
+        has_backups: bool,
+        renews: bool,
+    ) -> Result<(), ClientError> {
+        let next_session = self.last_session + 1;
+        self.op.access = (*access != pb::VolumeAccess::default()).then(|| access.clone().into());
         if renews {
             key::renew_streams(self.op.settings.get_or_insert_default().storage.get_or_insert_default(), next_session)?;
         }
@@ -134,8 +192,8 @@ impl Steps<'_> {
             formats::guard_imports(self.op.settings.get_or_insert_default().storage.get_or_insert_default());
         }
         self.last_session = self.last_session.max(lasting::last_session(&self.op.pairs));
-        let pairs = std::mem::take(&mut self.op.pairs);
-        let reply = self.sent.send(pb::RestoreVolumeOp { pairs, ..self.op.clone() }).await?;
+        let (pairs, records) = (std::mem::take(&mut self.op.pairs), std::mem::take(&mut self.op.records));
+        let reply = self.sent.send(pb::RestoreVolumeOp { pairs, records, ..self.op.clone() }).await?;
         self.bytes = 0;
         self.op.step += 1;
         Ok(reply)

@@ -12,7 +12,7 @@ use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
 use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb;
-use holdfast_proto::version::Feature;
+use holdfast_proto::version::{Feature, LaterFeature};
 use holdfast_volume::layers::limits;
 
 /// The storage of a volume at another place. Its kind may be another one, with other credentials and options.
@@ -61,6 +61,25 @@ async fn look(volume: &Inspection<'_>, settings: &pb::VolumeSettings) -> Result<
     let mut search = Search::new(Listing::new(blocks)?, volume.block_bytes);
     volume.each_page(async |page| page.iter().try_for_each(|piece| search.add(piece))).await?;
     search.end(volume.operator, |_| Ok(())).await
+}
+
+/// After a move, the backups count no more: they may not have been copied. From level 4 on, nodes know that.
+///
+/// # Errors
+/// The cluster does not answer.
+pub async fn leave_backups(
+    config: MetaConfig,
+    name: &str,
+    level: u32,
+    operator: &dyn Operator,
+) -> Result<(), ClientError> {
+    operator.remark(&format!(
+        "note: the volume needs a backup in its new bucket: run `holdfast backup {name}`, unless `backup --follow` runs"
+    ));
+    if LaterFeature::PlacedBackups.is_at(level) {
+        return Ok(());
+    }
+    crate::upkeep(config, 0).note_backup(pb::NoteBackupOp { name: name.to_owned(), ..Default::default() }).await
 }
 
 /// Below feature level 1, nodes would keep the old place, and give it the credentials of the new one.

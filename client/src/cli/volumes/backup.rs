@@ -1,6 +1,7 @@
 //! `holdfast backup`: copies a volume's metadata to its bucket, from which `holdfast restore` restores the volume.
 
 use crate::cli::flags::backup_key::KeyFlag;
+use crate::cli::flags::store::BucketFlags;
 use crate::cli::stop::Stop;
 use crate::cli::terminal::Terminal;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line, size};
@@ -21,6 +22,7 @@ Examples:
   $ holdfast backup photos
   backup of 2026-12-17T21:00:03Z: 38 MiB, 1.2 s; 24 are kept, since 2026-12-16T22:00:02Z
   $ holdfast backup photos --list
+  $ holdfast backup photos --list --storage s3 --bucket s3://my-bucket    # while the cluster is down
   $ holdfast backup photos --follow                 # every hour, and all changes in between
   $ systemctl enable --now holdfast-backup@photos   # the same, as a service, on one machine
 
@@ -31,6 +33,8 @@ Exit codes: 0 done, 1 failed, 2 wrong usage.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
+#[command(mut_arg("storage", |storage| storage.required(false).requires("bucket").requires("list")))]
+#[command(mut_arg("bucket", |bucket| bucket.required(false).requires("storage").help("With --list: look into this bucket, without the cluster")))]
 pub struct Args {
     #[command(flatten)]
     cluster: ClusterFlags,
@@ -48,6 +52,8 @@ pub struct Args {
     /// Print JSON instead of text
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    place: Option<BucketFlags>,
 }
 
 /// # Errors
@@ -58,7 +64,8 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     block_on(async {
         let key_file = args.key.backup_key.clone();
         if args.list {
-            show(&backup::list(config, name, key_file.as_deref()).await?, args.json);
+            let bucket = args.place.as_ref().map(BucketFlags::options);
+            show(&backup::list_in(config, name, bucket, &Terminal).await?, args.json);
             return Ok(ExitCode::SUCCESS);
         }
         let options = Options { key_file, keep: args.keep as usize };

@@ -5,9 +5,10 @@ use crate::cli::flags::store::BucketFlags;
 use crate::cli::stop::Stop;
 use crate::cli::terminal::Terminal;
 use crate::cli::{ClusterFlags, block_on};
-use holdfast_admin::restore::{Options, restore};
+use holdfast_admin::restore::{Options, Selection, restore_selection};
 use holdfast_admin::time;
 use holdfast_common::error::ClientError;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
@@ -15,7 +16,7 @@ To get back what was deleted or overwritten in a volume that is in use, make a s
 it, and copy the files from there. The first volume is not touched. When you are done, `holdfast destroy` deletes the
 second one.
 
-  holdfast restore photos --as photos-monday --at '2026-12-14 18:00'
+  holdfast restore photos --as photos-monday --at '2026-12-14 18:00' --path /trips/rome
 
 The second volume gets copies of all objects that it needs. The store makes them by itself. They take space, except with
 --storage file.
@@ -33,8 +34,8 @@ Exit codes: 0 the volume is restored and sound; 1 failed, or the volume has prob
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
-#[command(mut_arg("storage", |storage| storage.required(false).required_unless_present_any(["beside", "hours"]).requires("bucket")))]
-#[command(mut_arg("bucket", |bucket| bucket.required(false).required_unless_present_any(["beside", "hours"]).requires("storage")))]
+#[command(mut_arg("storage", |storage| storage.required(false).required_unless_present_any(["beside", "hours", "path"]).requires("bucket")))]
+#[command(mut_arg("bucket", |bucket| bucket.required(false).required_unless_present_any(["beside", "hours", "path"]).requires("storage")))]
 pub struct Args {
     #[command(flatten)]
     cluster: ClusterFlags,
@@ -52,7 +53,13 @@ pub struct Args {
     /// Make a new volume of this name, and leave the old one as it is
     #[arg(long = "as", value_name = "NAME")]
     beside: Option<String>,
-    /// Restore the volume even if files lack objects; `holdfast fsck` names them
+    /// With --as: restore only this directory or file, written from the volume's root
+    #[arg(long, value_name = "PATH")]
+    path: Option<PathBuf>,
+    /// Leave the cluster's grants and their enforcement as they are
+    #[arg(long)]
+    without_grants: bool,
+    /// Restore what is there if the backup or files lack objects; `holdfast fsck` names the files
     #[arg(long)]
     incomplete: bool,
     /// Do not ask whether another cluster still uses the volume
@@ -79,7 +86,8 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         incomplete: args.incomplete,
         is_confirmed: args.yes,
     };
-    block_on(restore(config, name, &options, &Terminal, interruption()))?;
+    let selection = Selection { path: args.path.clone(), without_grants: args.without_grants };
+    block_on(restore_selection(config, name, &options, &selection, &Terminal, interruption()))?;
     Ok(ExitCode::SUCCESS)
 }
 

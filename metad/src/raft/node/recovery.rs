@@ -1,13 +1,15 @@
-//! Recovery after most nodes were lost for good: appends an entry to the log of a stopped node that makes it the only
-//! member.
+//! Recovery after most nodes were lost for good: reads what a stopped node knows, and appends the entries to its log
+//! that make it the only member.
 
 use super::start::recover_state;
 use crate::error::{Fatal, MetadError};
-use crate::raft::state::state_machine::NodeStore;
-use crate::raft::types::{Entry, LeaderId, LogId, Payload, Vote};
+use crate::raft::state::state_machine::{NodeStore, applied_index};
+use crate::raft::types::{Command, Entry, LeaderId, LogId, Payload, Vote};
 use crate::raft::wal::log_store::{LogStore, LogStoreOptions};
 use crate::store::durable::DurableOptions;
-use holdfast_proto::pb;
+use holdfast_proto::pb::{self, mutation::Op};
+use holdfast_rules::query::background;
+use holdfast_rules::store::{KvCommit, KvRead, StoreError, read};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{BasicNode, Membership};
 use prost::Message;
@@ -22,6 +24,51 @@ const LOOK_BACK: u64 = 1000;
 pub struct Remains {
     dir: PathBuf,
     log: LogStore,
+    /// By the state alone.
+    applied: Knowledge,
+}
+
+/// What a node knows of its cluster. Operations in its log count even if they will be refused.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Knowledge {
+    pub log_index: u64,
+    /// Seconds since 1970.
+    pub last_change: i64,
+    pub next_session: u64,
+    /// By name.
+    pub volumes: BTreeMap<String, pb::Storage>,
+}
+
+impl Knowledge {
+    fn of(view: &dyn KvRead) -> Result<Knowledge, StoreError> {
+        let volumes = background::volumes(view)?.into_iter();
+        Ok(Knowledge {
+            log_index: applied_index(view)?,
+            last_change: read::clock(view)?.sec,
+            next_session: read::counters(view)?.next_session,
+            volumes: volumes.map(|volume| (volume.name, volume.storage.unwrap_or_default())).collect(),
+        })
+    }
+
+    fn add(&mut self, entry: pb::LogEntry) {
+        self.last_change = entry.time.map_or(self.last_change, |time| time.sec);
+        for op in entry.mutations.into_iter().filter_map(|mutation| mutation.op) {
+            match op {
+                Op::OpenSession(_) => self.next_session += 1,
+                Op::FormatVolume(op) => self.add_volume(op.settings),
+                Op::RestoreVolume(op) => {
+                    self.next_session = self.next_session.max(op.next_session);
+                    self.add_volume(op.settings.filter(|_| op.is_end).map(|settings| *settings));
+                }
+                Op::ConfigVolume(op) if op.moves => self.volumes.extend(op.storage.map(|storage| (op.name, storage))),
+                _ => {}
+            }
+        }
+    }
+
+    fn add_volume(&mut self, settings: Option<pb::VolumeSettings>) {
+        self.volumes.extend(settings.map(|volume| (volume.name, volume.storage.unwrap_or_default())));
+    }
 }
 
 impl Remains {
@@ -30,9 +77,26 @@ impl Remains {
     pub fn open(dir: &Path) -> Result<Remains, MetadError> {
         let log = LogStore::open(&dir.join("wal"), LogStoreOptions::default(), Fatal::default())?;
         let image = dir.join("image");
-        let store = NodeStore::open(&image, DurableOptions::default());
-        recover_state(&store.map_err(|source| MetadError::OpenState { path: image, source })?, &log)?;
-        Ok(Remains { dir: dir.to_owned(), log })
+        let unreadable = |source| MetadError::OpenState { path: image.clone(), source };
+        let store = NodeStore::open(&image, DurableOptions::default()).map_err(unreadable)?;
+        recover_state(&store, &log)?;
+        let applied = store.view(Knowledge::of).map_err(unreadable)?;
+        Ok(Remains { dir: dir.to_owned(), log, applied })
+    }
+
+    /// By the state and the rest of the log.
+    pub(crate) fn knowledge(&self) -> Result<Knowledge, MetadError> {
+        let mut known = self.applied.clone();
+        let end = self.log.last_log_id().map_or(0, |last| last.index + 1);
+        for index in known.log_index + 1..end {
+            for entry in self.log.entries(index..index + 1).map_err(|error| self.failed(error))? {
+                if let Payload::Normal(command) = entry.payload {
+                    known.add(pb::LogEntry::decode(command.0).map_err(|error| self.failed(error.into()))?);
+                }
+            }
+            known.log_index = index;
+        }
+        Ok(known)
     }
 
     fn failed(&self, source: io::Error) -> MetadError {
@@ -60,18 +124,30 @@ impl Remains {
     /// # Errors
     /// The log cannot be written.
     pub async fn make_alone(&mut self, id: u64, addr: &str) -> Result<(), MetadError> {
+        self.make_alone_after(&pb::LogEntry::default(), id, addr).await
+    }
+
+    /// The same. `first` comes before the new membership, so no crash leaves a node that leads without it.
+    pub(crate) async fn make_alone_after(
+        &mut self,
+        first: &pb::LogEntry,
+        id: u64,
+        addr: &str,
+    ) -> Result<(), MetadError> {
         let (last, vote) = (self.log.last_log_id(), self.log.vote());
         let known = last.map_or(0, |last| last.leader_id.term).max(vote.map_or(0, |vote| vote.leader_id.term));
         let (term, index) = (known + 1, last.map_or(0, |last| last.index + 1));
         let nodes = BTreeMap::from([(id, BasicNode::new(addr))]);
         let alone = Membership::new(vec![BTreeSet::from([id])], nodes)
             .map_err(|error| MetadError::Raft(format!("make this node the only member: {error}")))?;
-        let log_id = LogId { leader_id: LeaderId { term, node_id: id }, index };
-        let entry = Entry { log_id, payload: Payload::Membership(alone) };
+        let entry =
+            |index, payload| Entry { log_id: LogId { leader_id: LeaderId { term, node_id: id }, index }, payload };
+        let first = Payload::Normal(Command(first.encode_to_vec().into()));
+        let entries = [entry(index, first), entry(index + 1, Payload::Membership(alone))];
         let written = async {
             // The same as a leader writes after it has won an election.
             self.log.save_vote(&Vote::new_committed(term, id)).await?;
-            self.log.append([entry], IOFlushed::noop()).await?;
+            self.log.append(entries, IOFlushed::noop()).await?;
             self.log.flush().await?;
             self.log.write_mark()
         };

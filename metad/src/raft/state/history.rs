@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use holdfast_rules::apply::volumes::lasting;
+use holdfast_rules::query::backup_settings;
 use holdfast_rules::store::{Batch, keys};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -12,7 +13,7 @@ use tokio::sync::watch;
 
 const BYTES_MAX: usize = 64 << 20;
 
-/// Keys of volumes that backups contain. None: the key was removed.
+/// Keys that backups depend on. None: the key was removed.
 pub type Pairs = Vec<(Bytes, Option<Bytes>)>;
 
 /// The changes of one log entry.
@@ -73,7 +74,9 @@ impl History {
     /// The part of a batch to record once it is applied. None: nobody follows.
     pub fn pick(&self, batch: &Batch) -> Option<Pairs> {
         let lasts = |key: &Bytes| {
-            keys::volume_and_kind(key).is_some_and(|(volume, kind)| volume != keys::CLUSTER && lasting::lasts(kind))
+            keys::volume_and_kind(key).is_some_and(|(volume, kind)| {
+                (volume != keys::CLUSTER && lasting::lasts(kind)) || backup_settings::depend_on(kind)
+            })
         };
         let pairs = || batch.0.iter().filter(|(key, _)| lasts(key)).map(|(key, value)| (key.clone(), value.clone()));
         self.is_followed().then(|| pairs().collect())

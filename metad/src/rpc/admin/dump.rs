@@ -8,10 +8,11 @@ use crate::store::scratch::ScratchFile;
 use bytes::Bytes;
 use holdfast_proto::pb;
 use holdfast_rules::apply::volumes::lasting;
+use holdfast_rules::query::backup_settings;
 use holdfast_rules::query::verify::describe;
 use holdfast_rules::store::{KvCommit, keys, read};
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::mpsc::{self, error::SendError};
 use tokio_stream::wrappers::ReceiverStream;
@@ -35,6 +36,7 @@ pub async fn start(node: &Arc<RaftNode>, request: pb::DumpRequest) -> Result<Dum
     let turn = node.dumps.clone().acquire_owned().await.map_err(|error| Status::internal(error.to_string()))?;
     // The follower starts before the state is held, so that no later change is missed.
     let (follower, node) = (request.follow.then(|| node.history.follow()), node.clone());
+    let followed = Arc::downgrade(&node);
     let (frames, dump) = mpsc::channel(FRAMES_MAX);
     let reading = crate::blocking::spawn_unhurried("dump", move || {
         // A backup is wanted most when the disk is low on space.
@@ -51,15 +53,16 @@ pub async fn start(node: &Arc<RaftNode>, request: pb::DumpRequest) -> Result<Dum
         // The client may be gone.
         let _ = match (sent, follower) {
             (Err(error), _) => frames.send(Err(Status::internal(describe(&error)))).await,
-            (Ok(index), Some(follower)) => tell_changes(follower, volume, index, &frames).await,
+            (Ok(index), Some(follower)) => tell_changes(&followed, follower, volume, index, &frames).await,
             (Ok(_), None) => Ok(()),
         };
     });
     Ok(ReceiverStream::new(dump))
 }
 
-/// Sends the changes of the volume after a log index, until the client is gone or falls behind.
+/// Sends the changes of the volume after a log index, until the volume or the client is gone, or the client lags.
 async fn tell_changes(
+    node: &Weak<RaftNode>,
     mut follower: Follower,
     volume: u32,
     mut index: u64,
@@ -74,11 +77,30 @@ async fn tell_changes(
             return frames.send(Err(Status::aborted("the backup has fallen behind: start it again"))).await;
         };
         index = changes.last().map_or(index, |change| change.index);
-        for frame in frames_of(volume, &changes) {
-            frames.send(Ok(frame)).await?;
+        // A backup must not follow the removal of its volume, or there would be nothing to restore.
+        let removed = (keys::settings(volume).to_bytes(), None);
+        let end = changes.iter().position(|change| change.pairs.contains(&removed));
+        let changes = &changes[..end.unwrap_or(changes.len())];
+        for frame in frames_of(volume, changes).into_iter().map(Ok).chain(new_settings(node, volume, changes)) {
+            frames.send(frame).await?;
+        }
+        if end.is_some() {
+            return frames.send(Err(Status::aborted("the volume was removed"))).await;
         }
         tokio::time::sleep(GATHER).await;
     }
+}
+
+/// A frame with the settings as they are now, if the changes may have touched them.
+fn new_settings(node: &Weak<RaftNode>, volume: u32, changes: &[Change]) -> Option<Frame> {
+    let mut touched =
+        changes.iter().flat_map(|change| change.pairs.iter()).filter_map(|(key, _)| keys::volume_and_kind(key));
+    touched.find(|(of, kind)| [volume, keys::CLUSTER].contains(of) && backup_settings::depend_on(*kind))?;
+    let index = changes.last()?.index;
+    Some(match node.upgrade()?.store().view(|view| backup_settings::of(view, volume)) {
+        Ok(settings) => Ok(pb::DumpFrame { index, settings, is_end: true, ..Default::default() }),
+        Err(error) => Err(Status::internal(describe(&error))),
+    })
 }
 
 /// The newest value of each changed key. Each key is in one frame only. The last frame is marked, because only all

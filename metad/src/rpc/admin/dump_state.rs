@@ -7,7 +7,7 @@ use bytes::{Buf, BufMut, Bytes};
 use holdfast_proto::pb;
 use holdfast_rules::apply::invariants::sorter::Scratch;
 use holdfast_rules::apply::volumes::lasting;
-use holdfast_rules::query::readable;
+use holdfast_rules::query::{backup_settings, readable};
 use holdfast_rules::store::{KvRead, StoreError, keys, read};
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -24,6 +24,8 @@ pub(super) struct Sender<'a> {
     frames: &'a mpsc::Sender<Frame>,
     /// What each frame says about the state.
     head: pb::DumpFrame,
+    /// For the last frame.
+    settings: Option<pb::BackupSettings>,
     is_readable: bool,
     /// The pairs of the next frame: length u32, key, length u32, value.
     block: Vec<u8>,
@@ -45,7 +47,8 @@ impl<'a> Sender<'a> {
         }
         let (index, next_session) = (applied_index(view)?, read::counters(view)?.next_session);
         let (head, (block, waiting)) = (pb::DumpFrame { index, next_session, ..Default::default() }, <_>::default());
-        let mut sender = Sender { scratch, frames, head, is_readable: request.readable, block, waiting };
+        let settings = backup_settings::of(view, volume)?;
+        let mut sender = Sender { scratch, frames, head, settings, is_readable: request.readable, block, waiting };
         let (all, shared) = (keys::all_of(volume), keys::all_slice_refs(volume));
         let ranges = match request.readable {
             // `holdfast load` has to know which slices are shared before it sees their pieces.
@@ -89,6 +92,7 @@ impl<'a> Sender<'a> {
 
     fn send(&self, block: Vec<u8>, is_end: bool) -> Result<(), StoreError> {
         let (mut block, mut frame) = (Bytes::from(block), pb::DumpFrame { is_end, ..self.head.clone() });
+        frame.settings = self.settings.as_ref().filter(|_| is_end).cloned();
         while !block.is_empty() {
             let damaged = || interrupted("its scratch file is damaged");
             let (key, value) = take_part(&mut block).zip(take_part(&mut block)).ok_or_else(damaged)?;

@@ -123,6 +123,7 @@ fn refusal(errno: FsErrno) -> String {
     match errno {
         FsErrno::Exist => "there is another volume of that name".to_owned(),
         FsErrno::Busy => "the volume is in use: unmount it first; `holdfast status` names who has it".to_owned(),
+        FsErrno::Stale => "the volume was moved or replaced during this backup: make a new one".to_owned(),
         FsErrno::Inval => {
             "no volume can have these settings or records, or another restoration is under way".to_owned()
         }
@@ -189,6 +190,12 @@ impl Upkeep for UpkeepServer {
             let why = "the flags of chattr in this backup need feature level 3: upgrade all nodes first";
             return Err(Status::invalid_argument(why));
         }
+        if who.is_empty() && op.access.as_ref().is_some_and(|access| access.enforced) {
+            return Err(Status::invalid_argument("without TLS no grant can be enforced: set up certificates first"));
+        }
+        let access = op.access.as_ref().map_or_else(String::new, |access| {
+            format!(" with {} grants{}", access.grants.len(), if access.enforced { ", enforced" } else { "" })
+        });
         let pieces = lasting::pieces_with_objects(&op.pairs);
         let settings = op.settings.get_or_insert_default();
         let (name, is_end) = (settings.name.clone(), op.is_end);
@@ -197,7 +204,7 @@ impl Upkeep for UpkeepServer {
         }
         let done = self.0.change::<pb::Empty>(Op::RestoreVolume(op)).await;
         if is_end {
-            audit::note(&who, format!("restore volume {name}"), &done);
+            audit::note(&who, format!("restore volume {name}{access}"), &done);
         }
         done.map(|_| Response::new(pb::RestoreVolumeReply { pieces, has_pieces: true }))
     }

@@ -5,7 +5,7 @@ use crate::apply::changes;
 use crate::apply::context::{Context, Ruling};
 use crate::apply::volumes::volume;
 use crate::store::records::Settings;
-use crate::store::{keys, read, txn::Txn};
+use crate::store::{backup_record, keys, read, txn::Txn};
 use holdfast_proto::version::{Feature, LaterFeature};
 use holdfast_proto::{FsErrno, limits, pb};
 
@@ -34,6 +34,13 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ConfigVolumeOp) -
     settings.inodes_max = op.inodes_max.unwrap_or(settings.inodes_max);
     if let (Some(storage), Some(new)) = (&mut settings.storage, &op.storage) {
         if moves {
+            // Nobody knows whether the backups were copied, too.
+            if LaterFeature::PlacedBackups.is_at(cx.level)
+                && storage.url != new.url
+                && read::backups(txn, id)?.is_some()
+            {
+                backup_record::keep_all(txn, id, cx.now);
+            }
             (storage.kind, storage.url) = (new.kind.clone(), new.url.clone());
         }
         storage.options = new.options.clone();

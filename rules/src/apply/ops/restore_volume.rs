@@ -3,13 +3,14 @@
 
 use crate::apply::context::{Context, Ruling};
 use crate::apply::data::pieces;
+use crate::apply::sessions::access;
 use crate::apply::volumes::lasting::{self, Adopted};
 use crate::apply::volumes::{load, volume};
 use crate::store::keys::Key;
-use crate::store::records::{Backups, PartVolume, Settings, Usage, VolumeRef};
-use crate::store::{KvRead, StoreError, keys, read, txn::Txn};
-use holdfast_proto::version::Feature;
-use holdfast_proto::{FsErrno, ROOT_INO, pb};
+use crate::store::records::{self, Grant, PartVolume, Settings, Usage, VolumeRef};
+use crate::store::{KvRead, StoreError, backup_record, keys, read, txn::Txn};
+use holdfast_proto::version::{Feature, LaterFeature};
+use holdfast_proto::{FsErrno, ROOT_INO, limits, pb};
 
 /// Session ids are the upper half of slice ids.
 const SESSION_MAX: u64 = u32::MAX as u64;
@@ -43,6 +44,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RestoreVolumeOp) 
     if op.is_end && !is_whole(txn, part.volume, &adopted)? {
         return Err(FsErrno::Inval.into());
     }
+    let access = missing_access(txn, cx, op)?;
 
     if !op.records.is_empty() {
         cx.volume = part.volume;
@@ -69,12 +71,40 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RestoreVolumeOp) 
         txn.delete(&keys::part_volume(&wanted.name));
         // No mount deletes an object that a backup from before the restoration needs.
         if cx.has(Feature::RestoreKeepsBackups) && op.has_backups {
-            txn.put(&keys::backups(part.volume), &Backups { oldest: 0, newest: 0, noted: cx.now });
+            backup_record::keep_all(txn, part.volume, cx.now);
         }
+        add_access(txn, access);
     } else {
         txn.put(&keys::part_volume(&wanted.name), &part);
     }
     Ok(pb::Empty {})
+}
+
+/// What the last step adds to the cluster's access rules. A grant that the cluster has is newer than any backup.
+fn missing_access(txn: &Txn<'_>, cx: &Context<'_>, op: &pb::RestoreVolumeOp) -> Ruling<pb::VolumeAccess> {
+    let Some(wanted) = op.access.as_ref().filter(|_| op.is_end && LaterFeature::RestoredAccess.is_at(cx.level)) else {
+        return Ok(pb::VolumeAccess::default());
+    };
+    let mut grants = Vec::new();
+    for grant in &wanted.grants {
+        access::check_grant(grant)?;
+        if read::grant(txn, &grant.client, &grant.volume)?.is_none() {
+            grants.push(grant.clone());
+        }
+    }
+    if read::grants(txn, &keys::grants())?.len() + grants.len() > limits::GRANTS_MAX {
+        return Err(FsErrno::NoSpc.into());
+    }
+    Ok(pb::VolumeAccess { enforced: wanted.enforced, grants })
+}
+
+fn add_access(txn: &mut Txn<'_>, access: pb::VolumeAccess) {
+    for grant in access.grants {
+        txn.put(&keys::grant(&grant.client, &grant.volume), &Grant(grant));
+    }
+    if access.enforced {
+        txn.put_bytes(&keys::closed(), records::marker());
+    }
 }
 
 /// Whether the volume has its usage and root. Without them its first use would stop the nodes.

@@ -199,5 +199,10 @@ fn set_quota(fs: &mut dyn Filesystem, number: u32) -> Result<(), FsErrno> {
 /// From here on objects stay, until the next backup.
 fn back_up(scene: &mut Scene<'_>) {
     let index = scene.other.cluster.borrow().index;
-    scene.by_leader(pb::NoteBackupOp { name: "v".into(), oldest_index: index, newest_index: index });
+    scene.by_leader(pb::NoteBackupOp {
+        name: "v".into(),
+        oldest_index: index,
+        newest_index: index,
+        ..Default::default()
+    });
 }

@@ -1,0 +1,62 @@
+//! Pure: the objects with the changes of one backup. Each builds on the one before it, so only those before the first
+//! missing number lead to a state that has existed.
+
+/// An object whose name ends with `<seconds since 1970>-<number>_<checksum>`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Numbered {
+    pub number: u64,
+    pub time: i64,
+    pub key: String,
+}
+
+impl Numbered {
+    /// None if the key is not the prefix and such an ending.
+    pub fn parse(prefix: &str, key: &str) -> Option<Numbered> {
+        let (time, number) = key.strip_prefix(prefix)?.split_once('_')?.0.split_once('-')?;
+        Some(Numbered { number: number.parse().ok()?, time: time.parse().ok()?, key: key.to_owned() })
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Chain {
+    /// In the order of their numbers, because a clock may have been set back.
+    pub usable: Vec<Numbered>,
+    /// The first missing number, and the time of the newest object after it.
+    pub gap: Option<(u64, i64)>,
+}
+
+impl Chain {
+    pub fn new(mut usable: Vec<Numbered>) -> Chain {
+        usable.sort();
+        let count = usable.iter().zip(0..).take_while(|(object, number)| object.number == *number).count();
+        let gap = usable.drain(count..).map(|object| (count as u64, object.time)).max();
+        Chain { usable, gap }
+    }
+
+    /// Time of the newest usable changes.
+    pub fn until(&self) -> Option<i64> {
+        self.usable.iter().map(|object| object.time).max()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn whichever_objects_are_missing_only_those_before_the_first_are_used() {
+        for there in 0_u32..1 << 6 {
+            // The clock runs backwards.
+            let keys = (0..6).rev().filter(|number| there >> number & 1 == 1).map(|n| format!("c-{}-{n:08}_0", 99 - n));
+            let chain = Chain::new(keys.filter_map(|key| Numbered::parse("c-", &key)).collect());
+            let whole = u64::from(there.trailing_ones());
+            assert!(chain.usable.iter().map(|object| object.number).eq(0..whole));
+            assert_eq!(chain.gap.map(|(number, _)| number), (there >> whole != 0).then_some(whole));
+        }
+        assert!(
+            ["c-", "c-1_", "c--_", "c-1-2", "d-1-2_0", "c-1-é_0"]
+                .iter()
+                .all(|key| Numbered::parse("c-", key).is_none())
+        );
+    }
+}

@@ -1,0 +1,69 @@
+//! Reads the settings and grants that backups have saved, and compares the grants with those of the cluster.
+
+use super::access::{Plan, Target};
+use crate::Operator;
+use crate::backup::cluster_id;
+use crate::backup::store::{Backup, Backups, Stored};
+use holdfast_common::error::ClientError;
+use holdfast_meta::admin::ask_leader;
+use holdfast_meta::config::MetaConfig;
+use holdfast_meta::{MetaApi, MetaClient};
+use holdfast_proto::pb;
+use holdfast_proto::version::LaterFeature;
+
+const NONE: &str = "warning: the backup has no settings, as before version 0.5. Set these again if the volume had them: \
+                    grants and their enforcement (`holdfast access`); options of the store such as encryption, \
+                    storage_class and verify_puts, --upload-limit, --download-limit and --keep-changes (`holdfast config`)";
+
+/// The newest settings of a volume, also for an earlier state: a grant that was revoked since must not come back.
+pub async fn newest(
+    backups: &Backups,
+    all: &[Stored],
+    chosen: &Backup,
+    operator: &dyn Operator,
+) -> Result<pb::BackupSettings, ClientError> {
+    let own = all.iter().filter(|stored| stored.backup.uuid == chosen.uuid);
+    let mut objects: Vec<_> = own.filter_map(|stored| stored.settings.as_ref()).collect();
+    objects.sort_by_key(|object| object.time);
+    for object in objects.into_iter().rev() {
+        match backups.settings(object).await {
+            // Later backups may have another key.
+            Err(error @ ClientError::Damaged(_)) => {
+                operator.remark(&format!("warning: older settings and grants are used, so check them: {error}"));
+            }
+            read => return read,
+        }
+    }
+    operator.remark(NONE);
+    Ok(pb::BackupSettings::default())
+}
+
+/// The grants for the volume `old` under the name `new`. `saved` is None if the cluster has that volume.
+pub async fn plan_access(
+    meta: &MetaClient,
+    config: &MetaConfig,
+    saved: Option<&pb::BackupSettings>,
+    old: &str,
+    new: &str,
+) -> Result<Plan, ClientError> {
+    let listed = ask_leader(config, async |mut admin| admin.list_access(pb::ListAccessRequest {}).await).await?;
+    let target = Target {
+        enforced: listed.enforced,
+        grants: listed.grants,
+        has_volumes: !meta.query_unbound(pb::ListVolumesQuery {}).await?.reply.volumes.is_empty(),
+        has_tls: config.tls.is_some(),
+        takes_grants: LaterFeature::RestoredAccess.is_at(meta.level()),
+    };
+    let plan = match saved {
+        Some(saved) if saved.cluster.is_empty() || saved.cluster != cluster_id(config).await => {
+            target.plan(&saved.access.clone().unwrap_or_default(), old, new)
+        }
+        _ => target.plan_at_home(old, new),
+    };
+    plan.map_err(|why| {
+        ClientError::Failed(format!(
+            "nothing was restored: the volume had enforced grants, but {why}. With --without-grants, the access rules \
+             of this cluster count for it as they are"
+        ))
+    })
+}

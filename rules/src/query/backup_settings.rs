@@ -1,0 +1,27 @@
+//! Backup settings: what operators have set for a volume, outside of its records. They never have credentials.
+
+use crate::apply::sessions::access;
+use crate::store::keys::{self, kind};
+use crate::store::{KvRead, StoreError, read};
+use holdfast_proto::pb;
+
+/// Whether the settings are made of keys of this kind.
+pub fn depend_on(kind: u8) -> bool {
+    matches!(kind, kind::SETTINGS | kind::GRANT | kind::CLOSED)
+}
+
+/// None: the volume was removed.
+pub fn of(view: &dyn KvRead, volume: u32) -> Result<Option<pb::BackupSettings>, StoreError> {
+    if view.get(&keys::settings(volume))?.is_none() {
+        return Ok(None);
+    }
+    let mut settings = read::settings(view, volume)?;
+    if let Some(storage) = &mut settings.storage {
+        storage.secrets.clear();
+        storage.sealed.clear();
+    }
+    let mut grants = read::grants(view, &keys::grants())?;
+    grants.retain(|grant| grant.volume.is_empty() || grant.volume == settings.name);
+    let access = pb::VolumeAccess { enforced: !access::is_open(view)?, grants };
+    Ok(Some(pb::BackupSettings { volume: Some(settings), access: Some(access), cluster: String::new() }))
+}
