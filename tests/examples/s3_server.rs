@@ -5,11 +5,14 @@
 //!
 //! Each subdirectory is a bucket; the key is in tests/src/s3.rs. Each request waits DELAY_MS (0 by default). The file
 //! DIRECTORY.requests says how many requests of each kind there were, and how many bytes GETs asked for.
+//! The access key is also valid with any ending, unless it is a line of the file DIRECTORY.disabled.
 
 use async_trait::async_trait;
 use holdfast_tests::s3;
 use s3s::S3Result;
 use s3s::access::{S3Access, S3AccessContext};
+use s3s::auth::{S3Auth, SecretKey};
+use s3s::service::S3ServiceBuilder;
 use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -71,6 +74,15 @@ impl S3Access for Gate {
     }
 }
 
+#[async_trait]
+impl S3Auth for Gate {
+    async fn get_secret_key(&self, access_key: &str) -> S3Result<SecretKey> {
+        let disabled = std::fs::read_to_string(self.directory.with_extension("disabled")).unwrap_or_default();
+        let is_valid = access_key.starts_with(s3::ACCESS_KEY) && !disabled.lines().any(|line| line == access_key);
+        if is_valid { Ok(s3::SECRET_KEY.into()) } else { Err(s3s::s3_error!(InvalidAccessKeyId)) }
+    }
+}
+
 fn main() {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let (address, directory, delay_ms) = match &args[..] {
@@ -84,5 +96,8 @@ fn main() {
     let listener = TcpListener::bind(address).expect("listen");
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime");
     runtime.spawn(gate.clone().write_counts());
-    runtime.block_on(s3::serve(listener, s3::service_behind(directory, gate)));
+    let mut service = S3ServiceBuilder::new(s3s_fs::FileSystem::new(directory).expect("serve the directory"));
+    service.set_auth(gate.clone());
+    service.set_access(gate);
+    runtime.block_on(s3::serve(listener, service.build()));
 }

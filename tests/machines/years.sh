@@ -1,0 +1,237 @@
+# shellcheck shell=bash
+# A run of tests/suites/machines.sh, which sources this file: one installation lives through the procedures of the
+# manual, in an order that a seed draws. A procedure that works alone may still destroy what an earlier one has left.
+#
+#   HOLDFAST_SEED=7 HOLDFAST_ROUNDS=2 tests/suites/machines.sh years    each procedure twice
+#   PROCEDURES='move recover' tests/suites/machines.sh years            only these
+#
+# The volume and its backups are encrypted, and grants are enforced. client1 administers and writes. client2 may only
+# read, with a certificate of its own.
+
+all_procedures='renew authority revoke secrets_key volume_key backup_key store_key replace resize move recover restore'
+bucket=my-bucket
+year=0
+
+# ---- the pages, for the machines of today ----------------------------------------------------------------------------
+
+hosts() { local name; for name; do printf ' %s.example.net' "$name"; done; }
+operator() { inside client1 bash -euc "$s3_key"$'\n'"$1"; }
+
+# by_page PAGE WORDS [SED]: runs a printed block on client1, with the present names of the nodes and the bucket.
+by_page() {
+  operator "$(printed "$2" "$1" | sed -e "s/\bmeta2\./${nodes[1]}./; s/ meta3.example.net/$(hosts "${nodes[@]:2}")/" \
+    -e "s/my-bucket/$bucket/" -e "${3:-}")"
+}
+
+# quoted PAGE WORDS: prints the command in the page's text that begins with WORDS.
+quoted() { grep -om 1 "\`$2[^\`]*\`" "$root/docs/operate/$1.md" | tr -d '`' || echo "exit 99 # not printed: $2"; }
+
+to_client2() { operator "scp $1 root@client2.example.net:/etc/holdfast/"; }
+client2_files=holdfast-setup/client2.example.net
+
+# After a change of the nodes. Whole directories are copied, as in the installation.
+spread_setup() {
+  operator "holdfast setup $(hosts "${nodes[@]}")
+    for node in $(hosts "${nodes[@]}"); do scp holdfast-setup/\$node/* root@\$node:/etc/holdfast/; done
+    cp holdfast-setup/client/* /etc/holdfast/" && to_client2 "$client2_files/*"
+}
+
+# ---- the load --------------------------------------------------------------------------------------------------------
+
+# Replaces and extends 24 files, inline and in objects. /root/model gets the same changes. Any error ends it.
+writer='until [ -e /run/rest ]; do
+  name=$((RANDOM % 24)) how=conv=fsync
+  ((RANDOM % 3)) || how="conv=fsync,notrunc oflag=append"
+  head -c $((RANDOM % 2 ? 900 : 150000)) /dev/urandom >/run/data
+  for dir in /root/model "$1"; do dd if=/run/data of="$dir/$name" bs=1M $how status=none; done
+  touch /run/wrote; sleep 0.3
+done'
+writer_pid=
+
+has_written() { inside client1 rm -f /run/wrote && within 90 inside client1 test -e /run/wrote; }
+load_begins() {
+  inside client1 rm -f /run/rest
+  inside client1 bash -euc "RANDOM=$((seed + year)); $writer" bash "$mount/years" &
+  writer_pid=$!
+  has_written
+}
+load_ends() { has_written && inside client1 touch /run/rest && wait "$writer_pid"; }
+
+# ---- certificates and keys -------------------------------------------------------------------------------------------
+
+do_renew() { by_page access 'client/*.pem' && to_client2 "$client2_files/*.pem"; }
+
+nodes_restart() { all_nodes bash -euc "$(quoted nodes 'holdfast cluster wait &&')"; }
+
+do_authority() {
+  local line
+  for line in 1 2 3; do by_page access new-authority "$line!d" && do_renew && sleep 10 || return 1; done
+  nodes_restart
+}
+
+do_revoke() {
+  operator "mkdir -p stolen && cp $client2_files/client.{pem,key} stolen/" && thief_reads &&
+    by_page access 'cert revoke' && operator 'rm holdfast-setup/authority/client2.example.net.key' && do_renew &&
+    to_client2 "$client2_files/client.key"
+}
+thief_reads() {
+  operator 'HOLDFAST_TLS_CERT=stolen/client.pem HOLDFAST_TLS_KEY=stolen/client.key holdfast status myvolume'
+}
+
+do_secrets_key() { by_page security secrets.key; }
+do_backup_key() { by_page backup backup.key; }
+
+do_volume_key() {
+  local key=/etc/holdfast/myvolume.key
+  by_page security 'mv new.key' && to_client2 $key && operator "$(quoted security 'holdfast config myvolume')" &&
+    operator "grep -m 1 '^[0-9a-f]' $key >new.key && cat new.key >$key" && to_client2 $key
+}
+
+do_store_key() {
+  local old
+  old=$(grep -o 'HOLDFASTTESTACCESS[0-9]*' <<<"$s3_key")
+  s3_key=${s3_key/$old/HOLDFASTTESTACCESS$year}
+  operator "$(quoted object-stores 'holdfast config myvolume --update')" && sleep 10 &&
+    echo "$old" >>"$machines/objects.disabled"
+}
+
+# ---- machines and buckets --------------------------------------------------------------------------------------------
+
+scrap() { local name; power_off "$@" && for name; do rm "$machines/$name/disk.ext4"; done; }
+buy() { power_on "$@" && reachable "$@"; }
+
+do_replace() {
+  local new=newmeta2
+  [ "${nodes[1]}" = meta2 ] || new=meta2
+  scrap "${nodes[1]}" && buy $new && by_page recovery node=newmeta2 "s/=newmeta2/=$new/" && nodes[1]=$new &&
+    spread_setup
+}
+
+# From three nodes to five, or back.
+do_resize() {
+  if [ ${#nodes[@]} = 3 ]; then
+    buy meta4 meta5 && by_page nodes 'for id in 4 5' && nodes+=(meta4 meta5)
+  else
+    shrunk && scrap meta4 meta5 && nodes=("${nodes[@]:0:3}")
+  fi && spread_setup
+}
+
+# The backups stay behind, and go with the old bucket.
+do_move() {
+  local old=$machines/objects/$bucket
+  bucket=bucket-$year
+  load_ends && operator 'systemctl stop holdfast@myvolume' && mkdir "$machines/objects/$bucket" &&
+    cp -r "$old"/myvolume-* "$machines/objects/$bucket/" &&
+    within 90 by_page moving new-host s/new-host/minio.example.net/ && mv "$old" "$machines/left-$year" &&
+    operator 'systemctl start holdfast@myvolume' && load_begins
+}
+
+# ---- disasters -------------------------------------------------------------------------------------------------------
+# The writer rests during them: a mount with unsaved data would wait two minutes for its lost cluster.
+
+starts() { local name; for name; do inside "$name" systemctl start --no-block metad || return 1; done; }
+
+rejoin() {
+  local name count=1
+  for name; do starts "$name" && within 120 has_voters $((++count)) || return 1; done
+}
+
+# The node that is left has missed a file, which a backup has.
+do_recover() {
+  local at=$(((seed + year) % ${#nodes[@]})) advice
+  local left=${nodes[at]} others=("${nodes[@]:0:at}" "${nodes[@]:at+1}")
+  load_ends && cluster_verified && inside "$left" systemctl stop metad &&
+    operator "systemctl restart holdfast@myvolume; head -c 150000 /dev/urandom | tee missed >$mount/missed
+      holdfast backup myvolume" && lose "${others[@]}" &&
+    inside "$left" bash -euc "$(printed 'metad.toml --recover' | sed 's/--recover/& --yes/')" && starts "$left" &&
+    within 60 operator 'holdfast status myvolume' && rejoin "${others[@]}" &&
+    advice=$(operator 'holdfast fsck myvolume' 2>&1) &&
+    advice=$(grep -o 'holdfast restore [^`]*' <<<"$advice") &&
+    operator 'systemctl restart holdfast@myvolume holdfast-backup@myvolume' && load_begins &&
+    operator "holdfast gc myvolume --delete; $advice --path /missed" &&
+    in_copy myvolume-newer 'cmp missed /mnt/copy/missed'
+}
+
+do_restore() {
+  load_ends && within 90 backup_is_right && lose "${nodes[@]}" && starts "${nodes[@]}" &&
+    operator 'holdfast cluster wait' && by_page backup 'restore myvolume --storage' '1s/$/ --yes/' &&
+    operator "$(quoted backup 'systemctl restart holdfast@')" && load_begins
+}
+
+# ---- what must be true after each ------------------------------------------------------------------------------------
+
+# in_copy VOLUME COMMAND: runs it while a restored volume is mounted, and destroys that volume.
+in_copy() {
+  operator "trap 'holdfast umount /mnt/copy || true; holdfast destroy $1 --confirm $1' EXIT
+    holdfast mount $1 /mnt/copy -d; $2"
+}
+backup_is_right() {
+  operator 'holdfast restore myvolume --as copy' && in_copy copy 'diff -r model /mnt/copy/years'
+}
+backup_restores() {
+  { within 90 backup_is_right || backup_is_right; } && operator 'holdfast status myvolume' | grep '"backed_up": "'
+}
+
+sums() { inside "$1" bash -euc "cd $2 && cksum *"; }
+files_are_right() { diff <(sums client1 model) <(sums "$1" "$mount/years"); }
+
+new_client_reads() {
+  inside client2 mount "$mount" && files_are_right client2 && ! written client2 forbidden yes &&
+    inside client2 holdfast umount "$mount" && ! thief_reads
+}
+
+# Without what the procedures change on purpose.
+settings() { operator 'holdfast config myvolume; holdfast access list myvolume' | grep -vE 'data_key|"url"|"bucket"|"id"|verify_puts'; }
+
+restart_changes_nothing() {
+  nodes_restart && operator 'holdfast cluster wait; systemctl restart holdfast@myvolume holdfast-backup@myvolume' &&
+    files_are_right client1 && has_voters ${#nodes[@]} && settings | diff "$machines/settings" -
+}
+
+# ----------------------------------------------------------------------------------------------------------------------
+
+first_year() {
+  inside client2 holdfast umount "$mount" && operator 'systemctl stop holdfast@myvolume' &&
+    within 90 operator 'holdfast destroy myvolume --confirm myvolume' &&
+    by_page security 'format myvolume' '3d; s#s3://#http://minio.example.net:9000/#' &&
+    by_page access '--client client2' && to_client2 /etc/holdfast/myvolume.key &&
+    operator "(umask 077; holdfast cert sealing-key >/etc/holdfast/backup.key)
+      echo HOLDFAST_ENCRYPT_KEY=/etc/holdfast/myvolume.key | tee -a {holdfast-setup/client,$client2_files}/client.env
+      echo $(quoted backup HOLDFAST_BACKUP_KEY) >>holdfast-setup/client/client.env" && spread_setup &&
+    operator "holdfast config myvolume --keep-changes 1d --upload-limit 500M --option verify_puts=true
+      holdfast access grant myvolume client --admin
+      holdfast access grant myvolume client2.example.net --read-only
+      holdfast access enforce myvolume --yes
+      systemctl start holdfast@myvolume; mkdir model $mount/years /mnt/copy" &&
+    by_page backup 'enable --now holdfast-backup@' && settings >"$machines/settings"
+}
+
+under_load() { load_begins && "$@" && load_ends; }
+
+# As `check`, but the output is shown only after a failure, and nothing runs after that.
+year_check() { [ "$failed" != 0 ] || check "year $year: $1" quietly "${@:2}"; }
+quietly() { "$@" >"$machines/year.log" 2>&1 || { tail -n 40 "$machines/year.log"; false; }; }
+
+drawn_procedures() {
+  local round name
+  RANDOM=$seed
+  for round in $(seq "${HOLDFAST_ROUNDS:-1}"); do
+    for name in ${PROCEDURES:-$all_procedures}; do echo "$RANDOM $name"; done
+  done
+}
+
+# The installation is another one afterwards, so this run is the last one.
+run_years() {
+  local seed=${HOLDFAST_SEED:-$RANDOM} name order
+  order=$(drawn_procedures | sort -n | cut -d ' ' -f 2 | xargs)
+  say "years: HOLDFAST_SEED=$seed draws $order"
+  year_check "keys, grants and backups" first_year
+  for name in $order; do
+    year=$((year + 1))
+    year_check "$name" under_load "do_$name"
+    year_check "all files are right" files_are_right client1
+    year_check "a new client reads them, and nobody gains a right" new_client_reads
+    year_check "the newest backup restores" backup_restores
+    year_check "a restart changes nothing" restart_changes_nothing
+  done
+}
