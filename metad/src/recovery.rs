@@ -54,7 +54,7 @@ pub async fn run(config: &Config, confirmed: bool) -> Result<(), MetadError> {
     println!("  2. Start the other nodes with empty data directories, each when the one before has joined.");
     println!("     Together, they would create an empty cluster if this node did not answer in time.");
     println!("  3. Run `holdfast fsck` on each volume. It says if a backup is newer than this node.");
-    println!("  4. Repeat later changes of grants, keys and settings. Then restart all mounts and backups.");
+    println!("  4. Repeat later revocations, and changes of grants and settings. Restart all mounts and backups.");
     Ok(())
 }
 

@@ -80,7 +80,7 @@ fn a_backup_outlives_its_volume_and_a_gap_in_its_changes_is_named() {
 #[test]
 fn the_newest_settings_and_grants_come_back_in_a_new_cluster() {
     let _turn = take_turn();
-    let (dir, cluster, meta) = grants::cluster(&[]);
+    let (dir, cluster, meta) = grants::cluster(&["stolen"]);
     let run = |line: &str| tls::holdfast(&dir, Some("admin"), &line.split(' ').collect::<Vec<_>>());
     let admin = |line: String| run(&line).ok(&line).stdout;
     fs::create_dir(grants::mount(&dir, &meta, "admin", "subdir=/").path("reports")).expect("makes");
@@ -91,6 +91,7 @@ fn the_newest_settings_and_grants_come_back_in_a_new_cluster() {
     admin(format!("access grant {meta} client --read-only --subdir /reports"));
     admin(format!("access grant {meta} auditor --read-only --all-volumes"));
     admin(format!("access enforce {meta} --yes"));
+    admin(format!("cert revoke {meta} {}", dir.join("stolen.pem").display()));
     stop(follower);
     let set = || [admin(format!("config {meta}")), admin(format!("access list {meta}"))];
     let before = set();
@@ -103,6 +104,7 @@ fn the_newest_settings_and_grants_come_back_in_a_new_cluster() {
     let said = admin(format!("restore {meta} --storage file --bucket {} --yes", bucket.display()));
     assert!(said.contains("grants are enforced again"), "{said}");
     assert_eq!(set(), before);
+    assert!(admin(format!("cert list {meta}")).contains("client/stolen"));
     let refused = fs::write(grants::mount(&dir, &meta, "client", "subdir=/").path("f"), "x").expect_err("read-only");
     assert_eq!(refused.raw_os_error(), Some(libc::EROFS));
 

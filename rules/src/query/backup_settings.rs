@@ -2,12 +2,12 @@
 
 use crate::apply::sessions::access;
 use crate::store::keys::{self, kind};
-use crate::store::{KvRead, StoreError, read};
+use crate::store::{KvRead, StoreError, read, revocation_record};
 use holdfast_proto::pb;
 
 /// Whether the settings are made of keys of this kind.
 pub fn depend_on(kind: u8) -> bool {
-    matches!(kind, kind::SETTINGS | kind::GRANT | kind::CLOSED)
+    matches!(kind, kind::SETTINGS | kind::GRANT | kind::CLOSED | kind::REVOKED)
 }
 
 /// None: the volume was removed.
@@ -23,5 +23,6 @@ pub fn of(view: &dyn KvRead, volume: u32) -> Result<Option<pb::BackupSettings>, 
     let mut grants = read::grants(view, &keys::grants())?;
     grants.retain(|grant| grant.volume.is_empty() || grant.volume == settings.name);
     let access = pb::VolumeAccess { enforced: !access::is_open(view)?, grants };
-    Ok(Some(pb::BackupSettings { volume: Some(settings), access: Some(access), cluster: String::new() }))
+    let revoked = revocation_record::all(view)?;
+    Ok(Some(pb::BackupSettings { volume: Some(settings), access: Some(access), cluster: String::new(), revoked }))
 }

@@ -17,6 +17,8 @@ pub struct Target {
 #[derive(Debug, Default)]
 pub struct Plan {
     pub added: pb::VolumeAccess,
+    /// Keys that the old cluster has refused.
+    pub revoked: Vec<pb::Revocation>,
     /// For the operator.
     pub notes: Vec<String>,
 }
@@ -127,7 +129,7 @@ mod tests {
             let saved = pb::VolumeAccess { enforced: true, grants };
             for (enforced, has_volumes) in [(false, false), (true, false), (true, true)] {
                 let target = Target { enforced, grants: own.clone(), has_volumes, has_tls: true, takes_grants: true };
-                let Plan { added, notes } = target.plan(&saved, "v", "v").expect("fits");
+                let Plan { added, notes, .. } = target.plan(&saved, "v", "v").expect("fits");
                 let after = |volume| rights(enforced || added.enforced, &[&own[..], &added.grants].concat(), volume);
                 let is_told = !own.is_empty() && notes.iter().any(|note| note.contains("had before"));
                 assert!(after("v") == rights(true, &saved.grants, "v") || is_told, "{saved:?} into {target:?}");

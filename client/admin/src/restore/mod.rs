@@ -99,16 +99,18 @@ pub async fn restore_selection(
         false => saved::plan_access(&meta, &config, saved.as_ref(), name, new_name).await?,
     };
     (from.access, from.path) = (plan.added, selection.path.as_deref());
-    if options.beside.is_some() {
-        from.restore_beside(new_name, interruption).await?;
-    } else {
+    if options.beside.is_none() {
         let advice = format!("to get an earlier state as another volume, add --as {name}-restored");
         sharing::refuse(&meta, &from.settings, &advice).await?;
         let question = format!("are you sure that no other cluster uses the volume \"{name}\"?");
         if !options.is_confirmed && !operator.confirm(&question)? {
             return Err(ClientError::Failed("nothing was changed".to_owned()));
         }
-        from.restore().await?;
+    }
+    saved::revoke(&config, &plan.revoked, operator).await?;
+    match options.beside {
+        Some(_) => from.restore_beside(new_name, interruption).await?,
+        None => from.restore().await?,
     }
     plan.notes.iter().for_each(|note| operator.tell(note));
     let state = time::show(from.choice.time);

@@ -1,11 +1,11 @@
-//! Reads the settings and grants that backups have saved, and compares the grants with those of the cluster.
+//! Reads the settings, grants and revocations that backups have saved, and compares them with the cluster.
 
 use super::access::{Plan, Target};
 use crate::Operator;
 use crate::backup::cluster_id;
 use crate::backup::store::{Backup, Backups, Stored};
 use holdfast_common::error::ClientError;
-use holdfast_meta::admin::ask_leader;
+use holdfast_meta::admin::{ask_leader, certificates, revoke_key};
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::pb;
@@ -56,7 +56,8 @@ pub async fn plan_access(
     };
     let plan = match saved {
         Some(saved) if saved.cluster.is_empty() || saved.cluster != cluster_id(config).await => {
-            target.plan(&saved.access.clone().unwrap_or_default(), old, new)
+            let plan = target.plan(&saved.access.clone().unwrap_or_default(), old, new);
+            plan.map(|plan| Plan { revoked: saved.revoked.clone(), ..plan })
         }
         _ => target.plan_at_home(old, new),
     };
@@ -66,4 +67,23 @@ pub async fn plan_access(
              of this cluster count for it as they are"
         ))
     })
+}
+
+/// Revokes the keys that this cluster still accepts. Call it before the volume exists.
+pub async fn revoke(config: &MetaConfig, keys: &[pb::Revocation], operator: &dyn Operator) -> Result<(), ClientError> {
+    if keys.is_empty() {
+        return Ok(());
+    }
+    let failed = |error| {
+        ClientError::Failed(format!(
+            "nothing was restored: a revoked certificate cannot be revoked here: {error}. --without-grants leaves it \
+             valid"
+        ))
+    };
+    let known = certificates(config).await.map_err(failed)?.revoked;
+    for key in keys.iter().filter(|key| !known.iter().any(|known| known.key_id == key.key_id)) {
+        revoke_key(config, key.clone(), false).await.map_err(failed)?;
+        operator.tell(&format!("revoked again: {} {}", key.key_id, key.identity));
+    }
+    Ok(())
 }

@@ -56,7 +56,7 @@ pub struct Args {
     /// With --as: restore only this directory or file, written from the volume's root
     #[arg(long, value_name = "PATH")]
     path: Option<PathBuf>,
-    /// Leave the cluster's grants and their enforcement as they are
+    /// Leave the cluster's grants, their enforcement and its revoked certificates as they are
     #[arg(long)]
     without_grants: bool,
     /// Restore what is there if the backup or files lack objects; `holdfast fsck` names the files
