@@ -80,7 +80,7 @@ fn a_backup_outlives_its_volume_and_a_gap_in_its_changes_is_named() {
 #[test]
 fn the_newest_settings_and_grants_come_back_in_a_new_cluster() {
     let _turn = take_turn();
-    let (dir, cluster, meta) = grants::cluster(&["stolen"]);
+    let (dir, cluster, meta) = grants::cluster(&["stolen", "operator"]);
     let run = |line: &str| tls::holdfast(&dir, Some("admin"), &line.split(' ').collect::<Vec<_>>());
     let admin = |line: String| run(&line).ok(&line).stdout;
     fs::create_dir(grants::mount(&dir, &meta, "admin", "subdir=/").path("reports")).expect("makes");
@@ -107,6 +107,8 @@ fn the_newest_settings_and_grants_come_back_in_a_new_cluster() {
     assert!(admin(format!("cert list {meta}")).contains("client/stolen"));
     let refused = fs::write(grants::mount(&dir, &meta, "client", "subdir=/").path("f"), "x").expect_err("read-only");
     assert_eq!(refused.raw_os_error(), Some(libc::EROFS));
+    admin(format!("access grant {meta} operator --admin"));
+    tls::holdfast(&dir, Some("operator"), &["restore", &meta, "--as", "second"]).ok("an administrator by a grant");
 
     let plain = small_cluster();
     restore(&plain, &bucket, &["--as", "open"]).refused(1, "the volume had enforced grants");

@@ -90,6 +90,10 @@ pub fn path_of(view: &dyn KvRead, identity: &str, volume: &str) -> Result<String
 /// Why a client has no access to a volume: ENOTDIR if it has a grant, but not the directory that the grant names.
 pub fn refusal(view: &dyn KvRead, identity: &str, volume: &str) -> Result<FsErrno, StoreError> {
     let granted = grant_of(view, identity, volume)?;
+    if granted.as_ref().is_some_and(|granted| granted.admin) {
+        // An administrator must learn that a name is free, to format, load or restore.
+        return Ok(FsErrno::NoEnt);
+    }
     let is_lost = granted.is_some() && read::volume_named(view, volume)?.is_some();
     Ok(if is_lost { FsErrno::NotDir } else { FsErrno::Access })
 }
