@@ -25,6 +25,8 @@ use std::time::{Duration, Instant};
 
 /// A peer that has not answered after this time counts as down.
 pub(super) const ASK_DEADLINE: Duration = Duration::from_millis(500);
+/// A founder that has a majority asks silent peers for this long. One may be a recovered node, with all volumes.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// The leader may first have to write a record, or to ask a quorum whether it still leads.
 const JOIN_DEADLINE: Duration = Duration::from_secs(4);
 /// Short pauses first, so that a new cluster forms quickly. Long ones later, when the node waits for an operator.
@@ -151,17 +153,20 @@ impl Join {
 
     /// Founds a cluster. False: this node must join one instead.
     async fn found(&self) -> bool {
-        let mut round = 0;
+        let (mut round, mut agreed) = (0, None);
         loop {
             if !self.standing.promise(self.standing.id) {
                 tracing::info!("leaves it to another node to found the cluster");
                 return false;
             }
-            match founding(&self.ask_who().await) {
+            let (answers, now) = (self.ask_who().await, tokio::time::Instant::now());
+            let has_silent = answers.iter().any(|(_, answer)| answer.is_none());
+            match founding(&answers) {
                 Founding::Exists => {
                     tracing::warn!("there is a cluster already: this node asks to join it, and creates none");
                     return false;
                 }
+                Founding::Agreed if has_silent && now < *agreed.get_or_insert(now) + SILENCE_MAX => {}
                 Founding::Agreed if self.standing.claim() => break,
                 Founding::Agreed => {}
                 Founding::Waits(nodes) => {
