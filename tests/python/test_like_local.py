@@ -37,7 +37,9 @@ class Side:
     def __init__(self, protocol, tops, system, inner, letters):
         self.protocol, self.tops, self.system, self.inner = protocol, tops, system, inner
         self.letters = letters
-        system.mkdir(inner)
+        # Names that match each other, if they are taken for patterns.
+        for name in NAMES[:4]:
+            system.makedirs(f"{inner}/{self.spelt(name)}")
 
     def call(self, name, paths, spellings, options):
         fs, paths = fsspec.filesystem(self.protocol, auto_mkdir=True), list(map(self.spelt, paths))
@@ -159,7 +161,7 @@ def compare(seed, root, place, top, threads):
     urls = [meta.removeprefix("holdfast://"), meta, f"holdfast:///{meta.rpartition('/')[2]}"]
     ours = Side("holdfast", [url + inner for url in urls], root, inner, {})
     local = Side("file", [top, f"file://{top}", top], os, str(top), PLAIN)
-    tree = {}
+    tree = our_tree(root, inner)
     for step in range(STEPS):
         name, paths, options = draw(dice, tree)
         if is_left_out(name, paths, options, top) or (name == "copy" and len(tree) > 25):
