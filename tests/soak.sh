@@ -53,6 +53,7 @@ crowd target/debug/jepsen run --workload all --clients 16 --mounts 12 --time 300
 hand-overs HOLDFAST_HAND_OVERS=100 tests/apart.sh cluster 1 remount::once
 machines tests/suites/machines.sh long
 pauses tests/suites/machines.sh pauses
+years HOLDFAST_SEED=$round HOLDFAST_ROUNDS=2 tests/suites/machines.sh years
 release tests/suites/machines.sh release
 samba tests/suites/samba.sh
 upgrade tests/suites/upgrade.sh

@@ -181,11 +181,13 @@ new_client_reads() {
 }
 
 # Without what the procedures change on purpose.
-settings() { operator 'holdfast config myvolume; holdfast access list myvolume' | grep -vE 'data_key|"url"|"bucket"|"id"|verify_puts'; }
+settings() {
+  operator 'holdfast config myvolume; holdfast access list myvolume' | grep -vE 'data_key|"url"|"id"|verify_puts'
+}
 
 restart_changes_nothing() {
   nodes_restart && operator 'holdfast cluster wait; systemctl restart holdfast@myvolume holdfast-backup@myvolume' &&
-    files_are_right client1 && has_voters ${#nodes[@]} && settings | diff "$machines/settings" -
+    files_are_right client1 && within 60 has_voters ${#nodes[@]} && settings | diff "$machines/settings" -
 }
 
 # ----------------------------------------------------------------------------------------------------------------------
@@ -213,9 +215,9 @@ year_check() { [ "$failed" != 0 ] || check "year $year: $1" quietly "${@:2}"; }
 quietly() { "$@" >"$machines/year.log" 2>&1 || { tail -n 40 "$machines/year.log"; false; }; }
 
 drawn_procedures() {
-  local round name
+  local name
   RANDOM=$seed
-  for round in $(seq "${HOLDFAST_ROUNDS:-1}"); do
+  for _ in $(seq "${HOLDFAST_ROUNDS:-1}"); do
     for name in ${PROCEDURES:-$all_procedures}; do echo "$RANDOM $name"; done
   done
 }

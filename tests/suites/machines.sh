@@ -391,7 +391,7 @@ run_install
 for run in "${runs[@]}"; do
   case $run in
     install) ;;
-    short) run_reboot; run_absent; run_upgrade ;;
+    short) run_reboot; run_absent; run_upgrade; HOLDFAST_SEED=2 HOLDFAST_ROUNDS=1 PROCEDURES='revoke restore' run_years ;;
     long) for run in "${long[@]}"; do "run_$run"; done ;;
     *) declare -F "run_$run" >/dev/null || die "no run $run"; "run_$run" ;;
   esac
