@@ -20,6 +20,7 @@ pub mod member;
 pub mod model;
 pub mod mount;
 pub mod net;
+pub mod no_cloud;
 pub mod oracle;
 pub mod ports;
 pub mod process;

@@ -92,6 +92,7 @@ pub fn command(name: &str) -> Command {
             command.env_remove(&key);
         }
     }
+    command.envs(crate::no_cloud::VARIABLES);
     if name == "holdfast" {
         command.envs(tls::env_of_clients());
     }

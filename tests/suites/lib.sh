@@ -6,6 +6,9 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 suite=$(basename "$0" .sh)
 work=$root/target/suites/$suite
 export CARGO_INCREMENTAL=0 PROFILE=${PROFILE:-debug} TOUR=0 DEMO_DIR=$work/demo
+# No test may reach the metadata service of a cloud, as in tests/src/no_cloud.rs.
+export {AWS_METADATA,IDENTITY}_ENDPOINT=http://127.0.0.1:0 GCE_METADATA_{HOST,IP}=127.0.0.1:0
+unset AWS_CONTAINER_CREDENTIALS_{RELATIVE,FULL}_URI
 mnt=$DEMO_DIR/mnt
 bin=${CARGO_TARGET_DIR:-$root/target}/$PROFILE
 # Programs by others, built once for all clones of this repository.
