@@ -11,7 +11,7 @@ use holdfast_tests::faulty_http::{Fault, FaultyHttp};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::s3::{ACCESS_KEY, BUCKET, S3Server, SECRET_KEY};
 use holdfast_tests::stores::StoreConfig;
-use holdfast_tests::{admin, net, process, shared};
+use holdfast_tests::{admin, net, no_cloud, process, shared};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -288,5 +288,46 @@ fn without_signatures_azure_gets_no_token() {
         storage.options.insert("skip_signature".into(), "true".into());
         admin::runtime().block_on(open(&storage).put("block", block())).expect("puts");
         assert!(mock.asked().is_empty() && proxy.seen().iter().all(|seen| !seen.head.contains("authorization")));
+    });
+}
+
+#[test]
+fn every_test_program_looks_for_metadata_services_on_loopback() {
+    assert!(no_cloud::VARIABLES.iter().all(|(name, _)| no_cloud::names_loopback(name)));
+}
+
+/// Why a store cannot be opened. That sends no request.
+fn refusal(storage: &pb::Storage) -> String {
+    holdfast_blocks::object::open(storage, "", Arc::default()).expect_err("a refusal").to_string()
+}
+
+#[test]
+fn no_variable_of_a_machine_moves_the_bucket() {
+    let roles = ["AWS_METADATA_ENDPOINT", "IDENTITY_ENDPOINT"];
+    let places = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AZURE_STORAGE_ENDPOINT", "AZURITE_BLOB_STORAGE_URL"];
+    let variables = roles.into_iter().chain(places).map(|name| (name, MOCK_URL));
+    isolated(&variables.chain([("AZURE_STORAGE_USE_EMULATOR", "true")]).collect::<Vec<_>>(), |mock| {
+        for (kind, bare) in [("s3", "s3://bucket"), ("azure", "az://container")] {
+            let (_server, proxy, storage) = store(kind);
+            admin::runtime().block_on(open(&storage).put("block", block())).expect("puts");
+            assert_eq!(tokens_of_puts(&proxy), 1);
+            assert!(refusal(&pb::Storage { url: bare.into(), ..storage }).contains("unset the variable"));
+        }
+        assert!(mock.asked().iter().all(|(head, _)| !head.contains("block")));
+    });
+}
+
+#[test]
+fn a_file_of_google_that_is_of_no_use_is_not_passed_over() {
+    isolated(&[("GOOGLE_APPLICATION_CREDENTIALS", "google.json")], |_| {
+        let (_server, _proxy, storage) = store("gs");
+        assert!(refusal(&storage).contains("cannot be read"));
+        let impersonated = r#"{"type": "impersonated_service_account", "source": {"type": "authorized_user"}}"#;
+        for (text, why) in
+            [(r#"{"type": "external_account"}"#, "external_account"), (impersonated, "impers"), ("{", "JSON")]
+        {
+            fs::write("google.json", text).expect("writes");
+            assert!(refusal(&storage).contains(why), "{text}");
+        }
     });
 }

@@ -274,10 +274,11 @@ fn key_or_file(value: String) -> Result<String, ClientError> {
         serde_json::from_str(&key).ok().and_then(|key: serde_json::Value| Some(key["type"].as_str()?.to_owned()));
     match kind.as_deref() {
         None | Some("service_account") => Ok(key),
-        Some(kind) => usage(format!(
+        Some(kind @ "authorized_user") => usage(format!(
             "{value} is no key of a service account, but of the type {kind}, which the cluster cannot use: make a key, \
              or pass --machine-credentials if each machine has such a file"
         )),
+        Some(kind) => usage(format!("{value} has the unsupported type {kind:?}: name the key of a service account")),
     }
 }
 
@@ -375,6 +376,7 @@ mod tests {
         };
         assert!(keep("service_account").unwrap().secrets["service_account_key"].contains("type"));
         assert!(keep("authorized_user").unwrap_err().to_string().contains("--machine-credentials"));
+        assert!(!keep("external_account").unwrap_err().to_string().contains("--machine-credentials"));
     }
 
     #[test]

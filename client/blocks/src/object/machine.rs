@@ -1,20 +1,74 @@
 //! The machine's own credentials, for volumes that keep none in the cluster (option `machine_credentials`): from the
-//! environment, from the profile of AWS's tools, or from the role that the cloud gives the machine.
+//! environment, from the profile of AWS's tools, or from the role that the cloud gives the machine. A machine
+//! chooses who it is, and never where the objects are.
 
 use async_trait::async_trait;
+use holdfast_common::error::ClientError;
 use holdfast_daemon::{env_file, text_file};
 use object_store::CredentialProvider;
-use object_store::aws::{AmazonS3Builder, AwsCredential};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential};
+use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use parking_lot::Mutex;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
+use url::Url;
 
 /// In a file of Google that has the key of a service account.
 pub const SERVICE_ACCOUNT: &str = "\"service_account\"";
 
+/// All endpoints in these domains have the same buckets, also private ones.
+const AMAZON: [&str; 3] = [".amazonaws.com", ".amazonaws.com.cn", ".api.aws"];
+
+/// `endpoint`: that of the volume's URL. None: Amazon.
+pub fn s3(endpoint: Option<&str>) -> Result<AmazonS3Builder, ClientError> {
+    use AmazonS3ConfigKey::{Endpoint, S3Endpoint};
+    let builder = s3_of_environment();
+    if let Some(endpoint) = endpoint {
+        return Ok(builder.with_config(S3Endpoint, endpoint));
+    }
+    let named = builder.get_config_value(&S3Endpoint).or_else(|| builder.get_config_value(&Endpoint));
+    let is_amazon = |host: &str| AMAZON.iter().any(|domain| host.ends_with(domain));
+    check_endpoint("AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL", named, is_amazon).map(|()| builder)
+}
+
+/// The same for Azure.
+pub fn azure(endpoint: Option<&str>, account: &str) -> Result<MicrosoftAzureBuilder, ClientError> {
+    let builder = MicrosoftAzureBuilder::from_env().with_use_emulator(false).with_use_fabric_endpoint(false);
+    let named = builder.get_config_value(&AzureConfigKey::Endpoint).filter(|_| endpoint.is_none());
+    let is_account = |host: &str| host.starts_with(&format!("{account}.")) && host.ends_with(".core.windows.net");
+    check_endpoint("AZURE_STORAGE_ENDPOINT", named, is_account).map(|()| builder)
+}
+
+/// For a URL that names only a bucket. The volume may have been made with the variable or without it, so both
+/// obeying and ignoring it could send data to the wrong server.
+fn check_endpoint(variable: &str, named: Option<String>, is_same: impl Fn(&str) -> bool) -> Result<(), ClientError> {
+    let host = |url: String| Url::parse(&url).ok().and_then(|url| url.host_str().map(str::to_owned));
+    match named.map(|url| host(url).unwrap_or_default()) {
+        Some(host) if !is_same(&host) => Err(ClientError::Usage(format!(
+            "{variable} names the server {host:?}, but the bucket's URL does not: unset the variable; if the bucket is \
+             there, write --bucket https://SERVER/BUCKET (for a volume: `holdfast config`)"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// A builder without keys asks for the machine's role. It does that where the environment says.
+pub fn plain_s3() -> AmazonS3Builder {
+    std::env::var("AWS_METADATA_ENDPOINT")
+        .into_iter()
+        .fold(AmazonS3Builder::new(), AmazonS3Builder::with_metadata_endpoint)
+}
+
+/// The same for Azure.
+pub fn plain_azure() -> MicrosoftAzureBuilder {
+    std::env::var("IDENTITY_ENDPOINT")
+        .into_iter()
+        .fold(MicrosoftAzureBuilder::new(), MicrosoftAzureBuilder::with_msi_endpoint)
+}
+
 /// The environment wins, then the profile. Without either, the builder asks for the machine's role.
-pub fn s3() -> AmazonS3Builder {
+fn s3_of_environment() -> AmazonS3Builder {
     let builder = AmazonS3Builder::from_env();
     if std::env::var_os("AWS_ACCESS_KEY_ID").is_some() {
         return builder;
@@ -32,12 +86,27 @@ pub fn s3() -> AmazonS3Builder {
     }
 }
 
-/// The file that GOOGLE_APPLICATION_CREDENTIALS names, with its text, if crate object_store knows its kind. Without
-/// it, the builder looks for the login of `gcloud`, and then asks for the machine's role.
-pub fn google_file() -> Option<(String, String)> {
-    let path = std::env::var("GOOGLE_APPLICATION_CREDENTIALS").ok()?;
-    let text = text_file::read(path.as_ref()).ok()?;
-    [SERVICE_ACCOUNT, "\"authorized_user\""].iter().any(|kind| text.contains(kind)).then_some((path, text))
+/// The file that GOOGLE_APPLICATION_CREDENTIALS names, with its text. Without the variable, the builder looks for the
+/// login of `gcloud`, and then asks for the machine's role.
+///
+/// # Errors
+/// The file is of no use. The machine's role would be another identity than the operator has chosen.
+pub fn google_file() -> Result<Option<(String, String)>, ClientError> {
+    const VARIABLE: &str = "GOOGLE_APPLICATION_CREDENTIALS";
+    let Some(path) = std::env::var(VARIABLE).ok().filter(|path| !path.is_empty()) else { return Ok(None) };
+    let unusable = |why: String| {
+        ClientError::Usage(format!(
+            "{VARIABLE} names {path}, which {why}: name the key of a service account, or unset the variable to use the \
+             account of the machine or pod"
+        ))
+    };
+    let text = text_file::read(path.as_ref()).map_err(|error| unusable(format!("cannot be read ({error})")))?;
+    let json: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
+    match json["type"].as_str() {
+        Some("service_account" | "authorized_user") => Ok(Some((path, text))),
+        Some(kind) => Err(unusable(format!("has the unsupported type {kind:?}"))),
+        None => Err(unusable("is no JSON with a type".to_owned())),
+    }
 }
 
 /// A profile in a file. Tools that renew keys write new ones there, so it is read again when it has changed.
@@ -70,6 +139,8 @@ impl Profile {
         let checked = text.and_then(|text| Ok(env_file::parse(&text).try_for_each(|line| line.map(drop))?));
         if let Err(error) = checked {
             tracing::warn!(file = %self.path.display(), profile = self.name, %error, "cannot read the keys");
+        } else if self.name != "default" {
+            tracing::warn!(profile = self.name, "the profile has no keys, so the role of the machine is used");
         }
     }
 }
