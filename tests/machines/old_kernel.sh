@@ -12,7 +12,7 @@ has() { [ "$(cat "$1")" = "$2" ]; }
 
 starts() {
   metad --id 1 --peers 1=127.0.0.1:9460 --data-dir /tmp/node --admin-listen off --init 2>/tmp/node.log &
-  holdfast format --storage file --bucket /tmp/objects >/dev/null &&
+  holdfast cluster wait --timeout 300 >/dev/null && holdfast format --storage file --bucket /tmp/objects >/dev/null &&
     holdfast mount -d /a -o allow_other,suid,dev && holdfast mount -d /b && holdfast mount -d /w --writeback
 }
 posix() {
@@ -23,6 +23,13 @@ posix() {
 large_file() { head -c 20000000 /dev/urandom | tee /a/large >/tmp/large && cmp /tmp/large /b/large; }
 names() { mkdir /a/d && ls /b/d && echo 1 >/a/d/f && has /b/d/f 1 && mv /a/d/f /a/d/g && [ "$(ls /b/d)" = g ]; }
 acl() { setfacl -m u:daemon:r /a/large && getfacl -p /b/large | grep -q daemon; }
+# Neither root without the capability nor the owner in a user namespace lifts a flag.
+flags() {
+  touch /a/fixed && chown 1:1 /a/fixed && chattr +i /a/fixed || return
+  local owner=(setpriv --reuid 1 --regid 1 --clear-groups unshare --map-root-user)
+  ! setpriv --bounding-set=-linux_immutable chattr -i /a/fixed && "${owner[@]}" cat /a/fixed &&
+    ! "${owner[@]}" chattr -i /a/fixed && ! rm -f /a/fixed && chattr -i /a/fixed && rm /a/fixed
+}
 count_in() {
   for _ in $(seq 20); do flock "$1/count" bash -c 'echo $(($(wc -l <"$0") + 1)) >>"$0"' "$1/count"; done
 }
@@ -49,6 +56,7 @@ check "fsx with --writeback" fsx -q -N 2000 -S 2 -P /tmp /w/fsx-w
 check "another mount reads a large file" large_file
 check "it sees new names" names
 check "and ACLs" acl
+check "chattr needs CAP_LINUX_IMMUTABLE" flags
 check "appends under a lock, from two mounts" locks
 check "every read gives the right bytes" right_bytes /a 1
 check "the same with --writeback" right_bytes /w 2

@@ -23,7 +23,7 @@ fetch_kernel() {
 
 make_image() {
   local tree=$work/$1 program programs
-  mapfile -t programs < <(type -P bash busybox dd flock getfacl setfacl sqlite3 stat)
+  mapfile -t programs < <(type -P bash busybox chattr dd flock getfacl setfacl setpriv sqlite3 stat unshare)
   programs+=("$bin/metad" "$bin/holdfast" "$workload" "$tools/bin/pjdfstest" "$tools/bin/fsx")
   rm -rf "$tree" && mkdir -p "$tree"/{bin,etc} && cp "${programs[@]}" "$tree/bin" || return
   for program in "${programs[@]}"; do ldd "$program" 2>/dev/null; done | grep -o '/[^ ]*' | sort -u |

@@ -1,13 +1,27 @@
-//! The ioctls of lsattr(1) and chattr(1). The kernel has checked owner and capability, and that the mount is writable.
+//! The ioctls of lsattr(1) and chattr(1). From Linux 5.13 on, the kernel has checked owner and capability, and that the
+//! mount is writable. Older kernels pass every call on, so this file checks owner and capability there.
 
 use super::Adapter;
 use super::drive::Needs;
 use super::view::View;
 use fuser::{Errno, ReplyIoctl, Request};
+use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
+use holdfast_proto::FsErrno;
 use holdfast_proto::xattr::mark;
-use holdfast_vfs::Vfs;
-use std::sync::Arc;
+use holdfast_vfs::process::{self, Status};
+use holdfast_vfs::{Caller, Vfs};
+use std::fs;
+use std::sync::{Arc, LazyLock};
+
+/// Bits of capabilities(7).
+const FOWNER: u64 = 1 << 3;
+const LINUX_IMMUTABLE: u64 = 1 << 9;
+
+static KERNEL_CHECKS: LazyLock<bool> = LazyLock::new(|| {
+    let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+    release.split('.').map_while(|number| number.parse::<u32>().ok()).ge([5, 13])
+});
 
 /// One of the two interfaces of linux/fs.h. Its structure begins with the flags.
 pub(super) struct Interface {
@@ -30,6 +44,28 @@ pub(super) fn interface_of(command: u32) -> Option<&'static Interface> {
 
 fn translated(flags: u32, from: [u32; 2], to: [u32; 2]) -> u32 {
     from.into_iter().zip(to).filter(|(bit, _)| flags & bit != 0).map(|(_, bit)| bit).sum()
+}
+
+/// The capabilities of a thread in the first user namespace. Everybody can have all of them in another one.
+fn capabilities(thread: u32) -> Option<u64> {
+    // Reading this file never waits for the thread.
+    let map = fs::read_to_string(format!("/proc/{thread}/uid_map")).ok()?;
+    let counts = process::has_own_proc() && map.split_ascii_whitespace().eq(["0", "0", "4294967295"]);
+    u64::from_str_radix(Status::read(thread).ok().filter(|_| counts)?.field("CapEff")?, 16).ok()
+}
+
+/// A caller that /proc does not show has no capability.
+async fn set_checked<M: MetaApi>(vfs: &Vfs<M>, caller: Caller, ino: u64, marks: u32) -> Result<(), ClientError> {
+    if !*KERNEL_CHECKS {
+        let (attr, has) = (vfs.getattr(caller, ino).await?, capabilities(caller.pid).unwrap_or(0));
+        if attr.uid != caller.uid && has & FOWNER == 0 {
+            return Err(FsErrno::Perm.into());
+        }
+        if has & LINUX_IMMUTABLE == 0 {
+            return if attr.xattrs & mark::FLAGS == marks { Ok(()) } else { Err(FsErrno::Perm.into()) };
+        }
+    }
+    vfs.set_flags(caller, ino, marks).await
 }
 
 impl<M: MetaApi> Adapter<M> {
@@ -57,7 +93,7 @@ impl<M: MetaApi> Adapter<M> {
             return reply.error(Errno::EOPNOTSUPP);
         }
         let marks = translated(flags, bits, MARKS);
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.set_flags(caller, ino, marks).await };
+        let work = move |vfs: Arc<Vfs<M>>| async move { set_checked(&vfs, caller, ino, marks).await };
         self.run(Needs::Data, asked, reply, work, |_: View, reply: ReplyIoctl, (): ()| reply.ioctl(0, &[]));
     }
 }
