@@ -217,6 +217,17 @@ fn read_file(path: &Path) -> Result<ConfigFile, MetadError> {
     })
 }
 
+/// An empty path would fail later, with an error that names no setting.
+fn check_paths(data_dir: &Path, secrets_key: Option<&Path>, tls: Option<&TlsPaths>) -> Result<(), MetadError> {
+    let of_tls =
+        tls.into_iter().flat_map(|tls| [("tls.ca", &*tls.ca), ("tls.cert", &*tls.cert), ("tls.key", &*tls.key)]);
+    let mut paths = of_tls.chain([("data-dir", data_dir)]).chain(secrets_key.map(|path| ("secrets-key", path)));
+    match paths.find(|(_, path)| path.to_string_lossy().trim().is_empty()) {
+        Some((name, _)) => refuse(format!("{name} is empty: write a path")),
+        None => Ok(()),
+    }
+}
+
 fn parse_peers(text: &str) -> Result<BTreeMap<u64, String>, MetadError> {
     let pairs = text.split(',').map(str::trim).filter(|part| !part.is_empty());
     let pairs = pairs.map(|part| match part.split_once('=') {
@@ -319,6 +330,7 @@ impl Config {
             ));
         }
         let secrets_key = flags.secrets_key.or(file.secrets_key).or_else(credential);
+        check_paths(&data_dir, secrets_key.as_deref(), tls.as_ref())?;
         let sealing = Arc::new(secrets_key.as_deref().map(Sealing::load).transpose()?.unwrap_or_default());
         let log_format = flags.log_format.or(file.log_format).unwrap_or_default();
         let memory = memory(flags.memory_mib.or(file.memory_mib))?;

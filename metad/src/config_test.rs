@@ -131,3 +131,16 @@ fn amounts_may_have_a_unit_in_the_file_and_in_flags() {
     assert!(refused("upgrade-hold-s = true\n").contains("a number, or a text with a unit"));
     assert!(refused("upgrade-hold-s = -1\n").contains("less than 0"));
 }
+
+#[test]
+fn an_empty_path_is_refused_by_the_name_of_its_setting() {
+    for (text, name) in [
+        ("data-dir = ''", "data-dir"),
+        ("data-dir = 'd'\nsecrets-key = ' '", "secrets-key"),
+        ("data-dir = 'd'\ntls = {ca = 'a', cert = '', key = 'k'}", "tls.cert"),
+    ] {
+        let file = file(&format!("id = 1\nlisten = '127.0.0.1:7001'\n{text}"));
+        let said = Config::load(flags(&["--config", file.path().to_str().expect("utf-8")])).expect_err(name).one_line();
+        assert!(said.contains(&format!("{name} is empty")), "{said}");
+    }
+}
