@@ -91,3 +91,21 @@ fn each_path_that_fails_is_named_once() {
     assert_eq!((ended.code, cached_bytes(&ended), ended.stderr.lines().count()), (Some(1), 1 << 20, 3));
     assert!(["/one", "/two", "/proc/version"].iter().all(|path| ended.stderr.contains(path)), "{}", ended.stderr);
 }
+
+/// A command that visits each hole of this file would need days.
+#[test]
+fn no_command_takes_time_for_holes() {
+    let mut scene = holdfast_tests::scene::Scene::start("");
+    scene.mount("");
+    scene.mount("");
+    scene.sh(r#"
+        head -c 1M /dev/urandom >data; places='0 37 4000003'; mkdir $A/d; truncate -s 8T $A/d/image
+        put() { dd if=data of=$1 bs=1M seek=$2 conv=notrunc,fsync; }
+        for at in $places; do put $A/d/image $at; done
+        works holdfast warmup $B/d; says '3.0 MiB of 3.0 MiB'; holdfast warmup --evict $B/d
+        holdfast info $B/d/image; holdfast compact $A/d; holdfast fsck --deep; holdfast clone $A/d $A/e
+        put $A/e/image 7000000; holdfast diff $A/d $A/e >said || true; says image
+        send() { works holdfast export /d --storage file --bucket $PWD/out; }
+        send; put out/image 6000000; send; cmp -n 1M -i 6000000M:0 out/image /dev/zero
+        for at in $places; do cmp -n 1M -i ${at}M:0 out/image data; done"#);
+}

@@ -9,7 +9,7 @@ use holdfast_blocks::object::export::{Content, Fingerprint, Fingerprinter, Mark,
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
-use holdfast_vfs::{Access, Caller, Fh};
+use holdfast_vfs::{Access, Caller, Fh, Seek};
 use prost::Message;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -178,5 +178,16 @@ impl Content for Source {
         let read = self.job.run.unless_stopped(self.bytes(range));
         read.map(|read| read.map_err(|error| ObjectError::Refused(self.failure.get_or_init(|| error).to_string())))
             .boxed()
+    }
+
+    fn hole_end(&self, offset: u64) -> BoxFuture<'_, u64> {
+        let seek = self.job.moment.volume.layers().vfs.lseek(Caller::ROOT, self.fh, offset, Seek::Data);
+        let end = move |found| match found {
+            Ok(data) => data,
+            Err(ClientError::Refused(FsErrno::NxIo)) => self.attr.size,
+            // The read that follows reports it.
+            Err(_) => offset,
+        };
+        self.job.run.unless_stopped(seek).map(end).boxed()
     }
 }

@@ -2,6 +2,8 @@
 
 use holdfast_common::error::ClientError;
 use holdfast_daemon::journal;
+use nix::errno::Errno;
+use nix::unistd::{Whence, lseek};
 use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -92,4 +94,12 @@ fn below(
         below(&entry.map_err(|error| failed(path, &error))?.path(), device, visit)?;
     }
     Ok(())
+}
+
+/// Where the first data at or after an offset is. None: only a hole follows.
+pub fn next_data(file: &std::fs::File, offset: u64) -> io::Result<Option<u64>> {
+    match lseek(file, offset as i64, Whence::SeekData) {
+        Err(Errno::ENXIO) => Ok(None),
+        found => Ok(Some(found? as u64)),
+    }
 }

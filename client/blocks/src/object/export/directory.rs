@@ -2,14 +2,17 @@
 //! which outlasts a write, so it is sealed with the file's size and time.
 
 use super::mark::Seal;
-use super::{Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, folders, inspected, keys, ranges, too_long};
+use super::{Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, folders, inspected, keys, too_long};
 use crate::object::source::Listing;
 use crate::object::{ObjectError, aside};
 use async_trait::async_trait;
 use holdfast_common::random;
+use nix::errno::Errno;
+use nix::unistd::{Whence, lseek};
 use std::ffi::{CStr, CString};
 use std::fs::{self, DirBuilder, File, Metadata};
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
@@ -157,6 +160,23 @@ impl Directory {
     }
 }
 
+/// The next part from an offset on that may have data, or that reaches `hole_end_max`. The last part is never skipped:
+/// its read tells whether the file has changed.
+async fn next_part(content: &dyn Content, from: u64, hole_end_max: u64) -> Option<Range<u64>> {
+    let last = content.size().checked_sub(1).filter(|last| from <= *last)?;
+    let data = content.hole_end(from).await.min(hole_end_max).clamp(from, last);
+    let start = data - data % PART_BYTES;
+    Some(start..content.size().min(start + PART_BYTES))
+}
+
+/// As `Content::hole_end`.
+fn hole_end(file: &File, offset: u64) -> u64 {
+    match lseek(file, offset as i64, Whence::SeekData) {
+        Err(Errno::ENXIO) => u64::MAX,
+        found => found.map_or(offset, |data| data as u64),
+    }
+}
+
 #[async_trait]
 impl Target for Directory {
     fn objection(&self, key: &str, _size: u64) -> Option<String> {
@@ -178,7 +198,9 @@ impl Target for Directory {
 
     async fn put(&self, key: &str, content: Arc<dyn Content>, mark: Mark) -> Result<(), ObjectError> {
         let (mut draft, size) = (self.with(key, Shared::draft).await?, content.size());
-        for range in ranges(size, PART_BYTES) {
+        let mut from = 0;
+        while let Some(range) = next_part(&*content, from, u64::MAX).await {
+            from = range.end;
             let (offset, bytes) = (range.start, content.read(range).await?);
             draft = self.with(key, move |_, _, _| draft.write(offset, &bytes).map(|()| draft)).await?;
         }
@@ -213,15 +235,17 @@ impl Target for Directory {
         if !self.with(key, |_, _, path| fs::symlink_metadata(path)).await?.is_file() {
             return Ok(false);
         }
-        for range in ranges(content.size(), PART_BYTES) {
+        let (mut from, mut own_hole_end) = (0, 0);
+        while let Some(range) = next_part(content, from, own_hole_end).await {
+            from = range.end;
             let (offset, wanted) = (range.start, content.read(range).await?);
             let compare = move |_: &Shared, _: &str, path: &Path| {
                 let mut found = vec![0; wanted.len()];
-                Ok(File::open(path).and_then(|file| file.read_exact_at(&mut found, offset)).is_ok() && found == wanted)
+                let is_same = |file: &File| file.read_exact_at(&mut found, offset).is_ok() && found == wanted;
+                Ok(File::open(path).ok().filter(is_same).map(|file| hole_end(&file, from)))
             };
-            if !self.with(key, compare).await? {
-                return Ok(false);
-            }
+            let Some(end) = self.with(key, compare).await? else { return Ok(false) };
+            own_hole_end = end;
         }
         Ok(true)
     }

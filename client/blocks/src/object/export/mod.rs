@@ -35,6 +35,11 @@ pub trait Content: Send + Sync + 'static {
     fn size(&self) -> u64;
     /// All bytes of the range. A failure is `Refused`, so that no request is repeated for it.
     fn read(&self, range: Range<u64>) -> BoxFuture<'_, Result<Bytes, ObjectError>>;
+    /// The end of the hole at an offset, or the offset itself if it has data.
+    #[doc(hidden)]
+    fn hole_end(&self, offset: u64) -> BoxFuture<'_, u64> {
+        Box::pin(std::future::ready(offset))
+    }
 }
 
 impl Content for Bytes {

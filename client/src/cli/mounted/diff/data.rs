@@ -1,5 +1,6 @@
 //! Compares the bytes of two files of one size. It reads only the ranges in which they show different slices.
 
+use crate::cli::mounted::files::next_data;
 use holdfast_fuse::control;
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::pb::Piece;
@@ -32,6 +33,9 @@ impl Pieces {
             let reply = control::pieces(&self.file, offset)?;
             // A file that has become shorter ends with a hole.
             (self.known, self.end) = (reply.slices.into(), if reply.end > offset { reply.end } else { u64::MAX });
+            if self.known.is_empty() {
+                self.end = self.end.max(next_data(&self.file, offset)?.unwrap_or(u64::MAX));
+            }
         }
         while self.known.pop_front_if(|piece| start_of(piece) + u64::from(piece.len) <= offset).is_some() {}
         Ok(match self.known.front().map(|piece| (piece, start_of(piece))) {

@@ -2,7 +2,7 @@
 
 mod walk;
 
-use super::files::{Failures, failed, is_passed_over};
+use super::files::{Failures, failed, is_passed_over, next_data};
 use crate::cli::terminal::spinner;
 use crate::cli::{print_json, print_line, size};
 use holdfast_blocks::buffer::AlignedBuf;
@@ -201,7 +201,9 @@ fn visit(path: &Path, aim: Aim) -> io::Result<(u64, u64)> {
     while let Some(at) = from {
         direct.iter().try_for_each(|file| read(file, at..at + u64::from(CHUNK_BYTES)))?;
         let part = control::near(&file, at, aim)?;
-        (from, near, total) = (part.0, near + part.1, total + part.2);
+        let data = part.0.map(|next| next_data(&file, next)).transpose()?.flatten();
+        let chunk = data.map(|data| data - data % u64::from(CHUNK_BYTES));
+        (from, near, total) = (chunk, near + part.1, total + part.2);
     }
     Ok((near, total))
 }
@@ -217,6 +219,11 @@ fn read(file: &File, mut range: Range<u64>) -> io::Result<()> {
     while !range.is_empty() {
         match file.read_at(buffer.as_mut_slice(), range.start)? {
             0 => break,
+            // Only zeros can be a hole, so other files cost no query.
+            READ_BYTES if buffer.as_mut_slice()[..READ_BYTES].ends_with(&[0; 4096]) => {
+                let data = next_data(file, range.start + READ_BYTES as u64)?;
+                range.start = data.map_or(range.end, |data| data - data % READ_BYTES as u64);
+            }
             len => range.start += len as u64,
         }
     }
