@@ -13,6 +13,8 @@ pub const META_SECONDS: &str = "holdfast_mount_meta_seconds";
 pub const OBJECT_SECONDS: &str = "holdfast_mount_object_seconds";
 pub const OBJECT_BYTES: &str = "holdfast_mount_object_bytes_total";
 pub const OBJECT_FAILURES: &str = "holdfast_mount_object_failures_total";
+#[doc(hidden)]
+pub const OBJECT_EXPIRING: &str = "holdfast_mount_object_expiring_total";
 pub const CACHE_HITS: &str = "holdfast_mount_cache_hits_total";
 pub const CACHE_MISSES: &str = "holdfast_mount_cache_misses_total";
 /// Bytes that were fetched before a program asked for them, and what has become of them.
@@ -57,7 +59,17 @@ pub fn install(volume: &str, dir: &str) -> Result<(), ClientError> {
     let labels = [("version", holdfast_proto::version::BUILD), ("volume", volume), ("dir", dir)];
     metrics::gauge!(BUILD_INFO, &labels.map(|(name, value)| (name, value.to_owned()))).set(1.0);
     // Start at 0: Prometheus sees no increase if a counter first appears with the value 1.
-    for name in [FAILURES, OBJECT_FAILURES, PACKED_BYTES, LOSSES, AHEAD_BYTES, AHEAD_USED, AHEAD_WASTED, HEDGES] {
+    for name in [
+        FAILURES,
+        OBJECT_FAILURES,
+        OBJECT_EXPIRING,
+        PACKED_BYTES,
+        LOSSES,
+        AHEAD_BYTES,
+        AHEAD_USED,
+        AHEAD_WASTED,
+        HEDGES,
+    ] {
         metrics::counter!(name).absolute(0);
     }
     RECORDER.get_or_init(|| handle);
@@ -86,6 +98,7 @@ fn describe() {
     );
     describe_counter!(OBJECT_BYTES, "Bytes written to and read from the object store");
     describe_counter!(OBJECT_FAILURES, "Object store requests without an answer; most are retried");
+    describe_counter!(OBJECT_EXPIRING, "Replies of the object store that say a lifecycle rule will delete the block");
     describe_counter!(HEDGES, "Reads from the object store that were late, and were sent a second time");
     describe_counter!(AHEAD_BYTES, "Bytes that read-ahead has fetched from the object store or the cache on disk");
     describe_counter!(AHEAD_USED, "Those of the blocks, or parts of blocks, that a program has read afterwards");

@@ -1,9 +1,14 @@
 //! What a store does with objects besides keeping them, as far as its replies tell. Old versions cost money, and a rule
 //! that deletes objects by their age destroys files.
 
+use holdfast_common::metrics::OBJECT_EXPIRING;
 use object_store::HeaderMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
+pub const DELETES_BY_AGE: &str =
+    "a lifecycle rule of the bucket deletes objects by their age, so files will lose their contents: remove the rule";
+/// Headers in which a store says when it will delete an object.
+const EXPIRATIONS: [&str; 2] = ["x-amz-expiration", "x-goog-expiration"];
 const IGNORES_RANGES: &str =
     "the store ignores ranges, so each read fetches its object from the beginning: random reads are slow";
 
@@ -12,19 +17,42 @@ pub struct Habits {
     keeps_versions: AtomicBool,
     keeps_deleted: AtomicBool,
     deletes_by_age: AtomicBool,
+    /// It is the store of a volume, and no source of an import or target of an export.
+    has_blocks: AtomicBool,
+    has_warned: AtomicBool,
     ignores_ranges: AtomicBool,
     refuses_bulk_deletes: AtomicBool,
     /// Replies that have asked to slow down.
     busy: AtomicU64,
 }
 
+fn expires(headers: &HeaderMap) -> bool {
+    EXPIRATIONS.iter().any(|name| headers.contains_key(*name))
+}
+
 impl Habits {
+    pub fn expect_blocks(&self) {
+        self.has_blocks.store(true, Relaxed);
+    }
+
+    /// Tells the log and the metrics if a reply says that a block will be deleted. A rule may be added at any time.
+    pub fn warn_if_block_expires(&self, path: &str, headers: &HeaderMap) {
+        // Google's paths have their slashes encoded.
+        let is_block = || self.has_blocks.load(Relaxed) && path.replace("%2F", "/").contains("/chunks/");
+        if expires(headers) && is_block() {
+            metrics::counter!(OBJECT_EXPIRING).increment(1);
+            if !self.has_warned.swap(true, Relaxed) {
+                tracing::warn!("{DELETES_BY_AGE}");
+            }
+        }
+    }
+
     /// Reads the headers of a successful reply.
     pub fn notice(&self, method: &str, headers: &HeaderMap) {
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+        self.deletes_by_age.fetch_or(expires(headers), Relaxed);
         match method {
             "PUT" => {
-                self.deletes_by_age.fetch_or(text("x-amz-expiration").is_some(), Relaxed);
                 self.keeps_versions.fetch_or(text("x-ms-version-id").is_some(), Relaxed);
             }
             // A bucket whose versioning is suspended has the version "null", and keeps nothing new.
@@ -71,11 +99,7 @@ impl Habits {
     /// One sentence for each habit.
     pub fn warnings(&self) -> Vec<String> {
         let told = [
-            (
-                &self.deletes_by_age,
-                "a lifecycle rule of the bucket deletes objects by their age, so files will lose their contents: \
-                 remove the rule",
-            ),
+            (&self.deletes_by_age, DELETES_BY_AGE),
             (
                 &self.keeps_versions,
                 "the bucket keeps old versions, so removed files still cost money: switch versioning off, or delete \
@@ -111,6 +135,7 @@ mod tests {
         assert!(told("DELETE", &[("x-amz-delete-marker", "true"), ("x-amz-version-id", "1")]).contains("old versions"));
         assert!(told("PUT", &[("x-ms-version-id", "2026-12-23")]).contains("old versions"));
         assert!(told("PUT", &[("x-amz-expiration", "rule-id=\"1\"")]).contains("lifecycle"));
+        assert!(told("GET", &[("x-goog-expiration", "Fri, 01 Jan 2100 00:00:00 GMT")]).contains("lifecycle"));
         let azure = Habits::default();
         azure.notice_batch(b"HTTP/1.1 202 Accepted\r\nx-ms-delete-type-permanent: true\r\n");
         assert!(azure.warnings().is_empty());

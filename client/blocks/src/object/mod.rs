@@ -45,6 +45,8 @@ mod verify;
 mod wire;
 
 pub use crate::body::Body;
+#[doc(hidden)]
+pub use habits::DELETES_BY_AGE;
 pub(crate) use line::as_guess;
 pub use local::LocalStore;
 #[doc(hidden)]
@@ -70,6 +72,15 @@ pub enum ObjectError {
     /// The store asks for a pause before the next request.
     #[error("{reason}")]
     Busy { reason: String, retry_after: Duration },
+}
+
+impl ObjectError {
+    /// Whether S3 or Azure has refused a read, because the object is in an archive.
+    #[doc(hidden)]
+    pub fn is_archived(&self) -> bool {
+        let codes = ["InvalidObjectState", "BlobArchived", "BlobBeingRehydrated"];
+        matches!(self, ObjectError::Refused(why) if codes.iter().any(|code| why.contains(code)))
+    }
 }
 
 impl From<ObjectError> for ClientError {

@@ -98,6 +98,7 @@ impl Settings<'_> {
     }
 
     pub fn remote(&self, prefix: &str, opened: Opened) -> Arc<dyn ObjectStore> {
+        self.connector.habits.expect_blocks();
         let prefix = format!("{}/{prefix}", opened.path);
         let store = RemoteStore::new(opened.bucket, &prefix, self.cleaner()).with_bulk(opened.bulk);
         let store = store.with_habits(self.connector.habits.clone()).with_storage_class(self.get("storage_class"));

@@ -151,6 +151,7 @@ impl Wire {
             return Ok(response);
         }
         self.own.habits.notice(method.as_str(), response.headers());
+        self.own.habits.warn_if_block_expires(request.uri().path(), response.headers());
         if let Some(body) = sent {
             check_receipt(response.headers(), &body).map_err(|wrong| HttpError::new(HttpErrorKind::Unknown, wrong))?;
         }
