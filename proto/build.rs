@@ -15,6 +15,7 @@ const FILES: &[&str] = &[
     "session.proto",
     "dump.proto",
     "group.proto",
+    "checks.proto",
     "volume.proto",
     "owner.proto",
     "clone.proto",

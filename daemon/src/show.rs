@@ -1,7 +1,7 @@
 //! Pure: volumes and sessions as JSON, for people and scripts. Secrets are left out here.
 
 use holdfast_proto::date::rfc3339;
-use holdfast_proto::pb;
+use holdfast_proto::{checks, pb};
 use serde_json::{Value, json};
 
 /// A volume's settings. Shows the names of the credentials, but not their values.
@@ -43,9 +43,31 @@ pub fn status(status: &pb::VolumeStatusReply) -> Value {
     value["sessions"] = status.sessions.iter().map(session).collect();
     value["unsaved"] = status.unsaved.iter().map(unsaved).collect();
     value["waiting_jobs"] = status.waiting_jobs.as_ref().map(waiting_jobs).into();
+    value["upkeep"] = upkeep(status).into();
     value["cache_groups"] = status.cache_groups.iter().map(cache_group).collect();
     value["sources"] = status.sources.iter().map(|of| source(of, &status.sources_without_credentials)).collect();
     value
+}
+
+fn upkeep(status: &pb::VolumeStatusReply) -> Option<Value> {
+    let runner = Some(status.upkeep.as_ref()?).filter(|upkeep| !upkeep.runner.is_empty());
+    let mut value = json!({
+        "runner": runner.map(|upkeep| &upkeep.runner),
+        "leased_until": runner.map(|upkeep| rfc3339(upkeep.leased_until)),
+    });
+    for (state, deadline) in checks::with_deadlines(status) {
+        let shown = &mut value[checks::name(state.check())];
+        *shown = json!({
+            "succeeded": state.succeeded.map(rfc3339),
+            "tried": state.tried.map(rfc3339),
+            "overdue_after": deadline.map(rfc3339),
+            "problem": checks::problem(state),
+        });
+        if state.check() == pb::Check::Scrub {
+            shown["percent"] = (state.next_part.saturating_mul(100) / checks::PARTS).into();
+        }
+    }
+    Some(value)
 }
 
 /// A bucket from which files were imported.

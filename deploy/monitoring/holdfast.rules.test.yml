@@ -125,6 +125,22 @@ tests:
           - {labels: '{alertname="HoldfastBackupOld"}', value: 1}
           - {labels: '{alertname="HoldfastVersionsDiffer"}', value: 1}
 
+  - name: a scrub finds damage, nobody runs gc, and the bucket gets a lifecycle rule
+    interval: 5m
+    input_series:
+      - {series: 'holdfast_metad_is_leader{instance="a"}', values: '1x100'}
+      - {series: 'holdfast_metad_check_failed{volume="v", check="scrub"}', values: '0x30 1x70'}
+      - {series: 'holdfast_metad_check_deadline_timestamp_seconds{volume="v", check="gc"}', values: '9000x100'}
+      - {series: 'holdfast_mount_object_expiring_total{instance="c"}', values: '0x30 1+1x70'}
+    promql_expr_test:
+      - {expr: 'count(ALERTS) or vector(0)', eval_time: 2h, exp_samples: [{labels: '{}', value: 0}]}
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 4h
+        exp_samples:
+          - {labels: '{alertname="HoldfastCheckFails"}', value: 1}
+          - {labels: '{alertname="HoldfastCheckOverdue"}', value: 1}
+          - {labels: '{alertname="HoldfastObjectsExpire"}', value: 1}
+
   - name: one schedule of snapshots fails, one has stopped, and one works
     interval: 5m
     input_series:

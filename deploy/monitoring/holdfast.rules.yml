@@ -110,7 +110,30 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: The metadata of volume {{ $labels.volume }} was not backed up for three hours, or never.
-          action: "`systemctl status holdfast-backup@{{ $labels.volume }}` on the machine that makes the backups."
+          action: See the log of the service or pod holdfast-upkeep, or of holdfast-backup@{{ $labels.volume }}.
+
+      - alert: HoldfastCheckFails
+        expr: max without (instance) (holdfast_metad_check_failed) == 1
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.check }} of volume {{ $labels.volume }} has found a problem, or cannot finish."
+          action: "`holdfast volumes` says what is wrong."
+
+      - alert: HoldfastCheckOverdue
+        expr: time() > max without (instance) (holdfast_metad_check_deadline_timestamp_seconds)
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.check }} of volume {{ $labels.volume }} has not succeeded for two periods."
+          action: Enable holdfast-upkeep, or see its log. A scrub may need a higher --scrub-rate.
+
+      - alert: HoldfastObjectsExpire
+        expr: sum(increase(holdfast_mount_object_expiring_total[1h])) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: A lifecycle rule of a bucket will delete the contents of files.
+          action: Remove the rule. `holdfast fsck` warns for each volume that has it.
 
       - alert: HoldfastSnapshotsStopped
         # From node_exporter's textfile collector. The package's timer has the label "auto", and runs each day.

@@ -49,6 +49,15 @@ pub(crate) const JOBS_WAITING_SINCE: (&str, &str) = (
     "holdfast_metad_jobs_waiting_since_timestamp_seconds",
     "Since when a volume has background jobs that no client takes, since 1970",
 );
+/// Name and description. Only the leader has these series, for each volume and check.
+pub(crate) const CHECK_TIME: (&str, &str) = (
+    "holdfast_metad_check_timestamp_seconds",
+    "When a check (verify, fsck, gc, scrub) of a volume last succeeded, since 1970; 0: never",
+);
+pub(crate) const CHECK_DEADLINE: (&str, &str) =
+    ("holdfast_metad_check_deadline_timestamp_seconds", "When that check is overdue, since 1970");
+pub(crate) const CHECK_FAILED: (&str, &str) =
+    ("holdfast_metad_check_failed", "1 while that check has found a problem, or cannot finish");
 /// Name and description. Only the leader has these series, and only for groups with members.
 pub(crate) const GROUP_MEMBERS: (&str, &str) = ("holdfast_metad_cache_group_members", "Members of a cache group");
 pub(crate) const GROUP_SPARED_BYTES: (&str, &str) = (

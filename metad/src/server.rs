@@ -13,6 +13,7 @@ use crate::raft::node::RaftNode;
 use crate::raft::peers::channel::{CONNECTION_WINDOW_BYTES, PEER_MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES};
 use crate::raft::peers::dial::Dial;
 use crate::rpc::admin::admin_http;
+use crate::rpc::admin::checks_service::ChecksServer;
 use crate::rpc::admin::top_service::TopServer;
 use crate::rpc::admin::trust_service::TrustServer;
 use crate::rpc::clients::meta_service::MetaServer;
@@ -24,6 +25,7 @@ use crate::rpc::members::raft_service::{PeerServer, RaftService};
 use crate::{page, starting};
 use holdfast_proto::limits::{FRAME_BYTES_MAX, UPKEEP_MESSAGE_BYTES_MAX};
 use holdfast_proto::pb::admin_server::AdminServer as AdminRpc;
+use holdfast_proto::pb::checks_server::ChecksServer as ChecksRpc;
 use holdfast_proto::pb::meta_server::MetaServer as MetaRpc;
 use holdfast_proto::pb::raft_server::RaftServer as RaftRpc;
 use holdfast_proto::pb::top_server::TopServer as TopRpc;
@@ -149,6 +151,7 @@ async fn serve_clients(
     health.set_serving::<MetaRpc<MetaServer>>().await;
     let meta =
         MetaRpc::new(parts.meta).max_decoding_message_size(FRAME_BYTES_MAX).max_encoding_message_size(FRAME_BYTES_MAX);
+    let checks = ChecksRpc::new(ChecksServer(parts.upkeep.clone()));
     let upkeep = UpkeepRpc::new(parts.upkeep)
         .max_decoding_message_size(UPKEEP_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(UPKEEP_MESSAGE_BYTES_MAX);
@@ -160,7 +163,7 @@ async fn serve_clients(
     // Prometheus reads the metrics here from other machines.
     let http = admin_http::for_monitors(parts.node.clone(), http);
     let http = Routes::from(Routes::default().into_axum_router().merge(http));
-    let server = server_builder().add_routes(http).add_service(health_service);
+    let server = server_builder().add_routes(http).add_service(health_service).add_service(checks);
     let server = server.add_service(TrustRpc::new(TrustServer(parts.admin.0.clone())));
     let server = server.add_service(AdminRpc::new(parts.admin)).add_service(upkeep).add_service(top);
     if let Err(error) = handshake::serve(server.add_service(meta), streams, certificates).await {

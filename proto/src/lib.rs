@@ -3,6 +3,8 @@
 
 pub mod account;
 pub mod acl;
+#[doc(hidden)]
+pub mod checks;
 pub mod checksums;
 pub mod crash_points;
 pub mod date;

@@ -114,6 +114,8 @@ operations! {
     TouchAtimesOp => TouchAtimes, "touch_atimes", Empty, Session, Changes;
     FinishOp => Finish, "finish", Empty, Session, Changes;
     TendChangesOp => TendChanges, "tend_changes", Empty, Leader, Changes;
+    NoteCheckOp => NoteCheck, "note_check", NoteCheckReply, Admin, Keeps;
+    LeaseUpkeepOp => LeaseUpkeep, "lease_upkeep", LeaseUpkeepReply, Admin, Keeps;
     SetLockOp => SetLock, "set_lock", SetLockReply, Session, Keeps;
     CancelLockOp => CancelLock, "cancel_lock", CancelLockReply, Session, Keeps;
     DropLocksOp => DropLocks, "drop_locks", Empty, Session, Keeps;

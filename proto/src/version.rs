@@ -114,6 +114,8 @@ pub enum LaterFeature {
     RestoredAccess,
     /// The record of a volume's backups knows of moves and recoveries.
     PlacedBackups,
+    /// The results of periodic checks, and the lease of `holdfast upkeep`.
+    Checks,
 }
 
 impl LaterFeature {
@@ -126,6 +128,7 @@ impl LaterFeature {
             LaterFeature::FileFlags | LaterFeature::Tmpfiles | LaterFeature::Changes => 3,
             LaterFeature::Revocations => 4,
             LaterFeature::RestoredAccess | LaterFeature::PlacedBackups => 4,
+            LaterFeature::Checks => 4,
         }
     }
 

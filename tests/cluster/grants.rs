@@ -81,7 +81,8 @@ fn what_only_administrators_may_do_is_refused_at_once_and_changes_nothing() {
     let bucket = cluster.bucket("photos");
     let before = files_below(&bucket);
     let url = bucket.to_string_lossy();
-    let commands: [&[&str]; 11] = [
+    let commands: [&[&str]; 12] = [
+        &["upkeep", &meta],
         &["fsck", &meta],
         &["fsck", &meta, "--repair"],
         &["dump", &meta],

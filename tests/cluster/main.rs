@@ -105,6 +105,7 @@ mod unlinked;
 mod unsaved;
 mod untrash;
 mod upgrade;
+mod upkeep;
 mod verify;
 mod warmup;
 mod webdav;

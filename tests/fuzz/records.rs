@@ -15,6 +15,7 @@ use holdfast_rules::store::quota_record::Quota;
 use holdfast_rules::store::records::*;
 use holdfast_rules::store::slot_record::SlotRecord;
 use holdfast_rules::store::totals_record::{Counted, Holes, Sums, Totals};
+use holdfast_rules::store::upkeep_record::Upkeep;
 use holdfast_tests::fuzz::{Decoder, Law};
 use pb::FileKind;
 use rand::Rng;
@@ -320,4 +321,13 @@ fn keys_have_an_end_and_are_read_as_they_were_made() {
         Ok(key.to_vec())
     };
     Decoder { name: "keys", law: Law::Canonical, cases: 5000, valid: &valid, read: &read }.run();
+}
+
+#[test]
+fn the_record_of_upkeep() {
+    check("upkeep", Law::Normal, |random| {
+        let (tried, next_part) = (Some(number(random) as i64), small(random));
+        let checks = vec![pb::CheckState { tried, next_part, finding: text(random), ..Default::default() }];
+        Upkeep(pb::UpkeepState { checks, runner: text(random), ..Default::default() })
+    });
 }

@@ -13,6 +13,7 @@ pub const LANES: &[&[Work]] = &[
             drop(world.sh(round, "holdfast fsck --repair; HOLDFAST_SORT_KIB=1 holdfast fsck --deep"))
         }),
         ("gc", |world, round| drop(world.sh(round, "HOLDFAST_SORT_KIB=1 holdfast gc --delete"))),
+        ("upkeep", |world, round| drop(world.sh(round, "holdfast upkeep --once --keep 1; holdfast volumes"))),
         ("backup and restore", backup),
         ("dump", |world, round| drop(world.sh(round, "holdfast dump --output dump; tail -n 1 dump | grep -q end"))),
         ("cluster verify", |world, round| drop(world.sh(round, "holdfast cluster verify"))),

@@ -19,6 +19,8 @@ mod path_search;
 mod places;
 pub mod reconfigure;
 pub mod restore;
+#[doc(hidden)]
+pub mod schedule;
 pub mod setup;
 mod spill;
 mod stale;

@@ -244,7 +244,7 @@ pub async fn revoke_key(config: &MetaConfig, revocation: pb::Revocation, undo: b
     call_leader(config, async |channel| TrustClient::new(channel).revoke_key(op.clone()).await).await.map(drop)
 }
 
-async fn call_leader<T>(
+pub(crate) async fn call_leader<T>(
     config: &MetaConfig,
     ask: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
 ) -> Result<T, ClientError> {

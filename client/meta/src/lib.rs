@@ -4,6 +4,8 @@
 //! client -> writeback -> connection -> requests -> {leases, transport} -> outcome
 
 pub mod admin;
+#[doc(hidden)]
+pub mod checks;
 pub mod client;
 #[cfg(test)]
 mod client_test;

@@ -72,6 +72,8 @@ enum Command {
     Format(volumes::format::Args),
     /// Show a volume's settings, usage and sessions as JSON
     Status(volumes::status::Args),
+    /// List the volumes, with their last backups and checks
+    Volumes(volumes::list::Args),
     /// Mount a volume on a directory
     Mount(mount::line::Line),
     /// Hand a running mount to a new process, with new options if given
@@ -112,6 +114,8 @@ enum Command {
     Config(volumes::config::AllArgs),
     /// Limit what a directory, user or group may have
     Quota(volumes::quota::Args),
+    /// Run backups, checks and a scrub for all volumes, on a schedule
+    Upkeep(volumes::upkeep::Args),
     /// Check a volume's metadata and objects, and repair them
     Fsck(volumes::fsck::Args),
     /// Find objects that nothing needs, and delete them
@@ -165,6 +169,7 @@ impl Command {
         match self {
             Command::Format(args) => volumes::format::run(args),
             Command::Status(args) => volumes::status::run(args),
+            Command::Volumes(args) => volumes::list::run(&args),
             Command::Mount(line) => mount::run(line),
             Command::Remount(args) => mount::remount::run(args),
             Command::Umount(args) => umount::run(args),
@@ -184,6 +189,7 @@ impl Command {
             Command::Debug(args) => mounted::debug::run(&args),
             Command::Config(args) => volumes::config::run_all(args),
             Command::Quota(args) => volumes::quota::run(args),
+            Command::Upkeep(args) => volumes::upkeep::run(&args),
             Command::Fsck(args) => volumes::fsck::run(&args),
             Command::Gc(args) => volumes::gc::run(&args),
             Command::Backup(args) => volumes::backup::run(&args),

@@ -18,7 +18,7 @@ use holdfast_daemon::{clusters, show};
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::pb::{self, admin_client::AdminClient};
 use holdfast_rules::query::background;
-use holdfast_rules::store::{KvCommit, KvRead, StoreError, backup_record, read};
+use holdfast_rules::store::{KvCommit, KvRead, StoreError, backup_record, read, upkeep_record};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
@@ -131,11 +131,20 @@ fn volumes(
             sessions: sessions.remove(&settings.id).unwrap_or_default(),
             backed_up: backup_record::backed_up(view, settings.id)?,
             unsaved: unsaved::of_volume(unsaved, settings.id),
+            upkeep: upkeep_record::status(view, settings.id)?.map(without_errors),
             settings: Some(settings),
             ..Default::default()
         })
     };
     background::volumes(view)?.into_iter().map(status).collect()
+}
+
+/// An error may show the way to the bucket, and every user of the machine can read the dashboard.
+fn without_errors(mut upkeep: pb::UpkeepState) -> pb::UpkeepState {
+    for state in upkeep.checks.iter_mut().filter(|state| !state.error.is_empty()) {
+        state.error = "it has failed: `holdfast volumes` says why".to_owned();
+    }
+    upkeep
 }
 
 /// As `holdfast status`, with the requests and delays of each session, and without the way to the bucket.

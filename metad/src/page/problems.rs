@@ -3,7 +3,7 @@
 use holdfast_daemon::nodes::{self, NodeView};
 use holdfast_daemon::units::show_size;
 use holdfast_daemon::{clusters, show};
-use holdfast_proto::pb;
+use holdfast_proto::{checks, pb};
 use std::collections::BTreeSet;
 
 /// Log entries.
@@ -29,6 +29,7 @@ pub fn all(views: &[NodeView], volumes: &[pb::VolumeStatusReply], now: u64) -> V
         found.push("the nodes run different versions: finish the upgrade".to_owned());
     }
     found.extend(volumes.iter().flat_map(|volume| of_volume(volume, now as i64)).flatten());
+    found.extend(volumes.iter().flat_map(|volume| of_checks(volume, now as i64)));
     found
 }
 
@@ -62,6 +63,11 @@ fn of_unsaved(volume: &pb::VolumeStatusReply, now: i64) -> impl Iterator<Item = 
     })
 }
 
+fn of_checks(volume: &pb::VolumeStatusReply, now: i64) -> impl Iterator<Item = String> {
+    let name = volume.settings.as_ref().map_or("", |settings| &settings.name);
+    checks::complaints(volume, now).map(move |line| format!("volume {name}, {line}"))
+}
+
 fn of_volume(volume: &pb::VolumeStatusReply, now: i64) -> [Option<String>; 3] {
     let pb::VolumeSettings { name, capacity_bytes, inodes_max, .. } = volume.settings.clone().unwrap_or_default();
     let full = |used: u64, max: u64, flag: &str| {
@@ -70,12 +76,9 @@ fn of_volume(volume: &pb::VolumeStatusReply, now: i64) -> [Option<String>; 3] {
         })
     };
     let backup = match volume.backed_up {
-        None => Some(format!("volume {name} has no backup: run `systemctl enable --now holdfast-backup@{name}`")),
-        Some(last) => (last.sec < now - BACKUP_AGE_MAX_S).then(|| {
-            format!(
-                "volume {name} has no backup of the last three hours: see `systemctl status holdfast-backup@{name}`"
-            )
-        }),
+        None => Some(format!("volume {name} has no backup: run `systemctl enable --now holdfast-upkeep`")),
+        Some(last) => (last.sec < now - BACKUP_AGE_MAX_S)
+            .then(|| format!("volume {name} has no backup of the last three hours: see the log of its backup service")),
     };
     [full(volume.used_bytes, capacity_bytes, "capacity"), full(volume.used_inodes, inodes_max, "inodes"), backup]
 }

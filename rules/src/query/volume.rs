@@ -4,7 +4,7 @@
 use super::{View, background};
 use crate::apply::context::Ruling;
 use crate::apply::sessions::access;
-use crate::store::{backup_record, read, source_record};
+use crate::store::{backup_record, read, source_record, upkeep_record};
 use holdfast_proto::limits::SOURCES_MAX;
 use holdfast_proto::{FsErrno, pb};
 
@@ -42,6 +42,7 @@ pub fn answer(view: &View<'_>, identity: &str, query: &pb::VolumeQuery) -> Rulin
         backed_up: backup_record::backed_up(view.kv, volume)?,
         recovery: backup_record::recovery(view.kv, volume)?,
         unsaved: Vec::new(),
+        upkeep: upkeep_record::status(view.kv, volume)?,
         waiting_jobs: None,
         cache_groups: Vec::new(),
     })

@@ -60,6 +60,7 @@ kinds! {
     CHANGES = 0x3b,
     NAMED = 0x3c,
     RECOVERY = 0x3d,
+    UPKEEP = 0x45,
     REPAIRED = 0x54,
     NODE = 0x50,
     FOUNDING = 0x51,

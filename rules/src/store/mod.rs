@@ -31,6 +31,8 @@ pub mod slot_record;
 pub mod source_record;
 pub mod totals_record;
 pub mod txn;
+#[doc(hidden)]
+pub mod upkeep_record;
 
 /// Storage failed. This is never an answer to a client: the node stops.
 #[derive(Debug, thiserror::Error)]

@@ -6,6 +6,8 @@ use super::{Fault, Message};
 pub enum Foreign {
     /// Objects whose names begin with `cold` are archived, and those with `thawed` are restored.
     Archives,
+    /// Listings give the objects whose keys end like this the class of an archive.
+    ListedAsArchived(&'static str),
     /// A listing has its keys in descending order.
     Unsorted,
     /// Each request must say that its sender pays.
@@ -40,6 +42,10 @@ impl Foreign {
                 reply.set("x-amz-storage-class", "GLACIER");
                 reply.set("x-amz-restore", r#"ongoing-request="false", expiry-date="Fri, 01 Jan 2100 00:00:00 GMT""#);
             }
+            Foreign::ListedAsArchived(end) if target.contains("list-type") => change_listing(reply, |objects| {
+                let cold = objects.iter_mut().filter(|object| object.contains(&format!("{end}</Key>")));
+                cold.for_each(|object| object.push_str("<StorageClass>GLACIER</StorageClass>"));
+            }),
             Foreign::Unsorted if target.contains("list-type") => change_listing(reply, <[String]>::reverse),
             Foreign::Headers(key, lines) if target.ends_with(key) => reply.head.push_str(lines),
             _ => {}

@@ -17,16 +17,54 @@ use crate::spill::{Sortable, Spill, halves, joined};
 use crate::stale::ImportCheck;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::keys::{BlockName, slice_blocks};
+use holdfast_blocks::object::rates::Rate;
 use holdfast_blocks::{BlockError, Flaw};
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::checks::PARTS;
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::{pb, slice_id};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::time::{Duration, Instant};
 
 /// Ranges of files that a report names. A lost bucket damages all files.
 const NAMED_MAX: u64 = 100_000;
+/// A smaller object counts as so many bytes in the rate of a scrub, which thus bounds requests too.
+const OBJECT_BYTES_MIN: u32 = 128 << 10;
+const STAGED_PAUSE: Duration = Duration::from_secs(2);
+const ARCHIVE_REMEDY: &str =
+    "remove the lifecycle rule that archives, restore the object in the store, and give it a class that can be read";
+
+/// Which blocks are checked, and how.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Scope<'a> {
+    pub deep: bool,
+    /// Only the blocks in this part of a scrub.
+    pub part: Option<u32>,
+    /// Only a scrub has one. It needs no listing, and leaves imported objects to fsck.
+    pub scrub_rate: Option<&'a Rate>,
+    /// How long the check waits in all for blocks that their writers have not uploaded yet.
+    pub staged_max: Duration,
+}
+
+impl Scope<'_> {
+    pub fn is_scrub(&self) -> bool {
+        self.scrub_rate.is_some()
+    }
+
+    /// An object stays in its part, whichever files show it. The factor spreads ids that follow each other.
+    fn has(&self, slice_id: u64) -> bool {
+        self.part.is_none_or(|part| (slice_id.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as u32 % PARTS == part)
+    }
+}
+
+/// Why a block cannot be read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wrong {
+    Flawed(Flaw),
+    Archived,
+}
 
 /// Counts what was checked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -140,7 +178,11 @@ impl Sortable for Need {
 pub(super) struct ObjectCheck<'a> {
     volume: &'a Inspection<'a>,
     listing: Listing,
-    deep: bool,
+    scope: Scope<'a>,
+    /// All blocks to check were committed before this.
+    scanned: Instant,
+    /// The listing does not show all archived objects, as with the tiers of S3 Intelligent-Tiering.
+    hides_archives: bool,
     /// The last block that was counted, and the last one that was found good. Several files may share one.
     seen: Option<BlockName>,
     good: Option<BlockName>,
@@ -155,12 +197,25 @@ struct Job {
     block: BlockName,
     /// None for a block of JuiceFS, which has no checksum.
     crc32c: Option<u32>,
+    /// It has the right length, so the only doubt is whether it can be read.
+    is_listed: bool,
 }
 
 impl<'a> ObjectCheck<'a> {
-    pub fn new(volume: &'a Inspection<'a>, listing: Listing, deep: bool) -> ObjectCheck<'a> {
-        let (imports, (looked, found)) = (ImportCheck::new(deep), Default::default());
-        ObjectCheck { volume, listing, deep, seen: None, good: None, imports, looked, found }
+    pub fn new(volume: &'a Inspection<'a>, listing: Listing, scope: Scope<'a>) -> ObjectCheck<'a> {
+        let (imports, (looked, found)) = (ImportCheck::new(scope.deep), Default::default());
+        ObjectCheck {
+            volume,
+            listing,
+            scope,
+            scanned: Instant::now(),
+            hides_archives: false,
+            seen: None,
+            good: None,
+            imports,
+            looked,
+            found,
+        }
     }
 
     /// # Errors
@@ -168,6 +223,7 @@ impl<'a> ObjectCheck<'a> {
     pub async fn run(&mut self) -> Result<(), ClientError> {
         let (volume, mut needs) = (self.volume, Spill::default());
         volume.each_page(async |page| self.note_page(&page, &mut needs).await).await?;
+        self.scanned = Instant::now();
         let progress = volume.operator.stage("checking objects", Some(needs.count()));
         let mut needs = needs.sorted()?;
         while let Some(page) = needs.page().await? {
@@ -179,11 +235,13 @@ impl<'a> ObjectCheck<'a> {
 
     /// Checks the imported pieces, and notes the blocks of the others.
     async fn note_page(&mut self, page: &[pb::FilePiece], needs: &mut Spill<Need>) -> Result<(), ClientError> {
-        self.check_imported(page).await?;
+        if !self.scope.is_scrub() {
+            self.check_imported(page).await?;
+        }
         for found in page {
             let Some(slice) = found.slice.as_ref().filter(|slice| slice.slice_id != 0) else { continue };
             self.looked.slices_count += 1;
-            if slice.origin.is_some() {
+            if slice.origin.is_some() || !self.scope.has(slice.slice_id) {
                 continue;
             }
             let (place, block_bytes) = (Place::of(found, slice), self.volume.block_bytes);
@@ -208,16 +266,19 @@ impl<'a> ObjectCheck<'a> {
 
     async fn check_page(&mut self, page: &[Need]) -> Result<(), ClientError> {
         let mut jobs: Vec<Job> = Vec::new();
+        self.sample(page).await;
         for &Need { block, place, crc32c } in page {
             self.looked.objects_count += u64::from(self.seen.replace(block) != Some(block));
-            let needs_look = match self.deep {
+            let listed = self.listing.find(block).await?;
+            let needs_look = match self.scope.deep {
                 true => crc32c.is_some() || slice_id::is_foreign(block.slice_id),
-                false => !self.listing.has(block).await?,
+                // Some stores can read a class that others archive.
+                false => listed.is_none_or(|listed| listed.is_archived || self.hides_archives),
             };
             match jobs.last_mut() {
                 _ if !needs_look || self.good == Some(block) => {}
                 Some(job) if job.block == block => job.places.push(place),
-                _ => jobs.push(Job { places: vec![place], block, crc32c }),
+                _ => jobs.push(Job { places: vec![place], block, crc32c, is_listed: listed.is_some() }),
             }
         }
         let this = &*self;
@@ -225,25 +286,50 @@ impl<'a> ObjectCheck<'a> {
             let wrong = this.look(&mut job).await?;
             Ok::<_, ClientError>((job, wrong))
         });
-        let mut seen: Vec<(Job, Option<String>)> = looks.buffer_unordered(REQUESTS_MAX).try_collect().await?;
+        let mut seen: Vec<(Job, Option<Wrong>)> = looks.buffer_unordered(REQUESTS_MAX).try_collect().await?;
         seen.sort_by_key(|(job, _)| job.block);
-        for (Job { places, block, .. }, why) in seen {
-            self.looked.read_bytes += if self.deep { block.len.into() } else { 0 };
-            let Some(why) = why else {
-                self.good = Some(block);
-                continue;
+        for (Job { places, block, .. }, wrong) in seen {
+            self.looked.read_bytes += if self.scope.deep { block.len.into() } else { 0 };
+            let (why, remedy) = match wrong {
+                Some(Wrong::Flawed(flaw)) => (flaw.to_string(), None),
+                Some(Wrong::Archived) => ("it is archived".to_owned(), Some(ARCHIVE_REMEDY)),
+                None => {
+                    self.good = Some(block);
+                    continue;
+                }
             };
             for place in places {
-                self.found.add((&block.key(), &why, None), place.ino, place.shown(block, self.volume.block_bytes));
+                self.found.add((&block.key(), &why, remedy), place.ino, place.shown(block, self.volume.block_bytes));
             }
         }
         Ok(())
     }
 
+    /// Reads a byte of one block. The reply shows what no listing does: a lifecycle rule, or a hidden archive. Both
+    /// take old and large objects first. Any other failure is left to the check itself.
+    async fn sample(&mut self, page: &[Need]) {
+        let oldest_of_largest = page.iter().rev().map(|need| need.block).max_by_key(|block| block.len);
+        if let Some(block) = oldest_of_largest.filter(|_| !self.scope.deep) {
+            self.hides_archives |= self.peek(block).await == Ok(Some(Wrong::Archived));
+        }
+    }
+
     /// What is wrong with a block. None if it is good. Leaves only the pieces that still need a damaged block.
-    async fn look(&self, job: &mut Job) -> Result<Option<String>, ClientError> {
-        let wrong = match self.deep {
+    async fn look(&self, job: &mut Job) -> Result<Option<Wrong>, ClientError> {
+        loop {
+            let wrong = self.look_once(job).await?;
+            let may_come = wrong == Some(Wrong::Flawed(Flaw::NotUploaded)) && !job.places.is_empty();
+            if !may_come || self.scanned.elapsed() >= self.scope.staged_max {
+                return Ok(wrong);
+            }
+            tokio::time::sleep(STAGED_PAUSE).await;
+        }
+    }
+
+    async fn look_once(&self, job: &mut Job) -> Result<Option<Wrong>, ClientError> {
+        let wrong = match self.scope.deep {
             true => self.read(job).await?,
+            false if job.is_listed => self.peek(job.block).await?,
             false => self.head(job.block).await?,
         };
         if wrong.is_some() {
@@ -254,19 +340,29 @@ impl<'a> ObjectCheck<'a> {
         Ok(wrong)
     }
 
-    async fn head(&self, block: BlockName) -> Result<Option<String>, ClientError> {
+    async fn head(&self, block: BlockName) -> Result<Option<Wrong>, ClientError> {
         flaw_of(self.volume.bucket.size(block).await.map(|size| Flaw::check_size(block, size)))
     }
 
+    /// Reads one byte, which needs no key.
+    async fn peek(&self, block: BlockName) -> Result<Option<Wrong>, ClientError> {
+        let bucket = &self.volume.bucket;
+        let read = bucket.objects().get_range(&bucket.key(block), 0..1).await;
+        flaw_of(read.map(|_| Ok(())).map_err(|error| BlockError::of(block, error)))
+    }
+
     /// Reads a damaged block twice: the damage may have happened on the way, while the object itself is good.
-    async fn read(&self, job: &Job) -> Result<Option<String>, ClientError> {
+    async fn read(&self, job: &Job) -> Result<Option<Wrong>, ClientError> {
         match self.read_once(job).await? {
             Some(_) => self.read_once(job).await,
             None => Ok(None),
         }
     }
 
-    async fn read_once(&self, job: &Job) -> Result<Option<String>, ClientError> {
+    async fn read_once(&self, job: &Job) -> Result<Option<Wrong>, ClientError> {
+        if let Some(rate) = self.scope.scrub_rate {
+            rate.wait(job.block.len.max(OBJECT_BYTES_MIN).into()).await;
+        }
         let read = self.volume.bucket.get(job.block).await;
         flaw_of(read.map(|object| Flaw::check(job.block, job.crc32c, &object).map(drop)))
     }
@@ -283,11 +379,12 @@ impl<'a> ObjectCheck<'a> {
     }
 }
 
-/// What a look at a block has found, in words. None: it is sound.
-fn flaw_of(looked: Result<Result<(), Flaw>, BlockError>) -> Result<Option<String>, ClientError> {
+/// What a look at a block has found. None: it is sound.
+fn flaw_of(looked: Result<Result<(), Flaw>, BlockError>) -> Result<Option<Wrong>, ClientError> {
     match looked {
         Ok(Ok(())) => Ok(None),
-        Ok(Err(flaw)) | Err(BlockError::Flawed(_, flaw)) => Ok(Some(flaw.to_string())),
+        Ok(Err(flaw)) | Err(BlockError::Flawed(_, flaw)) => Ok(Some(Wrong::Flawed(flaw))),
+        Err(BlockError::Store(error)) if error.is_archived() => Ok(Some(Wrong::Archived)),
         Err(BlockError::Store(error)) => Err(error.into()),
     }
 }

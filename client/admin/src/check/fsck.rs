@@ -1,11 +1,13 @@
 //! Checks a volume's metadata against the invariants, and its objects against the metadata. A repair does what needs
 //! no guess.
 
-use super::blocks::{Damages, Looked, ObjectCheck, Untold};
+use super::blocks::{Damages, Looked, ObjectCheck, Scope, Untold};
+use super::record::{self, Finding};
 use crate::backup::newer;
 use crate::dependence::is_trashed;
 use crate::inspection::Inspection;
 use crate::objects::listing::Listing;
+use crate::spill::Spill;
 use crate::waiting;
 use bytes::Bytes;
 use holdfast_blocks::imports::REMEDY;
@@ -51,10 +53,32 @@ pub async fn examine(volume: &Inspection<'_>, options: Options) -> Result<Report
     if options.repair {
         repair(volume, &mut report).await?;
     }
+    check_all(volume, Scope { deep: options.deep, ..Scope::default() }, &mut report).await?;
+    let command = if options.deep { "fsck --deep" } else { "fsck" };
+    record::checked(volume, pb::Check::Fsck, finding(volume, &report, command)).await;
+    if options.deep {
+        record::checked(volume, pb::Check::Scrub, object_finding(&report, command)).await;
+    }
+    Ok(report)
+}
+
+pub(crate) async fn check_all(
+    volume: &Inspection<'_>,
+    scope: Scope<'_>,
+    report: &mut Report,
+) -> Result<(), ClientError> {
     let found = waiting::check(&volume.upkeep, volume.operator).await?;
     (report.index, report.left_count, report.left) = (found.index, found.count, found.findings);
-    let listing = Listing::new(volume.list(|_| ()).await?)?;
-    let mut check = ObjectCheck::new(volume, listing, options.deep);
+    check_objects(volume, scope, report).await
+}
+
+pub(crate) async fn check_objects(
+    volume: &Inspection<'_>,
+    scope: Scope<'_>,
+    report: &mut Report,
+) -> Result<(), ClientError> {
+    let listed = if scope.is_scrub() { Spill::default() } else { volume.list(|_| ()).await? };
+    let mut check = ObjectCheck::new(volume, Listing::new(listed)?, scope);
     check.run().await?;
     (report.looked, report.damages, report.untold) = (check.looked, check.found.damages, check.found.untold);
     let inos: BTreeSet<u64> = report.damages.values().flat_map(|damage| damage.shown.keys().copied()).collect();
@@ -65,8 +89,24 @@ pub async fn examine(volume: &Inspection<'_>, options: Options) -> Result<Report
             report.paths.entry(path.ino).or_default().push(String::from_utf8_lossy(&path.path).into_owned());
         }
     }
-    excuse_trash(volume, &mut report);
-    Ok(report)
+    excuse_trash(volume, report);
+    Ok(())
+}
+
+/// Names no file: every client of the volume, and the status dashboard, can read it.
+pub(crate) fn object_finding(report: &Report, command: &str) -> Finding {
+    let count = report.damages.len() as u64 + report.untold.objects;
+    (count > 0)
+        .then(|| format!("{count} objects are missing, damaged or archived: `holdfast {command}` names the files"))
+}
+
+pub(crate) fn finding(volume: &Inspection<'_>, report: &Report, command: &str) -> Finding {
+    let count = report.left_count;
+    let metadata = (count > 0).then(|| format!("the metadata has {count} problems: run `holdfast fsck`"));
+    [record::of_bucket(volume), metadata, object_finding(report, command)]
+        .into_iter()
+        .flatten()
+        .reduce(|all, one| all + "; " + &one)
 }
 
 /// An import puts a file into the trash when its object has changed or is gone. That is no damage, and no remedy could

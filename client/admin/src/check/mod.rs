@@ -4,3 +4,5 @@ pub mod blocks;
 pub mod fsck;
 pub mod gc;
 pub(crate) mod mentions;
+#[doc(hidden)]
+pub mod record;

@@ -1,6 +1,6 @@
 //! One list of all blocks of a volume, by slice. It is sorted on the disk, and read once from its beginning to its end.
 
-use super::pages;
+use super::pages::{self, Object};
 use crate::Operator;
 use crate::spill::{Sortable, Sorted, Spill, halves, joined};
 use holdfast_blocks::Bucket;
@@ -29,23 +29,25 @@ pub struct StoredBlock {
     pub name: BlockName,
     /// Size in the store. The name says which size it should have.
     pub size: u32,
+    pub is_archived: bool,
 }
 
 impl StoredBlock {
     pub fn new(name: BlockName, size: u64) -> StoredBlock {
-        StoredBlock { name, size: u32::try_from(size).unwrap_or(u32::MAX) }
+        StoredBlock { name, size: u32::try_from(size).unwrap_or(u32::MAX), is_archived: false }
     }
 }
 
 impl Sortable for StoredBlock {
     fn write(&self, block: &mut Vec<u8>) {
-        [self.name.slice_id, joined(self.name.index, self.name.len), self.size.into()].write(block);
+        let stored = joined(self.is_archived.into(), self.size);
+        [self.name.slice_id, joined(self.name.index, self.name.len), stored].write(block);
     }
 
     fn read(block: &mut &[u8]) -> Option<StoredBlock> {
-        let [slice_id, place, size] = Sortable::read(block)?;
-        let (index, len) = halves(place);
-        Some(StoredBlock::new(BlockName { slice_id, index, len }, size))
+        let [slice_id, place, stored] = Sortable::read(block)?;
+        let ((index, len), (archived, size)) = (halves(place), halves(stored));
+        Some(StoredBlock { name: BlockName { slice_id, index, len }, size, is_archived: archived != 0 })
     }
 }
 
@@ -60,18 +62,26 @@ pub async fn list(
     mut see: impl FnMut(&Listed),
 ) -> Result<Spill<StoredBlock>, ClientError> {
     let (progress, mut blocks) = (operator.stage("listing objects", None), Spill::default());
-    let take = async |page: Vec<(String, u64)>| {
+    let mut archived_count = 0;
+    let take = async |page: Vec<Object>| {
         progress.advance(page.len() as u64);
-        for (key, size) in page {
+        for Object { key, size, is_archived } in page {
             let object = bucket.recognise(key, size);
             see(&object);
             if let Listed::Block(name, size) = object {
-                blocks.push(StoredBlock::new(name, size))?;
+                archived_count += u64::from(is_archived);
+                blocks.push(StoredBlock { is_archived, ..StoredBlock::new(name, size) })?;
             }
         }
         Ok(())
     };
-    pages::each((settings, &**bucket.objects()), BLOCKS_PREFIX, take).await?;
+    pages::each_object((settings, &**bucket.objects()), BLOCKS_PREFIX, take).await?;
+    if archived_count > 0 {
+        operator.remark(&format!(
+            "warning: {archived_count} objects have the storage class of an archive, so their files may give EIO: \
+             check the lifecycle rules of the bucket"
+        ));
+    }
     Ok(blocks)
 }
 
@@ -90,6 +100,11 @@ impl Listing {
 
     /// Whether a block was listed with the length that it should have.
     pub async fn has(&mut self, name: BlockName) -> Result<bool, ClientError> {
+        Ok(self.find(name).await?.is_some())
+    }
+
+    /// The block, if it was listed with that length.
+    pub async fn find(&mut self, name: BlockName) -> Result<Option<StoredBlock>, ClientError> {
         if self.slice.first().is_none_or(|block| block.name.slice_id != name.slice_id) {
             self.slice.clear();
             while let Some(block) = self.rest.next_if(|block| block.name.slice_id <= name.slice_id).await? {
@@ -100,7 +115,7 @@ impl Listing {
             }
         }
         let at = self.slice.partition_point(|block| block.name < name);
-        Ok(self.slice.get(at).is_some_and(|block| block.name == name && sums::is_size(name.len, block.size.into())))
+        Ok(self.slice.get(at).copied().filter(|block| block.name == name && sums::is_size(name.len, block.size.into())))
     }
 
     /// Whether there was a question about each slice that has objects.

@@ -3,6 +3,7 @@
 //! `ObjectStore::list` returns all objects at once, so the pages come from a `Source` at the same place.
 
 use holdfast_blocks::keys::volume_prefix;
+use holdfast_blocks::object::source::pages::ARCHIVED;
 use holdfast_blocks::object::source::{Entry, Source};
 use holdfast_blocks::object::{ObjectError, ObjectStore};
 use holdfast_common::error::ClientError;
@@ -18,11 +19,32 @@ const PROOF: &str = "proof";
 /// # Errors
 /// The store cannot list them, or `visit` fails.
 pub async fn each(
-    (settings, store): (&pb::VolumeSettings, &dyn ObjectStore),
+    volume: (&pb::VolumeSettings, &dyn ObjectStore),
     below: &str,
     mut visit: impl AsyncFnMut(Vec<(String, u64)>) -> Result<(), ClientError>,
 ) -> Result<(), ClientError> {
-    let Some(place) = place(settings, below) else { return visit(store.list(below).await?).await };
+    let plain = |page: Vec<Object>| page.into_iter().map(|object| (object.key, object.size)).collect();
+    each_object(volume, below, async |page| visit(plain(page)).await).await
+}
+
+pub struct Object {
+    pub key: String,
+    pub size: u64,
+    /// By its storage class.
+    pub is_archived: bool,
+}
+
+async fn all_at_once(store: &dyn ObjectStore, below: &str) -> Result<Vec<Object>, ObjectError> {
+    Ok(store.list(below).await?.into_iter().map(|(key, size)| Object { key, size, is_archived: false }).collect())
+}
+
+/// As `each`, with all that a listing says.
+pub async fn each_object(
+    (settings, store): (&pb::VolumeSettings, &dyn ObjectStore),
+    below: &str,
+    mut visit: impl AsyncFnMut(Vec<Object>) -> Result<(), ClientError>,
+) -> Result<(), ClientError> {
+    let Some(place) = place(settings, below) else { return visit(all_at_once(store, below).await?).await };
     let is_directory = place.kind == "file";
     if is_directory {
         // Fails if the disk is not mounted.
@@ -33,7 +55,7 @@ pub async fn each(
     let mut next = match listing.page().await {
         // The directory may not exist yet. Only the store knows whether that is an error.
         Err(error) if is_directory || matches!(error, ObjectError::NotFound(_)) => {
-            return visit(store.list(below).await?).await;
+            return visit(all_at_once(store, below).await?).await;
         }
         first => first?,
     };
@@ -46,7 +68,11 @@ pub async fn each(
             return Err(ClientError::Object(format!("cannot list {}: {why}", source.name_of(&dir.key))));
         }
         let slash = if below.is_empty() { "" } else { "/" };
-        let object = |entry: Entry| ([below, slash, &String::from_utf8_lossy(&entry.key)].concat(), entry.size);
+        let object = |entry: Entry| Object {
+            key: [below, slash, &String::from_utf8_lossy(&entry.key)].concat(),
+            size: entry.size,
+            is_archived: entry.obstacle == Some(ARCHIVED),
+        };
         let objects = entries.into_iter().filter(is_object).map(object).collect();
         let (listed, visited) = futures::future::join(listing.page(), visit(objects)).await;
         visited?;

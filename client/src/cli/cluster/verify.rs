@@ -3,6 +3,7 @@
 use crate::cli::terminal::spinner;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line};
 use comfy_table::{ContentArrangement, Table, presets};
+use holdfast_admin::check::record;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::units;
 use holdfast_meta::verify::{Agreement, Verified, cluster_verify_showing};
@@ -45,7 +46,11 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let (_, config) = args.cluster.load()?;
     let spinner = spinner("the nodes meet at one log index");
     let show = |id, read| spinner.set_message(format!("node {id} checks its state: {read} records read"));
-    let verified = block_on(cluster_verify_showing(&config, Duration::from_secs(args.timeout), &show));
+    let verified = block_on(async {
+        let (nodes, agreement) = cluster_verify_showing(&config, Duration::from_secs(args.timeout), &show).await?;
+        record::verified(&config, &nodes, &agreement).await;
+        Ok((nodes, agreement))
+    });
     spinner.finish_and_clear();
     let (nodes, agreement) = verified?;
     let verdict = verdict(&nodes, &agreement);

@@ -3,8 +3,10 @@
 use crate::cli::terminal::Terminal;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line, size};
 use holdfast_admin::check::gc::{Report, Tally, adopt, collect};
+use holdfast_admin::check::record;
 use holdfast_admin::inspection::Inspection;
 use holdfast_common::error::ClientError;
+use holdfast_proto::pb::Check;
 use serde_json::{Value, json};
 use std::process::ExitCode;
 
@@ -60,6 +62,9 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
             collect(&volume, args.delete).await
         };
         let report = report.await;
+        if report.as_ref().is_ok_and(|report| args.delete || report.leaked.objects == 0) {
+            record::checked(&volume, Check::Gc, None).await;
+        }
         volume.close().await;
         report
     })?;

@@ -41,6 +41,7 @@ pub fn routes(node: Arc<RaftNode>, hub: Arc<Hub>, prometheus: PrometheusHandle) 
             // A state that cannot be read stops the node elsewhere.
             text += &measured.store().view(|view| hub.unsaved.metrics(view)).unwrap_or_default();
             text += &measured.store().view(|view| hub.waiting_jobs.metrics(view)).unwrap_or_default();
+            text += &measured.store().view(super::checks_service::metrics).unwrap_or_default();
             let all = hub.groups.lock().status(None, std::time::Instant::now());
             if !all.is_empty() {
                 let volumes = measured.store().view(holdfast_rules::query::background::volumes);

@@ -2,6 +2,7 @@
 
 pub mod admin_http;
 pub mod admin_service;
+pub(crate) mod checks_service;
 mod dump;
 mod dump_state;
 pub(crate) mod top_service;

@@ -108,7 +108,7 @@ impl UpkeepService {
 
 impl UpkeepService {
     /// Proposes a change of volumes.
-    async fn change<R: Message + Default>(&self, op: Op) -> Result<R, Status> {
+    pub(super) async fn change<R: Message + Default>(&self, op: Op) -> Result<R, Status> {
         let outcome = self.proposer.propose_local(op).await;
         // All of these changes can be repeated safely.
         match outcome.map_err(|failure| Status::unavailable(failure.message))?.verdict {

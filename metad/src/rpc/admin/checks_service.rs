@@ -1,0 +1,53 @@
+//! The gRPC service that records the results of periodic checks, and their metrics.
+
+use super::upkeep::UpkeepServer;
+use crate::metrics::{CHECK_DEADLINE, CHECK_FAILED, CHECK_TIME};
+use crate::rpc::connections::principal::Principal;
+use holdfast_proto::pb::checks_server::Checks;
+use holdfast_proto::version::LaterFeature;
+use holdfast_proto::{Op, checks, pb};
+use holdfast_rules::query::background;
+use holdfast_rules::store::{KvCommit, KvRead, StoreError, upkeep_record};
+use tonic::{Request, Response, Status};
+
+pub struct ChecksServer(pub UpkeepServer);
+
+impl ChecksServer {
+    async fn propose<O: Op>(&self, request: Request<O>) -> Result<Response<O::Reply>, Status> {
+        let service = &self.0.0;
+        service.node.store().view(|view| Principal::of(&request).check_admin(view))?;
+        if !LaterFeature::Checks.is_at(service.node.level()) {
+            return Err(Status::unimplemented("records of checks need feature level 4"));
+        }
+        service.change(request.into_inner().into_wire()).await.map(Response::new)
+    }
+}
+
+#[tonic::async_trait]
+impl Checks for ChecksServer {
+    async fn note(&self, request: Request<pb::NoteCheckOp>) -> Result<Response<pb::NoteCheckReply>, Status> {
+        self.propose(request).await
+    }
+
+    async fn lease(&self, request: Request<pb::LeaseUpkeepOp>) -> Result<Response<pb::LeaseUpkeepReply>, Status> {
+        self.propose(request).await
+    }
+}
+
+/// Lines for Prometheus. They bypass the recorder, which would keep the series of a volume that is gone.
+pub fn metrics(view: &dyn KvRead) -> Result<String, StoreError> {
+    let mut families = [CHECK_TIME, CHECK_DEADLINE, CHECK_FAILED]
+        .map(|(name, help)| (name, format!("# HELP {name} {help}\n# TYPE {name} gauge\n")));
+    for settings in background::volumes(view)? {
+        let (volume, upkeep) = (settings.name.clone(), upkeep_record::status(view, settings.id)?);
+        let status = pb::VolumeStatusReply { settings: Some(settings), upkeep, ..Default::default() };
+        for (state, deadline) in checks::with_deadlines(&status) {
+            let labels = format!("volume=\"{volume}\",check=\"{}\"", checks::name(state.check()));
+            let values = [state.succeeded.or(Some(0)), deadline, Some(checks::problem(state).is_some().into())];
+            for ((name, text), value) in families.iter_mut().zip(values) {
+                text.extend(value.map(|value| format!("{name}{{{labels}}} {value}\n")));
+            }
+        }
+    }
+    Ok(families.map(|(_, text)| text).concat())
+}
