@@ -64,6 +64,7 @@ containers tests/suites/containers.sh
 gateway tests/suites/gateway.sh
 csi tests/suites/csi.sh
 kubernetes tests/suites/kubernetes.sh
+kubernetes-lost tests/suites/kubernetes.sh lost
 planted target/debug/jepsen plant --seed $((round * 10 + 1))
 sound target/debug/jepsen plant --sound --seed $((round * 10 + 1))
 jepsen target/debug/jepsen matrix --hours 0.5 --seed $((round * 1000 + 1))

@@ -121,11 +121,31 @@ has 1 'disk: large' "the members' machines"
 has 0 '--insecure' "members speak TLS"
 refuses driver.cacheDir <<<'cacheGroup: {name: gpu}'
 
+made=$(make <<'END'
+storeAccess: {serviceAccountName: bucket, podLabels: {example.net/use: "true"}, env: [{name: AWS_PROFILE, value: red}]}
+controller: {serviceAccountAnnotations: {example.net/role: deleter}}
+driver: {cacheDir: /ssd/cache}
+cacheGroup: {name: gpu}
+upkeep: {enabled: true, tlsSecret: boss, backupKeySecret: seal, flags: [--keep=168]}
+gateway: {enabled: true}
+webdav: {enabled: true, storeAccess: {serviceAccountName: desks}}
+END
+)
+has 4 'serviceAccountName: "bucket"' "mounts, cache, upkeep and S3 have the service account"
+has 5 '"example.net/use": "true"' "they and the controller have the labels"
+has 5 'name: AWS_PROFILE' "and the variables"
+has 1 'serviceAccountName: "desks"' "a gateway may have another identity"
+has 1 'example.net/role' "the controller's own account"
+has 1 '/etc/holdfast/admin.pem' "only upkeep is an administrator"
+has 1 'HOLDFAST_BACKUP_KEY' "only upkeep has the key of backups"
+has 1 '--keep=168' "flags of upkeep"
+refuses app <<<'storeAccess: {podLabels: {app: mine}}'
+
 # `helm upgrade --reuse-values` from 0.2 has no value for keys.
 made=$(make <<<'{encryptSecret: null, gateway: {enabled: true, encryptSecret: null}}') || wrong "$made"
 has 0 'HOLDFAST_ENCRYPT_KEY' "an upgrade adds no key"
 # `helm upgrade --reuse-values` from 0.1 has none of the newer defaults.
-made=$(make <<<'{snapshotSchedule: null, cacheGroup: null, controller: null, gateway: null, webdav: null, driver: {cacheSize: null}}') || wrong "$made"
+made=$(make <<<'{upkeep: null, storeAccess: null, snapshotSchedule: null, cacheGroup: null, controller: null, gateway: null, webdav: null, driver: {cacheSize: null}}') || wrong "$made"
 
 refuses cache-size <<<'{driver: {cacheDir: /ssd}, storageClass: {mountOptions: [cache-size=1G]}}'
 refuses updateStrategy <<<'driver: {updateStrategy: rolling}'

@@ -149,11 +149,12 @@ serve_names() {
   touch "$dir/hosts"
   dnsmasq --keep-in-foreground --conf-file=/dev/null --no-resolv --no-hosts --addn-hosts="$dir/hosts" \
     --bind-interfaces --listen-address="$pods.1" --local=/cluster.local/ --local-ttl=0 --user=root &
+  echo $! >"$dir/dnsmasq.pid"
   while sleep 0.5; do
     api get pods --all-namespaces -o jsonpath="$format" 2>/dev/null | grep -E '^[0-9.]+ [^.]+\.[^.]+\.' >"$dir/hosts.new" || true
     if ! cmp -s "$dir/hosts.new" "$dir/hosts"; then
       cp "$dir/hosts.new" "$dir/hosts"
-      pkill -HUP -f "addn-hosts=$dir/hosts" || true
+      kill -HUP "$(cat "$dir/dnsmasq.pid")" || true
     fi
   done
 }
@@ -204,8 +205,11 @@ image() {
 
 # Ends all containers, and takes away all that is mounted below the kubelet.
 end_pods() {
-  pkill -9 -f "containerd-shim-runc-v2.*$socket" || true
   local group process
+  # The shims of this node work in its directory.
+  for process in $(find /proc/[0-9]*/cwd -maxdepth 0 -lname "$dir/containers/state/*" 2>/dev/null | cut -d / -f 3); do
+    kill -9 "$process" 2>/dev/null || true
+  done
   for group in $(find /sys/fs/cgroup -depth -type d -path '*kubepods*' 2>/dev/null); do
     for process in $(cat "$group/cgroup.procs" 2>/dev/null); do kill -9 "$process" 2>/dev/null || true; done
   done
@@ -228,8 +232,7 @@ reboot() {
 
 down() {
   local name
-  for name in names kubelet scheduler manager api; do end "$name"; done
-  pkill -f "addn-hosts=$dir/hosts" || true
+  for name in names dnsmasq kubelet scheduler manager api; do end "$name"; done
   end_pods
   for name in containerd etcd; do end "$name"; done
   sleep 1

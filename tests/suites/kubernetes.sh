@@ -2,10 +2,11 @@
 # Holdfast on a real Kubernetes node, as docs/use/kubernetes.md installs it: the chart starts metadata nodes and the
 # driver, claims become volumes, and pods go on while things go wrong.
 #
-#   tests/suites/kubernetes.sh [short|stage|snapshots|hand-over]
+#   tests/suites/kubernetes.sh [short|stage|snapshots|hand-over|lost]
 #
 # stage: short, and an encrypted volume with a stage. snapshots: only the installation, snapshots and clones.
 # hand-over: only the installation, and a pod that writes while the pods of the driver are replaced.
+# lost: only the installation, upkeep, and the loss of all disks of the metadata nodes.
 #
 # Needs root. The first run builds Kubernetes and Helm with Go (10 minutes), unless PATH has their programs.
 # conda-forge's kubernetes-server, kubernetes-node and kubernetes-helm have them. Ends with "N passed, N failed".
@@ -14,6 +15,7 @@
 . "$root/tests/kubernetes/stage.sh"
 . "$root/tests/kubernetes/snapshots.sh"
 . "$root/tests/kubernetes/hand_over.sh"
+. "$root/tests/kubernetes/lost.sh"
 kube=${HOLDFAST_KUBERNETES:-$tools/kubernetes}
 helm_version=3.22.2
 store=10.89.7.1:9100
@@ -40,12 +42,9 @@ serve_objects() {
   server=$!
 }
 
-# The commands of the page, and disks for the metadata nodes.
-install_chart() {
+make_disks() {
   local i
-  sed -n '/kubectl create namespace/,/^       cd \.\./p' "$root/docs/use/kubernetes.md" >"$work/commands"
-  (cd "$work" && rm -rf holdfast-setup && PATH=$bin:$PATH && set -e && . ./commands) || return
-  for i in 0 1 2; do
+  for i in "$@"; do
     install -d -m 777 "$kube/disks/$i"
     kubectl apply -f - <<END
 ---
@@ -53,6 +52,13 @@ install_chart() {
  capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce], hostPath: {path: $kube/disks/$i}}}
 END
   done
+}
+
+# The commands of the page, and disks for the metadata nodes.
+install_chart() {
+  sed -n '/kubectl create namespace/,/^       cd \.\./p' "$root/docs/use/kubernetes.md" >"$work/commands"
+  (cd "$work" && rm -rf holdfast-setup && PATH=$bin:$PATH && set -e && . ./commands) || return
+  make_disks 0 1 2
   helm lint "$root/deploy/kubernetes/holdfast" &&
     helm install holdfast "$root/deploy/kubernetes/holdfast" -n holdfast --set image=localhost/holdfast:1 \
       --set imagePullPolicy=Never --set driver.kubeletDir="$kube/kubelet" --set metad.antiAffinity=preferred \
@@ -198,6 +204,7 @@ at_end() {
   kill "$server" 2>/dev/null && kill -CONT "$server"
   kill "${snapshot_controller:-}" 2>/dev/null
   kubectl -n holdfast logs deploy/holdfast-controller --all-containers --tail=1000 >"$work/controller.log" 2>&1
+  kubectl -n holdfast logs deploy/holdfast-upkeep --tail=1000 >"$work/upkeep.log" 2>&1
   kubectl get pods -A >"$work/pods.log" 2>&1
   for i in node mounts; do kubectl -n holdfast logs "daemonset/holdfast-$i" --tail=1000; done >"$work/driver.log" 2>&1
   node down
@@ -232,7 +239,7 @@ check "three metadata nodes" kubectl -n holdfast rollout status statefulset/hold
 check "the driver" kubectl -n holdfast rollout status daemonset/holdfast-node --timeout=60s
 check "a Holdfast volume" within 30 format
 check "the manifests for clusters without Helm" manifests_are_current
-if [ "${1:-}" = snapshots ] || [ "${1:-}" = hand-over ]; then
+if [ "${1:-}" = snapshots ] || [ "${1:-}" = hand-over ] || [ "${1:-}" = lost ]; then
   "run_${1/-/_}"
   finish
   exit

@@ -14,8 +14,35 @@ cluster: ""
 tlsSecret: holdfast-client
 
 # Secret with the file volume.key: the keys of encrypted volumes, one in each line. Only pods that read and write data
-# get it: holdfast-mounts, and gateways. Empty: no volume is encrypted.
+# get it: mounts, caches, upkeep and gateways. Empty: no volume is encrypted.
 encryptSecret: ""
+
+# For volumes with --machine-credentials: the workload identity of the pods that reach the object store. These are
+# holdfast-mounts, -cache, -upkeep, -controller and the gateways.
+storeAccess:
+  # One that you have made. The controller keeps its own; see controller.serviceAccountAnnotations.
+  serviceAccountName: ""
+  # For instance {azure.workload.identity/use: "true"}.
+  podLabels: {}
+  # As in a container: [{name: NAME, value: VALUE}], or with valueFrom.
+  env: []
+
+# Backups, checks and a scrub for all Holdfast volumes; see docs/operate/checks.md.
+upkeep:
+  enabled: false
+  # One works, and the others stand by.
+  replicas: 1
+  # Secret with ca.pem, admin.pem and admin.key, from holdfast-setup/admin. Empty: the certificate of the driver, which
+  # is enough until `holdfast access enforce`.
+  tlsSecret: ""
+  # Secret with the file backup.key. Empty: backups are not encrypted.
+  backupKeySecret: ""
+  # For instance [--keep=168, --scrub-every=90d].
+  flags: []
+  nodeSelector: {}
+  tolerations: []
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
 
 metad:
   # Secret with ca.pem, secrets.key and, for each node, NAME.pem and NAME.key (holdfast-metad-0.pem, ...). Empty: no
@@ -69,6 +96,8 @@ cacheGroup:
     requests: {cpu: 100m, memory: 512Mi}
 
 controller:
+  # For instance {eks.amazonaws.com/role-arn: ...}. It deletes the objects of removed claims.
+  serviceAccountAnnotations: {}
   nodeSelector: {}
   tolerations: []
 
@@ -86,6 +115,8 @@ gateway:
   tlsSecret: ""
   # Secret with the key of its volume. Empty: encryptSecret above, if the gateway serves the volume above.
   encryptSecret: ""
+  # Empty: storeAccess above.
+  storeAccess: {}
   # Size of a cache on the disk of each pod (emptyDir), such as 20GiB. Empty: only in memory.
   cacheSize: ""
   # For instance [--multi-buckets, --read-only].
@@ -104,6 +135,7 @@ webdav:
   httpsSecret: ""
   tlsSecret: ""
   encryptSecret: ""
+  storeAccess: {}
   cacheSize: ""
   flags: []
   serviceType: ClusterIP

@@ -52,8 +52,20 @@
 {{- end }}
 {{- end -}}
 
-{{- /* Where a pod may run, and the names of the Secrets for its image. */ -}}
+{{- /* For pods that reach the object store. Each takes the value storeAccess. */ -}}
+{{- define "holdfast.storeLabels" -}}
+{{- range $name, $value := .podLabels }}, {{ quote $name }}: {{ quote $value }}{{ end -}}
+{{- end -}}
+
+{{- define "holdfast.storeEnv" -}}
+{{- with .env }}{{ toYaml . }}{{ end -}}
+{{- end -}}
+
+{{- /* Where a pod may run, its service account, and the names of the Secrets for its image. */ -}}
 {{- define "holdfast.pod" -}}
+{{- with (.access | default dict).serviceAccountName }}
+serviceAccountName: {{ quote . }}
+{{- end }}
 {{- with .root.Values.imagePullSecrets }}
 imagePullSecrets: {{- toYaml . | nindent 2 }}
 {{- end }}
@@ -108,6 +120,7 @@ exec 3<>/dev/tcp/127.0.0.1/9470 && printf 'GET /{{ . }} HTTP/1.0\r\n\r\n' >&3 &&
 {{- define "holdfast.daemonSet" -}}
 {{- $values := .root.Values -}}
 {{- $key := and (eq .name "mounts") $values.encryptSecret -}}
+{{- $access := and (eq .name "mounts") $values.storeAccess | default dict -}}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata: {name: holdfast-{{ .name }}}
@@ -122,7 +135,7 @@ spec:
   {{- end }}
   template:
     metadata:
-      labels: {app: holdfast-{{ .name }}}
+      labels: {app: holdfast-{{ .name }}{{ include "holdfast.storeLabels" $access }}}
       {{- if eq .name "mounts" }}
       annotations: {holdfast.io/hands-over: "yes"}
       {{- end }}
@@ -137,7 +150,7 @@ spec:
       hostPID: true
       {{- end }}
       dnsPolicy: ClusterFirstWithHostNet
-      {{- include "holdfast.pod" (dict "root" .root "on" $values.driver) | nindent 6 }}
+      {{- include "holdfast.pod" (dict "root" .root "on" $values.driver "access" $access) | nindent 6 }}
       containers:
         - name: {{ .name }}
           image: {{ $values.image }}
@@ -147,6 +160,7 @@ spec:
             - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
             {{- include "holdfast.env" .root | nindent 12 }}
             {{- include "holdfast.keyEnv" $key | nindent 12 }}
+            {{- include "holdfast.storeEnv" $access | nindent 12 }}
           {{- if eq .name "mounts" }}
           resources: {{- toYaml $values.driver.resources | nindent 12 }}
           {{- else }}

@@ -1,6 +1,7 @@
 {{- $own := .Values.cacheGroup | default dict }}
 {{- if $own.name }}
 {{- $dir := required "cacheGroup.name needs driver.cacheDir" .Values.driver.cacheDir }}
+{{- $access := .Values.storeAccess | default dict }}
 # Serves the cache of each machine to the others.
 apiVersion: apps/v1
 kind: DaemonSet
@@ -9,7 +10,7 @@ spec:
   selector: {matchLabels: {app: holdfast-cache}}
   template:
     metadata:
-      labels: {app: holdfast-cache}
+      labels: {app: holdfast-cache{{ include "holdfast.storeLabels" $access }}}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -17,7 +18,7 @@ spec:
       hostNetwork: true
       dnsPolicy: ClusterFirstWithHostNet
       {{- $on := dict "nodeSelector" ($own.nodeSelector | default .Values.driver.nodeSelector) "tolerations" .Values.driver.tolerations }}
-      {{- include "holdfast.pod" (dict "root" . "on" $on) | nindent 6 }}
+      {{- include "holdfast.pod" (dict "root" . "on" $on "access" $access) | nindent 6 }}
       containers:
         - name: cache
           image: {{ .Values.image }}
@@ -38,6 +39,7 @@ spec:
             - {name: NODE_IP, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}
             {{- include "holdfast.env" . | replace "/client." "/cache." | nindent 12 }}
             {{- include "holdfast.keyEnv" .Values.encryptSecret | nindent 12 }}
+            {{- include "holdfast.storeEnv" $access | nindent 12 }}
           resources: {{- toYaml ($own.resources | default dict) | nindent 12 }}
           # Root, because it shares the files of the cache with the mounts.
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}

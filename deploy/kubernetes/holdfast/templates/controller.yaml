@@ -1,7 +1,7 @@
 # Makes a volume for each claim. One is enough: nothing waits for it but new claims.
 apiVersion: v1
 kind: ServiceAccount
-metadata: {name: holdfast-controller}
+metadata: {name: holdfast-controller{{ with (.Values.controller | default dict).serviceAccountAnnotations }}, annotations: {{ toJson . }}{{ end }}}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -20,6 +20,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: holdfast
 subjects: [{kind: ServiceAccount, name: holdfast-controller, namespace: {{ .Release.Namespace }}}]
 ---
 {{- $snapshots := include "holdfast.hasVolumeSnapshots" . }}
+{{- $access := .Values.storeAccess | default dict }}
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: holdfast-controller}
@@ -28,7 +29,7 @@ spec:
   selector: {matchLabels: {app: holdfast-controller}}
   template:
     metadata:
-      labels: {app: holdfast-controller}
+      labels: {app: holdfast-controller{{ include "holdfast.storeLabels" $access }}}
       annotations: {kubectl.kubernetes.io/default-container: controller}
     spec:
       serviceAccountName: holdfast-controller
@@ -39,6 +40,7 @@ spec:
           imagePullPolicy: {{ .Values.imagePullPolicy }}
           command: [holdfast, csi, controller{{ if $snapshots }}, --claims, --listen, /csi/csi.sock{{ end }}]
           env: {{- include "holdfast.env" . | nindent 12 }}
+            {{- include "holdfast.storeEnv" $access | nindent 12 }}
           {{- include "holdfast.smallContainer" . | nindent 10 }}
           volumeMounts:
             - {name: socket, mountPath: /csi}

@@ -3,6 +3,7 @@
 {{- if $own.enabled }}
 {{- $hasMainVolume := eq (toString ($own.volume | default $.Values.volume)) (toString $.Values.volume) }}
 {{- $key := $own.encryptSecret | default (and $hasMainVolume $.Values.encryptSecret) }}
+{{- $access := $own.storeAccess | default $.Values.storeAccess | default dict }}
 ---
 # Serves a volume without a mount, so it needs no privileges.
 apiVersion: apps/v1
@@ -19,14 +20,14 @@ spec:
   selector: {matchLabels: {app: holdfast-{{ $name }}}}
   template:
     metadata:
-      labels: {app: holdfast-{{ $name }}}
+      labels: {app: holdfast-{{ $name }}{{ include "holdfast.storeLabels" $access }}}
       annotations: {prometheus.io/scrape: "true", prometheus.io/port: "9568"}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: 60
       securityContext: {runAsNonRoot: true, runAsUser: 65534, runAsGroup: 65534, fsGroup: 65534}
-      {{- include "holdfast.pod" (dict "root" $ "on" $own) | nindent 6 }}
+      {{- include "holdfast.pod" (dict "root" $ "on" $own "access" $access) | nindent 6 }}
       containers:
         - name: {{ $name }}
           image: {{ $.Values.image }}
@@ -48,6 +49,7 @@ spec:
             {{- end }}
           env: {{- include "holdfast.env" $ | nindent 12 }}
             {{- include "holdfast.keyEnv" $key | nindent 12 }}
+            {{- include "holdfast.storeEnv" $access | nindent 12 }}
           ports: [{name: clients, containerPort: {{ $port }}}, {name: metrics, containerPort: 9568}]
           {{- $scheme := or $own.httpsSecret (contains "--cert-file" (toString $own.flags)) | empty | ternary "HTTP" "HTTPS" }}
           readinessProbe:
