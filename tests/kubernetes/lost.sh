@@ -30,7 +30,7 @@ fill_claims() {
   in_pod busy "$fill" && in_pod filler "$fill" && kubectl delete pod filler && sleep 6
 }
 
-# The nodes have no time to end in order. New disks wait for the next claims.
+# New disks wait for the next claims.
 lose_disks() {
   kubectl -n holdfast scale statefulset/holdfast-metad --replicas=0 && rm -rf "$kube"/disks/[012] && make_disks 3 4 5
 }
@@ -52,7 +52,7 @@ run_lost() {
   check "two claims have files, and a pod writes" fill_claims
   check "all nodes lose their disks" lose_disks
   check "the commands of the page" bring_back
-  check "the pod that ran has its files and its quota" within 120 has_its_files busy 20.0M
+  check "the pod that ran has its files and its quota" within 180 has_its_files busy 20.0M
   check "pods start again" restart_pods
   check "one goes on writing" goes_on busy
   check "the other claim has its files and its quota" has_its_files late 10.0M

@@ -2,6 +2,7 @@
 
 use super::Driver;
 use crate::take_turn;
+use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::files::write_alone;
 use holdfast_tests::locker::Locker;
 use holdfast_tests::mount::Mount;
@@ -99,4 +100,24 @@ fn programs_get_errors_if_no_pod_of_the_mounts_comes_back() {
     });
     driver.mounts = driver.start_mounts();
     wait_for("the volume to be back", || fs::write(pod.join("g"), b"again").ok());
+}
+
+#[test]
+fn a_driver_that_is_killed_while_it_waits_for_a_dead_mount_ends() {
+    let cluster = Cluster::start_as(Shape { node_count: 1, ..Shape::without_sync() });
+    let mut driver = Driver::start(&cluster.format("silent"));
+    let volume_path = driver.publish("silent", "pod", false).expect("publishes").display().to_string();
+    let request = super::NodeGetVolumeStatsRequest { volume_id: "silent".into(), volume_path, ..Default::default() };
+    let mut node = driver.node();
+    driver.wait_for_spare();
+    cluster.pause(1);
+    wait_for("a call that hangs", || {
+        let call = node.node_get_volume_stats(request.clone());
+        driver.runtime.block_on(async { tokio::time::timeout(Duration::from_secs(1), call).await }).err()
+    });
+    driver.kill_mounts();
+    cluster.resume(1);
+    let mut node = driver.node.take().unwrap();
+    node.kill().expect("kills");
+    wait_for("the driver to end", || node.try_wait().expect("waits"));
 }

@@ -81,11 +81,15 @@ impl Driver {
         self.dir.join("mounts.log")
     }
 
-    /// As the end of its container, once the driver holds the mount.
-    fn kill_mounts(&mut self) {
+    fn wait_for_spare(&self) {
         let files = format!("/proc/{}/fd", self.node.as_ref().unwrap().id());
         let is_fuse = |file: fs::DirEntry| fs::read_link(file.path()).is_ok_and(|to| to == Path::new("/dev/fuse"));
         wait_for("a spare", || fs::read_dir(&files).expect("lists").flatten().any(is_fuse).then_some(()));
+    }
+
+    /// As the end of its container, once the driver holds the mount.
+    fn kill_mounts(&mut self) {
+        self.wait_for_spare();
         let keeper = self.mount_keeper();
         self.mounts.kill().and_then(|()| self.mounts.wait()).expect("ends");
         // SAFETY: takes no pointers. The keeper leads the group of its server.

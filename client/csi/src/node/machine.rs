@@ -52,6 +52,20 @@ fn given<'a>(what: &str, value: &'a str) -> Result<&'a str, Status> {
     if value.is_empty() { Err(Status::invalid_argument(format!("no {what} is given"))) } else { Ok(value) }
 }
 
+/// Runs work that may wait for a mount, on a thread without the descriptors of this process. No signal ends such a
+/// wait. So after the driver's end, the thread would keep the spares open, and with them the dead mount that it waits
+/// for.
+fn on_mounts<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+    let apart = || {
+        // SAFETY: only this new thread loses descriptors, and `work` uses none but stderr and those that it opens. If
+        // the call fails, the thread goes on sharing them.
+        unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, libc::CLOSE_RANGE_UNSHARE) };
+        work()
+    };
+    let ended = tokio::task::block_in_place(|| std::thread::scope(|scope| scope.spawn(apart).join()));
+    ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
 impl Machine {
     pub fn new(name: String, url: MetaUrl, dir: &Path) -> Machine {
         let (mounts, targets) = (Mounts(dir.join("mounts")), Targets(dir.join("targets")));
@@ -80,7 +94,7 @@ impl Machine {
 
     async fn look_after(&self, spares: &Spares) -> io::Result<()> {
         let mut stays = self.turn.lock().await;
-        let targets = tokio::task::block_in_place(|| self.targets.look_after(&self.mounts))?;
+        let targets = on_mounts(|| self.targets.look_after(&self.mounts))?;
         stays.retain(|_, until| *until > Instant::now());
         for entry in self.mounts.entries()? {
             let is_used = targets.iter().any(|target| target.mount == entry.key) || stays.contains_key(&entry.key);
@@ -135,7 +149,7 @@ impl Machine {
             }
             self.targets.add(&target, &self.mounts)
         };
-        match tokio::task::block_in_place(add) {
+        match on_mounts(add) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 Err(Status::not_found(format!("there is no volume \"{id}\"")))
             }
@@ -206,7 +220,7 @@ impl Node for Arc<Machine> {
         if let Some(target) = self.targets.get(&path).map_err(failed)? {
             stays.insert(target.mount, Instant::now() + IDLE);
         }
-        tokio::task::block_in_place(|| self.targets.remove(&path)).map_err(failed)?;
+        on_mounts(|| self.targets.remove(&path)).map_err(failed)?;
         Ok(Response::new(NodeUnpublishVolumeResponse {}))
     }
 
@@ -219,7 +233,7 @@ impl Node for Arc<Machine> {
         if self.targets.get(&path).map_err(failed)?.is_none() {
             return Err(Status::not_found(format!("no volume is at {}", path.display())));
         }
-        let usage = tokio::task::block_in_place(|| usage(&path)).map_err(failed)?;
+        let usage = on_mounts(|| usage(&path)).map_err(failed)?;
         Ok(Response::new(NodeGetVolumeStatsResponse { usage }))
     }
 
