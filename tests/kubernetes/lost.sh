@@ -19,8 +19,10 @@ is_looked_after() { in_cluster volumes | grep -E '^ *data .*( +[0-9]+m ago){4}';
 secrets() { kubectl -n holdfast get secret holdfast-{metad,client,cache,admin} -o jsonpath='{range .items[*]}{.data}{"\n"}{end}'; }
 renew_all() {
   local before
+  echo outdated >"$work/holdfast-setup/metad/secrets.key"
   kubectl -n holdfast create secret generic holdfast-cache --from-file="$work/holdfast-setup/cache" &&
-    before=$(secrets) && as_printed "$(commands_of 'Renewing certificates')" && ! secrets | grep -qxF "$before"
+    before=$(secrets) && as_printed "$(commands_of 'Renewing certificates')" && ! secrets | grep -xF "$before" >/dev/null &&
+    ! secrets | grep -F "$(echo outdated | base64)" >/dev/null
 }
 
 busy_pod() { pod busy kept 'while true; do date >>/v/log; sleep 0.3; done' && running busy; }
@@ -48,7 +50,7 @@ is_sound() { kubectl -n holdfast exec deploy/holdfast-upkeep -- holdfast fsck da
 run_lost() {
   check "upkeep is switched on" switch_upkeep_on
   check "the volume is backed up and checked" within 120 is_looked_after
-  check "a renewal changes each Secret" renew_all
+  check "a renewal changes each Secret, and leaves secrets.key" renew_all
   check "two claims have files, and a pod writes" fill_claims
   check "all nodes lose their disks" lose_disks
   check "the commands of the page" bring_back
