@@ -34,7 +34,8 @@ fill_claims() {
 
 # New disks wait for the next claims.
 lose_disks() {
-  kubectl -n holdfast scale statefulset/holdfast-metad --replicas=0 && rm -rf "$kube"/disks/[012] && make_disks 3 4 5
+  kubectl -n holdfast scale statefulset/holdfast-metad --replicas=0 &&
+    kubectl -n holdfast delete pod -l app=holdfast-metad --ignore-not-found && rm -rf "$kube"/disks/[012] && make_disks 3 4 5
 }
 # Nobody is at a terminal here, to be asked for keys and consent.
 bring_back() {
