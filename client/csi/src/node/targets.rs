@@ -122,7 +122,8 @@ pub fn give_to(group: u32, target: &Target, mounts: &Mounts) -> io::Result<()> {
         return Ok(());
     }
     let source = open_source(mounts, target)?;
-    let path = format!("/proc/self/fd/{}", source.as_raw_fd());
+    // This thread has descriptors of its own (`on_mounts`).
+    let path = format!("/proc/thread-self/fd/{}", source.as_raw_fd());
     let give = || {
         let found = fs::metadata(&path)?;
         if found.gid() != 0 || group == 0 {
