@@ -95,7 +95,7 @@ impl Client {
         let pushes = self.pushes.clone();
         tokio::spawn(async move {
             dice::pause().await;
-            let _ = pushes.send(pb::Push { event: Some(event), ..Default::default() });
+            let _ = pushes.send(pb::Push { event: Some(event) });
         });
     }
 }
