@@ -4,6 +4,7 @@ import errno
 import glob
 import os
 import posixpath
+import re
 from typing import Any
 
 from .file import refusal
@@ -23,11 +24,11 @@ def split(fs: Any, path: str) -> tuple[str, str]:
 
 
 def matches(fs: Any, path: str, maxdepth: int | None = None, *, removes: bool = False) -> list[str]:
-    """`removes`: brackets alone make no pattern. Otherwise a second removal of `run[1]` would take `run1`."""
+    """`removes`: one character in brackets is no pattern, or a second removal of `run[1]` would take `run1`."""
     if maxdepth is not None and maxdepth < 1:
         raise ValueError("maxdepth must be at least 1")
     literal, pattern = split(fs, path)
-    if not pattern or (removes and "*" not in pattern and "?" not in pattern):
+    if not pattern or (removes and not glob.has_magic(re.sub(r"\[\w\]", "", pattern))):
         return [literal + pattern]
     return list(fs.glob(glob.escape(literal) + pattern, maxdepth=maxdepth))
 
