@@ -17,6 +17,8 @@ pub mod listen;
 pub mod machine;
 #[cfg(feature = "manual")]
 pub mod manual;
+#[doc(hidden)]
+pub mod memory;
 pub mod metrics;
 pub mod nodes;
 pub mod pem_file;
@@ -25,6 +27,8 @@ pub mod random;
 #[doc(hidden)]
 pub mod resources;
 pub mod show;
+#[doc(hidden)]
+pub mod suspend;
 pub mod text_file;
 pub mod tls;
 pub mod units;

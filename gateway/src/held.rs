@@ -3,6 +3,7 @@
 
 use crate::http::plain;
 use bytes::Bytes;
+use holdfast_daemon::memory;
 use hyper::body::{Body, Frame, SizeHint};
 use hyper::{Response, StatusCode};
 use std::io;
@@ -21,7 +22,8 @@ const SHARED_BYTES: usize = 512 << 20;
 /// What it costs at least to keep a piece.
 const PIECE_BYTES_MIN: usize = 128;
 
-static SHARED: std::sync::LazyLock<Arc<Semaphore>> = std::sync::LazyLock::new(|| Semaphore::new(SHARED_BYTES).into());
+static SHARED: std::sync::LazyLock<Arc<Semaphore>> =
+    std::sync::LazyLock::new(|| Semaphore::new(memory::fitted_for_blocks(SHARED_BYTES)).into());
 
 /// The memory of one request.
 #[derive(Clone)]

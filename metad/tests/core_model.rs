@@ -150,7 +150,7 @@ fn all_orphans_end_once_all_sessions_have() {
         };
         let sessions = store.view(|view| query::sessions(view)).expect("reads");
         let ids = sessions.iter().map(|session| session.info.session).collect();
-        send(ENTRIES + 1, pb::ExpireSessionsOp { sessions: ids }.into_wire());
+        send(ENTRIES + 1, pb::ExpireSessionsOp { sessions: ids, timed_out: true }.into_wire());
         let inos = store.view(|view| query::reclaimable(view, 1, 1000)).expect("reads");
         send(ENTRIES + 2, pb::ReclaimOp { volume: 1, inos, answered_through: None }.into_wire());
         let left = store.view(|view| query::reclaimable(view, 1, 1000)).expect("reads");

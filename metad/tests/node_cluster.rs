@@ -94,7 +94,10 @@ async fn what_breaks_the_protocol_is_answered_and_harms_nobody() {
         (mkdir(session, 1 << 20, 1, "x"), FailureCode::Malformed),
         (
             pb::Mutation {
-                op: Some(mutation::Op::ExpireSessions(pb::ExpireSessionsOp { sessions: vec![session] })),
+                op: Some(mutation::Op::ExpireSessions(pb::ExpireSessionsOp {
+                    sessions: vec![session],
+                    timed_out: true,
+                })),
                 ..Default::default()
             },
             FailureCode::Malformed,

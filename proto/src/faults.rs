@@ -139,6 +139,8 @@ pub enum LaterBug {
     InheritedRange,
     /// Mount: a write lock becomes a read lock without a commit.
     UnsavedDowngrade,
+    /// Mount: a program that has lost a lock goes on changing other files.
+    UnfencedProgram,
 }
 
 impl LaterBug {
@@ -158,6 +160,7 @@ impl LaterBug {
         ("late-release-unlocks", LaterBug::LateReleaseUnlocks),
         ("inherited-range", LaterBug::InheritedRange),
         ("unsaved-downgrade", LaterBug::UnsavedDowngrade),
+        ("unfenced-program", LaterBug::UnfencedProgram),
     ];
 
     pub fn name(self) -> &'static str {

@@ -119,6 +119,7 @@ operations! {
     SetLockOp => SetLock, "set_lock", SetLockReply, Session, Keeps;
     CancelLockOp => CancelLock, "cancel_lock", CancelLockReply, Session, Keeps;
     DropLocksOp => DropLocks, "drop_locks", Empty, Session, Keeps;
+    RetakeLocksOp => RetakeLocks, "retake_locks", Empty, Session, Keeps;
     ReturnLocksOp => ReturnLocks, "return_locks", Empty, Session, Keeps;
     HoldOp => Hold, "hold", Empty, Session, Keeps;
     ReleaseOp => Release, "release", Empty, Session, Keeps;

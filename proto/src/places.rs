@@ -29,6 +29,7 @@ pub fn places(op: &Op) -> Vec<Place<'_>> {
         Op::JoinQuota(op) => op.inos.iter().map(|ino| (*ino, None)).collect(),
         Op::TouchAtimes(op) => op.reads.iter().map(|read| (read.ino, None)).collect(),
         Op::SetLock(op) => vec![(op.ino, None)],
+        Op::RetakeLocks(op) => vec![(op.ino, None)],
         Op::Tmpfile(op) => vec![(op.parent, None)],
         Op::Finish(op) => op.files.iter().map(|file| (file.ino, None)).collect(),
         Op::Own(op) => vec![(op.ino, None)],

@@ -116,6 +116,10 @@ pub enum LaterFeature {
     PlacedBackups,
     /// The results of periodic checks, and the lease of `holdfast upkeep`.
     Checks,
+    /// No limit refuses the commit of data that write(2) has accepted.
+    AcceptedWrites,
+    /// A client gets the locks of a session that has timed out back, if nobody has taken them.
+    LapsedLocks,
 }
 
 impl LaterFeature {
@@ -128,7 +132,7 @@ impl LaterFeature {
             LaterFeature::FileFlags | LaterFeature::Tmpfiles | LaterFeature::Changes => 3,
             LaterFeature::Revocations => 4,
             LaterFeature::RestoredAccess | LaterFeature::PlacedBackups => 4,
-            LaterFeature::Checks => 4,
+            LaterFeature::Checks | LaterFeature::AcceptedWrites | LaterFeature::LapsedLocks => 4,
         }
     }
 

@@ -110,7 +110,7 @@ fn requests_that_break_the_protocol_are_named() {
     let session = open_session();
     let empty = send(vec![hello(), request(1, mutation(session, 0, 1, None))]);
     assert_eq!(empty.failure(1), Some(FailureCode::Malformed), "{empty:?}");
-    let leaders_own = pb::mutation::Op::ExpireSessions(pb::ExpireSessionsOp { sessions: vec![1] });
+    let leaders_own = pb::mutation::Op::ExpireSessions(pb::ExpireSessionsOp { sessions: vec![1], timed_out: true });
     let taken = send(vec![hello(), request(2, mutation(0, 0, 0, Some(leaders_own)))]);
     assert_eq!(taken.failure(2), Some(FailureCode::Malformed), "only the leader may end sessions: {taken:?}");
     let slot = send(vec![hello(), request(3, mutation(session, limits::SESSION_SLOTS_MAX, 1, Some(mkdir(b"x"))))]);

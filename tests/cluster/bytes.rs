@@ -123,3 +123,20 @@ assert there.read_bytes() == bytes([7]) * size
 "#;
     run(&[], program);
 }
+
+#[test]
+fn the_kernel_has_a_smaller_size_before_a_lock_returns() {
+    let program = r#"
+def cached_size(fd):
+    found, EMPTY_PATH, DONT_SYNC, SIZE = ctypes.create_string_buffer(256), 0x1000, 0x4000, 0x200
+    assert libc.statx(fd, b"", EMPTY_PATH | DONT_SYNC, SIZE, found) == 0
+    return struct.unpack_from("Q", found, 40)[0]
+for lock in fcntl.flock, fcntl.lockf:
+    there.write_bytes(b"o" * 9000)
+    fd = os.open(here, os.O_RDWR)
+    os.truncate(there, 100)
+    lock(fd, fcntl.LOCK_EX); assert cached_size(fd) == 100
+    os.close(fd)
+"#;
+    run(&[], program);
+}

@@ -8,6 +8,7 @@ use holdfast_tests::oracle::Load;
 use holdfast_tests::tracer::Tracer;
 use holdfast_tests::{admin, crowd, process};
 use std::fs;
+use std::io::Write;
 
 const MIB: u64 = 1 << 20;
 
@@ -43,6 +44,13 @@ fn with_nearly_full_disks_files_can_still_be_removed_and_nothing_else_can_be_mad
         number += 1;
         refused(fs::write(mount.path(&format!("new-{number}")), b"")).then_some(())
     });
+    // The mount learns of it by the commit of a write, which is not lost.
+    let mut log = fs::File::options().append(true).open(mount.path("old")).unwrap();
+    log.write_all(b"!").and_then(|()| log.sync_all()).unwrap();
+    assert!(refused(log.write_all(b"?")));
+    assert_eq!(log.metadata().unwrap().len(), 8);
+    log.set_len(7).unwrap();
+    drop(log);
     assert!(refused(fs::create_dir(mount.path("dir"))));
     assert!(refused(std::os::unix::fs::symlink("target", mount.path("link"))));
     let why = "no space left (ENOSPC) on the metadata nodes";

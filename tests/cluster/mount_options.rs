@@ -199,3 +199,26 @@ fn users_may_have_other_numbers_on_this_machine() {
     let reader = User::new(1007, 1);
     assert_eq!(as_user.by(&reader).read("f", 0, 1), Ok(b"x".to_vec()));
 }
+
+#[test]
+fn with_compat32_listings_and_free_space_fit_into_32_bits() {
+    let mount = Mount::start_with(&shared::meta(), &["-o", "compat32"]);
+    let dir = mount.path(&shared::fresh_name());
+    (0..200).for_each(|number| fs::write(dir.join(number.to_string()), b"").unwrap());
+    let (path, mut offsets) = (std::ffi::CString::new(dir.to_str().unwrap()).unwrap(), Vec::new());
+    // SAFETY: the directory is open until the last call, and each entry is read before the next one.
+    let usage = unsafe {
+        let open = libc::opendir(path.as_ptr());
+        assert!(!open.is_null());
+        while let Some(offset) = libc::readdir(open).as_ref().map(|entry| entry.d_off) {
+            offsets.push(i32::try_from(offset).expect("is narrow"));
+            libc::seekdir(open, offset);
+        }
+        libc::closedir(open);
+        let mut usage = std::mem::zeroed();
+        assert_eq!(libc::statvfs(path.as_ptr(), &raw mut usage), 0);
+        usage
+    };
+    assert!(offsets.len() == 202 && offsets.is_sorted());
+    assert!(usage.f_bfree > 0 && usage.f_blocks.max(usage.f_files) <= u32::MAX.into());
+}

@@ -197,6 +197,8 @@ fn of_files(random: &mut StdRng, session: u64) -> Op {
             let (found_version, appended_at) = (small(random).into(), maybe(random, place));
             let written = maybe(random, time).and_then(|set| set.time);
             Op::CommitWrite(pb::CommitWriteOp {
+                is_accepted: random.random(),
+                is_late: random.random_range(0..8) == 0,
                 ino,
                 slices,
                 kill_priv: random.random(),
@@ -266,7 +268,14 @@ fn of_others(random: &mut StdRng) -> Op {
                 pid: small(random),
             };
             let delegation = pb::Delegation { since: random.random_range(0..300), locks: vec![lock; 2] };
-            Op::ReturnLocks(pb::ReturnLocksOp { ino, delegation: Some(delegation), unused: random.random() })
+            match random.random_range(0..3) {
+                0 => Op::RetakeLocks(pb::RetakeLocksOp {
+                    ino,
+                    session: random.random_range(0..4),
+                    locks: delegation.locks,
+                }),
+                n => Op::ReturnLocks(pb::ReturnLocksOp { ino, delegation: Some(delegation), unused: n == 1 }),
+            }
         }
         5 => Op::DropLocks(pb::DropLocksOp { ino, owners: vec![random.random_range(0..3), number(random)] }),
         6 => Op::Hold(pb::HoldOp { through_index: random.random_range(0..200), inos: inos(random) }),
@@ -291,7 +300,10 @@ fn of_leaders_and_operators(random: &mut StdRng) -> Op {
             answered_through: random.random::<bool>().then(|| random.random()),
         }),
         1 => Op::EmptyTrash(pb::EmptyTrashOp { volume: random.random_range(0..3) }),
-        2 => Op::ExpireSessions(pb::ExpireSessionsOp { sessions: vec![random.random_range(3..9), number(random)] }),
+        2 => Op::ExpireSessions(pb::ExpireSessionsOp {
+            sessions: vec![random.random_range(3..9), number(random)],
+            timed_out: true,
+        }),
         3 => Op::OpenSession(pb::OpenSessionOp {
             uuid: random.random::<[u8; 16]>().to_vec().into(),
             volume: pick(random, &["vol", "", "other"]).to_owned(),

@@ -21,6 +21,7 @@ struct page {
   _Atomic uint64_t asked;    // number of clock reads
   int64_t stall[2];          // least and greatest delay of a sync, ns
   _Atomic uint64_t stalled;  // number of delayed syncs
+  _Atomic int64_t asleep;    // added to CLOCK_BOOTTIME, ns
 };
 static struct page *page;
 
@@ -85,7 +86,7 @@ int clock_gettime(clockid_t id, struct timespec *t) {
   if (id == CLOCK_REALTIME || id == CLOCK_REALTIME_COARSE) {
     set(t, ns(t) + is.offset);
   } else if (id == CLOCK_MONOTONIC || id == CLOCK_MONOTONIC_RAW || id == CLOCK_MONOTONIC_COARSE || id == CLOCK_BOOTTIME) {
-    set(t, is.to + (int64_t)((double)(ns(t) - is.from) * is.rate));
+    set(t, is.to + (int64_t)((double)(ns(t) - is.from) * is.rate) + (id == CLOCK_BOOTTIME ? page->asleep : 0));
   } else {
     return 0;
   }

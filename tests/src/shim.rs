@@ -28,7 +28,8 @@ struct Reading {
 const ASKED_AT: u64 = 40;
 const STALL_AT: u64 = 48;
 const STALLED_AT: u64 = 64;
-const PAGE_LEN: usize = 72;
+const ASLEEP_AT: u64 = 72;
+const PAGE_LEN: usize = 80;
 
 /// The real monotonic clock: this process has no shim.
 fn monotonic_ns() -> i64 {
@@ -100,6 +101,12 @@ impl Shim {
         write(24, from_ns.to_ne_bytes());
         write(32, to_ns.to_ne_bytes());
         write(0, (sequence + 2).to_ne_bytes());
+    }
+
+    /// As if the machine had just slept for so long.
+    pub fn add_suspend(&self, id: u64, time: std::time::Duration) {
+        let asleep_ns = self.word(id, ASLEEP_AT) + time.as_nanos() as u64;
+        self.open(id).write_all_at(&asleep_ns.to_ne_bytes(), ASLEEP_AT).expect("write a page");
     }
 
     /// Number of times that the process has read a clock.

@@ -4,8 +4,10 @@
 mod pages;
 
 use bytes::Bytes;
+use holdfast_common::memory;
 use holdfast_notes::{Arena, Buffer};
 use pages::Pages;
+use std::sync::LazyLock;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Direct IO needs addresses, offsets and lengths that are multiples of this: the largest logical block of common
@@ -16,7 +18,7 @@ const ALIGNED_MIN: usize = 64 << 10;
 /// Buffers that have a whole block before they need it. The bound of written data counts only their bytes.
 const ROOMY_MAX: usize = 16;
 
-static ROOMY: Semaphore = Semaphore::const_new(ROOMY_MAX);
+static ROOMY: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(memory::fitted(ROOMY_MAX)));
 
 /// Memory that never grows, so it never moves.
 #[derive(Debug)]

@@ -48,7 +48,13 @@ impl From<Arc<dyn ObjectStore>> for BlockStore {
 impl BlockStore {
     /// Returns when the block is durable, or when the stage in memory has it.
     pub async fn put(&self, name: BlockName, body: Body) -> Result<(), ObjectError> {
-        let is_staged = self.memory_stage.as_ref().is_some_and(|stage| stage.take(name, &body));
+        self.put_as(name, body, true).await
+    }
+
+    /// Without `may_stage`, it returns only when the block is durable.
+    #[doc(hidden)]
+    pub async fn put_as(&self, name: BlockName, body: Body, may_stage: bool) -> Result<(), ObjectError> {
+        let is_staged = may_stage && self.memory_stage.as_ref().is_some_and(|stage| stage.take(name, &body));
         let stored = async { if is_staged { Ok(()) } else { self.bucket.put(name, body.clone()).await } };
         tokio::join!(stored, self.share(name, &body)).0?;
         self.keep(name, body);
@@ -236,7 +242,7 @@ impl BlockStore {
     async fn withdraw(&self, name: BlockName) {
         self.forget(name);
         if let Some(stage) = &self.memory_stage {
-            stage.uploaded(name).await;
+            stage.cancel(name).await;
         }
         if let Some(stage) = &self.disk_stage {
             stage.cancel(name).await;

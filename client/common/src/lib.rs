@@ -7,4 +7,4 @@ pub mod schedule;
 pub mod uploads;
 
 #[doc(hidden)]
-pub use holdfast_daemon::random;
+pub use holdfast_daemon::{memory, random, suspend};

@@ -19,6 +19,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 mod batch;
+mod dropping;
 pub mod keeping;
 mod packing;
 mod sharing;
@@ -451,19 +452,6 @@ impl Dirty {
             }
         }
         failure.map_or(Uploads::Stored, Uploads::Failed)
-    }
-
-    /// Returns the bytes lost, and the slices (id, length) whose objects are garbage for certain: they are stored, and
-    /// no commit of them was sent.
-    pub fn drop_all(&mut self) -> (u64, Vec<(u64, u32)>) {
-        let dropped = std::mem::take(&mut self.slices);
-        dropped.iter().for_each(|slice| self.unnoted.add(slice.seq, 0..slice.blocks.len()));
-        let bytes = dropped.iter().map(|slice| u64::from(slice.len)).sum();
-        let has_objects = |slice: &&DirtySlice| slice.is_ready() && slice.inline().is_none();
-        let unnamed = dropped.iter().filter(has_objects).filter(|slice| slice.doubt.is_none());
-        let mut objects: Vec<_> = unnamed.map(|slice| (slice.place().slice_id, slice.place().slice_len)).collect();
-        objects.dedup();
-        (bytes, objects)
     }
 
     /// The dirty pieces in `range` of the file, oldest first.

@@ -4,14 +4,15 @@
 use super::chunk_writer::{Batch, Uploads};
 use super::inode::{Inode, State};
 use super::layout::range_of;
+use super::shortage::{FULL_PAUSE, is_lack_of_room};
 use super::{Data, OpenFile, Unsaved};
-use holdfast_blocks::keys;
+use holdfast_blocks::keys::BlockName;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_notes::kinds::COMMIT;
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::limits::FILE_BYTES_MAX;
-use holdfast_proto::version::Feature;
+use holdfast_proto::version::{Feature, LaterFeature};
 use holdfast_proto::{FsErrno, pb};
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -88,9 +89,17 @@ impl<M: MetaApi> Data<M> {
     pub async fn save(&self, file: &OpenFile, unsaved: Unsaved) -> Result<Option<pb::Attr>, ClientError> {
         let (inode, wrote) = (&file.inode, file.wrote.swap(false, Relaxed));
         let through = inode.state.lock().dirty.last_seq();
-        let flushed = self.flush_inode(inode).await;
+        let (began, mut flushed) = (tokio::time::Instant::now(), self.flush_inode(inode).await);
+        while unsaved == Unsaved::Goes
+            && flushed.as_ref().is_err_and(is_lack_of_room)
+            && inode.check().is_ok()
+            && began.elapsed() < self.tuning.memory_wait_max
+        {
+            tokio::time::sleep(FULL_PAUSE).await;
+            flushed = self.flush_inode(inode).await;
+        }
         let Err(error) = &flushed else { return flushed };
-        if unsaved == Unsaved::Stays || (unsaved == Unsaved::GoesIfOwn && !wrote) {
+        if unsaved == Unsaved::Stays || (unsaved == Unsaved::GoesIfOwn && (!wrote || is_lack_of_room(error))) {
             file.wrote.fetch_or(wrote, Relaxed);
             return flushed;
         }
@@ -149,6 +158,9 @@ impl<M: MetaApi> Data<M> {
             if batch.seqs.is_empty() {
                 return Ok(last);
             }
+            if self.names_stuck_block(&batch) {
+                return Err(FsErrno::NoSpc.into());
+            }
             let Some(batch) = self.resolve_doubt(inode, batch).await? else { continue };
             // The next process of the mount finds the answer by the inode. It stays until the notes say what follows.
             let request = self.notes.request(COMMIT + inode.ino, false);
@@ -165,7 +177,16 @@ impl<M: MetaApi> Data<M> {
         let op = self.commit_op(inode, batch, kill_priv);
         let _choice = TimeChoice(inode);
         crash_point(Point::CommitBegin);
-        match self.meta.mutate(&own_creds(), op).await {
+        let (creds, again) = (own_creds(), pb::CommitWriteOp { is_accepted: true, ..op.clone() });
+        let mut answer = self.meta.mutate(&creds, op).await;
+        // The refusal tells this mount to accept no more.
+        if answer.as_ref().is_err_and(is_lack_of_room) {
+            self.shortage.at_cluster.store(true, Relaxed);
+            if self.shortage.has_ledger.load(Relaxed) && LaterFeature::AcceptedWrites.is_at(self.meta.level()) {
+                answer = Box::pin(self.meta.mutate(&creds, again)).await;
+            }
+        }
+        match answer {
             Ok(answer) => {
                 crash_point(Point::CommitDone);
                 self.committed(inode, batch, &answer.reply);
@@ -183,9 +204,12 @@ impl<M: MetaApi> Data<M> {
     }
 
     fn commit_op(&self, inode: &Inode, batch: &Batch, kill_priv: bool) -> pb::CommitWriteOp {
-        let (written, found_version) = inode.change(|state| {
+        let (written, found_version, is_late) = inode.change(|state| {
             state.in_commit.clone_from(&batch.seqs);
-            (state.write_time.commit_begins(), state.version)
+            // Appended data hides nothing.
+            let closed_at = state.closed_at.filter(|_| batch.appended_at.is_none());
+            let found = closed_at.filter(|version| *version < state.own_since).unwrap_or(state.version);
+            (state.write_time.commit_begins(), found, closed_at.is_some())
         });
         let mut slices = batch.slices.clone();
         self.crypt_inline(&mut slices);
@@ -193,7 +217,16 @@ impl<M: MetaApi> Data<M> {
             false => pb::CommitWriteOp { ino: inode.ino, slices, kill_priv, ..Default::default() },
             true => {
                 let appended_at = batch.appended_at;
-                pb::CommitWriteOp { ino: inode.ino, slices, kill_priv, written, found_version, appended_at }
+                pb::CommitWriteOp {
+                    ino: inode.ino,
+                    slices,
+                    kill_priv,
+                    written,
+                    found_version,
+                    appended_at,
+                    is_late,
+                    is_accepted: false,
+                }
             }
         }
     }
@@ -223,6 +256,7 @@ impl<M: MetaApi> Data<M> {
             }
             state.dirty.remove(&batch.seqs);
             state.commit_ended();
+            state.closed_at.take_if(|_| state.dirty.is_empty());
             state.kill_priv &= !state.dirty.is_empty();
             state.dirty_since = if state.dirty.is_empty() { None } else { Some(Instant::now()) };
         });
@@ -335,13 +369,11 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// Deletes the objects of slices that will never be committed. What stays only takes space, and `gc` finds it.
-    async fn delete_unnamed(&self, slices: &[(u64, u32)]) {
-        for (slice_id, len) in slices {
-            for name in keys::slice_blocks(*slice_id, *len, self.config.block_bytes) {
-                if let Err(error) = self.blocks.store.delete(name).await {
-                    tracing::warn!(key = %name, %error, "cannot delete a block that no file needs");
-                    return;
-                }
+    pub(super) async fn delete_unnamed(&self, names: &[BlockName]) {
+        for name in names {
+            if let Err(error) = self.blocks.store.delete(*name).await {
+                tracing::warn!(key = %name, %error, "cannot delete a block that no file needs");
+                return;
             }
         }
     }

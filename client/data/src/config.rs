@@ -4,6 +4,7 @@ use holdfast_blocks::codec::cipher::{Cipher, Kept};
 use holdfast_blocks::codec::formats;
 use holdfast_blocks::staging::disk::DiskStage;
 use holdfast_common::error::ClientError;
+use holdfast_common::memory;
 use holdfast_proto::pb;
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,8 +73,8 @@ impl Default for DataConfig {
     fn default() -> Self {
         DataConfig {
             block_bytes: holdfast_proto::limits::BLOCK_BYTES_DEFAULT,
-            buffer_bytes_max: 256 << 20,
-            cache_bytes_max: 512 << 20,
+            buffer_bytes_max: memory::fitted(256 << 20),
+            cache_bytes_max: memory::fitted(512 << 20) as u64,
             read_ahead_max: u64::MAX,
             caches_uploads: true,
             uploads_max: 32,

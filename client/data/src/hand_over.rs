@@ -77,7 +77,7 @@ impl<M: MetaApi> Data<M> {
     /// The first attributes of a file that was reopened.
     pub fn learn(&self, file: &OpenFile, attr: &pb::Attr) {
         let mut state = file.inode.state.lock();
-        state.quota = attr.quota;
+        (state.quota, state.owners) = (attr.quota, (attr.uid, attr.gid));
         state.observe(attr);
     }
 
@@ -100,6 +100,15 @@ impl<M: MetaApi> Data<M> {
                 edit.remove::<KeptFile>((ino, 0));
                 edit.remove::<kinds::File>((ino, 0));
             };
+            if noted.is_dirty
+                && !self.is_open(ino)
+                && let Some(left) = self.left(ino, found, parcel)
+            {
+                // It is closed, and its data waits for room.
+                let file = self.open(&pb::Attr { ino, ..pb::Attr::default() });
+                let state = &mut *file.inode.state.lock();
+                (state.handles, state.closed_at) = (0, Some(left.file.version));
+            }
             let Some(inode) = self.inode(ino) else {
                 // Its last handle is gone, and the flush at that release had saved or dropped its data.
                 self.notes.edit(forget);

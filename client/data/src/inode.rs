@@ -5,6 +5,7 @@ use super::layout::{overlap, range_of};
 use super::loss::Losses;
 use super::read_plan::SliceMap;
 use super::write_time::WriteTime;
+use holdfast_blocks::keys::BlockName;
 use holdfast_common::error::ClientError;
 use holdfast_notes::{Edit, Notes, kinds};
 use holdfast_proto::pb;
@@ -44,7 +45,7 @@ pub struct Inode {
     pub appends: tokio::sync::Mutex<()>,
     /// Held while `State::times` are sent.
     pub times_turn: tokio::sync::Mutex<()>,
-    /// Held by `Data::flush_together`.
+    /// Held by `Data::flush_together`, and by an attempt to save a closed file.
     pub flush_turn: tokio::sync::Mutex<()>,
     notes: Notes,
     losses: Arc<Losses>,
@@ -64,6 +65,10 @@ pub struct State {
     pub size: u64,
     /// The directory whose quota counts the file, as of the last open. 0: none.
     pub quota: u64,
+    /// Its user and group then.
+    pub owners: (u32, u32),
+    /// A writer has left unsaved data behind, at this data version. It must not arrive over later changes of others.
+    pub closed_at: Option<u64>,
     /// Data version of `size` and `maps`.
     pub version: u64,
     /// Since this data version, nobody but this mount has changed the data.
@@ -113,6 +118,8 @@ impl State {
             handles: 0,
             size: 0,
             quota: 0,
+            owners: (0, 0),
+            closed_at: None,
             version: 0,
             own_since: 0,
             overtaken: None,
@@ -280,11 +287,11 @@ impl State {
         (map.range().end > offset).then_some(map)
     }
 
-    /// Drops all dirty data because of `error`. Returns what `Dirty::drop_all` does.
-    pub fn lose(&mut self, error: ClientError) -> (u64, Vec<(u64, u32)>) {
+    /// Drops all dirty data because of `error`. Returns what `Dirty::drop_some` does.
+    pub fn lose(&mut self, error: ClientError) -> (u64, Vec<BlockName>) {
         self.loss.get_or_insert(error);
         (self.in_commit, self.times, self.dirty_since) = (Vec::new(), None, None);
-        self.dirty.drop_all()
+        self.dirty.drop_some(|_| true)
     }
 }
 
@@ -339,9 +346,9 @@ impl Inode {
         result
     }
 
-    /// The one place where unsaved data is given up: all of the file's, if `is_due` says so. Returns the slices whose
-    /// objects no file names.
-    pub fn give_up(&self, error: &ClientError, is_due: impl FnOnce(&mut State) -> bool) -> Vec<(u64, u32)> {
+    /// The one place where unsaved data is given up: all of the file's, if `is_due` says so. Returns the objects
+    /// that no file names.
+    pub fn give_up(&self, error: &ClientError, is_due: impl FnOnce(&mut State) -> bool) -> Vec<BlockName> {
         let (bytes, unnamed) =
             self.change(|state| is_due(state).then(|| state.lose(error.clone()))).unwrap_or_default();
         if bytes > 0 {
@@ -364,10 +371,10 @@ impl Inode {
         state.flushes == 0 && (is_old || has_only_times) && self.times_turn.try_lock().is_ok()
     }
 
-    /// Bytes that its next commits add to a quota. 0: to the volume.
-    pub fn growth_in(&self, quota: u64) -> u64 {
+    /// Whether it is closed, and its data waits for room.
+    pub fn is_left_dirty(&self) -> bool {
         let state = self.state.lock();
-        if quota == 0 || state.quota == quota { state.size_now() - state.size } else { 0 }
+        state.handles == 0 && state.is_dirty()
     }
 }
 

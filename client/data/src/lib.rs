@@ -35,6 +35,8 @@ pub use inode::Times;
 pub use near::{Aim, Near};
 pub use read_ahead::{Guesser, Reading};
 pub use released::End;
+#[doc(hidden)]
+pub use shortage::{Cut, Limit};
 pub use shown::Shown;
 
 mod buffer_pool;
@@ -57,6 +59,7 @@ mod read_plan;
 mod reclaim;
 mod released;
 mod repack;
+mod shortage;
 mod shown;
 mod times;
 mod upload;
@@ -73,8 +76,9 @@ mod model_test;
 pub enum Unsaved {
     /// The next flush tries again.
     Stays,
-    /// It goes if this handle has written some of it.
+    /// It goes if this handle has written some of it, unless it only lacks room.
     GoesIfOwn,
+    /// It goes. For room, the flush waits as long as a write does for memory.
     Goes,
 }
 
@@ -133,6 +137,7 @@ pub struct Data<M: MetaApi> {
     slices_unused: Mutex<u64>,
     notes: Notes,
     losses: Arc<loss::Losses>,
+    shortage: shortage::Shortage,
     /// The last process of the mount has died, perhaps for want of memory, and its data is not saved yet.
     is_recovering: AtomicBool,
     reclaiming: tokio::sync::Mutex<()>,
@@ -174,6 +179,7 @@ impl<M: MetaApi> Data<M> {
             me: me.clone(),
             notes: meta.notes(),
             losses: Arc::default(),
+            shortage: Default::default(),
             is_recovering: AtomicBool::new(false),
             meta,
             tuning,
@@ -208,7 +214,7 @@ impl<M: MetaApi> Data<M> {
         {
             let mut state = inode.state.lock();
             state.handles += 1;
-            state.quota = attr.quota;
+            (state.quota, state.owners) = (attr.quota, (attr.uid, attr.gid));
             state.observe(attr);
             if let Some(map) = self.guesser.take_slices(attr.ino, state.version) {
                 state.adopt(map);
@@ -300,18 +306,6 @@ impl<M: MetaApi> Data<M> {
         file.inode.state.lock().quota
     }
 
-    /// Uncommitted growth of the open files that count in a quota, bytes. 0: of all.
-    pub fn uncommitted_growth(&self, quota: u64) -> u64 {
-        self.all_inodes().iter().map(|inode| inode.growth_in(quota)).sum()
-    }
-
-    /// Commits that growth, as far as possible. Its writers hear of a failure at their own flush.
-    pub async fn commit_growth(&self, quota: u64) {
-        let inodes = self.all_inodes();
-        let grown = inodes.iter().filter(|inode| inode.growth_in(quota) > 0);
-        futures::future::join_all(grown.map(|inode| self.flush_inode(inode))).await;
-    }
-
     /// Data versions of an open inode, of which the newest is known, and its size with uncommitted writes. Between
     /// those versions, nobody but this mount has changed the data.
     #[doc(hidden)]
@@ -355,17 +349,26 @@ impl<M: MetaApi> Data<M> {
         let last = {
             let mut state = inode.state.lock();
             state.handles = state.handles.saturating_sub(1);
+            if file.wrote.load(Relaxed) && !state.dirty.is_empty() && self.was_short() {
+                state.closed_at = state.closed_at.or(Some(state.version));
+            }
             state.handles == 0
         };
         if !last {
             return;
         }
-        if let Err(error) = self.flush_inode(inode).await {
+        if let Err(error) = self.flush_inode(inode).await
+            && !shortage::is_lack_of_room(&error)
+        {
             inode.give_up(&error, |state| state.handles == 0 && state.is_dirty());
         }
         self.planner.lock().closed(inode.ino);
         self.guesser.guesses.closed(inode.ino);
         self.compact_after(inode, 0, true);
+        self.forget_if_closed(inode);
+    }
+
+    fn forget_if_closed(&self, inode: &Inode) {
         let mut inodes = self.inodes.lock();
         let is_released = inode.change(|state| {
             // The file may have been opened meanwhile, and also released.
@@ -427,7 +430,9 @@ impl<M: MetaApi> Data<M> {
                 tokio::time::sleep(dirty_max / 4).await;
                 let Some(data) = me.upgrade() else { return };
                 for inode in data.all_inodes() {
-                    if inode.is_flush_due(dirty_max) {
+                    if inode.state.lock().handles == 0 {
+                        data.tend_closed(&inode);
+                    } else if inode.is_flush_due(dirty_max) {
                         data.flush_in_background(&inode);
                     }
                     data.compact_at_rest(&inode);

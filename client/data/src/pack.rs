@@ -79,7 +79,8 @@ impl<M: MetaApi> Data<M> {
     pub(super) async fn put_packed(&self, slice_id: u64, index: u32, block: Bytes) -> Result<u32, ClientError> {
         let name = BlockName { slice_id, index, len: block.len() as u32 };
         let (body, crc32c) = sums::seal(block);
-        self.blocks.store.put(name, body).await?;
+        // Past the stage: these bytes are durable already, and must stay so.
+        self.blocks.store.put_as(name, body, false).await?;
         Ok(crc32c)
     }
 

@@ -17,6 +17,16 @@ pub enum End {
 }
 
 impl<M: MetaApi> Data<M> {
+    /// Uncommitted growth of the open files that count in a quota, bytes. 0: of all.
+    pub fn uncommitted_growth(&self, quota: u64) -> u64 {
+        self.growth_under(crate::Limit::Quota(quota))
+    }
+
+    /// Commits that growth, as far as possible.
+    pub async fn commit_growth(&self, quota: u64) {
+        self.commit_under(crate::Limit::Quota(quota)).await;
+    }
+
     /// The flush at an end. Others may write afterwards, so data that it cannot save is dropped: it must not arrive
     /// later. If this handle wrote nothing and `has_lock` is not set, failed data stays for its writers.
     pub async fn last_flush(&self, file: &OpenFile, end: End, has_lock: bool) -> Result<Option<pb::Attr>, ClientError> {

@@ -1,18 +1,19 @@
 //! Takes written bytes into memory, within the bound, and uploads full blocks in parallel.
 //!
-//! Invariant: a block waits on the stage on disk only if it makes its file longer. So the loss of that disk hides no
+//! Invariant: a block waits on a stage only if it makes its file longer. So the loss of that stage hides no
 //! bytes that the store has.
 
 use super::buffer_pool::Memory;
 use super::chunk_writer::{UploadJob, Writer};
 use super::inode::Inode;
+use super::shortage::is_lack_of_room;
 use super::{Data, OpenFile, layout};
 use bytes::Bytes;
 use holdfast_blocks::codec::sums;
 use holdfast_blocks::object::Body;
 use holdfast_blocks::staging::disk::{DiskStage, Staged};
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
+use holdfast_meta::{MetaApi, pinned};
 use holdfast_notes::{Edit, kinds, request};
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::faults::{self, Bug};
@@ -68,7 +69,7 @@ impl<M: MetaApi> Data<M> {
         }
         for part in layout::split(offset, data.len(), self.part_max) {
             let memory = self.memory(part.len).await?;
-            let writer = Writer { session: self.meta.session(), appends: appended.is_some() };
+            let writer = Writer { session: pinned::check(self.meta.session())?, appends: appended.is_some() };
             let bytes = &data[part.at..part.at + part.len as usize];
             let progress = appended.and_then(|before| {
                 let (key, len) = (request::key::<kinds::Appended>(0)?, (before + part.at + bytes.len()) as u64);
@@ -105,7 +106,8 @@ impl<M: MetaApi> Data<M> {
             (state.dirty.count(), state.flushes)
         };
         if count >= self.tuning.slices_max {
-            return self.flush_inode(inode).await.map(drop);
+            // This write is taken, and the next one is refused.
+            return self.flush_inode(inode).await.err().filter(|error| !is_lack_of_room(error)).map_or(Ok(()), Err);
         }
         if count >= self.tuning.slices_max / 4 && flushes == 0 {
             self.flush_in_background(inode);
@@ -131,7 +133,9 @@ impl<M: MetaApi> Data<M> {
             if let Ok(memory) = tokio::time::timeout(RELIEF_PAUSE, &mut take).await {
                 return memory;
             }
-            if self.blocks.store.is_uploading() {
+            if self.is_store_full() {
+                return Err(FsErrno::NoSpc.into());
+            } else if self.blocks.store.is_uploading() {
                 deadline = Instant::now() + self.tuning.memory_wait_max;
             } else if Instant::now() >= deadline {
                 tracing::error!("write buffers are full, and the object store takes nothing: writing fails");
@@ -176,11 +180,15 @@ impl<M: MetaApi> Data<M> {
             tokio::time::sleep(LATE).await;
         }
         crash_point(Point::UploadBegin);
-        let is_staged = self.stage(inode, &job, &body).await;
+        let extends = {
+            let mut state = inode.state.lock();
+            state.dirty.start_of(&job).is_some_and(|start| start >= state.size)
+        };
+        let is_staged = extends && self.stage(inode, &job, &body).await;
         if is_staged {
             self.blocks.store.share(name, &body).await;
         }
-        let stored = if is_staged { Ok(()) } else { self.blocks.store.put(name, body).await };
+        let stored = if is_staged { Ok(()) } else { self.blocks.store.put_as(name, body, extends).await };
         match stored {
             Ok(()) => {
                 crash_point(Point::UploadDone);
@@ -196,7 +204,8 @@ impl<M: MetaApi> Data<M> {
             }
             Err(error) => {
                 tracing::error!(ino = inode.ino, key = %name, %error, "upload failed; the data is kept and tried again");
-                inode.state.lock().dirty.failed(job, &error.into());
+                let error = self.upload_error(error);
+                inode.state.lock().dirty.failed(job, &error);
             }
         }
     }
@@ -223,13 +232,7 @@ impl<M: MetaApi> Data<M> {
     /// Puts a block on the stage. False: upload it.
     async fn stage(&self, inode: &Inode, job: &UploadJob, body: &Body) -> bool {
         let Some(stage) = self.open_stage() else { return false };
-        {
-            let mut state = inode.state.lock();
-            if state.dirty.start_of(job).is_none_or(|start| start < state.size) {
-                return false;
-            }
-            state.has_staged = true;
-        }
+        inode.state.lock().has_staged = true;
         let name = job.id.name(job.bytes.len() as u32);
         let is_staged = stage.take(Staged { ino: inode.ino, name }, body.clone()).await;
         if is_staged {
@@ -249,9 +252,12 @@ impl<M: MetaApi> Data<M> {
         self.busy_stage().is_some_and(|stage| stage.has_blocks_of(ino))
     }
 
-    /// As `DiskStage::drain`.
+    /// As `DiskStage::drain`. ENOSPC: blocks of either stage wait for room in the store.
     pub async fn drain_stage(&self, ino: Option<u64>) -> Result<(), ClientError> {
+        if self.is_stage_stuck() {
+            return Err(FsErrno::NoSpc.into());
+        }
         let Some(stage) = &self.config.stage else { return Ok(()) };
-        Ok(stage.drain(ino).await?)
+        stage.drain(ino).await.map_err(|error| self.upload_error(error))
     }
 }

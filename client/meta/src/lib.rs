@@ -16,6 +16,8 @@ pub mod outcome;
 #[doc(hidden)]
 pub mod pages;
 #[doc(hidden)]
+pub mod pinned;
+#[doc(hidden)]
 pub mod renewal;
 pub mod requests;
 #[cfg(test)]

@@ -196,6 +196,7 @@ impl Server {
     fn mount_config(&self, layers: &Layers) -> MountConfig {
         let mut config = self.config.mount.clone();
         config.options.read_only |= layers.session.read_only;
+        layers.vfs.is_narrow.store(self.command.is_narrow(), std::sync::atomic::Ordering::Relaxed);
         if let Some(text) = self.command.describe(&layers.settings, config.options.read_only) {
             layers.vfs.internal.turn_on(text);
         }

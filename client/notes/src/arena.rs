@@ -5,6 +5,7 @@
 //! until they are freed.
 
 use bytes::Bytes;
+use holdfast_daemon::memory;
 use memmap2::{MmapMut, MmapOptions, MmapRaw};
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::libc;
@@ -272,7 +273,7 @@ impl Arena {
 impl Table {
     /// A free extent that must lose its pages, with its length. It is of the size that has most.
     fn surplus(&mut self) -> Option<(Spot, usize)> {
-        (self.warm_bytes > WARM_BYTES_MAX).then_some(())?;
+        (self.warm_bytes > memory::fitted(WARM_BYTES_MAX)).then_some(())?;
         let (index, free) =
             self.free.iter_mut().enumerate().max_by_key(|(index, free)| free.with_pages.len() << index)?;
         let (spot, len) = (free.with_pages.pop()?, PAGE_BYTES << index);

@@ -6,6 +6,12 @@ use holdfast_proto::pb;
 use prost::Message;
 use std::collections::BTreeMap;
 
+mod locks;
+
+pub use locks::LockOwner;
+#[doc(hidden)]
+pub use locks::{HeldLocks, Holder};
+
 macro_rules! kinds {
     ($($number:literal $kind:ident,)*) => {
         $(impl Note for $kind { const KIND: u8 = $number; })*
@@ -23,7 +29,7 @@ macro_rules! kinds {
 
 kinds! {
     1 Connection, 2 Volume, 3 Session, 4 Slot, 5 Owner, 6 Step, 7 Losses, 8 Lost, 9 Unstored, 10 SliceIds, 11 File,
-    12 Handle, 13 Dir, 14 Internal, 15 LockOwner, 16 Delegation, 17 Orphan, 18 Permit, 19 Parcel,
+    12 Handle, 13 Dir, 14 Internal, 15 HeldLocks, 16 Delegation, 17 Orphan, 18 Permit, 19 Parcel,
     20 Unsynced, 30 KeptFile, 31 KeptBlock, 32 KeptUpload, 33 Inputs, 34 SharedMemory, 35 Lmdb,
     64 Answer, 65 Appended, 66 Failed, 67 Tries,
     128 DirtyFile, 129 DirtySlice, 130 Block, 131 Request, 132 Payload,
@@ -292,22 +298,6 @@ pub struct Internal {
     /// None: the access log.
     #[prost(bytes = "bytes", optional, tag = 1)]
     pub text: Option<Bytes>,
-}
-
-/// By inode and owner: somebody who may hold locks, or wait for some.
-#[derive(Clone, PartialEq, Message)]
-pub struct LockOwner {
-    #[prost(uint64, repeated, tag = 1)]
-    pub handles: Vec<u64>,
-    /// What may stand in the cluster's queue.
-    #[prost(uint64, repeated, tag = 2)]
-    pub waits: Vec<u64>,
-    /// The `pb::LockMode` of its flock(2) lock, where that is certain.
-    #[prost(int32, optional, tag = 3)]
-    pub flock: Option<i32>,
-    /// A close has returned, and could not release the locks yet.
-    #[prost(bool, tag = 4)]
-    pub is_closed: bool,
 }
 
 /// By inode: locks that the mount has granted by itself.

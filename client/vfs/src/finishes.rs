@@ -13,8 +13,7 @@ use std::time::Duration;
 
 /// Between two requests of a mount. No program waits for that, because the kernel releases files in the background.
 const PAUSE: Duration = Duration::from_millis(10);
-/// In /proc/N/stat, counted from 0 behind the thread's name.
-const EXIT_CODE_FIELD: usize = 49;
+const EXIT_CODE_FIELD: usize = 52;
 
 #[derive(Debug, Default)]
 pub(crate) struct Finishes {
@@ -44,10 +43,7 @@ fn has_ended(writer: u32, dying: u32) -> bool {
 /// Whether a thread that waits for its close was killed, or exits with a failure.
 fn is_failing(thread: u32) -> bool {
     // `stat` would wait for a thread in execve(2), which an exiting one is not (docs/internals/kernel.md).
-    let exit_code = || {
-        let stat = std::fs::read_to_string(format!("/proc/{thread}/stat")).ok()?;
-        stat.rsplit_once(')')?.1.split_ascii_whitespace().nth(EXIT_CODE_FIELD)?.parse::<i32>().ok()
-    };
+    let exit_code = || process::stat_field(thread, EXIT_CODE_FIELD);
     // A thread loses its memory before its files.
     let is_exiting = Status::read(thread).is_ok_and(|status| status.field("VmSize").is_none());
     is_exiting && process::has_own_proc() && exit_code().is_some_and(|code| code != 0)

@@ -138,9 +138,10 @@ impl<M: MetaApi> Vfs<M> {
             // Fails only after an unmount.
             let _ = self.uses.send(Use::Inherited(ino, noted));
         }
-        let closed = found.all::<kinds::LockOwner>().filter(|(_, owner)| owner.is_closed || planted(Bug::DroppedLocks));
+        let closed = found.all::<kinds::HeldLocks>().filter(|(_, owner)| owner.is_closed || planted(Bug::DroppedLocks));
         let closed = closed.map(|(key, _)| key).collect();
         let lost = found.all::<kinds::Lost>().map(|((ino, _), _)| ino).collect();
+        self.fence.resume(found);
         Resumed { stale, lost, closed, delegated: self.locks.resume(found, self.meta.session()) }
     }
 

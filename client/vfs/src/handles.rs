@@ -139,6 +139,8 @@ pub struct Handles {
     files: RwLock<HashMap<Fh, Arc<FileHandle>>>,
     /// Handles that may write, and of which a descriptor was closed.
     closed: Mutex<HashSet<Fh>>,
+    /// The thread that has opened a file, until `opener` has found its process (true).
+    openers: Mutex<HashMap<Fh, (u32, bool)>>,
     dirs: RwLock<HashMap<Fh, Arc<DirHandle>>>,
 }
 
@@ -190,6 +192,21 @@ impl Handles {
             .collect()
     }
 
+    pub(crate) fn note_opener(&self, fh: Fh, thread: u32) {
+        self.openers.lock().insert(fh, (thread, false));
+    }
+
+    /// The process that has opened a file, most `likely` this one. 0: unknown.
+    pub(crate) fn opener(&self, fh: Fh, likely: u32, process_of: fn(u32) -> u32) -> u32 {
+        let (number, is_process) = self.openers.lock().get(&fh).copied().unwrap_or_default();
+        if is_process || [0, likely].contains(&number) {
+            return number;
+        }
+        let process = process_of(number);
+        self.openers.lock().entry(fh).and_modify(|opener| *opener = (process, true));
+        process
+    }
+
     pub(crate) fn note_close(&self, fh: Fh) {
         self.closed.lock().insert(fh);
     }
@@ -201,6 +218,7 @@ impl Handles {
 
     pub fn remove_file(&self, fh: Fh) -> Option<Arc<FileHandle>> {
         self.closed.lock().remove(&fh);
+        self.openers.lock().remove(&fh);
         self.files.write().remove(&fh)
     }
 

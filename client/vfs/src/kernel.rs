@@ -22,6 +22,10 @@ pub trait KernelCache: Send + Sync + 'static {
     fn grow(&self, ino: u64, _size: u64, done: oneshot::Sender<()>) {
         self.refresh(ino, false, None, done);
     }
+    /// Makes the kernel ask for attributes until it has taken them, while a thread waits for a lock of the file.
+    /// Reports to `done` only if that has worked.
+    #[doc(hidden)]
+    fn shrink(&self, _ino: u64, _thread: u32, _done: oneshot::Sender<()>) {}
     /// Whether programs can map a file whose handle bypasses the pages.
     #[doc(hidden)]
     fn maps_direct_files(&self) -> bool {

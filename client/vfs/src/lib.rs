@@ -6,6 +6,8 @@ pub mod atimes;
 mod attributes;
 pub mod caller;
 pub mod dir_stream;
+mod family;
+mod fence;
 mod fh;
 mod finishes;
 #[doc(hidden)]
@@ -24,6 +26,7 @@ pub mod lmdb;
 mod lock_test;
 pub mod locks;
 mod losses;
+mod narrow;
 mod neighbours;
 pub mod ops;
 pub mod orphans;
@@ -77,6 +80,7 @@ use room::Room;
 use shared_memory::SharedMemory;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use under_way::UnderWay;
@@ -125,11 +129,13 @@ pub struct Vfs<M: MetaApi> {
     pub(crate) handles: Handles,
     pub inodes: Arc<Inodes>,
     pub(crate) locks: Arc<Locks>,
+    pub(crate) fence: fence::Fence,
     pub(crate) under_way: UnderWay,
     pub internal: internal::Internal,
     pub(crate) room: Room,
-    /// The same for the quotas of users and groups, by `uid << 32 | gid`.
-    pub(crate) owners_room: Room,
+    /// As narrow.rs says.
+    #[doc(hidden)]
+    pub is_narrow: AtomicBool,
     pub(crate) shared_memory: SharedMemory,
     pub(crate) lmdb: lmdb::Lmdb,
     pub(crate) visited: removed::Visited,
@@ -154,9 +160,11 @@ impl<M: MetaApi> Vfs<M> {
         let (uses, uses_rx) = mpsc::unbounded_channel();
         let inodes = Arc::new(Inodes::new(config.open_cache));
         let notes = meta.notes();
+        data.trust_writers();
         Arc::new(Vfs {
             neighbours: neighbours::Neighbours::new(meta.clone(), &data, config.root),
             pages: pages::PageCache::new(data.clone(), inodes::unused_max(config.open_cache)),
+            fence: fence::Fence::new(meta.session()),
             meta,
             data,
             handles: Handles::default(),
@@ -165,7 +173,7 @@ impl<M: MetaApi> Vfs<M> {
             under_way: UnderWay::default(),
             internal: internal::Internal::new(notes.clone()),
             room: Room::default(),
-            owners_room: Room::default(),
+            is_narrow: false.into(),
             shared_memory: SharedMemory::new(notes.clone()),
             lmdb: lmdb::Lmdb::new(notes.clone()),
             visited: removed::Visited::default(),
@@ -216,6 +224,7 @@ impl<M: MetaApi> Vfs<M> {
             self.data.release(handle.file.clone()).await;
             self.closed(handle.ino);
         }
+        clean &= self.data.save_all_closed().await;
         // An unmount does not wait for a cluster that is away.
         if tokio::time::timeout(ATIMES_AT_END, atimes::tell(self)).await.is_err() {
             tracing::debug!("access times of the last reads were not sent");

@@ -19,6 +19,7 @@ fn granted() -> pb::SetLockReply {
 /// Locks are granted, waits go on for as long as `waiting` says.
 fn answer(call: &Call, waiting: bool) -> Said {
     match call {
+        Call::Op(WireOp::RetakeLocks(_)) | Call::Ask(WireAsk::Readdir(_)) => Err(FsErrno::Again.into()),
         Call::Op(WireOp::SetLock(op)) if op.wait != 0 => say(&pb::SetLockReply::default()),
         Call::Op(WireOp::SetLock(_)) => say(&granted()),
         Call::Op(WireOp::DropLocks(_)) => say(&pb::Empty {}),

@@ -183,7 +183,7 @@ impl<M: MetaApi> Vfs<M> {
         orphans: fn(&O::Reply) -> Inos,
     ) -> Result<O::Reply, ClientError> {
         let _ticket = self.under_way.begin();
-        let reply = self.meta.mutate(&caller.creds(), op).await.map(|answer| answer.reply);
+        let reply = self.change(caller, &caller.creds(), op).await.map(|answer| answer.reply);
         reply.iter().flat_map(orphans).for_each(|ino| self.inodes.removed_here(ino));
         reply
     }

@@ -83,6 +83,24 @@ pub fn locks_by_description(waiting_thread: u32) -> bool {
     fs::read_to_string(format!("/proc/{waiting_thread}/syscall")).is_ok_and(|call| is_ofd_wait(&call))
 }
 
+/// A field of /proc/N/stat by its number in proc(5), from 3 on. It waits for a process in execve(2).
+pub(crate) fn stat_field(thread: u32, number: usize) -> Option<u64> {
+    let stat = fs::read(format!("/proc/{thread}/stat")).ok()?;
+    String::from_utf8_lossy(&stat).rsplit_once(')')?.1.split_ascii_whitespace().nth(number - 3)?.parse().ok()
+}
+
+/// Since the boot. It waits as `stat_field` does.
+pub(crate) fn start(process: u32) -> Option<Duration> {
+    const STARTTIME: usize = 22;
+    const TICK_MS: u64 = 10;
+    Some(Duration::from_millis(stat_field(process, STARTTIME)? * TICK_MS))
+}
+
+/// Empty on a kernel without cgroups.
+pub(crate) fn cgroups(process: u32) -> Option<String> {
+    fs::read_to_string(format!("/proc/{process}/cgroup")).ok().or_else(|| is_visible(process).then(String::new))
+}
+
 pub(crate) fn is_visible(thread: u32) -> bool {
     fs::exists(format!("/proc/{thread}")).unwrap_or(false)
 }
@@ -106,6 +124,16 @@ pub(crate) fn appends_by_flag(waiting_thread: u32, patience: Duration) -> bool {
     let is_write = words.next().and_then(|number| number.parse().ok()) == Some(libc::SYS_pwritev2);
     let flags = words.nth(5).and_then(|word| u64::from_str_radix(word.trim_start_matches("0x"), 16).ok());
     is_write && flags.is_some_and(|flags| flags & libc::RWF_APPEND as u64 != 0)
+}
+
+/// A path to the file for whose lock a thread waits. Only root is told. Call it aside, and with a deadline.
+#[doc(hidden)]
+pub fn file_being_locked(waiting_thread: u32, patience: Duration) -> Option<String> {
+    let call = waiting_call(waiting_thread, patience).filter(|_| has_own_proc())?;
+    let mut words = call.split_ascii_whitespace();
+    words.next()?.parse().ok().filter(|number| [libc::SYS_flock, libc::SYS_fcntl].contains(number))?;
+    let fd = u64::from_str_radix(words.next()?.trim_start_matches("0x"), 16).ok()? as u32;
+    Some(format!("/proc/{waiting_thread}/fd/{fd}"))
 }
 
 /// The path that a thread opens only to read it. None: it does something else, or /proc does not tell. Call it only for

@@ -109,6 +109,7 @@ fn handle<M: MetaApi>(vfs: &Arc<Vfs<M>>, event: Event) {
         }
         Event::Changed(changed) => {
             vfs.followed.ask_again(&changed.inos, std::time::Duration::ZERO);
+            (changed.has_settings || changed.has_quotas).then(|| vfs.room.forget());
             changed.has_changes.then(|| vfs.news.changes.send_replace(()));
             changed.has_settings.then(|| vfs.news.settings.send_replace(()));
         }
@@ -146,13 +147,8 @@ pub fn work<M: MetaApi>(data: &Arc<Data<M>>, event: Event) {
 fn session_lost<M: MetaApi>(vfs: &Arc<Vfs<M>>, session: u64) {
     tracing::error!(session, "the session was lost: writes that were not committed fail with EIO");
     vfs.data.fence();
-    let unlocked = vfs.locks.session_is_lost();
-    if !unlocked.is_empty() {
-        tracing::error!(
-            session,
-            count = unlocked.len(),
-            "locks were lost with the session: writes by the descriptors that held them fail with EIO"
-        );
-    }
+    let settling = vfs.clone();
+    // After a failure, the next change tries again.
+    tokio::spawn(async move { settling.settled_session().await });
     vfs.inodes.session_is_lost().into_iter().for_each(|ino| vfs.pages.spoil(ino));
 }

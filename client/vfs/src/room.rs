@@ -1,125 +1,174 @@
-//! Free space, so that write(2) fails with ENOSPC before the commit does. The server decides exactly, at the commit.
-//! This mount remembers its last answer for each quota for a while, and subtracts what was written since.
+//! Free space. write(2) decides, because no limit refuses the commit of what it has accepted. A mount accepts a share
+//! of the room that the cluster has told of. Then it commits, and asks again. So mounts that write at the same time
+//! exceed a limit by their shares at most, and one alone does not.
 
 use crate::{FileHandle, Vfs};
 use holdfast_common::error::ClientError;
+use holdfast_data::Limit;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::{FsErrno, pb};
 use parking_lot::Mutex;
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// How long an answer of the server is used.
 const FRESH: Duration = Duration::from_secs(5);
+const SHARES: u64 = 16;
+const SHARE_BYTES_MIN: u64 = 1 << 20;
+const SHARE_BYTES_MAX: u64 = 1 << 30;
 
-/// By quota (`Attr.quota`). 0 is the volume.
 #[derive(Debug, Default)]
-pub struct Room(Mutex<HashMap<u64, Known>>);
+pub struct Room(Mutex<HashMap<Limit, Arc<Mutex<Ledger>>>>);
 
-/// The server's last answer, less what was written since.
-#[derive(Clone, Copy, Debug)]
-struct Known {
-    at: Instant,
-    /// None: no limit.
-    free_bytes: Option<u64>,
+/// All numbers are places on one scale: the growth that this mount has accepted under a limit.
+#[derive(Debug, Default)]
+struct Ledger {
+    accepted: i128,
+    /// Up to here, writes have reached the buffers.
+    arrived: i128,
+    told: Option<Instant>,
+    share_end: i128,
+    room_end: i128,
 }
 
-impl Known {
+impl Ledger {
     fn is_fresh(&self, now: Instant) -> bool {
-        now.saturating_duration_since(self.at) < FRESH
+        self.told.is_some_and(|told| now.saturating_duration_since(told) < FRESH)
+    }
+
+    fn has_share(&self, wanted: u64, now: Instant) -> bool {
+        self.is_fresh(now) && self.accepted + i128::from(wanted) <= self.share_end
+    }
+
+    fn room(&self) -> u64 {
+        (self.room_end - self.accepted).clamp(0, u64::MAX.into()) as u64
+    }
+
+    /// The cluster had all up to `committed` when it said how much is `free`. None: there is no limit.
+    fn renew(&mut self, committed: i128, free: Option<u64>, now: Instant) {
+        let share = free.map(|free| (free / SHARES).clamp(SHARE_BYTES_MIN, SHARE_BYTES_MAX).min(free));
+        let end = |bytes: Option<u64>| bytes.map_or(i128::MAX, |bytes| committed + i128::from(bytes));
+        (self.told, self.share_end, self.room_end) = (Some(now), end(share), end(free));
     }
 }
 
-/// None: no limit.
-fn free(said: &pb::StatfsReply, uncommitted: u64) -> Option<u64> {
-    let used = said.used_bytes.saturating_add(uncommitted);
-    (said.capacity_bytes != 0).then(|| said.capacity_bytes.saturating_sub(used))
+/// The growth of a write that is on its way to the buffers, in the ledgers of its directory and of its owners.
+pub(crate) struct Arriving([Arc<Mutex<Ledger>>; 2], u64);
+
+impl Arriving {
+    fn has_share(&self, wanted: u64) -> [bool; 2] {
+        let now = Instant::now();
+        self.0.each_ref().map(|ledger| ledger.lock().has_share(wanted, now))
+    }
+
+    /// Takes as much of `wanted` as fits, if that is more than `hole`.
+    fn take(&mut self, wanted: u64, hole: u64) -> Result<u64, FsErrno> {
+        let [mut of_dir, mut of_owners] = self.0.each_ref().map(|ledger| ledger.lock());
+        let taken = wanted.min(of_dir.room()).min(of_owners.room());
+        if taken <= hole {
+            return Err(if of_owners.room() < wanted { FsErrno::DQuot } else { FsErrno::NoSpc });
+        }
+        of_dir.accepted += i128::from(taken);
+        of_owners.accepted += i128::from(taken);
+        self.1 = taken;
+        Ok(taken)
+    }
+}
+
+impl Drop for Arriving {
+    fn drop(&mut self) {
+        self.0.iter().for_each(|ledger| ledger.lock().arrived += i128::from(self.1));
+    }
 }
 
 impl Room {
-    /// Takes `wanted` free bytes. None: ask the server first.
-    fn take(&self, quota: u64, wanted: u64, now: Instant) -> Option<()> {
-        let mut known = self.0.lock();
-        let known = known.get_mut(&quota).filter(|known| known.is_fresh(now))?;
-        match &mut known.free_bytes {
-            Some(free) if *free < wanted => None,
-            Some(free) => {
-                *free -= wanted;
-                Some(())
-            }
-            None => Some(()),
+    fn ledger(&self, limit: Limit) -> Arc<Mutex<Ledger>> {
+        let mut all = self.0.lock();
+        if !all.contains_key(&limit) {
+            let now = Instant::now();
+            all.retain(|_, ledger| Arc::strong_count(ledger) > 1 || ledger.lock().is_fresh(now));
         }
+        all.entry(limit).or_default().clone()
     }
 
-    /// The server has answered. It does not know of the `uncommitted` bytes that were written here.
-    fn renew(&self, quota: u64, said: &pb::StatfsReply, uncommitted: u64, now: Instant) {
-        self.set(quota, free(said, uncommitted), now);
-    }
-
-    fn set(&self, quota: u64, free_bytes: Option<u64>, now: Instant) {
-        let mut known = self.0.lock();
-        known.retain(|_, known| known.is_fresh(now));
-        known.insert(quota, Known { at: now, free_bytes });
-    }
-
-    /// Takes up to `wanted` free bytes, and returns how many.
-    fn take_some(&self, quota: u64, wanted: u64) -> u64 {
-        let mut known = self.0.lock();
-        match known.get_mut(&quota).and_then(|known| known.free_bytes.as_mut()) {
-            Some(free) => {
-                let taken = wanted.min(*free);
-                *free -= taken;
-                taken
-            }
-            None => wanted,
-        }
+    /// Limits have changed, or one was reached.
+    pub fn forget(&self) {
+        self.0.lock().values().for_each(|ledger| ledger.lock().told = None);
     }
 }
 
 impl<M: MetaApi> Vfs<M> {
-    /// How many of `len` bytes at `offset` fit into the volume and the file's quota. As on a local filesystem, a write
-    /// fills it to the last byte.
+    /// How many of `len` bytes at `offset` fit into the volume and the file's quotas. As on a local filesystem, a write
+    /// fills them to the last byte.
     ///
     /// # Errors
-    /// ENOSPC: nothing fits. EDQUOT: nothing fits into the quota of its user or group.
-    pub(crate) async fn room_for(&self, handle: &FileHandle, offset: u64, len: u64) -> Result<u64, ClientError> {
-        let size = self.data.size(&handle.file);
-        let wanted = offset.saturating_add(len).saturating_sub(size);
-        let quota = self.data.quota(&handle.file);
-        let (owners, now) = (u64::from(handle.owners.0) << 32 | u64::from(handle.owners.1), Instant::now());
-        if wanted == 0 || self.room.take(quota, wanted, now).and(self.owners_room.take(owners, wanted, now)).is_some() {
-            return Ok(len);
+    /// ENOSPC: nothing fits, or the nodes or the store are full. EDQUOT: the quota of its user or group is.
+    pub(crate) async fn room_for(
+        &self,
+        handle: &FileHandle,
+        offset: u64,
+        len: u64,
+    ) -> Result<(u64, Option<Arriving>), ClientError> {
+        if self.data.was_short() {
+            self.room.forget();
+            Box::pin(self.data.check_shortage(handle.ino)).await?;
         }
-        let mut usage = self.usage(handle.ino, quota).await;
-        // A commit that is under way counts twice, here and in the cluster. No write is refused because of that.
-        if usage.as_ref().is_ok_and(|(said, more)| *more > 0 && free(said, *more).is_some_and(|free| free < wanted)) {
-            self.data.commit_growth(quota).await;
-            usage = self.usage(handle.ino, quota).await;
+        let wanted = offset.saturating_add(len).saturating_sub(self.data.size(&handle.file));
+        if wanted == 0 || len == 0 {
+            return Ok((len, None));
         }
-        let (said, uncommitted) = match usage {
-            Ok(usage) => usage,
-            // The data is buffered, and its commit will tell.
-            Err(error) => {
-                tracing::debug!(%error, "the cluster does not say how much space is free");
-                return Ok(len);
-            }
-        };
-        self.room.renew(quota, &said, uncommitted, Instant::now());
-        self.owners_room.set(owners, said.size_max.map(|max| max.saturating_sub(size)), Instant::now());
-        let allowed = self.owners_room.take_some(owners, wanted);
-        let missing = wanted - self.room.take_some(quota, allowed);
-        match len.checked_sub(missing) {
-            Some(fits) if fits > 0 => Ok(fits),
-            _ if allowed < wanted => Err(FsErrno::DQuot.into()),
-            _ => Err(FsErrno::NoSpc.into()),
+        let limits = [Limit::Quota(self.data.quota(&handle.file)), Limit::Owners(handle.owners)];
+        let mut arriving = Arriving(limits.map(|limit| self.room.ledger(limit)), 0);
+        if arriving.has_share(wanted) != [true; 2]
+            && let Err(error) = Box::pin(self.renew_shares(handle, limits, &arriving, wanted)).await
+        {
+            tracing::debug!(%error, "the cluster does not say how much space is free");
+            return Ok((len, None));
+        }
+        match arriving.take(wanted, wanted.saturating_sub(len)) {
+            Ok(taken) => Ok((len - (wanted - taken), Some(arriving))),
+            Err(_) if wanted < len => Ok((len - wanted, None)),
+            Err(errno) => Err(errno.into()),
         }
     }
 
-    /// The cluster's answer, and the bytes of this mount that it may lack. A commit can end while it is on its way.
-    async fn usage(&self, ino: u64, quota: u64) -> Result<(pb::StatfsReply, u64), ClientError> {
-        let before = self.data.uncommitted_growth(quota);
-        let answer = self.meta.query(&own_creds(), pb::StatfsQuery { ino }).await?;
-        Ok((answer.reply, before.max(self.data.uncommitted_growth(quota))))
+    async fn renew_shares(
+        &self,
+        handle: &FileHandle,
+        limits: [Limit; 2],
+        arriving: &Arriving,
+        wanted: u64,
+    ) -> Result<(), ClientError> {
+        let uncommitted = self.ask_for_room(handle, limits, arriving).await?;
+        // A commit that is under way counts twice, here and in the cluster. No write is refused because of that.
+        for at in (0..2).filter(|at| uncommitted[*at] > 0) {
+            if !arriving.has_share(wanted)[at] {
+                self.data.commit_under(limits[at]).await;
+                self.ask_for_room(handle, limits, arriving).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the growth that the answer may lack.
+    async fn ask_for_room(
+        &self,
+        handle: &FileHandle,
+        limits: [Limit; 2],
+        Arriving(ledgers, _): &Arriving,
+    ) -> Result<[u64; 2], ClientError> {
+        let arrived = ledgers.each_ref().map(|ledger| ledger.lock().arrived);
+        let uncommitted = limits.map(|limit| self.data.growth_under(limit));
+        let said = self.meta.query(&own_creds(), pb::StatfsQuery { ino: handle.ino }).await?.reply;
+        let free = [
+            (said.capacity_bytes != 0).then(|| said.capacity_bytes.saturating_sub(said.used_bytes)),
+            said.size_max.map(|max| max.saturating_sub(said.size.unwrap_or_else(|| self.data.size(&handle.file)))),
+        ];
+        for (at, ledger) in ledgers.iter().enumerate() {
+            ledger.lock().renew(arrived[at] - i128::from(uncommitted[at]), free[at], Instant::now());
+        }
+        Ok(uncommitted)
     }
 }
 
@@ -127,39 +176,30 @@ impl<M: MetaApi> Vfs<M> {
 mod tests {
     use super::*;
 
-    fn said(capacity_bytes: u64, used_bytes: u64) -> pb::StatfsReply {
-        pb::StatfsReply { capacity_bytes, used_bytes, ..pb::StatfsReply::default() }
+    const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn a_share_is_a_part_of_the_room_less_what_is_not_committed() {
+        let (mut ledger, now) = (Ledger::default(), Instant::now());
+        assert!(!ledger.has_share(1, now), "nothing is known");
+        ledger.renew(-i128::from(MIB), Some(64 * MIB), now);
+        assert!(ledger.has_share(3 * MIB, now) && !ledger.has_share(3 * MIB + 1, now));
+        assert_eq!((ledger.room(), ledger.has_share(1, now + FRESH)), (63 * MIB, false));
+        ledger.renew(0, None, now);
+        assert_eq!((ledger.room(), ledger.has_share(u64::MAX, now)), (u64::MAX, true));
     }
 
     #[test]
-    fn what_is_free_is_taken_once() {
-        let (room, now) = (Room::default(), Instant::now());
-        assert_eq!(room.take(0, 1, now), None, "nothing is known");
-        room.renew(0, &said(100, 60), 10, now);
-        assert_eq!(room.take(0, 20, now), Some(()));
-        assert_eq!(room.take(0, 11, now), None);
-        assert_eq!(room.take_some(0, 11), 10);
-        assert_eq!(room.take_some(0, 1), 0);
-        room.renew(0, &said(100, 60), 10, now);
-        assert_eq!(room.take(0, 1, now + FRESH), None, "the answer is too old");
-    }
-
-    #[test]
-    fn each_quota_has_its_own_room_and_old_answers_are_forgotten() {
-        let (room, now) = (Room::default(), Instant::now());
-        room.renew(7, &said(100, 60), 0, now);
-        room.renew(8, &said(100, 0), 0, now);
-        assert_eq!((room.take(7, 41, now), room.take(8, 41, now)), (None, Some(())));
-        room.renew(8, &said(100, 0), 0, now + FRESH);
-        assert_eq!(room.0.lock().len(), 1);
-    }
-
-    #[test]
-    fn a_volume_without_a_limit_takes_all_and_one_over_its_limit_nothing() {
-        let (room, now) = (Room::default(), Instant::now());
-        room.renew(0, &said(0, 60), 10, now);
-        assert_eq!((room.take(0, u64::MAX, now), room.take_some(0, 7)), (Some(()), 7));
-        room.renew(0, &said(50, 60), 0, now);
-        assert_eq!((room.take(0, 1, now), room.take_some(0, 1)), (None, 0));
+    fn room_is_taken_once_also_by_writes_that_an_answer_overtakes() {
+        let room = Room::default();
+        let write = || {
+            let arriving = Arriving([Limit::Quota(0), Limit::Owners((1, 1))].map(|limit| room.ledger(limit)), 0);
+            arriving.0[0].lock().renew(0, Some(30), Instant::now());
+            arriving.0[1].lock().renew(0, None, Instant::now());
+            arriving
+        };
+        assert_eq!(write().take(20, 0), Ok(20));
+        assert_eq!(write().take(11, 10), Err(FsErrno::NoSpc), "only its hole would fit");
+        assert_eq!((write().take(11, 0), write().take(1, 0)), (Ok(10), Err(FsErrno::NoSpc)));
     }
 }

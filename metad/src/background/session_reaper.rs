@@ -102,7 +102,7 @@ fn judge(view: &dyn KvRead, last: &mut Option<Rules>) -> Result<Vec<u64>, StoreE
 async fn expire(proposer: &Arc<Proposer>, ended: Vec<u64>, why: &str) -> bool {
     let mut all = true;
     for sessions in ended.chunks(ENDS_AN_ENTRY) {
-        let op = mutation::Op::ExpireSessions(pb::ExpireSessionsOp { sessions: sessions.to_vec() });
+        let op = mutation::Op::ExpireSessions(pb::ExpireSessionsOp { sessions: sessions.to_vec(), timed_out: true });
         match proposer.propose_local(op).await {
             Ok(_) => {
                 metrics::counter!(crate::metrics::SESSIONS_EXPIRED).increment(sessions.len() as u64);

@@ -120,7 +120,7 @@ impl Generator {
                 let limits = pb::ConfigVolumeOp { name, capacity_bytes, inodes_max, trash_days, ..Default::default() };
                 pb::ConfigVolumeOp { inline_max, ..limits }.into_wire()
             }
-            2 => pb::ExpireSessionsOp { sessions: vec![self.rng.random_range(1..12)] }.into_wire(),
+            2 => pb::ExpireSessionsOp { sessions: vec![self.rng.random_range(1..12)], timed_out: true }.into_wire(),
             3..6 => open_session(self.rng.random_range(0..5)).into_wire(),
             _ => pb::ReclaimOp { volume: 1, inos: (0..8).map(|_| self.ino()).collect(), answered_through: None }
                 .into_wire(),
@@ -277,7 +277,17 @@ impl Generator {
         let written = self.rng.random_bool(0.5).then_some(pb::TimeSpec { sec, nsec: 0 });
         let appended_at = self.rng.random_bool(0.3).then(|| slices.iter().map(start_of).min().unwrap_or(0));
         let kill_priv = self.id() == 0;
-        pb::CommitWriteOp { ino: self.ino(), slices, kill_priv, written, found_version, appended_at }
+        let (is_accepted, is_late) = (kill_priv, kill_priv && written.is_some());
+        pb::CommitWriteOp {
+            ino: self.ino(),
+            slices,
+            kill_priv,
+            written,
+            found_version,
+            appended_at,
+            is_accepted,
+            is_late,
+        }
     }
 
     fn slice(&mut self, session: u64) -> pb::Piece {

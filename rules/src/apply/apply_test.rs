@@ -283,7 +283,7 @@ fn objects_move_only_while_nobody_uses_the_volume() {
     send(&store, 3, pb::RaiseLevelOp { level: 1 }.into_wire());
     send(&store, 4, open(1, "vol"));
     assert_eq!(send(&store, 5, op.clone().into_wire()), Verdict::Refused(FsErrno::Busy));
-    send(&store, 6, pb::ExpireSessionsOp { sessions: vec![1] }.into_wire());
+    send(&store, 6, pb::ExpireSessionsOp { sessions: vec![1], timed_out: true }.into_wire());
     assert_eq!(place(send(&store, 7, op.into_wire())), ("s3".into(), "/y".into()));
 }
 
@@ -298,7 +298,7 @@ fn opening_a_session_is_idempotent_while_it_lives() {
     assert_eq!(send(&store, 5, open(1, "other")), Verdict::Refused(FsErrno::Exist));
     assert_eq!(send(&store, 6, open(2, "none")), Verdict::Refused(FsErrno::NoEnt));
     assert_eq!(session(send(&store, 7, open(2, "other"))), 2);
-    send(&store, 8, pb::ExpireSessionsOp { sessions: vec![1, 55] }.into_wire());
+    send(&store, 8, pb::ExpireSessionsOp { sessions: vec![1, 55], timed_out: true }.into_wire());
     assert_eq!(session(send(&store, 9, open(1, "vol"))), 3);
     let problems = store.view(|view| invariants::check(view)).expect("reads");
     assert!(problems.is_empty(), "{problems:?}");

@@ -183,14 +183,19 @@ fn level_of(op: &Op) -> u32 {
         Op::Import(_) | Op::SetSource(_) => Feature::Imports.level(),
         Op::RevokeKey(_) => LaterFeature::Revocations.level(),
         Op::NoteCheck(_) | Op::LeaseUpkeep(_) => LaterFeature::Checks.level(),
+        Op::RetakeLocks(_) => LaterFeature::LapsedLocks.level(),
         Op::Tmpfile(_) => LaterFeature::Tmpfiles.level(),
         Op::Finish(_) | Op::TendChanges(_) => LaterFeature::Changes.level(),
         _ => 0,
     }
 }
 
+fn is_accepted(cx: &Context<'_>, op: &Op) -> bool {
+    matches!(op, Op::CommitWrite(op) if ops::commit_write::is_accepted(cx, op))
+}
+
 fn run(txn: &mut Txn<'_>, cx: &mut Context<'_>, watch: &mut Watch, op: &Op) -> Result<Verdict, StoreError> {
-    if cx.tight && op_impact(op) == Impact::Grows {
+    if cx.tight && op_impact(op) == Impact::Grows && !is_accepted(cx, op) {
         return Ok(Verdict::Refused(FsErrno::NoSpc));
     }
     let before = txn.writes_count();
@@ -255,6 +260,7 @@ fn dispatch(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op) -> Ruling<Bytes> {
         Op::SetLock(op) => reply(ops::set_lock::apply(txn, cx, op)),
         Op::CancelLock(op) => reply(ops::cancel_lock::apply(txn, cx, op)),
         Op::DropLocks(op) => reply(ops::drop_locks::apply(txn, cx, op)),
+        Op::RetakeLocks(op) => reply(ops::retake_locks::apply(txn, cx, op)),
         Op::ReturnLocks(op) => reply(ops::return_locks::apply(txn, cx, op)),
         Op::Hold(op) => reply(ops::hold::apply(txn, cx, op)),
         Op::Release(op) => reply(ops::release::apply(txn, cx, op)),
@@ -284,10 +290,17 @@ fn dispatch(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op) -> Ruling<Bytes> {
         Op::Own(op) => reply(ops::own::apply(txn, cx, op)),
         Op::Ahead(op) => reply(ops::ahead::apply(txn, cx, op)),
         Op::Seize(op) => reply(ops::seize::apply(txn, cx, op)),
+        Op::GrantAccess(_) | Op::RevokeAccess(_) | Op::RevokeKey(_) | Op::EnforceAccess(_) => dispatch_access(txn, op),
+    }
+}
+
+fn dispatch_access(txn: &mut Txn<'_>, op: &Op) -> Ruling<Bytes> {
+    match op {
         Op::GrantAccess(op) => reply(ops::grant_access::apply(txn, op)),
         Op::RevokeAccess(op) => reply(ops::revoke_access::apply(txn, op)),
         Op::RevokeKey(op) => reply(ops::revoke_key::apply(txn, op)),
         Op::EnforceAccess(op) => reply(ops::enforce_access::apply(txn, op)),
+        _ => Err(FsErrno::Inval.into()),
     }
 }
 

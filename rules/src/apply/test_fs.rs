@@ -380,7 +380,7 @@ impl TestFs {
         self.expire(self.session);
     }
     pub fn expire(&mut self, session: u64) {
-        let op = pb::ExpireSessionsOp { sessions: vec![session] };
+        let op = pb::ExpireSessionsOp { sessions: vec![session], timed_out: true };
         assert!(matches!(self.send(0, 0, op.into_wire()), Verdict::Reply(_)));
         assert_eq!(self.effects.ended, [session]);
     }

@@ -117,6 +117,7 @@ fn charged(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op, (volume, has): (u32
     let reply = gathering(&mut trial, cx, op, has)?;
     let changes = trial.into_batch();
     // What a mount has done ahead is answered already.
-    account::charge(txn, volume, changes, cx.session != 0 && !matches!(op, Op::Ahead(_)))?;
+    let is_answered = matches!(op, Op::Ahead(_)) || super::is_accepted(cx, op);
+    account::charge(txn, volume, changes, cx.session != 0 && !is_answered)?;
     Ok(reply)
 }

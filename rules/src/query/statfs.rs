@@ -19,7 +19,8 @@ pub fn answer(view: &View<'_>, query: &pb::StatfsQuery) -> Ruling<pb::StatfsRepl
     let (inodes_max, used_inodes) =
         scarcer((usage.inodes_max, usage.used_inodes), (quota.inodes_max, quota.used_inodes));
     let size_max = inode.map_or(Ok(None), |inode| size_max(view, &inode))?;
-    Ok(pb::StatfsReply { capacity_bytes, used_bytes, inodes_max, used_inodes, size_max })
+    let size = size_max.and(inode).map(|inode| inode.size);
+    Ok(pb::StatfsReply { capacity_bytes, used_bytes, inodes_max, used_inodes, size_max, size })
 }
 
 /// How large a file may become by the quotas of its user and group. None: they set no limit.

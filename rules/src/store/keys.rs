@@ -58,6 +58,7 @@
 //!   vvvvvvvv 3b | number u64                      CHANGES       the changes that end at this number
 //!   vvvvvvvv 3c | ino u64 | parent u64 | name     NAMED         a DENTRY by its inode, while there is a change log
 //!   vvvvvvvv 3d                                   RECOVERY      the state that the last `metad --recover` began with
+//!   vvvvvvvv 3e | ino u64                         LAPSED        locks of sessions that have timed out
 //!   vvvvvvvv 45                                   UPKEEP        results of periodic checks; also of volume 0
 //!   vvvvvvvv 54                                   REPAIRED      log index of the last repair; older findings are void
 //! volume ffffffff belongs to the store itself (see sled_image) and is no part of the state.
@@ -362,6 +363,10 @@ pub(crate) fn change_log(volume: u32) -> Key {
 
 pub(crate) fn named(volume: u32, ino: u64, parent: u64, name: &[u8]) -> Key {
     numbered(volume, kind::NAMED, ino).with_u64(parent).with(name)
+}
+
+pub(crate) fn lapsed(volume: u32, ino: u64) -> Key {
+    numbered(volume, kind::LAPSED, ino)
 }
 
 pub(crate) fn upkeep(volume: u32) -> Key {

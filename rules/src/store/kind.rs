@@ -1,8 +1,8 @@
 //! The kind byte of each key. keys.rs says what the kinds mean. A kind is never reused.
 
 macro_rules! kinds {
-    ($($name:ident = $byte:literal),* $(,)?) => {
-        $(pub const $name: u8 = $byte;)*
+    ($($(#[$attribute:meta])* $name:ident = $byte:literal),* $(,)?) => {
+        $($(#[$attribute])* pub const $name: u8 = $byte;)*
 
         /// Name of a kind in reports. Empty for an unknown one.
         pub fn name(kind: u8) -> &'static str {
@@ -59,11 +59,17 @@ kinds! {
     CHANGE_LOG = 0x3a,
     CHANGES = 0x3b,
     NAMED = 0x3c,
+    #[doc(hidden)]
     RECOVERY = 0x3d,
+    #[doc(hidden)]
+    LAPSED = 0x3e,
+    #[doc(hidden)]
     UPKEEP = 0x45,
     REPAIRED = 0x54,
     NODE = 0x50,
     FOUNDING = 0x51,
+    #[doc(hidden)]
     REVOKED = 0x41,
+    #[doc(hidden)]
     REVOCATIONS = 0x42,
 }

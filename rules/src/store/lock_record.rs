@@ -168,6 +168,26 @@ impl Record for FileLocks {
     }
 }
 
+/// The locks of a file whose sessions have timed out. A delegation stays here until the file gets any lock.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Lapsed {
+    /// When the last of those sessions ended.
+    pub at_sec: i64,
+    pub locks: FileLocks,
+}
+
+impl Record for Lapsed {
+    const KIND: u8 = kind::LAPSED;
+    const SIZE_HINT: usize = 8 + FileLocks::SIZE_HINT;
+    fn write(&self, out: &mut Writer) {
+        out.i64(self.at_sec);
+        self.locks.write(out);
+    }
+    fn read(input: &mut Reader<'_>) -> Result<Self, StoreError> {
+        Ok(Lapsed { at_sec: input.i64()?, locks: FileLocks::read(input)? })
+    }
+}
+
 /// How many ranges a session holds or waits for, in all files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LockCount(pub u64);

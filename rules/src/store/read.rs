@@ -5,7 +5,7 @@ use super::codec::Record;
 use super::inode_record::{Inode, SlicePiece};
 use super::keys::{self, Key};
 use super::level_record::Level;
-use super::lock_record::{FileLocks, LockCount};
+use super::lock_record::{FileLocks, Lapsed, LockCount};
 use super::node_record::NodeRecord;
 use super::owner_record::{Owner, Owners};
 use super::quota_record::Quota;
@@ -170,6 +170,10 @@ pub fn xattr(view: &dyn KvRead, volume: u32, ino: u64, name: &[u8]) -> Result<Op
 /// The locks of a file. Empty if nobody has any.
 pub fn locks(view: &dyn KvRead, volume: u32, ino: u64) -> Result<FileLocks, StoreError> {
     Ok(record(view, &keys::lock(volume, ino))?.unwrap_or_default())
+}
+
+pub(crate) fn lapsed(view: &dyn KvRead, volume: u32, ino: u64) -> Result<Option<Lapsed>, StoreError> {
+    record(view, &keys::lapsed(volume, ino))
 }
 
 /// How many ranges a session holds or waits for.

@@ -1,6 +1,7 @@
 //! Pages: the memory of one large block. Fresh memory costs a page fault for each 4 KiB, which is more than a fast disk
 //! needs to fill it. So these are huge pages where the kernel has them, and the next block gets those of a dropped one.
 
+use holdfast_common::memory;
 use memmap2::{Advice, MmapMut};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -66,7 +67,7 @@ impl Drop for Pages {
         spare.extend(self.0.take());
         let mut oldest = Vec::new();
         // The last huge page of a mapping is hardly touched.
-        while spare.iter().map(|map| map.len() - HUGE_BYTES).sum::<usize>() > SPARE_BYTES_MAX {
+        while spare.iter().map(|map| map.len() - HUGE_BYTES).sum::<usize>() > memory::fitted(SPARE_BYTES_MAX) {
             oldest.push(spare.remove(0));
         }
         // To unmap them takes time.

@@ -19,6 +19,7 @@ use bytes::Bytes;
 pub use directory::Limits;
 use directory::{CacheDir, Wanted};
 use entry::{Layout, Slots};
+use holdfast_common::memory;
 use holdfast_common::metrics::{DISK_HITS, DISK_MISSES};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, ErrorKind};
@@ -241,7 +242,7 @@ impl Disk {
         if self.directory.rests() {
             return None;
         }
-        let fits = self.queued_bytes.fetch_add(bytes, Relaxed) + bytes <= QUEUE_BYTES_MAX;
+        let fits = self.queued_bytes.fetch_add(bytes, Relaxed) + bytes <= memory::fitted_for_blocks(QUEUE_BYTES_MAX);
         let refusal = if fits { self.jobs.try_send(job).err()? } else { TrySendError::Full(job) };
         self.queued_bytes.fetch_sub(bytes, Relaxed);
         match refusal {

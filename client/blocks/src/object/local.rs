@@ -135,7 +135,8 @@ impl LocalStore {
             Err(error) => return Err(error),
         };
         crash_point(Point::ObjectCreated);
-        self.fill(&file, path, body)?;
+        // A part of it would keep the last room of a full disk. Not removed: a later attempt may have the name.
+        self.fill(&file, path, body).inspect_err(|_| drop(file.set_len(0)))?;
         crash_point(Point::ObjectFilled);
         self.sync_name(parent)
     }

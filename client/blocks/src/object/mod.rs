@@ -75,6 +75,15 @@ pub enum ObjectError {
 }
 
 impl ObjectError {
+    /// Whether a put was refused because a disk or the bucket's quota is full.
+    #[doc(hidden)]
+    pub fn is_full(&self) -> bool {
+        // ENOSPC and EDQUOT; WebDAV and MinIO; quotas of Ceph and MinIO; Backblaze.
+        let signs =
+            ["(os error 28)", "(os error 122)", "507 Insufficient Storage", "QuotaExceeded", "storage cap exceeded"];
+        matches!(self, ObjectError::Refused(why) if signs.iter().any(|sign| why.contains(sign)))
+    }
+
     /// Whether S3 or Azure has refused a read, because the object is in an archive.
     #[doc(hidden)]
     pub fn is_archived(&self) -> bool {

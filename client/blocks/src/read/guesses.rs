@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use holdfast_common::error::ClientError;
+use holdfast_common::memory;
 use holdfast_common::metrics::{AHEAD_BYTES, AHEAD_HELD, AHEAD_USED, AHEAD_WASTED, CACHE_HITS, CACHE_MISSES};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -27,7 +28,7 @@ const LOST_MAX: usize = 4096;
 /// Guesses on disk whose use is counted.
 const ON_DISK_MAX: usize = 1 << 18;
 /// Bytes on their way to the disk. Its queue takes them all.
-const TO_DISK_BYTES_MAX: u32 = 48 << 20;
+const TO_DISK_BYTES_MAX: usize = 48 << 20;
 
 /// None: the bytes are missing or damaged, or the guess was given up.
 type Fetched = Result<Option<Bytes>, ObjectError>;
@@ -70,7 +71,7 @@ impl Guesses {
     pub fn new(blocks: Arc<Blocks>, parts: Arc<Parts>, bytes_max: u64, stop: CancellationToken) -> Arc<Guesses> {
         let ledger = Ledger::new(bytes_max);
         let state = State { ledger, outcome: Outcome::default(), on_disk: HashMap::new(), is_swept: false }.into();
-        let to_disk = Semaphore::new(TO_DISK_BYTES_MAX as usize);
+        let to_disk = Semaphore::new(memory::fitted(TO_DISK_BYTES_MAX));
         Arc::new(Guesses { blocks, parts, began: Instant::now(), state, to_disk, stop })
     }
 
@@ -134,7 +135,10 @@ impl Guesses {
     pub async fn bring_to_disk(self: &Arc<Self>, block: Block, bet: Bet) {
         let (store, whole) = (&self.blocks.store, 0..block.len);
         let _pin = store.imports.pin(block.id.slice_id);
-        let Ok(_share) = self.to_disk.acquire_many(block.len.min(TO_DISK_BYTES_MAX)).await else { return };
+        let Ok(_share) = self.to_disk.acquire_many(block.len.min(memory::fitted(TO_DISK_BYTES_MAX) as u32)).await
+        else {
+            return;
+        };
         if store.is_on_disk(block.name(), 0..block.len.into()).await {
             return;
         }

@@ -8,10 +8,16 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use holdfast_common::error::ClientError;
+use holdfast_common::memory;
 use holdfast_common::metrics::{CACHE_HITS, CACHE_MISSES};
+use holdfast_proto::limits::BLOCK_BYTES_MAX;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// Of the blocks that are on their way for readers.
+const COMING_BYTES_MAX: usize = 128 << 20;
 
 type Fetch = Shared<BoxFuture<'static, Result<Bytes, ClientError>>>;
 
@@ -19,11 +25,13 @@ pub struct Blocks {
     pub store: BlockStore,
     pub cache: Box<dyn BlockCache>,
     fetches: Mutex<HashMap<BlockId, Fetch>>,
+    coming: Semaphore,
 }
 
 impl Blocks {
     pub fn new(store: impl Into<BlockStore>, cache: Box<dyn BlockCache>) -> Self {
-        Blocks { store: store.into(), cache, fetches: Mutex::default() }
+        let coming = Semaphore::new(memory::fitted_for_blocks(COMING_BYTES_MAX));
+        Blocks { store: store.into(), cache, fetches: Mutex::default(), coming }
     }
 
     /// Whether the whole block is here, or on its way.
@@ -57,6 +65,7 @@ impl Blocks {
         }
         let blocks = self.clone();
         let task = tokio::spawn(async move {
+            let _room = blocks.coming.acquire_many(block.len.min(BLOCK_BYTES_MAX)).await;
             let result = blocks.read_verified(block).await;
             if let Ok(bytes) = &result {
                 blocks.cache.insert(block.id, bytes.clone());

@@ -167,12 +167,14 @@ impl DiskStage {
             let backlog = self.backlog.lock();
             (backlog.newest(), backlog.failures)
         };
+        let failure = |why| ObjectError::Unavailable(format!("{why}: see the log of the mount"));
         let outcome = |backlog: &mut Backlog| match backlog.is_done(through) {
-            true if backlog.has_lost(ino) => Some(Err("a staged block was damaged on the disk")),
+            true if backlog.has_lost(ino) => Some(Err(failure("a staged block was damaged on the disk"))),
             true => Some(Ok(())),
-            false => (backlog.failures != failures).then_some(Err("staged blocks cannot be uploaded")),
+            false => (backlog.failures != failures)
+                .then(|| Err(backlog.full.clone().unwrap_or_else(|| failure("staged blocks cannot be uploaded")))),
         };
-        self.until(outcome).await.map_err(|why| ObjectError::Unavailable(format!("{why}: see the log of the mount")))
+        self.until(outcome).await
     }
 
     /// Whether blocks that were written to this inode wait here, or were lost here.
@@ -237,7 +239,8 @@ impl DiskStage {
             let name = waiting.block.name;
             while let Err(error) = self.upload(waiting).await {
                 tracing::error!(key = name.key(), %error, "a staged block is not uploaded yet; it stays on the disk");
-                self.change(|backlog| backlog.failures += 1);
+                let full = Some(error).filter(ObjectError::is_full);
+                self.change(|backlog| (backlog.failures, backlog.full) = (backlog.failures + 1, full));
                 tokio::time::sleep(PAUSE).await;
             }
             self.change(|backlog| backlog.remove(name));

@@ -3,16 +3,20 @@
 //!
 //! Others may ask for a directory at any time, and wait for its objects as well. So a put is taken only while uploads
 //! keep up, and is as slow as without a stage otherwise.
+//!
+//! Metadata does not wait for a block that is *stuck*, for which the store has no room. The removal that makes room
+//! would wait too.
 
 use crate::bucket::Bucket;
 use crate::keys::BlockName;
 use crate::object::rates::{Rate, Rates};
 use crate::object::{Body, ObjectError};
 use bytes::Bytes;
+use holdfast_common::memory;
 use holdfast_common::uploads::{MOVES_EVERY, Uploads};
 use holdfast_notes::{Found, Key, Notes, Parcel, kinds};
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, Semaphore};
@@ -30,6 +34,7 @@ struct Put {
     name: BlockName,
     body: Body,
     since: Instant,
+    unwanted: CancellationToken,
 }
 
 #[derive(Debug, Default)]
@@ -37,13 +42,21 @@ struct Table {
     /// By number.
     waiting: BTreeMap<u64, Put>,
     numbers: HashMap<BlockName, u64>,
+    stuck: HashSet<u64>,
     bytes: usize,
 }
 
 impl Table {
     fn has_room(&self, len: usize, now: Instant, rate: &Rate) -> bool {
         let keeps_up = self.waiting.values().next().is_none_or(|put| now - put.since < UPLOAD_MAX);
-        keeps_up && self.bytes + len <= BYTES_MAX && rate.delay(self.bytes as u64) < UPLOAD_MAX
+        keeps_up
+            && self.stuck.is_empty()
+            && self.bytes + len <= memory::fitted(BYTES_MAX)
+            && rate.delay(self.bytes as u64) < UPLOAD_MAX
+    }
+
+    fn first_awaited(&self) -> Option<u64> {
+        self.waiting.keys().copied().find(|number| !self.stuck.contains(number))
     }
 
     fn body(&self, name: BlockName) -> Option<&Body> {
@@ -102,7 +115,7 @@ impl MemoryStage {
         if !table.has_room(body.len(), now, &self.rates.uploads) {
             return false;
         }
-        self.add(&mut table, Put { name, body: body.clone(), since: now });
+        self.add(&mut table, Put { name, body: body.clone(), since: now, unwanted: Default::default() });
         true
     }
 
@@ -149,7 +162,10 @@ impl MemoryStage {
         for ((slice_id, index), kinds::Block { len, bytes, tail, payload }) in parcel.all() {
             let bytes = parcel.payload(payload).unwrap_or(bytes);
             let name = BlockName { slice_id, index: index as u32, len };
-            self.add(&mut table, Put { name, body: Body { bytes, tail }, since: Instant::now() });
+            self.add(
+                &mut table,
+                Put { name, body: Body { bytes, tail }, since: Instant::now(), unwanted: Default::default() },
+            );
         }
     }
 
@@ -160,21 +176,30 @@ impl MemoryStage {
         for (key @ (slice_id, index), kinds::KeptUpload { len, tail, .. }) in found.all() {
             let Some(bytes) = self.notes.inherited::<kinds::KeptUpload>(key) else { continue };
             let name = BlockName { slice_id, index: index as u32, len };
-            self.add(&mut table, Put { name, body: Body { bytes, tail }, since: Instant::now() });
+            self.add(
+                &mut table,
+                Put { name, body: Body { bytes, tail }, since: Instant::now(), unwanted: Default::default() },
+            );
         }
     }
 
     async fn upload(&self, number: u64) {
-        let Ok(_place) = self.places.acquire().await else { return };
-        let Some((name, body)) = self.table.lock().waiting.get(&number).map(|put| (put.name, put.body.clone())) else {
-            return;
-        };
+        let parts = |put: &Put| (put.name, put.body.clone(), put.unwanted.clone());
+        let Some((name, body, unwanted)) = self.table.lock().waiting.get(&number).map(parts) else { return };
         while let Err(error) = self.put_watched(name, body.clone()).await {
             tracing::error!(key = %name, %error, "upload failed; what this mount has done since is kept and waits for it");
-            tokio::time::sleep(PAUSE).await;
+            if error.is_full() {
+                let mut table = self.table.lock();
+                table.stuck.insert(number);
+                self.uploads.stored_before(table.first_awaited());
+            }
+            if unwanted.run_until_cancelled(tokio::time::sleep(PAUSE)).await.is_none() {
+                break;
+            }
         }
         let mut table = self.table.lock();
         table.waiting.remove(&number);
+        table.stuck.remove(&number);
         table.bytes -= body.len();
         if table.numbers.get(&name) == Some(&number) {
             table.numbers.remove(&name);
@@ -183,13 +208,14 @@ impl MemoryStage {
                 edit.remove::<kinds::KeptUpload>(key_of(name));
             });
         }
-        self.uploads.stored_before(table.waiting.keys().next().copied());
+        self.uploads.stored_before(table.first_awaited());
         drop(table);
         self.stored.notify_waiters();
     }
 
     /// The metadata that waits for this object is not given up while uploads move.
     async fn put_watched(&self, name: BlockName, body: Body) -> Result<(), ObjectError> {
+        let _place = self.places.acquire().await;
         let mut put = std::pin::pin!(self.bucket.put(name, body));
         loop {
             if let Ok(outcome) = tokio::time::timeout(MOVES_EVERY, &mut put).await {
@@ -199,6 +225,25 @@ impl MemoryStage {
                 self.uploads.moved();
             }
         }
+    }
+
+    #[doc(hidden)]
+    pub fn is_stuck(&self) -> bool {
+        !self.table.lock().stuck.is_empty()
+    }
+
+    #[doc(hidden)]
+    pub fn has(&self, name: BlockName) -> bool {
+        self.table.lock().numbers.contains_key(&name)
+    }
+
+    /// No file needs the block. Waits for the attempt that runs.
+    pub(crate) async fn cancel(&self, name: BlockName) {
+        {
+            let table = self.table.lock();
+            table.numbers.get(&name).and_then(|number| table.waiting.get(number)).inspect(|put| put.unwanted.cancel());
+        }
+        self.uploaded(name).await;
     }
 
     /// Waits until an object is not on its way any more.

@@ -311,9 +311,12 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let (transfer, writer) = (Transfer { fh: Fh(fh.0), offset, thread: req.pid(), route }, self.passer_by(req));
         let lacks_fsetid = flags.contains(fuser::WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         let unprivileged = (lacks_fsetid || writer.squashed).then_some(writer);
+        let admitted = self.intake.admit(data.len());
         let (appends, data) = (Access::of_flags(open_flags.0).appends, Bytes::copy_from_slice(data));
-        let work =
-            move |vfs: Arc<Vfs<M>>| async move { vfs.write_for_kernel(transfer, appends, data, unprivileged).await };
+        let work = move |vfs: Arc<Vfs<M>>| async move {
+            let _admitted = admitted;
+            vfs.write_for_kernel(transfer, appends, data, unprivileged).await
+        };
         let done = |_: View, reply: ReplyWrite, written: u32| reply.written(written);
         self.run(Needs::Data, (req, "write", self.ino(ino)), reply, work, done);
     }

@@ -8,6 +8,7 @@ mod entries;
 mod flags;
 pub(crate) mod gate;
 pub(crate) mod idmap;
+mod intake;
 mod ioctl;
 pub mod lock;
 pub mod names;
@@ -15,6 +16,7 @@ pub mod notify;
 mod permits;
 pub(crate) mod repeats;
 pub mod reply;
+mod restat;
 pub(crate) mod solo;
 mod space;
 mod thread;
@@ -61,6 +63,7 @@ pub struct Adapter<M: MetaApi> {
     pub(super) repeats: Arc<Repeats>,
     pub(super) gate: Arc<Gate>,
     solo: Solo,
+    intake: Arc<intake::Intake>,
     /// A new mount asks the kernel to allow idmapped mounts of it.
     pub(crate) may_be_idmapped: bool,
     /// Fires when the kernel has ended the connection.
@@ -92,6 +95,7 @@ impl<M: MetaApi> Adapter<M> {
             repeats: Arc::new(Repeats::new(vfs.notes.clone())),
             gate: Arc::default(),
             solo: Solo::default(),
+            intake: Arc::default(),
             may_be_idmapped: false,
             vfs,
             runtimes,

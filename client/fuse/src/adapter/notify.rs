@@ -109,6 +109,14 @@ impl KernelCache for KernelNotifier {
         self.send_aside(done, move || grow(&device, ino, size));
     }
 
+    fn shrink(&self, _ino: u64, thread: u32, done: oneshot::Sender<()>) {
+        let Some(pool) = &self.pool else { return };
+        pool.spawn_blocking(move || match super::restat::file_of(thread) {
+            Ok(true) => _ = done.send(()),
+            outcome => tracing::debug!(?outcome, "the kernel may keep an old, larger size"),
+        });
+    }
+
     fn maps_direct_files(&self) -> bool {
         self.maps_direct_files
     }

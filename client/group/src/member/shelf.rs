@@ -12,6 +12,7 @@ use holdfast_blocks::codec::cipher::Kept;
 use holdfast_blocks::codec::sums;
 use holdfast_blocks::keys::BlockName;
 use holdfast_blocks::{BlockError, BlockStore, Flaw, object};
+use holdfast_common::memory;
 use holdfast_common::metrics::{MEMBER_FETCHED_BYTES, MEMBER_FETCHES, MEMBER_READS, MEMBER_SERVED_BYTES};
 use holdfast_proto::pb;
 use parking_lot::Mutex;
@@ -24,7 +25,7 @@ use tokio::time::{Instant, timeout};
 
 const BUDGET_BYTES: usize = 256 << 20;
 /// So much of it keeps the last blocks, for readers that are nearly in step.
-const RECENT_BYTES: u64 = 96 << 20;
+const RECENT_BYTES: usize = 96 << 20;
 /// The least that a load takes of it, which bounds their number.
 const SHARE_BYTES_MIN: u32 = 16 << 10;
 /// A block waits so long in memory for a disk that does not keep up.
@@ -71,8 +72,8 @@ impl Shelf {
         Arc::new(Shelf {
             store: BlockStore { disk_cache: None, ..store },
             disk,
-            recent: MemCache::new(RECENT_BYTES),
-            budget: Arc::new(Semaphore::new(BUDGET_BYTES)),
+            recent: MemCache::new(memory::fitted(RECENT_BYTES) as u64),
+            budget: Arc::new(Semaphore::new(2 * memory::fitted_for_blocks(BUDGET_BYTES / 2))),
             loads: Mutex::default(),
             fetching: Mutex::new(Fetching { count: 0, moves: 0, alive_at: Instant::now() }),
             counts: Mutex::default(),

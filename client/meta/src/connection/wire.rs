@@ -25,9 +25,10 @@ pub struct Wire {
 impl Wire {
     /// Sends a mutation of the session.
     pub async fn mutate(&self, creds: &pb::Creds, op: pb::mutation::Op, limits: Limits) -> Outcome {
+        let session = crate::pinned::check(self.link.session.load(Ordering::Acquire))?;
         let (unsent, answer) = (Unsent::new(self.leases.as_deref(), &op), answers::key(&op));
         answer.inspect(|_| crash_point(Point::RequestSend));
-        let outcome = self.send((self.link.session.load(Ordering::Acquire), answer), creds, op, unsent, limits).await;
+        let outcome = self.send((session, answer), creds, op, unsent, limits).await;
         answer.inspect(|_| crash_point(Point::RequestAnswered));
         outcome
     }

@@ -9,6 +9,8 @@ mod own_changes;
 
 use crate::outcome::Answered;
 use bytes::Bytes;
+use holdfast_common::memory;
+use holdfast_common::suspend::Suspends;
 use holdfast_proto::faults::{self, Bug};
 use holdfast_proto::lease::covering;
 use holdfast_proto::name::cookie;
@@ -85,6 +87,9 @@ struct Change {
 #[derive(Debug)]
 struct State {
     until: Instant,
+    /// When the frame left that has brought that promise.
+    asked: Instant,
+    suspends: Suspends,
     /// When the leader was last asked for a new promise, because an old one ran out.
     renewed: Instant,
     /// Counts streams. A new one begins with the same generations.
@@ -142,6 +147,8 @@ impl Default for Leases {
     fn default() -> Leases {
         let state = State {
             until: Instant::now(),
+            asked: Instant::now(),
+            suspends: Suspends::default(),
             renewed: Instant::now(),
             streams: 0,
             generation: 0,
@@ -185,7 +192,8 @@ impl Leases {
             state.clear();
         }
         let lasts = Duration::from_micros(u64::from(promise.lasts_us)) * TRUST_PERCENT / 100;
-        state.until = self.moment_of(promise) + lasts;
+        state.asked = self.moment_of(promise);
+        state.until = state.asked + lasts;
     }
 
     /// When this client sent the frame that a promise answers.
@@ -206,7 +214,7 @@ impl Leases {
         let now = Instant::now();
         let mut state = self.state.lock();
         let until = if faults::planted(Bug::LongLease) { now + RENEW_BEFORE } else { state.until };
-        let left = until.checked_duration_since(now)?;
+        let left = until.checked_duration_since(now).filter(|_| !state.suspends.any_since(state.asked))?;
         let known = match ask {
             query::Ask::Lookup(lookup) => match state.find(lookup.parent, &lookup.name)? {
                 0 => Known::Refused(FsErrno::NoEnt),
@@ -295,7 +303,7 @@ impl State {
     }
 
     fn is_promised_for(&self, time: Duration) -> bool {
-        self.until > Instant::now() + time
+        self.until > Instant::now() + time && !self.suspends.any_since(self.asked)
     }
 
     fn is_leased_since(&self, dir: u64, log_index: u64) -> bool {
@@ -423,7 +431,7 @@ impl State {
     }
 
     fn make_room(&mut self) {
-        if self.entries_count >= ENTRIES_MAX {
+        if self.entries_count >= memory::fitted(ENTRIES_MAX) {
             self.clear();
         }
     }

@@ -232,7 +232,7 @@ impl State {
             Op::TouchAtimes(op) => self.forget_attrs(&op.reads.iter().map(|read| read.ino).collect::<Vec<_>>()),
             // These change neither names nor attributes of files that have a name.
             Op::SetLock(_) | Op::CancelLock(_) | Op::DropLocks(_) | Op::ReturnLocks(_) => return None,
-            Op::Hold(_) | Op::Release(_) | Op::PurgeSlices(_) | Op::Pack(_) => return None,
+            Op::RetakeLocks(_) | Op::Hold(_) | Op::Release(_) | Op::PurgeSlices(_) | Op::Pack(_) => return None,
             Op::OpenSession(_) | Op::CloseSession(_) | Op::FormatVolume(_) | Op::ConfigVolume(_) => return None,
             Op::BeginClone(_) | Op::ContinueClone(_) | Op::CancelClone(_) => return None,
             Op::Tmpfile(_) | Op::Finish(_) | Op::TendChanges(_) | Op::RevokeKey(_) => return None,

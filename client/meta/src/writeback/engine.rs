@@ -14,6 +14,7 @@ use super::queue::Queue;
 use super::room::{Room, quota_at_least, usage_at_least};
 use super::worth::Worth;
 use bytes::Bytes;
+use holdfast_common::memory;
 use holdfast_proto::account::Account;
 use holdfast_proto::faults::{Bug, planted};
 use holdfast_proto::lease::covering;
@@ -251,7 +252,7 @@ impl Engine {
             self.worth.saved(dir);
         }
         self.queue.push(step, bytes, changed, now);
-        while (self.known.bytes() > DATA_BYTES_MAX || self.written.len() > WRITTEN_MAX)
+        while (self.known.bytes() > memory::fitted(DATA_BYTES_MAX) || self.written.len() > WRITTEN_MAX)
             && let Some(oldest) = self.written.pop_front()
         {
             self.known.forget_data(oldest);

@@ -50,6 +50,7 @@ struct State {
     /// When this client last knew that it was still an owner. A frame that the leader has answered proves it, unless
     /// the leader waits for a directory, or was not heard for too long.
     heard: Option<Instant>,
+    suspends: holdfast_common::suspend::Suspends,
     /// Only the answer to a request can prove it.
     is_doubtful: bool,
     /// Somebody waits for that proof.
@@ -96,8 +97,7 @@ impl Writeback {
         if state.is_doubtful || state.engine.owes() {
             return;
         }
-        let silence = state.heard.map_or(Duration::ZERO, |heard| sent.saturating_duration_since(heard));
-        state.is_doubtful = silence >= TRUST && state.engine.is_owner();
+        state.is_doubtful = state.heard.is_some() && !state.is_sure(sent) && state.engine.is_owner();
         if !state.is_doubtful {
             state.heard = Some(sent);
         }
@@ -219,7 +219,7 @@ impl Writeback {
             self.work.notify_one();
             return Some(Tried::Unsure);
         }
-        if state.is_paused {
+        if state.is_paused || crate::pinned::check(state.engine.session()).is_err() {
             return Some(Tried::Unsure);
         }
         let (had_work, count) = (state.has_work(), state.engine.queue.count());
@@ -460,7 +460,8 @@ impl OwnedDirs for Writeback {
 impl State {
     /// Whether the leader cannot have taken the directories away yet.
     fn is_sure(&self, now: Instant) -> bool {
-        !self.is_doubtful && self.heard.is_some_and(|heard| now.saturating_duration_since(heard) < TRUST)
+        let is_recent = |heard| now.saturating_duration_since(heard) < TRUST && !self.suspends.any_since(heard);
+        !self.is_doubtful && self.heard.is_some_and(is_recent)
     }
 
     fn has_work(&self) -> bool {

@@ -86,6 +86,9 @@ pub struct Args {
     /// Leave out .stats, .accesslog and .config, for programs that must not find these names in the root
     #[arg(long)]
     pub no_internal_files: bool,
+    /// Keep offsets in directories and the counts of statfs within 32 bits, for programs without large-file support
+    #[arg(long)]
+    pub compat32: bool,
     /// Let the mount end when its process dies, as $HOLDFAST_TAKE_OVER=off does; otherwise a new one takes over
     #[arg(long)]
     pub no_take_over: bool,

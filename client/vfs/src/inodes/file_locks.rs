@@ -4,6 +4,7 @@
 //! Invariant: the cluster has no lock of this mount that is not in a `Mark`, or being dropped.
 
 use crate::Fh;
+use holdfast_notes::kinds::Holder;
 use holdfast_proto::delegated_locks::DelegatedLocks;
 use holdfast_proto::faults::{LaterBug, planted_later};
 use holdfast_proto::pb;
@@ -93,11 +94,10 @@ pub(crate) struct Mark {
 }
 
 impl Mark {
-    /// Of an earlier process of the mount, whose notes have no ranges. `fh`: the owner's newest handle.
-    pub(crate) fn inherited(fh: Option<Fh>) -> Mark {
-        let mut mark = Mark { holds: true, ..Mark::default() };
-        mark.taken.lock(Held { range: Range::ALL, owner: taker(fh.unwrap_or(Fh(0))), mode: Mode::Exclusive, pid: 0 });
-        mark
+    /// An earlier process of the mount has locked this with a handle.
+    pub(crate) fn inherit(&mut self, fh: Fh, range: Range, mode: Mode) {
+        self.holds = true;
+        self.taken.lock(Held { range, owner: taker(fh), mode, pid: 0 });
     }
 
     fn is_idle(&self) -> bool {
@@ -112,6 +112,8 @@ impl Mark {
 #[derive(Debug, Default)]
 pub(crate) struct OwnerLocks {
     pub(crate) marks: [Mark; 2],
+    /// As of the last grant.
+    pub(crate) holder: Holder,
     /// Descriptors that the owner locked with.
     pub(crate) fhs: BTreeSet<Fh>,
     /// The last close of one of these descriptors. Whether the open file has others, only its release tells.
@@ -125,6 +127,30 @@ pub(crate) struct OwnerLocks {
 }
 
 impl OwnerLocks {
+    pub(crate) fn holds(&self) -> bool {
+        self.marks.iter().any(|mark| mark.holds)
+    }
+
+    /// What some marks may hold. The owners are the handles.
+    pub(crate) fn ranges(&self, counts: fn(&Mark) -> bool) -> impl Iterator<Item = pb::DelegatedLock> {
+        let marks =
+            [LockKind::Flock, LockKind::Range].into_iter().zip(&self.marks).filter(move |(_, mark)| counts(mark));
+        marks.flat_map(|(kind, mark)| {
+            mark.held().map(move |held| {
+                let (kind, mode, range) =
+                    (kind.to_wire().into(), held.mode.to_wire().into(), Some(held.range.to_wire()));
+                pb::DelegatedLock { kind, owner: held.owner.number, mode, range, pid: 0 }
+            })
+        })
+    }
+
+    /// Call it before the mark has the lock. A loss lasts until a lock replaces all that was lost.
+    pub(crate) fn granted(&mut self, claim: Claim, holder: Holder) {
+        let is_beside = |held: &Held| held.range.first < claim.range.first || held.range.last > claim.range.last;
+        let has_lost = self.holder.has_lost && self.marks[claim.kind as usize].taken.as_slice().iter().any(is_beside);
+        self.holder = Holder { has_lost, ..holder };
+    }
+
     pub(crate) fn is_idle(&self) -> bool {
         let has_waits = !self.abandoned.is_empty() || !self.inherited.is_empty();
         self.marks.iter().all(Mark::is_idle) && !has_waits

@@ -3,6 +3,7 @@
 
 mod closing;
 pub(crate) mod delegation;
+mod lapsed;
 mod noted;
 mod released;
 
@@ -10,7 +11,8 @@ pub use crate::inodes::file_locks::{LockKind, Took};
 
 use crate::Fh;
 use crate::inodes::Inodes;
-use crate::inodes::file_locks::{Authority, Claim, Ending, FileLocks, Gone};
+use crate::inodes::file_locks::{Claim, Ending, FileLocks, Gone};
+use holdfast_notes::kinds::Holder;
 use holdfast_notes::{Notes, request};
 use holdfast_proto::pb;
 use holdfast_proto::range_lock::{Mode, Range};
@@ -110,8 +112,20 @@ impl Locks {
     }
 
     /// Returns the leftovers that have waited for this answer.
-    pub(crate) fn end_claim(self: &Arc<Self>, ino: u64, owner: u64, claim: Claim, took: Took) -> Option<Dropping> {
-        self.change(ino, owner, |file| file.end(owner, claim, took, request::id())).map(|gone| self.dropping(ino, gone))
+    pub(crate) fn end_claim(
+        self: &Arc<Self>,
+        ino: u64,
+        (owner, holder): (u64, Holder),
+        claim: Claim,
+        took: Took,
+    ) -> Option<Dropping> {
+        let end = |file: &mut FileLocks| {
+            if let Took::Yes(_) = took {
+                file.owners.entry(owner).or_default().granted(claim, holder);
+            }
+            file.end(owner, claim, took, request::id())
+        };
+        self.change(ino, owner, end).map(|gone| self.dropping(ino, gone))
     }
 
     /// Call it before an unlock is sent. Returns the newest request of an owner that may hold a lock of this kind.
@@ -207,23 +221,6 @@ impl Locks {
         for wait in numbers.iter().filter_map(|number| waits.get(number)) {
             wait.send_replace(WaitState::Granted);
         }
-    }
-
-    /// The session has ended, and with it all locks and waits. Returns the descriptors that held locks.
-    pub fn session_is_lost(&self) -> BTreeSet<Fh> {
-        self.waits.lock().values().for_each(|wait| {
-            wait.send_replace(WaitState::Lost);
-        });
-        let mut lost = BTreeSet::new();
-        self.inodes.each_locks(|(ino, file)| {
-            self.note_gone(ino, file);
-            if matches!(file.authority, Authority::Mount(_)) {
-                file.authority = Authority::Cluster;
-            }
-            let holders = file.owners.drain().filter(|(_, owner)| owner.marks.iter().any(|mark| mark.holds));
-            lost.extend(holders.flat_map(|(_, owner)| owner.fhs));
-        });
-        lost
     }
 }
 

@@ -9,31 +9,59 @@ use crate::inodes::file_locks::{Authority, Delegated, FileLocks, Mark, OwnerLock
 use holdfast_notes::{Found, kinds};
 use holdfast_proto::delegated_locks::DelegatedLocks;
 use holdfast_proto::pb;
+use holdfast_proto::range_lock::{Mode, Range};
 use tokio::time::Instant;
 
+/// Each change writes all of them anew. An owner with more may hold anything, as far as the next process knows.
+const RANGES_MAX: usize = 64;
+
 impl OwnerLocks {
-    fn to_note(&self) -> kinds::LockOwner {
-        kinds::LockOwner {
+    fn to_note(&self) -> kinds::HeldLocks {
+        let ranges: Vec<_> = self.ranges(|_| true).take(RANGES_MAX + 1).collect();
+        kinds::HeldLocks {
             handles: self.fhs.iter().map(|fh| fh.0).collect(),
             waits: self.abandoned.iter().chain(&self.requests).chain(&self.inherited).copied().collect(),
             flock: self.marks[LockKind::Flock as usize].mode.map(i32::from),
             is_closed: false,
+            holder: Some(self.holder),
+            has_ranges: ranges.len() <= RANGES_MAX,
+            ranges,
         }
     }
 
-    fn of_note(note: &kinds::LockOwner) -> OwnerLocks {
-        let mut marks = [(); 2].map(|()| Mark::inherited(note.handles.iter().copied().max().map(Fh)));
-        marks[LockKind::Flock as usize].mode = note.flock.and_then(|mode| pb::LockMode::try_from(mode).ok());
+    fn of_note(note: &kinds::HeldLocks, session: u64) -> OwnerLocks {
+        let (mut flock, mut ranges) = (Mark::default(), Mark::default());
+        flock.mode = note.flock.and_then(|mode| pb::LockMode::try_from(mode).ok());
+        let newest = Fh(note.handles.iter().copied().max().unwrap_or(0));
+        match flock.mode.and_then(Mode::from_wire) {
+            _ if note.has_ranges => {
+                for lock in &note.ranges {
+                    let mark = if lock.kind() == pb::LockKind::Flock { &mut flock } else { &mut ranges };
+                    let range = lock.range.as_ref().and_then(Range::from_wire).unwrap_or(Range::ALL);
+                    mark.inherit(Fh(lock.owner), range, Mode::from_wire(lock.mode()).unwrap_or(Mode::Exclusive));
+                }
+            }
+            mode => {
+                flock.inherit(newest, Range::ALL, mode.unwrap_or(Mode::Exclusive));
+                ranges.inherit(newest, Range::ALL, Mode::Exclusive);
+                // It has most likely locks of one kind, and an unlock of those must end a fence.
+                (flock.holds, ranges.holds) = (mode.is_some(), mode.is_none());
+            }
+        }
+        let (mut marks, holder) =
+            ([flock, ranges], note.holder.unwrap_or(kinds::Holder { session, ..Default::default() }));
+        // Without a session, it has never heard of a grant.
+        marks.iter_mut().for_each(|mark| mark.holds &= holder.session != 0);
         let (fhs, inherited) = (note.handles.iter().copied().map(Fh).collect(), note.waits.iter().copied().collect());
         // A release may be among the requests that come again.
-        OwnerLocks { marks, fhs, inherited, closed: Some(Instant::now()), ..OwnerLocks::default() }
+        OwnerLocks { marks, holder, fhs, inherited, closed: Some(Instant::now()), ..OwnerLocks::default() }
     }
 }
 
 impl Dropping {
     /// The close returns before the locks are gone, so no request will make the next process drop them.
     pub fn note_closed(&self) {
-        let closed = kinds::LockOwner { waits: self.waits.clone(), is_closed: true, ..kinds::LockOwner::default() };
+        let closed = kinds::HeldLocks { waits: self.waits.clone(), is_closed: true, ..kinds::HeldLocks::default() };
         self.locks.notes.edit(|edit| self.owners.iter().for_each(|owner| edit.put((self.ino, *owner), &closed)));
     }
 }
@@ -50,18 +78,13 @@ impl Locks {
         self.notes.edit(|edit| edit.set((ino, 0), delegated.map(to_note).as_ref()));
     }
 
-    /// The locks of a file have ended with the session.
-    pub(super) fn note_gone(&self, ino: u64, file: &FileLocks) {
-        self.notes.edit(|edit| {
-            edit.remove::<kinds::Delegation>((ino, 0));
-            file.owners.keys().for_each(|owner| edit.remove::<kinds::LockOwner>((ino, *owner)));
-        });
-    }
-
     /// Returns the files with a delegation. Return those before anything else: the last process may have done so too.
     pub fn resume(&self, found: &Found, session: u64) -> Vec<u64> {
-        for ((ino, owner), note) in found.all::<kinds::LockOwner>() {
-            self.inodes.locks(ino).owners.insert(owner, OwnerLocks::of_note(&note));
+        for ((ino, owner), note) in found.all::<kinds::HeldLocks>() {
+            // Version 0.4 has the session only there.
+            let handles = note.handles.iter().filter_map(|fh| found.get::<kinds::Handle>((*fh, 0)));
+            let under = handles.map(|handle| handle.lock_session).find(|under| *under != 0).unwrap_or(session);
+            self.inodes.locks(ino).owners.insert(owner, OwnerLocks::of_note(&note, under));
         }
         let delegations = found.all().filter_map(|((ino, _), kinds::Delegation { delegation })| {
             let (since, locks) = (delegation.since, DelegatedLocks::from_wire(session, &delegation.locks)?);

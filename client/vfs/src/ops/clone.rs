@@ -24,6 +24,7 @@ impl<M: MetaApi> Vfs<M> {
         id: u64,
     ) -> Result<pb::CloneReply, ClientError> {
         self.writable()?;
+        let session = self.may_change(caller.pid).await?;
         if !Feature::Clones.is_at(self.meta.level()) {
             return Err(FsErrno::OpNotSupp.into());
         }
@@ -34,7 +35,8 @@ impl<M: MetaApi> Vfs<M> {
         }
         let (creds, parent, name) = (caller.creds_with_groups(), op.parent, wire_name(op.name.clone())?);
         let id = if id == 0 { self.meta.mutate(&creds, op).await?.reply.id } else { id };
-        let done = self.clone_steps(&creds, pb::FinishCloneOp { id, parent, name }).await;
+        let done =
+            holdfast_meta::pinned::to(session, self.clone_steps(&creds, pb::FinishCloneOp { id, parent, name })).await;
         if matches!(done, Err(ClientError::Refused(_)))
             && let Err(error) = self.meta.mutate(&creds, pb::CancelCloneOp { id }).await
         {

@@ -1,6 +1,6 @@
 //! close(2) of a descriptor. It returns when all data written to the file is durable and committed, or fails. Data that
 //! its writer or the holder of a write lock could not save is dropped: it must not arrive later, over the writes of
-//! others.
+//! others. Data that only lacks room waits for it (client/data/src/shortage.rs).
 
 use crate::inodes::file_locks::Ending;
 use crate::{Fh, FileHandle, Vfs};

@@ -61,7 +61,7 @@ impl<M: MetaApi> Vfs<M> {
         op: O,
         len: u64,
     ) -> Result<u64, ClientError> {
-        let reply = self.meta.mutate(&caller.creds(), op).await?.reply;
+        let reply = self.change(caller, &caller.creds(), op).await?.reply;
         let (Some(mut attr), true) = (reply.attr, reply.done <= len) else {
             return Err(ClientError::Protocol("a reply about a range contradicts itself".into()));
         };

@@ -57,7 +57,7 @@ impl<M: MetaApi> Vfs<M> {
         op: impl Op<Reply = pb::EntryReply>,
     ) -> Result<pb::EntryReply, ClientError> {
         let _ticket = self.under_way.begin();
-        let answer = self.meta.mutate(&caller.creds_for_mode(mode), op).await;
+        let answer = self.change(caller, &caller.creds_for_mode(mode), op).await;
         if let Ok(answer) = &answer
             && let Some(attr) = &answer.reply.attr
         {

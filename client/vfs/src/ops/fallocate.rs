@@ -17,7 +17,10 @@ impl<M: MetaApi> Vfs<M> {
         let end = offset.checked_add(len).filter(|end| *end <= FILE_BYTES_MAX).ok_or(FsErrno::FBig)?;
         let _resizing = self.pages.resizing(handle.ino);
         // Earlier writes are committed first. A later commit would fill a punched hole again.
-        self.data.flush_ino(handle.ino).await?;
+        let cut = match mode & libc::FALLOC_FL_PUNCH_HOLE as u32 {
+            0 => self.data.flush_ino(handle.ino).await.map(|()| None)?,
+            _ => self.data.flush_for_cut(handle.ino, offset..end).await?,
+        };
         let mut at = offset;
         while at < end {
             let op = pb::FallocateOp { ino: handle.ino, offset: at, len: end - at, mode };
@@ -26,6 +29,7 @@ impl<M: MetaApi> Vfs<M> {
                 done => at += done,
             }
         }
+        self.data.cut(cut).await;
         let keeps_size = mode & libc::FALLOC_FL_KEEP_SIZE as u32 != 0;
         self.pages.extended(handle.ino, caller.pid, if keeps_size { 0 } else { end });
         Ok(())

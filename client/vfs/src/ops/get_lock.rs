@@ -30,6 +30,11 @@ impl<M: MetaApi> Vfs<M> {
         let range = ask.range.as_ref().and_then(Range::from_wire).ok_or(FsErrno::Inval)?;
         // Since Linux 6.6, F_OFD_GETLK may ask for F_UNLCK.
         let mode = Mode::from_wire(ask.mode()).ok_or(FsErrno::Inval)?;
+        if self.locks.delegated_since(ask.ino) != Some(0) {
+            // A delegation ends with its session.
+            self.prove_session(ask.ino).await?;
+            self.settled_session().await?;
+        }
         let mut patience = Patience::new();
         loop {
             let _asking = match self.locks.decide(ask.ino, || self.locks.held_here(&ask, (mode, range))).await? {

@@ -32,7 +32,7 @@ impl<M: MetaApi> Vfs<M> {
             self.data.flush_ino(ino).await?;
         }
         let op = pb::LinkOp { ino, new_parent, new_name: wire_name(new_name)?, from_trash };
-        let attr = attr_of(self.meta.mutate(&caller.creds(), op).await?.reply)?;
+        let attr = attr_of(self.change(&caller, &caller.creds(), op).await?.reply)?;
         if is_first {
             self.has_got_name(ino);
         }
@@ -50,7 +50,7 @@ impl<M: MetaApi> Vfs<M> {
             return Err(FsErrno::OpNotSupp.into());
         }
         let op = pb::RelinkOp { new_name: wire_name(op.new_name)?, ..op };
-        self.meta.mutate(&caller.creds(), op.clone()).await?;
+        self.change(&caller, &caller.creds(), op.clone()).await?;
         self.tell_kernel_of(op.new_parent, &op.new_name).await;
         if op.hour != 0 {
             self.tell_kernel_of(op.hour, &op.entry).await;

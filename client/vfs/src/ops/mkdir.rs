@@ -21,6 +21,6 @@ impl<M: MetaApi> Vfs<M> {
         self.admit(&caller, parent, W_OK | X_OK).await?;
         let AskedMode { mode, umask } = asked.clean();
         let op = pb::MkdirOp { parent, name: wire_name(name)?, mode, umask };
-        attr_of(self.meta.mutate(&caller.creds_for_mode(mode), op).await?.reply)
+        attr_of(self.change(&caller, &caller.creds_for_mode(mode), op).await?.reply)
     }
 }

@@ -103,6 +103,7 @@ impl<M: MetaApi> Vfs<M> {
         self.opened_for_lmdb(&handle);
         let (bypasses_pages, note) = (handle.bypasses_pages, self.note_of(&handle));
         let fh = self.handles.insert_file(handle);
+        self.handles.note_opener(fh, thread);
         if access.reads && !attr.read_only && self.kernel().is_some() {
             self.followed.opened(attr.ino);
         }

@@ -3,12 +3,13 @@
 
 use crate::dir_stream::{DirItem, DirStream, OFFSET_DOT, OFFSET_DOTDOT};
 use crate::removed::is_in_trash;
-use crate::{Caller, DirHandle, Fh, Vfs, attr_of};
+use crate::{Caller, DirHandle, Fh, Vfs, attr_of, narrow};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_common::schedule::{DIRECTORY, HIDDEN};
 use holdfast_meta::{MetaApi, own_creds, pages};
 use holdfast_proto::pb::{self, DirEntry, FileKind};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 /// Size of a page from the server, bytes. The kernel takes it in many pieces.
@@ -85,10 +86,14 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     async fn page(&self, caller: &Caller, ino: u64, after: u64) -> Result<(Vec<DirEntry>, bool), ClientError> {
-        let for_kernel = self.config.kernel_caches;
+        let (for_kernel, is_narrow) = (self.config.kernel_caches, self.is_narrow.load(Relaxed));
+        let after = if is_narrow { narrow::cookie_before(after) } else { after };
         let bytes_max = if for_kernel { PAGE_BYTES_WITH_ATTRS } else { PAGE_BYTES };
         let ask = pb::ReaddirQuery { ino, after, bytes_max, with_attrs: for_kernel || self.config.leases };
         let mut reply = self.listed(caller, ask).await?;
+        if is_narrow {
+            narrow::page(&mut reply.entries, reply.end);
+        }
         if !for_kernel {
             reply.entries.iter_mut().for_each(|entry| entry.attr = None);
         }

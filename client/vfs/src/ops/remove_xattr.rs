@@ -14,7 +14,7 @@ impl<M: MetaApi> Vfs<M> {
         self.writable()?;
         self.admit_xattr_change(&caller, ino, &name).await?;
         let answer =
-            self.meta.mutate(&self.creds_over(&caller, ino, FOWNER).await, pb::RemoveXattrOp { ino, name }).await?;
+            self.change(&caller, &self.creds_over(&caller, ino, FOWNER).await, pb::RemoveXattrOp { ino, name }).await?;
         self.changed_here(&mut attr_of(answer.reply)?);
         Ok(())
     }

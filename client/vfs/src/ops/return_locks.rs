@@ -7,7 +7,7 @@ use crate::locks::delegation::{Returning, Way};
 use crate::ops::set_lock::DROP_PAUSE;
 use crate::{Fh, Vfs};
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::{MetaApi, own_creds, pinned};
 use holdfast_proto::faults::{self, Bug};
 use holdfast_proto::pb;
 use holdfast_proto::range_lock::Range;
@@ -73,7 +73,7 @@ impl<M: MetaApi> Vfs<M> {
         let Some((owner, mode)) = is_held().filter(|_| asking.is_alone) else { return };
         let (kind, range) = (pb::LockKind::Flock.into(), Some(Range::ALL.to_wire()));
         let op = pb::SetLockOp { ino, owner, kind, mode: mode.into(), range, ..Default::default() };
-        match self.ask_for_lock(op, asking).await {
+        match pinned::to(Some(self.fence.settled()), self.ask_for_lock(op, asking)).await {
             Ok(reply) if reply.delegation.is_some() => {}
             Ok(_) | Err(ClientError::Refused(_)) => self.locks.cluster_has_kept(ino),
             Err(error) => tracing::debug!(ino, %error, "a lock may last for a moment longer than its close"),

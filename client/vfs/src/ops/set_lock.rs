@@ -12,7 +12,7 @@ use crate::locks::{Dropping, LockKind, Took, WaitState, Waiting};
 use crate::{Caller, Fh, FileHandle, Vfs};
 use holdfast_common::error::ClientError;
 use holdfast_data::Unsaved;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::{MetaApi, own_creds, pinned};
 use holdfast_proto::faults::{LaterBug, planted_later};
 use holdfast_proto::limits::{LOCK_LAST_BYTE, LOCK_OWNERS_MAX};
 use holdfast_proto::range_lock::Mode;
@@ -114,7 +114,8 @@ impl<M: MetaApi> Vfs<M> {
         if request.mode == pb::LockMode::Unlock {
             return self.unlock(&handle, &request).await;
         }
-        handle.check_attached(self.meta.session())?;
+        self.wake().await;
+        handle.check_attached(self.settled_session().await?)?;
         if !waits && let Some(_turn) = self.shared_memory.turn_to_attach(handle.ino, &request).await {
             return self.attach(caller, &handle, &request).await;
         }
@@ -141,21 +142,29 @@ impl<M: MetaApi> Vfs<M> {
             self.save(handle, Some(mode), Unsaved::Stays).await?;
         }
         let claim = Claim { kind, fh, range, mode };
+        let holder = self.holder(fh, request.pid).await?;
+        let session = holder.session;
         self.locks.begin_claim(handle.ino, owner, claim);
-        let session = self.meta.session();
-        let taken = self.take_lock(caller, handle, request, waits).await;
+        let taken = pinned::to(Some(session), self.take_lock(caller, handle, request, waits)).await;
         let took = match &taken {
+            _ if self.meta.session() != session => Took::No,
             Ok(Attempt::Granted(_)) => Took::Yes(request.mode),
-            Ok(Attempt::Held | Attempt::Open) | Err(ClientError::Refused(_)) => Took::No,
+            Ok(Attempt::Held | Attempt::Open) | Err(ClientError::Refused(_) | ClientError::SessionLost) => Took::No,
             Err(_) => Took::Perhaps,
         };
-        if let Some(dropping) = self.locks.end_claim(handle.ino, owner, claim, took) {
+        if let Some(dropping) = self.locks.end_claim(handle.ino, (owner, holder), claim, took) {
             self.drop_locks(dropping).await;
         }
         match taken? {
+            // The fence may have looked for locks before this one was there.
+            _ if self.meta.session() != session => Err(ClientError::SessionLost),
             Attempt::Granted(attr) => {
                 self.set_lock_session(fh, handle, session);
-                if planted_later(LaterBug::LockWithoutRefresh) { Ok(()) } else { self.catch_up(handle.ino, attr).await }
+                if !planted_later(LaterBug::LockWithoutRefresh) {
+                    self.catch_up(handle.ino, attr).await?;
+                    self.pages.shrink(handle.ino, caller.pid).await;
+                }
+                Ok(())
             }
             Attempt::Held | Attempt::Open => Err(FsErrno::Again.into()),
         }
@@ -184,7 +193,10 @@ impl<M: MetaApi> Vfs<M> {
         // Lives until the mark is gone, so that no close on the way takes the lock again (return_locks.rs).
         let unlocked = self.locks.decide(handle.ino, || self.locks.unlock_here(&op, range)).await?;
         if let Way::Cluster(_) = &unlocked {
-            self.meta.mutate(&own_creds(), op).await?;
+            match self.meta.mutate(&own_creds(), op).await {
+                Ok(_) | Err(ClientError::SessionLost | ClientError::Refused(FsErrno::Stale)) => {}
+                Err(error) => return Err(error),
+            }
         }
         self.locks.change(handle.ino, owner, |file| file.unlocked(owner, (kind, range), newest));
         saved
@@ -239,12 +251,12 @@ impl<M: MetaApi> Vfs<M> {
 
     /// This mount decides about the file's locks.
     async fn lock_here(&self, op: &pb::SetLockOp, waits: bool) -> Result<Attempt, ClientError> {
-        let session = self.meta.session();
+        let session = pinned::check(self.meta.session())?;
         // The caller must see what others have written. The answer also proves that the session lives: otherwise
         // another client could have the lock.
         let reply = self.meta.query(&own_creds(), pb::GetattrQuery { ino: op.ino }).await?.reply;
-        let decided = if self.meta.session() == session { self.locks.take_here(session, op) } else { Decided::NotHere };
-        match decided {
+        pinned::check(self.meta.session())?;
+        match self.locks.take_here(session, op) {
             Decided::Granted => Ok(Attempt::Granted(reply.attr)),
             Decided::Held if !waits => Ok(Attempt::Held),
             // Who waits stands in the cluster's queue.

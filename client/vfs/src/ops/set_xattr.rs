@@ -34,7 +34,7 @@ impl<M: MetaApi> Vfs<M> {
         }
         // With groups: an ACL clears set-group-ID if the caller is not in the file's group.
         let creds = self.creds_over(&caller, ino, FOWNER).await;
-        let answer = self.meta.mutate(&creds, pb::SetXattrOp { ino, name, value, flags }).await?;
+        let answer = self.change(&caller, &creds, pb::SetXattrOp { ino, name, value, flags }).await?;
         self.changed_here(&mut attr_of(answer.reply)?);
         Ok(())
     }

@@ -88,6 +88,7 @@ impl<M: MetaApi> Vfs<M> {
         set: SetattrRequest,
     ) -> Result<pb::Attr, ClientError> {
         self.writable()?;
+        self.may_change(caller.pid).await?;
         if set.size.is_some_and(|size| size > FILE_BYTES_MAX) {
             return Err(FsErrno::FBig.into());
         }
@@ -116,14 +117,19 @@ impl<M: MetaApi> Vfs<M> {
         // Earlier times must not arrive after these.
         let keeps_order = !sets_times || !self.data.has_times(ino);
         let together = !resizes && !sets_id && keeps_order && self.data.has_one_commit(ino);
-        let done = if together { self.set_with_data(&creds, op).await? } else { None };
+        let done = if together { self.set_with_data(&caller, &creds, op).await? } else { None };
         let mut attr = match done {
             Some(attr) => attr,
             None => {
-                if resizes || sets_id || sets_times {
-                    self.data.flush_ino(ino).await?;
-                }
-                attr_of(self.meta.mutate(&creds, op).await?.reply)?
+                let cut = match op.size {
+                    Some(size) => self.data.flush_for_cut(ino, size..u64::MAX).await?,
+                    None if sets_id || sets_times => self.data.flush_ino(ino).await.map(|()| None)?,
+                    None => None,
+                };
+                let attr = attr_of(self.change(&caller, &creds, op).await?.reply)?;
+                self.data.observe(&attr);
+                self.data.cut(cut).await;
+                attr
             }
         };
         self.changed_here(&mut attr);
@@ -142,9 +148,14 @@ impl<M: MetaApi> Vfs<M> {
 
     /// Sends small written data together with the change: tar and cp change the mode of each new file before they close
     /// it. None: the data came second, and has overwritten the times.
-    async fn set_with_data(&self, creds: &pb::Creds, op: pb::SetattrOp) -> Result<Option<pb::Attr>, ClientError> {
+    async fn set_with_data(
+        &self,
+        caller: &Caller,
+        creds: &pb::Creds,
+        op: pb::SetattrOp,
+    ) -> Result<Option<pb::Attr>, ClientError> {
         let sets_times = op.atime.is_some() || op.mtime.is_some();
-        let (flushed, set) = futures::future::join(self.data.flush_ino(op.ino), self.meta.mutate(creds, op)).await;
+        let (flushed, set) = futures::future::join(self.data.flush_ino(op.ino), self.change(caller, creds, op)).await;
         // Other changes do not depend on the data. Its own next flush tells what is wrong.
         if sets_times {
             flushed?;

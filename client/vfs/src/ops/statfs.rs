@@ -2,11 +2,12 @@
 
 use crate::interrupt::interrupted;
 use crate::process::Status;
-use crate::{Caller, Vfs};
+use crate::{Caller, Vfs, narrow};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, StatfsReply};
+use std::sync::atomic::Ordering::Relaxed;
 
 /// Unit of the block counts, in bytes.
 pub const STATFS_BLOCK_BYTES: u64 = 4096;
@@ -30,7 +31,12 @@ impl<M: MetaApi> Vfs<M> {
         if ino == self.root() && Status::read(caller.pid).is_ok_and(|status| status.is_called("umount")) {
             return Err(self.before_umount(caller).await.into());
         }
-        Ok(usage(&self.meta.query(&caller.creds(), pb::StatfsQuery { ino }).await?.reply))
+        let mut usage = usage(&self.meta.query(&caller.creds(), pb::StatfsQuery { ino }).await?.reply);
+        if self.is_narrow.load(Relaxed) {
+            (usage.blocks, usage.blocks_free) = narrow::counts(usage.blocks, usage.blocks_free);
+            (usage.inodes, usage.inodes_free) = narrow::counts(usage.inodes, usage.inodes_free);
+        }
+        Ok(usage)
     }
 
     /// The kernel ends a FUSE mount without a word to it. But umount(8) first asks statfs(2) for the type, so it waits
@@ -63,8 +69,13 @@ mod tests {
 
     #[test]
     fn usage_is_counted_against_the_limit() {
-        let reply =
-            StatfsReply { capacity_bytes: 40960, used_bytes: 4096, inodes_max: 10, used_inodes: 3, size_max: None };
+        let reply = StatfsReply {
+            capacity_bytes: 40960,
+            used_bytes: 4096,
+            inodes_max: 10,
+            used_inodes: 3,
+            ..Default::default()
+        };
         assert_eq!(usage(&reply), FsUsage { blocks: 10, blocks_free: 9, inodes: 10, inodes_free: 7 });
     }
 

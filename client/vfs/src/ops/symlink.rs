@@ -27,6 +27,6 @@ impl<M: MetaApi> Vfs<M> {
         }
         self.admit(&caller, parent, W_OK | X_OK).await?;
         let op = pb::SymlinkOp { parent, name: wire_name(name)?, target };
-        attr_of(self.meta.mutate(&caller.creds(), op).await?.reply)
+        attr_of(self.change(&caller, &caller.creds(), op).await?.reply)
     }
 }

@@ -4,7 +4,7 @@ use crate::pages::{Route, Write};
 use crate::{Caller, Fh, FileHandle, Vfs, process};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::{MetaApi, own_creds, pinned};
 use holdfast_proto::limits::FILE_BYTES_MAX;
 use holdfast_proto::version::Feature;
 use holdfast_proto::{FsErrno, pb};
@@ -73,7 +73,7 @@ impl<M: MetaApi> Vfs<M> {
         let appends = appends || (self.pages.may_be_old_end(handle.ino, offset) && appends_by_flag(thread).await);
         let write = Write { thread, route, range: offset..offset.saturating_add(data.len() as u64), appends };
         let _writing = self.pages.writing(handle.ino, &write);
-        let place = self.take_write(&handle, (offset, appends), data, unprivileged).await?;
+        let place = self.take_write((&handle, Some(thread)), (offset, appends), data, unprivileged).await?;
         let len = place.end - place.start;
         self.pages.wrote(handle.ino, &Write { range: offset..offset.saturating_add(len), ..write }, place.start).await;
         Ok(len as u32)
@@ -83,7 +83,8 @@ impl<M: MetaApi> Vfs<M> {
     async fn write_back(&self, transfer: Transfer, handle: &FileHandle, data: Bytes) -> Result<u32, ClientError> {
         // A mapping never extends a file, but the kernel may not know that another client has shortened it.
         let inside = self.data.size(&handle.file).saturating_sub(transfer.offset).min(data.len() as u64);
-        let place = self.take_write(handle, (transfer.offset, false), data.slice(..inside as usize), None).await?;
+        let place =
+            self.take_write((handle, None), (transfer.offset, false), data.slice(..inside as usize), None).await?;
         // No close may follow, and munmap(2) does not wait for the release.
         if self.handles.was_closed(transfer.fh) {
             self.pages.commit_mapped(&handle.file, &place).await;
@@ -91,10 +92,10 @@ impl<M: MetaApi> Vfs<M> {
         Ok((data.len() as u64 - inside + (place.end - place.start)) as u32)
     }
 
-    /// Returns where the bytes are that fit.
+    /// Returns where the bytes are that fit. No `thread`: a mapping has them, so they are accepted already.
     async fn take_write(
         &self,
-        handle: &FileHandle,
+        (handle, thread): (&FileHandle, Option<u32>),
         (offset, appends): (u64, bool),
         data: Bytes,
         unprivileged: Option<Caller>,
@@ -102,6 +103,9 @@ impl<M: MetaApi> Vfs<M> {
         if !handle.writable {
             return Err(FsErrno::BadF.into());
         }
+        let session = self.may_change(thread.unwrap_or(0)).await.inspect_err(|_| {
+            thread.is_none().then(|| self.data.lost(handle.ino));
+        })?;
         self.hear_losses();
         handle.file.check_death()?;
         handle.check_locks(self.meta.session())?;
@@ -120,12 +124,15 @@ impl<M: MetaApi> Vfs<M> {
         {
             self.drop_set_id(writer, &mut pb::Attr { ino: handle.ino, mode, gid, ..pb::Attr::default() }).await?;
         }
-        let fits = self.room_for(handle, start, len).await?;
+        let (fits, _arriving) = if thread.is_some() { self.room_for(handle, start, len).await? } else { (len, None) };
         let (data, kill_priv) = (data.slice(..fits as usize), unprivileged.is_some());
-        let found_place = match appends && Feature::MovedAppends.is_at(self.meta.level()) {
-            true => self.data.append_by(&handle.file, data, kill_priv).await?,
-            false => self.data.write_by(&handle.file, start, data, kill_priv).await.map(|()| start)?,
+        let taken = async {
+            match appends && Feature::MovedAppends.is_at(self.meta.level()) {
+                true => self.data.append_by(&handle.file, data, kill_priv).await,
+                false => self.data.write_by(&handle.file, start, data, kill_priv).await.map(|()| start),
+            }
         };
+        let found_place = pinned::to(session, taken).await?;
         self.inodes.wrote(handle.ino);
         handle.atime_due.store(true, Relaxed);
         Ok(found_place..found_place + fits)

@@ -20,8 +20,11 @@ pub use state::{Pages, Route, Write};
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::{Notify, oneshot};
+
+/// A lock does not wait longer for the kernel to take a smaller size.
+const SHRINK_MAX: Duration = Duration::from_secs(60);
 
 impl InUse for Kept {
     fn is_in_use(&self) -> bool {
@@ -169,6 +172,17 @@ impl<M: MetaApi> PageCache<M> {
         let mut wanted = Wanted::default();
         self.settle(ino).await;
         self.run(ino, |pages, known, now| pages.refresh(&mut wanted, known, now)).await;
+    }
+
+    /// After the refresh for a lock: returns when the kernel has no larger size either.
+    pub async fn shrink(&self, ino: u64, thread: u32) {
+        let wanted = self.with(ino, |pages, _, _| pages.wants_shrink()).flatten();
+        let (Some(kernel), Some(version)) = (self.kernel.get(), wanted) else { return };
+        let (done, ended) = oneshot::channel();
+        kernel.shrink(ino, thread, done);
+        if let Ok(Ok(())) = Box::pin(tokio::time::timeout(SHRINK_MAX, ended)).await {
+            self.with(ino, |pages, _, now| pages.shrunk(version, now));
+        }
     }
 
     /// The pages may have bytes that the file does not. Begins to drop them.

@@ -123,6 +123,8 @@ pub struct Pages {
     running: Option<Running>,
     /// The first open has told the kernel to drop the pages, and no request proves yet that it has.
     is_unproven: bool,
+    /// An earlier process of the mount may have left the kernel a size above `ceiling`.
+    is_inherited: bool,
     /// Pages may have bytes behind this size, which the kernel may clear when it extends the file by itself.
     gap: Option<u64>,
     /// The size that the kernel has at least when this thread's call has returned.
@@ -155,6 +157,7 @@ impl Pages {
             self.spoils += u64::from(std::mem::take(&mut self.is_unproven));
             return true;
         }
+        self.is_inherited = !may_drop;
         self.set_size(known.size);
         self.leave_blank(self.kept.cached.end);
         let kept = &mut self.kept;
@@ -263,6 +266,20 @@ impl Pages {
     /// Whether the kernel may take the file for longer than it is.
     pub fn may_be_long(&self) -> bool {
         self.kept.ceiling > self.running.as_ref().map_or(self.size, |running| running.known.size.min(self.size))
+    }
+
+    /// The argument for `shrunk`, if the holder of a lock might get an old, larger size.
+    pub fn wants_shrink(&self) -> Option<u64> {
+        (self.may_be_long() || self.is_inherited).then_some(self.kept.version)
+    }
+
+    /// The kernel was seen to have the size of a reply since `version`.
+    pub fn shrunk(&mut self, version: u64, now: Instant) {
+        self.is_inherited = false;
+        let is_calm = self.running.is_none() && self.kept.forced.is_none() && self.kept.resizes == 0;
+        if is_calm && self.kept.version == version && !self.transfers.is_writing(now) {
+            (self.kept.ceiling, self.lowered) = (self.size, None);
+        }
     }
 
     /// Whether the size moves without the kernel's pages.

@@ -254,6 +254,23 @@ impl KernelCache for Notifier {
         });
     }
 
+    /// As client/fuse/src/adapter/restat.rs.
+    fn shrink(&self, _: u64, thread: u32, done: oneshot::Sender<()>) {
+        if thread == 0 {
+            return;
+        }
+        self.aside(done, move |inode| async move {
+            loop {
+                let version = inode.state.lock().attr_version;
+                let size = inode.server.getattr(Thread { number: thread + 50, is_hidden: false }, false).await;
+                inode.take_attr(version, size, false).await;
+                if inode.size() <= size {
+                    break;
+                }
+            }
+        });
+    }
+
     fn maps_direct_files(&self) -> bool {
         self.0.upgrade().is_some_and(|inode| inode.is_new)
     }

@@ -89,11 +89,16 @@ impl Process {
         size
     }
 
+    /// The mount lowers the kernel's size only for a lock of a thread that it can see.
+    fn may_find_old_end(&self) -> bool {
+        self.world.plan.is_cut_elsewhere() && (self.world.plan.lock.is_none() || self.thread.is_hidden)
+    }
+
     async fn seek_end(&self, file: &File, horizon: Horizon) {
         let (plan, mut end) = (self.world.plan, file.seek_end().await);
         // A limit of FUSE: the kernel ignores a smaller size if the call of another process overtakes it.
         while (plan.has_header || plan.bystanders_count > 0)
-            && plan.is_cut_elsewhere()
+            && self.may_find_old_end()
             && end > self.world.oracle.lock().size
         {
             end = file.seek_end().await;
@@ -215,7 +220,7 @@ impl Process {
             0..4 if !file.access.appends => self.write(file, Some(at), 1 + below(6)).await,
             _ if size < CELLS_MAX => {
                 // A limit of FUSE: nothing lowers the kernel's size before it has asked.
-                if plan.is_cut_elsewhere() && (plan.bystanders_count > 0 || !file.access.appends) {
+                if self.may_find_old_end() && (plan.bystanders_count > 0 || !file.access.appends) {
                     self.seek_end(file, self.horizon()).await;
                 }
                 self.write(file, None, 1 + below(2)).await;

@@ -174,6 +174,7 @@ impl Parts {
         let limits = Arc::new(Limits::new(rates.clone(), rotation, meta.clone(), &settings));
         if setup.purpose == Purpose::Files {
             limits.apply(setup.upload_limit, setup.download_limit);
+            setup.warn_of_memory();
         }
         let data = setup.data.clone().for_volume(&settings, stores.blocks.cipher.clone());
         if let Some(disks) = &setup.disks {

@@ -3,6 +3,7 @@
 use holdfast_blocks::cache::disk::DiskConfig;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_blocks::group::GroupConfig;
+use holdfast_common::memory;
 use holdfast_data::DataConfig;
 use holdfast_meta::config::MetaConfig;
 use holdfast_vfs::{Caller, VfsConfig};
@@ -67,6 +68,20 @@ pub struct Setup {
 }
 
 impl Setup {
+    pub(super) fn warn_of_memory(&self) {
+        /// Blocks on their way, and spare ones.
+        const OTHER_BYTES: usize = 384 << 20;
+        let sizes = self.data.cache_bytes_max.saturating_add(self.data.buffer_bytes_max as u64);
+        let needed = sizes.saturating_add(memory::FIXED_BYTES + memory::fitted(OTHER_BYTES) as u64);
+        if needed > memory::limit() {
+            let (needed, limit) = (needed >> 20, memory::limit() >> 20);
+            tracing::warn!(
+                "cache and buffers do not fit into memory: this client may take {needed} MiB, and its limit is {limit} \
+                 MiB. Lower their sizes, or raise the limit"
+            );
+        }
+    }
+
     pub fn new(meta: MetaConfig, volume: &str, label: &str, purpose: Purpose) -> Setup {
         Setup {
             volume: volume.to_owned(),

@@ -39,9 +39,16 @@ fn unsaved(meta: &MetaClient, stage: Option<&DiskStage>) -> pb::Unsaved {
 pub async fn save(layers: &Layers, has_lost_files: bool) -> Option<Unsaved> {
     let (meta, store) = (&layers.meta, &layers.stores.blocks);
     let mut left = Unsaved { lost_file_data: !layers.vfs.shutdown().await || has_lost_files, ..Unsaved::default() };
-    let send = async { while meta.barrier().await.is_err() && meta.unsent().0 > 0 {} };
+    let is_stuck = || store.memory_stage.as_ref().is_some_and(|stage| stage.is_stuck());
+    let send = async {
+        while meta.barrier().await.is_err() && meta.unsent().0 > 0 {}
+        while is_stuck() {
+            tokio::time::sleep(REPORTS_EVERY).await;
+        }
+    };
     if tokio::time::timeout(SEND_DEADLINE, send).await.is_err() {
         left.unsent_operations = meta.unsent().0 as u64;
+        left.lost_file_data |= is_stuck();
     }
     // Programs hear of a loss only if they sync, or still have the file open.
     left.lost_changes = meta.losses() > 0;

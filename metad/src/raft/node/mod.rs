@@ -116,6 +116,7 @@ pub(super) struct Tenure {
     pub transferred_term: AtomicU64,
     /// Clients were promised that no other node leads before this moment.
     pub promised_until: Mutex<Instant>,
+    pub suspends: holdfast_daemon::suspend::Suspends,
 }
 
 /// When this node votes, and when it stands for election.
@@ -292,7 +293,9 @@ impl RaftNode {
         self.metrics(|metrics| {
             let leads = metrics.state == ServerState::Leader && metrics.current_leader == Some(self.id);
             let term = metrics.current_term;
-            let tenure = self.has_quorum(metrics, self.tenure.trusted);
+            let oldest_answer = std::time::Instant::now().checked_sub(self.tenure.trusted);
+            let tenure = self.has_quorum(metrics, self.tenure.trusted)
+                && !oldest_answer.is_some_and(|moment| self.tenure.suspends.any_since(moment));
             let holds = leads && tenure && self.tenure.transferred_term.load(Ordering::SeqCst) < term;
             holds && self.has_applied_own(metrics)
         })

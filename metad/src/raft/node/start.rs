@@ -171,6 +171,7 @@ async fn build(options: &RaftOptions, store: Opening) -> Result<(RaftNode, LogSt
             trusted: election_max.mul_f64(TENURE_TRUST),
             transferred_term: AtomicU64::new(0),
             promised_until: Mutex::new(Instant::now()),
+            suspends: Default::default(),
         },
         voting: voting(&options.timing, votes_from),
         reachable: AtomicBool::new(true),

@@ -136,7 +136,9 @@ impl AdminService {
     async fn evict(&self, session: u64) -> Result<(), Status> {
         self.lead()?;
         match self.node.store().view(|view| read::session(view, session)) {
-            Ok(Some(_)) => self.propose(Op::ExpireSessions(ExpireSessionsOp { sessions: vec![session] })).await,
+            Ok(Some(_)) => {
+                self.propose(Op::ExpireSessions(ExpireSessionsOp { sessions: vec![session], timed_out: false })).await
+            }
             // Its machine will never upload the stage that the session has left.
             Ok(None) if self.hub.unsaved.forget(session) => Ok(()),
             Ok(None) => Err(Status::failed_precondition(format!("there is no session {session}"))),

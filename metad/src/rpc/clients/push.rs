@@ -331,9 +331,9 @@ impl Hub {
         }
     }
 
-    /// Tells the clients of a volume that it has new settings.
-    pub(crate) fn configured(&self, volume: u32) {
-        let news = push(push::Event::Changed(pb::Changed { has_settings: true, ..pb::Changed::default() }));
+    /// Tells the clients of a volume that it has new settings or quotas.
+    pub(crate) fn configured(&self, volume: u32, changed: pb::Changed) {
+        let news = push(push::Event::Changed(changed));
         let members = self.members.lock();
         let streams = members.values().filter(|member| member.volume == volume).flat_map(|member| &member.outbox);
         streams.for_each(|outbox| outbox.push(news.clone()));

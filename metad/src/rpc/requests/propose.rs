@@ -257,8 +257,12 @@ impl Proposer {
                         if *op == pb::AheadOp::NAME && matches!(outcome.verdict, Verdict::Reply(_)) {
                             self.owners.heard(waiter.session());
                         }
-                        if *op == pb::ConfigVolumeOp::NAME {
-                            self.hub.configured(outcome.effects.volume);
+                        let (has_settings, has_quotas) = (*op == pb::ConfigVolumeOp::NAME, *op == pb::SetQuotaOp::NAME);
+                        if has_settings || has_quotas {
+                            self.hub.configured(
+                                outcome.effects.volume,
+                                pb::Changed { has_settings, has_quotas, ..Default::default() },
+                            );
                         }
                         // The client logs the same index with the request that caused it.
                         tracing::debug!(log_index, op, session = waiter.session(), took = ?since.elapsed(), "applied");

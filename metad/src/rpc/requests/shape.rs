@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn leader_only_operations_are_refused_from_clients() {
-        let expire = mutation::Op::ExpireSessions(pb::ExpireSessionsOp { sessions: vec![1] });
+        let expire = mutation::Op::ExpireSessions(pb::ExpireSessionsOp { sessions: vec![1], timed_out: true });
         let reclaim = mutation::Op::Reclaim(pb::ReclaimOp::default());
         assert_eq!(code(check_mutation(&mutation(expire))), Some(FailureCode::Malformed));
         let empty_trash = mutation::Op::EmptyTrash(pb::EmptyTrashOp::default());

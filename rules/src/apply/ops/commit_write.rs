@@ -15,7 +15,7 @@ use crate::store::inode_record::{Inode, SlicePiece};
 use crate::store::records::{SliceRefs, Stamp, Usage};
 use crate::store::{keys, read, txn::Txn};
 use holdfast_proto::limits::{CHUNK_BYTES, FILE_BYTES_MAX, INLINE_VOLUME_BYTES_MAX};
-use holdfast_proto::version::Feature;
+use holdfast_proto::version::{Feature, LaterFeature};
 use holdfast_proto::{FsErrno, pb, slice_id};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -28,6 +28,9 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CommitWriteOp) ->
         return Err(Stop::Failed(pb::FailureCode::TooLarge));
     }
     let mut inode = inode::load_file(txn, cx, op.ino)?;
+    if op.is_late && LaterFeature::AcceptedWrites.is_at(cx.level) && op.found_version != inode.data_version {
+        return Err(FsErrno::Stale.into());
+    }
     let mut usage = read::usage(txn, cx.volume)?;
     check_slices(&usage, cx.session, &op.slices)?;
     let slices = &*placed(cx, &inode, op, usage.block_bytes)?;
@@ -37,8 +40,10 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CommitWriteOp) ->
         return Err(FsErrno::FBig.into());
     }
     truncate::check_grows(txn, cx, &inode, new_size)?;
-    quota::check_size(txn, cx, &usage, &inode, new_size)?;
-    check_inline(cx, &usage, &op.slices)?;
+    if !is_accepted(cx, op) || usage.used_bytes.checked_add(new_size).is_none() {
+        quota::check_size(txn, cx, &usage, &inode, new_size)?;
+    }
+    check_inline(cx, &usage, op)?;
     cx.orders.require(slices.len())?;
     if slices.is_empty() {
         return Ok(pb::EntryReply { attr: Some(inode.to_attr()), ..Default::default() });
@@ -74,6 +79,11 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CommitWriteOp) ->
         txn.put(&keys::usage(cx.volume), &usage);
     }
     Ok(pb::EntryReply { attr: Some(inode.to_attr()), found_version, ..Default::default() })
+}
+
+/// Clients keep to the limits by themselves before they accept a write (client/vfs/src/room.rs).
+pub(in crate::apply) fn is_accepted(cx: &Context<'_>, op: &pb::CommitWriteOp) -> bool {
+    op.is_accepted && LaterFeature::AcceptedWrites.is_at(cx.level)
 }
 
 /// Where the slices go. Appended ones (O_APPEND) follow the end of the file. If that is not where the client knew it,
@@ -156,9 +166,11 @@ fn are_of_one_object(slice: &pb::Piece, next: &pb::Piece) -> bool {
 }
 
 /// ENOBUFS where the volume has no room for these inline slices.
-fn check_inline(cx: &Context<'_>, usage: &Usage, slices: &[pb::Piece]) -> Ruling<()> {
-    let bytes: u64 = slices.iter().map(|slice| slice.data.len() as u64).sum();
-    let has_room = bytes <= u64::from(usage.inline_max) && usage.inline_bytes + bytes <= INLINE_VOLUME_BYTES_MAX;
+fn check_inline(cx: &Context<'_>, usage: &Usage, op: &pb::CommitWriteOp) -> Ruling<()> {
+    let bytes: u64 = op.slices.iter().map(|slice| slice.data.len() as u64).sum();
+    let has_room = bytes <= u64::from(usage.inline_max)
+        && usage.inline_bytes + bytes <= INLINE_VOLUME_BYTES_MAX
+        && !(cx.tight && is_accepted(cx, op));
     if bytes == 0 || has_room || cx.is_answered() { Ok(()) } else { Err(FsErrno::NoBufs.into()) }
 }
 

@@ -2,10 +2,11 @@
 //! the rest again. Unknown sessions have ended already.
 
 use crate::apply::context::{Context, Ruling};
-use crate::apply::sessions::{lock, session};
+use crate::apply::sessions::{lapsed, lock, session};
 use crate::store::{read, txn::Txn};
 use holdfast_proto::faults::{self, Bug};
 use holdfast_proto::pb;
+use holdfast_proto::version::LaterFeature;
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ExpireSessionsOp) -> Ruling<pb::Empty> {
     // At least one, even if the rest of the entry has used up the work budget.
@@ -16,6 +17,9 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ExpireSessionsOp)
         }
         if let Some(record) = read::session(txn, id)? {
             cx.work.spend(1 + read::lock_count(txn, record.volume, id)? as usize);
+            if op.timed_out && LaterFeature::LapsedLocks.is_at(cx.level) {
+                lapsed::remember(txn, cx, record.volume, id)?;
+            }
             match faults::planted(Bug::NoFencing) {
                 true => lock::end_session(txn, &mut cx.effects, record.volume, id)?,
                 false => session::end(txn, cx, id, &record)?,

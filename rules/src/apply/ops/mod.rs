@@ -50,6 +50,7 @@ pub mod remove_xattr;
 pub mod rename;
 pub mod repair;
 pub mod restore_volume;
+pub(crate) mod retake_locks;
 pub mod return_locks;
 pub mod revoke_access;
 pub(crate) mod revoke_key;

@@ -6,7 +6,7 @@
 
 use crate::apply::attributes::inode;
 use crate::apply::context::{Context, Ruling};
-use crate::apply::sessions::lock;
+use crate::apply::sessions::{lapsed, lock};
 use crate::store::lock_record::{Delegation, FileLocks, LockKind, Wait};
 use crate::store::{read, txn::Txn};
 use holdfast_proto::delegated_locks::DelegatedLocks;
@@ -51,7 +51,8 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::SetLockOp) -> Rul
             true
         }
     };
-    let delegation = if op.delegate && granted { delegate(&mut after, cx) } else { None };
+    let delegates = op.delegate && granted && lapsed::allows_delegation(txn, cx, op.ino, &after)?;
+    let delegation = if delegates { delegate(&mut after, cx) } else { None };
     lock::save(txn, &mut cx.effects, (cx.volume, op.ino), &before, after)?;
     Ok(pb::SetLockReply { granted, attr: Some(inode.to_attr()), delegation, recalls: false })
 }

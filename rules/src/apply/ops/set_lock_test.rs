@@ -204,7 +204,9 @@ fn a_flock_is_given_up_before_it_is_converted() {
 
 #[test]
 fn the_end_of_a_session_drops_its_locks_and_wakes_who_waited() {
-    for end in [pb::CloseSessionOp {}.into_wire(), pb::ExpireSessionsOp { sessions: vec![1] }.into_wire()] {
+    for end in
+        [pb::CloseSessionOp {}.into_wire(), pb::ExpireSessionsOp { sessions: vec![1], timed_out: true }.into_wire()]
+    {
         let mut room = Room::new();
         room.set(1, EXCLUSIVE, (0, 5)).expect("locks");
         room.flock(1, EXCLUSIVE, 0).expect("locks");
@@ -323,4 +325,29 @@ fn a_delegation_ends_with_its_session_or_unused() {
     room.ask_for_delegation().expect("nobody else has locks");
     room.send(1, pb::CloseSessionOp {}).expect("closes");
     assert_eq!(room.set(2, EXCLUSIVE, ALL), Ok(true));
+}
+
+#[test]
+fn a_lapsed_lock_comes_back_exactly_if_no_other_has_conflicted_with_it() {
+    let locks = [(SHARED, (0, 9)), (EXCLUSIVE, (0, 9)), (SHARED, (9, 20)), (EXCLUSIVE, (10, 20))];
+    let pairs = locks.iter().flat_map(|own| locks.map(Some).into_iter().chain([None]).map(|other| (*own, other)));
+    for (((mode, range), other), delegate) in pairs.flat_map(|pair| [(pair, false), (pair, true)]) {
+        let mut room = Room::new();
+        let op = pb::SetLockOp { delegate, ..room.op(1, mode, range) };
+        room.send(1, op).expect("locks");
+        room.fs.send(0, 0, pb::ExpireSessionsOp { sessions: vec![1], timed_out: true }.into_wire());
+        if let Some((mode, range)) = other {
+            assert!(room.send(2, pb::SetLockOp { delegate, ..room.op(2, mode, range) }).expect("locks").granted);
+            room.send(2, pb::CloseSessionOp {}).expect("leaves");
+        }
+        let lock = pb::DelegatedLock { kind: op.kind, owner: 3, mode: op.mode, range: op.range, pid: 0 };
+        let retake = pb::RetakeLocksOp { ino: room.file, session: 1, locks: vec![lock] };
+        assert_eq!(room.send(3, pb::RetakeLocksOp { session: 2, ..retake.clone() }), Err(FsErrno::Again));
+        let is_taken = other.is_some_and(|(other, (first, last))| {
+            first <= range.1 && range.0 <= last && [mode, other].contains(&EXCLUSIVE)
+        });
+        assert_eq!(room.send(3, retake.clone()).is_err(), is_taken, "{op:?} after {other:?}");
+        assert_eq!(room.ranges(3).is_empty(), is_taken);
+        assert_eq!(room.send(3, retake), Err(FsErrno::Again), "only once");
+    }
 }

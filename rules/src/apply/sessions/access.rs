@@ -182,6 +182,7 @@ pub fn check_op(view: &dyn KvRead, session: (u64, &Session), op: &Op) -> Ruling<
         Op::SetXattr(op) => check(&[op.ino]),
         Op::RemoveXattr(op) => check(&[op.ino]),
         Op::SetLock(op) => check(&[op.ino]),
+        Op::RetakeLocks(op) => check(&[op.ino]),
         Op::TouchAtimes(op) => op.reads.iter().try_for_each(|read| check(&[read.ino])),
         // These only give up what the session has, except for a question. ops/hold checks each inode itself.
         Op::DropLocks(op) if op.owners.is_empty() => check(&[op.ino]),

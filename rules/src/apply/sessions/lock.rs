@@ -4,6 +4,7 @@
 //! F_GETLK and F_SETLK would contradict each other, and the holder of one range could not lock another beside it. A
 //! lock that is given up is granted to those that wait in the same log entry, in order of arrival.
 
+use super::lapsed;
 use crate::apply::context::Ruling;
 use crate::apply::outcome::Effects;
 use crate::store::lock_record::{Delegation, FileLocks, LockCount, LockKind, Wait};
@@ -44,6 +45,7 @@ pub fn save(
     if after == *before {
         return Ok(());
     }
+    lapsed::follow(txn, (volume, ino), &after)?;
     save_counts(txn, (volume, ino), &counts(before), &counts(&after))?;
     let (waited, waiting) = (range_waiters(before), range_waiters(&after));
     for owner in waited.difference(&waiting) {
@@ -144,6 +146,9 @@ pub fn end_session(txn: &mut Txn<'_>, effects: &mut Effects, volume: u32, sessio
 
 /// Removes all locks and waits of a file that is deleted.
 pub fn end_file(txn: &mut Txn<'_>, volume: u32, ino: u64) -> Result<(), StoreError> {
+    if read::lapsed(txn, volume, ino)?.is_some() {
+        txn.delete(&keys::lapsed(volume, ino));
+    }
     let before = read::locks(txn, volume, ino)?;
     save(txn, &mut Effects::default(), (volume, ino), &before, FileLocks::default())
 }

@@ -3,5 +3,6 @@
 
 pub mod access;
 pub(super) mod dedup;
+pub(crate) mod lapsed;
 pub(crate) mod lock;
 pub(super) mod session;

@@ -23,6 +23,8 @@ pub struct Backlog {
     waiting: BTreeMap<u64, Waiting>,
     numbers: BTreeMap<BlockName, u64>,
     newest: u64,
+    /// The last failure, if the store was full.
+    pub full: Option<crate::object::ObjectError>,
     /// Uploads up to this number have begun.
     begun: u64,
     /// Of waiting blocks, and of blocks that are being written.

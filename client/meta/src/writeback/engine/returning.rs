@@ -2,6 +2,7 @@
 //! short.
 
 use super::Engine;
+use holdfast_common::memory;
 use holdfast_rules::apply::EVERY_DIR;
 use std::time::{Duration, Instant};
 
@@ -64,7 +65,7 @@ impl Engine {
     /// Gives up directories in which nothing was done lately. If memory is short, the oldest half goes. Call
     /// `forgotten` for those that it returns.
     pub fn tidy(&mut self, now: Instant) -> Vec<u64> {
-        let is_short = self.known.bytes() > KNOWN_BYTES_MAX;
+        let is_short = self.known.bytes() > memory::fitted(KNOWN_BYTES_MAX);
         let mut used: Vec<(Instant, u64)> = self.used.iter().map(|(dir, at)| (*at, *dir)).collect();
         used.sort_unstable();
         let oldest = if is_short { used.len().div_ceil(2) } else { 0 };

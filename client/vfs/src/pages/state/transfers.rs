@@ -62,6 +62,7 @@ pub(super) struct Transfers {
     open_writes: Vec<Range<u64>>,
     /// Replies to writes.
     pub written: Pending,
+    appended: Pending,
     /// The last short answer that lowers the kernel's size, and its end.
     short: (Pending, u64),
     /// Before this offset, the kernel may have pages without bytes. It reads those without read-ahead.
@@ -73,6 +74,10 @@ pub(super) struct Transfers {
 }
 
 impl Transfers {
+    pub fn is_writing(&self, now: Instant) -> bool {
+        !self.open_writes.is_empty() || self.appended.lasts(now) || self.written.lasts(now)
+    }
+
     pub fn forget_fills(&mut self) {
         self.fills.clear();
     }
@@ -226,7 +231,7 @@ impl Pages {
             self.transfers.written.add(write.thread, now);
             return true;
         }
-        write.appends
+        write.appends.then(|| self.transfers.appended.add(write.thread, now)).is_some()
     }
 
     /// `data` has the bytes, at `place`. Gives the pages that must go before the reply, and the argument for `dropped`.

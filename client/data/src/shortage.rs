@@ -1,0 +1,202 @@
+//! Lack of room is a passing state. The cluster commits accepted data beyond its limits. Data for which the store has
+//! no room waits here, also after its file is closed, and new writes are refused meanwhile.
+
+use super::inode::{Inode, State};
+use super::{Data, chunk_writer::Batch};
+use holdfast_blocks::keys::slice_blocks;
+use holdfast_blocks::object::ObjectError;
+use holdfast_common::error::ClientError;
+use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::{FsErrno, pb};
+use parking_lot::Mutex;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+use tokio::sync::OwnedMutexGuard;
+
+/// Between two attempts at a full store.
+pub(super) const FULL_PAUSE: Duration = Duration::from_millis(500);
+
+/// The files that count together.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Limit {
+    /// As `Attr.quota`. 0: all of the volume.
+    Quota(u64),
+    /// Those of this user or this group.
+    Owners((u32, u32)),
+}
+
+#[derive(Default)]
+pub(super) struct Shortage {
+    /// The writers look for room before they write.
+    pub has_ledger: AtomicBool,
+    /// The cluster has refused a commit.
+    pub at_cluster: AtomicBool,
+    /// When the store last refused a block.
+    at_store: Mutex<Option<Instant>>,
+}
+
+/// Unsaved slices that a truncation or a hole is about to remove. Nothing is committed meanwhile.
+#[doc(hidden)]
+pub struct Cut {
+    inode: Arc<Inode>,
+    seqs: Vec<u64>,
+    _turn: OwnedMutexGuard<()>,
+}
+
+pub(super) fn is_lack_of_room(error: &ClientError) -> bool {
+    matches!(error, ClientError::Refused(FsErrno::NoSpc | FsErrno::DQuot))
+}
+
+impl State {
+    fn growth_under(&self, limit: Limit) -> u64 {
+        let counts = match limit {
+            Limit::Quota(quota) => quota == 0 || self.quota == quota,
+            Limit::Owners((uid, gid)) => self.owners.0 == uid || self.owners.1 == gid,
+        };
+        if counts { self.size_now() - self.size } else { 0 }
+    }
+}
+
+impl<M: MetaApi> Data<M> {
+    /// The caller keeps to the volume's limits. So the cluster need not.
+    #[doc(hidden)]
+    pub fn trust_writers(&self) {
+        self.shortage.has_ledger.store(true, Relaxed);
+    }
+
+    /// Uncommitted growth of open files, bytes.
+    #[doc(hidden)]
+    pub fn growth_under(&self, limit: Limit) -> u64 {
+        self.all_inodes().iter().map(|inode| inode.state.lock().growth_under(limit)).fold(0, u64::saturating_add)
+    }
+
+    /// Commits that growth, as far as possible. Its writers hear of a failure at their own flush.
+    #[doc(hidden)]
+    pub async fn commit_under(&self, limit: Limit) {
+        let inodes = self.all_inodes();
+        let grown = inodes.iter().filter(|inode| inode.state.lock().growth_under(limit) > 0);
+        futures::future::join_all(grown.map(|inode| self.flush_inode(inode))).await;
+    }
+
+    /// Whether a write must call `check_shortage`.
+    #[doc(hidden)]
+    pub fn was_short(&self) -> bool {
+        self.shortage.at_cluster.load(Relaxed) || self.shortage.at_store.lock().is_some() || self.is_stage_stuck()
+    }
+
+    /// # Errors
+    /// ENOSPC: the disks of the nodes are full, or data still waits for room in the store.
+    #[doc(hidden)]
+    pub async fn check_shortage(&self, ino: u64) -> Result<(), ClientError> {
+        if self.shortage.at_cluster.load(Relaxed) {
+            // Only full nodes refuse a commit of nothing.
+            match self.meta.mutate(&own_creds(), pb::CommitWriteOp { ino, ..Default::default() }).await {
+                Err(error) if is_lack_of_room(&error) => return Err(error),
+                _ => self.shortage.at_cluster.store(false, Relaxed),
+            }
+        }
+        let refused = *self.shortage.at_store.lock();
+        let mut waiting = if refused.is_some() { self.all_inodes() } else { Vec::new() };
+        waiting.retain(|inode| inode.state.lock().dirty.has_failed());
+        if waiting.is_empty() || refused.is_some_and(|at| at.elapsed() >= FULL_PAUSE) {
+            futures::future::join_all(waiting.iter().map(|inode| self.flush_inode(inode))).await;
+            self.shortage.at_store.lock().take_if(|at| Some(*at) == refused);
+        }
+        if self.is_store_full() || self.is_stage_stuck() { Err(FsErrno::NoSpc.into()) } else { Ok(()) }
+    }
+
+    pub(super) fn is_store_full(&self) -> bool {
+        self.shortage.at_store.lock().is_some_and(|at| at.elapsed() < FULL_PAUSE)
+    }
+
+    /// Whether blocks of `--writeback` wait for room in the store.
+    pub(super) fn is_stage_stuck(&self) -> bool {
+        self.blocks.store.memory_stage.as_ref().is_some_and(|stage| stage.is_stuck())
+    }
+
+    /// Whether a commit would name such a block.
+    pub(super) fn names_stuck_block(&self, batch: &Batch) -> bool {
+        let Some(stage) = self.blocks.store.memory_stage.as_ref().filter(|stage| stage.is_stuck()) else {
+            return false;
+        };
+        let names = |slice: &pb::Piece| slice_blocks(slice.slice_id, slice.slice_len, self.config.block_bytes);
+        batch.slices.iter().flat_map(names).any(|name| stage.has(name))
+    }
+
+    pub(super) fn upload_error(&self, error: ObjectError) -> ClientError {
+        if !error.is_full() {
+            return error.into();
+        }
+        *self.shortage.at_store.lock() = Some(Instant::now());
+        FsErrno::NoSpc.into()
+    }
+
+    /// The flush before a range of a file is removed. Data in that range need not be saved. Call `cut` afterwards.
+    ///
+    /// # Errors
+    /// As `flush_ino`.
+    #[doc(hidden)]
+    pub async fn flush_for_cut(&self, ino: u64, range: Range<u64>) -> Result<Option<Cut>, ClientError> {
+        let Some(inode) = self.inode(ino) else { return Ok(None) };
+        let error = match self.flush_inode(&inode).await {
+            Err(error) if is_lack_of_room(&error) && inode.check().is_ok() => error,
+            flushed => return flushed.map(|_| None),
+        };
+        let _turn = inode.commits.clone().lock_owned().await;
+        let seqs = inode.state.lock().dirty.within(&range).ok_or(error)?;
+        Ok(Some(Cut { inode, seqs, _turn }))
+    }
+
+    #[doc(hidden)]
+    pub async fn cut(&self, cut: Option<Cut>) {
+        let Some(Cut { inode, seqs, _turn }) = cut else { return };
+        let (_, unnamed) = inode.change(|state| {
+            let dropped = state.dirty.drop_some(|seq| seqs.contains(&seq));
+            state.closed_at = state.closed_at.filter(|_| !state.dirty.is_empty()).map(|_| state.version);
+            state.dirty_since.take_if(|_| state.dirty.is_empty());
+            dropped
+        });
+        Box::pin(self.delete_unnamed(&unnamed)).await;
+    }
+
+    pub(super) fn tend_closed(self: &Arc<Self>, inode: &Arc<Inode>) {
+        let (data, inode) = (self.clone(), inode.clone());
+        tokio::spawn(async move {
+            if let Ok(_turn) = inode.flush_turn.try_lock() {
+                data.save_closed(&inode).await;
+            }
+        });
+    }
+
+    /// Tries again to save a file that is closed. Its removal ends that.
+    async fn save_closed(&self, inode: &Arc<Inode>) {
+        let asked = self.meta.query(&own_creds(), pb::GetattrQuery { ino: inode.ino }).await;
+        match asked.map(|answer| answer.reply.attr.unwrap_or_default()) {
+            Ok(pb::Attr { nlink: 0, .. }) | Err(ClientError::Refused(FsErrno::Stale)) => {
+                let _turn = inode.commits.lock().await;
+                self.delete_unnamed(
+                    &inode.give_up(&FsErrno::Stale.into(), |state| state.handles == 0 && state.is_dirty()),
+                )
+                .await;
+            }
+            _ => drop(self.flush_inode(inode).await),
+        }
+        self.forget_if_closed(inode);
+    }
+
+    /// The last attempt for all such files. False: some data is lost.
+    #[doc(hidden)]
+    pub async fn save_all_closed(&self) -> bool {
+        let mut is_saved = true;
+        for inode in self.all_inodes().iter().filter(|inode| inode.is_left_dirty()) {
+            self.save_closed(inode).await;
+            is_saved &= !inode.is_left_dirty();
+            let _turn = inode.commits.lock().await;
+            self.delete_unnamed(&inode.give_up(&FsErrno::NoSpc.into(), |state| state.is_dirty())).await;
+        }
+        is_saved
+    }
+}

@@ -1,0 +1,21 @@
+//! Work that was allowed under one session, and must not take effect under the next.
+
+use holdfast_common::error::ClientError;
+
+tokio::task_local! {
+    static SESSION: Option<u64>;
+}
+
+/// None: any session will do.
+pub fn to<F: Future>(session: Option<u64>, work: F) -> impl Future<Output = F::Output> {
+    SESSION.scope(session, work)
+}
+
+/// # Errors
+/// The current work is pinned to another session.
+pub fn check(session: u64) -> Result<u64, ClientError> {
+    match SESSION.try_with(|pinned| *pinned) {
+        Ok(Some(pinned)) if pinned != session => Err(ClientError::SessionLost),
+        _ => Ok(session),
+    }
+}

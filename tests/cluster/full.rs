@@ -1,0 +1,137 @@
+//! A full volume, quota or store is a passing state: accepted writes stay, and what makes room works.
+
+use holdfast_tests::cluster::{Cluster, Shape};
+use holdfast_tests::disk::Disk;
+use holdfast_tests::files::files_below;
+use holdfast_tests::mount::Mount;
+use holdfast_tests::process::{self, wait_for};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
+
+const MIB: usize = 1 << 20;
+
+fn one_node() -> Cluster {
+    Cluster::start_as(Shape { node_count: 1, ..Shape::without_sync() })
+}
+
+fn log(path: &Path) -> File {
+    File::options().create(true).append(true).open(path).unwrap()
+}
+
+fn lacks_room<T>(result: io::Result<T>) -> bool {
+    result.is_err_and(|error| matches!(error.raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT)))
+}
+
+/// Returns the bytes that were accepted.
+fn fill(path: &Path) -> usize {
+    let (mut file, mut accepted) = (log(path), 0);
+    loop {
+        match file.write(&vec![7; MIB / 4]) {
+            Ok(len) => accepted += len,
+            refused => break assert!(lacks_room(refused)),
+        }
+    }
+    accepted
+}
+
+#[test]
+fn a_log_outlives_each_limit_that_another_mount_reaches() {
+    let cluster = one_node();
+    let limits: [&[&str]; 3] = [&["config"], &["quota", "set", "--path", "/d"], &["quota", "set", "--uid", "0"]];
+    for (number, limit) in limits.into_iter().enumerate() {
+        let meta = cluster.format(&format!("limit{number}"));
+        let (service, job) = (Mount::start(&meta), Mount::start(&meta));
+        fs::create_dir(job.path("d")).unwrap();
+        cluster.holdfast(&[limit, &[&meta, "--capacity", "4MiB"]].concat()).ok("the limit");
+        let mut file = log(&service.path("d/log"));
+        file.write_all(b"accepted\n").unwrap();
+        assert!(fill(&job.path("d/huge")) <= 4 * MIB);
+        // As a child that has inherited it.
+        drop(file.try_clone().unwrap());
+        assert_eq!(fs::read(job.path("d/log")).unwrap(), b"accepted\n");
+        wait_for("a refusal", || lacks_room(file.write(b"-")).then_some(()));
+        file.set_len(0).unwrap();
+        fs::remove_file(job.path("d/huge")).unwrap();
+        wait_for("room", || file.write_all(b"goes on\n").ok());
+        file.sync_all().unwrap();
+        assert_eq!(fs::read(job.path("d/log")).unwrap(), b"goes on\n");
+    }
+}
+
+#[test]
+fn writers_keep_all_that_was_accepted_and_exceed_a_limit_by_the_shares_of_other_mounts() {
+    let cluster = one_node();
+    for count in [1, 3] {
+        let meta = cluster.format(&format!("shares{count}"));
+        cluster.holdfast(&["config", &meta, "--capacity", "32MiB"]).ok("config");
+        let mounts: Vec<_> = (0..count).map(|_| Mount::start(&meta)).collect();
+        let writers = [0, 1, 2]
+            .map(|n| mounts[n % count].path(&n.to_string()))
+            .map(|path| std::thread::spawn(move || fill(&path)));
+        let accepted = writers.map(|writer| writer.join().unwrap());
+        assert_eq!(["0", "1", "2"].map(|name| fs::read(mounts[0].path(name)).unwrap().len()), accepted);
+        assert!(accepted.iter().sum::<usize>() <= (32 + 2 * (count - 1)) * MIB, "{accepted:?}");
+    }
+}
+
+/// A volume whose objects are on a disk of their own.
+fn small_store(cluster: &Cluster) -> (Disk, String) {
+    let (disk, meta) = (Disk::new(&process::scratch_dir("store").join("disk"), 64), cluster.meta("small"));
+    let bucket = disk.dir.join("objects");
+    cluster.holdfast(&["format", &meta, "--storage", "file", "--bucket", bucket.to_str().unwrap()]).ok("format");
+    (disk, meta)
+}
+
+#[test]
+fn data_waits_for_room_in_the_store_unless_it_is_removed_or_overwritten() {
+    let cluster = one_node();
+    let (disk, meta) = small_store(&cluster);
+    let (mount, other) = (Mount::start_lasting(&meta, &[]), Mount::start(&meta));
+    let names = ["open", "emptied", "closed", "removed", "overwritten"];
+    let files = names.map(|name| File::create(mount.path(name)).unwrap());
+    disk.fill(MIB as u64);
+    files.iter().for_each(|mut file| file.write_all(&vec![1; 3 * MIB]).unwrap());
+    let [mut open, emptied, closed @ ..] = files;
+    assert!(lacks_room(open.sync_all()) && lacks_room(open.write(b"more")));
+    drop((closed, open.try_clone().unwrap()));
+    emptied.set_len(0).and_then(|()| emptied.sync_all()).unwrap();
+    fs::remove_file(mount.path("removed")).unwrap();
+    mount.remount(&[]).ok("remount");
+    fs::write(other.path("overwritten"), "later").unwrap();
+    assert!(fs::read(mount.path("closed")).unwrap() == vec![1; 3 * MIB]);
+
+    disk.empty();
+    wait_for("room", || open.write_all(&[1]).ok());
+    drop((open, emptied));
+    mount.umount_when_idle();
+    let found = ["open", "emptied", "closed", "overwritten"].map(|name| fs::read(other.path(name)).unwrap());
+    assert!(
+        found == [vec![1; 3 * MIB + 1], vec![], vec![1; 3 * MIB], b"later".to_vec()],
+        "{:?}",
+        found.map(|bytes| bytes.len())
+    );
+}
+
+#[test]
+fn removals_empty_a_full_store() {
+    let cluster = one_node();
+    let (disk, meta) = small_store(&cluster);
+    disk.fill(16 * MIB as u64);
+    for flags in [&[][..], &["--writeback"]] {
+        let mount = Mount::start_with(&meta, flags);
+        for len in [MIB, 24 * MIB] {
+            fs::create_dir(mount.path("d")).unwrap();
+            wait_for("room", || fs::write(mount.path("d/first"), "x").ok());
+            let write = |number| fs::write(mount.path(&format!("d/{number}")), vec![1; len]);
+            assert!(lacks_room((0..).try_for_each(write)));
+            fs::remove_dir_all(mount.path("d")).unwrap();
+            let stored = || {
+                files_below(&disk.dir.join("objects")).iter().flat_map(fs::metadata).map(|file| file.len()).sum::<u64>()
+            };
+            wait_for("the objects to go", || (stored() < MIB as u64).then_some(()));
+        }
+        wait_for("room", || fs::write(mount.path("last"), "x").ok());
+        mount.umount_when_idle();
+    }
+}
