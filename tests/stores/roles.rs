@@ -296,13 +296,16 @@ fn every_test_program_looks_for_metadata_services_on_loopback() {
     assert!(no_cloud::VARIABLES.iter().all(|(name, _)| no_cloud::names_loopback(name)));
 }
 
-/// Why a store cannot be opened. That sends no request.
-fn refusal(storage: &pb::Storage) -> String {
-    holdfast_blocks::object::open(storage, "", Arc::default()).expect_err("a refusal").to_string()
+/// What is logged while a store is opened. That sends no request.
+fn warnings(storage: &pb::Storage) -> String {
+    let log = tracing_subscriber::fmt().with_writer(fs::File::create("warnings").expect("creates"));
+    let _logs = tracing_subscriber::util::SubscriberInitExt::set_default(log.finish());
+    holdfast_blocks::object::open(storage, "", Arc::default()).expect("opens");
+    fs::read_to_string("warnings").expect("reads")
 }
 
 #[test]
-fn no_variable_of_a_machine_moves_the_bucket() {
+fn no_variable_of_a_machine_moves_the_bucket_unseen() {
     let roles = ["AWS_METADATA_ENDPOINT", "IDENTITY_ENDPOINT"];
     let places = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AZURE_STORAGE_ENDPOINT", "AZURITE_BLOB_STORAGE_URL"];
     let variables = roles.into_iter().chain(places).map(|name| (name, MOCK_URL));
@@ -311,23 +314,23 @@ fn no_variable_of_a_machine_moves_the_bucket() {
             let (_server, proxy, storage) = store(kind);
             admin::runtime().block_on(open(&storage).put("block", block())).expect("puts");
             assert_eq!(tokens_of_puts(&proxy), 1);
-            assert!(refusal(&pb::Storage { url: bare.into(), ..storage }).contains("unset the variable"));
+            assert!(warnings(&pb::Storage { url: bare.into(), ..storage }).contains("unset the variable"));
         }
         assert!(mock.asked().iter().all(|(head, _)| !head.contains("block")));
     });
 }
 
 #[test]
-fn a_file_of_google_that_is_of_no_use_is_not_passed_over() {
+fn a_file_of_google_that_is_of_no_use_is_not_passed_over_in_silence() {
     isolated(&[("GOOGLE_APPLICATION_CREDENTIALS", "google.json")], |_| {
         let (_server, _proxy, storage) = store("gs");
-        assert!(refusal(&storage).contains("cannot be read"));
+        assert!(warnings(&storage).contains("cannot be read"));
         let impersonated = r#"{"type": "impersonated_service_account", "source": {"type": "authorized_user"}}"#;
         for (text, why) in
             [(r#"{"type": "external_account"}"#, "external_account"), (impersonated, "impers"), ("{", "JSON")]
         {
             fs::write("google.json", text).expect("writes");
-            assert!(refusal(&storage).contains(why), "{text}");
+            assert!(warnings(&storage).contains(why), "{text}");
         }
     });
 }

@@ -48,7 +48,7 @@ pub fn open(settings: &Settings<'_>) -> Result<Opened, ClientError> {
 
 fn s3(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     let place = bucket_url(url, "s3")?;
-    let builder = if settings.flag(MACHINE)? { machine::s3(place.endpoint.as_deref())? } else { machine::plain_s3() };
+    let builder = if settings.flag(MACHINE)? { machine::s3(place.endpoint.as_deref()) } else { machine::plain_s3() };
     let mut builder = builder
         .with_client_options(client_options())
         .with_http_connector(settings.connector.clone())
@@ -155,7 +155,7 @@ fn gs(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
             Err(_) => builder.with_service_account_path(path),
         };
     } else if settings.flag(MACHINE)?
-        && let Some((path, text)) = machine::google_file()?
+        && let Some((path, text)) = machine::google_file()
     {
         builder = match text.contains(machine::SERVICE_ACCOUNT) {
             true => builder.with_service_account_key(text),
@@ -185,7 +185,7 @@ fn azure(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
         ClientError::Usage("storage azure needs the account's name (option account, or AZURE_STORAGE_ACCOUNT)".into())
     })?;
     let builder = if settings.flag(MACHINE)? {
-        machine::azure(place.endpoint.as_deref(), &account)?
+        machine::azure(place.endpoint.as_deref(), &account)
     } else {
         machine::plain_azure()
     };

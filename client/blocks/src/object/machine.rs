@@ -1,9 +1,8 @@
 //! The machine's own credentials, for volumes that keep none in the cluster (option `machine_credentials`): from the
-//! environment, from the profile of AWS's tools, or from the role that the cloud gives the machine. A machine
-//! chooses who it is, and never where the objects are.
+//! environment, from the profile of AWS's tools, or from the role that the cloud gives the machine. No variable
+//! overrides the server in the URL of a bucket.
 
 use async_trait::async_trait;
-use holdfast_common::error::ClientError;
 use holdfast_daemon::{env_file, text_file};
 use object_store::CredentialProvider;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential};
@@ -21,35 +20,35 @@ pub const SERVICE_ACCOUNT: &str = "\"service_account\"";
 const AMAZON: [&str; 3] = [".amazonaws.com", ".amazonaws.com.cn", ".api.aws"];
 
 /// `endpoint`: that of the volume's URL. None: Amazon.
-pub fn s3(endpoint: Option<&str>) -> Result<AmazonS3Builder, ClientError> {
+pub fn s3(endpoint: Option<&str>) -> AmazonS3Builder {
     use AmazonS3ConfigKey::{Endpoint, S3Endpoint};
     let builder = s3_of_environment();
     if let Some(endpoint) = endpoint {
-        return Ok(builder.with_config(S3Endpoint, endpoint));
+        return builder.with_config(S3Endpoint, endpoint);
     }
     let named = builder.get_config_value(&S3Endpoint).or_else(|| builder.get_config_value(&Endpoint));
     let is_amazon = |host: &str| AMAZON.iter().any(|domain| host.ends_with(domain));
-    check_endpoint("AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL", named, is_amazon).map(|()| builder)
+    check_endpoint("AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL", named, is_amazon);
+    builder
 }
 
 /// The same for Azure.
-pub fn azure(endpoint: Option<&str>, account: &str) -> Result<MicrosoftAzureBuilder, ClientError> {
+pub fn azure(endpoint: Option<&str>, account: &str) -> MicrosoftAzureBuilder {
     let builder = MicrosoftAzureBuilder::from_env().with_use_emulator(false).with_use_fabric_endpoint(false);
     let named = builder.get_config_value(&AzureConfigKey::Endpoint).filter(|_| endpoint.is_none());
     let is_account = |host: &str| host.starts_with(&format!("{account}.")) && host.ends_with(".core.windows.net");
-    check_endpoint("AZURE_STORAGE_ENDPOINT", named, is_account).map(|()| builder)
+    check_endpoint("AZURE_STORAGE_ENDPOINT", named, is_account);
+    builder
 }
 
-/// For a URL that names only a bucket. The volume may have been made with the variable or without it, so both
-/// obeying and ignoring it could send data to the wrong server.
-fn check_endpoint(variable: &str, named: Option<String>, is_same: impl Fn(&str) -> bool) -> Result<(), ClientError> {
+/// For a URL that names only a bucket. The variable counts, because the volume may have been made with it.
+fn check_endpoint(variable: &str, named: Option<String>, is_same: impl Fn(&str) -> bool) {
     let host = |url: String| Url::parse(&url).ok().and_then(|url| url.host_str().map(str::to_owned));
-    match named.map(|url| host(url).unwrap_or_default()) {
-        Some(host) if !is_same(&host) => Err(ClientError::Usage(format!(
-            "{variable} names the server {host:?}, but the bucket's URL does not: unset the variable; if the bucket is \
-             there, write --bucket https://SERVER/BUCKET (for a volume: `holdfast config`)"
-        ))),
-        _ => Ok(()),
+    if let Some(host) = named.map(|url| host(url).unwrap_or_default()).filter(|host| !is_same(host)) {
+        tracing::warn!(
+            "{variable} sends this client to the server {host:?}, which the bucket's URL does not name: unset the \
+             variable; if the bucket is there, write --bucket https://SERVER/BUCKET (for a volume: `holdfast config`)"
+        );
     }
 }
 
@@ -88,25 +87,23 @@ fn s3_of_environment() -> AmazonS3Builder {
 
 /// The file that GOOGLE_APPLICATION_CREDENTIALS names, with its text. Without the variable, the builder looks for the
 /// login of `gcloud`, and then asks for the machine's role.
-///
-/// # Errors
-/// The file is of no use. The machine's role would be another identity than the operator has chosen.
-pub fn google_file() -> Result<Option<(String, String)>, ClientError> {
+/// So it does, after a warning, if the file is of no use.
+pub fn google_file() -> Option<(String, String)> {
     const VARIABLE: &str = "GOOGLE_APPLICATION_CREDENTIALS";
-    let Some(path) = std::env::var(VARIABLE).ok().filter(|path| !path.is_empty()) else { return Ok(None) };
-    let unusable = |why: String| {
-        ClientError::Usage(format!(
-            "{VARIABLE} names {path}, which {why}: name the key of a service account, or unset the variable to use the \
-             account of the machine or pod"
-        ))
+    let path = std::env::var(VARIABLE).ok().filter(|path| !path.is_empty())?;
+    let why = match text_file::read(path.as_ref()) {
+        Err(error) => format!("cannot be read ({error})"),
+        Ok(text) => match serde_json::from_str::<serde_json::Value>(&text).unwrap_or_default()["type"].as_str() {
+            Some("service_account" | "authorized_user") => return Some((path, text)),
+            Some(kind) => format!("has the unsupported type {kind:?}"),
+            None => "is no JSON with a type".to_owned(),
+        },
     };
-    let text = text_file::read(path.as_ref()).map_err(|error| unusable(format!("cannot be read ({error})")))?;
-    let json: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
-    match json["type"].as_str() {
-        Some("service_account" | "authorized_user") => Ok(Some((path, text))),
-        Some(kind) => Err(unusable(format!("has the unsupported type {kind:?}"))),
-        None => Err(unusable("is no JSON with a type".to_owned())),
-    }
+    tracing::warn!(
+        "{VARIABLE} names {path}, which {why}, so the account of the machine or pod is used: name the key of a service \
+         account, or unset the variable"
+    );
+    None
 }
 
 /// A profile in a file. Tools that renew keys write new ones there, so it is read again when it has changed.
