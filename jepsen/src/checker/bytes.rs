@@ -143,6 +143,12 @@ impl<'a> Cells<'a> {
         let has_zeros = has_records(look.call) || matches!(look.call.key("way")?.as_str(), "Mapped" | "Pipe");
         for (at, cell) in asked.clone().zip(read) {
             let allowed = self.allowed(look, at);
+            // As on ext4, a truncation clears the tail of a page while a read copies it.
+            let is_cut_beside = self.0.get(&at).into_iter().flatten().any(|Change { call, value, .. }| {
+                let is_beside = call.start < look.call.end && !call.is_before(look.call);
+                value.is_none() && is_beside && call.field("mount") == look.call.field("mount")
+            });
+            let has_zeros = has_zeros || is_cut_beside;
             let is_right = |value: &Value| {
                 allowed.contains(&value.as_u64()) || (*value == 0 && has_zeros && allowed.contains(&None))
             };

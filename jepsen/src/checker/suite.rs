@@ -67,6 +67,11 @@ pub const PROMISES: &[Promise] = &[
         checkers: || vec![Box::new(Lock)],
     },
     Promise {
+        workload: "lock-file",
+        shows: "who has lost a lock changes no other file",
+        checkers: || vec![Box::new(Lock)],
+    },
+    Promise {
         workload: "close-to-open",
         shows: "open sees what was written before the last close",
         checkers: || vec![Box::new(CloseToOpen)],

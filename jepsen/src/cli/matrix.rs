@@ -51,7 +51,7 @@ const ONLY_LONG: &[&str] = &[
     "store-loses",
 ];
 /// The same for workloads.
-const ONLY_LONG_WORKLOADS: &[&str] = &["journal"];
+const ONLY_LONG_WORKLOADS: &[&str] = &["journal", "lock-file"];
 /// All workloads that suit the setup.
 const ALL: &str = "all";
 /// How many faults the random runs inject at the same time, in turn.

@@ -313,6 +313,19 @@ const LATER_TRAPS: &[(LaterBug, Trap)] = &[
         },
     ),
     (
+        LaterBug::UnfencedProgram,
+        Trap {
+            bug: Bug::NoFencing,
+            what: "a program that has lost a lock goes on changing other files",
+            workload: "lock-file",
+            nemesis: "client-pause",
+            setup: "usual",
+            time_s: 30,
+            checker: "lock",
+            kinds: &["not-fenced", "two-holders"],
+        },
+    ),
+    (
         LaterBug::UnpushedSize,
         Trap {
             bug: Bug::StaleTail,

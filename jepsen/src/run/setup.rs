@@ -36,12 +36,24 @@ const USUAL: Setup = Setup {
 };
 
 /// Workloads whose clients all have a mount.
-const ON_MOUNTS: &[&str] =
-    &["ahead", "set", "close-to-open", "manifest", "unlinked", "lock", "file", "times", "journal", "bytes"];
+const ON_MOUNTS: &[&str] = &[
+    "ahead",
+    "set",
+    "close-to-open",
+    "manifest",
+    "unlinked",
+    "lock",
+    "file",
+    "times",
+    "journal",
+    "bytes",
+    "lock-file",
+];
 /// The same without those that call stat(2) right after a change on another mount.
-const WITH_CACHES: &[&str] = &["ahead", "set", "close-to-open", "manifest", "unlinked", "lock", "journal", "bytes"];
+const WITH_CACHES: &[&str] =
+    &["ahead", "set", "close-to-open", "manifest", "unlinked", "lock", "journal", "bytes", "lock-file"];
 /// Workloads that sync what must survive the death of a mount.
-const SYNCED: &[&str] = &["ahead", "manifest", "unlinked", "lock", "times", "journal", "bytes"];
+const SYNCED: &[&str] = &["ahead", "manifest", "unlinked", "lock", "times", "journal", "bytes", "lock-file"];
 
 pub const ALL: &[Setup] = &[
     USUAL,

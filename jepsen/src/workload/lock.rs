@@ -1,6 +1,6 @@
 //! Lock: files that are written under flock(2). A counter in the file is the fencing token: whoever gets the lock reads
 //! it, and writes and syncs the next number. A holder whose mount sleeps past the end of its lease must not change the
-//! file any more.
+//! file any more. In `lock-file`, the locked file stays empty, and the counter is in another one beside it.
 
 use super::{Scene, Workload, about, attempt};
 use crate::run::recorder::{ClientLog, Done};
@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::time::Duration;
 
-const DIR: &str = "lock";
 const LOCKS: u64 = 2;
 const THREADS_A_MOUNT: u64 = 2;
 /// While holding the lock once.
@@ -25,11 +25,13 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// The file begins with the counter, in decimal. What is written under the lock follows.
 const TOKEN_LEN: usize = 16;
 
-pub struct Lock;
+pub struct Lock {
+    pub has_lock_file: bool,
+}
 
 impl Workload for Lock {
     fn name(&self) -> &'static str {
-        "lock"
+        if self.has_lock_file { "lock-file" } else { "lock" }
     }
 
     fn thread_count(&self, world: &World) -> u64 {
@@ -38,23 +40,32 @@ impl Workload for Lock {
 
     fn work(&self, scene: &Scene, thread: u64) {
         let mount = &scene.world.mounts[(thread / THREADS_A_MOUNT) as usize];
-        let dir = scene.home(mount, DIR);
+        let dir = scene.home(mount, self.name());
         let (mut dice, mut log) = (scene.dice(thread), scene.recorder.client_log());
         while scene.goes_on() {
             scene.pause(about(PAUSE, &mut dice));
             let _in_use = mount.in_use();
             let lock = format!("l{}", dice.random_range(0..LOCKS));
-            let open = || OpenOptions::new().read(true).write(true).create(true).truncate(false).open(dir.join(&lock));
-            if let Some(file) = attempt(&mut log, "open", json!({ "lock": lock }), open) {
-                hold(scene, &mut log, &lock, &file, &mut dice);
+            if let Some(file) = attempt(&mut log, "open", json!({ "lock": lock }), || open(&dir.join(&lock))) {
+                let beside = self.has_lock_file.then(|| dir.join(format!("{lock}.data")));
+                hold(scene, &mut log, &lock, (&file, beside.as_deref()), &mut dice);
             }
         }
     }
 }
 
+fn open(path: &Path) -> io::Result<File> {
+    OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)
+}
+
 /// Holds the lock once, from acquire to release or to the first call that fails. Closing the file releases the lock as
 /// well.
-fn hold(scene: &Scene, log: &mut ClientLog, lock: &str, file: &File, dice: &mut StdRng) {
+fn hold(scene: &Scene, log: &mut ClientLog, lock: &str, (file, beside): (&File, Option<&Path>), dice: &mut StdRng) {
+    let write = |token, number| match beside {
+        Some(path) if number % 2 == 1 => replace(path, token),
+        Some(path) => write(&open(path)?, token, number),
+        None => write(file, token, number),
+    };
     let mut act = |f: &str, input: Value, result: &mut dyn FnMut() -> io::Result<Value>| {
         let mut worked = false;
         log.record(f, input, || match result() {
@@ -68,7 +79,8 @@ fn hold(scene: &Scene, log: &mut ClientLog, lock: &str, file: &File, dice: &mut 
     };
     let mut token = 0;
     let acquired = act("acquire", json!({"lock": lock}), &mut || {
-        token = acquire(file)?;
+        flock(file, libc::LOCK_EX).map_err(io::Error::from_raw_os_error)?;
+        token = beside.map_or_else(|| next_token(file), |path| next_token(&open(path)?))?;
         Ok(json!({"token": token}))
     });
     if !acquired {
@@ -77,13 +89,13 @@ fn hold(scene: &Scene, log: &mut ClientLog, lock: &str, file: &File, dice: &mut 
     let about_it = json!({"lock": lock, "token": token});
     for number in 0..dice.random_range(1..=WRITES_MAX) {
         scene.pause(about(HOLDS, dice));
-        if !act("write", about_it.clone(), &mut || write(file, token, number).map(|()| json!({}))) {
+        if !act("write", about_it.clone(), &mut || write(token, number).map(|()| json!({}))) {
             return;
         }
     }
     // The last write shows that the lock was held until now.
     act("release", about_it, &mut || {
-        write(file, token, WRITES_MAX)?;
+        write(token, WRITES_MAX)?;
         flock(file, libc::LOCK_UN).map_err(io::Error::from_raw_os_error)?;
         Ok(json!({}))
     });
@@ -97,8 +109,7 @@ pub(super) fn unknown(error: &io::Error) -> Done {
     }
 }
 
-fn acquire(file: &File) -> io::Result<u64> {
-    flock(file, libc::LOCK_EX).map_err(io::Error::from_raw_os_error)?;
+fn next_token(file: &File) -> io::Result<u64> {
     let mut text = [0; TOKEN_LEN];
     let len = file.read_at(&mut text, 0)?;
     let text = str::from_utf8(&text[..len]).map_err(io::Error::other)?;
@@ -111,5 +122,14 @@ fn acquire(file: &File) -> io::Result<u64> {
 
 fn write(file: &File, token: u64, number: u32) -> io::Result<()> {
     file.write_all_at(format!("{token} {number}").as_bytes(), TOKEN_LEN as u64)?;
+    file.sync_all()
+}
+
+fn replace(path: &Path, token: u64) -> io::Result<()> {
+    let temporary = path.with_extension("new");
+    let file = File::create(&temporary)?;
+    file.write_all_at(format!("{token:TOKEN_LEN$}").as_bytes(), 0)?;
+    file.sync_all()?;
+    std::fs::rename(temporary, path)?;
     file.sync_all()
 }

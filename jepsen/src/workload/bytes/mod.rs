@@ -236,8 +236,7 @@ impl Client {
                 self.act("resize", json!({"size": at}), || file.set_len((at * CELL) as u64))
             }
             1 | 2 if size < CELLS_MAX => {
-                // A limit of FUSE: nothing lowers the kernel's size before it has asked.
-                if self.shared.shrinks() || len == 1 {
+                if len == 1 {
                     self.size("seek", || file.seek(SeekFrom::End(0)))?;
                 }
                 self.write(file, None, 1)
