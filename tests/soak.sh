@@ -48,6 +48,7 @@ databases tests/suites/databases.sh 60
 remount tests/suites/remount.sh remount 60
 remount-kill tests/suites/remount.sh kill 60
 deaths tests/suites/deaths.sh 200
+services tests/suites/services.sh
 fleet tests/suites/fleet.sh
 crowd target/debug/jepsen run --workload all --clients 16 --mounts 12 --time 300 --seed $round --nemesis kill-leader,transfer,partition-client,client-pause,client-kill,client-remount
 hand-overs HOLDFAST_HAND_OVERS=100 tests/apart.sh cluster 1 remount::once
