@@ -86,6 +86,8 @@ for json in "$old"/*.json; do
   check "$(basename "$json" .json)" "$tool" semver-checks --release-type minor \
     --baseline-rustdoc "$json" --current-rustdoc "$new/${json##*/}"
 done
-check signatures "$here/signatures.py" "$old" "$new"
+closed=()
+if [ "$1" = "${released[-1]}" ] && [ $# = 1 ]; then closed=(--closed); fi
+check signatures "$here/signatures.py" "$old" "$new" "${closed[@]}"
 echo "$passed passed, $failed failed"
 [ "$failed" = 0 ]

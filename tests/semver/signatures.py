@@ -2,7 +2,8 @@
 """Finds the breaks that cargo-semver-checks does not look for: changed types, and lost re-exports of other crates.
 
 Takes two directories of rustdoc's JSON, the old and the new. Each public path of the old one must be in the new one,
-with the same types. A type may move or get a new name, as long as an old path leads to it.
+with the same types. A type may move or get a new name, as long as an old path leads to it. With `--closed`,
+only the library and the wire may have new paths.
 """
 
 import gc
@@ -16,6 +17,7 @@ Ref = tuple[str, int]
 Namer = Callable[[Ref], str]
 
 TYPES = ("struct", "enum", "union", "trait", "type_alias")
+MAY_GROW = ("holdfast_volume::", "holdfast_proto::pb::")
 
 
 # openraft 0.10.2 gives `metad::raft::types::Payload` other parameters. Programs that use our name still compile.
@@ -153,10 +155,19 @@ def breaks(old: Workspace, new: Workspace) -> Iterator[str]:
                 yield f"{path}\n    was {was}\n    is  {found[path]}"
 
 
+def additions(old: Workspace, new: Workspace) -> Iterator[str]:
+    may_grow = {ref for (path, _), ref in new.public.items() if path.startswith(MAY_GROW)}
+    for key, ref in new.public.items():
+        if ref not in may_grow:
+            known = dict(old.signatures(key[0], old.public[key], old.name)) if key in old.public else {}
+            added = (path for path, _ in new.signatures(key[0], ref, new.name) if path not in known)
+            yield from (f"{path} is new: make it private, or #[doc(hidden)]" for path in added)
+
+
 if __name__ == "__main__":
     # Looking for cycles among millions of new objects would take most of the time.
     gc.disable()
     before, after = Workspace(sys.argv[1]), Workspace(sys.argv[2])
-    complaints = list(breaks(before, after))
+    complaints = [*breaks(before, after), *(additions(before, after) if "--closed" in sys.argv else ())]
     print(*complaints, f"{len(complaints)} breaks in {len(before.public)} public paths", sep="\n")
     sys.exit(bool(complaints) or not before.public)
