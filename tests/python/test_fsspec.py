@@ -100,6 +100,13 @@ def test_threads_share_one_volume(url):
     assert ours.locate(url).volume is theirs.locate(url).volume
 
 
+def test_a_range_in_brackets_is_a_pattern_also_for_a_removal(url):
+    fs, path = fsspec.url_to_fs(url)
+    fs.pipe({f"{path}/part-{number}": b"" for number in range(3)})
+    fs.rm(f"{path}/part-[0-1]")
+    assert fs.find(path) == [f"{path}/part-2"]
+
+
 def test_patterns_work_below_a_name_that_looks_like_one(url, tmp_path):
     fs, path = fsspec.url_to_fs(url)
     fs.pipe({f"{path}/{run}/{name}": run.encode() for run in ("r1", "r[1]") for name in ("a.x", "b.y", "c.z", "d/e")})
