@@ -48,13 +48,14 @@ impl From<Arc<dyn ObjectStore>> for BlockStore {
 impl BlockStore {
     /// Returns when the block is durable, or when the stage in memory has it.
     pub async fn put(&self, name: BlockName, body: Body) -> Result<(), ObjectError> {
-        self.put_as(name, body, true).await
+        self.put_as(name, body, Some(false)).await
     }
 
-    /// Without `may_stage`, it returns only when the block is durable.
+    /// `extends`: whether the block lies behind the end of its file. None: it goes past the stage.
     #[doc(hidden)]
-    pub async fn put_as(&self, name: BlockName, body: Body, may_stage: bool) -> Result<(), ObjectError> {
-        let is_staged = may_stage && self.memory_stage.as_ref().is_some_and(|stage| stage.take(name, &body));
+    pub async fn put_as(&self, name: BlockName, body: Body, extends: Option<bool>) -> Result<(), ObjectError> {
+        let is_staged =
+            self.memory_stage.as_ref().zip(extends).is_some_and(|(stage, extends)| stage.take_as(name, &body, extends));
         let stored = async { if is_staged { Ok(()) } else { self.bucket.put(name, body.clone()).await } };
         tokio::join!(stored, self.share(name, &body)).0?;
         self.keep(name, body);

@@ -80,7 +80,7 @@ impl<M: MetaApi> Data<M> {
         let name = BlockName { slice_id, index, len: block.len() as u32 };
         let (body, crc32c) = sums::seal(block);
         // Past the stage: these bytes are durable already, and must stay so.
-        self.blocks.store.put_as(name, body, false).await?;
+        self.blocks.store.put_as(name, body, None).await?;
         Ok(crc32c)
     }
 

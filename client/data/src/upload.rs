@@ -1,6 +1,6 @@
 //! Takes written bytes into memory, within the bound, and uploads full blocks in parallel.
 //!
-//! Invariant: a block waits on a stage only if it makes its file longer. So the loss of that stage hides no
+//! Invariant: a block waits on the stage on disk only if it makes its file longer. So the loss of that disk hides no
 //! bytes that the store has.
 
 use super::buffer_pool::Memory;
@@ -188,7 +188,7 @@ impl<M: MetaApi> Data<M> {
         if is_staged {
             self.blocks.store.share(name, &body).await;
         }
-        let stored = if is_staged { Ok(()) } else { self.blocks.store.put_as(name, body, extends).await };
+        let stored = if is_staged { Ok(()) } else { self.blocks.store.put_as(name, body, Some(extends)).await };
         match stored {
             Ok(()) => {
                 crash_point(Point::UploadDone);

@@ -4,8 +4,8 @@
 //! Others may ask for a directory at any time, and wait for its objects as well. So a put is taken only while uploads
 //! keep up, and is as slow as without a stage otherwise.
 //!
-//! Metadata does not wait for a block that is *stuck*, for which the store has no room. The removal that makes room
-//! would wait too.
+//! A block for which the store has no room is *stuck*. Metadata passes it if it only extends a file, because the
+//! removal that makes room would wait too.
 
 use crate::bucket::Bucket;
 use crate::keys::BlockName;
@@ -34,6 +34,8 @@ struct Put {
     name: BlockName,
     body: Body,
     since: Instant,
+    /// It is known to hide no bytes that the store has.
+    extends: bool,
     unwanted: CancellationToken,
 }
 
@@ -56,7 +58,10 @@ impl Table {
     }
 
     fn first_awaited(&self) -> Option<u64> {
-        self.waiting.keys().copied().find(|number| !self.stuck.contains(number))
+        self.waiting
+            .iter()
+            .find(|(number, put)| !(put.extends && self.stuck.contains(number)))
+            .map(|(number, _)| *number)
     }
 
     fn body(&self, name: BlockName) -> Option<&Body> {
@@ -111,11 +116,15 @@ impl MemoryStage {
 
     /// False: there is no room.
     pub fn take(self: &Arc<Self>, name: BlockName, body: &Body) -> bool {
+        self.take_as(name, body, false)
+    }
+
+    pub(crate) fn take_as(self: &Arc<Self>, name: BlockName, body: &Body, extends: bool) -> bool {
         let (now, mut table) = (Instant::now(), self.table.lock());
         if !table.has_room(body.len(), now, &self.rates.uploads) {
             return false;
         }
-        self.add(&mut table, Put { name, body: body.clone(), since: now, unwanted: Default::default() });
+        self.add(&mut table, Put { name, body: body.clone(), since: now, extends, unwanted: Default::default() });
         true
     }
 
@@ -164,7 +173,13 @@ impl MemoryStage {
             let name = BlockName { slice_id, index: index as u32, len };
             self.add(
                 &mut table,
-                Put { name, body: Body { bytes, tail }, since: Instant::now(), unwanted: Default::default() },
+                Put {
+                    name,
+                    body: Body { bytes, tail },
+                    since: Instant::now(),
+                    extends: false,
+                    unwanted: Default::default(),
+                },
             );
         }
     }
@@ -178,7 +193,13 @@ impl MemoryStage {
             let name = BlockName { slice_id, index: index as u32, len };
             self.add(
                 &mut table,
-                Put { name, body: Body { bytes, tail }, since: Instant::now(), unwanted: Default::default() },
+                Put {
+                    name,
+                    body: Body { bytes, tail },
+                    since: Instant::now(),
+                    extends: false,
+                    unwanted: Default::default(),
+                },
             );
         }
     }
