@@ -8,6 +8,8 @@ use holdfast_tests::process::{self, wait_for};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
 
 const MIB: usize = 1 << 20;
 
@@ -111,6 +113,24 @@ fn data_waits_for_room_in_the_store_unless_it_is_removed_or_overwritten() {
         "{:?}",
         found.map(|bytes| bytes.len())
     );
+}
+
+#[test]
+fn no_fsync_succeeds_after_pages_of_a_mapping_found_no_room() {
+    let cluster = one_node();
+    let (disk, meta) = small_store(&cluster);
+    let mount = Mount::start_with(&meta, &["--buffer-size", "32MiB"]);
+    let file = File::create(mount.path("mapped")).unwrap();
+    file.set_len(40 * MIB as u64).unwrap();
+    disk.fill(MIB as u64);
+    let program = "import mmap, os, sys; m = mmap.mmap(os.open(sys.argv[1], os.O_RDWR), 0); m[:] = b'1' * len(m)";
+    let mut python = Command::new("python3");
+    python.args(["-c", program]).arg(mount.path("mapped"));
+    process::run_within(python, Duration::from_secs(300)).ok("the program");
+    assert!(file.sync_all().is_err());
+    disk.empty();
+    // The kernel tells of a failed write-back only once.
+    assert_eq!(file.sync_all().map_err(|error| error.raw_os_error()), Err(Some(libc::EIO)));
 }
 
 #[test]

@@ -60,7 +60,7 @@ impl Fence {
         self.settled.store(u64::MAX, SeqCst);
     }
 
-    pub fn settled(&self) -> u64 {
+    fn settled(&self) -> u64 {
         self.settled.load(SeqCst)
     }
 }

@@ -360,6 +360,18 @@ async fn a_close_takes_the_decision_about_its_lock_from_the_cluster() {
 }
 
 #[tokio::test]
+async fn the_first_close_after_a_hand_over_takes_the_decision_about_its_lock() {
+    let meta = FakeMeta::new(|call| answer(call, true));
+    let vfs = vfs(&meta, VfsConfig { leases: true, ..VfsConfig::default() });
+    let fh = vfs.open(Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
+    vfs.set_lock(Caller::ROOT, flock(fh), false).await.expect("locks");
+    meta.take_calls();
+    vfs.fence.resume(&holdfast_notes::Found::default());
+    vfs.close(fh, OWNER).await.expect("closes");
+    assert_eq!(names(&meta.take_calls()), ["set_lock"]);
+}
+
+#[tokio::test]
 async fn who_shared_memory_under_a_lost_session_gets_no_more_locks() {
     let meta = FakeMeta::new(|call| match call {
         Call::Ask(WireAsk::GetLock(_)) => say(&pb::GetLockReply::default()),

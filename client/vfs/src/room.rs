@@ -190,6 +190,24 @@ mod tests {
     }
 
     #[test]
+    fn each_quota_has_its_own_room_and_old_answers_are_forgotten() {
+        let (room, now) = (Room::default(), Instant::now());
+        let ledgers = [7, 8].map(|quota| room.ledger(Limit::Quota(quota)));
+        ledgers[0].lock().renew(0, Some(40), now - FRESH);
+        ledgers[1].lock().renew(0, Some(100), now - FRESH);
+        assert_eq!(ledgers.map(|ledger| ledger.lock().room()), [40, 100]);
+        room.ledger(Limit::Quota(9));
+        assert_eq!(room.0.lock().len(), 1);
+    }
+
+    #[test]
+    fn a_volume_over_its_limit_takes_nothing() {
+        let (mut ledger, now) = (Ledger::default(), Instant::now());
+        ledger.renew(-10, Some(0), now);
+        assert_eq!((ledger.has_share(1, now), ledger.room()), (false, 0));
+    }
+
+    #[test]
     fn room_is_taken_once_also_by_writes_that_an_answer_overtakes() {
         let room = Room::default();
         let write = || {

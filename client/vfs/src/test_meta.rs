@@ -80,6 +80,7 @@ impl FakeMeta {
 
 impl MetaApi for FakeMeta {
     async fn mutate<O: Op>(&self, _creds: &pb::Creds, op: O) -> Result<Answer<O::Reply>, ClientError> {
+        holdfast_meta::pinned::check(self.session())?;
         self.call(Call::Op(op.into_wire())).await
     }
 

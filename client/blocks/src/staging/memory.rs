@@ -39,6 +39,12 @@ struct Put {
     unwanted: CancellationToken,
 }
 
+impl Put {
+    fn new(name: BlockName, body: Body) -> Put {
+        Put { name, body, since: Instant::now(), extends: false, unwanted: CancellationToken::new() }
+    }
+}
+
 #[derive(Debug, Default)]
 struct Table {
     /// By number.
@@ -124,7 +130,7 @@ impl MemoryStage {
         if !table.has_room(body.len(), now, &self.rates.uploads) {
             return false;
         }
-        self.add(&mut table, Put { name, body: body.clone(), since: now, extends, unwanted: Default::default() });
+        self.add(&mut table, Put { extends, ..Put::new(name, body.clone()) });
         true
     }
 
@@ -171,16 +177,7 @@ impl MemoryStage {
         for ((slice_id, index), kinds::Block { len, bytes, tail, payload }) in parcel.all() {
             let bytes = parcel.payload(payload).unwrap_or(bytes);
             let name = BlockName { slice_id, index: index as u32, len };
-            self.add(
-                &mut table,
-                Put {
-                    name,
-                    body: Body { bytes, tail },
-                    since: Instant::now(),
-                    extends: false,
-                    unwanted: Default::default(),
-                },
-            );
+            self.add(&mut table, Put::new(name, Body { bytes, tail }));
         }
     }
 
@@ -191,25 +188,23 @@ impl MemoryStage {
         for (key @ (slice_id, index), kinds::KeptUpload { len, tail, .. }) in found.all() {
             let Some(bytes) = self.notes.inherited::<kinds::KeptUpload>(key) else { continue };
             let name = BlockName { slice_id, index: index as u32, len };
-            self.add(
-                &mut table,
-                Put {
-                    name,
-                    body: Body { bytes, tail },
-                    since: Instant::now(),
-                    extends: false,
-                    unwanted: Default::default(),
-                },
-            );
+            self.add(&mut table, Put::new(name, Body { bytes, tail }));
         }
     }
 
     async fn upload(&self, number: u64) {
         let parts = |put: &Put| (put.name, put.body.clone(), put.unwanted.clone());
         let Some((name, body, unwanted)) = self.table.lock().waiting.get(&number).map(parts) else { return };
-        while let Err(error) = self.put_watched(name, body.clone()).await {
+        let mut place = None;
+        loop {
+            if place.is_none() {
+                place = self.places.acquire().await.ok();
+            }
+            let Err(error) = self.put_watched(name, body.clone()).await else { break };
             tracing::error!(key = %name, %error, "upload failed; what this mount has done since is kept and waits for it");
             if error.is_full() {
+                // Metadata waits for the blocks behind this one until they are refused too.
+                place = None;
                 let mut table = self.table.lock();
                 table.stuck.insert(number);
                 self.uploads.stored_before(table.first_awaited());
@@ -236,7 +231,6 @@ impl MemoryStage {
 
     /// The metadata that waits for this object is not given up while uploads move.
     async fn put_watched(&self, name: BlockName, body: Body) -> Result<(), ObjectError> {
-        let _place = self.places.acquire().await;
         let mut put = std::pin::pin!(self.bucket.put(name, body));
         loop {
             if let Ok(outcome) = tokio::time::timeout(MOVES_EVERY, &mut put).await {
@@ -346,6 +340,17 @@ mod tests {
             assert_eq!(uploads.are_moving(), !fails);
             tokio::time::resume();
         }
+    }
+
+    #[tokio::test]
+    async fn in_an_outage_only_the_uploads_that_have_a_place_try_again() {
+        let (stage, store, _) = stage("outage").await;
+        store.set_puts_fail(true);
+        tokio::time::pause();
+        let memory = stage.memory_stage.expect("has one");
+        let taken = (0..40).filter(|index| memory.take(BlockName { index: *index, ..A }, &body())).count();
+        tokio::time::sleep(PAUSE * 5 / 2).await;
+        assert_eq!(store.counts().puts, 3 * taken.min(4) as u64);
     }
 
     #[tokio::test]

@@ -68,12 +68,13 @@ impl<M: MetaApi> Vfs<M> {
         if !self.config.leases || is_held().is_none() {
             return;
         }
+        let Ok(session) = self.settled_session().await else { return };
         let Ok(Way::Cluster(asking)) = self.locks.way_of_close(ino).await else { return };
         // Asked again, because an unlock may have come first. Now none can.
         let Some((owner, mode)) = is_held().filter(|_| asking.is_alone) else { return };
         let (kind, range) = (pb::LockKind::Flock.into(), Some(Range::ALL.to_wire()));
         let op = pb::SetLockOp { ino, owner, kind, mode: mode.into(), range, ..Default::default() };
-        match pinned::to(Some(self.fence.settled()), self.ask_for_lock(op, asking)).await {
+        match pinned::to(Some(session), self.ask_for_lock(op, asking)).await {
             Ok(reply) if reply.delegation.is_some() => {}
             Ok(_) | Err(ClientError::Refused(_)) => self.locks.cluster_has_kept(ino),
             Err(error) => tracing::debug!(ino, %error, "a lock may last for a moment longer than its close"),

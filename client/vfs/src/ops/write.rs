@@ -83,8 +83,9 @@ impl<M: MetaApi> Vfs<M> {
     async fn write_back(&self, transfer: Transfer, handle: &FileHandle, data: Bytes) -> Result<u32, ClientError> {
         // A mapping never extends a file, but the kernel may not know that another client has shortened it.
         let inside = self.data.size(&handle.file).saturating_sub(transfer.offset).min(data.len() as u64);
-        let place =
-            self.take_write((handle, None), (transfer.offset, false), data.slice(..inside as usize), None).await?;
+        let taken = self.take_write((handle, None), (transfer.offset, false), data.slice(..inside as usize), None);
+        // The kernel does not send refused pages again.
+        let place = taken.await.inspect_err(|_| self.data.lost(handle.ino))?;
         // No close may follow, and munmap(2) does not wait for the release.
         if self.handles.was_closed(transfer.fh) {
             self.pages.commit_mapped(&handle.file, &place).await;
@@ -103,9 +104,7 @@ impl<M: MetaApi> Vfs<M> {
         if !handle.writable {
             return Err(FsErrno::BadF.into());
         }
-        let session = self.may_change(thread.unwrap_or(0)).await.inspect_err(|_| {
-            thread.is_none().then(|| self.data.lost(handle.ino));
-        })?;
+        let session = self.may_change(thread.unwrap_or(0)).await?;
         self.hear_losses();
         handle.file.check_death()?;
         handle.check_locks(self.meta.session())?;

@@ -215,6 +215,7 @@ impl Pages {
         }
         self.hush.end_by(thread);
         self.transfers.written.end_by(thread);
+        self.transfers.appended.end_by(thread);
     }
 
     /// A request for which the kernel has locked the inode: all earlier writes and truncations have returned.

@@ -62,7 +62,7 @@ pub(super) struct Transfers {
     open_writes: Vec<Range<u64>>,
     /// Replies to writes.
     pub written: Pending,
-    appended: Pending,
+    pub appended: Pending,
     /// The last short answer that lowers the kernel's size, and its end.
     short: (Pending, u64),
     /// Before this offset, the kernel may have pages without bytes. It reads those without read-ahead.
@@ -231,7 +231,10 @@ impl Pages {
             self.transfers.written.add(write.thread, now);
             return true;
         }
-        write.appends.then(|| self.transfers.appended.add(write.thread, now)).is_some()
+        if write.appends {
+            self.transfers.appended.add(write.thread, now);
+        }
+        write.appends
     }
 
     /// `data` has the bytes, at `place`. Gives the pages that must go before the reply, and the argument for `dropped`.
@@ -273,5 +276,22 @@ impl Pages {
         let end = known.size.min(place + (write.range.end - write.range.start));
         self.grown(write.thread, write.range.end, end);
         Next::Done(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_write_of_another_thread_makes_the_next_lock_shrink_the_file_again() {
+        for (appends, locker) in [(false, 1), (true, 1), (false, 2), (true, 2)] {
+            let (mut pages, now) = (Pages::default(), Instant::now());
+            pages.kept.ceiling = 100;
+            assert!(pages.passes(&Write { thread: 1, route: Route::Pages, range: 0..1, appends }, now));
+            pages.seen(locker);
+            pages.shrunk(pages.wants_shrink().expect("may be long"), now);
+            assert_eq!(pages.wants_shrink().is_some(), locker != 1, "appends: {appends}");
+        }
     }
 }
