@@ -36,12 +36,16 @@ fn every_program_outlasts_the_authority_and_the_keys_that_it_has_started_with() 
         holdfast cert authority --dir new; cat new/ca.pem >>holdfast-setup/authority/ca.pem; renew
         soon warns_not 'ends on'
         for kind in key pem; do mv new/ca.$kind holdfast-setup/authority; renew; cp data client/mnt/$kind; done");
+    site.sh(": >backup.log");
     site.start_node(1);
     site.sh(&format!(
-        "holdfast cluster wait; touch keys/NEW; AWS_ACCESS_KEY_ID=NEW holdfast config vol --update-credentials
-        rm keys/OLD; : >backup.log
+        "soon grep -q following backup.log
+        touch keys/NEW; AWS_ACCESS_KEY_ID=NEW holdfast config vol --update-credentials
+        rm keys/OLD
+        backed_up() {{ find s3 -name 'changes-*' -newer keys | grep changes; }}
         cp data client/mnt/later; sync client/mnt/later; curl -fsu user:password1 -T data {dav}/put
-        soon grep -q later watch.log; soon grep -q following backup.log; soon grep -q 'new credentials' member.log"
+        soon grep -q later watch.log; soon grep -q 'new credentials' member.log
+        soon backed_up; fails 1 grep 'object store' backup.log"
     ));
     runtime.block_on(async {
         let data = std::fs::read(site.dir.join("data")).expect("reads");

@@ -7,9 +7,10 @@ use super::{Job, PART_BYTES, keep, keep_objects, make};
 use crate::time::now;
 use futures::FutureExt;
 use holdfast_blocks::codec::formats::options_of;
-use holdfast_blocks::object::rotation::has_new_credentials;
+use holdfast_blocks::object::rotation::Rotation;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
+use holdfast_volume::layers::rotation;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,14 +42,14 @@ impl Job {
         Ok(self.meta.query_unbound(ask).await?.reply)
     }
 
-    /// Returns when the volume has other keys, another format or bucket. A backup has those of its beginning.
-    async fn until_changed(&self, old: &pb::Storage) {
+    /// Returns when the volume has another key, format or bucket. A backup has those of its beginning.
+    /// New credentials need no new backup.
+    async fn until_changed(&self, old: &pb::Storage, rotation: &Rotation) {
         loop {
             tokio::time::sleep(RETRY_PAUSE).await;
             let new = self.status_now().await.ok().and_then(|status| status.settings?.storage);
-            if new.is_some_and(|new| {
-                new.url != old.url || options_of(&new) != options_of(old) || has_new_credentials(old, &new)
-            }) {
+            new.iter().for_each(|new| rotation.take(new));
+            if new.is_some_and(|new| new.url != old.url || options_of(&new) != options_of(old)) {
                 return;
             }
         }
@@ -143,7 +144,8 @@ async fn follow(
     let status = job.status_now().await?;
     let settings = status.settings.unwrap_or_default();
     let storage = settings.storage.clone().unwrap_or_default();
-    let backups = Backups::open(&storage, &job.settings.name, job.keys.clone())?;
+    let rotation = rotation(&job.meta, &settings.name);
+    let backups = Backups::open_rotating(&storage, &job.settings.name, job.keys.clone(), Some(&rotation))?;
     backups.prepare().await?;
     keep_objects(&job.upkeep, &settings.name, status.backed_up).await?;
     let (backup, mut frames) = make(&job, &backups, &settings, true).await?;
@@ -157,7 +159,7 @@ async fn follow(
     let (mut arriving, mut changes) = (Arriving::default(), Changes::default());
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut changed = pin!(job.until_changed(&storage).fuse());
+    let mut changed = pin!(job.until_changed(&storage, &rotation).fuse());
     let ended = loop {
         tokio::select! {
             frame = frames.message() => match frame {

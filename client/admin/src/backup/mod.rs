@@ -82,7 +82,7 @@ pub struct Options {
 /// Makes backups of one volume: [`Job::once`], or [`Job::follow`].
 pub struct Job {
     upkeep: Upkeep,
-    meta: MetaClient,
+    meta: Arc<MetaClient>,
     /// As they were at the beginning.
     settings: pb::VolumeSettings,
     backups: Backups,
@@ -104,7 +104,7 @@ impl Job {
         options: &Options,
         operator: Arc<dyn Operator>,
     ) -> Result<Job, ClientError> {
-        let meta = MetaClient::connect(config.clone()).await?;
+        let meta = Arc::new(MetaClient::connect(config.clone()).await?);
         let status = meta.volume(volume).await?;
         let settings = status.settings.clone().unwrap_or_default();
         let keys = Arc::new(load_keys(options.key_file.as_deref())?);

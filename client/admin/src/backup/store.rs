@@ -228,10 +228,17 @@ impl Backups {
     /// # Errors
     /// The settings of the store are wrong.
     pub fn open(storage: &pb::Storage, volume: &str, keys: impl Into<Arc<KeyRing>>) -> Result<Backups, ClientError> {
-        Ok(Backups {
-            store: object::open(storage, &format!("{BACKUPS_PREFIX}{volume}/"), Arc::default())?,
-            keys: keys.into(),
-        })
+        Backups::open_rotating(storage, volume, keys.into(), None)
+    }
+
+    pub(super) fn open_rotating(
+        storage: &pb::Storage,
+        volume: &str,
+        keys: Arc<KeyRing>,
+        rotation: Option<&Arc<object::rotation::Rotation>>,
+    ) -> Result<Backups, ClientError> {
+        let store = object::open_rotating(storage, &format!("{BACKUPS_PREFIX}{volume}/"), Arc::default(), rotation)?;
+        Ok(Backups { store, keys })
     }
 
     /// Creates the place for backups.
