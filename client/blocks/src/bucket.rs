@@ -15,9 +15,9 @@ use crate::object::rotation::Rotation;
 use crate::object::{self, Body, ObjectError, ObjectStore, aside, cut};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
+use holdfast_common::lru::Lru;
 use holdfast_proto::{pb, slice_id};
 use parking_lot::Mutex;
-use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ pub struct Bucket {
     formats: Option<Formats>,
     /// None: the volume is not encrypted. Blocks can be listed and deleted without a key.
     cipher: Result<Option<Arc<Cipher>>, KeyError>,
-    headers: Arc<Mutex<HashMap<BlockName, Arc<Header>>>>,
+    headers: Arc<Mutex<Lru<BlockName, Arc<Header>, HEADERS_MAX>>>,
     /// Sources of imports keep to them too.
     pub(crate) rates: Arc<Rates>,
     /// Stands before it, and before those sources. Only `BlockStore` asks it.
@@ -248,11 +248,7 @@ impl Bucket {
         let bytes = self.objects.get_range(&self.key(name), 0..self.header_len(name) as u64).await?;
         let header = Header::parse(&bytes, name.len, cipher.as_deref().map(|cipher| (cipher, name)));
         let Some(header) = header.map(Arc::new) else { return Ok(None) };
-        let mut headers = self.headers.lock();
-        if headers.len() >= HEADERS_MAX {
-            headers.clear();
-        }
-        headers.insert(name, header.clone());
+        self.headers.lock().insert(name, header.clone());
         Ok(Some(header))
     }
 

@@ -9,6 +9,7 @@ use crate::object::rates::Rates;
 use crate::object::source::Source;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
+use holdfast_common::lru::Lru;
 use holdfast_proto::pb;
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -16,8 +17,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Memory of the origins that were noted last. As many older ones are kept too, and all that are pinned.
-const NOTED_BYTES_MAX: usize = 16 << 20;
+/// Memory of the origins that were used last. All that are pinned are kept too.
+const NOTED_BYTES_MAX: usize = 32 << 20;
 const NOTE_BYTES: usize = 200;
 
 /// What people can do about an object that has changed.
@@ -48,17 +49,9 @@ struct Reached {
 
 #[derive(Default)]
 struct State {
-    newer: HashMap<u64, Arc<Noted>>,
-    older: HashMap<u64, Arc<Noted>>,
-    newer_bytes: usize,
+    noted: Lru<u64, Arc<Noted>>,
     sources: HashMap<u64, Reached>,
     renewals: u64,
-}
-
-impl State {
-    fn noted(&self, slice_id: u64) -> Option<&Arc<Noted>> {
-        self.newer.get(&slice_id).or_else(|| self.older.get(&slice_id))
-    }
 }
 
 pub struct Imports {
@@ -84,7 +77,8 @@ pub fn open_source(told: &pb::SourceReply, rates: Arc<Rates>) -> Result<Source, 
 
 impl Imports {
     pub fn new(rates: Arc<Rates>) -> Imports {
-        Imports { rates, state: Mutex::default() }
+        let noted = Lru::sparing(NOTED_BYTES_MAX, |noted: &Arc<Noted>| Arc::strong_count(&noted.pins) > 1);
+        Imports { rates, state: State { noted, ..State::default() }.into() }
     }
 
     /// Remembers where the imported ones of these pieces are, for long enough to read them.
@@ -98,21 +92,14 @@ impl Imports {
         for (piece, origin) in pieces.into_iter().filter_map(|piece| Some((piece, piece.origin.as_ref()?))) {
             let (slice_id, shown) = (piece.slice_id, ino.map(|ino| Shown { ino, chunk: piece.chunk }));
             let mut state = self.state.lock();
-            if state.newer.get(&slice_id).is_some_and(|old| shown.is_none() || old.shown == shown) {
+            if state.noted.get(&slice_id).is_some_and(|old| shown.is_none() || old.shown == shown) {
                 continue;
             }
-            if state.newer_bytes >= NOTED_BYTES_MAX {
-                let State { newer, older, newer_bytes, .. } = &mut *state;
-                older.retain(|_, noted| Arc::strong_count(&noted.pins) > 1);
-                older.extend(newer.drain());
-                *newer_bytes = 0;
-            }
-            state.newer_bytes += NOTE_BYTES + origin.text_bytes();
+            let bytes = NOTE_BYTES + origin.text_bytes();
             // A copy, because the key is a part of the whole answer, which would stay in memory.
             let origin = pb::Origin { key: Bytes::copy_from_slice(&origin.key), ..(**origin).clone() };
-            let pins = state.noted(slice_id).map(|old| old.pins.clone()).unwrap_or_default();
-            state.older.remove(&slice_id);
-            state.newer.insert(slice_id, Arc::new(Noted { origin, block_bytes, shown, pins }));
+            let pins = state.noted.peek(&slice_id).map(|old| old.pins.clone()).unwrap_or_default();
+            state.noted.insert_weighed(slice_id, Arc::new(Noted { origin, block_bytes, shown, pins }), bytes);
         }
     }
 
@@ -200,7 +187,7 @@ impl Imports {
     }
 
     fn noted(&self, slice_id: u64) -> Option<Arc<Noted>> {
-        self.state.lock().noted(slice_id).cloned()
+        self.state.lock().noted.get(&slice_id).cloned()
     }
 
     fn source(&self, noted: &Noted) -> Option<Result<Arc<Source>, ObjectError>> {

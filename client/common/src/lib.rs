@@ -1,7 +1,9 @@
 //! What all crates of the client share: their error, the names of their metrics, the names of scheduled snapshots,
-//! and the numbers by which metadata waits for uploads.
+//! the numbers by which metadata waits for uploads, and the bounded table.
 
 pub mod error;
+#[doc(hidden)]
+pub mod lru;
 pub mod metrics;
 pub mod schedule;
 pub mod uploads;

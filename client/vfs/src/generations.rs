@@ -1,8 +1,6 @@
-//! Pure: a map from inode numbers with a bounded size. It forgets in two generations, and never forgets an entry in
-//! use.
+//! Pure: the table of inodes that version 0.4 offered. The client itself uses `Lru`.
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
+use holdfast_common::lru::Lru;
 
 /// A value that must not be forgotten while it is in use.
 pub trait InUse {
@@ -10,50 +8,28 @@ pub trait InUse {
 }
 
 #[derive(Debug)]
-pub struct Generations<V> {
-    young: HashMap<u64, V>,
-    old: HashMap<u64, V>,
-    /// Entries that may be remembered beside those in use: this many at least, twice as many at most.
-    unused_max: usize,
-    /// `young` becomes `old` at this size.
-    young_max: usize,
-}
+pub struct Generations<V>(Lru<u64, V>);
 
 impl<V: Default + InUse> Generations<V> {
     pub fn new(unused_max: usize) -> Generations<V> {
-        Generations { young: HashMap::new(), old: HashMap::new(), unused_max, young_max: unused_max }
+        Generations(Lru::sparing(unused_max.saturating_mul(2), V::is_in_use))
     }
 
     pub fn get(&self, ino: u64) -> Option<&V> {
-        self.young.get(&ino).or_else(|| self.old.get(&ino))
+        self.0.peek(&ino)
     }
 
     pub fn get_mut(&mut self, ino: u64) -> Option<&mut V> {
-        match self.young.get_mut(&ino) {
-            None => self.old.get_mut(&ino),
-            found => found,
-        }
+        self.0.peek_mut(&ino)
     }
 
     /// The entry of an inode. It is new where nothing was known, and counts as recently used.
     pub fn entry(&mut self, ino: u64) -> &mut V {
-        if self.young.len() >= self.young_max && !self.young.contains_key(&ino) {
-            self.forget_unused();
-        }
-        match self.young.entry(ino) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(place) => place.insert(self.old.remove(&ino).unwrap_or_default()),
-        }
-    }
-
-    fn forget_unused(&mut self) {
-        let oldest = std::mem::replace(&mut self.old, std::mem::take(&mut self.young));
-        self.young.extend(oldest.into_iter().filter(|(_, value)| value.is_in_use()));
-        self.young_max = self.young.len() + self.unused_max;
+        self.0.get_or_default(ino)
     }
 
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (u64, &mut V)> {
-        self.young.iter_mut().chain(&mut self.old).map(|(ino, value)| (*ino, value))
+        self.0.iter_mut().map(|(ino, value)| (*ino, value))
     }
 }
 

@@ -4,27 +4,23 @@
 //! Root also reaches removed files by their names in the trash. Those are ordinary files unless they are open here.
 
 use crate::Vfs;
+use holdfast_common::lru::Lru;
 use holdfast_meta::MetaApi;
 use holdfast_proto::{TRASH_INO, pb};
 use parking_lot::Mutex;
-use std::collections::HashMap;
 
-/// With more files, the table starts again from none. Each use of a path looks its name up again.
+/// Each use of a path looks its name up again.
 const VISITED_MAX: usize = 16_384;
 
 /// The files that were looked up in the trash, each with its ctime. A later removal has another ctime.
 #[derive(Debug, Default)]
-pub struct Visited(Mutex<HashMap<u64, Option<pb::TimeSpec>>>);
+pub struct Visited(Mutex<Lru<u64, Option<pb::TimeSpec>, VISITED_MAX>>);
 
 impl Visited {
     /// A name has led to these attributes.
     pub fn note(&self, attr: &pb::Attr) {
         if is_in_trash(attr) && attr.kind() != pb::FileKind::Directory {
-            let mut visited = self.0.lock();
-            if visited.len() >= VISITED_MAX {
-                visited.clear();
-            }
-            visited.insert(attr.ino, attr.ctime);
+            self.0.lock().insert(attr.ino, attr.ctime);
         }
     }
 }
@@ -39,7 +35,7 @@ impl<M: MetaApi> Vfs<M> {
         if !is_in_trash(attr) {
             return;
         }
-        let is_visited = self.visited.0.lock().get(&attr.ino) == Some(&attr.ctime);
+        let is_visited = self.visited.0.lock().peek(&attr.ino) == Some(&attr.ctime);
         if !is_visited || self.inodes.is_open(attr.ino) {
             attr.nlink = 0;
         }
@@ -47,7 +43,7 @@ impl<M: MetaApi> Vfs<M> {
 
     /// Whether a link(2) of this inode may have come by its name in the trash.
     pub(crate) fn is_named_by_trash(&self, ino: u64) -> bool {
-        let is_visited = self.visited.0.lock().contains_key(&ino);
+        let is_visited = self.visited.0.lock().peek(&ino).is_some();
         is_visited && !self.inodes.is_open(ino)
     }
 }

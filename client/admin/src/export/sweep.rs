@@ -6,6 +6,7 @@ use crate::Operator;
 use futures::{Stream, StreamExt, TryStreamExt};
 use holdfast_blocks::object::ObjectError;
 use holdfast_common::error::ClientError;
+use holdfast_common::lru::Lru;
 use holdfast_proto::pb::{self, FileKind};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -56,7 +57,7 @@ enum Verdict {
 struct Sweep<'a> {
     job: &'a Job,
     /// Inodes of directories by their paths.
-    known: Mutex<HashMap<String, u64>>,
+    known: Mutex<Lru<String, u64, KNOWN_DIRECTORIES_MAX>>,
     strangers: AtomicU64,
 }
 
@@ -154,11 +155,7 @@ impl<'a> Sweep<'a> {
                 _ => break,
             }
             if directory.is_none() {
-                let mut known = known();
-                if known.len() >= KNOWN_DIRECTORIES_MAX {
-                    known.clear();
-                }
-                known.insert(path.to_owned(), parent);
+                known().insert(path.to_owned(), parent);
             }
         }
         Ok(Standing::Needed)

@@ -3,8 +3,9 @@
 
 use super::{BlockCache, BlockId};
 use bytes::Bytes;
+use holdfast_common::lru::Lru;
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::VecDeque;
 
 /// Memory of an entry, in addition to its block.
 const ENTRY_BYTES: u64 = 200;
@@ -16,72 +17,27 @@ pub struct MemCache {
     state: Mutex<State>,
 }
 
-#[derive(Default)]
+/// Blocks that leave it are freed outside the lock, because freeing megabytes takes time.
 struct State {
-    blocks: HashMap<BlockId, (Bytes, u64)>,
-    /// Use number -> block: the first is the least recently used.
-    uses: BTreeMap<u64, BlockId>,
-    use_next: u64,
+    blocks: Lru<BlockId, Bytes>,
     retired: VecDeque<BlockId>,
-    bytes: u64,
-    lent_bytes: u64,
-}
-
-fn cost(block: &Bytes) -> u64 {
-    block.len() as u64 + ENTRY_BYTES
-}
-
-impl State {
-    fn touch(&mut self, id: BlockId) -> Option<Bytes> {
-        let (block, used) = self.blocks.get_mut(&id)?;
-        self.uses.remove(used);
-        *used = self.use_next;
-        self.uses.insert(self.use_next, id);
-        self.use_next += 1;
-        Some(block.clone())
-    }
-
-    fn remove(&mut self, id: BlockId) -> Option<Bytes> {
-        let (block, used) = self.blocks.remove(&id)?;
-        self.uses.remove(&used);
-        self.bytes -= cost(&block);
-        Some(block)
-    }
-
-    /// Returns the evicted blocks. They are freed outside the lock, because freeing megabytes takes time.
-    fn shrink(&mut self, bytes_max: u64) -> Vec<Bytes> {
-        let mut out = Vec::new();
-        while self.bytes + self.lent_bytes > bytes_max {
-            let Some((_, oldest)) = self.uses.pop_first() else { break };
-            out.extend(self.remove(oldest));
-        }
-        out
-    }
 }
 
 impl MemCache {
     pub fn new(bytes_max: u64) -> Self {
-        MemCache { bytes_max, state: Mutex::default() }
+        MemCache { bytes_max, state: State { blocks: Lru::new(bytes_max as usize), retired: VecDeque::new() }.into() }
     }
 }
 
 impl BlockCache for MemCache {
     fn get(&self, id: BlockId) -> Option<Bytes> {
-        self.state.lock().touch(id)
+        self.state.lock().blocks.get(&id).cloned()
     }
 
     fn insert(&self, id: BlockId, block: Bytes) {
-        if cost(&block) > self.bytes_max {
-            return;
-        }
-        let mut state = self.state.lock();
-        let old = state.remove(id);
-        state.bytes += cost(&block);
-        let used = state.use_next;
-        state.use_next += 1;
-        state.uses.insert(used, id);
-        state.blocks.insert(id, (block, used));
-        let out = state.shrink(self.bytes_max);
+        let (mut state, cost) = (self.state.lock(), block.len() + ENTRY_BYTES as usize);
+        let old = state.blocks.remove(&id);
+        let out = (cost <= state.blocks.weight_max()).then(|| state.blocks.insert_weighed(id, block, cost));
         drop((state, old, out));
     }
 
@@ -91,19 +47,17 @@ impl BlockCache for MemCache {
             state.retired.push_back(id);
         }
         let oldest = if state.retired.len() > RETIRED_MAX { state.retired.pop_front() } else { None };
-        let removed = oldest.and_then(|oldest| state.remove(oldest));
+        let removed = oldest.and_then(|oldest| state.blocks.remove(&oldest));
         drop((state, removed));
     }
 
     fn lend(&self, bytes: u64) {
-        let mut state = self.state.lock();
-        state.lent_bytes = bytes;
-        let out = state.shrink(self.bytes_max);
-        drop((state, out));
+        let out = self.state.lock().blocks.resize(self.bytes_max.saturating_sub(bytes) as usize);
+        drop(out);
     }
 
     fn remove(&self, id: BlockId) {
-        let removed = self.state.lock().remove(id);
+        let removed = self.state.lock().blocks.remove(&id);
         drop(removed);
     }
 }

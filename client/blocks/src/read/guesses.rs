@@ -11,10 +11,10 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use holdfast_common::error::ClientError;
+use holdfast_common::lru::Lru;
 use holdfast_common::memory;
 use holdfast_common::metrics::{AHEAD_BYTES, AHEAD_HELD, AHEAD_USED, AHEAD_WASTED, CACHE_HITS, CACHE_MISSES};
 use parking_lot::Mutex;
-use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -53,7 +53,7 @@ pub struct Outcome {
 struct State {
     ledger: Ledger<Flight>,
     outcome: Outcome,
-    on_disk: HashMap<BlockId, u32>,
+    on_disk: Lru<BlockId, u32, ON_DISK_MAX>,
     is_swept: bool,
 }
 
@@ -70,7 +70,7 @@ impl Guesses {
     /// `bytes_max`: the budget, which must be less than the cache. `stop` ends all tasks.
     pub fn new(blocks: Arc<Blocks>, parts: Arc<Parts>, bytes_max: u64, stop: CancellationToken) -> Arc<Guesses> {
         let ledger = Ledger::new(bytes_max);
-        let state = State { ledger, outcome: Outcome::default(), on_disk: HashMap::new(), is_swept: false }.into();
+        let state = State { ledger, outcome: Outcome::default(), on_disk: Lru::default(), is_swept: false }.into();
         let to_disk = Semaphore::new(memory::fitted(TO_DISK_BYTES_MAX));
         Arc::new(Guesses { blocks, parts, began: Instant::now(), state, to_disk, stop })
     }
@@ -152,9 +152,6 @@ impl Guesses {
             return;
         }
         let mut state = self.state.lock();
-        if state.on_disk.len() >= ON_DISK_MAX {
-            state.on_disk.clear();
-        }
         if state.ledger.remove(key).is_some() {
             state.on_disk.insert(block.id, block.len);
             self.borrow_memory(&state);

@@ -8,6 +8,7 @@ use crate::codec::sums::{PART_BYTES, Sums, tail_len};
 use crate::object::ObjectError;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
+use holdfast_common::lru::Lru;
 use holdfast_common::metrics::{CACHE_HITS, CACHE_MISSES};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -32,7 +33,7 @@ struct Known {
 
 pub struct Parts {
     blocks: Arc<Blocks>,
-    known: Mutex<HashMap<BlockId, Known>>,
+    known: Mutex<Lru<BlockId, Known, KNOWN_MAX>>,
     /// The last part of each fetch that runs. Its lock is free when the fetch has ended.
     coming: Mutex<HashMap<BlockId, Weak<tokio::sync::Mutex<()>>>>,
 }
@@ -101,10 +102,7 @@ impl Parts {
 
     fn count(&self, id: BlockId, change: impl FnOnce(u32) -> u32) -> Known {
         let mut known = self.known.lock();
-        if known.len() >= KNOWN_MAX && !known.contains_key(&id) {
-            known.clear();
-        }
-        let known = known.entry(id).or_default();
+        let known = known.get_or_default(id);
         known.fetched = change(known.fetched);
         known.clone()
     }
@@ -117,7 +115,7 @@ impl Parts {
 
     fn learn(&self, id: BlockId, sums: Option<Arc<Sums>>) {
         let mut known = self.known.lock();
-        let known = known.entry(id).or_default();
+        let known = known.get_or_default(id);
         known.fetched = if sums.is_some() { known.fetched } else { u32::MAX };
         known.sums = sums;
     }

@@ -6,10 +6,10 @@ use crate::read_plan::{SliceMap, Source, Span};
 use futures::StreamExt;
 use holdfast_blocks::cache::disk::DiskCache;
 use holdfast_blocks::read::{Bet, Guesses, Manner};
+use holdfast_common::lru::Lru;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::pb;
 use parking_lot::Mutex;
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
@@ -36,18 +36,12 @@ struct List {
     at: Instant,
 }
 
-#[derive(Default)]
-struct Lists {
-    by_ino: HashMap<u64, List>,
-    bytes: usize,
-}
-
 pub struct Guesser<M> {
     meta: Arc<M>,
     config: DataConfig,
     pub(crate) guesses: Arc<Guesses>,
     disk: Option<Arc<DiskCache>>,
-    lists: Mutex<Lists>,
+    lists: Mutex<Lru<u64, List, LISTS_BYTES_MAX>>,
     asking: Arc<Semaphore>,
     stop: CancellationToken,
 }
@@ -133,9 +127,7 @@ impl<M: MetaApi> Guesser<M> {
 
     /// Takes the slices that were learnt of a file, if they are of this data version.
     pub(crate) fn take_slices(&self, ino: u64, version: u64) -> Option<SliceMap> {
-        let mut lists = self.lists.lock();
-        let list = lists.by_ino.remove(&ino)?;
-        lists.bytes -= list.bytes;
+        let list = self.lists.lock().remove(&ino)?;
         (list.version == version && list.at.elapsed() < LISTS_FOR).then_some(list.map)
     }
 
@@ -144,12 +136,8 @@ impl<M: MetaApi> Guesser<M> {
         if list.version == 0 {
             return;
         }
-        let mut lists = self.lists.lock();
-        if lists.bytes + list.bytes > LISTS_BYTES_MAX {
-            *lists = Lists::default();
-        }
-        lists.bytes += list.bytes;
-        lists.bytes -= lists.by_ino.insert(ino, list).map_or(0, |old| old.bytes);
+        let bytes = list.bytes;
+        self.lists.lock().insert_weighed(ino, list, bytes);
     }
 
     /// What one answer of the cluster says about a range of a file. None: it has failed.

@@ -3,11 +3,11 @@
 
 use super::pattern::{Advice, Pattern, Terms};
 use holdfast_blocks::read::{Manner, Outcome};
-use std::collections::HashMap;
+use holdfast_common::lru::Lru;
 use std::ops::Range;
 use std::time::Duration;
 
-/// Files that are remembered. With more, the older half is forgotten.
+/// Files that are remembered.
 const FILES_MAX: usize = 1024;
 /// A file takes a share of the budget for so long after a read.
 const ACTIVE_FOR: Duration = Duration::from_secs(3);
@@ -39,7 +39,7 @@ pub struct File {
 #[derive(Debug)]
 pub struct Planner {
     bounds: Bounds,
-    files: HashMap<u64, (u64, Pattern)>,
+    files: Lru<u64, (u64, Pattern), FILES_MAX>,
     /// The last file that was loaded, and its directory.
     loaded: Option<(u64, u64)>,
     /// Files that are streamed, and when they were counted.
@@ -82,7 +82,9 @@ impl Planner {
 
     /// A read has waited so long for its bytes.
     pub fn on_wait(&mut self, ino: u64, read: &Range<u64>, wait: Duration) {
-        self.files.entry(ino).and_modify(|(_, pattern)| pattern.on_wait(read, wait, self.bounds.cache_bytes));
+        if let Some((_, pattern)) = self.files.peek_mut(&ino) {
+            pattern.on_wait(read, wait, self.bounds.cache_bytes);
+        }
     }
 
     /// Readers of guesses are named by their inodes.
@@ -90,7 +92,9 @@ impl Planner {
         self.used += outcome.used_bytes;
         for (bet, wasted) in outcome.lost {
             self.wasted += wasted;
-            self.files.entry(bet.reader).and_modify(|(_, pattern)| pattern.lost(&bet.range, wasted));
+            if let Some((_, pattern)) = self.files.peek_mut(&bet.reader) {
+                pattern.lost(&bet.range, wasted);
+            }
         }
         while self.used + self.wasted > 2 * OUTCOME_BYTES {
             (self.used, self.wasted) = (self.used / 2, self.wasted / 2);
@@ -99,12 +103,14 @@ impl Planner {
 
     /// A guess had no room. A later read may bring it again.
     pub fn refused(&mut self, ino: u64, range: &Range<u64>) {
-        self.files.entry(ino).and_modify(|(_, pattern)| pattern.lost(range, 0));
+        if let Some((_, pattern)) = self.files.peek_mut(&ino) {
+            pattern.lost(range, 0);
+        }
     }
 
     /// Its pattern stays: a gateway opens a file anew for each range.
     pub fn closed(&mut self, ino: u64) {
-        if let Some((_, pattern)) = self.files.get_mut(&ino) {
+        if let Some((_, pattern)) = self.files.peek_mut(&ino) {
             (pattern.is_streaming, self.heads) = (false, [self.heads[1], pattern.head_bytes()]);
         }
     }
@@ -126,17 +132,12 @@ impl Planner {
     }
 
     fn pattern(&mut self, file: File, now: Duration) -> &mut Pattern {
-        if self.files.get(&file.ino).is_none_or(|(version, _)| *version != file.version) {
-            if self.files.len() >= FILES_MAX {
-                let mut ages: Vec<_> = self.files.iter().map(|(ino, (_, pattern))| (pattern.read_at, *ino)).collect();
-                ages.sort_unstable();
-                ages[..FILES_MAX / 2].iter().for_each(|(_, ino)| drop(self.files.remove(ino)));
-            }
-            let loaded = self.loaded.filter(|(_, dir)| *dir == file.dir).and_then(|(ino, _)| self.files.get(&ino));
+        if self.files.peek(&file.ino).is_none_or(|(version, _)| *version != file.version) {
+            let loaded = self.loaded.filter(|(_, dir)| *dir == file.dir).and_then(|(ino, _)| self.files.peek(&ino));
             let loaded = loaded.map(|(_, pattern)| pattern).filter(|loaded| now < loaded.read_at + ACTIVE_FOR);
             self.files.insert(file.ino, (file.version, loaded.map(Pattern::after).unwrap_or_default()));
         }
-        let (_, pattern) = self.files.entry(file.ino).or_default();
+        let (_, pattern) = self.files.get_or_default(file.ino);
         pattern.size = file.size;
         pattern
     }

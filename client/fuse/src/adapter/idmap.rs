@@ -6,29 +6,22 @@
 //! that the kernel was told, and asks again only if they are still true.
 
 use holdfast_common::error::ClientError;
+use holdfast_common::lru::Lru;
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
-use holdfast_vfs::generations::{Generations, InUse};
 use holdfast_vfs::{Caller, NameInDir, Vfs};
 use parking_lot::Mutex;
 use std::sync::OnceLock;
 
-/// Inodes whose owner is remembered, at least. The kernel has just looked up all that are not open.
-const OWNERS_MAX: usize = 64 * 1024;
+/// Inodes whose owner is remembered. The kernel has just looked up all that are not open.
+const OWNERS_MAX: usize = 128 * 1024;
 /// /proc/self/ns/pid in the first pid namespace (PROC_PID_INIT_INO).
 const FIRST_PID_NAMESPACE: &str = "pid:[4026531836]";
 
-#[derive(Default)]
-struct Owner(Option<(u32, u32)>);
-
-impl InUse for Owner {
-    fn is_in_use(&self) -> bool {
-        false
-    }
-}
+type Owners = Lru<u64, (u32, u32), OWNERS_MAX>;
 
 /// Unset while the kernel names all callers. A process has one mount.
-static TOLD: OnceLock<Mutex<Generations<Owner>>> = OnceLock::new();
+static TOLD: OnceLock<Mutex<Owners>> = OnceLock::new();
 
 /// Whether /proc has every process that may use the mount.
 pub fn sees_all_callers() -> bool {
@@ -38,13 +31,13 @@ pub fn sees_all_callers() -> bool {
 
 /// The kernel has not named a caller.
 pub(super) fn begin() {
-    TOLD.get_or_init(|| Mutex::new(Generations::new(OWNERS_MAX)));
+    TOLD.get_or_init(Mutex::default);
 }
 
 /// These attributes go to the kernel.
 pub(super) fn tell(attr: &pb::Attr) {
     if let Some(told) = TOLD.get().filter(|_| attr.ctime.is_some()) {
-        told.lock().entry(attr.ino).0 = Some((attr.uid, attr.gid));
+        told.lock().insert(attr.ino, (attr.uid, attr.gid));
     }
 }
 
@@ -78,7 +71,7 @@ pub(super) async fn as_allowed<M: MetaApi, T, F: Future<Output = Result<T, Clien
     }
     for ino in inos {
         let (owners, when_opened) = vfs.owners(ino).await?;
-        if TOLD.get().and_then(|told| told.lock().get(ino)?.0).or(when_opened) != Some(owners) {
+        if TOLD.get().and_then(|told| told.lock().get(&ino).copied()).or(when_opened) != Some(owners) {
             vfs.drop_kernel_attr(ino);
             return Err(refusal.into());
         }

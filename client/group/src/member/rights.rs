@@ -1,10 +1,10 @@
 //! Rights: what each reader may do, as the cluster has said within the last minute and since the last revocation.
 
 use crate::tls::Caller;
+use holdfast_common::lru::Lru;
 use holdfast_meta::{MetaApi, MetaClient, own_creds};
 use holdfast_proto::pb::{self, GroupRight, group_query::About};
 use parking_lot::Mutex;
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -21,7 +21,7 @@ type Known = tokio::sync::Mutex<Option<(GroupRight, Instant)>>;
 pub struct Rights {
     meta: Arc<MetaClient>,
     group: String,
-    known: Mutex<HashMap<Caller, Arc<Known>>>,
+    known: Mutex<Lru<Caller, Arc<Known>, KNOWN_MAX>>,
     revocations: AtomicU64,
 }
 
@@ -39,13 +39,7 @@ impl Rights {
 
     /// None: the cluster does not say.
     pub async fn of(&self, caller: &Caller) -> Option<GroupRight> {
-        let known = {
-            let mut all = self.known.lock();
-            if all.len() >= KNOWN_MAX {
-                all.clear();
-            }
-            all.entry(caller.clone()).or_default().clone()
-        };
+        let known = self.known.lock().get_or_default(caller.clone()).clone();
         let mut known = known.lock().await;
         if known.is_none_or(|(_, until)| until < Instant::now()) {
             let (about, reader_key_id) = (Some(About::Reader(caller.identity.clone())), caller.key_id.clone());

@@ -6,9 +6,9 @@ use super::link::Link;
 use super::stream::drive;
 use crate::config::{MetaConfig, ReadFrom};
 use crate::outcome::{Answered, Limits};
+use holdfast_common::lru::Lru;
 use holdfast_proto::pb::{self, query::Ask};
 use parking_lot::Mutex;
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
@@ -37,7 +37,7 @@ pub struct Reader {
     pub link: Arc<Link>,
     pause: Mutex<Pause>,
     /// The leader's answers without a lease, one after the other, by the inode asked for; and the time of the last one.
-    refused: Mutex<HashMap<u64, (u32, Instant)>>,
+    refused: Mutex<Lru<u64, (u32, Instant), REFUSED_MAX>>,
 }
 
 /// Whether a follower may answer. Locks and what background work deletes by stay with the leader.
@@ -125,17 +125,14 @@ impl Reader {
             refused.remove(&ino);
             return;
         }
-        if refused.len() >= REFUSED_MAX {
-            refused.clear();
-        }
-        let (count, last) = refused.entry(ino).or_insert((0, Instant::now()));
+        let (count, last) = refused.get_or(ino, || (0, Instant::now()));
         *count = if last.elapsed() < REFUSED_FOR { *count + 1 } else { 1 };
         *last = Instant::now();
     }
 
     fn is_refused(&self, ino: u64) -> bool {
         let refused = self.refused.lock();
-        refused.get(&ino).is_some_and(|(count, last)| *count >= REFUSALS_MAX && last.elapsed() < REFUSED_FOR)
+        refused.peek(&ino).is_some_and(|(count, last)| *count >= REFUSALS_MAX && last.elapsed() < REFUSED_FOR)
     }
 
     fn rests(&self, now: Instant) -> bool {

@@ -4,8 +4,8 @@
 //! An operation that only the cluster can do ends the use of a directory's records. They are loaded again only after
 //! so many changes that the last load has paid. So the loads cost a bounded number of records for each change.
 
+use holdfast_common::lru::Lru;
 use holdfast_proto::ROOT_INO;
-use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 /// Changes that make a directory worth two requests. The root is looked at by everybody.
@@ -20,7 +20,6 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 const RECORDS_SAVED: usize = 128;
 /// The same if the cluster does it.
 const RECORDS_SPARED: usize = 8;
-/// With more directories, the table starts again from none.
 const DIRS_MAX: usize = 16_384;
 
 #[derive(Clone, Copy, Debug)]
@@ -36,16 +35,13 @@ struct Dir {
 
 #[derive(Debug, Default)]
 pub struct Worth {
-    dirs: HashMap<u64, Dir>,
+    dirs: Lru<u64, Dir, DIRS_MAX>,
 }
 
 impl Worth {
     fn dir(&mut self, dir: u64, now: Instant) -> &mut Dir {
-        if self.dirs.len() >= DIRS_MAX && !self.dirs.contains_key(&dir) {
-            self.dirs.clear();
-        }
         let new = Dir { is_new: false, changes: 0, changed: now, pause: Duration::ZERO, paused_until: now, debt: 0 };
-        self.dirs.entry(dir).or_insert(new)
+        self.dirs.get_or(dir, || new)
     }
 
     /// This mount has made the directory.
@@ -60,7 +56,7 @@ impl Worth {
 
     /// This mount has changed the directory ahead of the cluster.
     pub fn saved(&mut self, dir: u64) {
-        if let Some(dir) = self.dirs.get_mut(&dir) {
+        if let Some(dir) = self.dirs.get(&dir) {
             dir.debt = dir.debt.saturating_sub(RECORDS_SAVED);
         }
     }

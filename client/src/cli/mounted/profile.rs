@@ -3,6 +3,7 @@
 
 use super::files::failed;
 use holdfast_common::error::ClientError;
+use holdfast_common::lru::Lru;
 use holdfast_daemon::units;
 use holdfast_vfs::access_log::Request;
 use holdfast_vfs::internal::Kind;
@@ -69,7 +70,7 @@ struct Report {
     /// By process and operation.
     rows: BTreeMap<(u32, String), Row>,
     /// The process and the program of each thread.
-    threads: BTreeMap<u32, (u32, String)>,
+    threads: Lru<u32, (u32, String), ROWS_MAX>,
     /// Requests that came faster than this command could read.
     missed: u64,
     /// Also those that the flags leave out.
@@ -126,11 +127,8 @@ impl Report {
 
     fn add(&mut self, request: &Request<'_>, args: &Args, is_live: bool) {
         self.has_requests = true;
-        if self.threads.len() >= ROWS_MAX {
-            self.threads.clear();
-        }
         let find = || is_live.then(|| process_of(request.pid)).flatten().unwrap_or((request.pid, String::new()));
-        let (process, program) = &*self.threads.entry(request.pid).or_insert_with(find);
+        let (process, program) = &*self.threads.get_or(request.pid, find);
         let wants = |ids: &[u32], id| ids.is_empty() || ids.contains(&id);
         let is_of_process = wants(&args.pid, *process) || wants(&args.pid, request.pid);
         if !(is_of_process && wants(&args.uid, request.uid) && wants(&args.gid, request.gid)) {

@@ -7,8 +7,8 @@ mod released;
 
 pub use released::NewPages;
 
-use crate::generations::{Generations, InUse};
 use file_locks::FileLocks;
+use holdfast_common::lru::Lru;
 use holdfast_proto::pb;
 use holdfast_proto::xattr::{ACL_ACCESS, ACL_DEFAULT, CAPABILITY, is_absent};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
@@ -19,10 +19,10 @@ use std::time::{Duration, Instant};
 /// Requests about one inode that are no further apart belong to the same system call. The kernel itself is no more
 /// exact than a tick of its clock, up to 10 ms.
 pub const SAME_CALL: Duration = Duration::from_millis(10);
-/// Inodes remembered beside those in use: this many at least, twice as many at most. A record takes about 200 bytes.
-const UNUSED_MAX: usize = 32 * 1024;
+/// Inodes remembered beside those in use. A record takes about 200 bytes.
+const UNUSED_MAX: usize = 64 * 1024;
 /// The same with `--open-cache`, which is for data sets that many processes open again and again.
-const UNUSED_MAX_WITH_OPEN_CACHE: usize = 128 * 1024;
+const UNUSED_MAX_WITH_OPEN_CACHE: usize = 256 * 1024;
 /// Reads that the server does not know of yet. Further ones are not noted, and their access times are lost.
 const UNTOLD_READS_MAX: usize = 64 * 1024;
 /// The server's time of a read and the one that this mount shows differ by less.
@@ -59,7 +59,7 @@ struct Inode {
     locks: Option<Box<FileLocks>>,
 }
 
-impl InUse for Inode {
+impl Inode {
     fn is_in_use(&self) -> bool {
         let has_locks = self.locks.as_ref().is_some_and(|locks| !locks.is_idle());
         self.opens > 0 || self.removed_here || has_locks || self.read.as_ref().is_some_and(|read| !read.told)
@@ -107,7 +107,7 @@ pub enum Closed {
 
 #[derive(Debug)]
 struct Table {
-    inodes: Generations<Inode>,
+    inodes: Lru<u64, Inode>,
     /// Inodes with a read that the server does not know of.
     untold: HashSet<u64>,
     /// How often pages were declared unusable. `NewPages` from before that do not count.
@@ -124,7 +124,11 @@ pub struct Inodes {
 impl Inodes {
     /// `open_cache`: how long an open may use the answer to an earlier one.
     pub fn new(open_cache: Duration) -> Inodes {
-        let table = Table { inodes: Generations::new(unused_max(open_cache)), untold: HashSet::new(), pages_lost: 0 };
+        let table = Table {
+            inodes: Lru::sparing(unused_max(open_cache), Inode::is_in_use),
+            untold: HashSet::new(),
+            pages_lost: 0,
+        };
         Inodes { open_cache, table: Mutex::new(table) }
     }
 
@@ -132,12 +136,12 @@ impl Inodes {
 
     /// Call it before the open is sent, and `closed` once for each call.
     pub fn opening(&self, ino: u64) {
-        self.table.lock().inodes.entry(ino).opens += 1;
+        self.table.lock().inodes.get_or_default(ino).opens += 1;
     }
 
     pub fn closed(&self, ino: u64) -> Closed {
         let mut table = self.table.lock();
-        let Some(inode) = table.inodes.get_mut(ino).filter(|inode| inode.opens > 0) else { return Closed::Plain };
+        let Some(inode) = table.inodes.peek_mut(&ino).filter(|inode| inode.opens > 0) else { return Closed::Plain };
         inode.opens -= 1;
         if inode.opens > 0 {
             return Closed::Plain;
@@ -147,14 +151,14 @@ impl Inodes {
     }
 
     pub fn is_open(&self, ino: u64) -> bool {
-        self.table.lock().inodes.get(ino).is_some_and(|inode| inode.opens > 0)
+        self.table.lock().inodes.peek(&ino).is_some_and(|inode| inode.opens > 0)
     }
 
     /// Marks those of `inos` that are open as held, and returns them. Their last close is `LastOfHeld`.
     pub fn hold(&self, inos: &[u64]) -> Vec<u64> {
         let mut table = self.table.lock();
         let mut hold = |ino: &u64| {
-            let open = table.inodes.get_mut(*ino).filter(|inode| inode.opens > 0);
+            let open = table.inodes.peek_mut(ino).filter(|inode| inode.opens > 0);
             open.map(|inode| inode.held = true).is_some()
         };
         inos.iter().copied().filter(|ino| hold(ino)).collect()
@@ -166,28 +170,28 @@ impl Inodes {
             return None;
         }
         let table = self.table.lock();
-        let (at, attr) = table.inodes.get(ino)?.opened.as_deref()?;
+        let (at, attr) = table.inodes.peek(&ino)?.opened.as_deref()?;
         (now.saturating_duration_since(*at) < self.open_cache).then_some(*attr)
     }
 
     /// The server has answered an open.
     pub fn opened(&self, attr: &pb::Attr, now: Instant) {
         if !self.open_cache.is_zero() {
-            self.table.lock().inodes.entry(attr.ino).opened = Some(Box::new((now, *attr)));
+            self.table.lock().inodes.get_or_default(attr.ino).opened = Some(Box::new((now, *attr)));
         }
     }
 
     // ---- removal -----------------------------------------------------------------------------------------------
 
     pub fn removed_here(&self, ino: u64) {
-        self.table.lock().inodes.entry(ino).removed_here = true;
+        self.table.lock().inodes.get_or_default(ino).removed_here = true;
     }
 
     /// Those of `inos` that were removed through this mount. The server has asked about them, so that is forgotten.
     pub fn take_removed_here(&self, inos: &[u64]) -> HashSet<u64> {
         let mut table = self.table.lock();
         let mut take =
-            |ino: &u64| table.inodes.get_mut(*ino).is_some_and(|inode| std::mem::take(&mut inode.removed_here));
+            |ino: &u64| table.inodes.peek_mut(ino).is_some_and(|inode| std::mem::take(&mut inode.removed_here));
         inos.iter().copied().filter(|ino| take(ino)).collect()
     }
 
@@ -195,13 +199,13 @@ impl Inodes {
 
     /// Attributes came from the server. Puts the access time that this mount shows into them.
     pub fn received(&self, attr: &mut pb::Attr, now: Instant) {
-        self.table.lock().inodes.entry(attr.ino).receive(attr, now);
+        self.table.lock().inodes.get_or_default(attr.ino).receive(attr, now);
     }
 
     /// This mount has changed data, size or attributes of an inode, and these are the new ones.
     pub fn changed_here(&self, attr: &mut pb::Attr, now: Instant) {
         let mut table = self.table.lock();
-        let inode = table.inodes.entry(attr.ino);
+        let inode = table.inodes.get_or_default(attr.ino);
         inode.committed = inode.committed.max(attr.data_version);
         inode.opened = None;
         inode.receive(attr, now);
@@ -209,12 +213,12 @@ impl Inodes {
 
     /// A change by this mount, which ended at `at`, has set the ctime.
     pub fn stamped(&self, ino: u64, at: Instant) {
-        self.table.lock().inodes.entry(ino).stamped = Some(at);
+        self.table.lock().inodes.get_or_default(ino).stamped = Some(at);
     }
 
     /// Whether the ctime was set so recently that a local filesystem might give the same again.
     pub fn is_just_stamped(&self, ino: u64, now: Instant) -> bool {
-        let stamped = self.table.lock().inodes.get(ino).and_then(|inode| inode.stamped);
+        let stamped = self.table.lock().inodes.peek(&ino).and_then(|inode| inode.stamped);
         stamped.is_some_and(|at| now.saturating_duration_since(at) < SAME_CALL)
     }
 
@@ -222,7 +226,7 @@ impl Inodes {
     /// mount has changed the data.
     pub fn flushed(&self, ino: u64, own: &RangeInclusive<u64>) {
         let mut table = self.table.lock();
-        let Some(inode) = table.inodes.get_mut(ino) else { return };
+        let Some(inode) = table.inodes.peek_mut(&ino) else { return };
         if inode.written {
             inode.committed = inode.committed.max(*own.end());
         }
@@ -231,19 +235,19 @@ impl Inodes {
 
     /// Whether attributes with this data version are older than a change by this mount.
     pub fn is_stale(&self, ino: u64, version: u64) -> bool {
-        self.table.lock().inodes.get(ino).is_some_and(|inode| inode.committed > version)
+        self.table.lock().inodes.peek(&ino).is_some_and(|inode| inode.committed > version)
     }
 
     /// The server says that somebody else has changed the inode.
     pub fn changed_elsewhere(&self, ino: u64) {
-        if let Some(inode) = self.table.lock().inodes.get_mut(ino) {
+        if let Some(inode) = self.table.lock().inodes.peek_mut(&ino) {
             inode.opened = None;
         }
     }
 
     /// The marks of the last attributes, however old.
     pub(crate) fn marks(&self, ino: u64) -> u32 {
-        self.table.lock().inodes.get(ino).and_then(|inode| inode.xattrs).map_or(0, |(_, marks)| marks)
+        self.table.lock().inodes.peek(&ino).and_then(|inode| inode.xattrs).map_or(0, |(_, marks)| marks)
     }
 
     /// Whether an inode certainly lacks an extended attribute that the kernel asks for by itself: an ACL after the
@@ -252,7 +256,7 @@ impl Inodes {
         if ![ACL_ACCESS, ACL_DEFAULT, CAPABILITY].contains(&name) {
             return false;
         }
-        let known = self.table.lock().inodes.get(ino).and_then(|inode| inode.xattrs);
+        let known = self.table.lock().inodes.peek(&ino).and_then(|inode| inode.xattrs);
         known.is_some_and(|(at, marks)| now.saturating_duration_since(at) < SAME_CALL && is_absent(marks, name))
     }
 
@@ -260,7 +264,7 @@ impl Inodes {
 
     /// An open file was written to, and nothing is committed yet.
     pub fn wrote(&self, ino: u64) {
-        if let Some(inode) = self.table.lock().inodes.get_mut(ino).filter(|inode| inode.opens > 0) {
+        if let Some(inode) = self.table.lock().inodes.peek_mut(&ino).filter(|inode| inode.opens > 0) {
             inode.written = true;
             inode.opened = None;
         }
@@ -268,7 +272,7 @@ impl Inodes {
 
     /// Mode and group of an open file that has set-user-ID or set-group-ID.
     pub fn set_id(&self, ino: u64) -> Option<(u32, u32)> {
-        self.table.lock().inodes.get(ino).and_then(|inode| inode.set_id)
+        self.table.lock().inodes.peek(&ino).and_then(|inode| inode.set_id)
     }
 
     /// A read at `at` moves the access time to `shown`, which is this machine's time.
@@ -276,7 +280,7 @@ impl Inodes {
         let mut table = self.table.lock();
         if table.untold.len() < UNTOLD_READS_MAX || table.untold.contains(&ino) {
             table.untold.insert(ino);
-            table.inodes.entry(ino).read = Some(Read { at, shown, told: false });
+            table.inodes.get_or_default(ino).read = Some(Read { at, shown, told: false });
         }
     }
 
@@ -284,7 +288,7 @@ impl Inodes {
     pub fn atime_is_set(&self, ino: u64) {
         let mut table = self.table.lock();
         table.untold.remove(&ino);
-        if let Some(inode) = table.inodes.get_mut(ino) {
+        if let Some(inode) = table.inodes.peek_mut(&ino) {
             inode.read = None;
         }
     }
@@ -292,7 +296,7 @@ impl Inodes {
     /// Reads that the server does not know of, at most so many.
     pub fn untold_reads(&self, count_max: usize) -> Vec<(u64, Instant)> {
         let table = self.table.lock();
-        let read_at = |ino: &u64| Some((*ino, table.inodes.get(*ino)?.read.as_ref()?.at));
+        let read_at = |ino: &u64| Some((*ino, table.inodes.peek(ino)?.read.as_ref()?.at));
         table.untold.iter().filter_map(read_at).take(count_max).collect()
     }
 
@@ -300,7 +304,7 @@ impl Inodes {
     pub fn reads_are_told(&self, reads: &[(u64, Instant)]) {
         let mut table = self.table.lock();
         for (ino, at) in reads {
-            let read = table.inodes.get_mut(*ino).and_then(|inode| inode.read.as_mut());
+            let read = table.inodes.peek_mut(ino).and_then(|inode| inode.read.as_mut());
             if let Some(read) = read.filter(|read| read.at == *at) {
                 read.told = true;
                 table.untold.remove(ino);
@@ -311,7 +315,7 @@ impl Inodes {
     /// The cluster has not taken what this mount had done. Attributes of the cluster count again.
     pub fn lost(&self, ino: u64) {
         self.pages_are_wrong(ino);
-        if let Some(inode) = self.table.lock().inodes.get_mut(ino) {
+        if let Some(inode) = self.table.lock().inodes.peek_mut(&ino) {
             (inode.committed, inode.opened, inode.removed_here) = (0, None, false);
         }
     }
@@ -326,7 +330,7 @@ impl Inodes {
         for (ino, inode) in table.inodes.iter_mut() {
             (inode.held, inode.removed_here, inode.committed, inode.pages.0, inode.opened) = (false, false, 0, 0, None);
             if inode.opens > 0 {
-                open.push(ino);
+                open.push(*ino);
             }
         }
         open
@@ -336,17 +340,19 @@ impl Inodes {
 
     /// The locks of a file. The table is locked while the guard lives.
     pub fn locks(&self, ino: u64) -> MappedMutexGuard<'_, FileLocks> {
-        MutexGuard::map(self.table.lock(), |table| &mut **table.inodes.entry(ino).locks.get_or_insert_default())
+        MutexGuard::map(self.table.lock(), |table| {
+            &mut **table.inodes.get_or_default(ino).locks.get_or_insert_default()
+        })
     }
 
     /// The same for a file that may have none: then nothing is called.
     pub fn with_locks<R>(&self, ino: u64, visit: impl FnOnce(&mut FileLocks) -> R) -> Option<R> {
-        self.table.lock().inodes.get_mut(ino)?.locks.as_deref_mut().map(visit)
+        self.table.lock().inodes.peek_mut(&ino)?.locks.as_deref_mut().map(visit)
     }
 
     pub fn each_locks(&self, visit: impl FnMut((u64, &mut FileLocks))) {
         let mut table = self.table.lock();
-        table.inodes.iter_mut().filter_map(|(ino, inode)| Some((ino, inode.locks.as_deref_mut()?))).for_each(visit);
+        table.inodes.iter_mut().filter_map(|(ino, inode)| Some((*ino, inode.locks.as_deref_mut()?))).for_each(visit);
     }
 }
 

@@ -29,7 +29,7 @@ pub struct NewPages {
 impl Inodes {
     /// Whether the kernel's pages of an inode are those of `version`.
     pub fn has_pages_of(&self, ino: u64, version: u64) -> bool {
-        self.table.lock().inodes.get(ino).is_some_and(|inode| inode.pages.0 == version)
+        self.table.lock().inodes.peek(&ino).is_some_and(|inode| inode.pages.0 == version)
     }
 
     /// For an open that makes the kernel drop its old pages, if `version` says so.
@@ -47,14 +47,14 @@ impl Inodes {
         let version = new.version.swap(0, Ordering::Relaxed);
         if version != 0 && new.pages_lost == table.pages_lost {
             // A lock may have brought newer pages since the open.
-            let pages = &mut table.inodes.entry(ino).pages.0;
+            let pages = &mut table.inodes.get_or_default(ino).pages.0;
             *pages = version.max(*pages);
         }
     }
 
     /// The kernel has dropped all pages older than `version`.
     pub fn pages_are(&self, ino: u64, version: u64) {
-        self.table.lock().inodes.entry(ino).pages.0 = version;
+        self.table.lock().inodes.get_or_default(ino).pages.0 = version;
     }
 
     /// The kernel's pages may have what the file does not: lost data, or data in another place. The next open makes the
@@ -62,7 +62,7 @@ impl Inodes {
     pub fn pages_are_wrong(&self, ino: u64) {
         let mut table = self.table.lock();
         table.pages_lost += 1;
-        if let Some(inode) = table.inodes.get_mut(ino) {
+        if let Some(inode) = table.inodes.peek_mut(&ino) {
             inode.pages.0 = 0;
         }
     }

@@ -18,7 +18,7 @@ const MOVES_MAX: Duration = Duration::from_secs(60);
 /// A file that other clients lock, too, is left to the cluster for this long. Each delegation that is recalled costs
 /// two commits more than it saves.
 const SHARED_FOR: Duration = Duration::from_secs(3);
-const SHARED_FILES_MAX: usize = 1024;
+pub(super) const SHARED_FILES_MAX: usize = 1024;
 
 /// What became of a request that this mount decides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -266,13 +266,7 @@ impl Locks {
 
     /// Another client, or a process that waits, needs the cluster's decision about this file.
     pub fn is_now_shared(&self, ino: u64) {
-        let mut shared = self.shared.lock();
-        if shared.len() >= SHARED_FILES_MAX {
-            shared.retain(|_, since| since.elapsed() < SHARED_FOR);
-        }
-        if shared.len() < SHARED_FILES_MAX {
-            shared.insert(ino, Instant::now());
-        }
+        self.shared.lock().insert(ino, Instant::now());
     }
 
     fn is_shared(&self, ino: u64) -> bool {

@@ -12,6 +12,7 @@ pub use crate::inodes::file_locks::{LockKind, Took};
 use crate::Fh;
 use crate::inodes::Inodes;
 use crate::inodes::file_locks::{Claim, Ending, FileLocks, Gone};
+use holdfast_common::lru::Lru;
 use holdfast_notes::kinds::Holder;
 use holdfast_notes::{Notes, request};
 use holdfast_proto::pb;
@@ -39,7 +40,7 @@ pub struct Locks {
     /// A close has released locks, or a delegation has moved.
     changed: Notify,
     /// Files that other clients lock, too, and since when.
-    shared: Mutex<HashMap<u64, Instant>>,
+    shared: Mutex<Lru<u64, Instant, { delegation::SHARED_FILES_MAX }>>,
     waits: Mutex<HashMap<u64, Arc<watch::Sender<WaitState>>>>,
     next_wait: AtomicU64,
     next_request: AtomicU64,

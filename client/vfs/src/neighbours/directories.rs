@@ -2,7 +2,7 @@
 //! the reads in it have paid for. A listing may be stale, which makes a guess useless and nothing wrong.
 
 use super::listing::Listing;
-use std::collections::HashMap;
+use holdfast_common::lru::Lru;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ const FIRST_ENTRIES: usize = 2048;
 const DIR_ENTRIES_MAX: usize = 64 * FIRST_ENTRIES;
 /// One read pays for so many entries.
 const ENTRIES_A_READ: usize = 1024;
-/// With more directories or entries, the older half is forgotten. An entry takes about 80 bytes.
-const DIRS_MAX: usize = 4096;
+/// Of all listings. An entry takes about 80 bytes, and a directory as much as `DIR_ENTRIES`.
 const ENTRIES_MAX: usize = 3 * DIR_ENTRIES_MAX;
+const DIR_ENTRIES: usize = 16;
 /// A listing that lacks a file is asked for again at this age.
 const STALE_AFTER: Duration = Duration::from_secs(5);
 /// A walk does not come back to a directory within this time.
@@ -27,7 +27,6 @@ struct Dir {
     listing: Option<Arc<Listing>>,
     is_asked: bool,
     listed_at: Duration,
-    used_at: Duration,
     visited_at: Option<Duration>,
     /// Files that were read since the last listing: their number, and the last ones.
     reads: usize,
@@ -36,29 +35,28 @@ struct Dir {
 
 #[derive(Default)]
 pub struct Directories {
-    dirs: HashMap<u64, Dir>,
-    entries: usize,
+    dirs: Lru<u64, Dir, ENTRIES_MAX>,
 }
 
 impl Directories {
     pub fn listing(&self, dir: u64) -> Option<Arc<Listing>> {
-        self.dirs.get(&dir)?.listing.clone()
+        self.dirs.peek(&dir)?.listing.clone()
     }
 
     pub fn was_visited(&self, dir: u64, now: Duration) -> bool {
-        self.dirs.get(&dir).and_then(|dir| dir.visited_at).is_some_and(|at| now < at + VISITED_FOR)
+        self.dirs.peek(&dir).and_then(|dir| dir.visited_at).is_some_and(|at| now < at + VISITED_FOR)
     }
 
     /// Returns how many entries to list now. `is_walking`: a walk may have come from another directory.
     pub fn on_read(&mut self, ino: u64, file: u64, is_walking: bool, now: Duration) -> Option<usize> {
-        self.dir(ino, now);
+        self.dir(ino);
         let mut above = ino;
         for _ in 0..LEVELS_MAX {
-            let Some(dir) = self.dirs.get_mut(&above) else { break };
-            (dir.visited_at, dir.used_at) = (Some(now), now);
+            let Some(dir) = self.dirs.get(&above) else { break };
+            dir.visited_at = Some(now);
             above = dir.listing.as_ref().map_or(0, |listing| listing.parent);
         }
-        let dir = self.dir(ino, now);
+        let dir = self.dir(ino);
         if !dir.waiting.contains(&file) {
             dir.reads += 1;
             dir.waiting.drain(..dir.waiting.len().saturating_sub(WAITING_MAX - 1));
@@ -77,30 +75,23 @@ impl Directories {
     }
 
     /// The same for a directory that a walk is coming to.
-    pub fn ask(&mut self, dir: u64, now: Duration) -> Option<usize> {
-        (!std::mem::replace(&mut self.dir(dir, now).is_asked, true)).then_some(FIRST_ENTRIES)
+    pub fn ask(&mut self, dir: u64) -> Option<usize> {
+        (!std::mem::replace(&mut self.dir(dir).is_asked, true)).then_some(FIRST_ENTRIES)
     }
 
     /// Returns the last files that were read in the directory meanwhile, oldest first.
-    pub fn on_listing(&mut self, dir: u64, listing: Listing, now: Duration) -> Vec<u64> {
-        let (dir, added) = (self.dir(dir, now), listing.len());
-        let old = dir.listing.replace(Arc::new(listing));
-        (dir.is_asked, dir.listed_at, dir.reads) = (false, now, 0);
-        let waiting = std::mem::take(&mut dir.waiting);
-        self.entries = self.entries + added - old.map_or(0, |old| old.len());
+    pub fn on_listing(&mut self, ino: u64, listing: Listing, now: Duration) -> Vec<u64> {
+        let Dir { visited_at, waiting, .. } = self.dirs.remove(&ino).unwrap_or_default();
+        let entries = DIR_ENTRIES + listing.len();
+        let dir = Dir { listing: Some(Arc::new(listing)), listed_at: now, visited_at, ..Dir::default() };
+        self.dirs.insert_weighed(ino, dir, entries);
         waiting
     }
 
-    fn dir(&mut self, ino: u64, now: Duration) -> &mut Dir {
-        while self.dirs.len() > DIRS_MAX || self.entries > ENTRIES_MAX {
-            let mut ages: Vec<_> = self.dirs.iter().map(|(ino, dir)| (dir.used_at, *ino)).collect();
-            ages.sort_unstable();
-            for (_, ino) in &ages[..ages.len().div_ceil(2)] {
-                self.entries -= self.dirs.remove(ino).and_then(|dir| dir.listing).map_or(0, |listing| listing.len());
-            }
+    fn dir(&mut self, ino: u64) -> &mut Dir {
+        if self.dirs.peek(&ino).is_none() {
+            self.dirs.insert_weighed(ino, Dir::default(), DIR_ENTRIES);
         }
-        let dir = self.dirs.entry(ino).or_default();
-        dir.used_at = now;
-        dir
+        self.dirs.get_or_default(ino)
     }
 }

@@ -286,7 +286,7 @@ impl Walks {
         while !look.is_over() && listing.parent != 0 && !listing.is_cut {
             look.entries -= 1;
             let parent = listing.parent;
-            let Some(above) = self.listing_for(parent, now, look) else { return };
+            let Some(above) = self.listing_for(parent, look) else { return };
             let Some(place) = above.place(dir, look.order) else { return };
             self.look_at_files(&above, place + 1, look);
             self.look_into_dirs(&above, place + 1..above.len(), now, look);
@@ -308,7 +308,7 @@ impl Walks {
         {
             look.entries -= 1;
             if !self.dirs.was_visited(dir, now)
-                && let Some(below) = self.listing_for(dir, now, look)
+                && let Some(below) = self.listing_for(dir, look)
             {
                 self.look_at_files(&below, 0, look);
                 let at = coming.len();
@@ -318,11 +318,11 @@ impl Walks {
         }
     }
 
-    fn listing_for(&mut self, dir: u64, now: Duration, look: &mut Look) -> Option<Arc<Listing>> {
+    fn listing_for(&mut self, dir: u64, look: &mut Look) -> Option<Arc<Listing>> {
         let listing = self.dirs.listing(dir);
         if listing.is_none() {
             look.files = look.files.saturating_sub(UNLISTED_FILES);
-            look.steps.list.extend(self.dirs.ask(dir, now).map(|count| (dir, count)));
+            look.steps.list.extend(self.dirs.ask(dir).map(|count| (dir, count)));
         }
         listing
     }

@@ -5,10 +5,10 @@
 
 mod state;
 
-use crate::generations::{Generations, InUse};
 use crate::kernel::KernelCache;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
+use holdfast_common::lru::Lru;
 use holdfast_data::{Data, OpenFile};
 use holdfast_meta::MetaApi;
 use holdfast_notes::request;
@@ -26,15 +26,9 @@ use tokio::sync::{Notify, oneshot};
 /// A lock does not wait longer for the kernel to take a smaller size.
 const SHRINK_MAX: Duration = Duration::from_secs(60);
 
-impl InUse for Kept {
-    fn is_in_use(&self) -> bool {
-        self.resizes > 0
-    }
-}
-
 struct Table {
     open: HashMap<u64, Pages>,
-    closed: Generations<Kept>,
+    closed: Lru<u64, Kept>,
     /// Open files whose attributes the kernel may have cached.
     with_attr: HashSet<u64>,
 }
@@ -70,9 +64,13 @@ fn known_of(attr: &pb::Attr) -> Option<Known> {
 }
 
 impl<M: MetaApi> PageCache<M> {
-    /// So many closed files are remembered at least. The others lose their pages at the next open.
+    /// So many closed files are remembered. The others lose their pages at the next open.
     pub fn new(data: Arc<Data<M>>, closed_max: usize) -> Arc<Self> {
-        let table = Table { open: HashMap::new(), closed: Generations::new(closed_max), with_attr: HashSet::new() };
+        let table = Table {
+            open: HashMap::new(),
+            closed: Lru::sparing(closed_max, |kept| kept.resizes > 0),
+            with_attr: HashSet::new(),
+        };
         Arc::new(PageCache { data, kernel: OnceLock::new(), table: Mutex::new(table), changed: Notify::new() })
     }
 
@@ -83,11 +81,11 @@ impl<M: MetaApi> PageCache<M> {
         let known =
             self.data.known(ino).map(|(own, size)| Known { version: *own.end(), own_since: *own.start(), size });
         let (known, now) = (known.unwrap_or_default(), now());
-        let pages = open.entry(ino).or_insert_with(|| Pages::new(std::mem::take(closed.entry(ino))));
+        let pages = open.entry(ino).or_insert_with(|| Pages::new(std::mem::take(closed.get_or_default(ino))));
         pages.learn(known, now);
         let (was_open, result) = (pages.handles > 0, visit(pages, known, now));
         if pages.handles == 0 {
-            *closed.entry(ino) = std::mem::take(&mut pages.kept);
+            *closed.get_or_default(ino) = std::mem::take(&mut pages.kept);
             open.remove(&ino);
             with_attr.remove(&ino);
         } else if !was_open {
@@ -266,7 +264,7 @@ impl<M: MetaApi> PageCache<M> {
         if is_open && !table.with_attr.remove(&ino) {
             return;
         }
-        let is_known = is_open || table.closed.get(ino).is_some();
+        let is_known = is_open || table.closed.peek(&ino).is_some();
         drop(table);
         is_known.then(|| self.with(ino, |pages, _, now| pages.void_attr(now)));
         kernel.drop_attr(ino);

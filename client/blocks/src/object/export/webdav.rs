@@ -19,10 +19,10 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_common::error::{ClientError, with_causes};
+use holdfast_common::lru::Lru;
 use parking_lot::Mutex;
 use reqwest::header::{ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, ETAG, LAST_MODIFIED, RANGE};
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -48,7 +48,7 @@ pub struct Webdav {
     cleaner: Cleaner,
     seal: Seal,
     /// Folders that exist, or that a task is making.
-    folders: Mutex<HashMap<String, Arc<OnceCell<()>>>>,
+    folders: Mutex<Lru<String, Arc<OnceCell<()>>, KNOWN_FOLDERS_MAX>>,
     keeps_marks: AtomicBool,
 }
 
@@ -169,13 +169,7 @@ impl Webdav {
     /// Makes the folders of a key that are missing.
     async fn make_folders(&self, key: &str) -> Result<(), ObjectError> {
         for folder in folders(key) {
-            let made = {
-                let mut known = self.folders.lock();
-                if known.len() >= KNOWN_FOLDERS_MAX {
-                    known.clear();
-                }
-                known.entry(folder.to_owned()).or_default().clone()
-            };
+            let made = self.folders.lock().get_or_default(folder.to_owned()).clone();
             made.get_or_try_init(|| self.make_folder(folder)).await?;
         }
         Ok(())
