@@ -1,7 +1,9 @@
 //! LMDB shares memory through its lock file. The machine that opens a database first may write it; others only read.
 
+use holdfast_tests::locker::Locker;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::{process, shared};
+use nix::sys::stat::{Mode, SFlag};
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -171,6 +173,23 @@ fn the_roles_of_lmdb_outlive_a_remount_with_cached_names() {
     }
     assert_eq!([second.ask("put()"), Process::open(&there.path("dir"), "").ask("put()")], [REFUSED; 2]);
     assert_eq!([first.ask("put()"), Process::open(&here.path("dir"), "").ask("put()")], [DONE; 2]);
+}
+
+#[test]
+fn a_name_that_the_kernel_got_without_a_lookup_is_guarded_too() {
+    let meta = shared::cluster().format("guarded-names");
+    let [here, there] = [(); 2].map(|()| Mount::start_lasting(&meta, &["--entry-cache", "600"]));
+    for name in ["a", "b"] {
+        fs::write(here.path(name), b"").unwrap();
+    }
+    fs::rename(here.path("a"), here.path("renamed-shm")).unwrap();
+    fs::hard_link(here.path("b"), here.path("linked-shm")).unwrap();
+    nix::sys::stat::mknod(&here.path("made-shm"), SFlag::S_IFREG, Mode::S_IRWXU, 0).unwrap();
+    for name in ["renamed-shm", "linked-shm", "made-shm"] {
+        let parties = [&there, &here].map(|mount| Locker::new(&[&mount.path(name)]));
+        let attached = parties.each_ref().map(|sqlite| sqlite.set(libc::F_RDLCK, (128, 1)));
+        assert_eq!(attached, [Ok(()), Err(libc::EAGAIN)], "{name}");
+    }
 }
 
 #[test]

@@ -221,12 +221,12 @@ pub struct KeptUpload {
     pub tail: Bytes,
 }
 
-/// By inode: its name says that processes share memory through it. The kernel may have cached that name.
+/// By inode: its name says that processes share memory through it.
 #[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Message)]
 pub struct SharedMemory {}
 
-/// By inode and part: what the guard for LMDB knows of a file. `client/vfs/src/lmdb/noted.rs` has the parts.
+/// By inode and part: what the guard for LMDB knows of a file. `client/vfs/src/mappings/table.rs` has the parts.
 #[doc(hidden)]
 #[derive(Clone, PartialEq, Message)]
 pub struct Lmdb {

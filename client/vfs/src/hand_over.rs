@@ -35,7 +35,7 @@ impl<M: MetaApi> Vfs<M> {
             losses: 0,
             lock_session: handle.lock_session.load(Relaxed),
             attached_session: handle.attached_session.load(Relaxed),
-            is_shared_memory: self.shared_memory.has(handle.ino),
+            is_shared_memory: self.mappings.is_of_sqlite(handle.ino),
             parent: handle.file.parent(),
         }
     }
@@ -132,8 +132,7 @@ impl<M: MetaApi> Vfs<M> {
             self.handles.put_dir(Fh(fh), ino, keeps_atime, losses);
         }
         self.internal.resume(found);
-        self.lmdb.resume(found);
-        found.all::<kinds::SharedMemory>().for_each(|((ino, _), _)| self.shared_memory.add(ino));
+        self.mappings.resume(found);
         for ((ino, _), noted) in found.all() {
             // Fails only after an unmount.
             let _ = self.uses.send(Use::Inherited(ino, noted));
@@ -147,9 +146,6 @@ impl<M: MetaApi> Vfs<M> {
 
     fn reopen(&self, fh: Fh, noted: &kinds::Handle) {
         self.inodes.opening(noted.ino);
-        if noted.is_shared_memory {
-            self.shared_memory.add(noted.ino);
-        }
         let access = Access { reads: true, writes: noted.writes, appends: noted.appends, keeps_atime: false };
         let handle = FileHandle {
             bypasses_pages: noted.bypasses_pages,

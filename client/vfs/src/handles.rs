@@ -12,7 +12,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// Set in `FileHandle::attached_session` if it has a value of lmdb.rs.
+/// Set in `FileHandle::attached_session` if it has a value of mappings/lmdb.rs.
 pub(crate) const OF_LMDB: u64 = 1 << 63;
 
 /// An open file, for the kernel.
@@ -72,8 +72,8 @@ pub struct FileHandle {
     /// Session under which a lock was taken with this handle. 0: none. If that session was lost, the handle must not
     /// write until the application has unlocked or locked again.
     pub lock_session: AtomicU64,
-    /// Session under which a process attached to shared memory with this handle (shared_memory.rs). 0: none.
-    /// The files of LMDB have their role here (lmdb.rs).
+    /// Session under which a process attached to shared memory with this handle (mappings/sqlite.rs). 0: none.
+    /// The files of LMDB have their role here (mappings/lmdb.rs).
     pub attached_session: AtomicU64,
     /// Not used.
     pub new_pages: NewPages,

@@ -20,12 +20,12 @@ pub mod inodes;
 pub mod internal;
 mod interrupt;
 mod kernel;
-#[doc(hidden)]
-pub mod lmdb;
 #[cfg(test)]
 mod lock_test;
 pub mod locks;
 mod losses;
+#[doc(hidden)]
+pub mod mappings;
 mod narrow;
 mod neighbours;
 pub mod ops;
@@ -40,7 +40,6 @@ pub mod pushes;
 mod removed;
 mod room;
 mod set_id;
-mod shared_memory;
 #[cfg(test)]
 mod test_meta;
 mod two_steps;
@@ -77,7 +76,6 @@ use orphans::Use;
 use parking_lot::Mutex;
 use pushes::{Jobs, KernelCache};
 use room::Room;
-use shared_memory::SharedMemory;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -136,8 +134,7 @@ pub struct Vfs<M: MetaApi> {
     /// As narrow.rs says.
     #[doc(hidden)]
     pub is_narrow: AtomicBool,
-    pub(crate) shared_memory: SharedMemory,
-    pub(crate) lmdb: lmdb::Lmdb,
+    pub(crate) mappings: mappings::Table,
     pub(crate) visited: removed::Visited,
     pub(crate) followed: follow::Followed,
     pub(crate) finishes: finishes::Finishes,
@@ -169,13 +166,12 @@ impl<M: MetaApi> Vfs<M> {
             data,
             handles: Handles::default(),
             locks: Arc::new(Locks::with_notes(inodes.clone(), notes.clone())),
+            mappings: mappings::Table::new(inodes.clone(), notes.clone()),
             inodes,
             under_way: UnderWay::default(),
             internal: internal::Internal::new(notes.clone()),
             room: Room::default(),
             is_narrow: false.into(),
-            shared_memory: SharedMemory::new(notes.clone()),
-            lmdb: lmdb::Lmdb::new(notes.clone()),
             visited: removed::Visited::default(),
             followed: follow::Followed::default(),
             finishes: finishes::Finishes::default(),

@@ -378,7 +378,7 @@ async fn who_shared_memory_under_a_lost_session_gets_no_more_locks() {
         other => answer(other, true),
     });
     let (vfs, fh) = opened(&meta).await;
-    vfs.shared_memory.note(b"db-shm", INO);
+    vfs.mappings.note(1, b"db-shm", INO);
     let byte = |fh, at| LockRequest { first: at, last: at, ..request(fh, pb::LockMode::Shared) };
     vfs.set_lock(Caller::ROOT, byte(fh, 128), false).await.expect("attaches");
     vfs.set_lock(Caller::ROOT, byte(fh, 124), false).await.expect("locks");

@@ -153,8 +153,10 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     ) {
         let (caller, parent, name, asked) =
             (self.maker(req, owner), self.ino(parent), bytes(name), AskedMode { mode, umask });
+        let named = name.clone();
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.mknod(caller, parent, name, asked, rdev).await };
-        self.run(Needs::Names, (req, "mknod", parent), reply, work, View::entry);
+        let done = move |view: View, reply, attr| view.of_name(&named).entry(reply, attr);
+        self.run(Needs::Names, (req, "mknod", parent), reply, work, done);
     }
 
     fn mkdir(
@@ -226,7 +228,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
 
     fn link(&self, req: &Request, ino: INodeNo, newparent: INodeNo, newname: &OsStr, reply: ReplyEntry) {
         let (caller, ino, parent, name) = (self.caller(req), self.ino(ino), self.ino(newparent), bytes(newname));
-        let names = self.names.clone();
+        let (names, named) = (self.names.clone(), name.clone());
         let work = move |vfs: Arc<Vfs<M>>| async move {
             let attr = vfs.link(caller, ino, parent, name).await?;
             if covering(&attr) == 0 {
@@ -234,7 +236,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
             }
             Ok((attr, vfs.may_cache_attr(&attr)))
         };
-        let done = |view: View, reply, (attr, is_cached)| view.entry_with(reply, attr, is_cached);
+        let done = move |view: View, reply, (attr, is_cached)| view.of_name(&named).entry_with(reply, attr, is_cached);
         self.run(Needs::Names, (req, "link", ino), reply, work, done);
     }
 

@@ -8,7 +8,7 @@ use fuser::{ReplyAttr, ReplyCreate, ReplyData, ReplyDirectoryPlus, ReplyEmpty, R
 use holdfast_meta::MetaApi;
 use holdfast_proto::{pb, stat};
 use holdfast_vfs::ids::IdMap;
-use holdfast_vfs::{DirItem, Opened, Vfs, internal, lmdb};
+use holdfast_vfs::{DirItem, Opened, Vfs, internal, mappings};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -77,7 +77,7 @@ impl View {
 
     /// For the reply that gives the kernel this name.
     pub(super) fn of_name(self, name: &[u8]) -> View {
-        let entry = if lmdb::is_lock_name(name) { Duration::ZERO } else { self.ttl.entry };
+        let entry = if mappings::is_guarded(name) { Duration::ZERO } else { self.ttl.entry };
         View { ttl: CacheTtl { entry, ..self.ttl }, ..self }
     }
 
@@ -164,7 +164,7 @@ impl View {
             // 0: the kernel takes only the name and the kind.
             (None, None) => (INodeNo(0), bare, Duration::ZERO),
         };
-        let ttl = if lmdb::is_lock_name(&item.name) || source_of(&attr).is_some() { Duration::ZERO } else { ttl };
+        let ttl = if mappings::is_guarded(&item.name) || source_of(&attr).is_some() { Duration::ZERO } else { ttl };
         let (shown, generation) = (self.shown(&attr), self.generation(&attr));
         reply.add(ino, item.next, OsStr::from_bytes(&item.name), &ttl, &shown, generation)
     }

@@ -32,8 +32,7 @@ impl<M: MetaApi> Vfs<M> {
         let reply = self.create_counted(&caller, mode, op).await?;
         let created = reply.created;
         let mut attr = attr_of(reply)?;
-        self.shared_memory.note(&name, attr.ino);
-        self.lmdb.note(parent, &name, attr.ino);
+        self.mappings.note(parent, &name, attr.ino);
         let opening = self.counted_opening(attr.ino);
         if !created {
             attr = self.admit_existing(caller, attr, flags).await?;

@@ -42,8 +42,7 @@ impl<M: MetaApi> Vfs<M> {
         let name = if name == b".."[..] { name } else { wire_name(name)? };
         let ask = pb::LookupQuery { parent, name: name.clone() };
         let attr = attr_of(self.meta.query(&caller.creds(), ask).await?.reply)?;
-        self.shared_memory.note(&name, attr.ino);
-        self.lmdb.note(parent, &name, attr.ino);
+        self.mappings.note(parent, &name, attr.ino);
         self.visited.note(&attr);
         self.checked_attr(&caller, attr).await
     }

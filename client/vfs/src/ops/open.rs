@@ -100,7 +100,7 @@ impl<M: MetaApi> Vfs<M> {
         let is_read = due && keep_cache && !access.keeps_atime && self.note_read(&shown);
         let mut handle = FileHandle::new(file, (attr.uid, attr.gid), access, is_new, due, NewPages::default());
         handle.bypasses_pages |= !access.writes && self.pages.is_better_bypassed(attr.ino);
-        self.opened_for_lmdb(&handle);
+        self.guard_open(&handle);
         let (bypasses_pages, note) = (handle.bypasses_pages, self.note_of(&handle));
         let fh = self.handles.insert_file(handle);
         self.handles.note_opener(fh, thread);

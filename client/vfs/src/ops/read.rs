@@ -43,7 +43,7 @@ impl<M: MetaApi> Vfs<M> {
         }
         let handle = self.known_file(fh).await?;
         self.hear_losses();
-        if let Some(private) = self.lmdb.read_private(&handle, offset, len) {
+        if let Some(private) = self.guard_read(&handle, offset, len) {
             return Ok(vec![private]);
         }
         let counts = match self.config.atime {

@@ -45,7 +45,6 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(());
         }
         while let Some(mut item) = stream.peek() {
-            self.shared_memory.note(&item.name, item.ino);
             if self.prepare_attr(&caller, &mut item, fresh).await? && fill(&item) {
                 break;
             }

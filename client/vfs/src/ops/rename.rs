@@ -34,9 +34,14 @@ impl<M: MetaApi> Vfs<M> {
         };
         if flags & libc::RENAME_WHITEOUT != 0 {
             // The whiteout must be the caller's.
-            return self.remove_name(&caller, op).await;
+            self.remove_name(&caller, op).await?;
+        } else {
+            self.remove_names_at(&caller, op, &[&from, &to]).await?;
         }
-        self.remove_names_at(&caller, op, &[&from, &to]).await
+        for place in std::iter::once(&to).chain(exchanges.then_some(&from)) {
+            self.guard_rename(caller, place).await;
+        }
+        Ok(())
     }
 
     /// A file that only this machine's disk has must not replace another one: that disk could take both with it.

@@ -115,14 +115,7 @@ impl<M: MetaApi> Vfs<M> {
             return self.unlock(&handle, &request).await;
         }
         self.wake().await;
-        handle.check_attached(self.settled_session().await?)?;
-        if !waits && let Some(_turn) = self.shared_memory.turn_to_attach(handle.ino, &request).await {
-            return self.attach(caller, &handle, &request).await;
-        }
-        if let Some(file) = self.lmdb.attached_by(handle.ino, &request) {
-            return self.attach_lmdb((caller, &handle), &file, (&request, waits)).await;
-        }
-        self.lock(caller, &handle, &request, waits).await
+        self.guarded_lock(caller, &handle, (&request, waits)).await
     }
 
     pub(crate) async fn lock(

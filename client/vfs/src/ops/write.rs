@@ -108,8 +108,7 @@ impl<M: MetaApi> Vfs<M> {
         self.hear_losses();
         handle.file.check_death()?;
         handle.check_locks(self.meta.session())?;
-        self.check_lmdb_write(handle)?;
-        if self.write_private(handle, offset, &data).await? {
+        if self.guard_write(handle, offset, &data).await? {
             return Ok(offset..offset + data.len() as u64);
         }
         let len = data.len() as u64;

@@ -1,32 +1,25 @@
-//! LMDB shares memory through its mapped lock file, and two machines do not see each other's changes to it. So only the
-//! mount that attached first may write the database. Mounts that attach while another one is attached only read.
+//! LMDB's lock file: only the mount that attached first may write the database. Mounts that attach while another one is
+//! attached only read.
 //!
 //! A process attaches with a shared fcntl lock of byte 0, and keeps it until it closes the database. The first process
 //! takes that byte exclusively, sets the memory up, and converts the lock (docs/internals/locks.md).
 //!
 //! Invariant: at most one live session has the role of the writer, and only its changes to the lock file are stored.
 
-mod noted;
-
+use super::table::{File, Kind};
 use crate::handles::OF_LMDB;
 use crate::interrupt::interrupted;
-use crate::locks::LockKind;
 use crate::ops::set_lock::LockRequest;
 use crate::{Caller, Fh, FileHandle, Vfs, attr_of};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
-use holdfast_notes::Notes;
 use holdfast_proto::{FsErrno, pb};
-use parking_lot::Mutex;
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The first word of a lock file that is set up.
 const MAGIC: [u8; 4] = 0xBEEF_C0DE_u32.to_ne_bytes();
-/// With more files, a table starts again from none. An entry is needed only while a process opens its database.
-const FILES_MAX: usize = 16_384;
 /// Of one lock file. That is room for 260 000 readers.
 const PRIVATE_BYTES_MAX: u64 = 16 << 20;
 
@@ -38,62 +31,10 @@ const SETS_UP: u64 = 1 << 61;
 /// The role of a mount that only reads. That of the writer is its session, so it ends with the session.
 const READER: u64 = 0;
 
-/// Whether a file of this name may be the lock file of a database. The kernel must not cache such a name: the guard
-/// needs a lookup before each open.
-pub fn is_lock_name(name: &[u8]) -> bool {
-    name == b"lock.mdb" || name.ends_with(b"-lock")
-}
-
 /// `file`: `OF_DATA`, or 0 for a lock file.
 fn role_of(handle: &FileHandle, file: u64) -> Option<u64> {
     let attached = handle.attached_session.load(Relaxed);
     (attached & (OF_LMDB | OF_DATA | SETS_UP) == OF_LMDB | file).then_some(attached & (SETS_UP - 1))
-}
-
-#[derive(Debug)]
-pub(crate) struct LockFile {
-    parent: u64,
-    data_name: Bytes,
-    /// Requests to attach come one after the other, so that each finds the role of those before it.
-    turn: tokio::sync::Mutex<()>,
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct Lmdb {
-    lock_files: Mutex<HashMap<u64, Arc<LockFile>>>,
-    /// The lock file of each data file, by their inodes.
-    data_files: Mutex<HashMap<u64, u64>>,
-    /// Lock files as the readers of this mount have changed them.
-    private: Mutex<HashMap<u64, Vec<u8>>>,
-    notes: Notes,
-}
-
-impl Lmdb {
-    /// The kernel learns to which inode a name leads.
-    pub fn note(&self, parent: u64, name: &[u8], ino: u64) {
-        if !is_lock_name(name) {
-            return;
-        }
-        let data_name = name.strip_suffix(b"-lock").unwrap_or(b"data.mdb");
-        let mut files = self.lock_files.lock();
-        if files.get(&ino).is_none_or(|known| known.parent != parent || known.data_name != data_name) {
-            self.add_lock_file(&mut files, ino, (parent, Bytes::copy_from_slice(data_name)));
-        }
-    }
-
-    /// None: the request does not attach to a database.
-    pub fn attached_by(&self, ino: u64, request: &LockRequest) -> Option<Arc<LockFile>> {
-        let is_attach = request.kind == LockKind::Range && (request.first, request.last) == (0, 0);
-        is_attach.then(|| self.lock_files.lock().get(&ino).cloned())?
-    }
-
-    /// None: the handle reads the stored file.
-    pub fn read_private(&self, handle: &FileHandle, offset: u64, len: u32) -> Option<Bytes> {
-        role_of(handle, 0).filter(|role| *role == READER)?;
-        let private = self.private.lock();
-        let rest = private.get(&handle.ino)?.get(usize::try_from(offset).ok()?..)?;
-        Some(Bytes::copy_from_slice(&rest[..rest.len().min(len as usize)]))
-    }
 }
 
 impl<M: MetaApi> Vfs<M> {
@@ -101,10 +42,10 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// As set_lock.
-    pub(crate) async fn attach_lmdb(
+    pub(super) async fn attach_lmdb(
         &self,
         (caller, handle): (Caller, &FileHandle),
-        file: &LockFile,
+        file: &File,
         (request, waits): (&LockRequest, bool),
     ) -> Result<(), ClientError> {
         let session = self.meta.session();
@@ -145,7 +86,7 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// The first process has set the memory up. Stores it: by its magic number, other mounts know the database.
-    async fn share_memory(&self, fh: Fh, handle: &FileHandle, file: &LockFile, role: u64) -> Result<(), ClientError> {
+    async fn share_memory(&self, fh: Fh, handle: &FileHandle, file: &File, role: u64) -> Result<(), ClientError> {
         self.begin_role(handle.ino).await;
         if !self.is_set_up(handle).await? {
             return Ok(());
@@ -167,7 +108,7 @@ impl<M: MetaApi> Vfs<M> {
         &self,
         caller: Caller,
         handle: &FileHandle,
-        file: &LockFile,
+        file: &File,
         request: &LockRequest,
     ) -> Result<(), ClientError> {
         if self.role_here(handle.ino).is_some() || !self.is_set_up(handle).await? {
@@ -193,7 +134,7 @@ impl<M: MetaApi> Vfs<M> {
         &self,
         caller: Caller,
         handle: &FileHandle,
-        file: &LockFile,
+        file: &File,
         request: &LockRequest,
     ) -> Result<(), ClientError> {
         let session = self.meta.session();
@@ -240,7 +181,7 @@ impl<M: MetaApi> Vfs<M> {
     async fn begin_role(&self, lock_ino: u64) {
         self.pages.spoil(lock_ino);
         self.pages.refresh(lock_ino).await;
-        self.lmdb.drop_private(|ino| ino == lock_ino || !self.inodes.is_open(ino));
+        self.mappings.drop_private(|ino| ino == lock_ino || !self.inodes.is_open(ino));
     }
 
     async fn is_set_up(&self, handle: &FileHandle) -> Result<bool, ClientError> {
@@ -248,21 +189,15 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Returns the inode of the data file, if there is one.
-    async fn take_role(
-        &self,
-        fh: Fh,
-        handle: &FileHandle,
-        file: &LockFile,
-        role: u64,
-    ) -> Result<Option<u64>, ClientError> {
+    async fn take_role(&self, fh: Fh, handle: &FileHandle, file: &File, role: u64) -> Result<Option<u64>, ClientError> {
         self.set_role(fh, handle, role);
-        let ask = pb::LookupQuery { parent: file.parent, name: file.data_name.clone() };
+        let ask = pb::LookupQuery { parent: file.other, name: file.data_name.clone() };
         let data_ino = match self.meta.query(&own_creds(), ask).await {
             Ok(answer) => attr_of(answer.reply)?.ino,
             Err(ClientError::Refused(_)) => return Ok(None),
             Err(error) => return Err(error),
         };
-        self.lmdb.add_data_file(data_ino, handle.ino);
+        self.mappings.add((data_ino, Kind::LmdbData), handle.ino, b"");
         // The first process has opened the data file by now. The others do so next.
         for (fh, data) in self.handles.writers(data_ino) {
             if data.attached_session.load(Relaxed) == 0 {
@@ -278,16 +213,16 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Gives a new handle of a data file the role of this mount.
-    pub(crate) fn opened_for_lmdb(&self, handle: &FileHandle) {
-        let lock_ino = handle.writable.then(|| self.lmdb.data_files.lock().get(&handle.ino).copied()).flatten();
-        if let Some(role) = lock_ino.and_then(|lock_ino| self.role_here(lock_ino)) {
+    pub(crate) fn guard_open(&self, handle: &FileHandle) {
+        let data = handle.writable.then(|| self.mappings.get(handle.ino, Kind::LmdbData)).flatten();
+        if let Some(role) = data.and_then(|data| self.role_here(data.other)) {
             handle.attached_session.store(OF_LMDB | OF_DATA | role, Relaxed);
         }
     }
 
     /// # Errors
     /// The handle is of a data file. EBUSY: this mount only reads. EIO: its role has ended with its session.
-    pub(crate) fn check_lmdb_write(&self, handle: &FileHandle) -> Result<(), FsErrno> {
+    fn check_lmdb_write(&self, handle: &FileHandle) -> Result<(), FsErrno> {
         match role_of(handle, OF_DATA) {
             Some(READER) => {
                 tracing::warn!(ino = handle.ino, "LMDB cannot write a database here: another machine opened it first");
@@ -302,19 +237,28 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// As `check_lmdb_write`.
-    pub(crate) fn check_lmdb_resize(&self, ino: u64) -> Result<(), FsErrno> {
-        if !self.lmdb.data_files.lock().contains_key(&ino) {
+    pub(crate) fn guard_resize(&self, ino: u64) -> Result<(), FsErrno> {
+        if self.mappings.get(ino, Kind::LmdbData).is_none() {
             return Ok(());
         }
         // Older handles may be of processes that have outlived their session.
         self.handles.writers(ino).iter().max_by_key(|(fh, _)| *fh).map_or(Ok(()), |(_, new)| self.check_lmdb_write(new))
     }
 
+    /// None: the handle reads the stored file.
+    pub(crate) fn guard_read(&self, handle: &FileHandle, offset: u64, len: u32) -> Option<Bytes> {
+        role_of(handle, 0).filter(|role| *role == READER)?;
+        let private = self.mappings.private.lock();
+        let rest = private.get(&handle.ino)?.get(usize::try_from(offset).ok()?..)?;
+        Some(Bytes::copy_from_slice(&rest[..rest.len().min(len as usize)]))
+    }
+
     /// Keeps a reader's changes to the lock file in this mount. False: the handle is another one.
     ///
     /// # Errors
-    /// EFBIG. EIO: the stored file cannot be read.
-    pub(crate) async fn write_private(&self, handle: &FileHandle, at: u64, data: &[u8]) -> Result<bool, ClientError> {
+    /// As `check_lmdb_write`. EFBIG. EIO: the stored file cannot be read.
+    pub(crate) async fn guard_write(&self, handle: &FileHandle, at: u64, data: &[u8]) -> Result<bool, ClientError> {
+        self.check_lmdb_write(handle)?;
         if role_of(handle, 0) != Some(READER) {
             return Ok(false);
         }
@@ -322,9 +266,9 @@ impl<M: MetaApi> Vfs<M> {
         if end.max(size) > PRIVATE_BYTES_MAX {
             return Err(FsErrno::FBig.into());
         }
-        let is_copied = self.lmdb.private.lock().contains_key(&handle.ino);
+        let is_copied = self.mappings.private.lock().contains_key(&handle.ino);
         let stored = if is_copied { Vec::new() } else { self.data.read(&handle.file, 0, size as u32).await?.concat() };
-        self.lmdb.change_private(handle.ino, stored, (at as usize, data));
+        self.mappings.change_private(handle.ino, stored, (at as usize, data));
         Ok(true)
     }
 

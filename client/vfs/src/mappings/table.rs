@@ -1,0 +1,167 @@
+//! What the guard knows of files. Each change is also a note, so the next process of the mount knows the same.
+
+use crate::inodes::Inodes;
+use bytes::Bytes;
+use holdfast_common::lru::Lru;
+use holdfast_notes::{Found, Notes, kinds};
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+/// Beside those that are open. A closed file is needed only between its lookup and its open.
+const FILES_MAX: usize = 16_384;
+/// The parts of a `kinds::Lmdb` from here on have the pages of a private copy.
+const PAGES: u64 = 2;
+const PAGE_BYTES: usize = 4096;
+
+/// The numbers are parts of a `kinds::Lmdb`.
+#[derive(Clone, Copy, Debug, Hash, PartialEq, Eq)]
+pub(super) enum Kind {
+    LmdbLock = 0,
+    LmdbData = 1,
+    Sqlite,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct File {
+    /// The directory of an `LmdbLock`, or the lock file of an `LmdbData`.
+    pub other: u64,
+    /// Of an `LmdbLock`.
+    pub data_name: Bytes,
+    /// Requests to attach come one after the other, so that each finds what those before it have left.
+    pub turn: tokio::sync::Mutex<()>,
+}
+
+fn kind_of(name: &[u8]) -> Option<(Kind, &[u8])> {
+    let data_name = if name == b"lock.mdb" { Some(&b"data.mdb"[..]) } else { name.strip_suffix(b"-lock") };
+    data_name.map(|name| (Kind::LmdbLock, name)).or(name.ends_with(b"-shm").then_some((Kind::Sqlite, b"")))
+}
+
+/// The kernel must not cache such a name: it opens and locks by inode, so the guard needs a lookup before each open.
+pub fn is_guarded(name: &[u8]) -> bool {
+    kind_of(name).is_some()
+}
+
+#[derive(Debug)]
+pub(crate) struct Table {
+    files: Mutex<Lru<(u64, Kind), Arc<File>, FILES_MAX>>,
+    /// Lock files of LMDB as the readers of this mount have changed them.
+    pub(super) private: Mutex<HashMap<u64, Vec<u8>>>,
+    inodes: Arc<Inodes>,
+    notes: Notes,
+}
+
+impl Table {
+    pub fn new(inodes: Arc<Inodes>, notes: Notes) -> Table {
+        Table { files: Mutex::default(), private: Mutex::default(), inodes, notes }
+    }
+
+    /// After the handles are open again.
+    pub fn resume(&self, found: &Found) {
+        for ((ino, part), kinds::Lmdb { ino: other, bytes }) in found.all() {
+            match [Kind::LmdbLock, Kind::LmdbData].get(part as usize) {
+                Some(kind) => self.add((ino, *kind), other, &bytes),
+                None => self.private.lock().entry(ino).or_default().extend(bytes),
+            }
+        }
+        let open = found.all::<kinds::Handle>().filter_map(|(_, handle)| handle.is_shared_memory.then_some(handle.ino));
+        let named = found.all::<kinds::SharedMemory>().map(|((ino, _), _)| ino);
+        named.chain(open).for_each(|ino| self.add((ino, Kind::Sqlite), 0, b""));
+    }
+
+    /// The kernel learns to which inode a name leads.
+    pub fn note(&self, parent: u64, name: &[u8], ino: u64) {
+        if let Some((kind, data_name)) = kind_of(name) {
+            self.add((ino, kind), if kind == Kind::LmdbLock { parent } else { 0 }, data_name);
+        }
+    }
+
+    pub fn is_of_sqlite(&self, ino: u64) -> bool {
+        self.get(ino, Kind::Sqlite).is_some()
+    }
+
+    pub(super) fn get(&self, ino: u64, kind: Kind) -> Option<Arc<File>> {
+        self.files.lock().get(&(ino, kind)).cloned()
+    }
+
+    pub(super) fn add(&self, key @ (ino, kind): (u64, Kind), other: u64, data_name: &[u8]) {
+        let mut files = self.files.lock();
+        if files.get(&key).is_some_and(|known| known.other == other && known.data_name == data_name) {
+            return;
+        }
+        let data_name = Bytes::copy_from_slice(data_name);
+        match kind {
+            Kind::Sqlite => self.notes.put((ino, 0), &kinds::SharedMemory {}),
+            _ => self.notes.put((ino, kind as u64), &kinds::Lmdb { ino: other, bytes: data_name.clone() }),
+        }
+        let file = File { other, data_name, ..File::default() };
+        for ((ino, kind), old) in files.insert_weighed(key, Arc::new(file), 1) {
+            match kind {
+                _ if self.inodes.is_open(ino) => drop(files.insert_weighed((ino, kind), old, 0)),
+                Kind::Sqlite => self.notes.edit(|edit| edit.remove::<kinds::SharedMemory>((ino, 0))),
+                _ => self.notes.edit(|edit| edit.remove::<kinds::Lmdb>((ino, kind as u64))),
+            }
+        }
+    }
+
+    /// `stored`: the file, if there is no private copy yet.
+    pub(super) fn change_private(&self, ino: u64, stored: Vec<u8>, (at, data): (usize, &[u8])) {
+        let (mut private, end) = (self.private.lock(), at + data.len());
+        let noted_len = private.get(&ino).map(Vec::len);
+        let bytes = private.entry(ino).or_insert(stored);
+        bytes.resize(bytes.len().max(end), 0);
+        bytes[at..end].copy_from_slice(data);
+        let changed = noted_len.map_or(0..bytes.len(), |len| at.min(len)..end);
+        let pages = (PAGES..).zip(bytes.chunks(PAGE_BYTES));
+        self.notes.edit(|edit| {
+            for (part, page) in pages.take(changed.end.div_ceil(PAGE_BYTES)).skip(changed.start / PAGE_BYTES) {
+                edit.put((ino, part), &kinds::Lmdb { ino: 0, bytes: Bytes::copy_from_slice(page) });
+            }
+        });
+    }
+
+    pub(super) fn drop_private(&self, is_void: impl Fn(u64) -> bool) {
+        for (ino, bytes) in self.private.lock().extract_if(|ino, _| is_void(*ino)) {
+            let parts = (PAGES..).take(bytes.len().div_ceil(PAGE_BYTES));
+            self.notes.edit(|edit| parts.for_each(|part| edit.remove::<kinds::Lmdb>((ino, part))));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn table(notes: &Notes) -> Table {
+        Table::new(Arc::new(Inodes::new(std::time::Duration::ZERO)), notes.clone())
+    }
+
+    #[test]
+    fn open_files_stay_guarded_among_many_others() {
+        let notes = Notes::create().expect("memory");
+        let table = table(&notes);
+        table.inodes.opening(5);
+        (5..3 * FILES_MAX as u64).for_each(|ino| table.note(1, b"a.db-shm", ino));
+        table.note(1, b"a.db", 4);
+        assert_eq!([4, 5, 6].map(|ino| table.is_of_sqlite(ino)), [false, true, false]);
+        assert_eq!(notes.read().expect("reads").all::<kinds::SharedMemory>().count(), FILES_MAX + 1);
+    }
+
+    #[test]
+    fn the_next_process_has_the_same_tables() {
+        let notes = Notes::create().expect("memory");
+        let (first, next) = (table(&notes), table(&notes));
+        first.note(1, b"db-lock", 5);
+        first.add((6, Kind::LmdbData), 5, b"");
+        for ino in [5, 7] {
+            first.change_private(ino, vec![1; 9_000], (5_000, b"here"));
+            first.change_private(ino, Vec::new(), (20_000, b"far"));
+        }
+        first.drop_private(|ino| ino == 7);
+        next.resume(&notes.read().expect("reads"));
+        assert!(*next.private.lock() == *first.private.lock() && next.private.lock()[&5].len() == 20_003);
+        let [lock, data] =
+            [(5, Kind::LmdbLock), (6, Kind::LmdbData)].map(|(ino, kind)| next.get(ino, kind).expect("known"));
+        assert_eq!((lock.other, &lock.data_name[..], data.other), (1, &b"db"[..], 5));
+    }
+}
