@@ -5,8 +5,10 @@ use holdfast_tests::disk::Disk;
 use holdfast_tests::files::files_below;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, wait_for};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -113,6 +115,60 @@ fn data_waits_for_room_in_the_store_unless_it_is_removed_or_overwritten() {
         "{:?}",
         found.map(|bytes| bytes.len())
     );
+}
+
+#[test]
+fn truncations_of_data_that_waits_for_the_store_leave_what_they_leave_in_a_local_file() {
+    let cluster = one_node();
+    let (disk, meta) = small_store(&cluster);
+    let (other, local) = (Mount::start(&meta), process::scratch_dir("local"));
+    for (seed, flags) in [(1, &[][..]), (2, &["--writeback"])] {
+        let (mount, mut dice) = (Mount::start_lasting(&meta, flags), StdRng::seed_from_u64(seed));
+        let names: Vec<_> = (0..12).map(|number| format!("{seed}-{number}")).collect();
+        let mut files = Vec::new();
+        // The first block of the first file still fits.
+        disk.fill(5 * MIB as u64);
+        for (number, name) in names.iter().enumerate() {
+            let open = |path| File::options().create(true).write(true).append(number % 3 == 1).open(path).unwrap();
+            let both = [mount.path(name), local.join(name)].map(open);
+            for byte in 1..6 {
+                let (at, len) = (dice.random_range(0..MIB as u64), dice.random_range(1..400_000));
+                let (at, len) = if (number, byte) == (0, 1) { (0, 7 * MIB) } else { (at, len) };
+                both.iter().for_each(|file| file.write_all_at(&vec![byte; len], at).unwrap());
+            }
+            files.push(both);
+        }
+        for (name, both) in names.iter().zip(&files).cycle().take(3 * names.len()) {
+            let size = both[1].metadata().unwrap().len() * dice.random_range(50..80) / 100;
+            both.iter().for_each(|file| file.set_len(size).expect(name));
+            assert!(fs::read(mount.path(name)).unwrap() == fs::read(local.join(name)).unwrap(), "{name}");
+        }
+        mount.remount(&[]).ok("remount");
+        disk.empty();
+        for (name, [file, _]) in names.iter().zip(files) {
+            wait_for("room", || file.sync_all().ok());
+            assert!(fs::read(other.path(name)).unwrap() == fs::read(local.join(name)).unwrap(), "{name}");
+        }
+    }
+}
+
+#[test]
+fn a_removal_with_writeback_makes_room_for_an_overwrite_before_it() {
+    let cluster = one_node();
+    let (disk, meta) = small_store(&cluster);
+    let mount = Mount::start_with(&meta, &["--writeback"]);
+    fs::create_dir(mount.path("d")).unwrap();
+    for (name, len) in [("d/large", 12 * MIB), ("d/file", 2 * MIB)] {
+        fs::write(mount.path(name), vec![1; len]).unwrap();
+    }
+    let mut file = File::options().write(true).open(mount.path("d/file")).unwrap();
+    file.sync_all().unwrap();
+    disk.fill(MIB as u64);
+    file.write_all(&vec![2; 2 * MIB]).unwrap();
+    drop(file.try_clone().unwrap());
+    fs::remove_file(mount.path("d/large")).unwrap();
+    wait_for("room", || file.sync_all().ok());
+    assert!(fs::read(Mount::start(&meta).path("d/file")).unwrap() == vec![2; 2 * MIB]);
 }
 
 #[test]

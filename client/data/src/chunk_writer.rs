@@ -25,6 +25,7 @@ mod packing;
 mod sharing;
 
 pub use batch::Batch;
+pub(crate) use dropping::Removal;
 use keeping::Unnoted;
 use sharing::Shared;
 

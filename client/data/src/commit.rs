@@ -126,7 +126,7 @@ impl<M: MetaApi> Data<M> {
         }
     }
 
-    async fn wait_uploaded(&self, inode: &Inode, through: u64) -> Result<(), ClientError> {
+    pub(super) async fn wait_uploaded(&self, inode: &Inode, through: u64) -> Result<(), ClientError> {
         loop {
             let mut notified = std::pin::pin!(inode.progress.notified());
             // Registered first, so that no end of an upload is missed.

@@ -287,11 +287,11 @@ impl State {
         (map.range().end > offset).then_some(map)
     }
 
-    /// Drops all dirty data because of `error`. Returns what `Dirty::drop_some` does.
+    /// Drops all dirty data because of `error`. Returns what `Dirty::drop_all` does.
     pub fn lose(&mut self, error: ClientError) -> (u64, Vec<BlockName>) {
         self.loss.get_or_insert(error);
         (self.in_commit, self.times, self.dirty_since) = (Vec::new(), None, None);
-        self.dirty.drop_some(|_| true)
+        self.dirty.drop_all()
     }
 }
 

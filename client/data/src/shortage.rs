@@ -1,9 +1,10 @@
 //! Lack of room is a passing state. The cluster commits accepted data beyond its limits. Data for which the store has
 //! no room waits here, also after its file is closed, and new writes are refused meanwhile.
 
+use super::Data;
+use super::chunk_writer::{Batch, Removal, Uploads};
 use super::inode::{Inode, State};
-use super::{Data, chunk_writer::Batch};
-use holdfast_blocks::keys::slice_blocks;
+use holdfast_blocks::keys::{BlockName, slice_blocks};
 use holdfast_blocks::object::ObjectError;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
@@ -42,7 +43,9 @@ pub(super) struct Shortage {
 #[doc(hidden)]
 pub struct Cut {
     inode: Arc<Inode>,
-    seqs: Vec<u64>,
+    /// For a truncation: the size that the cluster gets now. The commit of what stays adds the rest.
+    pub size: u64,
+    removal: Removal,
     _turn: OwnedMutexGuard<()>,
 }
 
@@ -51,6 +54,19 @@ pub(super) fn is_lack_of_room(error: &ClientError) -> bool {
 }
 
 impl State {
+    /// As `Cut::size`. None: what stays could not be committed in its place, or would give the file another size.
+    fn size_for(&self, removal: &Removal) -> Option<u64> {
+        let ((end, appends), Range { start, end: range_end }) = (self.dirty.after(removal)?, removal.range.clone());
+        if range_end != u64::MAX {
+            let keeps_appends = !appends || range_end <= self.size;
+            return (keeps_appends && self.size.max(end) == self.size_now()).then_some(self.size);
+        }
+        match end == start {
+            true => (!appends || !self.is_displaced()).then_some(start.min(self.size)),
+            false => (!appends).then_some(start),
+        }
+    }
+
     fn growth_under(&self, limit: Limit) -> u64 {
         let counts = match limit {
             Limit::Quota(quota) => quota == 0 || self.quota == quota,
@@ -141,25 +157,45 @@ impl<M: MetaApi> Data<M> {
     #[doc(hidden)]
     pub async fn flush_for_cut(&self, ino: u64, range: Range<u64>) -> Result<Option<Cut>, ClientError> {
         let Some(inode) = self.inode(ino) else { return Ok(None) };
+        let removal = Removal { range, through: inode.state.lock().dirty.last_seq() };
         let error = match self.flush_inode(&inode).await {
             Err(error) if is_lack_of_room(&error) && inode.check().is_ok() => error,
             flushed => return flushed.map(|_| None),
         };
         let _turn = inode.commits.clone().lock_owned().await;
-        let seqs = inode.state.lock().dirty.within(&range).ok_or(error)?;
-        Ok(Some(Cut { inode, seqs, _turn }))
+        self.meta.query(&own_creds(), pb::GetattrQuery { ino }).await?.reply.attr.inspect(|attr| self.observe(attr));
+        let size = inode.state.lock().size_for(&removal).ok_or(error)?;
+        Ok(Some(Cut { inode, size, removal, _turn }))
     }
 
     #[doc(hidden)]
     pub async fn cut(&self, cut: Option<Cut>) {
-        let Some(Cut { inode, seqs, _turn }) = cut else { return };
-        let (_, unnamed) = inode.change(|state| {
-            let dropped = state.dirty.drop_some(|seq| seqs.contains(&seq));
-            state.closed_at = state.closed_at.filter(|_| !state.dirty.is_empty()).map(|_| state.version);
-            state.dirty_since.take_if(|_| state.dirty.is_empty());
-            dropped
-        });
+        let Some(Cut { inode, removal, _turn, .. }) = cut else { return };
+        let cut = Box::pin(self.remove_dirty(&inode, &removal)).await;
+        let unnamed = cut.unwrap_or_else(|error| inode.give_up(&error, |state| state.is_dirty()));
         Box::pin(self.delete_unnamed(&unnamed)).await;
+    }
+
+    async fn remove_dirty(&self, inode: &Inode, removal: &Removal) -> Result<Vec<BlockName>, ClientError> {
+        // Other flushes begin uploads meanwhile.
+        loop {
+            let _refused = self.wait_uploaded(inode, removal.through).await;
+            let parted = inode.state.lock().dirty.parted(removal);
+            let bytes = futures::future::try_join_all(parted.iter().map(|(_, block)| self.blocks.get(*block))).await?;
+            let unnamed = inode.change(|state| {
+                if state.dirty.uploads(removal.through) == Uploads::Running || state.dirty.parted(removal) != parted {
+                    return None;
+                }
+                parted.iter().for_each(|(_, block)| self.blocks.cache.remove(block.id));
+                let unnamed = state.dirty.cut(removal, parted.into_iter().zip(bytes).collect());
+                state.closed_at = state.closed_at.filter(|_| !state.dirty.is_empty()).map(|_| state.version);
+                state.dirty_since.take_if(|_| state.dirty.is_empty());
+                Some(unnamed)
+            });
+            if let Some(unnamed) = unnamed {
+                return Ok(unnamed);
+            }
+        }
     }
 
     pub(super) fn tend_closed(self: &Arc<Self>, inode: &Arc<Inode>) {

@@ -189,6 +189,9 @@ impl<M: MetaApi> Data<M> {
             self.blocks.store.share(name, &body).await;
         }
         let stored = if is_staged { Ok(()) } else { self.blocks.store.put_as(name, body, Some(extends)).await };
+        if let Some(stage) = self.blocks.store.memory_stage.as_ref().filter(|_| !extends) {
+            stage.answered(name).await;
+        }
         match stored {
             Ok(()) => {
                 crash_point(Point::UploadDone);

@@ -63,7 +63,7 @@ impl Volume {
     pub async fn open(options: Options) -> Result<Volume> {
         let setup = options.checked()?;
         let (caller, umask) = (setup.caller, setup.umask);
-        Ok(Volume::of(Layers::open(setup).await?, caller, umask))
+        Ok(Volume::of(Box::pin(Layers::open(setup)).await?, caller, umask))
     }
 
     /// For layers that were taken over from another process.

@@ -4,8 +4,8 @@
 //! Others may ask for a directory at any time, and wait for its objects as well. So a put is taken only while uploads
 //! keep up, and is as slow as without a stage otherwise.
 //!
-//! A block for which the store has no room is *stuck*. Metadata passes it if it only extends a file, because the
-//! removal that makes room would wait too.
+//! A block for which the store has no room is *stuck*. Metadata passes it, because the removal that makes room would
+//! wait too. So a block that hides stored bytes is not committed before the store has answered (`answered`).
 
 use crate::bucket::Bucket;
 use crate::keys::BlockName;
@@ -28,20 +28,22 @@ const BYTES_MAX: usize = 128 << 20;
 const UPLOAD_MAX: Duration = Duration::from_millis(300);
 /// Pause after the store has refused an object, or did not answer for long. Others may mend it.
 const PAUSE: Duration = Duration::from_secs(1);
+/// A store that takes longer is away, and not full.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 struct Put {
     name: BlockName,
     body: Body,
     since: Instant,
-    /// It is known to hide no bytes that the store has.
-    extends: bool,
+    /// It hides no bytes that the store has, or no commit names it.
+    may_be_passed: bool,
     unwanted: CancellationToken,
 }
 
 impl Put {
     fn new(name: BlockName, body: Body) -> Put {
-        Put { name, body, since: Instant::now(), extends: false, unwanted: CancellationToken::new() }
+        Put { name, body, since: Instant::now(), may_be_passed: false, unwanted: CancellationToken::new() }
     }
 }
 
@@ -66,7 +68,7 @@ impl Table {
     fn first_awaited(&self) -> Option<u64> {
         self.waiting
             .iter()
-            .find(|(number, put)| !(put.extends && self.stuck.contains(number)))
+            .find(|(number, put)| !(put.may_be_passed && self.stuck.contains(number)))
             .map(|(number, _)| *number)
     }
 
@@ -130,7 +132,7 @@ impl MemoryStage {
         if !table.has_room(body.len(), now, &self.rates.uploads) {
             return false;
         }
-        self.add(&mut table, Put { extends, ..Put::new(name, body.clone()) });
+        self.add(&mut table, Put { may_be_passed: extends, ..Put::new(name, body.clone()) });
         true
     }
 
@@ -207,6 +209,7 @@ impl MemoryStage {
                 place = None;
                 let mut table = self.table.lock();
                 table.stuck.insert(number);
+                self.stored.notify_waiters();
                 self.uploads.stored_before(table.first_awaited());
             }
             if unwanted.run_until_cancelled(tokio::time::sleep(PAUSE)).await.is_none() {
@@ -261,13 +264,30 @@ impl MemoryStage {
         self.uploaded(name).await;
     }
 
+    /// Waits until a block is stored or stuck. The caller commits no stuck block.
+    #[doc(hidden)]
+    pub async fn answered(&self, name: BlockName) {
+        let is_answered = |table: &mut Table| {
+            let Some(&number) = table.numbers.get(&name) else { return true };
+            let is_stuck = table.stuck.contains(&number);
+            table.waiting.entry(number).and_modify(|put| put.may_be_passed = is_stuck);
+            self.uploads.stored_before(table.first_awaited());
+            is_stuck
+        };
+        let _ = tokio::time::timeout(ANSWER_MAX, self.until(is_answered)).await;
+    }
+
     /// Waits until an object is not on its way any more.
     pub async fn uploaded(&self, name: BlockName) {
+        self.until(|table| !table.numbers.contains_key(&name)).await;
+    }
+
+    async fn until(&self, holds: impl Fn(&mut Table) -> bool) {
         loop {
             let mut stored = std::pin::pin!(self.stored.notified());
             // Registered first, so that no end of an upload is missed.
             stored.as_mut().enable();
-            if !self.table.lock().numbers.contains_key(&name) {
+            if holds(&mut self.table.lock()) {
                 return;
             }
             if self.stopped.run_until_cancelled(stored).await.is_none() {

@@ -90,9 +90,9 @@ impl Provisioner {
     /// False: it must be tried again.
     async fn work(&self, job: Job) -> bool {
         let (about, done) = match &job {
-            Job::Make(claim) => (claim, self.make(claim).await),
-            Job::Enlarge { claim, volume } => (claim, self.enlarge(claim, volume).await),
-            Job::Delete(volume) => (volume, self.delete(volume).await),
+            Job::Make(claim) => (claim, Box::pin(self.make(claim)).await),
+            Job::Enlarge { claim, volume } => (claim, Box::pin(self.enlarge(claim, volume)).await),
+            Job::Delete(volume) => (volume, Box::pin(self.delete(volume)).await),
             Job::Forget(volume) => (volume, self.forget(volume).await),
         };
         let name = text(&about["metadata"]["name"]);

@@ -39,8 +39,8 @@ impl<M: MetaApi> Vfs<M> {
         handle.check_attached(self.settled_session().await?)?;
         let attaches = attached_by(request, waits).and_then(|kind| Some((kind, self.mappings.get(handle.ino, kind)?)));
         match attaches {
-            Some((Kind::Sqlite, file)) => self.attach_sqlite((caller, handle), &file, request).await,
-            Some((_, file)) => self.attach_lmdb((caller, handle), &file, (request, waits)).await,
+            Some((Kind::Sqlite, file)) => Box::pin(self.attach_sqlite((caller, handle), &file, request)).await,
+            Some((_, file)) => Box::pin(self.attach_lmdb((caller, handle), &file, (request, waits))).await,
             None => self.lock(caller, handle, request, waits).await,
         }
     }

@@ -39,7 +39,7 @@ impl<M: MetaApi> Vfs<M> {
             self.remove_names_at(&caller, op, &[&from, &to]).await?;
         }
         for place in std::iter::once(&to).chain(exchanges.then_some(&from)) {
-            self.guard_rename(caller, place).await;
+            Box::pin(self.guard_rename(caller, place)).await;
         }
         Ok(())
     }

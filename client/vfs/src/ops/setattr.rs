@@ -122,10 +122,11 @@ impl<M: MetaApi> Vfs<M> {
             Some(attr) => attr,
             None => {
                 let cut = match op.size {
-                    Some(size) => self.data.flush_for_cut(ino, size..u64::MAX).await?,
+                    Some(size) => Box::pin(self.data.flush_for_cut(ino, size..u64::MAX)).await?,
                     None if sets_id || sets_times => self.data.flush_ino(ino).await.map(|()| None)?,
                     None => None,
                 };
+                let op = pb::SetattrOp { size: cut.as_ref().map(|cut| cut.size).or(op.size), ..op };
                 let attr = attr_of(self.change(&caller, &creds, op).await?.reply)?;
                 self.data.observe(&attr);
                 self.data.cut(cut).await;
