@@ -124,6 +124,50 @@ def test_patterns_work_below_a_name_that_looks_like_one(url, tmp_path):
     assert fs.info(f"{path}/new/a.x")["ino"] == ino
 
 
+TREE = ["new/a", "new/day/b", "new/only/c", "table/a", "table/day/b", "table/day/old", "table/new/a", "table/new/z"]
+
+
+@pytest.mark.parametrize(
+    ("source", "target"),
+    [
+        *[("new/", target) for target in ("table", "table/", "fresh/", "fresh")],
+        *[(source, "table/") for source in ("new", "new/a", "new/*", "new/**/b", ["new/a", "new/day/b"])],
+        ("table/new/", "table"),
+    ],
+)
+def test_a_move_renames_files_to_where_a_copy_would_put_them(url, source, target):
+    def tree_after(move, top):
+        fs.pipe({f"{top}/{name}": name.encode() for name in TREE})
+        inodes = {info["ino"] for info in fs.find(top, detail=True).values()}
+        sources = f"{top}/{source}" if isinstance(source, str) else [f"{top}/{one}" for one in source]
+        move(fs, sources, f"{top}/{target}", recursive=True)
+        found = fs.find(top, withdirs=True, detail=True)
+        is_renamed = all(info["ino"] in inodes for info in found.values() if info["type"] == "file")
+        return {name.removeprefix(top): fs.isfile(name) and fs.cat(name) for name in found}, is_renamed
+
+    fs, path = fsspec.url_to_fs(url)
+    copied, _ = tree_after(fsspec.AbstractFileSystem.mv, f"{path}/copied")
+    assert tree_after(type(fs).mv, f"{path}/moved") == (copied, True)
+
+
+def test_a_move_never_replaces_what_it_moves(url, volume):
+    fs, path = fsspec.url_to_fs(url)
+    fs.pipe(files := {f"{path}/{name}": name.encode() for name in ("d/x", "d/d/x", "e/x/y", "e/a", "f/x")})
+    volume.symlink("d/d", "inner")
+    volume.symlink("d/x", "x")
+    moves = [("d/", "d/d"), ("d/", "inner"), ("d/", ""), ("d/*", ""), ("d/d", ""), ("e/", "d"), ("d/", "e"), ("x", "d")]
+    moves += [(["d/x", "f/x"], "g"), (["d/x", "f/*"], "f"), (["d/x", "d/d/x"], "d/d")]
+    for source, target in moves:
+        sources = f"{path}/{source}" if isinstance(source, str) else [f"{path}/{one}" for one in source]
+        with pytest.raises(OSError, match=r"within|directory|exists|own file"):
+            fs.mv(sources, f"{path}/{target}", recursive=True)
+        assert fs.cat(list(files)) == files, (source, target)
+    with pytest.raises(OSError, match="within"):
+        fs.mv(f"{path}/d/", f"{path}/d/d", recursive=True, maxdepth=2)
+    with pytest.raises(FileExistsError):
+        fs.mv([f"{path}/d/x", f"{path}/f/x"], [f"{url}/f/x", f"{url}/d/x"])
+
+
 @pytest.mark.parametrize("elsewhere", ["-other", "/limited"])
 def test_a_move_to_another_volume_or_quota_keeps_modes_and_links(url, place, volume, elsewhere):
     fs, target = fsspec.filesystem("holdfast"), os.environ["HOLDFAST_META"] + elsewhere + place

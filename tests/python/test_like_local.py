@@ -134,6 +134,9 @@ def is_left_out(name, paths, options, top):
         is_pattern = glob.has_magic(paths[0].replace("[", "") if name in ("rm", "mv") else paths[0])
         # It makes the directories above the target before it misses the source.
         return is_pattern or name in ("mv", "copy")
+    inside = f"{last}/{os.path.basename(first)}"
+    if name == "mv" and os.path.lexists(inside) and not os.path.samestat(os.lstat(first), os.lstat(inside)):
+        return True
     return {
         "pipe_file": os.path.isfile(first) and os.stat(first).st_nlink > 1,
         # Trees would be removed in part, in the order of a listing.

@@ -2,7 +2,10 @@
 
 import contextlib
 import errno
+import posixpath
 import shutil
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import NamedTuple
 
 from .file import refusal
@@ -22,6 +25,24 @@ class Place(NamedTuple):
     def shares_volume(self, other: "Place") -> bool:
         return self.volume._core.is_same(other.volume._core)
 
+    def stat(self, follow_symlinks: bool = True) -> Stat | None:
+        try:
+            return self.volume.stat(self.path, follow_symlinks=follow_symlinks)
+        except OSError as error:
+            if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
+                raise
+            return None
+
+    def is_within(self, other: "Place") -> bool:
+        """Whether this directory is the other one or below it, through whatever links."""
+        if not self.shares_volume(other):
+            return False
+        path, last, wanted = self.path, None, other.volume.stat(other.path).ino
+        # The root is its own parent.
+        while (ino := self.volume.stat(path).ino) not in (last, wanted):
+            path, last = f"{path}/..", ino
+        return ino == wanted
+
 
 def copy(source: Place, target: Place) -> None:
     if source.shares_volume(target):
@@ -31,16 +52,50 @@ def copy(source: Place, target: Place) -> None:
         return shutil.copyfileobj(reader, writer, _STEP_BYTES)
 
 
+def refuse_nested(source: Place, target: Place, may_rise: bool) -> None:
+    """`may_rise`: the target may be above the source. Among several moves, it could have the sources of the others."""
+    if target.is_within(source) or (not may_rise and source.is_within(target)):
+        raise OSError(errno.EINVAL, "one directory is within the other", source.path, None, target.path)
+
+
+def merge(source: Place, target: Place, may_rise: bool) -> None:
+    """Moves the entries of a directory into another one, and removes it. It looks for conflicts before it begins."""
+
+    def steps(here: Place, there: Place) -> Iterator[Callable[[], None]]:
+        refuse_nested(source, there, may_rise)
+        existing = there.volume.scandir(there.path)
+        for name, stat in here.volume.scandir(here.path).items():
+            one, other, old = here.below(name), there.below(name), existing.get(name)
+            if old and stat.type == "directory":
+                yield from steps(one, other)
+            elif old and old.type == "directory":
+                raise refusal(errno.EISDIR, other.path)
+            elif old and old.ino == stat.ino and one.shares_volume(other):
+                # A rename leaves two names of one file as they are.
+                yield partial(one.volume.remove, one.path)
+            else:
+                yield partial(move, one, other, replace=True)
+        yield partial(here.volume.rmdir, here.path)
+
+    for step in list(steps(source, target)):
+        step()
+
+
 def move(source: Place, target: Place, replace: bool) -> None:
     """One rename. Into another quota or volume, a directory moves entry by entry."""
+    stat = source.volume.stat(source.path, follow_symlinks=False)
     try:
         if source.shares_volume(target):
+            old = target.stat(follow_symlinks=False) if stat.type == "symlink" else None
+            if old and (meant := source.stat()) and meant.ino == old.ino:
+                raise OSError(errno.EINVAL, "a link would replace its own file", source.path, None, target.path)
             return source.volume.rename(source.path, target.path, replace=replace)
     except OSError as error:
         if error.errno != errno.EXDEV:
             raise
-    stat = source.volume.stat(source.path, follow_symlinks=False)
     if stat.type == "directory":
+        if Place(target.volume, posixpath.dirname(target.path)).is_within(source):
+            raise refusal(errno.EINVAL, target.path)
         target.volume.mkdir(target.path)
         target.volume.chmod(target.path, stat.mode | 0o700)
         for name in source.volume.listdir(source.path):

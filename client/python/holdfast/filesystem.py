@@ -12,7 +12,7 @@ import os
 import posixpath
 import weakref
 from collections.abc import Iterable
-from typing import Any
+from typing import Any, NamedTuple
 
 from fsspec import AbstractFileSystem
 from fsspec.callbacks import DEFAULT_CALLBACK
@@ -38,6 +38,12 @@ _ABSENT = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG, errno.E
 
 # fsspec makes a filesystem for each thread. They share their volumes, and so the sessions and the caches.
 _shared: weakref.WeakValueDictionary[str, Volume] = weakref.WeakValueDictionary()
+
+
+class _Move(NamedTuple):
+    source: str
+    target: str
+    depth: int | None
 
 
 def _shared_volume(meta: str, options: dict[str, Any]) -> Volume:
@@ -294,45 +300,81 @@ class HoldfastFileSystem(AbstractFileSystem):  # type: ignore[misc]
         super().put_file(lpath, rpath, *more, **options)
 
     def mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **_: Any) -> None:
-        """Renames, as `shutil.move` does. The paths of a list or of a pattern go into the directory `path2`."""
+        """Renames, as `shutil.move` does. The paths of a list or of a pattern go into the directory `path2`.
+
+        As in fsspec's `copy`, a file replaces a file, `recursive` merges directories, and `dir/` means its entries.
+        """
         if isinstance(path2, list | tuple):
             sources = [one for path in _patterns.listed(path1) for one in _patterns.matches(self, path, removes=True)]
-            for source, target in list(zip(sources, path2, strict=True)):
-                self._move(source, target, replace=True)
+            pairs = zip(sources, map(self._strip_protocol, path2), strict=True)
+            self._move_all([_Move(source, target, None) for source, target in pairs], recursive)
             return
-        top = self._strip_protocol(path2)
-        is_directory = isinstance(path1, list | tuple) or stringify_path(path2).endswith("/")
+        top, is_list = self._strip_protocol(path2), isinstance(path1, list | tuple)
+        is_directory = is_list or stringify_path(path2).endswith("/") or self.isdir(top)
+        means_entries = recursive and not is_list and stringify_path(path1).endswith("/")
+        moves: list[_Move] = []
         for path in self._strip_protocol(_patterns.listed(path1)):
             if (found := _patterns.matches(self, path, maxdepth, removes=True)) != [path]:
-                self._move_matches(path, found, top, recursive, maxdepth)
-            elif not (is_directory or self.isdir(top)) or self._is_same(path, top):
-                self._move(path, top, replace=True, depth=maxdepth)
+                moves += self._moves_of_matches(path, found, top, recursive, maxdepth)
+            elif not is_directory or self._is_same(path, top):
+                moves.append(_Move(path, top, maxdepth))
+            elif means_entries and self._type(path, follow_symlinks=False) == "directory":
+                self._move(path, top, recursive, maxdepth, may_rise=True)
+            elif self._is_same(path, target := f"{top}/{posixpath.basename(path)}"):
+                raise refusal(errno.EEXIST, target)
             else:
-                self._move(path, f"{top}/{posixpath.basename(path)}", replace=False, depth=maxdepth)
+                moves.append(_Move(path, target, maxdepth))
+        self._move_all(moves, recursive)
+
+    def _move_all(self, moves: list[_Move], merges: bool) -> None:
+        """Refuses them all if one would replace what another one has moved, or is yet to move."""
+        moves = list(dict.fromkeys(moves))
+        # Without the nodes, which two URLs of one volume may spell differently.
+        names = [[posixpath.normpath(path.partition("/")[2]) for path in move[:2]] for move in moves]
+        sources, targets = {source for source, _ in names}, set()
+        for source, target in names:
+            sources.discard(source)
+            if target in sources or target in targets:
+                raise refusal(errno.EEXIST, target)
+            targets.add(target)
+        for move in moves:
+            self._move(move.source, move.target, merges, move.depth)
 
     def _is_same(self, path1: str, path2: str) -> bool:
         stats = (self._stat(path1, False), self._stat(path2, False), self._stat(path2))
         one, *others = (stat.ino if stat else None for stat in stats)
         return one in others and self.locate(path1).shares_volume(self.locate(path2))
 
-    def _move_matches(self, pattern: str, found: list[str], top: str, recursive: bool, maxdepth: int | None) -> None:
+    def _moves_of_matches(
+        self, pattern: str, found: list[str], top: str, recursive: bool, maxdepth: int | None
+    ) -> Iterable[_Move]:
         if not found:
             raise refusal(errno.ENOENT, pattern)
         base = posixpath.commonprefix([f"{posixpath.dirname(match)}/" for match in found]).rpartition("/")[0]
-        for match in found:
-            # It may have moved with its directory, or be the target itself.
-            kind = self._type(match, follow_symlinks=False)
-            if kind and (recursive or kind != "directory") and match != top:
-                depth = _patterns.depth_below(match, pattern, maxdepth)
-                self._move(match, top + match.removeprefix(base), replace=True, depth=depth)
+        taken: set[str] = set()
+        for match in sorted(found):
+            if match == top or (not recursive and self._type(match, follow_symlinks=False) == "directory"):
+                continue
+            # It may move with a directory above it.
+            depth, names = _patterns.depth_below(match, pattern, maxdepth), match.split("/")
+            levels = range(1, len(names) if depth is None else depth + 1)
+            if not any("/".join(names[:-level]) in taken for level in levels):
+                taken.add(match)
+                yield _Move(match, top + match.removeprefix(base), depth)
 
-    def _move(self, source: str, target: str, replace: bool, depth: int | None = None) -> None:
+    def _move(self, source: str, target: str, merges: bool, depth: int | None = None, may_rise: bool = False) -> None:
         volume, inner = place = self.locate(source)
-        if volume.stat(inner, follow_symlinks=False).type != "directory" or depth is None:
-            _transfer.move(place, self._target(target), replace)
-        elif depth:
-            for name in volume.listdir(inner):
-                self._move(f"{source}/{name}", f"{target}/{name}", replace, depth - 1)
+        is_directory = volume.stat(inner, follow_symlinks=False).type == "directory"
+        meets_another = is_directory and self.isdir(target) and not self._is_same(source, target)
+        if is_directory and depth is not None:
+            if meets_another:
+                _transfer.refuse_nested(place, self.locate(target), may_rise)
+            for name in volume.listdir(inner) if depth else ():
+                self._move(f"{source}/{name}", f"{target}/{name}", merges, depth - 1)
+        elif merges and meets_another:
+            _transfer.merge(place, self.locate(target), may_rise)
+        else:
+            _transfer.move(place, self._target(target), replace=True)
 
     def cat_file(self, path: str, start: int | None = None, end: int | None = None, **_: Any) -> bytes:
         volume, inner = self.locate(path)
