@@ -10,20 +10,36 @@ use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 use std::path::PathBuf;
 use std::sync::Arc;
+use tokio::sync::Semaphore;
 
 /// Bytes of a caller's buffer that are copied at once for a write.
 const WRITE_BYTES: usize = 4 << 20;
+/// All threads together have copied at most so much that the volume has not taken yet.
+const COPIED_BYTES_MAX: usize = 4 * WRITE_BYTES;
+/// A smaller write waits for no other.
+const PERMIT_BYTES: usize = 64 << 10;
+
+/// Bounds the memory of the writes that wait for room in the buffers of one volume.
+#[derive(Clone)]
+pub struct Copies(Arc<Semaphore>);
+
+impl Default for Copies {
+    fn default() -> Copies {
+        Copies(Arc::new(Semaphore::new(COPIED_BYTES_MAX / PERMIT_BYTES)))
+    }
+}
 
 #[pyclass(frozen, module = "holdfast._core")]
 pub struct File {
     /// None: it is closed. Locked only with the GIL.
     file: Mutex<Option<Arc<holdfast_volume::File>>>,
     path: PathBuf,
+    copies: Copies,
 }
 
 impl File {
-    pub fn new(file: holdfast_volume::File, path: PathBuf) -> File {
-        File { file: Mutex::new(Some(file.into())), path }
+    pub fn new(file: holdfast_volume::File, path: PathBuf, copies: Copies) -> File {
+        File { file: Mutex::new(Some(file.into())), path, copies }
     }
 
     fn get(&self) -> PyResult<Arc<holdfast_volume::File>> {
@@ -74,7 +90,10 @@ impl File {
         // SAFETY: Python neither moves nor frees the buffer while `buffer` lives.
         let data = unsafe { std::slice::from_raw_parts(start, len) };
         self.run(py, async {
+            // Fails after a fork, where threads of the parent may have the permits.
+            file.known_len()?;
             for (at, part) in (offset..).step_by(WRITE_BYTES).zip(data.chunks(WRITE_BYTES)) {
+                let _permit = self.copies.0.acquire_many((part.len() / PERMIT_BYTES) as u32).await;
                 file.write_at(at, part.to_vec()).await?;
             }
             Ok(len)

@@ -1,7 +1,7 @@
 //! An open volume, with its calls on paths.
 
 use crate::call::{exception, run};
-use crate::file::File;
+use crate::file::{Copies, File};
 use crate::options;
 use crate::records::{Stat, stat, time};
 use crate::watch::Watch;
@@ -12,13 +12,14 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 #[pyclass(frozen, module = "holdfast._core")]
-pub struct Volume(holdfast_volume::Volume);
+pub struct Volume(holdfast_volume::Volume, Copies);
 
 #[pymethods]
 impl Volume {
     #[new]
     fn new(py: Python<'_>, meta: Option<&str>, options: &Bound<'_, PyDict>) -> PyResult<Volume> {
-        run(py, None, holdfast_volume::Volume::open(options::of(meta, options)?)).map(Volume)
+        run(py, None, holdfast_volume::Volume::open(options::of(meta, options)?))
+            .map(|volume| Volume(volume, Copies::default()))
     }
 
     fn close(&self, py: Python<'_>) -> PyResult<()> {
@@ -36,12 +37,12 @@ impl Volume {
         let options = options.append(has(libc::O_APPEND)).truncate(has(libc::O_TRUNC));
         let options = options.create(has(libc::O_CREAT)).create_new(has(libc::O_EXCL));
         let file = run(py, Some(&path), self.0.open_with(&path, options))?;
-        Ok(File::new(file, path))
+        Ok(File::new(file, path, self.1.clone()))
     }
 
     fn open_unnamed(&self, py: Python<'_>, dir: PathBuf) -> PyResult<File> {
         let file = run(py, Some(&dir), self.0.create_unnamed(&dir))?;
-        Ok(File::new(file, dir))
+        Ok(File::new(file, dir, self.1.clone()))
     }
 
     /// An exception takes the place of what cannot be read.

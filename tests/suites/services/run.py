@@ -11,6 +11,7 @@ from pathlib import Path
 
 import fills
 import freezes
+import library
 import memory
 
 
@@ -53,4 +54,4 @@ class Scene(contextlib.ExitStack):
 
 
 with Scene(*sys.argv[1:]) as scene:
-    {"lucene": freezes, "memory": memory}.get(scene.name, fills).run(scene)
+    {"lucene": freezes, "memory": memory, "library": library}.get(scene.name, fills).run(scene)
