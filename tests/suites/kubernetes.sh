@@ -171,10 +171,7 @@ many() {
 
 # A namespace whose pods mount with a certificate of their own. It may use only its own directory.
 make_tenant() {
-  (cd "$work/holdfast-setup" && "$bin/holdfast" cert client tenant --dir authority) || return
-  local files=$work/holdfast-setup/authority
-  kubectl create secret generic holdfast --from-file=ca.crt="$files/ca.pem" --from-file=tls.crt="$files/tenant.pem" \
-    --from-file=tls.key="$files/tenant.key"
+  tenant_secret || return
   kubectl get storageclass holdfast -o json | python3 -c '
 import json, sys
 made = json.load(sys.stdin)
@@ -184,6 +181,21 @@ made["parameters"] = {secret + "name": "holdfast", secret + "namespace": "${pvc.
 print(json.dumps(made))' | kubectl apply -f - && claim_text own 10Mi | sed 's/: holdfast/: tenant/' | kubectl apply -f - &&
     pod_text tenant own 'echo started >>/v/f; sleep 100000' | sed 's/restartPolicy: Never/restartPolicy: Always/' |
     kubectl apply -f - && running tenant && within 10 tenant_has_started 1
+}
+tenant_secret() {
+  local files=$work/holdfast-setup/authority
+  rm -f "$files/tenant.key" && "$bin/holdfast" cert client tenant --dir "$files" &&
+    kubectl create secret generic holdfast --from-file=ca.crt="$files/ca.pem" --from-file=tls.crt="$files/tenant.pem" \
+      --from-file=tls.key="$files/tenant.key" --dry-run=client -o yaml | kubectl apply -f -
+}
+tenant_key() { in_cluster cert list | awk '/client\/tenant/ {print $1}' | grep .; }
+tenant_has_left() { tenant_key | grep -vx "$1"; }
+# A change of a pod makes the kubelet look at it now, and not within 90 seconds.
+tenant_is_renewed() {
+  local old
+  old=$(tenant_key) && tenant_secret && { [ "$1" != short ] || kubectl annotate pod tenant renewed=yes; } &&
+    within 180 tenant_has_left "$old" && in_cluster cert revoke "$old" && in_pod tenant 'mkdir /v/renewed' &&
+    tenant_has_started 1
 }
 # tenant_has_started TIMES: its volume has a line of each start.
 tenant_has_started() { in_pod tenant "[ \$(grep -c started /v/f) = $1 ]"; }
@@ -255,6 +267,7 @@ check "the volume is as large as its claim" is_full
 check "it grows with its claim" enlarged
 check "a namespace with a certificate of its own" make_tenant
 check "it has a mount of its own" two_clients
+check "its running pod takes a new key, and outlasts the old one" tenant_is_renewed "${1:-}"
 check "the driver dies" kill_driver
 check "pods do not notice" goes_on writer
 check "a mount dies" kill_mount

@@ -4,7 +4,7 @@
 //! ```text
 //! DIR/<key>/wanted.json    what to mount; the key is a digest of it
 //! DIR/<key>/staging.json   the same, from the first mount with a disk until its stage is known to be empty
-//! DIR/<key>/ca.crt, tls.crt, tls.key   the client's certificate, if the volume names a Secret
+//! DIR/<key>/ca.crt, tls.crt, tls.key   the client's certificate, if the volume names a Secret; renewed in place
 //! DIR/<key>/fs             here it is mounted
 //! DIR/<key>/error          why that failed last
 //! ```
@@ -32,7 +32,7 @@ pub struct Wanted {
     pub meta: String,
     /// As for `mount -o`.
     pub options: Vec<String>,
-    /// Digest of the certificate, so that each client has a mount of its own. Empty: the machine's certificate is used.
+    /// Digest of the first certificate, so that each client has a mount of its own. Empty: that of the machine is used.
     pub certificate: String,
 }
 
@@ -51,11 +51,8 @@ impl Wanted {
             let has = secrets.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
             return Err(ClientError::Usage(format!("the Secret must have {}; it has {has}", TLS_FILES.join(", "))));
         }
-        let files = TLS_FILES.iter().filter_map(|name| secrets.get(*name)).map(String::as_str);
-        let files: Vec<_> = files.collect();
-        let certificate = if given == 0 { String::new() } else { digest(&files.join("\0")) };
         options.sort();
-        Ok(Wanted { meta, options, certificate })
+        Ok(Wanted { meta, options, certificate: digest_of(secrets) })
     }
 
     /// Whether such a mount may have a stage. One with only a cache takes over the stages of others there.
@@ -69,6 +66,12 @@ impl Wanted {
     }
 }
 
+/// Of the TLS_FILES in a Secret. Empty: it lacks some.
+pub fn digest_of(secrets: &BTreeMap<String, String>) -> String {
+    let files: Option<Vec<_>> = TLS_FILES.iter().map(|name| secrets.get(*name).map(String::as_str)).collect();
+    files.map(|files| digest(&files.join("\0"))).unwrap_or_default()
+}
+
 /// A short name for a text that no other text has.
 pub fn digest(text: &str) -> String {
     let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, text.as_bytes());
@@ -77,9 +80,14 @@ pub fn digest(text: &str) -> String {
 
 /// Writes a file that only root can read, as a whole.
 pub fn write(path: &Path, text: &str) -> io::Result<()> {
+    write_then(path, text, |_| Ok(()))
+}
+
+fn write_then(path: &Path, text: &str, finish: fn(&fs::File) -> io::Result<()>) -> io::Result<()> {
     let part = path.with_added_extension("part");
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&part)?;
     file.write_all(text.as_bytes())?;
+    finish(&file)?;
     fs::rename(part, path)
 }
 
@@ -115,6 +123,23 @@ impl Entry {
     /// The file is damaged.
     pub fn wanted(&self) -> io::Result<Wanted> {
         serde_json::from_slice(&fs::read(self.dir.join(WANTED))?).map_err(io::Error::other)
+    }
+
+    /// The TLS_FILES that its mount uses now.
+    pub fn secrets(&self) -> BTreeMap<String, String> {
+        let read = |name: &str| Some((name.to_owned(), fs::read_to_string(self.dir.join(name)).ok()?));
+        TLS_FILES.into_iter().filter_map(read).collect()
+    }
+
+    /// A running mount loads them by itself. They are synced, because a stage needs them after a power loss.
+    pub fn set_secrets(&self, secrets: &BTreeMap<String, String>) -> io::Result<()> {
+        let mut files = TLS_FILES.iter().filter_map(|name| Some((self.dir.join(name), secrets.get(*name)?)));
+        files.try_for_each(|(path, text)| write_then(&path, text, fs::File::sync_data))
+    }
+
+    /// A certificate that a renewal has replaced no longer leads to this mount: it may be revoked.
+    pub fn serves(&self, wanted: &Wanted) -> bool {
+        self.wanted().is_ok_and(|known| Wanted { certificate: digest_of(&self.secrets()), ..known } == *wanted)
     }
 
     /// What was mounted here, if that may have left staged data.
@@ -197,15 +222,17 @@ impl Mounts {
     /// # Errors
     /// The directory cannot be written.
     pub fn want(&self, wanted: &Wanted, secrets: &BTreeMap<String, String>) -> io::Result<Entry> {
-        let entry = self.entry(&wanted.key());
-        if entry.wanted().is_ok_and(|known| known == *wanted) {
+        if let Some(entry) = self.entries()?.into_iter().find(|entry| entry.serves(wanted)) {
             return Ok(entry);
+        }
+        let mut entry = self.entry(&wanted.key());
+        // A renewed entry keeps the key of its first certificate.
+        while !["", wanted.certificate.as_str()].contains(&digest_of(&entry.secrets()).as_str()) {
+            entry = self.entry(&digest(&entry.key));
         }
         let _turn = entry.turn()?;
         fs::create_dir_all(entry.mount_point())?;
-        for (name, text) in TLS_FILES.iter().filter_map(|name| Some((name, secrets.get(*name)?))) {
-            write(&entry.dir.join(name), text)?;
-        }
+        entry.set_secrets(secrets)?;
         write(&entry.dir.join(WANTED), &serde_json::to_string(wanted)?)?;
         Ok(entry)
     }

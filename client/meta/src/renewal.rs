@@ -61,6 +61,27 @@ pub(crate) fn ends(tls: &TlsConfig) -> u64 {
     first.and_then(|first| certificate::ends(&first)).map_or(0, |ends| ends.as_secs())
 }
 
+/// Whether a running client can go on with `new` in place of `old`. Both have the texts of their files.
+///
+/// # Errors
+/// `new` is unusable, or names another owner, who could not keep the session.
+pub fn check(old: &TlsConfig, new: &TlsConfig) -> Result<(), ClientError> {
+    let parsed = |tls: &TlsConfig| {
+        let clean = |pem: &[u8], wanted| {
+            let blocks = pem_file::blocks(&String::from_utf8_lossy(pem), wanted);
+            blocks.map(String::into_bytes).map_err(|mistake| ClientError::Usage(format!("a TLS file: {mistake}")))
+        };
+        let (ca_pem, cert_pem) = (clean(&tls.ca_pem, Wanted::Certificate)?, clean(&tls.cert_pem, Wanted::Certificate)?);
+        let owner = CertificateDer::from_pem_slice(&cert_pem).ok().and_then(|der| certificate::Identity::of(&der).ok());
+        Ok::<_, ClientError>((owner, TlsConfig { ca_pem, cert_pem, key_pem: clean(&tls.key_pem, Wanted::Key)? }))
+    };
+    let ((before, _), (after, new)) = (parsed(old)?, parsed(new)?);
+    if let Some(before) = before.filter(|before| Some(before) != after.as_ref()) {
+        return Err(ClientError::Usage(format!("the new certificate is not that of {before}")));
+    }
+    channel::endpoint("localhost", Some(&new)).map(drop)
+}
+
 /// The files, if they have changed.
 async fn renewed(old: &TlsConfig) -> Result<Option<TlsConfig>, ClientError> {
     let Some([ca, cert, key]) = paths(old) else { return Ok(None) };

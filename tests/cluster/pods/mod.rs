@@ -1,6 +1,7 @@
 //! The CSI driver, called as the kubelet and Kubernetes' provisioner call it. tests/suites/kubernetes.sh has real pods.
 
 mod hand_over;
+mod tenants;
 
 use crate::disk_cache::bytes;
 use crate::stage::Setup;

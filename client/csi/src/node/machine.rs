@@ -1,6 +1,7 @@
 //! The node service: puts volumes at the places where the kubelet wants them. All volumes of a machine with the same
 //! options share one mount, which `keeper` serves.
 
+use super::renewal;
 use super::targets::{self, Target, Targets};
 use crate::controller::{SECRET_ATTRIBUTE, check_abilities};
 use crate::mounts::{Entry, Mounts, Wanted};
@@ -16,7 +17,7 @@ use crate::stage;
 use crate::volume_id::VolumeId;
 use holdfast_common::error::ClientError;
 use holdfast_meta::url::MetaUrl;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -30,6 +31,7 @@ const MOUNT_DEADLINE: Duration = Duration::from_secs(60);
 const IDLE: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(20);
 const LOOKS_EVERY: Duration = Duration::from_secs(1);
+const TAKEN: &str = "another volume is there, or the same one otherwise";
 
 /// The machine's part of the driver.
 pub struct Machine {
@@ -106,6 +108,26 @@ impl Machine {
         Ok(())
     }
 
+    /// Whether the volume is at its place already. The kubelet repeats its call for as long as the pod runs, with the
+    /// Secret and the options of that moment. A running pod keeps its options.
+    async fn republish(
+        &self,
+        path: &Path,
+        id: &VolumeId,
+        read_only: bool,
+        secrets: &BTreeMap<String, String>,
+    ) -> Result<bool, Status> {
+        let _turn = self.turn.lock().await;
+        let Some(there) = self.targets.get(path).map_err(failed)? else { return Ok(false) };
+        let entry = self.mounts.entry(&there.mount);
+        let Ok(wanted) = entry.wanted() else { return Ok(false) };
+        let is_volume = wanted.meta.rsplit('/').next() == Some(&id.volume);
+        if !is_volume || there.directory != id.path || there.read_only != read_only {
+            return Err(Status::already_exists(TAKEN));
+        }
+        renewal::offer(secrets, there, &entry, &self.targets).map(|()| true).map_err(failed)
+    }
+
     async fn publish(&self, request: NodePublishVolumeRequest) -> Result<(), Status> {
         let id = given("volume", &request.volume_id)?;
         let path = PathBuf::from(given("target path", &request.target_path)?);
@@ -122,6 +144,9 @@ impl Machine {
         let read_only = request.readonly || reads_only || options.iter().any(|option| option == "ro");
         // One mount serves those who write and those who only read.
         options.retain(|option| option != "ro" && option != "rw");
+        if self.republish(&path, &id, read_only, &request.secrets).await? {
+            return Ok(());
+        }
         let meta = self.url.with_volume(&id.volume);
         if let Some(secret) = request.volume_context.get(SECRET_ATTRIBUTE).filter(|_| request.secrets.is_empty()) {
             return Err(Status::invalid_argument(format!("the Secret {secret} is empty")));
@@ -135,12 +160,16 @@ impl Machine {
             entry
         };
         wait_for(&entry).await?;
-        let target = Target { path, mount: entry.key.clone(), directory: id.path.clone(), read_only };
+        let (mount, certificate) = (entry.key.clone(), wanted.certificate.clone());
+        let target = Target { path, mount, directory: id.path.clone(), read_only, certificate };
         let mut stays = self.turn.lock().await;
+        if !entry.serves(&wanted) {
+            return Err(Status::unavailable("the certificate was just renewed: try again"));
+        }
         stays.insert(entry.key, Instant::now() + IDLE);
         match self.targets.get(&target.path).map_err(failed)? {
             Some(there) if there == target => return Ok(()),
-            Some(_) => return Err(Status::already_exists("another volume is there, or the same one otherwise")),
+            Some(_) => return Err(Status::already_exists(TAKEN)),
             None => {}
         }
         let add = || {

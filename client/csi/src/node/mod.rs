@@ -1,6 +1,7 @@
 //! The process that the kubelet of a machine calls. `machine` answers it, and `targets` binds directories into pods.
 
 mod machine;
+mod renewal;
 pub(crate) mod targets;
 
 use self::machine::Machine;

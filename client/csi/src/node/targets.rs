@@ -25,6 +25,9 @@ pub struct Target {
     /// Path in the mounted volume. Empty: all of it.
     pub directory: String,
     pub read_only: bool,
+    /// Digest of the Secret that the kubelet has last sent for it.
+    #[serde(default)]
+    pub certificate: String,
 }
 
 /// The files, below a directory.
@@ -65,8 +68,12 @@ impl Targets {
         if !is_mounted(&target.path)? {
             fs::create_dir_all(&target.path)?;
         }
-        mounts::write(&self.file(&target.path), &serde_json::to_string(target)?)?;
+        self.note(target)?;
         bind(&source, target)
+    }
+
+    pub fn note(&self, target: &Target) -> io::Result<()> {
+        mounts::write(&self.file(&target.path), &serde_json::to_string(target)?)
     }
 
     /// Takes away whatever is at a place, and the place itself.

@@ -13,6 +13,8 @@ metadata: {name: csi.holdfast.io}
 spec:
   attachRequired: false
   podInfoOnMount: false
+  # Brings the renewed Secret of a namespace to its running mounts. The driver itself may read no Secret.
+  requiresRepublish: true
   # The driver gives a new volume to the pod's fsGroup. If Kubernetes did it, it would change all files at each start of
   # a pod, which takes long and fights with other pods.
   fsGroupPolicy: None
