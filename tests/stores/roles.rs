@@ -4,8 +4,11 @@
 //! empty environment, and with variables that name the mock.
 
 use crate::contract::open;
+use crate::google::Google;
 use bytes::Bytes;
 use holdfast_blocks::object::export::{self, Buffers, Mark, PART_BYTES};
+use holdfast_blocks::object::open_rotating;
+use holdfast_blocks::object::rotation::Rotation;
 use holdfast_proto::pb;
 use holdfast_tests::faulty_http::{Fault, FaultyHttp};
 use holdfast_tests::mount::Mount;
@@ -317,6 +320,57 @@ fn no_variable_of_a_machine_moves_the_bucket_unseen() {
             assert!(warnings(&pb::Storage { url: bare.into(), ..storage }).contains("unset the variable"));
         }
         assert!(mock.asked().iter().all(|(head, _)| !head.contains("block")));
+    });
+}
+
+#[test]
+fn a_volume_stays_with_the_server_that_it_was_formatted_on() {
+    let variables = ["AWS_METADATA_ENDPOINT", "IDENTITY_ENDPOINT", "AWS_ENDPOINT_URL_S3", "AZURE_STORAGE_ENDPOINT"];
+    isolated(&variables.map(|name| (name, MOCK_URL)), |mock| {
+        let ((_server, proxy, _), meta) = (store("s3"), shared::cluster().meta("bare"));
+        let mut relay = Command::new("python3");
+        relay.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/stores/tls-relay.py"));
+        relay.args(["8002", &proxy.port.to_string(), "cert.pem", "key.pem"]);
+        process::register(process::Leftover::Process(process::spawn(relay).expect("start the relay").id()));
+        process::wait_for("the relay to listen", || TcpStream::connect("127.0.0.1:8002").ok());
+        let with = |server: &str| vec![(variables[0], MOCK_URL.to_owned()), (variables[2], server.to_owned())];
+        let config = StoreConfig { kind: "s3", url: format!("s3://{BUCKET}"), variables: with(MOCK_TLS_URL) };
+        config.format(&meta, &["--machine-credentials", "--inline-max=0", "--option=checksum=none"]).ok("format");
+        let mount = Mount::start_as(&meta, &[], |mut command| {
+            command.envs(with(MOCK_URL));
+            command
+        });
+        fs::write(mount.path("f"), block()).expect("writes");
+        assert!(proxy.seen().iter().any(|seen| seen.head.contains("chunks")));
+        assert!(mock.asked().iter().all(|(head, _)| !head.contains("chunks")));
+
+        for (kind, bare) in [("s3", "s3://bucket"), ("azure", "az://container")] {
+            for (recorded, why) in [("default", "unset the variable"), ("no url", "write https://")] {
+                let mut storage = pb::Storage { url: bare.into(), ..store(kind).2 };
+                storage.options.insert("machine_endpoint".into(), recorded.into());
+                let refusal = holdfast_blocks::object::open(&storage, "", Arc::default()).expect_err("a refusal");
+                assert!(refusal.to_string().contains(why), "{refusal}");
+            }
+        }
+    });
+}
+
+#[test]
+fn a_replaced_key_file_of_google_is_read_when_the_old_key_is_refused() {
+    let variables =
+        [("GOOGLE_APPLICATION_CREDENTIALS", "google.json"), ("GCE_METADATA_HOST", MOCK), ("GCE_METADATA_IP", MOCK)];
+    isolated(&variables, |_| {
+        let ((_server, proxy, storage), runtime) = (store("gs"), admin::runtime());
+        let new_key = || fs::write("google.json", &Google::start().config.variables[0].1).expect("writes");
+        let told = storage.clone();
+        let rotation = Rotation::new(Box::new(move || Box::pin(std::future::ready(Some(told.clone())))));
+        new_key();
+        let store = open_rotating(&storage, "", Arc::default(), Some(&rotation)).expect("opens");
+        new_key();
+        proxy.inject("PUT", "", Fault::Status(401), 1);
+        runtime.block_on(store.put("block", block())).expect("puts");
+        let token = |head: &str| head.lines().find(|line| line.starts_with("authorization")).map(str::to_owned);
+        assert_eq!(proxy.seen().iter().filter_map(|seen| token(&seen.head)).collect::<BTreeSet<_>>().len(), 2);
     });
 }
 

@@ -199,6 +199,7 @@ async fn changed_storage(
     if options.bucket.is_some() {
         let name = options.kind.clone().unwrap_or_else(|| storage.kind.clone());
         read_bucket(&mut storage, &name, &options.store, operator)?;
+        holdfast_blocks::object::record_endpoint(&mut storage);
     }
     crate::storage::warn_of_options(&storage, Purpose::Volume, operator);
     let mut storage = compressed(storage, options.compress)?;

@@ -11,7 +11,7 @@ use holdfast_volume::layers::limits;
 const OF_CREDENTIALS: &[&str] =
     &["machine_credentials", "skip_signature", "service_account_path", "account", "account_name", "user", "username"];
 /// These may be wrong for a copy of the bucket.
-const OF_PLACE: &[&str] = &["region", "virtual_hosted", "request_payer", "user_project", "no_sync"];
+const OF_PLACE: &[&str] = &["region", "virtual_hosted", "request_payer", "user_project", "no_sync", "machine_endpoint"];
 const OF_ANY_STORE: &[&str] = &[limits::UPLOAD, limits::DOWNLOAD, "retry_deadline_ms", "requests_max"];
 
 /// Options of the store that the command has not named, as NAME=VALUE.

@@ -52,6 +52,9 @@ impl BucketOptions {
         warn_if_they_end(&storage, operator);
         warn_of_options(&storage, purpose, operator);
         read_bucket(&mut storage, &self.kind, &self.store, operator)?;
+        if purpose == Purpose::Volume {
+            object::record_endpoint(&mut storage);
+        }
         Ok(storage)
     }
 }

@@ -16,8 +16,9 @@ use holdfast_proto::version::{Feature, LaterFeature};
 use holdfast_volume::layers::limits;
 
 /// The storage of a volume at another place. Its kind may be another one, with other credentials and options.
-pub fn storage_at(old: pb::Storage, url: &str, kind: Option<&str>) -> pb::Storage {
+pub fn storage_at(mut old: pb::Storage, url: &str, kind: Option<&str>) -> pb::Storage {
     let url = url.to_owned();
+    old.options.remove(holdfast_blocks::object::ENDPOINT);
     match kind.filter(|kind| *kind != old.kind) {
         None => pb::Storage { url, ..old },
         Some(kind) => {

@@ -48,7 +48,8 @@ pub fn open(settings: &Settings<'_>) -> Result<Opened, ClientError> {
 
 fn s3(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     let place = bucket_url(url, "s3")?;
-    let builder = if settings.flag(MACHINE)? { machine::s3(place.endpoint.as_deref()) } else { machine::plain_s3() };
+    let builder =
+        if settings.flag(MACHINE)? { machine::s3(settings, place.endpoint.as_deref())? } else { machine::plain_s3() };
     let mut builder = builder
         .with_client_options(client_options())
         .with_http_connector(settings.connector.clone())
@@ -185,7 +186,7 @@ fn azure(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
         ClientError::Usage("storage azure needs the account's name (option account, or AZURE_STORAGE_ACCOUNT)".into())
     })?;
     let builder = if settings.flag(MACHINE)? {
-        machine::azure(place.endpoint.as_deref(), &account)
+        machine::azure(settings, place.endpoint.as_deref())?
     } else {
         machine::plain_azure()
     };

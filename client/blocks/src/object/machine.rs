@@ -1,9 +1,13 @@
 //! The machine's own credentials, for volumes that keep none in the cluster (option `machine_credentials`): from the
 //! environment, from the profile of AWS's tools, or from the role that the cloud gives the machine. No variable
-//! overrides the server in the URL of a bucket.
+//! overrides the server that the URL of a bucket names, or that its volume has recorded.
 
+use super::MACHINE;
+use super::settings::Settings;
 use async_trait::async_trait;
+use holdfast_common::error::ClientError;
 use holdfast_daemon::{env_file, text_file};
+use holdfast_proto::pb;
 use object_store::CredentialProvider;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
@@ -15,41 +19,90 @@ use url::Url;
 
 /// In a file of Google that has the key of a service account.
 pub const SERVICE_ACCOUNT: &str = "\"service_account\"";
+const GOOGLE_FILE: &str = "GOOGLE_APPLICATION_CREDENTIALS";
 
 /// All endpoints in these domains have the same buckets, also private ones.
 const AMAZON: [&str; 3] = [".amazonaws.com", ".amazonaws.com.cn", ".api.aws"];
 
-/// `endpoint`: that of the volume's URL. None: Amazon.
-pub fn s3(endpoint: Option<&str>) -> AmazonS3Builder {
-    use AmazonS3ConfigKey::{Endpoint, S3Endpoint};
-    let builder = s3_of_environment();
-    if let Some(endpoint) = endpoint {
-        return builder.with_config(S3Endpoint, endpoint);
-    }
-    let named = builder.get_config_value(&S3Endpoint).or_else(|| builder.get_config_value(&Endpoint));
-    let is_amazon = |host: &str| AMAZON.iter().any(|domain| host.ends_with(domain));
-    check_endpoint("AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL", named, is_amazon);
-    builder
+/// Option with the server of a URL that names only a bucket: a URL, or `PROVIDER`.
+pub const ENDPOINT: &str = "machine_endpoint";
+/// Amazon or Azure itself.
+const PROVIDER: &str = "default";
+
+/// `endpoint`: that of the volume's URL.
+pub fn s3(settings: &Settings<'_>, endpoint: Option<&str>) -> Result<AmazonS3Builder, ClientError> {
+    let with = |builder: AmazonS3Builder, server| builder.with_config(AmazonS3ConfigKey::S3Endpoint, server);
+    Ok(server(settings, endpoint)?.into_iter().fold(s3_of_environment(), with))
 }
 
 /// The same for Azure.
-pub fn azure(endpoint: Option<&str>, account: &str) -> MicrosoftAzureBuilder {
+pub fn azure(settings: &Settings<'_>, endpoint: Option<&str>) -> Result<MicrosoftAzureBuilder, ClientError> {
     let builder = MicrosoftAzureBuilder::from_env().with_use_emulator(false).with_use_fabric_endpoint(false);
-    let named = builder.get_config_value(&AzureConfigKey::Endpoint).filter(|_| endpoint.is_none());
-    let is_account = |host: &str| host.starts_with(&format!("{account}.")) && host.ends_with(".core.windows.net");
-    check_endpoint("AZURE_STORAGE_ENDPOINT", named, is_account);
-    builder
+    Ok(server(settings, endpoint)?.into_iter().fold(builder, MicrosoftAzureBuilder::with_endpoint))
 }
 
-/// For a URL that names only a bucket. The variable counts, because the volume may have been made with it.
-fn check_endpoint(variable: &str, named: Option<String>, is_same: impl Fn(&str) -> bool) {
-    let host = |url: String| Url::parse(&url).ok().and_then(|url| url.host_str().map(str::to_owned));
-    if let Some(host) = named.map(|url| host(url).unwrap_or_default()).filter(|host| !is_same(host)) {
-        tracing::warn!(
-            "{variable} sends this client to the server {host:?}, which the bucket's URL does not name: unset the \
-             variable; if the bucket is there, write --bucket https://SERVER/BUCKET (for a volume: `holdfast config`)"
-        );
+/// None: the environment decides. Without the option it must, because the volume may have been made with a variable.
+fn server(settings: &Settings<'_>, endpoint: Option<&str>) -> Result<Option<String>, ClientError> {
+    let known = endpoint.or_else(|| settings.get(ENDPOINT));
+    if let Some(known) = known.filter(|known| *known != PROVIDER) {
+        return match Url::parse(known) {
+            Ok(url) if url.has_host() => Ok(Some(url.as_str().trim_end_matches('/').to_owned())),
+            _ => Err(ClientError::Usage(format!("option {ENDPOINT}={known}: write https://SERVER or {PROVIDER}"))),
+        };
     }
+    let Some((variable, url)) = redirection(settings.storage) else { return Ok(None) };
+    let text = format!(
+        "{variable} sends this client to the server {:?}, which the volume does not name: unset the variable; if the \
+         bucket is there, write --bucket https://SERVER/BUCKET (for a volume: `holdfast config`)",
+        host_of(&url)
+    );
+    if known.is_some() {
+        return Err(ClientError::Usage(text));
+    }
+    tracing::warn!("{text}");
+    Ok(None)
+}
+
+fn host_of(url: &str) -> String {
+    Url::parse(url).ok().and_then(|url| url.host_str().map(str::to_owned)).unwrap_or_default()
+}
+
+/// The variable that names another server than the provider's, and its value.
+fn redirection(storage: &pb::Storage) -> Option<(&'static str, String)> {
+    if storage.kind == "s3" {
+        let builder = AmazonS3Builder::from_env();
+        let keys = [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint];
+        let url = keys.iter().find_map(|key| builder.get_config_value(key))?;
+        let is_amazon = AMAZON.iter().any(|domain| host_of(&url).ends_with(domain));
+        return (!is_amazon).then_some(("AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL", url));
+    }
+    let url = MicrosoftAzureBuilder::from_env().get_config_value(&AzureConfigKey::Endpoint)?;
+    let (host, account) = (host_of(&url), storage.options.get("account").or(storage.options.get("account_name"))?);
+    let is_account = host.starts_with(&format!("{account}.")) && host.ends_with(".core.windows.net");
+    (!is_account).then_some(("AZURE_STORAGE_ENDPOINT", url))
+}
+
+/// Records the server that this machine uses for a URL without one, so that all clients use the same.
+pub fn record_endpoint(storage: &mut pb::Storage) {
+    let is_bare = ["s3://", "az://"].iter().any(|scheme| storage.url.starts_with(scheme));
+    if is_bare && is_on(storage) && !storage.options.contains_key(ENDPOINT) {
+        let server = redirection(storage).map_or_else(|| PROVIDER.to_owned(), |(_, url)| url);
+        // Everybody sees options, so none may have a password.
+        storage.options.extend((!server.contains('@')).then(|| (ENDPOINT.to_owned(), server)));
+    }
+}
+
+fn is_on(storage: &pb::Storage) -> bool {
+    storage.options.get(MACHINE).is_some_and(|value| matches!(value.as_str(), "true" | "1" | "yes"))
+}
+
+/// The text of this machine's key file for Google, which a store reads only when it is opened. None: there is none, or
+/// it is just being written.
+pub fn google_key(storage: &pb::Storage) -> Option<String> {
+    let named = storage.options.get("service_account_path").filter(|path| !path.is_empty()).cloned();
+    let path = named.or_else(|| std::env::var(GOOGLE_FILE).ok().filter(|_| is_on(storage)));
+    let text = text_file::read(path.filter(|_| storage.kind == "gs")?.as_ref()).ok()?;
+    serde_json::from_str::<serde_json::Value>(&text).is_ok().then_some(text)
 }
 
 /// A builder without keys asks for the machine's role. It does that where the environment says.
@@ -89,8 +142,7 @@ fn s3_of_environment() -> AmazonS3Builder {
 /// login of `gcloud`, and then asks for the machine's role.
 /// So it does, after a warning, if the file is of no use.
 pub fn google_file() -> Option<(String, String)> {
-    const VARIABLE: &str = "GOOGLE_APPLICATION_CREDENTIALS";
-    let path = std::env::var(VARIABLE).ok().filter(|path| !path.is_empty())?;
+    let path = std::env::var(GOOGLE_FILE).ok().filter(|path| !path.is_empty())?;
     let why = match text_file::read(path.as_ref()) {
         Err(error) => format!("cannot be read ({error})"),
         Ok(text) => match serde_json::from_str::<serde_json::Value>(&text).unwrap_or_default()["type"].as_str() {
@@ -100,8 +152,8 @@ pub fn google_file() -> Option<(String, String)> {
         },
     };
     tracing::warn!(
-        "{VARIABLE} names {path}, which {why}, so the account of the machine or pod is used: name the key of a service \
-         account, or unset the variable"
+        "{GOOGLE_FILE} names {path}, which {why}, so the account of the machine or pod is used: name the key of a \
+         service account, or unset the variable"
     );
     None
 }

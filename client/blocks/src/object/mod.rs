@@ -50,6 +50,8 @@ pub use habits::DELETES_BY_AGE;
 pub(crate) use line::as_guess;
 pub use local::LocalStore;
 #[doc(hidden)]
+pub use machine::{ENDPOINT, record_endpoint};
+#[doc(hidden)]
 pub use open::open_rotating;
 pub use open::{open, with_bucket_in_host};
 #[doc(hidden)]

@@ -25,6 +25,7 @@ const KNOWN: &[(&str, &str, &[Purpose])] = &[
     ("requests_max", ALL, &[Purpose::Volume, Purpose::Import]),
     ("verify_puts compress upload_limit download_limit prefix", ALL, VOLUME),
     ("machine_credentials skip_signature", SERVERS, ANY),
+    ("machine_endpoint", "s3 azure", ANY),
     ("storage_class", "s3 gs azure", WRITING),
     ("region virtual_hosted request_payer", "s3", ANY),
     ("checksum unsigned_payload encryption kms", "s3", WRITING),

@@ -3,7 +3,7 @@
 
 use super::settings::Settings;
 use super::wire::Connector;
-use super::{Body, ObjectError, ObjectStore, kinds};
+use super::{Body, ObjectError, ObjectStore, kinds, machine};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -33,6 +33,7 @@ pub struct Rotation {
 
 struct Current {
     storage: pb::Storage,
+    key_file: Option<String>,
     prefix: String,
     connector: Connector,
     backend: Backend,
@@ -46,18 +47,20 @@ impl Rotation {
 
     pub(super) fn wrap(self: &Arc<Self>, backend: Backend, settings: &Settings<'_>, prefix: &str) -> Backend {
         let (storage, connector) = (settings.storage.clone(), settings.connector.clone());
-        let first = || Arc::new(RwLock::new(Current { storage, prefix: prefix.to_owned(), connector, backend }));
+        let (key_file, prefix) = (machine::google_key(&storage), prefix.to_owned());
+        let first = || Arc::new(RwLock::new(Current { storage, key_file, prefix, connector, backend }));
         Arc::new(RotatingStore { current: self.current.get_or_init(first).clone(), rotation: self.clone() })
     }
 
     /// Uses the credentials of `new` for the next requests, with the options that belong to them.
     pub fn take(&self, new: &pb::Storage) {
         let Some(current) = self.current.get() else { return };
-        let (old, connector) = {
+        let key_file = machine::google_key(new);
+        let (old, connector, has_new_file) = {
             let current = current.read();
-            (current.storage.clone(), current.connector.clone())
+            (current.storage.clone(), current.connector.clone(), key_file.is_some() && key_file != current.key_file)
         };
-        if (&old.kind, &old.url) != (&new.kind, &new.url) || !has_new_credentials(&old, new) {
+        if (&old.kind, &old.url) != (&new.kind, &new.url) || !(has_new_file || has_new_credentials(&old, new)) {
             return;
         }
         let settings = Settings { storage: new, connector };
@@ -65,6 +68,7 @@ impl Rotation {
             Ok(opened) => {
                 let mut current = current.write();
                 (current.backend, current.storage) = (settings.remote(&current.prefix, opened), new.clone());
+                current.key_file = key_file;
                 tracing::info!("using the new credentials of the store");
             }
             Err(error) => tracing::error!(%error, "cannot use the new credentials of the store: the old ones stay"),
@@ -81,7 +85,7 @@ impl Rotation {
 }
 
 /// Credentials that the nodes cannot decrypt are none.
-pub fn has_new_credentials(old: &pb::Storage, new: &pb::Storage) -> bool {
+fn has_new_credentials(old: &pb::Storage, new: &pb::Storage) -> bool {
     let differs = |option: &str| old.options.get(option) != new.options.get(option);
     let options = [super::MACHINE, "service_account_path", "skip_signature"];
     new.sealed.is_empty() && (old.secrets != new.secrets || options.into_iter().any(differs))
