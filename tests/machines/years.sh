@@ -6,7 +6,7 @@
 #   PROCEDURES='move recover' tests/suites/machines.sh years            only these
 #
 # The volume and its backups are encrypted, and grants are enforced. client1 administers and writes. client2 may only
-# read, with a certificate of its own.
+# read, with a certificate of its own. With odd seeds, holdfast-upkeep makes the backups, and checks every minute.
 
 all_procedures='renew authority revoke secrets_key volume_key backup_key store_key replace resize move recover restore'
 bucket=my-bucket
@@ -147,7 +147,7 @@ do_recover() {
     within 60 operator 'holdfast status myvolume' && rejoin "${others[@]}" &&
     advice=$(operator 'holdfast fsck myvolume' 2>&1) &&
     advice=$(grep -o 'holdfast restore [^`]*' <<<"$advice") &&
-    operator 'systemctl restart holdfast@myvolume holdfast-backup@myvolume' && load_begins &&
+    operator 'systemctl restart holdfast@myvolume; systemctl try-restart holdfast-backup@myvolume' && load_begins &&
     operator "holdfast gc myvolume --delete; $advice --path /missed" &&
     in_copy myvolume-newer 'cmp missed /mnt/copy/missed'
 }
@@ -169,7 +169,8 @@ backup_is_right() {
   operator 'holdfast restore myvolume --as copy' && in_copy copy 'diff -r model /mnt/copy/years'
 }
 backup_restores() {
-  { within 90 backup_is_right || backup_is_right; } && operator 'holdfast status myvolume' | grep '"backed_up": "'
+  { within 90 backup_is_right || backup_is_right; } && operator 'holdfast status myvolume' | grep '"backed_up": "' &&
+    one_backup_runs
 }
 
 sums() { inside "$1" bash -euc "cd $2 && cksum *"; }
@@ -186,7 +187,7 @@ settings() {
 }
 
 restart_changes_nothing() {
-  nodes_restart && operator 'holdfast cluster wait; systemctl restart holdfast@myvolume holdfast-backup@myvolume' &&
+  nodes_restart && operator "holdfast cluster wait; systemctl restart holdfast@myvolume $backup_unit" &&
     files_are_right client1 && within 60 has_voters ${#nodes[@]} && settings | diff "$machines/settings" -
 }
 
@@ -205,8 +206,18 @@ first_year() {
       holdfast access grant myvolume client2.example.net --read-only
       holdfast access enforce myvolume --yes
       systemctl start holdfast@myvolume; mkdir model $mount/years /mnt/copy" &&
-    by_page backup 'enable --now holdfast-backup@' && settings >"$machines/settings"
+    backups_begin && settings >"$machines/settings"
 }
+
+backups_begin() {
+  backup_unit=holdfast-backup@myvolume
+  ((seed % 2)) || { by_page backup "enable --now $backup_unit"; return; }
+  backup_unit=holdfast-upkeep
+  operator "echo UPKEEP_FLAGS=--check-every 1m --scrub-every 10m --exclude copy --exclude myvolume-newer \
+    >/etc/holdfast/upkeep.conf" && by_page checks "enable --now $backup_unit"
+}
+# Two would delete each other's backups.
+one_backup_runs() { operator "pgrep -cf '^/usr/bin/holdfast (backup|upkeep)'" | grep -x 1; }
 
 under_load() { load_begins && "$@" && load_ends; }
 
