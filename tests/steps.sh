@@ -76,6 +76,19 @@ tree() {
 # Kills a process and its descendants. The process goes first, so that it cannot start more.
 end_tree() { tree "$1" kill 2>/dev/null; }
 
+# stacks NAME PID: saves the stacks of a step's processes, and the requests that wait for mounts.
+stacks() {
+  tests/stacks.sh "$2" "$PWD/target/(tests-run|suites|machines)/" >"$log/$1.stacks"
+  echo "no end: the stacks are in $log/$1.stacks"
+}
+
+# Saves the stacks of a step that has no deadline, once it has printed nothing for 20 minutes.
+stacks_after_silence() {
+  while sleep 5 && [ -e "$log/$1.runs" ]; do
+    if [ -n "$(find "$log/$1" -mmin +20)" ]; then stacks "$1" $$; return; fi
+  done
+}
+
 # give_up NAME PID SECONDS: ends a step that takes too long. Its log says what it, or any process in an uninterruptible
 # sleep, was waiting for.
 give_up() {
@@ -85,6 +98,7 @@ give_up() {
     unfinished "$log/$1"
     tree "$2" waits
     for pid in $(ps -eo pid=,stat= | awk '$2 ~ /^D/ {print $1}'); do waits "$pid"; done
+    stacks "$1" "$2"
   } >>"$log/$1"
   end_tree "$2"
   echo "124 $3" >"$log/$1.ended"
@@ -95,7 +109,10 @@ step() {
   local name=$1 start=$SECONDS status=0
   shift
   printf '\n=== %s\n' "$name"
+  touch "$log/$name.runs"
+  stacks_after_silence "$name" &
   "$@" 2>&1 | tee "$log/$name" || status=$?
+  rm -f "$log/$name.runs"
   record "$name" "$status" $((SECONDS - start))
 }
 

@@ -95,6 +95,7 @@ mod self_wait;
 mod sessions;
 mod slow_disk;
 mod snapshots;
+mod stacks;
 mod stage;
 mod suspend;
 mod systemd;

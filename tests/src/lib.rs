@@ -31,6 +31,7 @@ pub mod s3;
 pub mod scene;
 pub mod shared;
 pub mod shim;
+pub mod stacks;
 pub mod stores;
 pub mod tls;
 pub mod torn_disk;

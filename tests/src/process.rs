@@ -344,6 +344,10 @@ fn run_watched(mut command: Command, deadline: Duration, mut watch: impl FnMut(u
         match child.try_wait().expect("wait for a child") {
             Some(status) => break status.code(),
             None if start.elapsed() > deadline => {
+                // Tests end commands on purpose by shorter deadlines.
+                if deadline >= Duration::from_secs(30) {
+                    crate::stacks::record();
+                }
                 let _ = child.kill();
                 let _ = child.wait();
                 break None;
@@ -377,7 +381,10 @@ pub fn wait_for<T>(what: &str, mut ready: impl FnMut() -> Option<T>) -> T {
         if let Some(value) = ready() {
             return value;
         }
-        assert!(start.elapsed() < Duration::from_secs(90), "gave up after 90 seconds of waiting for: {what}");
+        if start.elapsed() > Duration::from_secs(90) {
+            crate::stacks::record();
+            panic!("gave up after 90 seconds of waiting for: {what}");
+        }
         std::thread::sleep(Duration::from_millis(20));
     }
 }

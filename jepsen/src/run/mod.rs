@@ -145,6 +145,7 @@ fn join(threads: Vec<JoinHandle<()>>, parts: &[Part]) -> Result<(), String> {
     let deadline = Instant::now() + CLIENTS_END_WITHIN;
     while !threads.iter().all(JoinHandle::is_finished) {
         if Instant::now() > deadline {
+            holdfast_tests::stacks::record();
             let open = |part: &Part| format!("{} {:?}", part.workload.name(), part.scene.recorder.open_calls());
             let open: Vec<_> = parts.iter().map(open).collect();
             return Err(format!("clients hang after the last fault; their open calls: {}", open.join(", ")));
