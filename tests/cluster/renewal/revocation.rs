@@ -20,6 +20,7 @@ fn a_revoked_certificate_is_refused_everywhere_until_its_machine_has_a_new_key()
         fails 1 holdfast cert revoke n2/node.pem; says 'the certificate of node'
         fails 2 holdfast cert revoke admin/ca.pem; fails 1 holdfast cert revoke --undo ann/admin.pem
         holdfast access grant vol client; holdfast access grant vol laptop; holdfast access enforce --yes
+        fails 1 holdfast access revoke vol ann --all; says 'holdfast cert revoke'
         fails 1 on laptop cert revoke ann/admin.pem; says 'no administrator'
         works holdfast cert revoke $(holdfast cert list | awk '/laptop/ {print $1}'); says 'in use at 127.0.0.1'
         holdfast cert revoke ann/admin.pem; soon grep -q 'stream of changes ended' backup.log

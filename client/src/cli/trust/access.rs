@@ -7,7 +7,7 @@ use crate::cli::{ClusterFlags, block_on, print_json, print_line};
 use comfy_table::{ContentArrangement, Table, presets};
 use holdfast_common::error::ClientError;
 use holdfast_meta::admin::{Change, ask_leader, change};
-use holdfast_proto::pb;
+use holdfast_proto::{FsErrno, pb};
 use serde_json::json;
 use std::process::ExitCode;
 
@@ -152,7 +152,14 @@ fn revoke(args: &RevokeArgs) -> Result<(), ClientError> {
     let (meta, client) = split(&args.words);
     let (url, config) = ClusterFlags { meta, tls: args.tls.clone() }.load()?;
     let volume = if args.all { None } else { Some(url.volume()?.to_owned()) };
-    block_on(change(&config, Change::Revoke { client: client.to_owned(), volume }))?;
+    let revoked = block_on(change(&config, Change::Revoke { client: client.to_owned(), volume }));
+    if revoked == Err(ClientError::Failed(FsErrno::NoEnt.to_string())) {
+        return Err(ClientError::Failed(format!(
+            "\"{client}\" has no such grant: see `holdfast access list`. To shut a certificate out, also that of an \
+             administrator, use `holdfast cert revoke`"
+        )));
+    }
+    revoked?;
     print_line(&format!("{client}: revoked"));
     Ok(())
 }
