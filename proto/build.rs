@@ -45,6 +45,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         .boxed("holdfast.v1.RestoreVolumeOp.settings")
         .boxed("holdfast.v1.RestoreVolumeOp.access")
         .boxed("holdfast.v1.NoteBackupOp.recovery")
+        .boxed("holdfast.v1.SetReplicaOp.replica")
+        .boxed("holdfast.v1.NoteReplicaOp.progress")
         // Few pieces have one.
         .boxed("holdfast.v1.Piece.origin")
         // prost derives neither for a message with a list of messages, and programs of 0.3 rely on both.

@@ -44,9 +44,38 @@ pub fn status(status: &pb::VolumeStatusReply) -> Value {
     value["unsaved"] = status.unsaved.iter().map(unsaved).collect();
     value["waiting_jobs"] = status.waiting_jobs.as_ref().map(waiting_jobs).into();
     value["upkeep"] = upkeep(status).into();
+    value["replicas"] = status.replicas.iter().map(replica).collect();
     value["cache_groups"] = status.cache_groups.iter().map(cache_group).collect();
     value["sources"] = status.sources.iter().map(|of| source(of, &status.sources_without_credentials)).collect();
     value
+}
+
+/// The same with the age of each replica's state. `now_ms`: milliseconds since 1970.
+#[doc(hidden)]
+pub fn status_at(volume: &pb::VolumeStatusReply, now_ms: i64) -> Value {
+    let mut value = status(volume);
+    for (at, replica) in volume.replicas.iter().enumerate() {
+        let stored = replica.progress.as_ref().and_then(|progress| progress.stored);
+        let age_ms = stored.map(|stored| now_ms.saturating_sub(stored.time_ms).max(0));
+        value["replicas"][at]["age_seconds"] = age_ms.map(|age_ms| age_ms as f64 / 1000.0).into();
+    }
+    value
+}
+
+fn replica(replica: &pb::Replica) -> Value {
+    let (storage, progress) = (replica.storage.clone().unwrap_or_default(), replica.progress.clone().unwrap_or_default());
+    let time = |position: pb::LogPosition| rfc3339(position.time_ms / 1000);
+    json!({
+        "name": replica.name,
+        "kind": storage.kind,
+        "url": storage.url,
+        "options": storage.options,
+        "upload_limit": replica.upload_limit,
+        "state_of": progress.stored.map(time),
+        "copier_seen": progress.noted.map(time),
+        "lacking_blocks": progress.lacking,
+        "problem": Some(progress.problem).filter(|problem| !problem.is_empty()),
+    })
 }
 
 fn upkeep(status: &pb::VolumeStatusReply) -> Option<Value> {

@@ -56,6 +56,12 @@ pub(crate) const CHECK_TIME: (&str, &str) = (
 );
 pub(crate) const CHECK_DEADLINE: (&str, &str) =
     ("holdfast_metad_check_deadline_timestamp_seconds", "When that check is overdue, since 1970");
+pub(crate) const REPLICA_TIME: (&str, &str) = (
+    "holdfast_metad_replica_timestamp_seconds",
+    "Time of the newest state that a replica has, since 1970; 0: it has none",
+);
+pub(crate) const REPLICA_LACKING: (&str, &str) =
+    ("holdfast_metad_replica_lacking_blocks", "Blocks that a replica lacks because their writers never uploaded them");
 pub(crate) const CHECK_FAILED: (&str, &str) =
     ("holdfast_metad_check_failed", "1 while that check has found a problem, or cannot finish");
 /// Name and description. Only the leader has these series, and only for groups with members.

@@ -86,10 +86,11 @@ pub fn with_deadlines(volume: &VolumeStatusReply) -> impl Iterator<Item = (&Chec
 
 /// One line for each check of a volume that has a problem or is overdue.
 pub fn complaints(volume: &VolumeStatusReply, now: i64) -> impl Iterator<Item = String> {
-    with_deadlines(volume).filter_map(move |(state, deadline)| {
+    let of_checks = with_deadlines(volume).filter_map(move |(state, deadline)| {
         let overdue = deadline.filter(|deadline| *deadline < now).map(|_| "overdue: see `holdfast upkeep --help`");
         Some(format!("{}: {}", name(state.check()), problem(state).or(overdue)?))
-    })
+    });
+    of_checks.chain(volume.replicas.iter().filter_map(move |replica| crate::replicas::complaint(replica, now)))
 }
 
 #[cfg(test)]

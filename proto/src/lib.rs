@@ -24,6 +24,8 @@ pub mod ownership;
 pub mod places;
 pub mod range_lock;
 mod redact;
+#[doc(hidden)]
+pub mod replicas;
 pub mod session_key;
 pub mod slice_id;
 pub mod stat;

@@ -133,6 +133,8 @@ operations! {
     ExpireSessionsOp => ExpireSessions, "expire_sessions", Empty, Leader, Keeps;
     FormatVolumeOp => FormatVolume, "format_volume", VolumeReply, Anyone, Grows;
     ConfigVolumeOp => ConfigVolume, "config_volume", VolumeReply, Anyone, Changes;
+    SetReplicaOp => SetReplica, "set_replica", Empty, Anyone, Changes;
+    NoteReplicaOp => NoteReplica, "note_replica", NoteReplicaReply, Anyone, Keeps;
     RepairOp => Repair, "repair", RepairOpReply, Leader, Changes;
     EmptyTrashOp => EmptyTrash, "empty_trash", Empty, Leader, Changes;
     FoundOp => Found, "found", Empty, Leader, Keeps;

@@ -120,6 +120,8 @@ pub enum LaterFeature {
     AcceptedWrites,
     /// A client gets the locks of a session that has timed out back, if nobody has taken them.
     LapsedLocks,
+    /// Volumes have replicas in other buckets.
+    Replicas,
 }
 
 impl LaterFeature {
@@ -131,7 +133,7 @@ impl LaterFeature {
             LaterFeature::MovedSources | LaterFeature::Whiteouts | LaterFeature::SnapshotTimes => 3,
             LaterFeature::FileFlags | LaterFeature::Tmpfiles | LaterFeature::Changes => 3,
             LaterFeature::Revocations => 4,
-            LaterFeature::RestoredAccess | LaterFeature::PlacedBackups => 4,
+            LaterFeature::RestoredAccess | LaterFeature::PlacedBackups | LaterFeature::Replicas => 4,
             LaterFeature::Checks | LaterFeature::AcceptedWrites | LaterFeature::LapsedLocks => 4,
         }
     }

@@ -45,7 +45,7 @@ impl Admin {
 
     /// Reads the state and then its changes from one node, until that node fails or is silent.
     async fn follow(&mut self) {
-        let request = &pb::DumpRequest { volume: VOLUME.into(), follow: true, readable: false };
+        let request = &pb::DumpRequest { volume: VOLUME.into(), follow: true, ..Default::default() };
         let mut frames = self.call(PATIENCE, |mut node| async move { node.dump(request.clone()).await }).await;
         let (mut backup, mut is_first) = (Backup::default(), true);
         while let Ok(Ok(Some(frame))) = tokio::time::timeout(PATIENCE, frames.message()).await {

@@ -2,6 +2,8 @@
 //! Those of some slices are compressed or encrypted, and have a header (codec/frames.rs): the id of the slice says so.
 //! JuiceFS has compressed and encrypted whole blocks, and may have named them differently.
 
+mod nearer;
+
 use crate::codec::cipher::{Cipher, fresh_salt};
 use crate::codec::formats::Formats;
 use crate::codec::frames::{self, Header};
@@ -17,9 +19,11 @@ use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
 use holdfast_proto::{pb, slice_id};
+use nearer::Nearer;
 use parking_lot::Mutex;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Headers that are remembered for random reads. Each takes about 600 bytes.
 const HEADERS_MAX: usize = 1 << 14;
@@ -37,6 +41,8 @@ pub struct Bucket {
     pub(crate) rates: Arc<Rates>,
     /// Stands before it, and before those sources. Only `BlockStore` asks it.
     pub(crate) group: Option<Arc<dyn Group>>,
+    /// Only reads of blocks go there.
+    replica: Option<Arc<Nearer>>,
 }
 
 /// An object of a listing.
@@ -60,7 +66,7 @@ enum Kind {
 /// A bucket that neither compresses nor encrypts.
 impl From<Arc<dyn ObjectStore>> for Bucket {
     fn from(objects: Arc<dyn ObjectStore>) -> Bucket {
-        Bucket { objects, formats: None, cipher: Ok(None), headers: Arc::default(), rates: Arc::default(), group: None }
+        Bucket { objects, formats: None, cipher: Ok(None), headers: Arc::default(), rates: Arc::default(), group: None, replica: None }
     }
 }
 
@@ -97,6 +103,18 @@ impl Bucket {
         let objects = object::open_rotating(&storage, &volume_prefix(settings), rates.clone(), rotation)?;
         let formats = Formats::of(&storage).map_err(ClientError::Usage)?;
         Ok(Bucket { rates, ..Bucket::new(objects, formats, Cipher::open(&storage, key)) })
+    }
+
+    /// Reads blocks from these objects first.
+    #[doc(hidden)]
+    pub fn read_first(&mut self, objects: Arc<dyn ObjectStore>) {
+        let bucket = Bucket { formats: self.formats, cipher: self.cipher.clone(), ..objects.into() };
+        self.replica = Some(Arc::new(Nearer::new(bucket)));
+    }
+
+    /// As `ObjectStore::read_time`, of the slower bucket that was read.
+    pub(crate) fn read_time(&self, len: u64) -> Option<Duration> {
+        self.objects.read_time(len).max(self.replica.as_ref().and_then(|replica| replica.bucket.read_time(len)))
     }
 
     /// All objects below the volume's prefix, as they are stored.
@@ -138,13 +156,47 @@ impl Bucket {
 
     /// A block, and the checksums behind it if it has some. They are not checked here.
     pub async fn get(&self, name: BlockName) -> Result<Bytes, BlockError> {
+        self.get_as(name, false).await
+    }
+
+    /// `was_damaged`: an earlier read has given wrong bytes, so a replica is the last choice.
+    pub(crate) async fn get_as(&self, name: BlockName, was_damaged: bool) -> Result<Bytes, BlockError> {
+        let Some(replica) = &self.replica else { return self.get_here(name).await };
+        Box::pin(replica.read(name, was_damaged, replica.bucket.get_here(name), self.get_here(name))).await
+    }
+
+    /// The object of a block as it is stored, for another bucket. Without the key, only its form and size are checked.
+    #[doc(hidden)]
+    pub async fn get_stored(&self, name: BlockName, crc32c: Option<u32>) -> Result<Bytes, BlockError> {
+        let object = found(name, self.objects.get_sized(&self.key(name), name.len.into()).await.map(Some))?;
+        let checked = match (self.kind(name), &self.cipher) {
+            (Kind::Framed, Err(_)) => frames::may_be_sealed(&object, name.len).then_some(()).ok_or(Flaw::Undecodable),
+            (Kind::Juicefs, Err(_)) => Flaw::check_size(name, self.plain_size(name, object.len() as u64)),
+            _ => Flaw::check(name, crc32c, &found(name, self.decode(name, object.clone()).await)?).map(drop),
+        };
+        checked.map(|()| object).map_err(|flaw| BlockError::Flawed(name, flaw))
+    }
+
+    /// Whether the name of a block says which size its object has.
+    #[doc(hidden)]
+    pub fn is_plain(&self, name: BlockName) -> bool {
+        matches!(self.kind(name), Kind::Plain)
+    }
+
+    async fn get_here(&self, name: BlockName) -> Result<Bytes, BlockError> {
         let decoded =
             async { self.decode(name, self.objects.get_sized(&self.key(name), name.len.into()).await?).await };
         found(name, decoded.await)
     }
 
-    /// A part of the same. `range` begins inside it, and what is behind its end is left out.
+    /// A part of what `get` returns. `range` begins inside it, and what is behind its end is left out.
     pub async fn get_range(&self, name: BlockName, range: Range<u64>) -> Result<Bytes, BlockError> {
+        let Some(replica) = &self.replica else { return self.get_range_here(name, range).await };
+        let near = replica.bucket.get_range_here(name, range.clone());
+        Box::pin(replica.read(name, false, near, self.get_range_here(name, range))).await
+    }
+
+    async fn get_range_here(&self, name: BlockName, range: Range<u64>) -> Result<Bytes, BlockError> {
         let (start, end, len) = (range.start as usize, range.end as usize, name.len as usize);
         match self.kind(name) {
             Kind::Plain => found(name, self.objects.get_range(&self.key(name), range).await.map(Some)),
@@ -154,7 +206,7 @@ impl Bucket {
                 let header = found(name, self.header(name).await)?;
                 Ok(cut(&Bytes::copy_from_slice(&header.end), start + 1 - len..end + 1 - len))
             }
-            Kind::Framed | Kind::Juicefs => Ok(cut(&self.get(name).await?, start..end)),
+            Kind::Framed | Kind::Juicefs => Ok(cut(&self.get_here(name).await?, start..end)),
         }
     }
 

@@ -15,6 +15,8 @@ pub mod imports;
 pub mod keys;
 pub mod object;
 pub mod read;
+#[doc(hidden)]
+pub mod replica;
 pub mod staging;
 mod store;
 

@@ -103,13 +103,13 @@ impl BlockStore {
             self.disk_for_copies().inspect(|disk| disk.put(name, bytes.clone().into()));
             return Ok(self.crypt(name, 0, bytes));
         }
-        self.fetch_and_keep(name).await
+        self.fetch_and_keep(name, false).await
     }
 
     /// Reads a block that came damaged once more, and not from a cache.
     pub async fn get_again(&self, name: BlockName) -> Result<Bytes, BlockError> {
         self.forget(name);
-        tokio::join!(self.fetch_and_keep(name), self.ask_group(Verb::Forget, name)).0
+        tokio::join!(self.fetch_and_keep(name, true), self.ask_group(Verb::Forget, name)).0
     }
 
     /// As `Bucket::get_range`.
@@ -148,7 +148,7 @@ impl BlockStore {
     /// As `ObjectStore::read_time`, of the slowest among the bucket, the sources and the cache group.
     pub fn read_time(&self, len: u64) -> Option<Duration> {
         let of_group = self.bucket.group.as_ref().and_then(|group| group.read_time());
-        self.bucket.objects().read_time(len).max(self.imports.read_time(len)).max(of_group)
+        self.bucket.read_time(len).max(self.imports.read_time(len)).max(of_group)
     }
 
     /// As `ObjectStore::is_uploading`.
@@ -175,7 +175,7 @@ impl BlockStore {
         {
             let body = match self.read_group(Verb::Get, name).await {
                 Some(bytes) => bytes.into(),
-                None => cipher::for_disk(&self.cipher, name, self.fetch(name).await?.into()),
+                None => cipher::for_disk(&self.cipher, name, self.fetch(name, false).await?.into()),
             };
             disk.put_patiently(name, body).await;
         }
@@ -225,18 +225,18 @@ impl BlockStore {
         }
     }
 
-    async fn fetch(&self, name: BlockName) -> Result<Bytes, BlockError> {
+    async fn fetch(&self, name: BlockName, was_damaged: bool) -> Result<Bytes, BlockError> {
         if let Some(imported) = self.imports.get(name, 0..name.len.into()).await {
             return imported;
         }
         match self.staged(name).await {
             Some(bytes) => Ok(bytes),
-            None => self.bucket.get(name).await,
+            None => self.bucket.get_as(name, was_damaged).await,
         }
     }
 
-    async fn fetch_and_keep(&self, name: BlockName) -> Result<Bytes, BlockError> {
-        self.fetch(name).await.inspect(|bytes| self.keep(name, bytes.clone().into()))
+    async fn fetch_and_keep(&self, name: BlockName, was_damaged: bool) -> Result<Bytes, BlockError> {
+        self.fetch(name, was_damaged).await.inspect(|bytes| self.keep(name, bytes.clone().into()))
     }
 
     /// Drops a block from this machine. An upload that has begun ends first, or it would bring the object back.

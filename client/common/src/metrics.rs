@@ -32,6 +32,11 @@ pub const GROUP_HITS: &str = "holdfast_mount_cache_group_hits_total";
 pub const GROUP_MISSES: &str = "holdfast_mount_cache_group_misses_total";
 pub const GROUP_BYTES: &str = "holdfast_mount_cache_group_bytes_total";
 pub const GROUP_FAILURES: &str = "holdfast_mount_cache_group_failures_total";
+/// With `--replica`.
+#[doc(hidden)]
+pub const REPLICA_HITS: &str = "holdfast_mount_replica_hits_total";
+#[doc(hidden)]
+pub const REPLICA_MISSES: &str = "holdfast_mount_replica_misses_total";
 /// Of `holdfast cache serve`.
 pub const MEMBER_READS: &str = "holdfast_cache_reads_total";
 pub const MEMBER_SERVED_BYTES: &str = "holdfast_cache_served_bytes_total";
@@ -112,6 +117,8 @@ fn describe() {
     describe_counter!(GROUP_MISSES, "The same that it has not given, so that they were read from the object store");
     describe_counter!(GROUP_BYTES, "Bytes that the cache group has given");
     describe_counter!(GROUP_FAILURES, "Requests to a member that was silent, slow or unable, or has refused");
+    describe_counter!(REPLICA_HITS, "With --replica: reads that the replica has served");
+    describe_counter!(REPLICA_MISSES, "With --replica: reads that went to the volume's own bucket");
     describe_counter!(MEMBER_READS, "Only of a member of a cache group: objects, or parts of them, that it has served");
     describe_counter!(MEMBER_SERVED_BYTES, "Bytes of these");
     describe_counter!(

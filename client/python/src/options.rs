@@ -43,6 +43,7 @@ pub fn of(meta: Option<&str>, given: &Bound<'_, PyDict>) -> PyResult<Options> {
             "write_buffer" => options.write_buffer(value.extract()?),
             "read_ahead" => options.read_ahead(value.extract()?),
             "max_uploads" => options.max_uploads(value.extract()?),
+            "replica" => options.replica(value.extract::<String>()?),
             "cache_group" => options.cache_group(value.extract::<String>()?),
             "fill_group_cache" => options.fill_group_cache(value.extract()?),
             "copy_group_cache" => options.copy_group_cache(value.extract()?),

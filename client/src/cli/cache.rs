@@ -84,6 +84,9 @@ struct Serve {
     /// Most bytes a second from the object store; 0: no limit [default: that of the volume]
     #[arg(long, value_name = "SIZE", value_parser = size::parse_rate)]
     download_limit: Option<u64>,
+    /// Read objects from this replica first (`holdfast replica`), and from the volume's bucket what it lacks
+    #[arg(long, value_name = "NAME")]
+    replica: Option<String>,
     /// Serve /metrics for Prometheus on this address of the loopback interface
     #[arg(long, value_name = "ADDRESS")]
     metrics: Option<String>,
@@ -108,6 +111,7 @@ fn setup(args: &Serve) -> Result<(Setup, PathBuf), ClientError> {
     let mut setup = Setup::new(config, url.volume()?, &format!("cache serve {}", args.cache_group), Purpose::Files);
     (setup.key, setup.vfs.read_only) = (KeyFile::or_variable(args.encrypt_key.as_deref()), true);
     setup.vfs.jobs = Jobs::None;
+    setup.replica.clone_from(&args.replica);
     let (cache_dir, cache_size, free_space_ratio) = (args.cache_dir.clone(), args.cache_size, args.free_space_ratio);
     let cache = CacheFlags { cache_dir, cache_size, free_space_ratio, ..CacheFlags::default() };
     let cache = cache.without_mount(&setup.volume)?;

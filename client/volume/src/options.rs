@@ -205,6 +205,12 @@ impl Options {
         self
     }
 
+    /// Reads objects from this replica of the volume first, and from the volume's own bucket what is missing there.
+    pub fn replica(mut self, name: impl Into<String>) -> Options {
+        self.setup.replica = Some(name.into());
+        self
+    }
+
     /// Reads through the caches of this group of machines, so that the store sends each block once for all of them.
     pub fn cache_group(mut self, name: impl Into<String>) -> Options {
         self.setup.group.get_or_insert_default().name = name.into();

@@ -5,7 +5,7 @@ use crate::rpc::requests::propose::Proposer;
 use crate::sealing::Sealing;
 use holdfast_proto::pb::{self, mutation};
 use holdfast_rules::query::background;
-use holdfast_rules::store::{KvCommit, StoreError, read};
+use holdfast_rules::store::{KvCommit, StoreError, read, replica_record};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,8 +21,8 @@ pub async fn run(node: Arc<RaftNode>, proposer: Arc<Proposer>, sealing: Arc<Seal
         super::reseal_sources::once(&node, &proposer, &sealing).await;
         match due(&node, &sealing) {
             Ok(due) => {
-                for op in due {
-                    reseal(&proposer, op).await;
+                for (volume, op) in due {
+                    reseal(&proposer, volume, op).await;
                 }
             }
             Err(error) => tracing::warn!(%error, "look for credentials to encrypt"),
@@ -30,30 +30,34 @@ pub async fn run(node: Arc<RaftNode>, proposer: Arc<Proposer>, sealing: Arc<Seal
     }
 }
 
-fn due(node: &RaftNode, sealing: &Sealing) -> Result<Vec<pb::ConfigVolumeOp>, StoreError> {
+/// The operations, each with the name of its volume.
+fn due(node: &RaftNode, sealing: &Sealing) -> Result<Vec<(String, mutation::Op)>, StoreError> {
+    let renew = |storage: &mut Option<pb::Storage>| {
+        let before = storage.clone();
+        storage.iter_mut().filter(|storage| sealing.is_due(storage)).for_each(|storage| sealing.seal(storage));
+        *storage != before
+    };
     node.store().view(|view| {
         let mut due = Vec::new();
-        for volume in background::volumes(view)? {
-            let mut storage = read::settings(view, volume.id)?.storage;
-            if let Some(storage) = storage.as_mut().filter(|storage| sealing.is_due(storage)) {
-                let before = storage.clone();
-                sealing.seal(storage);
-                if *storage != before {
-                    due.push(pb::ConfigVolumeOp {
-                        name: volume.name,
-                        storage: Some(storage.clone()),
-                        ..Default::default()
-                    });
+        for pb::VolumeSettings { id, name, .. } in background::volumes(view)? {
+            for mut replica in replica_record::all(view, id)? {
+                if renew(&mut replica.storage) | renew(&mut replica.readers) {
+                    let op = pb::SetReplicaOp { replaces: replica.id, replica: Some(replica.into()) };
+                    due.push((name.clone(), mutation::Op::SetReplica(op)));
                 }
+            }
+            let mut storage = read::settings(view, id)?.storage;
+            if renew(&mut storage) {
+                let op = pb::ConfigVolumeOp { name: name.clone(), storage, ..Default::default() };
+                due.push((name, mutation::Op::ConfigVolume(op)));
             }
         }
         Ok(due)
     })
 }
 
-async fn reseal(proposer: &Arc<Proposer>, op: pb::ConfigVolumeOp) {
-    let volume = op.name.clone();
-    match proposer.propose_local(mutation::Op::ConfigVolume(op)).await {
+async fn reseal(proposer: &Arc<Proposer>, volume: String, op: mutation::Op) {
+    match proposer.propose_local(op).await {
         Ok(_) => tracing::info!(volume, "encrypted the object store's credentials with the newest key"),
         // The next round tries again, if this node still leads.
         Err(failure) => tracing::debug!(volume, message = failure.message, "encrypt credentials"),

@@ -7,7 +7,7 @@ use crate::sealing::Sealing;
 use holdfast_proto::limits::SOURCES_MAX;
 use holdfast_proto::pb::Storage;
 use holdfast_rules::query::background;
-use holdfast_rules::store::{KvCommit, KvRead, StoreError, read, source_record};
+use holdfast_rules::store::{KvCommit, KvRead, StoreError, read, replica_record, source_record};
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -37,10 +37,15 @@ fn credentials(view: &dyn KvRead) -> Result<Vec<Credentials>, StoreError> {
     let mut all = Vec::new();
     for volume in background::volumes(view)? {
         let storage = read::settings(view, volume.id)?.storage.unwrap_or_default();
-        all.push(Credentials { owner: format!("volume {}", volume.name), command: "config", storage });
+        all.push(Credentials { owner: format!("volume {}", volume.name), command: "config --update-credentials", storage });
+        for replica in replica_record::all(view, volume.id)? {
+            let owner = format!("replica {} of volume {}", replica.name, volume.name);
+            let both = replica.storage.into_iter().chain(replica.readers);
+            all.extend(both.map(|storage| Credentials { owner: owner.clone(), command: "replica add", storage }));
+        }
         for source in source_record::sources(view, volume.id, SOURCES_MAX)? {
             let storage = source_record::secrets(view, volume.id, source.id)?.unwrap_or_default();
-            all.push(Credentials { owner: format!("a source of volume {}", volume.name), command: "import", storage });
+            all.push(Credentials { owner: format!("a source of volume {}", volume.name), command: "import --update-credentials", storage });
         }
     }
     Ok(all)
@@ -51,7 +56,7 @@ fn problem(all: &[Credentials], sealing: &Sealing) -> Option<String> {
     if let Some(Credentials { owner, command, .. }) = closed_to(sealing) {
         return Some(format!(
             "its secrets.key cannot decrypt the credentials of {owner}: copy that file from another node and restart; \
-             if the key is lost, run `holdfast {command} --update-credentials`"
+             if the key is lost, run `holdfast {command}`"
         ));
     }
     let owner = &closed_to(&sealing.after_restart()?)?.owner;

@@ -84,6 +84,11 @@ impl FileAudit {
                 Did::Volume(format!("format volume {}", op.settings.as_ref().map_or("", |settings| &settings.name)))
             }
             Op::ConfigVolume(op) => Did::Volume(changed_settings(op)),
+            Op::SetReplica(op) => {
+                let pb::Replica { name, volume, storage, .. } = op.replica.as_deref()?;
+                let verb = if storage.is_some() { "set" } else { "remove" };
+                Did::Volume(format!("{verb} replica {name:?} of volume {volume}"))
+            }
             Op::SetSource(op) => Did::Volume(format!("change a source of imports of volume {}", op.volume)),
             Op::Ahead(op) if self.lines.is_some() => {
                 let ops = op.steps.iter().filter_map(|step| step.mutation.as_ref()?.op.as_ref());

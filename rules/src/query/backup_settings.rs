@@ -2,7 +2,7 @@
 
 use crate::apply::sessions::access;
 use crate::store::keys::{self, kind};
-use crate::store::{KvRead, StoreError, read, revocation_record};
+use crate::store::{KvRead, StoreError, read, replica_record, revocation_record};
 use holdfast_proto::pb;
 
 /// Whether the settings are made of keys of this kind.
@@ -23,6 +23,6 @@ pub fn of(view: &dyn KvRead, volume: u32) -> Result<Option<pb::BackupSettings>, 
     let mut grants = read::grants(view, &keys::grants())?;
     grants.retain(|grant| grant.volume.is_empty() || grant.volume == settings.name);
     let access = pb::VolumeAccess { enforced: !access::is_open(view)?, grants };
-    let revoked = revocation_record::all(view)?;
-    Ok(Some(pb::BackupSettings { volume: Some(settings), access: Some(access), cluster: String::new(), revoked }))
+    let (revoked, replicas) = (revocation_record::all(view)?, replica_record::public(view, volume)?);
+    Ok(Some(pb::BackupSettings { volume: Some(settings), access: Some(access), cluster: String::new(), revoked, replicas }))
 }

@@ -6,9 +6,9 @@ use crate::apply::clone;
 use crate::apply::context::Ruling;
 use crate::store::codec::Record;
 use crate::store::records::{Deleted, Settings};
-use crate::store::{KvRead, StoreError, keys, read};
+use crate::store::{KvRead, StoreError, keys, read, replica_record};
 use holdfast_proto::ownership::Ownership;
-use holdfast_proto::{limits, pb};
+use holdfast_proto::{limits, pb, replicas};
 use std::ops::ControlFlow;
 
 /// Keys that one query looks at. Slices that a backup needs are skipped, and may be many.
@@ -51,12 +51,15 @@ pub(super) fn ownership(view: &dyn KvRead, volume: u32) -> Result<Ownership, Sto
     Ok(Ownership::of(&Settings::decode(&settings)?.0, read::counters(view)?.next_session))
 }
 
-/// The log index of the oldest backup or clone: it needs slices that were deleted after it. u64::MAX if there is none.
+/// The log index of the oldest backup, copier or clone: it needs slices that were deleted after it. u64::MAX: none.
 fn needed_after(view: &View<'_>) -> Result<u64, StoreError> {
     let now = read::clock(view.kv)?.sec;
     let backups = read::backups(view.kv, view.volume)?;
     let fresh = backups.filter(|backups| now.saturating_sub(backups.noted.sec) < limits::BACKUP_KEEPS_OBJECTS_S);
-    Ok(fresh.map_or(u64::MAX, |backups| backups.oldest).min(clone::needs_deleted_after(view.kv, view.volume)?))
+    let copiers = replica_record::all(view.kv, view.volume)?.into_iter().filter_map(|replica| replica.progress);
+    let copiers = copiers.filter_map(|progress| replicas::needed_after(&progress, now));
+    let clones = clone::needs_deleted_after(view.kv, view.volume)?;
+    Ok(copiers.chain(fresh.map(|backups| backups.oldest)).fold(clones, u64::min))
 }
 
 #[cfg(test)]

@@ -3,14 +3,17 @@
 use super::{View, background};
 use crate::apply::context::Ruling;
 use crate::apply::sessions::access;
+use crate::store::replica_record;
 use holdfast_proto::pb;
 
 pub fn answer(view: &View<'_>, identity: &str) -> Ruling<pb::ListVolumesReply> {
-    let mut volumes = Vec::new();
+    let (mut volumes, mut replicas) = (Vec::new(), Vec::new());
     for volume in background::volumes(view.kv)? {
         if access::of(view.kv, identity, &volume.name)?.is_some() {
+            let own = replica_record::public(view.kv, volume.id)?.into_iter();
+            replicas.extend(own.map(|replica| pb::Replica { progress: None, ..replica }));
             volumes.push(volume);
         }
     }
-    Ok(pb::ListVolumesReply { volumes })
+    Ok(pb::ListVolumesReply { volumes, replicas })
 }

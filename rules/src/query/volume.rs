@@ -4,7 +4,7 @@
 use super::{View, background};
 use crate::apply::context::Ruling;
 use crate::apply::sessions::access;
-use crate::store::{backup_record, read, source_record, upkeep_record};
+use crate::store::{backup_record, read, replica_record, source_record, upkeep_record};
 use holdfast_proto::limits::SOURCES_MAX;
 use holdfast_proto::{FsErrno, pb};
 
@@ -41,9 +41,25 @@ pub fn answer(view: &View<'_>, identity: &str, query: &pb::VolumeQuery) -> Rulin
         sessions: sessions.into_iter().map(|session| session.info).collect(),
         backed_up: backup_record::backed_up(view.kv, volume)?,
         recovery: backup_record::recovery(view.kv, volume)?,
+        replicas: replicas(view, identity, volume)?,
         unsaved: Vec::new(),
         upkeep: upkeep_record::status(view.kv, volume)?,
         waiting_jobs: None,
         cache_groups: Vec::new(),
     })
+}
+
+/// If a replica has credentials for readers, only administrators get those that can write.
+fn replicas(view: &View<'_>, identity: &str, volume: u32) -> Ruling<Vec<pb::Replica>> {
+    let mut all = replica_record::all(view.kv, volume)?;
+    for replica in &mut all {
+        let storage = replica.storage.get_or_insert_default();
+        if !access::may_administer(view.kv, identity)?
+            && let Some(readers) = replica.readers.take()
+        {
+            (storage.secrets, storage.sealed) = (readers.secrets, readers.sealed);
+        }
+        (view.unseal)(storage);
+    }
+    Ok(all)
 }

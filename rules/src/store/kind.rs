@@ -65,6 +65,8 @@ kinds! {
     LAPSED = 0x3e,
     #[doc(hidden)]
     UPKEEP = 0x45,
+    #[doc(hidden)]
+    REPLICAS = 0x46,
     REPAIRED = 0x54,
     NODE = 0x50,
     FOUNDING = 0x51,

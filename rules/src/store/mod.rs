@@ -25,6 +25,8 @@ pub mod quota_record;
 pub mod read;
 pub mod records;
 #[doc(hidden)]
+pub mod replica_record;
+#[doc(hidden)]
 pub mod revocation_record;
 #[doc(hidden)]
 pub mod slot_record;

@@ -1,4 +1,4 @@
-//! The flags with which mounts and gateways use a cache group.
+//! The flags with which mounts and gateways read from nearer places: a cache group, and a replica.
 
 use holdfast_blocks::group::GroupConfig;
 use holdfast_proto::limits;
@@ -15,10 +15,14 @@ pub struct GroupFlags {
     /// Also keep what the group gives in --cache-dir
     #[arg(long)]
     copy_group_cache: bool,
+    /// Read objects from this replica first (`holdfast replica`), and from the volume's bucket what it lacks
+    #[arg(long, value_name = "NAME")]
+    replica: Option<String>,
 }
 
 impl GroupFlags {
     pub fn apply(&self, setup: &mut Setup) {
+        setup.replica.clone_from(&self.replica);
         let (fills, keeps_copies) = (self.fill_group_cache, self.copy_group_cache);
         setup.group = self.cache_group.clone().map(|name| GroupConfig { name, fills, keeps_copies });
         if setup.group.is_none() && (fills || keeps_copies) {

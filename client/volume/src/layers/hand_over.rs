@@ -49,12 +49,16 @@ impl Standby {
     pub async fn after(setup: Setup, earlier: Option<&pb::VolumeSettings>) -> Result<Standby, Error> {
         let (meta, settings) = connect(&setup).await?;
         let earlier = earlier.filter(|earlier| earlier.uuid == settings.uuid);
-        let parts = Parts::new(&setup, meta.clone(), settings).or_else(|error| {
+        let mut parts = Parts::new(&setup, meta.clone(), settings).or_else(|error| {
             let parts = earlier.and_then(|earlier| Parts::new(&setup, meta, earlier.clone()).ok());
             let warn =
                 |_: &Parts| tracing::warn!(%error, "cannot use the volume's new settings: going on with the old ones");
             parts.inspect(warn).ok_or(error)
         })?;
+        // A mount must outlive the removal of its replica.
+        if let Err(error) = parts.use_replica(&setup).await {
+            tracing::warn!(%error, "cannot use the replica: reading from the volume's own bucket");
+        }
         Ok(Standby { parts, setup })
     }
 

@@ -4,6 +4,7 @@
 mod disks;
 mod hand_over;
 pub mod limits;
+pub mod replica;
 mod setup;
 mod unsaved;
 
@@ -72,7 +73,9 @@ impl Layers {
         let opened = meta.open_session(&setup.volume, &host, &setup.label).await;
         let session = opened.map_err(|error| Error::of_volume(error, &setup.volume))?;
         let layers = async {
-            let layers = Parts::new(&setup, meta.clone(), settings)?.assemble(&setup, session, None).await?;
+            let mut parts = Parts::new(&setup, meta.clone(), settings)?;
+            parts.use_replica(&setup).await?;
+            let layers = parts.assemble(&setup, session, None).await?;
             layers.start(&setup);
             Ok(layers)
         };

@@ -60,6 +60,8 @@ pub struct Setup {
     pub umask: u32,
     pub disks: Option<DiskSetup>,
     pub group: Option<GroupConfig>,
+    /// The name of the replica from which blocks are read first.
+    pub replica: Option<String>,
     /// With `meta.writeback`: a close returns before its blocks are uploaded.
     pub stages_in_memory: bool,
     /// Bytes a second. 0: no limit. None: that of the volume.
@@ -97,6 +99,7 @@ impl Setup {
             umask: 0o022,
             disks: None,
             group: None,
+            replica: None,
             stages_in_memory: true,
             upload_limit: None,
             download_limit: None,

@@ -126,20 +126,41 @@ impl Follower {
     /// Waits for changes after this log index. None: some of them are no longer in memory.
     pub async fn after(&mut self, index: u64) -> Option<Vec<Change>> {
         loop {
-            self.last.mark_unchanged();
-            {
-                let state = self.history.state.lock();
-                if index < state.whole_after {
-                    return None;
-                }
-                let from = state.changes.partition_point(|change| change.index <= index);
-                if from < state.changes.len() {
-                    return Some(state.changes.range(from..).cloned().collect());
-                }
+            let portion = self.portion(index, usize::MAX)?;
+            if !portion.changes.is_empty() {
+                return Some(portion.changes);
             }
-            self.last.changed().await.ok()?;
+            self.until_after(portion.index).await;
         }
     }
+
+    /// Waits until an entry after this log index is applied, whatever it changes.
+    pub(crate) async fn until_after(&mut self, index: u64) {
+        // The history has the sender, and outlives its followers.
+        let _ = self.last.wait_for(|last| *last > index).await;
+    }
+
+    /// The next changes after this log index, about `bytes_max` at most. None: as with `after`.
+    pub(crate) fn portion(&self, index: u64, bytes_max: usize) -> Option<Portion> {
+        let state = Some(self.history.state.lock()).filter(|state| index >= state.whole_after)?;
+        let (mut changes, mut bytes) = (Vec::new(), 0);
+        for change in state.changes.range(state.changes.partition_point(|change| change.index <= index)..) {
+            if bytes >= bytes_max {
+                return Some(Portion { changes, index: change.index - 1, is_all: false });
+            }
+            bytes += bytes_of(&change.pairs);
+            changes.push(change.clone());
+        }
+        Some(Portion { changes, index: state.last.max(index), is_all: true })
+    }
+}
+
+pub(crate) struct Portion {
+    pub changes: Vec<Change>,
+    /// The changes are complete up to this log index.
+    pub index: u64,
+    /// No later entry is applied.
+    pub is_all: bool,
 }
 
 impl Drop for Follower {

@@ -1,13 +1,13 @@
 //! The gRPC service that records the results of periodic checks, and their metrics.
 
 use super::upkeep::UpkeepServer;
-use crate::metrics::{CHECK_DEADLINE, CHECK_FAILED, CHECK_TIME};
+use crate::metrics::{CHECK_DEADLINE, CHECK_FAILED, CHECK_TIME, REPLICA_LACKING, REPLICA_TIME};
 use crate::rpc::connections::principal::Principal;
 use holdfast_proto::pb::checks_server::Checks;
 use holdfast_proto::version::LaterFeature;
 use holdfast_proto::{Op, checks, pb};
 use holdfast_rules::query::background;
-use holdfast_rules::store::{KvCommit, KvRead, StoreError, upkeep_record};
+use holdfast_rules::store::{KvCommit, KvRead, StoreError, replica_record, upkeep_record};
 use tonic::{Request, Response, Status};
 
 pub struct ChecksServer(pub UpkeepServer);
@@ -36,10 +36,18 @@ impl Checks for ChecksServer {
 
 /// Lines for Prometheus. They bypass the recorder, which would keep the series of a volume that is gone.
 pub fn metrics(view: &dyn KvRead) -> Result<String, StoreError> {
-    let mut families = [CHECK_TIME, CHECK_DEADLINE, CHECK_FAILED]
-        .map(|(name, help)| (name, format!("# HELP {name} {help}\n# TYPE {name} gauge\n")));
+    let family = |(name, help)| (name, format!("# HELP {name} {help}\n# TYPE {name} gauge\n"));
+    let mut families = [CHECK_TIME, CHECK_DEADLINE, CHECK_FAILED].map(family);
+    let mut of_replicas = [REPLICA_TIME, REPLICA_LACKING].map(family);
     for settings in background::volumes(view)? {
         let (volume, upkeep) = (settings.name.clone(), upkeep_record::status(view, settings.id)?);
+        for replica in replica_record::public(view, settings.id)? {
+            let progress = replica.progress.unwrap_or_default();
+            let values = [progress.stored.unwrap_or_default().time_ms / 1000, progress.lacking as i64];
+            for ((name, text), value) in of_replicas.iter_mut().zip(values) {
+                *text += &format!("{name}{{volume=\"{volume}\",replica=\"{}\"}} {value}\n", replica.name);
+            }
+        }
         let status = pb::VolumeStatusReply { settings: Some(settings), upkeep, ..Default::default() };
         for (state, deadline) in checks::with_deadlines(&status) {
             let labels = format!("volume=\"{volume}\",check=\"{}\"", checks::name(state.check()));
@@ -49,5 +57,5 @@ pub fn metrics(view: &dyn KvRead) -> Result<String, StoreError> {
             }
         }
     }
-    Ok(families.map(|(_, text)| text).concat())
+    Ok(families.into_iter().chain(of_replicas).map(|(_, text)| text).collect())
 }

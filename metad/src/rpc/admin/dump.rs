@@ -3,10 +3,10 @@
 
 use super::dump_state::{FRAME_BYTES, Frame, Sender};
 use crate::raft::node::RaftNode;
-use crate::raft::state::history::{Change, Follower};
+use crate::raft::state::history::{Change, Follower, Portion};
 use crate::store::scratch::ScratchFile;
 use bytes::Bytes;
-use holdfast_proto::pb;
+use holdfast_proto::{pb, replicas};
 use holdfast_rules::apply::volumes::lasting;
 use holdfast_rules::query::backup_settings;
 use holdfast_rules::query::verify::describe;
@@ -22,6 +22,8 @@ use tonic::Status;
 const FRAMES_MAX: usize = 4;
 /// Changes are gathered for this long before they are sent.
 const GATHER: Duration = Duration::from_millis(100);
+/// A client holds the changes of one portion in memory until it has them all.
+const PORTION_BYTES: usize = 4 << 20;
 
 pub type Dump = ReceiverStream<Frame>;
 
@@ -36,7 +38,7 @@ pub async fn start(node: &Arc<RaftNode>, request: pb::DumpRequest) -> Result<Dum
     let turn = node.dumps.clone().acquire_owned().await.map_err(|error| Status::internal(error.to_string()))?;
     // The follower starts before the state is held, so that no later change is missed.
     let (follower, node) = (request.follow.then(|| node.history.follow()), node.clone());
-    let followed = Arc::downgrade(&node);
+    let (followed, positions) = (Arc::downgrade(&node), request.positions);
     let (frames, dump) = mpsc::channel(FRAMES_MAX);
     let reading = crate::blocking::spawn_unhurried("dump", move || {
         // A backup is wanted most when the disk is low on space.
@@ -53,7 +55,7 @@ pub async fn start(node: &Arc<RaftNode>, request: pb::DumpRequest) -> Result<Dum
         // The client may be gone.
         let _ = match (sent, follower) {
             (Err(error), _) => frames.send(Err(Status::internal(describe(&error)))).await,
-            (Ok(index), Some(follower)) => tell_changes(&followed, follower, volume, index, &frames).await,
+            (Ok(index), Some(follower)) => tell_changes(&followed, follower, volume, index, positions, &frames).await,
             (Ok(_), None) => Ok(()),
         };
     });
@@ -66,17 +68,20 @@ async fn tell_changes(
     mut follower: Follower,
     volume: u32,
     mut index: u64,
+    positions: bool,
     frames: &mpsc::Sender<Frame>,
 ) -> Result<(), SendError<Frame>> {
     loop {
-        let changes = tokio::select! {
-            changes = follower.after(index) => changes,
+        tokio::select! {
+            () = follower.until_after(index) => {}
             () = frames.closed() => return Ok(()),
-        };
-        let Some(changes) = changes else {
+        }
+        // Read first, so that the changes have all that was committed before this time.
+        let time = node.upgrade().filter(|_| positions).and_then(|node| node.store().view(read::clock).ok());
+        let Some(Portion { changes, index: reached, is_all }) = follower.portion(index, PORTION_BYTES) else {
             return frames.send(Err(Status::aborted("the backup has fallen behind: start it again"))).await;
         };
-        index = changes.last().map_or(index, |change| change.index);
+        index = reached;
         // A backup must not follow the removal of its volume, or there would be nothing to restore.
         let removed = (keys::settings(volume).to_bytes(), None);
         let end = changes.iter().position(|change| change.pairs.contains(&removed));
@@ -87,7 +92,13 @@ async fn tell_changes(
         if end.is_some() {
             return frames.send(Err(Status::aborted("the volume was removed"))).await;
         }
-        tokio::time::sleep(GATHER).await;
+        if positions {
+            let reached = Some(replicas::position(index, time.filter(|_| is_all).map(Into::into).unwrap_or_default()));
+            frames.send(Ok(pb::DumpFrame { index, reached, is_end: true, ..Default::default() })).await?;
+        }
+        if is_all {
+            tokio::time::sleep(GATHER).await;
+        }
     }
 }
 

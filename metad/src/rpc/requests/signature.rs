@@ -36,6 +36,10 @@ impl Signature {
                     Some(Op::OpenSession(op)) => op.identity.clone_from(&self.identity),
                     Some(Op::FormatVolume(op)) => self.seal(op.settings.as_mut().and_then(|new| new.storage.as_mut())),
                     Some(Op::ConfigVolume(op)) => self.seal(op.storage.as_mut()),
+                    Some(Op::SetReplica(pb::SetReplicaOp { replica: Some(replica), .. })) => {
+                        self.seal(replica.storage.as_mut());
+                        self.seal(replica.readers.as_mut());
+                    }
                     Some(Op::SetSource(op)) => self.seal(op.credentials.as_mut()),
                     _ => {}
                 }

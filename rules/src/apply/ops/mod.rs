@@ -30,6 +30,8 @@ pub mod import;
 pub mod join_node;
 pub mod join_quota;
 pub(crate) mod lease_upkeep;
+pub(crate) mod note_replica;
+pub(crate) mod set_replica;
 pub mod link;
 pub mod mkdir;
 pub mod mknod;

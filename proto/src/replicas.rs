@@ -1,0 +1,43 @@
+//! Pure: what the progress of a replica means, for nodes and commands alike. Times are those of the cluster's clock.
+
+use crate::limits::BACKUP_KEEPS_OBJECTS_S;
+use crate::pb::{LogPosition, Replica, ReplicaProgress, TimeSpec};
+
+/// Of one volume.
+pub const REPLICAS_MAX: usize = 8;
+pub const PROBLEM_BYTES_MAX: usize = 1024;
+/// Another copier may begin after this much silence.
+pub const LEASE_S: i64 = 15;
+/// Objects are kept for a silent copier this long. One that comes back later begins a new backup, and needs none.
+pub const ABSENCE_MAX_S: i64 = 600;
+/// As the alert in deploy/monitoring.
+const AGE_MAX_S: i64 = 900;
+
+pub fn position(index: u64, time: TimeSpec) -> LogPosition {
+    LogPosition { index, time_ms: time.sec.saturating_mul(1000).saturating_add((time.nsec / 1_000_000).into()) }
+}
+
+fn is_within(position: Option<LogPosition>, seconds: i64, now: i64) -> bool {
+    position.is_some_and(|position| now.saturating_sub(position.time_ms / 1000) < seconds)
+}
+
+pub fn has_copier(progress: &ReplicaProgress, now: i64) -> bool {
+    is_within(progress.noted, LEASE_S, now)
+}
+
+/// The log index after which deleted slices keep their objects for the copier. None: it is away, or too far behind.
+pub fn needed_after(progress: &ReplicaProgress, now: i64) -> Option<u64> {
+    let keeps = is_within(progress.noted, ABSENCE_MAX_S, now) && is_within(progress.needs, BACKUP_KEEPS_OBJECTS_S, now);
+    progress.needs.filter(|_| keeps).map(|needs| needs.index)
+}
+
+/// What an operator should look at.
+pub fn complaint(replica: &Replica, now: i64) -> Option<String> {
+    let progress = replica.progress.clone().unwrap_or_default();
+    let what = match progress.lacking {
+        1.. => "lacks blocks that were never uploaded",
+        0 if is_within(progress.stored, AGE_MAX_S, now) => return None,
+        0 => "has no state of the last 15 minutes",
+    };
+    Some(format!("replica {} {what}: see `holdfast replica list`, and the log of its copier", replica.name))
+}
