@@ -63,7 +63,8 @@ pub fn status_at(volume: &pb::VolumeStatusReply, now_ms: i64) -> Value {
 }
 
 fn replica(replica: &pb::Replica) -> Value {
-    let (storage, progress) = (replica.storage.clone().unwrap_or_default(), replica.progress.clone().unwrap_or_default());
+    let (storage, progress) =
+        (replica.storage.clone().unwrap_or_default(), replica.progress.clone().unwrap_or_default());
     let time = |position: pb::LogPosition| rfc3339(position.time_ms / 1000);
     json!({
         "name": replica.name,

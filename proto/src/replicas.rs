@@ -22,7 +22,7 @@ fn is_within(position: Option<LogPosition>, seconds: i64, now: i64) -> bool {
 }
 
 pub fn has_copier(progress: &ReplicaProgress, now: i64) -> bool {
-    is_within(progress.noted, LEASE_S, now)
+    progress.needs.is_some() && is_within(progress.noted, LEASE_S, now)
 }
 
 /// The log index after which deleted slices keep their objects for the copier. None: it is away, or too far behind.

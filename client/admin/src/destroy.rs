@@ -28,6 +28,8 @@ pub struct Destruction {
     config: MetaConfig,
     settings: pb::VolumeSettings,
     keep_objects: bool,
+    /// Where the data of its replicas stays.
+    replicas: Vec<String>,
     /// Number of its files and directories.
     pub files: u64,
 }
@@ -60,7 +62,8 @@ impl Destruction {
         if !keep_objects {
             sharing::refuse(&meta, &settings, "destroy one of them with --keep-objects").await?;
         }
-        Ok(Destruction { config, settings, keep_objects, files: there.used_inodes })
+        let replicas = there.replicas.iter().map(|replica| crate::replica::remains(&settings, replica)).collect();
+        Ok(Destruction { config, settings, keep_objects, replicas, files: there.used_inodes })
     }
 
     /// `interruption` is polled once the volume may be gone.
@@ -72,7 +75,7 @@ impl Destruction {
         operator: &dyn Operator,
         interruption: impl Future<Output = ClientError>,
     ) -> Result<Destroyed, ClientError> {
-        let Destruction { config, settings, keep_objects, .. } = self;
+        let Destruction { config, settings, keep_objects, replicas, .. } = self;
         let own = if keep_objects { None } else { Own::of(config.clone(), &settings, operator).await? };
         let bucket = if keep_objects { None } else { Some(bucket_of(&settings)?) };
         let (url, prefix) = (settings.storage.clone().unwrap_or_default().url, keys::volume_prefix(&settings));
@@ -99,6 +102,7 @@ impl Destruction {
             }
         }
         drop(progress);
+        replicas.iter().for_each(|remains| operator.remark(&format!("note: {remains}")));
         let Some(bucket) = bucket else { return Ok(Destroyed { url, prefix, deleted: None, kept: 0 }) };
         let deleted = tokio::select! {
             deleted = delete_objects((&settings, &bucket), own, operator) => deleted,

@@ -18,6 +18,8 @@ pub mod operator;
 mod path_search;
 mod places;
 pub mod reconfigure;
+#[doc(hidden)]
+pub mod replica;
 pub mod restore;
 #[doc(hidden)]
 pub mod schedule;

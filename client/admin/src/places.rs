@@ -30,12 +30,19 @@ pub fn objects_of(volume: &pb::VolumeSettings) -> Result<Taken, ClientError> {
 /// Compares a storage by its URL with the places of all volumes that this client may know.
 pub async fn overlap(meta: &MetaClient, storage: &pb::Storage, used: Use) -> Result<Option<Taken>, ClientError> {
     let place = Place::of(storage, "")?;
-    for volume in meta.query_unbound(pb::ListVolumesQuery {}).await?.reply.volumes {
+    let pb::ListVolumesReply { volumes, replicas } = meta.query_unbound(pb::ListVolumesQuery {}).await?.reply;
+    for volume in volumes {
         let name = &volume.name;
         // Nothing can be in a bucket whose URL is none.
         let mut taken = Vec::from_iter(objects_of(&volume));
         let backups = Place::of(&volume.storage.clone().unwrap_or_default(), &format!("{BACKUPS_PREFIX}{name}"));
         taken.extend(backups.map(|place| Taken { what: format!("the backups of the volume \"{name}\""), place }));
+        for replica in replicas.iter().filter(|replica| replica.volume == volume.id) {
+            for prefix in [volume_prefix(&volume), format!("{BACKUPS_PREFIX}{name}")] {
+                let place = Place::of(&replica.storage.clone().unwrap_or_default(), &prefix);
+                taken.extend(place.map(|place| Taken { what: format!("a replica of the volume \"{name}\""), place }));
+            }
+        }
         if used == Use::Write {
             let sources = match meta.query_unbound(pb::VolumeQuery { name: name.clone(), without_sessions: true }).await
             {

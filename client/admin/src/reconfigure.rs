@@ -93,6 +93,7 @@ pub async fn reconfigure(
     if options.bucket.is_some() {
         current.storage = storage.clone();
         relocate::check(config.clone(), &current, &status.sessions, operator).await?;
+        relocate::claim(&current, &status.replicas).await?;
     }
     let op = pb::ConfigVolumeOp {
         moves: options.bucket.is_some(),

@@ -44,14 +44,17 @@ pub fn failed(error: &dyn std::error::Error) -> ClientError {
     ClientError::Failed(format!("cannot use a temporary file in {}: {why}; set TMPDIR to another place", dir.display()))
 }
 
-#[derive(Default)]
-struct Disk(OnceLock<File>);
+struct Disk {
+    file: OnceLock<File>,
+    /// So many sorts share the memory of one.
+    sharers: usize,
+}
 
 impl Disk {
     fn with<T>(&self, context: &str, work: impl FnOnce(&File) -> io::Result<T>) -> Result<T, StoreError> {
-        let opened = match self.0.get() {
+        let opened = match self.file.get() {
             Some(opened) => Ok(opened),
-            None => file().map(|made| self.0.get_or_init(|| made)),
+            None => file().map(|made| self.file.get_or_init(|| made)),
         };
         opened.and_then(work).map_err(|source| StoreError::Io { context: context.to_owned(), source })
     }
@@ -59,7 +62,7 @@ impl Disk {
 
 impl Scratch for Disk {
     fn run_bytes(&self) -> usize {
-        *RUN_BYTES.as_ref().unwrap_or(&DEFAULT_BYTES)
+        *RUN_BYTES.as_ref().unwrap_or(&DEFAULT_BYTES) / self.sharers
     }
 
     fn put(&self, block: &[u8]) -> Result<u64, StoreError> {
@@ -79,11 +82,16 @@ pub struct Spill<T> {
 
 impl<T: Sortable> Default for Spill<T> {
     fn default() -> Spill<T> {
-        Spill { sorter: Sorter::new(Disk::default()), count: 0 }
+        Spill::one_of(1)
     }
 }
 
 impl<T: Sortable> Spill<T> {
+    /// A sort that takes its share of the usual memory.
+    pub fn one_of(sharers: usize) -> Spill<T> {
+        Spill { sorter: Sorter::new(Disk { file: OnceLock::new(), sharers }), count: 0 }
+    }
+
     pub fn push(&mut self, item: T) -> Result<(), ClientError> {
         RUN_BYTES.clone()?;
         self.count += 1;

@@ -66,7 +66,15 @@ enum Kind {
 /// A bucket that neither compresses nor encrypts.
 impl From<Arc<dyn ObjectStore>> for Bucket {
     fn from(objects: Arc<dyn ObjectStore>) -> Bucket {
-        Bucket { objects, formats: None, cipher: Ok(None), headers: Arc::default(), rates: Arc::default(), group: None, replica: None }
+        Bucket {
+            objects,
+            formats: None,
+            cipher: Ok(None),
+            headers: Arc::default(),
+            rates: Arc::default(),
+            group: None,
+            replica: None,
+        }
     }
 }
 

@@ -12,7 +12,9 @@ pub fn named<'a>(status: &'a pb::VolumeStatusReply, name: &str) -> Result<&'a pb
     status.replicas.iter().find(|replica| replica.name == name).ok_or_else(|| {
         let names: Vec<&str> = status.replicas.iter().map(|replica| &*replica.name).collect();
         let known = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-        ClientError::Usage(format!("the volume has no replica {name:?} (it has {known}): see `holdfast replica --help`"))
+        ClientError::Usage(format!(
+            "the volume has no replica {name:?} (it has {known}): see `holdfast replica --help`"
+        ))
     })
 }
 

@@ -122,6 +122,8 @@ enum Command {
     Gc(volumes::gc::Args),
     /// Back up a volume's metadata to its bucket, or list the backups
     Backup(volumes::backup::Args),
+    /// Keep a copy of a volume in a second bucket
+    Replica(volumes::replica::Args),
     /// Restore a volume from a backup in its bucket
     Restore(volumes::restore::Args),
     /// Write the metadata of all files of a volume as JSON
@@ -193,6 +195,7 @@ impl Command {
             Command::Fsck(args) => volumes::fsck::run(&args),
             Command::Gc(args) => volumes::gc::run(&args),
             Command::Backup(args) => volumes::backup::run(&args),
+            Command::Replica(args) => volumes::replica::run(args),
             Command::Restore(args) => volumes::restore::run(&args),
             Command::Dump(args) => volumes::dump::run(&args),
             Command::Load(args) => volumes::load::run(&args),

@@ -37,7 +37,11 @@ fn credentials(view: &dyn KvRead) -> Result<Vec<Credentials>, StoreError> {
     let mut all = Vec::new();
     for volume in background::volumes(view)? {
         let storage = read::settings(view, volume.id)?.storage.unwrap_or_default();
-        all.push(Credentials { owner: format!("volume {}", volume.name), command: "config --update-credentials", storage });
+        all.push(Credentials {
+            owner: format!("volume {}", volume.name),
+            command: "config --update-credentials",
+            storage,
+        });
         for replica in replica_record::all(view, volume.id)? {
             let owner = format!("replica {} of volume {}", replica.name, volume.name);
             let both = replica.storage.into_iter().chain(replica.readers);
@@ -45,7 +49,11 @@ fn credentials(view: &dyn KvRead) -> Result<Vec<Credentials>, StoreError> {
         }
         for source in source_record::sources(view, volume.id, SOURCES_MAX)? {
             let storage = source_record::secrets(view, volume.id, source.id)?.unwrap_or_default();
-            all.push(Credentials { owner: format!("a source of volume {}", volume.name), command: "import --update-credentials", storage });
+            all.push(Credentials {
+                owner: format!("a source of volume {}", volume.name),
+                command: "import --update-credentials",
+                storage,
+            });
         }
     }
     Ok(all)

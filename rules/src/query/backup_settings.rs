@@ -24,5 +24,11 @@ pub fn of(view: &dyn KvRead, volume: u32) -> Result<Option<pb::BackupSettings>, 
     grants.retain(|grant| grant.volume.is_empty() || grant.volume == settings.name);
     let access = pb::VolumeAccess { enforced: !access::is_open(view)?, grants };
     let (revoked, replicas) = (revocation_record::all(view)?, replica_record::public(view, volume)?);
-    Ok(Some(pb::BackupSettings { volume: Some(settings), access: Some(access), cluster: String::new(), revoked, replicas }))
+    Ok(Some(pb::BackupSettings {
+        volume: Some(settings),
+        access: Some(access),
+        cluster: String::new(),
+        revoked,
+        replicas,
+    }))
 }

@@ -27,24 +27,38 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// After a signal, changes are taken until none has come for this time.
 const REST_SILENCE: Duration = Duration::from_secs(1);
 /// Longest time to take changes after a signal.
-const REST_MAX: Duration = Duration::from_secs(10);
+pub(super) const REST_MAX: Duration = Duration::from_secs(10);
 /// A new backup is due early when the changes are larger than this and than the backup: a restore has to sort them.
 const CHANGES_BYTES_MIN: u64 = 64 << 20;
 
 impl Job {
     /// Runs until `stop` is ready, and then writes the changes that are on their way.
     pub async fn follow(self, stop: impl Future) {
-        tokio::task::LocalSet::new().run_until(run(Arc::new(self), stop)).await;
+        let job = Arc::new(self);
+        job.run(|signals| follow(job.clone(), signals), stop).await;
     }
 
-    async fn status_now(&self) -> Result<pb::VolumeStatusReply, ClientError> {
+    /// Runs one task of `follow` after the other, each with its backup.
+    pub(super) async fn run<F>(&self, follow: impl Fn(Signals) -> F, stop: impl Future)
+    where
+        F: Future<Output = Result<(), ClientError>> + 'static,
+    {
+        tokio::task::LocalSet::new().run_until(run(self, || Running::start(&follow), stop)).await;
+    }
+
+    /// A busy volume has more than one backup an hour. They must not push out those of the last day.
+    pub(super) fn kept_since(&self, newest: &Backup) -> i64 {
+        newest.made - (EVERY.as_secs() * self.keep as u64) as i64
+    }
+
+    pub(super) async fn status_now(&self) -> Result<pb::VolumeStatusReply, ClientError> {
         let ask = pb::VolumeQuery { name: self.settings.name.clone(), without_sessions: true };
         Ok(self.meta.query_unbound(ask).await?.reply)
     }
 
     /// Returns when the volume has another key, format or bucket. A backup has those of its beginning.
     /// New credentials need no new backup.
-    async fn until_changed(&self, old: &pb::Storage, rotation: &Rotation) {
+    pub(super) async fn until_changed(&self, old: &pb::Storage, rotation: &Rotation) {
         loop {
             tokio::time::sleep(RETRY_PAUSE).await;
             let new = self.status_now().await.ok().and_then(|status| status.settings?.storage);
@@ -56,6 +70,13 @@ impl Job {
     }
 }
 
+/// The task's ends of what `Running` has.
+pub(super) struct Signals {
+    pub ready: oneshot::Sender<Backup>,
+    pub due: Arc<Notify>,
+    pub stop: Arc<Notify>,
+}
+
 /// A backup that follows the state.
 struct Running {
     ready: oneshot::Receiver<Backup>,
@@ -65,10 +86,10 @@ struct Running {
 }
 
 impl Running {
-    fn start(job: &Arc<Job>) -> Running {
+    fn start<F: Future<Output = Result<(), ClientError>> + 'static>(follow: impl Fn(Signals) -> F) -> Running {
         let (made, ready) = oneshot::channel();
         let (due, stop) = (Arc::<Notify>::default(), Arc::<Notify>::default());
-        let task = tokio::task::spawn_local(follow(job.clone(), made, due.clone(), stop.clone()));
+        let task = tokio::task::spawn_local(follow(Signals { ready: made, due: due.clone(), stop: stop.clone() }));
         Running { ready, due, stop, task }
     }
 
@@ -87,11 +108,11 @@ fn say_end(ended: Result<Result<(), ClientError>, tokio::task::JoinError>) {
     }
 }
 
-async fn run(job: Arc<Job>, stop: impl Future) {
+async fn run(job: &Job, start: impl Fn() -> Running, stop: impl Future) {
     let mut stop = pin!(stop);
     let mut current: Option<Running> = None;
     loop {
-        let mut next = Running::start(&job);
+        let mut next = start();
         let made = tokio::select! {
             made = &mut next.ready => made,
             _ = &mut stop => {
@@ -135,12 +156,7 @@ async fn until_needed(current: &mut Option<Running>) {
     }
 }
 
-async fn follow(
-    job: Arc<Job>,
-    ready: oneshot::Sender<Backup>,
-    due: Arc<Notify>,
-    stop: Arc<Notify>,
-) -> Result<(), ClientError> {
+async fn follow(job: Arc<Job>, Signals { ready, due, stop }: Signals) -> Result<(), ClientError> {
     let status = job.status_now().await?;
     let settings = status.settings.unwrap_or_default();
     let storage = settings.storage.clone().unwrap_or_default();
@@ -149,13 +165,10 @@ async fn follow(
     backups.prepare().await?;
     keep_objects(&job.upkeep, &settings.name, status.backed_up).await?;
     let (backup, mut frames) = make(&job, &backups, &settings, true).await?;
-    // A busy volume has more than one backup an hour. They must not push out those of the last day.
-    let since = backup.made - (EVERY.as_secs() * job.keep as u64) as i64;
-    keep(&job, &backups, &settings, &backup, since).await?;
+    keep(&job, &backups, &settings, &backup, job.kept_since(&backup)).await?;
     // The receiver is gone if a signal came.
     let _ = ready.send(backup.clone());
-    let mut written =
-        Written { backups: &backups, backup: &backup, cluster: &job.cluster, settings_count: 1, count: 0, bytes: 0 };
+    let mut written = Written::new(&job, &backups, &backup, &due);
     let (mut arriving, mut changes) = (Arriving::default(), Changes::default());
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -167,7 +180,7 @@ async fn follow(
                 Ok(None) => break Err("the node has ended".to_owned()),
                 Err(status) => break Err(status.message().to_owned()),
             },
-            _ = ticks.tick() => written.add(&mut changes).await?,
+            _ = ticks.tick() => written.add(&mut changes, now()).await?,
             () = &mut changed => due.notify_one(),
             () = stop.notified() => {
                 take_rest(&mut frames, arriving, &mut changes).await;
@@ -175,15 +188,11 @@ async fn follow(
             }
         }
         if changes.bytes() >= PART_BYTES {
-            written.add(&mut changes).await?;
-        }
-        if written.bytes > backup.bytes.max(CHANGES_BYTES_MIN) {
-            due.notify_one();
-            written.bytes = 0;
+            written.add(&mut changes, now()).await?;
         }
     };
     // Write all known changes, also after an error.
-    written.add(&mut changes).await?;
+    written.add(&mut changes, now()).await?;
     ended.map_err(|why| ClientError::Unavailable(format!("the stream of changes ended: {why}")))
 }
 
@@ -198,17 +207,23 @@ async fn take_rest(frames: &mut Streaming<pb::DumpFrame>, mut arriving: Arriving
 }
 
 /// Counts the changes of a backup that are in the bucket.
-struct Written<'a> {
+pub(super) struct Written<'a> {
     backups: &'a Backups,
     backup: &'a Backup,
     cluster: &'a str,
+    due: &'a Notify,
     settings_count: u64,
     count: u64,
     bytes: u64,
 }
 
-impl Written<'_> {
-    async fn add(&mut self, changes: &mut Changes) -> Result<(), ClientError> {
+impl<'a> Written<'a> {
+    pub fn new(job: &'a Job, backups: &'a Backups, backup: &'a Backup, due: &'a Notify) -> Written<'a> {
+        Written { backups, backup, cluster: &job.cluster, due, settings_count: 1, count: 0, bytes: 0 }
+    }
+
+    /// `time`: of the state that the changes lead to.
+    pub async fn add(&mut self, changes: &mut Changes, time: i64) -> Result<(), ClientError> {
         if let Some(settings) = changes.settings.take() {
             let settings = pb::BackupSettings { cluster: self.cluster.to_owned(), ..settings };
             self.backups.add_settings(self.backup, self.settings_count, settings).await?;
@@ -217,9 +232,13 @@ impl Written<'_> {
         if changes.is_empty() {
             return Ok(());
         }
-        self.backups.add_changes(self.backup, (now(), self.count), changes).await?;
+        self.backups.add_changes(self.backup, (time, self.count), changes).await?;
         self.count += 1;
         self.bytes += changes.bytes() as u64;
+        if self.bytes > self.backup.bytes.max(CHANGES_BYTES_MIN) {
+            self.due.notify_one();
+            self.bytes = 0;
+        }
         *changes = Changes::default();
         Ok(())
     }

@@ -3,6 +3,8 @@
 
 pub(crate) mod chain;
 pub(crate) mod changes;
+#[doc(hidden)]
+pub mod copier;
 mod follow;
 pub(crate) mod newer;
 pub(crate) mod replay;
@@ -104,23 +106,30 @@ impl Job {
         options: &Options,
         operator: Arc<dyn Operator>,
     ) -> Result<Job, ClientError> {
+        let (job, status) = Job::connect(config, volume, options, operator).await?;
+        job.backups.prepare().await?;
+        keep_objects(&job.upkeep, volume, status.backed_up).await?;
+        newer::warn(&status, &*job.operator).await?;
+        remark_on_imports(&status, "no backup keeps", &*job.operator);
+        Ok(job)
+    }
+
+    /// Changes nothing.
+    async fn connect(
+        config: MetaConfig,
+        volume: &str,
+        options: &Options,
+        operator: Arc<dyn Operator>,
+    ) -> Result<(Job, pb::VolumeStatusReply), ClientError> {
         let meta = Arc::new(MetaClient::connect(config.clone()).await?);
         let status = meta.volume(volume).await?;
         let settings = status.settings.clone().unwrap_or_default();
         let keys = Arc::new(load_keys(options.key_file.as_deref())?);
         let backups = Backups::open(&settings.storage.clone().unwrap_or_default(), volume, keys.clone())?;
         check_admin(&config).await?;
-        backups.prepare().await?;
         let upkeep = upkeep(config, settings.id);
-        keep_objects(&upkeep, volume, status.backed_up).await?;
-        newer::warn(&status, &*operator).await?;
-        for pb::Source { url, .. } in status.sources.iter().filter(|source| source.shown_bytes > 0) {
-            operator.remark(&format!(
-                "note: no backup keeps the imported objects of {url}; `import --copy` ends that need"
-            ));
-        }
         let (recovery, cluster) = (status.recovery, cluster_id(&upkeep.config).await);
-        Ok(Job { upkeep, meta, settings, backups, keys, keep: options.keep, recovery, cluster, operator })
+        Ok((Job { upkeep, meta, settings, backups, keys, keep: options.keep, recovery, cluster, operator }, status))
     }
 
     /// Makes one backup, and deletes the old ones. Returns it, and all that are kept.
@@ -131,6 +140,12 @@ impl Job {
         let (made, _) = make(&self, &self.backups, &self.settings, false).await?;
         let kept = keep(&self, &self.backups, &self.settings, &made, i64::MAX).await?;
         Ok((made, kept))
+    }
+}
+
+pub(crate) fn remark_on_imports(status: &pb::VolumeStatusReply, nothing_has: &str, operator: &dyn Operator) {
+    for pb::Source { url, .. } in status.sources.iter().filter(|source| source.shown_bytes > 0) {
+        operator.remark(&format!("note: {nothing_has} the imported objects of {url}; `import --copy` ends that need"));
     }
 }
 
@@ -156,14 +171,28 @@ async fn make(
     settings: &pb::VolumeSettings,
     follow: bool,
 ) -> Result<(Backup, Streaming<pb::DumpFrame>), ClientError> {
-    let (mut backup, operator) = (backups.begin(settings).await?, &*job.operator);
     let request = pb::DumpRequest { volume: settings.name.clone(), follow, ..Default::default() };
+    let (backup, frames) = write_state(job, backups, settings, request, |_| Ok(())).await?;
+    backups.finish(&backup).await?;
+    Ok((backup, frames))
+}
+
+/// Writes a backup that does not count yet. `see` gets each frame first.
+async fn write_state(
+    job: &Job,
+    backups: &Backups,
+    settings: &pb::VolumeSettings,
+    request: pb::DumpRequest,
+    mut see: impl FnMut(&mut pb::DumpFrame) -> Result<(), ClientError>,
+) -> Result<(Backup, Streaming<pb::DumpFrame>), ClientError> {
+    let (mut backup, operator) = (backups.begin(settings).await?, &*job.operator);
     let mut frames = waiting::dump(&job.upkeep, operator, request).await?;
     let progress = operator.stage("copying metadata", None);
     let (mut pairs, mut bytes, mut is_whole) = (Vec::new(), 0, false);
     let broken =
         |status: tonic::Status| ClientError::Unavailable(format!("the copy was interrupted: {}", status.message()));
-    while !is_whole && let Some(frame) = frames.message().await.map_err(broken)? {
+    while !is_whole && let Some(mut frame) = frames.message().await.map_err(broken)? {
+        see(&mut frame)?;
         bytes += frame.pairs.iter().map(|pair| pair.key.len() + pair.value.len()).sum::<usize>();
         progress.advance(frame.pairs.len() as u64);
         pairs.extend(frame.pairs);
@@ -181,7 +210,6 @@ async fn make(
     if !is_whole {
         return Err(ClientError::Unavailable("the copy was interrupted: run the command again".to_owned()));
     }
-    backups.finish(&backup).await?;
     Ok((backup, frames))
 }
 
@@ -197,12 +225,7 @@ async fn keep(
     made: &Backup,
     since: i64,
 ) -> Result<Vec<Backup>, ClientError> {
-    let mut all = backups.list().await?;
-    all.retain(|backup| backup.uuid == made.uuid);
-    // The operator needs some days to get back what a recovery has lost.
-    let recovery = job.recovery.filter(|recovery| now() - recovery.recovered < BACKUP_KEEPS_OBJECTS_S);
-    let since = recovery.and_then(|recovery| newer::than(&recovery, &all)).map_or(since, |newer| since.min(newer.made));
-    let kept = all.split_off(first_kept(&all, (job.keep, since), now()));
+    let (old, kept) = old_and_kept(job, backups, made, since).await?;
     let oldest = kept.first().unwrap_or(made);
     let note = pb::NoteBackupOp {
         name: made.volume.clone(),
@@ -213,10 +236,25 @@ async fn keep(
         recovery: None,
     };
     job.upkeep.note_backup(note).await?;
-    if !all.is_empty() {
+    if !old.is_empty() {
         backups.forget_before(oldest).await?;
     }
     Ok(kept)
+}
+
+async fn old_and_kept(
+    job: &Job,
+    backups: &Backups,
+    made: &Backup,
+    since: i64,
+) -> Result<(Vec<Backup>, Vec<Backup>), ClientError> {
+    let mut all = backups.list().await?;
+    all.retain(|backup| backup.uuid == made.uuid);
+    // The operator needs some days to get back what a recovery has lost.
+    let recovery = job.recovery.filter(|recovery| now() - recovery.recovered < BACKUP_KEEPS_OBJECTS_S);
+    let since = recovery.and_then(|recovery| newer::than(&recovery, &all)).map_or(since, |newer| since.min(newer.made));
+    let kept = all.split_off(first_kept(&all, (job.keep, since), now()));
+    Ok((all, kept))
 }
 
 /// The log index after which deleted objects may belong to the backup. 0, which keeps all objects, if the backup has

@@ -7,6 +7,7 @@
 //!     whole.json                written last: without it, the backup is incomplete
 //!     changes-<seconds since 1970>-<number>_<crc32c>    pb::DumpFrame: later changes, in the order of their numbers
 //!     settings-<seconds since 1970>-<number>_<crc32c>   pb::DumpFrame: settings and grants; the newest one counts
+//!     unneeded-<seconds since 1970>-<number>_<crc32c>   pb::DumpFrame: blocks of a replica that the state does not name
 //!     held-<seconds since 1970>-<random>    a restoration reads the backup, so it is kept until then
 //! ```
 
@@ -20,7 +21,7 @@ use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::codec::formats;
 use holdfast_blocks::codec::sums::crc32c;
 use holdfast_blocks::keys::PREFIX;
-use holdfast_blocks::object::{self, ObjectError, ObjectStore};
+use holdfast_blocks::object::{self, DELETE_ALL_MAX, ObjectError, ObjectStore};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_daemon::key_ring::KeyRing;
@@ -41,6 +42,7 @@ const CHANGES: &str = "changes-";
 const SETTINGS: &str = "settings-";
 const BEGUN: &str = "begun-";
 const HELD: &str = "held-";
+pub(super) const UNNEEDED: &str = "unneeded-";
 const VERSION: u32 = 2;
 /// The version without `formats`, which older programs know.
 const PLAIN_VERSION: u32 = 1;
@@ -187,6 +189,7 @@ pub struct Stored {
     pub missing_part: Option<String>,
     /// The newest ones. Versions before 0.5 stored none.
     pub settings: Option<Numbered>,
+    pub unneeded: Vec<Numbered>,
 }
 
 impl Stored {
@@ -205,6 +208,7 @@ impl Stored {
             changes,
             missing_part,
             settings,
+            unneeded: numbered(UNNEEDED).collect(),
         }
     }
 
@@ -219,7 +223,7 @@ impl Stored {
 /// All backups of one volume.
 #[derive(Debug)]
 pub struct Backups {
-    store: Arc<dyn ObjectStore>,
+    pub(super) store: Arc<dyn ObjectStore>,
     /// Empty: backups are not encrypted.
     keys: Arc<KeyRing>,
 }
@@ -342,7 +346,7 @@ impl Backups {
         self.add_numbered(backup, SETTINGS, (now(), number), &frame).await
     }
 
-    async fn add_numbered(
+    pub(super) async fn add_numbered(
         &self,
         backup: &Backup,
         kind: &str,
@@ -397,7 +401,7 @@ impl Backups {
     }
 
     /// Reads an object whose name ends with its checksum.
-    async fn frame(&self, key: &str) -> Result<pb::DumpFrame, ClientError> {
+    pub(super) async fn frame(&self, key: &str) -> Result<pb::DumpFrame, ClientError> {
         let body = self.store.get(key).await.map_err(of_store)?;
         if !key.ends_with(&format!("_{:08x}", crc32c(&body))) {
             return Err(ClientError::Damaged(format!("{key}: the checksum does not match the name")));
@@ -435,18 +439,26 @@ impl Backups {
     /// The store refuses it.
     pub async fn forget_before(&self, oldest: &Backup) -> Result<(), ClientError> {
         let kept = oldest.name();
-        let volume = kept.split_once('-').map_or("", |(_, volume)| volume);
+        self.forget(oldest, |name| name < kept.as_str()).await
+    }
+
+    /// Deletes the remains of incomplete backups of a volume. Only for the one process that makes its backups here.
+    pub(super) async fn forget_incomplete(&self, like: &Backup, whole: &[Stored]) -> Result<(), ClientError> {
+        let kept: BTreeSet<String> = whole.iter().map(|stored| stored.backup.name()).collect();
+        self.forget(like, |name| !kept.contains(name)).await
+    }
+
+    async fn forget(&self, like: &Backup, is_due: impl Fn(&str) -> bool) -> Result<(), ClientError> {
+        let is_own = |name: &str| name.split_once('-').is_some_and(|(_, volume)| Some(volume) == like.uuid.get(..8));
         let listed = self.store.list("").await.map_err(of_store)?;
-        let (mut whole, parts): (Vec<_>, Vec<_>) = listed
+        let (whole, parts): (Vec<_>, Vec<_>) = listed
             .into_iter()
             .map(|(key, _)| key)
-            .filter(|key| key.as_str() < kept.as_str())
-            .filter(|key| key.split_once('/').and_then(|(dir, _)| dir.split_once('-')).is_some_and(|at| at.1 == volume))
+            .filter(|key| key.split_once('/').is_some_and(|(name, _)| is_own(name) && is_due(name)))
             .partition(|key| key.ends_with(WHOLE));
         // `whole.json` goes first: if this is interrupted, no half backup counts.
-        whole.extend(parts);
-        for key in whole {
-            self.store.delete(&key).await.map_err(of_store)?;
+        for keys in whole.chunks(1).chain(parts.chunks(DELETE_ALL_MAX)) {
+            self.store.delete_all(keys).await.map_err(of_store)?;
         }
         Ok(())
     }

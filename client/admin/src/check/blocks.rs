@@ -11,6 +11,7 @@
 //! metadata still names it afterwards. Slices that are copied to a part that was already checked are left to the next
 //! fsck.
 
+use super::mend::Mender;
 use crate::inspection::Inspection;
 use crate::objects::listing::{Listing, REQUESTS_MAX};
 use crate::spill::{Sortable, Spill, halves, joined};
@@ -18,7 +19,7 @@ use crate::stale::ImportCheck;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::keys::{BlockName, slice_blocks};
 use holdfast_blocks::object::rates::Rate;
-use holdfast_blocks::{BlockError, Flaw};
+use holdfast_blocks::{BlockError, Bucket, Flaw};
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::checks::PARTS;
@@ -46,6 +47,11 @@ pub(crate) struct Scope<'a> {
     pub scrub_rate: Option<&'a Rate>,
     /// How long the check waits in all for blocks that their writers have not uploaded yet.
     pub staged_max: Duration,
+    /// The bucket to check, if it is not the volume's own.
+    pub replica: Option<&'a Bucket>,
+    /// The copier of that replica has not caught up, so a missing block is no damage.
+    pub may_lag: bool,
+    pub mender: Option<&'a Mender>,
 }
 
 impl Scope<'_> {
@@ -94,6 +100,13 @@ pub struct Untold {
     pub objects: u64,
     /// Ranges of files, also of the last object that is named.
     pub ranges: u64,
+}
+
+impl Untold {
+    pub(super) fn add(&mut self, more: Untold) {
+        self.objects += more.objects;
+        self.ranges += more.ranges;
+    }
 }
 
 /// The first damages, and a count of the others.
@@ -153,7 +166,7 @@ impl Place {
 
 /// A block, and a piece of its slice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Need {
+pub(super) struct Need {
     block: BlockName,
     place: Place,
     /// A piece has only the checksums of the blocks that it shows. Blocks of JuiceFS have none.
@@ -178,7 +191,7 @@ impl Sortable for Need {
 pub(super) struct ObjectCheck<'a> {
     volume: &'a Inspection<'a>,
     listing: Listing,
-    scope: Scope<'a>,
+    pub scope: Scope<'a>,
     /// All blocks to check were committed before this.
     scanned: Instant,
     /// The listing does not show all archived objects, as with the tiers of S3 Intelligent-Tiering.
@@ -221,10 +234,19 @@ impl<'a> ObjectCheck<'a> {
     /// # Errors
     /// The store or the cluster does not answer, or the sort fails.
     pub async fn run(&mut self) -> Result<(), ClientError> {
+        let needs = self.scan().await?;
+        self.check(needs).await
+    }
+
+    pub async fn scan(&mut self) -> Result<Spill<Need>, ClientError> {
         let (volume, mut needs) = (self.volume, Spill::default());
         volume.each_page(async |page| self.note_page(&page, &mut needs).await).await?;
         self.scanned = Instant::now();
-        let progress = volume.operator.stage("checking objects", Some(needs.count()));
+        Ok(needs)
+    }
+
+    pub async fn check(&mut self, needs: Spill<Need>) -> Result<(), ClientError> {
+        let progress = self.volume.operator.stage("checking objects", Some(needs.count()));
         let mut needs = needs.sorted()?;
         while let Some(page) = needs.page().await? {
             self.check_page(&page).await?;
@@ -233,9 +255,13 @@ impl<'a> ObjectCheck<'a> {
         Ok(())
     }
 
+    fn bucket(&self) -> &Bucket {
+        self.scope.replica.unwrap_or(&self.volume.bucket)
+    }
+
     /// Checks the imported pieces, and notes the blocks of the others.
     async fn note_page(&mut self, page: &[pb::FilePiece], needs: &mut Spill<Need>) -> Result<(), ClientError> {
-        if !self.scope.is_scrub() {
+        if !self.scope.is_scrub() && self.scope.replica.is_none() {
             self.check_imported(page).await?;
         }
         for found in page {
@@ -270,6 +296,9 @@ impl<'a> ObjectCheck<'a> {
         for &Need { block, place, crc32c } in page {
             self.looked.objects_count += u64::from(self.seen.replace(block) != Some(block));
             let listed = self.listing.find(block).await?;
+            if listed.is_none() && self.scope.may_lag {
+                continue;
+            }
             let needs_look = match self.scope.deep {
                 true => crc32c.is_some() || slice_id::is_foreign(block.slice_id),
                 // Some stores can read a class that others archive.
@@ -318,6 +347,12 @@ impl<'a> ObjectCheck<'a> {
     async fn look(&self, job: &mut Job) -> Result<Option<Wrong>, ClientError> {
         loop {
             let wrong = self.look_once(job).await?;
+            if let (Some(Wrong::Flawed(flaw)), Some(mender)) = (wrong, self.scope.mender)
+                && !job.places.is_empty()
+                && mender.mend(job.block, job.crc32c, flaw).await?
+            {
+                return Ok(None);
+            }
             let may_come = wrong == Some(Wrong::Flawed(Flaw::NotUploaded)) && !job.places.is_empty();
             if !may_come || self.scanned.elapsed() >= self.scope.staged_max {
                 return Ok(wrong);
@@ -341,12 +376,12 @@ impl<'a> ObjectCheck<'a> {
     }
 
     async fn head(&self, block: BlockName) -> Result<Option<Wrong>, ClientError> {
-        flaw_of(self.volume.bucket.size(block).await.map(|size| Flaw::check_size(block, size)))
+        flaw_of(self.bucket().size(block).await.map(|size| Flaw::check_size(block, size)))
     }
 
     /// Reads one byte, which needs no key.
     async fn peek(&self, block: BlockName) -> Result<Option<Wrong>, ClientError> {
-        let bucket = &self.volume.bucket;
+        let bucket = self.bucket();
         let read = bucket.objects().get_range(&bucket.key(block), 0..1).await;
         flaw_of(read.map(|_| Ok(())).map_err(|error| BlockError::of(block, error)))
     }
@@ -363,7 +398,7 @@ impl<'a> ObjectCheck<'a> {
         if let Some(rate) = self.scope.scrub_rate {
             rate.wait(job.block.len.max(OBJECT_BYTES_MIN).into()).await;
         }
-        let read = self.volume.bucket.get(job.block).await;
+        let read = self.bucket().get(job.block).await;
         flaw_of(read.map(|object| Flaw::check(job.block, job.crc32c, &object).map(drop)))
     }
 

@@ -3,6 +3,7 @@
 
 use super::blocks::{Damages, Looked, ObjectCheck, Scope, Untold};
 use super::record::{self, Finding};
+use super::replicas::Replicas;
 use crate::backup::newer;
 use crate::dependence::is_trashed;
 use crate::inspection::Inspection;
@@ -49,11 +50,20 @@ pub struct Report {
 /// The cluster or the store does not answer, or the nodes differ before a repair. Problems are no error.
 pub async fn examine(volume: &Inspection<'_>, options: Options) -> Result<Report, ClientError> {
     let mut report = Report::default();
-    newer::warn(&volume.meta.volume(&volume.settings.name).await?, volume.operator).await?;
+    let status = volume.meta.volume(&volume.settings.name).await?;
+    newer::warn(&status, volume.operator).await?;
     if options.repair {
         repair(volume, &mut report).await?;
     }
-    check_all(volume, Scope { deep: options.deep, ..Scope::default() }, &mut report).await?;
+    let mut replicas = Replicas::open(volume, status.replicas).await;
+    let mender = replicas.mender_of_home();
+    let scope = Scope { deep: options.deep, mender: options.repair.then_some(&mender), ..Scope::default() };
+    check_all(volume, scope, &mut report).await?;
+    Box::pin(replicas.check(options.deep, options.repair)).await?;
+    report.repaired.extend(mender.repairs().into_iter().chain(replicas.repaired));
+    report.damages.extend(replicas.found.damages);
+    report.untold.add(replicas.found.untold);
+    find_paths(volume, &mut report).await?;
     let command = if options.deep { "fsck --deep" } else { "fsck" };
     record::checked(volume, pb::Check::Fsck, finding(volume, &report, command)).await;
     if options.deep {
@@ -81,7 +91,14 @@ pub(crate) async fn check_objects(
     let mut check = ObjectCheck::new(volume, Listing::new(listed)?, scope);
     check.run().await?;
     (report.looked, report.damages, report.untold) = (check.looked, check.found.damages, check.found.untold);
-    let inos: BTreeSet<u64> = report.damages.values().flat_map(|damage| damage.shown.keys().copied()).collect();
+    find_paths(volume, report).await?;
+    excuse_trash(volume, report);
+    Ok(())
+}
+
+async fn find_paths(volume: &Inspection<'_>, report: &mut Report) -> Result<(), ClientError> {
+    let inos = report.damages.values().flat_map(|damage| damage.shown.keys().copied());
+    let inos: BTreeSet<u64> = inos.filter(|ino| !report.paths.contains_key(ino)).collect();
     if !inos.is_empty() {
         let inos: Vec<u64> = inos.into_iter().collect();
         let paths = waiting::scan(&volume.upkeep, volume.operator, "looking for paths", volume.upkeep.paths(&inos));
@@ -89,7 +106,6 @@ pub(crate) async fn check_objects(
             report.paths.entry(path.ino).or_default().push(String::from_utf8_lossy(&path.path).into_owned());
         }
     }
-    excuse_trash(volume, report);
     Ok(())
 }
 

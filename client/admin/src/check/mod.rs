@@ -3,6 +3,8 @@
 pub mod blocks;
 pub mod fsck;
 pub mod gc;
+mod mend;
 pub(crate) mod mentions;
 #[doc(hidden)]
 pub mod record;
+mod replicas;

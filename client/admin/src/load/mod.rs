@@ -16,6 +16,7 @@ use crate::create::refuse_existing;
 use crate::dependence::{self, Dependence};
 use crate::load::owners::Takeover;
 use crate::objects::listing::{Listing, list};
+use crate::objects::marker::Markers;
 use crate::objects::search::Search;
 use crate::objects::sharing;
 use crate::storage::prove;
@@ -112,6 +113,7 @@ pub async fn load(
     // A dump that ends early must not become a volume.
     reader.join().unwrap_or_else(|_| Err(ClientError::Failed("the dump cannot be read".to_owned())))?;
     loading.send_names(operator).await?;
+    Markers::find(&settings).await?.delete().await?;
     loading.end(head.formats.contains_key(formats::DATA_KEY), found.names_all, meta.level()).await?;
     let mut notes = loading.notes;
     if found.incomplete > 0 {

@@ -2,6 +2,7 @@
 
 pub mod deletion;
 pub mod listing;
+pub mod marker;
 pub mod pages;
 pub mod search;
 pub mod sharing;

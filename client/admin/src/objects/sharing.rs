@@ -37,7 +37,7 @@ pub async fn sharer(meta: &MetaClient, settings: &pb::VolumeSettings) -> Result<
 }
 
 /// A bucket has many URLs, so this looks in one for an object that is put into the other.
-async fn is_same_bucket(mut ours: pb::Storage, mut theirs: pb::Storage, prefix: &str) -> Result<bool, ClientError> {
+pub async fn is_same_bucket(mut ours: pb::Storage, mut theirs: pb::Storage, prefix: &str) -> Result<bool, ClientError> {
     if (&ours.kind, &ours.url) == (&theirs.kind, &theirs.url) {
         return Ok(true);
     }

@@ -113,6 +113,10 @@ pub async fn restore_selection(
         None => from.restore().await?,
     }
     plan.notes.iter().for_each(|note| operator.tell(note));
+    for replica in saved.iter().flat_map(|saved| &saved.replicas).filter(|_| options.beside.is_none()) {
+        let (name, url) = (&replica.name, replica.storage.clone().unwrap_or_default().url);
+        operator.remark(&format!("warning: replica {name} in {url} is left out: `holdfast replica add` takes it over"));
+    }
     let state = time::show(from.choice.time);
     if from.access.enforced && matches!(check_admin(&config).await, Err(ClientError::Failed(_))) {
         operator.tell(&format!(

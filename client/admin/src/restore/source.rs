@@ -7,6 +7,7 @@ use super::state::State;
 use super::steps::{Needs, Slices, Steps};
 use crate::Operator;
 use crate::backup::store::Backups;
+use crate::objects::marker::Markers;
 use crate::storage::prove;
 use crate::time::now;
 use bytes::Bytes;
@@ -48,8 +49,15 @@ impl Source<'_> {
     pub async fn restore(&self) -> Result<(), ClientError> {
         prove(&self.settings, self.operator).await?;
         let name = self.settings.name.clone();
+        let markers = Markers::find(&self.settings).await?;
+        markers.delete().await?;
         let filled = self.fill(&self.settings, None).await;
+        if filled.is_ok() && !markers.keys.is_empty() {
+            self.operator
+                .tell("the bucket was a replica: its copier has stopped, and it is the volume's own from now on");
+        }
         if filled.is_err() {
+            markers.put(&markers.keys).await?;
             self.upkeep.remove_volume(&name, &Bytes::new()).await?;
         }
         let is_atomic = Feature::RestoreKeepsBackups.is_at(self.level);

@@ -1,7 +1,8 @@
-//! Keeps one backup job running for each volume. Unless the operator says so, it neither keeps fewer backups than a
-//! volume has, nor ends their encryption.
+//! Keeps one backup job running for each volume, and one copier for each replica. Unless the operator says so, it
+//! neither keeps fewer backups than a bucket has, nor ends their encryption.
 
 use super::{End, POLL, Runner, before, is_among};
+use crate::backup::copier::{self, Copier};
 use crate::backup::{self, Job, Options};
 use crate::operator::Unattended;
 use futures::StreamExt;
@@ -27,30 +28,54 @@ fn keep_of(made: &[i64]) -> usize {
     made.len().min(span_s.div_ceil(3600) as usize).max(KEEP_MIN)
 }
 
+/// Where the backups of one job go.
+struct Target {
+    volume: pb::VolumeSettings,
+    /// None: into the volume's own bucket.
+    replica: Option<pb::Replica>,
+}
+
+impl Target {
+    fn id(&self) -> (u32, Option<u64>) {
+        (self.volume.id, self.replica.as_ref().map(|replica| replica.id))
+    }
+
+    fn label(&self) -> String {
+        let job = self.replica.as_ref().map_or("backup".to_owned(), |replica| format!("replica {}", replica.name));
+        format!("{}: {job}", self.volume.name)
+    }
+}
+
+enum Begun {
+    Backup(Box<Job>),
+    Copier(Box<Copier>),
+}
+
 impl Runner<'_> {
     pub(super) async fn back_up(&self, end: &End<'_>) {
-        let (mut jobs, mut running) = (FuturesUnordered::new(), BTreeMap::<u32, AbortHandle>::new());
+        let (mut jobs, mut running) = (FuturesUnordered::new(), BTreeMap::<_, AbortHandle>::new());
         let lists = futures::stream::unfold(Duration::ZERO, |pause| async move {
             tokio::time::sleep(pause).await;
-            Some((self.volumes().await, POLL))
+            Some((self.targets().await, POLL))
         });
         let mut lists = pin!(lists.take_until(end.clone()));
         loop {
-            let mut volumes = tokio::select! {
+            let mut targets = tokio::select! {
                 list = lists.next() => match list {
-                    Some(Ok(volumes)) => volumes,
+                    Some(Ok(targets)) => targets,
                     // The renewal of the lease reports a silent cluster.
                     Some(Err(_)) => continue,
                     None => break,
                 },
                 Some(_) = jobs.next() => continue,
             };
-            let ids: BTreeSet<u32> = volumes.iter().map(|volume| volume.id).collect();
+            let ids: BTreeSet<_> = targets.iter().map(Target::id).collect();
             running.extract_if(.., |id, _| !ids.contains(id)).for_each(|(_, job)| job.abort());
-            volumes.retain(|volume| self.backs_up(volume) && !running.contains_key(&volume.id));
-            for volume in volumes.into_iter().take(STARTS_MAX) {
-                let (id, span) = (volume.id, tracing::error_span!("backup", volume = volume.name));
-                let (job, handle) = abortable(Box::pin(self.follow(volume, end)).instrument(span));
+            targets.retain(|target| !running.contains_key(&target.id()));
+            for target in targets.into_iter().take(STARTS_MAX) {
+                let replica = target.replica.as_ref().map(|replica| &replica.name);
+                let (id, span) = (target.id(), tracing::error_span!("backup", volume = target.volume.name, replica));
+                let (job, handle) = abortable(Box::pin(self.follow(target, end)).instrument(span));
                 running.insert(id, handle);
                 jobs.push(job);
             }
@@ -60,37 +85,55 @@ impl Runner<'_> {
     }
 
     /// Returns how many have failed.
-    pub(super) async fn back_up_once(&self, volumes: &[pb::VolumeSettings], end: &End<'_>) -> usize {
+    pub(super) async fn back_up_once(&self, end: &End<'_>) -> Result<usize, ClientError> {
         let mut failed = 0;
-        for volume in volumes.iter().filter(|volume| self.backs_up(volume)) {
-            let made = before(end, Box::pin(async { self.begin(volume).await?.once().await })).await;
+        for target in self.targets().await? {
+            let once = async {
+                match self.begin(&target).await? {
+                    Begun::Backup(job) => job.once().await,
+                    Begun::Copier(copier) => copier.once().await,
+                }
+            };
+            let made = before(end, Box::pin(once)).await;
             match &made {
-                Some(Ok(_)) => self.operator.tell(&format!("{}: backup: done", volume.name)),
-                Some(Err(error)) => self.operator.remark(&format!("{}: backup: {error}", volume.name)),
+                Some(Ok(_)) => self.operator.tell(&format!("{}: done", target.label())),
+                Some(Err(error)) => self.operator.remark(&format!("{}: {error}", target.label())),
                 None => {}
             }
             failed += usize::from(!matches!(made, Some(Ok(_))));
         }
-        failed
+        Ok(failed)
     }
 
-    fn backs_up(&self, volume: &pb::VolumeSettings) -> bool {
-        !is_among(&self.options.without_backups, volume)
+    async fn targets(&self) -> Result<Vec<Target>, ClientError> {
+        let (listed, mut targets) = (self.meta.query_unbound(pb::ListVolumesQuery {}).await?.reply, Vec::new());
+        for volume in listed.volumes.iter().filter(|volume| !is_among(&self.options.excluded, volume)) {
+            let home = (!is_among(&self.options.without_backups, volume)).then_some(None);
+            let replicas = listed.replicas.iter().filter(|replica| replica.volume == volume.id).cloned().map(Some);
+            targets.extend(home.into_iter().chain(replicas).map(|replica| Target { volume: volume.clone(), replica }));
+        }
+        Ok(targets)
     }
 
-    async fn follow(&self, volume: pb::VolumeSettings, end: &End<'_>) {
-        while let Some(begun) = before(end, self.begin(&volume)).await {
-            match begun {
-                Ok(job) => return job.follow(end.clone()).await,
-                Err(error) => self.operator.remark(&format!("{}: backup: {error}", volume.name)),
-            }
+    async fn follow(&self, target: Target, end: &End<'_>) {
+        while let Some(begun) = before(end, self.begin(&target)).await {
+            let ended = match begun {
+                Ok(Begun::Backup(job)) => return job.follow(end.clone()).await,
+                Ok(Begun::Copier(copier)) => copier.follow(end.clone()).await,
+                Err(error) => Err(error),
+            };
+            let Err(error) = ended else { return };
+            self.operator.remark(&format!("{}: {error}", target.label()));
             before(end, tokio::time::sleep(RETRY_PAUSE)).await;
         }
     }
 
-    async fn begin(&self, volume: &pb::VolumeSettings) -> Result<Job, ClientError> {
-        let key_file = self.options.backup_key.clone();
-        let mut old = backup::list(self.config.clone(), &volume.name, key_file.as_deref()).await?;
+    async fn begin(&self, Target { volume, replica }: &Target) -> Result<Begun, ClientError> {
+        let (config, key_file) = (self.config.clone(), self.options.backup_key.clone());
+        let mut old = match replica {
+            None => backup::list(config.clone(), &volume.name, key_file.as_deref()).await?,
+            Some(replica) => copier::list(config.clone(), &volume.name, &replica.name).await?,
+        };
         old.retain(|backup| backup.uuid == hex(&volume.uuid));
         if key_file.is_none() && old.last().is_some_and(|newest| newest.is_encrypted) {
             let why = "its backups are encrypted: pass --key, or run `holdfast backup` once without a key";
@@ -98,7 +141,11 @@ impl Runner<'_> {
         }
         let made: Vec<i64> = old.iter().map(|backup| backup.made).collect();
         let options = Options { key_file, keep: self.options.keep.unwrap_or_else(|| keep_of(&made)) };
-        Job::begin(self.config.clone(), &volume.name, &options, Arc::new(Unattended)).await
+        let (volume, operator) = (&volume.name, Arc::new(Unattended));
+        Ok(match replica {
+            None => Begun::Backup(Job::begin(config, volume, &options, operator).await?.into()),
+            Some(to) => Begun::Copier(Copier::begin(config, volume, &to.name, &options, None, operator).await?.into()),
+        })
     }
 }
 

@@ -74,7 +74,7 @@ impl<'a> Runner<'a> {
     /// Something has failed or has found a problem. All the rest was done.
     pub async fn once(&self, stop: impl Future) -> Result<(), ClientError> {
         let (end, volumes) = (stop.map(drop).boxed_local().shared(), self.volumes().await?);
-        let failed = self.back_up_once(&volumes, &end).await + self.check_once(&volumes, &end).await;
+        let failed = self.back_up_once(&end).await? + self.check_once(&volumes, &end).await;
         match failed {
             0 => Ok(()),
             _ if end.peek().is_some() => Err(ClientError::Failed("interrupted".to_owned())),

@@ -4,6 +4,7 @@
 use crate::Operator;
 use crate::inspection::Inspection;
 use crate::objects::listing::{Listing, bucket_of, list};
+use crate::objects::marker::Markers;
 use crate::objects::search::{Found, Search};
 use crate::objects::sharing;
 use holdfast_blocks::codec::formats;
@@ -62,6 +63,22 @@ async fn look(volume: &Inspection<'_>, settings: &pb::VolumeSettings) -> Result<
     let mut search = Search::new(Listing::new(blocks)?, volume.block_bytes);
     volume.each_page(async |page| page.iter().try_for_each(|piece| search.add(piece))).await?;
     search.end(volume.operator, |_| Ok(())).await
+}
+
+/// If the new place is a former replica, no copier may write there any more.
+///
+/// # Errors
+/// It is still a replica of the volume.
+pub async fn claim(settings: &pb::VolumeSettings, replicas: &[pb::Replica]) -> Result<(), ClientError> {
+    let markers = Markers::find(settings).await?;
+    match markers.among(settings, replicas) {
+        None => markers.delete().await,
+        Some(pb::Replica { name, .. }) => Err(ClientError::Failed(format!(
+            "nothing was changed: that bucket has all objects, but is a replica: run `holdfast replica remove {} {name}` \
+             first",
+            settings.name
+        ))),
+    }
 }
 
 /// After a move, the backups count no more: they may not have been copied. From level 4 on, nodes know that.

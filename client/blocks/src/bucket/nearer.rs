@@ -149,7 +149,8 @@ mod tests {
     /// Who has answered a read, and whether the replica was asked. `near`: whether it has the block; None: it hangs.
     async fn read(nearer: &Nearer, counter: u64, near: Option<bool>, home: bool) -> (Bytes, bool) {
         let (name, asked) = (BlockName { slice_id: slice_id::new(7, counter), index: 0, len: 1 }, Cell::new(false));
-        let answer = |has: bool, who: &'static str| has.then(|| who.into()).ok_or(BlockError::Flawed(name, Flaw::Missing));
+        let answer =
+            |has: bool, who: &'static str| has.then(|| who.into()).ok_or(BlockError::Flawed(name, Flaw::Missing));
         let near = async {
             asked.set(true);
             if let Some(has) = near { answer(has, "near") } else { std::future::pending().await }

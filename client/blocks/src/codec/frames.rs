@@ -94,7 +94,9 @@ pub(crate) fn may_be_sealed(object: &[u8], len: u32) -> bool {
     let around = header_len(len, true) + frame_count(len) * TAG_BYTES;
     let Some(stored) = object.len().checked_sub(around) else { return false };
     let least = if object[8] == Packer::None.number() { len as usize } else { 1 };
-    object.starts_with(&MAGIC) && object[12..FIXED_BYTES] == len.to_le_bytes() && (least..=len as usize).contains(&stored)
+    object.starts_with(&MAGIC)
+        && object[12..FIXED_BYTES] == len.to_le_bytes()
+        && (least..=len as usize).contains(&stored)
 }
 
 /// The object of a block. `codec`: None stores all frames as they are. `salt`: a random number, if it is encrypted.

@@ -5,6 +5,7 @@ use crate::cli::flags::store::BucketFlags;
 use crate::cli::stop::Stop;
 use crate::cli::terminal::Terminal;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line, size};
+use holdfast_admin::backup::copier::{self, Copier};
 use holdfast_admin::backup::{self, Backup, Job, Options};
 use holdfast_common::error::ClientError;
 use holdfast_proto::date::rfc3339;
@@ -25,6 +26,7 @@ Examples:
   $ holdfast backup photos --list --storage s3 --bucket s3://my-bucket    # while the cluster is down
   $ holdfast backup photos --follow                 # every hour, and all changes in between
   $ systemctl enable --now holdfast-backup@photos   # the same, as a service, on one machine
+  $ holdfast backup photos --follow --replica eu    # the copier of a replica
 
 Whoever can read the bucket can read the contents of files. With --key, backups are encrypted, so the names of files and
 whose contents these are stay secret.
@@ -46,6 +48,12 @@ pub struct Args {
     /// Keep running: copy all changes within seconds, and make a new backup every hour
     #[arg(long, conflicts_with_all = ["list", "json"])]
     follow: bool,
+    /// Back up into this replica, and copy the objects there too
+    #[arg(long, value_name = "NAME", conflicts_with = "bucket")]
+    replica: Option<String>,
+    /// Most bytes a second to the replica; 0: no limit [default: that of the replica]
+    #[arg(long, value_name = "SIZE", requires = "replica", value_parser = size::parse_rate)]
+    upload_limit: Option<u64>,
     /// List the backups, and make none
     #[arg(long)]
     list: bool,
@@ -65,17 +73,29 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         let key_file = args.key.backup_key.clone();
         if args.list {
             let bucket = args.place.as_ref().map(BucketFlags::options);
-            show(&backup::list_in(config, name, bucket, &Terminal).await?, args.json);
+            let all = match &args.replica {
+                Some(replica) => copier::list(config, name, replica).await?,
+                None => backup::list_in(config, name, bucket, &Terminal).await?,
+            };
+            show(&all, args.json);
             return Ok(ExitCode::SUCCESS);
         }
         let options = Options { key_file, keep: args.keep as usize };
-        let job = Job::begin(config, name, &options, Arc::new(Terminal)).await?;
-        if args.follow {
-            job.follow(Stop::listen()?.told()).await;
-            return Ok(ExitCode::SUCCESS);
-        }
         let began = Instant::now();
-        let (made, kept) = job.once().await?;
+        let (made, kept) = if let Some(replica) = &args.replica {
+            let copier = Copier::begin(config, name, replica, &options, args.upload_limit, Arc::new(Terminal)).await?;
+            if args.follow {
+                return copier.follow(Stop::listen()?.told()).await.map(|()| ExitCode::SUCCESS);
+            }
+            copier.once().await?
+        } else {
+            let job = Job::begin(config, name, &options, Arc::new(Terminal)).await?;
+            if args.follow {
+                job.follow(Stop::listen()?.told()).await;
+                return Ok(ExitCode::SUCCESS);
+            }
+            job.once().await?
+        };
         if args.json {
             show(&[made], true);
         } else {

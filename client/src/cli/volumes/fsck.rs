@@ -23,6 +23,8 @@ get advice instead. A repair never deletes possible data: a lost inode is rebuil
 without a name gets one in /lost+found. If the nodes differ, one node is damaged, not the volume. Then --repair refuses,
 and `holdfast cluster verify` shows the damaged node.
 
+Replicas are checked too. --repair copies a lost or damaged object of any bucket from one that has it.
+
 Examples (with HOLDFAST_META):
   holdfast fsck
   holdfast fsck --deep --json
@@ -30,7 +32,8 @@ Examples (with HOLDFAST_META):
 
 Exit codes: 0 sound, or all repaired; 1 problems are left, or the check failed; 2 wrong usage.";
 
-const REMEDY: &str = "put the object back from a backup of the bucket, or write these bytes again, or remove the file";
+const REMEDY: &str = "put the object back from a backup of the bucket, or write these bytes again, or remove the file; \
+                      --repair takes it from a replica that has it";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]

@@ -39,7 +39,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
 }
 
 fn as_json(volume: &pb::VolumeStatusReply) -> serde_json::Value {
-    let mut shown = show::status(volume);
+    let mut shown = show::status_at(volume, holdfast_admin::time::now_ms());
     if let Some(keys) = shown.as_object_mut() {
         keys.remove("sessions");
     }

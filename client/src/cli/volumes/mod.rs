@@ -12,6 +12,7 @@ pub mod import;
 pub mod list;
 pub mod load;
 pub mod quota;
+pub mod replica;
 pub mod restore;
 pub mod status;
 pub mod upkeep;

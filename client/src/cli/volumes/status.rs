@@ -21,7 +21,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let name = url.volume()?;
     block_on(async {
         let meta = MetaClient::connect(config).await?;
-        print_json(&show::status(&meta.volume(name).await?));
+        print_json(&show::status_at(&meta.volume(name).await?, holdfast_admin::time::now_ms()));
         Ok(ExitCode::SUCCESS)
     })
 }

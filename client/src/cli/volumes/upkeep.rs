@@ -12,9 +12,10 @@ use holdfast_proto::pb;
 use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
-Works for all volumes, also for new ones, whichever volume META names. It follows each with a backup, and runs
-`cluster verify`, `fsck` and `gc --delete` when they are due. A scrub reads each object once in its period, which your
-store may charge for. Encrypted volumes need their keys for that ($HOLDFAST_ENCRYPT_KEY). Nothing is repaired.
+Works for all volumes, also for new ones, whichever volume META names. It follows each with a backup, copies it to its
+replicas, and runs `cluster verify`, `fsck` and `gc --delete` when they are due. A scrub reads each object once in its
+period, which your store may charge for. Encrypted volumes need their keys for that ($HOLDFAST_ENCRYPT_KEY). Nothing is
+repaired.
 
 Run it on several machines if you like: one works, and the others stand by. `holdfast volumes` shows the results.
 
@@ -47,7 +48,7 @@ pub struct Args {
     /// Leave these volumes alone; may be repeated
     #[arg(long, value_name = "PATTERN")]
     exclude: Vec<String>,
-    /// Check these volumes, but make no backups of them; may be repeated
+    /// Check these volumes, but make no backups in their own buckets; may be repeated
     #[arg(long, value_name = "PATTERN")]
     no_backup: Vec<String>,
     /// Do everything now, due or not, and end

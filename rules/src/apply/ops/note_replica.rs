@@ -23,7 +23,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::NoteReplicaOp) ->
         return Err(FsErrno::Stale.into());
     }
     new.noted = Some(replicas::position(cx.log_index, cx.now.into()));
-    new.needs = new.needs.or(new.noted);
+    new.needs = new.needs.or(new.noted).filter(|_| !op.ends);
     if new.stored.map(|stored| stored.index) < old.stored.map(|stored| stored.index) {
         (new.stored, new.lacking) = (old.stored, old.lacking);
     }
@@ -51,9 +51,14 @@ mod tests {
         fs
     }
 
-    fn note(fs: &mut TestFs, copier: u64, needs: Option<LogPosition>, takes_over: bool) -> Result<LogPosition, FsErrno> {
+    fn note(
+        fs: &mut TestFs,
+        copier: u64,
+        needs: Option<LogPosition>,
+        takes_over: bool,
+    ) -> Result<LogPosition, FsErrno> {
         let progress = Some(pb::ReplicaProgress { copier, needs, ..Default::default() }.into());
-        let reply = fs.unsessioned(pb::NoteReplicaOp { volume: 1, id: 7, progress, takes_over })?;
+        let reply = fs.unsessioned(pb::NoteReplicaOp { volume: 1, id: 7, progress, takes_over, ends: false })?;
         Ok(reply.progress.and_then(|progress| progress.noted).expect("a position"))
     }
 

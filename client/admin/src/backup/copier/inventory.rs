@@ -1,0 +1,203 @@
+//! Compares the objects of a replica with a state of the volume. All lists are sorted on the disk.
+//!
+//! The replica is listed before the state is read. So a listed block that the state does not name is older, and no later
+//! change can name it. Each backup stores these blocks, with the first backup since which no state has needed them.
+
+use super::needs::{self, Need, Shown};
+use crate::Operator;
+use crate::backup::store::{Backup, Backups, Stored, UNNEEDED};
+use crate::objects::pages;
+use crate::spill::{self, Sortable, Sorted, Spill, halves, joined};
+use holdfast_blocks::codec::sums;
+use holdfast_blocks::keys::{BLOCKS_PREFIX, BlockName};
+use holdfast_blocks::object::ObjectStore;
+use holdfast_blocks::{Bucket, Listed};
+use holdfast_common::error::ClientError;
+use holdfast_proto::pb;
+use std::cmp::Ordering;
+use std::fs::File;
+use std::io::{BufWriter, Write};
+use std::os::unix::fs::FileExt;
+
+/// That are filled at the same time.
+const SORTS: usize = 6;
+/// Of one object with unneeded blocks, before compression.
+const UNNEEDED_BYTES: usize = 2 << 20;
+
+/// A block with a number: the size of its object, or since when it is unneeded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Entry {
+    pub block: BlockName,
+    pub number: u64,
+}
+
+impl Sortable for Entry {
+    fn write(&self, out: &mut Vec<u8>) {
+        [self.block.slice_id, joined(self.block.index, self.block.len), self.number].write(out);
+    }
+
+    fn read(bytes: &mut &[u8]) -> Option<Entry> {
+        let [slice_id, place, number] = Sortable::read(bytes)?;
+        let (index, len) = halves(place);
+        Some(Entry { block: BlockName { slice_id, index, len }, number })
+    }
+}
+
+/// The number of a block. The questions must come in order.
+async fn number_of(entries: &mut Sorted<Entry>, block: BlockName) -> Result<Option<u64>, ClientError> {
+    while entries.next_if(|entry| entry.block < block).await?.is_some() {}
+    Ok(entries.peek().filter(|entry| entry.block == block).map(|entry| entry.number))
+}
+
+/// Whether an object of the replica is not cut, as a killed copier may leave it in a directory or on WebDAV. A compressed
+/// one can only be compared with that at home.
+pub fn is_complete(bucket: &Bucket, block: BlockName, size: u64, size_at_home: Option<u64>) -> bool {
+    if bucket.is_plain(block) { sums::is_size(block.len, size) } else { size >= size_at_home.unwrap_or(1) }
+}
+
+/// The slices of a state, in a sorted file. Snapshots and clones name them again, which must cost no requests.
+pub struct Slices {
+    file: File,
+    count: u64,
+}
+
+impl Slices {
+    pub fn has(&self, slice_id: u64) -> Result<bool, ClientError> {
+        let (mut low, mut high, mut id) = (0, self.count, [0; 8]);
+        while low < high {
+            let middle = low.midpoint(high);
+            self.file.read_exact_at(&mut id, middle * 8).map_err(|error| spill::failed(&error))?;
+            match u64::from_le_bytes(id).cmp(&slice_id) {
+                Ordering::Less => low = middle + 1,
+                Ordering::Greater => high = middle,
+                Ordering::Equal => return Ok(true),
+            }
+        }
+        Ok(false)
+    }
+}
+
+pub struct Inventory<'a> {
+    bucket: &'a Bucket,
+    block_bytes: u32,
+    there: Spill<Entry>,
+    /// Only blocks whose names do not say their sizes.
+    at_home: Spill<Entry>,
+    needs: Spill<Need>,
+    /// Deleted slices. None unless a clone may bring them back.
+    revivable: Option<Spill<[u64; 1]>>,
+}
+
+pub struct Difference {
+    pub missing: Spill<Need>,
+    pub surplus: Spill<Entry>,
+    pub slices: Slices,
+}
+
+impl<'a> Inventory<'a> {
+    pub async fn list(
+        (settings, bucket): (&pb::VolumeSettings, &'a Bucket),
+        replica: (&pb::VolumeSettings, &dyn ObjectStore),
+        operator: &dyn Operator,
+    ) -> Result<Inventory<'a>, ClientError> {
+        let (progress, mut are_plain) = (operator.stage("listing objects", None), true);
+        let (mut there, mut at_home) = (Spill::one_of(SORTS), Spill::one_of(SORTS));
+        let entries = |page: Vec<(String, u64)>| {
+            progress.advance(page.len() as u64);
+            page.into_iter().filter_map(|(key, number)| match bucket.recognise(key, number) {
+                Listed::Block(block, _) => Some(Entry { block, number }),
+                Listed::Other(..) => None,
+            })
+        };
+        let mut take = |entry: Entry| {
+            are_plain &= bucket.is_plain(entry.block);
+            there.push(entry)
+        };
+        pages::each(replica, BLOCKS_PREFIX, async |page| entries(page).try_for_each(&mut take)).await?;
+        if !are_plain {
+            let take =
+                async |page| entries(page).filter(|it| !bucket.is_plain(it.block)).try_for_each(|it| at_home.push(it));
+            pages::each((settings, &**bucket.objects()), BLOCKS_PREFIX, take).await?;
+        }
+        let block_bytes = settings.block_size.max(1);
+        Ok(Inventory { bucket, block_bytes, there, at_home, needs: Spill::one_of(SORTS), revivable: None })
+    }
+
+    /// Takes the pairs of the state in their order: inodes come before deleted slices.
+    pub fn take(&mut self, pair: &pb::StatePair) -> Result<(), ClientError> {
+        if let Some(shown) = Shown::of(pair)? {
+            shown.needs(self.block_bytes).try_for_each(|need| self.needs.push(need))?;
+        } else if needs::is_cloning(pair) {
+            self.revivable = Some(Spill::one_of(SORTS));
+        } else if let Some((revivable, slice_id)) = self.revivable.as_mut().zip(needs::deleted(pair)) {
+            revivable.push([slice_id])?;
+        }
+        Ok(())
+    }
+
+    pub async fn compare(self) -> Result<Difference, ClientError> {
+        let (mut there, mut at_home, mut needs) = (self.there.sorted()?, self.at_home.sorted()?, self.needs.sorted()?);
+        let mut revivable = self.revivable.unwrap_or_default().sorted()?;
+        let (mut missing, mut surplus) = (Spill::one_of(SORTS), Spill::one_of(SORTS));
+        let failed = |error: std::io::Error| spill::failed(&error);
+        let (mut slices, mut count) = (BufWriter::new(spill::file().map_err(failed)?), 0);
+        loop {
+            let need = needs.next().await?;
+            while let Some(entry) = there.next_if(|entry| need.is_none_or(|need| entry.block < need.block)).await? {
+                while revivable.next_if(|[id]| *id < entry.block.slice_id).await?.is_some() {}
+                if revivable.peek() != Some(&[entry.block.slice_id]) {
+                    surplus.push(entry)?;
+                }
+            }
+            let Some(need @ Need { block, .. }) = need else { break };
+            while needs.next_if(|other| other.block == block).await?.is_some() {}
+            let (size_at_home, mut is_there) = (number_of(&mut at_home, block).await?, false);
+            // A store may list an object twice.
+            while let Some(entry) = there.pop_if(|entry| entry.block == block)? {
+                is_there = is_complete(self.bucket, block, entry.number, size_at_home);
+            }
+            if !is_there {
+                missing.push(need)?;
+            }
+            if block.index == 0 {
+                slices.write_all(&block.slice_id.to_le_bytes()).map_err(failed)?;
+                count += 1;
+            }
+        }
+        let file = slices.into_inner().map_err(|error| failed(error.into_error()))?;
+        Ok(Difference { missing, surplus, slices: Slices { file, count } })
+    }
+}
+
+/// Gives each block that `backup` does not need the time of the first backup that did not, and stores that list.
+pub async fn date(
+    surplus: Spill<Entry>,
+    backups: &Backups,
+    before: Option<&Stored>,
+    backup: &Backup,
+) -> Result<Spill<Entry>, ClientError> {
+    let mut earlier = Spill::one_of(SORTS);
+    for object in before.iter().flat_map(|before| &before.unneeded) {
+        let lists = match backups.frame(&object.key).await {
+            // It may have another key. Then its blocks stay longer.
+            Err(ClientError::Damaged(_)) => continue,
+            frame => frame?.removed,
+        };
+        for mut list in lists.iter().map(|list| &list[..]) {
+            std::iter::from_fn(|| Entry::read(&mut list)).try_for_each(|entry| earlier.push(entry))?;
+        }
+    }
+    let (mut surplus, mut earlier) = (surplus.sorted()?, earlier.sorted()?);
+    let (mut dated, mut list, mut count) = (Spill::one_of(SORTS), Vec::new(), 0);
+    while let Some(Entry { block, .. }) = surplus.next().await? {
+        let entry = Entry { block, number: number_of(&mut earlier, block).await?.unwrap_or(backup.made as u64) };
+        entry.write(&mut list);
+        dated.push(entry)?;
+        if list.len() >= UNNEEDED_BYTES || surplus.peek().is_none() {
+            let frame = pb::DumpFrame { removed: vec![std::mem::take(&mut list).into()], ..Default::default() };
+            backups.add_numbered(backup, UNNEEDED, (backup.made, count), &frame).await?;
+            count += 1;
+        }
+    }
+    Ok(dated)
+}

@@ -1,0 +1,133 @@
+//! The copier makes backups in a replica, and brings their objects along. Objects are stored before the metadata that
+//! names them, so each state there is whole. It keeps nothing on its machine. docs/internals/backup.md has the design.
+
+mod inventory;
+mod needs;
+mod notes;
+mod round;
+mod stream;
+mod transfer;
+
+use super::follow::Signals;
+use super::store::{Backup, Backups};
+use super::{Job, Options, remark_on_imports};
+use crate::Operator;
+use holdfast_blocks::replica::named;
+use holdfast_common::error::ClientError;
+use holdfast_daemon::key_ring::KeyRing;
+use holdfast_meta::MetaClient;
+use holdfast_meta::config::MetaConfig;
+use notes::Notes;
+use round::Round;
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use transfer::Capacity;
+
+/// Each attempt lists the replica, so the pauses between failures grow up to this.
+const BACKOFF_MAX: Duration = Duration::from_secs(120);
+
+/// The backups in a replica, oldest first.
+///
+/// # Errors
+/// The cluster or the store does not answer.
+pub async fn list(config: MetaConfig, volume: &str, replica: &str) -> Result<Vec<Backup>, ClientError> {
+    let status = MetaClient::connect(config).await?.volume(volume).await?;
+    let storage = named(&status, replica)?.storage.clone().unwrap_or_default();
+    Backups::open(&storage, volume, KeyRing::default())?.list().await
+}
+
+pub struct Copier {
+    job: Job,
+    notes: Notes,
+    capacity: Capacity,
+    backoff: Cell<Duration>,
+}
+
+impl Copier {
+    /// `upload_limit`: bytes a second, in place of the replica's own limit.
+    ///
+    /// # Errors
+    /// The caller is no administrator, there is no such replica, or the cluster does not answer.
+    pub async fn begin(
+        config: MetaConfig,
+        volume: &str,
+        replica: &str,
+        options: &Options,
+        upload_limit: Option<u64>,
+        operator: Arc<dyn Operator>,
+    ) -> Result<Copier, ClientError> {
+        holdfast_daemon::resources::allow_all_descriptors();
+        let (job, status) = Job::connect(config, volume, options, operator).await?;
+        let notes = Notes::new(job.meta.clone(), named(&status, replica)?.clone(), upload_limit);
+        remark_on_imports(&status, "no replica gets", &*job.operator);
+        let is_encrypted = |all: Vec<Backup>| all.last().is_some_and(|newest| newest.is_encrypted);
+        if job.keys.is_empty() && job.backups.list().await.is_ok_and(is_encrypted) {
+            let why = "the volume's backups are encrypted, and the replica would show all names: pass --key";
+            return Err(ClientError::Usage(why.to_owned()));
+        }
+        Ok(Copier { job, notes, capacity: Capacity::default(), backoff: Cell::default() })
+    }
+
+    /// As `Job::once`.
+    ///
+    /// # Errors
+    /// Also if the backup lacks blocks that were never uploaded.
+    pub async fn once(self) -> Result<(Backup, Vec<Backup>), ClientError> {
+        self.in_round(async |round| {
+            let made = round.make(false).await?;
+            let kept = round.tidy(&made.backup, made.unneeded, i64::MAX).await?;
+            match round.transfer.lacking_count() {
+                0 => Ok((made.backup, kept)),
+                count => Err(ClientError::Failed(format!("the replica lacks {count} blocks that were never uploaded"))),
+            }
+        })
+        .await
+    }
+
+    /// As `Job::follow`.
+    ///
+    /// # Errors
+    /// The replica was removed or restored, or a new cluster has replaced the nodes.
+    pub async fn follow(self, stop: impl Future) -> Result<(), ClientError> {
+        let this = Rc::new(self);
+        tokio::select! {
+            biased;
+            why = this.notes.until_end() => Err(why),
+            () = this.job.run(|signals| this.clone().follow_one(signals), stop) => Ok(()),
+        }
+    }
+
+    async fn follow_one(self: Rc<Self>, Signals { ready, due, stop }: Signals) -> Result<(), ClientError> {
+        let pause = self.backoff.replace((2 * self.backoff.get() + Duration::from_secs(1)).min(BACKOFF_MAX));
+        tokio::time::sleep(pause).await;
+        let work = async |round: &Round<'_>| {
+            let made = round.make(true).await?;
+            self.backoff.take();
+            // The receiver is gone if a signal came.
+            let _ = ready.send(made.backup.clone());
+            stream::follow(round, made, &due, &stop).await
+        };
+        let ended = self.in_round(work).await;
+        if self.notes.has_ended() {
+            // No new backup will follow.
+            std::future::pending::<()>().await;
+        }
+        ended
+    }
+
+    /// Runs work under the lease, and tells the cluster why it has failed.
+    async fn in_round<T>(
+        &self,
+        work: impl AsyncFnOnce(&Round<'_>) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        let attended = async {
+            let round = Round::open(&self.job, &self.notes, &self.capacity).await?;
+            round.attend(Box::pin(work(&round))).await
+        };
+        let done = Box::pin(attended).await;
+        self.notes.leave(done.as_ref().err()).await;
+        done
+    }
+}

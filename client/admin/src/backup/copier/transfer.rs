@@ -1,0 +1,189 @@
+//! Copies blocks from home to the replica as they are stored, many at a time, in bounded memory.
+//!
+//! A block that home has lost is an error: the loss of the whole bucket looks the same, and must leave the replica's last
+//! state whole. Only a block that its writer has never uploaded is left out, and counted as lacking.
+
+use super::inventory::is_complete;
+use super::needs::Need;
+use crate::backup::Job;
+use futures::{Stream, StreamExt, TryStreamExt};
+use holdfast_blocks::object::{ObjectError, ObjectStore};
+use holdfast_blocks::{BlockError, Bucket, Flaw};
+use holdfast_common::error::ClientError;
+use holdfast_proto::slice_id;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, Semaphore};
+use tokio::time::{Instant, sleep};
+
+/// Blocks on their way. With three requests of 80 ms for each, these are 1000 a second.
+pub const BLOCKS_MAX: usize = 256;
+const BYTES_MAX: u32 = 64 << 20;
+/// A staged block is awaited for the first time in any case, and for the second while its writer has a session.
+const STAGED_MIN: Duration = Duration::from_secs(10);
+const STAGED_MAX: Duration = Duration::from_secs(3600);
+/// Between two looks for a staged block.
+const PAUSE_MIN: Duration = Duration::from_millis(200);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// Slices with lacking blocks that are looked for again. Further ones wait for the next backup.
+const LACKING_MAX: usize = 16_384;
+const NAMED_MAX: usize = 20;
+
+/// What the rounds of one copier share.
+pub struct Capacity {
+    blocks: Semaphore,
+    bytes: Semaphore,
+}
+
+impl Default for Capacity {
+    fn default() -> Capacity {
+        Capacity { blocks: Semaphore::new(BLOCKS_MAX), bytes: Semaphore::new(BYTES_MAX as usize) }
+    }
+}
+
+pub struct Transfer<'a> {
+    job: &'a Job,
+    capacity: &'a Capacity,
+    pub home: Bucket,
+    pub replica: Arc<dyn ObjectStore>,
+    /// The volume's sessions, and when they were asked for.
+    sessions: Mutex<Option<(Instant, BTreeSet<u64>)>>,
+    /// By slice.
+    lacking: RefCell<BTreeMap<u64, Vec<Need>>>,
+    further_lacking: Cell<u64>,
+}
+
+impl<'a> Transfer<'a> {
+    pub fn new(job: &'a Job, capacity: &'a Capacity, home: Bucket, replica: Arc<dyn ObjectStore>) -> Transfer<'a> {
+        let (sessions, lacking, further_lacking) = Default::default();
+        Transfer { job, capacity, home, replica, sessions, lacking, further_lacking }
+    }
+
+    /// Copies all that can be copied, also if it fails. `may_be_there`: the replica is asked for each block first.
+    pub async fn copy_all(
+        &self,
+        needs: impl Stream<Item = Result<Need, ClientError>>,
+        may_be_there: bool,
+    ) -> Result<(), ClientError> {
+        let (began, mut named, mut lost_count) = (Instant::now(), BTreeMap::new(), 0_u64);
+        let copy = |need| async move { Ok((need, self.copy_patiently(need, may_be_there, began).await?)) };
+        let mut copies = std::pin::pin!(needs.map_ok(copy).try_buffer_unordered(BLOCKS_MAX));
+        while let Some((need, flaw)) = copies.try_next().await? {
+            let Some(flaw) = flaw else { continue };
+            let mut lacking = self.lacking.borrow_mut();
+            match flaw {
+                Flaw::NotUploaded if lacking.len() < LACKING_MAX => {
+                    lacking.entry(need.block.slice_id).or_default().push(need)
+                }
+                Flaw::NotUploaded => self.further_lacking.update(|count| count + 1),
+                _ => lost_count += 1,
+            }
+            if named.len() < NAMED_MAX {
+                named.insert(need.ino, BlockError::Flawed(need.block, flaw));
+            }
+        }
+        self.name_files(named).await;
+        match lost_count {
+            0 => Ok(()),
+            _ => Err(ClientError::Damaged(format!(
+                "{lost_count} objects are missing or damaged in the volume's own bucket, so the replica stays at its last \
+                 whole state: run `holdfast fsck --deep`, and mend or remove those files"
+            ))),
+        }
+    }
+
+    pub fn lacking_count(&self) -> u64 {
+        self.lacking.borrow().values().map(|needs| needs.len() as u64).sum::<u64>() + self.further_lacking.get()
+    }
+
+    /// No file shows this slice any more.
+    pub fn forget(&self, slice_id: u64) {
+        self.lacking.borrow_mut().remove(&slice_id);
+    }
+
+    /// Copies lacking blocks when their machine has come back. Never returns.
+    pub async fn look_for_lacking(&self) {
+        loop {
+            let all: Vec<Need> = self.lacking.borrow().values().flatten().copied().collect();
+            let pause = PAUSE_MAX + PAUSE_MIN * all.len() as u32;
+            let again = |need: Need| async move {
+                if self.copy(need, false).await.is_ok() {
+                    let mut lacking = self.lacking.borrow_mut();
+                    lacking.entry(need.block.slice_id).and_modify(|needs| needs.retain(|other| *other != need));
+                }
+            };
+            futures::stream::iter(all).for_each_concurrent(BLOCKS_MAX, again).await;
+            sleep(pause).await;
+        }
+    }
+
+    async fn name_files(&self, flaws: BTreeMap<u64, BlockError>) {
+        let inos: Vec<u64> = flaws.keys().copied().collect();
+        let paths = self.job.upkeep.paths(&inos).await.unwrap_or_default();
+        for (ino, error) in flaws {
+            let path = paths.iter().find(|path| path.ino == ino);
+            let path = path.map_or("no name".into(), |found| String::from_utf8_lossy(&found.path));
+            self.job.operator.remark(&format!("warning: cannot copy inode {ino} ({path:?}): {error}"));
+        }
+    }
+
+    /// Returns why home cannot give the block.
+    async fn copy_patiently(&self, need: Need, mut asks: bool, began: Instant) -> Result<Option<Flaw>, ClientError> {
+        let mut was_flawed = false;
+        loop {
+            match self.copy(need, std::mem::take(&mut asks)).await {
+                Ok(()) => return Ok(None),
+                Err(BlockError::Store(error)) => return Err(error.into()),
+                // In a directory, an upload that is under way looks like a cut object.
+                Err(_) if Box::pin(self.may_come(need.block.slice_id, began)).await? => {
+                    sleep((began.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+                }
+                Err(BlockError::Flawed(_, flaw)) if was_flawed => return Ok(Some(flaw)),
+                // The damage may have happened on the way.
+                Err(BlockError::Flawed(..)) => was_flawed = true,
+            }
+        }
+    }
+
+    async fn may_come(&self, slice: u64, began: Instant) -> Result<bool, ClientError> {
+        if !slice_id::may_be_staged(slice) || began.elapsed() >= STAGED_MAX {
+            return Ok(false);
+        }
+        if began.elapsed() < STAGED_MIN {
+            return Ok(true);
+        }
+        let mut sessions = self.sessions.lock().await;
+        if sessions.as_ref().is_none_or(|(asked, _)| asked.elapsed() >= PAUSE_MAX) {
+            let all = self.job.meta.volume(&self.job.settings.name).await?.sessions;
+            *sessions = Some((Instant::now(), all.iter().map(|info| info.session).collect()));
+        }
+        Ok(sessions.as_ref().is_some_and(|(_, all)| all.contains(&slice_id::session(slice))))
+    }
+
+    async fn copy(&self, need: Need, asks: bool) -> Result<(), BlockError> {
+        let _place = self.capacity.blocks.acquire().await;
+        // Boxed, so that the many blocks that wait for a place stay small.
+        Box::pin(async {
+            let key = self.home.key(need.block);
+            if asks && self.is_there(need, &key).await.map_err(BlockError::Store)? {
+                return Ok(());
+            }
+            let _room = self.capacity.bytes.acquire_many(need.block.len.min(BYTES_MAX)).await;
+            let object = self.home.get_stored(need.block, need.crc32c.0).await?;
+            self.replica.put(&key, object).await.map_err(BlockError::Store)
+        })
+        .await
+    }
+
+    async fn is_there(&self, Need { block, .. }: Need, key: &str) -> Result<bool, ObjectError> {
+        let size_in = async |store: &dyn ObjectStore| match store.head(key).await {
+            Err(ObjectError::NotFound(_)) => Ok(None),
+            size => size.map(Some),
+        };
+        let Some(size) = size_in(&*self.replica).await? else { return Ok(false) };
+        let at_home = if self.home.is_plain(block) { None } else { size_in(&**self.home.objects()).await? };
+        Ok(is_complete(&self.home, block, size, at_home))
+    }
+}

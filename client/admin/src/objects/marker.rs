@@ -1,0 +1,170 @@
+//! The object `replica/<volume's uuid>-<replica's id>` says that a prefix is a replica. Copiers write only while it
+//! exists. A volume that makes the prefix its own deletes it first, so two clusters never share a bucket.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use holdfast_blocks::keys::volume_prefix;
+use holdfast_blocks::object::rates::Rate;
+use holdfast_blocks::object::{self, Body, ObjectError, ObjectStore};
+use holdfast_common::error::ClientError;
+use holdfast_daemon::show::hex;
+use holdfast_proto::pb;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+const DIRECTORY: &str = "replica";
+const TEXT: &[u8] = b"This is a replica of a Holdfast volume. Its copier stops when this object is gone.\n";
+/// A write may begin for this long after a look at the marker. Whoever deletes the marker waits as long.
+const LEASE: Duration = Duration::from_secs(2);
+pub const GONE: &str = "its bucket is no longer this volume's replica: it was restored, taken over or emptied; \
+                        run `holdfast replica remove`, and add a replica in a new place";
+
+/// What the keys of all markers of a volume begin with.
+pub fn of_volume(volume: &pb::VolumeSettings) -> String {
+    format!("{DIRECTORY}/{}-", hex(&volume.uuid))
+}
+
+pub fn key(volume: &pb::VolumeSettings, id: u64) -> String {
+    format!("{}{id:016x}", of_volume(volume))
+}
+
+/// The markers below the prefix of a volume, as they were found.
+pub struct Markers {
+    store: Arc<dyn ObjectStore>,
+    pub keys: Vec<String>,
+}
+
+impl Markers {
+    pub async fn find(settings: &pb::VolumeSettings) -> Result<Markers, ClientError> {
+        let store =
+            object::open(&settings.storage.clone().unwrap_or_default(), &volume_prefix(settings), Arc::default())?;
+        Ok(Markers { keys: store.list(DIRECTORY).await?.into_iter().map(|(key, _)| key).collect(), store })
+    }
+
+    /// Which of these replicas the place is.
+    pub fn among<'a>(&self, volume: &pb::VolumeSettings, replicas: &'a [pb::Replica]) -> Option<&'a pb::Replica> {
+        replicas.iter().find(|replica| self.keys.contains(&key(volume, replica.id)))
+    }
+
+    /// Afterwards, no copier begins a write.
+    pub async fn delete(&self) -> Result<(), ClientError> {
+        for key in &self.keys {
+            self.store.delete(key).await?;
+        }
+        if !self.keys.is_empty() {
+            tokio::time::sleep(LEASE).await;
+        }
+        Ok(())
+    }
+
+    pub async fn put(&self, keys: &[String]) -> Result<(), ClientError> {
+        for key in keys {
+            self.store.put(key, Bytes::from_static(TEXT)).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Watches the marker of one replica.
+#[derive(Debug)]
+pub struct Fence {
+    store: Arc<dyn ObjectStore>,
+    key: String,
+    /// When the last request began that has found the marker.
+    seen: Mutex<Option<Instant>>,
+    is_closed: AtomicBool,
+}
+
+impl Fence {
+    pub fn new(store: Arc<dyn ObjectStore>, key: String) -> Arc<Fence> {
+        Arc::new(Fence { store, key, seen: Mutex::default(), is_closed: AtomicBool::new(false) })
+    }
+
+    pub fn is_closed(&self) -> bool {
+        self.is_closed.load(Relaxed)
+    }
+
+    /// Looks for the marker now, so that writes need not wait for that.
+    pub async fn renew(&self) -> Result<(), ObjectError> {
+        let began = self.look().await?;
+        *self.seen.lock().await = Some(began);
+        Ok(())
+    }
+
+    /// The store whose writes keep to a rate, and end with the marker.
+    pub fn around(self: &Arc<Self>, inner: Arc<dyn ObjectStore>, rate: Arc<Rate>) -> Arc<dyn ObjectStore> {
+        Arc::new(FencedStore { inner, fence: self.clone(), rate })
+    }
+
+    async fn look(&self) -> Result<Instant, ObjectError> {
+        let began = Instant::now();
+        match self.store.head(&self.key).await {
+            Err(ObjectError::NotFound(_)) => {
+                self.is_closed.store(true, Relaxed);
+                Err(ObjectError::Refused(GONE.to_owned()))
+            }
+            found => found.map(|_| began),
+        }
+    }
+
+    async fn pass(&self) -> Result<(), ObjectError> {
+        // From the call on, or no write would pass on a line where a look takes longer than the lease.
+        let asked = Instant::now();
+        let mut seen = self.seen.lock().await;
+        if self.is_closed() || seen.is_none_or(|seen| seen + LEASE <= asked) {
+            *seen = Some(self.look().await?);
+        }
+        Ok(())
+    }
+}
+
+#[derive(Debug)]
+struct FencedStore {
+    inner: Arc<dyn ObjectStore>,
+    fence: Arc<Fence>,
+    rate: Arc<Rate>,
+}
+
+#[async_trait]
+impl ObjectStore for FencedStore {
+    async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
+        self.rate.wait(body.len() as u64).await;
+        self.fence.pass().await?;
+        self.inner.put_body(key, body).await
+    }
+
+    async fn delete(&self, key: &str) -> Result<(), ObjectError> {
+        self.fence.pass().await?;
+        self.inner.delete(key).await
+    }
+
+    async fn delete_all(&self, keys: &[String]) -> Result<(), ObjectError> {
+        self.fence.pass().await?;
+        self.inner.delete_all(keys).await
+    }
+
+    async fn prepare(&self) -> Result<(), ObjectError> {
+        self.fence.pass().await?;
+        self.inner.prepare().await
+    }
+
+    async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {
+        self.inner.get(key).await
+    }
+
+    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
+        self.inner.get_range(key, range).await
+    }
+
+    async fn head(&self, key: &str) -> Result<u64, ObjectError> {
+        self.inner.head(key).await
+    }
+
+    async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {
+        self.inner.list(prefix).await
+    }
+}
