@@ -125,6 +125,20 @@ tests:
           - {labels: '{alertname="HoldfastBackupOld"}', value: 1}
           - {labels: '{alertname="HoldfastVersionsDiffer"}', value: 1}
 
+  - name: one copier has stopped, and another one goes on without some blocks
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_metad_is_leader{instance="a"}', values: '1x40'}
+      - {series: 'holdfast_metad_replica_timestamp_seconds{volume="v", replica="x"}', values: '60x40'}
+      - {series: 'holdfast_metad_replica_timestamp_seconds{volume="v", replica="y"}', values: '0+60x40'}
+      - {series: 'holdfast_metad_replica_lacking_blocks{volume="v", replica="y"}', values: '3x40'}
+    promql_expr_test:
+      - expr: 'count by (alertname, replica) (ALERTS{alertstate="firing"})'
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="HoldfastReplicaOld", replica="x"}', value: 1}
+          - {labels: '{alertname="HoldfastReplicaIncomplete", replica="y"}', value: 1}
+
   - name: a scrub finds damage, nobody runs gc, and the bucket gets a lifecycle rule
     interval: 5m
     input_series:

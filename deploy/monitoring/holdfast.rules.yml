@@ -112,6 +112,22 @@ groups:
           summary: The metadata of volume {{ $labels.volume }} was not backed up for three hours, or never.
           action: See the log of the service or pod holdfast-upkeep, or of holdfast-backup@{{ $labels.volume }}.
 
+      - alert: HoldfastReplicaOld
+        expr: time() - max without (instance) (holdfast_metad_replica_timestamp_seconds) > 900
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: Replica {{ $labels.replica }} of volume {{ $labels.volume }} has no state of the last 15 minutes.
+          action: See `holdfast replica list`, and the log of holdfast-upkeep or of the copier.
+
+      - alert: HoldfastReplicaIncomplete
+        expr: max without (instance) (holdfast_metad_replica_lacking_blocks) > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: Replica {{ $labels.replica }} of volume {{ $labels.volume }} lacks blocks that were never uploaded.
+          action: Mount again on the machine that has them, or remove the files that `holdfast fsck` names.
+
       - alert: HoldfastCheckFails
         expr: max without (instance) (holdfast_metad_check_failed) == 1
         for: 10m

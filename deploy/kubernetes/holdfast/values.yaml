@@ -27,7 +27,7 @@ storeAccess:
   # As in a container: [{name: NAME, value: VALUE}], or with valueFrom.
   env: []
 
-# Backups, checks and a scrub for all Holdfast volumes; see docs/operate/checks.md.
+# Backups, copiers of replicas, checks and a scrub for all Holdfast volumes; see docs/operate/checks.md.
 upkeep:
   enabled: false
   # One works, and the others stand by.
