@@ -83,6 +83,7 @@ rust kernel
 rust crash
 rust model
 apart stores 2
+apart replica 4
 # These are too short for a cluster each.
 rust posix --test-threads=1
 later posix-writeback env MOUNT_OPTIONS=writeback \

@@ -44,6 +44,7 @@ writeback-power-loss MOUNT_OPTIONS=writeback POWER_LOSS=1 tests/suites/realwork.
 writeback-fsx MOUNT_OPTIONS=writeback FSX_SEED=$((round * 100 + 70)) FSX_OPS=30000 tests/suites/fsx.sh
 writeback-model MOUNT_OPTIONS=writeback cargo test --workspace --test model
 together HOLDFAST_SEED=$((round * 40 + 2)) HOLDFAST_SEEDS=40 HOLDFAST_ROUNDS=10 cargo test --workspace --test together
+disasters HOLDFAST_SEED=$((round * 100)) HOLDFAST_SEEDS=100 tests/apart.sh replica 1 disasters
 databases tests/suites/databases.sh 60
 remount tests/suites/remount.sh remount 60
 remount-kill tests/suites/remount.sh kill 60

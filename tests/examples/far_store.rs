@@ -4,7 +4,7 @@
 //! A bucket named `many-N` lists N objects that do not exist, in pages. In `many-N` with a file `changed`, ten of them
 //! have another ETag.
 //!
-//!     far_store ADDRESS DIRECTORY DELAY_MS MB_A_SECOND [MB_A_SECOND_OF_ALL_READS]
+//!     far_store ADDRESS DIRECTORY DELAY_MS MB_A_SECOND [MB_A_SECOND_OF_ALL_READS [OF_ALL_WRITES]]
 
 use holdfast_tests::files::files_below;
 use parking_lot::Mutex;
@@ -18,6 +18,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 const BUFFER_BYTES: usize = 256 << 10;
+const READS: usize = 0;
+const WRITES: usize = 1;
 const PAGE_OBJECTS: u64 = 1000;
 const OBJECT_HEADERS: &str = "etag: \"0\"\r\nlast-modified: Thu, 01 Jan 2026 00:00:00 GMT\r\n";
 
@@ -25,8 +27,8 @@ struct Store {
     directory: PathBuf,
     delay: Duration,
     bytes_a_second: f64,
-    /// The bytes a second of a line that all reads share, and until when it is busy.
-    line: Option<(f64, Mutex<Instant>)>,
+    /// The bytes a second of a line that all reads share, and until when it is busy. Then the same for writes.
+    lines: Vec<(f64, Mutex<Instant>)>,
     gets: AtomicU64,
     get_bytes: AtomicU64,
     puts: AtomicU64,
@@ -42,17 +44,17 @@ struct Request {
 
 fn main() -> io::Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [address, directory, delay_ms, speed, line @ ..] = &arguments[..] else {
+    let [address, directory, delay_ms, speed, lines @ ..] = &arguments[..] else {
         return Err(io::Error::other(
-            "usage: far_store ADDRESS DIRECTORY DELAY_MS MB_A_SECOND [MB_A_SECOND_OF_ALL_READS]",
+            "usage: far_store ADDRESS DIRECTORY DELAY_MS MB_A_SECOND [MB_A_SECOND_OF_ALL_READS [OF_ALL_WRITES]]",
         ));
     };
     let delay = Duration::from_millis(delay_ms.parse().map_err(io::Error::other)?);
     let bytes_a_second = speed.parse::<f64>().map_err(io::Error::other)? * 1e6;
-    let line = line.first().map(|speed| speed.parse::<f64>()).transpose().map_err(io::Error::other)?;
-    let line = line.map(|speed| (speed * 1e6, Mutex::new(Instant::now())));
+    let line = |speed: &String| speed.parse::<f64>().map(|speed| (speed * 1e6, Mutex::new(Instant::now())));
+    let lines = lines.iter().map(line).collect::<Result<_, _>>().map_err(io::Error::other)?;
     let (gets, get_bytes, puts) = Default::default();
-    let store = &Store { directory: directory.into(), delay, bytes_a_second, line, gets, get_bytes, puts };
+    let store = &Store { directory: directory.into(), delay, bytes_a_second, lines, gets, get_bytes, puts };
     fs::create_dir_all(directory)?;
     std::thread::scope(|threads| {
         for connection in TcpListener::bind(address)?.incoming().flatten() {
@@ -115,8 +117,8 @@ impl Store {
     }
 
     /// Waits for the line. Returns how many of these bytes may be sent.
-    fn take_turn(&self, bytes: u64) -> u64 {
-        let Some((bytes_a_second, busy_until)) = &self.line else { return bytes };
+    fn take_turn(&self, line: usize, bytes: u64) -> u64 {
+        let Some((bytes_a_second, busy_until)) = self.lines.get(line) else { return bytes };
         let (bytes, mut until) = (bytes.min(BUFFER_BYTES as u64), busy_until.lock());
         *until = Instant::now().max(*until) + Duration::from_secs_f64(bytes as f64 / bytes_a_second);
         let due = *until;
@@ -147,7 +149,7 @@ impl Store {
         )?;
         let mut at = start as libc::off_t;
         while let left @ 1.. = start + sent - at as u64 {
-            let len = self.take_turn(left);
+            let len = self.take_turn(READS, left);
             // SAFETY: both descriptors are open, and the pointer is to a number of this function.
             if unsafe { libc::sendfile(to.as_raw_fd(), file.as_raw_fd(), &raw mut at, len as usize) } <= 0 {
                 return Err(io::Error::last_os_error());
@@ -162,6 +164,7 @@ impl Store {
         while let piece @ [_, ..] = body.fill_buf()? {
             let taken = file.write(piece)?;
             body.consume(taken);
+            self.take_turn(WRITES, taken as u64);
         }
         if body.limit() > 0 {
             return fs::remove_file(beside);

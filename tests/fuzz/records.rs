@@ -13,6 +13,7 @@ use holdfast_rules::store::node_record::{NodeRecord, StoreId};
 use holdfast_rules::store::owner_record::{self, InoRange, Owners};
 use holdfast_rules::store::quota_record::Quota;
 use holdfast_rules::store::records::*;
+use holdfast_rules::store::replica_record::Replicas;
 use holdfast_rules::store::slot_record::SlotRecord;
 use holdfast_rules::store::totals_record::{Counted, Holes, Sums, Totals};
 use holdfast_rules::store::upkeep_record::Upkeep;
@@ -329,5 +330,15 @@ fn the_record_of_upkeep() {
         let (tried, next_part) = (Some(number(random) as i64), small(random));
         let checks = vec![pb::CheckState { tried, next_part, finding: text(random), ..Default::default() }];
         Upkeep(pb::UpkeepState { checks, runner: text(random), ..Default::default() })
+    });
+}
+
+#[test]
+fn the_record_of_replicas() {
+    check("replicas", Law::Normal, |random| {
+        let stored = Some(pb::LogPosition { index: number(random), time_ms: number(random) as i64 });
+        let progress = Some(pb::ReplicaProgress { stored, problem: text(random), ..Default::default() });
+        let all = vec![pb::Replica { name: text(random), id: number(random), progress, ..Default::default() }];
+        Replicas(pb::Replicas { all })
     });
 }

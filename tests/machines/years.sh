@@ -11,6 +11,8 @@
 all_procedures='renew authority revoke secrets_key volume_key backup_key store_key replace resize move recover restore'
 bucket=my-bucket
 year=0
+# Those of years_replica.sh.
+all_procedures+=' replica region'
 
 # ---- the pages, for the machines of today ----------------------------------------------------------------------------
 
@@ -245,6 +247,7 @@ run_years() {
     year_check "all files are right" files_are_right client1
     year_check "a new client reads them, and nobody gains a right" new_client_reads
     year_check "the newest backup restores" backup_restores
+    [ -z "$far_bucket" ] || year_check "the replica restores" replica_restores "$name"
     year_check "a restart changes nothing" restart_changes_nothing
   done
 }

@@ -148,3 +148,8 @@ def test_a_group_without_members_costs_no_read(volume, place):
     volume.write("file", data := os.urandom(1 << 20))
     with holdfast.Volume(subdir=place, cache_group="nobody", read_only=True) as reader:
         assert reader.read("file") == data
+
+
+def test_the_name_of_a_replica_is_checked_when_the_volume_opens():
+    with pytest.raises((OSError, ValueError), match="no replica"):
+        holdfast.Volume(replica="typo")

@@ -18,6 +18,7 @@
 . "$root/tests/machines/services.sh"
 . "$root/tests/machines/shutdown.sh"
 . "$root/tests/machines/years.sh"
+. "$root/tests/machines/years_replica.sh"
 mount=/mnt/myvolume
 nodes=(meta1 meta2 meta3)
 clients=(client1 client2)

@@ -15,6 +15,7 @@ mod locks;
 mod programs;
 mod quirks;
 mod remount;
+mod replica;
 mod setup;
 mod snapshots;
 mod upkeep;
@@ -59,6 +60,7 @@ fn all_features_work_together() {
         changes::check(&world);
         programs::check_all(&world);
         upkeep::check_all(&world);
+        replica::check_empty(&world);
     }
 }
 

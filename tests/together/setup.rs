@@ -1,5 +1,6 @@
 //! The features of one run, drawn from its seed, and the flags that switch them on.
 
+use crate::replica::FLAG;
 use holdfast_tests::member::GROUP;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -62,9 +63,9 @@ impl Setup {
         if self.gateway_has_cache { format!("--cache-size 4MiB {}", cache_flags(cache_dir)) } else { String::new() }
     }
 
-    /// `more`: how the client uses the group.
+    /// `more`: how the client uses the group. The replica stands behind it.
     pub fn group_flags(&self, more: &str) -> String {
-        if self.has_group { format!("--cache-group {GROUP} {more}") } else { String::new() }
+        if self.has_group { format!("--cache-group {GROUP} {more} {FLAG}") } else { FLAG.to_owned() }
     }
 
     pub fn has_changes(&self) -> bool {

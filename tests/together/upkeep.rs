@@ -15,6 +15,7 @@ pub const LANES: &[&[Work]] = &[
         ("gc", |world, round| drop(world.sh(round, "HOLDFAST_SORT_KIB=1 holdfast gc --delete"))),
         ("upkeep", |world, round| drop(world.sh(round, "holdfast upkeep --once --keep 1; holdfast volumes"))),
         ("backup and restore", backup),
+        ("replica and restore", crate::replica::follow_and_restore),
         ("dump", |world, round| drop(world.sh(round, "holdfast dump --output dump; tail -n 1 dump | grep -q end"))),
         ("cluster verify", |world, round| drop(world.sh(round, "holdfast cluster verify"))),
         ("cluster checkpoint", |world, round| drop(world.sh(round, "holdfast cluster checkpoint"))),

@@ -44,6 +44,8 @@ impl World {
         let key = if setup.is_encrypted { format!("--encrypt-key {}", key.display()) } else { String::new() };
         let place = format!("--storage file --no-sync --bucket {}", bucket.display());
         cluster.holdfast(&words(&format!("format {meta} {place} {} {key}", setup.format_flags()))).ok("format");
+        let far = format!("--storage file --no-sync --bucket {}", dir.join("far").display());
+        cluster.holdfast(&words(&format!("replica add {meta} far {far}"))).ok("a replica");
         plant_damage(&cluster, Mount::start_with(&meta, &words(&key)));
         if setup.has_changes() {
             cluster.holdfast(&["config", &meta, "--keep-changes", "1d"]).ok("a change log");

@@ -325,6 +325,22 @@ fn the_options_of_a_class_give_pods_a_cache_on_disk() {
 }
 
 #[test]
+fn the_options_of_a_class_let_pods_read_a_replica() {
+    let (cluster, far) = (shared::cluster(), process::scratch_dir("far").display().to_string());
+    let meta = cluster.format("replicated");
+    cluster.holdfast(&["replica", "add", &meta, "far", "--storage", "file", "--bucket", &far]).ok("add");
+    let driver = Driver::start(&meta);
+    let id = driver.create("pvc-1", 9 << 20).expect("creates").volume_id;
+    let writer = driver.publish(&id, "writer", false).expect("publishes");
+    fs::write(writer.join("f"), vec![1; 1 << 20]).expect("writes");
+    cluster.holdfast(&["backup", &meta, "--replica", "far"]).ok("copy");
+    fs::remove_dir_all(cluster.bucket("replicated")).expect("removes");
+    let reader = driver.publish_with(&id, "reader", "replica=far").expect("publishes");
+    assert!(fs::read(reader.join("f")).expect("reads") == vec![1; 1 << 20]);
+    [writer, reader].iter().for_each(|target| driver.unpublish(&id, target));
+}
+
+#[test]
 fn a_stage_in_memory_is_refused_and_a_cache_there_is_not() {
     let (driver, memory) =
         (Driver::start(&shared::cluster().format("fleeting")), tempfile::tempdir_in("/dev/shm").unwrap());
