@@ -64,7 +64,7 @@ def set_up() -> None:
     os.environ.update(HOLDFAST_ACCESS_KEY="any", HOLDFAST_SECRET_KEY="any", no_proxy="127.0.0.1")
     builds = [Path(shutil.which("holdfast") or ".").parent, ROOT / "target/release", ROOT / "target/debug"]
     store = shutil.which("far_store", path=":".join(f"{build}/examples" for build in builds))
-    if not store or "OF_ALL_WRITES" not in subprocess.run([store], capture_output=True, text=True).stderr:
+    if not store or "OF_ALL_WRITES" not in subprocess.run([store], check=False, capture_output=True, text=True).stderr:
         sys.exit("far_store is missing or old: cargo build --workspace --release --example far_store")
     start(store, HOME, OBJECTS, 0, 1e6)
     # Its readers are in its region, so only writes share the line.

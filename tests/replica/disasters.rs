@@ -1,5 +1,5 @@
 //! Disasters at random moments. Each restored volume must be a state of the writer's model, no older than the last
-//! `replica wait`, and pass `fsck --deep`. HOLDFAST_SEEDS runs begin at HOLDFAST_SEED. A seed does not repeat the timing.
+//! `replica wait`, and pass `fsck --deep`. HOLDFAST_SEEDS runs begin at HOLDFAST_SEED. Timing is not repeated.
 
 use crate::small_cluster;
 use holdfast_tests::cluster::Cluster;
@@ -132,6 +132,7 @@ fn survive(home: &Cluster, far: &Cluster, seed: u64) {
     let writer = process::spawn_with_own_fds(move || write(&point, seed, &shared));
     let (mut copier, restarts) = (Copier::start(&old, &dir), random.random_range(0..3));
     let mut pause = || std::thread::sleep(Duration::from_millis(random.random_range(0..1500)));
+    process::wait_for("a history", || (history.lock().len() > 20).then_some(()));
     pause();
     let awaited = history.lock().len().saturating_sub(2);
     run(format!("replica wait {old} far"));

@@ -55,7 +55,7 @@ fn play(scene: &Scene, script: &str) {
 }
 
 macro_rules! scenes {
-    ($($name:ident,)*) => {$(
+    ($(fn $name:ident();)*) => {$(
         #[test]
         fn $name() {
             play(&scene(), stringify!($name));
@@ -64,14 +64,14 @@ macro_rules! scenes {
 }
 
 scenes! {
-    the_page_works_as_printed,
-    readers_and_fsck_take_from_one_bucket_what_the_other_has_lost,
-    an_object_goes_with_the_last_backup_that_needs_it,
-    a_copier_without_the_key_resumes_and_copies_no_damage,
-    a_replica_never_shares_its_place_with_a_volume,
-    a_copier_waits_for_a_stage_and_goes_on_without_its_machine,
-    credentials_are_sealed_rotated_and_kept_from_clients,
-    a_copier_stands_by_and_copies_no_object_twice,
+    fn the_page_works_as_printed();
+    fn readers_and_fsck_take_from_one_bucket_what_the_other_has_lost();
+    fn an_object_goes_with_the_last_backup_that_needs_it();
+    fn a_copier_without_the_key_resumes_and_copies_no_damage();
+    fn a_replica_never_shares_its_place_with_a_volume();
+    fn a_copier_waits_for_a_stage_and_goes_on_without_its_machine();
+    fn credentials_are_sealed_rotated_and_kept_from_clients();
+    fn a_copier_stands_by_and_copies_no_object_twice();
 }
 
 #[test]

@@ -10,6 +10,9 @@ end() {
   kill -9 $(jobs -p)
 } >/dev/null 2>&1
 trap end EXIT
+# Each store that is opened reads all trusted certificates, which is most of what a debug build does here.
+holdfast cert authority; mkdir no-certificates
+export SSL_CERT_FILE=$PWD/ca.pem SSL_CERT_DIR=$PWD/no-certificates
 
 eventually() {
   local until=$((SECONDS + 90))
@@ -44,7 +47,8 @@ drill() {
 # printed NUMBER: runs that block of commands of the page.
 printed() {
   awk -v wanted="$1" '/^    / { count += !inside; inside = 1; if (count == wanted) print; next } { inside = 0 }' \
-    "$TESTS/../docs/operate/second-region.md" | sed "s#http://minio.example.net:9000#$S3#; s#/mnt/myvolume#$PWD/a#" >block
+    "$TESTS/../"docs/operate/second-region.md |
+    sed "s#http://minio.example.net:9000#$S3#; s#/mnt/myvolume#$PWD/a#" >block
   test -s block && bash -eux block
 }
 
@@ -150,7 +154,7 @@ a_copier_waits_for_a_stage_and_goes_on_without_its_machine() {
 }
 
 credentials_are_sealed_rotated_and_kept_from_clients() {
-  holdfast cert authority; holdfast cert node node 127.0.0.1; holdfast cert admin admin; holdfast cert client job
+  holdfast cert node node 127.0.0.1; holdfast cert admin admin; holdfast cert client job
   export HOLDFAST_TLS_CA=$PWD/ca.pem HOLDFAST_META=holdfast://$SECOND/myvolume
   as() { export HOLDFAST_TLS_CERT=$PWD/$1.pem HOLDFAST_TLS_KEY=$PWD/$1.key; }
   start() { second_cluster --tls-ca ca.pem --tls-cert node.pem --tls-key node.key --secrets-key "$1"; }

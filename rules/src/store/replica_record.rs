@@ -1,5 +1,5 @@
-//! The record REPLICAS, a `pb::Replicas`, from feature level 4 on. It is no part of the settings, so no restore, load or
-//! older client can give a second volume the same replica.
+//! The record REPLICAS, a `pb::Replicas`, from feature level 4 on. It is no part of the settings, so no restore, load
+//! or older client can give a second volume the same replica.
 
 use super::codec::{Reader, Record, Writer};
 use super::keys::{self, kind};

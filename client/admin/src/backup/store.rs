@@ -7,7 +7,7 @@
 //!     whole.json                written last: without it, the backup is incomplete
 //!     changes-<seconds since 1970>-<number>_<crc32c>    pb::DumpFrame: later changes, in the order of their numbers
 //!     settings-<seconds since 1970>-<number>_<crc32c>   pb::DumpFrame: settings and grants; the newest one counts
-//!     unneeded-<seconds since 1970>-<number>_<crc32c>   pb::DumpFrame: blocks of a replica that the state does not name
+//!     unneeded-<seconds since 1970>-<number>_<crc32c>   pb::DumpFrame: blocks of a replica that no file needs
 //!     held-<seconds since 1970>-<random>    a restoration reads the backup, so it is kept until then
 //! ```
 

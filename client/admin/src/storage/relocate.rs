@@ -74,8 +74,8 @@ pub async fn claim(settings: &pb::VolumeSettings, replicas: &[pb::Replica]) -> R
     match markers.among(settings, replicas) {
         None => markers.delete().await,
         Some(pb::Replica { name, .. }) => Err(ClientError::Failed(format!(
-            "nothing was changed: that bucket has all objects, but is a replica: run `holdfast replica remove {} {name}` \
-             first",
+            "nothing was changed: that bucket has all objects, but is a replica: run `holdfast replica remove {} \
+             {name}` first",
             settings.name
         ))),
     }

@@ -1,6 +1,6 @@
 //! Compares the objects of a replica with a state of the volume. All lists are sorted on the disk.
 //!
-//! The replica is listed before the state is read. So a listed block that the state does not name is older, and no later
+//! The replica is listed before the state is read. So a listed block that the state lacks is older, and no later
 //! change can name it. Each backup stores these blocks, with the first backup since which no state has needed them.
 
 use super::needs::{self, Need, Shown};
@@ -49,8 +49,8 @@ async fn number_of(entries: &mut Sorted<Entry>, block: BlockName) -> Result<Opti
     Ok(entries.peek().filter(|entry| entry.block == block).map(|entry| entry.number))
 }
 
-/// Whether an object of the replica is not cut, as a killed copier may leave it in a directory or on WebDAV. A compressed
-/// one can only be compared with that at home.
+/// Whether an object of the replica is not cut, as a killed copier may leave it in a directory or on WebDAV.
+/// A compressed one can only be compared with that at home.
 pub fn is_complete(bucket: &Bucket, block: BlockName, size: u64, size_at_home: Option<u64>) -> bool {
     if bucket.is_plain(block) { sums::is_size(block.len, size) } else { size >= size_at_home.unwrap_or(1) }
 }

@@ -1,5 +1,5 @@
-//! What a copier tells the cluster. Two rounds overlap each hour, and a note speaks for both: home keeps what the slower
-//! one needs, and the replica has the state of the faster one.
+//! What a copier tells the cluster. Two rounds overlap each hour, and a note speaks for both: home keeps what the
+//! slower one needs, and the replica has the state of the faster one.
 
 use crate::Operator;
 use holdfast_blocks::object::rates::Rate;

@@ -1,5 +1,5 @@
-//! Adds the changes of the volume to a backup in the replica. The objects of many frames are copied at once, and a frame
-//! is stored only after its own and those of all earlier frames.
+//! Adds the changes of the volume to a backup in the replica. The objects of many frames are copied at once, and a
+//! frame is stored only after its own and those of all earlier frames.
 
 use super::inventory::{Entry, Slices};
 use super::needs::{self, Shown};

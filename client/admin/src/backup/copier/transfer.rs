@@ -1,7 +1,7 @@
 //! Copies blocks from home to the replica as they are stored, many at a time, in bounded memory.
 //!
-//! A block that home has lost is an error: the loss of the whole bucket looks the same, and must leave the replica's last
-//! state whole. Only a block that its writer has never uploaded is left out, and counted as lacking.
+//! A block that home has lost is an error: the loss of the whole bucket looks the same, and must leave the replica's
+//! last state whole. Only a block that its writer has never uploaded is left out, and counted as lacking.
 
 use super::inventory::is_complete;
 use super::needs::Need;
@@ -88,7 +88,7 @@ impl<'a> Transfer<'a> {
         match lost_count {
             0 => Ok(()),
             _ => Err(ClientError::Damaged(format!(
-                "{lost_count} objects are missing or damaged in the volume's own bucket, so the replica stays at its last \
+                "{lost_count} objects are missing or damaged in the volume's bucket, so the replica stays at its last \
                  whole state: run `holdfast fsck --deep`, and mend or remove those files"
             ))),
         }
