@@ -211,7 +211,7 @@ def home() -> None:
         return time.monotonic() - began
 
     seconds: dict[str, list[float]] = {"no": [], "running": [], "stopped": []}
-    for turn in range(7):
+    for turn in range(max(2, int(7 * SCALE))):
         with volume(f"home{turn}") as top:
             work(top)
             seconds["no"].append(work(top))

@@ -4,6 +4,7 @@ mod disasters;
 
 use async_trait::async_trait;
 use holdfast_tests::cluster::{Cluster, Shape};
+use holdfast_tests::faulty_http::{Fault, FaultyHttp};
 use holdfast_tests::gateway::Gateway;
 use holdfast_tests::member::{GROUP, Member};
 use holdfast_tests::scene::Scene;
@@ -13,6 +14,7 @@ use s3s::auth::{S3Auth, SecretKey};
 use std::fs;
 use std::net::TcpListener;
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// Each access key is valid unless this directory has a file `KEY.disabled`.
 struct Keys(PathBuf);
@@ -90,4 +92,19 @@ fn gateways_cache_members_and_the_library_read_the_replica() {
     assert!(read(|options| options.replica("far")) && !read(|options| options));
     let _member = Member::start(&scene.meta, &flags);
     process::wait_for("a read through the member", || read(|options| options.cache_group(GROUP)).then_some(()));
+}
+
+#[test]
+fn readers_stay_with_a_slow_replica_and_leave_a_dead_one() {
+    let (mut scene, server) = (scene(), s3::S3Server::start());
+    let line = FaultyHttp::start(server.port(), false);
+    let bucket = format!("http://127.0.0.1:{}/{}", line.port, s3::BUCKET);
+    let add = format!("holdfast replica add far --storage s3 --bucket {bucket}");
+    play(&scene, &format!("formatted; {add}; mounted a; echo one >a/one; copy"));
+    scene.mount("--replica far");
+    scene.mount("--replica far");
+    line.inject("GET", "chunks", Fault::Slow(Duration::from_secs(8)), u32::MAX);
+    scene.sh("grep one $A/one; cat $A/.stats >said; says replica_hits_total; ! says replica_misses_total");
+    drop(server);
+    scene.sh("grep one $B/one; cat $B/.stats >said; says replica_misses_total");
 }

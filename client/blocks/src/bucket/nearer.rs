@@ -19,8 +19,10 @@ const MISSES_MAX: u32 = 4;
 /// For this long, which is about the lag of a copier.
 const MISS_PAUSE: Duration = Duration::from_secs(2);
 const WRITERS_MAX: usize = 4096;
-/// Home is asked too, when the replica has answered no request for this long.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// When the replica has answered no request for this long, a small one tells a busy line from a dead store.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
+/// Home is asked too, if that one has no answer in this time.
+const PROBE_MAX: Duration = Duration::from_secs(5);
 /// Home is asked first for this long after a failure of the replica.
 const FAILURE_PAUSE: Duration = Duration::from_secs(30);
 
@@ -30,6 +32,7 @@ type Read = Result<Bytes, BlockError>;
 pub(super) struct Nearer {
     pub bucket: Bucket,
     seen: Mutex<Seen>,
+    probing: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Default)]
@@ -57,6 +60,10 @@ impl Seen {
 
     fn is_down(&self) -> bool {
         self.failed.is_some_and(|failed| failed.elapsed() < FAILURE_PAUSE)
+    }
+
+    fn is_doubtful(&self) -> bool {
+        !self.is_down() && self.answered.is_none_or(|answered| answered.elapsed() >= SILENCE_MAX)
     }
 
     fn fail(&mut self, why: &str) {
@@ -90,7 +97,7 @@ impl Seen {
 
 impl Nearer {
     pub fn new(bucket: Bucket) -> Nearer {
-        Nearer { bucket, seen: Mutex::default() }
+        Nearer { bucket, seen: Mutex::default(), probing: ().into() }
     }
 
     /// `near` and `home` are the same read of both buckets. The error is that of home.
@@ -113,8 +120,8 @@ impl Nearer {
         let is_first = !prefers_home && self.seen.lock().is_promising(name.slice_id);
         let ended = if is_first {
             let late = async {
-                self.until_silent().await;
-                home.as_mut().await.inspect(|_| self.seen.lock().fail("no answer in time"))
+                self.until_down(name).await;
+                home.as_mut().await
             };
             tokio::select! {
                 read = &mut near => Either::Left(read),
@@ -130,11 +137,20 @@ impl Nearer {
         }
     }
 
-    async fn until_silent(&self) {
-        let mut since = Some(Instant::now());
-        while let Some(known) = since {
-            tokio::time::sleep_until(known + SILENCE_MAX).await;
-            since = self.seen.lock().answered.filter(|answered| *answered > known);
+    async fn until_down(&self, name: BlockName) {
+        while !self.seen.lock().is_down() {
+            tokio::time::sleep(SILENCE_MAX).await;
+            let _turn = self.probing.lock().await;
+            if !self.seen.lock().is_doubtful() {
+                continue;
+            }
+            let (began, probe) = (Instant::now(), tokio::time::timeout(PROBE_MAX, self.bucket.size(name)).await);
+            let mut seen = self.seen.lock();
+            match probe {
+                Ok(Ok(_) | Err(BlockError::Flawed(..))) => seen.answered = Some(Instant::now()),
+                _ if seen.answered > Some(began) => {}
+                _ => seen.fail("no answer in time"),
+            }
         }
     }
 }
