@@ -188,7 +188,7 @@ async fn a_lost_session_fails_what_it_carried_and_another_takes_its_place() {
     assert!(world.lock().applied.is_empty());
     let mut push = pushes.recv().await.unwrap();
     // Each new stream begins with a push that makes callers ask for their locks again.
-    while matches!(push.event, Some(pb::push::Event::LockGranted(_))) {
+    while matches!(push.event, Some(pb::push::Event::NewStream(_) | pb::push::Event::LockGranted(_))) {
         push = pushes.recv().await.unwrap();
     }
     assert_eq!(push.event, Some(pb::push::Event::SessionLost(pb::SessionLost { session: 1 })));

@@ -99,14 +99,11 @@ fn handle<M: MetaApi>(vfs: &Arc<Vfs<M>>, event: Event) {
         Event::Reclaim(_) if vfs.config.jobs == Jobs::None => {}
         Event::Pack(_) | Event::Repack(_) if vfs.config.jobs != Jobs::All => {}
         Event::Reclaim(_) | Event::Pack(_) | Event::Repack(_) => work(&vfs.data, event),
-        Event::LockGranted(over) => {
-            // Without any, it says that the stream is new.
-            if over.waits.is_empty() {
-                vfs.followed.stream_is_new();
-                vfs.news.changes.send_replace(());
-            }
-            vfs.locks.granted(&over.waits);
+        Event::NewStream(_) => {
+            vfs.followed.stream_is_new();
+            vfs.news.changes.send_replace(());
         }
+        Event::LockGranted(over) => vfs.locks.granted(&over.waits),
         Event::Changed(changed) => {
             vfs.followed.ask_again(&changed.inos, std::time::Duration::ZERO);
             (changed.has_settings || changed.has_quotas).then(|| vfs.room.forget());

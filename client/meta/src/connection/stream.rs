@@ -167,7 +167,8 @@ impl<'a> Run<'a> {
         let _ = attached.gate.send(());
         let relayed_to = attached.relayed_to;
         link.leader.send_replace(Some(relayed_to.clone().unwrap_or_else(|| attached.addr.clone())));
-        // Pushes to the old stream may be lost. This one makes callers that wait for locks ask again.
+        let _ = link.pushes.send(pb::Push { event: Some(Event::NewStream(pb::NewStream {})) });
+        // Grants on the old stream may be lost, so callers that wait for locks ask again.
         let _ = link.pushes.send(pb::Push { event: Some(Event::LockGranted(pb::LockGranted::default())) });
         let keep_alive = KEEP_ALIVE.min(attached.session_timeout / KEEP_ALIVES_A_TIMEOUT);
         Run {
