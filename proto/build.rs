@@ -23,6 +23,7 @@ const FILES: &[&str] = &[
     "totals.proto",
     "changes.proto",
     "digest.proto",
+    "guess.proto",
     "meta.proto",
     "raft.proto",
     "admin.proto",
@@ -51,6 +52,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .boxed("holdfast.v1.Piece.origin")
         // prost derives neither for a message with a list of messages, and programs of 0.3 rely on both.
         .message_attribute(".holdfast.v1.FollowQuery", "#[derive(Eq, Hash)]")
+        .message_attribute(".holdfast.v1.GuessQuery", "#[derive(Eq, Hash)]")
         .message_attribute(".holdfast.v1.Query", "#[derive(Eq, Hash)]")
         .enum_attribute(".holdfast.v1.Query.ask", "#[derive(Eq, Hash)]")
         .compile_fds(descriptors)?;

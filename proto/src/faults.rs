@@ -115,6 +115,8 @@ pub enum LaterBug {
     ForgottenInterest,
     /// metad: only the writer waits for a recall. Others see the change at once.
     NarrowBarrier,
+    /// metad: it does not record the leases that come with a guess, so it never recalls them.
+    UnrecordedGuess,
     /// Mount: it offers a larger size only in replies, which the kernel may ignore.
     UnpushedSize,
     /// Mount: a reply shows a larger size while the kernel has the old last page.
@@ -148,6 +150,7 @@ impl LaterBug {
         ("unasked-reader", LaterBug::UnaskedReader),
         ("forgotten-interest", LaterBug::ForgottenInterest),
         ("narrow-barrier", LaterBug::NarrowBarrier),
+        ("unrecorded-guess", LaterBug::UnrecordedGuess),
         ("unpushed-size", LaterBug::UnpushedSize),
         ("size-before-pages", LaterBug::SizeBeforePages),
         ("open-without-refresh", LaterBug::OpenWithoutRefresh),

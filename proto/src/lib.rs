@@ -12,6 +12,8 @@ pub mod delegated_locks;
 pub mod errno;
 pub mod faults;
 mod grpc_codec;
+#[doc(hidden)]
+pub mod guess;
 pub mod import;
 #[doc(hidden)]
 pub mod interest;

@@ -180,6 +180,7 @@ table! { Ask, query, Ask, ask_name, ask_sender:
     ChangesQuery => Changes, "changes", ChangesReply, Session;
     FollowQuery => Follow, "follow", FollowReply, Session;
     DigestsQuery => Digests, "digests", DigestsReply, Session;
+    GuessQuery => Guess, "guess", GuessReply, Session;
     VolumeQuery => Volume, "volume", VolumeStatusReply, Anyone;
     ListVolumesQuery => ListVolumes, "list_volumes", ListVolumesReply, Anyone;
 }

@@ -110,6 +110,8 @@ pub enum LaterFeature {
     Changes,
     /// The key of a certificate can be revoked.
     Revocations,
+    /// Clients read metadata ahead, and give leases back.
+    Guesses,
     /// A restore brings grants back.
     RestoredAccess,
     /// The record of a volume's backups knows of moves and recoveries.
@@ -132,7 +134,7 @@ impl LaterFeature {
             LaterFeature::UnloggedAnswers | LaterFeature::RelativeAtimes => 3,
             LaterFeature::MovedSources | LaterFeature::Whiteouts | LaterFeature::SnapshotTimes => 3,
             LaterFeature::FileFlags | LaterFeature::Tmpfiles | LaterFeature::Changes => 3,
-            LaterFeature::Revocations => 4,
+            LaterFeature::Revocations | LaterFeature::Guesses => 4,
             LaterFeature::RestoredAccess | LaterFeature::PlacedBackups | LaterFeature::Replicas => 4,
             LaterFeature::Checks | LaterFeature::AcceptedWrites | LaterFeature::LapsedLocks => 4,
         }

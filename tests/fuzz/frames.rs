@@ -63,6 +63,7 @@ fn what_clients_send() {
             follows_members: random.random(),
             jobs: random.random_range(0..5),
             no_orphans_through: random.random(),
+            returned: (0..random.random_range(0..3)).map(|_| random.random()).collect(),
             interest: Some(pb::Interest { bounds: (0..random.random_range(0..5)).map(|_| random.random()).collect() }),
         }),
         requests: (0..random.random_range(0..4)).map(|_| request(random)).collect(),

@@ -349,7 +349,7 @@ fn of_leaders_and_operators(random: &mut StdRng) -> Op {
 
 pub fn ask(random: &mut StdRng) -> Ask {
     let ino = ino(random);
-    match random.random_range(0..21) {
+    match random.random_range(0..22) {
         0 => Ask::Lookup(pb::LookupQuery { parent: ino, name: name(random) }),
         1 => Ask::Getattr(pb::GetattrQuery { ino }),
         2 => Ask::Open(pb::OpenQuery { ino }),
@@ -401,6 +401,13 @@ pub fn ask(random: &mut StdRng) -> Ask {
             closed: vec![ino],
         }),
         19 => Ask::Digests(pb::DigestsQuery { ino, after: number(random) }),
+        20 => Ask::Guess(pb::GuessQuery {
+            starts: vec![pb::GuessStart { ino, after: number(random) }],
+            known: vec![number(random)],
+            unwanted: vec![number(random)],
+            budget: small(random),
+            with_pieces: random.random(),
+        }),
         13 => Ask::LockWait(pb::LockWaitQuery { session: number(random), ino, wait: number(random) }),
         _ => Ask::ScanSlices(pb::ScanSlicesQuery {
             after: maybe(random, |random| pb::PieceKey { ino, chunk: small(random), order: number(random) }),

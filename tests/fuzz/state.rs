@@ -79,8 +79,14 @@ impl State {
         let session = self.sessions[random.random_range(0..self.sessions.len())];
         if random.random_range(0..3) == 0 {
             let (creds, ask) = (Some(hostile::creds(random)), Some(hostile::ask(random)));
-            return query::answer(&self.pairs, &pb::Query { session, key: key(), creds, ask, ..Default::default() })
-                .map(|_| None);
+            let query = pb::Query { session, key: key(), creds, ask, ..Default::default() };
+            if let Some(pb::query::Ask::Guess(ask)) = &query.ask {
+                let mut walk = query::guess::Walk::new(&query, ask);
+                while !walk.is_over() {
+                    walk.step(&self.pairs, 0, &mut |_| true)?;
+                }
+            }
+            return query::answer(&self.pairs, &query).map(|_| None);
         }
         let op = hostile::op(random, session);
         let alone = matches!(

@@ -2,6 +2,7 @@
 //! the leader, retries, and replaces lost sessions.
 
 mod explain;
+mod leased;
 mod resume;
 
 pub use explain::explain_volume;
@@ -11,8 +12,8 @@ use crate::connection::link::Link;
 use crate::connection::reader::Reader;
 use crate::connection::stream::drive;
 use crate::connection::wire::Wire;
-use crate::leases::{self, Known, LEFT_FOR_KERNEL, Leases};
-use crate::outcome::{Answered, AnsweredBy, Limits, Outcome};
+use crate::leases::{self, LEFT_FOR_KERNEL, Leases};
+use crate::outcome::{Answered, AnsweredBy, Limits};
 use crate::requests::answers;
 use crate::requests::core::{Effects, OwnedDirs, closed};
 use crate::requests::session::{Opener, State};
@@ -28,7 +29,6 @@ use holdfast_proto::version::{Feature, levels};
 use holdfast_proto::{Ask, Op, pb};
 use parking_lot::Mutex;
 use prost::Message;
-use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -39,8 +39,6 @@ use tracing::debug;
 const CLOSE_DEADLINE: Duration = Duration::from_secs(2);
 /// Pause between two looks at operations whose callers gave up.
 const OUTCOME_POLL: Duration = Duration::from_millis(50);
-/// Directories of which all names are asked for at once: about 200 entries.
-const NAMES_BYTES_MAX: u32 = 32 << 10;
 /// `Answer::log_index` of an answer that the cluster has not given.
 const NO_LOG_INDEX: u64 = 0;
 
@@ -50,6 +48,8 @@ pub struct MetaClient {
     link: Arc<Link>,
     leases: Option<Arc<Leases>>,
     wire: Wire,
+    /// Runs the guesses.
+    runtime: tokio::runtime::Handle,
     writeback: Option<Arc<Writeback>>,
     reader: Option<Reader>,
     pushes: Mutex<Option<mpsc::UnboundedReceiver<pb::Push>>>,
@@ -83,7 +83,8 @@ impl MetaClient {
             tokio::spawn(writeback.run(wire.clone()));
         }
         let (pushes, losses) = (Mutex::new(Some(pushes)), Mutex::new(losses));
-        let client = MetaClient { link, leases, wire, writeback, reader, pushes, losses };
+        let runtime = tokio::runtime::Handle::current();
+        let client = MetaClient { link, leases, wire, runtime, writeback, reader, pushes, losses };
         let mut leader = client.link.leader.subscribe();
         match tokio::time::timeout(deadline, leader.wait_for(Option::is_some)).await {
             Ok(Ok(_)) => Ok(client),
@@ -244,93 +245,20 @@ impl MetaClient {
         ask: pb::query::Ask,
         limits: Limits,
     ) -> Result<Answer<Q::Reply>, ClientError> {
-        let leased = self.leases.as_deref().filter(|_| bound && leases::can_answer(&ask));
-        if let Some(leases) = leased
-            && let Some(answer) = self.ask_leases(leases, creds, &ask, limits).await
-        {
-            return answer;
+        let may_be_cached = bound && (leases::can_answer(&ask) || leases::guesses::is_for_content(&ask));
+        if let Some(leases) = self.leases.as_ref().filter(|_| may_be_cached) {
+            return self.query_leased::<Q>(leases, creds, ask, limits).await;
         }
-        if let Some(reader) = self.reader.as_ref().filter(|_| bound) {
-            let session = self.link.core.lock().session.live();
-            if let Some(session) = session
-                && let Some(answered) = reader.ask(session, creds, &ask, leased.is_some()).await
-            {
-                return finish(Q::NAME, limits.began, Ok(answered));
-            }
+        if bound && let Some(answered) = self.ask_follower(creds, &ask, false).await {
+            return finish(Q::NAME, limits.began, Ok(answered));
         }
-        let outcome = self.ask_leader(bound, creds, ask, leased, limits).await;
-        finish(Q::NAME, limits.began, outcome)
+        finish(Q::NAME, limits.began, self.wire.query(bound, creds, ask, limits).await)
     }
 
-    /// What a lease answers. May learn all names of a directory for that.
-    async fn ask_leases<R: Message + Default + 'static>(
-        &self,
-        leases: &Leases,
-        creds: &pb::Creds,
-        ask: &pb::query::Ask,
-        limits: Limits,
-    ) -> Option<Result<Answer<R>, ClientError>> {
-        if let Some(answer) = self.known(leases, ask) {
-            metrics::record(metrics::META_SECONDS, "leased", limits.began.elapsed());
-            return Some(answer);
-        }
-        let pb::query::Ask::Lookup(lookup) = ask else { return None };
-        if !leases.wants_names(lookup.parent) {
-            return None;
-        }
-        self.learn_names(leases, creds, lookup.parent, limits).await;
-        self.known(leases, ask)
-    }
-
-    /// The answer may bring a lease.
-    async fn ask_leader(
-        &self,
-        bound: bool,
-        creds: &pb::Creds,
-        ask: pb::query::Ask,
-        leased: Option<&Leases>,
-        limits: Limits,
-    ) -> Outcome {
-        let asked = leased.map(|leases| (leases, ask.clone()));
-        let mut ask = Some(ask);
-        let outcome =
-            self.wire.launch(limits, |core, waiter| core.take_query(bound, creds, &mut ask, waiter, limits)).await;
-        if let (Some((leases, ask)), Ok(answered)) = (asked, &outcome) {
-            self.reader.iter().for_each(|reader| reader.note(&ask, answered.lease != 0));
-            leases.learn(&ask, answered);
-        }
-        outcome
-    }
-
-    /// Asks for the names of a small directory, so that the cache also knows which ones are not there.
-    async fn learn_names(&self, leases: &Leases, creds: &pb::Creds, ino: u64, limits: Limits) {
-        let ask = pb::ReaddirQuery { ino, after: 0, bytes_max: NAMES_BYTES_MAX, with_attrs: true }.into_wire();
-        let mut sent = Some(ask.clone());
-        let outcome =
-            self.wire.launch(limits, |core, waiter| core.take_query(true, creds, &mut sent, waiter, limits)).await;
-        metrics::record(metrics::META_SECONDS, pb::ReaddirQuery::NAME, limits.began.elapsed());
-        if let Ok(answered) = outcome {
-            leases.learn(&ask, &answered);
-        }
-    }
-
-    /// The answer that a lease gives. None: the leader must be asked.
-    fn known<R: Message + Default + 'static>(
-        &self,
-        leases: &Leases,
-        ask: &pb::query::Ask,
-    ) -> Option<Result<Answer<R>, ClientError>> {
-        let (known, is_late) = leases.answer(ask)?;
-        if is_late {
-            self.link.renew_promise();
-        }
-        let reply: Box<dyn Any> = match known {
-            Known::Attr(attr) => Box::new(pb::EntryReply { attr: Some(attr), ..pb::EntryReply::default() }),
-            Known::NoXattrs => Box::new(pb::ListXattrReply::default()),
-            Known::Page(page) => Box::new(page),
-            Known::Refused(errno) => return Some(Err(ClientError::Refused(errno))),
-        };
-        Some(Ok(Answer { reply: *reply.downcast().ok()?, log_index: NO_LOG_INDEX }))
+    /// As `Reader::ask`.
+    async fn ask_follower(&self, creds: &pb::Creds, ask: &pb::query::Ask, leasable: bool) -> Option<Answered> {
+        let (reader, session) = (self.reader.as_ref()?, self.link.core.lock().session.live()?);
+        reader.ask(session, creds, ask, leasable).await
     }
 
     /// Numbers the objects that metadata waits for. None: an object is stored before metadata names it.
@@ -384,6 +312,7 @@ impl MetaApi for MetaClient {
     }
 
     fn forget_slices(&self, ino: u64) {
+        self.leases.iter().for_each(|leases| leases.forget_content(ino));
         self.writeback.iter().for_each(|writeback| writeback.forget_slices(ino));
     }
 

@@ -2,6 +2,7 @@
 //! only when all data is uploaded, or when it is killed because the next process has all of it.
 
 use crate::config::{Command, Config, covers};
+use crate::grace;
 use crate::hand_over::{self, Keeper};
 use crate::inputs::Inputs;
 use crate::metrics_port;
@@ -168,6 +169,7 @@ impl Server {
         }
         loop {
             let mut setup = self.command.setup()?;
+            grace::take_from_opens(&self.config.mount, &mut setup.vfs.open_cache);
             // A thread that waits for its own mount would keep this process from ending.
             let is_covered = |paths: [PathBuf; 3]| paths.iter().any(|path| covers(&self.config.mount.dir, path));
             if let Some(tls) = setup.meta.tls.as_mut().filter(|tls| renewal::paths(tls).is_some_and(is_covered)) {
@@ -195,6 +197,7 @@ impl Server {
     /// Also turns on the internal files, which show these options.
     fn mount_config(&self, layers: &Layers) -> MountConfig {
         let mut config = self.config.mount.clone();
+        layers.meta.set_grace(grace::take_from_kernel(&mut config, layers.vfs.config.open_cache));
         config.options.read_only |= layers.session.read_only;
         layers.vfs.is_narrow.store(self.command.is_narrow(), std::sync::atomic::Ordering::Relaxed);
         if let Some(text) = self.command.describe(&layers.settings, config.options.read_only) {

@@ -34,6 +34,8 @@ pub fn of_query(ask: &Ask, verdict: &Verdict) -> Depends {
         Ask::Follow(_) | Ask::Statfs(_) | Ask::Quotas(_) | Ask::Volume(_) | Ask::ListVolumes(_) | Ask::Group(_) => {
             return Depends::On(Vec::new());
         }
+        // It leaves out the directories that have an open change.
+        Ask::Guess(_) => return Depends::On(Vec::new()),
         _ => return Depends::OnVolume,
     };
     with_answer(vec![named], Shows::of_ask(ask), verdict)

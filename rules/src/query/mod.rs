@@ -24,6 +24,8 @@ mod get_lock;
 mod get_xattr;
 mod getattr;
 mod group;
+#[doc(hidden)]
+pub mod guess;
 mod holes;
 mod inline;
 pub mod leased;
@@ -144,6 +146,8 @@ fn ask(kv: &dyn KvRead, query: &pb::Query, unseal: Unseal<'_>) -> Ruling<Vec<u8>
         Ask::Changes(query) => changes::answer(&view, query)?.encode_to_vec(),
         Ask::Follow(ask) => follow::answer(&view, query.session, ask)?.encode_to_vec(),
         Ask::Digests(query) => digests::answer(&view, creds, query)?.encode_to_vec(),
+        // Its pages need leases, so the leader adds them with a `guess::Walk`.
+        Ask::Guess(_) => pb::GuessReply::default().encode_to_vec(),
         Ask::Volume(ask) => volume::answer(&view, &query.identity, ask)?.encode_to_vec(),
         Ask::ListVolumes(_) => list_volumes::answer(&view, &query.identity)?.encode_to_vec(),
     })

@@ -13,6 +13,8 @@ use holdfast_proto::{FsErrno, pb};
 const ASKED: Limit = Limit { pieces: 4096, inline_bytes: 1 << 20 };
 /// Beyond the requested range, an answer goes on while it has less than this.
 const AHEAD: Limit = Limit { pieces: 128, inline_bytes: 64 << 10 };
+/// A guess brings the pieces of a file only if they are within this.
+const GUESSED: Limit = Limit { pieces: 16, inline_bytes: 64 << 10 };
 
 pub fn answer(view: &View<'_>, query: &pb::ReadSlicesQuery) -> Ruling<pb::ReadSlicesReply> {
     let inode = view.inode(query.ino)?;
@@ -23,20 +25,27 @@ pub fn answer(view: &View<'_>, query: &pb::ReadSlicesQuery) -> Ruling<pb::ReadSl
     let attr = Some(inode.to_attr());
     let [from, to, ahead] = [query.from, query.to, query.ahead].map(|offset| offset.min(FILE_BYTES_MAX));
     let to = to.max(from);
-    let (slices, end) = look(view, (query.ino, block_bytes), from, (to, ahead.max(to)))?;
+    let (slices, end) = look(view, (query.ino, block_bytes), from, (to, ahead.max(to)), AHEAD)?;
     Ok(pb::ReadSlicesReply { attr, slices, end })
 }
 
-/// The pieces from `from` to at least `to`, and on to `ahead` if they are few. Also returns how far they reach.
+/// All pieces of a file. None: they are many.
+pub(super) fn all_if_few(view: &View<'_>, file: (u64, u32), size: u64) -> Ruling<Option<Vec<pb::Piece>>> {
+    let (pieces, end) = look(view, file, 0, (0, size), GUESSED)?;
+    Ok((end >= size).then_some(pieces))
+}
+
+/// The pieces from `from` to at least `to`, and on to `ahead` if they are `few`. Also returns how far they reach.
 fn look(
     view: &View<'_>,
     (ino, block_bytes): (u64, u32),
     from: u64,
     (to, ahead): (u64, u64),
+    few: Limit,
 ) -> Ruling<(Vec<pb::Piece>, u64)> {
     let (mut found, mut at, mut inline_bytes) = (Vec::new(), from, 0);
     while at < ahead {
-        let most = if at < to { ASKED } else { AHEAD };
+        let most = if at < to { ASKED } else { few };
         if found.len() >= most.pieces || inline_bytes >= most.inline_bytes {
             break;
         }

@@ -5,6 +5,7 @@ use crate::store::codec::Record;
 use crate::store::keys::{self, kind};
 use crate::store::records::Dentry;
 use bytes::Bytes;
+use holdfast_proto::interest::Interest;
 use holdfast_proto::pb::{self, mutation::Op, query::Ask};
 use prost::Message;
 
@@ -20,6 +21,7 @@ pub enum Shows {
     Records,
     Ownership,
     Steps,
+    Guess,
 }
 
 impl Shows {
@@ -39,6 +41,7 @@ impl Shows {
         match ask {
             Ask::Lookup(_) | Ask::Getattr(_) | Ask::Open(_) => Shows::Entry,
             Ask::Readdir(_) => Shows::Listing,
+            Ask::Guess(_) => Shows::Guess,
             Ask::Owned(_) => Shows::Records,
             _ => Shows::Nothing,
         }
@@ -50,6 +53,13 @@ impl Shows {
             Shows::Nothing => return Vec::new(),
             Shows::Ownership => return reserved(decoded::<pb::OwnReply>(reply).allowance),
             Shows::Steps => return reserved(decoded::<pb::AheadReply>(reply).allowance),
+            Shows::Guess => {
+                return decoded::<pb::GuessReply>(reply)
+                    .shown
+                    .as_ref()
+                    .and_then(Interest::ranges_of)
+                    .unwrap_or_default();
+            }
             Shows::Entry => {
                 let pb::EntryReply { attr, dirs, .. } = decoded(reply);
                 attr.iter().chain(&dirs).map(|attr| attr.ino).collect()

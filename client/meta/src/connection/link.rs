@@ -40,6 +40,8 @@ pub struct Link {
     pub room: Notify,
     /// Wakes an idle driver.
     pub poke: Notify,
+    /// Notified when the cache has taken the answer to a guess.
+    pub(crate) guessed: Notify,
     /// The newest session. 0 before the first one.
     pub session: AtomicU64,
     /// The cluster's feature level, as the last leader said.
@@ -73,6 +75,7 @@ impl Link {
             config,
             room: Notify::new(),
             poke: Notify::new(),
+            guessed: Notify::new(),
             session: AtomicU64::new(0),
             level: AtomicU32::new(0),
             leader: watch::Sender::new(None),
@@ -304,10 +307,12 @@ impl Stream for Outbound {
             let hello = Some(pb::Hello { no_orphans_through, ..news(jobs) });
             return Poll::Ready(Some(OutFrame { hello, ..Default::default() }));
         }
-        if let Some(interest) = core.take_interest() {
+        let returned = core.leases.as_ref().map(|leases| leases.take_returned()).unwrap_or_default();
+        let interest = core.take_interest();
+        if interest.is_some() || !returned.is_empty() {
             // The frame names the session first.
             core.keep_alive = core.session.id();
-            let hello = Some(pb::Hello { interest: Some(interest), ..news(jobs) });
+            let hello = Some(pb::Hello { interest, returned, ..news(jobs) });
             return Poll::Ready(Some(OutFrame { hello, ..next_frame(&mut core) }));
         }
         if core.outbox.is_empty() && core.keep_alive == 0 && !core.owes_frame {

@@ -62,6 +62,12 @@ impl Wire {
         .await
     }
 
+    /// Asks the leader. `bound`: in this client's session.
+    pub(crate) async fn query(&self, bound: bool, creds: &pb::Creds, ask: pb::query::Ask, limits: Limits) -> Outcome {
+        let mut ask = Some(ask);
+        self.launch(limits, |core, waiter| core.take_query(bound, creds, &mut ask, waiter, limits)).await
+    }
+
     /// Queues a request, and waits for its outcome.
     pub async fn launch(
         &self,

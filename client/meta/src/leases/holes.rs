@@ -2,12 +2,11 @@
 //! asked (rules/src/query/holes.rs), so the answer to a change does not tell them. A file that was written without gaps
 //! has none: stat(2) of a new file costs no question.
 
+use holdfast_common::lru::Lru;
 use holdfast_proto::limits::{CHUNK_BYTES, HOLES_FILE_BYTES_MIN};
 use holdfast_proto::pb::{self, FileKind};
-use std::collections::HashMap;
 use std::ops::Range;
 
-/// With more files, the table starts again from none.
 const FILES_MAX: usize = 16_384;
 
 #[derive(Clone, Copy, Debug)]
@@ -19,7 +18,7 @@ struct Known {
 
 #[derive(Debug, Default)]
 pub struct Holes {
-    files: HashMap<u64, Known>,
+    files: Lru<u64, Known, FILES_MAX>,
 }
 
 /// A commit by this client.
@@ -51,7 +50,7 @@ impl Holes {
     /// The cluster has answered a question with these attributes.
     pub fn told(&mut self, attr: &pb::Attr) {
         let is_older = |known: &Known| known.data_version > attr.data_version;
-        if may_have_holes(attr) && !self.files.get(&attr.ino).is_some_and(is_older) {
+        if may_have_holes(attr) && !self.files.peek(&attr.ino).is_some_and(is_older) {
             self.put(attr);
         }
     }
@@ -61,7 +60,7 @@ impl Holes {
         if !may_have_holes(attr) {
             return true;
         }
-        let known = self.files.get(&attr.ino).copied();
+        let known = self.files.peek(&attr.ino).copied();
         let holes = match known {
             Some(known) if (known.data_version, known.size) == (attr.data_version, attr.size) => Some(known.holes),
             _ => {
@@ -82,9 +81,6 @@ impl Holes {
     }
 
     fn put(&mut self, attr: &pb::Attr) {
-        if self.files.len() >= FILES_MAX && !self.files.contains_key(&attr.ino) {
-            self.files.clear();
-        }
         let pb::Attr { data_version, size, holes, .. } = *attr;
         self.files.insert(attr.ino, Known { data_version, size, holes });
     }

@@ -3,6 +3,7 @@
 use super::*;
 use holdfast_proto::pb::{FileKind, mutation};
 use holdfast_proto::{Ask, Op};
+use prost::Message;
 
 const DIR: u64 = 5;
 const FILE: u64 = 7;

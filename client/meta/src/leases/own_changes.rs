@@ -1,7 +1,7 @@
 //! What this client changes itself: it is forgotten before the operation is sent, and learnt anew from the answer.
 
 use super::holes::{Written, last_range};
-use super::{Answered, EVERYTHING, Leases, Listed, MADE_MAX, State};
+use super::{Answered, EVERYTHING, Leases, Listed, State};
 use bytes::Bytes;
 use holdfast_proto::lease::covering;
 use holdfast_proto::pb::{self, FileKind, mutation};
@@ -77,7 +77,7 @@ impl Drop for Unsent<'_> {
 impl Leases {
     /// Forgets what an operation changes that is about to be sent. None: it changes nothing that is cached here.
     pub fn changing(&self, op: &mutation::Op) -> Option<Changing> {
-        let mut state = self.state.lock();
+        let mut state = self.lock();
         let changing = state.forget_changed(op)?;
         for ino in &changing.touched {
             state.note_change(*ino, |change| change.under_way += 1);
@@ -87,7 +87,7 @@ impl Leases {
 
     /// Forgets directories with their files. What this client has done in them ahead of the cluster is sent next.
     pub fn changing_dirs(&self, dirs: &[u64]) -> Changing {
-        let mut state = self.state.lock();
+        let mut state = self.lock();
         for dir in dirs {
             state.forget_dir(*dir);
             state.note_change(*dir, |change| change.under_way += 1);
@@ -98,7 +98,7 @@ impl Leases {
 
     /// The operation was done, or refused. Remembers what it made, if the directory is leased.
     pub fn changed(&self, changing: Changing, answered: &Answered) {
-        let (mut state, index) = (self.state.lock(), answered.log_index);
+        let (mut state, index) = (self.lock(), answered.log_index);
         if !state.end_change(&changing, index) {
             return;
         }
@@ -118,7 +118,7 @@ impl Leases {
                 state.names_are_unknown(*parent);
             }
             if let Some(made) = attr.filter(|attr| *to == To::Made && attr.kind() == FileKind::Directory) {
-                state.is_made(made.ino);
+                state.made.insert(made.ino, ());
             }
         }
         let written = Written { range: changing.written, found_version };
@@ -131,7 +131,7 @@ impl Leases {
 
     /// The operation was never done.
     pub fn unchanged(&self, changing: &Changing) {
-        let mut state = self.state.lock();
+        let mut state = self.lock();
         if state.end_change(changing, 0) {
             changing.names.iter().for_each(|(parent, ..)| state.names_are_unknown(*parent));
         }
@@ -139,7 +139,7 @@ impl Leases {
 
     /// A new session was opened at this log index. No operation of an older one can still be done.
     pub fn restart(&self, log_index: u64) {
-        let mut state = self.state.lock();
+        let mut state = self.lock();
         state.clear();
         state.changes.clear();
         state.epoch += 1;
@@ -164,13 +164,6 @@ impl State {
         if let Some(dir) = self.dirs.get_mut(&dir) {
             (dir.listed, dir.misses) = (Listed::Some, 0);
         }
-    }
-
-    fn is_made(&mut self, dir: u64) {
-        if self.made.len() >= MADE_MAX {
-            self.made.clear();
-        }
-        self.made.insert(dir);
     }
 
     /// Forgets a name and what it leads to, in a directory that changes. Returns the inode (0: there is no such name),

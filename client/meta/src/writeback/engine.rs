@@ -272,7 +272,7 @@ impl Engine {
             Ask::ListXattr(ask) => ask.ino,
             Ask::ReadSlices(ask) => ask.ino,
             Ask::Lseek(ask) => ask.ino,
-            Ask::Follow(_) => return Asked::Ask,
+            Ask::Follow(_) | Ask::Guess(_) => return Asked::Ask,
             _ => return if self.queue.is_empty() { Asked::Ask } else { Asked::Flush },
         };
         if self.known.has(ino) {

@@ -120,6 +120,9 @@ async fn connect(setup: &Setup) -> Result<(Arc<MetaClient>, pb::VolumeSettings),
     let runtime = setup.meta_runtime.clone().unwrap_or_else(tokio::runtime::Handle::current);
     let connected = runtime.spawn(MetaClient::connect(setup.meta.clone())).await;
     let meta = Arc::new(connected.map_err(|error| Error::Failed(format!("thread: {error}")))??);
+    if setup.data.read_ahead_max == 0 {
+        meta.stop_guessing();
+    }
     let ask = pb::VolumeQuery { name: setup.volume.clone(), without_sessions: true };
     let settings =
         meta.query_unbound(ask).await.map_err(|error| Error::of_volume(error, &setup.volume))?.reply.settings;

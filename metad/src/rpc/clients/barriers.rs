@@ -58,6 +58,11 @@ impl<T> Barriers<T> {
         self.newest_before(volume, (u64::MAX, 0)).is_some()
     }
 
+    /// Whether this inode of this volume has an open change.
+    pub fn is_open(&self, inode: (u32, u64)) -> bool {
+        self.newest.contains_key(&inode)
+    }
+
     fn newest_before(&self, volume: u32, end: ChangeId) -> Option<ChangeId> {
         self.by_volume.range((volume, (0, 0))..(volume, end)).next_back().map(|(_, id)| *id)
     }

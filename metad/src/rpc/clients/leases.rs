@@ -11,6 +11,8 @@
 //! So no client sees what is new while another one still answers with what was. Only the table is here: `outbox` has
 //! the streams, and the state machine reports the changes before anybody can see them.
 
+mod guessed;
+
 use super::barriers::{ANY_VOLUME, Barriers, ChangeId, Needs};
 use super::outbox::Outbox;
 use holdfast_proto::faults::{self, Bug, LaterBug};
@@ -69,6 +71,13 @@ struct Pause {
     length: Duration,
 }
 
+impl Pause {
+    /// Clients that read a directory four times as long as it pauses are worth the recall.
+    fn is_contended(&self, now: Instant) -> bool {
+        now < self.until + 4 * self.length
+    }
+}
+
 #[derive(Default)]
 struct Table {
     /// Log index of the newest change.
@@ -79,6 +88,7 @@ struct Table {
     leased_count: usize,
     leased_max: Option<usize>,
     pauses: HashMap<Dir, Pause>,
+    last_changes: guessed::LastChanges,
     barriers: Barriers<(Arc<Outbox>, pb::Response)>,
     /// When to look at the recalls of a client. They may be confirmed already.
     looks: BTreeSet<(Instant, u64)>,
@@ -149,10 +159,11 @@ impl Leases {
         let mut table = self.table.lock();
         let crowd = Some(table.clients.len()).filter(|count| *count >= CROWD_MIN).unwrap_or(0) as u32;
         let Some(client) = table.clients.get_mut(&outbox.number()) else { return };
-        if !client.is_full {
-            client.promise(frame, (now, lasts), crowd);
-        } else if client.promised_until <= now {
+        if client.is_full && client.promised_until <= now {
             table.forget_dirs(outbox.number());
+        }
+        if let Some(client) = table.clients.get_mut(&outbox.number()).filter(|client| !client.is_full) {
+            client.promise(frame, (now, lasts), crowd);
         }
         table.end_recalls(outbox.number(), (now, true), |recall| recall.change.0 <= recalled);
         self.publish(&table);
@@ -216,6 +227,7 @@ impl Leases {
         for (at, Outcome { effects, .. }) in outcomes.iter().enumerate() {
             let every = effects.dirs.contains(&EVERY_DIR).then(|| table.leased(effects.volume));
             let (volume, change) = (effects.volume, (index, at));
+            effects.dirs.iter().for_each(|dir| table.last_changes.note((volume, *dir), index, now));
             let dirs = every.as_ref().unwrap_or(&effects.dirs).iter();
             let count = dirs.map(|dir| table.take_back((volume, *dir), (change, sender(at)), now, &mut recalls)).sum();
             if count > 0 || (volume != ANY_VOLUME && table.barriers.has_open(volume)) {
@@ -414,23 +426,21 @@ impl Table {
             self.pauses.clear();
         }
         let pause = self.pauses.entry(dir).or_insert(Pause { until: now, length: PAUSE_MIN / 2 });
-        // Clients that read a directory four times as long as it pauses are worth the recall.
-        let is_contended = now < pause.until + 4 * pause.length;
-        pause.length = if is_contended { (2 * pause.length).min(PAUSE_MAX) } else { PAUSE_MIN };
+        pause.length = if pause.is_contended(now) { (2 * pause.length).min(PAUSE_MAX) } else { PAUSE_MIN };
         pause.until = now + pause.length;
     }
 
     fn forget_dirs(&mut self, number: u64) {
         let Some(client) = self.clients.get_mut(&number) else { return };
-        self.leased_count -= client.dirs.len();
-        for dir in std::mem::take(&mut client.dirs) {
-            let Some(holders) = self.holders.get_mut(&dir) else { continue };
-            holders.remove(&number);
-            if holders.is_empty() {
-                self.holders.remove(&dir);
-            }
-        }
         (client.generation, client.is_full) = (client.generation + 1, false);
+        std::mem::take(&mut client.dirs).into_iter().for_each(|dir| self.remove_holder(dir, number));
+    }
+
+    fn remove_holder(&mut self, dir: Dir, number: u64) {
+        self.leased_count -= 1;
+        if self.holders.get_mut(&dir).is_some_and(|holders| holders.remove(&number) && holders.is_empty()) {
+            self.holders.remove(&dir);
+        }
     }
 }
 

@@ -204,6 +204,7 @@ impl MetaService {
         }
         if let Some(news) = &frame.hello {
             outbox.offer.lock().say(news.jobs());
+            self.leases.returned(outbox, &news.returned);
             if news.no_orphans_through != 0 {
                 self.hub.answered(outbox, news.no_orphans_through);
             }

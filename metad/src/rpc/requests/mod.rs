@@ -4,6 +4,7 @@
 mod early_ack;
 mod fair_queue;
 mod grouped;
+mod guesses;
 pub mod leader_index;
 pub mod propose;
 pub mod read_gate;

@@ -5,6 +5,7 @@
 //! A follower's state may be newer than that index, and a client may still contradict the newest changes
 //! (rpc/clients/leases). Such an answer waits until the leader has named its index as well.
 
+use super::guesses::{Asker, Guesses};
 use super::leader_index::LeaderIndex;
 use super::propose::Clients;
 use super::status;
@@ -24,6 +25,7 @@ use holdfast_proto::pb;
 use holdfast_rules::apply::Verdict;
 use holdfast_rules::query;
 use holdfast_rules::query::depends::{self, Depends};
+use holdfast_rules::query::guess::Walk;
 use holdfast_rules::store::{KvCommit, StoreError, read};
 use parking_lot::Mutex;
 use prost::Message;
@@ -46,6 +48,12 @@ pub struct Ask {
     pub outbox: Arc<Outbox>,
     pub request: u64,
     pub query: pb::Query,
+}
+
+impl Ask {
+    fn is_guess(&self) -> bool {
+        matches!(self.query.ask, Some(pb::query::Ask::Guess(_))) && self.outbox.can_lease()
+    }
 }
 
 /// Answers for one stream.
@@ -77,6 +85,7 @@ pub struct ReadGate {
     leases: Arc<Leases>,
     owners: Arc<Owners>,
     leader: LeaderIndex,
+    guesses: Guesses,
     state: Mutex<State>,
 }
 
@@ -88,7 +97,8 @@ impl ReadGate {
         Clients { hub, leases, owners }: Clients,
         leader: LeaderIndex,
     ) -> Arc<ReadGate> {
-        Arc::new(ReadGate { node, fatal, sealing, hub, leases, owners, leader, state: Mutex::new(State::default()) })
+        let (guesses, state) = (Guesses::new(), Mutex::default());
+        Arc::new(ReadGate { node, fatal, sealing, hub, leases, owners, leader, guesses, state })
     }
 
     /// Answers queries whose shape was checked, now or after a quorum round.
@@ -206,13 +216,14 @@ impl ReadGate {
                     self.park(ask, volume, owned);
                     continue;
                 }
-                Ok(answered) => self.respond(&ask, answered, undisputed),
-                Err(error) => {
-                    tracing::error!(%error, "a query found damaged data; this node stops");
-                    self.fatal.raise(format!("answer a query: {}", with_causes(&error)));
-                    let unknown = status::failure(pb::FailureCode::Unavailable, String::new(), "this node stops");
-                    Some(status::failed(ask.request, unknown))
+                Ok(answered)
+                    if ask.is_guess() && matches!(answered.verdict, Verdict::Reply(_)) && undisputed == ALL =>
+                {
+                    tokio::spawn(self.clone().guess(ask, answered));
+                    continue;
                 }
+                Ok(answered) => self.respond(&ask, answered, undisputed),
+                Err(error) => Some(self.found_damage(&ask, &error)),
             };
             let now = Instant::now();
             let name = ask.query.ask.as_ref().map_or("none", ask_name);
@@ -230,6 +241,32 @@ impl ReadGate {
             }
         }
         self.flush(answered, undisputed);
+    }
+
+    /// Stops this node.
+    fn found_damage(&self, ask: &Ask, error: &StoreError) -> pb::Response {
+        tracing::error!(%error, "a query found damaged data; this node stops");
+        self.fatal.raise(format!("answer a query: {}", with_causes(error)));
+        status::failed(ask.request, status::failure(pb::FailureCode::Unavailable, String::new(), "this node stops"))
+    }
+
+    /// Fills the empty answer to a guess, and sends it.
+    async fn guess(self: Arc<Self>, ask: Ask, Answered { volume, index, .. }: Answered) {
+        let Ask { outbox, query, request } = &ask;
+        let Some(wire @ pb::query::Ask::Guess(guess)) = &query.ask else { return };
+        // If the generation changes meanwhile, the client ignores the whole answer.
+        let (mut walk, lease, began) = (Walk::new(query, guess), self.leases.generation(outbox), Instant::now());
+        let (store, session) = (self.node.store(), query.session);
+        let asker = Asker { store, hub: &self.hub, leases: &self.leases, outbox, session, volume };
+        let index = match self.guesses.walk(&mut walk, asker).await {
+            Ok(last) => last.max(index),
+            Err(error) => return outbox.respond([self.found_damage(&ask, &error)]),
+        };
+        recorder::record(crate::metrics::QUERY_SECONDS, ask_name(wire), began.elapsed());
+        let verdict = Verdict::Reply(walk.into_reply().encode_to_vec().into());
+        let depends = depends::of_query(wire, &verdict);
+        let response = pb::Response { lease, ..status::response(*request, index, status::of_verdict(verdict)) };
+        outbox.respond(self.leases.pass_query(volume, outbox, response, || depends));
     }
 
     /// None: the leader holds the answer back, and sends it when no client can contradict it.

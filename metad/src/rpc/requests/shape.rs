@@ -1,6 +1,7 @@
 //! Pure: checks a client's request before it goes to the log or to a query: required fields, bounds, and who may send
 //! it. What an operation means is checked by `apply`.
 
+use holdfast_proto::guess;
 use holdfast_proto::limits::{
     BACKGROUND_BATCH_MAX, COMMIT_SLICES_MAX, LOCK_OWNERS_MAX, NAME_BYTES_MAX, READDIR_BYTES_MAX, REQUEST_BYTES_MAX,
     SESSION_SLOTS_MAX, STEPS_MAX, UNLINKS_MAX,
@@ -104,6 +105,9 @@ pub fn check_query(query: &Query) -> Result<(), Misshapen> {
     match ask {
         query::Ask::Lookup(ask) if ask.name.len() > 16 * NAME_BYTES_MAX => too_large("name"),
         query::Ask::Readdir(ask) if ask.bytes_max > READDIR_BYTES_MAX => too_large("readdir bytes_max"),
+        query::Ask::Guess(ask) if ask.starts.len().max(ask.known.len()).max(ask.unwanted.len()) > guess::LIST_MAX => {
+            too_large("too many directories")
+        }
         _ => Ok(()),
     }
 }

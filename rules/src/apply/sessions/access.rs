@@ -241,8 +241,8 @@ pub fn check_ask(view: &dyn KvRead, session: (u64, &Session), ask: &Ask) -> Ruli
         Ask::Totals(ask) => ask.ino,
         Ask::Digests(ask) => ask.ino,
         Ask::Changes(ask) => ask.root,
-        // query/follow.rs checks each file.
-        Ask::LockWait(_) | Ask::Group(_) | Ask::Follow(_) => 0,
+        // query/follow.rs checks each file, and query/guess.rs each directory.
+        Ask::LockWait(_) | Ask::Group(_) | Ask::Follow(_) | Ask::Guess(_) => 0,
         Ask::Owned(ask) => ask.ino,
         Ask::ScanSlices(ask) if ask.ino != 0 => ask.ino,
         Ask::Source(ask) if ask.ino != 0 => ask.ino,

@@ -1,0 +1,149 @@
+//! Queries that the cache may answer, and the guesses that fill it. A query never waits for a guess: it goes to the
+//! leader as well, and takes the first answer.
+
+use super::{MetaClient, NO_LOG_INDEX, finish};
+use crate::connection::wire::Wire;
+use crate::leases::guesses::{Advice, Cached};
+use crate::leases::promise::RENEW_PAUSE;
+use crate::leases::returns::Era;
+use crate::leases::{self, Known, Leases};
+use crate::outcome::{Limits, Outcome};
+use crate::{Answer, MetaApi, own_creds};
+use holdfast_common::error::ClientError;
+use holdfast_common::metrics;
+use holdfast_proto::version::LaterFeature;
+use holdfast_proto::{Ask, pb};
+use std::any::Any;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Directories of which all names are asked for at once: about 200 entries.
+const NAMES_BYTES_MAX: u32 = 32 << 10;
+
+impl MetaClient {
+    /// Lets the cache answer for so long after the leader's promise has ended. Answers may then be that old.
+    #[doc(hidden)]
+    pub fn set_grace(&self, grace: Duration) {
+        self.leases.iter().for_each(|leases| leases.set_grace(grace));
+    }
+
+    /// Turns the read-ahead of metadata off.
+    #[doc(hidden)]
+    pub fn stop_guessing(&self) {
+        self.leases.iter().for_each(|leases| leases.stop_guessing());
+    }
+
+    pub(super) async fn query_leased<Q: Ask>(
+        &self,
+        leases: &Arc<Leases>,
+        creds: &pb::Creds,
+        ask: pb::query::Ask,
+        limits: Limits,
+    ) -> Result<Answer<Q::Reply>, ClientError> {
+        let advice = leases.advise(&ask, LaterFeature::Guesses.is_at(self.level()));
+        if let Some(answer) = self.follow(leases, advice).and_then(typed) {
+            metrics::record(metrics::META_SECONDS, "leased", limits.began.elapsed());
+            return answer;
+        }
+        let guessed = async {
+            loop {
+                self.link.guessed.notified().await;
+                if let Some(answer) = leases.cached(&ask).and_then(typed) {
+                    metrics::record(metrics::META_SECONDS, Q::NAME, limits.began.elapsed());
+                    return answer;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            answer = self.ask_cluster::<Q>(leases, creds, &ask, limits) => answer,
+            answer = guessed => answer,
+        }
+    }
+
+    fn follow(&self, leases: &Arc<Leases>, advice: Advice) -> Option<Cached> {
+        if advice.renews {
+            self.link.renew_promise();
+        }
+        if advice.keeps_promise {
+            self.runtime.spawn(keep_promise(self.wire.clone(), leases.clone()));
+        }
+        if let Some(ask) = advice.guess {
+            self.runtime.spawn(guess(self.wire.clone(), leases.clone(), ask, advice.era));
+        }
+        advice.cached
+    }
+
+    /// Asks the node that `--read-from` names, and then the leader.
+    async fn ask_cluster<Q: Ask>(
+        &self,
+        leases: &Leases,
+        creds: &pb::Creds,
+        ask: &pb::query::Ask,
+        limits: Limits,
+    ) -> Result<Answer<Q::Reply>, ClientError> {
+        if let pb::query::Ask::Lookup(pb::LookupQuery { parent: ino, .. }) = *ask
+            && leases.wants_names(ino)
+        {
+            // With all names of a small directory, the cache also knows which ones are not there.
+            let all = pb::ReaddirQuery { ino, after: 0, bytes_max: NAMES_BYTES_MAX, with_attrs: true }.into_wire();
+            let _ = self.learn(leases, creds, &all, limits).await;
+            metrics::record(metrics::META_SECONDS, pb::ReaddirQuery::NAME, limits.began.elapsed());
+            if let Some(answer) = leases.cached(ask).and_then(typed) {
+                return answer;
+            }
+        }
+        if let Some(answered) = self.ask_follower(creds, ask, leases::can_answer(ask)).await {
+            return finish(Q::NAME, limits.began, Ok(answered));
+        }
+        let outcome = self.learn(leases, creds, ask, limits).await;
+        if let (Some(reader), Ok(answered)) = (&self.reader, &outcome) {
+            reader.note(ask, answered.lease != 0);
+        }
+        finish(Q::NAME, limits.began, outcome)
+    }
+
+    /// Asks the leader, whose answer may bring a lease.
+    async fn learn(&self, leases: &Leases, creds: &pb::Creds, ask: &pb::query::Ask, limits: Limits) -> Outcome {
+        let era = leases.era();
+        self.wire.query(true, creds, ask.clone(), limits).await.inspect(|answered| leases.learn_in(era, ask, answered))
+    }
+}
+
+/// A guess that fails is silent.
+async fn guess(wire: Wire, leases: Arc<Leases>, ask: pb::GuessQuery, era: Era) {
+    let limits = Limits { began: Instant::now(), wait: wire.link.config.call_deadline };
+    let answered = wire.query(true, &own_creds(), ask.clone().into_wire(), limits).await.ok();
+    metrics::record(metrics::META_SECONDS, pb::GuessQuery::NAME, limits.began.elapsed());
+    let bytes = answered.iter().flat_map(|answered| &answered.reply).map(|reply| reply.len()).sum::<usize>();
+    tracing::debug!(starts = ask.starts.len(), ask.budget, ask.with_pieces, bytes, took = ?limits.began.elapsed(), "guess");
+    // A large answer takes milliseconds, in which this thread must confirm recalls.
+    tokio::task::spawn_blocking(move || {
+        leases.guessed(&ask, era, answered.as_ref());
+        wire.link.guessed.notify_waiters();
+        if leases.has_returns() {
+            wire.link.renew_promise();
+        }
+    });
+}
+
+async fn keep_promise(wire: Wire, leases: Arc<Leases>) {
+    while let Some(renews) = leases.keep_promise() {
+        if renews {
+            wire.link.renew_promise();
+        }
+        tokio::time::sleep(RENEW_PAUSE / 2).await;
+    }
+}
+
+fn typed<R: 'static>(cached: Cached) -> Option<Result<Answer<R>, ClientError>> {
+    let reply: Box<dyn Any> = match cached {
+        Cached::Known(Known::Attr(attr)) => Box::new(pb::EntryReply { attr: Some(attr), ..Default::default() }),
+        Cached::Known(Known::NoXattrs) => Box::new(pb::ListXattrReply::default()),
+        Cached::Known(Known::Page(page)) => Box::new(page),
+        Cached::Known(Known::Refused(errno)) => return Some(Err(ClientError::Refused(errno))),
+        Cached::Slices(slices) => Box::new(slices),
+        Cached::Target(target) => Box::new(target),
+    };
+    Some(Ok(Answer { reply: *reply.downcast().ok()?, log_index: NO_LOG_INDEX }))
+}

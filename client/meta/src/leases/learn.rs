@@ -1,0 +1,160 @@
+//! What the cache learns from answers of the leader. An answer counts only under a lease that still holds, and only if
+//! it is not older than the last change that this client knows of.
+
+use super::planner::Want;
+use super::returns::Era;
+use super::{Answered, DIR_ENTRIES_MAX, Dir, ENTRIES_MAX, EVERYTHING, Leases, Listed, State};
+use bytes::Bytes;
+use holdfast_common::memory;
+use holdfast_proto::guess;
+use holdfast_proto::lease::covering;
+use holdfast_proto::name::cookie;
+use holdfast_proto::pb::{self, FileKind, query};
+use prost::Message;
+
+impl Listed {
+    /// Where a page ends that begins after a cookie.
+    pub(super) fn reached(after: u64, page: &pb::ReaddirReply) -> Listed {
+        if page.end { Listed::All } else { Listed::UpTo(page.entries.last().map_or(after, |entry| entry.cookie)) }
+    }
+
+    /// Adds such a page, unless it leaves a gap. Pages of a guess and of a listing may overlap.
+    pub(super) fn extend(&mut self, after: u64, reached: Listed) {
+        if after == 0 || *self >= Listed::UpTo(after) {
+            *self = reached.max(*self);
+        }
+    }
+}
+
+impl Leases {
+    /// Remembers an answer of the leader.
+    pub fn learn(&self, ask: &query::Ask, answered: &Answered) {
+        self.learn_in(self.era(), ask, answered);
+    }
+
+    /// The same for a client that gives leases back.
+    #[doc(hidden)]
+    pub fn learn_in(&self, era: Era, ask: &query::Ask, answered: &Answered) {
+        let (mut state, index) = (self.lock(), answered.log_index);
+        if !state.is_valid(answered.lease, era) {
+            return;
+        }
+        match (ask, &answered.reply) {
+            (query::Ask::Lookup(lookup), Err(_)) => {
+                if state.learn_name(lookup.parent, &lookup.name, 0, index)
+                    && let Some(dir) = state.dirs.get_mut(&lookup.parent)
+                {
+                    dir.misses = dir.misses.saturating_add(1);
+                }
+            }
+            (query::Ask::Readdir(listing), Ok(reply)) => {
+                let Ok(page) = pb::ReaddirReply::decode(reply.clone()) else { return };
+                state.learn_page((listing.ino, listing.after), page, index);
+            }
+            (query::Ask::GetXattr(_) | query::Ask::ListXattr(_), _) => {}
+            (_, Ok(reply)) => {
+                let Ok(pb::EntryReply { attr: Some(attr), .. }) = pb::EntryReply::decode(reply.clone()) else { return };
+                if let query::Ask::Lookup(lookup) = ask {
+                    state.learn_name(lookup.parent, &lookup.name, attr.ino, index);
+                    state.note_subdir(lookup.parent, &lookup.name, &attr);
+                }
+                state.holes.told(&attr);
+                state.learn_attr(attr, index);
+            }
+            _ => {}
+        }
+    }
+}
+
+impl State {
+    pub(super) fn is_valid(&self, lease: u64, era: Era) -> bool {
+        lease != 0 && lease == self.generation && era == self.returns.era
+    }
+
+    /// Whether an answer of this log index may be remembered for a directory or file.
+    pub(super) fn counts(&self, ino: u64, log_index: u64) -> bool {
+        let is_newer = |ino| self.changes.get(&ino).is_none_or(|change| log_index >= change.log_index);
+        log_index >= self.forgotten && !self.is_changing(ino) && is_newer(ino) && is_newer(EVERYTHING)
+    }
+
+    /// False: it cannot be remembered.
+    pub(super) fn learn_name(&mut self, parent: u64, name: &Bytes, ino: u64, log_index: u64) -> bool {
+        if !self.counts(parent, log_index) {
+            return false;
+        }
+        self.make_room();
+        let dir = self.leased(parent, log_index);
+        if ino == 0 && dir.listed == Listed::All {
+            let had = usize::from(dir.names.remove(name).is_some());
+            self.entries_count -= had;
+            return true;
+        }
+        let has_room = dir.names.len() < DIR_ENTRIES_MAX || dir.names.contains_key(name);
+        if has_room {
+            // A copy: the name may be a part of a large reply.
+            let is_new = dir.names.insert(Bytes::copy_from_slice(name), ino).is_none();
+            self.entries_count += usize::from(is_new);
+        }
+        has_room
+    }
+
+    /// A part of a listing, which begins after a cookie.
+    pub(super) fn learn_page(&mut self, (ino, after): (u64, u64), page: pb::ReaddirReply, log_index: u64) {
+        if !self.counts(ino, log_index) {
+            return;
+        }
+        self.leased(ino, log_index);
+        let mut is_whole = true;
+        for entry in &page.entries {
+            is_whole &= self.learn_name(ino, &entry.name, entry.ino, log_index);
+            if let Some(attr) = entry.attr {
+                self.holes.told(&attr);
+                self.learn_attr(attr, log_index);
+                self.note_subdir(ino, &entry.name, &attr);
+            }
+        }
+        let Some(dir) = self.dirs.get_mut(&ino) else { return };
+        // A full cache may have been emptied meanwhile.
+        is_whole &= page.entries.iter().all(|entry| dir.names.contains_key(&entry.name));
+        let reached = Listed::reached(after, &page);
+        dir.fetched[Want::Names as usize].listed.extend(after, reached);
+        if is_whole {
+            dir.listed.extend(after, reached);
+        } else if dir.listed != Listed::All {
+            dir.listed = Listed::Some;
+        }
+    }
+
+    pub(super) fn learn_attr(&mut self, attr: pb::Attr, log_index: u64) {
+        let dir = covering(&attr);
+        if dir == 0 || !self.counts(dir, log_index) || !self.counts(attr.ino, log_index) {
+            return;
+        }
+        self.make_room();
+        let leased = self.leased(dir, log_index);
+        if dir == attr.ino {
+            (leased.attr, leased.parent) = (Some(attr), attr.parent);
+        } else if leased.files.len() < DIR_ENTRIES_MAX || leased.files.contains_key(&attr.ino) {
+            self.entries_count += usize::from(leased.files.insert(attr.ino, attr).is_none());
+            self.homes.insert(attr.ino, dir);
+        }
+    }
+
+    fn make_room(&mut self) {
+        if self.entries_count >= memory::fitted(ENTRIES_MAX) {
+            self.give_back(Dir::is_unused);
+            if self.entries_count >= memory::fitted(ENTRIES_MAX) {
+                self.clear();
+            }
+        }
+    }
+
+    fn note_subdir(&mut self, parent: u64, name: &[u8], attr: &pb::Attr) {
+        if attr.kind() == FileKind::Directory
+            && guess::is_entered(name)
+            && let Some(dir) = self.dirs.get_mut(&parent).filter(|dir| dir.subdirs.len() < dir.names.len())
+        {
+            dir.subdirs.insert(cookie(name), attr.ino);
+        }
+    }
+}

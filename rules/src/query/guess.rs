@@ -1,0 +1,224 @@
+//! Guess: walks directories that a client may need next. Each step reads one small page from the state of its own
+//! moment, so a guess never keeps commits waiting. It shows only what the session may see, and what a lease covers.
+
+use super::{View, read_slices, readdir, readlink};
+use crate::apply::context::{Ruling, Stop};
+use crate::apply::sessions::access;
+use crate::apply::tree::trash;
+use crate::apply::writeback::owner;
+use crate::store::totals_record::totals;
+use crate::store::{KvRead, StoreError, keys, read};
+use holdfast_proto::guess::{self, BUDGET_MAX, DIR_ENTRIES_MAX, ENTRY_BYTES};
+use holdfast_proto::interest::Interest;
+use holdfast_proto::lease::covering;
+use holdfast_proto::pb::{self, FileKind};
+use holdfast_proto::{FsErrno, limits};
+use prost::Message;
+use std::collections::{BTreeSet, VecDeque};
+
+/// About 50 entries.
+const PAGE_BYTES: usize = 8 << 10;
+/// A page ends behind so many bytes of pieces, and a reply behind so many of pages.
+const CONTENT_BYTES_MAX: usize = 256 << 10;
+const REPLY_BYTES_MAX: usize = limits::FRAME_BYTES_MAX / 4;
+
+/// One guess under way.
+pub struct Walk {
+    /// Its id and key.
+    session: (u64, u64),
+    starts: VecDeque<pb::GuessStart>,
+    /// What is left below the current start.
+    queue: VecDeque<pb::GuessStart>,
+    seen: BTreeSet<u64>,
+    unwanted: BTreeSet<u64>,
+    with_pieces: bool,
+    budget: usize,
+    reply: pb::GuessReply,
+    reply_bytes: usize,
+    shown: Interest,
+}
+
+impl Walk {
+    pub fn new(query: &pb::Query, ask: &pb::GuessQuery) -> Walk {
+        Walk {
+            session: (query.session, query.key),
+            starts: ask.starts.iter().copied().collect(),
+            queue: VecDeque::new(),
+            seen: ask.starts.iter().map(|start| start.ino).chain(ask.known.iter().copied()).collect(),
+            unwanted: ask.unwanted.iter().copied().collect(),
+            with_pieces: ask.with_pieces,
+            budget: BUDGET_MAX.min(ask.budget as usize),
+            reply: pb::GuessReply::default(),
+            reply_bytes: 0,
+            shown: Interest::default(),
+        }
+    }
+
+    pub fn is_over(&self) -> bool {
+        self.budget == 0 || self.reply_bytes >= REPLY_BYTES_MAX || (self.queue.is_empty() && self.starts.is_empty())
+    }
+
+    /// Adds the next page, from the state of `log_index`. `lease` leases a directory, or refuses. Returns the ranges of
+    /// inodes that the page shows.
+    ///
+    /// # Errors
+    /// Storage or stored data is damaged.
+    pub fn step(
+        &mut self,
+        kv: &dyn KvRead,
+        log_index: u64,
+        lease: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<Vec<(u64, u64)>, StoreError> {
+        let Some(at) = self.queue.pop_front().or_else(|| self.starts.pop_front()) else { return Ok(Vec::new()) };
+        match self.page(kv, at, lease) {
+            Ok(page) => Ok(self.add(at.ino, &pb::GuessedPage { log_index, ..page })),
+            Err(Stop::Store(error)) => Err(error),
+            Err(Stop::Refused(_) | Stop::Failed(_)) => {
+                self.budget = self.budget.saturating_sub(ENTRY_BYTES);
+                self.reply.left_out.push(at.ino);
+                Ok(Vec::new())
+            }
+        }
+    }
+
+    pub fn into_reply(self) -> pb::GuessReply {
+        pb::GuessReply { shown: Some(self.shown.to_wire()), ..self.reply }
+    }
+
+    fn page(
+        &self,
+        kv: &dyn KvRead,
+        pb::GuessStart { ino, after }: pb::GuessStart,
+        lease: &mut dyn FnMut(u64) -> bool,
+    ) -> Ruling<pb::GuessedPage> {
+        let (id, key) = self.session;
+        let session = read::session(kv, id)?.filter(|session| session.key == key).ok_or(FsErrno::Access)?;
+        let view = View { kv, volume: session.volume, root: session.access.root, unseal: &|_| {} };
+        let dir = view.directory(ino)?;
+        let sums = totals(kv, &keys::totals(view.volume, dir.parent, ino))?.unwrap_or_default().sums;
+        let is_useless = sums.files.saturating_add(sums.subdirs) > DIR_ENTRIES_MAX as u64 || dir.is_orphan();
+        let has_owners = read::owners_count(kv)? > 0;
+        let mut leases = |dir: u64| -> Ruling<bool> {
+            let is_owned = has_owners && owner::of(kv, view.volume, dir)?.is_some();
+            Ok(!is_owned && !trash::is_own(dir) && !self.unwanted.contains(&dir) && lease(dir))
+        };
+        // A directory may have left the grant since an earlier step has listed it.
+        if is_useless || !access::reaches(kv, (id, &session), ino)? || !leases(ino)? {
+            return Err(FsErrno::Again.into());
+        }
+        let bytes_max = PAGE_BYTES.min(self.budget) as u32;
+        let mut listing = readdir::answer(&view, &pb::ReaddirQuery { ino, after, bytes_max, with_attrs: true })?;
+        let contents = self.contents(&view, &mut listing)?;
+        for entry in &mut listing.entries {
+            let home = entry.attr.as_ref().map_or(0, covering);
+            if home != ino && (home != entry.ino || !leases(home)?) {
+                entry.attr = None;
+            }
+        }
+        Ok(pb::GuessedPage { dir: Some(dir.to_attr()), after, log_index: 0, listing: Some(listing), contents })
+    }
+
+    /// Ends the listing early after much inline data.
+    fn contents(&self, view: &View<'_>, listing: &mut pb::ReaddirReply) -> Ruling<Vec<pb::GuessedContent>> {
+        let (mut contents, mut bytes, mut count) = (Vec::new(), 0, 0);
+        let block_bytes = read::usage(view.kv, view.volume)?.block_bytes;
+        for group in listing.entries.chunk_by(|one, next| one.cookie == next.cookie) {
+            if bytes >= CONTENT_BYTES_MAX {
+                break;
+            }
+            count += group.len();
+            for attr in group.iter().filter_map(|entry| entry.attr).filter(|attr| covering(attr) != 0) {
+                let pb::Attr { ino, data_version, size, .. } = attr;
+                let mut content = pb::GuessedContent { ino, data_version, ..Default::default() };
+                match attr.kind() {
+                    FileKind::Symlink => content.target = readlink::answer(view, &pb::ReadlinkQuery { ino })?.target,
+                    FileKind::Regular if self.with_pieces && size > 0 => {
+                        let Some(pieces) = read_slices::all_if_few(view, (ino, block_bytes), size)? else { continue };
+                        content.pieces = pieces;
+                    }
+                    _ => continue,
+                }
+                bytes += content.encoded_len();
+                contents.push(content);
+            }
+        }
+        listing.end &= count == listing.entries.len();
+        listing.entries.truncate(count);
+        Ok(contents)
+    }
+
+    fn add(&mut self, ino: u64, page: &pb::GuessedPage) -> Vec<(u64, u64)> {
+        let Some(pb::ReaddirReply { entries, end }) = &page.listing else { return Vec::new() };
+        if let Some(last) = entries.last().filter(|_| !end) {
+            self.queue.push_front(pb::GuessStart { ino, after: last.cookie });
+        }
+        let below =
+            entries.iter().filter(|entry| entry.kind() == FileKind::Directory && guess::is_entered(&entry.name));
+        let new = below.filter(|entry| self.seen.insert(entry.ino));
+        self.queue.extend(new.map(|entry| pb::GuessStart { ino: entry.ino, after: 0 }));
+        let encoded = page.encode_to_vec();
+        self.budget = self.budget.saturating_sub(guess::cost(page));
+        self.reply_bytes += encoded.len();
+        self.reply.pages.push(encoded.into());
+        let ranges: Vec<_> = entries.iter().map(|entry| entry.ino).chain([ino]).map(|ino| (ino, ino)).collect();
+        ranges.iter().for_each(|range| self.shown.add(*range));
+        ranges
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::apply::test_fs::TestFs;
+    use crate::store::KvCommit;
+    use holdfast_proto::{Op, ROOT_INO};
+
+    /// The directories "0" to "3", each with the file "f".
+    fn tree() -> (TestFs, [u64; 4]) {
+        let mut fs = TestFs::new();
+        let dirs = ["0", "1", "2", "3"].map(|name| fs.mkdir(name, 0o777).expect("makes").ino);
+        dirs.iter().for_each(|dir| drop(fs.create_at(*dir, "f", 0o666, true).expect("creates")));
+        (fs, dirs)
+    }
+
+    /// The directories whose leases would have to cover the reply. Just those must have been leased.
+    fn guessed(fs: &TestFs, starts: &[u64], unwanted: u64, busy: u64) -> Vec<u64> {
+        let starts = starts.iter().map(|ino| pb::GuessStart { ino: *ino, after: 0 }).collect();
+        let ask = pb::GuessQuery { starts, unwanted: vec![unwanted], budget: u32::MAX, ..Default::default() };
+        let mut walk = Walk::new(&pb::Query { session: fs.session(), key: fs.key(), ..Default::default() }, &ask);
+        let (mut leased, mut covered) = (BTreeSet::new(), BTreeSet::new());
+        let mut lease = |dir| (dir != busy).then(|| leased.insert(dir)).is_some();
+        while !walk.is_over() {
+            fs.store().view(|view| walk.step(view, 1, &mut lease)).expect("reads");
+        }
+        for page in walk.reply.pages.iter().map(|page| pb::GuessedPage::decode(&page[..]).expect("decodes")) {
+            let entries = page.listing.expect("is there").entries;
+            assert!(entries.iter().all(|entry| walk.shown.covers((entry.ino, entry.ino))));
+            covered.extend(entries.iter().flat_map(|entry| &entry.attr).chain(&page.dir).map(covering));
+        }
+        assert_eq!(covered, leased);
+        covered.into_iter().collect()
+    }
+
+    #[test]
+    fn nothing_is_shown_of_directories_that_are_owned_unwanted_or_not_leased() {
+        let (mut fs, [owned, unwanted, busy, quiet]) = tree();
+        let shared = fs.create("shared", 0o666).expect("creates").ino;
+        fs.link(shared, quiet, "shared").expect("links");
+        fs.mutate(pb::OwnOp { ino: owned }).expect("owns");
+        assert_eq!(guessed(&fs, &[ROOT_INO], unwanted, busy), [ROOT_INO, quiet]);
+    }
+
+    #[test]
+    fn a_guess_stays_within_the_grant() {
+        let (mut fs, [inside, outside, ..]) = tree();
+        let grant = Some(pb::Grant { client: "ci".into(), path: "/0".into(), ..Default::default() });
+        fs.send(0, 0, pb::GrantAccessOp { grant }.into_wire());
+        fs.send(0, 0, pb::EnforceAccessOp { enforced: true }.into_wire());
+        fs.expire_session();
+        assert_eq!(guessed(&fs, &[inside], 0, 0), [0; 0]);
+        fs.become_identity("client/ci");
+        fs.open_session();
+        assert_eq!(guessed(&fs, &[ROOT_INO, outside, inside], 0, 0), [inside]);
+    }
+}
