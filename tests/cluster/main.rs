@@ -19,6 +19,7 @@ mod containers;
 mod diff;
 mod disk;
 mod disk_cache;
+mod distant;
 mod encryption;
 mod exactly_once;
 mod exec;

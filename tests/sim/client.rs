@@ -68,8 +68,8 @@ pub struct Crowd {
 }
 
 pub struct Line {
-    frames: UnboundedSender<ClientFrame>,
-    inbound: tonic::Streaming<pb::ServerFrame>,
+    pub frames: UnboundedSender<ClientFrame>,
+    pub inbound: tonic::Streaming<pb::ServerFrame>,
     /// Directories that others wait for.
     pub recalled: Vec<u64>,
     /// The cluster's feature level.
@@ -209,7 +209,7 @@ impl Client {
     }
 
     /// Formats the volume (each client tries) and opens a session. None: the server refused the session.
-    async fn begin(&mut self) -> Option<()> {
+    pub async fn begin(&mut self) -> Option<()> {
         let format = mutation::Op::FormatVolume(pb::FormatVolumeOp { settings: Some(volume_settings()), root: None });
         self.ask(|_| request::Body::Mutation(pb::Mutation { op: Some(format.clone()), ..Default::default() })).await;
         // The key is the first half of the uuid, and 0 for all clients.
@@ -369,7 +369,9 @@ impl Client {
         let mut line = self.reader.take();
         if line.is_none() {
             let target = self.servers[self.rng.random_range(0..self.servers.len())];
-            line = tokio::time::timeout(PATIENCE, self.attach(target, true)).await.ok()?;
+            line = tokio::time::timeout(PATIENCE, self.attach(target, pb::Hello { reads: true, ..Default::default() }))
+                .await
+                .ok()?;
         }
         let (mut line, body) = (line?, request::Body::Query(query.clone()));
         self.requests += 1;
@@ -443,19 +445,24 @@ impl Client {
 
     async fn try_ask(&mut self, body: request::Body) -> Option<pb::Response> {
         if self.line.is_none() {
-            self.line = Some(self.attach(self.target, false).await?);
+            self.line = Some(self.attach(self.target, pb::Hello::default()).await?);
         }
         self.requests += 1;
         let obliges = self.ahead.as_ref().is_some_and(|ahead| !ahead.sends);
         self.line.as_mut()?.ask(self.requests, body, obliges).await
     }
 
-    async fn attach(&self, target: u64, reads: bool) -> Option<Line> {
+    /// To any node.
+    pub async fn attach_for_leases(&mut self) -> Option<Line> {
+        self.leave();
+        self.attach(self.target, pb::Hello { leases: true, ..Default::default() }).await
+    }
+
+    async fn attach(&self, target: u64, hello: pb::Hello) -> Option<Line> {
         let channel = PeerChannel::Carried { carrier: self.port.clone(), addr: address(target).into() };
         let (frames, body) = tokio::sync::mpsc::unbounded_channel();
         let newest_level = holdfast_proto::version::levels().newest;
-        let hello =
-            pb::Hello { protocol: holdfast_proto::version::PROTOCOL, newest_level, reads, ..Default::default() };
+        let hello = pb::Hello { protocol: holdfast_proto::version::PROTOCOL, newest_level, ..hello };
         frames.send(ClientFrame { hello: Some(hello), ..Default::default() }).ok()?;
         let inbound = MetaClient::new(channel).attach(UnboundedReceiverStream::new(body)).await.ok()?.into_inner();
         Some(Line { frames, inbound, recalled: Vec::new(), level: 0 })

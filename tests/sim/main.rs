@@ -15,6 +15,7 @@ mod checks;
 mod client;
 mod disk;
 mod faults;
+mod guesses;
 mod history;
 mod home;
 mod machine;
@@ -118,6 +119,11 @@ fn a_repair_that_does_not_wait_for_owners_is_caught() {
 #[test]
 fn a_backup_that_keeps_removed_records_is_caught() {
     caught(Planted::ForgottenRemovals, &["is not the state of"]);
+}
+
+#[test]
+fn a_guess_that_is_used_after_its_return_is_caught() {
+    caught(Planted::KeptGuess, &["a lease shows the old"]);
 }
 
 /// Seeds that once failed. 8: a torn log was taken for a damaged one. 163: entries replaced by a

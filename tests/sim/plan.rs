@@ -41,6 +41,11 @@ impl Plan {
         if self.seed % CROWD_EVERY == CROWD_EVERY - 1 { CROWD } else { CLIENTS }
     }
 
+    /// Further clients. The leader guesses only what has been quiet for a second, which short runs lack.
+    pub fn guessers_count(&self) -> u64 {
+        if self.is_long() || self.is_calm() { crate::guesses::CLIENTS } else { 0 }
+    }
+
     pub fn has_backup(&self) -> bool {
         self.seed.is_multiple_of(BACKUP_EVERY)
     }

@@ -22,4 +22,6 @@ pub enum Planted {
     HastyRepair,
     /// A backup that follows a volume keeps the records that were removed.
     ForgottenRemovals,
+    /// A client gives guessed leases back, and goes on to answer from them.
+    KeptGuess,
 }

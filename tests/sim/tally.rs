@@ -16,6 +16,9 @@ pub const LEADER_REMOVED: &str = "leaders removed";
 pub const REPLACED: &str = "lost disks replaced";
 pub const LEADER_REPLACED: &str = "leaders' lost disks replaced";
 pub const FOLLOWED: &str = "questions answered by a follower";
+pub const GUESSED: &str = "directories guessed";
+pub const GUESS_RETURNED: &str = "guesses given back";
+pub const LEASED: &str = "paths that leases answered";
 pub const AHEAD: &str = "operations done ahead of the cluster";
 pub const AHEAD_READ: &str = "questions that an owner answered itself";
 pub const SEIZED: &str = "owners from whom everything was taken";
@@ -35,7 +38,7 @@ pub const BACKUP_FOLLOWED: &str = "backups brought up to date";
 pub const BACKUP_BESIDE_OWNER: &str = "backups complete while an owner had unsent steps";
 
 /// Events that a large batch must have.
-pub const ALL: [&str; 29] = [
+pub const ALL: [&str; 32] = [
     CHECKPOINT,
     LOG_CUT,
     FED,
@@ -48,6 +51,9 @@ pub const ALL: [&str; 29] = [
     REPLACED,
     LEADER_REPLACED,
     FOLLOWED,
+    GUESSED,
+    GUESS_RETURNED,
+    LEASED,
     AHEAD,
     AHEAD_READ,
     SEIZED,

@@ -127,7 +127,7 @@ impl World {
             clients_began,
             wrong: Vec::new(),
             is_long: plan.is_long(),
-            clients_count: plan.clients_count(),
+            clients_count: plan.clients_count() + plan.guessers_count(),
             starts_count: 0,
         }
     }

@@ -1,5 +1,6 @@
 //! A TCP proxy between clients and one metad that loses replies: at random it drops the server's bytes and cuts the
 //! connection. The server has then done the request, but the client does not know.
+//! It can also delay replies, as a distance does.
 
 use crate::ports;
 use rand::rngs::StdRng;
@@ -8,6 +9,7 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 /// The first bytes of each connection are never lost, so that the handshake succeeds.
 const SPARED_BYTES: u64 = 600;
@@ -25,6 +27,7 @@ struct Dials {
     /// Chance to lose a piece of the server's answer, in 1/10 000.
     loss: AtomicU32,
     cuts: AtomicU64,
+    delay_us: AtomicU64,
 }
 
 impl Proxy {
@@ -54,6 +57,11 @@ impl Proxy {
         self.dials.loss.store(share, Ordering::Relaxed);
     }
 
+    /// The answers on later connections come so much later, and are never lost.
+    pub fn delay(&self, round_trip: Duration) {
+        self.dials.delay_us.store(round_trip.as_micros() as u64, Ordering::Relaxed);
+    }
+
     /// Number of connections cut so far.
     pub fn cut_count(&self) -> u64 {
         self.dials.cuts.load(Ordering::Relaxed)
@@ -67,7 +75,10 @@ fn serve(client: TcpStream, dials: &Arc<Dials>, seed: u64) {
     let _ = server.set_nodelay(true);
     let (Ok(client_reads), Ok(server_writes)) = (client.try_clone(), server.try_clone()) else { return };
     let forward = std::thread::spawn(move || copy(client_reads, server_writes));
-    answer(server, client, dials, seed);
+    match dials.delay_us.load(Ordering::Relaxed) {
+        0 => answer(server, client, dials, seed),
+        delay_us => answer_late(server, client, Duration::from_micros(delay_us)),
+    }
     let _ = forward.join();
 }
 
@@ -79,6 +90,21 @@ fn copy(mut from: TcpStream, mut to: TcpStream) {
         }
     }
     let _ = to.shutdown(Shutdown::Both);
+}
+
+fn answer_late(mut server: TcpStream, mut client: TcpStream, delay: Duration) {
+    let (sender, parts) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        let mut buffer = [0; 65_536];
+        while let Ok(count @ 1..) = server.read(&mut buffer) {
+            let _ = sender.send((Instant::now() + delay, buffer[..count].to_vec()));
+        }
+    });
+    for (due, part) in parts {
+        std::thread::sleep(due.saturating_duration_since(Instant::now()));
+        let _ = client.write_all(&part);
+    }
+    let _ = client.shutdown(Shutdown::Both);
 }
 
 fn answer(mut server: TcpStream, mut client: TcpStream, dials: &Dials, seed: u64) {

@@ -49,6 +49,7 @@ pub const PROMISES: &[Promise] = &[
         },
     },
     Promise { workload: "register", shows: "each key is linearizable", checkers: || vec![register()] },
+    Promise { workload: "walk", shows: "what was read ahead is linearizable", checkers: || vec![register()] },
     Promise {
         workload: "append",
         shows: "appends to lists are strictly serializable",

@@ -313,6 +313,19 @@ const LATER_TRAPS: &[(LaterBug, Trap)] = &[
         },
     ),
     (
+        LaterBug::UnrecordedGuess,
+        Trap {
+            bug: Bug::SilentRecall,
+            what: "metad never recalls the leases that came with a guess",
+            workload: "walk",
+            nemesis: "none",
+            setup: "usual",
+            time_s: 15,
+            checker: "linearizable-register",
+            kinds: &["not-linearizable"],
+        },
+    ),
+    (
         LaterBug::UnfencedProgram,
         Trap {
             bug: Bug::NoFencing,

@@ -45,6 +45,7 @@ const ON_MOUNTS: &[&str] = &[
     "lock",
     "file",
     "times",
+    "walk",
     "journal",
     "bytes",
     "lock-file",

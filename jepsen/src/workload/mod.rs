@@ -30,6 +30,7 @@ mod times;
 mod token;
 mod tree;
 mod unlinked;
+mod walk;
 
 /// Shared by all threads of one workload.
 pub struct Scene {
@@ -115,6 +116,7 @@ pub trait Workload: Send + Sync {
 pub const NAMES: &[(&str, &str)] = &[
     ("tree", "small directory trees that all clients change at once"),
     ("register", "extended attributes that all clients read, write, create and remove"),
+    ("walk", "new trees that mounts read ahead, while one mount changes their files"),
     ("append", "lists that all clients append to and read; Elle can check them as well"),
     ("log", "one directory tree in a long run; each reply has its log index"),
     ("lock", "files written under a lock, by clients that may sleep past the end of their lease"),
@@ -142,6 +144,7 @@ pub fn by_name(name: &str) -> Result<Arc<dyn Workload>, String> {
         "lock" => Arc::new(lock::Lock { has_lock_file: false }),
         "lock-file" => Arc::new(lock::Lock { has_lock_file: true }),
         "register" => Arc::new(register::Register::default()),
+        "walk" => Arc::new(walk::Walk::default()),
         "set" => Arc::new(set::Set),
         "token" => Arc::new(token::Token),
         "once" => Arc::new(once::Once),
