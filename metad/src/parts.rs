@@ -63,7 +63,7 @@ impl Parts {
         let hub = Arc::new(Hub::new(config.session_lease));
         hub.pool.set_max(config.memory.unsent_bytes());
         leases.set_max(config.memory.leases_max());
-        hub.followers.lock().files_max = config.memory.followed_max();
+        hub.notices.subscriptions.lock().files_max = config.memory.followed_max();
         let runtime = tokio::runtime::Handle::current();
         let (clock, fitness) = (Arc::new(ClusterClock::new(Arc::new(SystemClock))), Arc::new(Fitness::default()));
         let audit = FileAudit::new(config.audit_files);

@@ -139,7 +139,7 @@ pub struct Vfs<M: MetaApi> {
     pub(crate) followed: follow::Followed,
     pub(crate) finishes: finishes::Finishes,
     #[doc(hidden)]
-    pub news: pushes::News,
+    pub subscribers: pushes::Subscribers,
     pub(crate) neighbours: Arc<neighbours::Neighbours<M>>,
     pub config: VfsConfig,
     pub notes: Notes,
@@ -175,7 +175,7 @@ impl<M: MetaApi> Vfs<M> {
             visited: removed::Visited::default(),
             followed: follow::Followed::default(),
             finishes: finishes::Finishes::default(),
-            news: pushes::News::default(),
+            subscribers: pushes::Subscribers::default(),
             config,
             notes,
             unsynced: Mutex::default(),

@@ -26,7 +26,7 @@ pub enum Jobs {
 /// Wakes those who wait for something of the volume.
 #[doc(hidden)]
 #[derive(Debug, Default)]
-pub struct News {
+pub struct Subscribers {
     /// The change log may have grown since the last question about it.
     pub changes: watch::Sender<()>,
     pub settings: watch::Sender<()>,
@@ -101,14 +101,14 @@ fn handle<M: MetaApi>(vfs: &Arc<Vfs<M>>, event: Event) {
         Event::Reclaim(_) | Event::Pack(_) | Event::Repack(_) => work(&vfs.data, event),
         Event::NewStream(_) => {
             vfs.followed.stream_is_new();
-            vfs.news.changes.send_replace(());
+            vfs.subscribers.changes.send_replace(());
         }
         Event::LockGranted(over) => vfs.locks.granted(&over.waits),
         Event::Changed(changed) => {
             vfs.followed.ask_again(&changed.inos, std::time::Duration::ZERO);
             (changed.has_settings || changed.has_quotas).then(|| vfs.room.forget());
-            changed.has_changes.then(|| vfs.news.changes.send_replace(()));
-            changed.has_settings.then(|| vfs.news.settings.send_replace(()));
+            changed.has_changes.then(|| vfs.subscribers.changes.send_replace(()));
+            changed.has_settings.then(|| vfs.subscribers.settings.send_replace(()));
         }
         Event::RecallLocks(recall) => vfs.recall_locks(&recall),
         Event::SessionLost(lost) => session_lost(vfs, lost.session),

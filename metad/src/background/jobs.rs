@@ -125,7 +125,7 @@ pub async fn run(node: Arc<RaftNode>, hub: Arc<Hub>, clock: Arc<ClusterClock>) {
         tokio::time::sleep(INTERVAL).await;
         if !node.leadership().is_self {
             work.values_mut().for_each(|work: &mut Work| work.waits_since = None);
-            hub.waiting_jobs.replace(BTreeMap::new());
+            hub.fleet.waiting_jobs.replace(BTreeMap::new());
         } else if let Err(error) = round(&node, &hub, clock.now(), &mut work) {
             tracing::warn!(%error, "look for background jobs");
         }
@@ -146,7 +146,7 @@ fn round(node: &RaftNode, hub: &Hub, time: pb::TimeSpec, all: &mut BTreeMap<u32,
         }
         waiting.extend(work.waiting(time).map(|jobs| (volume, jobs)));
     }
-    hub.waiting_jobs.replace(waiting);
+    hub.fleet.waiting_jobs.replace(waiting);
     Ok(())
 }
 

@@ -49,7 +49,8 @@ pub async fn gather(parts: &Parts) -> Result<Value, StdError> {
     let (delays, groups) =
         tokio::join!(of_leader(parts, &views, DELAYS_PATH, Hub::delays), of_leader(parts, &views, GROUPS_PATH, groups));
     for volume in &mut volumes {
-        volume.waiting_jobs = volume.settings.as_ref().and_then(|settings| parts.hub.waiting_jobs.of(settings.id));
+        volume.waiting_jobs =
+            volume.settings.as_ref().and_then(|settings| parts.hub.fleet.waiting_jobs.of(settings.id));
     }
     let now = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
 
@@ -66,7 +67,8 @@ pub async fn gather(parts: &Parts) -> Result<Value, StdError> {
 
 /// By volume.
 pub fn groups(hub: &Hub) -> BTreeMap<u32, Vec<Value>> {
-    let (mut shown, all) = (BTreeMap::<_, Vec<_>>::new(), hub.groups.lock().status(None, std::time::Instant::now()));
+    let (mut shown, all) =
+        (BTreeMap::<_, Vec<_>>::new(), hub.fleet.groups.lock().status(None, std::time::Instant::now()));
     all.iter().for_each(|(volume, group)| shown.entry(*volume).or_default().push(show::cache_group(group)));
     shown
 }

@@ -5,6 +5,7 @@
 
 use crate::store::records::Session;
 use crate::store::{KvRead, StoreError, read, txn::Txn};
+use bookkeeping::Bookkeeping;
 use bytes::Bytes;
 use context::{Context, Ruling, SliceOrders, Stop, Work};
 use holdfast_proto::op::{Impact, Sender, op_impact, op_sender};
@@ -14,9 +15,9 @@ use holdfast_proto::version::{Feature, LaterFeature};
 use holdfast_proto::{FsErrno, limits, pb};
 use rules::Rules;
 use sessions::dedup::{self, Seen};
-use watch::Watch;
 
 pub(crate) mod attributes;
+mod bookkeeping;
 pub(crate) mod changes;
 pub mod clone;
 pub mod context;
@@ -33,7 +34,6 @@ pub(crate) mod test_fs;
 pub(crate) mod totals;
 pub mod tree;
 pub mod volumes;
-mod watch;
 pub mod writeback;
 
 // Other crates also know these modules by their short paths.
@@ -92,7 +92,7 @@ fn apply_within(
     let owns = |mutation: &pb::Mutation| matches!(mutation.op, Some(Op::Own(_)));
     let guards = Feature::Owners.is_at(level) && (entry.mutations.iter().any(owns) || read::owners_count(&txn)? > 0);
     let nobody = pb::Creds::default();
-    let mut watch = Watch::default();
+    let mut books = Bookkeeping::default();
     for mutation in &entry.mutations {
         let creds = mutation.creds.as_ref().unwrap_or(&nobody);
         let effects = Effects::default();
@@ -113,14 +113,14 @@ fn apply_within(
             guards,
             ahead,
         };
-        let verdict = apply_mutation(&mut txn, &mut cx, &mut watch, mutation)?;
+        let verdict = apply_mutation(&mut txn, &mut cx, &mut books, mutation)?;
         let effects = match verdict {
             Verdict::Reply(_) => Effects { volume: cx.volume, ..cx.effects },
             _ => Effects { volume: cx.volume, owned: cx.effects.owned, ..Effects::default() },
         };
         outcomes.push(Outcome { verdict, effects });
     }
-    watch.end(&mut txn, now, entry.tight)?;
+    books.end(&mut txn, now, entry.tight)?;
     totals::follow::entry(&mut txn)?;
     Ok(Applied { batch: txn.into_batch(), outcomes })
 }
@@ -134,14 +134,14 @@ fn session_of(view: &dyn KvRead, mutation: &pb::Mutation) -> Result<Option<Sessi
 fn apply_mutation(
     txn: &mut Txn<'_>,
     cx: &mut Context<'_>,
-    watch: &mut Watch,
+    books: &mut Bookkeeping,
     mutation: &pb::Mutation,
 ) -> Result<Verdict, StoreError> {
     let malformed = Ok(Verdict::Failed(pb::FailureCode::Malformed));
     let is_known = |op: &&Op| cx.level >= level_of(op);
     let Some(op) = mutation.op.as_ref().filter(is_known) else { return malformed };
     match op_sender(op) {
-        Sender::Anyone | Sender::Admin | Sender::Leader if mutation.session == 0 => return run(txn, cx, watch, op),
+        Sender::Anyone | Sender::Admin | Sender::Leader if mutation.session == 0 => return run(txn, cx, books, op),
         Sender::Anyone | Sender::Admin | Sender::Leader => return malformed,
         Sender::User if mutation.creds.is_none() => return malformed,
         Sender::User | Sender::Session => {}
@@ -159,7 +159,7 @@ fn apply_mutation(
     }
     cx.volume = session.volume;
     let verdict = match access::check_op(txn, (mutation.session, &session), op) {
-        Ok(()) => run(txn, cx, watch, op)?,
+        Ok(()) => run(txn, cx, books, op)?,
         Err(Stop::Refused(errno)) => Verdict::Refused(errno),
         Err(Stop::Failed(code)) => return Ok(Verdict::Failed(code)),
         Err(Stop::Store(error)) => return Err(error),
@@ -195,7 +195,7 @@ fn is_accepted(cx: &Context<'_>, op: &Op) -> bool {
     matches!(op, Op::CommitWrite(op) if ops::commit_write::is_accepted(cx, op))
 }
 
-fn run(txn: &mut Txn<'_>, cx: &mut Context<'_>, watch: &mut Watch, op: &Op) -> Result<Verdict, StoreError> {
+fn run(txn: &mut Txn<'_>, cx: &mut Context<'_>, books: &mut Bookkeeping, op: &Op) -> Result<Verdict, StoreError> {
     if cx.tight && op_impact(op) == Impact::Grows && !is_accepted(cx, op) {
         return Ok(Verdict::Refused(FsErrno::NoSpc));
     }
@@ -205,12 +205,12 @@ fn run(txn: &mut Txn<'_>, cx: &mut Context<'_>, watch: &mut Watch, op: &Op) -> R
     if guards {
         txn.begin();
     }
-    let ruling = watch.dispatch(txn, cx, op);
+    let ruling = books.dispatch(txn, cx, op);
     if guards && matches!(ruling, Ok(_) | Err(Stop::Refused(_))) {
         let owned = owner::in_the_way(txn, cx, op)?;
         if !owned.is_empty() {
             txn.rollback();
-            watch.take_back();
+            books.take_back();
             cx.effects = Effects { owned, ..Effects::default() };
             return Ok(Verdict::Failed(FailureCode::Owned));
         }

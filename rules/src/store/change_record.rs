@@ -34,7 +34,7 @@ stored_message!(Changes, pb::ChangeRecord, kind::CHANGES);
 
 /// What operations tell the change log of their volume (apply/changes).
 #[derive(Debug, Default)]
-pub struct Gathered {
+pub struct PendingChanges {
     pub changes: Vec<pb::Change>,
     /// The paths of directories, until one of them moves.
     pub paths: BTreeMap<u64, pb::ChangedPath>,

@@ -1,7 +1,7 @@
 //! Txn: the writes of one log entry, on top of a state. Reads see the earlier writes of the entry. All writes become
 //! one batch, so that the entry becomes visible as one step.
 
-use super::change_record::Gathered;
+use super::change_record::PendingChanges;
 use super::codec::Record;
 use super::keys::Key;
 use super::memtable::{Changes, Layered, is_beyond};
@@ -17,7 +17,7 @@ pub struct Txn<'a> {
     /// None: nothing is noted for a `rollback`.
     undo: Option<Undo>,
     /// None: the volume of the operation has no change log.
-    pub(crate) gathered: Option<Gathered>,
+    pub(crate) pending: Option<PendingChanges>,
 }
 
 /// What `rollback` puts back.
@@ -26,12 +26,12 @@ struct Undo {
     /// Keys with their earlier change, if there was one. The oldest comes first.
     earlier: Vec<(Bytes, Option<Option<Bytes>>)>,
     writes_count: usize,
-    gathered_count: usize,
+    pending_count: usize,
 }
 
 impl<'a> Txn<'a> {
     pub fn new(view: &'a dyn KvRead) -> Txn<'a> {
-        Txn { view, base: view, changes: Changes::new(), writes_count: 0, undo: None, gathered: None }
+        Txn { view, base: view, changes: Changes::new(), writes_count: 0, undo: None, pending: None }
     }
 
     /// A state with these changes on top.
@@ -100,16 +100,16 @@ impl<'a> Txn<'a> {
 
     /// Notes all writes from here on, so that `rollback` can take them back.
     pub fn begin(&mut self) {
-        let gathered_count = self.gathered.as_ref().map_or(0, |gathered| gathered.changes.len());
-        self.undo = Some(Undo { earlier: Vec::new(), writes_count: self.writes_count, gathered_count });
+        let pending_count = self.pending.as_ref().map_or(0, |pending| pending.changes.len());
+        self.undo = Some(Undo { earlier: Vec::new(), writes_count: self.writes_count, pending_count });
     }
 
     /// Takes back everything that was written since `begin`.
     pub fn rollback(&mut self) {
-        let Some(Undo { earlier, writes_count, gathered_count }) = self.undo.take() else { return };
-        if let Some(gathered) = &mut self.gathered {
-            gathered.changes.truncate(gathered_count);
-            gathered.paths.clear();
+        let Some(Undo { earlier, writes_count, pending_count }) = self.undo.take() else { return };
+        if let Some(pending) = &mut self.pending {
+            pending.changes.truncate(pending_count);
+            pending.paths.clear();
         }
         for (key, old) in earlier.into_iter().rev() {
             match old {

@@ -64,7 +64,7 @@ impl Limits {
 
     /// Never returns.
     pub(super) async fn follow(self: Arc<Self>, vfs: Arc<Vfs<MetaClient>>) {
-        let mut news = vfs.news.settings.subscribe();
+        let mut news = vfs.subscribers.settings.subscribe();
         loop {
             // The leader tells of new settings, but a message may get lost with its stream.
             let _ = tokio::time::timeout(LOOKS_EVERY, news.changed()).await;

@@ -40,9 +40,9 @@ pub fn routes(node: Arc<RaftNode>, hub: Arc<Hub>, prometheus: PrometheusHandle) 
         if measured.leadership().is_self {
             // A state that cannot be read stops the node elsewhere.
             text += &measured.store().view(|view| hub.unsaved.metrics(view)).unwrap_or_default();
-            text += &measured.store().view(|view| hub.waiting_jobs.metrics(view)).unwrap_or_default();
+            text += &measured.store().view(|view| hub.fleet.waiting_jobs.metrics(view)).unwrap_or_default();
             text += &measured.store().view(super::checks_service::metrics).unwrap_or_default();
-            let all = hub.groups.lock().status(None, std::time::Instant::now());
+            let all = hub.fleet.groups.lock().status(None, std::time::Instant::now());
             if !all.is_empty() {
                 let volumes = measured.store().view(holdfast_rules::query::background::volumes);
                 text += &crate::rpc::clients::groups::metrics(&all, &volumes.unwrap_or_default());

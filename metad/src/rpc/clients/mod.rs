@@ -3,7 +3,6 @@
 
 pub mod activity;
 pub(crate) mod barriers;
-pub(crate) mod followers;
 pub(crate) mod groups;
 pub(crate) mod interests;
 pub(crate) mod jobs;
@@ -16,5 +15,6 @@ pub mod push;
 pub mod relay;
 mod roster;
 pub mod session_rate;
+pub(crate) mod subscriptions;
 pub(crate) mod top;
 pub mod unsaved;

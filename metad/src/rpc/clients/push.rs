@@ -3,14 +3,16 @@
 
 pub(crate) mod answers;
 
+use super::groups::Groups;
 use super::interests::Interests;
 use super::jobs::{Offer, Waiting};
-use super::notices::{self, Notices};
+use super::notices::Notices;
 use super::outbox::{Outbox, Pool};
 use super::top::Delays;
 use super::unsaved::Unsaved;
 use holdfast_daemon::gateway_name;
 use holdfast_proto::ROOT_INO;
+use holdfast_proto::interest::Interest;
 use holdfast_proto::pb::{self, push};
 use holdfast_rules::apply::Outcome;
 use holdfast_rules::apply::sessions::access;
@@ -26,9 +28,6 @@ use tokio::sync::Notify;
 /// The timeout of a gateway whose stream has ended. A living one connects again at once. Others wait for the locks of a
 /// dead one, and unlike a mount, a gateway loses nothing with its session that it has acknowledged.
 const GATEWAY_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Followers that are told in one step.
-const NEWS_MAX: usize = 1024;
 
 struct Member {
     volume: u32,
@@ -83,19 +82,29 @@ pub struct Attached {
     pub asked_through: u64,
 }
 
+#[derive(Default)]
+struct Members {
+    by_session: BTreeMap<u64, Member>,
+    /// Counts the calls of `close_all`.
+    closings: u64,
+    /// It has all live sessions up to this id.
+    learned_through: u64,
+}
+
+/// What the leader knows of the clients of each volume together. The hub only carries it.
+#[derive(Default)]
+pub(crate) struct Fleet {
+    pub waiting_jobs: Waiting,
+    pub groups: Mutex<Groups>,
+}
+
 pub struct Hub {
     /// A session that is silent for longer expires.
     pub timeout: Duration,
-    members: Mutex<BTreeMap<u64, Member>>,
-    /// Volume and session of each member whose stream wanted notices of changes. Locked after `members`.
-    listeners: Mutex<BTreeSet<(u32, u64)>>,
-    /// Counts the calls of `close_all`. Changes only while `members` is locked.
-    closings: AtomicU64,
-    /// `members` has all live sessions up to this id. Changes only while `members` is locked.
-    learned_through: AtomicU64,
-    /// Locked after `members`.
+    members: Mutex<Members>,
+    /// Locked after `members`, like `notices`.
     pub(crate) interests: Interests,
-    pub(super) notices: Notices,
+    pub(crate) notices: Notices,
     /// The unsent answers of all streams.
     pub(crate) pool: Arc<Pool>,
     /// Notified when there may be orphans to ask about or to reclaim.
@@ -103,10 +112,7 @@ pub struct Hub {
     /// Number of frames with requests of clients so far.
     pub asked_count: AtomicU64,
     pub unsaved: Unsaved,
-    pub(crate) waiting_jobs: Waiting,
-    pub(crate) groups: Mutex<super::groups::Groups>,
-    /// No other lock is taken while it is held.
-    pub(crate) followers: Mutex<super::followers::Followers>,
+    pub(crate) fleet: Fleet,
 }
 
 fn push(event: push::Event) -> pb::Push {
@@ -115,36 +121,20 @@ fn push(event: push::Event) -> pb::Push {
 
 impl Hub {
     pub fn new(timeout: Duration) -> Hub {
-        let (members, listeners, closings, orphans, asked_count, unsaved, waiting_jobs) = Default::default();
-        let (learned_through, interests, notices, pool, groups) = Default::default();
-        Hub {
-            timeout,
-            members,
-            listeners,
-            closings,
-            learned_through,
-            interests,
-            notices,
-            pool,
-            orphans,
-            asked_count,
-            unsaved,
-            waiting_jobs,
-            groups,
-            followers: Mutex::default(),
-        }
+        let (members, interests, notices, pool, orphans, asked_count, unsaved, fleet) = Default::default();
+        Hub { timeout, members, interests, notices, pool, orphans, asked_count, unsaved, fleet }
     }
 
     /// Call it before the welcome of a stream is made. After a later `close_all`, it ends when it attaches.
     pub fn greet(&self, outbox: &Outbox) {
-        outbox.closings_before.store(self.closings.load(Ordering::SeqCst), Ordering::SeqCst);
+        outbox.closings_before.store(self.members.lock().closings, Ordering::SeqCst);
     }
 
     /// Attaches a stream to a session. It replaces an earlier stream of that session.
     pub fn attach(&self, session: u64, (volume, access): (u32, Access), outbox: &Arc<Outbox>) {
         outbox.set_session(session);
         outbox.set_volume(volume);
-        self.followers.lock().forget(session);
+        self.notices.subscriptions.lock().forget(session);
         if access.root != ROOT_INO {
             // Notices of changes contain names that this session may not see.
             outbox.set_quiet();
@@ -152,12 +142,12 @@ impl Hub {
         let fresh = Member::new(volume, Instant::now() + self.timeout);
         let member = Member { outbox: Some(outbox.clone()), may_clean: access == access::ALL, ..fresh };
         let mut members = self.members.lock();
-        let earlier = members.get(&session).map(|earlier| (earlier.answered_through, earlier.is_gateway));
+        let earlier = members.by_session.get(&session).map(|earlier| (earlier.answered_through, earlier.is_gateway));
         let (answered_through, is_gateway) = earlier.unwrap_or_default();
-        members.insert(session, Member { answered_through, is_gateway, ..member });
-        self.listeners.lock().extend(outbox.wants_changes().then_some((volume, session)));
+        members.by_session.insert(session, Member { answered_through, is_gateway, ..member });
+        self.notices.listeners.lock().extend(outbox.wants_changes().then_some((volume, session)));
         drop(members);
-        if outbox.closings_before.load(Ordering::SeqCst) != self.closings.load(Ordering::SeqCst) {
+        if outbox.closings_before.load(Ordering::SeqCst) != self.members.lock().closings {
             outbox.close(tonic::Status::unavailable("the leader or the feature level has changed since the welcome"));
         }
         self.orphans.notify_one();
@@ -165,14 +155,16 @@ impl Hub {
 
     /// Forgets a stream that has ended. The session of a mount keeps its timeout.
     pub fn detach(&self, outbox: &Arc<Outbox>) {
-        if let Some(member) = self.members.lock().get_mut(&outbox.session()).filter(|member| member.has(outbox)) {
+        if let Some(member) =
+            self.members.lock().by_session.get_mut(&outbox.session()).filter(|member| member.has(outbox))
+        {
             (member.outbox, member.left) = (None, Some(Instant::now()));
         }
     }
 
     /// Renews the timeout of a session.
     pub fn renew(&self, session: u64) {
-        if let Some(member) = self.members.lock().get_mut(&session) {
+        if let Some(member) = self.members.lock().by_session.get_mut(&session) {
             (member.expires, member.left) = (Instant::now() + self.timeout, None);
         }
     }
@@ -183,17 +175,17 @@ impl Hub {
         // Session ids ascend, so a higher id belongs to a session that was opened after the list was read.
         let may_live = |session: u64| known.contains(&session) || known.last().is_none_or(|newest| session > *newest);
         let mut members = self.members.lock();
-        members.retain(|session, _| may_live(*session));
-        self.listeners.lock().retain(|(_, session)| may_live(*session));
+        members.by_session.retain(|session, _| may_live(*session));
+        self.notices.listeners.lock().retain(|(_, session)| may_live(*session));
         self.interests.retain(may_live);
         state.iter().for_each(|known| self.learn(&mut members, known));
         drop(members);
         self.expired().into_iter().filter(|session| known.contains(session)).collect()
     }
 
-    fn learn(&self, members: &mut BTreeMap<u64, Member>, SessionState { info, watermark, .. }: &SessionState) {
+    fn learn(&self, members: &mut Members, SessionState { info, watermark, .. }: &SessionState) {
         let new = || Member::new(info.volume, Instant::now() + self.timeout);
-        let member = members.entry(info.session).or_insert_with(new);
+        let member = members.by_session.entry(info.session).or_insert_with(new);
         member.is_gateway = gateway_name::is_one(&info.mountpoint);
         member.answered_through = member.answered_through.max(*watermark);
     }
@@ -201,21 +193,27 @@ impl Hub {
     /// The known sessions whose timeout has expired.
     pub(crate) fn expired(&self) -> Vec<u64> {
         let now = Instant::now();
-        self.members.lock().iter().filter(|(_, member)| member.is_expired(now)).map(|(session, _)| *session).collect()
+        self.members
+            .lock()
+            .by_session
+            .iter()
+            .filter(|(_, member)| member.is_expired(now))
+            .map(|(session, _)| *session)
+            .collect()
     }
 
     /// For a session that has ended.
     pub(crate) fn forget(&self, session: u64) {
-        self.followers.lock().forget(session);
-        if let Some(member) = self.members.lock().remove(&session) {
-            self.listeners.lock().remove(&(member.volume, session));
+        self.notices.subscriptions.lock().forget(session);
+        if let Some(member) = self.members.lock().by_session.remove(&session) {
+            self.notices.listeners.lock().remove(&(member.volume, session));
         }
     }
 
     /// Gives every session a full timeout, after a change of leader or a pause of this process.
     pub fn renew_all(&self) {
         let now = Instant::now();
-        for member in self.members.lock().values_mut() {
+        for member in self.members.lock().by_session.values_mut() {
             // A gateway whose stream has ended gets its own short timeout again.
             (member.expires, member.left) = (now + self.timeout, member.left.map(|_| now));
         }
@@ -224,11 +222,9 @@ impl Hub {
     /// Ends all streams with a session, because their welcome is outdated: it has the leader and the feature level.
     pub fn close_all(&self, why: &str) {
         let mut members = self.members.lock();
-        self.closings.fetch_add(1, Ordering::SeqCst);
-        self.learned_through.store(0, Ordering::SeqCst);
-        self.listeners.lock().clear();
-        self.followers.lock().clear();
-        let ended = std::mem::take(&mut *members);
+        (members.closings, members.learned_through) = (members.closings + 1, 0);
+        self.notices.forget_all();
+        let ended = std::mem::take(&mut members.by_session);
         drop(members);
         for outbox in ended.into_values().filter_map(|member| member.outbox) {
             outbox.close(tonic::Status::unavailable(why));
@@ -236,12 +232,12 @@ impl Hub {
     }
 
     pub fn is_attached(&self, session: u64) -> bool {
-        self.members.lock().get(&session).is_some_and(|member| member.outbox.is_some())
+        self.members.lock().by_session.get(&session).is_some_and(|member| member.outbox.is_some())
     }
 
     pub fn attached(&self) -> Vec<Attached> {
         let members = self.members.lock();
-        let streams = members.iter().filter(|(_, member)| member.outbox.is_some());
+        let streams = members.by_session.iter().filter(|(_, member)| member.outbox.is_some());
         streams
             .map(|(session, member)| Attached {
                 session: *session,
@@ -254,7 +250,7 @@ impl Hub {
     /// The attached sessions that may do background jobs, by volume and by session.
     pub(crate) fn offers(&self) -> BTreeMap<u32, Vec<(u64, Offer)>> {
         let mut offers = BTreeMap::<_, Vec<_>>::new();
-        for (session, member) in self.members.lock().iter().filter(|(_, member)| member.may_clean) {
+        for (session, member) in self.members.lock().by_session.iter().filter(|(_, member)| member.may_clean) {
             if let Some(outbox) = &member.outbox {
                 offers.entry(member.volume).or_default().push((*session, *outbox.offer.lock()));
             }
@@ -264,7 +260,7 @@ impl Hub {
 
     /// The volume of each session.
     pub(crate) fn volumes(&self) -> BTreeMap<u64, u32> {
-        self.members.lock().iter().map(|(session, member)| (*session, member.volume)).collect()
+        self.members.lock().by_session.iter().map(|(session, member)| (*session, member.volume)).collect()
     }
 
     /// The sessions that have made others wait lately, or are silent.
@@ -279,7 +275,12 @@ impl Hub {
             ..member.outbox.as_ref().map(|outbox| outbox.recalls.lock().lately(now)).unwrap_or_default()
         };
         let members = self.members.lock();
-        members.iter().map(|(session, member)| (*session, of(member))).filter(|(_, it)| it.is_notable()).collect()
+        members
+            .by_session
+            .iter()
+            .map(|(session, member)| (*session, of(member)))
+            .filter(|(_, it)| it.is_notable())
+            .collect()
     }
 
     pub fn tell_lost(&self, session: u64) {
@@ -287,7 +288,7 @@ impl Hub {
     }
 
     pub fn push_to(&self, session: u64, event: push::Event) {
-        if let Some(outbox) = self.members.lock().get(&session).and_then(|member| member.outbox.as_ref()) {
+        if let Some(outbox) = self.members.lock().by_session.get(&session).and_then(|member| member.outbox.as_ref()) {
             outbox.push(push(event));
         }
     }
@@ -314,65 +315,25 @@ impl Hub {
         for (session, recall) in outcomes.iter().flat_map(|outcome| &outcome.effects.recalled_locks) {
             self.push_to(*session, push::Event::RecallLocks(*recall));
         }
-        let mut followers = self.followers.lock();
-        if outcomes.iter().enumerate().filter(|(at, outcome)| followers.touch(outcome, origin(*at))).count() > 0 {
-            self.notices.gathered.notify_one();
-        }
-        drop(followers);
-        let listeners = self.listeners.lock();
-        for (at, outcome) in outcomes
-            .iter()
-            .enumerate()
-            .filter(|(_, outcome)| !outcome.effects.dirs.is_empty() || !outcome.effects.inos.is_empty())
-        {
-            if listeners.range(of_volume(outcome.effects.volume)).next().is_some() {
-                self.notices.gather(outcome, origin(at));
-            }
-        }
+        self.notices.gather(outcomes, origin);
     }
 
     /// Tells the clients of a volume that it has new settings or quotas.
     pub(crate) fn configured(&self, volume: u32, changed: pb::Changed) {
-        let news = push(push::Event::Changed(changed));
+        let message = push(push::Event::Changed(changed));
         let members = self.members.lock();
-        let streams = members.values().filter(|member| member.volume == volume).flat_map(|member| &member.outbox);
-        streams.for_each(|outbox| outbox.push(news.clone()));
+        let streams =
+            members.by_session.values().filter(|member| member.volume == volume).flat_map(|member| &member.outbox);
+        streams.for_each(|outbox| outbox.push(message.clone()));
     }
 
-    /// Tells followers of changes. Returns how many.
-    pub(super) fn send_news(&self) -> u32 {
-        let news = self.followers.lock().take_news(NEWS_MAX);
-        let count = news.len() as u32;
-        news.into_iter().for_each(|(session, changed)| self.push_to(session, push::Event::Changed(changed)));
-        if count > 0 {
-            self.notices.gathered.notify_one();
-        }
-        count
+    /// The stream of a session that wants invalidations, with its interest if that is known.
+    pub(super) fn listener(&self, session: u64) -> Option<(Arc<Outbox>, Option<Arc<Interest>>)> {
+        let members = self.members.lock();
+        let member = members.by_session.get(&session)?;
+        let outbox = member.outbox.clone().filter(|outbox| outbox.wants_changes())?;
+        Some((outbox, self.answerer(session, member, (0, 0)).interest))
     }
-
-    /// Sends the gathered notices. Returns how many clients it has looked at.
-    pub(super) fn send_notices(&self) -> u32 {
-        let mut count = 0;
-        for (volume, notices) in self.notices.take() {
-            let sessions: Vec<u64> = self.listeners.lock().range(of_volume(volume)).map(|(_, id)| *id).collect();
-            for session in sessions {
-                let listener = |member: &Member| {
-                    let outbox = member.outbox.clone().filter(|outbox| outbox.wants_changes())?;
-                    Some((outbox, self.answerer(session, member, (0, 0)).interest))
-                };
-                let Some((outbox, interest)) = self.members.lock().get(&session).and_then(listener) else { continue };
-                if let Some(stale) = notices::for_session(&notices, session, interest.as_deref()) {
-                    outbox.push(push(push::Event::Invalidate(stale)));
-                }
-                count += 1;
-            }
-        }
-        count
-    }
-}
-
-fn of_volume(volume: u32) -> std::ops::RangeInclusive<(u32, u64)> {
-    (volume, 0)..=(volume, u64::MAX)
 }
 
 #[cfg(test)]

@@ -34,7 +34,7 @@ fn sessions_of_the_state_get_a_full_timeout_and_others_are_forgotten() {
     assert_eq!(hub.reconcile(&[info(2), info(3)]), Vec::<u64>::new());
     assert_eq!(hub.attached(), Vec::new());
     assert_eq!(hub.reconcile(&[info(1), info(2)]), Vec::<u64>::new());
-    hub.members.lock().values_mut().for_each(|member| member.expires = Instant::now());
+    hub.members.lock().by_session.values_mut().for_each(|member| member.expires = Instant::now());
     hub.renew(2);
     assert_eq!(hub.reconcile(&[info(1), info(2)]), vec![1]);
     hub.renew_all();
@@ -43,7 +43,7 @@ fn sessions_of_the_state_get_a_full_timeout_and_others_are_forgotten() {
 
 /// Moves all times of the sessions into the past.
 fn pass(hub: &Hub, time: Duration) {
-    for member in hub.members.lock().values_mut() {
+    for member in hub.members.lock().by_session.values_mut() {
         (member.expires, member.left) = (member.expires - time, member.left.map(|left| left - time));
     }
 }
@@ -64,7 +64,7 @@ fn a_dead_gateway_keeps_its_short_timeout_when_all_timeouts_are_renewed() {
     pass(&hub, GATEWAY_TIMEOUT);
     let renewed = Instant::now();
     hub.renew_all();
-    assert!(hub.members.lock()[&1].left >= Some(renewed));
+    assert!(hub.members.lock().by_session[&1].left >= Some(renewed));
     pass(&hub, GATEWAY_TIMEOUT);
     assert_eq!(hub.reconcile(&state), [1]);
     assert!(hub.is_attached(living.session()));
@@ -133,7 +133,7 @@ fn an_answer_about_orphans_counts_only_for_what_its_own_stream_was_asked() {
     let hub = Hub::new(LEASE);
     let [old, new] = [(); 2].map(|()| Arc::new(Outbox::default()));
     let ask = |through_index| hub.ask(1, pb::OrphanQuestion { through_index, inos: vec![8], ..Default::default() });
-    let answered = || hub.members.lock()[&1].answered_through;
+    let answered = || hub.members.lock().by_session[&1].answered_through;
     hub.attach(1, (1, ALL), &old);
     hub.answered(&old, 9);
     assert_eq!(answered(), 0);
@@ -151,7 +151,7 @@ fn an_answer_about_orphans_counts_only_for_what_its_own_stream_was_asked() {
 fn an_interest_counts_only_if_the_last_stream_has_declared_it_to_the_last_leader() {
     let hub = Hub::new(LEASE);
     let [old, new] = [(); 2].map(|()| Arc::new(Outbox::default()));
-    let is_known = |reign| hub.answerer(1, &hub.members.lock()[&1], reign).interest.is_some();
+    let is_known = |reign| hub.answerer(1, &hub.members.lock().by_session[&1], reign).interest.is_some();
     let interest = pb::Interest { bounds: vec![5, 5] };
     hub.attach(1, (1, ALL), &old);
     hub.declare(&old, &interest, (3, 1));
@@ -173,5 +173,5 @@ fn only_live_sessions_that_want_changes_are_looked_at_for_an_entry() {
         hub.attach(session, (1, ALL), outbox);
     }
     hub.reconcile(&[info(2), info(3)]);
-    assert_eq!(*hub.listeners.lock(), [(1, 3)].into());
+    assert_eq!(*hub.notices.listeners.lock(), [(1, 3)].into());
 }

@@ -15,7 +15,7 @@ use crate::rpc::clients::leases::Leases;
 use crate::rpc::clients::outbox::{Outbox, response_bytes};
 use crate::rpc::clients::owners::Owners;
 use crate::rpc::clients::push::Hub;
-use crate::rpc::clients::{followers, unsaved};
+use crate::rpc::clients::{subscriptions, unsaved};
 use crate::sealing::Sealing;
 use crate::store::failure::with_causes;
 use holdfast_daemon::metrics as recorder;
@@ -314,17 +314,17 @@ impl ReadGate {
         let status = match (&query.ask, &verdict) {
             (Some(pb::query::Ask::Group(ask)), Verdict::Reply(reply)) => {
                 let now = (self.node.leadership().term, Instant::now());
-                return self.hub.groups.lock().answer(volume, ask, reply.clone(), now);
+                return self.hub.fleet.groups.lock().answer(volume, ask, reply.clone(), now);
             }
             (Some(pb::query::Ask::Follow(ask)), Verdict::Reply(reply)) => {
                 let mut reply = pb::FollowReply::decode(reply.clone()).unwrap_or_default();
-                let mut followers = self.hub.followers.lock();
-                ask.closed.iter().for_each(|ino| followers.remove(query.session, *ino));
-                reply.followed.retain(|ino| followers.add((volume, query.session), *ino));
+                let mut subscriptions = self.hub.notices.subscriptions.lock();
+                ask.closed.iter().for_each(|ino| subscriptions.remove(query.session, *ino));
+                reply.followed.retain(|ino| subscriptions.add((volume, query.session), *ino));
                 return Verdict::Reply(reply.encode_to_vec().into());
             }
             (Some(pb::query::Ask::Changes(_)), Verdict::Reply(_)) => {
-                self.hub.followers.lock().add((volume, query.session), followers::CHANGE_LOG);
+                self.hub.notices.subscriptions.lock().add((volume, query.session), subscriptions::CHANGE_LOG);
                 None
             }
             (Some(pb::query::Ask::Volume(ask)), Verdict::Reply(reply)) if !ask.without_sessions => {
@@ -335,8 +335,8 @@ impl ReadGate {
         let Some(mut status) = status else { return verdict };
         let volume = status.settings.as_ref().map_or(0, |settings| settings.id);
         status.unsaved = unsaved::of_volume(&self.hub.unsaved.all(), volume);
-        status.waiting_jobs = self.hub.waiting_jobs.of(volume);
-        let groups = self.hub.groups.lock().status(Some(volume), Instant::now());
+        status.waiting_jobs = self.hub.fleet.waiting_jobs.of(volume);
+        let groups = self.hub.fleet.groups.lock().status(Some(volume), Instant::now());
         status.cache_groups = groups.into_iter().map(|(_, group)| group).collect();
         Verdict::Reply(status.encode_to_vec().into())
     }

@@ -26,16 +26,16 @@ enum Path {
 
 /// An entry was added.
 pub fn index(txn: &mut Txn<'_>, volume: u32, (dir, name): Place<'_>, ino: u64) {
-    if txn.gathered.is_some() && !trash::is_own(dir) {
+    if txn.pending.is_some() && !trash::is_own(dir) {
         txn.put_bytes(&keys::named(volume, ino, dir, name), records::marker());
     }
 }
 
 /// An entry was removed.
 pub fn unindex(txn: &mut Txn<'_>, volume: u32, (dir, name): Place<'_>, ino: u64) {
-    let Some(gathered) = txn.gathered.as_mut().filter(|_| !trash::is_own(dir)) else { return };
-    if gathered.paths.contains_key(&ino) {
-        gathered.paths.clear();
+    let Some(pending) = txn.pending.as_mut().filter(|_| !trash::is_own(dir)) else { return };
+    if pending.paths.contains_key(&ino) {
+        pending.paths.clear();
     }
     txn.delete(&keys::named(volume, ino, dir, name));
 }
@@ -47,7 +47,7 @@ pub fn of_name(
     (kind, whole): (ChangeKind, bool),
     inode: &Inode,
 ) -> Result<(), StoreError> {
-    if txn.gathered.is_some() {
+    if txn.pending.is_some() {
         let at = path_of(txn, volume, place, inode.ino)?;
         gather(txn, at, pb::Change { whole, ..change(kind, inode) });
     }
@@ -56,7 +56,7 @@ pub fn of_name(
 
 /// What comes out of the trash is new.
 pub fn renamed(txn: &mut Txn<'_>, volume: u32, [from, to]: [Place<'_>; 2], moved: &Inode) -> Result<(), StoreError> {
-    if txn.gathered.is_none() {
+    if txn.pending.is_none() {
         return Ok(());
     }
     let at = path_of(txn, volume, to, moved.ino)?;
@@ -70,7 +70,7 @@ pub fn renamed(txn: &mut Txn<'_>, volume: u32, [from, to]: [Place<'_>; 2], moved
 
 /// A change of the inode itself, under each of its names.
 pub fn of_inode(txn: &mut Txn<'_>, volume: u32, kind: ChangeKind, inode: &Inode) -> Result<(), StoreError> {
-    if txn.gathered.is_none() {
+    if txn.pending.is_none() {
         return Ok(());
     }
     if inode.ino == ROOT_INO {
@@ -92,8 +92,8 @@ fn gather(txn: &mut Txn<'_>, at: Path, change: pb::Change) {
         Path::Hidden => return,
         Path::TooLong => pb::Change { kind: ChangeKind::Unknown.into(), ..pb::Change::default() },
     };
-    if let Some(gathered) = &mut txn.gathered {
-        gathered.changes.push(change);
+    if let Some(pending) = &mut txn.pending {
+        pending.changes.push(change);
     }
 }
 
@@ -116,7 +116,7 @@ fn joined(above: &ChangedPath, name: &[u8], ino: u64) -> ChangedPath {
 fn path_of(txn: &mut Txn<'_>, volume: u32, (dir, name): Place<'_>, ino: u64) -> Result<Path, StoreError> {
     let (mut at, mut way, mut bytes) = (dir, Vec::new(), name.len());
     let mut above = loop {
-        match txn.gathered.as_ref().and_then(|gathered| gathered.paths.get(&at)) {
+        match txn.pending.as_ref().and_then(|pending| pending.paths.get(&at)) {
             Some(known) => break known.clone(),
             None if at == ROOT_INO => break ChangedPath::default(),
             None if bytes > CHANGE_PATH_BYTES_MAX => return Ok(Path::TooLong),
@@ -128,7 +128,7 @@ fn path_of(txn: &mut Txn<'_>, volume: u32, (dir, name): Place<'_>, ino: u64) -> 
     };
     for (dir, name) in way.into_iter().rev() {
         above = joined(&above, &name, dir);
-        txn.gathered.iter_mut().for_each(|gathered| drop(gathered.paths.insert(dir, above.clone())));
+        txn.pending.iter_mut().for_each(|pending| drop(pending.paths.insert(dir, above.clone())));
     }
     let found = joined(&above, name, ino);
     Ok(if found.path.len() > CHANGE_PATH_BYTES_MAX { Path::TooLong } else { Path::Is(found) })

@@ -9,7 +9,6 @@ use holdfast_proto::pb;
 use holdfast_rules::query::background;
 use holdfast_rules::store::{KvCommit, StoreError};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 /// Sessions that one step looks at.
@@ -36,26 +35,26 @@ impl Hub {
     /// Adds the sessions that were opened since the last call.
     pub(crate) fn learn_sessions(&self, store: &NodeStore) -> Result<(), StoreError> {
         loop {
-            let after = self.learned_through.load(Ordering::SeqCst);
+            let after = self.members.lock().learned_through;
             let found = store.view(|view| background::sessions_after(view, after, BATCH))?;
             let mut members = self.members.lock();
             // Otherwise the table was emptied meanwhile.
-            if self.learned_through.load(Ordering::SeqCst) == after {
+            if members.learned_through == after {
                 let Some(newest) = found.last() else { return Ok(()) };
                 found.iter().for_each(|known| self.learn(&mut members, known));
-                self.learned_through.store(newest.info.session, Ordering::SeqCst);
+                members.learned_through = newest.info.session;
             }
         }
     }
 
     /// All sessions of a state that was applied in `reign`, and maybe later ones. None: this node has stopped leading.
     pub(crate) fn answerers(&self, store: &NodeStore, reign: Reign) -> Result<Option<Vec<Answerer>>, StoreError> {
-        let closings = || (self.members.lock(), self.closings.load(Ordering::SeqCst)).1;
+        let closings = || self.members.lock().closings;
         let (before, mut all) = (closings(), Vec::<Answerer>::new());
         self.learn_sessions(store)?;
         loop {
             let (members, count) = (self.members.lock(), all.len());
-            let next = members.range(all.last().map_or(0, |last| last.session + 1)..).take(BATCH);
+            let next = members.by_session.range(all.last().map_or(0, |last| last.session + 1)..).take(BATCH);
             all.extend(next.map(|(session, member)| self.answerer(*session, member, reign)));
             drop(members);
             if all.len() == count {
@@ -79,7 +78,8 @@ impl Hub {
 
     /// A stream says what its client was shown before. `reign`: that in which the stream began.
     pub(crate) fn declare(&self, outbox: &Arc<Outbox>, interest: &pb::Interest, reign: Reign) {
-        if let Some(member) = self.members.lock().get_mut(&outbox.session()).filter(|member| member.has(outbox))
+        if let Some(member) =
+            self.members.lock().by_session.get_mut(&outbox.session()).filter(|member| member.has(outbox))
             && let Some(ranges) = Interest::ranges_of(interest)
         {
             self.interests.add(outbox.session(), ranges);
@@ -90,7 +90,7 @@ impl Hub {
     /// Pushes a question about orphans. A session has one open question at a time, so that answers cannot overtake each
     /// other.
     pub fn ask(&self, session: u64, question: pb::OrphanQuestion) {
-        if let Some(member) = self.members.lock().get_mut(&session)
+        if let Some(member) = self.members.lock().by_session.get_mut(&session)
             && let Some(outbox) = &member.outbox
         {
             (member.asked_through, member.asked_at) = (question.through_index, Instant::now());
@@ -100,7 +100,9 @@ impl Hub {
 
     /// A stream says that its session uses none of the orphans of a question. That counts only as far as it was asked.
     pub(crate) fn answered(&self, outbox: &Arc<Outbox>, through_index: u64) {
-        if let Some(member) = self.members.lock().get_mut(&outbox.session()).filter(|member| member.has(outbox)) {
+        if let Some(member) =
+            self.members.lock().by_session.get_mut(&outbox.session()).filter(|member| member.has(outbox))
+        {
             member.answered_through = member.answered_through.max(through_index.min(member.asked_through));
         }
     }
@@ -110,7 +112,7 @@ impl Hub {
         for batch in answerers.chunks(BATCH) {
             let mut members = self.members.lock();
             for Answerer { session, answered, .. } in batch {
-                if let Some(member) = members.get_mut(session) {
+                if let Some(member) = members.by_session.get_mut(session) {
                     member.answered_through = member.answered_through.max(*answered);
                 }
             }

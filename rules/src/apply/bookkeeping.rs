@@ -1,5 +1,5 @@
-//! Watches the operations of one log entry for the clones, the quotas of accounts, the sources and the change logs of
-//! their volumes. A volume that has none of them costs four lookups for each entry.
+//! Keeps the books beside the operations of one log entry: the clones, the quotas of accounts, the sources and the
+//! change logs of their volumes. A volume that has none of them costs four lookups for each entry.
 
 use super::changes::log;
 use super::clone::{moment, workshop};
@@ -7,7 +7,7 @@ use super::context::{Context, Ruling};
 use super::data::imported;
 use super::dispatch;
 use super::quotas::account;
-use crate::store::change_record::Gathered;
+use crate::store::change_record::PendingChanges;
 use crate::store::records::Stamp;
 use crate::store::{KvRead, StoreError, keys, txn::Txn};
 use bytes::Bytes;
@@ -21,20 +21,20 @@ struct Has {
     clones: bool,
     accounts: bool,
     /// None: it has no change log.
-    gathered: Option<Gathered>,
+    pending: Option<PendingChanges>,
 }
 
 #[derive(Default)]
-pub struct Watch {
+pub struct Bookkeeping {
     volumes: BTreeMap<u32, Has>,
     /// The volume of the last operation, and how many changes it had before.
     last: Option<(u32, usize)>,
 }
 
-impl Watch {
+impl Bookkeeping {
     /// Does an operation.
     pub fn dispatch(&mut self, txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op) -> Ruling<Bytes> {
-        // A repair is not watched. It ends all clones, and its next round counts the quotas anew.
+        // A repair keeps no books. It ends all clones, and its next round counts the quotas anew.
         let volume = match op {
             Op::Reclaim(op) => op.volume,
             Op::EmptyTrash(op) => op.volume,
@@ -55,7 +55,7 @@ impl Watch {
             Entry::Vacant(new) => new.insert(Has {
                 clones: txn.get(&keys::clones(volume))?.is_some(),
                 accounts: account::has_quotas(txn, volume, 1)?,
-                gathered: log::is_kept(txn, volume)?.then(Gathered::default),
+                pending: log::is_kept(txn, volume)?.then(PendingChanges::default),
             }),
         };
         has.clones |= matches!(op, Op::BeginClone(_));
@@ -63,10 +63,10 @@ impl Watch {
         if has.clones {
             workshop::check_outside(txn, volume, op)?;
         }
-        self.last = has.gathered.as_ref().map(|gathered| (volume, gathered.changes.len()));
+        self.last = has.pending.as_ref().map(|pending| (volume, pending.changes.len()));
         let reply = match has.accounts {
             true => charged(txn, cx, op, (volume, has)),
-            false => gathering(txn, cx, op, has),
+            false => logged(txn, cx, op, has),
         };
         reply.inspect_err(|_| self.take_back())
     }
@@ -74,10 +74,10 @@ impl Watch {
     /// Forgets the changes of the last operation, which was not done.
     pub fn take_back(&mut self) {
         if let Some((volume, count)) = self.last
-            && let Some(gathered) = self.volumes.get_mut(&volume).and_then(|has| has.gathered.as_mut())
+            && let Some(pending) = self.volumes.get_mut(&volume).and_then(|has| has.pending.as_mut())
         {
-            gathered.changes.truncate(count);
-            gathered.paths.clear();
+            pending.changes.truncate(count);
+            pending.paths.clear();
         }
     }
 
@@ -85,7 +85,7 @@ impl Watch {
     fn between_logs(&mut self, txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op) -> Ruling<Bytes> {
         let reply = dispatch(txn, cx, op);
         for (volume, has) in &mut self.volumes {
-            has.gathered = log::is_kept(txn, *volume)?.then(|| has.gathered.take().unwrap_or_default());
+            has.pending = log::is_kept(txn, *volume)?.then(|| has.pending.take().unwrap_or_default());
         }
         reply
     }
@@ -93,11 +93,11 @@ impl Watch {
     /// Call it after the last operation.
     pub fn end(self, txn: &mut Txn<'_>, now: Stamp, is_tight: bool) -> Result<(), StoreError> {
         self.volumes.keys().try_for_each(|volume| imported::count_changes(txn, *volume))?;
-        for (volume, Has { clones, gathered, .. }) in self.volumes {
+        for (volume, Has { clones, pending, .. }) in self.volumes {
             if clones {
                 moment::keep(txn, volume)?;
             }
-            if let Some(Gathered { changes, .. }) = gathered.filter(|gathered| !gathered.changes.is_empty()) {
+            if let Some(PendingChanges { changes, .. }) = pending.filter(|pending| !pending.changes.is_empty()) {
                 log::append(txn, (volume, now, is_tight), changes)?;
             }
         }
@@ -105,16 +105,16 @@ impl Watch {
     }
 }
 
-fn gathering(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op, has: &mut Has) -> Ruling<Bytes> {
-    txn.gathered = has.gathered.take();
+fn logged(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op, has: &mut Has) -> Ruling<Bytes> {
+    txn.pending = has.pending.take();
     let reply = dispatch(txn, cx, op);
-    has.gathered = txn.gathered.take();
+    has.pending = txn.pending.take();
     reply
 }
 
 fn charged(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op, (volume, has): (u32, &mut Has)) -> Ruling<Bytes> {
     let mut trial = txn.nested();
-    let reply = gathering(&mut trial, cx, op, has)?;
+    let reply = logged(&mut trial, cx, op, has)?;
     let changes = trial.into_batch();
     // What a mount has done ahead is answered already.
     let is_answered = matches!(op, Op::Ahead(_)) || super::is_accepted(cx, op);

@@ -11,7 +11,7 @@ pub const CHANGE_LOG: u64 = 0;
 /// Most files that one session follows, so that it cannot take all the room.
 const SESSION_FILES_MAX: usize = 16_384;
 
-pub struct Followers {
+pub struct Subscriptions {
     /// Volume, inode and session.
     by_file: BTreeSet<(u32, u64, u64)>,
     by_session: BTreeMap<u64, (u32, BTreeSet<u64>)>,
@@ -20,14 +20,14 @@ pub struct Followers {
     pub files_max: usize,
 }
 
-impl Default for Followers {
-    fn default() -> Followers {
+impl Default for Subscriptions {
+    fn default() -> Subscriptions {
         let (by_file, by_session, touched) = Default::default();
-        Followers { by_file, by_session, touched, files_max: SESSION_FILES_MAX }
+        Subscriptions { by_file, by_session, touched, files_max: SESSION_FILES_MAX }
     }
 }
 
-impl Followers {
+impl Subscriptions {
     /// False: there is no room.
     pub fn add(&mut self, (volume, session): (u32, u64), ino: u64) -> bool {
         let (_, inos) = self.by_session.entry(session).or_insert((volume, BTreeSet::new()));
@@ -52,7 +52,7 @@ impl Followers {
     }
 
     pub fn clear(&mut self) {
-        *self = Followers { files_max: self.files_max, ..Followers::default() };
+        *self = Subscriptions { files_max: self.files_max, ..Subscriptions::default() };
     }
 
     fn of(&self, (volume, ino): (u32, u64)) -> impl Iterator<Item = u64> {
@@ -75,8 +75,8 @@ impl Followers {
     }
 
     /// The next messages, for about `count` sessions. They do not follow those things any more.
-    pub fn take_news(&mut self, count: usize) -> BTreeMap<u64, pb::Changed> {
-        let (mut news, mut left) = (BTreeMap::<u64, pb::Changed>::new(), count);
+    pub fn take_changed(&mut self, count: usize) -> BTreeMap<u64, pb::Changed> {
+        let (mut messages, mut left) = (BTreeMap::<u64, pb::Changed>::new(), count);
         while left > 0
             && let Some(((volume, ino), origin)) = self.touched.pop_first()
         {
@@ -87,11 +87,11 @@ impl Followers {
             }
             for session in sessions {
                 self.remove(session, ino);
-                let changed = news.entry(session).or_default();
+                let changed = messages.entry(session).or_default();
                 if ino == CHANGE_LOG { changed.has_changes = true } else { changed.inos.push(ino) }
             }
         }
-        news
+        messages
     }
 }
 
@@ -106,22 +106,22 @@ mod tests {
     }
 
     #[test]
-    fn only_the_other_followers_of_a_file_hear_of_it_and_only_once() {
-        let mut followers = Followers::default();
-        (1..=10_000).for_each(|session| assert!(followers.add((1, session), 7 + session / 9_998)));
-        assert!(!followers.touch(&change_of(9), 1), "nobody follows it");
-        assert!(followers.touch(&change_of(8), 10_000));
-        assert_eq!(followers.take_news(100).into_keys().collect::<Vec<_>>(), [9_998, 9_999]);
-        assert!(!followers.touch(&change_of(8), 10_000));
-        followers.touch(&change_of(7), 10_000);
-        assert_eq!([6_000, 6_000, 6_000].map(|count| followers.take_news(count).len()), [6_000, 3_997, 0]);
+    fn only_the_other_subscribers_of_a_file_hear_of_it_and_only_once() {
+        let mut subscriptions = Subscriptions::default();
+        (1..=10_000).for_each(|session| assert!(subscriptions.add((1, session), 7 + session / 9_998)));
+        assert!(!subscriptions.touch(&change_of(9), 1), "nobody follows it");
+        assert!(subscriptions.touch(&change_of(8), 10_000));
+        assert_eq!(subscriptions.take_changed(100).into_keys().collect::<Vec<_>>(), [9_998, 9_999]);
+        assert!(!subscriptions.touch(&change_of(8), 10_000));
+        subscriptions.touch(&change_of(7), 10_000);
+        assert_eq!([6_000, 6_000, 6_000].map(|count| subscriptions.take_changed(count).len()), [6_000, 3_997, 0]);
     }
 
     #[test]
     fn files_take_bounded_room_which_the_end_of_a_session_frees() {
-        let mut followers = Followers { files_max: 2, ..Followers::default() };
-        assert_eq!([5, 6, 7, CHANGE_LOG].map(|ino| followers.add((1, 1), ino)), [true, true, false, true]);
-        followers.forget(1);
-        assert!(followers.add((1, 2), 7));
+        let mut subscriptions = Subscriptions { files_max: 2, ..Subscriptions::default() };
+        assert_eq!([5, 6, 7, CHANGE_LOG].map(|ino| subscriptions.add((1, 1), ino)), [true, true, false, true]);
+        subscriptions.forget(1);
+        assert!(subscriptions.add((1, 2), 7));
     }
 }
