@@ -1,4 +1,5 @@
-//! A descriptor that stays open reads what other mounts commit, without a stat.
+//! A descriptor that stays open reads what other mounts commit, without a stat. That this takes a second at most is
+//! checked on a simulated clock (client/vfs/tests/kernel/followed.rs).
 
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::mount::Mount;

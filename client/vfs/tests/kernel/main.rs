@@ -6,6 +6,7 @@
 mod calls;
 mod cluster;
 mod dice;
+mod followed;
 mod inode;
 mod oracle;
 #[path = "../../../../tests/sim/os.rs"]
