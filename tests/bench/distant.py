@@ -127,9 +127,9 @@ def fill(top: Path, home: Path, site: Path | None) -> None:
         jobs = [pool.submit(put, name) for name in TREE + SAMPLES]
         if site:
             def copy(source: str, target: str) -> None:
-                jobs.append(pool.submit(run, "cp", "-p", source, target))
+                jobs.append(pool.submit(shutil.copy2, source, target))
 
-            shutil.copytree(site, home / "site", copy_function=copy)
+            shutil.copytree(site, home / "site", copy_function=copy, ignore=shutil.ignore_patterns("tests"))
         for job in jobs:
             job.result()
     (top / "shuffled").write_text("\n".join(random.Random(1).sample(SAMPLES, len(SAMPLES))))

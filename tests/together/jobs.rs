@@ -19,6 +19,7 @@ pub fn counts(world: &World) -> Vec<(&'static str, u64)> {
         (true, "job: delete objects", of_mounts("meta_seconds_count_purge_slices")),
         (true, "job: reclaim orphans", sum(&nodes, "holdfast_metad_orphans_reclaimed_total")),
         (true, "read-ahead", of_mounts("read_ahead_used_bytes_total") >> 16),
+        (true, "read-ahead of metadata", of_mounts("meta_seconds_count_guess")),
         (first.writeback, "writeback", of_mounts("meta_seconds_count_sent_ahead")),
         (first.has_stage, "stage", logged("staged a block")),
         (first.has_cache, "disk cache", of_mounts("disk_cache_hits_total")),

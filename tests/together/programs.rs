@@ -16,6 +16,7 @@ pub const ALL: &[Work] = &[
     ("old files", old_files),
     ("git", git),
     ("copies", copies),
+    ("walks", walks),
     ("gateway", gateway),
 ];
 
@@ -120,6 +121,15 @@ fn git(world: &World, round: u64) {
         git add .; $git commit -qm $N
         if ((N % 3 == 2)); then git gc -q --prune=now; fi
         git fsck --strict; test -z \"$(git status --porcelain)\"";
+    world.sh(round, script);
+}
+
+/// The second mount reads a quiet tree ahead, and must then see a change in it.
+fn walks(world: &World, round: u64) {
+    let script = "
+        tree=work/walk$N; mkdir -p $A/$tree/{1..4}; for file in $A/$tree/{1..4}/{1..8}; do echo $file >$file; done
+        sync $A/$tree; ls -l $B/$tree >/dev/null; sleep 2; diff -r $A/$tree $B/$tree
+        echo new >$A/$tree/4/8; diff -r $A/$tree $B/$tree; rm -r $A/$tree";
     world.sh(round, script);
 }
 

@@ -45,9 +45,9 @@ impl MetaClient {
             metrics::record(metrics::META_SECONDS, "leased", limits.began.elapsed());
             return answer;
         }
-        let guessed = async {
+        let cached = async {
             loop {
-                self.link.guessed.notified().await;
+                leases.knows_more.notified().await;
                 if let Some(answer) = leases.cached(&ask).and_then(typed) {
                     metrics::record(metrics::META_SECONDS, Q::NAME, limits.began.elapsed());
                     return answer;
@@ -57,7 +57,7 @@ impl MetaClient {
         tokio::select! {
             biased;
             answer = self.ask_cluster::<Q>(leases, creds, &ask, limits) => answer,
-            answer = guessed => answer,
+            answer = cached => answer,
         }
     }
 
@@ -120,7 +120,6 @@ async fn guess(wire: Wire, leases: Arc<Leases>, ask: pb::GuessQuery, era: Era) {
     // A large answer takes milliseconds, in which this thread must confirm recalls.
     tokio::task::spawn_blocking(move || {
         leases.guessed(&ask, era, answered.as_ref());
-        wire.link.guessed.notify_waiters();
         if leases.has_returns() {
             wire.link.renew_promise();
         }
@@ -132,7 +131,7 @@ async fn keep_promise(wire: Wire, leases: Arc<Leases>) {
         if renews {
             wire.link.renew_promise();
         }
-        tokio::time::sleep(RENEW_PAUSE / 2).await;
+        tokio::time::sleep(RENEW_PAUSE / 4).await;
     }
 }
 

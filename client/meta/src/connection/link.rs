@@ -40,8 +40,6 @@ pub struct Link {
     pub room: Notify,
     /// Wakes an idle driver.
     pub poke: Notify,
-    /// Notified when the cache has taken the answer to a guess.
-    pub(crate) guessed: Notify,
     /// The newest session. 0 before the first one.
     pub session: AtomicU64,
     /// The cluster's feature level, as the last leader said.
@@ -75,7 +73,6 @@ impl Link {
             config,
             room: Notify::new(),
             poke: Notify::new(),
-            guessed: Notify::new(),
             session: AtomicU64::new(0),
             level: AtomicU32::new(0),
             leader: watch::Sender::new(None),

@@ -14,8 +14,6 @@ use std::time::{Duration, Instant};
 
 /// A guess that is used pays up to so many times its cost. So guesses grow while they are right.
 const GROWTH: usize = 2;
-/// A directory that the leader has left out is not asked for again so soon.
-const LEFT_OUT_FOR: Duration = Duration::from_secs(1);
 
 /// How far a directory has what one `Want` names.
 #[derive(Clone, Copy, Debug, Default)]
@@ -110,8 +108,9 @@ impl Leases {
             state.take_guessed(page, Want::of(ask), is_valid);
         }
         let State { planner, now, .. } = &mut *self.lock();
-        left_out.into_iter().for_each(|dir| planner.postpone(dir, *now + LEFT_OUT_FOR));
+        left_out.into_iter().for_each(|dir| planner.leave_out(dir, *now));
         planner.ended(ask);
+        self.knows_more.notify_waiters();
     }
 }
 

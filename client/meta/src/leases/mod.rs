@@ -37,6 +37,7 @@ use returns::Returns;
 use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
+use tokio::sync::Notify;
 
 /// Names and attributes in the cache. With more, it starts again from none: about 60 MiB.
 const ENTRIES_MAX: usize = 200_000;
@@ -140,6 +141,8 @@ struct State {
 pub struct Leases {
     began: Instant,
     state: Mutex<State>,
+    /// Wakes queries that wait for the leader: a guess has arrived, or a promise after a gap.
+    pub(crate) knows_more: Notify,
 }
 
 /// An answer from the cache.
@@ -193,7 +196,7 @@ impl Default for Leases {
             contents: Contents::new(memory::fitted(CONTENT_BYTES_MAX)),
             returns: Returns::new(now),
         };
-        Leases { began: now, state: Mutex::new(state) }
+        Leases { began: now, state: Mutex::new(state), knows_more: Notify::new() }
     }
 }
 
@@ -231,7 +234,11 @@ impl Leases {
             state.clear();
         }
         let (lasts, now) = (Duration::from_micros(promise.lasts_us.into()), state.now);
+        let had_gap = state.kept_since.is_some() && !state.promise.serves(now);
         state.promise.heard(self.moment_of(promise), lasts, now);
+        if had_gap && state.promise.serves(now) {
+            self.knows_more.notify_waiters();
+        }
     }
 
     /// When this client sent the frame that a promise answers.

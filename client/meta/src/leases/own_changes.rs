@@ -118,7 +118,9 @@ impl Leases {
                 state.names_are_unknown(*parent);
             }
             if let Some(made) = attr.filter(|attr| *to == To::Made && attr.kind() == FileKind::Directory) {
+                let now = state.now;
                 state.made.insert(made.ino, ());
+                state.planner.leave_out(made.ino, now);
             }
         }
         let written = Written { range: changing.written, found_version };
@@ -171,6 +173,7 @@ impl State {
     fn forget_name(&mut self, parent: u64, name: &Bytes) -> Option<u64> {
         let ino = self.find(parent, name);
         self.forget_attr(parent);
+        self.planner.leave_out(parent, self.now);
         if let Some(dir) = self.dirs.get_mut(&parent) {
             let had = usize::from(dir.names.remove(name).is_some());
             self.entries_count -= had;

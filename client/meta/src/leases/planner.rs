@@ -18,6 +18,8 @@ const WAYS_MIN: usize = 3;
 const PAID_FOR: Duration = Duration::from_secs(10);
 /// A guess names one start for so much of its budget, so that the next guess finds starts of its own.
 const START_BYTES: usize = 8 * ENTRY_BYTES;
+/// As long as the leader waits after a change.
+const LEFT_OUT_FOR: Duration = Duration::from_secs(1);
 /// Directories above a wait that it pays for.
 const LEVELS_MAX: usize = 32;
 
@@ -65,6 +67,8 @@ pub struct Planner {
     accounts: Lru<(u64, Want), Account, 4_096>,
     /// Directories that are not asked for until then.
     postponed: Lru<u64, Instant, 16_384>,
+    /// The same for those that the leader would leave out. No guess saves a wait there, so none pays.
+    left_out: Lru<u64, Instant, 4_096>,
     /// The starts of the guesses under way.
     asked: HashSet<(u64, Want)>,
     under_way: usize,
@@ -104,6 +108,9 @@ impl Planner {
         room: usize,
         now: Instant,
     ) -> Option<pb::GuessQuery> {
+        if self.is_left_out(need.dir, now) {
+            return None;
+        }
         let path: Vec<u64> = std::iter::successors(Some(need.dir), |dir| tree.parent(*dir)).take(LEVELS_MAX).collect();
         let (mut way, mut levels, mut budget) = (need.way, 0, 0);
         for (level, dir) in path.iter().enumerate() {
@@ -142,7 +149,8 @@ impl Planner {
                 continue;
             }
             let is_postponed = self.postponed.peek(&ino).is_some_and(|until| now < *until);
-            if let Some(after) = tree.missing_after(ino, want).filter(|_| !is_postponed) {
+            if let Some(after) = tree.missing_after(ino, want).filter(|_| !is_postponed && !self.is_left_out(ino, now))
+            {
                 ask.starts.push(pb::GuessStart { ino, after });
                 let is_known =
                     |dir: &u64| tree.missing_after(*dir, want) != Some(0) || self.asked.contains(&(*dir, want));
@@ -164,6 +172,15 @@ impl Planner {
 
     pub fn is_idle(&self) -> bool {
         self.under_way == 0
+    }
+
+    /// The leader has left this directory out, or would because this client changes it.
+    pub fn leave_out(&mut self, dir: u64, now: Instant) {
+        self.left_out.insert(dir, now + LEFT_OUT_FOR);
+    }
+
+    fn is_left_out(&self, dir: u64, now: Instant) -> bool {
+        self.left_out.peek(&dir).is_some_and(|until| now < *until)
     }
 
     pub fn postpone(&mut self, dir: u64, until: Instant) {

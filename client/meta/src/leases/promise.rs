@@ -12,12 +12,16 @@ pub(crate) const RENEW_PAUSE: Duration = Duration::from_millis(20);
 /// From this round trip on, the promise is renewed between queries too, for so many round trips after the last one.
 const DISTANT: Duration = Duration::from_millis(20);
 const KEPT_FOR_TRIPS: u32 = 6;
+/// The known round trip grows no faster. Many promises wait for a commit, and distances seldom change.
+const DOUBLES_IN: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(super) struct Promise {
     /// When the frame left that has brought it.
     pub asked: Instant,
     lasts: Duration,
+    /// The longest one of this stream.
+    lasts_max: Duration,
     /// When the leader was last asked for nothing but a promise.
     renewed: Instant,
     /// About the shortest of late, so that a busy leader does not seem distant. Zero: unknown.
@@ -28,18 +32,21 @@ pub(super) struct Promise {
 
 impl Promise {
     pub fn none(now: Instant) -> Promise {
-        let (lasts, round_trip, grace) = Default::default();
-        Promise { asked: now, lasts, renewed: now, round_trip, grace }
+        let (lasts, lasts_max, round_trip, grace) = Default::default();
+        Promise { asked: now, lasts, lasts_max, renewed: now, round_trip, grace }
     }
 
     pub fn void(&mut self) {
-        (self.lasts, self.round_trip) = Default::default();
+        (self.lasts, self.lasts_max, self.round_trip) = Default::default();
     }
 
     pub fn heard(&mut self, asked: Instant, lasts: Duration, now: Instant) {
         let took = now.saturating_duration_since(asked);
-        self.round_trip = if self.round_trip.is_zero() { took } else { took.min(self.round_trip * 17 / 16) };
+        let since = asked.saturating_duration_since(self.asked).min(DOUBLES_IN);
+        let most = self.round_trip.mul_f64(1.0 + since.div_duration_f64(DOUBLES_IN));
+        self.round_trip = if self.round_trip.is_zero() { took } else { took.min(most) };
         (self.asked, self.lasts) = (asked, lasts * TRUST_PERCENT / 100);
+        self.lasts_max = self.lasts_max.max(self.lasts);
     }
 
     /// Until then, nobody sees a change of which this client has not heard.
@@ -58,7 +65,7 @@ impl Promise {
 
     /// False: promises have ended when they arrive.
     pub fn is_of_use(&self) -> bool {
-        self.round_trip < self.serves_for()
+        self.round_trip < self.lasts_max + self.grace
     }
 
     /// Whether to ask for a new one now.
@@ -93,7 +100,7 @@ mod tests {
         for ms in 0..12_000 {
             let (now, counts) = (began + ms * MS, ms >= 2_000);
             if let Some(asked) = sent.pop_front_if(|asked| *asked + round_trip * MS <= now) {
-                promise.heard(asked, (150 + ms % 50) * MS, now);
+                promise.heard(asked, (125 + ms % 75) * MS, now);
             }
             gaps += usize::from(counts && !promise.serves(now));
             if promise.renews(now) {
@@ -105,12 +112,21 @@ mod tests {
     }
 
     #[test]
-    fn promises_have_no_gap_up_to_110_ms_and_with_grace_at_any_distance_on_earth() {
-        for (round_trip, grace, renewals_max) in [(1, 0, 190), (80, 0, 500), (110, 0, 500), (400, 1_000, 25)] {
+    fn promises_have_no_gap_up_to_90_ms_and_with_grace_at_any_distance_on_earth() {
+        for (round_trip, grace, renewals_max) in [(1, 0, 300), (80, 0, 500), (90, 0, 500), (400, 1_000, 25)] {
             let (gaps, renewals) = gaps_and_renewals(round_trip, grace);
             assert!(gaps == 0 && renewals <= renewals_max, "{round_trip} ms: {gaps} gaps, {renewals} renewals");
         }
         assert_eq!(gaps_and_renewals(200, 0).0, 10_000);
+    }
+
+    #[test]
+    fn slow_commits_do_not_make_the_leader_seem_distant() {
+        let now = Instant::now();
+        let mut promise = Promise::none(now);
+        promise.heard(now, 200 * MS, now + MS);
+        (0..10_000).for_each(|ms| promise.heard(now + ms * MS, 200 * MS, now + (ms + 50) * MS));
+        assert!(promise.round_trip < 2 * MS);
     }
 
     #[test]
