@@ -2,12 +2,15 @@
 //! under the workload and faults that should reveal it. A bug counts as caught only if the expected checker reports an
 //! expected anomaly: a run that fails for another reason has caught nothing.
 
+mod later;
+
 use super::check::load;
 use crate::checker::suite::judge;
 use crate::checker::{Anomaly, Verdict};
 use crate::history::{History, Kind, Process};
 use clap::Args;
-use holdfast_proto::faults::{Bug, LaterBug};
+use holdfast_proto::faults::Bug;
+use later::LATER_TRAPS;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -299,59 +302,6 @@ struct Caught {
     seconds: f64,
     anomaly: Anomaly,
 }
-
-/// Narrower forms of the bug that each trap names.
-const LATER_TRAPS: &[(LaterBug, Trap)] = &[
-    (LaterBug::UnaskedReader, Trap { what: "metad does not ask a client about a file that it has only read", ..FREED }),
-    (
-        LaterBug::ForgottenInterest,
-        Trap {
-            what: "a mount does not tell a new leader which files it has seen",
-            nemesis: "kill-leader",
-            time_s: 20,
-            ..FREED
-        },
-    ),
-    (
-        LaterBug::UnrecordedGuess,
-        Trap {
-            bug: Bug::SilentRecall,
-            what: "metad never recalls the leases that came with a guess",
-            workload: "walk",
-            nemesis: "none",
-            setup: "usual",
-            time_s: 15,
-            checker: "linearizable-register",
-            kinds: &["not-linearizable"],
-        },
-    ),
-    (
-        LaterBug::UnfencedProgram,
-        Trap {
-            bug: Bug::NoFencing,
-            what: "a program that has lost a lock goes on changing other files",
-            workload: "lock-file",
-            nemesis: "client-pause",
-            setup: "usual",
-            time_s: 30,
-            checker: "lock",
-            kinds: &["not-fenced", "two-holders"],
-        },
-    ),
-    (
-        LaterBug::UnpushedSize,
-        Trap {
-            bug: Bug::StaleTail,
-            what: "a mount offers a larger size only in replies, which the kernel may ignore",
-            workload: "bytes",
-            nemesis: "none",
-            setup: "usual",
-            time_s: 10,
-            checker: "bytes",
-            kinds: &["too-short", "old-bytes", "zeros"],
-        },
-    ),
-];
 
 /// Each with the name of its bug.
 pub(crate) fn all_traps() -> impl Iterator<Item = (&'static str, &'static Trap)> {
