@@ -30,7 +30,7 @@ BIN = Path(os.environ["BIN"]).resolve()
 STORE, *NODES = range(19150, 19154)
 META = "holdfast://" + ",".join(f"127.0.0.1:{port}" for port in NODES) + "/distant"
 SPACE = f"holdfast-distant-{os.getpid()}"
-CACHES = "--read-only --attr-cache 60 --entry-cache 60 --open-cache 60".split()
+CACHES = ["--read-only", "--attr-cache", "60", "--entry-cache", "60", "--open-cache", "60"]
 TREE = [f"tree/a{n % 10}/b{n % 200}/{n}.h" for n in range(2000)]
 SAMPLES = [f"samples/class{n % 20}/{n}.jpg" for n in range(1000)]
 QUERIES = ("lookup", "getattr", "open", "readdir", "readlink", "read_slices")
@@ -157,7 +157,7 @@ def cold(top: Path, line: Line, work: str, options: list[str]) -> str:
 
 
 def writer(top: Path, home: Path, readers_count: int) -> str:
-    """The readers walk three tenths of the tree, and stay busy. The writer changes each directory of the rest, twice."""
+    """The readers walk three tenths of the tree, and stay busy. The writer changes each other directory twice."""
     is_done = threading.Event()
 
     def walk(place: Path) -> None:

@@ -24,7 +24,8 @@ impl MetaClient {
     /// Lets the cache answer for so long after the leader's promise has ended. Answers may then be that old.
     #[doc(hidden)]
     pub fn set_grace(&self, grace: Duration) {
-        self.leases.iter().for_each(|leases| leases.set_grace(grace));
+        // Only answers on the stream of the recalls cannot overtake them.
+        self.leases.iter().filter(|_| self.reader.is_none()).for_each(|leases| leases.set_grace(grace));
     }
 
     /// Turns the read-ahead of metadata off.
@@ -116,7 +117,7 @@ async fn guess(wire: Wire, leases: Arc<Leases>, ask: pb::GuessQuery, era: Era) {
     let answered = wire.query(true, &own_creds(), ask.clone().into_wire(), limits).await.ok();
     metrics::record(metrics::META_SECONDS, pb::GuessQuery::NAME, limits.began.elapsed());
     let bytes = answered.iter().flat_map(|answered| &answered.reply).map(|reply| reply.len()).sum::<usize>();
-    tracing::debug!(starts = ask.starts.len(), ask.budget, ask.with_pieces, bytes, took = ?limits.began.elapsed(), "guess");
+    tracing::debug!(ask.budget, ask.with_pieces, bytes, took = ?limits.began.elapsed(), "guess");
     // A large answer takes milliseconds, in which this thread must confirm recalls.
     tokio::task::spawn_blocking(move || {
         leases.guessed(&ask, era, answered.as_ref());

@@ -14,7 +14,7 @@ const UNUSED_FOR: Duration = Duration::from_secs(20);
 /// A full cache returns the guessed directories that were not used for so long.
 const IDLE_FOR: Duration = Duration::from_secs(3);
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
-/// Guessing rests after it has made a writer wait. The rest doubles, unless the last one is longer ago than the maximum.
+/// Guessing rests after it has made a writer wait. The rest doubles, unless the last one was `REST_MAX` ago.
 const REST_MIN: Duration = Duration::from_secs(1);
 const REST_MAX: Duration = Duration::from_secs(64);
 /// The kernel may have names of a forgotten directory for so long, and a recall must still wait for them.
