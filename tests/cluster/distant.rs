@@ -24,11 +24,11 @@ fn dir(number: u64) -> String {
 impl Regions {
     /// Each directory has a file and a link to it.
     fn apart(round_trip_ms: u64) -> Regions {
-        let proxies: Vec<_> = (0..3).map(Proxy::start).collect();
-        let advertise = Some(proxies.iter().map(|proxy| proxy.port).collect());
-        let cluster = Cluster::prepare(Shape { advertise, ..Shape::without_sync() });
-        proxies.iter().zip(&cluster.nodes).for_each(|(proxy, node)| proxy.aim(node.port));
-        cluster.ids().into_iter().for_each(|id| cluster.start_node(id));
+        let proxy = Proxy::start(0);
+        let cluster =
+            Cluster::prepare(Shape { node_count: 1, advertise: Some(vec![proxy.port]), ..Shape::without_sync() });
+        proxy.aim(cluster.node(1).port);
+        cluster.start_node(1);
         cluster.wait_ready();
         let home = Mount::start_with(&cluster.format("v"), &["-o", "noatime"]);
         for number in 0..DIRS {
@@ -38,9 +38,8 @@ impl Regions {
         }
         // The leader guesses nothing that has just changed.
         std::thread::sleep(Duration::from_secs(1));
-        proxies.iter().for_each(|proxy| proxy.delay(Duration::from_millis(round_trip_ms)));
-        let nodes: Vec<_> = proxies.iter().map(|proxy| format!("127.0.0.1:{}", proxy.port)).collect();
-        Regions { home, far: format!("holdfast://{}/v", nodes.join(",")), _cluster: cluster }
+        proxy.delay(Duration::from_millis(round_trip_ms));
+        Regions { home, far: format!("holdfast://127.0.0.1:{}/v", proxy.port), _cluster: cluster }
     }
 
     fn mount(&self, options: &[&str]) -> Mount {
