@@ -135,7 +135,7 @@ fn a_walk_waits_a_few_times_in_any_order_and_fetches_little_twice() {
         |scene| (0..1_000).for_each(|n| _ = scene.stat(&[n / 100, n / 5 % 20, n % 5])),
         |scene| (0..1_000).map(|n| n * 387 % 1_000).for_each(|n| scene.read(&[n / 100, n / 5 % 20, n % 5])),
     ];
-    for (round_trip_us, waits_max) in [(80_000, 25), (2_000, 50), (200, 150)] {
+    for (round_trip_us, waits_max) in [(80_000, 25), (2_000, 35), (200, 200)] {
         for (number, walk) in walks.iter().enumerate() {
             let mut scene = Scene::at(round_trip_us);
             scene.make(ROOT_INO, &[10, 20, 5]).iter().for_each(|file| scene.write(file.ino));

@@ -23,7 +23,7 @@ pub(super) const LATER_TRAPS: &[(LaterBug, Trap)] = &[
             workload: "walk",
             nemesis: "none",
             setup: "usual",
-            time_s: 15,
+            time_s: 60,
             checker: "linearizable-register",
             kinds: &["not-linearizable"],
         },
