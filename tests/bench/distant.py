@@ -55,6 +55,8 @@ class Line:
 
     def __init__(self) -> None:
         self.round_trip = 0.0
+        # The loop holds its tasks only weakly.
+        self.connections: set[object] = set()
         with ThreadPoolExecutor(1) as thread:
             listeners = thread.submit(self.listen).result()
         threading.Thread(target=asyncio.run, args=[self.serve(listeners)], daemon=True).start()
@@ -70,10 +72,12 @@ class Line:
         await asyncio.gather(*(server.serve_forever() for server in servers))
 
     async def connect(self, asks: asyncio.StreamReader, back: asyncio.StreamWriter) -> None:
+        self.connections.add(asyncio.current_task())
         back.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         await asyncio.sleep(self.round_trip)
         answers, forth = await asyncio.open_connection(*back.get_extra_info("sockname"))
         await asyncio.gather(self.carry(asks, forth), self.carry(answers, back))
+        self.connections.remove(asyncio.current_task())
 
     async def carry(self, source: asyncio.StreamReader, target: asyncio.StreamWriter) -> None:
         later, delay = asyncio.get_running_loop().call_later, self.round_trip / 2
