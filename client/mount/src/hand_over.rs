@@ -24,7 +24,7 @@ use std::path::Path;
 use std::sync::Arc;
 use tokio::runtime::Handle;
 
-pub struct Keeper {
+pub struct KeeperLink {
     channel: Channel,
     /// None: the mount has not begun, or ends. Locked while the threads are stopped, so it cannot end meanwhile.
     held: Mutex<Option<Held>>,
@@ -55,9 +55,9 @@ pub fn to_hold(
     Ok(all)
 }
 
-impl Keeper {
+impl KeeperLink {
     /// From now on this process is killed when the keeper ends: that is the process which others know and watch.
-    pub fn connect(fd: RawFd) -> Result<Arc<Keeper>, ClientError> {
+    pub fn connect(fd: RawFd) -> Result<Arc<KeeperLink>, ClientError> {
         let no_keeper = || ClientError::Usage("--keeper is only for the keeper of a mount".into());
         // SAFETY: the calls fail if the descriptor is not open.
         let socket = (fd > 2).then(|| unsafe { BorrowedFd::borrow_raw(fd) }).ok_or_else(no_keeper)?;
@@ -72,7 +72,7 @@ impl Keeper {
         let name = Path::new(&program).file_name().and_then(|name| CString::new(name.as_bytes()).ok());
         let _ = name.map(|name| prctl::set_name(&name));
         // SAFETY: the keeper has opened it for this process, and nothing else here knows it.
-        Ok(Arc::new(Keeper { channel: Channel(unsafe { UnixStream::from_raw_fd(fd) }), held: Mutex::default() }))
+        Ok(Arc::new(KeeperLink { channel: Channel(unsafe { UnixStream::from_raw_fd(fd) }), held: Mutex::default() }))
     }
 
     /// If the keeper is gone, this process is about to be killed.

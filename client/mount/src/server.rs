@@ -3,7 +3,7 @@
 
 use crate::config::{Command, Config, covers};
 use crate::grace;
-use crate::hand_over::{self, Keeper};
+use crate::hand_over::{self, KeeperLink};
 use crate::inputs::Inputs;
 use crate::metrics_port;
 use crate::reload::Reload;
@@ -43,7 +43,7 @@ pub type Configured = Result<(Config, Arc<dyn Command>), ClientError>;
 struct Server {
     config: Config,
     command: Arc<dyn Command>,
-    keeper: Arc<Keeper>,
+    keeper: Arc<KeeperLink>,
     runtimes: Runtimes,
     /// The keeper's first word, with what the last process had.
     order: Word,
@@ -66,13 +66,13 @@ pub struct Start<'a> {
 /// # Errors
 /// There is no keeper.
 pub fn run(fd: RawFd, configure: &dyn Fn(Start<'_>) -> Configured) -> Result<ExitCode, ClientError> {
-    let keeper = Keeper::connect(fd)?;
+    let keeper = KeeperLink::connect(fd)?;
     let done = serve(&keeper, configure);
     keeper.say(Word::of(&done));
     Ok(done.map_or_else(|error| error.exit_code().into(), |()| ExitCode::SUCCESS))
 }
 
-fn serve(keeper: &Arc<Keeper>, configure: &dyn Fn(Start<'_>) -> Configured) -> Result<(), ClientError> {
+fn serve(keeper: &Arc<KeeperLink>, configure: &dyn Fn(Start<'_>) -> Configured) -> Result<(), ClientError> {
     let (order, mut inherited) = keeper.hear()?;
     let inputs = Inputs::inherit(&order, &mut inherited);
     let (dir, is_first) = (order.args().pop().map(PathBuf::from), order.kind() == Kind::Mount);
@@ -271,7 +271,7 @@ impl Server {
 }
 
 /// Returns when the mount is gone. A signal unmounts it.
-async fn wait_for_end(mounted: &mut Mounted, stop: &mut Stop, keeper: &Keeper) {
+async fn wait_for_end(mounted: &mut Mounted, stop: &mut Stop, keeper: &KeeperLink) {
     tokio::select! {
         () = mounted.ended() => return keeper.ending(),
         name = stop.told() => tracing::info!(signal = name, "unmounting"),

@@ -1,6 +1,6 @@
 //! Orphans: removed files and directories that a process on this machine still uses. The server keeps an orphan while a
 //! session holds it. Invariant: this mount holds each orphan that is open here, or that the kernel can still open (a
-//! working directory, an O_PATH descriptor). One task owns the `Keeper`, so holds and releases leave in order.
+//! working directory, an O_PATH descriptor). One task owns the `Orphans`, so holds and releases leave in order.
 
 pub use crate::kernel::KernelUse;
 
@@ -22,7 +22,7 @@ pub const ASK_KERNEL_EVERY: Duration = Duration::from_secs(1);
 /// How long an orphan that another mount removed is held for the kernel.
 const REMOVED_ELSEWHERE_FOR: Duration = Duration::from_secs(24 * 3600);
 
-/// An event for the keeper.
+/// An event for the orphans.
 #[derive(Debug)]
 pub(crate) enum Use {
     /// An orphan is opened again. The answer comes when the server knows of the hold.
@@ -36,15 +36,15 @@ pub(crate) enum Use {
 }
 
 /// Decides which orphans this mount holds.
-pub(crate) struct Keeper<M: MetaApi> {
+pub(crate) struct Orphans<M: MetaApi> {
     vfs: Arc<Vfs<M>>,
     /// Orphans that are held because the kernel refers to them, open or not, and until when at most.
     used_by_kernel: BTreeMap<u64, Option<Instant>>,
 }
 
-impl<M: MetaApi> Keeper<M> {
-    pub fn new(vfs: Arc<Vfs<M>>) -> Keeper<M> {
-        Keeper { vfs, used_by_kernel: BTreeMap::new() }
+impl<M: MetaApi> Orphans<M> {
+    pub fn new(vfs: Arc<Vfs<M>>) -> Orphans<M> {
+        Orphans { vfs, used_by_kernel: BTreeMap::new() }
     }
 
     /// Tells the server which of these orphans are used here.
@@ -226,7 +226,7 @@ mod tests {
         fn drop_name(&self, _parent: u64, _name: &[u8]) {}
         fn find_used(&self, mut inos: Vec<u64>, tell: oneshot::Sender<KernelUse>) {
             inos.retain(|ino| self.used.lock().contains(ino));
-            tell.send(KernelUse { inos, has_unused: self.has_unused }).expect("the keeper waits");
+            tell.send(KernelUse { inos, has_unused: self.has_unused }).expect("the orphans waits");
         }
     }
 

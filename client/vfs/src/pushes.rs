@@ -4,7 +4,7 @@
 pub use crate::kernel::{KernelCache, LastByte};
 
 use crate::Vfs;
-use crate::orphans::{ASK_KERNEL_EVERY, Keeper};
+use crate::orphans::{ASK_KERNEL_EVERY, Orphans};
 use holdfast_data::Data;
 use holdfast_meta::MetaApi;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
@@ -42,19 +42,19 @@ pub async fn run<M: MetaApi>(vfs: Arc<Vfs<M>>) {
         Jobs::OnlyDeletions if !vfs.config.read_only => pb::TakenJobs::Deletions,
         _ => pb::TakenJobs::None,
     });
-    let mut keeper = Keeper::new(vfs.clone());
+    let mut orphans = Orphans::new(vfs.clone());
     let mut ask_kernel = tokio::time::interval(ASK_KERNEL_EVERY);
     ask_kernel.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             biased;
             push = pushes.recv() => match push {
-                Some(push) => handle_with_waiting(&vfs, &mut keeper, push, &mut pushes).await,
+                Some(push) => handle_with_waiting(&vfs, &mut orphans, push, &mut pushes).await,
                 None => return,
             },
             () = poll_fn(|context| vfs.poll_loss(context)) => {}
-            Some(noted) = uses.recv() => keeper.note(noted, &mut || uses.try_recv().ok()).await,
-            _ = ask_kernel.tick(), if keeper.holds_for_kernel() => keeper.ask_kernel().await,
+            Some(noted) = uses.recv() => orphans.note(noted, &mut || uses.try_recv().ok()).await,
+            _ = ask_kernel.tick(), if orphans.holds_for_kernel() => orphans.ask_kernel().await,
         }
     }
 }
@@ -62,7 +62,7 @@ pub async fn run<M: MetaApi>(vfs: Arc<Vfs<M>>) {
 /// Handles a message and those that wait behind it. Many questions about orphans get one answer.
 async fn handle_with_waiting<M: MetaApi>(
     vfs: &Arc<Vfs<M>>,
-    keeper: &mut Keeper<M>,
+    orphans: &mut Orphans<M>,
     first: pb::Push,
     pushes: &mut mpsc::UnboundedReceiver<pb::Push>,
 ) {
@@ -76,9 +76,9 @@ async fn handle_with_waiting<M: MetaApi>(
                 question.inos.extend(asked.inos);
             }
             Some(other) => {
-                keeper.answer(std::mem::take(&mut question)).await;
+                orphans.answer(std::mem::take(&mut question)).await;
                 if matches!(other, Event::SessionLost(_)) {
-                    keeper.forget_session();
+                    orphans.forget_session();
                 }
                 handle(vfs, other);
             }
@@ -86,7 +86,7 @@ async fn handle_with_waiting<M: MetaApi>(
         }
         next = if question.inos.len() < BACKGROUND_BATCH_MAX { pushes.try_recv().ok() } else { None };
     }
-    keeper.answer(question).await;
+    orphans.answer(question).await;
 }
 
 fn handle<M: MetaApi>(vfs: &Arc<Vfs<M>>, event: Event) {
