@@ -6,6 +6,8 @@ use std::fs;
 
 pub fn run(world: &World, round: u64) {
     let mut options = Options::new(&world.meta).expect("a URL").writeback(round % 2 == 1);
+    let [ca, cert, key] = ["ca.pem", "client.pem", "client.key"].map(|name| crate::certificates::DIR.join(name));
+    options = options.tls(ca, cert, key).expect("reads");
     if world.setup.is_encrypted {
         options = options.key_file(world.dir.join("key"));
     }

@@ -4,6 +4,7 @@
 //!
 //! HOLDFAST_SEEDS runs begin at HOLDFAST_SEED. Seed 0 has every feature. A seed repeats the setup, but not the timing.
 
+mod certificates;
 mod changes;
 mod deaths;
 mod export;
@@ -38,6 +39,7 @@ type Work = (&'static str, fn(&World, u64));
 fn lanes(setup: Setup) -> impl Iterator<Item = &'static [Work]> {
     let features =
         [changes::LANE, deaths::LANE, export::LANE, import::LANE, locks::LANE, quirks::LANE, snapshots::LANE];
+    let features = features.into_iter().chain([certificates::LANE]);
     let remounts = setup.has_remounts.then_some(remount::LANE);
     let group = setup.has_group.then_some(group::LANE);
     programs::ALL.chunks(1).chain(upkeep::LANES.iter().copied()).chain(features).chain(remounts).chain(group)

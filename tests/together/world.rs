@@ -1,5 +1,6 @@
 //! The cluster, volume, mounts and gateway of one run, and a shell that knows them.
 
+use crate::certificates;
 use crate::quirks::QuirkyBucket;
 use crate::setup::Setup;
 use holdfast_tests::cluster::{Cluster, Shape};
@@ -9,6 +10,7 @@ use holdfast_tests::gateway::Gateway;
 use holdfast_tests::member::Member;
 use holdfast_tests::mount::{Mount, lasting};
 use holdfast_tests::process::{self, Ended};
+use holdfast_tests::tls::env_of_nodes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -38,7 +40,9 @@ pub struct World {
 
 impl World {
     pub fn start(setup: Setup) -> World {
-        let (cluster, dir) = (Cluster::start_as(Shape::without_sync()), process::scratch_dir("together"));
+        let mut shape = Shape::without_sync();
+        shape.env.extend(env_of_nodes(&certificates::DIR));
+        let (cluster, dir) = (Cluster::start_as(shape), process::scratch_dir("together"));
         let (meta, bucket, key) = (cluster.meta(VOLUME), cluster.bucket(VOLUME), dir.join("key"));
         std::fs::write(&key, cluster.holdfast(&["cert", "sealing-key"]).ok("key").stdout).expect("writes");
         let key = if setup.is_encrypted { format!("--encrypt-key {}", key.display()) } else { String::new() };
@@ -50,7 +54,8 @@ impl World {
         if setup.has_changes() {
             cluster.holdfast(&["config", &meta, "--keep-changes", "1d"]).ok("a change log");
         }
-        let member = |_| Member::start(&meta, &words(&format!("--cache-size 32MiB {key}")));
+        let member =
+            |_| Member::start(&meta, &words(&format!("--cache-size 32MiB {key} {}", certificates::member_flags())));
         let members = Mutex::new((0..2).filter(|_| setup.has_group).map(member).collect());
         let mounts = [0, 1].map(|at| {
             let flags = setup.mounts[at].flags(&dir.join(format!("cache-{at}")).to_string_lossy());
