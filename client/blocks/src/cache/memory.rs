@@ -70,6 +70,10 @@ mod tests {
         BlockId { slice_id: 1, index }
     }
 
+    fn bytes(cache: &MemCache) -> u64 {
+        cache.state.lock().blocks.values().map(|block| block.len() as u64 + ENTRY_BYTES).sum()
+    }
+
     fn block(len: usize) -> Bytes {
         vec![7; len].into()
     }
@@ -106,11 +110,11 @@ mod tests {
         let cache = MemCache::new(10_000);
         for round in 0..1000_u32 {
             cache.insert(id(round % 37), block(round as usize * 7 % 12_000));
-            assert!(cache.state.lock().bytes <= 10_000);
+            assert!(bytes(&cache) <= 10_000);
         }
         for index in 0..37 {
             cache.remove(id(index));
         }
-        assert_eq!(cache.state.lock().bytes, 0);
+        assert_eq!(bytes(&cache), 0);
     }
 }
