@@ -64,6 +64,10 @@ impl<M: MetaApi> Vfs<M> {
         if handle.bypasses_pages && !handle.writable && end > self.data.size(&handle.file) {
             Box::pin(self.fresh_attr(&Caller::ROOT, handle.ino)).await?;
         }
-        self.data.read(&handle.file, offset, len).await
+        let pieces = self.data.read(&handle.file, offset, len).await;
+        if route == Route::Async {
+            self.pages.end_async_read(handle.ino).await;
+        }
+        pieces
     }
 }

@@ -306,6 +306,11 @@ impl<M: MetaApi> PageCache<M> {
         }
     }
 
+    /// Returns when a read of `Route::Async` may get its reply.
+    pub async fn end_async_read(self: &Arc<Self>, ino: u64) {
+        self.run(ino, |pages, _, now| pages.end_async_read(now)).await;
+    }
+
     /// Commits what a mapping has changed, if munmap(2) may be waiting for it.
     pub async fn commit_mapped(&self, file: &OpenFile, range: &Range<u64>) {
         let is_one_page = range.end - range.start <= page_bytes();

@@ -20,6 +20,8 @@ pub enum Route {
     Pages,
     /// O_DIRECT, or a handle that bypasses the pages.
     Direct,
+    /// A read with O_DIRECT. It may be asynchronous, and no request says whether it is.
+    Async,
     /// The kernel writes back what a mapping has changed.
     Mapping,
 }
@@ -189,6 +191,15 @@ impl Pages {
         }
         self.cut(end, now);
         Next::Done(Verdict::Answer)
+    }
+
+    /// The reply to an asynchronous read overtakes a short one, as that to a write does.
+    pub fn end_async_read(&mut self, now: Instant) -> Next<()> {
+        if self.hush.lasts(now) {
+            return Next::Wait(self.hush.until);
+        }
+        self.imposed.add(0, now);
+        Next::Done(())
     }
 
     fn refuse(&mut self, fill: &Fill) -> Next<Verdict> {
