@@ -62,7 +62,7 @@ impl Walk {
     /// inodes that the page shows.
     ///
     /// # Errors
-    /// Storage or stored data is damaged.
+    /// Storage has failed.
     pub fn step(
         &mut self,
         kv: &dyn KvRead,
@@ -72,8 +72,9 @@ impl Walk {
         let Some(at) = self.queue.pop_front().or_else(|| self.starts.pop_front()) else { return Ok(Vec::new()) };
         match self.page(kv, at, lease) {
             Ok(page) => Ok(self.add(at.ino, &pb::GuessedPage { log_index, ..page })),
-            Err(Stop::Store(error)) => Err(error),
-            Err(Stop::Refused(_) | Stop::Failed(_)) => {
+            Err(Stop::Store(error)) if !matches!(error, StoreError::Damaged { .. }) => Err(error),
+            // Damage that no program has asked for must not stop one node after the other.
+            Err(_) => {
                 self.budget = self.budget.saturating_sub(ENTRY_BYTES);
                 self.reply.left_out.push(at.ino);
                 Ok(Vec::new())
