@@ -84,6 +84,8 @@ pub struct Kept {
     ceiling: u64,
     /// There are no pages outside of these bytes, unless `version` is 0.
     cached: Range<u64>,
+    /// As `Transfers::blank_end`, at the last close.
+    blank_end: u64,
     /// Replies with attributes.
     shown: Pending,
     /// A reply whose size the kernel takes however old it is, and that size.
@@ -159,7 +161,7 @@ impl Pages {
         }
         self.is_inherited = !may_drop;
         self.set_size(known.size);
-        self.leave_blank(self.kept.cached.end);
+        self.leave_blank(self.kept.cached.end.max(self.kept.blank_end));
         let kept = &mut self.kept;
         let has_size = (kept.newest, kept.floor, kept.ceiling) == (known.version, known.size, known.size);
         if kept.version == known.version && kept.version != 0 {
@@ -180,6 +182,7 @@ impl Pages {
         }
         self.handles = self.handles.saturating_sub(1);
         if self.handles == 0 {
+            self.kept.blank_end = self.transfers.blank_end;
             self.raise_floor(self.growth.1);
             if self.swept < self.spoils || self.gap.is_some() {
                 self.kept.version = 0;

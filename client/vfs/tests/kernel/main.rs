@@ -159,6 +159,11 @@ fn no_seed_reads_wrong_bytes() {
 }
 
 #[test]
+fn seeds_that_have_failed_once_pass() {
+    assert_eq!([9_570, 10_828].map(|seed| run_seed(seed, false).0), [None, None]);
+}
+
+#[test]
 fn a_seed_always_makes_the_same_run() {
     (1..=10).for_each(|seed| assert!(run_seed(seed, true) == run_seed(seed, true), "seed {seed}"));
 }
