@@ -47,12 +47,20 @@ impl RaftNode {
     pub(super) async fn watch_leader(&self) {
         let patience = &self.voting.patience;
         let (mut since, mut wait, mut failed_count) = (Instant::now(), random(&patience.candidate), 0);
-        let mut known = self.own_vote();
+        let (mut known, mut follows) = (self.own_vote(), false);
         while !self.fatal.raised() {
-            tokio::time::sleep_until(since + wait).await;
+            // So a failover is no longer if the node with the first timeout lags.
+            let is_ahead = tokio::select! {
+                biased;
+                () = tokio::time::sleep_until(since + wait) => false,
+                () = self.voting.is_ahead.notified(), if follows => true,
+            };
             tokio::time::sleep(GRACE).await;
             let vote = self.own_vote();
-            if let Some(heard) = self.last_heard().filter(|heard| *heard > since) {
+            let is_news = |heard: &Instant| if is_ahead { heard.elapsed() < patience.tenure } else { *heard > since };
+            let heard = self.last_heard().filter(is_news);
+            follows = heard.is_some();
+            if let Some(heard) = heard {
                 (since, wait, failed_count) = (heard, random(&patience.follower), 0);
             } else {
                 // After a vote for another node, wait for that node to win.
@@ -149,8 +157,11 @@ impl RaftNode {
     /// node with the longest log might never learn that term.
     pub fn would_vote(&self, question: &VoteQuestion) -> VoteAnswer {
         let (vote, last) = (self.own_vote(), self.log.last_log_id());
-        let granted = !self.has_leader() && question.last_log_id >= last;
-        VoteAnswer::new(vote, last, granted)
+        let (is_free, is_ahead) = (!self.has_leader(), question.last_log_id < last);
+        if is_free && is_ahead {
+            self.voting.is_ahead.notify_waiters();
+        }
+        VoteAnswer::new(vote, last, is_free && !is_ahead)
     }
 
     /// Votes for the candidate, or refuses.

@@ -17,6 +17,7 @@ pub mod transfer;
 use super::peers::addresses::Addresses;
 use super::peers::channel::Caller;
 use super::peers::network::PeerNetwork;
+use super::peers::pace::Demand;
 use super::peers::peer_levels::PeerLevels;
 use super::peers::strangers::Strangers;
 use super::state::history::History;
@@ -82,6 +83,7 @@ pub struct RaftNode {
     pub(super) raft: Raft,
     pub(super) log: LogStore,
     pub(super) network: PeerNetwork,
+    demand: Arc<Demand>,
     pub(super) store: Arc<NodeStore>,
     pub(super) metrics: Metrics,
     /// The same as `leadership`, for tasks that wait for a change.
@@ -130,6 +132,8 @@ pub(super) struct Voting {
     pub stands: AtomicBool,
     /// Since the election timer last looked, the core has got a request for a vote that it grants.
     pub has_voted: AtomicBool,
+    /// Another node would stand for election, but its log is shorter.
+    pub is_ahead: tokio::sync::Notify,
 }
 
 /// What this node remembers from one checkpoint to the next.
@@ -331,6 +335,11 @@ impl RaftNode {
             }
         };
         tokio::time::timeout(READ_INDEX_DEADLINE, round).await.unwrap_or(Err(ReadError::NoQuorum))
+    }
+
+    /// Followers serve reads, so they need each entry and each commit at once.
+    pub(crate) fn hurry_followers(&self) {
+        self.demand.note_read(Instant::now());
     }
 
     /// Waits until this node has applied the log up to `index`.

@@ -157,3 +157,28 @@ async fn a_node_that_votes_while_it_asks_for_votes_does_not_stand_for_election()
     assert!(!raft.node.elect_if(votes).await);
     assert_eq!(raft.node.log.vote(), Some(Vote::new(5, 3)));
 }
+
+#[tokio::test]
+async fn a_node_that_refuses_a_shorter_log_stands_before_its_timeout_unless_it_hears_a_leader() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let raft = follower(dir.path(), Arc::default(), Arc::new(|_, _, _| ())).await;
+    let (node, vote) = (&raft.node, Vote::new_committed(1, 1));
+    let members = Payload::Membership(openraft::Membership::new_with_defaults(vec![[2].into()], [1]));
+    let entries = vec![Entry { log_id: LogId { leader_id: vote.leader_id, index: 0 }, payload: members }];
+    let append = AppendRequest { vote, prev_log_id: None, entries, leader_commit: None };
+    node.raft.append_entries(append).await.expect("runs").expect("appends");
+    tokio::time::pause();
+    let pass = |ms| tokio::time::sleep(Duration::from_millis(ms));
+    pass(1000).await;
+    node.voting.stands.store(true, Ordering::SeqCst);
+    for (silence_ms, term) in [(200, 1), (260, 2)] {
+        node.hear_peer();
+        pass(silence_ms).await;
+        // A question may meet the timer while that reads its messages.
+        for _ in 0..2 {
+            assert!(!node.would_vote(&VoteQuestion::new(Vote::new(2, 3), None)).vote_granted);
+            pass(20).await;
+        }
+        assert_eq!(node.log.vote().map(|vote| vote.leader_id.term), Some(term));
+    }
+}

@@ -9,7 +9,7 @@ use crate::error::{Fatal, LogStoreError, MetadError};
 use crate::raft::peers::addresses::Addresses;
 use crate::raft::peers::channel::Caller;
 use crate::raft::peers::dial::Dial;
-use crate::raft::peers::network::PeerNetwork;
+use crate::raft::peers::network::{PeerNetwork, Replication};
 use crate::raft::state::history::History;
 use crate::raft::state::replay;
 use crate::raft::state::state_machine::{FreshCheckpoint, NodeStore, StateMachine, Witness};
@@ -149,8 +149,8 @@ async fn build(options: &RaftOptions, store: Opening) -> Result<(RaftNode, LogSt
         levels: Arc::default(),
         strangers: Arc::default(),
     };
-    let config = Arc::new(raft_config(&options.timing)?);
-    let raft = Raft::new(options.id, config, network.clone(), log.clone(), machine)
+    let (config, demand) = (Arc::new(raft_config(&options.timing)?), Arc::default());
+    let raft = Raft::new(options.id, config, Replication(network.clone(), Arc::clone(&demand)), log.clone(), machine)
         .await
         .map_err(|error| MetadError::Raft(error.to_string()))?;
     let node = RaftNode {
@@ -165,6 +165,7 @@ async fn build(options: &RaftOptions, store: Opening) -> Result<(RaftNode, LogSt
         raft,
         log: log.clone(),
         network,
+        demand,
         store,
         addresses,
         tenure: Tenure {
@@ -192,6 +193,7 @@ fn voting(timing: &Timing, from: Instant) -> Voting {
         heartbeat_interval: Duration::from_millis(timing.heartbeat_ms),
         stands: AtomicBool::new(false),
         has_voted: AtomicBool::new(false),
+        is_ahead: tokio::sync::Notify::new(),
     }
 }
 

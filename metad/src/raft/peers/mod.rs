@@ -6,6 +6,7 @@ pub mod dial;
 pub mod heartbeat;
 mod line;
 pub mod network;
+pub(super) mod pace;
 pub mod peer_levels;
 pub mod pump;
 pub mod reach;

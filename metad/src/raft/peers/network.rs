@@ -6,6 +6,7 @@ use super::channel::Caller;
 use super::dial::{Dial, PeerChannel, refusal};
 use super::heartbeat::Heartbeats;
 use super::line::Line;
+use super::pace::{Demand, Pace};
 use super::peer_levels::{PeerLevels, levels_in};
 use super::pump::{Pump, network_error, unreachable};
 use super::strangers::Strangers;
@@ -76,13 +77,29 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
         let (open_from, strangers) = (Instant::now(), self.strangers.clone());
         let caller = self.caller_to(target);
         let (frame_bytes, state, levels) = (self.snapshot_frame_bytes, self.state.clone(), self.levels.clone());
-        PeerConnection { target, caller, line, state, levels, open_from, strangers, frame_bytes, heartbeats: None }
+        let (heartbeats, demand) = <_>::default();
+        PeerConnection { target, caller, line, state, levels, open_from, strangers, frame_bytes, heartbeats, demand }
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &BasicNode) -> PeerConnection {
         let mut connection = self.new_client(target, node).await;
         connection.heartbeats = Some(Heartbeats::new(connection.caller.clone(), connection.line.clone()));
         connection
+    }
+}
+
+/// The network for Raft's core, whose append streams know of each other.
+pub(in crate::raft) struct Replication(pub PeerNetwork, pub Arc<Demand>);
+
+impl RaftNetworkFactory<TypeConfig> for Replication {
+    type Network = PeerConnection;
+
+    async fn new_client(&mut self, target: u64, node: &BasicNode) -> PeerConnection {
+        PeerConnection { demand: self.1.clone(), ..self.0.new_client(target, node).await }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, node: &BasicNode) -> PeerConnection {
+        self.0.new_heartbeat_client(target, node).await
     }
 }
 
@@ -99,6 +116,7 @@ pub struct PeerConnection {
     frame_bytes: usize,
     /// Set on connections that carry only heartbeats.
     heartbeats: Option<Heartbeats>,
+    demand: Arc<Demand>,
 }
 
 impl PeerConnection {
@@ -233,8 +251,8 @@ impl NetStreamAppend<TypeConfig> for PeerConnection {
             if opened.is_err() {
                 self.open_from = Instant::now() + BACKOFF;
             }
-            let incoming = opened?;
-            Ok(Box::pin(Pump::new(self.target, requests, outgoing, incoming).map(without_hint)) as BoxStream<'s, _>)
+            let pump = Pump::new(self.target, requests, outgoing, opened?).at(Pace::new(self.demand.clone()));
+            Ok(Box::pin(pump.map(without_hint)) as BoxStream<'s, _>)
         })
     }
 }

@@ -2,8 +2,9 @@
 //! openraft's request stream, which holds the replication lock while it is polled.
 //!
 //! A request without entries only carries the commit index. The pump holds it back for a moment and merges it into the
-//! next append, whose answer counts for both.
+//! next append, whose answer counts for both. `Pace` gathers more.
 
+use super::pace::Pace;
 use crate::raft::convert;
 use crate::raft::types::{LogId, TypeConfig};
 use futures::channel::mpsc;
@@ -40,6 +41,8 @@ pub fn network_error(message: impl ToString) -> RpcError {
 struct Sent {
     /// Set if a held request was merged into this one: the log id that answers the held request.
     merged: Option<Option<LogId>>,
+    /// As `Pace::end_if_small`.
+    end: Option<u64>,
 }
 
 pub struct Pump<S, I = tonic::Streaming<RaftFrame>> {
@@ -53,6 +56,8 @@ pub struct Pump<S, I = tonic::Streaming<RaftFrame>> {
     held: Option<Append>,
     hold_timer: Pin<Box<Sleep>>,
     answer_timer: Pin<Box<Sleep>>,
+    pace: Pace,
+    rest_timer: Pin<Box<Sleep>>,
     /// The second answer, where one answer counts for two requests.
     ready: Option<StreamAppendResult<TypeConfig>>,
     ended: bool,
@@ -74,17 +79,24 @@ where
             held: None,
             hold_timer: Box::pin(tokio::time::sleep(HOLD_MAX)),
             answer_timer: Box::pin(tokio::time::sleep(ANSWER_DEADLINE)),
+            pace: Pace::default(),
+            rest_timer: Box::pin(tokio::time::sleep(Duration::ZERO)),
             ready: None,
             ended: false,
         }
+    }
+
+    pub(super) fn at(self, pace: Pace) -> Pump<S, I> {
+        Pump { pace, ..self }
     }
 
     fn stage(&mut self, request: &Append, merged: Option<Option<LogId>>) {
         if self.sent.is_empty() {
             self.answer_timer.as_mut().reset(Instant::now() + ANSWER_DEADLINE);
         }
-        self.staged.push_back(RaftFrame { data: convert::encode_append(request) });
-        self.sent.push_back(Sent { merged });
+        let data = convert::encode_append(request);
+        self.sent.push_back(Sent { merged, end: Pace::end_if_small(request, data.len()) });
+        self.staged.push_back(RaftFrame { data });
     }
 
     fn release_held(&mut self) {
@@ -93,15 +105,15 @@ where
         }
     }
 
-    fn take_request(&mut self, request: Append) {
+    fn take_request(&mut self, mut request: Append) {
+        self.pace.trim(&mut request, Instant::now());
         if request.entries.is_empty() && self.held.is_none() {
             self.hold_timer.as_mut().reset(Instant::now() + HOLD_MAX);
             self.held = Some(request);
             return;
         }
         match self.held.take() {
-            // The newer request comes from the same leader and starts at the same entry, so it contains all that the
-            // held one said.
+            // The newer request comes from the same leader and starts at the same entry, so its answer fits both.
             Some(held) if held.vote == request.vote && held.prev_log_id == request.prev_log_id => {
                 self.stage(&request, Some(held.prev_log_id));
             }
@@ -117,7 +129,7 @@ where
     fn poll_requests(&mut self, cx: &mut Context<'_>) -> Result<(), RpcError> {
         loop {
             self.poll_staged(cx)?;
-            if !self.staged.is_empty() {
+            if !self.staged.is_empty() || self.poll_rest(cx).is_pending() {
                 return Ok(());
             }
             let Some(requests) = self.requests.as_mut() else {
@@ -136,6 +148,13 @@ where
                 Poll::Pending => return Ok(()),
             }
         }
+    }
+
+    /// openraft puts all entries that have come meanwhile into its next request.
+    fn poll_rest(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let Some(until) = self.pace.rest(Instant::now()) else { return Poll::Ready(()) };
+        self.rest_timer.as_mut().reset(until);
+        self.rest_timer.as_mut().poll(cx)
     }
 
     fn poll_staged(&mut self, cx: &mut Context<'_>) -> Result<(), RpcError> {
@@ -176,6 +195,9 @@ where
             self.answer_timer.as_mut().reset(Instant::now() + ANSWER_DEADLINE);
         }
         let result = convert::decode_append_result(frame.data).map_err(network_error)?;
+        if let Some(end) = sent.end.filter(|_| result.is_ok()) {
+            self.pace.answered(end, Instant::now());
+        }
         Ok(match (sent.merged, &result) {
             (Some(merged), Ok(_)) => {
                 self.ready = Some(result);
@@ -220,8 +242,10 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::raft::peers::pace::Demand;
     use crate::raft::types::{Entry, Payload, Vote};
     use futures::stream;
+    use std::sync::Arc;
 
     #[tokio::test(start_paused = true)]
     async fn a_stream_without_requests_ends_although_its_peer_is_silent() {
@@ -242,5 +266,86 @@ mod tests {
         let (outgoing, _sent) = mpsc::channel(8);
         let pump = Pump::new(2, requests, outgoing, Box::pin(slow.chain(stream::pending())));
         assert_eq!(pump.map(|answer| answer.is_ok()).collect::<Vec<_>>().await, [true, true, true, true, true, false]);
+    }
+
+    /// One stream, with the test as openraft and as the follower.
+    struct Ends {
+        pump: Pump<mpsc::UnboundedReceiver<Append>, mpsc::UnboundedReceiver<Result<RaftFrame, tonic::Status>>>,
+        requests: mpsc::UnboundedSender<Append>,
+        wire: mpsc::Receiver<RaftFrame>,
+        answers: mpsc::UnboundedSender<Result<RaftFrame, tonic::Status>>,
+    }
+
+    impl Ends {
+        fn new(demand: &Arc<Demand>) -> Ends {
+            let ((requests, asked), (answers, incoming)) = (mpsc::unbounded(), mpsc::unbounded());
+            let (outgoing, wire) = mpsc::channel(8);
+            Ends {
+                pump: Pump::new(2, asked, outgoing, incoming).at(Pace::new(demand.clone())),
+                requests,
+                wire,
+                answers,
+            }
+        }
+
+        /// All entries before these are committed.
+        fn ask(&mut self, indexes: std::ops::Range<u64>) -> &mut Ends {
+            let vote = Vote::new_committed(1, 1);
+            let id = |index| LogId { leader_id: vote.leader_id, index };
+            let before = Some(id(indexes.start - 1));
+            let entries = indexes.map(|index| Entry { log_id: id(index), payload: Payload::Blank }).collect();
+            let request = Append { vote, prev_log_id: before, entries, leader_commit: before };
+            self.requests.unbounded_send(request).expect("is open");
+            self
+        }
+
+        async fn answer(&mut self) {
+            let answer = RaftFrame { data: convert::encode_append_result(&Ok(None)) };
+            self.answers.unbounded_send(Ok(answer)).expect("is open");
+            assert!(self.pump.next().await.is_some_and(|answer| answer.is_ok()));
+        }
+
+        /// After how many milliseconds the follower gets a request, and its commit index.
+        async fn arrival(&mut self) -> (u128, Option<u64>) {
+            let began = Instant::now();
+            let frame = tokio::select! {
+                frame = self.wire.next() => frame.expect("is open"),
+                _ = self.pump.by_ref().count() => panic!("nothing is sent"),
+            };
+            let request = convert::decode_append(frame.data).expect("decodes");
+            (began.elapsed().as_millis(), request.leader_commit.map(|id| id.index))
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn entries_and_commits_are_gathered_only_while_no_client_waits_for_them() {
+        for has_readers in [false, true] {
+            let demand = Arc::<Demand>::default();
+            let (mut first, mut second) = (Ends::new(&demand), Ends::new(&demand));
+            if has_readers {
+                demand.note_read(Instant::now());
+            }
+            assert_eq!([first.ask(1..2).arrival().await, second.ask(1..2).arrival().await], [(0, Some(0)); 2]);
+            first.answer().await;
+            assert_eq!(first.ask(2..3).arrival().await, (0, has_readers.then_some(1)));
+            second.answer().await;
+            assert_eq!(second.ask(2..3).arrival().await, (if has_readers { 0 } else { 10 }, Some(1)));
+            // The first one stalls, so the second takes its place.
+            second.answer().await;
+            assert_eq!(second.ask(3..4).arrival().await.0, 0);
+            second.answer().await;
+            assert_eq!(second.ask(4..4).arrival().await, (5, Some(3)), "the last commit is told");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_follower_that_catches_up_does_not_rest() {
+        let demand = Arc::default();
+        Ends::new(&demand).ask(9000..9001).arrival().await;
+        let mut behind = Ends::new(&demand);
+        for from in [1, 1001] {
+            assert_eq!(behind.ask(from..from + 1000).arrival().await.0, 0);
+            behind.answer().await;
+        }
     }
 }

@@ -219,6 +219,7 @@ impl Raft for PeerServer {
 
     async fn read_index(&self, request: Request<ReadIndexRequest>) -> Result<Response<ReadIndexReply>, Status> {
         self.0.admit(request.metadata())?;
+        self.0.node.hurry_followers();
         let index = self.0.gate.undisputed().await.map_err(|error| Status::unavailable(error.to_string()))?;
         Ok(Response::new(ReadIndexReply { index }))
     }
