@@ -46,6 +46,8 @@ use tonic::transport::Server;
 
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Each frame costs its sender a system call, and by default has 16 KiB.
+const HTTP2_FRAME_BYTES: u32 = 256 << 10;
 const HANDOVER_DEADLINE: Duration = Duration::from_secs(1);
 /// Time to send what is queued on streams when the node stops.
 const DRAIN: Duration = Duration::from_millis(100);
@@ -58,6 +60,7 @@ fn server_builder() -> Server {
     Server::builder()
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_frame_size(HTTP2_FRAME_BYTES)
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
 }

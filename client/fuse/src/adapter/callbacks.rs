@@ -130,7 +130,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let work = move |vfs: Arc<Vfs<M>>| async move {
             as_allowed((&vfs, caller), Judged::Inode(ino), |caller| vfs.setattr(caller, ino, set.clone())).await
         };
-        self.run(Needs::Data, (req, "setattr", ino), reply, work, self.with_lifetime(View::attr));
+        self.run_commit((req, "setattr", ino), reply, work, self.with_lifetime(View::attr));
     }
 
     fn readlink(&self, req: &Request, ino: INodeNo, reply: ReplyData) {
@@ -328,13 +328,13 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let (fh, owner) = (Fh(fh.0), owner.0);
         self.vfs.note_closer(fh, req.pid());
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.close(fh, owner).await };
-        self.run(Needs::Data, (req, "flush", self.ino(ino)), reply, work, View::empty);
+        self.run_commit((req, "flush", self.ino(ino)), reply, work, View::empty);
     }
 
     fn fsync(&self, req: &Request, ino: INodeNo, fh: FileHandle, _datasync: bool, reply: ReplyEmpty) {
         let fh = Fh(fh.0);
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.fsync(fh).await };
-        self.run(Needs::Data, (req, "fsync", self.ino(ino)), reply, work, View::empty);
+        self.run_commit((req, "fsync", self.ino(ino)), reply, work, View::empty);
     }
 
     fn release(
@@ -609,6 +609,6 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
             let len = space::copy_len(len, flags)?;
             vfs.copy_file_range(caller, from, to, len).await
         };
-        self.run(Needs::Data, (req, "copy_file_range", self.ino(ino_out)), reply, work, space::copied);
+        self.run_commit((req, "copy_file_range", self.ino(ino_out)), reply, work, space::copied);
     }
 }

@@ -37,6 +37,15 @@ impl Runtimes {
             runtime.spawn(work);
         }
     }
+
+    /// Wherever `work` runs, the tasks that it starts go to the runtime for data.
+    pub(super) fn with_data_tasks<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+        let (data, mut work) = (self.data.clone(), Box::pin(work));
+        std::future::poll_fn(move |context| {
+            let _inside = data.enter();
+            work.as_mut().poll(context)
+        })
+    }
 }
 
 #[cfg(test)]
@@ -57,6 +66,16 @@ mod tests {
         let (done, ended) = mpsc::channel();
         runtimes.drive(Needs::Names, async move { done.send(std::thread::current().id()).unwrap_or_default() });
         assert_eq!(ended.try_recv(), Ok(std::thread::current().id()));
+    }
+
+    #[test]
+    fn the_uploads_of_a_commit_stay_off_the_thread_for_names() {
+        let ((names, _), (data, runtimes)) = (runtime(), runtime());
+        names.block_on(runtimes.with_data_tasks(async {
+            tokio::task::yield_now().await;
+            tokio::spawn(std::future::pending::<()>());
+        }));
+        assert_eq!([&names, &data].map(|runtime| runtime.metrics().num_alive_tasks()), [0, 1]);
     }
 
     #[test]

@@ -139,6 +139,17 @@ impl<M: MetaApi> Adapter<M> {
         });
     }
 
+    /// The same for work that starts uploads at most, and then waits for the cluster.
+    pub(super) fn run_commit<T: Send, R: Refuse, F: Future<Output = Result<T, ClientError>> + Send + 'static>(
+        &self,
+        asked: Asked<'_>,
+        reply: R,
+        work: impl FnOnce(Arc<Vfs<M>>) -> F,
+        done: impl FnOnce(View, R, T) + Send + 'static,
+    ) {
+        self.run(Needs::Names, asked, reply, |vfs| self.runtimes.with_data_tasks(work(vfs)), done);
+    }
+
     /// The same for directory listings, whose work fills the reply itself.
     pub(super) fn run_listing<R, F>(
         &self,
