@@ -32,8 +32,9 @@ use prost::Message;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A stream with many queries, such as of large directories, lets others go first after this time.
-const ANSWER_BUDGET: Duration = Duration::from_millis(2);
+/// A stream with many queries, such as of large directories, lets others go first after this time. A request
+/// waits for one such turn of each busy stream on its way in, and again on its way out.
+const TURN: Duration = Duration::from_micros(300);
 /// Most queries that wait for a quorum round. Beyond it, clients are told to retry.
 const WAITING_MAX: usize = 65_536;
 /// Most bytes of a follower's answers that wait. Beyond it, clients are told to ask the leader.
@@ -232,7 +233,7 @@ impl ReadGate {
                 Some((outbox, responses)) if Arc::ptr_eq(outbox, &ask.outbox) => responses.extend(response),
                 _ => self.flush(answered.replace((ask.outbox.clone(), Vec::from_iter(response))), undisputed),
             }
-            if started.elapsed() > ANSWER_BUDGET {
+            if started.elapsed() > TURN {
                 self.flush(answered.take(), undisputed);
                 ask.outbox.wait_for_sending().await;
                 tokio::task::yield_now().await;
