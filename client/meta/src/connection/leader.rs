@@ -4,7 +4,7 @@
 
 use super::link::{Link, Outbound};
 use super::nodes::Way;
-use super::pace::{Said, crowd_factor, handshake_patience, pause};
+use super::pace::{LARGE_CROWD, Said, crowd_factor, handshake_patience, pause};
 use crate::transport::channel::{self, AttachError};
 use futures::StreamExt;
 use futures::future::{BoxFuture, OptionFuture};
@@ -75,12 +75,24 @@ pub(super) async fn search(
         link.nodes.learn(&hint);
     }
     let started = Instant::now();
-    let (asked, named, newly_named, direct) = <_>::default();
-    let factor = crowd_factor(link.core.lock().crowd);
+    let (asked, named, newly_named, direct, announcers) = <_>::default();
+    let crowd = link.core.lock().crowd;
+    let factor = crowd_factor(crowd);
     let relays = Relays::from_now(factor);
-    let mut search =
-        Search { link, suspect, started, factor, asked, named, newly_named, direct, relays, suspect_leads: false };
-    if has_time && factor > 1 {
+    let mut search = Search {
+        link,
+        suspect,
+        started,
+        factor,
+        asked,
+        named,
+        newly_named,
+        direct,
+        announcers,
+        relays,
+        suspect_leads: false,
+    };
+    if has_time && crowd >= LARGE_CROWD {
         search.ask_in_turn();
     }
     search.run().await
@@ -131,6 +143,8 @@ struct Search<'a> {
     /// Ends the pause of a node that is named for the first time.
     newly_named: watch::Sender<String>,
     direct: Rounds,
+    /// Nodes whose last answer was that they will announce the next leader.
+    announcers: BTreeSet<String>,
     relays: Relays,
     /// The suspect's last answer was that it leads. So it is only slow, and a relay would not help.
     suspect_leads: bool,
@@ -237,15 +251,23 @@ impl Search<'_> {
                 (if error == AttachError::Silent { Said::Slow } else { Said::Refused }, None)
             }
         };
-        let said = if way == Way::Relayed { Said::Slow } else { said };
+        let said = if way == Way::Relayed { Said::Slow } else { self.note(&addr, said) };
         let (least, most) = match reads {
             true => (READER_PAUSE, READER_PAUSE),
             false => pause(said, self.started.elapsed(), count, rand::random()),
         };
-        let most = if said == Said::Refused { most * self.factor } else { most };
+        let most = if matches!(said, Said::Refused | Said::Dispensable) { most * self.factor } else { most };
         let named = (way == Way::Direct).then(|| self.newly_named.subscribe());
         self.ask_after(way, addr, count.saturating_add(1), Some(Pause { least, most, held, named }));
         None
+    }
+
+    fn note(&mut self, addr: &str, said: Said) -> Said {
+        match said {
+            Said::WillAnnounce => self.announcers.insert(addr.to_owned()),
+            _ => self.announcers.remove(addr),
+        };
+        if said == Said::Refused && !self.announcers.is_empty() { Said::Dispensable } else { said }
     }
 
     fn learn_from(&mut self, addr: &str, welcome: &pb::Welcome) {

@@ -14,7 +14,9 @@ const SLOW: (Duration, Duration) = (Duration::from_millis(200), Duration::from_m
 const WILL_ANNOUNCE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(8));
 
 const HANDSHAKE: (Duration, Duration) = (Duration::from_secs(8), Duration::from_secs(32));
-const CROWD_A_FACTOR: u32 = 500;
+/// From so many clients on, the handshakes of idle ones are worth sparing.
+pub const LARGE_CROWD: u32 = 500;
+const SMALL_CROWD: u32 = 20;
 const CROWD_FACTOR_MAX: u32 = 32;
 const IDLE_PAUSE_A_CLIENT: Duration = Duration::from_millis(3);
 const IDLE_PAUSES_A_TIMEOUT: u32 = 2;
@@ -28,6 +30,8 @@ pub enum Said {
     NotLeader,
     /// The node is down, or refuses this client.
     Refused,
+    /// The same, while another node will announce the next leader.
+    Dispensable,
     /// The node may be overloaded: it is silent, leads and answers late, or cannot relay.
     Slow,
 }
@@ -39,6 +43,7 @@ pub fn pause(said: Said, searched: Duration, count: u32, jitter: f32) -> (Durati
         Said::WillAnnounce => doubled(WILL_ANNOUNCE, count),
         Said::NotLeader => Duration::ZERO,
         Said::Refused => (searched / REFUSED_DIVISOR).min(REFUSED_MAX),
+        Said::Dispensable => REFUSED_MAX,
         Said::Slow => doubled(SLOW, count),
     };
     (least, most.mul_f32(0.5 + jitter / 2.0).max(least))
@@ -57,7 +62,7 @@ pub fn handshake_patience(count: u32) -> Duration {
 /// How many times as long a client waits for a node that is down, and for a leader before it asks for a relay. In a
 /// crowd, each such attempt takes time from the greetings that all are waiting for.
 pub fn crowd_factor(crowd: u32) -> u32 {
-    (1 + crowd / CROWD_A_FACTOR).min(CROWD_FACTOR_MAX)
+    (1 + (crowd / SMALL_CROWD).isqrt()).min(CROWD_FACTOR_MAX)
 }
 
 /// How long an idle client waits before it searches, so that busy ones come first. The others follow at 333 a
@@ -90,7 +95,7 @@ mod tests {
 
     #[test]
     fn only_a_node_that_cannot_announce_a_leader_is_asked_a_hundred_times_a_second() {
-        assert!(rounds(Said::NotLeader) >= 200);
+        assert!(rounds(Said::NotLeader) >= 200 && rounds(Said::Dispensable) < 12);
         assert!(rounds(Said::Refused) < 50 && rounds(Said::Slow) <= 4 && rounds(Said::WillAnnounce) <= 2);
     }
 
