@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """Programs that read in no simple order, cold from the distant store of cold.py: seconds, and MiB that the store sends.
-Needs root, HOLDFAST_META, the example far_store in $BIN/examples, and a Python with torch and transformers.
+Needs root, HOLDFAST_META, the example far_store in $BIN/examples, and a Python with torch, transformers and lmdb.
 
 usage: any_order.py MODEL [FLAG...]     MODEL is a directory with google/flan-t5-base; the flags are for the mount
 """
@@ -25,6 +25,17 @@ file = safetensors.safe_open("model/model.safetensors", "pt")
 names = Random(1).sample(file.keys(), len(file.keys()))
 ThreadPool(4).map(lambda name: file.get_tensor(name).clone().shape, names, 1)
 """
+# numpy copies under the interpreter's lock, so these threads wait one after the other.
+ARRAYS = TENSORS.replace('"pt"', '"np"').replace(".clone()", "")
+MAKE_RECORDS = """
+import lmdb, os
+with lmdb.open("records", map_size=1 << 30).begin(write=True) as new:
+    for number in range(15_000): new.put(b"%08d" % number, os.urandom(20_000))
+"""
+RECORDS = """
+with lmdb.open("records", readonly=True, lock=False, readahead=False).begin() as records:
+    for number in Random(1).sample(range(15_000), 15_000): records.get(b"%08d" % number)
+"""
 SAMPLES = """
 def samples(seed):
     file, dice = os.open("samples", os.O_RDONLY), Random(seed)
@@ -40,6 +51,8 @@ WORKS = {
     "from_pretrained, one forward pass": (TORCH, f"options = {{}}{FORWARD}"),
     "the same with bfloat16": (TORCH, f"options = {{'dtype': torch.bfloat16}}{FORWARD}"),
     "its tensors by four threads": (TORCH, TENSORS),
+    "the same for numpy": ("import numpy, safetensors", ARRAYS),
+    "an LMDB of 300 MiB, shuffled": ("import lmdb", RECORDS),
     "8 000 samples of 20 KB": ("", SAMPLES),
     "every eighth of 1 200 files": ("", "for number in range(3, 1200, 8): open(f'chunks/{number}', 'rb').read()"),
     "import pandas, scipy.stats": ("import sys; sys.path.insert(0, 'site')", "import pandas, scipy.stats"),
@@ -62,6 +75,7 @@ with tempfile.TemporaryDirectory() as scratch:
     for tests in list((base / "files/site").rglob("tests")):
         shutil.rmtree(tests, ignore_errors=True)
     shutil.copytree(sys.argv[1], base / "files/model")
+    run(sys.executable, "-c", MAKE_RECORDS, cwd=base / "files")
     write(base / "files/samples", 400 * MIB)
     for number in range(1200):
         write(base / f"files/chunks/{number}", MIB // 4)

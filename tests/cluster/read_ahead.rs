@@ -2,17 +2,21 @@
 
 use crate::disk_cache::{cached, json, mount_with};
 use crate::encryption::{format, new_key};
+use holdfast_tests::faulty_http::{Fault, FaultyHttp};
 use holdfast_tests::files::files_below;
 use holdfast_tests::mapping::Mapping;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, wait_for};
+use holdfast_tests::s3::S3Server;
 use holdfast_tests::shared;
+use holdfast_tests::stores::StoreConfig;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, RngCore, SeedableRng};
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 const MIB: usize = 1 << 20;
 const SMALL_BYTES: usize = 70_000;
@@ -250,4 +254,48 @@ fn compressed_and_encrypted_blocks_are_guessed_and_a_lost_one_fails_only_its_own
     assert!(counts(&mount).used >= 15 * MIB && !mount.log_text().contains(&objects[lost].1), "{}", mount.log_text());
     assert!(file.read_exact_at(&mut [0; 10], lost_at as u64).is_err());
     check_at(&file, &bytes, 22 * MIB, MIB);
+}
+
+/// A volume whose store answers each read late.
+fn distant(name: &str) -> (String, (S3Server, FaultyHttp)) {
+    let (server, meta) = (S3Server::start(), shared::cluster().meta(name));
+    let proxy = FaultyHttp::start(server.port(), false);
+    StoreConfig::s3(&server).through(proxy.port).format(&meta, &["--inline-max", "0"]).ok("format");
+    proxy.inject("GET", "chunks", Fault::Slow(Duration::from_millis(30)), u32::MAX);
+    (meta, (server, proxy))
+}
+
+fn shuffled(count: usize) -> Vec<usize> {
+    let mut numbers = Vec::from_iter(0..count);
+    numbers.shuffle(&mut StdRng::seed_from_u64(1));
+    numbers
+}
+
+/// The mount has never measured a read of one part.
+#[test]
+fn waits_pay_for_a_shuffled_directory_whose_files_are_longer_than_a_part() {
+    let (meta, _store) = distant("ahead-directory");
+    write_small(&Mount::start(&meta), 60);
+    let mount = Mount::start(&meta);
+    check_small(&mount, shuffled(60));
+    assert_guessed(&mount, 60 * SMALL_BYTES, 60);
+}
+
+#[test]
+fn shuffled_pages_of_a_mapping_and_shuffled_tensors_of_a_large_file_are_fetched_early() {
+    let ((meta, _store), bytes) = (distant("ahead-shuffled"), content(128 * MIB, 0));
+    fs::write(Mount::start(&meta).path("f"), &bytes).expect("writes");
+    let mount = Mount::start(&meta);
+    let mut mapping = Mapping::of(&File::options().read(true).write(true).open(mount.path("f")).expect("opens"));
+    // SAFETY: the range is the mapping, and the advice changes none of its bytes.
+    assert_eq!(unsafe { libc::madvise(mapping.bytes().as_mut_ptr().cast(), bytes.len(), libc::MADV_RANDOM) }, 0);
+    assert!(shuffled(2048)[..30].iter().all(|part| mapping.bytes()[part << 16] == bytes[part << 16]));
+    let paged = counts(&mount);
+    assert!(paged.used + paged.held > 100 * MIB, "{paged:?}");
+
+    let mount = Mount::start_with(&meta, &["--cache-size", "96MiB"]);
+    let file = File::open(mount.path("f")).expect("opens");
+    shuffled(42).into_iter().for_each(|tensor| check_at(&file, &bytes, tensor * 3 * MIB, 3 * MIB));
+    let loaded = counts(&mount);
+    assert!(loaded.used > bytes.len() / 2 && loaded.fetched < 3 * bytes.len(), "{loaded:?}");
 }

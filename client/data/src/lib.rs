@@ -89,6 +89,7 @@ pub struct OpenFile {
     /// The directory of the file at the open. 0: it has names in several.
     dir: u64,
     read_bytes: AtomicU64,
+    lone_pages_count: AtomicU64,
     /// There were writes through this handle since its last successful flush.
     wrote: AtomicBool,
 }
@@ -225,6 +226,7 @@ impl<M: MetaApi> Data<M> {
             inode,
             dir: attr.parent,
             read_bytes: AtomicU64::new(0),
+            lone_pages_count: AtomicU64::new(0),
             wrote: false.into(),
         })
     }

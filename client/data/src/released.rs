@@ -37,7 +37,8 @@ impl<M: MetaApi> Data<M> {
     /// `last_flush` by inode, for a caller with a lock.
     pub async fn last_flush_ino(&self, ino: u64) -> Result<(), ClientError> {
         let Some(inode) = self.inode(ino) else { return Ok(()) };
-        let file = OpenFile { ino, inode, dir: 0, read_bytes: 0.into(), wrote: false.into() };
+        let file =
+            OpenFile { lone_pages_count: 0.into(), ino, inode, dir: 0, read_bytes: 0.into(), wrote: false.into() };
         self.save(&file, Unsaved::Goes).await.map(drop)
     }
 

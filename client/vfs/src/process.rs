@@ -105,6 +105,12 @@ pub(crate) fn is_visible(thread: u32) -> bool {
     fs::exists(format!("/proc/{thread}")).unwrap_or(false)
 }
 
+/// Whether a thread waits outside of any system call. Only root is told. It waits as `stat_field` does.
+pub(crate) fn waits_in_fault(thread: u32) -> bool {
+    const PATIENCE: Duration = Duration::from_millis(20);
+    waiting_call(thread, PATIENCE).is_some_and(|call| call.starts_with("-1 "))
+}
+
 fn waiting_call(waiting_thread: u32, patience: Duration) -> Option<String> {
     let began = Instant::now();
     loop {

@@ -29,6 +29,8 @@ const LOST_MAX: usize = 4096;
 const ON_DISK_MAX: usize = 1 << 18;
 /// Bytes on their way to the disk. Its queue takes them all.
 const TO_DISK_BYTES_MAX: usize = 48 << 20;
+/// Of a block that is hurried.
+const TRANSFER_BYTES: u32 = 1 << 20;
 
 /// None: the bytes are missing or damaged, or the guess was given up.
 type Fetched = Result<Option<Bytes>, ObjectError>;
@@ -88,6 +90,16 @@ impl Guesses {
 
     /// Begins to fetch a range of a block, unless it is here or on its way. False: the budget has no room.
     pub fn begin(self: &Arc<Self>, block: Block, range: Range<u32>, manner: Manner, bet: Bet) -> bool {
+        self.begin_by(1, block, range, manner, bet)
+    }
+
+    /// The same for a whole block, by several transfers side by side: each has a limited speed.
+    #[doc(hidden)]
+    pub fn hurry(self: &Arc<Self>, block: Block, bet: Bet) {
+        self.begin_by(block.len.div_ceil(TRANSFER_BYTES), block, 0..block.len, Manner::Whole, bet);
+    }
+
+    fn begin_by(self: &Arc<Self>, transfers: u32, block: Block, range: Range<u32>, manner: Manner, bet: Bet) -> bool {
         let (mut state, now) = (self.state.lock(), self.began.elapsed());
         if state.ledger.find(block.id, &range).is_some() || self.parts.has(block, &range) {
             return true;
@@ -96,7 +108,7 @@ impl Guesses {
         let key = (block.id, range.start, range.end);
         let Some(gone) = state.ledger.room_for(len_of(key), now) else { return false };
         gone.into_iter().for_each(|key| state.give_up(key));
-        state.ledger.insert(key, bet, now, |number| self.launch(block, key, number));
+        state.ledger.insert(key, bet, now, |number| self.launch(transfers, block, key, number));
         self.borrow_memory(&state);
         if !std::mem::replace(&mut state.is_swept, true) {
             tokio::spawn(self.stop.clone().run_until_cancelled_owned(sweep(Arc::downgrade(self))));
@@ -175,13 +187,13 @@ impl Guesses {
         Some((key.1, std::future::ready(Ok(Some(bytes))).boxed().shared()))
     }
 
-    fn launch(self: &Arc<Self>, block: Block, key: Key, number: u64) -> Flight {
+    fn launch(self: &Arc<Self>, transfers: u32, block: Block, key: Key, number: u64) -> Flight {
         let (this, wanted, stop) = (self.clone(), CancellationToken::new(), self.stop.child_token());
         let (is_wanted, _ends_task) = (wanted.clone(), stop.clone().drop_guard());
         let pin = self.blocks.store.imports.pin(block.id.slice_id);
         let task = tokio::spawn(async move {
             let _pin = pin;
-            let fetch = as_guess(is_wanted, this.fetch(block, key.1..key.2));
+            let fetch = as_guess(is_wanted, this.fetch(transfers, block, key.1..key.2));
             let fetched = stop.run_until_cancelled(fetch).await.unwrap_or(Ok(None));
             this.arrived(key, number, fetched.clone().ok().flatten());
             fetched
@@ -190,8 +202,13 @@ impl Guesses {
         Flight { block, fetch, bytes: None, wanted, _ends_task }
     }
 
-    async fn fetch(&self, block: Block, range: Range<u32>) -> Fetched {
+    async fn fetch(&self, transfers: u32, block: Block, range: Range<u32>) -> Fetched {
         let fetched = match range.len() == block.len as usize {
+            true if transfers > 1 => {
+                let border = |number: u32| u64::from(block.len.min(number * TRANSFER_BYTES));
+                let get = |number| self.blocks.store.get_range(block.name(), border(number)..border(number + 1));
+                futures::future::try_join_all((0..transfers).map(get)).await.map(|pieces| pieces.concat().into())
+            }
             true => self.blocks.store.get(block.name()).await,
             false => return self.parts.fetch(block, range).await,
         };

@@ -125,6 +125,15 @@ impl<M: MetaApi> Guesser<M> {
         })
     }
 
+    /// Begins to fetch blocks that their reader is about to wait for.
+    pub(crate) fn hurry(&self, reader: u64, spans: &[Span]) {
+        for span in spans {
+            if let Source::Block(block, _) = span.source {
+                self.guesses.hurry(block, Bet { reader, range: span.range.clone() });
+            }
+        }
+    }
+
     /// Takes the slices that were learnt of a file, if they are of this data version.
     pub(crate) fn take_slices(&self, ino: u64, version: u64) -> Option<SliceMap> {
         let list = self.lists.lock().remove(&ino)?;

@@ -26,6 +26,12 @@ use std::time::Duration;
 /// How long a store takes for a block, until that is measured: as a cloud's does.
 const FETCH_TIME: Duration = Duration::from_millis(60);
 
+/// A block that comes faster is not worth several requests.
+const HURRY_FROM: Duration = Duration::from_millis(20);
+
+/// Fewer single pages are the gaps that the read-ahead of the kernel leaves.
+const LONE_PAGES_MIN: u64 = 8;
+
 /// A shorter read has not waited for a store.
 const WAIT_MIN: Duration = Duration::from_millis(2);
 
@@ -63,6 +69,19 @@ impl<M: MetaApi> Data<M> {
         Reading { dir: file.dir, begins, bytes, is_whole: before + len >= size }
     }
 
+    /// The kernel fills a single page. `is_fault` may block, so it is asked in the background, and ever more seldom.
+    #[doc(hidden)]
+    pub fn count_lone_page(&self, file: &OpenFile, is_fault: impl FnOnce() -> bool + Send + 'static) {
+        let (count, ino) = (file.lone_pages_count.fetch_add(1, Relaxed), file.ino);
+        if count >= LONE_PAGES_MIN
+            && count.is_power_of_two()
+            && self.size(file) > pattern::WINDOW_BYTES_MIN
+            && let Some(data) = self.me.upgrade()
+        {
+            tokio::task::spawn_blocking(move || is_fault().then(|| data.planner.lock().on_lone_fault(ino)));
+        }
+    }
+
     /// Begins the guesses that follow from a read. Returns how the read itself fetches.
     pub(crate) fn read_ahead(&self, file: &OpenFile, plan: &[Span], read: Range<u64>, size: u64) -> Manner {
         // Most files are small, and leave nothing to guess.
@@ -78,6 +97,10 @@ impl<M: MetaApi> Data<M> {
             planner.on_read(about, read.clone(), self.began.elapsed(), fetch_time.unwrap_or(FETCH_TIME))
         };
         plan.iter().filter_map(|span| span.block_within(&advice.spent)).for_each(|id| self.blocks.cache.retire(id));
+        if let Some(Range { start, end }) = advice.urgent.filter(|_| fetch_time.is_some_and(|time| time > HURRY_FROM)) {
+            let known = self.plan_now(ino, &file.inode.state.lock(), start, end - start);
+            self.guesser.hurry(ino, known.as_ref().map_or(plan, |(spans, _)| spans));
+        }
         for range in advice.guesses {
             let is_backward = range.end <= read.start;
             let known = self.plan_now(ino, &file.inode.state.lock(), range.start, range.end - range.start);
@@ -102,10 +125,12 @@ impl<M: MetaApi> Data<M> {
         }
     }
 
-    /// The bytes that are worth as much as one wait for the store.
+    /// The bytes that are worth as much as one wait for the store, by the shortest reads that it has served.
     #[doc(hidden)]
     pub fn bytes_a_wait(&self) -> u64 {
-        waits::worth(self.blocks.store.read_time(PART_BYTES.into()).unwrap_or_default().min(FETCH_TIME))
+        let lengths = std::iter::successors(Some(PART_BYTES), |len| (*len < self.config.block_bytes).then(|| 2 * len));
+        let wait = lengths.into_iter().find_map(|len| self.blocks.store.read_time(len.into()));
+        waits::worth(wait.unwrap_or_default().min(2 * FETCH_TIME))
     }
 
     fn guess(&self, ino: u64, mut spans: Vec<Span>, manner: Manner, is_backward: bool) {

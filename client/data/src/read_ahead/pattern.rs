@@ -33,6 +33,8 @@ const ALONE_BYTES: u64 = 8 * LEADS_BYTES;
 const REPEATED_BYTES_MAX: u64 = 4 << 20;
 /// A run that ends within so many bytes is short: whole blocks would be mostly waste.
 const SHORT_BYTES: u64 = 3 << 19;
+/// Memory holds too little of a shuffled file that is more times as large.
+const SHUFFLED_CACHES_MAX: u64 = 4;
 
 /// What the mount allows one file now.
 #[derive(Clone, Copy, Debug)]
@@ -57,6 +59,8 @@ pub struct Advice {
     pub manner: Manner,
     /// The most urgent one first.
     pub guesses: Vec<Range<u64>>,
+    /// The read, and what its reader will wait for next unless that is here.
+    pub urgent: Option<Range<u64>>,
     /// Bytes around the read that the cache need not keep.
     pub spent: Range<u64>,
 }
@@ -87,6 +91,10 @@ pub struct Pattern {
     has_loader: bool,
     /// It had left many holes before anybody filled one. So that is its own next pass, and no slower process.
     makes_passes: bool,
+    /// It has a mapping whose faults bring one page each.
+    pub is_paged: bool,
+    /// Its reader has no order, and has paid for as much of it as memory holds.
+    is_shuffled: bool,
     /// Its last read was followed by whole blocks, and was not the end.
     pub is_streaming: bool,
 }
@@ -116,24 +124,33 @@ impl Pattern {
         let loading = self.loading(&run);
         let is_asked = (has_waited || len >= STREAM_BYTES_MIN) && (!self.has_loader || self.makes_passes);
         let paid = is_asked.then(|| self.waits.paid(&self.read, &read, self.size)).flatten();
-        let (manner, wanted) =
-            if let Some(paid) = paid.filter(|_| self.wasted <= self.read.bytes().max(terms.cache_bytes / 4)) {
-                (Manner::Whole, self.for_any_order(&run, window.max(paid), has_waited, terms))
-            } else if let Some(evidence) = loading {
-                (Manner::Whole, self.for_loader(&run, window.min(evidence * terms.stake), terms))
-            } else if let Some(stride) = run.stride() {
-                (Manner::Exact, strides(&run, stride, window.min(terms.share), terms.stake))
-            } else if let Some(usual) = self.short_bytes(&run, terms) {
-                let rest = run.range.end..run.first + usual;
-                (Manner::Exact, Vec::from_iter((len >= STREAM_BYTES_MIN && terms.share > 0).then_some(rest)))
-            } else if run.is_stream() || (len >= LONG_BYTES && self.runs.usual_bytes() > 2 * LONG_BYTES) {
-                let window = window.min(terms.share / self.runs.streams().max(1));
-                (Manner::Whole, vec![beyond(&run, self.earned(&run, window, terms), run.is_backward, terms)])
-            } else {
-                (if read.start == 0 { Manner::Whole } else { Manner::Sparing }, Vec::new())
-            };
+        let is_thrifty = self.wasted <= self.read.bytes().max(terms.cache_bytes / 4);
+        self.is_shuffled |= has_waited && self.has_paid_for_memory(terms);
+        if self.is_shuffled && is_thrifty {
+            let is_long = len >= STREAM_BYTES_MIN;
+            let end = ahead_of_shuffled(&run, terms).end.clamp(read.end, read.end + terms.block_bytes).min(self.size);
+            let urgent = is_long.then_some(read.start..end);
+            let guesses = if has_waited || is_long { self.for_shuffled(&run, has_waited, terms) } else { Vec::new() };
+            self.is_streaming = self.read.bytes() < self.size;
+            return Advice { manner: Manner::Whole, guesses, urgent, spent };
+        }
+        let (manner, wanted) = if let Some(paid) = paid.filter(|_| is_thrifty) {
+            (Manner::Whole, self.for_any_order(&run, window.max(paid), has_waited, terms))
+        } else if let Some(evidence) = loading {
+            (Manner::Whole, self.for_loader(&run, window.min(evidence * terms.stake), terms))
+        } else if let Some(stride) = run.stride() {
+            (Manner::Exact, strides(&run, stride, window.min(terms.share), terms.stake))
+        } else if let Some(usual) = self.short_bytes(&run, terms) {
+            let rest = run.range.end..run.first + usual;
+            (Manner::Exact, Vec::from_iter((len >= STREAM_BYTES_MIN && terms.share > 0).then_some(rest)))
+        } else if run.is_stream() || (len >= LONG_BYTES && self.runs.usual_bytes() > 2 * LONG_BYTES) {
+            let window = window.min(terms.share / self.runs.streams().max(1));
+            (Manner::Whole, vec![beyond(&run, self.earned(&run, window, terms), run.is_backward, terms)])
+        } else {
+            (if read.start == 0 { Manner::Whole } else { Manner::Sparing }, Vec::new())
+        };
         self.is_streaming = manner == Manner::Whole && self.size > terms.block_bytes && self.read.bytes() < self.size;
-        Advice { manner, guesses: self.take_new(wanted), spent }
+        Advice { manner, guesses: self.take_new(wanted), urgent: None, spent }
     }
 
     /// A read has waited so long for its bytes.
@@ -178,6 +195,7 @@ impl Pattern {
         if is_again || self.read.count().max(self.guessed.count()) >= RANGES_MAX {
             (self.read, self.guessed, self.repeated) = Default::default();
             (self.longest, self.wasted, self.runs.have_met, self.has_loader) = (0, 0, false, false);
+            self.is_shuffled = false;
         }
         self.guessed.remove(read);
         let solid = self.read.insert(read.clone());
@@ -201,6 +219,43 @@ impl Pattern {
 
     fn holes(&self, run: &Run) -> (u64, u64) {
         self.read.holes(HOLE_BYTES_MAX, run.range.start)
+    }
+
+    /// Only if whole blocks are no waste: runs are long, or memory holds a file that is mapped page by page.
+    fn has_paid_for_memory(&self, terms: Terms) -> bool {
+        let needs_blocks = |usual| match usual > SHORT_BYTES {
+            true => self.size <= SHUFFLED_CACHES_MAX * terms.share,
+            false => self.is_paged && self.size <= terms.share,
+        };
+        self.waits.worth_if_shuffled() >= self.size.min(terms.share)
+            && self.runs.shuffled_bytes(self.size).is_some_and(needs_blocks)
+    }
+
+    /// Each unread block is as likely as any other. So memory is kept full of them, and none replaces another.
+    fn for_shuffled(&mut self, run: &Run, has_waited: bool, terms: Terms) -> Vec<Range<u64>> {
+        let Terms { block_bytes: block, share, cache_bytes, .. } = terms;
+        // Blocks that were read in part are in the cache, beside the budget.
+        let memory = (share + share / 6).min(cache_bytes - cache_bytes / 8);
+        let unread = [run.range.end..self.size, 0..run.range.start].map(|side| self.read.gaps(side)).concat();
+        if has_waited && Ranges::from_iter(unread.clone()).bytes_of_blocks(block) <= memory {
+            // All the rest fits, so what was evicted comes back.
+            self.guessed = Ranges::default();
+        }
+        let next = ahead_of_shuffled(run, terms);
+        if has_waited {
+            self.guessed.remove(&next);
+        }
+        let mut guesses = self.take_new(vec![next, run.range.start / block * block..run.range.start]);
+        let budget = if self.size > share { share - share / 16 } else { share };
+        let in_memory = memory.saturating_sub(self.guessed.bytes_of_blocks(block));
+        let mut blocks_count = in_memory.min(budget.saturating_sub(self.guessed.bytes())) / block;
+        let fitting = unread.into_iter().flat_map(|gap| self.guessed.gaps(gap)).map_while(|gap| {
+            let end = gap.end.min((gap.start / block + blocks_count) * block);
+            blocks_count -= end.div_ceil(block) - gap.start / block;
+            (end > gap.start).then_some(gap.start..end)
+        });
+        guesses.extend(self.take_new(fitting.collect()));
+        guesses
     }
 
     fn for_any_order(&mut self, run: &Run, window: u64, has_waited: bool, terms: Terms) -> Vec<Range<u64>> {
@@ -264,6 +319,12 @@ fn beyond(run: &Run, bytes: u64, is_backward: bool, terms: Terms) -> Range<u64> 
         true => run.range.start.saturating_sub(bytes) / block * block..run.range.start,
         false => run.range.end..(run.range.end + bytes).next_multiple_of(block),
     }
+}
+
+/// Memory is full, so only a run of several blocks gets a window.
+fn ahead_of_shuffled(run: &Run, terms: Terms) -> Range<u64> {
+    let window = terms.stake * run.bytes.saturating_sub(2 * terms.block_bytes);
+    beyond(run, window.min(terms.share / 8).max(terms.block_bytes / 2), run.is_backward, terms)
 }
 
 /// Both sides of a run, the nearest bytes first. A loader moves towards the end of the file, whichever way it copies.

@@ -77,6 +77,8 @@ impl Planner {
         if (advice.manner == Manner::Whole && is_crowded) || budget_bytes == 0 {
             advice.manner = Manner::Exact;
         }
+        // A disk keeps whole blocks best.
+        advice.urgent.take_if(|_| has_disk || advice.manner != Manner::Whole);
         advice
     }
 
@@ -84,6 +86,13 @@ impl Planner {
     pub fn on_wait(&mut self, ino: u64, read: &Range<u64>, wait: Duration) {
         if let Some((_, pattern)) = self.files.peek_mut(&ino) {
             pattern.on_wait(read, wait, self.bounds.cache_bytes);
+        }
+    }
+
+    /// A fault of a mapping has asked for a single page.
+    pub fn on_lone_fault(&mut self, ino: u64) {
+        if let Some((_, pattern)) = self.files.peek_mut(&ino) {
+            pattern.is_paged = true;
         }
     }
 

@@ -4,6 +4,7 @@ use super::planner::{Bounds, File, Planner};
 use super::ranges::Ranges;
 use holdfast_blocks::read::{Bet, Manner, Outcome};
 use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
 use std::collections::HashMap;
 use std::ops::Range;
@@ -227,6 +228,30 @@ fn samples_bring_their_file_once_the_waits_have_paid_for_it() {
     for (samples, misses_max, percent_max) in [(100, 100, 500), (8000, 330, 300)] {
         let (mut replay, mut random) = (Replay::new(400), StdRng::seed_from_u64(1));
         (0..samples).for_each(|_| _ = replay.read(1, random.random_range(1..20_000) * 20_000, 20_000));
+        replay.assert(misses_max, percent_max);
+    }
+}
+
+#[test]
+fn memory_is_kept_full_of_a_larger_file_whose_long_runs_are_shuffled() {
+    for seed in 0..8 {
+        let (mut replay, mut tensors) = (Replay::new(900), Vec::from_iter(0..300));
+        tensors.shuffle(&mut StdRng::seed_from_u64(seed));
+        tensors.into_iter().for_each(|tensor| replay.forwards(1, 3 * tensor..3 * tensor + 3));
+        replay.assert(90, 100);
+        assert!((320 * MIB..=BOUNDS.cache_bytes).contains(&replay.unread_max), "{} MiB", replay.unread_max / MIB);
+    }
+}
+
+#[test]
+fn a_mapping_that_is_read_page_by_page_soon_brings_its_file_if_memory_holds_that() {
+    for (mib, records, misses_max, percent_max) in [(300, 15_000, 40, 105), (300, 15, 25, 500), (600, 200, 300, 500)] {
+        let (mut replay, mut all) = (Replay::new(mib), Vec::from_iter(1..mib * MIB / 4096 / 5));
+        all.shuffle(&mut StdRng::seed_from_u64(1));
+        for page in all[..records].iter().flat_map(|record| 5 * record..5 * record + 5) {
+            replay.read(1, page * 4096, 4096);
+            replay.planner.on_lone_fault(1);
+        }
         replay.assert(misses_max, percent_max);
     }
 }

@@ -70,6 +70,15 @@ impl Ranges {
         })
     }
 
+    /// The bytes of all blocks that have a part of the set.
+    pub fn bytes_of_blocks(&self, block_bytes: u64) -> u64 {
+        let add = |(count, next): (u64, u64), (start, end): (&u64, &u64)| {
+            let end = end.div_ceil(block_bytes);
+            (count + end - next.max(start / block_bytes), end)
+        };
+        self.ends.iter().fold((0, 0), add).0 * block_bytes
+    }
+
     /// How many of its ranges overlap or touch `range`.
     pub fn count_in(&self, range: &Range<u64>) -> usize {
         self.near(range).count()
@@ -78,6 +87,14 @@ impl Ranges {
     /// How many bytes of `range` are in the set.
     pub fn bytes_in(&self, range: &Range<u64>) -> u64 {
         self.near(range).map(|near| near.end.min(range.end).saturating_sub(near.start.max(range.start))).sum()
+    }
+}
+
+impl FromIterator<Range<u64>> for Ranges {
+    fn from_iter<I: IntoIterator<Item = Range<u64>>>(all: I) -> Ranges {
+        let mut ranges = Ranges::default();
+        all.into_iter().for_each(|range| _ = ranges.insert(range));
+        ranges
     }
 }
 
@@ -103,6 +120,7 @@ mod tests {
                 ranges.remove(&range);
             }
             assert_eq!(ranges.bytes(), model.iter().filter(|is_in| **is_in).count() as u64);
+            assert_eq!(ranges.bytes_of_blocks(4), 4 * model.chunks(4).filter(|of| of.contains(&true)).count() as u64);
             assert_eq!(ranges.count(), model.split(|is_in| !is_in).filter(|run| !run.is_empty()).count());
         }
     }

@@ -17,6 +17,9 @@ const ERROR_BYTES_MAX: f64 = 262_144.0;
 pub const STREAM_BYTES_MIN: u64 = 128 << 10;
 /// Runs of this length are no accident.
 pub const LONG_BYTES: u64 = 1 << 20;
+/// Runs are shuffled after so many jumps back, each by this part of the file.
+const JUMPS_MIN: usize = 3;
+const JUMP_DIVISOR: u64 = 8;
 /// A run is alive if it has had one of the file's last so many reads.
 const ALIVE_READS: u64 = 16;
 
@@ -128,6 +131,15 @@ impl Runs {
         };
         let longest = self.runs.iter().filter_map(continued).max_by_key(|stride| stride.steps);
         longest.or_else(|| self.runs.iter().enumerate().rev().find_map(begun))
+    }
+
+    /// The median length of the runs, if they come in no order: several have begun far before the last one.
+    pub fn shuffled_bytes(&self, size: u64) -> Option<u64> {
+        let jumps = self.runs.windows(2).filter(|pair| pair[1].first + size / JUMP_DIVISOR < pair[0].first).count();
+        let strides = self.runs.iter().filter(|run| run.stride().is_some()).count();
+        let mut lengths = Vec::from_iter(self.runs.iter().map(|run| run.bytes));
+        lengths.sort_unstable();
+        (jumps >= JUMPS_MIN && 4 * strides < lengths.len()).then(|| lengths[lengths.len() / 2])
     }
 
     /// Streams that are being read side by side.

@@ -9,6 +9,8 @@ use std::time::Duration;
 /// A second of waiting is worth so many bytes. A store sends ten times as many, but they are paid for, and others
 /// share the line.
 const BYTES_A_SECOND: f64 = 64e6;
+/// Nothing else helps a reader that shuffles a file, so its waits count nearly at the speed of a store.
+const SHUFFLED_WORTH: u64 = 8;
 /// A byte that was read pays for so many.
 const READ_WORTH: u64 = 3;
 /// The shortest stretch, bytes. Each further one is twice as long.
@@ -39,6 +41,11 @@ impl Waits {
         while self.bytes > cache_bytes || self.all.len() > WAITS_MAX {
             self.bytes -= self.all.pop_front().map_or(self.bytes, |(_, bytes)| bytes);
         }
+    }
+
+    /// What the waits pay for if their reader shuffles the file.
+    pub fn worth_if_shuffled(&self) -> u64 {
+        SHUFFLED_WORTH * self.bytes
     }
 
     /// The length of the longest stretch before or behind a read that is paid for. `read` has all that was read.

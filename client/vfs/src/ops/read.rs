@@ -1,12 +1,14 @@
 //! read(2): bytes of an open file, with all earlier writes of this mount.
 
 use crate::atimes::{AtimePolicy, clock};
-use crate::{Caller, Fh, Route, Transfer, Vfs};
+use crate::{Caller, Fh, Route, Transfer, Vfs, process};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
+
+const PAGE_BYTES: u32 = 4096;
 
 impl<M: MetaApi> Vfs<M> {
     /// The size of an open file, as far as this client knows.
@@ -58,6 +60,9 @@ impl<M: MetaApi> Vfs<M> {
         self.neighbours.on_read(&self.data, &handle.file, offset, len);
         let end = offset.saturating_add(len.into());
         if route == Route::Pages {
+            if len == PAGE_BYTES {
+                self.data.count_lone_page(&handle.file, move || process::waits_in_fault(thread));
+            }
             return self.pages.fill(thread, &handle.file, offset..end).await;
         }
         // For other handles, the kernel asks whether the file has grown.
