@@ -47,6 +47,10 @@ impl Member {
         fs::read_to_string(self.dir.join("log")).unwrap_or_default()
     }
 
+    pub fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
     pub fn signal(&self, signal: i32) {
         process::signal(self.child.id(), signal);
     }

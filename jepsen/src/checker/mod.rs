@@ -18,6 +18,7 @@ pub mod conservation;
 pub mod exactly_once;
 pub mod faults;
 pub mod journal;
+pub(crate) mod levels;
 pub mod linearizable;
 pub mod lock;
 pub mod locked_file;

@@ -9,6 +9,7 @@ pub mod matrix;
 pub mod plant;
 pub mod results;
 pub mod run;
+mod soak;
 
 #[derive(Debug, Parser)]
 #[command(name = "jepsen", about = "Injects faults into a Holdfast cluster, and checks that it keeps its promises")]
@@ -21,6 +22,8 @@ struct Args {
 enum Command {
     /// Run clients and faults on a real cluster, and check what the clients saw; exit codes as for check
     Run(run::Run),
+    /// Repeat a run on one cluster for hours, and check that memory, descriptors, threads, logs and objects stay level
+    Soak(soak::Soak),
     /// Run all workloads under all faults
     Matrix(matrix::Matrix),
     /// Run with known bugs planted in the product, to test the checkers: each bug must be caught
@@ -48,13 +51,14 @@ pub fn main() -> ExitCode {
             return ExitCode::from(code);
         }
     };
-    if !matches!(args.command, Command::Run(_) | Command::Matrix(_) | Command::Plant(_)) {
+    if !matches!(args.command, Command::Run(_) | Command::Soak(_) | Command::Matrix(_) | Command::Plant(_)) {
         // `jepsen results | head` should end quietly. Commands that must take down a cluster keep ignoring SIGPIPE.
         // SAFETY: there are no other threads yet.
         unsafe { libc::signal(libc::SIGPIPE, libc::SIG_DFL) };
     }
     let done = match args.command {
         Command::Run(run) => run.run(),
+        Command::Soak(soak) => soak.run(),
         Command::Matrix(matrix) => matrix.run(),
         Command::Plant(plant) => plant.run(),
         Command::Results(results) => results.run(),

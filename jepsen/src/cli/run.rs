@@ -56,6 +56,12 @@ impl Run {
     /// # Errors
     /// An unknown name, or a file that cannot be written.
     pub fn run(&self) -> Result<u8, String> {
+        let plan = self.plan()?;
+        self.write_all(&plan, &run::run(&plan, &|step| println!("  {step}"))?)
+    }
+
+    /// Also prints it, and prepares this process for it.
+    pub(super) fn plan(&self) -> Result<Plan, String> {
         let named =
             |name: &String| Bug::named(name).ok_or_else(|| format!("unknown bug {name:?}; `jepsen list` shows all"));
         let later = LaterBug::ALL.iter().map(|(name, _)| *name).find(|name| self.planted.as_deref() == Some(name));
@@ -77,12 +83,12 @@ impl Run {
         };
         println!("{}{}", plan.command(), later.map(|name| format!(" --planted {name}")).unwrap_or_default());
         process::end_in_order();
-        let judged = run::run(&plan, &|step| println!("  {step}"))?;
-        let mut worst = 0;
-        for one in &judged {
-            worst = worst.max(self.write(&plan, one)?);
-        }
-        Ok(worst)
+        Ok(plan)
+    }
+
+    /// Returns the worst exit code.
+    pub(super) fn write_all(&self, plan: &Plan, judged: &[Judged]) -> Result<u8, String> {
+        judged.iter().try_fold(0, |worst, one| Ok(self.write(plan, one)?.max(worst)))
     }
 
     fn write(&self, plan: &Plan, judged: &Judged) -> Result<u8, String> {

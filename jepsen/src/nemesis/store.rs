@@ -15,13 +15,13 @@ pub struct Store {
     host: String,
     proxy: FaultyHttp,
     /// Dropping it deletes the objects.
-    _server: S3Server,
+    pub(crate) server: S3Server,
 }
 
 impl Store {
     pub fn start(host: &str) -> Store {
         let server = S3Server::start();
-        Store { host: host.to_owned(), proxy: FaultyHttp::start_on(host, server.port(), false), _server: server }
+        Store { host: host.to_owned(), proxy: FaultyHttp::start_on(host, server.port(), false), server }
     }
 
     /// For `holdfast format --storage s3 --bucket`.

@@ -3,6 +3,7 @@
 //! histories. A fault without effect fails the run.
 
 mod lateness;
+pub(crate) mod levels;
 pub mod recorder;
 pub mod setup;
 pub mod world;
@@ -75,6 +76,14 @@ impl Plan {
         )
     }
 
+    fn workloads(&self) -> Result<Vec<Arc<dyn Workload>>, String> {
+        self.workloads.iter().map(|name| workload::by_name(name)).collect()
+    }
+
+    fn kinds(&self) -> Result<Vec<&'static nemesis::Kind>, String> {
+        self.nemeses.iter().map(|name| nemesis::by_name(name)).collect()
+    }
+
     fn nemeses(&self) -> String {
         if self.nemeses.is_empty() { "none".to_owned() } else { self.nemeses.join(",") }
     }
@@ -107,14 +116,22 @@ struct Part {
 /// # Errors
 /// A name in the plan is unknown, or a client does not end. Anything else that goes wrong is a verdict.
 pub fn run(plan: &Plan, say: &dyn Fn(&str)) -> Result<Vec<Judged>, String> {
-    let workloads: Vec<_> = plan.workloads.iter().map(|name| workload::by_name(name)).collect::<Result<_, _>>()?;
-    let kinds: Vec<_> = plan.nemeses.iter().map(|name| nemesis::by_name(name)).collect::<Result<_, _>>()?;
+    round(plan, &start(plan, say)?, say)
+}
+
+pub(crate) fn start(plan: &Plan, say: &dyn Fn(&str)) -> Result<Arc<World>, String> {
+    plan.workloads()?;
+    let families: Vec<_> = plan.kinds()?.iter().map(|kind| kind.family).collect();
     if let Some(bug) = plan.planted {
         holdfast_tests::process::plant(bug);
     }
     say("starting the cluster");
-    let families: Vec<_> = kinds.iter().map(|kind| kind.family).collect();
-    let world = Arc::new(World::start(plan, &families));
+    Ok(Arc::new(World::start(plan, &families)))
+}
+
+/// The volume must be empty.
+pub(crate) fn round(plan: &Plan, world: &Arc<World>, say: &dyn Fn(&str)) -> Result<Vec<Judged>, String> {
+    let (workloads, kinds) = (plan.workloads()?, plan.kinds()?);
     let (start, stop) = (Instant::now(), Arc::new(AtomicBool::new(false)));
     let part = |workload: Arc<dyn Workload>| {
         let scene = Scene { world: world.clone(), recorder: Recorder::new(start), stop: stop.clone(), seed: plan.seed };
@@ -124,7 +141,7 @@ pub fn run(plan: &Plan, say: &dyn Fn(&str)) -> Result<Vec<Judged>, String> {
     let lateness = Lateness::watch(start);
     let threads: Vec<_> = parts.iter().flat_map(spawn).collect();
     std::thread::sleep(QUIET);
-    faults(plan, &kinds, &world, &parts, start, say);
+    faults(plan, &kinds, world, &parts, start, say);
     await_service(&parts, start);
     stop.store(true, Ordering::Relaxed);
     say("waiting for the clients to finish");

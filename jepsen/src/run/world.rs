@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 use std::fs::Permissions;
 use std::ops::Deref;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -40,6 +40,7 @@ const DISK_MIB: u64 = 1024;
 pub const SESSION_LEASE_S: u64 = 8;
 /// Inode number of each volume's root.
 pub const ROOT: u64 = 1;
+const KEEP_CHANGES: &str = "1d";
 const CONNECT_PAUSE: Duration = Duration::from_millis(200);
 
 /// Formats the volume on an object store that can fail. Returns its META argument.
@@ -160,7 +161,7 @@ impl World {
             None => cluster.format(VOLUME),
         };
         // A cluster of the last release refuses that, and its runs do without.
-        cluster.holdfast(&["config", &meta, "--keep-changes", "1d"]);
+        cluster.holdfast(&["config", &meta, "--keep-changes", KEEP_CHANGES]);
         let (client_count, setup) = (plan.clients, plan.setup);
         let (mounts, takes_over) = (Vec::new(), plan.nemeses.iter().any(|name| name == TAKE_OVER));
         let has_group = plan.nemeses.iter().any(|name| name.starts_with("group-"));
@@ -238,6 +239,29 @@ impl World {
                 return Err(format!("{}{}", ended.stdout, ended.stderr));
             }
         }
+        Ok(())
+    }
+
+    /// The directory with the objects.
+    pub(crate) fn bucket(&self) -> PathBuf {
+        self.store.as_ref().map_or_else(|| self.cluster.bucket(VOLUME), |store| store.server.bucket_dir())
+    }
+
+    /// Removes all files, the objects that killed clients have left, and the change log.
+    pub(crate) fn empty(&self) -> Result<(), String> {
+        for mount in self.mounts.first().into_iter().chain(&self.second) {
+            let mut remove = Command::new("sh");
+            remove.args(["-c", r#"cd "$0" && find . -mindepth 1 -delete && sync ."#]).arg(&mount.dir);
+            let ended = remove.output().map_err(|error| format!("start sh: {error}"))?;
+            if !ended.status.success() {
+                return Err(format!("empty the volume: {}", String::from_utf8_lossy(&ended.stderr)));
+            }
+        }
+        self.cluster.holdfast(&["gc", &self.meta, "--delete"]).ok("holdfast gc");
+        for keep in ["0", KEEP_CHANGES] {
+            self.cluster.holdfast(&["config", &self.meta, "--keep-changes", keep]).ok("holdfast config");
+        }
+        std::thread::sleep(Duration::from_millis(self.setup.stale_ms));
         Ok(())
     }
 

@@ -1,0 +1,43 @@
+//! soak: one cluster and its mounts for hours. A history of that length would not fit into memory, and the workloads
+//! only add files. So they run in rounds, and after each one the volume is emptied.
+
+use super::run::Run;
+use crate::checker::levels::{self, ROUNDS_MIN};
+use crate::run::{self, Plan};
+use clap::Args;
+use std::time::Instant;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "--time is that of one round. Example:\n  jepsen soak --workload all --nemesis all --minutes 120"
+)]
+pub(super) struct Soak {
+    #[command(flatten)]
+    run: Run,
+    /// Begin no round after so many minutes; levels are judged from eight rounds on
+    #[arg(long, default_value_t = 120)]
+    minutes: u64,
+}
+
+impl Soak {
+    pub(super) fn run(&self) -> Result<u8, String> {
+        let (first, say) = (self.run.plan()?, |step: &str| println!("  {step}"));
+        let world = run::start(&first, &say)?;
+        let (began, mut rounds, mut worst) = (Instant::now(), Vec::new(), 0);
+        while rounds.is_empty() || began.elapsed().as_secs() / 60 < self.minutes {
+            let plan = Plan { seed: first.seed.wrapping_add(rounds.len() as u64), ..first.clone() };
+            worst = worst.max(self.run.write_all(&plan, &run::round(&plan, &world, &say)?)?);
+            world.empty()?;
+            let levels = run::levels::measure(&world);
+            println!("round {} ends at {} s: {levels:?}", rounds.len() + 1, began.elapsed().as_secs());
+            rounds.push(levels);
+        }
+        if rounds.len() < ROUNDS_MIN {
+            println!("too few rounds to judge levels");
+            return Ok(worst);
+        }
+        let (table, is_level) = levels::judge(&rounds);
+        print!("{table}");
+        Ok(worst.max(u8::from(!is_level)))
+    }
+}
