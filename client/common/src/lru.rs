@@ -106,6 +106,10 @@ impl<K: Hash + Eq, V, const MAX: usize> Lru<K, V, MAX> {
         gone
     }
 
+    pub fn keys(&self) -> impl Iterator<Item = &K> {
+        self.entries.iter().map(|(key, _)| key)
+    }
+
     pub fn values(&self) -> impl Iterator<Item = &V> {
         self.entries.iter().map(|(_, (value, _))| value)
     }

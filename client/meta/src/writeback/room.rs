@@ -3,12 +3,13 @@
 //! old.
 
 use bytes::Bytes;
+use holdfast_common::lru::Lru;
 use holdfast_proto::limits::QUOTAS_TOLD_MAX;
 use holdfast_rules::apply::account::Growth;
 use holdfast_rules::store::codec::Record;
 use holdfast_rules::store::quota_record::Quota;
 use holdfast_rules::store::records::Usage;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 /// So much must be left: more than all mounts can use until they hear of each other, and a tenth of the limit.
@@ -38,7 +39,7 @@ pub struct Room {
     /// Some user or group has a quota.
     pub has_accounts: bool,
     /// Quotas of users and groups, with what this mount has added since. None: the cluster is asked for it.
-    accounts: BTreeMap<u64, Option<Quota>>,
+    accounts: Lru<u64, Option<Quota>, ACCOUNTS_MAX>,
     is_tight: bool,
     told: Option<Instant>,
 }
@@ -96,17 +97,15 @@ impl Room {
     /// The record is empty if the user or group has no quota. `lacks_steps`: of this mount.
     pub fn told_account(&mut self, number: u64, quota: &[u8], lacks_steps: bool) {
         let told = Quota::decode(quota).unwrap_or_default();
-        let learn = |known: &mut Option<Quota>| *known = Some(at_least(told, known.filter(|_| lacks_steps)));
-        self.accounts.entry(number).and_modify(learn);
+        if let Some(known) = self.accounts.peek_mut(&number) {
+            *known = Some(at_least(told, known.filter(|_| lacks_steps)));
+        }
     }
 
     /// Counts what an operation adds for a user or group. False: the cluster must decide.
     pub fn charge(&mut self, number: u64, growth: Growth, now: Instant) -> bool {
-        if self.accounts.len() >= ACCOUNTS_MAX && !self.accounts.contains_key(&number) {
-            self.accounts.clear();
-        }
         let is_old = self.is_old(now);
-        let Some(quota) = self.accounts.entry(number).or_default() else {
+        let Some(quota) = self.accounts.get_or_default(number) else {
             // So the cluster is asked at once.
             self.told = None;
             return false;
