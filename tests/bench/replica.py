@@ -205,25 +205,29 @@ def home() -> None:
     """The copier and its store share the processors with the work, so this is an upper bound."""
     def work(top: Path) -> float:
         began = time.monotonic()
-        write_small(top / "work", int(600 * SCALE), 1)
-        write(top / "work/large", int(32 * SCALE))
+        write_small(top / "work", 150, 1)
+        write(top / "work/large", 8)
         shutil.rmtree(top / "work")
         return time.monotonic() - began
 
-    seconds: dict[str, list[float]] = {"no": [], "running": [], "stopped": []}
-    for turn in range(max(2, int(7 * SCALE))):
-        with volume(f"home{turn}") as top:
-            work(top)
-            seconds["no"].append(work(top))
+    with ExitStack() as stack:
+        tops = {"alone": stack.enter_context(volume("alone"))}
+        for name, sent in (("stopped", signal.SIGSTOP), ("running", signal.SIGCONT)):
+            tops[name] = stack.enter_context(volume(name))
             add_replica()
-            with copier() as process:
-                seconds["running"].append(work(top))
-                process.send_signal(signal.SIGSTOP)
-                seconds["stopped"].append(work(top))
-    alone = seconds.pop("no")
-    for name, times in seconds.items():
-        more = statistics.median(times) / statistics.median(alone) - 1
-        row(f"work at home beside a {name} copier", f"{more:+.1%} (alone {min(alone):.2f} to {max(alone):.2f} s)", "5%")
+            stack.enter_context(copier()).send_signal(sent)
+        # Short turns in random order, because the speed of a machine drifts.
+        turns = []
+        for _ in range(max(2, int(25 * SCALE))):
+            seconds = {}
+            for name in random.sample(list(tops), len(tops)):
+                # The first run wakes the copier, and covers what it still does for the turn before.
+                work(tops[name])
+                seconds[name] = work(tops[name])
+            turns.append(seconds)
+    for name in ("running", "stopped"):
+        low, median, high = statistics.quantiles([turn[name] / turn["alone"] - 1 for turn in turns])
+        row(f"work at home beside a {name} copier", f"{median:+.1%} (quartiles {low:+.0%} and {high:+.0%})", "5%")
 
 
 def rewrites() -> None:

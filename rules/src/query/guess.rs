@@ -211,6 +211,21 @@ mod tests {
     }
 
     #[test]
+    fn a_directory_with_a_damaged_record_is_left_out() {
+        let (mut fs, [damaged, sound, ..]) = tree();
+        let file = fs.lookup(damaged, "f").expect("finds").ino;
+        fs.edit_inode(file, |inode| inode.kind = FileKind::Symlink);
+        let starts = [damaged, sound].map(|ino| pb::GuessStart { ino, after: 0 }).into();
+        let ask = pb::GuessQuery { starts, budget: u32::MAX, ..Default::default() };
+        let mut walk = Walk::new(&pb::Query { session: fs.session(), key: fs.key(), ..Default::default() }, &ask);
+        while !walk.is_over() {
+            fs.store().view(|view| walk.step(view, 1, &mut |_| true)).expect("the node goes on");
+        }
+        fs.edit_inode(file, |inode| inode.kind = FileKind::Regular);
+        assert_eq!((walk.reply.left_out, walk.reply.pages.len()), (vec![damaged], 1));
+    }
+
+    #[test]
     fn a_guess_stays_within_the_grant() {
         let (mut fs, [inside, outside, ..]) = tree();
         let grant = Some(pb::Grant { client: "ci".into(), path: "/0".into(), ..Default::default() });
