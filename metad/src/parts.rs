@@ -1,7 +1,7 @@
 //! The parts of a node beside Raft: what answers clients, and what works in the background.
 
 use crate::background::{
-    chores, clock_watch::ClockWatch, gauges::Gauges, hand_over, jobs, join::Join, leader_watch, membership::Keeper,
+    chores, clock_watch::ClockWatch, gauges::Gauges, hand_over, jobs, join::Join, leader_watch, membership::Reconciler,
     orphan_reclaim::OrphanReclaim, reach::ReachWatch, reseal, session_reaper, trash::TrashEmptier,
 };
 use crate::clock::SystemClock;
@@ -144,7 +144,7 @@ impl Parts {
         tasks: &mut JoinSet<()>,
     ) {
         let Parts { node, hub, proposer, clock, fitness, room, .. } = self.clone();
-        let keeper = Keeper {
+        let reconciler = Reconciler {
             node: node.clone(),
             standing: standing.clone(),
             proposer,
@@ -154,7 +154,7 @@ impl Parts {
             hub: hub.clone(),
             upgrade_hold: config.upgrade_hold,
         };
-        tasks.spawn(keeper.run());
+        tasks.spawn(reconciler.run());
         let (asked, fit, peers) = (node.clone(), fitness.clone(), config.peers.clone());
         let watch = ClockWatch { node: asked, peers, dial: dial.clone(), clock, fitness: fit, room };
         tasks.spawn(watch.run());

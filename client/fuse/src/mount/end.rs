@@ -1,6 +1,6 @@
 //! Ends the mount of another process. Succeeds only when that process has uploaded all data and ended.
 
-use super::verdict::Watch;
+use super::verdict::Inquiry;
 use super::{process, table};
 use holdfast_common::error::ClientError;
 use nix::mount::{MntFlags, umount2};
@@ -39,22 +39,22 @@ impl Unmount<'_> {
             }
             None => return Err(ClientError::Failed(format!("{shown} is not mounted"))),
         };
-        let mut watch = Watch::connect(device, owner);
+        let mut inquiry = Inquiry::connect(device, owner);
         // The socket also names a process that is too busy to answer. With --force, such a process counts as hung.
-        let known = watch.as_ref().map(|watch| watch.pid).filter(|pid| *pid != 0 && !self.by_force);
+        let known = inquiry.as_ref().map(|inquiry| inquiry.pid).filter(|pid| *pid != 0 && !self.by_force);
         let pid = known.or_else(|| process::find(&dir, device));
         if self.by_force { force(&dir) } else { unmount(&dir) }
             .map_err(|error| ClientError::Failed(format!("cannot unmount {shown}: {error}")))?;
         if let Some(pid) = pid {
-            self.wait_for(pid, device, watch.as_mut())?;
-            let verdict = watch.map_or(Ok(()), Watch::verdict);
+            self.wait_for(pid, device, inquiry.as_mut())?;
+            let verdict = inquiry.map_or(Ok(()), Inquiry::verdict);
             verdict.map_err(|problem| ClientError::Failed(format!("{shown} is unmounted, but {problem}")))?;
         }
         Ok(())
     }
 
     /// Waits until the mount process has uploaded its data and ended.
-    fn wait_for(&self, pid: u32, device: (u32, u32), mut watch: Option<&mut Watch>) -> Result<(), ClientError> {
+    fn wait_for(&self, pid: u32, device: (u32, u32), mut inquiry: Option<&mut Inquiry>) -> Result<(), ClientError> {
         let shown = self.dir.display();
         let begun = Instant::now();
         let mut explained = false;
@@ -66,7 +66,7 @@ impl Unmount<'_> {
             }
             if !explained && begun.elapsed() > PATIENCE {
                 // Once the mount has ended, its number may be that of another one.
-                let has_ended = watch.as_mut().is_some_and(|watch| watch.ends_within(POLL));
+                let has_ended = inquiry.as_mut().is_some_and(|inquiry| inquiry.ends_within(POLL));
                 if !has_ended && let Some(user) = table::users_of(device).next() {
                     let name = std::fs::read_to_string(format!("/proc/{user}/comm")).unwrap_or_default();
                     let name = name.trim();

@@ -3,6 +3,13 @@
 //!
 //! The mount writes one byte when the kernel has ended it, and then one line: `saved`, or what is not.
 
+mod inquiry;
+
+#[doc(hidden)]
+pub use inquiry::Inquiry;
+/// Its name in version 0.4.
+pub use inquiry::Inquiry as Watch;
+
 use holdfast_common::error::ClientError;
 use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
 use nix::unistd::geteuid;
@@ -15,7 +22,6 @@ use std::time::Duration;
 const KIND: &str = "mount";
 const ENDING: u8 = b'\n';
 const SAVED: &str = "saved";
-const LINE_BYTES_MAX: u64 = 4096;
 /// Any user of the machine can connect.
 const WATCHERS_MAX: usize = 64;
 /// The number of a device is free at once after an unmount, and its socket a moment later.
@@ -109,43 +115,6 @@ impl Watchers {
         for mut stream in &self.streams {
             // That process may have ended.
             let _ = stream.write_all(bytes);
-        }
-    }
-}
-
-/// The other end.
-#[derive(Debug)]
-pub struct Watch {
-    stream: UnixStream,
-    /// Of the mount's keeper, which ends last. 0: it is in a pid namespace that this process cannot see.
-    pub pid: u32,
-}
-
-impl Watch {
-    /// None: the mount's process is gone, of an older version, in another network namespace, or not the owner's.
-    pub fn connect(device: (u32, u32), owner: u32) -> Option<Watch> {
-        connect(KIND, device, owner).map(|(stream, pid)| Watch { stream, pid })
-    }
-
-    /// Whether the mount begins to end within this time, or its process dies. After true, only `verdict` may follow.
-    pub fn ends_within(&mut self, time: Duration) -> bool {
-        let read = self.stream.set_read_timeout(Some(time)).and_then(|()| self.stream.read(&mut [0]));
-        !read.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
-    }
-
-    /// Waits until the mount's process has ended.
-    ///
-    /// # Errors
-    /// What is not saved.
-    pub fn verdict(self) -> Result<(), String> {
-        let mut line = Vec::new();
-        // The connection is reset if the process dies.
-        let _ =
-            self.stream.set_read_timeout(None).and_then(|()| self.stream.take(LINE_BYTES_MAX).read_to_end(&mut line));
-        match String::from_utf8_lossy(&line).trim() {
-            SAVED => Ok(()),
-            "" => Err("its process was killed, perhaps before it had saved all data".to_owned()),
-            problem => Err(problem.to_owned()),
         }
     }
 }

@@ -4,7 +4,7 @@
 //! umount(8) itself still unmounts: all its flags, messages and exit codes stay as they are.
 
 use holdfast_daemon::journal;
-use holdfast_fuse::mount::verdict::Watch;
+use holdfast_fuse::mount::verdict::Inquiry;
 use holdfast_fuse::table;
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
@@ -38,19 +38,19 @@ fn unmount(args: &[OsString]) -> Result<ExitCode, String> {
     let waits = !args.iter().any(|arg| ["-l", "-f", "-N"].iter().any(|flag| arg == flag));
     let table = table::read().unwrap_or_default();
     let entry = table::find(&table, dir).filter(|_| waits);
-    let watched = entry.and_then(|entry| Some((entry.device, Watch::connect(entry.device, entry.owner)?)));
+    let watched = entry.and_then(|entry| Some((entry.device, Inquiry::connect(entry.device, entry.owner)?)));
     let program = PROGRAMS.into_iter().find(|program| Path::new(program).exists()).unwrap_or("umount");
     let status = Command::new(program).args(["--internal-only", "--no-canonicalize"]).args(args).status();
     let status = status.map_err(|error| format!("cannot start {program}: {error}"))?;
     if !status.success() {
         return Ok(ExitCode::from(status.code().map_or(FAILED, |code| code as u8)));
     }
-    let Some((device, mut watch)) = watched else { return Ok(ExitCode::SUCCESS) };
+    let Some((device, mut inquiry)) = watched else { return Ok(ExitCode::SUCCESS) };
     // A mount goes on while a bind mount or a container has it. Its number may also belong to a new mount by now.
-    let ends = watch.ends_within(Duration::from_millis(200))
-        || (table::users_of(device).next().is_none() && watch.ends_within(END_DEADLINE));
+    let ends = inquiry.ends_within(Duration::from_millis(200))
+        || (table::users_of(device).next().is_none() && inquiry.ends_within(END_DEADLINE));
     if ends {
-        watch.verdict().map_err(|problem| format!("{} is unmounted, but {problem}", dir.display()))?;
+        inquiry.verdict().map_err(|problem| format!("{} is unmounted, but {problem}", dir.display()))?;
     }
     Ok(ExitCode::SUCCESS)
 }

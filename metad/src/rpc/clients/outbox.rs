@@ -2,7 +2,7 @@
 //! sends all that waits in one frame. It is bounded: the stream reads no more requests while too much is unanswered or
 //! unsent.
 
-use super::activity::{Activity, Watch};
+use super::activity::{Activity, Meter};
 use super::jobs::Offer;
 use super::top::Recalls;
 use crate::cluster_clock::ClusterClock;
@@ -86,7 +86,7 @@ pub struct Outbox {
     /// Each frame says what it shows.
     clock: OnceLock<Arc<ClusterClock>>,
     state: Mutex<State>,
-    watch: Option<Arc<Mutex<Watch>>>,
+    meter: Option<Arc<Mutex<Meter>>>,
     waker: AtomicWaker,
     room: Notify,
     session: AtomicU64,
@@ -112,13 +112,13 @@ static STREAMS: AtomicU64 = AtomicU64::new(1);
 
 impl Outbox {
     pub fn watched_by(activity: Arc<Activity>) -> Outbox {
-        Outbox { watch: Some(activity.watch()), ..Outbox::default() }
+        Outbox { meter: Some(activity.watch()), ..Outbox::default() }
     }
 
     /// Notes requests for the page.
     pub fn note(&self, requests: &[Request]) {
-        if let Some(watch) = &self.watch {
-            watch.lock().asked(requests, Instant::now());
+        if let Some(meter) = &self.meter {
+            meter.lock().asked(requests, Instant::now());
         }
     }
 
@@ -326,8 +326,8 @@ impl Stream for Frames {
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         self.0.waker.register(cx.waker());
         if let Some(frame) = self.0.take_frame() {
-            if let Some(watch) = &self.0.watch {
-                watch.lock().answered(&frame.responses, Instant::now());
+            if let Some(meter) = &self.0.meter {
+                meter.lock().answered(&frame.responses, Instant::now());
             }
             return Poll::Ready(Some(Ok(frame)));
         }
