@@ -261,6 +261,8 @@ fn daemon_of(dir: &Path) -> Option<u32> {
         let program = args.next()?;
         let is_holdfast = program.ends_with(b"holdfast") || program.ends_with(b"holdfast-faulty");
         let is_ours = is_holdfast && args.any(|arg| arg == dir.as_os_str().as_bytes());
+        // The child that a server starts for a stat(2) has its arguments.
+        let is_ours = is_ours && std::fs::read(entry.path().join("comm")).ok()? != b"notify\n";
         is_ours.then(|| (args.any(|arg| arg.starts_with(b"--keeper=")), pid))
     });
     processes.max().map(|(_, pid)| pid)

@@ -4,6 +4,7 @@
 //! a process which answers.
 
 use super::process::is_alive;
+use crate::adapter::notify;
 use holdfast_common::error::ClientError;
 use holdfast_vfs::process::Status;
 use nix::mount::{MntFlags, umount2};
@@ -58,12 +59,14 @@ pub fn start(device: (u32, u32), dir: &Path) -> Option<Guard> {
     command.spawn().inspect_err(complain).ok().map(Guard)
 }
 
-/// Waits for guards that have ended after their mounts were killed, if this process has adopted them.
+/// Waits for the children of killed servers that have ended, if this process has adopted them: guards, and those of
+/// adapter/restat, which have the name of their thread.
 pub fn reap() {
+    let is_orphan = |status: &Status| status.is_called(TITLE) || status.is_called(notify::THREAD_NAME);
     let tasks = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
     let children = tasks.filter_map(|task| std::fs::read_to_string(task.path().join("children")).ok());
     for child in children.collect::<String>().split_whitespace().filter_map(|child| child.parse::<u32>().ok()) {
-        let has_ended = Status::read(child).is_ok_and(|status| status.is_called(TITLE) && status.state() == Some('Z'));
+        let has_ended = Status::read(child).is_ok_and(|status| is_orphan(&status) && status.state() == Some('Z'));
         if has_ended {
             // Nobody else waits for it.
             let _ = waitpid(Pid::from_raw(child as i32), Some(WaitPidFlag::WNOHANG));
@@ -108,5 +111,23 @@ fn end(device: u32, dir: &Path) {
     if std::fs::write(connection, "1").is_err() {
         // It may also unmount the directory. Without that filesystem in /sys, there is no other way.
         let _ = umount2(dir, MntFlags::MNT_FORCE);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nix::sys::wait::{Id, waitid};
+
+    #[test]
+    fn what_a_killed_server_has_left_is_reaped_and_no_other_child() {
+        for (name, is_reaped) in [(TITLE, true), (notify::THREAD_NAME, true), ("holdfast", false)] {
+            let mut shell = std::process::Command::new("sh");
+            let mut child = shell.args(["-c", "printf $0 >/proc/self/comm", name]).spawn().expect("starts");
+            let pid = Id::Pid(Pid::from_raw(child.id() as i32));
+            waitid(pid, WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT).expect("ends");
+            reap();
+            assert_eq!(child.wait().is_err(), is_reaped, "{name}");
+        }
     }
 }
