@@ -33,8 +33,8 @@ const ALONE_BYTES: u64 = 8 * LEADS_BYTES;
 const REPEATED_BYTES_MAX: u64 = 4 << 20;
 /// A run that ends within so many bytes is short: whole blocks would be mostly waste.
 const SHORT_BYTES: u64 = 3 << 19;
-/// Memory holds too little of a shuffled file that is more times as large.
-const SHUFFLED_CACHES_MAX: u64 = 4;
+/// Memory holds too little of a shuffled file that is larger than so many of its shares.
+const SHUFFLED_SHARES_MAX: u64 = 4;
 
 /// What the mount allows one file now.
 #[derive(Clone, Copy, Debug)]
@@ -125,7 +125,8 @@ impl Pattern {
         let is_asked = (has_waited || len >= STREAM_BYTES_MIN) && (!self.has_loader || self.makes_passes);
         let paid = is_asked.then(|| self.waits.paid(&self.read, &read, self.size)).flatten();
         let is_thrifty = self.wasted <= self.read.bytes().max(terms.cache_bytes / 4);
-        self.is_shuffled |= has_waited && self.has_paid_for_memory(terms);
+        // Streams side by side begin no further runs.
+        self.is_shuffled |= run.bytes == len && self.has_paid_for_memory(terms);
         if self.is_shuffled && is_thrifty {
             let is_long = len >= STREAM_BYTES_MIN;
             let end = ahead_of_shuffled(&run, terms).end.clamp(read.end, read.end + terms.block_bytes).min(self.size);
@@ -224,7 +225,7 @@ impl Pattern {
     /// Only if whole blocks are no waste: runs are long, or memory holds a file that is mapped page by page.
     fn has_paid_for_memory(&self, terms: Terms) -> bool {
         let needs_blocks = |usual| match usual > SHORT_BYTES {
-            true => self.size <= SHUFFLED_CACHES_MAX * terms.share,
+            true => self.size <= SHUFFLED_SHARES_MAX * terms.share,
             false => self.is_paged && self.size <= terms.share,
         };
         self.waits.worth_if_shuffled() >= self.size.min(terms.share)

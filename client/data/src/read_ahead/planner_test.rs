@@ -211,7 +211,7 @@ fn random_reads_bring_no_guesses_also_beside_a_stream() {
 /// What the kernel has asked a mount for while a real program ran. Each read is OFFSET+LENGTH, in pages.
 #[test]
 fn loaders_of_a_real_model_wait_for_few_of_their_reads() {
-    let traces = [(include_str!("traces/from_pretrained.txt"), 4), (include_str!("traces/four_threads.txt"), 60)];
+    let traces = [(include_str!("traces/from_pretrained.txt"), 4), (include_str!("traces/four_threads.txt"), 70)];
     for (trace, misses_max) in traces {
         let mut replay = Replay::new(945);
         for read in trace.lines().filter(|line| !line.starts_with('#')).flat_map(str::split_whitespace) {
@@ -220,6 +220,7 @@ fn loaders_of_a_real_model_wait_for_few_of_their_reads() {
             replay.read(1, offset, len);
         }
         replay.assert(misses_max, 112);
+        assert!(replay.unread_max <= BOUNDS.cache_bytes, "a mount would have evicted some, and missed them");
     }
 }
 
@@ -241,6 +242,31 @@ fn memory_is_kept_full_of_a_larger_file_whose_long_runs_are_shuffled() {
         replay.assert(90, 100);
         assert!((320 * MIB..=BOUNDS.cache_bytes).contains(&replay.unread_max), "{} MiB", replay.unread_max / MIB);
     }
+}
+
+#[test]
+fn streams_side_by_side_and_the_processes_of_a_loader_do_not_shuffle() {
+    let (mut random, tensors) = (StdRng::seed_from_u64(1), Vec::from_iter(tensors()));
+    let (mut streams, mut loader) = (Vec::new(), Vec::new());
+    for at in 0..75 {
+        let mut ranks = Vec::from_iter(0..12);
+        ranks.shuffle(&mut random);
+        streams.extend(ranks.iter().map(|rank| 70 * rank + rank * rank + at).filter(|_| at < 60));
+        // Each process is three tensors ahead of the last.
+        for rank in ranks.into_iter().filter(|rank| *rank < 4) {
+            let Range { start, end } = tensors[(at + 3 * rank) as usize];
+            loader.extend(start + (end - start) * rank / 4..start + (end - start) * (rank + 1) / 4);
+        }
+    }
+    let hurries = [streams, loader].map(|mibs| {
+        let (mut planner, file) = (Planner::new(BOUNDS), File { ino: 1, dir: 1, size: 12 * 86 * MIB, version: 1 });
+        mibs.into_iter().map(|at| at * MIB..(at + 1) * MIB).zip(0..).any(|(read, number)| {
+            let advice = planner.on_read(file, read.clone(), FETCH_TIME * number, FETCH_TIME);
+            planner.on_wait(1, &read, 2 * FETCH_TIME);
+            advice.urgent.is_some()
+        })
+    });
+    assert_eq!(hurries, [false; 2]);
 }
 
 #[test]

@@ -20,6 +20,8 @@ pub const LONG_BYTES: u64 = 1 << 20;
 /// Runs are shuffled after so many jumps back, each by this part of the file.
 const JUMPS_MIN: usize = 3;
 const JUMP_DIVISOR: u64 = 8;
+/// They must also begin in half of so many zones. The processes of a loader jump between few places.
+const ZONES: u64 = 16;
 /// A run is alive if it has had one of the file's last so many reads.
 const ALIVE_READS: u64 = 16;
 
@@ -133,13 +135,15 @@ impl Runs {
         longest.or_else(|| self.runs.iter().enumerate().rev().find_map(begun))
     }
 
-    /// The median length of the runs, if they come in no order: several have begun far before the last one.
+    /// The median length of the runs, if they lie all over the file, and come in no order.
     pub fn shuffled_bytes(&self, size: u64) -> Option<u64> {
         let jumps = self.runs.windows(2).filter(|pair| pair[1].first + size / JUMP_DIVISOR < pair[0].first).count();
+        let zones = self.runs.iter().fold(0_u64, |zones, run| zones | 1 << (run.first / (size / ZONES + 1)).min(ZONES));
+        let is_spread = u64::from(zones.count_ones()) >= ZONES / 2;
         let strides = self.runs.iter().filter(|run| run.stride().is_some()).count();
         let mut lengths = Vec::from_iter(self.runs.iter().map(|run| run.bytes));
         lengths.sort_unstable();
-        (jumps >= JUMPS_MIN && 4 * strides < lengths.len()).then(|| lengths[lengths.len() / 2])
+        (jumps >= JUMPS_MIN && is_spread && 4 * strides < lengths.len()).then(|| lengths[lengths.len() / 2])
     }
 
     /// Streams that are being read side by side.
