@@ -140,3 +140,30 @@ for lock in fcntl.flock, fcntl.lockf:
 "#;
     run(&[], program);
 }
+
+#[test]
+fn asynchronous_reads_past_the_pages_bring_another_reader_no_zeros_after_a_truncation() {
+    let program = r#"
+writer = os.open(there, os.O_CREAT | os.O_RDWR)
+def commit(size): os.pwrite(writer, b"x" * size, 0); os.fsync(writer)
+commit(10); paged = os.open(here, os.O_RDONLY); os.pread(paged, 10, 0)
+commit(4096); os.fstat(paged); bypassing = os.open(here, os.O_RDONLY)
+goes = threading.Event()
+def read_asynchronously():
+    context, room, one = ctypes.c_ulong(), ctypes.create_string_buffer(4096), ctypes.c_long(1)
+    request = ctypes.c_char_p(struct.pack("20xIQQ24x", bypassing, ctypes.addressof(room), 100))
+    assert libc.syscall(IO_SETUP, 1, ctypes.byref(context)) == 0
+    while goes.wait():
+        assert libc.syscall(IO_SUBMIT, context, one, ctypes.byref(request)) == 1
+        libc.syscall(IO_GETEVENTS, context, one, one, room, None)
+rival = threading.Thread(target=read_asynchronously, daemon=True); rival.start()
+for _ in range(12):
+    commit(4096); os.fstat(paged); time.sleep(0.25); commit(1); os.fstat(paged)
+    os.ftruncate(writer, 0); goes.set()
+    assert b"\0" not in os.pread(paged, 4096, 0)
+    goes.clear()
+assert rival.is_alive()
+"#;
+    let calls = [libc::SYS_io_setup, libc::SYS_io_submit, libc::SYS_io_getevents];
+    run(&[], &format!("IO_SETUP, IO_SUBMIT, IO_GETEVENTS = {calls:?}{program}"));
+}

@@ -284,8 +284,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     ) {
         self.solo.note_copy(size as usize);
         // Only a direct read or write names an owner.
-        let direct = if flags.0 & libc::O_DIRECT == 0 { Route::Direct } else { Route::Async };
-        let route = if owner.is_some() { direct } else { Route::Pages };
+        let route = if owner.is_some() { Route::Direct } else { Route::Pages };
         let transfer = Transfer { fh: Fh(fh.0), offset, thread: req.pid(), route };
         let keeps_atime = Access::of_flags(flags.0).keeps_atime;
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.read_for_kernel(transfer, size, keeps_atime).await };

@@ -70,9 +70,7 @@ impl<M: MetaApi> Vfs<M> {
             Box::pin(self.fresh_attr(&Caller::ROOT, handle.ino)).await?;
         }
         let pieces = self.data.read(&handle.file, offset, len).await;
-        if route == Route::Async {
-            self.pages.end_async_read(handle.ino).await;
-        }
+        self.pages.end_direct_read(handle.ino).await;
         pieces
     }
 }

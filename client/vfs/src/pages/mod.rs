@@ -306,9 +306,9 @@ impl<M: MetaApi> PageCache<M> {
         }
     }
 
-    /// Returns when a read of `Route::Async` may get its reply.
-    pub async fn end_async_read(self: &Arc<Self>, ino: u64) {
-        self.run(ino, |pages, _, now| pages.end_async_read(now)).await;
+    /// Returns when a read of `Route::Direct` may get its reply.
+    pub async fn end_direct_read(self: &Arc<Self>, ino: u64) {
+        self.run(ino, |pages, _, now| pages.end_direct_read(now)).await;
     }
 
     /// Commits what a mapping has changed, if munmap(2) may be waiting for it.

@@ -134,7 +134,7 @@ pub struct Pages {
     /// A writer that bypasses the pages may extend the file.
     pub has_direct_writer: bool,
     notified: Pending,
-    /// Forced replies, and those to asynchronous reads. No drop voids them, so they may overtake a read after it.
+    /// Forced replies, and those to direct reads. No drop voids them, so they may overtake a read after it.
     imposed: Pending,
     /// While it lasts, nothing may overtake a short read.
     hush: Pending,

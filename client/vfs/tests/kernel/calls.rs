@@ -157,14 +157,11 @@ impl File {
     /// None: a read of a page has failed. After the first page, read(2) returns what it has instead.
     pub async fn read(&self, way: Read, cells: Range<usize>) -> Option<Vec<Cell>> {
         let inode = &self.inode;
-        if way == Read::Direct {
-            let read = inode.server.read(self.thread, self.fh, Route::Async, cells.start, cells.len()).await;
+        if way == Read::Direct || (self.bypasses_pages && way != Read::Mapped) {
+            let read = inode.server.read(self.thread, self.fh, Route::Direct, cells.start, cells.len()).await;
             // `fuse_aio_complete`
             inode.state.lock().attr_version += 1;
             return read;
-        }
-        if self.bypasses_pages && way != Read::Mapped {
-            return inode.server.read(self.thread, self.fh, Route::Direct, cells.start, cells.len()).await;
         }
         if self.bypasses_pages {
             inode.invalidate(ALL).await;

@@ -20,8 +20,6 @@ pub enum Route {
     Pages,
     /// O_DIRECT, or a handle that bypasses the pages.
     Direct,
-    /// A read with O_DIRECT. It may be asynchronous, and no request says whether it is.
-    Async,
     /// The kernel writes back what a mapping has changed.
     Mapping,
 }
@@ -193,8 +191,9 @@ impl Pages {
         Next::Done(Verdict::Answer)
     }
 
-    /// The reply to an asynchronous read overtakes a short one, as that to a write does.
-    pub fn end_async_read(&mut self, now: Instant) -> Next<()> {
+    /// The reply to an asynchronous read overtakes a short one, as that to a write does. Any direct read may be
+    /// asynchronous, and no request says whether it is.
+    pub fn end_direct_read(&mut self, now: Instant) -> Next<()> {
         if self.hush.lasts(now) {
             return Next::Wait(self.hush.until);
         }
