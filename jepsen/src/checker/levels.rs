@@ -1,10 +1,12 @@
-//! Levels: nothing grows from round to round of a soak. Caches fill at first, and logs rise and fall. So the lowest
+//! Levels: nothing grows from round to round of a soak. Caches fill at first, and memtables rise and fall. So the lowest
 //! level of the last quarter is compared with the highest of the first half.
 
 use std::collections::BTreeMap;
 
 /// Fewer rounds show no trend.
 pub(crate) const ROUNDS_MIN: usize = 8;
+/// A log may take hours to reach its first purge (docs/internals/log.md).
+const LOG_MIB_MAX: u64 = 576;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Resource {
@@ -29,7 +31,8 @@ pub(crate) fn judge(rounds: &[Levels]) -> (String, bool) {
         };
         let most = [0, 1, 2, 3].map(|number| quarter(number).max().unwrap_or(0));
         let before = most[0].max(most[1]);
-        let grows = quarter(3).all(|level| level > before + before / 4 + 8);
+        let bound = if *resource == Resource::LogMib { LOG_MIB_MAX } else { before + before / 4 + 8 };
+        let grows = quarter(3).all(|level| level > bound);
         is_level &= !grows;
         table += &format!("| {user}: {resource:?} | {most:?} | {} |\n", if grows { "GROWS" } else { "level" });
     }
@@ -41,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leak_grows_and_neither_a_cache_nor_a_log_does() {
+    fn a_leak_grows_and_neither_a_cache_nor_a_memtable_does() {
         let is_level = |level: fn(u64) -> u64| {
             judge(&Vec::from_iter((0..24).map(|round| [(("node", Resource::MemoryMib), level(round))].into()))).1
         };
