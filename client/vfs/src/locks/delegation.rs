@@ -117,8 +117,11 @@ impl Locks {
     /// # Errors
     /// It moves for very long: the cluster is away.
     pub async fn way(self: &Arc<Self>, ino: u64, may_delegate: bool) -> Result<Way, ClientError> {
-        let may_delegate = may_delegate && !self.is_shared(ino);
-        self.find_way(ino, may_delegate).await
+        match self.way_now(ino, may_delegate && !self.is_shared(ino)) {
+            Some(way) => Ok(way),
+            // If each of those that wait asked for a delegation, they would go to the cluster one by one.
+            None => self.find_way(ino, false).await,
+        }
     }
 
     /// The same for a close, which needs the delegation also where others use the file.

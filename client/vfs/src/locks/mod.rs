@@ -255,6 +255,19 @@ mod tests {
         locks.end(FILE, owner, kind, Fh(fh), took);
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn requests_that_have_waited_for_a_delegation_go_to_the_cluster_together() {
+        let (locks, round_trip) = (locks(), Duration::from_millis(80));
+        let ask = async |_| {
+            let way = locks.way(FILE, true).await;
+            tokio::time::sleep(round_trip).await;
+            way.is_ok()
+        };
+        let began = tokio::time::Instant::now();
+        assert!(!futures::future::join_all((0..1000).map(ask)).await.contains(&false));
+        assert_eq!(began.elapsed(), 2 * round_trip);
+    }
+
     #[test]
     fn a_close_drops_only_what_may_be_held() {
         let locks = locks();
