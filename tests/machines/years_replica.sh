@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The procedures of years.sh for a second region. Once there is a replica, it must live through all later ones.
 
-far_bucket=
+far_bucket= replicas_count=0
 
 # The replica has a key of its own, which outlasts `do_store_key`.
 replica_by_page() {
@@ -15,7 +15,7 @@ do_replica() {
   [ -z "$far_bucket" ] || operator 'holdfast replica remove myvolume far' || return 1
   ((seed % 2)) || operator "systemctl stop copier || true; systemd-run --collect --unit copier -p Restart=always \
     -p RestartSec=5 /bin/$(quoted second-region 'holdfast backup myvolume')" || return 1
-  far_bucket=far-$year
+  far_bucket=far-$((++replicas_count))
   mkdir "$machines/objects/$far_bucket" && replica_by_page
 }
 
