@@ -1,4 +1,4 @@
-//! Levels: nothing grows from round to round of a soak. Caches fill at first, and memtables rise and fall. So the lowest
+//! Levels: nothing grows from round to round of a soak. Caches fill, and memtables rise and fall. So the lowest
 //! level of the last quarter is compared with the highest of the first half.
 
 use std::collections::BTreeMap;
