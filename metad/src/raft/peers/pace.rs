@@ -35,6 +35,22 @@ impl Demand {
     }
 }
 
+/// The entries of one append.
+#[derive(Clone, Copy)]
+pub(super) struct Batch {
+    /// The last index.
+    end: u64,
+    /// It is worth gathering more.
+    is_small: bool,
+}
+
+impl Batch {
+    pub(super) fn of(request: &AppendRequest, bytes: usize) -> Option<Batch> {
+        let is_small = bytes < BATCH_BYTES && request.entries.len() < BATCH_ENTRIES;
+        request.entries.last().map(|last| Batch { end: last.log_id.index, is_small })
+    }
+}
+
 /// Of one append stream.
 #[derive(Default)]
 pub(super) struct Pace {
@@ -61,16 +77,10 @@ impl Pace {
         }
     }
 
-    /// The last index of an append, if it is worth gathering more than that one has.
-    pub(super) fn end_if_small(request: &AppendRequest, bytes: usize) -> Option<u64> {
-        let is_small = bytes < BATCH_BYTES && request.entries.len() < BATCH_ENTRIES;
-        request.entries.last().filter(|_| is_small).map(|last| last.log_id.index)
-    }
-
-    /// The follower has synced a small append up to `index`. The streams that a commit has needed never rest.
-    pub(super) fn answered(&mut self, index: u64, now: Instant) {
-        let is_spare = index <= self.demand.committed.load(Relaxed) && !self.demand.has_readers(now);
-        self.rests_until = is_spare.then(|| self.rest(now).unwrap_or(now + BATCH_TIME));
+    /// The follower has synced an append. The streams that a commit has needed never rest.
+    pub(super) fn answered(&mut self, batch: Batch, now: Instant) {
+        let is_spare = batch.end <= self.demand.committed.load(Relaxed) && !self.demand.has_readers(now);
+        self.rests_until = (is_spare && batch.is_small).then(|| self.rest(now).unwrap_or(now + BATCH_TIME));
     }
 
     /// Until when nothing is sent.

@@ -4,7 +4,7 @@
 //! A request without entries only carries the commit index. The pump holds it back for a moment and merges it into the
 //! next append, whose answer counts for both. `Pace` gathers more.
 
-use super::pace::Pace;
+use super::pace::{Batch, Pace};
 use crate::raft::convert;
 use crate::raft::types::{LogId, TypeConfig};
 use futures::channel::mpsc;
@@ -41,8 +41,7 @@ pub fn network_error(message: impl ToString) -> RpcError {
 struct Sent {
     /// Set if a held request was merged into this one: the log id that answers the held request.
     merged: Option<Option<LogId>>,
-    /// As `Pace::end_if_small`.
-    end: Option<u64>,
+    batch: Option<Batch>,
 }
 
 pub struct Pump<S, I = tonic::Streaming<RaftFrame>> {
@@ -95,7 +94,7 @@ where
             self.answer_timer.as_mut().reset(Instant::now() + ANSWER_DEADLINE);
         }
         let data = convert::encode_append(request);
-        self.sent.push_back(Sent { merged, end: Pace::end_if_small(request, data.len()) });
+        self.sent.push_back(Sent { merged, batch: Batch::of(request, data.len()) });
         self.staged.push_back(RaftFrame { data });
     }
 
@@ -195,8 +194,8 @@ where
             self.answer_timer.as_mut().reset(Instant::now() + ANSWER_DEADLINE);
         }
         let result = convert::decode_append_result(frame.data).map_err(network_error)?;
-        if let Some(end) = sent.end.filter(|_| result.is_ok()) {
-            self.pace.answered(end, Instant::now());
+        if let Some(batch) = sent.batch.filter(|_| result.is_ok()) {
+            self.pace.answered(batch, Instant::now());
         }
         Ok(match (sent.merged, &result) {
             (Some(merged), Ok(_)) => {
@@ -336,6 +335,16 @@ mod tests {
             second.answer().await;
             assert_eq!(second.ask(4..4).arrival().await, (5, Some(3)), "the last commit is told");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_append_that_a_commit_needs_ends_a_rest() {
+        let mut follower = Ends::new(&Arc::default());
+        follower.ask(1..2).arrival().await;
+        follower.ask(2..1002).arrival().await;
+        follower.answer().await;
+        follower.answer().await;
+        assert_eq!(follower.ask(1002..1003).arrival().await.0, 0);
     }
 
     #[tokio::test(start_paused = true)]
