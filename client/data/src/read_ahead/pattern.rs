@@ -122,8 +122,6 @@ impl Pattern {
         let window = ((self.recent * WINDOW_FETCHES / SPEED_FETCHES) as u64).max(WINDOW_BYTES_MIN);
         let (len, has_waited) = (read.end - read.start, std::mem::take(&mut self.has_waited));
         let loading = self.loading(&run);
-        let is_asked = (has_waited || len >= STREAM_BYTES_MIN) && (!self.has_loader || self.makes_passes);
-        let paid = is_asked.then(|| self.waits.paid(&self.read, &read, self.size)).flatten();
         let is_thrifty = self.wasted <= self.read.bytes().max(terms.cache_bytes / 4);
         // Streams side by side begin no further runs.
         self.is_shuffled |= run.bytes == len && self.has_paid_for_memory(terms);
@@ -135,7 +133,9 @@ impl Pattern {
             self.is_streaming = self.read.bytes() < self.size;
             return Advice { manner: Manner::Whole, guesses, urgent, spent };
         }
-        let (manner, wanted) = if let Some(paid) = paid.filter(|_| is_thrifty) {
+        let is_asked = (has_waited || len >= STREAM_BYTES_MIN) && (!self.has_loader || self.makes_passes);
+        let paid = (is_asked && is_thrifty).then(|| self.waits.paid(&self.read, &read, self.size)).flatten();
+        let (manner, wanted) = if let Some(paid) = paid {
             (Manner::Whole, self.for_any_order(&run, window.max(paid), has_waited, terms))
         } else if let Some(evidence) = loading {
             (Manner::Whole, self.for_loader(&run, window.min(evidence * terms.stake), terms))

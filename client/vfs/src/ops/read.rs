@@ -1,14 +1,13 @@
 //! read(2): bytes of an open file, with all earlier writes of this mount.
 
 use crate::atimes::{AtimePolicy, clock};
+use crate::pages::page_bytes;
 use crate::{Caller, Fh, Route, Transfer, Vfs, process};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
-
-const PAGE_BYTES: u32 = 4096;
 
 impl<M: MetaApi> Vfs<M> {
     /// The size of an open file, as far as this client knows.
@@ -60,7 +59,7 @@ impl<M: MetaApi> Vfs<M> {
         self.neighbours.on_read(&self.data, &handle.file, offset, len);
         let end = offset.saturating_add(len.into());
         if route == Route::Pages {
-            if len == PAGE_BYTES {
+            if u64::from(len) == page_bytes() {
                 self.data.count_lone_page(&handle.file, move || process::waits_in_fault(thread));
             }
             return self.pages.fill(thread, &handle.file, offset..end).await;

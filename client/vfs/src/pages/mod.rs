@@ -53,7 +53,7 @@ fn now() -> Instant {
     tokio::time::Instant::now().into_std()
 }
 
-fn page_bytes() -> u64 {
+pub fn page_bytes() -> u64 {
     // SAFETY: a plain query.
     unsafe { libc::sysconf(libc::_SC_PAGESIZE) as u64 }
 }
@@ -247,8 +247,7 @@ impl<M: MetaApi> PageCache<M> {
     pub fn may_cache_attr(&self, ino: u64, is_covered: impl FnOnce() -> bool) -> bool {
         let mut table = self.table.lock();
         let Some(pages) = table.open.get(&ino) else { return true };
-        // To drop them would void the reply that lowers the size.
-        if pages.may_be_long() {
+        if !pages.may_cache_attr(now()) {
             return false;
         }
         table.with_attr.insert(ino);
@@ -256,8 +255,8 @@ impl<M: MetaApi> PageCache<M> {
         is_covered()
     }
 
-    /// Makes the kernel ask for the attributes of an inode again.
-    pub fn drop_attr(&self, ino: u64) {
+    /// Makes the kernel ask for the attributes of an inode again: at once, unless that would overtake a short read.
+    pub fn drop_attr(self: &Arc<Self>, ino: u64) {
         let Some(kernel) = self.kernel.get() else { return };
         let mut table = self.table.lock();
         let is_open = table.open.contains_key(&ino);
@@ -266,12 +265,19 @@ impl<M: MetaApi> PageCache<M> {
         }
         let is_known = is_open || table.closed.peek(&ino).is_some();
         drop(table);
-        is_known.then(|| self.with(ino, |pages, _, now| pages.void_attr(now)));
-        kernel.drop_attr(ino);
+        let void = |pages: &mut Pages, _, now| pages.void_attr(now);
+        if !is_known || matches!(self.with(ino, void), Some(Next::Done(()))) {
+            return kernel.drop_attr(ino);
+        }
+        let cache = self.clone();
+        tokio::spawn(async move {
+            cache.run(ino, void).await;
+            cache.kernel.get().inspect(|kernel| kernel.drop_attr(ino));
+        });
     }
 
     /// The same for all open files.
-    pub fn drop_open_attrs(&self) {
+    pub fn drop_open_attrs(self: &Arc<Self>) {
         let inos: Vec<u64> = self.table.lock().with_attr.iter().copied().collect();
         inos.into_iter().for_each(|ino| self.drop_attr(ino));
     }

@@ -234,12 +234,21 @@ impl Pages {
         (self.kept.version, self.kept.newest) = (0, self.kept.newest.min(1));
     }
 
-    /// The kernel is told to drop the attributes, so it may ignore the last ones.
-    pub fn void_attr(&mut self, now: Instant) {
+    /// Done when the kernel may be told to drop the attributes. It may then ignore the last ones.
+    pub fn void_attr(&mut self, now: Instant) -> Next<()> {
+        if self.hush.lasts(now) {
+            return Next::Wait(self.hush.until);
+        }
         self.notified.add(0, now);
         if self.handles == 0 {
             self.kept.floor = 0;
         }
+        Next::Done(())
+    }
+
+    /// False: to drop cached attributes would void a reply that lowers the size.
+    pub fn may_cache_attr(&self, now: Instant) -> bool {
+        !self.may_be_long() && !self.hush.lasts(now)
     }
 
     /// A truncation, a fallocate or a copy has come. Until its reply, the kernel takes no size.

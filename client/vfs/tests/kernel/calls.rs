@@ -35,7 +35,7 @@ pub struct File {
     pub inode: Arc<Inode>,
     pub access: Access,
     thread: Thread,
-    fh: Fh,
+    pub fh: Fh,
     address: u64,
     bypasses_pages: bool,
     /// Read-ahead shares it, and the release waits for it.

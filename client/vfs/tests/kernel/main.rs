@@ -13,6 +13,7 @@ mod oracle;
 mod os;
 mod programs;
 mod server;
+mod shortened;
 
 use calls::{File, Lock};
 use cluster::{Cluster, Session, SlowStore};
