@@ -14,7 +14,7 @@ use std::time::Instant;
 pub(super) struct Soak {
     #[command(flatten)]
     run: Run,
-    /// Begin no round after so many minutes; levels are judged from eight rounds on
+    /// Begin no round after so many minutes, if eight are done: fewer show no trend
     #[arg(long, default_value_t = 120)]
     minutes: u64,
 }
@@ -24,17 +24,13 @@ impl Soak {
         let (first, say) = (self.run.plan()?, |step: &str| println!("  {step}"));
         let world = run::start(&first, &say)?;
         let (began, mut rounds, mut worst) = (Instant::now(), Vec::new(), 0);
-        while rounds.is_empty() || began.elapsed().as_secs() / 60 < self.minutes {
+        while rounds.len() < ROUNDS_MIN || began.elapsed().as_secs() / 60 < self.minutes {
             let plan = Plan { seed: first.seed.wrapping_add(rounds.len() as u64), ..first.clone() };
             worst = worst.max(self.run.write_all(&plan, &run::round(&plan, &world, &say)?)?);
-            world.empty()?;
+            world.empty(plan.may_leak())?;
             let levels = run::levels::measure(&world);
             println!("round {} ends at {} s: {levels:?}", rounds.len() + 1, began.elapsed().as_secs());
             rounds.push(levels);
-        }
-        if rounds.len() < ROUNDS_MIN {
-            println!("too few rounds to judge levels");
-            return Ok(worst);
         }
         let (table, is_level) = levels::judge(&rounds);
         print!("{table}");

@@ -76,6 +76,12 @@ impl Plan {
         )
     }
 
+    /// Whether a client may lose its process or its session between an upload and the commit.
+    pub(crate) fn may_leak(&self) -> bool {
+        let ending = ["client-kill", "client-pause", "partition-client", calls::TAKE_OVER];
+        self.nemeses.iter().any(|name| ending.contains(&name.as_str()))
+    }
+
     fn workloads(&self) -> Result<Vec<Arc<dyn Workload>>, String> {
         self.workloads.iter().map(|name| workload::by_name(name)).collect()
     }

@@ -247,8 +247,8 @@ impl World {
         self.store.as_ref().map_or_else(|| self.cluster.bucket(VOLUME), |store| store.server.bucket_dir())
     }
 
-    /// Removes all files, the objects that killed clients have left, and the change log.
-    pub(crate) fn empty(&self) -> Result<(), String> {
+    /// Removes all files and the change log. Leaked objects stay to be counted, unless faults excuse them.
+    pub(crate) fn empty(&self, may_leak: bool) -> Result<(), String> {
         for mount in self.mounts.first().into_iter().chain(&self.second) {
             let mut remove = Command::new("sh");
             remove.args(["-c", r#"cd "$0" && find . -mindepth 1 -delete && sync ."#]).arg(&mount.dir);
@@ -257,7 +257,9 @@ impl World {
                 return Err(format!("empty the volume: {}", String::from_utf8_lossy(&ended.stderr)));
             }
         }
-        self.cluster.holdfast(&["gc", &self.meta, "--delete"]).ok("holdfast gc");
+        if may_leak {
+            self.cluster.holdfast(&["gc", &self.meta, "--delete"]).ok("holdfast gc");
+        }
         for keep in ["0", KEEP_CHANGES] {
             self.cluster.holdfast(&["config", &self.meta, "--keep-changes", keep]).ok("holdfast config");
         }
