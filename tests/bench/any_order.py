@@ -1,19 +1,22 @@
 #!/usr/bin/env python3
 """Programs that read in no simple order, cold from the distant store of cold.py: seconds, and MiB that the store sends.
 Needs root, HOLDFAST_META, the example far_store in $BIN/examples, and a Python with torch, transformers and lmdb.
+With `juicefs` on PATH, it measures that too.
 
 usage: any_order.py MODEL [FLAG...]     MODEL is a directory with google/flan-t5-base; the flags are for the mount
 """
 
 import os
 import shutil
+import statistics
 import sys
 import tempfile
 import time
 from pathlib import Path
 
 from cold import MIB, FarStore, write
-from systems import Holdfast, run
+from readers import await_packing, copy_tree
+from systems import Holdfast, JuiceFS, find_juicefs, run, start_redis, stop_redis
 
 FORWARD = """
 model = T5.from_pretrained("model", **options)
@@ -48,6 +51,7 @@ for _ in range(100): os.pread(file, 1 << 20, dice.randrange(940 << 8) << 12)
 """
 # What is imported before the clock starts, and the work.
 WORKS = {
+    "cat of the model": ("", "assert os.system('cat model/model.safetensors >/dev/null') == 0"),
     "from_pretrained, one forward pass": (TORCH, f"options = {{}}{FORWARD}"),
     "the same with bfloat16": (TORCH, f"options = {{'dtype': torch.bfloat16}}{FORWARD}"),
     "its tensors by four threads": (TORCH, TENSORS),
@@ -67,10 +71,35 @@ begun = time.monotonic()
 {}
 print(time.monotonic() - begun)
 """
-PACKING_S = 20
+
+
+def once(system: Holdfast | JuiceFS, store: FarStore, work: tuple[str, str]) -> tuple[float, float]:
+    """The local disk's pages stay, so that torch is not read again."""
+    system.unmount()
+    if isinstance(system, JuiceFS):
+        shutil.rmtree(system.cache, ignore_errors=True)
+    system.mount()
+    store.sent_bytes()
+    environment = {**os.environ, "PYTHONDONTWRITEBYTECODE": "1"}
+    seconds = float(run(sys.executable, "-c", PROGRAM.format(*work), cwd=system.mount_point, env=environment))
+    time.sleep(0.5)
+    return seconds, store.sent_bytes() / MIB
+
+
+def measure(kind: type[Holdfast | JuiceFS], base: Path, rounds: int) -> None:
+    store = FarStore(20)
+    system = kind(base, store, "any-order")
+    copy_tree(base / "files", system.mount_point)
+    await_packing(store)
+    for name, work in WORKS.items():
+        seconds, sent = map(statistics.median, zip(*(once(system, store, work) for _ in range(rounds)), strict=True))
+        print(f"{kind.name}: {name}: {seconds:.1f} s, {sent:.0f} MiB", flush=True)
+    system.end()
+    store.stop()
+
 
 with tempfile.TemporaryDirectory() as scratch:
-    base, store = Path(scratch), FarStore(20)
+    base = Path(scratch)
     run(sys.executable, "-m", "pip", "install", "--quiet", "--target", base / "files/site", "pandas", "scipy")
     for tests in list((base / "files/site").rglob("tests")):
         shutil.rmtree(tests, ignore_errors=True)
@@ -79,17 +108,12 @@ with tempfile.TemporaryDirectory() as scratch:
     write(base / "files/samples", 400 * MIB)
     for number in range(1200):
         write(base / f"files/chunks/{number}", MIB // 4)
-    Holdfast.options = ["--writeback"]
-    system = Holdfast(base, store, "any-order")
-    run("cp", "-a", f"{base}/files/.", system.mount_point)
-    time.sleep(PACKING_S)
-    system.options = sys.argv[2:]
-    for name, work in WORKS.items():
-        system.unmount()
-        system.mount()
-        store.sent_bytes()
-        environment = {**os.environ, "PYTHONDONTWRITEBYTECODE": "1"}
-        seconds = float(run(sys.executable, "-c", PROGRAM.format(*work), cwd=system.mount_point, env=environment))
-        time.sleep(0.5)
-        print(f"{name}: {seconds:.1f} s, {store.sent_bytes() / MIB:.0f} MiB", flush=True)
-    system.end()
+    Holdfast.options = sys.argv[2:]
+    measure(Holdfast, base, rounds=3)
+    if shutil.which("juicefs"):
+        print(find_juicefs(base))
+        start_redis(base)
+        try:
+            measure(JuiceFS, base, rounds=1)
+        finally:
+            stop_redis()

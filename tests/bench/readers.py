@@ -88,9 +88,7 @@ def prepare(base: Path) -> tuple[Path, dict[str, str]]:
     return files, environment
 
 
-def fill(top: Path, files: Path, store: FarStore, environment: dict[str, str]) -> None:
-    """Returns when no small file waits in the metadata any more."""
-
+def copy_tree(files: Path, top: Path) -> None:
     def copy(path: Path) -> None:
         target = top / path.relative_to(files)
         target.parent.mkdir(parents=True, exist_ok=True)
@@ -98,7 +96,10 @@ def fill(top: Path, files: Path, store: FarStore, environment: dict[str, str]) -
 
     with ThreadPoolExecutor(32) as pool:
         list(pool.map(copy, sorted(path for path in files.rglob("*") if path.is_file())))
-    run("python", "-c", INSERT, cwd=top, env=environment)
+
+
+def await_packing(store: FarStore) -> None:
+    """Returns when no small file waits in the metadata any more."""
     before = None
     while (objects := set(store.directory.rglob("*"))) != before:
         before = objects
@@ -113,7 +114,9 @@ def measure(base: Path, delay_ms: int, rounds: int, words: list[str]) -> dict[st
     for number, kind in enumerate(kind for kind in kinds if any(word in kind.name.lower() for word in words)):
         store = FarStore(delay_ms)
         system = kind(base, store, f"readers{number}")
-        fill(system.mount_point, files, store, environment)
+        copy_tree(files, system.mount_point)
+        run("python", "-c", INSERT, cwd=system.mount_point, env=environment)
+        await_packing(store)
         column = table[kind.name] = {}
         for name, command in READERS.items():
             say(f"readers: {kind.name}: {name}")
