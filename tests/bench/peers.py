@@ -107,12 +107,17 @@ def check_room():
         sys.exit(f"{BASE} needs {ROOM_GIB} GiB, and a tenth of its disk must stay free")
 
 
-def clean():
+def remove(paths: set[Path]) -> None:
     for line in Path("/proc/self/mounts").read_text().splitlines():
         if line.split()[1].startswith(str(BASE)):
             subprocess.run(["umount", "-l", line.split()[1]])
+    subprocess.run(["rm", "-rf", *paths])
+    os.sync()
+
+
+def clean():
     stop_redis()
-    shutil.rmtree(BASE, ignore_errors=True)
+    remove({BASE})
 
 
 def measure(part, arguments):
@@ -191,8 +196,9 @@ def main():
             if part == "network" and not arguments.distance_us:
                 start_distance(NETWORK_US)
             check_room()
-            begun = time.monotonic()
+            begun, before = time.monotonic(), set(BASE.iterdir())
             measure(part, arguments)
+            remove(set(BASE.iterdir()) - before)
             say(f"{part} took {time.monotonic() - begun:.0f} s")
     finally:
         clean()
