@@ -5,7 +5,7 @@ use crate::server::{PAGE, Route, Thread};
 use crate::{dice, os, start_machines};
 use std::time::Duration;
 
-/// False: the mount has heard of the truncation before the read.
+/// False: the truncation has dropped the attributes before the read.
 async fn run(seed: u64) -> bool {
     dice::begin(seed);
     let (machines, thread) = (start_machines(2).await, |number| Thread { number, is_hidden: false });
@@ -16,14 +16,14 @@ async fn run(seed: u64) -> bool {
     let reader = File::open(inode, thread(101), libc::O_RDONLY).await;
     let attr = server.vfs.getattr_for_kernel(thread(101).caller(), server.ino, false).await.expect("it exists");
     tokio::time::sleep(Duration::from_secs(1)).await;
+    let version = inode.state.lock().attr_version;
     setattr(&machines[0], thread(1), Some(1)).await;
     server.vfs.may_cache_attr(&attr);
 
     let read = server.read(thread(101), reader.fh, Route::Pages, 0, 2 * PAGE).await;
-    if read != Some(vec![1]) {
+    if read != Some(vec![1]) || inode.state.lock().attr_version != version {
         return false;
     }
-    let version = inode.state.lock().attr_version;
     server.vfs.drop_kernel_attr(server.ino);
     assert_eq!(inode.state.lock().attr_version, version, "seed {seed}: the kernel would show zeros");
     tokio::time::sleep(Duration::from_secs(1)).await;
