@@ -54,6 +54,16 @@ fn a_listing_is_a_read_of_the_directory() {
     assert_eq!(atime(&dir), after);
 }
 
+#[test]
+fn opens_of_a_file_without_cached_pages_do_not_move_it() {
+    let (here, there) = shared::fresh_dir_on_both();
+    fs::write(there.join("f"), b"data").unwrap();
+    let (path, before) = (here.join("f"), atime(&here.join("f")));
+    next_instant();
+    let _open = [(); 2].map(|()| fs::File::open(&path).unwrap());
+    assert_eq!(atime(&path), before);
+}
+
 fn open_quietly(path: &Path) -> fs::File {
     fs::File::options().read(true).custom_flags(libc::O_NOATIME).open(path).unwrap()
 }

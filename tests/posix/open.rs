@@ -21,8 +21,8 @@ fn what_is_not_there_cannot_be_opened(fs: &dyn Fs) {
 fn a_file_and_a_directory_can_be_opened(fs: &dyn Fs) {
     fs.create("f", 0o644, true).unwrap();
     fs.mkdir("d", 0o755).unwrap();
-    assert_eq!((fs.open("f"), fs.open("d")), (Ok(()), Ok(())));
     let before = stat(fs, "f");
+    assert_eq!((fs.open("f"), fs.open("d")), (Ok(()), Ok(())));
     fs.open("f").unwrap();
     assert_eq!(stat(fs, "f"), before);
 }

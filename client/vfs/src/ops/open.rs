@@ -97,7 +97,7 @@ impl<M: MetaApi> Vfs<M> {
         self.inodes.received(&mut shown, Instant::now());
         let due = access.reads && self.config.atime.is_due(&shown, clock().sec);
         // The kernel does not ask for pages that it has, so the open counts as the read.
-        let is_read = due && keep_cache && !access.keeps_atime && self.note_read(&shown);
+        let is_read = due && !access.keeps_atime && self.pages.may_have_bytes(attr.ino) && self.note_read(&shown);
         let mut handle = FileHandle::new(file, (attr.uid, attr.gid), access, is_new, due, NewPages::default());
         handle.bypasses_pages |= !access.writes && self.pages.is_better_bypassed(attr.ino);
         self.guard_open(&handle);

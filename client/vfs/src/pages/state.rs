@@ -176,6 +176,11 @@ impl Pages {
         true
     }
 
+    /// Whether the kernel may answer a read by itself.
+    pub fn may_have_bytes(&self, known: Known) -> bool {
+        self.kept.cached.start < self.kept.cached.end.min(known.size)
+    }
+
     pub fn release(&mut self) -> Next<()> {
         if self.handles == 1 && self.running.is_some() {
             return Next::Wait(None);
