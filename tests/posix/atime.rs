@@ -64,6 +64,30 @@ fn opens_of_a_file_without_cached_pages_do_not_move_it() {
     assert_eq!(atime(&path), before);
 }
 
+#[test]
+fn an_open_that_finds_stale_pages_does_not_move_it() {
+    let (here, there) = shared::fresh_dir_on_both();
+    let path = here.join("f");
+    fs::write(there.join("f"), b"data").unwrap();
+    fs::read(&path).unwrap();
+    next_instant();
+    fs::write(there.join("f"), b"other data").unwrap();
+    let before = atime(&path);
+    next_instant();
+    let _open = fs::File::open(&path).unwrap();
+    assert_eq!(atime(&path), before);
+}
+
+#[test]
+fn a_read_of_an_empty_file_moves_it() {
+    let path = shared::fresh_dir().join("f");
+    fs::write(&path, b"").unwrap();
+    let before = atime(&path);
+    next_instant();
+    assert_eq!(fs::read(&path).unwrap(), b"");
+    assert!(atime(&path) > before);
+}
+
 fn open_quietly(path: &Path) -> fs::File {
     fs::File::options().read(true).custom_flags(libc::O_NOATIME).open(path).unwrap()
 }

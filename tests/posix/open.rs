@@ -20,6 +20,8 @@ fn what_is_not_there_cannot_be_opened(fs: &dyn Fs) {
 
 fn a_file_and_a_directory_can_be_opened(fs: &dyn Fs) {
     fs.create("f", 0o644, true).unwrap();
+    // The open of an empty file counts as a read.
+    fs.truncate("f", 1).unwrap();
     fs.mkdir("d", 0o755).unwrap();
     let before = stat(fs, "f");
     assert_eq!((fs.open("f"), fs.open("d")), (Ok(()), Ok(())));

@@ -96,8 +96,8 @@ impl<M: MetaApi> Vfs<M> {
         let mut shown = *attr;
         self.inodes.received(&mut shown, Instant::now());
         let due = access.reads && self.config.atime.is_due(&shown, clock().sec);
-        // The kernel does not ask for pages that it has, so the open counts as the read.
-        let is_read = due && !access.keeps_atime && self.pages.may_have_bytes(attr.ino) && self.note_read(&shown);
+        // The mount never hears of a read that the kernel answers, so the open counts as the read.
+        let is_read = due && !access.keeps_atime && self.pages.may_answer_reads(attr.ino) && self.note_read(&shown);
         let mut handle = FileHandle::new(file, (attr.uid, attr.gid), access, is_new, due, NewPages::default());
         handle.bypasses_pages |= !access.writes && self.pages.is_better_bypassed(attr.ino);
         self.guard_open(&handle);

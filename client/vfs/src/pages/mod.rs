@@ -147,8 +147,8 @@ impl<M: MetaApi> PageCache<M> {
         self.with(ino, |pages, known, _| pages.open(known, may_drop)).unwrap_or(false)
     }
 
-    pub fn may_have_bytes(&self, ino: u64) -> bool {
-        self.with(ino, |pages, known, _| pages.may_have_bytes(known)) == Some(true)
+    pub fn may_answer_reads(&self, ino: u64) -> bool {
+        self.with(ino, |pages, known, _| pages.may_answer_reads(known)) == Some(true)
     }
 
     /// The pages of a restless file would not last, and a direct read does not depend on the kernel's size.

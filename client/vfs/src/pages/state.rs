@@ -176,9 +176,10 @@ impl Pages {
         true
     }
 
-    /// Whether the kernel may answer a read by itself.
-    pub fn may_have_bytes(&self, known: Known) -> bool {
-        self.kept.cached.start < self.kept.cached.end.min(known.size)
+    /// Whether the kernel may answer a read by itself after the next refresh. It needs no page for an empty file.
+    pub fn may_answer_reads(&self, known: Known) -> bool {
+        let are_current = self.swept == self.spoils && self.kept.version >= known.own_since.min(known.version);
+        known.size == 0 || (are_current && self.kept.cached.start < self.kept.cached.end.min(known.size))
     }
 
     pub fn release(&mut self) -> Next<()> {
