@@ -21,11 +21,15 @@ async fn run(seed: u64) -> bool {
     server.vfs.may_cache_attr(&attr);
 
     let read = server.read(thread(101), reader.fh, Route::Pages, 0, 2 * PAGE).await;
-    if read != Some(vec![1]) || inode.state.lock().attr_version != version {
+    if read != Some(vec![1]) {
         return false;
     }
+    let at_read = inode.state.lock().attr_version;
     server.vfs.drop_kernel_attr(server.ino);
-    assert_eq!(inode.state.lock().attr_version, version, "seed {seed}: the kernel would show zeros");
+    assert_eq!(inode.state.lock().attr_version, at_read, "seed {seed}: the kernel would show zeros");
+    if at_read != version {
+        return false;
+    }
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert!(inode.state.lock().attr_version > version, "seed {seed}: the attributes stay");
     true
