@@ -135,13 +135,9 @@ def measure(part, arguments):
         store = Store(BASE, 19000 + PARTS.index(part), arguments.delay_ms)
     works = {
         "operations": [partial(work.operations, count=3000, size="1GiB")],
-        "everyday": [
-            work.one_creator,
-            partial(work.everyday, rounds=arguments.rounds, package_rounds=arguments.package_rounds),
-            work.one_writer,
-        ],
+        "everyday": [work.one_creator, work.one_writer],
         "sqlite": [work.sqlite],
-        "network": [work.one_creator, partial(work.everyday, rounds=1, package_rounds=0), work.one_writer, work.sqlite],
+        "network": [work.one_creator, work.one_writer, work.sqlite],
         "failover": [failover.failover],
         "gateway": [partial(gateway.objects, size_mib=arguments.object_mib, count=arguments.objects)],
         "rclone": [partial(gateway.rclone, size_mib=arguments.object_mib, count=arguments.objects)],
@@ -156,7 +152,6 @@ def measure(part, arguments):
         "pauses": [pauses.pauses],
         "trees": [partial(trees.trees, count=arguments.files)],
     }[part]
-    columns = {}
     kinds = {
         "operations": [Holdfast, HoldfastOne, HoldfastCached],
         "everyday": [Ext4, Holdfast, HoldfastWriteback, HoldfastOne],
@@ -166,12 +161,17 @@ def measure(part, arguments):
     }.get(part, [Holdfast])
     peers = [] if part in ("pauses", "failover") else [JuiceFS]
     kinds = [kind for kind in [*kinds, *peers] if any(word in kind.name.lower() for word in words)]
-    for number, kind in enumerate(kinds):
-        say(f"{part}: {kind.name}")
-        system = kind(BASE, store, f"{part}{number}")
-        columns[kind.name] = {}
+    columns = {kind.name: {} for kind in kinds}
+    # Each starts when its turn comes, unless they take turns.
+    systems = (kind(BASE, store, f"{part}{number}") for number, kind in enumerate(kinds))
+    if part in ("everyday", "network"):
+        systems = list(systems)
+        rounds = (arguments.rounds, arguments.package_rounds) if part == "everyday" else (1, 0)
+        columns = dict(zip(columns, work.everyday(systems, *rounds)))
+    for system in systems:
+        say(f"{part}: {system.name}")
         for one in works:
-            columns[kind.name].update(one(system, store))
+            columns[system.name].update(one(system, store))
         system.end()
     if store:
         store.stop()

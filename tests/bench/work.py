@@ -16,6 +16,7 @@ from systems import ROOT, run
 
 PAGE = 4096
 SECONDS = 5
+SETTLE_SECONDS = 3
 
 
 def milliseconds(took):
@@ -52,38 +53,50 @@ def operations(system, _, count, size):
 
 # ---- everyday work ---------------------------------------------------------------------------------------------------
 
-def everyday(system, _, rounds, package_rounds):
-    """Seconds for work on the 1 200 small files, for git, and for tools that write many files. Medians."""
+def everyday(systems: list[Any], rounds: int, package_rounds: int) -> list[dict[str, str]]:
+    """Medians of `everyday_round` for each system. They take turns, because the speed of a machine drifts."""
+    took: list[dict[str, list[float]]] = [{} for _ in systems]
+    for number in range(rounds):
+        for system, rows in zip(systems, took):
+            # The system before may still upload or delete objects.
+            time.sleep(SETTLE_SECONDS)
+            os.sync()
+            for name, seconds in everyday_round(system, number < package_rounds).items():
+                rows.setdefault(name, []).append(seconds)
+    return [{name: f"{statistics.median(seconds):.2f}" for name, seconds in rows.items()} for rows in took]
+
+
+def everyday_round(system: Any, has_packages: bool) -> dict[str, float]:
+    """Seconds for work on the 1 200 small files, for git, and for tools that write many files."""
     place = system.mount_point / "everyday"
     sources, archive = tree_of_files()
-    packages, npm = (packages_of_pandas(), packages_of_npm()) if package_rounds else (None, None)
+    packages, npm = (packages_of_pandas(), packages_of_npm()) if has_packages else (None, None)
     took = {}
 
     def row(name, command):
-        took.setdefault(f"{name}, s", []).append(timed(lambda: run("sh", "-c", command, cwd=place)))
+        took[f"{name}, s"] = timed(lambda: run("sh", "-c", command, cwd=place))
 
-    for number in range(rounds):
-        place.mkdir()
-        row("tar xf", f"tar xf {archive}")
-        row("cp -r", "cp -r tree copy")
-        row("ls -lR", "ls -lR tree")
-        row("du", "du -s tree")
-        row("diff -r with a local copy", f"diff -r tree {sources}")
-        row("rm -rf", "rm -rf copy")
-        row("git clone", f"git clone --quiet --no-local file://{ROOT} clone")
-        run("git", "status", cwd=place / "clone")
-        row("git status, warm", "git -C clone status")
-        if number < package_rounds:
-            row("pip install pandas", f"pip install --quiet --no-index --find-links {packages} --target site pandas")
-        if npm and number < package_rounds:
-            (place / "many").mkdir()
-            for name in ("package.json", "package-lock.json"):
-                shutil.copy(npm / name, place / "many")
-            row("npm install of 398 packages", f"cd many && npm ci --prefer-offline --cache {npm}/cache {NPM_FLAGS}")
-        make_crate(place / "small")
-        row("cargo build of a small crate", "cd small && cargo build --quiet")
-        shutil.rmtree(place)
-    return {name: f"{statistics.median(seconds):.2f}" for name, seconds in took.items()}
+    place.mkdir()
+    row("tar xf", f"tar xf {archive}")
+    row("cp -r", "cp -r tree copy")
+    row("ls -lR", "ls -lR tree")
+    row("du", "du -s tree")
+    row("diff -r with a local copy", f"diff -r tree {sources}")
+    row("rm -rf", "rm -rf copy")
+    row("git clone", f"git clone --quiet --no-local file://{ROOT} clone")
+    run("git", "status", cwd=place / "clone")
+    row("git status, warm", "git -C clone status")
+    if packages:
+        row("pip install pandas", f"pip install --quiet --no-index --find-links {packages} --target site pandas")
+    if npm:
+        (place / "many").mkdir()
+        for name in ("package.json", "package-lock.json"):
+            shutil.copy(npm / name, place / "many")
+        row("npm install of 398 packages", f"cd many && npm ci --prefer-offline --cache {npm}/cache {NPM_FLAGS}")
+    make_crate(place / "small")
+    row("cargo build of a small crate", "cd small && cargo build --quiet")
+    shutil.rmtree(place)
+    return took
 
 
 def make_crate(place):
