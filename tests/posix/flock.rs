@@ -1,6 +1,6 @@
 //! flock(2) between processes, on one mount and on two.
 
-use holdfast_tests::locker::{Holder, Kind, Locker, file, flock, open, three_lockers};
+use holdfast_tests::locker::{Holder, Kind, Locker, file, flock, open, take_a_signal_late, three_lockers};
 use holdfast_tests::process::with_own_fds;
 use libc::{LOCK_EX, LOCK_NB, LOCK_SH, LOCK_UN};
 
@@ -124,6 +124,22 @@ fn a_signal_ends_a_wait_and_leaves_nothing_behind() {
     }
     one.flock(LOCK_UN).unwrap();
     assert_eq!(far.flock(TRY_EX), Ok(()));
+}
+
+#[test]
+fn a_signal_for_the_process_ends_only_the_wait_of_the_thread_that_takes_it() {
+    let [one, _, waiter] = three_lockers();
+    one.flock(LOCK_EX).unwrap();
+    let wait = waiter.start(|files| flock(&files[0], LOCK_EX));
+    waiter.wait_until_blocked();
+    waiter.interrupt_process();
+    assert_eq!(wait.recv().unwrap(), Err(libc::EINTR));
+
+    let wait = waiter.start(|files| flock(&files[0], LOCK_EX));
+    waiter.wait_until_blocked();
+    take_a_signal_late();
+    one.flock(LOCK_UN).unwrap();
+    assert_eq!(wait.recv().unwrap(), Ok(()));
 }
 
 #[test]

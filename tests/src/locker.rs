@@ -124,14 +124,44 @@ impl Locker {
 
     /// Sends a signal that interrupts a blocked call. The kernel does not restart the call.
     pub fn interrupt(&self) {
-        extern "C" fn nothing(_: i32) {}
-        // SAFETY: a zeroed sigaction is one without flags; the handler does nothing; the thread lives.
-        unsafe {
-            let mut action: libc::sigaction = std::mem::zeroed();
-            action.sa_sigaction = nothing as extern "C" fn(i32) as usize;
-            libc::sigaction(libc::SIGUSR1, &raw const action, std::ptr::null_mut());
-            libc::syscall(libc::SYS_tgkill, std::process::id(), self.tid, libc::SIGUSR1);
+        // SAFETY: takes no pointers; the thread lives.
+        unsafe { libc::syscall(libc::SYS_tgkill, std::process::id(), self.tid, caught_signal()) };
+    }
+
+    /// The same with a signal for the whole process. The kernel prefers the thread that kill(2) names.
+    pub fn interrupt_process(&self) {
+        // SAFETY: takes no pointers; the thread lives.
+        unsafe { libc::kill(self.tid, caught_signal()) };
+    }
+}
+
+/// A signal whose handler does nothing.
+fn caught_signal() -> i32 {
+    extern "C" fn nothing(_: i32) {}
+    // SAFETY: a zeroed sigaction is one without flags; the handler does nothing.
+    unsafe {
+        let mut action: libc::sigaction = std::mem::zeroed();
+        action.sa_sigaction = nothing as extern "C" fn(i32) as usize;
+        libc::sigaction(libc::SIGUSR1, &raw const action, std::ptr::null_mut());
+    }
+    libc::SIGUSR1
+}
+
+/// Sends this process a signal that stays pending for half a second: the calling thread gets it, and waits as in
+/// vfork(2) meanwhile.
+pub fn take_a_signal_late() {
+    let signal = caught_signal();
+    // SAFETY: the child has its own memory, and only makes system calls.
+    unsafe {
+        let thread = libc::gettid();
+        let child = libc::syscall(libc::SYS_clone, libc::CLONE_VFORK | libc::SIGCHLD, 0_usize, 0, 0, 0) as i32;
+        if child == 0 {
+            libc::kill(thread, signal);
+            libc::usleep(500_000);
+            libc::_exit(0);
         }
+        assert!(child > 0, "clone: {}", Error::last_os_error());
+        libc::waitpid(child, std::ptr::null_mut(), 0);
     }
 }
 

@@ -1,5 +1,5 @@
-//! Whether a thread that waits for a lock has a pending signal. The mount declines the kernel's message about it
-//! (FUSE_INTERRUPT), so this asks /proc.
+//! Whether a thread that waits for a lock has a pending signal. The kernel's message about it (FUSE_INTERRUPT) may have
+//! gone to an earlier process of the mount, so this asks /proc.
 
 use crate::process::Status;
 use std::time::Duration;

@@ -49,10 +49,12 @@ impl Status {
         last("Uid").zip(last("Gid"))
     }
 
-    /// Whether a signal is pending for the thread or its process, and neither blocked nor ignored.
+    /// Whether a thread that waits for a mount has a signal to take, which is neither blocked nor ignored. One for its
+    /// process counts only if the kernel has chosen this thread (docs/internals/kernel.md).
     pub fn has_signal(&self) -> bool {
         let mask = |name| self.field(name).and_then(|mask| u64::from_str_radix(mask, 16).ok()).unwrap_or(0);
-        (mask("SigPnd") | mask("ShdPnd")) & !mask("SigBlk") & !mask("SigIgn") != 0
+        let shared = if matches!(self.state(), Some('S' | 'R')) { 0 } else { mask("ShdPnd") };
+        (mask("SigPnd") | shared) & !mask("SigBlk") & !mask("SigIgn") != 0
     }
 }
 

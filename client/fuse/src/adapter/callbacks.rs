@@ -584,9 +584,9 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         self.run(Needs::Names, (req, "tmpfile", parent), reply, work, View::created);
     }
 
-    // Requests that may wait for long look for their caller's signals in /proc.
+    // Long waits look for signals in /proc. After ENOSYS, /proc would no longer show which thread a signal has woken.
     fn interrupt(&self, _: &Request, _: fuser::RequestId) -> Result<(), Errno> {
-        Err(Errno::ENOSYS)
+        Ok(())
     }
 
     fn copy_file_range(
