@@ -3,14 +3,14 @@
 # get the new one while programs write.
 
 # Appends numbers to an open file under a lock, and makes a synced file for each. Ends at the first error.
-writer='mkdir "$1"; exec 3>>"$1.log"; flock 3
+locked_writer='mkdir "$1"; exec 3>>"$1.log"; flock 3
 for ((number = 1; ; number++)); do
   yes $number | head -n $((number % 20 ? 1 : 30000)) | dd of="$1/$number" conv=fsync status=none
   echo $number >&3
   if [ -e /run/stop ]; then sync "$1.log"; echo $number >/run/count; exit; fi
 done'
 writer_starts() {
-  inside "$1" bash -c 'echo "$1" >writer' bash "$writer" &&
+  inside "$1" bash -c 'echo "$1" >writer' bash "$locked_writer" &&
     inside "$1" systemd-run --quiet --unit writer bash -e /root/writer "$mount/$1"
 }
 writer_goes_on() {
