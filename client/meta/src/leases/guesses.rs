@@ -53,9 +53,9 @@ pub fn is_for_content(ask: &Ask) -> bool {
     matches!(ask, Ask::Readlink(_) | Ask::ReadSlices(pb::ReadSlicesQuery { ahead: 1.., .. }))
 }
 
-#[doc(hidden)]
 impl Leases {
     /// `has_guesses`: the cluster's feature level has them.
+    #[doc(hidden)]
     pub fn advise(&self, ask: &Ask, has_guesses: bool) -> Advice {
         let mut state = self.lock();
         let (now, cached) = (state.now, state.cached(ask));
@@ -95,6 +95,7 @@ impl Leases {
     }
 
     /// Remembers the answer to a guess, and lets others use the cache between its pages. None: it has failed.
+    #[doc(hidden)]
     pub fn guessed(&self, ask: &pb::GuessQuery, era: Era, answered: Option<&Answered>) {
         let reply = answered.and_then(|answered| pb::GuessReply::decode(answered.reply.clone().ok()?).ok());
         let pb::GuessReply { pages, mut left_out, .. } = reply.unwrap_or_default();

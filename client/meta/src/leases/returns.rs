@@ -63,9 +63,9 @@ impl Dir {
     }
 }
 
-#[doc(hidden)]
 impl Leases {
     /// The directories to return with the next frame. No query may be sent between this call and that frame.
+    #[doc(hidden)]
     pub fn take_returned(&self) -> Vec<u64> {
         let state = &mut *self.lock();
         if state.now < state.returns.not_before {
