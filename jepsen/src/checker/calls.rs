@@ -56,8 +56,12 @@ pub const TAKE_OVER: &str = "client-take-over";
 /// Workloads that write no data, and so lose nothing at a take-over.
 pub const WITHOUT_DATA: [&str; 7] = ["tree", "log", "register", "append", "set", "token", "once"];
 
-fn loses_data(fault: &str) -> bool {
-    fault.split('+').any(|name| name == TAKE_OVER)
+/// Key in the evidence of a client's wrong clock, if the store is S3. S3 refuses signatures that are 15 minutes off.
+pub(crate) const SIGNS: &str = "signs_for_s3";
+
+/// Whether data may be lost before its sync, or be refused by the store.
+fn fails_data(fault: &Occurrence) -> bool {
+    fault.fault.split('+').any(|name| name == TAKE_OVER) || fault.evidence.iter().any(|text| text.contains(SIGNS))
 }
 
 /// Faults that last longer than a client may be silent. If another one stops a node at the same time, clients reach no
@@ -105,8 +109,7 @@ pub fn check<'a>(
         if is_error(call) {
             of_fault.error_count += 1;
             let tells_loss = writes_data && call.error.as_deref().or(call.errno()) == Some("EIO");
-            let explains = |fault: &str| cost(fault) == Cost::Errors || (tells_loss && loses_data(fault));
-            if !beside.iter().any(|fault| explains(&fault.fault)) {
+            if !beside.iter().any(|fault| cost(&fault.fault) == Cost::Errors || (tells_loss && fails_data(fault))) {
                 of_fault.unexpected.push(call);
             }
         }
@@ -186,7 +189,7 @@ fn lasting(fault: &Occurrence) -> Span {
 /// The time in which a call may suffer from the fault. A busy machine delays the client's next call, too.
 fn reach(fault: &Occurrence, call: &Span, late: &Late) -> Span {
     let lasting = lasting(fault);
-    if cost(&fault.fault) != Cost::Errors && !loses_data(&fault.fault) {
+    if cost(&fault.fault) != Cost::Errors && !fails_data(fault) {
         return lasting;
     }
     let late_ns = late.within_ms(&Span { from: lasting.to, to: call.from }) * 1_000_000;
@@ -320,6 +323,19 @@ mod tests {
             assert_eq!(anomalies(&history).len(), expected, "{errno} in {workload} during {fault}");
         }
         assert_eq!(kinds(&beside(TAKE_OVER, 5_000, 0)), ["long-call"]);
+    }
+
+    #[test]
+    fn a_wrong_clock_of_a_client_explains_eio_only_with_s3() {
+        for (evidence, errno, expected) in [(SIGNS, "EIO", 0), (SIGNS, "ENOTCONN", 1), ("asked", "EIO", 1)] {
+            let mut build = Build::default();
+            build.fault("clock-client", 1, true);
+            build.events.last_mut().expect("one").value["evidence"] = json!({ evidence: true });
+            build.invoke(1, "sync", json!({}));
+            build.info(1, errno);
+            build.heal(1);
+            assert_eq!(kinds(&build).len(), expected, "{errno} with {evidence}");
+        }
     }
 
     #[test]

@@ -31,7 +31,7 @@ pub(crate) fn judge(rounds: &[Levels]) -> (String, bool) {
         };
         let most = [0, 1, 2, 3].map(|number| quarter(number).max().unwrap_or(0));
         let before = most[0].max(most[1]);
-        let bound = if *resource == Resource::LogMib { LOG_MIB_MAX } else { before + before / 4 + 8 };
+        let bound = if *resource == Resource::LogMib { LOG_MIB_MAX } else { before + before / 10 + 4 };
         let grows = quarter(3).all(|level| level > bound);
         is_level &= !grows;
         table += &format!("| {user}: {resource:?} | {most:?} | {} |\n", if grows { "GROWS" } else { "level" });
@@ -49,6 +49,8 @@ mod tests {
             judge(&Vec::from_iter((0..24).map(|round| [(("node", Resource::MemoryMib), level(round))].into()))).1
         };
         assert!(!is_level(|round| 20 + 5 * round));
+        assert!(!is_level(|round| 27 + (2200 * round).isqrt()), "growth that slows down");
+        assert!(!is_level(|round| 28 + 2 * round), "two descriptors in each round");
         assert!(is_level(|round| (60 * round).min(500)) && is_level(|round| round % 9 * 64));
     }
 }

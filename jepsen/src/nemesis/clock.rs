@@ -2,6 +2,7 @@
 
 use super::process::{any_node, leader};
 use super::{Bite, Nemesis};
+use crate::checker::calls::SIGNS;
 use crate::run::world::World;
 use holdfast_tests::net::Net;
 use rand::Rng;
@@ -64,7 +65,11 @@ impl Nemesis for Wrong {
     /// It took effect if the process has read the clock since.
     fn look(&mut self, world: &World) -> Bite {
         let asked = self.member.map_or(0, |id| world.shim().asked_count(id) - self.asked);
-        Bite { bit: asked > 0, evidence: json!({"asked": asked}) }
+        let mut evidence = json!({"asked": asked});
+        if self.how == How::ClientHoursOff && world.has_s3() {
+            evidence[SIGNS] = true.into();
+        }
+        Bite { bit: asked > 0, evidence }
     }
 
     fn end(&mut self, world: &World) {

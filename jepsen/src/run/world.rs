@@ -206,6 +206,11 @@ impl World {
         self.store.as_ref().expect("a world with a store that can be spoilt")
     }
 
+    /// Otherwise the objects are in a local directory.
+    pub(crate) fn has_s3(&self) -> bool {
+        self.store.is_some()
+    }
+
     /// Only if the plan has faults of clocks, or slow disks.
     pub fn shim(&self) -> &Shim {
         self.shim.as_ref().expect("a world with clocks that can be spoilt")
