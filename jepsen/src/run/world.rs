@@ -252,7 +252,8 @@ impl World {
         self.store.as_ref().map_or_else(|| self.cluster.bucket(VOLUME), |store| store.server.bucket_dir())
     }
 
-    /// Removes all files and the change log. Leaked objects stay to be counted, unless faults excuse them.
+    /// Removes all files, the root's extended attributes and the change log. Leaked objects stay to be counted, unless
+    /// faults excuse them.
     pub(crate) fn empty(&self, may_leak: bool) -> Result<(), String> {
         for mount in self.mounts.first().into_iter().chain(&self.second) {
             let mut remove = Command::new("sh");
@@ -262,6 +263,9 @@ impl World {
                 return Err(format!("empty the volume: {}", String::from_utf8_lossy(&ended.stderr)));
             }
         }
+        std::thread::scope(|scope| {
+            scope.spawn(|| self.with_client(0, remove_root_xattrs));
+        });
         if may_leak {
             self.cluster.holdfast(&["gc", &self.meta, "--delete"]).ok("holdfast gc");
         }
@@ -365,6 +369,13 @@ impl World {
             }
             tokio::time::sleep(CONNECT_PAUSE).await;
         }
+    }
+}
+
+async fn remove_root_xattrs(client: Arc<MetaClient>) {
+    let creds = pb::Creds::default();
+    for name in client.query(&creds, pb::ListXattrQuery { ino: ROOT }).await.expect("lists").reply.names {
+        client.mutate(&creds, pb::RemoveXattrOp { ino: ROOT, name }).await.expect("removes");
     }
 }
 

@@ -22,6 +22,8 @@ use std::time::Duration;
 const OPERATIONS: u64 = 60;
 /// Lists in use at the same time.
 const LISTS: u64 = 3;
+/// The names of one inode's attributes have 64 KiB at most. After so many operations, the last lists are only read.
+const COUNT_MAX: u64 = 7_000;
 const PAUSE: Duration = Duration::from_millis(40);
 
 #[derive(Default)]
@@ -36,11 +38,15 @@ struct Ask {
     value: Option<u64>,
 }
 
+fn turn(count: u64) -> u64 {
+    count.min(COUNT_MAX) / (OPERATIONS * LISTS)
+}
+
 impl Append {
     fn any(&self, dice: &mut StdRng) -> Ask {
-        let turn = self.count.fetch_add(1, Ordering::Relaxed) / (OPERATIONS * LISTS);
-        let list = format!("{turn}-{}", dice.random_range(0..LISTS));
-        let value = dice.random_bool(0.5).then(|| self.values.fetch_add(1, Ordering::Relaxed));
+        let count = self.count.fetch_add(1, Ordering::Relaxed);
+        let list = format!("{}-{}", turn(count), dice.random_range(0..LISTS));
+        let value = (count < COUNT_MAX && dice.random_bool(0.5)).then(|| self.values.fetch_add(1, Ordering::Relaxed));
         Ask { list, value }
     }
 }
@@ -79,7 +85,7 @@ impl Workload for Append {
     /// Reads all lists a last time.
     fn finish(&self, scene: &Scene) {
         let mount = scene.world.cold();
-        let turns = self.count.load(Ordering::Relaxed) / (OPERATIONS * LISTS);
+        let turns = turn(self.count.load(Ordering::Relaxed));
         let mut log = scene.recorder.client_log();
         for (turn, list) in (0..=turns).flat_map(|turn| (0..LISTS).map(move |list| (turn, list))) {
             let ask = Ask { list: format!("{turn}-{list}"), value: None };
