@@ -58,8 +58,13 @@ fn under_way(out: &Path, nemesis: &str) -> Child {
 fn a_run_that_is_interrupted_or_panics_leaves_nothing_behind() {
     let before = networks();
     let out = process::scratch_dir("jepsen");
-    let run = under_way(&out, "none");
+    // With this fault, each mount has a keeper that starts a new process for one that is killed.
+    let run = under_way(&out, "client-take-over");
     assert!(networks().len() > before.len() && has_loop_devices(run.id()));
+    // As on a busy machine, they do not end by themselves before they are killed.
+    for (pid, _) in processes(run.id()).iter().filter(|(_, program)| program.contains("/holdfast")) {
+        process::signal(*pid, libc::SIGSTOP);
+    }
     assert!(process::signal(run.id(), libc::SIGINT));
     assert_eq!(end(run), (Some(130), 0, before.clone()));
 

@@ -252,9 +252,23 @@ pub fn detach(dir: &Path) {
     }
 }
 
-/// The `holdfast mount` process that has this directory among its arguments: the one that serves, or else its keeper.
+/// Kills the keeper, which would start a new process, and then whatever it has started.
+pub(crate) fn kill_all(dir: &Path) {
+    for kept in [false, true] {
+        for (_, pid) in processes_of(dir).filter(|(has_keeper, _)| *has_keeper == kept) {
+            process::signal(pid, libc::SIGKILL);
+        }
+    }
+}
+
+/// The process that serves, or else its keeper.
 fn daemon_of(dir: &Path) -> Option<u32> {
-    let processes = std::fs::read_dir("/proc").ok()?.filter_map(Result::ok).filter_map(|entry| {
+    processes_of(dir).max().map(|(_, pid)| pid)
+}
+
+/// The `holdfast mount` processes that have this directory among their arguments, and whether each has a keeper.
+fn processes_of(dir: &Path) -> impl Iterator<Item = (bool, u32)> {
+    std::fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(move |entry| {
         let pid: u32 = entry.file_name().to_str()?.parse().ok()?;
         let line = std::fs::read(entry.path().join("cmdline")).ok()?;
         let mut args = line.split(|&byte| byte == 0);
@@ -264,6 +278,5 @@ fn daemon_of(dir: &Path) -> Option<u32> {
         // The child that a server starts for a stat(2) has its arguments.
         let is_ours = is_ours && std::fs::read(entry.path().join("comm")).ok()? != b"notify\n";
         is_ours.then(|| (args.any(|arg| arg.starts_with(b"--keeper=")), pid))
-    });
-    processes.max().map(|(_, pid)| pid)
+    })
 }

@@ -205,6 +205,7 @@ fn clean() {
     for leftover in &leftovers {
         if let Leftover::Mount(dir) = leftover {
             crate::mount::detach(dir);
+            crate::mount::kill_all(dir);
         }
     }
     for leftover in &leftovers {
