@@ -135,15 +135,29 @@ impl FileAudit {
 }
 
 fn changed_settings(op: &pb::ConfigVolumeOp) -> String {
+    // Without `..`, so that a new setting cannot be forgotten.
+    let pb::ConfigVolumeOp {
+        name,
+        capacity_bytes,
+        inodes_max,
+        storage,
+        trash_days,
+        inline_max,
+        moves,
+        keep_changes_s,
+        keep_changes_bytes,
+    } = op;
     let changes = [
-        (op.capacity_bytes.is_some(), "capacity"),
-        (op.inodes_max.is_some(), "inodes"),
-        (op.trash_days.is_some(), "trash"),
-        (op.inline_max.is_some(), "inline data"),
-        (op.storage.is_some(), "store and credentials"),
+        (capacity_bytes.is_some(), "capacity"),
+        (inodes_max.is_some(), "inodes"),
+        (trash_days.is_some(), "trash"),
+        (inline_max.is_some(), "inline data"),
+        (storage.is_some(), "store and credentials"),
+        (*moves, "bucket"),
+        (keep_changes_s.is_some() || keep_changes_bytes.is_some(), "change log"),
     ];
     let names: Vec<_> = changes.into_iter().filter(|(is_set, _)| *is_set).map(|(_, name)| name).collect();
-    format!("change {} of volume {}", names.join(", "), op.name)
+    format!("change {} of volume {name}", if names.is_empty() { "nothing".to_owned() } else { names.join(", ") })
 }
 
 /// Where an operation changes something that users see. None: nowhere.
@@ -164,4 +178,23 @@ fn in_words(node: &RaftNode, line: &Line, hints: &mut Hints) -> Result<String, S
         let paths = places.iter().map(path).collect::<Result<Vec<_>, _>>()?;
         Ok(format!("{op} {} in volume {}", paths.join(" -> "), volume))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_names_the_change_log_and_a_move() {
+        let nothing = || pb::ConfigVolumeOp { name: "v".into(), ..Default::default() };
+        let storage = Some(Default::default());
+        for (op, names) in [
+            (pb::ConfigVolumeOp { keep_changes_s: Some(0), ..nothing() }, "change log"),
+            (pb::ConfigVolumeOp { keep_changes_bytes: Some(1), trash_days: Some(1), ..nothing() }, "trash, change log"),
+            (pb::ConfigVolumeOp { moves: true, storage, ..nothing() }, "store and credentials, bucket"),
+            (nothing(), "nothing"),
+        ] {
+            assert_eq!(changed_settings(&op), format!("change {names} of volume v"));
+        }
+    }
 }
