@@ -77,8 +77,8 @@ impl Nemesis for Power {
     }
 }
 
-/// A node that just found its disk full may take so long to stop.
-const STOPPING_FOR: Duration = Duration::from_secs(2);
+/// A node that just found its disk full may take so long to stop. It gives itself 5 s, and the machine may be busy.
+const STOPPING_FOR: Duration = Duration::from_secs(8);
 
 /// The leader's disk is full.
 #[derive(Default)]
