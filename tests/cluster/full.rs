@@ -180,9 +180,11 @@ fn no_fsync_succeeds_after_pages_of_a_mapping_found_no_room() {
     file.set_len(40 * MIB as u64).unwrap();
     disk.fill(MIB as u64);
     let program = "import mmap, os, sys; m = mmap.mmap(os.open(sys.argv[1], os.O_RDWR), 0); m[:] = b'1' * len(m)";
-    let mut python = Command::new("python3");
-    python.args(["-c", program]).arg(mount.path("mapped"));
-    process::run_within(python, Duration::from_secs(300)).ok("the program");
+    let mut python = Command::new("sh");
+    python.args(["-c", r#"python3 -c "$0" "$1"; exit"#, program]).arg(mount.path("mapped"));
+    // If the kernel writes pages back before the program has ended, it meets the loss at its next page.
+    let ended = process::run_within(python, Duration::from_secs(300));
+    assert!([Some(0), Some(128 + libc::SIGBUS)].contains(&ended.code), "{ended:?}");
     assert!(file.sync_all().is_err());
     disk.empty();
     // The kernel tells of a failed write-back only once.
