@@ -48,7 +48,7 @@ fn end(mut run: Child) -> (Option<i32>, usize, BTreeSet<String>) {
 fn under_way(out: &Path, nemesis: &str) -> Child {
     let mut command = process::command("jepsen");
     command.args(["run", "--workload", "set", "--nemesis", nemesis, "--time", "60", "--seed", "1", "--out"]).arg(out);
-    command.stdout(Stdio::null());
+    command.stdout(Stdio::null()).env("TMPDIR", out);
     let run = process::spawn(command).expect("starts");
     process::wait_for("the run's mounts", || (mounts(run.id()) >= 5).then_some(()));
     run
@@ -58,8 +58,8 @@ fn under_way(out: &Path, nemesis: &str) -> Child {
 fn a_run_that_is_interrupted_or_panics_leaves_nothing_behind() {
     let before = networks();
     let out = process::scratch_dir("jepsen");
-    // With this fault, each mount has a keeper that starts a new process for one that is killed.
-    let run = under_way(&out, "client-take-over");
+    // With these faults, each mount has a keeper that replaces a killed process, and a bucket is among temporary files.
+    let run = under_way(&out, "client-take-over,store-slow");
     assert!(networks().len() > before.len() && has_loop_devices(run.id()));
     // As on a busy machine, they do not end by themselves before they are killed.
     for (pid, _) in processes(run.id()).iter().filter(|(_, program)| program.contains("/holdfast")) {
@@ -67,6 +67,7 @@ fn a_run_that_is_interrupted_or_panics_leaves_nothing_behind() {
     }
     assert!(process::signal(run.id(), libc::SIGINT));
     assert_eq!(end(run), (Some(130), 0, before.clone()));
+    assert_eq!(std::fs::read_dir(&out).expect("lists").count(), 0);
 
     // The run kills and restores mounts. It panics when it finds a node dead that it did not kill.
     let run = under_way(&out, "client-kill");

@@ -4,6 +4,7 @@
 use super::{Bite, Nemesis};
 use crate::run::world::World;
 use holdfast_tests::faulty_http::{Fault, FaultyHttp, Seen};
+use holdfast_tests::process::{self, Leftover};
 use holdfast_tests::s3::{ACCESS_KEY, BUCKET, S3Server, SECRET_KEY};
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -21,6 +22,8 @@ pub struct Store {
 impl Store {
     pub fn start(host: &str) -> Store {
         let server = S3Server::start();
+        // An interrupted run drops nothing.
+        process::register(Leftover::Directory(server.bucket_dir().parent().expect("its directory").to_owned()));
         Store { host: host.to_owned(), proxy: FaultyHttp::start_on(host, server.port(), false), server }
     }
 
