@@ -20,8 +20,8 @@ const HELD_MAX: usize = 6;
 /// Seconds until an open file is read. The cluster looks for orphans at once, and deletes objects every two seconds.
 const KEPT_S: std::ops::Range<f64> = 0.1..6.0;
 const BYTES: usize = 70_001;
-/// A line in the log of a mount.
-const SESSION_LOST: &str = "the session was lost: writes";
+/// Lines in the log of a mount. On a busy machine the second comes seconds after the first.
+const SESSION_LOST: [&str; 2] = ["the metadata cluster ended the session", "the session was lost: writes"];
 const LOSS_TOLD_WITHIN: Duration = Duration::from_secs(2);
 /// Files of a lost session are read at once, so that their errors are close to the fault that caused them.
 const LEASE_LOOKED_AT_EVERY: Duration = Duration::from_secs(1);
@@ -40,12 +40,13 @@ struct Held {
 #[derive(PartialEq)]
 struct Lease {
     keeper: u32,
-    sessions_lost: usize,
+    losses_told: usize,
 }
 
 impl Lease {
     fn of(mount: &Mounted) -> Lease {
-        Lease { keeper: mount.keeper(), sessions_lost: mount.log_text().matches(SESSION_LOST).count() }
+        let log = mount.log_text();
+        Lease { keeper: mount.keeper(), losses_told: SESSION_LOST.iter().map(|line| log.matches(line).count()).sum() }
     }
 
     /// A mount may report that the file is gone a little before it logs the loss of its session. So this waits.
