@@ -154,7 +154,7 @@ fn changed_settings(op: &pb::ConfigVolumeOp) -> String {
         (inline_max.is_some(), "inline data"),
         (storage.is_some(), "store and credentials"),
         (*moves, "bucket"),
-        (keep_changes_s.is_some() || keep_changes_bytes.is_some(), "change log"),
+        (keep_changes_s.is_some() || keep_changes_bytes.is_some(), "keep-changes"),
     ];
     let names: Vec<_> = changes.into_iter().filter(|(is_set, _)| *is_set).map(|(_, name)| name).collect();
     format!("change {} of volume {name}", if names.is_empty() { "nothing".to_owned() } else { names.join(", ") })
@@ -189,8 +189,11 @@ mod tests {
         let nothing = || pb::ConfigVolumeOp { name: "v".into(), ..Default::default() };
         let storage = Some(Default::default());
         for (op, names) in [
-            (pb::ConfigVolumeOp { keep_changes_s: Some(0), ..nothing() }, "change log"),
-            (pb::ConfigVolumeOp { keep_changes_bytes: Some(1), trash_days: Some(1), ..nothing() }, "trash, change log"),
+            (pb::ConfigVolumeOp { keep_changes_s: Some(0), ..nothing() }, "keep-changes"),
+            (
+                pb::ConfigVolumeOp { keep_changes_bytes: Some(1), trash_days: Some(1), ..nothing() },
+                "trash, keep-changes",
+            ),
             (pb::ConfigVolumeOp { moves: true, storage, ..nothing() }, "store and credentials, bucket"),
             (nothing(), "nothing"),
         ] {
