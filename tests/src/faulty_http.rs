@@ -105,7 +105,7 @@ struct Shared {
     quirks: BTreeSet<Quirk>,
     foreign: Vec<Foreign>,
     seen: Vec<Seen>,
-    /// Bodies of successful replies to GET, by target.
+    /// Bodies of successful replies to GET, by target. Of two, one is always that of another object.
     bodies: BTreeMap<String, Vec<u8>>,
 }
 
@@ -192,6 +192,11 @@ impl FaultyHttp {
         self.lock().seen.clone()
     }
 
+    /// The same, and forgets them: a run of hours has millions.
+    pub fn take_seen(&self) -> Vec<Seen> {
+        std::mem::take(&mut self.lock().seen)
+    }
+
     /// Number of requests that got this fault.
     pub fn count(&self, fault: &Fault) -> usize {
         self.seen().iter().filter(|seen| seen.fault.as_ref() == Some(fault)).count()
@@ -236,6 +241,9 @@ fn serve(mut client: TcpStream, target: u16, manner: Manner, shared: &Mutex<Shar
     if method == "GET" && fault.is_none() && reply.head.contains(" 200 ") {
         let mut shared = shared.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
         shared.bodies.insert(path.clone(), reply.body.clone());
+        if shared.bodies.len() > 2 {
+            shared.bodies.pop_last();
+        }
     }
     answer(client, reply, &path, fault.as_ref(), shared);
 }

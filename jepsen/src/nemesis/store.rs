@@ -74,33 +74,33 @@ impl How {
 
 pub struct Spoil {
     how: How,
-    met_before: usize,
+    met: usize,
 }
 
 impl Spoil {
     pub fn of(how: How) -> Spoil {
-        Spoil { how, met_before: 0 }
+        Spoil { how, met: 0 }
     }
 
-    /// How many requests were affected so far.
+    /// How many requests were affected since the last call.
     fn met_count(&self, world: &World) -> usize {
         let faults = self.how.faults().concat();
         let is_hit = |seen: &Seen| seen.fault.as_ref().is_some_and(|fault| faults.contains(fault));
-        world.store().proxy.seen().iter().filter(|seen| is_hit(seen)).count()
+        world.store().proxy.take_seen().iter().filter(|seen| is_hit(seen)).count()
     }
 }
 
 impl Nemesis for Spoil {
     fn begin(&mut self, world: &World, dice: &mut StdRng) -> Result<Value, String> {
-        self.met_before = self.met_count(world);
+        world.store().proxy.take_seen();
         let (percent, [of_puts, of_gets]) = (self.how.percent(), self.how.faults());
         world.store().proxy.storm(percent, dice.random(), &of_puts, &of_gets);
         Ok(json!({"percent": percent}))
     }
 
     fn look(&mut self, world: &World) -> Bite {
-        let met = self.met_count(world) - self.met_before;
-        Bite { bit: met > 0, evidence: json!({"requests": met}) }
+        self.met += self.met_count(world);
+        Bite { bit: self.met > 0, evidence: json!({"requests": self.met}) }
     }
 
     fn end(&mut self, world: &World) {
