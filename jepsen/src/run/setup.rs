@@ -17,12 +17,15 @@ pub struct Setup {
     pub tls: bool,
     /// The cluster has a second volume, which is used as well.
     pub two_volumes: bool,
+    /// The second half of the mounts has `--writeback`. Only the workloads in `SYNCED` use those.
+    is_mixed: bool,
     /// Empty: all.
     workloads: &'static [&'static str],
 }
 
 /// The directory that `--subdir` mounts. Everybody may write to it.
 pub const HOME: &str = "home";
+pub(super) const WRITEBACK: &str = "--writeback";
 
 const USUAL: Setup = Setup {
     name: "usual",
@@ -32,6 +35,7 @@ const USUAL: Setup = Setup {
     stale_ms: 0,
     tls: false,
     two_volumes: false,
+    is_mixed: false,
     workloads: &[],
 };
 
@@ -89,7 +93,7 @@ pub const ALL: &[Setup] = &[
     Setup {
         name: "writeback",
         what: "mounts work ahead of the cluster; what was not synced is lost with them",
-        options: &["--writeback"],
+        options: &[WRITEBACK],
         workloads: SYNCED,
         ..USUAL
     },
@@ -98,6 +102,12 @@ pub const ALL: &[Setup] = &[
         name: "two-volumes",
         what: "the cluster has two volumes, with files of the same names",
         two_volumes: true,
+        ..USUAL
+    },
+    Setup {
+        name: "mixed",
+        what: "half of the mounts have --writeback, and share files with the others",
+        is_mixed: true,
         ..USUAL
     },
 ];
@@ -115,6 +125,11 @@ impl Setup {
     /// Whether the promise of a workload holds in this setup.
     pub fn suits(&self, workload: &str) -> bool {
         self.workloads.is_empty() || self.workloads.contains(&workload)
+    }
+
+    /// How many of so many mounts have nothing but `options`.
+    pub(super) fn plain_count(&self, mounts: u64) -> u64 {
+        if self.is_mixed { mounts.div_ceil(2) } else { mounts }
     }
 
     pub fn is_usual(&self) -> bool {

@@ -3,7 +3,7 @@
 
 use super::Plan;
 use super::recorder::Done;
-use super::setup::{HOME, Setup};
+use super::setup::{HOME, Setup, WRITEBACK};
 use crate::checker::calls::TAKE_OVER;
 use crate::nemesis::Family;
 use crate::nemesis::store::Store;
@@ -13,6 +13,7 @@ use holdfast::meta::url::MetaUrl;
 use holdfast::meta::{Answer, MetaApi, MetaClient};
 use holdfast_proto::{Ask, FsErrno, Op, pb};
 use holdfast_tests::cluster::{Cluster, Shape};
+use holdfast_tests::files::object_count;
 use holdfast_tests::member::{GROUP, Member};
 use holdfast_tests::mount::{Mount, detach, lasting, parent_of};
 use holdfast_tests::net::Net;
@@ -41,6 +42,7 @@ pub const SESSION_LEASE_S: u64 = 8;
 /// Inode number of each volume's root.
 pub const ROOT: u64 = 1;
 const KEEP_CHANGES: &str = "1d";
+const DELETES_WITHIN: Duration = Duration::from_secs(5);
 const CONNECT_PAUSE: Duration = Duration::from_millis(200);
 
 /// Formats the volume on an object store that can fail. Returns its META argument.
@@ -70,11 +72,13 @@ pub struct Mounted {
     /// Readers use the mount. The writer mounts again.
     gate: RwLock<()>,
     keeper: AtomicU32,
+    /// Beside those that all mounts have.
+    options: &'static [&'static str],
 }
 
 impl Mounted {
-    fn new(mount: Mount) -> Mounted {
-        let mounted = Mounted { mount, gate: RwLock::new(()), keeper: AtomicU32::new(0) };
+    fn new(mount: Mount, options: &'static [&'static str]) -> Mounted {
+        let mounted = Mounted { mount, gate: RwLock::new(()), keeper: AtomicU32::new(0), options };
         mounted.find_keeper();
         mounted
     }
@@ -194,11 +198,23 @@ impl World {
             std::fs::create_dir(&home).expect("make a home");
             std::fs::set_permissions(&home, Permissions::from_mode(0o777)).expect("open it to everybody");
         }
-        self.mounts =
-            (0..count.min(self.client_count)).map(|number| Mounted::new(self.mount(number, &self.meta, &[]))).collect();
-        if self.setup.two_volumes {
-            self.second = Some(Mounted::new(self.mount(0, &self.cluster.format(SECOND), &[])));
+        let count = count.min(self.client_count);
+        for number in 0..count {
+            let options: &[&str] = if number < self.setup.plain_count(count) { &[] } else { &[WRITEBACK] };
+            self.mounts.push(Mounted::new(self.mount(number, &self.meta, options), options));
         }
+        if self.setup.two_volumes {
+            self.second = Some(Mounted::new(self.mount(0, &self.cluster.format(SECOND), &[]), &[]));
+        }
+    }
+
+    /// The mounts without options of their own, for workloads that do not sync what they change.
+    pub(crate) fn plain_mounts(&self) -> &[Mounted] {
+        &self.mounts[..self.mounts.partition_point(|mount| mount.options.is_empty())]
+    }
+
+    pub(crate) fn has_writeback(&self, mount: &Mounted) -> bool {
+        self.options(mount.options).contains(&WRITEBACK)
     }
 
     /// Only if the plan has faults of the store.
@@ -257,7 +273,8 @@ impl World {
     pub(crate) fn empty(&self, may_leak: bool) -> Result<(), String> {
         for mount in self.mounts.first().into_iter().chain(&self.second) {
             let mut remove = Command::new("sh");
-            remove.args(["-c", r#"cd "$0" && find . -mindepth 1 -delete && sync ."#]).arg(&mount.dir);
+            remove.args(["-c", r#"find "$0" -mindepth 1 -maxdepth 1 -exec "$1" rmr {} + && sync "$0""#]);
+            remove.arg(&mount.dir).arg(process::bin_dir().join("holdfast"));
             let ended = remove.output().map_err(|error| format!("start sh: {error}"))?;
             if !ended.status.success() {
                 return Err(format!("empty the volume: {}", String::from_utf8_lossy(&ended.stderr)));
@@ -266,6 +283,12 @@ impl World {
         std::thread::scope(|scope| {
             scope.spawn(|| self.with_client(0, remove_root_xattrs));
         });
+        // Mounts delete objects in the background.
+        let (mut before, mut left) = (usize::MAX, object_count(&self.bucket()));
+        while 0 < left && left < before {
+            std::thread::sleep(DELETES_WITHIN);
+            (before, left) = (left, object_count(&self.bucket()));
+        }
         if may_leak {
             self.cluster.holdfast(&["gc", &self.meta, "--delete"]).ok("holdfast gc");
         }
@@ -288,13 +311,12 @@ impl World {
 
     /// One more mount on a client's machine.
     fn mount(&self, client: u64, meta: &str, options: &[&str]) -> Mount {
-        let options = [&self.options(), options].concat();
-        Mount::start_as(meta, &options, |command| self.mount_at(client, command))
+        Mount::start_as(meta, &self.options(options), |command| self.mount_at(client, command))
     }
 
-    fn options(&self) -> Vec<&'static str> {
+    fn options<'a>(&self, own: &[&'a str]) -> Vec<&'a str> {
         let group = ["--cache-group", GROUP, "--fill-group-cache"].into_iter().filter(|_| self.has_group);
-        self.setup.options.iter().copied().chain(group).collect()
+        self.setup.options.iter().chain(own).copied().chain(group).collect()
     }
 
     fn mount_at(&self, client: u64, command: Command) -> Command {
@@ -329,7 +351,7 @@ impl World {
         process::wait_for("a mount in place of the one whose process is gone", || {
             detach(&mounted.dir);
             let mount = |command| self.mount_at(number as u64, command);
-            (mounted.try_again_as(&self.meta, &self.options(), mount).code == Some(0)).then_some(())
+            (mounted.try_again_as(&self.meta, &self.options(mounted.options), mount).code == Some(0)).then_some(())
         });
         mounted.find_keeper();
     }

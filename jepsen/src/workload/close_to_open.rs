@@ -25,11 +25,11 @@ impl Workload for CloseToOpen {
     }
 
     fn thread_count(&self, world: &World) -> u64 {
-        world.mounts.len() as u64 * 2
+        world.plain_mounts().len() as u64 * 2
     }
 
     fn work(&self, scene: &Scene, thread: u64) {
-        let mounts = &scene.world.mounts;
+        let mounts = scene.world.plain_mounts();
         let number_of_mount = thread as usize % mounts.len();
         let mount = &mounts[number_of_mount];
         let dir = scene.home(mount, DIR);

@@ -172,11 +172,11 @@ impl Workload for Files {
     }
 
     fn thread_count(&self, world: &World) -> u64 {
-        world.mounts.len() as u64 * 2
+        world.plain_mounts().len() as u64 * 2
     }
 
     fn work(&self, scene: &Scene, thread: u64) {
-        let mounts = &scene.world.mounts;
+        let mounts = scene.world.plain_mounts();
         let mount = &mounts[thread as usize % mounts.len()];
         let dir = scene.home(mount, DIR);
         let (mut dice, mut log) = (scene.dice(thread), scene.recorder.client_log());

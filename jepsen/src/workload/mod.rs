@@ -42,7 +42,7 @@ pub struct Scene {
 
 /// One thread for each client without a mount, and one for each mount.
 pub fn places_count(world: &World) -> u64 {
-    world.client_count + world.mounts.len() as u64
+    world.client_count + world.plain_mounts().len() as u64
 }
 
 impl Scene {
@@ -50,7 +50,7 @@ impl Scene {
     pub fn at_place(&self, thread: u64, direct: impl AsyncFnOnce(&MetaClient), mounted: impl FnOnce(&Mounted)) {
         match thread.checked_sub(self.world.client_count) {
             None => self.world.with_client(thread, async |client| direct(&client).await),
-            Some(mount) => mounted(&self.world.mounts[mount as usize]),
+            Some(mount) => mounted(&self.world.plain_mounts()[mount as usize]),
         }
     }
 

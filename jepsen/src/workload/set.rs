@@ -23,11 +23,11 @@ impl Workload for Set {
     }
 
     fn thread_count(&self, world: &World) -> u64 {
-        world.mounts.len() as u64 * THREADS_A_MOUNT
+        world.plain_mounts().len() as u64 * THREADS_A_MOUNT
     }
 
     fn work(&self, scene: &Scene, thread: u64) {
-        let mount = &scene.world.mounts[(thread / THREADS_A_MOUNT) as usize];
+        let mount = &scene.world.plain_mounts()[(thread / THREADS_A_MOUNT) as usize];
         let dir = scene.home(mount, DIR);
         let (mut dice, mut log) = (scene.dice(thread), scene.recorder.client_log());
         let mut number = 0;

@@ -32,11 +32,11 @@ impl Workload for Walk {
     }
 
     fn thread_count(&self, world: &World) -> u64 {
-        world.mounts.len() as u64
+        world.plain_mounts().len() as u64
     }
 
     fn work(&self, scene: &Scene, thread: u64) {
-        let mount = &scene.world.mounts[thread as usize];
+        let mount = &scene.world.plain_mounts()[thread as usize];
         let (mut dice, mut log) = (scene.dice(thread), scene.recorder.client_log());
         while thread > 0 && scene.goes_on() {
             read(&mut log, mount, &key(self.tree.load(Relaxed), dice.random_range(0..DIRS)));

@@ -78,7 +78,7 @@ impl Workload for Bytes {
     fn work(&self, scene: &Scene, thread: u64) {
         let mount = &scene.world.mounts[(thread / THREADS_A_MOUNT) as usize];
         let client = Client::new(&scene.home(mount, "bytes"), thread, scene.dice(thread), &scene.recorder);
-        let syncs = scene.world.setup.options.contains(&"--writeback");
+        let syncs = scene.world.has_writeback(mount);
         let (mut client, mut file) = (Client { syncs, ..client }, None);
         while scene.goes_on() {
             scene.pause(about(PAUSE, &mut client.dice));
