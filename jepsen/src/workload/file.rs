@@ -6,11 +6,11 @@
 
 use super::close_to_open::stamp;
 use super::lock::unknown;
+use super::ways::{self, Way};
 use super::{Scene, Workload, about, attempt};
 use crate::run::recorder::{ClientLog, Done};
 use crate::run::world::World;
 use holdfast_tests::locker::flock;
-use holdfast_tests::mapping::Mapping;
 use nix::fcntl::{FallocateFlags, fallocate};
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -85,7 +85,7 @@ impl Change {
         let space = |flags| fallocate(data, flags, at as i64, bytes as i64).map_err(io::Error::from);
         match self.f {
             "write" => data.write_all_at(&block, at),
-            "map" => Mapping::try_of(data)?.store(&block, at as usize),
+            "map" => ways::write(data, Way::Mapped, at as usize, &block),
             "append" => {
                 let mut end = OpenOptions::new().append(true).open(path)?;
                 end.write_all(&block)?;

@@ -31,6 +31,7 @@ mod token;
 mod tree;
 mod unlinked;
 mod walk;
+mod ways;
 
 /// Shared by all threads of one workload.
 pub struct Scene {

@@ -1,9 +1,8 @@
 //! Bytes: writers take turns under locks, while bystanders open, stat, map and read without any. Files follow each
 //! other in three kinds: one that grows, one that also shrinks, and one whose records are locked one by one.
 
-mod ways;
-
 use super::lock::unknown;
+use super::ways::{self, CELL, Way};
 use super::{Scene, Workload, about};
 use crate::run::recorder::{ClientLog, Done, Recorder};
 use crate::run::world::World;
@@ -19,10 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
-use ways::Way;
 
-/// Bytes with one value.
-const CELL: usize = 1024;
 /// A file fits into a pipe.
 const CELLS_MAX: usize = 30;
 const RECORD: usize = 3;

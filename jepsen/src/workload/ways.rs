@@ -8,6 +8,9 @@ use std::io::{self, Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 
+/// Bytes with one value.
+pub const CELL: usize = 1024;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
     Plain,
@@ -85,9 +88,9 @@ pub fn read(file: &File, way: Way, at: usize, len: usize) -> io::Result<Vec<u8>>
                 count(unsafe { libc::sendfile(pipe, fd, &mut (at as i64), len) })?;
             } else {
                 // SAFETY: inside the mapping.
-                let copy = |start: *mut u8, at| unsafe { libc::write(pipe, start.add(at).cast(), super::CELL) > 0 };
+                let copy = |start: *mut u8, at| unsafe { libc::write(pipe, start.add(at).cast(), CELL) > 0 };
                 mapped(file, at + len, libc::PROT_READ, |start| {
-                    (at..at + len).step_by(super::CELL).all(|at| copy(start, at));
+                    (at..at + len).step_by(CELL).all(|at| copy(start, at));
                     true
                 })?;
             }
