@@ -43,9 +43,26 @@ removed_while_open() { echo kept >/a/gone && exec 3</a/gone && rm /b/gone && [ "
 writeback() { cp -r /lib /w/lib && diff -r /lib /b/lib; }
 remounts() { exec 3>"$1/open" && echo 1 >&3 && holdfast remount "$1" 3>&- && echo 2 >&3 && exec 3>&- && has /b/open $'1\n2'; }
 is_dead() { ! ls /a >/dev/null 2>&1 || [ -z "$(ls /a)" ]; }
+server_of() { sed -n 's/.*"Pid": \([0-9]*\).*/\1/p' "$1/.jfs.config"; }
 killed() {
-  kill -9 "$(sed -n 's/.*"Pid": \([0-9]*\).*/\1/p' /a/.jfs.config)" && soon is_dead && holdfast umount --force /a
+  kill -9 "$(server_of /a)" && soon is_dead && holdfast umount --force /a
   holdfast mount -d /a && cmp /tmp/large /a/large
+}
+waits_in() { grep -qsE "$2" "/proc/$1/task/"*/stack; }
+has_ended() { ! kill -0 "$1" 2>/dev/null; }
+# A reader waits for the store, a writer for its page, rm for their file, and the mount for the directory that rm holds.
+killed_with_cached_names() {
+  local server object
+  mkdir /c && holdfast mount -d /c --entry-cache 600 && server=$(server_of /c) && mkdir -p /b/held/cached &&
+    dd if=/dev/urandom of=/b/held/f bs=765432 count=1 status=none && object=$(find /tmp/objects -name '*_765432') &&
+    rm "$object" && mkfifo "$object" && [ -d /c/held/cached ] || return
+  read -r </c/held/f &
+  soon waits_in $! 'filemap_read|buffered_read' || return
+  echo new 1<>/c/held/f &
+  soon waits_in $! fuse_file_write_iter || return
+  rm /c/held/f &
+  soon waits_in $! vfs_unlink && rmdir /b/held/cached && soon waits_in "$server" fuse_reverse_inval_entry &&
+    kill -9 "$server" && soon has_ended $!
 }
 ends() { holdfast umount /a && holdfast umount /b && holdfast umount /w; }
 
@@ -66,6 +83,7 @@ check "another mount sees what --writeback holds" writeback
 check "remount under an open file" remounts /a
 check "the same with --writeback" remounts /w
 check "kill -9 ends the mount, and nothing hangs" killed
+check "nor does a call that holds up the drop of a cached name" killed_with_cached_names
 check "unmounts" ends
 grep -hE 'WARN|ERROR' /var/log/holdfast-old.log
 echo 'the end'
