@@ -70,8 +70,7 @@ kubernetes-lost tests/suites/kubernetes.sh lost
 planted target/debug/jepsen plant --seed $((round * 10 + 1))
 sound target/debug/jepsen plant --sound --seed $((round * 10 + 1))
 jepsen target/debug/jepsen matrix --hours 0.5 --seed $((round * 1000 + 1))
-unbroken target/debug/jepsen soak --workload all --nemesis all --seed $((round * 1000 + 1))
-unbroken-writeback target/debug/jepsen soak --workload all --nemesis all --setup writeback --seed $((round * 1000 + 1))
+unbroken MOUNT_OPTIONS=cache-size=16MiB target/debug/jepsen soak --workload all --nemesis all --setup mixed --mounts 4 --seed $((round * 1000 + 1))
 levels MOUNT_OPTIONS=cache-size=16MiB target/debug/jepsen soak --workload all --setup writeback --minutes 60 --seed $((round * 1000 + 1)) --nemesis transfer,partition-leader,partition-client-leader,pause-leader,reset,store-down
 inline-posix HOLDFAST_INLINE_MAX=64KiB cargo test --workspace --test posix -- --test-threads=1
 inline-fsx HOLDFAST_INLINE_MAX=64KiB FSX_SEED=$((round * 100 + 50)) FSX_OPS=30000 tests/suites/fsx.sh
