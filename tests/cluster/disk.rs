@@ -195,3 +195,14 @@ fn power_loss_of_one_node_and_of_all_at_once_loses_nothing_acknowledged() {
     load.wait_progress(40);
     nothing_is_lost(load, &mount);
 }
+
+#[test]
+fn a_new_image_survives_a_power_loss() {
+    let _turn = take_turn();
+    let cluster = Cluster::start_as(Shape { node_count: 1, ..with_disks(16) });
+    cluster.cut_power(&[1]);
+    cluster.node(1).disk().power_on(0);
+    cluster.bring_back(&[1]);
+    let log = cluster.node(1).log();
+    assert!(!log.contains("the image is damaged"), "{log}");
+}

@@ -96,6 +96,8 @@ impl SledImage {
         batch.insert(INDEX_KEY, 0_u64.to_le_bytes());
         image.run("write the image's format", |db| db.apply_batch(batch))?;
         image.flush()?;
+        // No flush of sled covers the file with its settings.
+        sync_all(dir).map_err(|source| io("sync the image", source))?;
         Ok(image)
     }
 
@@ -187,11 +189,16 @@ impl SledImage {
 }
 
 /// Syncs all files below a directory. What a killed process wrote can be read before it is on the disk, so it must be
-/// synced first.
+/// synced first. Most files of a small image are empty, and need only the sync of their directory.
 fn sync_all(dir: &Path) -> std::io::Result<()> {
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
-        if path.is_dir() { sync_all(&path)? } else { File::open(&path)?.sync_all()? }
+        let about = path.metadata()?;
+        if about.is_dir() {
+            sync_all(&path)?;
+        } else if about.len() > 0 {
+            File::open(&path)?.sync_all()?;
+        }
     }
     File::open(dir)?.sync_all()
 }
