@@ -167,6 +167,15 @@ fn every_file_says_what_lives_in_it() {
     report(&sources().iter().filter_map(silent).collect::<Vec<_>>());
 }
 
+/// A node that the harness starts would inherit the mapping. Its exec(2) then waits for the mount, and the mount for
+/// that node.
+#[test]
+fn jepsen_maps_files_only_in_child_processes() {
+    let maps = |source: &Source| source.code().any(|(_, line)| line.contains("mmap(") || names(line, "Mapping"));
+    let found = sources().into_iter().filter(|source| source.path.starts_with("jepsen/") && maps(source));
+    assert_eq!(found.map(|source| source.path).collect::<Vec<_>>(), ["jepsen/src/workload/ways.rs"]);
+}
+
 #[test]
 fn no_file_is_longer_than_500_lines_without_a_reason() {
     let long = |source: &Source| {
