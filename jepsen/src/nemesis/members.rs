@@ -55,7 +55,17 @@ impl Change {
     }
 }
 
+fn voters(world: &World) -> Vec<u64> {
+    let members = world.cluster.members().unwrap_or_default();
+    members.iter().filter(|member| member.voter).map(|member| member.id).collect()
+}
+
 impl Replace {
+    /// Makes all changes but the two that undo the replacement.
+    fn replace(&mut self, world: &World) -> Result<(), String> {
+        (2..self.left.len()).try_for_each(|_| self.step(world))
+    }
+
     fn step(&mut self, world: &World) -> Result<(), String> {
         if let Some(change) = self.left.front() {
             change.make(world)?;
@@ -72,13 +82,16 @@ impl Nemesis for Replace {
         self.left = [Change::Add(came), Change::Remove(gone), Change::Add(gone), Change::Remove(came)].into();
         // Beside other faults, such as lost packets, this may take longer. Then `end` completes it after they are
         // healed.
-        let done = self.step(world).and_then(|()| self.step(world));
+        let done = self.replace(world);
         Ok(json!({"gone": gone, "came": came, "not done": done.err()}))
     }
 
     fn look(&mut self, world: &World) -> Bite {
-        let members = world.cluster.members().unwrap_or_default();
-        let voters: Vec<_> = members.iter().filter(|member| member.voter).map(|member| member.id).collect();
+        // The spare node may have caught up after the command had stopped waiting. `end` repeats what fails here.
+        if voters(world).contains(&world.spare()) {
+            let _ = self.replace(world);
+        }
+        let voters = voters(world);
         let changed = voters.contains(&world.spare()) && self.gone.is_some_and(|gone| !voters.contains(&gone));
         Bite { bit: changed, evidence: json!({"voters": voters}) }
     }
