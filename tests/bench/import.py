@@ -110,6 +110,8 @@ def main() -> None:
     run("holdfast", "format", *bucket(store, "holdfast"))
     if args.objects:
         many = f"many-{args.objects}"
+        # An import refuses a bucket of which it can read nothing.
+        cold.write(store.directory / many / "pictures/000000/000000000.jpg", 110 << 10)
         timed_import(f"{args.objects} objects", store, many)
         cold.write(store.directory / many / "changed", 1)
         timed_import("again, when ten have changed", store, many)

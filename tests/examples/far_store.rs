@@ -1,8 +1,8 @@
 //! An S3 server for benchmarks that behaves like a distant store, and costs almost no processor time: each request
 //! waits before its answer, and each transfer has a limited speed. Objects are files, which the kernel sends by itself.
 //! It checks no signature and syncs nothing. `GET /_counts` tells the reads and their bytes since the last such call.
-//! A bucket named `many-N` lists N objects that do not exist, in pages. In `many-N` with a file `changed`, ten of them
-//! have another ETag.
+//! A bucket named `many-N` lists N objects in pages, whether they exist or not. The first has the ETag that reads give.
+//! In `many-N` with a file `changed`, ten others have a new ETag.
 //!
 //!     far_store ADDRESS DIRECTORY DELAY_MS MB_A_SECOND [MB_A_SECOND_OF_ALL_READS [OF_ALL_WRITES]]
 
@@ -213,11 +213,11 @@ fn other(method: &str, request: &Request, path: &Path, body: &str) -> String {
 fn page_of_many(first: u64, count: u64, has_changed: bool) -> String {
     let end = count.min(first + PAGE_OBJECTS);
     let entry = |number: u64| {
-        let version = u8::from(has_changed && number.is_multiple_of(count.div_ceil(10)));
+        let version = u8::from(has_changed && (number + 1).is_multiple_of(count.div_ceil(10)));
+        let etag = if number == 0 { "0".to_owned() } else { format!("{version}{number:031x}") };
         format!(
             "<Contents><Key>pictures/{:06}/{number:09}.jpg</Key><LastModified>2026-01-01T00:00:00.000Z</LastModified>\
-             <ETag>&quot;{version}{number:031x}&quot;</ETag><Size>112640</Size><StorageClass>STANDARD</StorageClass>\
-             </Contents>",
+             <ETag>&quot;{etag}&quot;</ETag><Size>112640</Size><StorageClass>STANDARD</StorageClass></Contents>",
             number / 500
         )
     };
