@@ -256,4 +256,5 @@ if __name__ == "__main__":
         log = TOP / "mounts.log"
         reasons = Counter(re.findall(r"passing over.*?: ([^:]*).* member=", log.read_text()))
         print("  members were passed over:", dict(reasons), flush=True)
+        print("  disks were left out so far:", (TOP / "log").read_text().count("the disk cache fails"), flush=True)
         log.write_text("")
