@@ -18,9 +18,9 @@ pub struct Levels {
 }
 
 /// Levels of this build.
-const LEVELS: Levels = Levels { oldest: 0, newest: 4 };
+const LEVELS: Levels = Levels { oldest: 0, newest: 5 };
 /// Levels of the release before.
-const RELEASED: Levels = Levels { oldest: 0, newest: 3 };
+const RELEASED: Levels = Levels { oldest: 0, newest: 4 };
 
 /// A rule, record or operation that a cluster has only from some level on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,7 +127,7 @@ pub enum LaterFeature {
 }
 
 impl LaterFeature {
-    /// The level that brings the feature. Version 0.4 has level 3, and 0.5 has level 4.
+    /// The level that brings the feature. Version 0.4 has level 3, 0.5 has level 4, and 0.6 has level 5.
     pub const fn level(self) -> u32 {
         match self {
             LaterFeature::CopiedSessions | LaterFeature::HiddenTrash => 3,
@@ -149,9 +149,9 @@ impl LaterFeature {
 /// The level that a node names to a client that knows the levels up to `newest` (0: it does not say).
 ///
 /// A mount stops working ahead when it hears of a level that it does not know, even with steps still unsent. Levels 2
-/// to 4 change no result of a step unless a file has flags, so older clients are told their own level and go on.
+/// to 5 change no result of a step unless a file has flags, so older clients are told their own level and go on.
 pub fn level_for_client(level: u32, newest: u32) -> u32 {
-    if level <= 4 { level.min(newest.max(1)) } else { level }
+    if level <= 5 { level.min(newest.max(1)) } else { level }
 }
 
 /// Levels of this process.
@@ -189,6 +189,7 @@ mod tests {
         assert_eq!([0, 1, 2, 3].map(|level| level_for_client(level, 0)), [0, 1, 1, 1]);
         assert_eq!([0, 1, 2, 3].map(|level| level_for_client(level, 2)), [0, 1, 2, 2]);
         assert_eq!([0, 1, 2, 3, 4].map(|level| level_for_client(level, 3)), [0, 1, 2, 3, 3]);
+        assert_eq!([3, 4, 5].map(|level| level_for_client(level, 4)), [3, 4, 4]);
     }
 
     #[test]
