@@ -20,6 +20,8 @@ pub mod manual;
 #[doc(hidden)]
 pub mod memory;
 pub mod metrics;
+#[doc(hidden)]
+pub mod net;
 pub mod nodes;
 pub mod pem_file;
 #[doc(hidden)]
@@ -27,6 +29,8 @@ pub mod random;
 #[doc(hidden)]
 pub mod resources;
 pub mod show;
+#[doc(hidden)]
+pub mod sickness;
 #[doc(hidden)]
 pub mod suspend;
 pub mod text_file;

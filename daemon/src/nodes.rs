@@ -1,10 +1,15 @@
 //! Pure: what the nodes say of themselves, as JSON and as warnings. The command line and the page show the same.
 
+use crate::sickness::Sickness;
 use crate::units::show_size;
 use crate::{clusters, tls};
 use holdfast_proto::pb;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// With this header, a node passes a query for its status on to the member with that id.
+#[doc(hidden)]
+pub const MEMBER_HEADER: &str = "holdfast-member";
 
 /// A node, and its answer.
 #[derive(Clone, Debug)]
@@ -20,9 +25,42 @@ pub fn leader_of(views: &[NodeView]) -> Option<&pb::NodeStatus> {
     views.iter().filter_map(|view| view.status.as_ref().ok()).filter(leads).max_by_key(|status| status.term)
 }
 
-/// How many of the leader's log entries the node has not applied yet.
+/// How many of the leader's log entries the node has not applied and synced yet.
 pub fn lag(node: &pb::NodeStatus, leader: Option<&pb::NodeStatus>) -> Option<u64> {
-    leader.map(|leader| leader.last_log.saturating_sub(node.applied))
+    leader.map(|leader| leader.last_log.saturating_sub(position(node)))
+}
+
+/// The last log entry that a node has applied and synced. Nodes before version 0.6 do not tell the latter.
+#[doc(hidden)]
+pub fn position(node: &pb::NodeStatus) -> u64 {
+    node.applied.min(node.synced.unwrap_or(u64::MAX))
+}
+
+/// Whether a node says that it cannot do its work.
+#[doc(hidden)]
+pub fn is_sick(node: &pb::NodeStatus) -> bool {
+    node.members.iter().any(|member| member.id == node.id && !member.sickness.is_empty())
+}
+
+/// The members that cannot do their work. A node that answers speaks for itself. For a silent one, the others repeat
+/// its last report.
+#[doc(hidden)]
+pub fn sick_members(views: &[NodeView]) -> BTreeMap<u64, Sickness> {
+    let nodes = || views.iter().filter_map(|view| view.status.as_ref().ok());
+    let reports = nodes().flat_map(|node| {
+        let counts = move |member: &&pb::Member| member.id == node.id || nodes().all(|other| other.id != member.id);
+        node.members.iter().filter(counts)
+    });
+    reports.filter_map(|member| Some((member.id, Sickness::of_code(&member.sickness)?))).collect()
+}
+
+/// One line for each node whose lookups of other members fail.
+fn dns_failures(views: &[NodeView]) -> impl Iterator<Item = String> {
+    views.iter().filter_map(|view| {
+        let node = view.status.as_ref().ok()?;
+        let member = node.members.iter().find(|member| !member.dns_failure.is_empty())?;
+        Some(format!("on node {}, the {}: repair DNS before you restart that node", node.id, member.dns_failure))
+    })
 }
 
 /// The node's state by the leader's word: voter, learner, joining, returning or leaving. None if no leader knows it.
@@ -39,6 +77,8 @@ pub fn id_of(addr: &str, views: &[NodeView]) -> Option<u64> {
 
 pub fn as_json(views: &[NodeView]) -> Value {
     let leader = leader_of(views);
+    let sick = sick_members(views);
+    let sickness = |id: Option<u64>| Some(sick.get(&id?)?.code());
     let node = |view: &NodeView| match &view.status {
         Ok(node) => json!({
             "id": node.id,
@@ -49,6 +89,7 @@ pub fn as_json(views: &[NodeView]) -> Value {
             "last_log": node.last_log,
             "committed": node.committed,
             "applied": node.applied,
+            "synced": node.synced,
             "image": node.image,
             "checkpoint": node.checkpoint,
             "checkpoint_bytes": node.checkpoint_bytes,
@@ -61,6 +102,7 @@ pub fn as_json(views: &[NodeView]) -> Value {
             "ready": node.ready,
             "unready": Some(&node.unready).filter(|reason| !reason.is_empty()),
             "unfit": Some(&node.unfit).filter(|reason| !reason.is_empty()),
+            "sickness": sickness(Some(node.id)),
             "clock_ahead_ms": node.clock_ahead_ms,
             "certificate_ends": Some(node.certificate_ends).filter(|ends| *ends != 0).map(tls::day),
             "client_certificates_ending": node.ending.iter().map(certificate_as_json).collect::<Vec<_>>(),
@@ -76,6 +118,7 @@ pub fn as_json(views: &[NodeView]) -> Value {
             "ready": false,
             "reachable": false,
             "other_cluster": clusters::is_stranger(view),
+            "sickness": sickness(id_of(&view.addr, views)),
             "error": error,
         }),
     };
@@ -130,7 +173,10 @@ pub fn no_room(views: &[NodeView]) -> Option<String> {
 pub fn notes(views: &[NodeView], now: u64) -> Vec<String> {
     let nodes = || views.iter().filter_map(|view| view.status.as_ref().ok());
     let unfit = nodes().filter(|node| !node.unfit.is_empty());
-    let mut notes: Vec<_> = unfit.map(|n| format!("node {} should not lead: {}", n.id, n.unfit)).collect();
+    let sick = sick_members(views).into_iter();
+    let mut notes: Vec<_> = sick.map(|(id, cause)| format!("node {id} is sick: {}", cause.explanation())).collect();
+    notes.extend(unfit.map(|n| format!("node {} should not lead: {}", n.id, n.unfit)));
+    notes.extend(dns_failures(views));
     notes.extend(no_room(views));
     notes.extend(nodes().filter_map(|node| {
         let ending = tls::ending(node.certificate_ends, now)?;

@@ -57,6 +57,28 @@ tests:
           - {labels: '{alertname="HoldfastFollowerSilent"}', value: 1}
           - {labels: '{alertname="HoldfastFollowerBehind"}', value: 1}
 
+  - name: the disk of a node hangs, and its peers say so
+    interval: 15s
+    input_series:
+      - {series: 'holdfast_metad_is_leader{instance="a"}', values: '1x60'}
+      - {series: 'holdfast_metad_member_sick{instance="a", member="2", cause="disk-writes-hang"}', values: '_x4 1x60'}
+      - {series: 'holdfast_metad_member_sick{instance="c", member="2", cause="disk-writes-hang"}', values: '_x4 1x60'}
+      - {series: 'holdfast_metad_member_sick{instance="a", member="3", cause="disk-fails"}', values: '0x60'}
+    promql_expr_test:
+      - expr: 'count by (alertname, member, cause) (ALERTS{alertstate="firing"})'
+        eval_time: 1m
+        exp_samples: [{labels: '{alertname="HoldfastNodeSick", member="2", cause="disk-writes-hang"}', value: 1}]
+
+  - name: DNS fails
+    interval: 15s
+    input_series:
+      - {series: 'holdfast_metad_is_leader{instance="a"}', values: '1x60'}
+      - {series: 'holdfast_metad_dns_failing_names{instance="a"}', values: '0x4 2x60'}
+    promql_expr_test:
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 8m
+        exp_samples: [{labels: '{alertname="HoldfastDnsFails"}', value: 1}]
+
   - name: disks fill up, one at once and one by tomorrow
     interval: 15s
     input_series:

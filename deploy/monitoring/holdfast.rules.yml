@@ -19,6 +19,22 @@ groups:
           summary: The metadata node {{ $labels.instance }} does not answer. Another loss may stop the cluster.
           action: "`systemctl status metad` there. If its disk or the machine is gone, see docs/operate/recovery.md."
 
+      - alert: HoldfastNodeSick
+        # Each node reports on all members, because the sick one may no longer answer.
+        expr: max by (member, cause) (holdfast_metad_member_sick) == 1
+        labels: {severity: page}
+        annotations:
+          summary: Metadata node {{ $labels.member }} runs, but cannot do its work ({{ $labels.cause }}).
+          action: "`holdfast cluster status` says what to do. Restart no other node meanwhile."
+
+      - alert: HoldfastDnsFails
+        expr: holdfast_metad_dns_failing_names > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: The metadata node {{ $labels.instance }} cannot resolve the names of other nodes.
+          action: Repair DNS. Running nodes and mounts use the last known addresses, but new ones cannot connect.
+
       - alert: HoldfastNodeNotReady
         expr: holdfast_metad_ready == 0
         for: 2m

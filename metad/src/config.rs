@@ -131,7 +131,7 @@ pub enum LogFormat {
 /// The configuration file. Every key is optional, and unknown keys are refused by name.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
-struct ConfigFile {
+pub(crate) struct ConfigFile {
     id: Option<u64>,
     listen: Option<String>,
     advertise: Option<String>,
@@ -150,6 +150,8 @@ struct ConfigFile {
     session_lease_s: Option<u64>,
     #[serde(default, deserialize_with = "amount::seconds")]
     upgrade_hold_s: Option<u64>,
+    #[serde(default, deserialize_with = "amount::seconds")]
+    pub(crate) disk_stall_max_s: Option<u64>,
     init: Option<bool>,
     insecure: Option<bool>,
     secrets_key: Option<PathBuf>,
@@ -290,14 +292,21 @@ fn timing(file: Option<RaftFile>) -> Result<Timing, MetadError> {
     Ok(timing)
 }
 
+impl ConfigFile {
+    pub(crate) fn named_by(flags: &Flags) -> Result<ConfigFile, MetadError> {
+        flags.config.as_deref().map_or_else(|| Ok(ConfigFile::default()), read_file)
+    }
+}
+
 impl Config {
     /// # Errors
     /// One line that names the wrong setting.
     pub fn load(flags: Flags) -> Result<Config, MetadError> {
-        let mut file = match &flags.config {
-            Some(path) => read_file(path)?,
-            None => ConfigFile::default(),
-        };
+        let file = ConfigFile::named_by(&flags)?;
+        Config::merge(flags, file)
+    }
+
+    pub(crate) fn merge(flags: Flags, mut file: ConfigFile) -> Result<Config, MetadError> {
         let Some(id) = flags.id.or(file.id).filter(|id| *id > 0) else {
             return refuse("--id is needed: the number of this node, from 1");
         };

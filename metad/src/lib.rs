@@ -23,5 +23,7 @@ pub mod recovery;
 pub mod rpc;
 pub mod sealing;
 pub mod server;
+#[doc(hidden)]
+pub mod settings;
 mod starting;
 pub mod store;

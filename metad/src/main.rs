@@ -2,8 +2,9 @@
 
 use clap::{CommandFactory, Parser};
 use holdfast_daemon::{core_dump, environment, journal, manual};
-use metad::config::{Config, Flags, LogFormat};
+use metad::config::LogFormat;
 use metad::error::MetadError;
+use metad::settings::{AllFlags, Settings};
 use std::process::ExitCode;
 use tracing_subscriber::EnvFilter;
 
@@ -41,13 +42,14 @@ fn keep_to_ourselves() {
     }
 }
 
-fn run(flags: Flags) -> Result<(), MetadError> {
-    if let Some(dir) = flags.manual {
-        let written = manual::write(Flags::command(), &dir);
+fn run(flags: AllFlags) -> Result<(), MetadError> {
+    if let Some(dir) = &flags.released.manual {
+        let written = manual::write(AllFlags::command(), dir);
         return written.map_err(|source| MetadError::Start { what: "writing of the manual", source });
     }
-    let (recover, confirmed) = (flags.recover, flags.yes);
-    let config = Config::load(flags)?;
+    let (recover, confirmed) = (flags.released.recover, flags.released.yes);
+    let settings = Settings::load(flags)?;
+    let config = &settings.config;
     start_logging(config.log_format);
     abort_on_panic();
     keep_to_ourselves();
@@ -65,8 +67,8 @@ fn run(flags: Flags) -> Result<(), MetadError> {
         .build()
         .map_err(|source| MetadError::Start { what: "rpc runtime", source })?;
     let end = match recover {
-        true => runtime.block_on(metad::recovery::run(&config, confirmed)),
-        false => runtime.block_on(metad::server::run(config)),
+        true => runtime.block_on(metad::recovery::run(config, confirmed)),
+        false => runtime.block_on(metad::server::run_with(&settings)),
     };
     if end.is_err() {
         // Threads may wait for the disk that has failed.
@@ -76,8 +78,8 @@ fn run(flags: Flags) -> Result<(), MetadError> {
 }
 
 /// Prints help and version as clap formats them, but a wrong flag as one line.
-fn parse_flags() -> Result<Flags, MetadError> {
-    Flags::try_parse().map_err(|error| {
+fn parse_flags() -> Result<AllFlags, MetadError> {
+    AllFlags::try_parse().map_err(|error| {
         if !error.use_stderr() {
             error.exit();
         }

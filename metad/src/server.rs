@@ -2,6 +2,7 @@
 //! - Start: identity, listener, the node itself (boot), peers, clients, background tasks.
 //! - Stop: hand over leadership, background tasks, clients, peers, Raft (which flushes its log).
 
+use crate::background::health::{HealthThread, HealthWatch};
 use crate::background::{checkpointer, secrets_watch, unsaved_copy};
 use crate::boot::{Host, Node};
 use crate::certificates::Certificates;
@@ -12,17 +13,20 @@ use crate::parts::Parts;
 use crate::raft::node::RaftNode;
 use crate::raft::peers::channel::{CONNECTION_WINDOW_BYTES, PEER_MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES};
 use crate::raft::peers::dial::Dial;
-use crate::rpc::admin::admin_http;
 use crate::rpc::admin::checks_service::ChecksServer;
+use crate::rpc::admin::local_port::LocalPort;
 use crate::rpc::admin::top_service::TopServer;
 use crate::rpc::admin::trust_service::TrustServer;
+use crate::rpc::admin::{admin_http, echo};
 use crate::rpc::clients::meta_service::MetaServer;
 use crate::rpc::connections::connection_limit::ConnectionLimit;
 use crate::rpc::connections::handshake;
 use crate::rpc::connections::listener::{self, Taken};
 use crate::rpc::connections::principal::Principal;
 use crate::rpc::members::raft_service::{PeerServer, RaftService};
+use crate::settings::Settings;
 use crate::{page, starting};
+use holdfast_daemon::sickness::Sickness;
 use holdfast_proto::limits::{FRAME_BYTES_MAX, UPKEEP_MESSAGE_BYTES_MAX};
 use holdfast_proto::pb::admin_server::AdminServer as AdminRpc;
 use holdfast_proto::pb::checks_server::ChecksServer as ChecksRpc;
@@ -36,6 +40,7 @@ use sd_notify::NotifyState;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
+use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -54,7 +59,6 @@ const DRAIN: Duration = Duration::from_millis(100);
 /// After a failure, parts of the node may wait for the disk for ever. The node ends without them.
 const FAILED_STOP_DEADLINE: Duration = Duration::from_secs(5);
 const REVOCATIONS_INTERVAL: Duration = Duration::from_millis(250);
-const WATCHDOG_CORE_DEADLINE: Duration = Duration::from_secs(2);
 
 fn server_builder() -> Server {
     Server::builder()
@@ -83,6 +87,16 @@ impl Host for Machine {
 /// # Errors
 /// The node cannot start, or a failure has stopped it.
 pub async fn run(config: Config) -> Result<(), MetadError> {
+    run_with(&Settings::with_defaults(config)).await
+}
+
+/// As `run`, with all settings.
+///
+/// # Errors
+/// As `run`.
+#[doc(hidden)]
+pub async fn run_with(settings: &Settings) -> Result<(), MetadError> {
+    let config = &settings.config;
     let fatal = Fatal::default();
     let prometheus = crate::metrics::install().map_err(|error| MetadError::Config(format!("metrics: {error}")))?;
     let identity = Identity::open(&config.data_dir, config.id)?;
@@ -95,7 +109,7 @@ pub async fn run(config: Config) -> Result<(), MetadError> {
     let dial = Dial { certificates: certificates.clone(), carrier: None };
     let machine = Machine(dial.clone());
     let node = tokio::select! {
-        started = Node::start(&config, identity, &machine, &fatal) => started?,
+        started = Node::start(config, identity, &machine, &fatal) => started?,
         never = starting::extend() => match never {},
     };
     let (split, accept) =
@@ -104,7 +118,7 @@ pub async fn run(config: Config) -> Result<(), MetadError> {
     let (raft, parts) = (node.raft.node.clone(), &node.parts);
     let peers = node.peer_service(&dial);
     tasks.spawn_on(serve_peers(peers, split.peers, certificates.clone()), &node.raft.handle);
-    let http = admin_http::routes(raft.clone(), parts.hub.clone(), prometheus);
+    let http = admin_http::routes(raft.clone(), parts.hub.clone(), prometheus.clone());
     tasks.spawn(serve_clients(parts.clone(), split.clients, certificates.clone(), http.clone()));
     if let Some(certificates) = certificates.clone() {
         raft.store().view(|view| certificates.callers.follow(view));
@@ -112,14 +126,17 @@ pub async fn run(config: Config) -> Result<(), MetadError> {
         tasks.spawn(certificates.watch());
     }
     tasks.spawn(accept);
+    let health = start_health_checks(settings, &node, dial.clone())?;
     if let Some(admin) = admin {
-        tasks.spawn(admin_http::serve(admin, http.merge(page::routes(parts.clone()))));
+        let port = LocalPort { node: raft.clone(), prometheus, rpc: Handle::current() };
+        let routes = port.in_front_of(http.merge(page::routes(parts.clone())));
+        tasks.spawn_on(admin_http::serve(move_to(admin, &health.runtime)?, routes), &health.runtime);
     }
     tasks.spawn(node.room.clone().watch(parts.fitness.clone()));
     tasks.spawn(secrets_watch::run(parts.clone()));
     tasks.spawn(unsaved_copy::run(parts.clone()));
     tasks.spawn(checkpointer::run(raft.clone(), node.room.clone(), config.checkpoint_log_bytes));
-    node.begin(&config, dial, fatal.clone(), &mut tasks);
+    node.begin(config, dial, fatal.clone(), &mut tasks);
     if config.insecure {
         tracing::warn!(
             "without TLS, anybody who reaches {} can change everything and read all credentials",
@@ -128,18 +145,57 @@ pub async fn run(config: Config) -> Result<(), MetadError> {
     }
     tracing::info!(id = config.id, listen = config.listen, "ready");
     notify(&[NotifyState::Ready, NotifyState::Status("ready")]);
-    tasks.spawn(feed_watchdog(raft));
+    tasks.spawn_on(feed_watchdog(raft.clone()), &health.runtime);
     let end = wait_for_end(&fatal, certificates.as_deref()).await;
     notify(&[NotifyState::Stopping]);
-    let overdue = async {
-        fatal.wait().await;
-        tokio::time::sleep(FAILED_STOP_DEADLINE).await;
-    };
+    // Both are tasks, so that this thread takes no lock that a hung thread may hold.
+    let stopped = tokio::spawn(stop(node, tasks, end.is_ok()));
+    let overdue = health.runtime.spawn(stop_is_overdue(raft));
     tokio::select! {
-        () = stop(node, tasks, end.is_ok()) => {}
-        () = overdue => tracing::warn!("stops without waiting for all its parts"),
+        _ = stopped => health.stop(),
+        Ok(why) = overdue => {
+            tracing::warn!("stops without waiting for all its parts");
+            return Err(MetadError::Fatal(why));
+        }
     }
     end
+}
+
+fn start_health_checks(settings: &Settings, node: &Node, dial: Dial) -> Result<HealthThread, MetadError> {
+    let watch = HealthWatch {
+        node: node.raft.node.clone(),
+        caller: node.standing.caller(),
+        dial,
+        rpc: Handle::current(),
+        raft: node.raft.handle.clone(),
+        probe_dir: settings.config.sync.then(|| settings.config.data_dir.clone()),
+        disk_stall_max: settings.disk_stall_max,
+    };
+    watch.start()
+}
+
+/// A socket is polled by the runtime that it is registered with.
+fn move_to(listener: TcpListener, runtime: &Handle) -> Result<TcpListener, MetadError> {
+    let _entered = runtime.enter();
+    let moved = listener.into_std().and_then(TcpListener::from_std);
+    moved.map_err(|source| MetadError::Start { what: "admin port", source })
+}
+
+/// Returns the reason when the node should end without finishing its stop: it has failed, or its disk or its threads
+/// hang.
+async fn stop_is_overdue(node: Arc<RaftNode>) -> String {
+    let hang = || node.vitals().sickness.filter(|sickness| *sickness != Sickness::LargePacketsLost);
+    let mut changes = node.health.vitals.subscribe();
+    loop {
+        if node.fatal().raised() || hang().is_some() {
+            tokio::time::sleep(FAILED_STOP_DEADLINE).await;
+            if let Some(why) = node.fatal().why().or_else(|| Some(hang()?.explanation().to_owned())) {
+                return why;
+            }
+        }
+        // The health checks publish four times a second, and the node has the sender.
+        let _ = changes.changed().await;
+    }
 }
 
 async fn serve_clients(
@@ -148,7 +204,7 @@ async fn serve_clients(
     certificates: Option<Arc<Certificates>>,
     http: axum::Router,
 ) {
-    let http = http.merge(page::for_peers(&parts)).merge(unsaved_copy::route(&parts));
+    let http = http.merge(page::for_peers(&parts)).merge(unsaved_copy::route(&parts)).merge(echo::route());
     let top = TopRpc::new(TopServer(parts.meta.clone()));
     let (health, health_service) = tonic_health::server::health_reporter();
     health.set_serving::<MetaRpc<MetaServer>>().await;
@@ -194,13 +250,13 @@ async fn follow_revocations(node: Arc<RaftNode>, certificates: Arc<Certificates>
     }
 }
 
-/// Feeds systemd's watchdog as long as the Raft core answers.
+/// Feeds systemd's watchdog as long as /health succeeds.
 async fn feed_watchdog(node: Arc<RaftNode>) {
     let Some(limit) = sd_notify::watchdog_enabled() else { return };
     let mut ticks = tokio::time::interval(limit / 3);
     loop {
         ticks.tick().await;
-        if node.core_answers(WATCHDOG_CORE_DEADLINE).await {
+        if admin_http::why_unhealthy(&node).await.is_none() {
             notify(&[NotifyState::Watchdog]);
         }
     }

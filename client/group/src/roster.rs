@@ -33,6 +33,7 @@ pub struct Peer {
 
 impl Peer {
     fn new(member: pb::GroupMember) -> Arc<Peer> {
+        holdfast_daemon::net::resolver::prefetch(&member.address);
         Arc::new(Peer { member, places: [SMALL_MAX, LARGE_MAX].map(Semaphore::new), failed: Mutex::default() })
     }
 

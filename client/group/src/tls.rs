@@ -54,8 +54,7 @@ impl Tls {
 
     /// `identity`: as the cluster has listed the member.
     pub async fn connect(&self, address: &str, identity: &str) -> io::Result<Stream> {
-        let socket = TcpStream::connect(address).await?;
-        socket.set_nodelay(true)?;
+        let socket = holdfast_daemon::net::dial::connect(address).await?;
         let Some((connector, _)) = self.sides()? else { return Ok(Box::new(socket)) };
         let stream = connector.connect(ServerName::from(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED)), socket).await?;
         match identity_of(stream.get_ref().1)? {

@@ -3,10 +3,13 @@
 use crate::config::MetaConfig;
 use crate::connection::known::Known;
 use crate::renewal;
-use crate::transport::channel::{describe, refused};
+use crate::transport::channel::{self, AttachError, describe, refused};
 use futures::future::join_all;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::clusters::{self, Claim};
+use holdfast_daemon::net::resolver;
+use holdfast_daemon::net::timeout::{self, Elapsed};
+use holdfast_daemon::nodes::{MEMBER_HEADER, id_of};
 use holdfast_proto::pb;
 use holdfast_proto::pb::admin_client::AdminClient;
 use holdfast_proto::pb::top_client::TopClient;
@@ -14,15 +17,20 @@ use holdfast_proto::pb::trust_client::TrustClient;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tonic::transport::Channel;
-use tonic::{Code, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+/// For the first lookup of a name. The resolver of glibc waits 5 s for a dead name server before it asks the next.
+const DNS_TIMEOUT: Duration = Duration::from_secs(12);
 /// A checkpoint takes as long as the state needs. It is waited for until the node is silent for this long.
 const CHECKPOINT_SILENCE: Duration = Duration::from_secs(60);
 const CHECKPOINT_POLL: Duration = Duration::from_secs(1);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
+/// A transfer waits so long for an election that is under way.
+const ELECTION_WAIT: Duration = Duration::from_secs(3);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 const CHANGE_PAUSE: Duration = Duration::from_millis(200);
+const STARVED: &str = "could not be asked, because this machine is overloaded";
 
 pub use holdfast_daemon::nodes::{NodeView, leader_of};
 
@@ -35,12 +43,49 @@ pub async fn connect(config: &MetaConfig, addr: &str) -> Result<Admin, String> {
 }
 
 async fn ask(config: &MetaConfig, addr: &str) -> Result<pb::NodeStatus, String> {
+    ask_through(config, addr, None).await
+}
+
+/// The status of the node at `addr`, or of another `member` that this node asks.
+async fn ask_through(config: &MetaConfig, addr: &str, member: Option<u64>) -> Result<pb::NodeStatus, String> {
+    if tokio::time::timeout(DNS_TIMEOUT, resolver::resolve(addr)).await.is_err() {
+        return Err(channel::why_silent(addr).to_string());
+    }
     let asked = async {
-        let mut admin = connect(config, addr).await?;
-        let answer = admin.status(pb::NodeStatusQuery {}).await.map_err(|status| refused(&status).to_string())?;
-        Ok(answer.into_inner())
+        let mut admin = AdminClient::new(renewal::connect(addr, config).await?);
+        let mut request = Request::new(pb::NodeStatusQuery {});
+        if let Some(id) = member {
+            request.metadata_mut().insert(MEMBER_HEADER, id.into());
+        }
+        admin.status(request).await.map(Response::into_inner).map_err(|status| refused(&status))
     };
-    tokio::time::timeout(STATUS_TIMEOUT, asked).await.unwrap_or_else(|_| Err("does not answer".to_owned()))
+    let error = match timeout::while_running(STATUS_TIMEOUT, asked).await {
+        Ok(Ok(status)) => return Ok(status),
+        Ok(Err(error)) => error,
+        Err(Elapsed::Starved) => return Err(STARVED.to_owned()),
+        Err(_) => AttachError::Silent,
+    };
+    channel::note_failure(addr, &error);
+    Err(error.to_string())
+}
+
+/// As `cluster_status`, also behind a load balancer: members whose own addresses do not answer are asked through it.
+/// The result is for display, because calls to those addresses would still fail.
+#[doc(hidden)]
+pub async fn cluster_overview(config: &MetaConfig) -> Vec<NodeView> {
+    let views = cluster_status(config).await;
+    let is_balancer = |view: &&NodeView| view.status.is_ok() && id_of(&view.addr, &views).is_none();
+    let Some(balancer) = views.iter().find(is_balancer) else { return views };
+    let complete = async |view: &NodeView| {
+        let is_silent = view.status.is_err() && !clusters::is_stranger(view);
+        let Some(id) = id_of(&view.addr, &views).filter(|_| is_silent) else { return view.clone() };
+        match ask_through(config, &balancer.addr, Some(id)).await {
+            // A node of version 0.5 answers for itself.
+            Ok(status) if status.id == id => NodeView { addr: view.addr.clone(), status: Ok(status) },
+            Ok(_) | Err(_) => view.clone(),
+        }
+    };
+    tidy(join_all(views.iter().map(complete)).await)
 }
 
 /// Asks all nodes of the configuration at once, then the nodes that they name. Lists a node with two addresses only
@@ -137,7 +182,7 @@ fn tidy(mut views: Vec<NodeView>) -> Vec<NodeView> {
 /// # Errors
 /// Unavailable, if there is no leader; Failed, if it refuses.
 pub async fn transfer_leader(config: &MetaConfig, to: u64) -> Result<u64, ClientError> {
-    let views = cluster_status(config).await;
+    let views = status_after_election(config).await;
     let view = leading_view(&views)?;
     let failed = |why: String| ClientError::Failed(format!("{} does not hand over: {why}", view.addr));
     let asked = async {
@@ -147,7 +192,27 @@ pub async fn transfer_leader(config: &MetaConfig, to: u64) -> Result<u64, Client
         Ok(reply.into_inner().leader)
     };
     let answer = tokio::time::timeout(TRANSFER_TIMEOUT, asked).await;
-    answer.unwrap_or_else(|_| Err("does not answer".to_owned())).map_err(failed)
+    let why = match answer.unwrap_or_else(|_| Err("does not answer".to_owned())) {
+        Ok(leader) => return Ok(leader),
+        Err(why) => why,
+    };
+    // A leader whose disk hangs cannot record its successor, so it never learns that it has one.
+    let before = leader_of(&views).map(|leader| leader.id);
+    let now = leader_of(&status_after_election(config).await).map(|leader| leader.id);
+    now.filter(|now| Some(*now) != before && (to == 0 || to == *now)).ok_or_else(|| failed(why))
+}
+
+/// As `cluster_status`, but waits a moment for a leader if any node answers.
+async fn status_after_election(config: &MetaConfig) -> Vec<NodeView> {
+    let started = Instant::now();
+    loop {
+        let views = cluster_status(config).await;
+        let is_electing = leader_of(&views).is_none() && views.iter().any(|view| view.status.is_ok());
+        if !is_electing || started.elapsed() >= ELECTION_WAIT {
+            return views;
+        }
+        tokio::time::sleep(CHANGE_PAUSE).await;
+    }
 }
 
 fn leading_view(views: &[NodeView]) -> Result<&NodeView, ClientError> {
@@ -289,6 +354,10 @@ pub fn no_leader(views: &[NodeView]) -> String {
     let addrs: Vec<&str> = views.iter().map(|view| view.addr.as_str()).collect();
     let said = |view: &NodeView| Some(format!("{} {}", view.addr, view.status.as_ref().err()?));
     if let Some(all) = views.iter().map(said).collect::<Option<Vec<_>>>() {
+        let is_starved = |view: &NodeView| view.status.as_ref().is_err_and(|why| why == STARVED);
+        if views.iter().any(is_starved) {
+            return "this machine is too overloaded to ask the metadata nodes: try again, or from another".to_owned();
+        }
         return format!("no metadata node of {} answers; are they running? ({})", addrs.join(","), all.join(", "));
     }
     format!("no leader: {up} of {} metadata nodes answer, and a leader needs most of them", views.len())

@@ -1,11 +1,12 @@
 //! Hand over: a leader that is unfit (fitness) gives leadership to the fit voter with the longest log.
 
-use crate::fitness::Fitness;
+use crate::fitness::{Concern, Fitness};
 use crate::raft::node::RaftNode;
 use crate::raft::node::members::MemberView;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// How often an unfit node looks whether it leads.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -13,19 +14,57 @@ const DEADLINE: Duration = Duration::from_secs(1);
 /// Pause after a failed transfer. Once a transfer has begun, the leader must ask a quorum before each read, so failed
 /// ones should be rare.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// Leadership that must be handed over again within this time has gone round in a circle.
+const CIRCLE: Duration = Duration::from_secs(10);
+const CIRCLES_MAX: u32 = 2;
+
+/// Counts how often in a row leadership came back to a node that the others cannot connect to. Only a leader is checked
+/// for that, so each successor looks fit. If all fail the check, the check or the whole network is at fault.
+#[derive(Default)]
+struct Circles {
+    handed_over: Option<Instant>,
+    count: u32,
+}
+
+impl Circles {
+    fn note_hand_over(&mut self, now: Instant) {
+        self.count = if self.is_recent(now) { self.count + 1 } else { 1 };
+        self.handed_over = Some(now);
+    }
+
+    fn are_endless(&self, now: Instant) -> bool {
+        self.count >= CIRCLES_MAX && self.is_recent(now)
+    }
+
+    fn is_recent(&self, now: Instant) -> bool {
+        self.handed_over.is_some_and(|at| now.saturating_duration_since(at) < CIRCLE)
+    }
+}
 
 /// Runs until the process ends.
 pub async fn run(node: Arc<RaftNode>, fitness: Arc<Fitness>) {
+    let mut circles = Circles::default();
     loop {
         let Some(reason) = fitness.unfit() else {
             fitness.became_unfit().await;
             continue;
         };
+        let is_unreached = fitness.unfit_for(Concern::Reach);
+        if is_unreached && circles.are_endless(Instant::now()) {
+            tracing::error!(reason, "leadership keeps coming back, so this node keeps it: check all nodes' firewalls");
+            while fitness.unfit_for(Concern::Reach) {
+                tokio::time::sleep(INTERVAL).await;
+            }
+            continue;
+        }
         let successor = node.member_view().and_then(|view| successor(&view, node.id, &fitness.fit_peers()));
         let pause = match successor {
             Some(to) => match node.transfer_leader(Some(to), DEADLINE).await {
                 Ok(leader) => {
                     tracing::warn!(leader, reason, "this node has handed over leadership");
+                    if is_unreached {
+                        circles.note_hand_over(Instant::now());
+                    }
                     INTERVAL
                 }
                 Err(error) => {
@@ -48,6 +87,18 @@ fn successor(view: &MemberView, own_id: u64, fit: &BTreeSet<u64>) -> Option<u64>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn hand_overs_stop_only_if_leadership_comes_back_quickly_again_and_again() {
+        let start = Instant::now();
+        let mut circles = Circles::default();
+        circles.note_hand_over(start);
+        circles.note_hand_over(start + CIRCLE);
+        assert!(!circles.are_endless(start + CIRCLE));
+        circles.note_hand_over(start + CIRCLE + INTERVAL);
+        assert!(circles.are_endless(start + CIRCLE + 2 * INTERVAL));
+        assert!(!circles.are_endless(start + 3 * CIRCLE));
+    }
 
     #[test]
     fn the_fit_voter_with_the_longest_log_takes_over() {

@@ -6,6 +6,7 @@ pub mod chores;
 pub mod clock_watch;
 pub mod gauges;
 pub mod hand_over;
+pub(crate) mod health;
 pub(crate) mod jobs;
 pub mod join;
 pub mod leader_watch;

@@ -37,6 +37,8 @@ fn of_node(view: &NodeView, leader: Option<&pb::NodeStatus>) -> Option<String> {
     let problem = match &view.status {
         Err(why) if clusters::is_stranger(view) => why.clone(),
         Err(why) => format!("{why}: see `systemctl status metad` there; if it is lost: docs/operate/recovery.md"),
+        // `nodes::notes` names it with the cause.
+        Ok(node) if nodes::is_sick(node) => return None,
         Ok(node) if node.tight => format!("has only {} free: make room on its disk", show_size(node.free_bytes)),
         Ok(node) if !node.ready && leader.is_some() => "is not ready: `/ready` on its local port says why".to_owned(),
         Ok(node) => {

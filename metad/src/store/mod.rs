@@ -5,6 +5,7 @@ pub mod checkpoint;
 pub mod checkpoint_dir;
 mod columns;
 mod cursor;
+pub(crate) mod disk_ops;
 pub mod drain;
 pub mod durable;
 pub(crate) mod failure;

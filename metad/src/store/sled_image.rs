@@ -8,6 +8,7 @@
 //!   ffffffff 02   INDEX   u64 LE, the log index the image is at; written after the last batch of a generation
 //! ```
 
+use super::disk_ops::{self, Direction};
 use bytes::Bytes;
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_rules::store::{KvRead, StoreError};
@@ -155,6 +156,7 @@ impl SledImage {
     /// # Errors
     /// sled failed.
     pub fn leaf(&self, key: &[u8]) -> Result<Leaf, StoreError> {
+        let _running = disk_ops::begin(Direction::Read);
         self.run("read from the image", |db| db.snapshot_leaf(key)).map(Leaf)
     }
 

@@ -86,7 +86,7 @@ pub fn recognise(nodes: &mut [Node], configurations: &[String]) {
 pub fn configuration(own: &Node, nodes: &[Node]) -> String {
     let lines = TEMPLATE.lines().filter_map(|line| match line.split(" = ").next().unwrap_or_default() {
         "id" => Some(format!("id = {}", own.id)),
-        "listen" => Some(format!("listen = \"0.0.0.0:{}\"", own.port)),
+        "listen" => Some(format!("listen = \"[::]:{}\"", own.port)),
         "advertise" => Some(format!("advertise = \"{}\"", own.addr)),
         "init" => Some(format!("init = {}", own.id == 1)),
         "# secrets-key" => Some(line.trim_start_matches("# ").to_owned()),

@@ -11,7 +11,7 @@ fn a_configuration_is_the_example_with_the_names_of_the_machines() {
     let made = configuration(2, &given("a.example.net b.example.net:9000 10.0.0.3")).expect("nodes");
     for line in [
         "id = 2",
-        "listen = \"0.0.0.0:9000\"",
+        "listen = \"[::]:9000\"",
         "advertise = \"b.example.net:9000\"",
         "init = false",
         "secrets-key = \"/etc/holdfast/secrets.key\"",

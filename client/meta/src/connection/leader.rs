@@ -13,6 +13,7 @@ use holdfast_proto::limits::SESSION_LEASE_MS;
 use holdfast_proto::pb;
 use rand::seq::SliceRandom;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -348,14 +349,19 @@ async fn attempt(link: &Arc<Link>, way: Way, addr: &str, count: u32) -> Result<(
     let mut asked = tokio::time::timeout(WELCOME_TIMEOUT, &mut asking).await;
     if asked.is_err() && needs_handshake {
         link.nodes.missed(addr);
-        link.nodes.note(addr, AttachError::Silent.to_string());
+        link.nodes.note(addr, channel::why_silent(addr).to_string());
         asked = tokio::time::timeout(handshake_patience(count), asking).await;
     }
-    let asked = asked.unwrap_or(Err(AttachError::Silent));
+    let asked = asked.unwrap_or_else(|_| Err(channel::why_silent(addr)));
     match (&asked, way) {
-        (Ok(_) | Err(AttachError::Stranger), _) | (Err(AttachError::Stream(_)), Way::Relayed) => {}
+        (Ok(_), _) | (Err(AttachError::Stream(_)), Way::Relayed) => {}
+        // A numeric address would only lead to the same stranger again.
+        (Err(AttachError::Stranger), _) if addr.parse::<SocketAddr>().is_ok() => {}
         // Also after a refusal, because the certificate may have been renewed since.
-        (Err(_), _) => drop(link.spare.lock().remove(addr)),
+        (Err(error), _) => {
+            channel::note_failure(addr, error);
+            link.spare.lock().remove(addr);
+        }
     }
     asked
 }

@@ -53,6 +53,11 @@ impl Nodes {
         self.said.lock().keys().cloned().collect()
     }
 
+    /// Resolves the names of all nodes now, so that a failover does not depend on DNS.
+    pub(super) fn prefetch_addresses(&self) {
+        self.addrs().iter().for_each(|addr| holdfast_daemon::net::resolver::prefetch(addr));
+    }
+
     /// Notes the last message of a node. Returns whether it is a new one.
     pub(super) fn note(&self, addr: &str, what: String) -> bool {
         self.said.lock().get_mut(addr).is_some_and(|said| std::mem::replace(said, what) != *said)

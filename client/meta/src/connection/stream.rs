@@ -161,6 +161,7 @@ impl<'a> Run<'a> {
     fn new(link: &'a Arc<Link>, attached: Attached) -> Run<'a> {
         let now = Instant::now();
         link.note_cluster();
+        link.nodes.prefetch_addresses();
         link.spare.lock().clear();
         link.core.lock().begin_stream(attached.stream, now);
         // If the outbound half is gone already, the inbound half reports it.
@@ -253,6 +254,7 @@ impl<'a> Run<'a> {
             info!(members = ?welcome.members, "the members of the cluster have changed");
             self.link.nodes.follow(welcome);
             self.link.note_cluster();
+            self.link.nodes.prefetch_addresses();
         }
         let resigned = frame.welcome.as_ref().is_some_and(|w| !w.is_leader).then(|| frame.welcome.clone()).flatten();
         let now = Instant::now();

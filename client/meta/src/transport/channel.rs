@@ -1,9 +1,11 @@
 //! Connects to nodes, and opens the stream of requests on a connection. All transport settings are here.
 
 use super::codec::{FrameCodec, OutFrame};
+use super::connector::Connector;
 use crate::config::TlsConfig;
 use futures::Stream;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::net::{dial, resolver};
 use holdfast_daemon::tls;
 use holdfast_proto::limits::FRAME_BYTES_MAX;
 use holdfast_proto::pb;
@@ -32,12 +34,20 @@ const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// # Errors
 /// Usage, if the address or a TLS file is invalid.
 pub fn endpoint(addr: &str, tls: Option<&TlsConfig>) -> Result<Endpoint, ClientError> {
+    Ok(endpoint_without_timeout(addr, tls)?.connect_timeout(connect_timeout(tls)))
+}
+
+fn connect_timeout(tls: Option<&TlsConfig>) -> Duration {
+    if tls.is_some() { CONNECT_TIMEOUT_TLS } else { CONNECT_TIMEOUT }
+}
+
+/// With a connector of our own, tonic's timeout would include DNS and the wait for a node's turn to greet.
+fn endpoint_without_timeout(addr: &str, tls: Option<&TlsConfig>) -> Result<Endpoint, ClientError> {
     let scheme = if tls.is_some() { "https" } else { "http" };
     let bad = |error| ClientError::Usage(format!("metadata node {addr}: {error}"));
     let endpoint = Endpoint::from_shared(format!("{scheme}://{addr}"))
         .map_err(bad)?
         .tcp_nodelay(true)
-        .connect_timeout(if tls.is_some() { CONNECT_TIMEOUT_TLS } else { CONNECT_TIMEOUT })
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .http2_keep_alive_interval(PING_INTERVAL)
@@ -78,11 +88,27 @@ pub enum AttachError {
 /// # Errors
 /// Connect, if the node is not reachable. Otherwise the reason why the connection failed.
 pub async fn connect(addr: &str, tls: Option<&TlsConfig>) -> Result<Channel, AttachError> {
-    let endpoint = endpoint(addr, tls).map_err(|error| AttachError::Stream(error.to_string()))?;
-    endpoint.connect().await.map_err(|error| {
+    let endpoint = endpoint_without_timeout(addr, tls).map_err(|error| AttachError::Stream(error.to_string()))?;
+    let connector = Connector { addr: addr.to_owned(), timeout: connect_timeout(tls) };
+    endpoint.connect_with_connector(connector).await.map_err(|error| {
         debug!(addr, ?error, "connect");
         why_not(&error)
     })
+}
+
+/// Why a node has not answered in time. It is not blamed while DNS has not named its address.
+pub(crate) fn why_silent(addr: &str) -> AttachError {
+    match resolver::is_resolved(addr) {
+        true => AttachError::Silent,
+        false => AttachError::Stream("cannot be connected to: the DNS lookup of its name does not end".to_owned()),
+    }
+}
+
+/// Takes note of a failed call. If a connection was made, the name may have a better address than that one.
+pub(crate) fn note_failure(addr: &str, error: &AttachError) {
+    if !matches!(error, AttachError::Connect | AttachError::Stream(_)) {
+        dial::distrust(addr);
+    }
 }
 
 /// The transport reports only "transport error". The reason is at the end of the chain of causes.

@@ -12,8 +12,8 @@ use clap::Subcommand;
 use comfy_table::{ContentArrangement, Table, presets};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::clusters::{is_stranger, strangers};
-use holdfast_daemon::nodes::{as_json, id_of, lag, membership, notes};
-use holdfast_meta::admin::{Change, NodeView, change, cluster_status, leader_of, no_leader, transfer_leader};
+use holdfast_daemon::nodes::{as_json, id_of, is_sick, lag, membership, notes};
+use holdfast_meta::admin::{Change, NodeView, change, cluster_overview, leader_of, no_leader, transfer_leader};
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -88,13 +88,15 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
 
 fn status(args: &StatusArgs) -> Result<ExitCode, ClientError> {
     let (_, config) = args.cluster.load()?;
-    let views = block_on(async { Ok(cluster_status(&config).await) })?;
+    let views = block_on(async { Ok(cluster_overview(&config).await) })?;
     if args.json {
         print_json(&as_json(&views));
     } else {
         print_line(&as_table(&views));
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-        for node in views.iter().filter_map(|view| view.status.as_ref().ok()).filter(|node| !node.unready.is_empty()) {
+        // The notes name the sick nodes.
+        let nodes = views.iter().filter_map(|view| view.status.as_ref().ok());
+        for node in nodes.filter(|node| !node.unready.is_empty() && !is_sick(node)) {
             print_line(&format!("node {} is not ready: {}", node.id, node.unready));
         }
         notes(&views, now).iter().for_each(|note| print_line(note));

@@ -2,13 +2,14 @@
 
 use crate::cli::{ClusterFlags, block_on, print_line};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::{clusters, units};
-use holdfast_meta::admin::{NodeView, cluster_status, leader_of, no_leader};
+use holdfast_daemon::{clusters, nodes, units};
+use holdfast_meta::admin::{NodeView, cluster_overview, leader_of, no_leader};
+use holdfast_proto::pb;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 const EXAMPLES: &str = "\
-When all members answer, vote and are up to date, any one of them can stop without an interruption.
+When all members answer, vote, reach each other and have synced the log, any one can stop without an interruption.
 
 Examples:
   holdfast cluster wait && systemctl restart metad      # on each node, one after the other
@@ -16,6 +17,7 @@ Examples:
 Exit codes: 0 all nodes are healthy; 1 not within --timeout; 2 wrong usage.";
 
 const POLL: Duration = Duration::from_millis(500);
+const SYNC_PAUSE: Duration = Duration::from_millis(200);
 /// Log entries that a healthy node may be behind the leader.
 const LAG_MAX: u64 = 1000;
 
@@ -36,11 +38,23 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let deadline = Instant::now() + Duration::from_secs(args.timeout);
     block_on(async {
         let mut told = None;
+        let mut goal = None;
         loop {
-            let Some(missing) = missing(&cluster_status(&config).await) else {
+            let views = cluster_overview(&config).await;
+            let problem = missing(&views);
+            if problem.is_some() {
+                goal = None;
+            }
+            let is_first_look = problem.is_none() && goal.is_none();
+            let Some(missing) = problem.or_else(|| unsynced(&views, &mut goal)) else {
                 print_line("all nodes are there");
                 return Ok(ExitCode::SUCCESS);
             };
+            // Under load, the newest entries are always on their way to the disks.
+            if is_first_look {
+                tokio::time::sleep(SYNC_PAUSE).await;
+                continue;
+            }
             if Instant::now() >= deadline {
                 return Err(ClientError::Failed(missing));
             }
@@ -59,8 +73,11 @@ fn missing(views: &[NodeView]) -> Option<String> {
     if let Some(strangers) = clusters::strangers(views) {
         return Some(strangers);
     }
+    if let Some((id, sickness)) = nodes::sick_members(views).pop_first() {
+        return Some(format!("node {id} is sick: {}", sickness.explanation()));
+    }
     let of = |id| views.iter().filter_map(|view| view.status.as_ref().ok()).find(|status| status.id == id);
-    leader.members.iter().find_map(|member| {
+    let of_one_node = leader.members.iter().find_map(|member| {
         let id = member.id;
         match of(id) {
             None => Some(format!("node {id} ({}) does not answer", member.addr)),
@@ -71,13 +88,32 @@ fn missing(views: &[NodeView]) -> Option<String> {
             }
             Some(_) => None,
         }
-    })
+    });
+    of_one_node.or_else(|| leader.members.iter().filter_map(|member| of(member.id)).find_map(unreached))
+}
+
+/// Without the leader, the others need each other for an election.
+fn unreached(node: &pb::NodeStatus) -> Option<String> {
+    let member = node.members.iter().find(|member| member.unreached)?;
+    let cause = if member.dns_failure.is_empty() { String::new() } else { format!(": {}", member.dns_failure) };
+    Some(format!("node {} cannot reach node {}{cause}", node.id, member.id))
+}
+
+/// Names a member that has not synced the log up to `goal`. Without a goal, the leader's last entry becomes the goal.
+/// So a disk that hangs shows at once, before its node calls itself sick.
+fn unsynced(views: &[NodeView], goal: &mut Option<u64>) -> Option<String> {
+    let leader = leader_of(views)?;
+    // A new leader may have a shorter log.
+    let goal = *goal.insert(goal.unwrap_or(u64::MAX).min(leader.last_log));
+    let is_member = |node: &&pb::NodeStatus| leader.members.iter().any(|member| member.id == node.id);
+    let mut nodes = views.iter().filter_map(|view| view.status.as_ref().ok()).filter(is_member);
+    let behind = nodes.find(|node| node.synced.is_some_and(|synced| synced < goal))?;
+    Some(format!("node {} has not synced log entry {goal} to its disk", behind.id))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_proto::pb;
 
     fn views(change: impl FnOnce(&mut Vec<NodeView>)) -> Option<String> {
         let member = |id| pb::Member { id, state: "voter".into(), ..Default::default() };
@@ -109,5 +145,28 @@ mod tests {
         };
         assert!(views(learns).expect("waits").contains("does not vote"));
         assert!(views(|views| drop(views.remove(0))).is_some(), "no leader");
+    }
+
+    #[test]
+    fn a_sick_node_or_a_cut_link_is_named() {
+        let second = |change: fn(&mut pb::NodeStatus)| {
+            views(|views| change(views[1].status.as_mut().expect("a status"))).expect("waits")
+        };
+        assert!(second(|node| node.members[1].sickness = "disk-writes-hang".into()).contains("node 2 is sick: writes"));
+        assert_eq!(second(|node| node.members[0].unreached = true), "node 2 cannot reach node 1");
+    }
+
+    #[test]
+    fn each_node_must_sync_what_the_leader_had_at_the_first_look() {
+        let leader_at = |last_log, synced| {
+            let members = vec![pb::Member { id: 1, ..Default::default() }];
+            let role = "leader".into();
+            let status = pb::NodeStatus { id: 1, role, last_log, synced: Some(synced), members, ..Default::default() };
+            [NodeView { addr: "1".into(), status: Ok(status) }]
+        };
+        let mut goal = None;
+        assert!(unsynced(&leader_at(100, 90), &mut goal).is_some());
+        assert!(unsynced(&leader_at(200, 90), &mut goal).is_some(), "its disk hangs");
+        assert_eq!(unsynced(&leader_at(300, 290), &mut goal), None);
     }
 }

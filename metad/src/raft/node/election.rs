@@ -28,6 +28,8 @@ const GRACE: Duration = Duration::from_millis(10);
 const SYNCS: u32 = 3;
 /// After each failed attempt a candidate waits twice as long, but at most this many times.
 const DOUBLINGS_MAX: u32 = 2;
+/// Between two checks of the connections for votes.
+const VOTE_LINES_INTERVAL: Duration = Duration::from_secs(2);
 
 fn random(range: &Range<Duration>) -> Duration {
     range.start + (range.end - range.start).mul_f64(rand::random())
@@ -77,10 +79,28 @@ impl RaftNode {
         }
     }
 
+    /// Keeps a connection to each other voter open, for the next election. Runs until Raft has stopped.
+    pub(super) async fn keep_vote_lines_open(&self) {
+        // A simulated network has no connections.
+        while self.network.dial.carrier.is_none() && !self.fatal.raised() {
+            let vote_lines = &self.replication.vote_lines;
+            vote_lines.keep_only(|id| self.votes(id));
+            let others = self.members().into_iter().filter(|(id, _, votes)| *votes && *id != self.id);
+            let open = |(id, addr, _): (u64, String, bool)| async move {
+                let peer = self.replication.clone().new_client(id, &BasicNode::new(addr)).await;
+                if peer.prepare_votes().await.is_err() {
+                    vote_lines.close(id);
+                }
+            };
+            futures::future::join_all(others.map(open)).await;
+            tokio::time::sleep(VOTE_LINES_INTERVAL).await;
+        }
+    }
+
     /// When this node last heard a leader. A node that must not stand for election always answers now.
     fn last_heard(&self) -> Option<Instant> {
         let leads = self.metrics(|metrics| metrics.state == ServerState::Leader);
-        match leads || !self.voting.stands.load(Ordering::SeqCst) || !self.votes(self.id) {
+        match leads || self.abstains() || !self.voting.stands.load(Ordering::SeqCst) || !self.votes(self.id) {
             true => Some(Instant::now()),
             false => *self.voting.heard.lock(),
         }
@@ -120,11 +140,14 @@ impl RaftNode {
         let question = VoteQuestion::new(Vote::new(vote.leader_id.term + 1, self.id), self.log.last_log_id());
         let mut answers = FuturesUnordered::new();
         for (id, addr) in members.iter().filter(|(id, _)| *id != self.id) {
-            let (question, mut network) = (&question, self.network.clone());
+            let (question, mut network) = (&question, self.replication.clone());
             answers.push(async move {
                 let peer = network.new_client(*id, &BasicNode::new(addr)).await;
                 let asked =
                     tokio::time::timeout(self.voting.patience.candidate.start, peer.ask_vote(question, true)).await;
+                if asked.is_err() {
+                    network.vote_lines.close(*id);
+                }
                 matches!(asked, Ok(Ok(answer)) if answer.vote_granted).then_some(*id)
             });
         }

@@ -6,7 +6,7 @@ use crate::error::MetadError;
 use crate::raft::types::{AppendRequest, Vote};
 use holdfast_rules::store::{KvCommit, read};
 use openraft::errors::{InitializeError, RaftError};
-use openraft::{BasicNode, ChangeMembers, ServerState};
+use openraft::{BasicNode, ChangeMembers};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -50,7 +50,7 @@ impl RaftNode {
     /// None: this node does not lead.
     pub fn member_view(&self) -> Option<MemberView> {
         self.metrics(|metrics| {
-            if metrics.state != ServerState::Leader || metrics.current_leader != Some(self.id) {
+            if !self.leads(metrics) {
                 return None;
             }
             let (effective, committed) = (&metrics.membership_config, &metrics.committed_membership_config);

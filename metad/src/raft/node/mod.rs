@@ -5,6 +5,7 @@ pub mod changes;
 pub mod checkpointing;
 pub mod due;
 pub mod election;
+pub(crate) mod health;
 mod intake;
 pub mod members;
 pub mod peer_calls;
@@ -16,8 +17,7 @@ pub mod transfer;
 
 use super::peers::addresses::Addresses;
 use super::peers::channel::Caller;
-use super::peers::network::PeerNetwork;
-use super::peers::pace::Demand;
+use super::peers::network::{PeerNetwork, Replication};
 use super::peers::peer_levels::PeerLevels;
 use super::peers::strangers::Strangers;
 use super::state::history::History;
@@ -83,7 +83,8 @@ pub struct RaftNode {
     pub(super) raft: Raft,
     pub(super) log: LogStore,
     pub(super) network: PeerNetwork,
-    demand: Arc<Demand>,
+    replication: Replication,
+    pub(crate) health: health::Health,
     pub(super) store: Arc<NodeStore>,
     pub(super) metrics: Metrics,
     /// The same as `leadership`, for tasks that wait for a change.
@@ -203,8 +204,11 @@ impl RaftNode {
 
     pub fn facts(&self) -> Facts {
         self.metrics(|metrics| Facts {
-            role: role(metrics.state),
-            leader: metrics.current_leader,
+            role: role(match metrics.state {
+                ServerState::Leader if self.abstains() => ServerState::Follower,
+                state => state,
+            }),
+            leader: self.leader_in(metrics),
             term: metrics.current_term,
             last_log: metrics.last_log_index.unwrap_or(0),
             committed: metrics.local_committed.map_or(0, |id| id.index),
@@ -229,14 +233,14 @@ impl RaftNode {
     pub fn leadership(&self) -> Leadership {
         self.metrics(|metrics| Leadership {
             term: metrics.current_term,
-            leader: metrics.current_leader,
-            is_self: metrics.state == ServerState::Leader && metrics.current_leader == Some(self.id),
+            leader: self.leader_in(metrics),
+            is_self: self.leads(metrics),
         })
     }
 
     /// Advertised address of the leader. Empty if unknown.
     pub fn leader_addr(&self) -> String {
-        self.metrics(|metrics| metrics.current_leader.map(|leader| self.addr_in(metrics, leader)).unwrap_or_default())
+        self.metrics(|metrics| self.leader_in(metrics).map(|leader| self.addr_in(metrics, leader)).unwrap_or_default())
     }
 
     pub(super) fn addr_in(&self, metrics: &RaftMetrics<TypeConfig>, id: u64) -> String {
@@ -295,7 +299,7 @@ impl RaftNode {
     /// can answer linearizable reads: while the tenure holds, no other node acknowledges writes.
     pub fn tenure_is_sure(&self) -> bool {
         self.metrics(|metrics| {
-            let leads = metrics.state == ServerState::Leader && metrics.current_leader == Some(self.id);
+            let leads = self.leads(metrics);
             let term = metrics.current_term;
             let oldest_answer = std::time::Instant::now().checked_sub(self.tenure.trusted);
             let tenure = self.has_quorum(metrics, self.tenure.trusted)
@@ -339,7 +343,7 @@ impl RaftNode {
 
     /// Followers serve reads, so they need each entry and each commit at once.
     pub(crate) fn hurry_followers(&self) {
-        self.demand.note_read(Instant::now());
+        self.replication.demand.note_read(Instant::now());
     }
 
     /// Waits until this node has applied the log up to `index`.

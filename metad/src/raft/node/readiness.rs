@@ -91,6 +91,9 @@ impl RaftNode {
     /// Why this node cannot serve now. A leader can serve if a quorum answered it lately, a follower if it heard its
     /// leader lately and has caught up. A leader that is only remembered from before a restart does not count.
     pub fn unready(&self) -> Option<String> {
+        if let Some(sickness) = self.vitals().sickness {
+            return Some(sickness.explanation().to_owned());
+        }
         if let Some(reason) = self.failure().or_else(|| self.dispute().map(|dispute| format!("it {dispute}"))) {
             return Some(reason);
         }

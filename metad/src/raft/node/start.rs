@@ -149,10 +149,10 @@ async fn build(options: &RaftOptions, store: Opening) -> Result<(RaftNode, LogSt
         levels: Arc::default(),
         strangers: Arc::default(),
     };
-    let (config, demand) = (Arc::new(raft_config(&options.timing)?), Arc::default());
-    let raft = Raft::new(options.id, config, Replication(network.clone(), Arc::clone(&demand)), log.clone(), machine)
-        .await
-        .map_err(|error| MetadError::Raft(error.to_string()))?;
+    let replication = Replication { network: network.clone(), demand: Arc::default(), vote_lines: Arc::default() };
+    let raft =
+        Raft::new(options.id, Arc::new(raft_config(&options.timing)?), replication.clone(), log.clone(), machine);
+    let raft = raft.await.map_err(|error| MetadError::Raft(error.to_string()))?;
     let node = RaftNode {
         id: options.id,
         blank,
@@ -165,15 +165,11 @@ async fn build(options: &RaftOptions, store: Opening) -> Result<(RaftNode, LogSt
         raft,
         log: log.clone(),
         network,
-        demand,
+        replication,
+        health: Default::default(),
         store,
         addresses,
-        tenure: Tenure {
-            trusted: election_max.mul_f64(TENURE_TRUST),
-            transferred_term: AtomicU64::new(0),
-            promised_until: Mutex::new(Instant::now()),
-            suspends: Default::default(),
-        },
+        tenure: tenure(election_max),
         voting: voting(&options.timing, votes_from),
         reachable: AtomicBool::new(true),
         checkpoints: Checkpointing::new(fresh),
@@ -183,6 +179,15 @@ async fn build(options: &RaftOptions, store: Opening) -> Result<(RaftNode, LogSt
         fatal: options.fatal.clone(),
     };
     Ok((node, log))
+}
+
+fn tenure(election_max: Duration) -> Tenure {
+    Tenure {
+        trusted: election_max.mul_f64(TENURE_TRUST),
+        transferred_term: AtomicU64::new(0),
+        promised_until: Mutex::new(Instant::now()),
+        suspends: Default::default(),
+    }
 }
 
 fn voting(timing: &Timing, from: Instant) -> Voting {
@@ -288,7 +293,13 @@ impl RaftNode {
                 self.stand_for_election().await;
             }
         };
-        tokio::join!(stand, self.watch_leader(), self.send_heartbeats(), self.watch_core());
+        tokio::join!(
+            stand,
+            self.watch_leader(),
+            self.keep_vote_lines_open(),
+            self.send_heartbeats(),
+            self.watch_core()
+        );
     }
 
     /// Stops the node if the core has died, because the process would live on without it (openraft issue 2116). Also
@@ -305,8 +316,7 @@ impl RaftNode {
             }
             let membership = *metrics.borrow_watched().membership_config.log_id();
             self.membership.send_if_modified(|known| std::mem::replace(known, membership) != membership);
-            let now = self.leadership();
-            self.leader.send_if_modified(|known| std::mem::replace(known, now) != now);
+            self.publish_leadership();
             if metrics.changed().await.is_err() {
                 self.fatal.raise("raft core has gone");
                 return;

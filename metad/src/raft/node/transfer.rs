@@ -9,12 +9,13 @@ use std::time::Duration;
 const TRANSFER_POLL: Duration = Duration::from_millis(10);
 
 impl RaftNode {
-    /// The other voter with the longest log.
+    /// The other voter with the longest log, unless it is sick.
     fn best_successor(&self) -> Option<u64> {
         self.metrics(|metrics| {
             let voters: Vec<u64> = metrics.membership_config.membership().voter_ids().collect();
             let replication = metrics.replication.as_ref()?;
             let others = replication.iter().filter(|(id, _)| **id != self.id && voters.contains(id));
+            let others = others.filter(|(id, _)| self.sickness_of(**id).is_none());
             others.max_by_key(|(_, matched)| matched.map(|id| id.index)).map(|(id, _)| *id)
         })
     }
@@ -33,6 +34,9 @@ impl RaftNode {
         }
         let to = to.or_else(|| self.best_successor());
         let to = to.filter(|to| self.votes(*to)).ok_or_else(|| MetadError::Raft("no such voter".to_owned()))?;
+        if let Some(sickness) = self.sickness_of(to) {
+            return Err(MetadError::Raft(format!("node {to} is sick: {}", sickness.explanation())));
+        }
         self.tenure.transferred_term.fetch_max(before.term, Ordering::SeqCst);
         let promised_until = *self.tenure.promised_until.lock();
         tokio::time::sleep_until(promised_until).await;

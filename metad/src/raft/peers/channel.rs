@@ -5,6 +5,7 @@
 use crate::certificates::Certificates;
 use crate::identity::ClusterId;
 use crate::raft::state::state_machine::NodeStore;
+use holdfast_daemon::net::dial;
 use holdfast_proto::version::levels;
 use holdfast_rules::store::node_record::StoreId;
 use holdfast_rules::store::{KvCommit, read};
@@ -36,8 +37,9 @@ pub const NODE_HEADER: &str = "holdfast-node";
 pub const STORE_HEADER: &str = "holdfast-store";
 pub const TARGET_HEADER: &str = "holdfast-target-store";
 pub const LEVELS_HEADER: &str = "holdfast-levels";
+pub(crate) const SICKNESS_HEADER: &str = "holdfast-sickness";
 
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -103,6 +105,20 @@ struct Connector {
     as_peer: bool,
 }
 
+/// A TLS handshake. If it fails or is given up, the next connection tries another address of the name.
+struct Handshake {
+    addr: String,
+    has_succeeded: bool,
+}
+
+impl Drop for Handshake {
+    fn drop(&mut self) {
+        if !self.has_succeeded {
+            dial::distrust(&self.addr);
+        }
+    }
+}
+
 impl Service<Uri> for Connector {
     type Response = TokioIo<Either<TcpStream, TlsStream<TcpStream>>>;
     type Error = io::Error;
@@ -118,14 +134,16 @@ impl Service<Uri> for Connector {
             let invalid = || io::Error::new(io::ErrorKind::InvalidInput, format!("no host and port in {uri}"));
             let host = uri.host().ok_or_else(invalid)?.trim_matches(['[', ']']).to_owned();
             let port = uri.port_u16().ok_or_else(invalid)?;
-            let mut stream = TcpStream::connect((host.as_str(), port)).await?;
-            stream.set_nodelay(true)?;
+            let addr = format!("{}:{port}", uri.host().ok_or_else(invalid)?);
+            let mut stream = dial::connect(&addr).await?;
             if as_peer {
                 stream.write_all(PREAMBLE).await?;
             }
             let Some(certificates) = certificates else { return Ok(TokioIo::new(Either::Left(stream))) };
             let name = ServerName::try_from(host).map_err(|_| invalid())?;
+            let mut handshake = Handshake { addr, has_succeeded: false };
             let stream = certificates.connector().connect(name, stream).await?;
+            handshake.has_succeeded = true;
             if let Some([shown, ..]) = stream.get_ref().1.peer_certificates() {
                 certificates.callers.check(shown).map_err(io::Error::other)?;
             }

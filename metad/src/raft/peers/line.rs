@@ -9,7 +9,7 @@ use std::sync::Arc;
 pub struct Line {
     pub peer: u64,
     /// Address in the membership.
-    recorded: String,
+    pub recorded: String,
     addresses: Arc<Addresses>,
     dial: Dial,
     /// Where the last connection leads. None: the address cannot be used.
@@ -19,6 +19,10 @@ pub struct Line {
 impl Line {
     pub fn new(peer: u64, recorded: &str, addresses: Arc<Addresses>, dial: Dial) -> Line {
         Line { peer, recorded: recorded.to_owned(), addresses, dial, open: Mutex::default() }
+    }
+
+    pub fn unopened_copy(&self) -> Line {
+        Line::new(self.peer, &self.recorded, self.addresses.clone(), self.dial.clone())
     }
 
     /// None: the address cannot be used.
@@ -38,5 +42,13 @@ impl Line {
     /// A call has failed. The next one tries the member's other address, if it has one.
     pub fn failed(&self) {
         self.addresses.failed(self.peer, &self.open.lock().0);
+    }
+
+    /// The other end has refused this node, and may be another host than the name means. The next call connects anew.
+    pub fn refused(&self) {
+        let mut open = self.open.lock();
+        if self.dial.carrier.is_none() && holdfast_daemon::net::dial::distrust(&open.0) {
+            open.1 = self.dial.connect(&open.0).ok();
+        }
     }
 }

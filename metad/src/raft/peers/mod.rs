@@ -11,3 +11,4 @@ pub mod peer_levels;
 pub mod pump;
 pub mod reach;
 pub mod strangers;
+pub(super) mod vote_lines;

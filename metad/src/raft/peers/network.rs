@@ -10,6 +10,7 @@ use super::pace::{Demand, Pace};
 use super::peer_levels::{PeerLevels, levels_in};
 use super::pump::{Pump, network_error, unreachable};
 use super::strangers::Strangers;
+use super::vote_lines::VoteLines;
 use crate::blocking;
 use crate::raft::convert;
 use crate::raft::node::timing::VOTE_DEADLINE;
@@ -74,11 +75,19 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
 
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> PeerConnection {
         let line = Arc::new(Line::new(target, &node.addr, self.addresses.clone(), self.dial.clone()));
-        let (open_from, strangers) = (Instant::now(), self.strangers.clone());
-        let caller = self.caller_to(target);
-        let (frame_bytes, state, levels) = (self.snapshot_frame_bytes, self.state.clone(), self.levels.clone());
-        let (heartbeats, demand) = <_>::default();
-        PeerConnection { target, caller, line, state, levels, open_from, strangers, frame_bytes, heartbeats, demand }
+        PeerConnection {
+            target,
+            caller: self.caller_to(target),
+            line,
+            vote_lines: Arc::default(),
+            state: self.state.clone(),
+            levels: self.levels.clone(),
+            open_from: Instant::now(),
+            strangers: self.strangers.clone(),
+            frame_bytes: self.snapshot_frame_bytes,
+            heartbeats: None,
+            demand: Arc::default(),
+        }
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &BasicNode) -> PeerConnection {
@@ -88,18 +97,24 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
     }
 }
 
-/// The network for Raft's core, whose append streams know of each other.
-pub(in crate::raft) struct Replication(pub PeerNetwork, pub Arc<Demand>);
+/// The network for Raft's core and for elections. Its append streams know of each other.
+#[derive(Clone)]
+pub(in crate::raft) struct Replication {
+    pub network: PeerNetwork,
+    pub demand: Arc<Demand>,
+    pub vote_lines: Arc<VoteLines>,
+}
 
 impl RaftNetworkFactory<TypeConfig> for Replication {
     type Network = PeerConnection;
 
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> PeerConnection {
-        PeerConnection { demand: self.1.clone(), ..self.0.new_client(target, node).await }
+        let connection = self.network.new_client(target, node).await;
+        PeerConnection { demand: self.demand.clone(), vote_lines: self.vote_lines.clone(), ..connection }
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &BasicNode) -> PeerConnection {
-        self.0.new_heartbeat_client(target, node).await
+        self.network.new_heartbeat_client(target, node).await
     }
 }
 
@@ -107,6 +122,7 @@ pub struct PeerConnection {
     target: u64,
     caller: Caller,
     line: Arc<Line>,
+    vote_lines: Arc<VoteLines>,
     state: Arc<NodeStore>,
     levels: Arc<PeerLevels>,
     /// The next append stream is not opened before this moment. A peer that is down fails at once, and openraft would
@@ -120,6 +136,26 @@ pub struct PeerConnection {
 }
 
 impl PeerConnection {
+    /// The same peer, by the line that stays open for votes.
+    fn on_vote_line(&self) -> PeerConnection {
+        PeerConnection {
+            caller: self.caller.clone(),
+            line: self.vote_lines.like(&self.line),
+            vote_lines: self.vote_lines.clone(),
+            state: self.state.clone(),
+            levels: self.levels.clone(),
+            strangers: self.strangers.clone(),
+            heartbeats: None,
+            demand: self.demand.clone(),
+            ..*self
+        }
+    }
+
+    /// Opens the line for votes, or checks that it still works.
+    pub(in crate::raft) async fn prepare_votes(&self) -> Result<(), RpcError> {
+        self.on_vote_line().check_levels().await
+    }
+
     fn client(&self) -> Result<RaftClient<PeerChannel>, RpcError> {
         self.line.client().ok_or_else(|| unreachable(format!("peer {} has no usable address", self.target)))
     }
@@ -162,6 +198,9 @@ impl PeerConnection {
     /// Notes refusals that an operator must fix, such as a wrong certificate or a peer of another cluster.
     fn warn_of_strangers(&self, status: &tonic::Status) {
         let Some(refusal) = refusal(status) else { return };
+        if status.code() == tonic::Code::FailedPrecondition {
+            self.line.refused();
+        }
         if self.strangers.throttle.is_due(std::time::Instant::now()) {
             tracing::error!("node {} {refusal}", self.target);
         }
@@ -209,14 +248,15 @@ impl PeerConnection {
 
     /// `pre`: the peer only says how it would vote.
     pub(in crate::raft) async fn ask_vote(&self, request: &VoteQuestion, pre: bool) -> Result<VoteAnswer, RpcError> {
+        let peer = self.on_vote_line();
         if self.levels.of(self.target).is_none() {
-            self.check_levels().await?;
+            peer.check_levels().await?;
         }
-        let mut client = self.client()?;
+        let mut client = peer.client()?;
         let frame = self.caller.request(RaftFrame { data: convert::encode_vote_request(request) });
         let answer = match pre {
-            true => self.within(VOTE_DEADLINE, client.pre_vote(frame)).await?,
-            false => self.within(VOTE_DEADLINE, client.vote(frame)).await?,
+            true => peer.within(VOTE_DEADLINE, client.pre_vote(frame)).await?,
+            false => peer.within(VOTE_DEADLINE, client.vote(frame)).await?,
         };
         convert::decode_vote_response(answer.data).map_err(network_error)
     }
@@ -278,9 +318,10 @@ impl NetTransferLeader<TypeConfig> for PeerConnection {
         request: TransferLeaderRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
-        let mut client = self.client()?;
+        let peer = self.on_vote_line();
+        let mut client = peer.client()?;
         let frame = self.caller.request(RaftFrame { data: convert::encode_transfer_request(&request) });
-        let answer = self.within(VOTE_DEADLINE, client.transfer_leader(frame)).await?;
+        let answer = peer.within(VOTE_DEADLINE, client.transfer_leader(frame)).await?;
         convert::decode_transfer_response(answer.data).map_err(network_error)
     }
 }

@@ -2,27 +2,20 @@
 //! process does not look like a cut cable.
 
 use super::dial::Dial;
-use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use holdfast_daemon::net::{dial, resolver};
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
 use std::time::Duration;
-use tokio::net::{TcpStream, lookup_host};
-use tokio::time::Instant;
 
 /// Much more than a round trip between members, and less than TCP's first retransmission (1 s).
 pub const CONNECT_DEADLINE: Duration = Duration::from_millis(150);
-/// Names are resolved again after this time only, because members are tried several times a second.
-const RESOLVED_FOR: Duration = Duration::from_secs(30);
 
 pub struct Reach {
     dial: Dial,
-    resolved: Mutex<BTreeMap<String, (SocketAddr, Instant)>>,
 }
 
 impl Reach {
     pub fn new(dial: Dial) -> Reach {
-        Reach { dial, resolved: Mutex::default() }
+        Reach { dial }
     }
 
     /// Returns the ids of those `members` (id and address) that do not accept a connection in time.
@@ -36,8 +29,10 @@ impl Reach {
             return carrier.reaches(addr);
         }
         // If a name does not resolve, that says nothing about the member.
-        let Some(resolved) = self.resolve(addr).await else { return true };
-        match tokio::time::timeout(CONNECT_DEADLINE, TcpStream::connect(resolved)).await {
+        if !resolver::is_resolved(addr) {
+            return true;
+        }
+        match tokio::time::timeout(CONNECT_DEADLINE, dial::connect(addr)).await {
             Ok(Ok(stream)) => {
                 // Closes the connection with a reset, which leaves no socket in TIME_WAIT. It does not matter if this
                 // fails.
@@ -47,18 +42,6 @@ impl Reach {
             Ok(Err(error)) => is_own_trouble(&error),
             Err(_) => false,
         }
-    }
-
-    async fn resolve(&self, addr: &str) -> Option<SocketAddr> {
-        let known = self.resolved.lock().get(addr).copied();
-        if let Some((resolved, at)) = known
-            && at.elapsed() < RESOLVED_FOR
-        {
-            return Some(resolved);
-        }
-        let resolved = lookup_host(addr).await.ok()?.next()?;
-        self.resolved.lock().insert(addr.to_owned(), (resolved, Instant::now()));
-        Some(resolved)
     }
 }
 

@@ -7,6 +7,7 @@ use super::wal_types::{WalLogId, WalPayload, WalVote, entry_from_wal};
 use crate::error::Fatal;
 use crate::log_throttle::LogThrottle;
 use crate::raft::types::{Entry, TypeConfig, Vote};
+use crate::store::disk_ops::{self, Direction};
 use holdfast_proto::crash_points::{Point, crash_point};
 use openraft::storage::IOFlushed;
 use parking_lot::Mutex;
@@ -56,6 +57,8 @@ pub(super) struct State {
     pub(super) poisoned: Option<String>,
     /// How far the log is known to be synced.
     pub(super) durable: Reach,
+    /// Index of the last entry that a finished flush has covered.
+    pub(super) flushed_index: u64,
     /// The last vote that was synced.
     pub(super) synced_vote: Option<Vote>,
     pub(super) flush_took: Duration,
@@ -182,6 +185,7 @@ pub struct FlushCallback {
     /// How far the log is synced after this flush, unless its end was cut off meanwhile.
     covers: Reach,
     cuts_count: u64,
+    _running: disk_ops::Running,
 }
 
 impl Drop for FlushCallback {
@@ -216,6 +220,9 @@ impl raft_log::Callback for FlushCallback {
 impl FlushCallback {
     fn note_durable(&self, state: &mut State, sync: bool) {
         state.synced = state.synced_next;
+        if self.cuts_count == state.cuts_count {
+            state.flushed_index = self.covers.last.map_or(0, |id| id.index);
+        }
         if sync && self.cuts_count == state.cuts_count {
             state.durable = self.covers;
         }
@@ -282,8 +289,14 @@ impl Inner {
             Err(error) => return waiters.into_iter().for_each(|waiter| waiter.complete(Err(copy_error(&error)))),
         }
         let (covers, cuts_count) = (state.reach(), state.cuts_count);
-        let callback =
-            FlushCallback { waiters, inner: Some(self.clone()), started: Instant::now(), covers, cuts_count };
+        let callback = FlushCallback {
+            waiters,
+            inner: Some(self.clone()),
+            started: Instant::now(),
+            covers,
+            cuts_count,
+            _running: disk_ops::begin(Direction::Write),
+        };
         if let Some(watch) = &self.watch {
             watch.started();
         }

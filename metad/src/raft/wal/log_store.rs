@@ -139,6 +139,7 @@ impl LogStore {
             waiting: Vec::new(),
             poisoned: None,
             durable: marked,
+            flushed_index: found.last.map_or(0, |id| id.index),
             synced_vote: None,
             flush_took: Duration::ZERO,
             cuts_count: 0,
@@ -184,6 +185,14 @@ impl LogStore {
 
     pub fn last_log_id(&self) -> Option<LogId> {
         self.state().log.log_state().last().map(LogId::from)
+    }
+
+    /// Index of the last entry that is on the disk.
+    pub(crate) fn synced_index(&self) -> u64 {
+        let state = self.state();
+        let last = state.next_index().saturating_sub(1);
+        // Each append starts a flush, or joins the one after the running one.
+        if state.flushing { state.flushed_index.min(last) } else { last }
     }
 
     /// The entries of `range` that are in the log.

@@ -12,6 +12,7 @@ use axum::middleware::{self, Next};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use futures::future::poll_fn;
+use holdfast_daemon::sickness::Sickness;
 use holdfast_rules::store::KvCommit;
 use metrics_exporter_prometheus::PrometheusHandle;
 use serde::de::DeserializeOwned;
@@ -26,11 +27,23 @@ const CORE_DEADLINE: Duration = Duration::from_secs(1);
 const JSON_BYTES_MAX: usize = 16 << 20;
 
 /// "ready", or status 503 with the reason.
-fn answer(what: &str, wrong: Option<&str>) -> (StatusCode, String) {
+pub(super) fn answer(what: &str, wrong: Option<&str>) -> (StatusCode, String) {
     match wrong {
         None => (StatusCode::OK, format!("{what}\n")),
         Some(wrong) => (StatusCode::SERVICE_UNAVAILABLE, format!("not {what}: {wrong}\n")),
     }
+}
+
+/// A disk that hangs is no reason by itself: a restart would not help, and the quorum may need this node. If the others
+/// can do without it, the health checks raise a failure.
+pub(crate) async fn why_unhealthy(node: &RaftNode) -> Option<String> {
+    let core_answers = node.core_answers(CORE_DEADLINE).await;
+    let vitals = node.vitals();
+    node.failure().or_else(|| match vitals.sickness {
+        Some(Sickness::ThreadsBlocked) => Some(Sickness::ThreadsBlocked.explanation().to_owned()),
+        _ if core_answers || vitals.has_sick_disk() => None,
+        _ => Some("raft does not answer".to_owned()),
+    })
 }
 
 pub fn routes(node: Arc<RaftNode>, hub: Arc<Hub>, prometheus: PrometheusHandle) -> Router {
@@ -51,10 +64,7 @@ pub fn routes(node: Arc<RaftNode>, hub: Arc<Hub>, prometheus: PrometheusHandle) 
         text
     };
     let asked = node.clone();
-    let health = move || async move {
-        let answers = asked.core_answers(CORE_DEADLINE).await;
-        answer("healthy", asked.failure().as_deref().or((!answers).then_some("raft does not answer")))
-    };
+    let health = move || async move { answer("healthy", why_unhealthy(&asked).await.as_deref()) };
     Router::new()
         .route("/metrics", get(metrics))
         .route("/ready", get(move || async move { answer("ready", node.unready().as_deref()) }))

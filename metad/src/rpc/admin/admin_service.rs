@@ -5,7 +5,7 @@ use crate::disk_room::DiskRoom;
 use crate::fitness::Fitness;
 use crate::raft::node::RaftNode;
 use crate::raft::node::members::MemberView;
-use crate::raft::peers::channel::ClusterCell;
+use crate::raft::peers::channel::{ClusterCell, connect_lazy};
 use crate::raft::peers::dial::Dial;
 use crate::rpc::admin::verify::{Progress, Verifier};
 use crate::rpc::audit;
@@ -13,8 +13,12 @@ use crate::rpc::clients::push::Hub;
 use crate::rpc::connections::principal::Principal;
 use crate::rpc::members::standing::Standing;
 use crate::rpc::requests::propose::Proposer;
+use holdfast_daemon::net::resolver;
+use holdfast_daemon::nodes::MEMBER_HEADER;
+use holdfast_daemon::sickness::Sickness;
 use holdfast_daemon::tls::ENDS_SOON_S;
 use holdfast_proto::limits::NODES_MAX;
+use holdfast_proto::pb::admin_client::AdminClient;
 use holdfast_proto::pb::admin_server::Admin;
 use holdfast_proto::pb::mutation::Op;
 use holdfast_proto::pb::{
@@ -35,6 +39,8 @@ use std::time::Duration;
 use tonic::{Request, Response, Status, Streaming};
 
 const TRANSFER_DEADLINE: Duration = Duration::from_secs(5);
+/// For the status of another member. Shorter than the time that a client waits.
+const MEMBER_DEADLINE: Duration = Duration::from_millis(1_500);
 /// Most sessions that one answer names.
 const FOREIGN_MAX: usize = 100;
 /// Most certificates that a status warns of.
@@ -85,6 +91,7 @@ impl AdminService {
         status.tight = self.room.is_tight();
         status.log_bytes = self.node.log_disk_bytes();
         status.purged = self.node.log().purged_index();
+        status.synced = Some(self.node.log().synced_index());
         status.sessions = self.hub.attached().len() as u64;
         status.unready = self.node.unready().unwrap_or_default();
         status.ready = status.unready.is_empty();
@@ -117,9 +124,26 @@ impl AdminService {
         let seen = |mut member: Member| {
             member.matched = view.matched.get(&member.id).copied().unwrap_or(0);
             member.answers = view.answering.contains(&member.id);
+            member.sickness = self.node.sickness_of(member.id).map(Sickness::code).unwrap_or_default().to_owned();
+            member.unreached = self.node.health.unreached_members.lock().contains(&member.id);
+            if member.id != self.node.id && self.dial.carrier.is_none() {
+                member.dns_failure = resolver::failure(&member.addr).unwrap_or_default();
+            }
             member
         };
         members.into_values().map(seen).collect()
+    }
+
+    /// Asks another member, for a client that reaches the nodes only through a load balancer.
+    async fn status_of(&self, id: u64) -> Result<NodeStatus, Status> {
+        let member = self.node.members().into_iter().find(|(member, ..)| *member == id);
+        let (_, addr, _) = member.ok_or_else(|| Status::not_found(format!("there is no node {id}")))?;
+        let channel = connect_lazy(&addr, self.dial.certificates.clone(), false);
+        let mut member = AdminClient::new(channel.map_err(|error| Status::internal(error.to_string()))?);
+        match tokio::time::timeout(MEMBER_DEADLINE, member.status(NodeStatusQuery {})).await {
+            Ok(Ok(status)) => Ok(status.into_inner()),
+            Ok(Err(_)) | Err(_) => Err(Status::unavailable(format!("does not answer node {}", self.node.id))),
+        }
     }
 
     /// The members as the leader sees them. Fails on other nodes.
@@ -280,7 +304,11 @@ fn check_remove(records: &BTreeMap<u64, NodeRecord>, view: &MemberView, id: u64)
 impl Admin for AdminServer {
     async fn status(&self, request: Request<NodeStatusQuery>) -> Result<Response<NodeStatus>, Status> {
         Principal::of(&request).check_named()?;
-        let mut status = self.0.status();
+        let member = request.metadata().get(MEMBER_HEADER).and_then(|id| id.to_str().ok()?.parse().ok());
+        let mut status = match member.filter(|id| *id != self.0.node.id) {
+            Some(id) => self.0.status_of(id).await?,
+            None => self.0.status(),
+        };
         if !status.ending.is_empty() && self.0.admit(&request).is_err() {
             // Other clients' names and addresses are for administrators.
             status.ending.retain(|used| used.identity == Principal::of(&request).identity());

@@ -5,6 +5,8 @@ pub mod admin_service;
 pub(crate) mod checks_service;
 mod dump;
 mod dump_state;
+pub(crate) mod echo;
+pub(crate) mod local_port;
 pub(crate) mod top_service;
 pub(crate) mod trust_service;
 pub mod upkeep;

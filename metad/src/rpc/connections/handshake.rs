@@ -2,7 +2,7 @@
 //! peer's address.
 
 use super::connection_limit::ConnectionPermit;
-use super::listener::{Accepted, Taken, incoming};
+use super::listener::{Accepted, Taken, canonical, incoming};
 use super::principal::{Principal, Proved};
 use super::revocable::Revocable;
 use crate::certificates::Certificates;
@@ -97,7 +97,7 @@ async fn handshake(
     if stream.ready(Interest::READABLE).await.ok()?.is_read_closed() {
         return None;
     }
-    let addr = stream.peer_addr().map_or_else(|error| error.to_string(), |addr| addr.to_string());
+    let addr = stream.peer_addr().map_or_else(|error| error.to_string(), |addr| canonical(addr).to_string());
     let shaken = tokio::time::timeout(DEADLINE, acceptor.accept(stream).into_fallible()).await;
     let (error, mut stream) = match shaken.ok()? {
         Ok(stream) => return Some(stream),

@@ -35,6 +35,10 @@ pub struct Split {
 pub(crate) async fn bind(addr: &str) -> io::Result<TcpListener> {
     let listen = |addr: SocketAddr| {
         let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        if addr.is_ipv6() {
+            // `[::]` takes IPv4 too, whatever net.ipv6.bindv6only says.
+            socket2::SockRef::from(&socket).set_only_v6(false)?;
+        }
         socket.set_reuseaddr(true)?;
         socket.bind(addr)?;
         socket.listen(KERNEL_BACKLOG)
@@ -87,9 +91,14 @@ pub(crate) fn split_within(listener: TcpListener, limit: Arc<ConnectionLimit>) -
     (Split { clients, peers }, accept)
 }
 
+/// A socket on `[::]` shows its IPv4 callers as `::ffff:a.b.c.d`.
+pub(super) fn canonical(addr: SocketAddr) -> SocketAddr {
+    SocketAddr::new(addr.ip().to_canonical(), addr.port())
+}
+
 fn complain(complaints: &LogThrottle, addr: SocketAddr) {
     if complaints.is_due(Instant::now()) {
-        tracing::warn!(%addr, "too many connections in total or from this address: refused one");
+        tracing::warn!(addr = %canonical(addr), "too many connections in total or from this address: refused one");
     }
 }
 

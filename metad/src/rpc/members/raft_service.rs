@@ -10,9 +10,12 @@ use crate::log_throttle::LogThrottle;
 use crate::raft::node::RaftNode;
 use crate::raft::node::changes::Leadership;
 use crate::raft::node::peer_calls::{Frames, PeerCalls};
-use crate::raft::peers::channel::{CLUSTER_HEADER, LEVELS_HEADER, NODE_HEADER, STORE_HEADER, TARGET_HEADER};
+use crate::raft::peers::channel::{
+    CLUSTER_HEADER, LEVELS_HEADER, NODE_HEADER, SICKNESS_HEADER, STORE_HEADER, TARGET_HEADER,
+};
 use crate::raft::peers::reach::Reach;
 use crate::rpc::requests::read_gate::ReadGate;
+use holdfast_daemon::sickness::Sickness;
 use holdfast_proto::pb::raft_server::Raft;
 use holdfast_proto::pb::{
     JoinReply, JoinRequest, PrepareReply, PrepareRequest, ProbeReply, ProbeRequest, RaftFrame, ReachReply,
@@ -131,6 +134,15 @@ impl RaftService {
         Ok(known.is_some_and(|known| known.former.contains(&store)))
     }
 
+    /// A sick node tells the others by itself, because it may be unable to answer them.
+    fn note_callers_sickness(&self, metadata: &MetadataMap) {
+        if metadata.contains_key(SICKNESS_HEADER)
+            && let Ok(id) = text(metadata, NODE_HEADER).parse()
+        {
+            self.node.note_sickness(id, Sickness::of_code(text(metadata, SICKNESS_HEADER)));
+        }
+    }
+
     /// A node whose state does not show its own admission must neither vote nor lead (rpc/members/standing).
     fn check_admitted(&self) -> Result<(), Status> {
         match self.admission.standing.admission_pending() {
@@ -196,10 +208,20 @@ impl Raft for PeerServer {
 
     async fn probe(&self, request: Request<ProbeRequest>) -> Result<Response<ProbeReply>, Status> {
         self.0.admit(request.metadata())?;
-        let unfit = self.0.fitness.unfit().unwrap_or_default();
-        let (time, tight) = (Some(self.0.clock.wall()), self.0.room.is_tight());
-        let Levels { oldest: oldest_level, newest: newest_level } = levels();
-        Ok(Response::new(ProbeReply { time, unfit, tight, oldest_level, newest_level }))
+        self.0.note_callers_sickness(request.metadata());
+        let vitals = self.0.node.vitals();
+        let sick = vitals.sickness.map(|sickness| sickness.explanation().to_owned());
+        Ok(Response::new(ProbeReply {
+            time: Some(self.0.clock.wall()),
+            unfit: sick.or_else(|| self.0.fitness.unfit()).unwrap_or_default(),
+            tight: self.0.room.is_tight(),
+            oldest_level: levels().oldest,
+            newest_level: levels().newest,
+            sickness: vitals.sickness.map(Sickness::code).unwrap_or_default().to_owned(),
+            slow: vitals.is_slow(),
+            ready: self.0.node.is_ready(),
+            term: self.0.node.leadership().term,
+        }))
     }
 
     async fn prepare(&self, request: Request<PrepareRequest>) -> Result<Response<PrepareReply>, Status> {
