@@ -1,0 +1,181 @@
+//! A node that is alive but cannot do its work gives up leadership, and everybody names it with the cause. If the fault
+//! hits all nodes, nobody steps back.
+
+use crate::take_turn;
+use holdfast_tests::admin::http_get;
+use holdfast_tests::cluster::{Cluster, Shape};
+use holdfast_tests::mount::Mount;
+use holdfast_tests::net::Rule;
+use holdfast_tests::oracle::Load;
+use holdfast_tests::process::{Ended, wait_for};
+use holdfast_tests::torn_disk::Hang;
+use holdfast_tests::tracer::Tracer;
+use std::time::Duration;
+
+fn with_disks(stall_max_s: u64) -> Cluster {
+    let env = vec![
+        ("HOLDFAST_METAD_RESERVE_MIB".to_owned(), "8".to_owned()),
+        ("HOLDFAST_METAD_DISK_STALL_MAX_S".to_owned(), stall_max_s.to_string()),
+    ];
+    Cluster::start_as(Shape { disk_mib: Some(160), torn: true, env, ..Shape::default() })
+}
+
+/// A hung disk. It answers again when this value is dropped, also after a failed assertion.
+struct HungDisk<'a> {
+    cluster: &'a Cluster,
+    id: u64,
+}
+
+impl HungDisk<'_> {
+    fn new(cluster: &Cluster, id: u64, hang: Hang) -> HungDisk<'_> {
+        cluster.node(id).disk().hang(Some(hang));
+        HungDisk { cluster, id }
+    }
+}
+
+impl Drop for HungDisk<'_> {
+    fn drop(&mut self) {
+        self.cluster.node(self.id).disk().hang(None);
+    }
+}
+
+fn ask(cluster: &Cluster, id: u64, path: &str) -> String {
+    http_get(cluster.node(id).admin_port, path)
+}
+
+fn cluster_command(cluster: &Cluster, command: &str, flags: &[&str]) -> Ended {
+    cluster.holdfast(&[&["cluster", command, &cluster.meta("")], flags].concat())
+}
+
+/// Waits until the node itself, and the status, the dashboard and the metrics of another node name the cause.
+fn wait_until_named(cluster: &Cluster, sick: u64, code: &str, words: &str) {
+    let other = sick % 3 + 1;
+    let line = format!("node {sick} is sick: {words}");
+    let series = format!("holdfast_metad_member_sick{{member=\"{sick}\",cause=\"{code}\"}} 1");
+    wait_for("another node's metrics", || ask(cluster, other, "/metrics").contains(&series).then_some(()));
+    wait_for("/ready", || ask(cluster, sick, "/ready").contains(&format!("not ready: {words}")).then_some(()));
+    wait_for("the status", || cluster_command(cluster, "status", &[]).stdout.contains(&line).then_some(()));
+    wait_for("the dashboard", || ask(cluster, other, "/status.json").contains(&line).then_some(()));
+}
+
+fn wait_for_other_leader(cluster: &Cluster, sick: u64) {
+    let leads = |id: u64| ask(cluster, id, "/metrics").contains("holdfast_metad_is_leader 1");
+    let others = || cluster.ids().into_iter().filter(|id| *id != sick);
+    wait_for("another leader", || (others().any(leads) && !leads(sick)).then_some(()));
+}
+
+/// Runs clients while `fault` makes the leader sick, and until the cluster has recovered from it.
+fn leader_is_replaced<T>(cluster: &Cluster, code: &str, words: &str, fault: impl FnOnce(u64) -> T) {
+    let mount = Mount::start(&cluster.format("v"));
+    let load = Load::start(&mount.dir, 1);
+    load.wait_progress(5);
+    let sick = cluster.leader();
+
+    let fault = fault(sick);
+
+    wait_for_other_leader(cluster, sick);
+    load.wait_progress(5);
+    wait_until_named(cluster, sick, code, words);
+    cluster_command(cluster, "wait", &["--timeout", "0"]).refused(1, &format!("node {sick} is sick"));
+    drop(fault);
+    cluster_command(cluster, "wait", &["--timeout", "50"]).ok("cluster wait");
+    let evidence = load.stop();
+    evidence.no_errors();
+    evidence.verify(&mount.dir);
+}
+
+#[test]
+fn a_leader_whose_disk_takes_no_writes_is_replaced_and_named() {
+    let _turn = take_turn();
+    let cluster = with_disks(3600);
+    leader_is_replaced(&cluster, "disk-writes-hang", "writes to its disk hang", |sick| {
+        let hung = HungDisk::new(&cluster, sick, Hang::Writes);
+        wait_for("a write to hang", || (cluster.node(sick).disk().held_count() > 0).then_some(()));
+        let unsynced = || cluster.status(sick).ok().filter(|status| status.synced < Some(status.last_log));
+        wait_for("an entry that is not synced", unsynced);
+        assert_eq!(cluster_command(&cluster, "wait", &["--timeout", "0"]).code, Some(1));
+        hung
+    });
+}
+
+#[test]
+fn a_leader_whose_threads_are_blocked_is_replaced_and_named() {
+    let _turn = take_turn();
+    let env = vec![("HOLDFAST_METAD_RPC_THREADS".to_owned(), "1".to_owned())];
+    let cluster = Cluster::start_as(Shape { env, ..Shape::without_sync() });
+    leader_is_replaced(&cluster, "threads-blocked", "its threads are blocked", |sick| {
+        Tracer::block_threads(cluster.pid(sick).expect("the leader runs"), "rpc")
+    });
+}
+
+#[test]
+fn a_leader_whose_link_loses_large_packets_is_replaced_and_named() {
+    struct SmallMtu<'a>(&'a Cluster);
+    impl Drop for SmallMtu<'_> {
+        fn drop(&mut self) {
+            self.0.ids().into_iter().for_each(|id| self.0.net().heal(id));
+        }
+    }
+    let _turn = take_turn();
+    let cluster = Cluster::start_as(Shape { partitions: true, ..Shape::without_sync() });
+    leader_is_replaced(&cluster, "large-packets-lost", "its network loses large packets", |sick| {
+        let others: Vec<u64> = cluster.ids().into_iter().filter(|id| *id != sick).collect();
+        others.iter().for_each(|id| cluster.net().apply(*id, &[Rule::DropLargeFrom(vec![sick])]));
+        cluster.net().apply(sick, &[Rule::DropLargeFrom(others)]);
+        SmallMtu(&cluster)
+    });
+}
+
+#[test]
+fn an_idle_follower_whose_disk_hangs_exits_and_the_others_remember_why() {
+    let _turn = take_turn();
+    let cluster = with_disks(1);
+    let sick = cluster.follower();
+
+    let hung = HungDisk::new(&cluster, sick, Hang::Writes);
+
+    let stops = || cluster.node(sick).log().contains("metad: stopped: the other nodes go on without this one");
+    wait_for("the node to stop", || stops().then_some(()));
+    drop(hung);
+    assert_eq!(cluster.wait_ended(sick), Some(1));
+    let status = cluster_command(&cluster, "status", &[]).stdout;
+    assert!(status.contains(&format!("node {sick} is sick: writes to its disk hang")), "{status}");
+    cluster.bring_back(&[sick]);
+    cluster_command(&cluster, "wait", &["--timeout", "50"]).ok("cluster wait");
+}
+
+#[test]
+fn a_stall_of_all_disks_ends_no_process_and_no_leadership() {
+    const STALL_MAX_S: u64 = 3;
+    let _turn = take_turn();
+    let cluster = with_disks(STALL_MAX_S);
+
+    let hung: Vec<_> = cluster.ids().into_iter().map(|id| HungDisk::new(&cluster, id, Hang::Writes)).collect();
+
+    for id in cluster.ids() {
+        wait_for("the node to notice", || ask(&cluster, id, "/ready").contains("its disk hang").then_some(()));
+    }
+    std::thread::sleep(Duration::from_secs(STALL_MAX_S + 1));
+    for id in cluster.ids() {
+        assert!(ask(&cluster, id, "/health").contains(" 200 "), "a restart would not help node {id}");
+        assert!(!cluster.node(id).log().contains("gives up leadership"), "{}", cluster.node(id).log());
+    }
+    drop(hung);
+    cluster.wait_ready();
+    assert_eq!(cluster.running(), cluster.ids());
+}
+
+#[test]
+fn no_node_may_be_stopped_while_two_followers_cannot_reach_each_other() {
+    let _turn = take_turn();
+    let cluster = Cluster::start_as(Shape { partitions: true, ..Shape::without_sync() });
+    let leader = cluster.leader();
+    let followers: Vec<u64> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
+
+    cluster.net().apply(followers[0], &Rule::apart_from(&followers[1..]));
+
+    let said = || cluster_command(&cluster, "wait", &["--timeout", "0"]).stderr;
+    wait_for("the cut link to be named", || said().contains("cannot reach node").then_some(()));
+    cluster.net().heal(followers[0]);
+    cluster_command(&cluster, "wait", &["--timeout", "50"]).ok("cluster wait");
+}
