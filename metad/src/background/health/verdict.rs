@@ -103,9 +103,10 @@ impl Judge {
         } else if are_majority(&|health, _| is_healthy(health) && health.is_ready) {
             self.dispensable_rounds = self.dispensable_rounds.saturating_add(1);
         }
+        let loses_large_packets = self.lossy_rounds >= LOSSY_ROUNDS_MIN;
         Verdict {
-            loses_large_packets: self.lossy_rounds >= LOSSY_ROUNDS_MIN,
-            abstains: sickness.is_some() && (has_successor || is_deposed),
+            loses_large_packets,
+            abstains: (sickness.is_some() || loses_large_packets) && (has_successor || is_deposed),
             dispensable_rounds: self.dispensable_rounds,
         }
     }
@@ -169,6 +170,7 @@ mod tests {
     fn large_packets_count_as_lost_until_one_returns() {
         let mut judge = Judge::default();
         after_rounds(&mut judge, LOSSY_ROUNDS_MIN, None, &[LOSSY, LOSSY]);
+        assert!(judge.judge(None, TERM, &[LOSSY, LOSSY]).abstains);
         assert!(judge.judge(None, TERM, &[DOWN, LOSSY]).loses_large_packets);
         assert!(!judge.judge(None, TERM, &[DOWN, HEALTHY]).loses_large_packets);
     }
