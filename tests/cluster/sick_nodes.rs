@@ -2,45 +2,34 @@
 //! hits all nodes, nobody steps back.
 
 use crate::take_turn;
-use holdfast_tests::admin::http_get;
+use holdfast_proto::pb;
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::net::Rule;
 use holdfast_tests::oracle::Load;
-use holdfast_tests::process::{Ended, wait_for};
-use holdfast_tests::torn_disk::Hang;
+use holdfast_tests::process::{self, Ended, wait_for};
 use holdfast_tests::tracer::Tracer;
+use std::process::Command;
 use std::time::Duration;
 
-fn with_disks(stall_max_s: u64) -> Cluster {
-    let env = vec![
-        ("HOLDFAST_METAD_RESERVE_MIB".to_owned(), "8".to_owned()),
-        ("HOLDFAST_METAD_DISK_STALL_MAX_S".to_owned(), stall_max_s.to_string()),
-    ];
-    Cluster::start_as(Shape { disk_mib: Some(160), torn: true, env, ..Shape::default() })
+fn start_with_stall_max(seconds: u64) -> Cluster {
+    let env = vec![("HOLDFAST_METAD_DISK_STALL_MAX_S".to_owned(), seconds.to_string())];
+    Cluster::start_as(Shape { env, ..Shape::default() })
 }
 
-/// A hung disk. It answers again when this value is dropped, also after a failed assertion.
-struct HungDisk<'a> {
-    cluster: &'a Cluster,
-    id: u64,
+/// The node's syncs hang until the result is dropped. A device that really hangs would also stop other tests, in mkfs
+/// and sync. jepsen has that fault.
+fn hang_syncs(cluster: &Cluster, id: u64) -> Tracer {
+    Tracer::attach(cluster.pid(id).expect("the node runs"), "fdatasync,fsync:delay_enter=600s")
 }
 
-impl HungDisk<'_> {
-    fn new(cluster: &Cluster, id: u64, hang: Hang) -> HungDisk<'_> {
-        cluster.node(id).disk().hang(Some(hang));
-        HungDisk { cluster, id }
-    }
-}
-
-impl Drop for HungDisk<'_> {
-    fn drop(&mut self) {
-        self.cluster.node(self.id).disk().hang(None);
-    }
-}
-
+/// GETs a path from the admin port, in the node's network namespace. Empty if the node does not answer.
 fn ask(cluster: &Cluster, id: u64, path: &str) -> String {
-    http_get(cluster.node(id).admin_port, path)
+    let mut curl = Command::new("nsenter");
+    curl.arg(format!("--net=/proc/{}/ns/net", cluster.pid(id).expect("the node runs")));
+    curl.args(["curl", "--silent", "--noproxy", "*", "--max-time", "20"]);
+    curl.arg(format!("http://127.0.0.1:{}{path}", cluster.node(id).admin_port));
+    process::run(curl).stdout
 }
 
 fn cluster_command(cluster: &Cluster, command: &str, flags: &[&str]) -> Ended {
@@ -59,9 +48,10 @@ fn wait_until_named(cluster: &Cluster, sick: u64, code: &str, words: &str) {
 }
 
 fn wait_for_other_leader(cluster: &Cluster, sick: u64) {
-    let leads = |id: u64| ask(cluster, id, "/metrics").contains("holdfast_metad_is_leader 1");
+    let leads = |id: u64| ask(cluster, id, "/metrics").contains("\nholdfast_metad_is_leader 1");
+    let follows = |id: u64| ask(cluster, id, "/metrics").contains("\nholdfast_metad_is_leader 0");
     let others = || cluster.ids().into_iter().filter(|id| *id != sick);
-    wait_for("another leader", || (others().any(leads) && !leads(sick)).then_some(()));
+    wait_for("another leader", || (others().any(leads) && follows(sick)).then_some(()));
 }
 
 /// Runs clients while `fault` makes the leader sick, and until the cluster has recovered from it.
@@ -87,12 +77,12 @@ fn leader_is_replaced<T>(cluster: &Cluster, code: &str, words: &str, fault: impl
 #[test]
 fn a_leader_whose_disk_takes_no_writes_is_replaced_and_named() {
     let _turn = take_turn();
-    let cluster = with_disks(3600);
+    let cluster = start_with_stall_max(3600);
     leader_is_replaced(&cluster, "disk-writes-hang", "writes to its disk hang", |sick| {
-        let hung = HungDisk::new(&cluster, sick, Hang::Writes);
-        wait_for("a write to hang", || (cluster.node(sick).disk().held_count() > 0).then_some(()));
-        let unsynced = || cluster.status(sick).ok().filter(|status| status.synced < Some(status.last_log));
-        wait_for("an entry that is not synced", unsynced);
+        let hung = hang_syncs(&cluster, sick);
+        let lags = |status: &pb::NodeStatus| status.synced.is_some_and(|synced| synced + 10 < status.last_log);
+        let is_noticed = |status: &pb::NodeStatus| lags(status) || !status.ready;
+        wait_for("entries that are not synced", || cluster.status(sick).ok().filter(is_noticed));
         assert_eq!(cluster_command(&cluster, "wait", &["--timeout", "0"]).code, Some(1));
         hung
     });
@@ -129,10 +119,10 @@ fn a_leader_whose_link_loses_large_packets_is_replaced_and_named() {
 #[test]
 fn an_idle_follower_whose_disk_hangs_exits_and_the_others_remember_why() {
     let _turn = take_turn();
-    let cluster = with_disks(1);
+    let cluster = start_with_stall_max(1);
     let sick = cluster.follower();
 
-    let hung = HungDisk::new(&cluster, sick, Hang::Writes);
+    let hung = hang_syncs(&cluster, sick);
 
     let stops = || cluster.node(sick).log().contains("metad: stopped: the other nodes go on without this one");
     wait_for("the node to stop", || stops().then_some(()));
@@ -148,16 +138,16 @@ fn an_idle_follower_whose_disk_hangs_exits_and_the_others_remember_why() {
 fn a_stall_of_all_disks_ends_no_process_and_no_leadership() {
     const STALL_MAX_S: u64 = 3;
     let _turn = take_turn();
-    let cluster = with_disks(STALL_MAX_S);
+    let cluster = start_with_stall_max(STALL_MAX_S);
 
-    let hung: Vec<_> = cluster.ids().into_iter().map(|id| HungDisk::new(&cluster, id, Hang::Writes)).collect();
+    let hung: Vec<_> = cluster.ids().into_iter().map(|id| hang_syncs(&cluster, id)).collect();
 
     for id in cluster.ids() {
         wait_for("the node to notice", || ask(&cluster, id, "/ready").contains("its disk hang").then_some(()));
     }
     std::thread::sleep(Duration::from_secs(STALL_MAX_S + 1));
     for id in cluster.ids() {
-        assert!(ask(&cluster, id, "/health").contains(" 200 "), "a restart would not help node {id}");
+        assert_eq!(ask(&cluster, id, "/health"), "healthy\n", "a restart would not help node {id}");
         assert!(!cluster.node(id).log().contains("gives up leadership"), "{}", cluster.node(id).log());
     }
     drop(hung);
