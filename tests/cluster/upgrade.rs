@@ -63,7 +63,7 @@ struct Released {
     level: u32,
 }
 
-const RELEASES: [Released; 5] = [
+const RELEASES: [Released; 6] = [
     Released {
         archive: "b71b13f.tar.xz",
         first_port: 24001,
@@ -98,6 +98,13 @@ const RELEASES: [Released; 5] = [
         home: "/tmp/holdfast-released-08538c42",
         pages_count: 1500,
         level: 3,
+    },
+    Released {
+        archive: "3798df4a.tar.xz",
+        first_port: 32731,
+        home: "/tmp/holdfast-released-3798df4a",
+        pages_count: 1500,
+        level: 4,
     },
 ];
 
@@ -139,6 +146,11 @@ fn a_cluster_of_version_0_3_opens_whole_and_is_raised() {
 #[test]
 fn a_cluster_of_version_0_4_opens_whole_and_is_raised() {
     open_and_raise(&RELEASES[4]);
+}
+
+#[test]
+fn a_cluster_of_version_0_5_opens_whole_and_is_raised() {
+    open_and_raise(&RELEASES[5]);
 }
 
 fn open_and_raise(release: &Released) {

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Fails if the public Rust interface breaks a program of the last release, whatever the version numbers say.
 #
-#   tests/semver/check.sh [OLD [NEW]]    commits; by default the last two releases and the files as they are now
+#   tests/semver/check.sh [OLD [NEW]]    commits; by default the last three releases and the files as they are now
 #
 # All clones share ~/.cache/holdfast/semver, which has the checked dependencies and rustdoc's JSON of each commit.
 set -euo pipefail
@@ -10,8 +10,8 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 if [ -n "${SEMVER_IS_RUSTDOC:-}" ]; then RUSTC_BOOTSTRAP=1 exec rustdoc "$@"; fi
 cd "$here/../.."
 
-# Versions 0.3.0 and 0.4.0.
-released=(afe836a7 08538c42)
+# Versions 0.3.0, 0.4.0 and 0.5.0.
+released=(afe836a7 08538c42 3798df4a)
 if [ $# = 0 ]; then
   for commit in "${released[@]}"; do "$here/check.sh" "$commit"; done
   exit

@@ -53,7 +53,7 @@ tool() {
 
 # Builds the programs and the package of the release before in $release_before, once. It takes the compiled dependencies
 # of this clone, if the manifests are the same.
-release_before=$tools/released/08538c42
+release_before=$tools/released/3798df4a
 build_release_before() {
   local commit=${release_before##*/}
   [ -e "$release_before/holdfast.deb" ] && return
