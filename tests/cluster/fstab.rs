@@ -31,7 +31,7 @@ umount "$WORK/mnt"
 [ "$(wc -l </etc/fstab)" = 2 ]
 "$HOLDFAST" umount "$WORK/mnt"
 mount -t holdfast -o ro "$META" "$WORK/mnt"
-! touch "$WORK/mnt/no" 2>/dev/null
+if touch "$WORK/mnt/no" 2>/dev/null; then exit 1; fi
 umount "$WORK/mnt"
 ! grep -q " $WORK/mnt " /proc/self/mounts
 "#;

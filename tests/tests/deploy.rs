@@ -40,10 +40,7 @@ fn the_configurations_that_setup_makes_describe_one_cluster() {
 
 #[test]
 fn systemd_finds_nothing_wrong_in_the_units() {
-    let Ok(version) = Command::new("systemd-analyze").arg("--version").output() else {
-        process::report("systemd-analyze is not here: the units were not verified");
-        return;
-    };
+    let version = Command::new("systemd-analyze").arg("--version").output().expect("systemd-analyze: install systemd");
     assert!(version.status.success());
     let dir = process::scratch_dir("units");
     let bin = process::bin_dir().to_string_lossy().into_owned();
@@ -74,10 +71,8 @@ fn systemd_finds_nothing_wrong_in_the_units() {
 #[test]
 fn each_alert_fires_by_its_cause_and_not_before() {
     let rules = deploy().join("monitoring/holdfast.rules.test.yml");
-    let Ok(checked) = Command::new("promtool").args(["test", "rules"]).arg(rules).output() else {
-        process::report("promtool is not here: the alert rules were not tested");
-        return;
-    };
+    let checked = Command::new("promtool").args(["test", "rules"]).arg(rules).output();
+    let checked = checked.expect("promtool: install prometheus");
     assert!(checked.status.success(), "{}", String::from_utf8_lossy(&[checked.stdout, checked.stderr].concat()));
 }
 
