@@ -44,8 +44,11 @@ impl Signature {
                     _ => {}
                 }
             }
-            request::Body::Query(query) if query.session == 0 => query.identity.clone_from(&self.identity),
-            request::Body::Query(query) => query.key = self.bind(query.key),
+            request::Body::Query(query) => {
+                // Also with a session: questions about volumes go by the identity alone.
+                query.identity.clone_from(&self.identity);
+                query.key = self.bind(query.key);
+            }
         }
     }
 
@@ -77,9 +80,12 @@ mod tests {
             panic!("{open:?}")
         };
         assert_eq!(op.identity, "client/a");
-        let mut list = request::Body::Query(pb::Query { identity: "admin/root".into(), ..Default::default() });
-        signature.sign(&mut list);
-        assert!(matches!(list, request::Body::Query(query) if query.identity == "client/a"));
+        for session in [0, 1] {
+            let query = pb::Query { session, identity: "admin/root".into(), ..Default::default() };
+            let mut list = request::Body::Query(query);
+            signature.sign(&mut list);
+            assert!(matches!(list, request::Body::Query(query) if query.identity == "client/a"));
+        }
         let mut ask = request::Body::Query(pb::Query { session: 1, key: 7, ..Default::default() });
         signature.sign(&mut ask);
         assert!(matches!(ask, request::Body::Query(query) if query.key == session_key::bound(7, "client/a")));
