@@ -187,6 +187,8 @@ fn kind(session: &pb::SessionInfo) -> &'static str {
     match &session.mountpoint {
         place if place.starts_with('/') => "mount",
         place if place.contains(" gateway ") => "gateway",
+        // A caller with a grant for one directory gets only the numbers of the sessions of others.
+        _ if session.opened.is_none() => "hidden",
         _ => "command",
     }
 }

@@ -124,6 +124,8 @@ pub enum LaterFeature {
     LapsedLocks,
     /// Volumes have replicas in other buckets.
     Replicas,
+    /// A grant for a directory also limits steps, packs, slice ids, clones under way, and the quotas of an allowance.
+    StrictGrants,
 }
 
 impl LaterFeature {
@@ -137,6 +139,7 @@ impl LaterFeature {
             LaterFeature::Revocations | LaterFeature::Guesses => 4,
             LaterFeature::RestoredAccess | LaterFeature::PlacedBackups | LaterFeature::Replicas => 4,
             LaterFeature::Checks | LaterFeature::AcceptedWrites | LaterFeature::LapsedLocks => 4,
+            LaterFeature::StrictGrants => 5,
         }
     }
 
@@ -150,6 +153,7 @@ impl LaterFeature {
 ///
 /// A mount stops working ahead when it hears of a level that it does not know, even with steps still unsent. Levels 2
 /// to 5 change no result of a step unless a file has flags, so older clients are told their own level and go on.
+/// `StrictGrants` only refuses steps outside the grant, and no mount checks that for itself.
 pub fn level_for_client(level: u32, newest: u32) -> u32 {
     if level <= 5 { level.min(newest.max(1)) } else { level }
 }

@@ -9,6 +9,7 @@ use holdfast_rules::apply::sessions::access;
 use holdfast_rules::query::background;
 use holdfast_rules::store::{KvCommit, KvRead, StoreError, keys, read};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -58,6 +59,10 @@ pub async fn run(node: Arc<RaftNode>, hub: Arc<Hub>, proposer: Arc<Proposer>) {
                 let _ = expire(&proposer, sessions, "did not renew their lease in time").await;
             }
             Err(error) => tracing::warn!(%error, "list sessions"),
+        }
+        // A grant that came and went since the last tick leaves the rules as they were, but may have left a session.
+        if hub.fleet.grants_changed.swap(false, Ordering::AcqRel) {
+            reign.rules = None;
         }
         match node.store().view(|view| judge(view, &mut reign.rules)) {
             Ok(foreign) => {

@@ -7,6 +7,7 @@ use super::context::{Context, Ruling};
 use super::data::imported;
 use super::dispatch;
 use super::quotas::account;
+use super::sessions::permit::Permit;
 use crate::store::change_record::PendingChanges;
 use crate::store::records::Stamp;
 use crate::store::{KvRead, StoreError, keys, txn::Txn};
@@ -33,7 +34,8 @@ pub struct Bookkeeping {
 
 impl Bookkeeping {
     /// Does an operation.
-    pub fn dispatch(&mut self, txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op) -> Ruling<Bytes> {
+    pub fn dispatch(&mut self, txn: &mut Txn<'_>, cx: &mut Context<'_>, permit: Permit<'_>) -> Ruling<Bytes> {
+        let op = permit.op();
         // A repair keeps no books. It ends all clones, and its next round counts the quotas anew.
         let volume = match op {
             Op::Reclaim(op) => op.volume,
@@ -45,10 +47,10 @@ impl Bookkeeping {
         if LaterFeature::Changes.is_at(cx.level)
             && matches!(op, Op::ConfigVolume(_) | Op::TendChanges(_) | Op::Repair(_))
         {
-            return self.between_logs(txn, cx, op);
+            return self.between_logs(txn, cx, permit);
         }
         if !cx.has(Feature::Clones) || volume == keys::CLUSTER {
-            return dispatch(txn, cx, op);
+            return dispatch(txn, cx, permit);
         }
         let has = match self.volumes.entry(volume) {
             Entry::Occupied(known) => known.into_mut(),
@@ -65,8 +67,8 @@ impl Bookkeeping {
         }
         self.last = has.pending.as_ref().map(|pending| (volume, pending.changes.len()));
         let reply = match has.accounts {
-            true => charged(txn, cx, op, (volume, has)),
-            false => logged(txn, cx, op, has),
+            true => charged(txn, cx, permit, (volume, has)),
+            false => logged(txn, cx, permit, has),
         };
         reply.inspect_err(|_| self.take_back())
     }
@@ -82,8 +84,8 @@ impl Bookkeeping {
     }
 
     /// Does an operation that may begin or end a change log.
-    fn between_logs(&mut self, txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op) -> Ruling<Bytes> {
-        let reply = dispatch(txn, cx, op);
+    fn between_logs(&mut self, txn: &mut Txn<'_>, cx: &mut Context<'_>, permit: Permit<'_>) -> Ruling<Bytes> {
+        let reply = dispatch(txn, cx, permit);
         for (volume, has) in &mut self.volumes {
             has.pending = log::is_kept(txn, *volume)?.then(|| has.pending.take().unwrap_or_default());
         }
@@ -105,16 +107,22 @@ impl Bookkeeping {
     }
 }
 
-fn logged(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op, has: &mut Has) -> Ruling<Bytes> {
+fn logged(txn: &mut Txn<'_>, cx: &mut Context<'_>, permit: Permit<'_>, has: &mut Has) -> Ruling<Bytes> {
     txn.pending = has.pending.take();
-    let reply = dispatch(txn, cx, op);
+    let reply = dispatch(txn, cx, permit);
     has.pending = txn.pending.take();
     reply
 }
 
-fn charged(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op, (volume, has): (u32, &mut Has)) -> Ruling<Bytes> {
+fn charged(
+    txn: &mut Txn<'_>,
+    cx: &mut Context<'_>,
+    permit: Permit<'_>,
+    (volume, has): (u32, &mut Has),
+) -> Ruling<Bytes> {
+    let op = permit.op();
     let mut trial = txn.nested();
-    let reply = logged(&mut trial, cx, op, has)?;
+    let reply = logged(&mut trial, cx, permit, has)?;
     let changes = trial.into_batch();
     // What a mount has done ahead is answered already.
     let is_answered = matches!(op, Op::Ahead(_)) || super::is_accepted(cx, op);

@@ -15,6 +15,7 @@ use holdfast_proto::version::{Feature, LaterFeature};
 use holdfast_proto::{FsErrno, limits, pb};
 use rules::Rules;
 use sessions::dedup::{self, Seen};
+use sessions::permit::Permit;
 
 pub(crate) mod attributes;
 mod bookkeeping;
@@ -140,11 +141,11 @@ fn apply_mutation(
     let malformed = Ok(Verdict::Failed(pb::FailureCode::Malformed));
     let is_known = |op: &&Op| cx.level >= level_of(op);
     let Some(op) = mutation.op.as_ref().filter(is_known) else { return malformed };
-    match op_sender(op) {
-        Sender::Anyone | Sender::Admin | Sender::Leader if mutation.session == 0 => return run(txn, cx, books, op),
-        Sender::Anyone | Sender::Admin | Sender::Leader => return malformed,
-        Sender::User if mutation.creds.is_none() => return malformed,
-        Sender::User | Sender::Session => {}
+    if let Some(permit) = Permit::without_session(op) {
+        return if mutation.session == 0 { run(txn, cx, books, permit) } else { malformed };
+    }
+    if op_sender(op) == Sender::User && mutation.creds.is_none() {
+        return malformed;
     }
     let Some(session) = session_of(txn, mutation)? else {
         return Ok(Verdict::Failed(pb::FailureCode::SessionLost));
@@ -158,8 +159,8 @@ fn apply_mutation(
         Seen::New => {}
     }
     cx.volume = session.volume;
-    let verdict = match access::check_op(txn, (mutation.session, &session), op) {
-        Ok(()) => run(txn, cx, books, op)?,
+    let verdict = match Permit::of_session(txn, cx.level, (mutation.session, &session), op) {
+        Ok(permit) => run(txn, cx, books, permit)?,
         Err(Stop::Refused(errno)) => Verdict::Refused(errno),
         Err(Stop::Failed(code)) => return Ok(Verdict::Failed(code)),
         Err(Stop::Store(error)) => return Err(error),
@@ -195,7 +196,13 @@ fn is_accepted(cx: &Context<'_>, op: &Op) -> bool {
     matches!(op, Op::CommitWrite(op) if ops::commit_write::is_accepted(cx, op))
 }
 
-fn run(txn: &mut Txn<'_>, cx: &mut Context<'_>, books: &mut Bookkeeping, op: &Op) -> Result<Verdict, StoreError> {
+fn run(
+    txn: &mut Txn<'_>,
+    cx: &mut Context<'_>,
+    books: &mut Bookkeeping,
+    permit: Permit<'_>,
+) -> Result<Verdict, StoreError> {
+    let op = permit.op();
     if cx.tight && op_impact(op) == Impact::Grows && !is_accepted(cx, op) {
         return Ok(Verdict::Refused(FsErrno::NoSpc));
     }
@@ -205,7 +212,7 @@ fn run(txn: &mut Txn<'_>, cx: &mut Context<'_>, books: &mut Bookkeeping, op: &Op
     if guards {
         txn.begin();
     }
-    let ruling = books.dispatch(txn, cx, op);
+    let ruling = books.dispatch(txn, cx, permit);
     if guards && matches!(ruling, Ok(_) | Err(Stop::Refused(_))) {
         let owned = owner::in_the_way(txn, cx, op)?;
         if !owned.is_empty() {
@@ -226,7 +233,14 @@ fn run(txn: &mut Txn<'_>, cx: &mut Context<'_>, books: &mut Bookkeeping, op: &Op
     Ok(verdict)
 }
 
-fn dispatch(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op) -> Ruling<Bytes> {
+/// The only way into the operations, for mutations and for steps.
+fn dispatch(txn: &mut Txn<'_>, cx: &mut Context<'_>, permit: Permit<'_>) -> Ruling<Bytes> {
+    let reply = dispatch_permitted(txn, cx, permit.op())?;
+    permit.note_slices(txn, cx.volume);
+    Ok(reply)
+}
+
+fn dispatch_permitted(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op) -> Ruling<Bytes> {
     match op {
         Op::Create(op) => reply(ops::create::apply(txn, cx, op)),
         Op::Tmpfile(op) => reply(ops::tmpfile::apply(txn, cx, op)),

@@ -25,7 +25,8 @@ pub fn answer(view: &View<'_>, query: &pb::ChangesQuery) -> Ruling<pb::ChangesRe
     if after == last {
         return Ok(reply);
     }
-    let sight = Sight { root: if query.root == 0 { view.root } else { query.root }, below: &query.below };
+    let root = if query.root == 0 { view.root } else { query.root };
+    let sight = Sight { granted: view.root, root, below: &query.below };
     let (mut is_known, mut read_bytes) = (after == first, 0);
     // The first record has the change before the cursor, unless that is trimmed.
     let from = after.number.saturating_add(u64::from(is_known));
@@ -53,6 +54,8 @@ pub fn answer(view: &View<'_>, query: &pb::ChangesQuery) -> Ruling<pb::ChangesRe
 
 /// The part of a volume that a client asks about.
 struct Sight<'a> {
+    /// The session's root. `root` is below it now, but may have been elsewhere at the time of a change.
+    granted: u64,
     root: u64,
     below: &'a Bytes,
 }
@@ -72,6 +75,9 @@ fn starts_with(path: &[u8], above: &[u8]) -> bool {
 impl Sight<'_> {
     fn place(&self, at: Option<ChangedPath>, kind: ChangeKind) -> Lies {
         let Some(ChangedPath { path, inos }) = at else { return Lies::Outside };
+        if self.granted != ROOT_INO && !inos.contains(&self.granted) {
+            return Lies::Outside;
+        }
         let path = match inos.iter().position(|ino| *ino == self.root) {
             _ if self.root == ROOT_INO => path,
             Some(at) if at + 1 < inos.len() => {

@@ -15,6 +15,8 @@ pub mod background;
 #[doc(hidden)]
 pub mod backup_settings;
 mod changes;
+#[doc(hidden)]
+pub mod cut_off;
 mod deleted_slices;
 #[doc(hidden)]
 pub mod depends;

@@ -4,6 +4,7 @@
 use super::View;
 use crate::apply::Verdict;
 use crate::apply::context::Ruling;
+use crate::apply::sessions::{access, screen};
 use crate::apply::writeback::owner;
 use crate::store::codec::Record;
 use crate::store::inode_record::Inode;
@@ -99,6 +100,12 @@ pub fn in_the_way(view: &dyn KvRead, query: &pb::Query, verdict: &Verdict) -> Re
         return Ok(Vec::new());
     }
     let (Some(ask), Some(session)) = (&query.ask, read::session(view, query.session)?) else { return Ok(Vec::new()) };
+    // A query that was refused for its key or its grant must not take directories from others.
+    if matches!(verdict, Verdict::Failed(_) | Verdict::Refused(FsErrno::Access))
+        && (session.key != query.key || !screen::passes(access::check_ask(view, (query.session, &session), ask))?)
+    {
+        return Ok(Vec::new());
+    }
     let mut dirs = Vec::new();
     let reply = match verdict {
         Verdict::Reply(reply) => reply.clone(),

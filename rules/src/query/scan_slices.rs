@@ -4,16 +4,23 @@
 //! missing slice, ask again at one state (query/upkeep).
 
 use super::View;
+use crate::apply::attributes::flags;
 use crate::apply::context::Ruling;
 use crate::store::codec::Record;
 use crate::store::inode_record::SlicePiece;
 use crate::store::{keys, read};
 use holdfast_proto::limits::SCAN_BYTES_MAX;
-use holdfast_proto::pb;
+use holdfast_proto::{ROOT_INO, pb};
 use prost::Message;
 use std::ops::ControlFlow;
 
 pub fn answer(view: &View<'_>, query: &pb::ScanSlicesQuery) -> Ruling<pb::ScanSlicesReply> {
+    // Only compaction scans a single file. A limited session may not pack this one, so it finds nothing to do.
+    if view.root != ROOT_INO
+        && read::inode(view.kv, view.volume, query.ino)?.is_some_and(|file| flags::is_frozen(&file))
+    {
+        return Ok(pb::ScanSlicesReply { is_end: true, ..Default::default() });
+    }
     let prefix = match query.ino {
         0 => keys::all_slices(view.volume),
         ino => keys::slices(view.volume, ino),

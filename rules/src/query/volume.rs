@@ -6,12 +6,15 @@ use crate::apply::context::Ruling;
 use crate::apply::sessions::access;
 use crate::store::{backup_record, read, replica_record, source_record, upkeep_record};
 use holdfast_proto::limits::SOURCES_MAX;
-use holdfast_proto::{FsErrno, pb};
+use holdfast_proto::{FsErrno, ROOT_INO, pb};
+
+/// Replaces texts that may name a host or a file.
+const HIDDEN: &str = "(shown only with a grant for the whole volume)";
 
 pub fn answer(view: &View<'_>, identity: &str, query: &pb::VolumeQuery) -> Ruling<pb::VolumeStatusReply> {
-    if access::of(view.kv, identity, &query.name)?.is_none() {
+    let Some(granted) = access::of(view.kv, identity, &query.name)? else {
         return Err(access::refusal(view.kv, identity, &query.name)?.into());
-    }
+    };
     let volume = read::volume_named(view.kv, &query.name)?.ok_or(FsErrno::NoEnt)?;
     let usage = read::usage(view.kv, volume)?;
     let sessions = match query.without_sessions {
@@ -29,7 +32,7 @@ pub fn answer(view: &View<'_>, identity: &str, query: &pb::VolumeQuery) -> Rulin
             sources_without_credentials.push(source.id);
         }
     }
-    Ok(pb::VolumeStatusReply {
+    let mut status = pb::VolumeStatusReply {
         sources,
         sources_without_credentials,
         settings: Some(settings),
@@ -46,7 +49,24 @@ pub fn answer(view: &View<'_>, identity: &str, query: &pb::VolumeQuery) -> Rulin
         upkeep: upkeep_record::status(view.kv, volume)?,
         waiting_jobs: None,
         cache_groups: Vec::new(),
-    })
+    };
+    if granted.root != ROOT_INO {
+        hide_others(&mut status, identity);
+    }
+    Ok(status)
+}
+
+/// Removes the hosts, mount points and paths of others, for a caller that is limited to a directory.
+fn hide_others(status: &mut pb::VolumeStatusReply, identity: &str) {
+    // The numbers stay: gateways and exports remove the temporary files of sessions that are not listed.
+    for info in status.sessions.iter_mut().filter(|info| info.identity != identity) {
+        *info = pb::SessionInfo { session: info.session, volume: info.volume, ..Default::default() };
+    }
+    let Some(upkeep) = &mut status.upkeep else { return };
+    let problems = upkeep.checks.iter_mut().flat_map(|check| [&mut check.error, &mut check.finding]);
+    for text in problems.chain([&mut upkeep.runner]).filter(|text| !text.is_empty()) {
+        HIDDEN.clone_into(text);
+    }
 }
 
 /// If a replica has credentials for readers, only administrators get those that can write.

@@ -59,6 +59,7 @@
 //!   vvvvvvvv 3c | ino u64 | parent u64 | name     NAMED         a DENTRY by its inode, while there is a change log
 //!   vvvvvvvv 3d                                   RECOVERY      the state that the last `metad --recover` began with
 //!   vvvvvvvv 3e | ino u64                         LAPSED        locks of sessions that have timed out
+//!   vvvvvvvv 3f | slice id u64                    USED_SLICE    written with a grant for a directory, and not purged
 //!   vvvvvvvv 45                                   UPKEEP        results of periodic checks; also of volume 0
 //!   vvvvvvvv 46                                   REPLICAS      other buckets, and how far their copiers are
 //!   vvvvvvvv 54                                   REPAIRED      log index of the last repair; older findings are void
@@ -368,6 +369,10 @@ pub(crate) fn named(volume: u32, ino: u64, parent: u64, name: &[u8]) -> Key {
 
 pub(crate) fn lapsed(volume: u32, ino: u64) -> Key {
     numbered(volume, kind::LAPSED, ino)
+}
+
+pub(crate) fn used_slice(volume: u32, slice_id: u64) -> Key {
+    numbered(volume, kind::USED_SLICE, slice_id)
 }
 
 pub(crate) fn replicas(volume: u32) -> Key {

@@ -64,6 +64,8 @@ kinds! {
     #[doc(hidden)]
     LAPSED = 0x3e,
     #[doc(hidden)]
+    USED_SLICE = 0x3f,
+    #[doc(hidden)]
     UPKEEP = 0x45,
     #[doc(hidden)]
     REPLICAS = 0x46,

@@ -181,7 +181,9 @@ impl AdminService {
     pub(super) async fn change_access(&self, who: &str, op: Op) -> Result<Response<ChangeAccessReply>, Status> {
         self.lead()?;
         let did = format!("{op:?}");
+        let is_of_grants = !matches!(op, Op::RevokeKey(_));
         let changed = self.propose(op).await;
+        self.hub.fleet.grants_changed.fetch_or(is_of_grants && changed.is_ok(), Ordering::AcqRel);
         audit::note(who, did, &changed);
         changed.map(|()| Response::new(ChangeAccessReply {}))
     }
@@ -297,7 +299,9 @@ impl Admin for AdminServer {
 
     async fn verify_in_turn(&self, request: Request<Streaming<VerifyStep>>) -> Result<Response<Progress>, Status> {
         self.0.admit(&request)?;
-        self.0.verifier.clone().verify_in_turn(request.into_inner()).map(Response::new)
+        let principal = Principal::of(&request);
+        let progress = self.0.verifier.clone().verify_in_turn(request.into_inner())?;
+        Ok(Response::new(super::while_admin::pass(&self.0.node, principal, progress)))
     }
 
     async fn checkpoint(&self, request: Request<CheckpointRequest>) -> Result<Response<CheckpointReply>, Status> {

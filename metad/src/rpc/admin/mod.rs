@@ -9,3 +9,4 @@ pub(crate) mod top_service;
 pub(crate) mod trust_service;
 pub mod upkeep;
 pub mod verify;
+mod while_admin;

@@ -3,6 +3,7 @@
 
 use super::dump::{self, Dump};
 use super::verify::{Turn, Verifier};
+use super::while_admin;
 use crate::raft::node::RaftNode;
 use crate::raft::state::state_machine::applied_index;
 use crate::rpc::audit;
@@ -164,11 +165,12 @@ impl Upkeep for UpkeepServer {
     type DumpStream = Dump;
 
     async fn dump(&self, request: Request<pb::DumpRequest>) -> Result<Response<Dump>, Status> {
-        let (who, request) = (Principal::of(&request).identity(), request.into_inner());
+        let principal = Principal::of(&request);
+        let request = request.into_inner();
         let volume = request.volume.clone();
         let started = dump::start(&self.0.node, request).await;
-        audit::note(&who, format!("read all names of volume {volume}"), &started);
-        started.map(Response::new)
+        audit::note(&principal.identity(), format!("read all names of volume {volume}"), &started);
+        Ok(Response::new(while_admin::pass(&self.0.node, principal, started?)))
     }
 
     async fn restore_volume(

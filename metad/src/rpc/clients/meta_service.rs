@@ -290,7 +290,7 @@ impl MetaService {
         let leadership = self.node.leadership();
         // Before all founders vote, an acknowledged change would be on fewer disks than the operator asked for.
         if leadership.is_self && self.node.is_founded() {
-            return self.proposer.submit(mutations);
+            return self.propose_screened(mutations, outbox);
         }
         let failure = || match leadership.is_self {
             true => status::founding(&self.node),

@@ -14,6 +14,7 @@ pub mod owners;
 pub mod push;
 pub mod relay;
 mod roster;
+mod screening;
 pub mod session_rate;
 pub(crate) mod subscriptions;
 pub(crate) mod top;

@@ -108,6 +108,27 @@ impl Owners {
         false
     }
 
+    /// Asks these sessions for all their directories, and waits as `recall_all` does. Then it takes the rest from them,
+    /// also from one that never stops sending.
+    pub(crate) async fn take_all_from(&self, sessions: &[u64], proposer: &Arc<Proposer>) {
+        let began = Instant::now();
+        let everything: Vec<_> = sessions.iter().map(|session| (*session, EVERY_DIR)).collect();
+        while self.node.leadership().is_self && began.elapsed() < RECALL_ALL_MAX {
+            self.ask_for(&everything);
+            sessions.iter().filter(|session| proposer.has_steps_of(**session)).for_each(|session| self.heard(*session));
+            if everything.iter().all(|key| self.wanted.lock().get(key).is_some_and(Wanted::is_late)) {
+                break;
+            }
+            tokio::time::sleep(LOOKS_EVERY).await;
+        }
+        for &session in sessions {
+            let Ok(Some(owner)) = self.node.store().view(|view| read::owner(view, session)) else { continue };
+            if let Err(failure) = proposer.propose_local(pb::SeizeOp { owner: owner.id }.into_wire()).await {
+                tracing::debug!(session, why = failure.message, "take the directories of a session");
+            }
+        }
+    }
+
     fn ask_for(&self, owned: &[(u64, u64)]) {
         let now = Instant::now();
         let mut asks = BTreeMap::<u64, Vec<u64>>::new();

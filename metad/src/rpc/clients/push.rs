@@ -21,7 +21,7 @@ use holdfast_rules::store::records::Access;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
@@ -96,6 +96,8 @@ struct Members {
 pub(crate) struct Fleet {
     pub waiting_jobs: Waiting,
     pub groups: Mutex<Groups>,
+    /// Set by each change of the grants, and cleared by the task that checks the sessions against them.
+    pub grants_changed: AtomicBool,
 }
 
 pub struct Hub {

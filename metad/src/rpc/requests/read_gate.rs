@@ -21,12 +21,13 @@ use crate::store::failure::with_causes;
 use holdfast_daemon::metrics as recorder;
 use holdfast_proto::faults::{self, Bug};
 use holdfast_proto::op::ask_name;
-use holdfast_proto::pb;
+use holdfast_proto::{ROOT_INO, pb};
 use holdfast_rules::apply::Verdict;
+use holdfast_rules::apply::sessions::access;
 use holdfast_rules::query;
 use holdfast_rules::query::depends::{self, Depends};
 use holdfast_rules::query::guess::Walk;
-use holdfast_rules::store::{KvCommit, StoreError, read};
+use holdfast_rules::store::{KvCommit, KvRead, StoreError, read};
 use parking_lot::Mutex;
 use prost::Message;
 use std::sync::Arc;
@@ -306,12 +307,12 @@ impl ReadGate {
                 self.hub.interests.answered(query, &verdict);
             }
             let owned = query::owned::in_the_way(view, query, &verdict)?;
-            Ok(Answered { volume, index, verdict: self.with_memory(volume, query, verdict), owned })
+            Ok(Answered { volume, index, verdict: self.with_memory(view, volume, query, verdict), owned })
         })
     }
 
     /// Adds what clients have told the leader, and notes what they tell it. The state does not know that.
-    fn with_memory(&self, volume: u32, query: &pb::Query, verdict: Verdict) -> Verdict {
+    fn with_memory(&self, view: &dyn KvRead, volume: u32, query: &pb::Query, verdict: Verdict) -> Verdict {
         let status = match (&query.ask, &verdict) {
             (Some(pb::query::Ask::Group(ask)), Verdict::Reply(reply)) => {
                 let now = (self.node.leadership().term, Instant::now());
@@ -339,6 +340,7 @@ impl ReadGate {
         status.waiting_jobs = self.hub.fleet.waiting_jobs.of(volume);
         let groups = self.hub.fleet.groups.lock().status(Some(volume), Instant::now());
         status.cache_groups = groups.into_iter().map(|(_, group)| group).collect();
+        hide_others(view, &query.identity, &mut status);
         Verdict::Reply(status.encode_to_vec().into())
     }
 
@@ -381,4 +383,15 @@ impl ReadGate {
             ask.outbox.respond([status::failed(ask.request, failure())]);
         }
     }
+}
+
+/// Removes the machines of others from the leader's additions, unless the caller has a grant for the whole volume.
+fn hide_others(view: &dyn KvRead, identity: &str, status: &mut pb::VolumeStatusReply) {
+    let name = status.settings.as_ref().map_or("", |settings| &settings.name);
+    if matches!(access::of(view, identity, name), Ok(Some(granted)) if granted.root == ROOT_INO) {
+        return;
+    }
+    let is_own = |session| status.sessions.iter().any(|info| info.session == session && info.identity == identity);
+    status.unsaved.retain(|unsaved| is_own(unsaved.session));
+    status.cache_groups.clear();
 }

@@ -21,6 +21,11 @@ pub fn check_grows(inode: &Inode) -> Ruling<()> {
     refuse(inode, mark::IMMUTABLE)
 }
 
+/// Whether no write may change the file: it is immutable, or part of a snapshot.
+pub fn is_frozen(file: &Inode) -> bool {
+    file.read_only || file.xattrs & mark::IMMUTABLE != 0
+}
+
 /// For every other change, also of the inode's names.
 pub fn check_changes(inode: &Inode) -> Ruling<()> {
     refuse(inode, mark::FLAGS)

@@ -2,6 +2,7 @@
 //! result ends it, and is not done. Then the mount has lost what follows.
 
 use crate::apply::context::{Context, Ruling, Stop};
+use crate::apply::sessions::permit::Confinement;
 use crate::apply::writeback::ahead::{Ahead, repeat};
 use crate::apply::writeback::owner;
 use crate::store::{keys, read, txn::Txn};
@@ -9,11 +10,13 @@ use holdfast_proto::pb::{self, FailureCode};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::AheadOp) -> Ruling<pb::AheadReply> {
     let mut ahead = Ahead { owner: owner::check(txn, cx, op.owner)?, rehearses: false };
+    let session = read::session(txn, cx.session)?.ok_or(Stop::Failed(FailureCode::SessionLost))?;
+    let mut confinement = Confinement::at(cx.level, cx.session, &session);
     let (mut done, mut later) = (0, false);
     for step in &op.steps {
         let before = ahead;
         txn.begin();
-        match repeat(txn, cx, &mut ahead, step) {
+        match repeat(txn, cx, &mut ahead, confinement.as_mut(), step) {
             Ok(true) => {
                 txn.keep();
                 done += 1;
@@ -30,7 +33,11 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::AheadOp) -> Rulin
     if done == op.steps.len() {
         give_back(txn, cx, op)?;
     }
-    let allowance = Some(owner::save(txn, cx, ahead.owner, &op.quotas)?);
+    let quotas = match &confinement {
+        Some(confinement) => confinement.visible_quotas(txn, &op.quotas)?,
+        None => op.quotas.clone(),
+    };
+    let allowance = Some(owner::save(txn, cx, ahead.owner, &quotas)?);
     Ok(pb::AheadReply { done: done as u32, later, allowance })
 }
 

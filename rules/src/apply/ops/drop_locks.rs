@@ -4,13 +4,19 @@
 //! If another session has the delegation, this one has no locks here, and only asks for its return.
 
 use crate::apply::context::{Context, Ruling};
-use crate::apply::sessions::lock;
+use crate::apply::sessions::{access, lock};
 use crate::store::{read, txn::Txn};
 use holdfast_proto::pb;
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::DropLocksOp) -> Ruling<pb::Empty> {
     let before = read::locks(txn, cx.volume, op.ino)?;
-    if lock::recall(&mut cx.effects, &before, (cx.session, op.ino)) {
+    if before.delegated_from(cx.session).is_some() {
+        // A session may give up locks outside its grant, but it may not disturb others there.
+        if let Some(session) = read::session(txn, cx.session)?
+            && access::reaches(txn, (cx.session, &session), op.ino)?
+        {
+            lock::recall(&mut cx.effects, &before, (cx.session, op.ino));
+        }
         return Ok(pb::Empty {});
     }
     let mut after = before.clone();

@@ -18,6 +18,10 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::PurgeSlicesOp) ->
             && Deleted::decode(&deleted)?.index <= needed_after
         {
             txn.delete(&key);
+            let used = keys::used_slice(cx.volume, slice_id);
+            if txn.get(&used)?.is_some() {
+                txn.delete(&used);
+            }
             usage.deleted_slices = usage.deleted_slices.saturating_sub(1);
         }
     }

@@ -143,9 +143,9 @@ pub fn reaches(view: &dyn KvRead, (id, session): (u64, &Session), ino: u64) -> R
         || view.get(&keys::hold(session.volume, ino, id))?.is_some())
 }
 
-fn check_reaches(view: &dyn KvRead, session: (u64, &Session), inos: &[u64]) -> Ruling<()> {
+fn check_reaches(inos: &[u64], mut reaches: impl FnMut(u64) -> Result<bool, StoreError>) -> Ruling<()> {
     for ino in inos.iter().filter(|ino| **ino != 0) {
-        if !reaches(view, session, *ino)? {
+        if !reaches(*ino)? {
             return Err(FsErrno::Access.into());
         }
     }
@@ -154,14 +154,22 @@ fn check_reaches(view: &dyn KvRead, session: (u64, &Session), inos: &[u64]) -> R
 
 /// Refuses an operation with EROFS or EACCES where the session may not do it.
 pub fn check_op(view: &dyn KvRead, session: (u64, &Session), op: &Op) -> Ruling<()> {
-    let Access { root, read_only } = session.1.access;
+    check_op_by(session.1.access, op, |ino| reaches(view, session, ino))
+}
+
+/// The same with another way to tell whether the session may use an inode.
+pub(super) fn check_op_by(
+    Access { root, read_only }: Access,
+    op: &Op,
+    mut reaches: impl FnMut(u64) -> Result<bool, StoreError>,
+) -> Ruling<()> {
     if read_only && op_impact(op) != Impact::Keeps {
         return Err(FsErrno::ROFs.into());
     }
     if root == ROOT_INO {
         return Ok(());
     }
-    let check = |inos: &[u64]| check_reaches(view, session, inos);
+    let mut check = |inos: &[u64]| check_reaches(inos, &mut reaches);
     match op {
         Op::Create(op) => check(&[op.parent]),
         Op::Mkdir(op) => check(&[op.parent]),
@@ -195,7 +203,7 @@ pub fn check_op(view: &dyn KvRead, session: (u64, &Session), op: &Op) -> Ruling<
         Op::RemoveSnapshot(op) => check(&[op.parent]),
         // Only for a clone that the session has begun.
         Op::ContinueClone(_) | Op::CancelClone(_) => Ok(()),
-        // Only in directories that the session owns.
+        // Each step needs a permit of its own.
         Op::Ahead(_) => Ok(()),
         // The pieces of a file follow each other.
         Op::Pack(op) => {
@@ -251,7 +259,19 @@ pub fn check_ask(view: &dyn KvRead, session: (u64, &Session), ask: &Ask) -> Ruli
         Ask::DeletedSlices(_) | Ask::Quotas(_) | Ask::Inline(_) | Ask::ScanSlices(_) => return denied(),
         Ask::Volume(_) | Ask::ListVolumes(_) => return denied(),
     };
-    check_reaches(view, session, &[ino])
+    check_reaches(&[ino, parent_shown(view, session.1, ask)?], |ino| reaches(view, session, ino))
+}
+
+/// The directory that a lookup of ".." shows. A removed directory stays usable while it is open, even if its former
+/// parent has left the grant. 0 for other questions.
+fn parent_shown(view: &dyn KvRead, session: &Session, ask: &Ask) -> Result<u64, StoreError> {
+    match ask {
+        Ask::Lookup(ask) if ask.name == ".." && ask.parent != session.access.root => {
+            let dir = read::inode(view, session.volume, ask.parent)?.filter(|inode| inode.is_dir());
+            Ok(dir.map_or(0, |dir| home::last(&dir)))
+        }
+        _ => Ok(0),
+    }
 }
 
 #[cfg(test)]

@@ -5,4 +5,7 @@ pub mod access;
 pub(super) mod dedup;
 pub(crate) mod lapsed;
 pub(crate) mod lock;
+pub(super) mod permit;
+#[doc(hidden)]
+pub mod screen;
 pub(super) mod session;

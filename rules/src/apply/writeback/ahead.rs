@@ -11,6 +11,7 @@ use crate::apply::context::{Context, Ruling, SliceOrders, Stop, Work};
 use crate::apply::dispatch;
 use crate::apply::outcome::{Effects, Verdict};
 use crate::apply::rules::Rules;
+use crate::apply::sessions::permit::{Confinement, Permit};
 use crate::apply::tree::trash;
 use crate::store::owner_record::Owner;
 use crate::store::records::Stamp;
@@ -59,25 +60,31 @@ pub fn is_possible(op: &Op) -> bool {
     on_names || on_inodes
 }
 
+/// The operation of a step. None: it has none that a mount may do ahead.
+pub(in crate::apply) fn op_of(step: &pb::Step) -> Option<&Op> {
+    step.mutation.as_ref()?.op.as_ref().filter(|op| is_possible(op))
+}
+
 /// Does a step again on a node. False: it has another result, or is in a directory that the session does not own.
+/// EACCES: it reaches beyond the session's grant.
 pub(in crate::apply) fn repeat(
     txn: &mut Txn<'_>,
     cx: &mut Context<'_>,
     ahead: &mut Ahead,
+    confinement: Option<&mut Confinement>,
     done: &pb::Step,
 ) -> Ruling<bool> {
     let (mutation, time) = (done.mutation.as_ref(), done.time.unwrap_or_default());
-    let Some(op) = mutation.and_then(|mutation| mutation.op.as_ref()).filter(|op| is_possible(op)) else {
-        return Ok(false);
-    };
+    let Some(op) = op_of(done) else { return Ok(false) };
     if time.nsec >= 1_000_000_000 {
         return Ok(false);
     }
+    let permit = Permit::of_step(txn, confinement, op)?;
     let nobody = pb::Creds::default();
     let creds = mutation.and_then(|mutation| mutation.creds.as_ref()).unwrap_or(&nobody);
     let mut work = Work::of(REPEATED_PIECES, REPEATED_PIECES);
     let mut inner = cx.of_step((creds, time.into()), &mut work, *ahead);
-    let reply = dispatch(txn, &mut inner, op)?;
+    let reply = dispatch(txn, &mut inner, permit)?;
     *ahead = inner.ahead.unwrap_or(*ahead);
     let effects = inner.effects;
     if result_of(op, &reply) != done.result || !owns_all(txn, cx.volume, ahead.owner.id, &effects)? {
@@ -194,7 +201,7 @@ impl Rehearsal {
         };
         let mut txn = Txn::new(view);
         let refused = |verdict| Rehearsed { verdict, result: 0, batch: Batch::default(), effects: Effects::default() };
-        let reply = match dispatch(&mut txn, &mut cx, op) {
+        let reply = match dispatch(&mut txn, &mut cx, Permit::of_rehearsal(op)) {
             Ok(reply) => reply,
             Err(Stop::Refused(errno)) => return Ok(refused(Verdict::Refused(errno))),
             Err(Stop::Failed(code)) => return Ok(refused(Verdict::Failed(code))),
