@@ -36,6 +36,7 @@ vendor HOLDFAST_SEED=$((round * 240)) HOLDFAST_SEEDS=240 vendor/test.sh
 sim HOLDFAST_SIM_FROM=$((round * 5000 + 1)) HOLDFAST_SIM_SEEDS=5000 cargo test --workspace --test sim no_seed_breaks_a_promise -- --nocapture
 kernel HOLDFAST_SEED=$((round * 100000 + 1)) HOLDFAST_SEEDS=100000 cargo test --workspace --test kernel no_seed
 bytes for setup in usual writeback cached; do target/debug/jepsen run --workload bytes --setup \$setup --time 1200 --seed $round --nemesis kill-leader,client-remount,client-take-over || exit; done
+grants HOLDFAST_SEED=$((round * 500 + 100)) HOLDFAST_SEEDS=500 cargo test --workspace --lib grants_judge::no_seed
 fsx FSX_SEED=$((round * 100)) FSX_OPS=100000 tests/suites/fsx.sh
 pjdfstest tests/suites/pjdfstest.sh plain killed
 realwork tests/suites/realwork.sh

@@ -4,3 +4,6 @@
 pub mod apply;
 pub mod query;
 pub mod store;
+
+#[cfg(test)]
+mod grants_judge;

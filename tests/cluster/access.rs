@@ -44,7 +44,7 @@ pub fn format(dir: &Path, cluster: &Cluster, name: &str) -> process::Ended {
     holdfast(dir, Some("admin"), &["format", &meta, "--storage", "file", "--bucket", &bucket, "--no-sync"])
 }
 
-fn tls(dir: &Path, name: &str) -> TlsConfig {
+pub fn tls(dir: &Path, name: &str) -> TlsConfig {
     let file = |kind: &str| Some(dir.join(format!("{name}.{kind}")));
     let flags = TlsFlags { ca: Some(dir.join("ca.pem")), cert: file("pem"), key: file("key") };
     flags.load().expect("certificates").expect("TLS")

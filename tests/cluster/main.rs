@@ -47,6 +47,7 @@ mod gateway_rename;
 mod gateway_requests;
 mod gateway_signatures;
 mod gc;
+mod grant_limits;
 mod grants;
 mod growth;
 mod guard;
