@@ -8,6 +8,7 @@ mod bucket;
 pub mod buffer;
 pub mod cache;
 pub mod codec;
+mod disk_health;
 mod error;
 #[doc(hidden)]
 pub mod group;

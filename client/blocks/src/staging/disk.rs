@@ -29,7 +29,7 @@ use std::{fmt, io};
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
-/// A disk that needs longer for one block is left out for a while.
+/// A disk that needs longer for one block is left out, at least until that write has ended.
 const PATIENCE: Duration = Duration::from_secs(20);
 /// Pause after an upload has failed.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -141,8 +141,11 @@ impl DiskStage {
             return false;
         }
         let this = self.clone();
+        let operation = self.disks[disk].health.begin();
+        let running = operation.clone();
         // A write that ends too late is uploaded a second time, with the same bytes.
         let write = aside(move || {
+            let _running = running;
             let written = this.disks[disk].write(block, &cipher::for_disk(&this.config.cipher, block.name, body));
             this.change(|backlog| {
                 backlog.release(block.name);
@@ -152,7 +155,10 @@ impl DiskStage {
         let error = match tokio::time::timeout(PATIENCE, write).await {
             Ok(Ok(Ok(()))) => return true,
             Ok(Ok(Err(error))) => error,
-            Ok(Err(_)) | Err(_) => io::ErrorKind::TimedOut.into(),
+            Ok(Err(_)) | Err(_) => {
+                operation.give_up();
+                io::ErrorKind::TimedOut.into()
+            }
         };
         self.disks[disk].rest(&error);
         false

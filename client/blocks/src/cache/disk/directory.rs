@@ -6,6 +6,7 @@ use super::entry::{self, Layout, Slots};
 use super::listing;
 use super::room::{Room, unless_gone};
 use crate::codec::sums;
+use crate::disk_health::DiskHealth;
 use crate::keys::BlockName;
 use crate::object::Body;
 use bytes::Bytes;
@@ -55,7 +56,9 @@ pub struct CacheDir {
     dir: PathBuf,
     pub room: Room,
     timeout: Duration,
-    rests_until: Mutex<Option<Instant>>,
+    health: Arc<DiskHealth>,
+    /// When the log last told of a failure.
+    warned: Mutex<Option<Instant>>,
     places: Arc<Semaphore>,
     unfinished: AtomicU64,
     /// Reads that have found their bytes.
@@ -66,7 +69,8 @@ impl CacheDir {
     pub fn new(dir: PathBuf, limits: Limits) -> Arc<CacheDir> {
         let (places, unfinished) = (Arc::new(Semaphore::new(READS_MAX)), AtomicU64::new(0));
         let (room, timeout) = (Room::new(dir.clone(), limits.bytes_max, limits.free_ratio), limits.timeout);
-        Arc::new(CacheDir { dir, room, timeout, rests_until: Mutex::default(), places, unfinished, hits: 0.into() })
+        let health = Arc::default();
+        Arc::new(CacheDir { dir, room, timeout, health, warned: Mutex::default(), places, unfinished, hits: 0.into() })
     }
 
     fn path(&self, name: BlockName) -> PathBuf {
@@ -74,14 +78,22 @@ impl CacheDir {
     }
 
     pub fn rests(&self) -> bool {
-        self.rests_until.lock().is_some_and(|until| Instant::now() < until)
+        self.health.is_left_out()
     }
 
     pub fn rest(&self, why: &str) {
         if !self.rests() {
+            self.warn(why);
+            self.health.rest(REST);
+        }
+    }
+
+    fn warn(&self, why: &str) {
+        let mut warned = self.warned.lock();
+        if warned.is_none_or(|warned| warned.elapsed() >= REST) {
             let dir = self.dir.display();
             tracing::warn!(%dir, why, "the disk cache fails: its blocks come from the object store for a while");
-            *self.rests_until.lock() = Some(Instant::now() + REST);
+            *warned = Some(Instant::now());
         }
     }
 
@@ -91,10 +103,13 @@ impl CacheDir {
     pub async fn read(self: &Arc<Self>, name: BlockName, wanted: Wanted) -> Option<Hit> {
         let layout = Layout::of(name).filter(|_| !self.rests())?;
         let (this, hits) = (self.clone(), self.hits.load(Relaxed));
+        let operation = self.health.begin();
+        let running = operation.clone();
         let read = async {
             let place = self.places.clone().acquire_owned().await.ok()?;
             let work = tokio::task::spawn_blocking(move || {
                 let _place = place;
+                let _running = running;
                 this.read_now(&this.path(name), layout, wanted)
             });
             work.await.ok()
@@ -107,7 +122,8 @@ impl CacheDir {
                 metrics::counter!(DISK_LATE).increment(1);
                 // A disk that is only busy shares the reads with the store.
                 if self.hits.load(Relaxed) == hits {
-                    self.rest("it does not answer");
+                    operation.give_up();
+                    self.warn("it does not answer");
                 }
             }
         }

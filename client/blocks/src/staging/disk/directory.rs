@@ -5,6 +5,7 @@
 
 use crate::cache::disk::entry::{self, Layout};
 use crate::cache::disk::space::lacking;
+use crate::disk_health::DiskHealth;
 use crate::keys::BlockName;
 use crate::object::Body;
 use bytes::Bytes;
@@ -14,8 +15,9 @@ use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 /// A disk that has failed, or is full, is left out for so long.
 const REST: Duration = Duration::from_secs(10);
@@ -82,13 +84,21 @@ pub struct StageDir {
     free_ratio: f64,
     own: OnceLock<Locked>,
     inherited: Mutex<Option<Locked>>,
-    /// The last failure since a block was written.
-    failed: Mutex<Option<Instant>>,
+    pub health: Arc<DiskHealth>,
+    /// The log has told of a failure since a block was written.
+    has_warned: AtomicBool,
 }
 
 impl StageDir {
     pub fn new(root: PathBuf, free_ratio: f64) -> StageDir {
-        StageDir { root, free_ratio, own: OnceLock::new(), inherited: Mutex::default(), failed: Mutex::default() }
+        StageDir {
+            root,
+            free_ratio,
+            own: OnceLock::new(),
+            inherited: Mutex::default(),
+            health: Arc::default(),
+            has_warned: AtomicBool::new(false),
+        }
     }
 
     /// The numbered directory of this mount, with the descriptor that has its lock.
@@ -103,11 +113,12 @@ impl StageDir {
     }
 
     pub fn rests(&self) -> bool {
-        self.failed.lock().is_some_and(|failed| failed.elapsed() < REST)
+        self.health.is_left_out()
     }
 
     pub fn rest(&self, error: &io::Error) {
-        if self.failed.lock().replace(Instant::now()).is_none() {
+        self.health.rest(REST);
+        if !self.has_warned.swap(true, Relaxed) {
             tracing::warn!(dir = %self.root.display(), %error, "the stage cannot use this disk for a while");
         }
     }
@@ -174,7 +185,7 @@ impl StageDir {
             own.dir.sync_all()
         });
         written.inspect_err(|_| drop(fs::remove_file(&unfinished)))?;
-        *self.failed.lock() = None;
+        self.has_warned.store(false, Relaxed);
         Ok(())
     }
 }
