@@ -139,6 +139,17 @@ has 1 'example.net/role' "the controller's own account"
 has 1 '/etc/holdfast/admin.pem' "only upkeep is an administrator"
 has 1 'HOLDFAST_BACKUP_KEY' "only upkeep has the key of backups"
 has 1 '--keep=168' "flags of upkeep"
+made=$(make <<'END'
+storeAccess: {caSecret: own-ca, env: [{name: AWS_PROFILE, value: red}]}
+driver: {cacheDir: /ssd/cache}
+cacheGroup: {name: gpu}
+upkeep: {enabled: true}
+gateway: {enabled: true}
+END
+)
+has 5 'name: SSL_CERT_FILE' "all pods that reach the store trust its authority"
+has 5 'mountPath: /etc/holdfast-store' "they have its file"
+has 5 'secretName: "own-ca"' "from the Secret"
 refuses app <<<'storeAccess: {podLabels: {app: mine}}'
 
 # `helm upgrade --reuse-values` from 0.2 has no value for keys.

@@ -17,9 +17,11 @@ tlsSecret: holdfast-client
 # get it: mounts, caches, upkeep and gateways. Empty: no volume is encrypted.
 encryptSecret: ""
 
-# For volumes with --machine-credentials: the workload identity of the pods that reach the object store. These are
-# holdfast-mounts, -cache, -upkeep, -controller and the gateways.
+# For the pods that reach the object store: holdfast-mounts, -cache, -upkeep, -controller and the gateways. All values
+# but the first give them a workload identity, for volumes with --machine-credentials.
 storeAccess:
+  # Secret with the file ca.pem: all authorities of the stores' certificates. Empty: the public authorities.
+  caSecret: ""
   # One that you have made. The controller keeps its own; see controller.serviceAccountAnnotations.
   serviceAccountName: ""
   # For instance {azure.workload.identity/use: "true"}.

@@ -59,6 +59,22 @@
 
 {{- define "holdfast.storeEnv" -}}
 {{- with .env }}{{ toYaml . }}{{ end -}}
+{{- if .caSecret }}
+- {name: SSL_CERT_FILE, value: /etc/holdfast-store/ca.pem}
+{{- end }}
+{{- end -}}
+
+{{- define "holdfast.storeMount" -}}
+{{- if .caSecret }}
+- {name: store-ca, mountPath: /etc/holdfast-store, readOnly: true}
+{{- end }}
+{{- end -}}
+
+{{- define "holdfast.storeVolume" -}}
+{{- with .caSecret }}
+- name: store-ca
+  secret: {secretName: {{ quote . }}, items: [{key: ca.pem, path: ca.pem}]}
+{{- end }}
 {{- end -}}
 
 {{- /* Where a pod may run, its service account, and the names of the Secrets for its image. */ -}}
@@ -174,6 +190,7 @@ spec:
             - {name: cache, mountPath: {{ $values.driver.cacheDir }}}
             {{- end }}
             {{- include "holdfast.tlsMount" .root | nindent 12 }}
+            {{- include "holdfast.storeMount" $access | nindent 12 }}
             {{- include "holdfast.keyMount" $key | nindent 12 }}
       volumes:
         - name: kubelet
@@ -184,4 +201,5 @@ spec:
         {{- end }}
         {{- include "holdfast.tlsVolume" .root | nindent 8 }}
         {{- include "holdfast.keyVolume" $key | nindent 8 }}
+        {{- include "holdfast.storeVolume" $access | nindent 8 }}
 {{- end -}}

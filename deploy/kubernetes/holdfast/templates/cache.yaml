@@ -46,6 +46,7 @@ spec:
           volumeMounts:
             - {name: cache, mountPath: {{ $dir }}}
             {{- include "holdfast.tlsMount" . | nindent 12 }}
+            {{- include "holdfast.storeMount" $access | nindent 12 }}
             {{- include "holdfast.keyMount" .Values.encryptSecret | nindent 12 }}
       volumes:
         - name: cache
@@ -54,4 +55,5 @@ spec:
         - {name: tls, secret: {secretName: {{ $own.tlsSecret | default "holdfast-cache" }}, defaultMode: 0400}}
         {{- end }}
         {{- include "holdfast.keyVolume" .Values.encryptSecret | nindent 8 }}
+        {{- include "holdfast.storeVolume" $access | nindent 8 }}
 {{- end }}

@@ -45,6 +45,7 @@ spec:
           volumeMounts:
             - {name: socket, mountPath: /csi}
             {{- include "holdfast.tlsMount" . | nindent 12 }}
+            {{- include "holdfast.storeMount" $access | nindent 12 }}
         {{- if $snapshots }}
         - name: snapshotter
           image: {{ (.Values.volumeSnapshots | default dict).image | default "registry.k8s.io/sig-storage/csi-snapshotter:v8.4.0" }}
@@ -56,3 +57,4 @@ spec:
       volumes:
         - {name: socket, emptyDir: {}}
         {{- include "holdfast.tlsVolume" . | nindent 8 }}
+        {{- include "holdfast.storeVolume" $access | nindent 8 }}

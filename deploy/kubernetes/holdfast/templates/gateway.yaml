@@ -71,6 +71,7 @@ spec:
             - {name: cache, mountPath: /var/cache/holdfast}
             {{- end }}
             {{- include "holdfast.tlsMount" $ | nindent 12 }}
+            {{- include "holdfast.storeMount" $access | nindent 12 }}
             {{- include "holdfast.keyMount" $key | nindent 12 }}
       volumes:
         - {name: accounts, secret: {secretName: {{ $own.accountsSecret }}, defaultMode: 0440}}
@@ -84,6 +85,7 @@ spec:
         - {name: tls, secret: {secretName: {{ $own.tlsSecret | default $.Values.tlsSecret }}, defaultMode: 0440}}
         {{- end }}
         {{- include "holdfast.keyVolume" $key | nindent 8 }}
+        {{- include "holdfast.storeVolume" $access | nindent 8 }}
 ---
 apiVersion: v1
 kind: Service

@@ -38,6 +38,7 @@ spec:
             - {name: backup-key, mountPath: /etc/holdfast-backup, readOnly: true}
             {{- end }}
             {{- include "holdfast.tlsMount" . | nindent 12 }}
+            {{- include "holdfast.storeMount" $access | nindent 12 }}
             {{- include "holdfast.keyMount" .Values.encryptSecret | nindent 12 }}
       volumes:
         - {name: sort, emptyDir: {}}
@@ -48,4 +49,5 @@ spec:
         - {name: tls, secret: {secretName: {{ $own.tlsSecret | default .Values.tlsSecret }}, defaultMode: 0440}}
         {{- end }}
         {{- include "holdfast.keyVolume" .Values.encryptSecret | nindent 8 }}
+        {{- include "holdfast.storeVolume" $access | nindent 8 }}
 {{- end }}
