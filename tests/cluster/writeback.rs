@@ -151,7 +151,8 @@ fn a_close_does_not_wait_for_the_store_and_others_wait_as_long_as_it_takes() {
     let (writer, other) = (Mount::start_with(&meta, &WRITEBACK), Mount::start(&meta));
     fs::create_dir(writer.path("d")).expect("makes");
     let bytes = vec![7; 300_000];
-    proxy.inject("PUT", "/", Fault::Slow(STORE_TAKES), 1);
+    // The put, and its hedge.
+    proxy.inject("PUT", "/", Fault::Slow(STORE_TAKES), 2);
     let begun = Instant::now();
     fs::write(writer.path("d/f"), &bytes).expect("writes");
     assert!(begun.elapsed() < STORE_TAKES, "the store does not have it yet");

@@ -54,7 +54,9 @@ fn a_mount_uses_the_keys_that_a_tool_has_renewed() {
     let config = StoreConfig { variables: profile.to_vec(), ..StoreConfig::s3(&server) };
     let meta = shared::cluster().meta("renewed-keys");
     write(SECRET_KEY);
-    config.format(&meta, &["--machine-credentials", "--inline-max", "0"]).ok("format");
+    // A mount retries a refused put until the deadline.
+    let flags = ["--machine-credentials", "--inline-max", "0", "--option", "retry_deadline_ms=3000"];
+    config.format(&meta, &flags).ok("format");
     let mount = Mount::start_as(&meta, &[], |mut command| {
         command.envs(profile);
         command

@@ -19,7 +19,7 @@ fn a_proxy_that_refuses_whole_blocks_is_told_before_anything_is_made() {
     let config = StoreConfig::s3(&server).through(proxy.port);
     let meta = shared::cluster().meta("limited-bodies");
     config.format(&meta, &[]).refused(1, "client_max_body_size");
-    config.format(&meta, &["--block-size", "512KiB"]).ok("smaller blocks pass");
+    config.format(&meta, &["--block-size", "512KiB"]).refused(1, "a part of a backup");
     assert_eq!(objects(&config), [""; 0], "the proof must leave no objects");
 }
 
@@ -88,7 +88,7 @@ fn a_store_that_wants_the_bucket_in_the_host_name_gets_it_there() {
     config.format(&meta, &["--option", "virtual_hosted=true"]).ok("format");
     let puts: Vec<String> =
         proxy.seen().into_iter().filter(|seen| seen.method == "PUT").map(|seen| seen.target).collect();
-    let last = puts.last().expect("a put");
+    let last = puts.iter().rfind(|target| !target.contains("/backup-")).expect("a put");
     assert!(last.starts_with(&format!("http://{BUCKET}.oss.holdfast.test/some/path/bucket-in-host-")), "{last}");
 }
 

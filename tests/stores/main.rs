@@ -12,6 +12,7 @@ mod import;
 mod mounts;
 mod objbench;
 mod options;
+mod outages;
 mod quirks;
 mod refusals;
 mod roles;

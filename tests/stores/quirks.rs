@@ -85,12 +85,13 @@ async fn a_put_follows_a_redirect_without_its_password_and_never_becomes_a_get()
     proxy.inject("PUT", "", Fault::Redirect(307, path.clone()), 1);
     store.put("a", body(1)).await.expect("follows");
     proxy.inject("PUT", "", Fault::Redirect(303, path.clone()), 1);
-    store.put("a", body(2)).await.expect_err("nothing is stored");
+    store.put("a", body(2)).await.expect("is put again");
+    assert!(store.get("a").await == Ok(body(2)));
     proxy.inject("PUT", "", Fault::Redirect(307, format!("http://127.0.0.1:{}{path}", other.port)), 1);
     other.inject("PUT", "", Fault::Status(401), 1);
-    store.put("a", body(3)).await.expect_err("the other server wants a password");
+    store.put("a", body(3)).await.expect("the other server wants a password, so the first one is asked again");
     assert!(other.seen().len() == 1 && !other.seen()[0].head.contains("authorization"), "{:?}", other.seen());
-    assert!(store.get("a").await == Ok(body(1)));
+    assert!(store.get("a").await == Ok(body(3)));
 }
 
 #[test]

@@ -2,11 +2,13 @@
 //! changes an existing volume.
 
 use crate::Operator;
+use crate::backup::store::BACKUPS_PREFIX;
 use crate::storage::credentials::usual_region;
-use crate::storage::{BucketOptions, compressed, prove};
+use crate::storage::{BucketOptions, PROOF_DEADLINE_MS, compressed, prove};
 use bytes::Bytes;
 use holdfast_blocks::codec::formats::Compression;
 use holdfast_blocks::codec::key;
+use holdfast_blocks::object::{self, ObjectError};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_daemon::key_ring::KeyRing;
@@ -14,6 +16,10 @@ use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
 use holdfast_proto::{FsErrno, pb};
 use std::path::PathBuf;
+use std::sync::Arc;
+
+/// A part of a backup has 8 MiB and one more frame, if its contents do not compress.
+const BACKUP_OBJECT_BYTES: usize = 9 << 20;
 
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -57,11 +63,18 @@ pub async fn create(
         ..Default::default()
     };
     prove_new(&mut settings, operator).await?;
+    prove_backups(&settings, operator).await?;
     send(&meta, settings, options.root).await
 }
 
 fn new_storage(options: &Options, operator: &dyn Operator) -> Result<pb::Storage, ClientError> {
     let mut storage = compressed(options.bucket.storage(operator)?, options.compress)?;
+    if let Some(folder) = object::misspelled_folder(&storage) {
+        return Err(ClientError::Usage(format!(
+            "--bucket: the objects would be in the folder {folder:?}, where policies and lifecycle rules for the \
+             folder that you named do not apply; choose a folder of ASCII letters, digits, '-', '_' and '.'"
+        )));
+    }
     if let Some(file) = &options.encrypt_key {
         key::begin(&mut storage, &KeyRing::load(file).map_err(ClientError::Usage)?)?;
     }
@@ -92,6 +105,42 @@ async fn prove_new(settings: &mut pb::VolumeSettings, operator: &dyn Operator) -
     let Err(error) = prove(settings, operator).await else { return Ok(()) };
     settings.storage.get_or_insert_default().options.remove("region");
     prove(settings, operator).await.map_err(|_| error)
+}
+
+/// Tries the prefix of the backups, and an object of their size. Keys that do not allow the prefix get only a warning,
+/// because backups can go to a replica.
+///
+/// # Errors
+/// The store refuses objects of that size.
+async fn prove_backups(settings: &pb::VolumeSettings, operator: &dyn Operator) -> Result<(), ClientError> {
+    // A directory has neither policies nor such limits.
+    let Some(mut storage) = settings.storage.clone().filter(|storage| storage.kind != "file") else { return Ok(()) };
+    storage.options.entry("retry_deadline_ms".to_owned()).or_insert_with(|| PROOF_DEADLINE_MS.to_string());
+    let prefix = format!("{BACKUPS_PREFIX}{}/", settings.name);
+    let store = object::open(&storage, &prefix, Arc::default())?;
+    let key = format!("proof-{:016x}", random::number());
+    let warn = |error: ObjectError| {
+        operator.remark(&format!(
+            "warning: backups will fail unless the credentials may put, get, list and delete objects below {prefix}: \
+             {error}"
+        ));
+    };
+    if let Err(error) = store.put(&key, Bytes::from_static(b"a backup")).await {
+        warn(error);
+        return Ok(());
+    }
+    let read = store.get(&key).await.and(store.list("").await).map(drop);
+    let large = store.put(&key, vec![0x5a; BACKUP_OBJECT_BYTES].into()).await;
+    let deleted = store.delete(&key).await;
+    match large {
+        Err(error @ ObjectError::Refused(_)) if !error.is_full() => {
+            Err(ClientError::Object(format!("proof failed at step put a part of a backup: {error}")))
+        }
+        large => {
+            read.and(large).and(deleted).unwrap_or_else(warn);
+            Ok(())
+        }
+    }
 }
 
 async fn send(

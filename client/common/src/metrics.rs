@@ -104,7 +104,7 @@ fn describe() {
     describe_counter!(OBJECT_BYTES, "Bytes written to and read from the object store");
     describe_counter!(OBJECT_FAILURES, "Object store requests without an answer; most are retried");
     describe_counter!(OBJECT_EXPIRING, "Replies of the object store that say a lifecycle rule will delete the block");
-    describe_counter!(HEDGES, "Reads from the object store that were late, and were sent a second time");
+    describe_counter!(HEDGES, "Requests to the object store that were late, and were sent a second time");
     describe_counter!(AHEAD_BYTES, "Bytes that read-ahead has fetched from the object store or the cache on disk");
     describe_counter!(AHEAD_USED, "Those of the blocks, or parts of blocks, that a program has read afterwards");
     describe_counter!(AHEAD_WASTED, "Those that were dropped from memory unread");

@@ -12,13 +12,14 @@
 //! fsck.
 
 use super::mend::Mender;
+use super::unreadable::Unreadable;
 use crate::inspection::Inspection;
 use crate::objects::listing::{Listing, REQUESTS_MAX};
 use crate::spill::{Sortable, Spill, halves, joined};
 use crate::stale::ImportCheck;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::keys::{BlockName, slice_blocks};
-use holdfast_blocks::object::rates::Rate;
+use holdfast_blocks::object::{ObjectError, rates::Rate};
 use holdfast_blocks::{BlockError, Bucket, Flaw};
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
@@ -66,10 +67,22 @@ impl Scope<'_> {
 }
 
 /// Why a block cannot be read.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 enum Wrong {
     Flawed(Flaw),
     Archived,
+    /// The store answers other requests.
+    Unreadable(ObjectError),
+}
+
+impl Wrong {
+    fn why(&self) -> String {
+        match self {
+            Wrong::Flawed(flaw) => flaw.to_string(),
+            Wrong::Archived => "it is archived".to_owned(),
+            Wrong::Unreadable(error) => format!("the store cannot read it ({error})"),
+        }
+    }
 }
 
 /// Counts what was checked.
@@ -200,6 +213,7 @@ pub(super) struct ObjectCheck<'a> {
     seen: Option<BlockName>,
     good: Option<BlockName>,
     imports: ImportCheck,
+    unreadable: Unreadable,
     pub looked: Looked,
     pub found: Findings,
 }
@@ -226,6 +240,7 @@ impl<'a> ObjectCheck<'a> {
             seen: None,
             good: None,
             imports,
+            unreadable: Unreadable::default(),
             looked,
             found,
         }
@@ -319,14 +334,12 @@ impl<'a> ObjectCheck<'a> {
         seen.sort_by_key(|(job, _)| job.block);
         for (Job { places, block, .. }, wrong) in seen {
             self.looked.read_bytes += if self.scope.deep { block.len.into() } else { 0 };
-            let (why, remedy) = match wrong {
-                Some(Wrong::Flawed(flaw)) => (flaw.to_string(), None),
-                Some(Wrong::Archived) => ("it is archived".to_owned(), Some(ARCHIVE_REMEDY)),
-                None => {
-                    self.good = Some(block);
-                    continue;
-                }
+            let Some(wrong) = wrong else {
+                self.good = Some(block);
+                continue;
             };
+            let why = wrong.why();
+            let remedy = (wrong == Wrong::Archived).then_some(ARCHIVE_REMEDY);
             for place in places {
                 self.found.add((&block.key(), &why, remedy), place.ino, place.shown(block, self.volume.block_bytes));
             }
@@ -347,12 +360,14 @@ impl<'a> ObjectCheck<'a> {
     async fn look(&self, job: &mut Job) -> Result<Option<Wrong>, ClientError> {
         loop {
             let wrong = self.look_once(job).await?;
-            if let (Some(Wrong::Flawed(flaw)), Some(mender)) = (wrong, self.scope.mender)
+            if let (Some(wrong @ (Wrong::Flawed(_) | Wrong::Unreadable(_))), Some(mender)) = (&wrong, self.scope.mender)
                 && !job.places.is_empty()
-                && mender.mend(job.block, job.crc32c, flaw).await?
+                && mender.mend(job.block, job.crc32c, &wrong.why()).await?
             {
+                self.unreadable.count(false)?;
                 return Ok(None);
             }
+            self.unreadable.count(matches!(wrong, Some(Wrong::Unreadable(_))))?;
             let may_come = wrong == Some(Wrong::Flawed(Flaw::NotUploaded)) && !job.places.is_empty();
             if !may_come || self.scanned.elapsed() >= self.scope.staged_max {
                 return Ok(wrong);
@@ -362,10 +377,12 @@ impl<'a> ObjectCheck<'a> {
     }
 
     async fn look_once(&self, job: &mut Job) -> Result<Option<Wrong>, ClientError> {
-        let wrong = match self.scope.deep {
-            true => self.read(job).await?,
-            false if job.is_listed => self.peek(job.block).await?,
-            false => self.head(job.block).await?,
+        let wrong = match self.request(job).await {
+            Ok(wrong) => wrong,
+            Err(error) => match Unreadable::confirm(self.bucket(), job.block, error).await? {
+                Some(error) => Some(Wrong::Unreadable(error)),
+                None => self.request(job).await?,
+            },
         };
         if wrong.is_some() {
             for place in std::mem::take(&mut job.places) {
@@ -375,26 +392,34 @@ impl<'a> ObjectCheck<'a> {
         Ok(wrong)
     }
 
-    async fn head(&self, block: BlockName) -> Result<Option<Wrong>, ClientError> {
+    async fn request(&self, job: &Job) -> Result<Option<Wrong>, ObjectError> {
+        match self.scope.deep {
+            true => self.read(job).await,
+            false if job.is_listed => self.peek(job.block).await,
+            false => self.head(job.block).await,
+        }
+    }
+
+    async fn head(&self, block: BlockName) -> Result<Option<Wrong>, ObjectError> {
         flaw_of(self.bucket().size(block).await.map(|size| Flaw::check_size(block, size)))
     }
 
     /// Reads one byte, which needs no key.
-    async fn peek(&self, block: BlockName) -> Result<Option<Wrong>, ClientError> {
+    async fn peek(&self, block: BlockName) -> Result<Option<Wrong>, ObjectError> {
         let bucket = self.bucket();
         let read = bucket.objects().get_range(&bucket.key(block), 0..1).await;
         flaw_of(read.map(|_| Ok(())).map_err(|error| BlockError::of(block, error)))
     }
 
     /// Reads a damaged block twice: the damage may have happened on the way, while the object itself is good.
-    async fn read(&self, job: &Job) -> Result<Option<Wrong>, ClientError> {
+    async fn read(&self, job: &Job) -> Result<Option<Wrong>, ObjectError> {
         match self.read_once(job).await? {
             Some(_) => self.read_once(job).await,
             None => Ok(None),
         }
     }
 
-    async fn read_once(&self, job: &Job) -> Result<Option<Wrong>, ClientError> {
+    async fn read_once(&self, job: &Job) -> Result<Option<Wrong>, ObjectError> {
         if let Some(rate) = self.scope.scrub_rate {
             rate.wait(job.block.len.max(OBJECT_BYTES_MIN).into()).await;
         }
@@ -415,12 +440,12 @@ impl<'a> ObjectCheck<'a> {
 }
 
 /// What a look at a block has found. None: it is sound.
-fn flaw_of(looked: Result<Result<(), Flaw>, BlockError>) -> Result<Option<Wrong>, ClientError> {
+fn flaw_of(looked: Result<Result<(), Flaw>, BlockError>) -> Result<Option<Wrong>, ObjectError> {
     match looked {
         Ok(Ok(())) => Ok(None),
         Ok(Err(flaw)) | Err(BlockError::Flawed(_, flaw)) => Ok(Some(Wrong::Flawed(flaw))),
         Err(BlockError::Store(error)) if error.is_archived() => Ok(Some(Wrong::Archived)),
-        Err(BlockError::Store(error)) => Err(error.into()),
+        Err(BlockError::Store(error)) => Err(error),
     }
 }
 

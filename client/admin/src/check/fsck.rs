@@ -59,6 +59,7 @@ pub async fn examine(volume: &Inspection<'_>, options: Options) -> Result<Report
     let mender = replicas.mender_of_home();
     let scope = Scope { deep: options.deep, mender: options.repair.then_some(&mender), ..Scope::default() };
     check_all(volume, scope, &mut report).await?;
+    record::warn_of_versions(volume, volume.operator);
     Box::pin(replicas.check(options.deep, options.repair)).await?;
     report.repaired.extend(mender.repairs().into_iter().chain(replicas.repaired));
     report.damages.extend(replicas.found.damages);
@@ -77,6 +78,7 @@ pub(crate) async fn check_all(
     scope: Scope<'_>,
     report: &mut Report,
 ) -> Result<(), ClientError> {
+    volume.bucket.objects().read_bucket_settings().await;
     let found = waiting::check(&volume.upkeep, volume.operator).await?;
     (report.index, report.left_count, report.left) = (found.index, found.count, found.findings);
     check_objects(volume, scope, report).await

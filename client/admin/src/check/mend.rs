@@ -1,8 +1,9 @@
 //! Mends the objects of one bucket from the other buckets of the volume. Only a verified copy replaces an object.
 
+use super::unreadable::store_answers;
 use holdfast_blocks::keys::BlockName;
 use holdfast_blocks::object::ObjectStore;
-use holdfast_blocks::{BlockError, Bucket, Flaw};
+use holdfast_blocks::{BlockError, Bucket};
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 use std::sync::Arc;
@@ -35,11 +36,12 @@ impl Mender {
     }
 
     /// False: no other bucket has a sound copy.
-    pub async fn mend(&self, block: BlockName, crc32c: Option<u32>, flaw: Flaw) -> Result<bool, ClientError> {
+    pub async fn mend(&self, block: BlockName, crc32c: Option<u32>, flaw: &str) -> Result<bool, ClientError> {
         for source in &self.sources {
             let object = match source.bucket.get_stored(block, crc32c).await {
                 Err(BlockError::Flawed(..)) => continue,
                 Err(BlockError::Store(error)) if error.is_archived() => continue,
+                Err(BlockError::Store(_)) if store_answers(&source.bucket).await => continue,
                 object => object?,
             };
             self.target.store.put(&source.bucket.key(block), object).await?;

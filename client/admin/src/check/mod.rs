@@ -8,3 +8,4 @@ pub(crate) mod mentions;
 #[doc(hidden)]
 pub mod record;
 mod replicas;
+mod unreadable;

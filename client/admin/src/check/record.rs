@@ -1,7 +1,8 @@
 //! What the cluster remembers of a check. One that an operator runs by hand counts like one of `holdfast upkeep`.
 
 use crate::inspection::Inspection;
-use holdfast_blocks::object::DELETES_BY_AGE;
+use crate::operator::Operator;
+use holdfast_blocks::object::{DELETES_BY_AGE, KEEPS_VERSIONS};
 use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::verify::{Agreement, Verified};
@@ -14,6 +15,13 @@ pub type Finding = Option<String>;
 /// The lifecycle rule that the replies of the store have shown so far.
 pub(crate) fn of_bucket(volume: &Inspection<'_>) -> Finding {
     volume.bucket.objects().warnings().into_iter().find(|warning| warning == DELETES_BY_AGE)
+}
+
+/// Versioning costs money and loses nothing, so it is a warning and no finding.
+pub(crate) fn warn_of_versions(volume: &Inspection<'_>, operator: &dyn Operator) {
+    if volume.bucket.objects().warnings().iter().any(|warning| warning == KEEPS_VERSIONS) {
+        operator.remark(&format!("warning: {}: {KEEPS_VERSIONS}", volume.settings.name));
+    }
 }
 
 /// # Errors

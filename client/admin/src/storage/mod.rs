@@ -15,7 +15,7 @@ use holdfast_proto::pb;
 use std::sync::Arc;
 
 /// How long each step of the store's test is retried, unless the volume's settings say otherwise.
-const PROOF_DEADLINE_MS: u64 = 10_000;
+pub(crate) const PROOF_DEADLINE_MS: u64 = 10_000;
 
 /// Where the objects of a volume are, as it was typed.
 #[derive(Clone, Debug, Default)]
@@ -147,6 +147,7 @@ pub async fn prove(settings: &pb::VolumeSettings, operator: &dyn Operator) -> Re
     let prefix = holdfast_blocks::keys::volume_prefix(settings);
     let store = object::open(&storage, &prefix, Arc::default())?;
     object::prove(&*store, settings.block_size).await?;
+    store.read_bucket_settings().await;
     for warning in store.warnings() {
         operator.remark(&format!("warning: {warning}"));
     }

@@ -229,7 +229,7 @@ async fn take(
     while at < until
         && let Some(piece) = pieces.try_next().await?
     {
-        progress.moved();
+        progress.received(piece.len());
         let inside = |offset: u64| offset.saturating_sub(at).min(piece.len() as u64) as usize;
         bytes.extend_from_slice(&piece[inside(wanted.start)..inside(wanted.end)]);
         at = at.saturating_add(piece.len() as u64);

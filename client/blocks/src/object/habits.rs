@@ -1,12 +1,20 @@
 //! What a store does with objects besides keeping them, as far as its replies tell. Old versions cost money, and a rule
 //! that deletes objects by their age destroys files.
 
+use super::rules::{Lifecycle, RulesReader};
 use holdfast_common::metrics::OBJECT_EXPIRING;
 use object_store::HeaderMap;
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
 
 pub const DELETES_BY_AGE: &str =
     "a lifecycle rule of the bucket deletes objects by their age, so files will lose their contents: remove the rule";
+pub const KEEPS_VERSIONS: &str = "the bucket keeps old versions, so removed files still cost money: switch versioning \
+                                  off, or delete noncurrent versions with a lifecycle rule";
+/// While replies announce an expiry, the lifecycle rules are read again after this time.
+const RULES_VALID_FOR: Duration = Duration::from_secs(60);
 /// Headers in which a store says when it will delete an object.
 const EXPIRATIONS: [&str; 2] = ["x-amz-expiration", "x-goog-expiration"];
 const IGNORES_RANGES: &str =
@@ -24,6 +32,12 @@ pub struct Habits {
     refuses_bulk_deletes: AtomicBool,
     /// Replies that have asked to slow down.
     busy: AtomicU64,
+    /// With what the keys of all blocks begin with.
+    rules_reader: Mutex<Option<(Arc<RulesReader>, String)>>,
+    /// When the rules were last requested. Locked during the request.
+    rules_requested: tokio::sync::Mutex<Option<Instant>>,
+    /// The rules as they were last read. They count more than the headers of replies.
+    lifecycle: Mutex<Option<Lifecycle>>,
 }
 
 fn expires(headers: &HeaderMap) -> bool {
@@ -35,11 +49,43 @@ impl Habits {
         self.has_blocks.store(true, Relaxed);
     }
 
+    pub fn has_blocks(&self) -> bool {
+        self.has_blocks.load(Relaxed)
+    }
+
+    pub fn read_settings_with(&self, reader: RulesReader, blocks: String) {
+        *self.rules_reader.lock() = Some((Arc::new(reader), blocks));
+    }
+
+    /// Reads the lifecycle rules and the versioning, where that is possible.
+    pub async fn read_settings(&self) {
+        self.read_rules().await;
+        let Some((reader, _)) = self.rules_reader.lock().clone() else { return };
+        if let Some(is_versioned) = reader.is_versioned().await {
+            self.keeps_versions.fetch_or(is_versioned, Relaxed);
+        }
+    }
+
+    async fn read_rules(&self) {
+        let Some((reader, blocks)) = self.rules_reader.lock().clone() else { return };
+        let mut requested = self.rules_requested.lock().await;
+        if requested.is_none_or(|requested| requested.elapsed() >= RULES_VALID_FOR) {
+            *requested = Some(Instant::now());
+            if let Some(found) = reader.lifecycle(&blocks).await {
+                *self.lifecycle.lock() = Some(found);
+            }
+        }
+    }
+
     /// Tells the log and the metrics if a reply says that a block will be deleted. A rule may be added at any time.
-    pub fn warn_if_block_expires(&self, path: &str, headers: &HeaderMap) {
+    pub async fn warn_if_block_expires(&self, path: &str, headers: &HeaderMap) {
         // Google's paths have their slashes encoded.
         let is_block = || self.has_blocks.load(Relaxed) && path.replace("%2F", "/").contains("/chunks/");
-        if expires(headers) && is_block() {
+        if !(expires(headers) && is_block()) {
+            return;
+        }
+        self.read_rules().await;
+        if self.loses_objects() {
             metrics::counter!(OBJECT_EXPIRING).increment(1);
             if !self.has_warned.swap(true, Relaxed) {
                 tracing::warn!("{DELETES_BY_AGE}");
@@ -93,26 +139,24 @@ impl Habits {
     }
 
     pub fn loses_objects(&self) -> bool {
-        self.deletes_by_age.load(Relaxed)
+        let lifecycle = *self.lifecycle.lock();
+        lifecycle.map_or(self.deletes_by_age.load(Relaxed), |rules| rules.deletes_current)
     }
 
     /// One sentence for each habit.
     pub fn warnings(&self) -> Vec<String> {
+        let deletes_versions = self.lifecycle.lock().is_some_and(|rules| rules.deletes_noncurrent);
         let told = [
-            (&self.deletes_by_age, DELETES_BY_AGE),
+            (self.loses_objects(), DELETES_BY_AGE),
+            (self.keeps_versions.load(Relaxed) && !deletes_versions, KEEPS_VERSIONS),
             (
-                &self.keeps_versions,
-                "the bucket keeps old versions, so removed files still cost money: switch versioning off, or delete \
-                 noncurrent versions with a lifecycle rule",
-            ),
-            (
-                &self.keeps_deleted,
+                self.keeps_deleted.load(Relaxed),
                 "the store keeps deleted objects for some days (soft delete), and they cost money as before: switch \
                  that off",
             ),
-            (&self.ignores_ranges, IGNORES_RANGES),
+            (self.ignores_ranges.load(Relaxed), IGNORES_RANGES),
         ];
-        told.iter().filter(|(seen, _)| seen.load(Relaxed)).map(|(_, text)| (*text).to_owned()).collect()
+        told.iter().filter(|(is_seen, _)| *is_seen).map(|(_, text)| (*text).to_owned()).collect()
     }
 }
 

@@ -2,8 +2,10 @@
 
 use super::machine;
 use super::renewal::patient;
+use super::rules::RulesReader;
 use super::settings::{BucketUrl, MACHINE, Opened, Settings, bucket_url};
 use super::wire::CONNECT_MAX;
+use super::witness::Witness;
 use crate::codec::base64;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::text_file;
@@ -50,12 +52,15 @@ fn s3(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     let place = bucket_url(url, "s3")?;
     let builder =
         if settings.flag(MACHINE)? { machine::s3(settings, place.endpoint.as_deref())? } else { machine::plain_s3() };
+    let region = settings.get("region").unwrap_or("us-east-1");
+    let bucket_url = s3_bucket_url(&builder, &place, region, settings.flag("virtual_hosted")?);
+    let witness = Witness::of_bucket(&bucket_url);
     let mut builder = builder
         .with_client_options(client_options())
-        .with_http_connector(settings.connector.clone())
+        .with_http_connector(settings.connector_to(witness))
         .with_retry(no_retry())
         .with_bucket_name(&place.bucket)
-        .with_region(settings.get("region").unwrap_or("us-east-1"))
+        .with_region(region)
         .with_allow_http(plain_http(place.endpoint.as_deref()))
         .with_virtual_hosted_style_request(settings.flag("virtual_hosted")?)
         .with_skip_signature(settings.flag("skip_signature")?)
@@ -96,7 +101,24 @@ fn s3(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
         true => None,
         false => Some(Arc::new(build(builder.clone().with_disable_bulk_delete(false))?)),
     };
-    Ok(Opened { bulk, ..Opened::with_pages(build(builder)?, place.path) })
+    let bucket = build(builder)?;
+    let reader = RulesReader { url: bucket_url, region: region.to_owned(), credentials: bucket.credentials().clone() };
+    let rules = (!settings.flag("skip_signature")?).then_some(reader);
+    Ok(Opened { bulk, rules, ..Opened::with_pages(bucket, place.path) })
+}
+
+/// Where requests about the bucket itself go. `builder` may have an endpoint from the machine's settings.
+fn s3_bucket_url(builder: &AmazonS3Builder, place: &BucketUrl, region: &str, is_in_host: bool) -> String {
+    let of_machine = builder.get_config_value(&AmazonS3ConfigKey::S3Endpoint);
+    let endpoint =
+        of_machine.or(place.endpoint.clone()).or_else(|| builder.get_config_value(&AmazonS3ConfigKey::Endpoint));
+    let bucket = &place.bucket;
+    match (endpoint.as_deref().map(|endpoint| endpoint.trim_end_matches('/')), is_in_host) {
+        (Some(endpoint), true) => endpoint.to_owned(),
+        (Some(endpoint), false) => format!("{endpoint}/{bucket}"),
+        (None, true) => format!("https://{bucket}.s3.{region}.amazonaws.com"),
+        (None, false) => format!("https://s3.{region}.amazonaws.com/{bucket}"),
+    }
 }
 
 /// Crate object_store panics if it cannot put one of these into a header. They may come from the environment.
@@ -136,7 +158,7 @@ fn gs(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     let place = bucket_url(url, "gs")?;
     let mut builder = GoogleCloudStorageBuilder::new()
         .with_client_options(paid_by(settings)?.with_allow_http(plain_http(place.endpoint.as_deref())))
-        .with_http_connector(settings.connector.clone())
+        .with_http_connector(settings.connector_to(place.witness()))
         .with_retry(no_retry())
         .with_bucket_name(&place.bucket);
     if settings.flag("skip_signature")? {
@@ -192,7 +214,7 @@ fn azure(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     };
     let mut builder = builder
         .with_client_options(client_options().with_allow_http(plain_http(place.endpoint.as_deref())))
-        .with_http_connector(settings.connector.clone())
+        .with_http_connector(settings.connector_to(place.witness()))
         .with_retry(no_retry())
         .with_account(account)
         .with_container_name(&place.bucket);
@@ -234,7 +256,7 @@ fn webdav(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     let bucket = HttpBuilder::new()
         .with_url(url)
         .with_client_options(options)
-        .with_http_connector(settings.connector.clone())
+        .with_http_connector(settings.connector_to(Witness::of_collection(url)))
         .with_retry(no_retry())
         .build()
         .map_err(|error| settings.unusable(&error))?;

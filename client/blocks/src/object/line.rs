@@ -1,13 +1,15 @@
 //! Line: who may send a request to the store now. A program's own request goes at once. A guess waits until places and
 //! bandwidth are spare, or until a program wants its bytes. So no program waits behind a guess.
 
-use super::pace::Pace;
+use super::ObjectError;
+use super::pace::{Direction, Late, Pace};
+use super::pool::Attempt;
+use super::progress::Progress;
 use super::rates::Rate;
-use super::{ObjectError, pool};
-use bytes::Bytes;
 use holdfast_common::metrics::HEDGES;
 use parking_lot::Mutex;
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
@@ -101,40 +103,52 @@ impl Line {
         answer
     }
 
-    /// One attempt to read about `len` bytes. If a program waits for it much longer than usual, the request is sent a
+    /// One attempt to move about `len` bytes. If a program waits for it much longer than usual, the request is sent a
     /// second time, on a new connection, and the first answer counts.
-    pub async fn hedged<F>(
+    pub async fn hedged<T, F>(
         &self,
         (places, rate): (&Semaphore, &Rate),
+        direction: Direction,
         len: u64,
         request: impl Fn() -> F,
-    ) -> Result<Bytes, ObjectError>
+    ) -> Result<T, ObjectError>
     where
-        F: Future<Output = Result<Bytes, ObjectError>>,
+        F: Future<Output = Result<T, ObjectError>>,
     {
-        let (start, patience) = (Instant::now(), self.pace.lock().patience(len));
+        let start = Instant::now();
+        let late = self.pace.lock().late(direction, len);
         let second = async {
-            tokio::time::sleep(patience?).await;
+            match late {
+                Late::After(time) => tokio::time::sleep(time).await,
+                Late::IdleFor(time) => Progress::current().until_idle_for(time).await,
+            }
             wanted().await;
             let _place = places.try_acquire().ok()?;
             self.pace.lock().take_hedge(self.began.elapsed()).then_some(())?;
             rate.take_spare(len).ok()?;
             metrics::counter!(HEDGES).increment(1);
-            self.attempt(pool::attempt(false, request())).await.ok()
+            Attempt::current().report(false);
+            // A second body that gets stuck must not count as the first one, which would get more time for that.
+            let progress = if direction == Direction::Put { Arc::default() } else { Progress::current() };
+            let hedge = Attempt::new(false);
+            let answer = hedge.clone().scope(progress.scope(self.attempt(request()))).await.ok();
+            hedge.report(answer.is_some());
+            answer
         };
-        let bytes = tokio::select! {
+        let answer = tokio::select! {
             biased;
             first = request() => first?,
-            Some(bytes) = second => bytes,
+            Some(answer) = second => answer,
         };
-        self.pace.lock().measured(len, start.elapsed());
-        Ok(bytes)
+        self.pace.lock().measured(direction, len, start.elapsed());
+        Ok(answer)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use bytes::Bytes;
     use futures::FutureExt;
     use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
@@ -174,7 +188,7 @@ mod tests {
                 tokio::time::sleep(time).map(|()| Ok(Bytes::new()))
             };
             let start = Instant::now();
-            line.hedged((&places, &rate), 1000, request).await.expect("reads");
+            line.hedged((&places, &rate), Direction::Read, 1000, request).await.expect("reads");
             start.elapsed()
         };
         for _ in 0..200 {
@@ -183,5 +197,30 @@ mod tests {
         assert_eq!(sent.swap(0, Relaxed), 201);
         futures::future::join_all((0..200).map(|_| read(|_| true))).await;
         assert!(sent.load(Relaxed) <= 210);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_first_request_is_sent_again_if_it_hangs_and_not_if_it_moves() {
+        let places = Semaphore::new(8);
+        for direction in [Direction::Read, Direction::Put] {
+            for (moves, sent_count) in [(false, 2), (true, 1)] {
+                let line = Line::new(8);
+                let sent = AtomicU32::new(0);
+                let request = || async {
+                    let seconds = if sent.fetch_add(1, Relaxed) == 0 { 10 } else { 0 };
+                    for _ in 0..seconds {
+                        tokio::time::sleep(Duration::from_secs(1)).await;
+                        if moves {
+                            Progress::current().moved();
+                        }
+                    }
+                    Ok(())
+                };
+                let rate = Rate::default();
+                let hedged = line.hedged((&places, &rate), direction, 1000, request);
+                assert_eq!(Arc::new(Progress::default()).scope(hedged).await, Ok(()));
+                assert_eq!(sent.load(Relaxed), sent_count, "{direction:?}");
+            }
+        }
     }
 }

@@ -9,6 +9,7 @@ use std::fmt::Debug;
 use std::ops::Range;
 use std::time::Duration;
 
+mod addresses;
 mod answers;
 pub mod export;
 #[doc(hidden)]
@@ -29,12 +30,14 @@ mod progress;
 mod prove;
 mod puts;
 pub mod rates;
+mod refusals;
 mod refusing;
 mod remote;
 mod renewal;
 pub mod retry;
 #[doc(hidden)]
 pub mod rotation;
+mod rules;
 mod settings;
 pub mod source;
 #[doc(hidden)]
@@ -43,10 +46,11 @@ mod uploads;
 mod verdict;
 mod verify;
 mod wire;
+mod witness;
 
 pub use crate::body::Body;
 #[doc(hidden)]
-pub use habits::DELETES_BY_AGE;
+pub use habits::{DELETES_BY_AGE, KEEPS_VERSIONS};
 pub(crate) use line::as_guess;
 pub use local::LocalStore;
 #[doc(hidden)]
@@ -58,6 +62,8 @@ pub use open::{open, with_bucket_in_host};
 pub use progress::moves;
 pub use prove::prove;
 pub use refusing::refusing;
+#[doc(hidden)]
+pub use remote::misspelled_folder;
 pub use settings::MACHINE;
 
 /// Why an object operation failed, after the retries that this layer does.
@@ -80,10 +86,7 @@ impl ObjectError {
     /// Whether a put was refused because a disk or the bucket's quota is full.
     #[doc(hidden)]
     pub fn is_full(&self) -> bool {
-        // ENOSPC and EDQUOT; WebDAV and MinIO; quotas of Ceph and MinIO; Backblaze.
-        let signs =
-            ["(os error 28)", "(os error 122)", "507 Insufficient Storage", "QuotaExceeded", "storage cap exceeded"];
-        matches!(self, ObjectError::Refused(why) if signs.iter().any(|sign| why.contains(sign)))
+        matches!(self, ObjectError::Refused(why) if verdict::says_full(why))
     }
 
     /// Whether S3 or Azure has refused a read, because the object is in an archive.
@@ -171,6 +174,12 @@ pub trait ObjectStore: Debug + Send + Sync + 'static {
     fn warnings(&self) -> Vec<String> {
         Vec::new()
     }
+    /// Reads the bucket's lifecycle rules and versioning for `warnings`, where the store and the keys allow that.
+    #[doc(hidden)]
+    async fn read_bucket_settings(&self) {}
+    /// Retries refusals from the first request on, as if the store had served one. A mount loses data if it gives up.
+    #[doc(hidden)]
+    fn trust_settings(&self) {}
     /// Creates the place for the volume's objects, if the store needs one. Only for new volumes and backups: if the
     /// place of an existing volume is missing, that is an error, and must not be repaired silently.
     async fn prepare(&self) -> Result<(), ObjectError> {

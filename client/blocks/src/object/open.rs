@@ -23,6 +23,7 @@
 
 use super::habits::Habits;
 use super::rates::Rates;
+use super::refusals::Refusals;
 use super::retry::{RetryPolicy, RetryStore};
 use super::rotation::Rotation;
 use super::settings::{BucketUrl, Settings, bucket_url};
@@ -58,7 +59,7 @@ pub fn open_rotating(
     rates: Arc<Rates>,
     rotation: Option<&Arc<Rotation>>,
 ) -> Result<Arc<dyn ObjectStore>, ClientError> {
-    open_watched(storage, prefix, rates, rotation).map(|(store, _)| store)
+    open_watched(storage, prefix, rates, rotation, Refusals::doubted()).map(|(store, _)| store)
 }
 
 /// The same, with what the store's replies will tell.
@@ -67,6 +68,7 @@ pub(super) fn open_watched(
     prefix: &str,
     rates: Arc<Rates>,
     rotation: Option<&Arc<Rotation>>,
+    refusals: Refusals,
 ) -> Result<(Arc<dyn ObjectStore>, Arc<Habits>), ClientError> {
     let (settings, requests_max) = settings_of(storage)?;
     let backend: Arc<dyn ObjectStore> = match storage.kind.as_str() {
@@ -83,7 +85,13 @@ pub(super) fn open_watched(
         false => backend,
     };
     let store = RetryStore::new(backend, settings.connector.policy, requests_max).with_rates(rates);
-    Ok((Arc::new(store), settings.connector.habits))
+    let habits = settings.connector.habits;
+    let store = match storage.kind.as_str() {
+        "file" => store,
+        // Some WebDAV servers write into the file itself.
+        kind => store.of_server(habits.clone(), refusals, kind != "webdav"),
+    };
+    Ok((Arc::new(store), habits))
 }
 
 /// The settings with their retries, and the number of requests in flight.

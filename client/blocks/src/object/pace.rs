@@ -11,9 +11,31 @@ const CALM_AFTER: Duration = Duration::from_secs(30);
 /// A read is late after so many times the usual time, and not before `LATE_MIN`.
 const LATE_FACTOR: u32 = 4;
 const LATE_MIN: Duration = Duration::from_millis(150);
-/// So many reads earn one second request, and so many of those can be saved up.
-const READS_A_HEDGE: u32 = 25;
+/// A put is late when nothing has moved for the same multiple, and at least for this time. Stores sync, so puts vary.
+const PUT_LATE_MIN: Duration = Duration::from_secs(1);
+/// Before a request of its size was measured, one is late when nothing has moved for this time. A put also gets time
+/// for the bytes in the connection's buffers.
+const UNMEASURED_LATE: Duration = Duration::from_secs(2);
+const UNMEASURED_BYTES_PER_S: u64 = 1 << 20;
+/// So many requests earn one hedge. A new client has some hedges, and a limited number can be saved up.
+const REQUESTS_A_HEDGE: u32 = 25;
+const HEDGES_FIRST: u32 = 4;
 const HEDGES_MAX: u32 = 8;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    Read,
+    Put,
+}
+
+/// When a request is late.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Late {
+    /// So long after it was sent.
+    After(Duration),
+    /// When no byte has moved for so long. A second copy would only slow down a transfer on a slow line.
+    IdleFor(Duration),
+}
 
 #[derive(Clone, Copy, Debug)]
 struct Times {
@@ -32,8 +54,9 @@ pub struct Pace {
     guesses_below_max: f64,
     slowed_at: Option<Duration>,
     times: [Option<Times>; CLASSES],
-    /// Reads that have not paid for a second request yet.
-    reads: u32,
+    put_times: [Option<Times>; CLASSES],
+    /// Requests that have not paid for a hedge yet.
+    credit: u32,
 }
 
 fn class(len: u64) -> usize {
@@ -45,7 +68,15 @@ impl Pace {
     pub fn new(requests_max: usize) -> Pace {
         let most = (requests_max as f64 * 0.75).floor().max(1.0);
         let times = [None; CLASSES];
-        Pace { under_way: 0, guesses_below: most, guesses_below_max: most, slowed_at: None, times, reads: 0 }
+        Pace {
+            under_way: 0,
+            guesses_below: most,
+            guesses_below_max: most,
+            slowed_at: None,
+            times,
+            put_times: times,
+            credit: HEDGES_FIRST * REQUESTS_A_HEDGE,
+        }
     }
 
     pub fn has_spare_place(&self) -> bool {
@@ -65,11 +96,12 @@ impl Pace {
         self.guesses_below = (self.guesses_below + 0.25 / self.guesses_below).min(self.guesses_below_max);
     }
 
-    pub fn measured(&mut self, len: u64, took: Duration) {
-        let times = self.times[class(len)].get_or_insert(Times { usual: took, best: took });
+    pub fn measured(&mut self, direction: Direction, len: u64, took: Duration) {
+        let classes = if direction == Direction::Read { &mut self.times } else { &mut self.put_times };
+        let times = classes[class(len)].get_or_insert(Times { usual: took, best: took });
         times.usual = (times.usual * 15 + took) / 16;
         times.best = if took < times.best { (times.best + took) / 2 } else { (times.best * 255 + took) / 256 };
-        self.reads = (self.reads + 1).min(READS_A_HEDGE * HEDGES_MAX);
+        self.credit = (self.credit + 1).min(REQUESTS_A_HEDGE * HEDGES_MAX);
     }
 
     /// How long a read of `len` bytes takes on a free line. None: no such read was made.
@@ -77,15 +109,24 @@ impl Pace {
         self.times[class(len)].map(|times| times.best)
     }
 
-    /// When such a read is late. A size that was not read yet goes by the next larger one.
-    pub fn patience(&self, len: u64) -> Option<Duration> {
-        self.times[class(len)..].iter().flatten().next().map(|times| (times.usual * LATE_FACTOR).max(LATE_MIN))
+    /// A size that was not measured yet goes by the next larger one.
+    pub fn late(&self, direction: Direction, len: u64) -> Late {
+        let classes = if direction == Direction::Read { &self.times } else { &self.put_times };
+        let patience = classes[class(len)..].iter().flatten().next().map(|times| times.usual * LATE_FACTOR);
+        match (direction, patience) {
+            (Direction::Read, Some(patience)) => Late::After(patience.max(LATE_MIN)),
+            (Direction::Read, None) => Late::IdleFor(UNMEASURED_LATE),
+            (Direction::Put, Some(patience)) => Late::IdleFor(patience.max(PUT_LATE_MIN)),
+            (Direction::Put, None) => {
+                Late::IdleFor(UNMEASURED_LATE + Duration::from_secs(len / UNMEASURED_BYTES_PER_S))
+            }
+        }
     }
 
-    /// Whether a late read may be sent again.
+    /// Whether a late request may be sent again.
     pub fn take_hedge(&mut self, now: Duration) -> bool {
-        let may = self.reads >= READS_A_HEDGE && self.slowed_at.is_none_or(|at| now >= at + CALM_AFTER);
-        self.reads -= if may { READS_A_HEDGE } else { 0 };
+        let may = self.credit >= REQUESTS_A_HEDGE && self.slowed_at.is_none_or(|at| now >= at + CALM_AFTER);
+        self.credit -= if may { REQUESTS_A_HEDGE } else { 0 };
         may
     }
 }
@@ -105,7 +146,7 @@ mod tests {
     #[test]
     fn a_busy_store_gets_half_the_requests_until_it_has_served_many() {
         let mut pace = Pace::new(64);
-        (0..100).for_each(|_| pace.measured(1, Duration::from_millis(20)));
+        (0..100).for_each(|_| pace.measured(Direction::Read, 1, Duration::from_millis(20)));
         assert_eq!(fill(&mut pace), 48);
         (0..30).for_each(|_| pace.slow_down(Duration::ZERO));
         assert_eq!(fill(&mut pace), 24);
@@ -119,8 +160,8 @@ mod tests {
     #[test]
     fn the_time_of_a_read_goes_by_its_size_and_not_by_our_own_queue() {
         let mut pace = Pace::new(64);
-        pace.measured(4 << 20, Duration::from_millis(60));
-        (0..20).for_each(|_| pace.measured(4 << 20, Duration::from_millis(200)));
+        pace.measured(Direction::Read, 4 << 20, Duration::from_millis(60));
+        (0..20).for_each(|_| pace.measured(Direction::Read, 4 << 20, Duration::from_millis(200)));
         assert!(pace.best(4 << 20).is_some_and(|best| best < Duration::from_millis(80)));
         assert_eq!(pace.best(4096), None);
     }

@@ -1,6 +1,8 @@
 //! Pool: which connection a request gets. Idle connections can all be dead at once, behind a load balancer or a NAT,
-//! while new ones work. So a retry or a hedge gets a new connection, and silence discards all idle ones.
+//! while new ones work. So a retry or a hedge gets a new connection, and silence discards all idle ones. If the store's
+//! name has several addresses, a retry also goes to another one.
 
+use super::addresses::{LANES_MAX, Lanes, Resolver};
 use super::progress::Progress;
 use parking_lot::Mutex;
 use std::fmt;
@@ -8,27 +10,57 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 tokio::task_local! {
-    static IS_REPEAT: bool;
+    static ATTEMPT: Arc<Attempt>;
 }
 
-fn is_repeat() -> bool {
-    IS_REPEAT.try_with(|is_repeat| *is_repeat).unwrap_or_default()
+/// One attempt of an operation, or its hedge.
+#[derive(Default)]
+pub struct Attempt {
+    /// Its requests get new connections.
+    is_repeat: bool,
+    /// The lane of its last request.
+    lane: Mutex<Option<(Arc<Lanes>, usize)>>,
 }
 
-/// Runs an attempt. Unless it is the first one, its requests get new connections.
-pub fn attempt<F: Future>(is_first: bool, attempt: F) -> impl Future<Output = F::Output> {
-    IS_REPEAT.scope(!is_first || is_repeat(), attempt)
+impl Attempt {
+    pub fn new(is_first: bool) -> Arc<Attempt> {
+        Arc::new(Attempt { is_repeat: !is_first || Attempt::current().is_repeat, lane: Mutex::default() })
+    }
+
+    /// That of this task.
+    pub fn current() -> Arc<Attempt> {
+        ATTEMPT.try_with(Arc::clone).unwrap_or_default()
+    }
+
+    pub fn scope<F: Future>(self: Arc<Self>, requests: F) -> impl Future<Output = F::Output> {
+        ATTEMPT.scope(self, requests)
+    }
+
+    /// Tells the pool whether the address has answered. Only the first report about a request counts.
+    pub fn report(&self, is_sound: bool) {
+        if let Some((lanes, lane)) = self.lane.lock().take() {
+            lanes.report(lane, is_sound);
+        }
+    }
 }
 
-/// Makes an HTTP client that keeps at most so many idle connections.
-type Make<C> = Box<dyn Fn(usize) -> Result<C, String> + Send + Sync>;
+/// Makes an HTTP client that keeps at most so many idle connections, and looks up names with this resolver.
+type Make<C> = Box<dyn Fn(usize, Arc<Resolver>) -> Result<C, String> + Send + Sync>;
+
+/// The clients of one lane. They are made at their first use, because each client loads the certificates.
+struct Clients<C> {
+    /// The client that keeps connections, and whether one of them has gone silent.
+    usual: Option<(C, Arc<AtomicBool>)>,
+    /// The client that keeps none.
+    single_use: Option<C>,
+}
 
 pub struct Pool<C> {
     make: Make<C>,
-    /// The client that keeps connections, and whether one of them has gone silent.
-    usual: Mutex<(C, Arc<AtomicBool>)>,
-    /// The client that keeps none. Made at the first retry, because each client loads the certificates.
-    single_use: Mutex<Option<C>>,
+    lanes: Arc<Lanes>,
+    clients: [Mutex<Clients<C>>; LANES_MAX],
+    /// Serves while no new client can be made.
+    fallback: Mutex<C>,
 }
 
 impl<C> fmt::Debug for Pool<C> {
@@ -38,28 +70,40 @@ impl<C> fmt::Debug for Pool<C> {
 }
 
 impl<C: Clone> Pool<C> {
-    pub fn new(make: impl Fn(usize) -> Result<C, String> + Send + Sync + 'static) -> Result<Pool<C>, String> {
-        let usual = Mutex::new((make(usize::MAX)?, Arc::default()));
-        Ok(Pool { make: Box::new(make), usual, single_use: Mutex::default() })
+    pub fn new(
+        make: impl Fn(usize, Arc<Resolver>) -> Result<C, String> + Send + Sync + 'static,
+    ) -> Result<Pool<C>, String> {
+        let lanes = Arc::new(Lanes::default());
+        let first = make(usize::MAX, lanes.resolver(0))?;
+        let clients = std::array::from_fn(|lane| {
+            let usual = (lane == 0).then(|| (first.clone(), Arc::default()));
+            Mutex::new(Clients { usual, single_use: None })
+        });
+        Ok(Pool { make: Box::new(make), lanes, clients, fallback: Mutex::new(first) })
     }
 
-    /// The client for this task's request. While no new client can be made, the old one serves.
+    /// The client for this task's request.
     pub fn client(&self) -> C {
-        if is_repeat() {
-            let mut single_use = self.single_use.lock();
-            *single_use = single_use.take().or_else(|| (self.make)(0).ok());
-            if let Some(client) = &*single_use {
+        let attempt = Attempt::current();
+        let lane = self.lanes.choose(attempt.is_repeat);
+        *attempt.lane.lock() = Some((self.lanes.clone(), lane));
+        let make = |idle_max| (self.make)(idle_max, self.lanes.resolver(lane)).ok();
+        let mut clients = self.clients[lane].lock();
+        if attempt.is_repeat {
+            clients.single_use = clients.single_use.take().or_else(|| make(0));
+            if let Some(client) = &clients.single_use {
                 return client.clone();
             }
         }
-        let mut usual = self.usual.lock();
-        if usual.1.load(Relaxed)
-            && let Ok(client) = (self.make)(usize::MAX)
+        if clients.usual.as_ref().is_none_or(|(_, is_silent)| is_silent.load(Relaxed))
+            && let Some(client) = make(usize::MAX)
         {
-            *usual = (client, Arc::default());
+            *self.fallback.lock() = client.clone();
+            clients.usual = Some((client, Arc::default()));
         }
-        Progress::current().on_silence(usual.1.clone());
-        usual.0.clone()
+        let Some((client, is_silent)) = &clients.usual else { return self.fallback.lock().clone() };
+        Progress::current().on_silence(is_silent.clone());
+        client.clone()
     }
 }
 
@@ -72,7 +116,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn many_silent_requests_discard_their_pool_once_and_retries_keep_no_connection() {
         let made = AtomicU32::new(0);
-        let pool = Pool::new(move |idle_max| Ok((made.fetch_add(1, Relaxed), idle_max))).expect("a pool");
+        let pool = Pool::new(move |idle_max, _| Ok((made.fetch_add(1, Relaxed), idle_max))).expect("a pool");
         let request = async |takes_s: u64| {
             let request = async {
                 pool.client();
@@ -84,7 +128,8 @@ mod tests {
         assert_eq!(tokio::join!(request(11), request(11)), (None, None));
         assert_eq!([pool.client(), pool.client()], [(1, usize::MAX); 2]);
         for _ in 0..2 {
-            assert_eq!(attempt(false, async { attempt(true, async { pool.client() }).await }).await, (2, 0));
+            let inner = async { Attempt::new(true).scope(async { pool.client() }).await };
+            assert_eq!(Attempt::new(false).scope(inner).await, (2, 0));
         }
     }
 }

@@ -17,6 +17,10 @@ const SENDING_FACTOR: u32 = 10;
 /// The last bytes fill the kernel's buffer, and need some times as long as the third of it did.
 const BUFFER_FACTOR: u32 = 4;
 
+/// A reply counts as moving each time that so many bytes have come. With 15 s for an attempt, that is a minimum rate of
+/// about 1 KiB/s.
+const RECEIVED_STEP_BYTES: u64 = 16 << 10;
+
 static MOVES: AtomicU64 = AtomicU64::new(0);
 
 /// Grows while bytes move between this process and a store.
@@ -35,6 +39,8 @@ pub struct Progress {
     /// Milliseconds after `start`.
     moved_at: AtomicU64,
     is_sending: AtomicBool,
+    /// Of the body of the reply.
+    received_bytes: AtomicU64,
     /// The longest time for which the connection took no piece of the body, milliseconds.
     pause: AtomicU64,
     /// Is set if the request is given up.
@@ -44,7 +50,14 @@ pub struct Progress {
 impl Default for Progress {
     fn default() -> Progress {
         let (start, [moved_at, pause]) = (Instant::now(), [AtomicU64::new(0), AtomicU64::new(0)]);
-        Progress { start, moved_at, is_sending: AtomicBool::new(false), pause, alarm: Mutex::default() }
+        Progress {
+            start,
+            moved_at,
+            is_sending: AtomicBool::new(false),
+            received_bytes: AtomicU64::new(0),
+            pause,
+            alarm: Mutex::default(),
+        }
     }
 }
 
@@ -57,6 +70,30 @@ impl Progress {
     pub fn moved(&self) {
         MOVES.fetch_add(1, Relaxed);
         self.moved_at.store(self.start.elapsed().as_millis() as u64, Relaxed);
+    }
+
+    /// A piece of the reply has come. A trickle is no progress.
+    pub fn received(&self, len: usize) {
+        let before = self.received_bytes.fetch_add(len as u64, Relaxed);
+        if before == 0 || before / RECEIVED_STEP_BYTES != (before + len as u64) / RECEIVED_STEP_BYTES {
+            self.moved();
+        }
+    }
+
+    pub fn has_received(&self) -> bool {
+        self.received_bytes.load(Relaxed) > 0
+    }
+
+    /// Runs a request whose progress this is.
+    pub fn scope<F: Future>(self: Arc<Self>, request: F) -> impl Future<Output = F::Output> {
+        CURRENT.scope(self, request)
+    }
+
+    /// Ends when nothing has moved for so long.
+    pub async fn until_idle_for(&self, time: Duration) {
+        while self.idle() < time {
+            tokio::time::sleep(time.saturating_sub(self.idle())).await;
+        }
     }
 
     /// Sets this flag if the request is given up.
@@ -132,6 +169,20 @@ mod tests {
         assert_eq!(Arc::new(Progress::default()).watch(idle_max, Duration::ZERO, slow).await, Some(()));
         let stuck = tokio::time::sleep(Duration::from_secs(60));
         assert_eq!(Arc::new(Progress::default()).watch(idle_max, Duration::ZERO, stuck).await, None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reply_that_trickles_is_given_up_and_a_slow_one_is_not() {
+        for (bytes_per_s, outcome) in [(1, None), (2000, Some(()))] {
+            let reply = async {
+                for _ in 0..100 {
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                    Progress::current().received(bytes_per_s);
+                }
+            };
+            let progress = Arc::new(Progress::default());
+            assert_eq!(progress.watch(Duration::from_secs(15), Duration::ZERO, reply).await, outcome);
+        }
     }
 
     #[test]

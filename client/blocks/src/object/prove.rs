@@ -93,6 +93,7 @@ async fn is_listed(store: &dyn ObjectStore, key: &str) -> Result<(), ClientError
 }
 
 fn failed(step: &str, error: &ObjectError, check: &str) -> ClientError {
+    let check = if error.to_string().contains("invalid peer certificate") { "the store's certificate" } else { check };
     ClientError::Object(format!("proof failed at step {step}: {error} (check: {check})"))
 }
 

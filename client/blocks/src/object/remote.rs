@@ -3,6 +3,7 @@
 
 use super::habits::Habits;
 use super::progress::Progress;
+use super::settings::bucket_url;
 use super::wire::raw_page;
 use super::{Body, ObjectError, ObjectStore, listing, one_by_one, verdict};
 use crate::buffer::AlignedBuf;
@@ -12,6 +13,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_common::error::with_causes;
 use holdfast_proto::limits::BLOCK_BYTES_MAX;
+use holdfast_proto::pb;
 use object_store::path::Path;
 use object_store::{Attribute, Attributes, GetOptions, GetRange, GetResult, ObjectStoreExt, PutPayload};
 use std::fmt;
@@ -37,6 +39,8 @@ const ECHOES: [&str; 7] = [
     "CanonicalRequest",
     "CanonicalRequestBytes",
 ];
+const SELF_SIGNED: &str = ": the store's self-signed certificate is marked as an authority, which a server's must not \
+                           be; make it again with `openssl req -x509 -addext basicConstraints=critical,CA:FALSE`";
 /// Parallel requests of one listing, if the store lists one directory at a time.
 const LEVELS_MAX: usize = 8;
 
@@ -142,6 +146,9 @@ impl Cleaner {
         if text.contains("UnknownIssuer") {
             text.push_str(": this machine does not know the authority of the store's certificate (SSL_CERT_FILE)");
         }
+        if text.contains("CaUsedAsEndEntity") {
+            text.push_str(SELF_SIGNED);
+        }
         match known(error) {
             Some(ObjectError::Busy { retry_after, .. }) => {
                 return ObjectError::Busy { reason: text, retry_after: *retry_after };
@@ -210,6 +217,19 @@ fn known(error: &object_store::Error) -> Option<&ObjectError> {
     std::iter::successors(Some(first), |error| error.source()).find_map(|error| error.downcast_ref())
 }
 
+/// The folder that gets the objects of a volume, if it is not the one that the bucket's URL names. Signs such as spaces
+/// and umlauts are percent-encoded in the keys. That must stay so, or existing volumes would not find their objects.
+pub fn misspelled_folder(storage: &pb::Storage) -> Option<String> {
+    let scheme = match storage.kind.as_str() {
+        "azure" => "az",
+        kind @ ("s3" | "gs") => kind,
+        _ => return None,
+    };
+    let path = bucket_url(storage.url.trim(), scheme).ok()?.path;
+    let folder = Path::from(path.as_str()).to_string();
+    (folder != path).then_some(folder)
+}
+
 /// Reads the body of a reply.
 pub(super) async fn received(got: GetResult) -> object_store::Result<Bytes> {
     let progress = Progress::current();
@@ -217,7 +237,7 @@ pub(super) async fn received(got: GetResult) -> object_store::Result<Bytes> {
     let mut bytes = AlignedBuf::with_capacity(size as usize);
     let mut pieces = got.into_stream();
     while let Some(piece) = pieces.try_next().await? {
-        progress.moved();
+        progress.received(piece.len());
         bytes.extend(&piece, 2 * bytes.len());
     }
     Ok(bytes.freeze())
@@ -233,7 +253,11 @@ impl ObjectStore for RemoteStore {
             attributes.insert(Attribute::StorageClass, name.clone().into());
         }
         let put = self.bucket.put_opts(&path, payload, attributes.into()).await;
-        put.map(drop).map_err(|error| self.error(key, &error))
+        put.map(drop).map_err(|error| match self.error(key, &error) {
+            // A put needs no object, so this 404 is about something else.
+            ObjectError::NotFound(_) => ObjectError::Unavailable(self.cleaner.clean(&with_causes(&error))),
+            other => other,
+        })
     }
 
     async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {

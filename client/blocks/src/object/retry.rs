@@ -1,15 +1,21 @@
 //! RetryStore: retries requests while the store is unavailable, with pauses, until one deadline for all attempts. Also
-//! limits the requests in flight. A refusal or a missing object is an answer, and is not retried.
+//! limits the requests in flight. A missing object is an answer, and `refusals` says which refusals are.
 //!
 //! Time counts only while nothing moves, so a slow line does not cut off a request.
 
+use super::habits::Habits;
 use super::line::Line;
+use super::pace::Direction;
+use super::pool::Attempt;
 use super::progress::Progress;
 use super::puts::Puts;
 use super::rates::Rates;
-use super::{Body, ObjectError, ObjectStore, pool};
+use super::refusals::Refusals;
+use super::{Body, ObjectError, ObjectStore};
+use crate::keys::BLOCKS_PREFIX;
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::FutureExt;
 use holdfast_common::metrics;
 use holdfast_proto::limits::BLOCK_BYTES_MAX;
 use rand::Rng;
@@ -27,6 +33,9 @@ const BYTES_PER_S_MIN: u64 = 64 << 10;
 /// What the connection's buffers may hold, and how fast they empty if many blocks share a slow line.
 const BUFFERS_BYTES: u64 = 512 << 10;
 const BUFFERS_BYTES_PER_S_MIN: u64 = 8 << 10;
+
+/// The last attempt begins at the deadline, and may be silent for this long.
+const LAST_ATTEMPT_MAX: Duration = Duration::from_secs(5);
 
 /// A listing gets as much time as this many bytes, because that of a large volume is long.
 const LISTING_BYTES: u64 = 256 << 20;
@@ -78,9 +87,14 @@ impl RetryPolicy {
                 None => None,
             };
             let (start, progress) = (Instant::now(), Arc::new(Progress::default()));
-            let (idle_max, whole) = (self.attempt_max.min(left), (self.attempt_max + last_max).min(left));
-            let answer = progress.watch(idle_max, whole - idle_max, pool::attempt(attempt == 0, attempt_once())).await;
+            let is_last = left.is_zero();
+            let allowed = left.max(LAST_ATTEMPT_MAX.min(self.deadline));
+            let idle_max = self.attempt_max.min(allowed);
+            let whole = (self.attempt_max + last_max).min(allowed);
+            let route = Attempt::new(attempt == 0);
+            let answer = progress.watch(idle_max, whole - idle_max, route.clone().scope(attempt_once())).await;
             drop(place);
+            route.report(!matches!(answer, None | Some(Err(ObjectError::Unavailable(_) | ObjectError::Busy { .. }))));
             left = left.saturating_sub(progress.idle());
             let (reason, asked) = match answer {
                 Some(Err(ObjectError::Unavailable(reason))) => (reason, Duration::ZERO),
@@ -90,6 +104,7 @@ impl RetryPolicy {
                     return answer;
                 }
                 None if progress.is_sending() => ("the store takes no more bytes".to_string(), Duration::ZERO),
+                None if progress.has_received() => ("the reply is too slow".to_string(), Duration::ZERO),
                 None => {
                     let patient = last_max_on_slow_lines(object_len);
                     if patient > last_max {
@@ -100,9 +115,9 @@ impl RetryPolicy {
                 }
             };
             metrics::failed(metrics::OBJECT_FAILURES);
-            let pause = self.pause(attempt, asked);
+            let pause = self.pause(attempt, asked).min(left);
             attempt += 1;
-            if pause >= left {
+            if is_last {
                 return Err(ObjectError::Unavailable(format!("{what} {key}: {reason} (tried {attempt} times)")));
             }
             tracing::debug!(what, key, attempt, reason, "the object store failed, retrying");
@@ -117,7 +132,7 @@ impl RetryPolicy {
     }
 
     /// The pause after an attempt. `asked`: the pause that the store asks for. At most half of the deadline counts, so
-    /// that a store that asks for an hour gets one more attempt before the operation fails.
+    /// that a store that asks for an hour gets an attempt before the last one.
     fn pause(&self, attempt: u32, asked: Duration) -> Duration {
         // Jitter, so that clients that failed together do not come back together.
         let spread = rand::rng().random_range(0.5..=1.0);
@@ -137,17 +152,53 @@ pub struct RetryStore {
     inner: Arc<dyn ObjectStore>,
     requests: Requests,
     puts: Puts,
+    refusals: Refusals,
+    habits: Arc<Habits>,
+    /// A put that is cut off leaves the object as it was, so two puts of a block may run at the same time.
+    has_atomic_puts: bool,
 }
 
 impl RetryStore {
     pub fn new(inner: Arc<dyn ObjectStore>, policy: RetryPolicy, requests_max: usize) -> Self {
-        RetryStore { inner, requests: Requests::new(policy, requests_max, Arc::default()), puts: Puts::default() }
+        RetryStore {
+            inner,
+            requests: Requests::new(policy, requests_max, Arc::default()),
+            puts: Puts::default(),
+            refusals: Refusals::default(),
+            habits: Arc::default(),
+            has_atomic_puts: false,
+        }
     }
 
     /// Keeps to these rates, together with the other stores that have them.
     pub fn with_rates(mut self, rates: Arc<Rates>) -> Self {
         self.requests.rates = rates;
         self
+    }
+
+    /// For a store behind HTTP.
+    pub(super) fn of_server(self, habits: Arc<Habits>, refusals: Refusals, has_atomic_puts: bool) -> Self {
+        RetryStore { refusals, habits, has_atomic_puts, ..self }
+    }
+
+    /// Only blocks are hedged. The slower copy may arrive after a delete, and only a block is harmless garbage then.
+    async fn put_once(&self, key: &str, body: &Body) -> Result<(), ObjectError> {
+        let request = || self.inner.put_body(key, body.clone());
+        let Requests { places, line, rates, .. } = &self.requests;
+        let result = if self.has_atomic_puts && key.starts_with(BLOCKS_PREFIX) {
+            line.hedged((places, &rates.uploads), Direction::Put, body.len() as u64, request).await
+        } else {
+            request().await
+        };
+        self.refusals.of_put(result)
+    }
+
+    /// An attempt of any other request.
+    fn judged<'a, T>(
+        &'a self,
+        request: impl Future<Output = Result<T, ObjectError>> + 'a,
+    ) -> impl Future<Output = Result<T, ObjectError>> + 'a {
+        request.map(|result| self.refusals.of(result))
     }
 }
 
@@ -190,7 +241,7 @@ impl Requests {
     {
         let (places, rate) = (&self.places, &self.rates.downloads);
         let _under_way = self.line.admit(rate, len).await;
-        let attempt_once = || self.line.attempt(self.line.hedged((places, rate), len, &request));
+        let attempt_once = || self.line.attempt(self.line.hedged((places, rate), Direction::Read, len, &request));
         let body = self.policy.persist(Some(places), ("get", key), len, attempt_once).await?;
         metrics::moved("get", body.len());
         Ok(body)
@@ -203,9 +254,7 @@ impl ObjectStore for RetryStore {
         let len = body.len();
         let put = async {
             self.requests.rates.uploads.wait(len as u64).await;
-            self.requests
-                .run("put", key, len as u64, || self.puts.attempt(self.inner.put_body(key, body.clone())))
-                .await
+            self.requests.run("put", key, len as u64, || self.puts.attempt(self.put_once(key, &body))).await
         };
         self.puts.whole(put).await?;
         metrics::moved("put", len);
@@ -221,7 +270,7 @@ impl ObjectStore for RetryStore {
     }
 
     async fn get_sized(&self, key: &str, len: u64) -> Result<Bytes, ObjectError> {
-        let body = self.requests.read(key, len, || self.inner.get(key)).await?;
+        let body = self.requests.read(key, len, || self.judged(self.inner.get(key))).await?;
         // A compressed object is shorter than its block.
         self.requests.rates.downloads.give_back(len.saturating_sub(body.len() as u64));
         Ok(body)
@@ -229,7 +278,7 @@ impl ObjectStore for RetryStore {
 
     async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
         self.requests
-            .read(key, range.end.saturating_sub(range.start), || self.inner.get_range(key, range.clone()))
+            .read(key, range.end.saturating_sub(range.start), || self.judged(self.inner.get_range(key, range.clone())))
             .await
     }
 
@@ -238,20 +287,20 @@ impl ObjectStore for RetryStore {
     }
 
     async fn copy(&self, from: &str, to: &str) -> Result<(), ObjectError> {
-        self.requests.run("copy", from, BLOCK_BYTES_MAX.into(), || self.inner.copy(from, to)).await
+        self.requests.run("copy", from, BLOCK_BYTES_MAX.into(), || self.judged(self.inner.copy(from, to))).await
     }
 
     async fn head(&self, key: &str) -> Result<u64, ObjectError> {
-        self.requests.run("head", key, 0, || self.inner.head(key)).await
+        self.requests.run("head", key, 0, || self.judged(self.inner.head(key))).await
     }
 
     async fn delete(&self, key: &str) -> Result<(), ObjectError> {
-        self.requests.run("delete", key, 0, || self.inner.delete(key)).await
+        self.requests.run("delete", key, 0, || self.judged(self.inner.delete(key))).await
     }
 
     async fn delete_all(&self, keys: &[String]) -> Result<(), ObjectError> {
         let Some(first) = keys.first() else { return Ok(()) };
-        self.requests.run("delete", first, 0, || self.inner.delete_all(keys)).await
+        self.requests.run("delete", first, 0, || self.judged(self.inner.delete_all(keys))).await
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {
@@ -264,6 +313,14 @@ impl ObjectStore for RetryStore {
 
     fn warnings(&self) -> Vec<String> {
         self.inner.warnings()
+    }
+
+    async fn read_bucket_settings(&self) {
+        self.habits.read_settings().await;
+    }
+
+    fn trust_settings(&self) {
+        self.refusals.trust_settings();
     }
 
     async fn prepare(&self) -> Result<(), ObjectError> {
@@ -309,6 +366,19 @@ mod tests {
         fault.set_puts_fail(true);
         let error = retry.put("a/b", Bytes::from_static(b"x")).await.expect_err("store is down");
         assert!(matches!(&error, ObjectError::Unavailable(text) if text.contains("put a/b")), "{error}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_last_attempt_is_at_the_deadline_whatever_pause_the_store_asks_for() {
+        let policy = RetryPolicy::default();
+        for (back_after_s, is_survived) in [(29, true), (31, false)] {
+            let start = Instant::now();
+            let attempt = || async {
+                let busy = ObjectError::Busy { reason: "busy".into(), retry_after: Duration::from_secs(60) };
+                (start.elapsed().as_secs() >= back_after_s).then_some(()).ok_or(busy)
+            };
+            assert_eq!(policy.persist(None, ("put", "a"), 0, attempt).await.is_ok(), is_survived);
+        }
     }
 
     #[test]

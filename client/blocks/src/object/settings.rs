@@ -2,10 +2,14 @@
 
 use super::ObjectStore;
 use super::remote::{Cleaner, RemoteStore};
+use super::rules::RulesReader;
 use super::wire::Connector;
+use super::witness::Witness;
+use crate::keys::BLOCKS_PREFIX;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 use object_store::list::PaginatedListStore;
+use object_store::path::Path;
 use std::sync::Arc;
 use url::Url;
 
@@ -28,16 +32,18 @@ pub struct Opened {
     pub bulk: Option<Arc<dyn object_store::ObjectStore>>,
     /// The same bucket, if it lists its objects in pages.
     pub pages: Option<Arc<dyn PaginatedListStore>>,
+    /// Only for S3.
+    pub rules: Option<RulesReader>,
 }
 
 impl Opened {
     pub fn new(bucket: impl object_store::ObjectStore, path: String) -> Opened {
-        Opened { bucket: Arc::new(bucket), path, listed_below: None, bulk: None, pages: None }
+        Opened { bucket: Arc::new(bucket), path, listed_below: None, bulk: None, pages: None, rules: None }
     }
 
     pub fn with_pages(bucket: impl object_store::ObjectStore + PaginatedListStore, path: String) -> Opened {
         let bucket = Arc::new(bucket);
-        Opened { bucket: bucket.clone(), path, listed_below: None, bulk: None, pages: Some(bucket) }
+        Opened { bucket: bucket.clone(), path, listed_below: None, bulk: None, pages: Some(bucket), rules: None }
     }
 }
 
@@ -48,6 +54,13 @@ pub struct BucketUrl {
     pub bucket: String,
     /// Below the bucket, without slashes at the ends.
     pub path: String,
+}
+
+impl BucketUrl {
+    /// None without an endpoint: a cloud's own servers mark each reply.
+    pub fn witness(&self) -> Option<Witness> {
+        Witness::of_bucket(&format!("{}/{}", self.endpoint.as_ref()?, self.bucket))
+    }
 }
 
 impl Settings<'_> {
@@ -93,6 +106,11 @@ impl Settings<'_> {
         Ok(url)
     }
 
+    /// The connector for a store at this URL.
+    pub fn connector_to(&self, witness: Option<Witness>) -> Connector {
+        Connector { witness, ..self.connector.clone() }
+    }
+
     pub fn cleaner(&self) -> Cleaner {
         Cleaner::new(self.storage.secrets.values().cloned())
     }
@@ -100,6 +118,10 @@ impl Settings<'_> {
     pub fn remote(&self, prefix: &str, opened: Opened) -> Arc<dyn ObjectStore> {
         self.connector.habits.expect_blocks();
         let prefix = format!("{}/{prefix}", opened.path);
+        if let Some(reader) = opened.rules {
+            let blocks = Path::from(format!("{prefix}/{BLOCKS_PREFIX}"));
+            self.connector.habits.read_settings_with(reader, format!("{blocks}/"));
+        }
         let store = RemoteStore::new(opened.bucket, &prefix, self.cleaner()).with_bulk(opened.bulk);
         let store = store.with_habits(self.connector.habits.clone()).with_storage_class(self.get("storage_class"));
         Arc::new(match &opened.listed_below {

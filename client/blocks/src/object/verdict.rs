@@ -27,6 +27,54 @@ const LASTING: [&str; 6] = [
     "Failed to read EKS token file",
 ];
 
+/// How a full disk or quota is reported, in lower case: ENOSPC and EDQUOT, WebDAV, MinIO, Ceph, Backblaze, Garage,
+/// Swift.
+const FULL: [&str; 10] = [
+    "(os error 28)",
+    "(os error 122)",
+    "no space left on device",
+    "disk quota exceeded",
+    "507 insufficient storage",
+    "quotaexceeded",
+    "storage cap exceeded",
+    "quota is reached",
+    "exceeds quota",
+    STORE_IS_FULL,
+];
+pub const STORE_IS_FULL: &str = "the store is full";
+pub const REDIRECTS: &str = "the store redirects";
+/// What crate object_store puts before the status and the body of a reply.
+const BEFORE_REPLY: &str = "non-2xx status code: ";
+/// Codes that a store may give while it starts, before it has loaded its buckets and keys.
+const STARTING: [&str; 3] = ["NoSuchBucket", "ContainerNotFound", "InvalidAccessKeyId"];
+
+pub fn says_full(text: &str) -> bool {
+    let text = text.to_ascii_lowercase();
+    FULL.iter().any(|sign| text.contains(sign))
+}
+
+/// Whether a body is the error document of S3, Google or Azure.
+pub fn has_code(body: &str) -> bool {
+    body.contains("<Code>")
+}
+
+/// Whether a refusal may pass, if the store has worked with the same settings. It may unless it is the store's own
+/// answer about this object.
+pub fn refusal_may_pass(text: &str) -> bool {
+    let Some((_, reply)) = text.split_once(BEFORE_REPLY) else {
+        return text.contains(REDIRECTS) || LASTING.iter().any(|cause| text.contains(cause));
+    };
+    // WebDAV has no codes: wrong credentials, an unmet condition, a range behind the end.
+    let is_specific = ["401", "412", "416"].iter().any(|status| reply.starts_with(status));
+    STARTING.iter().any(|code| reply.contains(code)) || !(has_code(reply) || is_specific)
+}
+
+/// The same for a put. To give up loses data, so only a full store and a body that is too large are final.
+pub fn put_may_pass(text: &str) -> bool {
+    let is_final = says_full(text) || text.contains("EntityTooLarge");
+    !is_final && (text.contains(BEFORE_REPLY) || refusal_may_pass(text))
+}
+
 /// Whether the same request may succeed soon. `says`: the body of the reply.
 pub fn may_pass(status: u16, says: &str) -> bool {
     match status {
@@ -40,7 +88,7 @@ pub fn may_pass(status: u16, says: &str) -> bool {
 
 /// The same for an error of crate object_store, whose status is only in its text. None: the text does not tell.
 pub fn error_may_pass(text: &str) -> Option<bool> {
-    let Some((_, reply)) = text.split_once("non-2xx status code: ") else {
+    let Some((_, reply)) = text.split_once(BEFORE_REPLY) else {
         return LASTING.iter().any(|cause| text.contains(cause)).then_some(false);
     };
     match reply.get(..3)?.parse().ok()? {

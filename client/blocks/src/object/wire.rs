@@ -4,11 +4,13 @@
 //! - Replies are read before the crate drops their headers: Retry-After, with which a busy store asks for a pause, the
 //!   checksum in the reply to a put, which says what the store received, and `habits`. `answers` tidies them.
 
+use super::addresses::Resolver;
 use super::answers::{self, Read};
 use super::habits::Habits;
 use super::pool::Pool;
 use super::progress::{self, Progress};
 use super::retry::RetryPolicy;
+use super::witness::{self, Witness};
 use super::{ObjectError, uploads, verdict};
 use crate::codec::base64;
 use async_trait::async_trait;
@@ -64,27 +66,34 @@ pub struct Connector {
     /// For the pages of listings, and the parts of uploads.
     pub policy: RetryPolicy,
     pub habits: Arc<Habits>,
+    /// None: each 404 is the store's own.
+    pub witness: Option<Witness>,
 }
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let unusable = |why: String| object_store::Error::Generic { store: "HTTP", source: why.into() };
         let (given, policy) = (options.clone(), self.policy);
-        let inner = Pool::new(move |idle_max| {
-            let options = given.clone().with_pool_max_idle_per_host(idle_max);
+        let inner = Pool::new(move |idle_max, resolver| {
+            let options = given.clone().with_pool_max_idle_per_host(idle_max).with_dns_resolver(resolver);
             ReqwestConnector::default().connect(&options).map_err(|error| with_causes(&error))
         });
         let given = options.clone();
-        let puts = Pool::new(move |idle_max| client_for_puts(&given, policy, idle_max));
+        let puts = Pool::new(move |idle_max, resolver| client_for_puts(&given, policy, idle_max, resolver));
         let (inner, puts) = (inner.map_err(unusable)?, puts.map_err(unusable)?);
         let headers = options.get_default_headers().cloned().unwrap_or_default();
         Ok(HttpClient::new(Wire { inner, puts, headers, unpacks: AtomicBool::new(false), own: self.clone() }))
     }
 }
 
-fn client_for_puts(options: &ClientOptions, policy: RetryPolicy, idle_max: usize) -> Result<reqwest::Client, String> {
+fn client_for_puts(
+    options: &ClientOptions,
+    policy: RetryPolicy,
+    idle_max: usize,
+    resolver: Arc<Resolver>,
+) -> Result<reqwest::Client, String> {
     let may_be_plain = options.get_config_value(&ClientConfigKey::AllowHttp).is_some_and(|value| value == "true");
-    let puts = reqwest::Client::builder().user_agent(USER_AGENT).http1_only();
+    let puts = reqwest::Client::builder().user_agent(USER_AGENT).http1_only().dns_resolver(resolver);
     // Ends a connection whose other side takes no bytes for so long, however slow it was before.
     let puts = puts.tcp_user_timeout(policy.attempt_max.min(policy.deadline));
     let puts = puts.connect_timeout(CONNECT_MAX).pool_max_idle_per_host(idle_max).https_only(!may_be_plain);
@@ -129,15 +138,16 @@ impl Wire {
             true => Some(parts_of(&request).await?),
             false => None,
         };
-        let mut response = match &sent {
-            Some(body) => self.put(&request, body).await?,
-            None if matches!(method.as_str(), "GET" | "HEAD") => {
-                let (client, habits) = (self.inner.client(), &*self.own.habits);
-                Box::pin(Read { client, request: &request, habits, unpacks: &self.unpacks }.answer()).await?
-            }
-            None => self.inner.client().execute(request.clone()).await?,
-        };
-        answers::tidy(&mut response);
+        let response = self.send(&request, sent.as_deref()).await?;
+        let (mut response, is_doubtful) = self.check_absence(&request, response).await.map_err(known)?;
+        // Apache refuses the loser of a race for the same collection. The second attempt finds that it exists.
+        let has_lost_race = method.as_str() == "MKCOL" && response.status() == StatusCode::FORBIDDEN;
+        if has_lost_race || (is_doubtful && sent.is_none()) {
+            response = self.send(&request, None).await?;
+        }
+        if matches!(method.as_str(), "PUT" | "MKCOL") && !response.status().is_success() {
+            response = not_full(response).await.map_err(known)?;
+        }
         let response = not_busy(response).await.inspect_err(|_| self.own.habits.notice_busy()).map_err(known)?;
         let mut response = not_astray(&request, response).await.map_err(known)?;
         if method.as_str() == "MKCOL" && response.status() == StatusCode::METHOD_NOT_ALLOWED {
@@ -150,8 +160,9 @@ impl Wire {
         if !response.status().is_success() {
             return Ok(response);
         }
-        self.own.habits.notice(method.as_str(), response.headers());
-        self.own.habits.warn_if_block_expires(request.uri().path(), response.headers());
+        let headers = response.headers().clone();
+        self.own.habits.notice(method.as_str(), &headers);
+        self.own.habits.warn_if_block_expires(request.uri().path(), &headers).await;
         if let Some(body) = sent {
             check_receipt(response.headers(), &body).map_err(|wrong| HttpError::new(HttpErrorKind::Unknown, wrong))?;
         }
@@ -163,6 +174,44 @@ impl Wire {
             return Ok(HttpResponse::from_parts(head, body.into()));
         }
         Ok(response)
+    }
+
+    /// `body`: that of a put.
+    async fn send(&self, request: &HttpRequest, body: Option<&[Bytes]>) -> Result<HttpResponse, HttpError> {
+        let mut response = match body {
+            Some(body) => self.put(request, body).await?,
+            None if matches!(request.method().as_str(), "GET" | "HEAD") => {
+                let (client, habits) = (self.inner.client(), &*self.own.habits);
+                Box::pin(Read { client, request, habits, unpacks: &self.unpacks }.answer()).await?
+            }
+            None => return self.send_plain(request).await,
+        };
+        answers::tidy(&mut response);
+        Ok(response)
+    }
+
+    async fn send_plain(&self, request: &HttpRequest) -> Result<HttpResponse, HttpError> {
+        let mut response = self.inner.client().execute(request.clone()).await?;
+        answers::tidy(&mut response);
+        Ok(response)
+    }
+
+    /// Fails if the reply is a 404 because the store is away. True: it is a 404 without a mark, and the store is
+    /// there. The store may have come back just now, so only a second 404 counts.
+    async fn check_absence(
+        &self,
+        request: &HttpRequest,
+        response: HttpResponse,
+    ) -> Result<(HttpResponse, bool), ObjectError> {
+        let is_absent = response.status() == StatusCode::NOT_FOUND;
+        let Some(witness) = self.own.witness.as_ref().filter(|witness| is_absent && witness.covers(request)) else {
+            return Ok((response, false));
+        };
+        let (response, is_marked) = witness::is_marked(request.method(), response).await?;
+        if !is_marked {
+            witness.check_presence(&self.inner.client(), self.own.habits.has_blocks()).await?;
+        }
+        Ok((response, !is_marked))
     }
 
     async fn part(&self, request: HttpRequest) -> Result<HttpResponse, ObjectError> {
@@ -210,15 +259,18 @@ impl Wire {
 
     async fn page_once(&self, request: HttpRequest) -> Result<HttpResponse, ObjectError> {
         let failed = |error: HttpError| verdict::failure(with_causes(&error));
-        let response = not_busy(self.inner.client().execute(request.clone()).await.map_err(failed)?).await?;
-        let mut response = not_astray(&request, response).await?;
-        answers::tidy(&mut response);
+        let send = || async { self.send_plain(&request).await.map_err(failed) };
+        let (mut response, is_doubtful) = self.check_absence(&request, send().await?).await?;
+        if is_doubtful {
+            response = send().await?;
+        }
+        let response = not_astray(&request, not_busy(response).await?).await?;
         let (status, response) = (response.status(), not_failed(response).await?);
         let (head, body) = response.into_parts();
         let (progress, mut page) = (Progress::current(), BytesMut::new());
         let mut pieces = body.bytes_stream();
         while let Some(piece) = pieces.try_next().await.map_err(failed)? {
-            progress.moved();
+            progress.received(piece.len());
             page.extend_from_slice(&piece);
         }
         if status.is_success() {
@@ -242,8 +294,22 @@ fn known(error: ObjectError) -> HttpError {
 fn too_large(len: usize) -> ObjectError {
     ObjectError::Refused(format!(
         "the store, or a proxy in front of it, takes no bodies of {len} bytes (413): raise its limit \
-         (client_max_body_size of nginx), or make the volume with a smaller block size"
+         (client_max_body_size of nginx) to 32 MiB"
     ))
+}
+
+/// Err: the reply to a put says that a disk or a quota is full. Stores say that with 400, 403, 413, 500 and 507.
+async fn not_full(response: HttpResponse) -> Result<HttpResponse, ObjectError> {
+    let (head, body) = response.into_parts();
+    let body = body.bytes().await.map_err(|error| ObjectError::Unavailable(with_causes(&error)))?;
+    let is_full =
+        head.status == StatusCode::INSUFFICIENT_STORAGE || verdict::says_full(&String::from_utf8_lossy(&body));
+    let response = HttpResponse::from_parts(head, body.into());
+    if !is_full {
+        return Ok(response);
+    }
+    let status = response.status();
+    Err(ObjectError::Refused(format!("{} ({status}){}", verdict::STORE_IS_FULL, says(response).await)))
 }
 
 /// Err: another attempt may succeed.
@@ -272,7 +338,8 @@ async fn not_astray(request: &HttpRequest, response: HttpResponse) -> Result<Htt
     let response = HttpResponse::from_parts(head, body.into());
     if status.is_redirection() {
         let says = says(response).await;
-        return Err(ObjectError::Refused(format!("check the bucket's URL: the store redirects{to} ({status}){says}")));
+        let redirects = verdict::REDIRECTS;
+        return Err(ObjectError::Refused(format!("check the bucket's URL: {redirects}{to} ({status}){says}")));
     }
     Ok(response)
 }

@@ -163,6 +163,9 @@ impl Parts {
             Err(error) if setup.purpose == Purpose::Files => return Err(error.into()),
             Err(error) => Stores { blocks: object::refusing(error.to_string()).into(), unusable: Some(error) },
         };
+        if setup.purpose == Purpose::Files {
+            stores.blocks.bucket.objects().trust_settings();
+        }
         let possible = jobs(setup.purpose, &stores)?;
         let jobs = if setup.vfs.jobs == Jobs::None { Jobs::None } else { possible };
         Ok(Parts { jobs, meta, settings, rates, rotation, stores })

@@ -58,9 +58,9 @@ impl Webdav {
         let url = settings.url()?;
         let password = settings.any(&["password", "secret_access_key"]).unwrap_or_default();
         let is_https = url.starts_with("https:");
-        let http = Pool::new(move |idle_max| {
+        let http = Pool::new(move |idle_max, resolver| {
             let http = reqwest::Client::builder().connect_timeout(CONNECT_MAX).https_only(is_https).http1_only();
-            http.pool_max_idle_per_host(idle_max).build().map_err(|error| error.to_string())
+            http.dns_resolver(resolver).pool_max_idle_per_host(idle_max).build().map_err(|error| error.to_string())
         });
         Ok(Webdav {
             http: http.map_err(|why| ClientError::Usage(format!("storage webdav: {why}")))?,
@@ -98,6 +98,8 @@ impl Webdav {
             match status.as_u16() {
                 code if status.is_success() || expected.contains(&code) => Ok(reply),
                 410 if expected.contains(&404) => Ok(reply),
+                // A proxy answers so while the server is away.
+                404 => Err(ObjectError::Unavailable(says)),
                 code if verdict::may_pass(code, "") => Err(ObjectError::Unavailable(says)),
                 _ => Err(ObjectError::Refused(says)),
             }

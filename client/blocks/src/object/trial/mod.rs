@@ -7,6 +7,7 @@ mod speed;
 use super::export::{self, Buffers, PART_BYTES, Target};
 use super::habits::Habits;
 use super::open::{self, open_watched, settings_of};
+use super::refusals::Refusals;
 use super::remote::Cleaner;
 use super::source::Source;
 use super::{DELETE_ALL_MAX, ObjectError, ObjectStore, aside};
@@ -94,7 +95,7 @@ impl Trial {
     pub fn new(mut storage: pb::Storage, plan: Plan) -> Result<Trial, ClientError> {
         storage.options.entry("retry_deadline_ms".to_owned()).or_insert_with(|| DEADLINE_MS.to_string());
         let prefix = format!("holdfast-objbench-{:016x}", random::number());
-        let (store, habits) = open_watched(&storage, &format!("{prefix}/"), Arc::default(), None)?;
+        let (store, habits) = open_watched(&storage, &format!("{prefix}/"), Arc::default(), None, Refusals::default())?;
         let (url, cleaner) = (storage.url.trim().trim_end_matches('/'), settings_of(&storage)?.0.cleaner());
         if storage.kind != "file" && url.contains(['?', '#']) {
             return Err(ClientError::Usage("the bucket URL has a query: give it without".to_owned()));
@@ -131,6 +132,7 @@ impl Trial {
                 checks::all(self).await;
             }
             self.note("load", "volumes", speed::all(self).await);
+            self.store.read_bucket_settings().await;
             self.note("bucket settings", "volumes", checks::bucket_settings(self));
             let left = |error| wrong(format!("remove the prefix {} by hand: {error}", self.prefix));
             self.note("clean-up", "volumes", self.clean_up().await.map(|()| None).map_err(left));
@@ -179,7 +181,8 @@ impl Trial {
     async fn remove_written(&self) -> Result<(), ObjectError> {
         match self.storage.kind.as_str() {
             // These have real directories, which go with all that is in them.
-            "webdav" => self.store.delete("").await,
+            // nginx deletes one only by a URL that ends with a slash, as those of a target do.
+            "webdav" => self.target.delete("").await.map(drop),
             "file" => {
                 let dir =
                     open::directory(&self.storage.url).map_err(|error| wrong(error.to_string()))?.join(&self.prefix);

@@ -1,0 +1,136 @@
+//! Reads the lifecycle rules and the versioning of a bucket of S3. The headers of replies are not enough: on a
+//! versioned bucket, Ceph announces an expiry for the rule about noncurrent versions, and none for the one that deletes
+//! current objects.
+
+use object_store::ClientOptions;
+use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
+use object_store::client::{HttpConnector, HttpRequest, HttpRequestBody, ReqwestConnector};
+use std::time::Duration;
+
+/// The settings only give warnings, so nothing waits longer for one.
+const READ_MAX: Duration = Duration::from_secs(5);
+
+/// What the lifecycle rules do with the blocks of a volume.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Lifecycle {
+    pub deletes_current: bool,
+    pub deletes_noncurrent: bool,
+}
+
+/// Requests the settings of one bucket.
+#[derive(Debug)]
+pub struct RulesReader {
+    /// Of the bucket, without a slash at its end.
+    pub url: String,
+    pub region: String,
+    pub credentials: AwsCredentialProvider,
+}
+
+impl RulesReader {
+    /// `blocks`: what the keys of all blocks begin with. None: the store does not tell, or the keys do not allow it.
+    pub async fn lifecycle(&self, blocks: &str) -> Option<Lifecycle> {
+        lifecycle(&self.read("lifecycle").await?, blocks)
+    }
+
+    /// None: as for `lifecycle`.
+    pub async fn is_versioned(&self) -> Option<bool> {
+        let xml = self.read("versioning").await?;
+        xml.contains("<VersioningConfiguration").then(|| elements(&xml, "Status").any(|status| status == "Enabled"))
+    }
+
+    /// The body of the reply, whatever its status is.
+    async fn read(&self, setting: &str) -> Option<String> {
+        let read = async {
+            let mut request = HttpRequest::new(HttpRequestBody::empty());
+            // The signer panics at what is no URL.
+            let url = url::Url::parse(&format!("{}/?{setting}=", self.url)).ok()?;
+            *request.uri_mut() = url.as_str().parse().ok()?;
+            let credential = self.credentials.get_credential().await.ok()?;
+            AwsAuthorizer::new(&credential, "s3", &self.region).try_authorize(&mut request, None).ok()?;
+            let options = ClientOptions::new().with_allow_http(url.scheme() == "http");
+            let client = ReqwestConnector::default().connect(&options).ok()?;
+            client.execute(request).await.ok()?.into_body().bytes().await.ok()
+        };
+        let body = tokio::time::timeout(READ_MAX, read).await.ok()??;
+        Some(String::from_utf8_lossy(&body).into_owned())
+    }
+}
+
+/// The contents of all elements with this name. Those of S3's settings have no attributes.
+fn elements<'a>(xml: &'a str, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    let close = format!("</{name}>");
+    let starts: Vec<&str> = xml.split(&format!("<{name}>")).skip(1).collect();
+    starts.into_iter().filter_map(move |rest| Some(rest.split_once(&close)?.0.trim()))
+}
+
+/// None: this is no lifecycle configuration.
+fn lifecycle(xml: &str, blocks: &str) -> Option<Lifecycle> {
+    if xml.contains("<Code>NoSuchLifecycleConfiguration</Code>") {
+        return Some(Lifecycle::default());
+    }
+    if !xml.contains("</LifecycleConfiguration>") {
+        return None;
+    }
+    let mut found = Lifecycle::default();
+    for rule in elements(xml, "Rule").filter(|rule| applies(rule, blocks)) {
+        let has_time = |action: &str| action.contains("<Days>") || action.contains("<Date>");
+        found.deletes_current |= elements(rule, "Expiration").any(has_time);
+        found.deletes_noncurrent |= rule.contains("<NoncurrentVersionExpiration>");
+    }
+    Some(found)
+}
+
+/// Whether a rule is enabled, and its filter takes some blocks. Blocks have no tags.
+fn applies(rule: &str, blocks: &str) -> bool {
+    let escaped = elements(rule, "Prefix").next().unwrap_or_default();
+    let prefix = quick_xml::escape::unescape(escaped).unwrap_or_default();
+    let overlaps = blocks.starts_with(&*prefix) || prefix.starts_with(blocks);
+    let has_tag = elements(rule, "Key").any(|key| !key.is_empty());
+    overlaps && !has_tag && elements(rule, "Status").any(|status| status == "Enabled")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rand::{Rng, SeedableRng};
+
+    const BLOCKS: &str = "a&b/vol-01/chunks/";
+    const DELETES: &str = "<Status>Enabled</Status><Expiration><Days>1</Days></Expiration>";
+
+    fn configuration(rule: &str) -> String {
+        format!("<LifecycleConfiguration xmlns=\"s3\"><Rule><ID>r</ID>{rule}</Rule></LifecycleConfiguration>")
+    }
+
+    #[test]
+    fn only_an_enabled_rule_that_expires_current_blocks_deletes() {
+        let deletes = |rule: &str| lifecycle(&configuration(rule), BLOCKS).expect("is one").deletes_current;
+        for filter in ["", "<Filter><Prefix/></Filter>", "<Prefix>a&amp;b/</Prefix>"] {
+            assert!(deletes(&format!("{filter}{DELETES}")), "{filter}");
+        }
+        for filter in ["<Prefix>logs/</Prefix>", "<Filter><Tag><Key>k</Key><Value>v</Value></Tag></Filter>"] {
+            assert!(!deletes(&format!("{filter}{DELETES}")), "{filter}");
+        }
+        assert!(!deletes(&DELETES.replace("Enabled", "Disabled")));
+        let tidy = "<Status>Enabled</Status><Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker>\
+                    </Expiration><NoncurrentVersionExpiration><NoncurrentDays>7</NoncurrentDays>\
+                    </NoncurrentVersionExpiration>";
+        let harmless = Lifecycle { deletes_current: false, deletes_noncurrent: true };
+        assert_eq!(lifecycle(&configuration(tidy), BLOCKS), Some(harmless));
+        assert_eq!(lifecycle("<Error><Code>AccessDenied</Code></Error>", BLOCKS), None);
+    }
+
+    #[test]
+    fn a_damaged_configuration_invents_no_rule() {
+        let whole = configuration(&format!("<Prefix>a&amp;b/</Prefix>{DELETES}"));
+        let mut dice = rand::rngs::StdRng::seed_from_u64(1);
+        for _ in 0..10_000 {
+            let mut damaged = whole.clone().into_bytes();
+            let at = dice.random_range(0..damaged.len());
+            damaged[at] = dice.random();
+            damaged.drain(at..dice.random_range(at..damaged.len()));
+            let text = String::from_utf8_lossy(&damaged);
+            let found = lifecycle(&text, BLOCKS).unwrap_or_default();
+            assert!(!found.deletes_noncurrent && (!found.deletes_current || text.contains("<Days>")), "{text}");
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! The bad days of stores and of the proxies before them. Only the store's own answer about an object is final.
+
+use crate::contract::open;
+use bytes::Bytes;
+use holdfast::object::{ObjectError, ObjectStore};
+use holdfast_tests::faulty_http::{Fault, FaultyHttp};
+use holdfast_tests::s3::S3Server;
+use holdfast_tests::scene::Scene;
+use holdfast_tests::stores::{StoreConfig, StoreServer};
+use std::sync::Arc;
+use std::time::Duration;
+
+const KEY: &str = "chunks/0/0/1_0_1";
+const BODY: Bytes = Bytes::from_static(b"x");
+/// What Traefik answers while it has no route.
+const NO_ROUTE: Fault = Fault::Says(404, "404 page not found");
+const DENIED: Fault = Fault::Says(403, "<Error><Code>AccessDenied</Code></Error>");
+
+fn behind_a_proxy(config: &StoreConfig, port: u16) -> (FaultyHttp, Arc<dyn ObjectStore>) {
+    let proxy = FaultyHttp::start(port, false);
+    let store = open(&config.through(proxy.port).storage());
+    (proxy, store)
+}
+
+async fn outlasts_a_proxy_without_a_route(config: &StoreConfig, port: u16) {
+    let (proxy, store) = behind_a_proxy(config, port);
+    // With one, the store is back just after the first reply.
+    for count in [1, 2, 5] {
+        let outage = || proxy.inject("", "", NO_ROUTE, count);
+        outage();
+        assert_eq!(store.put(KEY, BODY).await, Ok(()));
+        outage();
+        assert_eq!(store.get(KEY).await, Ok(BODY));
+        outage();
+        assert_eq!(store.head(KEY).await, Ok(1));
+        outage();
+        assert_eq!(store.list("chunks").await, Ok(vec![(KEY.to_owned(), 1)]));
+        outage();
+        assert_eq!(store.delete(KEY).await, Ok(()));
+        assert_eq!(store.head(KEY).await, Err(ObjectError::NotFound(KEY.to_owned())));
+    }
+    // A store whose own 404 is as bare.
+    proxy.inject("GET", KEY, NO_ROUTE, u32::MAX);
+    assert_eq!(store.get(KEY).await, Err(ObjectError::NotFound(KEY.to_owned())));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_404_of_a_proxy_before_s3_is_no_missing_object() {
+    let server = S3Server::start();
+    outlasts_a_proxy_without_a_route(&StoreConfig::s3(&server), server.port()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_404_of_a_proxy_before_webdav_is_no_missing_object() {
+    let server = StoreServer::webdav();
+    outlasts_a_proxy_without_a_route(&server.config, server.port).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_store_that_has_worked_is_asked_again_unless_it_answers_about_the_object() {
+    let server = S3Server::start();
+    let (proxy, store) = behind_a_proxy(&StoreConfig::s3(&server), server.port());
+    proxy.inject("PUT", "", DENIED, 1);
+    assert!(matches!(store.put(KEY, BODY).await, Err(ObjectError::Refused(_))), "the keys may be wrong");
+    assert_eq!(store.put(KEY, BODY).await, Ok(()));
+    let starting = Fault::Says(404, "<Error><Code>NoSuchBucket</Code></Error>");
+    for fault in [302, 400, 403, 409, 501].map(Fault::Status).into_iter().chain([starting]) {
+        proxy.inject("PUT", "", fault.clone(), 2);
+        proxy.inject("GET", "", fault.clone(), 2);
+        assert_eq!(store.put(KEY, BODY).await, Ok(()), "{fault:?}");
+        assert_eq!(store.get(KEY).await, Ok(BODY), "{fault:?}");
+    }
+    proxy.inject("PUT", "", DENIED, 1);
+    assert_eq!(store.put(KEY, BODY).await, Ok(()));
+    proxy.inject("GET", "", DENIED, 1);
+    assert!(matches!(store.get(KEY).await, Err(ObjectError::Refused(_))));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_store_is_known_by_its_words_whatever_the_status_is() {
+    let server = S3Server::start();
+    let (proxy, store) = behind_a_proxy(&StoreConfig::s3(&server), server.port());
+    assert_eq!(store.put(KEY, BODY).await, Ok(()));
+    for fault in [
+        Fault::Says(403, "<Error><Code>AccessDenied</Code><Message>Bucket size quota is reached</Message></Error>"),
+        Fault::Says(500, "<Error><Code>InternalError</Code><Message>write: no space left on device</Message></Error>"),
+        Fault::Says(413, "Upload exceeds quota."),
+        Fault::Status(507),
+    ] {
+        proxy.inject("PUT", "", fault.clone(), 1);
+        assert!(store.put(KEY, BODY).await.is_err_and(|error| error.is_full()), "{fault:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_loser_of_a_race_for_a_collection_goes_on() {
+    let server = StoreServer::webdav();
+    let (proxy, store) = behind_a_proxy(&server.config, server.port);
+    proxy.inject("MKCOL", "", Fault::Status(403), 1);
+    assert_eq!(store.put(KEY, BODY).await, Ok(()));
+    assert_eq!(proxy.count(&Fault::Status(403)), 1);
+}
+
+fn scene_behind_a_proxy(server: &S3Server) -> (Scene, FaultyHttp) {
+    let proxy = FaultyHttp::start(server.port(), false);
+    let mut scene = Scene::start("");
+    scene.use_store(&StoreConfig::s3(server).through(proxy.port));
+    scene.meta = scene.cluster.meta("remote");
+    (scene, proxy)
+}
+
+#[test]
+fn a_new_mount_outlasts_a_refusal_and_hedges_a_put_that_hangs() {
+    let server = S3Server::start();
+    let (mut scene, proxy) = scene_behind_a_proxy(&server);
+    scene.sh("holdfast format $FROM --inline-max 0");
+    scene.mount("");
+    proxy.inject("PUT", "", Fault::Status(403), 1);
+    proxy.inject("PUT", "", Fault::Slow(Duration::from_secs(3600)), 1);
+    scene.sh("echo saved >local; cp local $A/file; grep 'object_hedges_total [1-9]' $A/.stats; holdfast fsck --deep");
+}
+
+#[test]
+fn an_object_that_the_store_cannot_read_is_named_and_repaired() {
+    let server = S3Server::start();
+    let (mut scene, proxy) = scene_behind_a_proxy(&server);
+    scene.sh("holdfast format $FROM --inline-max 0 --option retry_deadline_ms=2000");
+    scene.mount("");
+    scene.sh("echo rots >$A/victim; echo is also lost >$A/other
+        holdfast replica add far --storage file --bucket far; holdfast backup --replica far");
+    proxy.inject("GET", "_0_5", Fault::Status(500), u32::MAX);
+    proxy.inject("GET", "_0_13", DENIED, u32::MAX);
+    scene.sh("fails 1 holdfast fsck --deep; says /victim; says /other; says 'the store cannot read it'");
+    proxy.take_seen();
+    scene.sh("holdfast fsck --deep --repair >said || true; says 'copied from replica far'");
+    assert!(proxy.seen().iter().any(|seen| seen.method == "PUT" && seen.target.ends_with("_0_5")));
+    proxy.inject("HEAD", "", Fault::Status(500), u32::MAX);
+    scene.sh("fails 1 holdfast fsck --deep; ! says /victim");
+}
+
+#[test]
+fn format_tries_the_place_of_the_backups_and_refuses_a_folder_that_it_would_misspell() {
+    let server = S3Server::start();
+    let (scene, proxy) = scene_behind_a_proxy(&server);
+    scene.sh("fails 2 holdfast format --storage s3 --bucket \"$URL/Büro daten\"; says 'B%25C3%25BCro%2520daten'");
+    proxy.inject("PUT", "/backup-", DENIED, u32::MAX);
+    scene.sh("works holdfast format $FROM; says 'backups will fail'; says backup-remote/");
+}
