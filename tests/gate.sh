@@ -67,6 +67,7 @@ later realwork env BIG_FILE_MIB=150 SQLITE_KILLS=3 GIT_COMMITS=3 \
   tests/suites/realwork.sh git sqlite bigfile tar vim mmap flock
 later machines tests/suites/machines.sh short
 later python-package env TIMEOUT=600 tests/suites/python.sh
+later real-stores tests/suites/stores.sh short
 later fsx env FSX_OPS=4000 tests/suites/fsx.sh
 # To build Kubernetes takes too long for the gate, so this runs where the soak has done it.
 if [ -x "${XDG_CACHE_HOME:-$HOME/.cache}/holdfast/tools/kubernetes/bin/kubelet" ]; then

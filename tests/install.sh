@@ -9,7 +9,8 @@ for pair in fusermount3:fuse3 sqlite3:sqlite3 rsync:rsync git:git cc:build-essen
   openssl:openssl pgrep:procps curl:curl litmus:litmus fio:fio chromium:chromium \
   setfattr:attr setfacl:acl setcap:libcap2-bin vim.tiny:vim-tiny psql:postgresql mkfs.ext4:e2fsprogs \
   flock:util-linux xz:xz-utils strace:strace ip:iproute2 nft:nftables promtool:prometheus debootstrap:debootstrap \
-  systemd-nspawn:systemd-container /usr/bin/time:time eu-stack:elfutils; do
+  systemd-nspawn:systemd-container /usr/bin/time:time eu-stack:elfutils /usr/sbin/apache2:apache2-bin \
+  ceph-mon:ceph-mon ceph-osd:ceph-osd radosgw:radosgw; do
   command -v "${pair%%:*}" >/dev/null || missing+=("${pair##*:}")
 done
 # tests/stores/install.sh installs object stores by pip and npm.
