@@ -1,10 +1,9 @@
 //! Divides the addresses of a store's name among a few lanes. Each lane has its own connections, so the lane of a
 //! request that fails or hangs tells which addresses to avoid.
 
+use holdfast_common::random;
 use object_store::client::{DnsError, DnsFuture, DnsResolver};
 use parking_lot::Mutex;
-use rand::Rng;
-use rand::seq::SliceRandom;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -35,7 +34,7 @@ impl Lanes {
             failed[lane] = Some(Instant::now());
             return lane;
         }
-        let first = rand::rng().random_range(0..count);
+        let first = if count == 1 { 0 } else { random::number() as usize % count };
         (0..count).map(|step| (first + step) % count).min_by_key(|lane| failed[*lane]).unwrap_or_default()
     }
 
@@ -72,8 +71,7 @@ impl Resolver {
         let count = preferred.len().clamp(1, LANES_MAX);
         self.count.store(count, Relaxed);
         let mut numbered: Vec<(usize, IpAddr)> = preferred.into_iter().enumerate().collect();
-        numbered.shuffle(&mut rand::rng());
-        numbered.sort_by_key(|(number, _)| number % count != self.lane % count);
+        numbered.sort_by_cached_key(|(number, _)| (number % count != self.lane % count, random::number()));
         numbered.into_iter().map(|(_, address)| address).chain(others).collect()
     }
 }

@@ -13,6 +13,8 @@ pub const DELETES_BY_AGE: &str =
     "a lifecycle rule of the bucket deletes objects by their age, so files will lose their contents: remove the rule";
 pub const KEEPS_VERSIONS: &str = "the bucket keeps old versions, so removed files still cost money: switch versioning \
                                   off, or delete noncurrent versions with a lifecycle rule";
+/// The folder of a volume that has its blocks.
+pub const BLOCKS_FOLDER: &str = "chunks";
 /// While replies announce an expiry, the lifecycle rules are read again after this time.
 const RULES_VALID_FOR: Duration = Duration::from_secs(60);
 /// Headers in which a store says when it will delete an object.

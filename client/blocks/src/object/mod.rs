@@ -59,11 +59,11 @@ pub use machine::{ENDPOINT, record_endpoint};
 pub use open::open_rotating;
 pub use open::{open, with_bucket_in_host};
 #[doc(hidden)]
+pub use place::misspelled_folder;
+#[doc(hidden)]
 pub use progress::moves;
 pub use prove::prove;
 pub use refusing::refusing;
-#[doc(hidden)]
-pub use remote::misspelled_folder;
 pub use settings::MACHINE;
 
 /// Why an object operation failed, after the retries that this layer does.

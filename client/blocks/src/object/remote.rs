@@ -3,7 +3,6 @@
 
 use super::habits::Habits;
 use super::progress::Progress;
-use super::settings::bucket_url;
 use super::wire::raw_page;
 use super::{Body, ObjectError, ObjectStore, listing, one_by_one, verdict};
 use crate::buffer::AlignedBuf;
@@ -13,7 +12,6 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_common::error::with_causes;
 use holdfast_proto::limits::BLOCK_BYTES_MAX;
-use holdfast_proto::pb;
 use object_store::path::Path;
 use object_store::{Attribute, Attributes, GetOptions, GetRange, GetResult, ObjectStoreExt, PutPayload};
 use std::fmt;
@@ -215,19 +213,6 @@ fn kind(error: &object_store::Error, text: &str) -> Kind {
 fn known(error: &object_store::Error) -> Option<&ObjectError> {
     let first: &(dyn std::error::Error + 'static) = error;
     std::iter::successors(Some(first), |error| error.source()).find_map(|error| error.downcast_ref())
-}
-
-/// The folder that gets the objects of a volume, if it is not the one that the bucket's URL names. Signs such as spaces
-/// and umlauts are percent-encoded in the keys. That must stay so, or existing volumes would not find their objects.
-pub fn misspelled_folder(storage: &pb::Storage) -> Option<String> {
-    let scheme = match storage.kind.as_str() {
-        "azure" => "az",
-        kind @ ("s3" | "gs") => kind,
-        _ => return None,
-    };
-    let path = bucket_url(storage.url.trim(), scheme).ok()?.path;
-    let folder = Path::from(path.as_str()).to_string();
-    (folder != path).then_some(folder)
 }
 
 /// Reads the body of a reply.

@@ -3,7 +3,7 @@
 //!
 //! Time counts only while nothing moves, so a slow line does not cut off a request.
 
-use super::habits::Habits;
+use super::habits::{BLOCKS_FOLDER, Habits};
 use super::line::Line;
 use super::pace::Direction;
 use super::pool::Attempt;
@@ -12,7 +12,6 @@ use super::puts::Puts;
 use super::rates::Rates;
 use super::refusals::Refusals;
 use super::{Body, ObjectError, ObjectStore};
-use crate::keys::BLOCKS_PREFIX;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::FutureExt;
@@ -185,7 +184,7 @@ impl RetryStore {
     async fn put_once(&self, key: &str, body: &Body) -> Result<(), ObjectError> {
         let request = || self.inner.put_body(key, body.clone());
         let Requests { places, line, rates, .. } = &self.requests;
-        let result = if self.has_atomic_puts && key.starts_with(BLOCKS_PREFIX) {
+        let result = if self.has_atomic_puts && key.starts_with(BLOCKS_FOLDER) {
             line.hedged((places, &rates.uploads), Direction::Put, body.len() as u64, request).await
         } else {
             request().await

@@ -1,11 +1,11 @@
 //! The settings of a storage, and the parts of its URL, as every kind of store reads them.
 
 use super::ObjectStore;
+use super::habits::BLOCKS_FOLDER;
 use super::remote::{Cleaner, RemoteStore};
 use super::rules::RulesReader;
 use super::wire::Connector;
 use super::witness::Witness;
-use crate::keys::BLOCKS_PREFIX;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 use object_store::list::PaginatedListStore;
@@ -119,7 +119,7 @@ impl Settings<'_> {
         self.connector.habits.expect_blocks();
         let prefix = format!("{}/{prefix}", opened.path);
         if let Some(reader) = opened.rules {
-            let blocks = Path::from(format!("{prefix}/{BLOCKS_PREFIX}"));
+            let blocks = Path::from(format!("{prefix}/{BLOCKS_FOLDER}"));
             self.connector.habits.read_settings_with(reader, format!("{blocks}/"));
         }
         let store = RemoteStore::new(opened.bucket, &prefix, self.cleaner()).with_bulk(opened.bulk);
