@@ -37,6 +37,8 @@ const ECHOES: [&str; 7] = [
     "CanonicalRequest",
     "CanonicalRequestBytes",
 ];
+const SELF_SIGNED: &str = ": the store's self-signed certificate is marked as an authority, which a server's must not \
+                           be; make it again with `openssl req -x509 -addext basicConstraints=critical,CA:FALSE`";
 /// Parallel requests of one listing, if the store lists one directory at a time.
 const LEVELS_MAX: usize = 8;
 
@@ -142,6 +144,9 @@ impl Cleaner {
         if text.contains("UnknownIssuer") {
             text.push_str(": this machine does not know the authority of the store's certificate (SSL_CERT_FILE)");
         }
+        if text.contains("CaUsedAsEndEntity") {
+            text.push_str(SELF_SIGNED);
+        }
         match known(error) {
             Some(ObjectError::Busy { retry_after, .. }) => {
                 return ObjectError::Busy { reason: text, retry_after: *retry_after };
@@ -217,7 +222,7 @@ pub(super) async fn received(got: GetResult) -> object_store::Result<Bytes> {
     let mut bytes = AlignedBuf::with_capacity(size as usize);
     let mut pieces = got.into_stream();
     while let Some(piece) = pieces.try_next().await? {
-        progress.moved();
+        progress.received(piece.len());
         bytes.extend(&piece, 2 * bytes.len());
     }
     Ok(bytes.freeze())
@@ -233,7 +238,11 @@ impl ObjectStore for RemoteStore {
             attributes.insert(Attribute::StorageClass, name.clone().into());
         }
         let put = self.bucket.put_opts(&path, payload, attributes.into()).await;
-        put.map(drop).map_err(|error| self.error(key, &error))
+        put.map(drop).map_err(|error| match self.error(key, &error) {
+            // A put needs no object, so this 404 is about something else.
+            ObjectError::NotFound(_) => ObjectError::Unavailable(self.cleaner.clean(&with_causes(&error))),
+            other => other,
+        })
     }
 
     async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {
