@@ -84,6 +84,12 @@ impl KeyRing {
         self.0.is_empty()
     }
 
+    /// Identifies each key without revealing it. The newest comes first.
+    #[doc(hidden)]
+    pub fn fingerprints(&self) -> Vec<u32> {
+        self.0.iter().map(|key| u32::from_be_bytes(key.id)).collect()
+    }
+
     /// Key id, nonce, encrypted value and tag. None without a key, and for values of many gigabytes.
     pub fn seal(&self, context: &str, value: &[u8]) -> Option<Vec<u8>> {
         let newest = self.0.first()?;

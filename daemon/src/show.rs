@@ -27,6 +27,8 @@ pub fn settings(settings: &pb::VolumeSettings) -> Value {
     0 => holdfast_proto::limits::CHANGES_BYTES_DEFAULT,
     bytes => bytes,
     },
+            "keep_backups": settings.retention.map(retention),
+            "backup_key": settings.backup_key.filter(|key| *key != 0).map(|key| format!("{key:08x}")),
             "created": settings.created.as_ref().map(time),
         })
 }
@@ -44,6 +46,8 @@ pub fn status(status: &pb::VolumeStatusReply) -> Value {
     value["unsaved"] = status.unsaved.iter().map(unsaved).collect();
     value["waiting_jobs"] = status.waiting_jobs.as_ref().map(waiting_jobs).into();
     value["upkeep"] = upkeep(status).into();
+    value["owner"] = status.custody.as_ref().map(owner).into();
+    value["history"] = status.custody.as_ref().map(history).into();
     value["replicas"] = status.replicas.iter().map(replica).collect();
     value["cache_groups"] = status.cache_groups.iter().map(cache_group).collect();
     value["sources"] = status.sources.iter().map(|of| source(of, &status.sources_without_credentials)).collect();
@@ -60,6 +64,31 @@ pub fn status_at(volume: &pb::VolumeStatusReply, now_ms: i64) -> Value {
         value["replicas"][at]["age_seconds"] = age_ms.map(|age_ms| age_ms as f64 / 1000.0).into();
     }
     value
+}
+
+fn retention(retention: pb::Retention) -> Value {
+    json!({ "hourly": retention.hourly, "daily": retention.daily, "weekly": retention.weekly })
+}
+
+/// 0 is no time.
+fn optional_time(seconds: i64) -> Option<String> {
+    (seconds != 0).then(|| rfc3339(seconds))
+}
+
+fn owner(custody: &pb::Custody) -> Value {
+    json!({
+        "generation": custody.claim.as_ref().map(|claim| claim.generation),
+        "problem": Some(&custody.doubt).filter(|doubt| !doubt.is_empty()),
+        "keeps_inherited_until": optional_time(custody.inherits_until),
+    })
+}
+
+fn history(custody: &pb::Custody) -> Value {
+    json!({
+        "bytes": custody.history_bytes,
+        "followed_until": optional_time(custody.followed),
+        "expired_before": optional_time(custody.expired_before),
+    })
 }
 
 fn replica(replica: &pb::Replica) -> Value {

@@ -112,6 +112,22 @@ groups:
           summary: The metadata of volume {{ $labels.volume }} was not backed up for three hours, or never.
           action: See the log of the service or pod holdfast-upkeep, or of holdfast-backup@{{ $labels.volume }}.
 
+      - alert: HoldfastBackupStopped
+        expr: time() - max without (instance) (holdfast_metad_backup_followed_timestamp_seconds) > 300
+        for: 2m
+        labels: {severity: ticket}
+        annotations:
+          summary: The backup of volume {{ $labels.volume }} has saved no changes for five minutes.
+          action: See the log of holdfast-upkeep. If you have stopped it on purpose, one `holdfast backup` ends this.
+
+      - alert: HoldfastOwnerInDoubt
+        expr: max without (instance) (holdfast_metad_owner_in_doubt) == 1
+        for: 2m
+        labels: {severity: ticket}
+        annotations:
+          summary: Another cluster may use the objects of volume {{ $labels.volume }}, so nothing is deleted.
+          action: Run `holdfast owner {{ $labels.volume }}`, which says what to do.
+
       - alert: HoldfastReplicaOld
         expr: time() - max without (instance) (holdfast_metad_replica_timestamp_seconds) > 900
         for: 5m

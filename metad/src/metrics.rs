@@ -62,6 +62,14 @@ pub(crate) const REPLICA_TIME: (&str, &str) = (
 );
 pub(crate) const REPLICA_LACKING: (&str, &str) =
     ("holdfast_metad_replica_lacking_blocks", "Blocks that a replica lacks because their writers never uploaded them");
+pub(crate) const OWNER_IN_DOUBT: (&str, &str) = (
+    "holdfast_metad_owner_in_doubt",
+    "1 while nothing of a volume is deleted, because another cluster may use its objects",
+);
+pub(crate) const FOLLOWED_TIME: (&str, &str) = (
+    "holdfast_metad_backup_followed_timestamp_seconds",
+    "Until when a following backup has saved all changes of a volume, since 1970; absent if none follows",
+);
 pub(crate) const CHECK_FAILED: (&str, &str) =
     ("holdfast_metad_check_failed", "1 while that check has found a problem, or cannot finish");
 /// Name and description. Only the leader has these series, and only for groups with members.

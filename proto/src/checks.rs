@@ -90,7 +90,8 @@ pub fn complaints(volume: &VolumeStatusReply, now: i64) -> impl Iterator<Item = 
         let overdue = deadline.filter(|deadline| *deadline < now).map(|_| "overdue: see `holdfast upkeep --help`");
         Some(format!("{}: {}", name(state.check()), problem(state).or(overdue)?))
     });
-    of_checks.chain(volume.replicas.iter().filter_map(move |replica| crate::replicas::complaint(replica, now)))
+    let of_replicas = volume.replicas.iter().filter_map(move |replica| crate::replicas::complaint(replica, now));
+    crate::custody::complaints(volume, now).into_iter().chain(of_checks).chain(of_replicas)
 }
 
 #[cfg(test)]

@@ -7,6 +7,8 @@ pub mod acl;
 pub mod checks;
 pub mod checksums;
 pub mod crash_points;
+#[doc(hidden)]
+pub mod custody;
 pub mod date;
 pub mod delegated_locks;
 pub mod errno;

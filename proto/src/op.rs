@@ -135,6 +135,7 @@ operations! {
     ConfigVolumeOp => ConfigVolume, "config_volume", VolumeReply, Anyone, Changes;
     SetReplicaOp => SetReplica, "set_replica", Empty, Anyone, Changes;
     NoteReplicaOp => NoteReplica, "note_replica", NoteReplicaReply, Anyone, Keeps;
+    NoteCustodyOp => NoteCustody, "note_custody", NoteCustodyReply, Anyone, Keeps;
     RepairOp => Repair, "repair", RepairOpReply, Leader, Changes;
     EmptyTrashOp => EmptyTrash, "empty_trash", Empty, Leader, Changes;
     FoundOp => Found, "found", Empty, Leader, Keeps;

@@ -124,6 +124,8 @@ pub enum LaterFeature {
     LapsedLocks,
     /// Volumes have replicas in other buckets.
     Replicas,
+    /// The cluster withholds deletions while it does not own a volume's objects. Volumes have a retention of backups.
+    Custody,
 }
 
 impl LaterFeature {
@@ -137,6 +139,7 @@ impl LaterFeature {
             LaterFeature::Revocations | LaterFeature::Guesses => 4,
             LaterFeature::RestoredAccess | LaterFeature::PlacedBackups | LaterFeature::Replicas => 4,
             LaterFeature::Checks | LaterFeature::AcceptedWrites | LaterFeature::LapsedLocks => 4,
+            LaterFeature::Custody => 5,
         }
     }
 

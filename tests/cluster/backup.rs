@@ -86,7 +86,8 @@ fn a_volume_comes_back_from_its_bucket_when_all_nodes_are_lost() {
     fs::write(mount.path("changed"), "and it goes on").expect("writes");
     fs::rename(mount.path("again"), mount.path("d/again")).expect("renames");
     new.holdfast(&["fsck", &meta, "--deep"]).ok("fsck");
-    new.holdfast(&["backup", &meta]).ok("backup");
+    new.holdfast(&["backup", &meta]).refused(2, "pass --key");
+    new.holdfast(&["backup", &meta, "--key", &key]).ok("backup");
     assert_eq!(new.holdfast(&["backup", &meta, "--list"]).ok("list").stdout.lines().count(), 2);
 }
 

@@ -184,5 +184,9 @@ fn a_trial_can_be_undone() {
     load(&cluster, "again", &dump, &alias).ok("load");
     let again = cluster.meta("again");
     cluster.holdfast(&["destroy", &again, "--confirm", "again"]).ok("destroy");
+    assert_eq!(list(), before, "JuiceFS may still use them");
+    load(&cluster, "again", &dump, &alias).ok("load");
+    cluster.holdfast(&["gc", &again, "--adopt"]).ok("gc");
+    cluster.holdfast(&["destroy", &again, "--confirm", "again"]).ok("destroy");
     assert_eq!(list(), "");
 }

@@ -137,7 +137,8 @@ fn a_volume_of_juicefs_goes_on_with_its_objects() {
     assert!(facts.contains("./sub/again f 644 3 4 2 3500000  1700000000.0000000090"), "{facts}");
     assert!(facts.contains("user.from=\"juicefs\""), "{facts}");
 
-    // Objects go when no file needs them, and not before.
+    // Adopted objects go when no file needs them, and not before.
+    cluster.holdfast(&["gc", &cluster.meta("myjfs"), "--adopt"]).ok("gc");
     let object = bucket.join("myjfs/chunks/1/1234/1234567_0_1048576");
     fs::write(mount.path("new"), "of Holdfast").expect("writes");
     fs::remove_file(mount.path("big%")).expect("removes");

@@ -143,8 +143,8 @@ fn the_status_has_no_backup_that_has_failed_or_was_left_behind() {
     write_text(&mount, "f", "moved");
     mount.umount_when_idle();
     copy_dir(&old, &new);
-    shell(&old, "mkdir -p backup-photos/1-a; echo damaged >backup-photos/1-a/whole.json");
-    cluster.holdfast(&["backup", &meta]).refused(1, "whole.json");
+    shell(&old, "touch backup-photos");
+    cluster.holdfast(&["backup", &meta]).refused(1, "backup-photos");
     assert!(!has_backup());
     shell(&old, "rm -r backup-photos");
     cluster.holdfast(&["backup", &meta]).ok("backup");

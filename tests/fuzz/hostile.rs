@@ -335,6 +335,12 @@ fn of_leaders_and_operators(random: &mut StdRng) -> Op {
             storage: None,
             trash_days: maybe(random, small),
             inline_max: maybe(random, small),
+            retention: maybe(random, |random| pb::Retention {
+                hourly: small(random),
+                daily: small(random),
+                weekly: small(random),
+            }),
+            backup_key: maybe(random, small),
         }),
         6 => Op::AddNode(pb::AddNodeOp {
             node: maybe(random, |random| pb::NodeAddr { id: number(random), addr: crate::records::text(random) }),

@@ -1,6 +1,7 @@
 //! Replicas in a second bucket. Most tests are commands, as an operator types them: functions of scenes.sh.
 
 mod disasters;
+mod owners;
 
 use async_trait::async_trait;
 use holdfast_tests::cluster::{Cluster, Shape};

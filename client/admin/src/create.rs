@@ -2,18 +2,24 @@
 //! changes an existing volume.
 
 use crate::Operator;
+use crate::objects::listing::bucket_of;
+use crate::objects::pages;
+use crate::owner;
 use crate::storage::credentials::usual_region;
 use crate::storage::{BucketOptions, compressed, prove};
 use bytes::Bytes;
 use holdfast_blocks::codec::formats::Compression;
 use holdfast_blocks::codec::key;
+use holdfast_blocks::keys::{BLOCKS_PREFIX, PREFIX, volume_prefix};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
 use holdfast_proto::{FsErrno, pb};
+use holdfast_volume::layers::owner::Claims;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -43,7 +49,7 @@ pub async fn create(
     options: &Options,
     operator: &dyn Operator,
 ) -> Result<pb::VolumeSettings, ClientError> {
-    let meta = MetaClient::connect(config).await?;
+    let meta = Arc::new(MetaClient::connect(config).await?);
     refuse_existing(&meta, name).await?;
     let mut settings = pb::VolumeSettings {
         uuid: Bytes::copy_from_slice(&random::bytes::<16>()),
@@ -57,7 +63,29 @@ pub async fn create(
         ..Default::default()
     };
     prove_new(&mut settings, operator).await?;
-    send(&meta, settings, options.root).await
+    refuse_used_prefix(&meta, &settings).await?;
+    let created = send(&meta, settings, options.root).await?;
+    owner::record(&meta, name, operator).await;
+    Ok(created)
+}
+
+/// Two volumes below one prefix would write objects of the same names. Only a chosen prefix can be in use.
+async fn refuse_used_prefix(meta: &MetaClient, settings: &pb::VolumeSettings) -> Result<(), ClientError> {
+    if !settings.storage.as_ref().is_some_and(|storage| storage.options.contains_key(PREFIX)) {
+        return Ok(());
+    }
+    let prefix = volume_prefix(settings);
+    let used = || {
+        ClientError::Failed(format!(
+            "nothing was changed: another volume has the prefix {prefix} in this bucket: choose another one, or leave \
+             out --option prefix"
+        ))
+    };
+    if !Claims::find(meta, settings).await?.entries.is_empty() {
+        return Err(used());
+    }
+    let refuse_any = async |page: Vec<_>| page.is_empty().then_some(()).ok_or_else(used);
+    pages::each((settings, &**bucket_of(settings)?.objects()), BLOCKS_PREFIX, refuse_any).await
 }
 
 fn new_storage(options: &Options, operator: &dyn Operator) -> Result<pb::Storage, ClientError> {

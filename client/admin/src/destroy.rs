@@ -1,11 +1,12 @@
-//! Deletes a volume and the objects that it owns, or the volume alone.
+//! Deletes a volume and the objects that it owns, or the volume alone. No object is deleted unless the bucket names
+//! this cluster as its only owner. A new owner deletes only what it has written, and hands the prefix back.
 
 use crate::check::mentions::Mentions;
 use crate::inspection::Inspection;
 use crate::load::owners::{self, Authors};
 use crate::objects::deletion::Deletion;
 use crate::objects::listing::{StoredBlock, bucket_of};
-use crate::objects::{pages, sharing};
+use crate::objects::{marker, pages, sharing};
 use crate::spill::Spill;
 use crate::{Operator, upkeep};
 use bytes::Bytes;
@@ -16,16 +17,20 @@ use holdfast_meta::config::MetaConfig;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::ownership::Ownership;
 use holdfast_proto::{pb, slice_id};
+use holdfast_volume::layers::claims;
+use holdfast_volume::layers::owner::{Claims, Guard, Permit};
 use std::cell::Cell;
 use std::pin::pin;
+use std::sync::Arc;
 
-/// How the names of objects begin that Holdfast and JuiceFS put below a volume's prefix. A dump chooses the prefix of a
-/// loaded volume, so anything else there may be somebody's own.
-const OF_VOLUMES: [&str; 5] = ["chunks/", "loads/", "proof/", "meta/dump-", "juicefs_uuid"];
+/// How the names of objects begin that Holdfast and JuiceFS put below a volume's prefix, beside its blocks. Anything
+/// else there may be somebody's own, such as another volume.
+const OF_VOLUMES: [&str; 4] = ["loads/", "proof/", "meta/dump-", "juicefs_uuid"];
 
 /// A volume that is to be deleted. Nothing is changed before [`Destruction::run`].
 pub struct Destruction {
     config: MetaConfig,
+    meta: Arc<MetaClient>,
     settings: pb::VolumeSettings,
     keep_objects: bool,
     /// Where the data of its replicas stays.
@@ -55,15 +60,17 @@ impl Destruction {
         uuid: Option<&str>,
         keep_objects: bool,
     ) -> Result<Destruction, ClientError> {
-        let meta = MetaClient::connect(config.clone()).await?;
+        let meta = Arc::new(MetaClient::connect(config.clone()).await?);
         let there = meta.volume(name).await?;
         let settings = there.settings.unwrap_or_default();
         check_uuid(&settings, uuid)?;
         if !keep_objects {
             sharing::refuse(&meta, &settings, "destroy one of them with --keep-objects").await?;
+        } else {
+            refuse_halted_replica(name, &there.replicas)?;
         }
         let replicas = there.replicas.iter().map(|replica| crate::replica::remains(&settings, replica)).collect();
-        Ok(Destruction { config, settings, keep_objects, replicas, files: there.used_inodes })
+        Ok(Destruction { config, meta, settings, keep_objects, replicas, files: there.used_inodes })
     }
 
     /// `interruption` is polled once the volume may be gone.
@@ -75,9 +82,14 @@ impl Destruction {
         operator: &dyn Operator,
         interruption: impl Future<Output = ClientError>,
     ) -> Result<Destroyed, ClientError> {
-        let Destruction { config, settings, keep_objects, replicas, .. } = self;
-        let own = if keep_objects { None } else { Own::of(config.clone(), &settings, operator).await? };
-        let bucket = if keep_objects { None } else { Some(bucket_of(&settings)?) };
+        let permit = self.permit(operator).await?;
+        let Destruction { config, meta, settings, keep_objects, replicas, .. } = self;
+        let deleting = permit.as_ref().filter(|_| !keep_objects);
+        let own = match deleting {
+            Some(permit) => Own::of(config.clone(), &settings, permit, operator).await?,
+            None => None,
+        };
+        let bucket = deleting.map(|_| bucket_of(&settings)).transpose()?;
         let (url, prefix) = (settings.storage.clone().unwrap_or_default().url, keys::volume_prefix(&settings));
         let (name, upkeep, mut interruption) = (&settings.name, upkeep(config, settings.id), pin!(interruption));
         // The cluster forgets the objects, so a message must say where they are.
@@ -103,16 +115,86 @@ impl Destruction {
         }
         drop(progress);
         replicas.iter().for_each(|remains| operator.remark(&format!("note: {remains}")));
-        let Some(bucket) = bucket else { return Ok(Destroyed { url, prefix, deleted: None, kept: 0 }) };
+        let Some((bucket, deleting)) = bucket.zip(deleting) else {
+            give_up_claims(&meta, &settings, permit.as_ref(), false, operator).await;
+            return Ok(Destroyed { url, prefix, deleted: None, kept: 0 });
+        };
         let deleted = tokio::select! {
-            deleted = delete_objects((&settings, &bucket), own, operator) => deleted,
+            deleted = delete_objects((&settings, &bucket), own, deleting, operator) => deleted,
             error = interruption => Err(error),
         };
         let left =
             |error| ClientError::Failed(format!("the volume is gone, but {objects}: delete them there ({error})"));
         let (deleted, listed) = deleted.map_err(left)?;
+        give_up_claims(&meta, &settings, Some(deleting), deleted == listed, operator).await;
         Ok(Destroyed { url, prefix, deleted: Some(deleted), kept: listed - deleted })
     }
+
+    /// None: the owner is in doubt, so the objects stay.
+    async fn permit(&self, operator: &dyn Operator) -> Result<Option<Permit>, ClientError> {
+        let checked = async { Guard::open(&self.meta, &with_short_deadline(&self.settings))?.check().await };
+        match checked.await {
+            Ok(Ok(permit)) => Ok(Some(permit)),
+            Ok(Err(_)) => {
+                operator.remark("note: another cluster may own the volume's objects, so none is deleted");
+                Ok(None)
+            }
+            // The bucket may be lost.
+            Err(_) if self.keep_objects => Ok(None),
+            Err(error) => Err(ClientError::Failed(format!(
+                "nothing was changed: {error}; with --keep-objects, only the cluster forgets the volume"
+            ))),
+        }
+    }
+}
+
+/// A person waits, and the store may be gone for good.
+fn with_short_deadline(settings: &pb::VolumeSettings) -> pb::VolumeSettings {
+    let mut settings = settings.clone();
+    let options = &mut settings.storage.get_or_insert_default().options;
+    options.entry("retry_deadline_ms".to_owned()).or_insert_with(|| "10000".to_owned());
+    settings
+}
+
+/// `is_empty`: no object is left below the prefix.
+async fn give_up_claims(
+    meta: &MetaClient,
+    settings: &pb::VolumeSettings,
+    permit: Option<&Permit>,
+    is_empty: bool,
+    operator: &dyn Operator,
+) {
+    let given_up = async {
+        let mut claims = Claims::find(meta, &with_short_deadline(settings)).await?;
+        match permit.filter(|permit| permit.first_own_session.is_none()) {
+            Some(permit) if is_empty => claims.clear(permit).await,
+            Some(permit) => claims.leave(permit).await,
+            None => claims.hand_back().await,
+        }
+    };
+    if let Err(error) = given_up.await {
+        operator.remark(&format!("warning: the bucket may still name this cluster as the owner: {error}"));
+    }
+}
+
+/// The volume is forgotten to restore it from a replica. What a halted copier has not saved would be lost.
+fn refuse_halted_replica(volume: &str, replicas: &[pb::Replica]) -> Result<(), ClientError> {
+    for replica in replicas {
+        let progress = replica.progress.clone().unwrap_or_default();
+        if let Some(stored) = progress.stored
+            && !progress.problem.is_empty()
+            && !progress.problem.contains(marker::GONE)
+        {
+            return Err(ClientError::Failed(format!(
+                "nothing was changed: the copier of replica {name} has halted, so the replica lacks all changes since \
+                 {}. Small files among them are only in this cluster: copy those from a mount. Then run `holdfast \
+                 replica remove {volume} {name}`, and this command again",
+                crate::time::show(stored.time_ms / 1000),
+                name = replica.name
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Deletes the metadata that an interrupted destroy, load or restore of this name has left. It touches no volume that
@@ -129,21 +211,22 @@ pub async fn delete_remains(config: MetaConfig, name: &str, operator: &dyn Opera
 async fn delete_objects(
     (settings, bucket): (&pb::VolumeSettings, &Bucket),
     own: Option<Own>,
+    permit: &Permit,
     operator: &dyn Operator,
 ) -> Result<(u64, u64), ClientError> {
     let store = &**bucket.objects();
-    let is_loaded = settings.storage.as_ref().is_some_and(|storage| storage.options.contains_key(keys::PREFIX));
-    let record = own.as_ref().map(|own| owners::record_key(own.authors.owns.first_session));
-    let (mut deletion, mut blocks, mut listed) = (Deletion::new(store, operator), Spill::default(), 0);
+    let is_due = |key: &String| match &own {
+        None => OF_VOLUMES.iter().any(|begin| key.starts_with(begin)),
+        Some(own) => own.inherited_before == 0 && *key == owners::record_key(own.authors.owns.first_session),
+    };
+    let (mut deletion, mut blocks, mut listed) = (Deletion::new(store, permit, operator), Spill::default(), 0);
     let take = async |page: Vec<(String, u64)>| {
-        listed += page.len() as u64;
-        for (key, size) in page {
-            let due = match &record {
-                None => Some(key).filter(|key| !is_loaded || OF_VOLUMES.iter().any(|begin| key.starts_with(begin))),
-                Some(record) => match bucket.recognise(key, size) {
-                    Listed::Block(name, size) => blocks.push(StoredBlock::new(name, size)).map(|()| None)?,
-                    Listed::Other(key, _) => Some(key).filter(|key| key == record),
-                },
+        for (key, size) in page.into_iter().filter(|(key, _)| !is_claim(key)) {
+            listed += 1;
+            let due = match bucket.recognise(key, size) {
+                Listed::Block(name, _) if own.is_none() => Some(bucket.key(name)),
+                Listed::Block(name, size) => blocks.push(StoredBlock::new(name, size)).map(|()| None)?,
+                Listed::Other(key, _) => Some(key).filter(is_due),
             };
             deletion.add(due).await?;
         }
@@ -159,9 +242,17 @@ async fn delete_objects(
     Ok((deletion.finish().await?, listed))
 }
 
-/// The objects of a loaded volume that does not own all of them.
+fn is_claim(key: &str) -> bool {
+    key.split_once('/').is_some_and(|(directory, name)| {
+        directory.starts_with(claims::DIRECTORY) && claims::Entry::parse(name).is_some()
+    })
+}
+
+/// The objects of a volume that does not own all of them.
 struct Own {
     authors: Authors,
+    /// The objects of earlier sessions are inherited. 0: none are.
+    inherited_before: u64,
     /// Later sessions belong to another cluster.
     last_session: u64,
     /// None: the volume owns no slices of the dump.
@@ -173,27 +264,33 @@ impl Own {
     async fn of(
         config: MetaConfig,
         settings: &pb::VolumeSettings,
+        permit: &Permit,
         operator: &dyn Operator,
     ) -> Result<Option<Own>, ClientError> {
-        if Ownership::of(settings, 0) == Ownership::ALL {
+        if Ownership::of(settings, 0) == Ownership::ALL && permit.first_own_session.is_none() {
             return Ok(None);
         }
         let volume = Inspection::open(config, &settings.name, "destroy", operator).await?;
-        let own = Own::read(&volume).await;
+        let own = Own::read(&volume, permit.first_own_session.unwrap_or(0)).await;
         volume.close().await;
         own.map(Some)
     }
 
-    async fn read(volume: &Inspection<'_>) -> Result<Own, ClientError> {
+    async fn read(volume: &Inspection<'_>, inherited_before: u64) -> Result<Own, ClientError> {
         let authors = Authors::of(volume).await?;
-        let named = if authors.owns.has_named { Some(Mentions::read(volume).await?) } else { None };
-        Ok(Own { authors, last_session: volume.meta.session(), named })
+        let named =
+            if authors.owns.has_named || inherited_before > 0 { Some(Mentions::read(volume).await?) } else { None };
+        Ok(Own { authors, inherited_before, last_session: volume.meta.session(), named })
     }
 
     /// Whether the objects of a slice are the volume's. The questions must come in the order of their slices.
     async fn has(&mut self, id: u64) -> Result<bool, ClientError> {
         let has_written = self.authors.has_written(id) && slice_id::session(id) <= self.last_session;
         match &mut self.named {
+            // The previous owner may use the same session numbers by now, so only a name proves anything.
+            Some(named) if self.inherited_before > 0 => {
+                Ok(has_written && slice_id::session(id) >= self.inherited_before && named.of(id).await?.is_some())
+            }
             Some(named) if !has_written => Ok(named.of(id).await?.is_some()),
             _ => Ok(has_written),
         }

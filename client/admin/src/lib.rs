@@ -15,6 +15,8 @@ pub mod inspection;
 pub mod load;
 mod objects;
 pub mod operator;
+#[doc(hidden)]
+pub mod owner;
 mod path_search;
 mod places;
 pub mod reconfigure;

@@ -21,7 +21,9 @@ use holdfast_proto::limits::volume_name_ok;
 use holdfast_proto::replicas::{REPLICAS_MAX, has_copier};
 use holdfast_proto::version::LaterFeature;
 use holdfast_proto::{FsErrno, pb};
+use holdfast_volume::layers::owner::Guard;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const POLL: Duration = Duration::from_millis(200);
@@ -54,7 +56,7 @@ pub async fn add(
     if !volume_name_ok(name) {
         return Err(ClientError::Usage(format!("{name:?} is no name for a replica: choose one such as eu-west")));
     }
-    let meta = MetaClient::connect(config.clone()).await?;
+    let meta = Arc::new(MetaClient::connect(config.clone()).await?);
     let status = meta.volume(volume).await?;
     check_admin(&config).await?;
     if !LaterFeature::Replicas.is_at(meta.level()) {
@@ -112,7 +114,7 @@ async fn readers(
 
 /// A place must be empty, or a former replica of this volume that nobody has restored.
 async fn refuse_taken(
-    meta: &MetaClient,
+    meta: &Arc<MetaClient>,
     home: &pb::VolumeSettings,
     there: &pb::VolumeSettings,
     markers: &Markers,
@@ -128,6 +130,8 @@ async fn refuse_taken(
     let taken =
         || refusal(&format!("another cluster may use {prefix} in that bucket: choose a new place, such as {url}/2"));
     if !markers.keys.is_empty() {
+        // The cluster from which the volume was restored may still copy there.
+        Guard::open(meta, home)?.permit().await?;
         return markers
             .keys
             .iter()

@@ -142,6 +142,7 @@ pub struct Data<M: MetaApi> {
     /// The last process of the mount has died, perhaps for want of memory, and its data is not saved yet.
     is_recovering: AtomicBool,
     reclaiming: tokio::sync::Mutex<()>,
+    deletion_guard: std::sync::OnceLock<reclaim::DeletionGuard>,
     packing: tokio::sync::Mutex<()>,
     compacting: tokio::sync::Mutex<()>,
     repacking: tokio::sync::Mutex<()>,
@@ -197,6 +198,7 @@ impl<M: MetaApi> Data<M> {
             inodes: Mutex::default(),
             slice_next: AtomicU64::new(1),
             slices_unused: Mutex::default(),
+            deletion_guard: std::sync::OnceLock::new(),
             reclaiming: tokio::sync::Mutex::default(),
             packing: tokio::sync::Mutex::default(),
             compacting: tokio::sync::Mutex::default(),

@@ -3,6 +3,7 @@
 
 use super::Data;
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use holdfast_blocks::keys::{BlockName, slice_blocks};
 use holdfast_blocks::object::DELETE_ALL_MAX;
 use holdfast_common::error::ClientError;
@@ -14,7 +15,16 @@ use holdfast_proto::pb;
 /// Parallel requests. Few, because this is a background job.
 const REQUESTS_MAX: usize = 4;
 
+/// Says whether this cluster may delete in the volume's bucket now.
+pub(crate) type DeletionGuard = Box<dyn Fn() -> BoxFuture<'static, bool> + Send + Sync>;
+
 impl<M: MetaApi> Data<M> {
+    /// `reclaim` asks this guard before each batch. Only the first call counts.
+    #[doc(hidden)]
+    pub fn guard_deletions(&self, guard: DeletionGuard) {
+        self.deletion_guard.get_or_init(|| guard);
+    }
+
     /// Works until the list is empty. Returns the number of slices. If another call is at work, returns 0 at once.
     ///
     /// # Errors
@@ -33,6 +43,11 @@ impl<M: MetaApi> Data<M> {
                     return Ok(purged);
                 }
                 continue;
+            }
+            if let Some(may_delete) = self.deletion_guard.get()
+                && !may_delete().await
+            {
+                return Ok(purged);
             }
             crash_point(Point::ReclaimBegin);
             let results: Vec<Result<Vec<u64>, ClientError>> = futures::stream::iter(self.group(&slices))

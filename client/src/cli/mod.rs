@@ -126,6 +126,8 @@ enum Command {
     Replica(volumes::replica::Args),
     /// Restore a volume from a backup in its bucket
     Restore(volumes::restore::Args),
+    /// Show which cluster may delete a volume's objects, or end a dispute about that
+    Owner(volumes::owner::Args),
     /// Write the metadata of all files of a volume as JSON
     Dump(volumes::dump::Args),
     /// Make a volume from a dump of Holdfast or JuiceFS, with its data in place
@@ -197,6 +199,7 @@ impl Command {
             Command::Backup(args) => volumes::backup::run(&args),
             Command::Replica(args) => volumes::replica::run(args),
             Command::Restore(args) => volumes::restore::run(&args),
+            Command::Owner(args) => volumes::owner::run(&args),
             Command::Dump(args) => volumes::dump::run(&args),
             Command::Load(args) => volumes::load::run(&args),
             Command::Import(args) => volumes::import::run(args),

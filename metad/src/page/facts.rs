@@ -18,7 +18,9 @@ use holdfast_daemon::{clusters, show};
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::pb::{self, admin_client::AdminClient};
 use holdfast_rules::query::background;
-use holdfast_rules::store::{KvCommit, KvRead, StoreError, backup_record, read, replica_record, upkeep_record};
+use holdfast_rules::store::{
+    KvCommit, KvRead, StoreError, backup_record, custody_record, read, replica_record, upkeep_record,
+};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
@@ -134,6 +136,7 @@ fn volumes(
             backed_up: backup_record::backed_up(view, settings.id)?,
             unsaved: unsaved::of_volume(unsaved, settings.id),
             upkeep: upkeep_record::status(view, settings.id)?.map(without_errors),
+            custody: custody_record::status(view, settings.id)?,
             replicas: replica_record::public(view, settings.id)?,
             settings: Some(settings),
             ..Default::default()

@@ -146,6 +146,8 @@ fn changed_settings(op: &pb::ConfigVolumeOp) -> String {
         moves,
         keep_changes_s,
         keep_changes_bytes,
+        retention,
+        backup_key,
     } = op;
     let changes = [
         (capacity_bytes.is_some(), "capacity"),
@@ -154,6 +156,8 @@ fn changed_settings(op: &pb::ConfigVolumeOp) -> String {
         (inline_max.is_some(), "inline data"),
         (storage.is_some(), "store and credentials"),
         (*moves, "bucket"),
+        (retention.is_some(), "retention of backups"),
+        (backup_key.is_some(), "key of backups"),
         (keep_changes_s.is_some() || keep_changes_bytes.is_some(), "keep-changes"),
     ];
     let names: Vec<_> = changes.into_iter().filter(|(is_set, _)| *is_set).map(|(_, name)| name).collect();

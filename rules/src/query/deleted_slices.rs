@@ -1,14 +1,15 @@
 //! Deleted slices: slices whose objects may be deleted from the object store. A slice whose objects the volume does not
-//! own is told with a length of 0. So mounts of all versions purge it, and delete nothing.
+//! own is told with a length of 0. So mounts of all versions purge it, and delete nothing. Inherited
+//! slices are withheld, and so are all slices while the owner of the prefix is in doubt.
 
 use super::View;
 use crate::apply::clone;
 use crate::apply::context::Ruling;
 use crate::store::codec::Record;
 use crate::store::records::{Deleted, Settings};
-use crate::store::{KvRead, StoreError, keys, read, replica_record};
+use crate::store::{KvRead, StoreError, custody_record, keys, read, replica_record};
 use holdfast_proto::ownership::Ownership;
-use holdfast_proto::{limits, pb, replicas};
+use holdfast_proto::{custody, limits, pb, replicas, slice_id};
 use std::ops::ControlFlow;
 
 /// Keys that one query looks at. Slices that a backup needs are skipped, and may be many.
@@ -18,7 +19,8 @@ pub fn answer(view: &View<'_>, query: &pb::DeletedSlicesQuery) -> Ruling<pb::Del
     let count_max = (query.count_max as usize).min(limits::BACKGROUND_BATCH_MAX);
     let prefix = keys::all_deleted(view.volume);
     let mut reply = pb::DeletedSlicesReply::default();
-    if count_max == 0 {
+    let custody = if query.unneeded_only { custody_record::of(view.kv, view.volume)? } else { pb::Custody::default() };
+    if count_max == 0 || !custody.doubt.is_empty() {
         return Ok(reply);
     }
     let start = match query.after {
@@ -31,7 +33,8 @@ pub fn answer(view: &View<'_>, query: &pb::DeletedSlicesQuery) -> Ruling<pb::Del
     read::scan(view.kv, &start, &prefix.end(), |key, value| {
         let slice_id = keys::parse_number(key)?;
         let deleted = Deleted::decode(value)?;
-        if deleted.index <= needed_after {
+        let is_inherited = owns.has_shown(slice_id) && slice_id::session(slice_id) < custody.first_session;
+        if deleted.index <= needed_after && !is_inherited {
             let slice_len = if owns.has_shown(slice_id) { deleted.slice_len } else { 0 };
             reply.slices.push(pb::DeletedSlice { slice_id, slice_len });
         }
@@ -55,7 +58,9 @@ pub(super) fn ownership(view: &dyn KvRead, volume: u32) -> Result<Ownership, Sto
 fn needed_after(view: &View<'_>) -> Result<u64, StoreError> {
     let now = read::clock(view.kv)?.sec;
     let backups = read::backups(view.kv, view.volume)?;
-    let fresh = backups.filter(|backups| now.saturating_sub(backups.noted.sec) < limits::BACKUP_KEEPS_OBJECTS_S);
+    let settings = view.kv.get(&keys::settings(view.volume))?.map(|value| Settings::decode(&value)).transpose()?;
+    let kept_s = settings.map_or(limits::BACKUP_KEEPS_OBJECTS_S, |settings| custody::objects_kept_s(&settings.0));
+    let fresh = backups.filter(|backups| now.saturating_sub(backups.noted.sec) < kept_s);
     let copiers = replica_record::all(view.kv, view.volume)?.into_iter().filter_map(|replica| replica.progress);
     let copiers = copiers.filter_map(|progress| replicas::needed_after(&progress, now));
     let clones = clone::needs_deleted_after(view.kv, view.volume)?;

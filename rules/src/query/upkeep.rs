@@ -8,7 +8,7 @@ use crate::apply::tree::trash;
 use crate::store::codec::Record;
 use crate::store::inode_record::SlicePiece;
 use crate::store::records::Dentry;
-use crate::store::{KvRead, StoreError, keys, read};
+use crate::store::{KvRead, StoreError, custody_record, keys, read};
 use bytes::Bytes;
 use holdfast_proto::{ROOT_INO, TRASH_INO, pb, slice_id};
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,11 +37,15 @@ pub fn check(view: &dyn KvRead, volume: u32, index: u64) -> Result<(usize, Plan)
 /// ended. Only its own session can give a slice its first piece, and copies need an existing one. So a slice that is
 /// garbage in any state, even an old one, stays garbage. Slices of JuiceFS have no session here, so nothing can give
 /// them a piece: JuiceFS had removed their files, or left them in its trash. Objects that the volume does not own are
-/// never garbage.
+/// never garbage, and none are while another cluster may write below the same prefix.
 ///
 /// # Errors
 /// Storage failed, or a record does not decode.
 pub fn garbage(view: &dyn KvRead, volume: u32, slice_ids: &[u64]) -> Result<Vec<u64>, StoreError> {
+    let custody = custody_record::of(view, volume)?;
+    if !custody.doubt.is_empty() || custody.inherits_until != 0 {
+        return Ok(Vec::new());
+    }
     let next_session = read::counters(view)?.next_session;
     let live: BTreeSet<u64> = read::sessions(view)?.into_iter().map(|(id, _)| id).collect();
     let has_ended = |session: u64| session != 0 && session < next_session && !live.contains(&session);

@@ -4,7 +4,7 @@
 use super::{View, background};
 use crate::apply::context::Ruling;
 use crate::apply::sessions::access;
-use crate::store::{backup_record, read, replica_record, source_record, upkeep_record};
+use crate::store::{backup_record, custody_record, read, replica_record, source_record, upkeep_record};
 use holdfast_proto::limits::SOURCES_MAX;
 use holdfast_proto::{FsErrno, pb};
 
@@ -44,6 +44,7 @@ pub fn answer(view: &View<'_>, identity: &str, query: &pb::VolumeQuery) -> Rulin
         replicas: replicas(view, identity, volume)?,
         unsaved: Vec::new(),
         upkeep: upkeep_record::status(view.kv, volume)?,
+        custody: custody_record::status(view.kv, volume)?,
         waiting_jobs: None,
         cache_groups: Vec::new(),
     })

@@ -61,6 +61,7 @@
 //!   vvvvvvvv 3e | ino u64                         LAPSED        locks of sessions that have timed out
 //!   vvvvvvvv 45                                   UPKEEP        results of periodic checks; also of volume 0
 //!   vvvvvvvv 46                                   REPLICAS      other buckets, and how far their copiers are
+//!   vvvvvvvv 4a                                   CUSTODY       whether this cluster may delete the volume's objects
 //!   vvvvvvvv 54                                   REPAIRED      log index of the last repair; older findings are void
 //! volume ffffffff belongs to the store itself (see sled_image) and is no part of the state.
 //! ```
@@ -368,6 +369,10 @@ pub(crate) fn named(volume: u32, ino: u64, parent: u64, name: &[u8]) -> Key {
 
 pub(crate) fn lapsed(volume: u32, ino: u64) -> Key {
     numbered(volume, kind::LAPSED, ino)
+}
+
+pub(crate) fn custody(volume: u32) -> Key {
+    Key::new(volume, kind::CUSTODY)
 }
 
 pub(crate) fn replicas(volume: u32) -> Key {

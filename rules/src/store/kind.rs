@@ -67,6 +67,8 @@ kinds! {
     UPKEEP = 0x45,
     #[doc(hidden)]
     REPLICAS = 0x46,
+    #[doc(hidden)]
+    CUSTODY = 0x4a,
     REPAIRED = 0x54,
     NODE = 0x50,
     FOUNDING = 0x51,

@@ -10,6 +10,8 @@ pub mod backup_record;
 pub(crate) mod change_record;
 pub mod clone_record;
 pub mod codec;
+#[doc(hidden)]
+pub mod custody_record;
 pub mod inode_record;
 mod key;
 pub mod keys;

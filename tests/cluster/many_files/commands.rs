@@ -96,6 +96,7 @@ fn commands_sort_on_the_disk_and_their_memory_does_not_grow() {
     (0..STRAYS).for_each(|number| varied::put_slice(&place, session << 32 | 1 << 20 | number, 1));
     let (ended, kib) = process::run_measured(sorting("64", &["fsck", meta]), Duration::from_secs(300), "RssAnon:");
     assert!(ended.code == Some(0) && kib < OWN_KIB_MAX, "fsck took {kib} KiB: {ended:?}");
+    spilling(&["gc", meta, "--adopt"]).ok("gc");
     spilling(&["destroy", meta, "--confirm", "v"]).ok("destroy");
     assert_eq!(objects(&cluster, "v").len(), 0);
 }

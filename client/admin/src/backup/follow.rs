@@ -3,14 +3,15 @@
 
 use super::changes::{Arriving, Changes};
 use super::store::{Backup, Backups};
-use super::{Job, PART_BYTES, keep, keep_objects, make};
-use crate::time::now;
+use super::{Job, Made, PART_BYTES};
 use futures::FutureExt;
 use holdfast_blocks::codec::formats::options_of;
 use holdfast_blocks::object::rotation::Rotation;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
+use holdfast_volume::layers::owner::Guard;
 use holdfast_volume::layers::rotation;
+use std::cell::Cell;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +24,12 @@ use tonic::Streaming;
 const EVERY: Duration = Duration::from_secs(3600);
 /// How often changes are written to the bucket.
 const INTERVAL: Duration = Duration::from_secs(2);
+/// How often the cluster is told how far the backup is. Each note causes a frame.
+const HEARTBEAT: Duration = Duration::from_secs(10);
+/// The owner of the prefix is looked up once in so many heartbeats.
+const OWNER_HEARTBEATS: u64 = 6;
+/// After so many times `INTERVAL` without a frame, the node counts as cut off from the cluster.
+const SILENT_INTERVALS_MAX: u32 = 15;
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// After a signal, changes are taken until none has come for this time.
 const REST_SILENCE: Duration = Duration::from_secs(1);
@@ -46,9 +53,17 @@ impl Job {
         tokio::task::LocalSet::new().run_until(run(self, || Running::start(&follow), stop)).await;
     }
 
-    /// A busy volume has more than one backup an hour. They must not push out those of the last day.
-    pub(super) fn kept_since(&self, newest: &Backup) -> i64 {
-        newest.made - (EVERY.as_secs() * self.keep as u64) as i64
+    /// Reports the time until which changes are saved, and looks for another owner. Never returns.
+    async fn send_heartbeats(&self, guard: &Guard, saved_until: &Cell<i64>) {
+        for count in 1_u64.. {
+            // The alert reports heartbeats that stay away.
+            let _ = self.note(pb::NoteCustodyOp { followed: Some(saved_until.get()), ..Default::default() }).await;
+            tokio::time::sleep(HEARTBEAT).await;
+            if count.is_multiple_of(OWNER_HEARTBEATS) {
+                // It logs and records a doubt.
+                let _ = guard.permit().await;
+            }
+        }
     }
 
     pub(super) async fn status_now(&self) -> Result<pb::VolumeStatusReply, ClientError> {
@@ -158,14 +173,13 @@ async fn until_needed(current: &mut Option<Running>) {
 
 async fn follow(job: Arc<Job>, Signals { ready, due, stop }: Signals) -> Result<(), ClientError> {
     let status = job.status_now().await?;
-    let settings = status.settings.unwrap_or_default();
+    let settings = status.settings.clone().unwrap_or_default();
     let storage = settings.storage.clone().unwrap_or_default();
     let rotation = rotation(&job.meta, &settings.name);
     let backups = Backups::open_rotating(&storage, &job.settings.name, job.keys.clone(), Some(&rotation))?;
-    backups.prepare().await?;
-    keep_objects(&job.upkeep, &settings.name, status.backed_up).await?;
-    let (backup, mut frames) = make(&job, &backups, &settings, true).await?;
-    keep(&job, &backups, &settings, &backup, job.kept_since(&backup)).await?;
+    let guard = Guard::open(&job.meta, &settings)?;
+    job.prepare(&status, &backups, &guard).await?;
+    let Made { backup, changes: mut frames, .. } = job.make(&backups, &guard, &settings, true).await?;
     // The receiver is gone if a signal came.
     let _ = ready.send(backup.clone());
     let mut written = Written::new(&job, &backups, &backup, &due);
@@ -173,14 +187,30 @@ async fn follow(job: Arc<Job>, Signals { ready, due, stop }: Signals) -> Result<
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut changed = pin!(job.until_changed(&storage, &rotation).fuse());
+    let mut received_until = backup.made;
+    let saved_until = Cell::new(received_until);
+    let mut heartbeats = Box::pin(job.send_heartbeats(&guard, &saved_until));
+    let mut silent_intervals = 0;
     let ended = loop {
         tokio::select! {
             frame = frames.message() => match frame {
-                Ok(Some(frame)) => arriving.take(frame, &mut changes),
+                Ok(Some(frame)) => {
+                    silent_intervals = 0;
+                    received_until = received_until.max(frame.reached.unwrap_or_default().time_ms / 1000);
+                    arriving.take(frame, &mut changes);
+                }
                 Ok(None) => break Err("the node has ended".to_owned()),
                 Err(status) => break Err(status.message().to_owned()),
             },
-            _ = ticks.tick() => written.add(&mut changes, now()).await?,
+            _ = ticks.tick() => {
+                written.add(&mut changes, job.now()).await?;
+                saved_until.set(received_until);
+                silent_intervals += u32::from(job.has_custody());
+                if silent_intervals > SILENT_INTERVALS_MAX {
+                    break Err("the node is silent".to_owned());
+                }
+            }
+            () = &mut heartbeats => {}
             () = &mut changed => due.notify_one(),
             () = stop.notified() => {
                 take_rest(&mut frames, arriving, &mut changes).await;
@@ -188,20 +218,25 @@ async fn follow(job: Arc<Job>, Signals { ready, due, stop }: Signals) -> Result<
             }
         }
         if changes.bytes() >= PART_BYTES {
-            written.add(&mut changes, now()).await?;
+            written.add(&mut changes, job.now()).await?;
         }
     };
     // Write all known changes, also after an error.
-    written.add(&mut changes, now()).await?;
+    written.add(&mut changes, job.now()).await?;
     ended.map_err(|why| ClientError::Unavailable(format!("the stream of changes ended: {why}")))
 }
 
 /// Takes the changes that are still on their way.
 async fn take_rest(frames: &mut Streaming<pb::DumpFrame>, mut arriving: Arriving, changes: &mut Changes) {
     let until = Instant::now() + REST_MAX;
+    let mut quiet_at = Instant::now() + REST_SILENCE;
     while Instant::now() < until
-        && let Ok(Ok(Some(frame))) = tokio::time::timeout(REST_SILENCE, frames.message()).await
+        && let Ok(Ok(Some(frame))) = tokio::time::timeout_at(quiet_at, frames.message()).await
     {
+        // Positions also come for the changes of other volumes.
+        if frame.reached.is_none() {
+            quiet_at = Instant::now() + REST_SILENCE;
+        }
         arriving.take(frame, changes);
     }
 }
@@ -226,7 +261,7 @@ impl<'a> Written<'a> {
     pub async fn add(&mut self, changes: &mut Changes, time: i64) -> Result<(), ClientError> {
         if let Some(settings) = changes.settings.take() {
             let settings = pb::BackupSettings { cluster: self.cluster.to_owned(), ..settings };
-            self.backups.add_settings(self.backup, self.settings_count, settings).await?;
+            self.backups.add_settings(self.backup, (time, self.settings_count), settings).await?;
             self.settings_count += 1;
         }
         if changes.is_empty() {

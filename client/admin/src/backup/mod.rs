@@ -7,14 +7,19 @@ pub(crate) mod changes;
 pub mod copier;
 mod follow;
 pub(crate) mod newer;
+#[doc(hidden)]
+pub mod policy;
+#[doc(hidden)]
+pub mod prune;
 pub(crate) mod replay;
+pub(crate) mod retention;
 pub(crate) mod store;
 
 pub use store::Backup;
 
 use crate::operator::Unattended;
 use crate::storage::BucketOptions;
-use crate::time::now;
+use crate::time::{self, now_ms};
 use crate::{Operator, upkeep, waiting};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
@@ -23,14 +28,21 @@ use holdfast_meta::admin::{check_admin, cluster_status, leader_of};
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::upkeep::Upkeep;
 use holdfast_proto::limits::BACKUP_KEEPS_OBJECTS_S;
-use holdfast_proto::pb;
+use holdfast_proto::{custody, pb};
+use holdfast_rules::store::codec::Record;
+use holdfast_rules::store::keys::kind;
+use holdfast_rules::store::records::Deleted;
+use holdfast_volume::layers::owner::{Guard, is_full};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use store::{Backups, Stored, load_keys};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
+use store::{Backups, History, Stored, load_keys};
 use tonic::Streaming;
 
 /// Approximate size of a backup's objects.
 const PART_BYTES: usize = 8 << 20;
+/// This machine's clock counts as right while it is so close to the cluster's.
+const CLOCK_TOLERANCE_MS: i64 = 2000;
 
 /// The backups of a volume, oldest first.
 ///
@@ -52,11 +64,12 @@ pub async fn list_in(
     bucket: Option<BucketOptions>,
     operator: &dyn Operator,
 ) -> Result<Vec<Backup>, ClientError> {
+    let mut status = pb::VolumeStatusReply::default();
     let storage = match &bucket {
         Some(bucket) => bucket.storage(operator)?,
         None => {
-            let settings = MetaClient::connect(config).await?.volume(volume).await?.settings;
-            settings.and_then(|settings| settings.storage).unwrap_or_default()
+            status = MetaClient::connect(config).await?.volume(volume).await?;
+            status.settings.clone().and_then(|settings| settings.storage).unwrap_or_default()
         }
     };
     let backups = Backups::open(&storage, volume, KeyRing::default())?;
@@ -65,7 +78,22 @@ pub async fn list_in(
     }
     let all = backups.stored().await?;
     all.iter().filter_map(Stored::damage).for_each(|damage| operator.remark(&format!("warning: {damage}")));
+    warn_of_expired(&status, &all, operator);
     Ok(all.into_iter().filter(|stored| stored.missing_part.is_none()).map(|stored| stored.backup).collect())
+}
+
+fn warn_of_expired(status: &pb::VolumeStatusReply, all: &[Stored], operator: &dyn Operator) {
+    let expired_before = match custody::have_backups_expired(status, time::now()) {
+        true => i64::MAX,
+        false => status.custody.as_ref().map_or(0, |custody| custody.expired_before),
+    };
+    if let Some(last) = all.iter().rfind(|stored| stored.backup.made < expired_before) {
+        operator.remark(&format!(
+            "warning: the backups until {} have expired: the cluster has not kept the objects of files that were \
+             removed since, so a restore may need --incomplete",
+            last.backup.made()
+        ));
+    }
 }
 
 /// Empty if no node leads.
@@ -77,7 +105,8 @@ pub(crate) async fn cluster_id(config: &MetaConfig) -> String {
 pub struct Options {
     /// None: backups are not encrypted.
     pub key_file: Option<PathBuf>,
-    /// Number of backups to keep. A job that follows keeps at least those of so many hours.
+    /// Number of backups to keep. A job that follows keeps at least those of so many hours. It never shortens a
+    /// retention that the volume has. 0: as the volume says.
     pub keep: usize,
 }
 
@@ -89,9 +118,12 @@ pub struct Job {
     settings: pb::VolumeSettings,
     backups: Backups,
     keys: Arc<KeyRing>,
-    keep: usize,
+    /// From `Options::keep`.
+    keep: Option<u32>,
     recovery: Option<pb::Recovery>,
     cluster: String,
+    /// The last reading of the cluster's clock, in milliseconds since 1970. None below feature level 5.
+    clock: Mutex<Option<(Instant, i64)>>,
     operator: Arc<dyn Operator>,
 }
 
@@ -107,14 +139,13 @@ impl Job {
         operator: Arc<dyn Operator>,
     ) -> Result<Job, ClientError> {
         let (job, status) = Job::connect(config, volume, options, operator).await?;
-        job.backups.prepare().await?;
-        keep_objects(&job.upkeep, volume, status.backed_up).await?;
+        job.prepare(&status, &job.backups, &Guard::open(&job.meta, &job.settings)?).await?;
         newer::warn(&status, &*job.operator).await?;
         remark_on_imports(&status, "no backup keeps", &*job.operator);
         Ok(job)
     }
 
-    /// Changes nothing.
+    /// Changes nothing but the retention.
     async fn connect(
         config: MetaConfig,
         volume: &str,
@@ -128,8 +159,14 @@ impl Job {
         let backups = Backups::open(&settings.storage.clone().unwrap_or_default(), volume, keys.clone())?;
         check_admin(&config).await?;
         let upkeep = upkeep(config, settings.id);
-        let (recovery, cluster) = (status.recovery, cluster_id(&upkeep.config).await);
-        Ok((Job { upkeep, meta, settings, backups, keys, keep: options.keep, recovery, cluster, operator }, status))
+        let keep = (options.keep > 0).then(|| u32::try_from(options.keep).unwrap_or(u32::MAX));
+        let recovery = status.recovery;
+        let cluster = meta.cluster_id();
+        let clock = Mutex::default();
+        let job = Job { upkeep, meta, settings, backups, keys, keep, recovery, cluster, clock, operator };
+        job.note(pb::NoteCustodyOp::default()).await?;
+        job.take_keep_flag().await?;
+        Ok((job, status))
     }
 
     /// Makes one backup, and deletes the old ones. Returns it, and all that are kept.
@@ -137,10 +174,97 @@ impl Job {
     /// # Errors
     /// The cluster or the object store does not answer.
     pub async fn once(self) -> Result<(Backup, Vec<Backup>), ClientError> {
-        let (made, _) = make(&self, &self.backups, &self.settings, false).await?;
-        let kept = keep(&self, &self.backups, &self.settings, &made, i64::MAX).await?;
-        Ok((made, kept))
+        let guard = Guard::open(&self.meta, &self.settings)?;
+        let Made { backup, kept, .. } = self.make(&self.backups, &guard, &self.settings, false).await?;
+        Ok((backup, kept))
     }
+
+    /// All that comes before a backup in the volume's own bucket.
+    async fn prepare(
+        &self,
+        status: &pb::VolumeStatusReply,
+        backups: &Backups,
+        guard: &Guard,
+    ) -> Result<(), ClientError> {
+        // The first one fails if the disk of a directory is not mounted. Doubt only stops the pruning.
+        let prepared = async {
+            let _standing = guard.check().await?;
+            backups.prepare().await
+        };
+        prepared.await.or_else(|error| if is_full(&error) { Ok(()) } else { Err(error) })?;
+        self.check_key(&status.settings.clone().unwrap_or_default(), backups).await?;
+        // Otherwise mounts would delete objects that the next backup names, while it is being written.
+        if status.backed_up.is_none_or(|time| self.now() - time.sec >= BACKUP_KEEPS_OBJECTS_S) {
+            self.upkeep
+                .note_backup(pb::NoteBackupOp { name: self.settings.name.clone(), ..Default::default() })
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Makes a complete backup in the volume's own bucket, and deletes the old ones.
+    async fn make(
+        &self,
+        backups: &Backups,
+        guard: &Guard,
+        settings: &pb::VolumeSettings,
+        follow: bool,
+    ) -> Result<Made, ClientError> {
+        let request =
+            pb::DumpRequest { volume: settings.name.clone(), follow, positions: follow, ..Default::default() };
+        let mut deleted_bytes = 0;
+        let see = |frame: &mut pb::DumpFrame| {
+            let deleted = frame.pairs.iter().filter(|pair| pair.key.first() == Some(&kind::DELETED));
+            let deleted = deleted.filter_map(|pair| Deleted::decode(&pair.value).ok());
+            deleted_bytes += deleted.map(|slice| u64::from(slice.slice_len)).sum::<u64>();
+            Ok(())
+        };
+        let (backup, changes) = match write_state(self, backups, settings, request, see).await {
+            Err(error) if is_full(&error) => {
+                let advice = self.make_room(&self.plan(backups, guard, follow).await?, backups).await?;
+                return Err(ClientError::Failed(format!("{error}{advice}")));
+            }
+            written => written?,
+        };
+        backups.finish(&backup, &self.history(settings)).await?;
+        let plan = self.plan(backups, guard, follow).await?;
+        self.prune(&plan, backups, settings, &backup, deleted_bytes).await?;
+        Ok(Made { backup, kept: plan.kept_backups(), changes })
+    }
+
+    fn history(&self, settings: &pb::VolumeSettings) -> History {
+        History { cluster: self.cluster.clone(), volume_id: settings.id }
+    }
+
+    /// Changes the volume's custody record, and reads the cluster's clock. Below feature level 5 it does nothing.
+    async fn note(&self, op: pb::NoteCustodyOp) -> Result<(), ClientError> {
+        if self.has_custody() {
+            let reply = self.meta.mutate_unbound(pb::NoteCustodyOp { volume: self.settings.id, ..op }).await?.reply;
+            *self.clock.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), reply.now_ms));
+        }
+        Ok(())
+    }
+
+    /// The cluster's time. Backups are named and ordered by it, so a wrong clock on this machine hides none.
+    fn now_ms(&self) -> i64 {
+        let own = now_ms();
+        let read = *self.clock.lock().unwrap_or_else(PoisonError::into_inner);
+        let of_cluster = read.map(|(at, time_ms)| time_ms + at.elapsed().as_millis() as i64);
+        of_cluster.filter(|time_ms| (time_ms - own).abs() > CLOCK_TOLERANCE_MS).unwrap_or(own)
+    }
+
+    fn now(&self) -> i64 {
+        self.now_ms() / 1000
+    }
+}
+
+/// A new backup in the volume's own bucket.
+struct Made {
+    backup: Backup,
+    /// All that are left after the pruning.
+    kept: Vec<Backup>,
+    /// Has all later changes, if the job follows.
+    changes: Streaming<pb::DumpFrame>,
 }
 
 pub(crate) fn remark_on_imports(status: &pb::VolumeStatusReply, nothing_has: &str, operator: &dyn Operator) {
@@ -149,43 +273,30 @@ pub(crate) fn remark_on_imports(status: &pb::VolumeStatusReply, nothing_has: &st
     }
 }
 
-/// Has the cluster keep all objects from now on, unless it does so for an earlier backup. Otherwise mounts would delete
-/// objects that the next backup names, while it is being written.
-///
-/// # Errors
-/// The cluster does not answer.
-async fn keep_objects(upkeep: &Upkeep, volume: &str, backed_up: Option<pb::TimeSpec>) -> Result<(), ClientError> {
-    if backed_up.is_some_and(|time| now() - time.sec < BACKUP_KEEPS_OBJECTS_S) {
-        return Ok(());
-    }
-    upkeep.note_backup(pb::NoteBackupOp { name: volume.to_owned(), ..Default::default() }).await
-}
-
-/// Makes a complete backup. With `follow`, the returned stream has all later changes.
-///
-/// # Errors
-/// The cluster or the object store does not answer.
-async fn make(
-    job: &Job,
-    backups: &Backups,
-    settings: &pb::VolumeSettings,
-    follow: bool,
-) -> Result<(Backup, Streaming<pb::DumpFrame>), ClientError> {
-    let request = pb::DumpRequest { volume: settings.name.clone(), follow, ..Default::default() };
-    let (backup, frames) = write_state(job, backups, settings, request, |_| Ok(())).await?;
-    backups.finish(&backup).await?;
-    Ok((backup, frames))
-}
-
-/// Writes a backup that does not count yet. `see` gets each frame first.
+/// Writes a backup that does not count yet. `see` gets each frame first. A failure leaves no objects behind.
 async fn write_state(
     job: &Job,
     backups: &Backups,
     settings: &pb::VolumeSettings,
     request: pb::DumpRequest,
-    mut see: impl FnMut(&mut pb::DumpFrame) -> Result<(), ClientError>,
+    see: impl FnMut(&mut pb::DumpFrame) -> Result<(), ClientError>,
 ) -> Result<(Backup, Streaming<pb::DumpFrame>), ClientError> {
-    let (mut backup, operator) = (backups.begin(settings).await?, &*job.operator);
+    let mut backup = backups.begin(settings, || job.now()).await?;
+    let written = write_parts(job, backups, &mut backup, request, see).await;
+    if written.is_err() {
+        backups.discard(&backup).await;
+    }
+    written.map(|frames| (backup, frames))
+}
+
+async fn write_parts(
+    job: &Job,
+    backups: &Backups,
+    backup: &mut Backup,
+    request: pb::DumpRequest,
+    mut see: impl FnMut(&mut pb::DumpFrame) -> Result<(), ClientError>,
+) -> Result<Streaming<pb::DumpFrame>, ClientError> {
+    let operator = &*job.operator;
     let mut frames = waiting::dump(&job.upkeep, operator, request).await?;
     let progress = operator.stage("copying metadata", None);
     let (mut pairs, mut bytes, mut is_whole) = (Vec::new(), 0, false);
@@ -199,106 +310,17 @@ async fn write_state(
         is_whole = frame.is_end;
         (backup.log_index, backup.next_session) = (frame.index, frame.next_session);
         if let Some(settings) = frame.settings {
-            backups.add_settings(&backup, 0, pb::BackupSettings { cluster: job.cluster.clone(), ..settings }).await?;
+            let settings = pb::BackupSettings { cluster: job.cluster.clone(), ..settings };
+            backups.add_settings(backup, (job.now(), 0), settings).await?;
         }
         if bytes >= PART_BYTES || is_whole {
             bytes = 0;
-            backups.add_part(&mut backup, std::mem::take(&mut pairs)).await?;
+            backups.add_part(backup, std::mem::take(&mut pairs)).await?;
         }
     }
     drop(progress);
     if !is_whole {
         return Err(ClientError::Unavailable("the copy was interrupted: run the command again".to_owned()));
     }
-    Ok((backup, frames))
-}
-
-/// Keeps the newest backups of this volume, and all since some time; deletes the others. Tells the cluster first, so
-/// that it does not delete objects that the oldest kept backup needs.
-///
-/// # Errors
-/// The cluster or the object store does not answer.
-async fn keep(
-    job: &Job,
-    backups: &Backups,
-    settings: &pb::VolumeSettings,
-    made: &Backup,
-    since: i64,
-) -> Result<Vec<Backup>, ClientError> {
-    let (old, kept) = old_and_kept(job, backups, made, since).await?;
-    let oldest = kept.first().unwrap_or(made);
-    let note = pb::NoteBackupOp {
-        name: made.volume.clone(),
-        oldest_index: kept.iter().map(|backup| needed_after(backup, made)).min().unwrap_or(0),
-        newest_index: made.log_index,
-        uuid: settings.uuid.clone(),
-        url: settings.storage.as_ref().map(|storage| storage.url.clone()).unwrap_or_default(),
-        recovery: None,
-    };
-    job.upkeep.note_backup(note).await?;
-    if !old.is_empty() {
-        backups.forget_before(oldest).await?;
-    }
-    Ok(kept)
-}
-
-async fn old_and_kept(
-    job: &Job,
-    backups: &Backups,
-    made: &Backup,
-    since: i64,
-) -> Result<(Vec<Backup>, Vec<Backup>), ClientError> {
-    let mut all = backups.list().await?;
-    all.retain(|backup| backup.uuid == made.uuid);
-    // The operator needs some days to get back what a recovery has lost.
-    let recovery = job.recovery.filter(|recovery| now() - recovery.recovered < BACKUP_KEEPS_OBJECTS_S);
-    let since = recovery.and_then(|recovery| newer::than(&recovery, &all)).map_or(since, |newer| since.min(newer.made));
-    let kept = all.split_off(first_kept(&all, (job.keep, since), now()));
-    Ok((all, kept))
-}
-
-/// The log index after which deleted objects may belong to the backup. 0, which keeps all objects, if the backup has
-/// the index of another log, because the volume was restored since.
-fn needed_after(backup: &Backup, made: &Backup) -> u64 {
-    let is_comparable = backup.log_index <= made.log_index && !backup.is_of_another_history(made.next_session);
-    if is_comparable { backup.log_index } else { 0 }
-}
-
-/// Index of the first backup to keep. `all` begins with the oldest.
-fn first_kept(all: &[Backup], (count, since): (usize, i64), now: i64) -> usize {
-    let is_held = |backup: &Backup| backup.held_until.is_some_and(|until| until > now);
-    let first_held = all.iter().position(is_held).unwrap_or(all.len());
-    all.len().saturating_sub(count).min(all.partition_point(|backup| backup.made < since)).min(first_held)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_newest_backups_stay_and_all_of_the_time_that_counts() {
-        let all = [0, 10, 20, 30, 31, 32].map(|made| Backup::of(&pb::VolumeSettings::default(), made));
-        let kept = |all: &[Backup], newest| first_kept(all, newest, 100);
-        assert_eq!([(2, i64::MAX), (2, 15), (5, 31), (9, 31)].map(|newest| kept(&all, newest)), [4, 2, 1, 0]);
-        let mut held = all.clone();
-        (held[1].held_until, held[3].held_until) = (Some(99), Some(101));
-        assert_eq!(kept(&held, (1, i64::MAX)), 3);
-    }
-
-    #[test]
-    fn a_backup_from_before_a_restore_needs_all_objects() {
-        let backup = |log_index, next_session| Backup {
-            log_index,
-            next_session,
-            ..Backup::of(&pb::VolumeSettings::default(), 0)
-        };
-        let old = backup(500, 70);
-        let restored = old.session_after_restore();
-        assert_eq!(needed_after(&old, &backup(900, 80)), 500);
-        assert_eq!(needed_after(&old, &backup(900, restored + 9)), 0);
-        assert_eq!(needed_after(&old, &backup(300, 80)), 0);
-        // The volume was restored from an earlier backup than this one.
-        assert_eq!(needed_after(&backup(500, 90), &backup(900, restored)), 0);
-        assert_eq!(needed_after(&backup(600, restored), &backup(900, restored + 9)), 600);
-    }
+    Ok(frames)
 }

@@ -19,25 +19,51 @@ pub fn than<'a>(recovery: &pb::Recovery, all: &'a [Backup]) -> Option<&'a Backup
     all.iter().filter(|backup| backup.made <= recovery.recovered).filter(is_newer).max_by_key(|backup| backup.until())
 }
 
-/// Warns if the bucket has such a backup.
+/// Warns if the bucket or a replica has such a backup.
 ///
 /// # Errors
-/// The store does not answer.
+/// The volume's own store does not answer.
 pub async fn warn(status: &pb::VolumeStatusReply, operator: &dyn Operator) -> Result<(), ClientError> {
     let Some((recovery, settings)) = status.recovery.zip(status.settings.as_ref()) else { return Ok(()) };
-    let (name, uuid) = (&settings.name, Backup::of(settings, 0).uuid);
-    let backups = Backups::open(&settings.storage.clone().unwrap_or_default(), name, KeyRing::default())?;
+    let backups = Backups::open(&settings.storage.clone().unwrap_or_default(), &settings.name, KeyRing::default())?;
     backups.prepare().await?;
-    let mut all = backups.list().await?;
-    all.retain(|backup| backup.uuid == uuid);
-    if let Some(newer) = than(&recovery, &all) {
-        let (node, backup) = (rfc3339(recovery.last_change), rfc3339(newer.until()));
-        operator.remark(&format!(
-            "warning: a backup is newer than the recovered node, whose last change was at {node}: `holdfast restore \
-             {name} --as {name}-newer --at {backup}` has the changes that the recovery has lost"
-        ));
-    }
+    warn_of(&recovery, settings, backups.list().await?, "", operator);
+    warn_of_replicas(status, operator).await;
     Ok(())
+}
+
+/// The same for the replicas alone.
+pub async fn warn_of_replicas(status: &pb::VolumeStatusReply, operator: &dyn Operator) {
+    let Some((recovery, settings)) = status.recovery.zip(status.settings.as_ref()) else { return };
+    for replica in &status.replicas {
+        let storage = replica.storage.clone().unwrap_or_default();
+        let listed = async { Backups::open(&storage, &settings.name, KeyRing::default())?.list().await };
+        let place = format!(" --storage {} --bucket {}", storage.kind, storage.url);
+        match listed.await {
+            Ok(all) => warn_of(&recovery, settings, all, &place, operator),
+            Err(error) => operator.remark(&format!("warning: cannot list replica {}: {error}", replica.name)),
+        }
+    }
+}
+
+/// `place`: the flags that name the bucket.
+fn warn_of(
+    recovery: &pb::Recovery,
+    settings: &pb::VolumeSettings,
+    mut all: Vec<Backup>,
+    place: &str,
+    operator: &dyn Operator,
+) {
+    let uuid = Backup::of(settings, 0).uuid;
+    all.retain(|backup| backup.uuid == uuid);
+    let Some(newer) = than(recovery, &all) else { return };
+    let name = &settings.name;
+    operator.remark(&format!(
+        "warning: a backup is newer than the recovered node, whose last change was at {}: `holdfast restore \
+         {name}{place} --as {name}-newer --at {}` has the changes that the recovery has lost",
+        rfc3339(recovery.last_change),
+        rfc3339(newer.until())
+    ));
 }
 
 #[cfg(test)]

@@ -9,19 +9,20 @@
 //!     settings-<seconds since 1970>-<number>_<crc32c>   pb::DumpFrame: settings and grants; the newest one counts
 //!     unneeded-<seconds since 1970>-<number>_<crc32c>   pb::DumpFrame: blocks of a replica that no file needs
 //!     held-<seconds since 1970>-<random>    a restoration reads the backup, so it is kept until then
+//!     held-999999999999-pinned              the operator has pinned it
+//!     lacking                   a replica lacks blocks of the state, because their writer has not uploaded them
 //! ```
 
 use super::chain::{Chain, Numbered};
 use super::changes::Changes;
 use super::replay::{Recording, Replay};
 use crate::objects::listing::REQUESTS_MAX;
-use crate::time::now;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::codec::formats;
 use holdfast_blocks::codec::sums::crc32c;
 use holdfast_blocks::keys::PREFIX;
-use holdfast_blocks::object::{self, DELETE_ALL_MAX, ObjectError, ObjectStore};
+use holdfast_blocks::object::{self, ObjectError, ObjectStore};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_daemon::key_ring::KeyRing;
@@ -41,7 +42,8 @@ pub const WHOLE: &str = "whole.json";
 const CHANGES: &str = "changes-";
 const SETTINGS: &str = "settings-";
 const BEGUN: &str = "begun-";
-const HELD: &str = "held-";
+pub(super) const HELD: &str = "held-";
+pub(super) const LACKING: &str = "lacking";
 pub(super) const UNNEEDED: &str = "unneeded-";
 const VERSION: u32 = 2;
 /// The version without `formats`, which older programs know.
@@ -121,7 +123,7 @@ impl Backup {
     }
 
     /// Name of its directory.
-    fn name(&self) -> String {
+    pub(super) fn name(&self) -> String {
         format!("{:012}-{}", self.made, self.uuid.get(..8).unwrap_or_default())
     }
 
@@ -181,10 +183,30 @@ pub fn load_keys(file: Option<&Path>) -> Result<KeyRing, ClientError> {
     file.map_or(Ok(KeyRing::default()), KeyRing::load).map_err(ClientError::Usage)
 }
 
+/// The log that a backup's indexes belong to. Each restore, load and recovery begins another one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct History {
+    /// Cluster id. Empty: a version before 0.6 has made the backup.
+    pub cluster: String,
+    pub volume_id: u32,
+}
+
+/// All of `whole.json`. `Backup` cannot grow, because programs build it.
+#[derive(Serialize, Deserialize)]
+struct Whole {
+    #[serde(flatten)]
+    backup: Backup,
+    #[serde(default)]
+    history: History,
+}
+
 /// A backup, with what the listing of the bucket says about it.
 #[derive(Clone, Debug)]
 pub struct Stored {
     pub backup: Backup,
+    pub history: History,
+    pub lacks_blocks: bool,
     pub changes: Chain,
     pub missing_part: Option<String>,
     /// The newest ones. Versions before 0.5 stored none.
@@ -193,7 +215,7 @@ pub struct Stored {
 }
 
 impl Stored {
-    fn of(backup: Backup, listed: &[(String, u64)]) -> Stored {
+    fn of(Whole { backup, history }: Whole, listed: &[(String, u64)]) -> Stored {
         let dir = format!("{}/", backup.name());
         let keys: BTreeSet<&str> = listed.iter().map(|(key, _)| &**key).filter(|key| key.starts_with(&dir)).collect();
         let numbered = |kind| {
@@ -205,6 +227,8 @@ impl Stored {
         let missing_part = backup.parts.iter().find(|part| !keys.contains(&*format!("{dir}{part}"))).cloned();
         Stored {
             backup: Backup { changes_until: changes.until(), held_until, ..backup },
+            history,
+            lacks_blocks: keys.contains(&*format!("{dir}{LACKING}")),
             changes,
             missing_part,
             settings,
@@ -263,30 +287,40 @@ impl Backups {
 
     /// The same with their objects.
     pub async fn stored(&self) -> Result<Vec<Stored>, ClientError> {
-        let listed = self.store.list("").await.map_err(of_store)?;
+        let mut listed = self.store.list("").await.map_err(of_store)?;
+        // A full disk or a killed process leaves an empty object. No sound one is empty.
+        listed.retain(|(_, size)| *size > 0);
         let mut found = Vec::new();
         for (key, _) in listed.iter().filter(|(key, _)| key.ends_with(WHOLE)) {
-            let text = match self.store.get(key).await {
-                // Another command has deleted this backup since the listing.
-                Err(ObjectError::NotFound(_)) => continue,
-                text => text.map_err(of_store)?,
-            };
-            let backup: Backup =
-                serde_json::from_slice(&text).map_err(|error| ClientError::Damaged(format!("{key}: {error}")))?;
-            if backup.version > VERSION {
-                let version = backup.version;
+            let Some(whole) = self.whole(key).await? else { continue };
+            if whole.backup.version > VERSION {
+                let version = whole.backup.version;
                 return Err(ClientError::Failed(format!(
                     "{key} has version {version}, this program knows only {VERSION}: upgrade it"
                 )));
             }
-            found.push(Stored::of(backup, &listed));
+            found.push(Stored::of(whole, &listed));
         }
         found.sort_by_key(|stored| stored.backup.made);
         Ok(found)
     }
 
+    /// None: the backup is damaged, or another command has deleted it since the listing.
+    async fn whole(&self, key: &str) -> Result<Option<Whole>, ClientError> {
+        let text = match self.store.get(key).await {
+            Err(error @ ObjectError::NotFound(_)) => {
+                // One 404 proves nothing, and would cost the backup its objects.
+                let listed = self.store.list(key.split('/').next().unwrap_or_default()).await.map_err(of_store)?;
+                return if listed.iter().any(|(other, _)| other == key) { Err(of_store(error)) } else { Ok(None) };
+            }
+            text => text.map_err(of_store)?,
+        };
+        let whole = serde_json::from_slice(&text);
+        Ok(whole.inspect_err(|error| tracing::warn!("{key} is damaged, so that backup is left out: {error}")).ok())
+    }
+
     /// A new backup with a directory of its own. Two of the same second would mix their parts and changes.
-    pub async fn begin(&self, settings: &pb::VolumeSettings) -> Result<Backup, ClientError> {
+    pub async fn begin(&self, settings: &pb::VolumeSettings, now: impl Fn() -> i64) -> Result<Backup, ClientError> {
         loop {
             let backup = Backup::of(settings, now());
             let claim = format!("{}/{BEGUN}{:016x}", backup.name(), random::number());
@@ -316,8 +350,9 @@ impl Backups {
     ///
     /// # Errors
     /// The store refuses it.
-    pub async fn finish(&self, backup: &Backup) -> Result<(), ClientError> {
-        let text = serde_json::to_vec_pretty(backup).map_err(|error| ClientError::Failed(error.to_string()))?;
+    pub async fn finish(&self, backup: &Backup, history: &History) -> Result<(), ClientError> {
+        let whole = Whole { backup: backup.clone(), history: history.clone() };
+        let text = serde_json::to_vec_pretty(&whole).map_err(|error| ClientError::Failed(error.to_string()))?;
         self.store.put(&format!("{}/{WHOLE}", backup.name()), text.into()).await.map_err(of_store)
     }
 
@@ -335,15 +370,15 @@ impl Backups {
         self.add_numbered(backup, CHANGES, at, &changes.to_frame()).await
     }
 
-    /// Adds the settings as they are now. `number`: how many were added before.
+    /// Adds the settings as they are now. `at`: as in `add_changes`.
     pub async fn add_settings(
         &self,
         backup: &Backup,
-        number: u64,
+        at: (i64, u64),
         settings: pb::BackupSettings,
     ) -> Result<(), ClientError> {
         let frame = pb::DumpFrame { settings: Some(settings), ..Default::default() };
-        self.add_numbered(backup, SETTINGS, (now(), number), &frame).await
+        self.add_numbered(backup, SETTINGS, at, &frame).await
     }
 
     pub(super) async fn add_numbered(
@@ -431,37 +466,6 @@ impl Backups {
     pub async fn release(&self, held: &str) -> Result<(), ClientError> {
         self.store.delete(held).await.map_err(of_store)
     }
-
-    /// Deletes all backups of this volume before `oldest`, and the remains of incomplete ones. Another cluster may have
-    /// a volume of the same name in this bucket: its backups stay.
-    ///
-    /// # Errors
-    /// The store refuses it.
-    pub async fn forget_before(&self, oldest: &Backup) -> Result<(), ClientError> {
-        let kept = oldest.name();
-        self.forget(oldest, |name| name < kept.as_str()).await
-    }
-
-    /// Deletes the remains of incomplete backups of a volume. Only for the one process that makes its backups here.
-    pub(super) async fn forget_incomplete(&self, like: &Backup, whole: &[Stored]) -> Result<(), ClientError> {
-        let kept: BTreeSet<String> = whole.iter().map(|stored| stored.backup.name()).collect();
-        self.forget(like, |name| !kept.contains(name)).await
-    }
-
-    async fn forget(&self, like: &Backup, is_due: impl Fn(&str) -> bool) -> Result<(), ClientError> {
-        let is_own = |name: &str| name.split_once('-').is_some_and(|(_, volume)| Some(volume) == like.uuid.get(..8));
-        let listed = self.store.list("").await.map_err(of_store)?;
-        let (whole, parts): (Vec<_>, Vec<_>) = listed
-            .into_iter()
-            .map(|(key, _)| key)
-            .filter(|key| key.split_once('/').is_some_and(|(name, _)| is_own(name) && is_due(name)))
-            .partition(|key| key.ends_with(WHOLE));
-        // `whole.json` goes first: if this is interrupted, no half backup counts.
-        for keys in whole.chunks(1).chain(parts.chunks(DELETE_ALL_MAX)) {
-            self.store.delete_all(keys).await.map_err(of_store)?;
-        }
-        Ok(())
-    }
 }
 
 /// The time in the name of an object of this kind. None for other objects.
@@ -470,7 +474,7 @@ fn time_in(backup: &Backup, kind: &str, key: &str) -> Option<i64> {
     name.split('-').next()?.parse().ok()
 }
 
-fn of_store(error: ObjectError) -> ClientError {
+pub(super) fn of_store(error: ObjectError) -> ClientError {
     ClientError::Object(error.to_string())
 }
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::backup::replay::tests::state;
+use crate::time::now;
 
 fn settings() -> pb::VolumeSettings {
     pb::VolumeSettings {
@@ -29,7 +30,7 @@ async fn only_whole_backups_count_and_old_ones_go() {
         let mut backup = Backup::of(&settings(), made);
         backups.add_part(&mut backup, vec![pair(b"a"), pair(b"b")]).await.expect("adds");
         if made != 200 {
-            backups.finish(&backup).await.expect("finishes");
+            backups.finish(&backup, &History::default()).await.expect("finishes");
         }
     }
     let found = backups.list().await.expect("lists");
@@ -51,13 +52,13 @@ async fn only_whole_backups_count_and_old_ones_go() {
     backups.release(&held).await.expect("releases");
     assert_eq!(backups.list().await.expect("lists")[2].held_until, None);
     let namesake = pb::VolumeSettings { uuid: Bytes::from_static(b"another cluster."), ..settings() };
-    backups.finish(&Backup::of(&namesake, 150)).await.expect("finishes");
-    backups.forget_before(&found[1]).await.expect("forgets");
+    backups.finish(&Backup::of(&namesake, 150), &History::default()).await.expect("finishes");
+    backups.delete(&found[1], |name, _| name < found[1].name().as_str()).await.expect("forgets");
     assert_eq!(backups.list().await.expect("lists").iter().map(|at| at.made).collect::<Vec<_>>(), [150, 300, 400]);
     assert_eq!(backups.store.list("").await.expect("lists").len(), 8);
 
     let volume = settings();
-    let (one, other) = tokio::try_join!(backups.begin(&volume), backups.begin(&volume)).expect("both begin");
+    let (one, other) = tokio::try_join!(backups.begin(&volume, now), backups.begin(&volume, now)).expect("both begin");
     assert_ne!(one.name(), other.name());
 
     let part = dir.path().join("backup-photos").join(found[2].name()).join(&found[2].parts[0]);

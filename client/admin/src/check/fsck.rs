@@ -59,7 +59,7 @@ pub async fn examine(volume: &Inspection<'_>, options: Options) -> Result<Report
     let mender = replicas.mender_of_home();
     let scope = Scope { deep: options.deep, mender: options.repair.then_some(&mender), ..Scope::default() };
     check_all(volume, scope, &mut report).await?;
-    Box::pin(replicas.check(options.deep, options.repair)).await?;
+    Box::pin(replicas.check(Scope { deep: options.deep, ..Scope::default() }, options.repair)).await?;
     report.repaired.extend(mender.repairs().into_iter().chain(replicas.repaired));
     report.damages.extend(replicas.found.damages);
     report.untold.add(replicas.found.untold);
@@ -94,6 +94,19 @@ pub(crate) async fn check_objects(
     find_paths(volume, report).await?;
     excuse_trash(volume, report);
     Ok(())
+}
+
+/// Adds what the replicas lack, for the checks of `holdfast upkeep`.
+pub(crate) async fn check_replicas(
+    volume: &Inspection<'_>,
+    scope: Scope<'_>,
+    report: &mut Report,
+) -> Result<(), ClientError> {
+    let mut replicas = Replicas::open(volume, volume.meta.volume(&volume.settings.name).await?.replicas).await;
+    Box::pin(replicas.check(Scope { staged_max: Default::default(), ..scope }, false)).await?;
+    report.damages.extend(replicas.found.damages);
+    report.untold.add(replicas.found.untold);
+    find_paths(volume, report).await
 }
 
 async fn find_paths(volume: &Inspection<'_>, report: &mut Report) -> Result<(), ClientError> {

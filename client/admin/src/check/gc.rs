@@ -6,6 +6,7 @@
 //! - The slice is not listed as deleted. Mounts delete the objects of those slices.
 //! - The session that numbered the slice has ended. So nothing can name the slice any more.
 //! - The volume owns it. A loaded volume has written it, or has adopted all objects (load/owners.rs).
+//! - The bucket names this cluster as the only owner of the prefix, and the volume inherits no objects any more.
 //!
 //! The leader decides this at one state (rules/src/query/upkeep.rs), for slices that are in the list of objects but
 //! were not found in the metadata. Garbage stays garbage for ever. So clients may write meanwhile, and the list may be
@@ -28,7 +29,6 @@ use crate::objects::sharing;
 use crate::spill::Spill;
 use crate::waiting;
 use futures::{StreamExt, TryStreamExt};
-use holdfast_blocks::object::ObjectError;
 use holdfast_blocks::{BlockError, Bucket, Listed};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
@@ -37,6 +37,8 @@ use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::limits::GARBAGE_SLICES_MAX;
 use holdfast_proto::ownership::{OWNS, Ownership};
 use holdfast_proto::{pb, slice_id};
+use holdfast_volume::layers::claims;
+use holdfast_volume::layers::owner::{Guard, Permit};
 
 /// Names that are not Holdfast's, in a report. All are counted.
 const FOREIGN_MAX: usize = 10_000;
@@ -69,14 +71,27 @@ pub struct Report {
     pub foreign: Vec<String>,
 }
 
-/// Lets a loaded volume own all objects below its prefix, for good.
+/// Lets a loaded, restored or recovered volume own all objects below its prefix, for good.
 ///
 /// # Errors
 /// Another volume has the same objects, or the cluster does not answer.
 pub async fn adopt(volume: &mut Inspection<'_>) -> Result<(), ClientError> {
-    if Ownership::of(&volume.settings, volume.meta.session()) == Ownership::ALL {
-        return Ok(());
+    if Ownership::of(&volume.settings, volume.meta.session()) != Ownership::ALL {
+        own_all(volume).await?;
     }
+    if volume.meta.volume(&volume.settings.name).await?.custody.is_some() {
+        let op = pb::NoteCustodyOp { volume: volume.settings.id, adopts: true, ..Default::default() };
+        volume.meta.mutate_unbound(op).await?;
+    }
+    Ok(())
+}
+
+fn guard_of(volume: &Inspection<'_>) -> Guard {
+    Guard::new(volume.meta.clone(), &volume.settings, volume.bucket.objects().clone())
+}
+
+async fn own_all(volume: &mut Inspection<'_>) -> Result<(), ClientError> {
+    let was_part = claims::directory(&volume.settings) != claims::DIRECTORY;
     sharing::refuse(&volume.meta, &volume.settings, "see `holdfast destroy --help`").await?;
     let name = volume.settings.name.clone();
     let mut storage = volume.meta.volume(&name).await?.settings.and_then(|known| known.storage).unwrap_or_default();
@@ -86,6 +101,9 @@ pub async fn adopt(volume: &mut Inspection<'_>) -> Result<(), ClientError> {
         .mutate_unbound(pb::ConfigVolumeOp { name, storage: Some(storage.clone()), ..Default::default() })
         .await?;
     volume.settings.storage = Some(storage);
+    if was_part {
+        let _standing = guard_of(volume).take().await?;
+    }
     Ok(())
 }
 
@@ -94,6 +112,10 @@ pub async fn adopt(volume: &mut Inspection<'_>) -> Result<(), ClientError> {
 /// # Errors
 /// The cluster or the store does not answer, or it is not safe to delete.
 pub async fn collect(volume: &Inspection<'_>, delete: bool) -> Result<Report, ClientError> {
+    let guard = guard_of(volume);
+    if delete {
+        guard.permit().await?;
+    }
     let (for_backups, mut report) = (sessions_of_backups(volume).await?, Report::default());
     let blocks = volume.list(|object| count(&mut report, object)).await?;
     report.foreign.sort();
@@ -116,6 +138,7 @@ pub async fn collect(volume: &Inspection<'_>, delete: bool) -> Result<Report, Cl
             ));
         }
         sharing::refuse(&volume.meta, &volume.settings, "see `holdfast destroy --help`").await?;
+        let remove = async |bucket: &Bucket, object: &StoredBlock| remove(bucket, object, &guard.permit().await?).await;
         report.deleted = each(volume, "deleting objects", leaked, remove, |_| Ok(())).await?;
     }
     Ok(report)
@@ -138,6 +161,9 @@ async fn garbage(
 ) -> Result<Spill<StoredBlock>, ClientError> {
     let (count, mut blocks) = (blocks.count(), blocks.sorted()?);
     let (mut mentions, authors) = (Mentions::read(volume).await?, Authors::of(volume).await?);
+    let custody = volume.meta.volume(&volume.settings.name).await?.custody.unwrap_or_default();
+    // Then another cluster may write objects with any session number.
+    let is_shared = custody.inherits_until != 0 || !custody.doubt.is_empty();
     let (progress, mut unnamed) = (volume.operator.stage("comparing objects", Some(count)), Spill::default());
     while let Some(page) = blocks.page().await? {
         progress.advance(page.len() as u64);
@@ -145,7 +171,7 @@ async fn garbage(
             match mentions.of(object.name.slice_id).await? {
                 Some(Mention::Shown) => {}
                 Some(Mention::Deleted) => report.pending.add(object.size),
-                None if authors.has_written(object.name.slice_id) => unnamed.push(object)?,
+                None if !is_shared && authors.has_written(object.name.slice_id) => unnamed.push(object)?,
                 None => report.of_others.add(object.size),
             }
         }
@@ -210,7 +236,7 @@ async fn each(
     volume: &Inspection<'_>,
     what: &'static str,
     objects: Spill<StoredBlock>,
-    act: impl AsyncFn(&Bucket, &StoredBlock) -> Result<bool, ObjectError>,
+    act: impl AsyncFn(&Bucket, &StoredBlock) -> Result<bool, ClientError>,
     mut keep: impl FnMut(StoredBlock) -> Result<(), ClientError>,
 ) -> Result<Tally, ClientError> {
     let progress = volume.operator.stage(what, Some(objects.count()));
@@ -229,15 +255,15 @@ async fn each(
     Ok(tally)
 }
 
-async fn is_there(bucket: &Bucket, object: &StoredBlock) -> Result<bool, ObjectError> {
+async fn is_there(bucket: &Bucket, object: &StoredBlock) -> Result<bool, ClientError> {
     match bucket.size(object.name).await {
         Ok(_) => Ok(true),
         Err(BlockError::Flawed(..)) => Ok(false),
-        Err(BlockError::Store(error)) => Err(error),
+        Err(BlockError::Store(error)) => Err(error.into()),
     }
 }
 
-async fn remove(bucket: &Bucket, object: &StoredBlock) -> Result<bool, ObjectError> {
+async fn remove(bucket: &Bucket, object: &StoredBlock, _: &Permit) -> Result<bool, ClientError> {
     crash_point(Point::GcDelete);
     bucket.delete(object.name).await?;
     crash_point(Point::GcDeleted);

@@ -57,7 +57,7 @@ impl<'a> Replicas<'a> {
         Mender::new(&self.holders[0], &self.holders)
     }
 
-    pub async fn check(&mut self, deep: bool, repair: bool) -> Result<(), ClientError> {
+    pub async fn check(&mut self, scope: Scope<'_>, repair: bool) -> Result<(), ClientError> {
         let volume = self.volume;
         for (replica, holder) in self.replicas.iter().zip(&self.holders[1..]) {
             let Some(progress) = replica.progress.as_ref().filter(|progress| progress.stored.is_some()) else {
@@ -67,8 +67,7 @@ impl<'a> Replicas<'a> {
             let listed =
                 list((&settings_in(&volume.settings, replica), &holder.bucket), volume.operator, |_| ()).await?;
             let mender = Mender::new(holder, &self.holders);
-            let scope =
-                Scope { deep, replica: Some(&holder.bucket), mender: repair.then_some(&mender), ..Scope::default() };
+            let scope = Scope { replica: Some(&holder.bucket), mender: repair.then_some(&mender), ..scope };
             let mut check = ObjectCheck::new(volume, Listing::new(listed)?, scope);
             let needs = check.scan().await?;
             if !self.catches_up(&replica.name).await? && !repair {

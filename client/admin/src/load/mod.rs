@@ -20,7 +20,7 @@ use crate::objects::marker::Markers;
 use crate::objects::search::Search;
 use crate::objects::sharing;
 use crate::storage::prove;
-use crate::{Operator, import, upkeep, waiting};
+use crate::{Operator, import, owner, upkeep, waiting};
 use bytes::Bytes;
 use holdfast_blocks::codec::formats;
 use holdfast_blocks::codec::key;
@@ -37,6 +37,7 @@ use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb::{self, dump_record::Record};
 use holdfast_proto::version::{Feature, LaterFeature};
 use holdfast_proto::{FsErrno, slice_id, xattr};
+use holdfast_volume::layers::owner::Claims;
 use names::Names;
 use sink::{Head, Item, Sink};
 use std::path::PathBuf;
@@ -89,7 +90,7 @@ pub async fn load(
     let reader = std::thread::Builder::new().name("dump".to_owned()).stack_size(STACK_BYTES);
     let reader = reader.spawn(move || input::read(&file, &mut sink));
     let reader = reader.map_err(|error| ClientError::Failed(format!("cannot start a thread: {error}")))?;
-    let meta = MetaClient::connect(config.clone()).await?;
+    let meta = Arc::new(MetaClient::connect(config.clone()).await?);
     refuse_existing(&meta, name).await?;
     let Some(Item::Head(head)) = items.recv().await else { return Err(ended(reader)) };
     let mut settings = settings(name, options.storage.clone(), &head);
@@ -114,7 +115,8 @@ pub async fn load(
     reader.join().unwrap_or_else(|_| Err(ClientError::Failed("the dump cannot be read".to_owned())))?;
     loading.send_names(operator).await?;
     Markers::find(&settings).await?.delete().await?;
-    loading.end(head.formats.contains_key(formats::DATA_KEY), found.names_all, meta.level()).await?;
+    loading.end(head.formats.contains_key(formats::DATA_KEY), found.names_all, &meta).await?;
+    owner::record(&meta, name, operator).await;
     let mut notes = loading.notes;
     if found.incomplete > 0 {
         notes.push(found.to_string());
@@ -254,12 +256,12 @@ impl Loading<'_> {
     }
 
     /// `shares_key`: the dumped volume has encrypted data with the same data key.
-    async fn end(&mut self, shares_key: bool, names_all: bool, level: u32) -> Result<(), ClientError> {
+    async fn end(&mut self, shares_key: bool, names_all: bool, meta: &MetaClient) -> Result<(), ClientError> {
         self.step().await?;
         self.steps.settle().await?;
         let (owns, note) = self.takeover.end(&*self.store, names_all).await?;
         self.notes.extend(note.map(str::to_owned));
-        if !owns.has_named && !Feature::ObjectOwnership.is_at(level) {
+        if !owns.has_named && !Feature::ObjectOwnership.is_at(meta.level()) {
             self.notes.push(OLDER_NODES.to_owned());
         }
         let storage = self.op.settings.get_or_insert_default().storage.get_or_insert_default();
@@ -268,6 +270,9 @@ impl Loading<'_> {
             self.op.next_session = self.op.next_session.max(self.last_session + 1);
             key::renew_streams(storage, self.op.next_session)?;
         }
+        let is_shared = Claims::find(meta, self.op.settings.get_or_insert_default()).await?.succeed().await?;
+        // A part deletes no old object anyway.
+        self.op.inherits = is_shared && owns.has_named;
         self.op.is_end = true;
         self.step().await?;
         self.steps.settle().await.map(drop)

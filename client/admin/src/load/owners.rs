@@ -49,7 +49,7 @@ impl Takeover {
     }
 
     /// Call it after the whole dump. `names_all`: it names each slice that has objects. Also returns a note for the
-    /// user, unless the volume owns all objects.
+    /// user, unless the volume owns all objects that are there.
     pub async fn end(
         &self,
         store: &dyn ObjectStore,
@@ -57,7 +57,10 @@ impl Takeover {
     ) -> Result<(Ownership, Option<&'static str>), ClientError> {
         let first_session = self.first_session;
         match self.extent {
-            Extent::Whole | Extent::Closed if names_all && !self.has_parts => Ok((Ownership::ALL, None)),
+            // The dumped volume may go on, so objects that appear later are not this one's.
+            Extent::Whole | Extent::Closed if names_all && !self.has_parts => {
+                Ok((Ownership { first_session, has_named: true }, None))
+            }
             Extent::Whole if !self.has_parts => {
                 let note = "the bucket has objects that the dump does not name, and they stay: see `holdfast gc`";
                 Ok((Ownership { first_session, has_named: true }, Some(note)))

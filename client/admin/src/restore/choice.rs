@@ -72,7 +72,7 @@ mod tests {
         let changes =
             Chain::new(changes.iter().map(|&(number, time)| Numbered { number, time, key: String::new() }).collect());
         let backup = Backup { changes_until: changes.until(), ..Backup::of(&pb::VolumeSettings::default(), made) };
-        Stored { backup, changes, missing_part: None, settings: None, unneeded: Vec::new() }
+        Stored { backup, changes, ..crate::backup::retention::tests::stored(made, "") }
     }
 
     /// The backup, the time of the state, and the number of its changes.

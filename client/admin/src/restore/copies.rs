@@ -65,10 +65,18 @@ impl Copies {
 
     async fn copy(&self, key: &str, incomplete: bool) -> Result<(), ObjectError> {
         let (from, to) = &self.places;
-        let Err(error) = self.bucket.copy(&format!("{from}{key}"), &format!("{to}{key}")).await else { return Ok(()) };
-        match self.old.head(key).await {
-            Err(ObjectError::NotFound(_)) if incomplete => Ok(()),
-            _ => Err(error),
+        let copied = self.bucket.copy(&format!("{from}{key}"), &format!("{to}{key}")).await;
+        let size = match self.old.head(key).await {
+            Err(ObjectError::NotFound(_)) if incomplete => return Ok(()),
+            size => copied.and(size)?,
+        };
+        // S3 can answer a copy with 200 and an error.
+        match self.new.head(key).await {
+            Ok(found) if found == size => Ok(()),
+            Ok(_) | Err(ObjectError::NotFound(_)) => {
+                Err(ObjectError::Refused(format!("the store has confirmed a copy of {from}{key}, but has not made it")))
+            }
+            Err(error) => Err(error),
         }
     }
 
@@ -81,7 +89,7 @@ impl Copies {
             let place = &self.places.1;
             ClientError::Failed(format!("nothing was restored, but copies of objects are left below {place}: {error}"))
         };
-        let mut deletion = Deletion::new(&*self.new, operator);
+        let mut deletion = Deletion::of_own_copies(&*self.new, operator);
         let take = async |page: Vec<(String, u64)>| deletion.add(page.into_iter().map(|(key, _)| key)).await;
         pages::each((new, &*self.new), "", take).await.map_err(left)?;
         deletion.finish().await.map(drop).map_err(left)

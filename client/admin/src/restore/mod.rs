@@ -5,6 +5,7 @@
 mod access;
 mod choice;
 mod copies;
+mod lineage;
 mod names;
 mod part;
 mod saved;
@@ -13,12 +14,12 @@ mod source;
 mod state;
 mod steps;
 
-use crate::backup::store::{Backup, Backups, load_keys};
+use crate::backup::store::{Backup, Backups, Stored, load_keys};
 use crate::dependence::{self, Dependence};
 use crate::import::sources;
 use crate::objects::sharing;
 use crate::storage::BucketOptions;
-use crate::{Operator, load, time, upkeep, waiting};
+use crate::{Operator, load, owner, time, upkeep, waiting};
 use holdfast_blocks::codec::formats::DATA_KEY;
 use holdfast_blocks::codec::key;
 use holdfast_common::error::ClientError;
@@ -28,6 +29,7 @@ use holdfast_meta::upkeep::Upkeep;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::limits::volume_name_ok;
 use holdfast_proto::{FsErrno, pb};
+use lineage::Lineage;
 use source::Source;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -55,10 +57,14 @@ pub struct Selection {
     /// Only this directory or file. Needs `Options::beside`.
     pub path: Option<PathBuf>,
     pub without_grants: bool,
+    /// The beginning of a UUID, if the bucket has several volumes of the name.
+    pub uuid: Option<String>,
+    /// The beginning of a cluster id, if several clusters have backed the volume up.
+    pub cluster: Option<String>,
 }
 
-/// Restores the volume `name`. `interruption` is polled only while a volume beside it is filled. When it is ready, the
-/// copies are deleted and its error is returned.
+/// Restores the volume `name`. `interruption` is polled only while the volume is filled. When it is ready, the bucket
+/// is left as it was, and its error is returned.
 ///
 /// # Errors
 /// One line that names what to do: also if the volume is back, but has problems.
@@ -89,10 +95,10 @@ pub async fn restore_selection(
     if selection.path.is_some() && options.beside.is_none() {
         return Err(ClientError::Usage(format!("--path makes a second volume: add --as {name}-restored")));
     }
-    let meta = MetaClient::connect(config.clone()).await?;
+    let meta = Arc::new(MetaClient::connect(config.clone()).await?);
     check_admin(&config).await?;
     refuse_existing(&meta, name, options.beside.as_deref()).await?;
-    let (mut from, saved) = find(&meta, config.clone(), name, options, operator).await?;
+    let (mut from, saved) = find(&meta, config.clone(), name, options, selection, operator).await?;
     let new_name = options.beside.as_deref().unwrap_or(name);
     let plan = match selection.without_grants {
         true => access::Plan::default(),
@@ -110,8 +116,9 @@ pub async fn restore_selection(
     saved::revoke(&config, &plan.revoked, operator).await?;
     match options.beside {
         Some(_) => from.restore_beside(new_name, interruption).await?,
-        None => from.restore().await?,
+        None => from.restore(&meta, interruption).await?,
     }
+    owner::record(&meta, new_name, operator).await;
     plan.notes.iter().for_each(|note| operator.tell(note));
     for replica in saved.iter().flat_map(|saved| &saved.replicas).filter(|_| options.beside.is_none()) {
         let (name, url) = (&replica.name, replica.storage.clone().unwrap_or_default().url);
@@ -141,6 +148,7 @@ async fn find<'a>(
     config: MetaConfig,
     name: &str,
     options: &Options,
+    selection: &Selection,
     operator: &'a dyn Operator,
 ) -> Result<(Source<'a>, Option<pb::BackupSettings>), ClientError> {
     let Origin { storage, living } = origin(meta, name, options, operator).await?;
@@ -151,17 +159,19 @@ async fn find<'a>(
         other => return Err(names::none_of(name, &storage, other.err()).await),
     };
     all.retain(|stored| living.as_ref().is_none_or(|living| stored.backup.uuid == Backup::of(living, 0).uuid));
-    let mut choice = choice::choose(&all, name, options.at)?;
-    match &choice.damage {
-        Some(damage) if options.incomplete => operator.remark(&format!("warning: {damage}, so later changes are lost")),
-        _ => choice.refuse_damage()?,
-    }
+    let lineage = Lineage { meta, storage: &storage, selection, operator };
+    lineage.keep_one_volume(&mut all).await?;
+    lineage::read_clusters(&backups, &mut all).await;
+    let preference = lineage.preference(&all, living.is_some()).await?;
+    let at = options.at.unwrap_or(i64::MAX);
+    lineage.name_rival(&all, &preference, at, options.beside.is_some())?;
+    let mut choice = choose(preference.narrow(&all, at), name, options, operator)?;
     let shares_streams = living.is_some() && take_key(&storage, &mut choice.backup);
     backups.check_key(&choice.backup)?;
     operator.tell(&format!("restoring \"{name}\" as it was at {}", time::show(choice.time)));
     let saved = match living {
         Some(_) => None,
-        None => Some(saved::newest(&backups, &all, &choice.backup, operator).await?),
+        None => Some(saved::newest(&backups, &preference.narrow(&all, i64::MAX), &choice.backup, operator).await?),
     };
     let last = living.or_else(|| saved.as_ref()?.volume.clone()).unwrap_or_default();
     let (settings, settings::Earlier { taken, left_out }) = settings::merged(&choice.backup, storage, last);
@@ -190,6 +200,24 @@ async fn find<'a>(
         operator,
     };
     Ok((source, saved))
+}
+
+/// `all`: the backups of one history.
+fn choose(
+    mut all: Vec<Stored>,
+    name: &str,
+    options: &Options,
+    operator: &dyn Operator,
+) -> Result<choice::Choice, ClientError> {
+    if !options.incomplete {
+        lineage::prefer_complete(&mut all, options.at.unwrap_or(i64::MAX), operator);
+    }
+    let choice = choice::choose(&all, name, options.at)?;
+    match &choice.damage {
+        Some(damage) if options.incomplete => operator.remark(&format!("warning: {damage}, so later changes are lost")),
+        _ => choice.refuse_damage()?,
+    }
+    Ok(choice)
 }
 
 /// Gives a backup the data key of its living volume, because the users' key may have changed since. Returns whether the

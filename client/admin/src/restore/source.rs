@@ -14,10 +14,12 @@ use bytes::Bytes;
 use holdfast_blocks::keys::PREFIX;
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
+use holdfast_meta::MetaClient;
 use holdfast_meta::upkeep::Upkeep;
 use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb;
 use holdfast_proto::version::Feature;
+use holdfast_volume::layers::owner::Claims;
 use std::path::Path;
 
 /// Seconds for which a backup is kept while its objects are copied.
@@ -46,12 +48,30 @@ pub struct Source<'a> {
 
 impl Source<'_> {
     /// The volume takes over the objects.
-    pub async fn restore(&self) -> Result<(), ClientError> {
+    pub async fn restore(
+        &self,
+        meta: &MetaClient,
+        interruption: impl Future<Output = ClientError>,
+    ) -> Result<(), ClientError> {
         prove(&self.settings, self.operator).await?;
         let name = self.settings.name.clone();
         let markers = Markers::find(&self.settings).await?;
-        markers.delete().await?;
-        let filled = self.fill(&self.settings, None).await;
+        let mut claims = Claims::find(meta, &self.settings).await?;
+        let fill = async {
+            markers.delete().await?;
+            self.fill(&self.settings, None).await
+        };
+        let mut filled = tokio::select! {
+            biased;
+            error = interruption => Err(error),
+            filled = fill => filled,
+        };
+        if let Ok(steps) = &mut filled {
+            match claims.succeed().await {
+                Ok(inherits) => steps.set_inherits(inherits),
+                Err(error) => filled = Err(error),
+            }
+        }
         if filled.is_ok() && !markers.keys.is_empty() {
             self.operator
                 .tell("the bucket was a replica: its copier has stopped, and it is the volume's own from now on");

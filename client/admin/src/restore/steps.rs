@@ -163,6 +163,11 @@ impl Steps<'_> {
         self.last_session = self.last_session.max(last).saturating_add(gap).min(u64::from(u32::MAX) - 1);
     }
 
+    /// Whether the volume spares the objects that are there, for a week.
+    pub fn set_inherits(&mut self, inherits: bool) {
+        self.op.inherits = inherits;
+    }
+
     /// Makes the volume visible, and adds `access` in the same log entry. `has_backups`: the cluster keeps all
     /// objects for them. Only from feature level 1 on. `renews`: an encrypted volume gets new keystreams.
     ///

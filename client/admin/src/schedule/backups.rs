@@ -1,5 +1,5 @@
 //! Keeps one backup job running for each volume, and one copier for each replica. Unless the operator says so, it
-//! neither keeps fewer backups than a bucket has, nor ends their encryption.
+//! does not end the encryption of backups.
 
 use super::{End, POLL, Runner, before, is_among};
 use crate::backup::copier::{self, Copier};
@@ -17,16 +17,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tracing::Instrument;
 
-const KEEP_MIN: usize = 24;
 /// Jobs that start after one look at the volumes.
 const STARTS_MAX: usize = 4;
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
-
-/// The smallest `keep` with which a job that follows would have left backups of these times, oldest first.
-fn keep_of(made: &[i64]) -> usize {
-    let span_s = made.first().zip(made.last()).map_or(0, |(oldest, newest)| newest.abs_diff(*oldest));
-    made.len().min(span_s.div_ceil(3600) as usize).max(KEEP_MIN)
-}
 
 /// Where the backups of one job go.
 struct Target {
@@ -129,34 +122,23 @@ impl Runner<'_> {
     }
 
     async fn begin(&self, Target { volume, replica }: &Target) -> Result<Begun, ClientError> {
+        // The operator may have changed them since the last attempt.
+        let volume = &self.meta.settings(&volume.name).await?;
         let (config, key_file) = (self.config.clone(), self.options.backup_key.clone());
         let mut old = match replica {
             None => backup::list(config.clone(), &volume.name, key_file.as_deref()).await?,
             Some(replica) => copier::list(config.clone(), &volume.name, &replica.name).await?,
         };
         old.retain(|backup| backup.uuid == hex(&volume.uuid));
-        if key_file.is_none() && old.last().is_some_and(|newest| newest.is_encrypted) {
+        if key_file.is_none() && volume.backup_key.is_none() && old.last().is_some_and(|newest| newest.is_encrypted) {
             let why = "its backups are encrypted: pass --key, or run `holdfast backup` once without a key";
             return Err(ClientError::Failed(why.to_owned()));
         }
-        let made: Vec<i64> = old.iter().map(|backup| backup.made).collect();
-        let options = Options { key_file, keep: self.options.keep.unwrap_or_else(|| keep_of(&made)) };
+        let options = Options { key_file, keep: self.options.keep.unwrap_or(0) };
         let (volume, operator) = (&volume.name, Arc::new(Unattended));
         Ok(match replica {
             None => Begun::Backup(Job::begin(config, volume, &options, operator).await?.into()),
             Some(to) => Begun::Copier(Copier::begin(config, volume, &to.name, &options, None, operator).await?.into()),
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_longer_history_is_kept_and_does_not_grow_with_restarts() {
-        let keep = |count: i64, step_s: i64| keep_of(&(0..count).map(|at| at * step_s).collect::<Vec<_>>());
-        assert_eq!([keep(0, 0), keep(25, 3600), keep(145, 600)], [KEEP_MIN; 3]);
-        assert_eq!([keep(168, 3601), keep(169, 3600), keep(30, 86_400)], [168, 168, 30]);
     }
 }

@@ -127,6 +127,7 @@ impl Runner<'_> {
                 volume.bucket.cipher()?;
                 let scope = Scope { deep: true, part: task.part, scrub_rate: Some(&self.scrub_rate), ..scope };
                 fsck::check_objects(volume, scope, &mut report).await?;
+                fsck::check_replicas(volume, scope, &mut report).await?;
                 // The next fsck may be a week away. It also ends this finding.
                 if let Some(rule) = record::of_bucket(volume) {
                     record::checked(volume, Check::Fsck, Some(rule)).await;
@@ -135,6 +136,7 @@ impl Runner<'_> {
             }
             Check::Fsck | Check::Verify => {
                 fsck::check_all(volume, scope, &mut report).await?;
+                fsck::check_replicas(volume, scope, &mut report).await?;
                 fsck::finding(volume, &report, "fsck")
             }
         };

@@ -31,7 +31,7 @@ pub struct Options {
     /// Bytes a second, for all volumes together. 0: no limit.
     pub scrub_rate: u64,
     pub backup_key: Option<PathBuf>,
-    /// As `backup::Options::keep`. None: as many as each volume has, and a day's at least.
+    /// As `backup::Options::keep`. None: as each volume says.
     pub keep: Option<usize>,
     pub excluded: Vec<Wildcard>,
     pub without_backups: Vec<Wildcard>,

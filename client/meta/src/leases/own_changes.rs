@@ -232,6 +232,7 @@ impl State {
             Op::OpenSession(_) | Op::CloseSession(_) | Op::FormatVolume(_) | Op::ConfigVolume(_) => return None,
             Op::BeginClone(_) | Op::ContinueClone(_) | Op::CancelClone(_) => return None,
             Op::Tmpfile(_) | Op::Finish(_) | Op::TendChanges(_) | Op::RevokeKey(_) => return None,
+            Op::NoteCustody(_) => return None,
             Op::NoteCheck(_) | Op::LeaseUpkeep(_) | Op::SetReplica(_) | Op::NoteReplica(_) => return None,
             // A mount does not send these.
             Op::Sweep(_) | Op::CountQuotas(_) | Op::CountTotals(_) | Op::Import(_) | Op::SetSource(_) => return None,

@@ -6,7 +6,8 @@ use crate::cli::stop::Stop;
 use crate::cli::terminal::Terminal;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line, size};
 use holdfast_admin::backup::copier::{self, Copier};
-use holdfast_admin::backup::{self, Backup, Job, Options};
+use holdfast_admin::backup::{self, Backup, Job, Options, prune};
+use holdfast_admin::time;
 use holdfast_common::error::ClientError;
 use holdfast_proto::date::rfc3339;
 use serde_json::json;
@@ -16,14 +17,15 @@ use std::time::Instant;
 
 const EXAMPLES: &str = "\
 The contents of files are in the bucket anyway. A backup adds names, attributes, and which objects belong to which file.
-While a backup is kept, the objects that it needs are not deleted. With one backup an hour and --keep 24, you can
-restore any hour of the last day, and the bucket keeps deleted data for a day.
+While a backup is kept, the objects that it needs are not deleted. A volume keeps its last 24 backups, so the bucket
+keeps deleted data for a day. `holdfast config --keep-hourly`, `--keep-daily` and `--keep-weekly` change that.
 
 Examples:
   $ holdfast backup photos
   backup of 2026-12-17T21:00:03Z: 38 MiB, 1.2 s; 24 are kept, since 2026-12-16T22:00:02Z
   $ holdfast backup photos --list
   $ holdfast backup photos --list --storage s3 --bucket s3://my-bucket    # while the cluster is down
+  $ holdfast backup photos --pin 2026-12-17T21:00:03Z
   $ holdfast backup photos --follow                 # every hour, and all changes in between
   $ systemctl enable --now holdfast-backup@photos   # the same, as a service, on one machine
   $ holdfast backup photos --follow --replica eu    # the copier of a replica
@@ -42,9 +44,16 @@ pub struct Args {
     cluster: ClusterFlags,
     #[command(flatten)]
     key: KeyFlag,
-    /// Number of backups to keep, with their objects; with --follow, at least those of the last COUNT hours
-    #[arg(long, value_name = "COUNT", default_value_t = 24, value_parser = clap::value_parser!(u32).range(1..))]
-    keep: u32,
+    /// Number of backups to keep; with --follow, at least those of the last COUNT hours. It can lengthen the volume's
+    /// retention, but not shorten it [default: as the volume says]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+    keep: Option<u32>,
+    /// Keep the backup of this time with its objects, whatever the retention says, and make none
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["keep", "follow", "replica", "list", "json", "unpin"])]
+    pin: Option<String>,
+    /// Leave a pinned backup to the retention again, and make none
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["keep", "follow", "replica", "list", "json"])]
+    unpin: Option<String>,
     /// Keep running: copy all changes within seconds, and make a new backup every hour
     #[arg(long, conflicts_with_all = ["list", "json"])]
     follow: bool,
@@ -71,6 +80,9 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let name = url.volume()?;
     block_on(async {
         let key_file = args.key.backup_key.clone();
+        if let Some(made) = args.pin.as_ref().or(args.unpin.as_ref()) {
+            return prune::pin(config, name, time::parse(made)?, args.pin.is_some()).await.map(|()| ExitCode::SUCCESS);
+        }
         if args.list {
             let bucket = args.place.as_ref().map(BucketFlags::options);
             let all = match &args.replica {
@@ -80,7 +92,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
             show(&all, args.json);
             return Ok(ExitCode::SUCCESS);
         }
-        let options = Options { key_file, keep: args.keep as usize };
+        let options = Options { key_file, keep: args.keep.unwrap_or(0) as usize };
         let began = Instant::now();
         let (made, kept) = if let Some(replica) = &args.replica {
             let copier = Copier::begin(config, name, replica, &options, args.upload_limit, Arc::new(Terminal)).await?;
@@ -111,12 +123,19 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
 fn show(backups: &[Backup], as_json: bool) {
     for backup in backups {
         let (made, bytes, changes_until) = (backup.made(), backup.bytes, backup.changes_until.map(rfc3339));
+        let pinned = prune::is_pinned(backup);
         if as_json {
-            let index = backup.log_index;
-            print_json(&json!({"made": made, "changes_until": changes_until, "log_index": index, "bytes": bytes}));
+            print_json(&json!({
+                "made": made,
+                "changes_until": changes_until,
+                "log_index": backup.log_index,
+                "bytes": bytes,
+                "pinned": pinned,
+            }));
         } else {
             let until = changes_until.map(|until| format!(", and all changes until {until}")).unwrap_or_default();
-            print_line(&format!("{made}  {}{until}", size::show(bytes)));
+            let pin = if pinned { " (pinned)" } else { "" };
+            print_line(&format!("{made}  {}{until}{pin}", size::show(bytes)));
         }
     }
 }

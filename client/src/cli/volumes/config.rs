@@ -4,6 +4,7 @@ use crate::cli::flags::store::StoreFlags;
 use crate::cli::flags::volume::{inline_max, trash_days};
 use crate::cli::terminal::Terminal;
 use crate::cli::{ClusterFlags, block_on, print_json, show, size};
+use holdfast_admin::backup::policy;
 use holdfast_admin::reconfigure::{Options, keep_changes, reconfigure};
 use holdfast_admin::storage::names;
 use holdfast_blocks::codec::formats::Compression;
@@ -18,6 +19,7 @@ Examples:
   holdfast config --capacity 20T --inodes 0
   holdfast config --trash-days 7            # keeps removed files for a week
   holdfast config --keep-changes 1d         # for `holdfast watch`
+  holdfast config --keep-daily 7            # keeps a backup of each of the last seven days
   holdfast config --update-credentials      # from the environment, --credentials-file or a prompt
   holdfast config --bucket http://new-host:9000/bucket      # after all objects were copied there
 
@@ -35,6 +37,35 @@ pub(crate) struct AllArgs {
     /// Largest size of that log on each metadata node; the oldest changes go first [default: 1GiB]
     #[arg(long, value_name = "SIZE", value_parser = size::parse_capacity)]
     keep_changes_size: Option<u64>,
+    #[command(flatten)]
+    backups: BackupFlags,
+}
+
+#[derive(Debug, Default, clap::Args)]
+struct BackupFlags {
+    /// Number of the newest backups to keep, and hours of those that follow; 24 at first
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+    keep_hourly: Option<u32>,
+    /// Also keep the first backup of each of so many days. The bucket keeps all deleted data for as long
+    #[arg(long, value_name = "COUNT")]
+    keep_daily: Option<u32>,
+    /// The same for weeks
+    #[arg(long, value_name = "COUNT")]
+    keep_weekly: Option<u32>,
+    /// Let the next backup have any key, or none
+    #[arg(long)]
+    forget_backup_key: bool,
+}
+
+impl BackupFlags {
+    fn change(&self) -> policy::Change {
+        let mut change = policy::Change::default();
+        change.hourly = self.keep_hourly;
+        change.daily = self.keep_daily;
+        change.weekly = self.keep_weekly;
+        change.forgets_key = self.forget_backup_key;
+        change
+    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -85,7 +116,7 @@ pub struct Args {
 /// # Errors
 /// One line that names what to do.
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
-    run_all(AllArgs { args, keep_changes: None, keep_changes_size: None })
+    run_all(AllArgs { args, keep_changes: None, keep_changes_size: None, backups: BackupFlags::default() })
 }
 
 pub(crate) fn run_all(all: AllArgs) -> Result<ExitCode, ClientError> {
@@ -107,6 +138,9 @@ pub(crate) fn run_all(all: AllArgs) -> Result<ExitCode, ClientError> {
         store: args.store.into(),
     };
     let mut settings = block_on(reconfigure(config.clone(), name, &options, &Terminal))?;
+    if all.backups.change() != policy::Change::default() {
+        settings = block_on(policy::configure(config.clone(), name, all.backups.change()))?;
+    }
     if log != (None, None) {
         settings = block_on(keep_changes(config, name, log, &Terminal))?;
     }

@@ -11,7 +11,8 @@ use std::process::ExitCode;
 const EXAMPLES: &str = "\
 Refused while the volume is mounted anywhere. The volume's backups stay in the bucket (backup-VOLUME), but they are
 useless without its objects. A loaded volume leaves the objects that files outside of its dump may need; to delete those
-too, run `holdfast gc --adopt` first.
+too, run `holdfast gc --adopt` first. The same holds for all inherited objects, for a week after a restore, load or
+recovery. While another cluster uses the objects, none is deleted.
 
 With --keep-objects, only the cluster forgets the volume. Use it to undo `holdfast load`: then the volume that the dump
 came from still has its data, except for files that were removed or overwritten here.

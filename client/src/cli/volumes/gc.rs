@@ -17,11 +17,11 @@ Clients may write meanwhile. Without --delete and --adopt, nothing is changed. T
   pending         of removed files; mounts delete them by themselves
   not committed   uploads in progress, or of a client that died less than a minute ago
   for backups     of an older state, before the volume was restored; kept until those backups are gone
-  of others       in a loaded volume: files that its dump did not have may need them; kept until --adopt
+  of others       after a load, and for a week after a restore: another cluster may need them; kept until --adopt
   leaked          needed by nothing; --delete deletes them
 
 Objects with names that are not Holdfast's are never deleted. Nothing is deleted while fsck finds problems in the
-metadata, or the nodes differ.
+metadata, the nodes differ, or another cluster uses the objects (`holdfast owner`).
 
 Examples (with HOLDFAST_META):
   holdfast gc
@@ -41,7 +41,8 @@ pub struct Args {
     /// Delete leaked objects, instead of only counting them
     #[arg(long)]
     pub delete: bool,
-    /// Let a loaded volume own all objects below its prefix, for good. Files that its dump did not have lose their data
+    /// Let a loaded, restored or recovered volume own all objects below its prefix now, for good. Files that only the
+    /// previous owner has lose their data
     #[arg(long)]
     pub adopt: bool,
     /// Print JSON instead of a table

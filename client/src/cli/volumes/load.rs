@@ -19,9 +19,10 @@ To move a volume of JuiceFS, unmount it everywhere with `juicefs umount --flush`
   juicefs dump redis://10.0.0.9/1 myjfs.json
   holdfast load myjfs myjfs.json --storage s3 --bucket s3://my-bucket --region eu-west-1
 
-The bucket is that of the dumped volume. No data is copied: the new volume reads the old objects, and deletes them when
-their files are removed. So do not use the old volume any more. Objects that the dump does not name are never deleted.
-If the dump has only one directory, none of the old objects is. Notes say what is different in the new volume.
+The bucket is that of the dumped volume. No data is copied: the new volume reads the old objects, and after a week it
+deletes those of removed files. So do not use the old volume any more. Objects that the dump does not name are never
+deleted. If the dump has only one directory, none of the old objects is.
+Notes say what is different in the new volume.
 
 If JuiceFS has encrypted the volume, the new one is encrypted too, and its mounts need only the new key:
   holdfast cert sealing-key >myjfs.key

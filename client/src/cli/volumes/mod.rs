@@ -11,6 +11,7 @@ pub mod gc;
 pub mod import;
 pub mod list;
 pub mod load;
+pub(crate) mod owner;
 pub mod quota;
 pub mod replica;
 pub mod restore;

@@ -22,8 +22,8 @@ The second volume gets copies of all objects that it needs. The store makes them
 --storage file.
 
 If the metadata nodes are lost, or the volume is, name its bucket. Start a new cluster if you need one (`holdfast
-setup`). What was written after the backup is lost; `holdfast gc` finds its objects. Only one cluster may use the
-volume: two would delete each other's objects.
+setup`). What was written after the backup is lost; `holdfast gc` finds its objects. The cluster becomes the owner of
+the objects, and deletes none of them for a week. See `holdfast owner --help`.
 
   holdfast restore photos --storage s3 --bucket s3://my-bucket --region eu-west-1
   holdfast restore photos --storage file --bucket /srv/objects --at 2026-12-17T21:00:00Z --yes
@@ -56,6 +56,12 @@ pub struct Args {
     /// With --as: restore only this directory or file, written from the volume's root
     #[arg(long, value_name = "PATH")]
     path: Option<PathBuf>,
+    /// Restore the volume with this UUID, if the bucket has several of the name
+    #[arg(long, value_name = "UUID")]
+    uuid: Option<String>,
+    /// Restore what the cluster with this id has backed up, if several have [default: the owner of the objects]
+    #[arg(long, value_name = "ID")]
+    of_cluster: Option<String>,
     /// Leave the cluster's grants, their enforcement and its revoked certificates as they are
     #[arg(long)]
     without_grants: bool,
@@ -86,7 +92,12 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         incomplete: args.incomplete,
         is_confirmed: args.yes,
     };
-    let selection = Selection { path: args.path.clone(), without_grants: args.without_grants };
+    let selection = Selection {
+        path: args.path.clone(),
+        without_grants: args.without_grants,
+        uuid: args.uuid.clone(),
+        cluster: args.of_cluster.clone(),
+    };
     block_on(restore_selection(config, name, &options, &selection, &Terminal, interruption()))?;
     Ok(ExitCode::SUCCESS)
 }

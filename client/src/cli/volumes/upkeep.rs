@@ -33,7 +33,8 @@ pub struct Args {
     cluster: ClusterFlags,
     #[command(flatten)]
     key: KeyFlag,
-    /// Hours of backups to keep [default: 24, or as many as a volume has]
+    /// Hours of backups to keep. It can lengthen a volume's retention, but not shorten it [default: as each volume
+    /// says]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
     /// Period of `cluster verify`, `fsck` and `gc --delete`; 0: never

@@ -1,9 +1,11 @@
 //! The layers of an open volume: session, key, rates, stores, caches and tasks. This is the only place that puts them
 //! together and takes them apart.
 
+pub mod claims;
 mod disks;
 mod hand_over;
 pub mod limits;
+pub mod owner;
 pub mod replica;
 mod setup;
 mod unsaved;
@@ -199,6 +201,7 @@ impl Parts {
         }
         let data = DataConfig { stage: stores.blocks.disk_stage.clone(), ..data };
         let data = Data::on(meta.clone(), stores.blocks.clone(), data, Tuning::default());
+        owner::Guard::new(meta.clone(), &settings, stores.blocks.bucket.objects().clone()).protect(&data);
         let below =
             |root| Vfs::new(meta.clone(), data.clone(), VfsConfig { root, read_only, jobs, ..setup.vfs.clone() });
         let root = match (root, &setup.subdir) {

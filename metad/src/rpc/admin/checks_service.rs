@@ -1,13 +1,15 @@
 //! The gRPC service that records the results of periodic checks, and their metrics.
 
 use super::upkeep::UpkeepServer;
-use crate::metrics::{CHECK_DEADLINE, CHECK_FAILED, CHECK_TIME, REPLICA_LACKING, REPLICA_TIME};
+use crate::metrics::{
+    CHECK_DEADLINE, CHECK_FAILED, CHECK_TIME, FOLLOWED_TIME, OWNER_IN_DOUBT, REPLICA_LACKING, REPLICA_TIME,
+};
 use crate::rpc::connections::principal::Principal;
 use holdfast_proto::pb::checks_server::Checks;
 use holdfast_proto::version::LaterFeature;
 use holdfast_proto::{Op, checks, pb};
 use holdfast_rules::query::background;
-use holdfast_rules::store::{KvCommit, KvRead, StoreError, replica_record, upkeep_record};
+use holdfast_rules::store::{KvCommit, KvRead, StoreError, custody_record, replica_record, upkeep_record};
 use tonic::{Request, Response, Status};
 
 pub struct ChecksServer(pub UpkeepServer);
@@ -39,8 +41,14 @@ pub fn metrics(view: &dyn KvRead) -> Result<String, StoreError> {
     let family = |(name, help)| (name, format!("# HELP {name} {help}\n# TYPE {name} gauge\n"));
     let mut families = [CHECK_TIME, CHECK_DEADLINE, CHECK_FAILED].map(family);
     let mut of_replicas = [REPLICA_TIME, REPLICA_LACKING].map(family);
+    let mut of_custody = [OWNER_IN_DOUBT, FOLLOWED_TIME].map(family);
     for settings in background::volumes(view)? {
         let (volume, upkeep) = (settings.name.clone(), upkeep_record::status(view, settings.id)?);
+        let custody = custody_record::status(view, settings.id)?.unwrap_or_default();
+        let values = [Some(i64::from(!custody.doubt.is_empty())), Some(custody.followed).filter(|time| *time != 0)];
+        for ((name, text), value) in of_custody.iter_mut().zip(values) {
+            text.extend(value.map(|value| format!("{name}{{volume=\"{volume}\"}} {value}\n")));
+        }
         for replica in replica_record::public(view, settings.id)? {
             let progress = replica.progress.unwrap_or_default();
             let values = [progress.stored.unwrap_or_default().time_ms / 1000, progress.lacking as i64];
@@ -57,5 +65,5 @@ pub fn metrics(view: &dyn KvRead) -> Result<String, StoreError> {
             }
         }
     }
-    Ok(families.into_iter().chain(of_replicas).map(|(_, text)| text).collect())
+    Ok(families.into_iter().chain(of_replicas).chain(of_custody).map(|(_, text)| text).collect())
 }

@@ -52,6 +52,10 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ConfigVolumeOp) -
         settings.keep_changes_bytes = op.keep_changes_bytes.unwrap_or(settings.keep_changes_bytes);
         changes::log::tend(txn, &settings, cx.now)?;
     }
+    if LaterFeature::Custody.is_at(cx.level) {
+        settings.retention = op.retention.or(settings.retention);
+        settings.backup_key = op.backup_key.or(settings.backup_key);
+    }
     usage.capacity_bytes = settings.capacity_bytes;
     usage.inodes_max = settings.inodes_max;
     usage.trash_days = settings.trash_days;

@@ -35,6 +35,7 @@ pub mod mkdir;
 pub mod mknod;
 pub mod note_backup;
 pub(crate) mod note_check;
+pub(crate) mod note_custody;
 pub(crate) mod note_replica;
 pub mod open_session;
 pub mod own;

@@ -4,9 +4,9 @@
 use crate::apply::context::{Context, Ruling};
 use crate::store::backup_record::Recovery;
 use crate::store::records::Backups;
-use crate::store::{keys, read, txn::Txn};
+use crate::store::{StoreError, custody_record, keys, read, txn::Txn};
 use holdfast_proto::version::LaterFeature;
-use holdfast_proto::{FsErrno, pb};
+use holdfast_proto::{FsErrno, custody, pb};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::NoteBackupOp) -> Ruling<pb::Empty> {
     let volume = read::volume_named(txn, &op.name)?.ok_or(FsErrno::NoEnt)?;
@@ -22,6 +22,27 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::NoteBackupOp) -> 
             txn.put(&keys::recovery(volume), &Recovery(**recovery));
         }
     }
+    if LaterFeature::Custody.is_at(cx.level) {
+        update_custody(txn, volume, cx.now.sec, op)?;
+    }
     txn.put(&keys::backups(volume), &Backups { oldest: op.oldest_index, newest: op.newest_index, noted: cx.now });
     Ok(pb::Empty {})
+}
+
+fn update_custody(txn: &mut Txn<'_>, volume: u32, now: i64, op: &pb::NoteBackupOp) -> Result<(), StoreError> {
+    let mut record = custody_record::of(txn, volume)?;
+    let kept_s = custody::objects_kept_s(&read::settings(txn, volume)?);
+    if read::backups(txn, volume)?.is_some_and(|backups| now.saturating_sub(backups.noted.sec) >= kept_s) {
+        record.expired_before = now;
+    }
+    // The operator may have gone over to single backups.
+    if op.newest_index > 0 && custody::has_stopped_following(&record, now) {
+        record.followed = 0;
+    }
+    custody_record::put(txn, volume, record);
+    // The lost nodes may come back, and go on with the same objects.
+    if op.recovery.is_some() {
+        custody_record::inherit(txn, volume, now)?;
+    }
+    Ok(())
 }

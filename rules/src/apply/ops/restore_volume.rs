@@ -8,7 +8,7 @@ use crate::apply::volumes::lasting::{self, Adopted};
 use crate::apply::volumes::{load, volume};
 use crate::store::keys::Key;
 use crate::store::records::{self, Grant, PartVolume, Settings, Usage, VolumeRef};
-use crate::store::{KvRead, StoreError, backup_record, keys, read, txn::Txn};
+use crate::store::{KvRead, StoreError, backup_record, custody_record, keys, read, txn::Txn};
 use holdfast_proto::version::{Feature, LaterFeature};
 use holdfast_proto::{FsErrno, ROOT_INO, limits, pb};
 
@@ -72,6 +72,9 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RestoreVolumeOp) 
         // No mount deletes an object that a backup from before the restoration needs.
         if cx.has(Feature::RestoreKeepsBackups) && op.has_backups {
             backup_record::keep_all(txn, part.volume, cx.now);
+        }
+        if LaterFeature::Custody.is_at(cx.level) && op.inherits {
+            custody_record::inherit(txn, part.volume, cx.now.sec)?;
         }
         add_access(txn, access);
     } else {

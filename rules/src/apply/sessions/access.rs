@@ -167,7 +167,7 @@ pub fn check_op(view: &dyn KvRead, session: (u64, &Session), op: &Op) -> Ruling<
         Op::Mkdir(op) => check(&[op.parent]),
         Op::Tmpfile(op) => check(&[op.parent]),
         Op::Finish(op) => op.files.iter().try_for_each(|file| check(&[file.ino])),
-        Op::SetReplica(_) | Op::NoteReplica(_) => denied(),
+        Op::SetReplica(_) | Op::NoteReplica(_) | Op::NoteCustody(_) => denied(),
         Op::TendChanges(_) | Op::NoteCheck(_) | Op::LeaseUpkeep(_) => denied(),
         Op::Mknod(op) => check(&[op.parent]),
         Op::Symlink(op) => check(&[op.parent]),

@@ -12,10 +12,16 @@ use holdfast_proto::{FsErrno, Name, ROOT_INO, TRASH_INO, limits};
 
 /// The settings without what older nodes cannot decode.
 pub(in crate::apply) fn at_level(cx: &Context<'_>, wanted: &pb::VolumeSettings) -> pb::VolumeSettings {
-    match LaterFeature::Changes.is_at(cx.level) {
-        true => wanted.clone(),
-        false => pb::VolumeSettings { keep_changes_s: 0, keep_changes_bytes: 0, ..wanted.clone() },
+    let mut settings = wanted.clone();
+    if !LaterFeature::Changes.is_at(cx.level) {
+        settings.keep_changes_s = 0;
+        settings.keep_changes_bytes = 0;
     }
+    if !LaterFeature::Custody.is_at(cx.level) {
+        settings.retention = None;
+        settings.backup_key = None;
+    }
+    settings
 }
 
 /// EINVAL for settings that no volume can have.

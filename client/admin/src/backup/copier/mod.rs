@@ -10,7 +10,7 @@ mod transfer;
 
 use super::follow::Signals;
 use super::store::{Backup, Backups};
-use super::{Job, Options, remark_on_imports};
+use super::{Job, Options, newer, remark_on_imports};
 use crate::Operator;
 use holdfast_blocks::replica::named;
 use holdfast_common::error::ClientError;
@@ -63,10 +63,13 @@ impl Copier {
         let notes = Notes::new(job.meta.clone(), named(&status, replica)?.clone(), upload_limit);
         remark_on_imports(&status, "no replica gets", &*job.operator);
         let is_encrypted = |all: Vec<Backup>| all.last().is_some_and(|newest| newest.is_encrypted);
-        if job.keys.is_empty() && job.backups.list().await.is_ok_and(is_encrypted) {
+        if job.settings.backup_key.is_some() {
+            job.check_key(&job.settings, &job.backups).await?;
+        } else if job.keys.is_empty() && job.backups.list().await.is_ok_and(is_encrypted) {
             let why = "the volume's backups are encrypted, and the replica would show all names: pass --key";
             return Err(ClientError::Usage(why.to_owned()));
         }
+        newer::warn_of_replicas(&status, &*job.operator).await;
         Ok(Copier { job, notes, capacity: Capacity::default(), backoff: Cell::default() })
     }
 
@@ -77,7 +80,7 @@ impl Copier {
     pub async fn once(self) -> Result<(Backup, Vec<Backup>), ClientError> {
         self.in_round(async |round| {
             let made = round.make(false).await?;
-            let kept = round.tidy(&made.backup, made.unneeded, i64::MAX).await?;
+            let kept = round.tidy(&made.backup, made.unneeded, false).await?;
             match round.transfer.lacking_count() {
                 0 => Ok((made.backup, kept)),
                 count => Err(ClientError::Failed(format!("the replica lacks {count} blocks that were never uploaded"))),

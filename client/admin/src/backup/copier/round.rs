@@ -3,19 +3,21 @@
 use super::inventory::{self, Difference, Entry, Inventory, Slices};
 use super::notes::{Notes, Standing};
 use super::transfer::{BLOCKS_MAX, Capacity, Transfer};
-use crate::backup::store::{Backup, Backups};
-use crate::backup::{Job, old_and_kept, write_state};
+use crate::backup::store::{Backup, Backups, LACKING};
+use crate::backup::{Job, write_state};
 use crate::objects::deletion::Deletion;
 use crate::objects::marker::{self, Fence};
 use crate::spill::Spill;
-use crate::time::{now, now_ms};
+use bytes::Bytes;
 use holdfast_blocks::Bucket;
+use holdfast_blocks::codec::formats::options_of;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_blocks::keys::volume_prefix;
 use holdfast_blocks::object::{self, rotation::Rotation};
 use holdfast_blocks::replica::{named, settings_in};
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb::{self, LogPosition};
+use holdfast_volume::layers::owner::Guard;
 use holdfast_volume::layers::{self, limits};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -36,7 +38,7 @@ pub struct Round<'a> {
     pub backups: Backups,
     pub transfer: Transfer<'a>,
     pub standing: Rc<Cell<Standing>>,
-    /// This machine's clock against the cluster's. Names of backups have the former.
+    /// The job's clock against the times in the log. Names of backups have the former.
     pub clock_ahead_ms: i64,
     replica: pb::Replica,
     fence: Arc<Fence>,
@@ -48,6 +50,8 @@ pub struct Made {
     pub changes: Streaming<pb::DumpFrame>,
     pub slices: Slices,
     pub unneeded: Spill<Entry>,
+    /// The backup is marked as one that lacks blocks.
+    pub lacks_blocks: bool,
 }
 
 /// The storage with enough requests for a long line, unless its operator has chosen a number.
@@ -60,7 +64,7 @@ fn widened(storage: Option<pb::Storage>) -> pb::Storage {
 impl<'a> Round<'a> {
     pub async fn open(job: &'a Job, notes: &'a Notes, capacity: &'a Capacity) -> Result<Round<'a>, ClientError> {
         let standing = notes.join(&*job.operator).await?;
-        let clock_ahead_ms = now_ms() - standing.get().position.time_ms;
+        let clock_ahead_ms = job.now_ms() - standing.get().position.time_ms;
         let status = job.status_now().await?;
         let (replica, settings) = (named(&status, &notes.replica.name)?.clone(), status.settings.unwrap_or_default());
         let rotation = layers::rotation(&job.meta, &settings.name);
@@ -112,6 +116,21 @@ impl<'a> Round<'a> {
         self.has_advanced.notify_one();
     }
 
+    /// Whether the frame gives the volume another key or format. A backup has those of its beginning.
+    pub fn is_outdated_by(&self, frame: &pb::DumpFrame) -> bool {
+        let new = frame.settings.as_ref().and_then(|settings| settings.volume.as_ref()?.storage.as_ref());
+        new.is_some_and(|new| Some(options_of(new)) != self.settings.storage.as_ref().map(options_of))
+    }
+
+    /// Marks a backup as one that lacks blocks, or removes the mark.
+    pub async fn mark_lacking(&self, backup: &Backup, lacks_blocks: bool) -> Result<(), ClientError> {
+        let key = format!("{}/{LACKING}", backup.name());
+        if !lacks_blocks {
+            return self.backups.release(&key).await;
+        }
+        Ok(self.backups.store.put(&key, Bytes::from_static(b"Blocks of this state were not uploaded.\n")).await?)
+    }
+
     /// A restore from the replica needs the options of that store, and not those of home.
     pub fn adapt_settings(&self, frame: &mut pb::DumpFrame) {
         let Some(pb::BackupSettings { volume: Some(volume), replicas, .. }) = &mut frame.settings else { return };
@@ -125,11 +144,14 @@ impl<'a> Round<'a> {
         let Round { job, backups, settings, transfer, .. } = self;
         let may_be_there = self.notes.rounds().len() > 1;
         backups.prepare().await?;
-        let (mut all, like) = (backups.stored().await?, Backup::of(settings, now()));
-        backups.forget_incomplete(&like, &all).await?;
+        job.note(pb::NoteCustodyOp::default()).await?;
+        job.check_key(settings, backups).await?;
+        let like = Backup::of(settings, job.now());
+        backups.forget_incomplete(&like).await?;
+        let mut all = backups.stored().await?;
         all.retain(|stored| stored.backup.uuid == like.uuid);
         let before = all.into_iter().next_back();
-        if let Some(later) = before.as_ref().filter(|before| before.backup.made > now()) {
+        if let Some(later) = before.as_ref().filter(|before| before.backup.made > job.now()) {
             let made = later.backup.made();
             return Err(ClientError::Failed(format!("the replica has a backup of {made}: check this machine's clock")));
         }
@@ -138,6 +160,9 @@ impl<'a> Round<'a> {
         let listed = self.notes.send().await?;
         let request = pb::DumpRequest { volume: settings.name.clone(), follow, positions: true, ..Default::default() };
         let see = |frame: &mut pb::DumpFrame| {
+            if self.is_outdated_by(frame) {
+                return Err(ClientError::Unavailable("the volume's settings have changed: try again".to_owned()));
+            }
             self.adapt_settings(frame);
             frame.pairs.iter().try_for_each(|pair| inventory.take(pair))
         };
@@ -152,20 +177,27 @@ impl<'a> Round<'a> {
         transfer.copy_all(futures::stream::iter(missing), may_be_there).await?;
         // Fails if another copier has taken over, which deletes incomplete backups.
         self.notes.send().await?;
-        backups.finish(&backup).await?;
+        let lacks_blocks = transfer.lacking_count() > 0;
+        if lacks_blocks {
+            self.mark_lacking(&backup, true).await?;
+        }
+        backups.finish(&backup, &job.history(settings)).await?;
         self.advance(LogPosition { index: backup.log_index, ..listed }, transfer.lacking_count());
         self.notes.problem.take();
         self.notes.send().await?;
-        Ok(Made { backup, changes, slices, unneeded })
+        Ok(Made { backup, changes, slices, unneeded, lacks_blocks })
     }
 
     /// Deletes old backups, and then the objects that only those have needed. Returns the kept ones.
-    pub async fn tidy(&self, made: &Backup, unneeded: Spill<Entry>, since: i64) -> Result<Vec<Backup>, ClientError> {
-        let (_, kept) = old_and_kept(self.job, &self.backups, made, since).await?;
+    pub async fn tidy(&self, made: &Backup, unneeded: Spill<Entry>, follows: bool) -> Result<Vec<Backup>, ClientError> {
+        let guard = Guard::new(self.job.meta.clone(), &self.settings, self.transfer.home.objects().clone());
+        let plan = self.job.plan(&self.backups, &guard, follows).await?;
+        let kept = plan.kept_backups();
+        let Some(permit) = &plan.permit else { return Ok(kept) };
+        plan.carry_out(&self.backups).await?;
         let oldest = kept.first().unwrap_or(made);
-        self.backups.forget_before(oldest).await?;
         let (mut unneeded, mut deletion) =
-            (unneeded.sorted()?, Deletion::new(&*self.transfer.replica, &*self.job.operator));
+            (unneeded.sorted()?, Deletion::new(&*self.transfer.replica, permit, &*self.job.operator));
         while let Some(page) = unneeded.page().await? {
             let due = page.into_iter().filter(|entry| entry.number <= oldest.made as u64);
             deletion.add(due.map(|entry| self.transfer.home.key(entry.block))).await?;

@@ -39,6 +39,8 @@ struct Follower<'a> {
     reached: Cell<LogPosition>,
     write_now: Notify,
     has_ended: Cell<bool>,
+    /// The volume has another key or format now. Only the next backup will have the newest state.
+    is_outdated: Cell<bool>,
 }
 
 async fn until(is_done: impl Fn() -> bool) {
@@ -49,16 +51,27 @@ async fn until(is_done: impl Fn() -> bool) {
 
 /// Runs until `stop`, or until the stream ends. Then it writes the changes whose objects are copied.
 pub async fn follow(round: &Round<'_>, made: Made, due: &Notify, stop: &Notify) -> Result<(), ClientError> {
-    let Made { backup, changes: frames, slices, unneeded } = made;
+    let Made { backup, changes: frames, slices, unneeded, lacks_blocks } = made;
     let (reached, (recent, changes, write_now, has_ended)) = (round.standing.get().position.into(), Default::default());
-    let this = Follower { round, slices, recent, changes, reached, write_now, has_ended };
+    let this = Follower { round, slices, recent, changes, reached, write_now, has_ended, is_outdated: Cell::default() };
     let watch_settings = async {
         round.job.until_changed(&round.settings.storage.clone().unwrap_or_default(), &round.rotation).await;
         due.notify_one();
     };
+    let clear_mark = async {
+        if lacks_blocks {
+            until(|| round.transfer.lacking_count() == 0).await;
+            // After a failure, a restore prefers an earlier backup until the next one is made.
+            let _ = round.mark_lacking(&backup, false).await;
+        }
+    };
     let take = async {
-        let chores =
-            futures::future::join3(watch_settings, this.tidy(&backup, unneeded), round.transfer.look_for_lacking());
+        let chores = futures::future::join4(
+            watch_settings,
+            clear_mark,
+            this.tidy(&backup, unneeded),
+            round.transfer.look_for_lacking(),
+        );
         let ended = tokio::select! {
             ended = this.take(frames) => ended,
             () = this.until_stopped(stop) => Ok(()),
@@ -85,6 +98,7 @@ impl Follower<'_> {
         };
         let (mut copied, mut arriving) = (pin!(frames.map(copy).buffered(FRAMES_MAX)), Arriving::default());
         while let Some(mut frame) = copied.try_next().await? {
+            self.is_outdated.set(self.is_outdated.get() || self.round.is_outdated_by(&frame));
             self.round.adapt_settings(&mut frame);
             frame.pairs.iter().filter_map(needs::deleted).for_each(|slice_id| self.round.transfer.forget(slice_id));
             if let Some(LogPosition { index, time_ms }) = frame.reached {
@@ -137,7 +151,9 @@ impl Follower<'_> {
             let (is_last, reached, lacking) =
                 (self.has_ended.get(), self.reached.get(), self.round.transfer.lacking_count());
             written.add(&mut self.changes.take(), (reached.time_ms + self.round.clock_ahead_ms) / 1000).await?;
-            self.round.advance(reached, lacking);
+            if !self.is_outdated.get() {
+                self.round.advance(reached, lacking);
+            }
             if is_last {
                 return Ok(());
             }
@@ -160,7 +176,7 @@ impl Follower<'_> {
             until(|| round.notes.rounds().len() == 1).await;
             let last = round.notes.send().await?;
             until(|| round.standing.get().position.index >= last.index).await;
-            round.tidy(backup, unneeded, round.job.kept_since(backup)).await
+            round.tidy(backup, unneeded, true).await
         };
         if let Err(error) = tidied.await {
             round

@@ -30,6 +30,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Slices with lacking blocks that are looked for again. Further ones wait for the next backup.
 const LACKING_MAX: usize = 16_384;
 const NAMED_MAX: usize = 20;
+/// Failed reads at home that count as damage of single objects. More mean that the store itself fails.
+const UNREADABLE_MAX: usize = 20;
 
 /// What the rounds of one copier share.
 pub struct Capacity {
@@ -53,12 +55,13 @@ pub struct Transfer<'a> {
     /// By slice.
     lacking: RefCell<BTreeMap<u64, Vec<Need>>>,
     further_lacking: Cell<u64>,
+    unreadable_count: Cell<usize>,
 }
 
 impl<'a> Transfer<'a> {
     pub fn new(job: &'a Job, capacity: &'a Capacity, home: Bucket, replica: Arc<dyn ObjectStore>) -> Transfer<'a> {
         let (sessions, lacking, further_lacking) = Default::default();
-        Transfer { job, capacity, home, replica, sessions, lacking, further_lacking }
+        Transfer { job, capacity, home, replica, sessions, lacking, further_lacking, unreadable_count: Cell::new(0) }
     }
 
     /// Copies all that can be copied, also if it fails. `may_be_there`: the replica is asked for each block first.
@@ -171,10 +174,21 @@ impl<'a> Transfer<'a> {
                 return Ok(());
             }
             let _room = self.capacity.bytes.acquire_many(need.block.len.min(BYTES_MAX)).await;
-            let object = self.home.get_stored(need.block, need.crc32c.0).await?;
+            let object =
+                self.home.get_stored(need.block, need.crc32c.0).await.map_err(|error| self.as_damage(need, error))?;
             self.replica.put(&key, object).await.map_err(BlockError::Store)
         })
         .await
+    }
+
+    /// A store that detects rot answers with an error. That must not keep the other objects from being copied.
+    fn as_damage(&self, need: Need, error: BlockError) -> BlockError {
+        if !matches!(error, BlockError::Store(_)) || self.unreadable_count.get() >= UNREADABLE_MAX {
+            return error;
+        }
+        self.unreadable_count.update(|count| count + 1);
+        self.job.operator.remark(&format!("warning: cannot read {}: {error}", need.block));
+        BlockError::Flawed(need.block, Flaw::Undecodable)
     }
 
     async fn is_there(&self, Need { block, .. }: Need, key: &str) -> Result<bool, ObjectError> {

@@ -1,0 +1,139 @@
+//! The retention and the key of backups are settings of the volume. The flags of a process can set or lengthen them,
+//! but only `holdfast config` shortens the history or drops the key.
+
+use super::Job;
+use super::retention::hourly_of;
+use super::store::{Backups, Stored};
+use holdfast_common::error::ClientError;
+use holdfast_daemon::show::hex;
+use holdfast_meta::config::MetaConfig;
+use holdfast_meta::{MetaApi, MetaClient};
+use holdfast_proto::custody::DEFAULT_RETENTION;
+use holdfast_proto::pb::{self, Retention};
+use holdfast_proto::version::LaterFeature;
+
+/// The fingerprint of a volume that takes any key, or none.
+const FORGOTTEN: u32 = 0;
+
+/// What `configure` changes. None leaves a number as it is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Change {
+    pub hourly: Option<u32>,
+    pub daily: Option<u32>,
+    pub weekly: Option<u32>,
+    pub forgets_key: bool,
+}
+
+/// Returns the settings as they are afterwards.
+///
+/// # Errors
+/// The feature level is too low, or the cluster does not answer.
+pub async fn configure(config: MetaConfig, name: &str, change: Change) -> Result<pb::VolumeSettings, ClientError> {
+    let meta = MetaClient::connect(config).await?;
+    let old = meta.settings(name).await?.retention.unwrap_or(DEFAULT_RETENTION);
+    if !LaterFeature::Custody.is_at(meta.level()) {
+        let why = "settings of backups need feature level 5: upgrade all nodes, and see `holdfast cluster status`";
+        return Err(ClientError::Failed(why.to_owned()));
+    }
+    let new = Retention {
+        hourly: change.hourly.unwrap_or(old.hourly),
+        daily: change.daily.unwrap_or(old.daily),
+        weekly: change.weekly.unwrap_or(old.weekly),
+    };
+    let op = pb::ConfigVolumeOp {
+        name: name.to_owned(),
+        retention: change.hourly.or(change.daily).or(change.weekly).map(|_| new),
+        backup_key: change.forgets_key.then_some(FORGOTTEN),
+        ..Default::default()
+    };
+    Ok(meta.mutate_unbound(op).await?.reply.settings.unwrap_or_default())
+}
+
+impl Job {
+    /// Whether the cluster has custody records, and stores these settings.
+    pub(super) fn has_custody(&self) -> bool {
+        LaterFeature::Custody.is_at(self.meta.level())
+    }
+
+    async fn store(&self, retention: Option<Retention>, backup_key: Option<u32>) -> Result<(), ClientError> {
+        if self.has_custody() {
+            let name = self.settings.name.clone();
+            self.meta.mutate_unbound(pb::ConfigVolumeOp { name, retention, backup_key, ..Default::default() }).await?;
+        }
+        Ok(())
+    }
+
+    /// Stores a `--keep` that is longer than the volume's retention.
+    pub(super) async fn take_keep_flag(&self) -> Result<(), ClientError> {
+        let Some(hourly) = self.keep else { return Ok(()) };
+        let old = self.settings.retention.unwrap_or(DEFAULT_RETENTION);
+        if hourly > old.hourly {
+            return self.store(Some(Retention { hourly, ..old }), None).await;
+        }
+        if hourly < old.hourly && self.settings.retention.is_some() {
+            self.operator.remark(&format!(
+                "warning: --keep {hourly} is ignored, because the volume keeps {} hourly backups: `holdfast config {} \
+                 --keep-hourly {hourly}` shortens its history",
+                old.hourly, self.settings.name
+            ));
+        }
+        Ok(())
+    }
+
+    /// The retention as it is now. `all`: the volume's backups in one bucket.
+    pub(super) async fn retention(
+        &self,
+        settings: &pb::VolumeSettings,
+        all: &[Stored],
+    ) -> Result<Retention, ClientError> {
+        if let Some(retention) =
+            settings.retention.or(self.keep.map(|hourly| Retention { hourly, ..DEFAULT_RETENTION }))
+        {
+            return Ok(retention);
+        }
+        // Before level 5, only the backups themselves show how many their operator wants.
+        let earlier = all.iter().filter(|stored| stored.history.cluster.is_empty() || !self.has_custody());
+        let made: Vec<i64> = earlier.map(|stored| stored.backup.made).collect();
+        let retention = Retention { hourly: hourly_of(&made), ..DEFAULT_RETENTION };
+        // The default leaves one backup more while a job follows.
+        if retention.hourly > DEFAULT_RETENTION.hourly + 1 {
+            self.store(Some(retention), None).await?;
+        }
+        Ok(retention)
+    }
+
+    /// Refuses a process that lacks the key of the volume's backups. Stores the fingerprint of a new key.
+    pub(super) async fn check_key(&self, settings: &pb::VolumeSettings, backups: &Backups) -> Result<(), ClientError> {
+        let own = self.keys.fingerprints();
+        let has_key = match settings.backup_key {
+            Some(FORGOTTEN) => true,
+            Some(key) => own.contains(&key),
+            None => own.is_empty() || opens_newest(backups, &hex(&settings.uuid)).await?,
+        };
+        if !has_key {
+            let what = if own.is_empty() { "" } else { " with another key" };
+            return Err(ClientError::Usage(format!(
+                "the volume's backups are encrypted{what}: pass --key with a file that has their key, below a new one \
+                 if you like. If it is lost, run `holdfast config {} --forget-backup-key`",
+                settings.name
+            )));
+        }
+        match own.first() {
+            Some(newest) if settings.backup_key != Some(*newest) => self.store(None, Some(*newest)).await,
+            _ => Ok(()),
+        }
+    }
+}
+
+/// False if a version without fingerprints has encrypted the newest backup with another key.
+async fn opens_newest(backups: &Backups, uuid: &str) -> Result<bool, ClientError> {
+    let all = backups.stored().await?;
+    let newest = all.iter().rfind(|stored| stored.backup.uuid == uuid);
+    let encrypted = newest.filter(|newest| newest.backup.is_encrypted && newest.history.cluster.is_empty());
+    let Some(object) = encrypted.and_then(|newest| newest.settings.as_ref()) else { return Ok(true) };
+    match backups.settings(object).await {
+        Err(ClientError::Damaged(_)) => Ok(false),
+        read => read.map(|_| true),
+    }
+}

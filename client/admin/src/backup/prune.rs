@@ -1,0 +1,230 @@
+//! Deletes the backups that the retention does not keep, and tells the cluster which objects the others need. Only
+//! the owner of the volume's prefix deletes, and never its newest complete backup.
+
+use super::retention::Rules;
+use super::store::{Backup, Backups, HELD, History, Stored, WHOLE, of_store};
+use super::{Job, newer};
+use crate::time;
+use bytes::Bytes;
+use holdfast_blocks::object::DELETE_ALL_MAX;
+use holdfast_common::error::ClientError;
+use holdfast_daemon::key_ring::KeyRing;
+use holdfast_daemon::show::hex;
+use holdfast_meta::MetaClient;
+use holdfast_meta::config::MetaConfig;
+use holdfast_proto::custody::{DAY_S, HOUR_S};
+use holdfast_proto::limits::BACKUP_KEEPS_OBJECTS_S;
+use holdfast_proto::pb::{self, Retention};
+use holdfast_volume::layers::owner::{Guard, Permit};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// A pin is a hold that never ends, so older versions respect it too.
+const PINNED_UNTIL: i64 = 999_999_999_999;
+/// How long a failed backup tries to delete its objects. The store may be why it has failed.
+const DISCARD_MAX: Duration = Duration::from_secs(10);
+
+/// What becomes of the backups of a volume in one bucket.
+pub(super) struct Plan {
+    /// Oldest first.
+    pub kept: Vec<Stored>,
+    old: Vec<Stored>,
+    retention: Retention,
+    /// None: the owner is in doubt, and all backups are kept.
+    pub permit: Option<Permit>,
+}
+
+impl Plan {
+    pub fn kept_backups(&self) -> Vec<Backup> {
+        self.kept.iter().map(|stored| stored.backup.clone()).collect()
+    }
+
+    /// Deletes the old backups, and the remains of killed ones.
+    pub async fn carry_out(&self, backups: &Backups) -> Result<(), ClientError> {
+        let Some((_, newest)) = self.permit.as_ref().zip(self.kept.last()) else { return Ok(()) };
+        let old: BTreeSet<String> = self.old.iter().map(|stored| stored.backup.name()).collect();
+        // A later one may still be written.
+        let given_up = (newest.backup.made - DAY_S).max(self.kept[0].backup.made);
+        let given_up = Backup { made: given_up, ..newest.backup.clone() }.name();
+        let is_due = |name: &str, is_whole: bool| old.contains(name) || (!is_whole && name < given_up.as_str());
+        backups.delete(&newest.backup, is_due).await
+    }
+}
+
+impl Job {
+    /// `guard`: of the volume's own bucket, also for a replica. `follows`: a busy volume then has more than one backup
+    /// an hour, which must not push out those of earlier hours.
+    pub(super) async fn plan(&self, backups: &Backups, guard: &Guard, follows: bool) -> Result<Plan, ClientError> {
+        let standing = guard.check().await?;
+        let settings = self.status_now().await?.settings.unwrap_or_default();
+        let uuid = hex(&settings.uuid);
+        let mut all = backups.stored().await?;
+        all.retain(|stored| stored.backup.uuid == uuid);
+        let retention = self.retention(&settings, &all).await?;
+        let permit = match standing {
+            Ok(permit) => permit,
+            Err(doubt) => {
+                self.operator.remark(&format!("warning: no backup or object is deleted, because {doubt}"));
+                return Ok(Plan { kept: all, old: Vec::new(), retention, permit: None });
+            }
+        };
+        let now = self.now();
+        let hours_since = if follows { now - i64::from(retention.hourly) * HOUR_S } else { i64::MAX };
+        // The operator needs some days to get back what a recovery has lost.
+        let recovery = self.recovery.filter(|recovery| now - recovery.recovered < BACKUP_KEEPS_OBJECTS_S);
+        let plain: Vec<Backup> = all.iter().map(|stored| stored.backup.clone()).collect();
+        let newer = recovery.and_then(|recovery| newer::than(&recovery, &plain));
+        let since = newer.map_or(hours_since, |newer| hours_since.min(newer.made));
+        let history = self.history(&settings);
+        let rules = Rules { retention, history: &history, since, inherits: permit.first_own_session.is_some(), now };
+        let mut plan = Plan { kept: Vec::new(), old: Vec::new(), retention, permit: Some(permit) };
+        for (is_kept, stored) in rules.kept(&all).into_iter().zip(all) {
+            if is_kept { plan.kept.push(stored) } else { plan.old.push(stored) }
+        }
+        Ok(plan)
+    }
+
+    /// After a new backup in the volume's own bucket. Tells the cluster first, so that it does not delete objects that
+    /// a kept backup needs. `deleted_bytes`: of the slices that the backup lists as deleted.
+    pub(super) async fn prune(
+        &self,
+        plan: &Plan,
+        backups: &Backups,
+        settings: &pb::VolumeSettings,
+        made: &Backup,
+        deleted_bytes: u64,
+    ) -> Result<(), ClientError> {
+        let history = self.history(settings);
+        let note = pb::NoteBackupOp {
+            name: made.volume.clone(),
+            oldest_index: plan.kept.iter().map(|stored| needed_after(stored, &history, made)).min().unwrap_or(0),
+            newest_index: made.log_index,
+            uuid: settings.uuid.clone(),
+            url: settings.storage.as_ref().map(|storage| storage.url.clone()).unwrap_or_default(),
+            recovery: None,
+        };
+        self.upkeep.note_backup(note).await?;
+        let history_bytes = deleted_bytes + plan.kept.iter().map(|stored| stored.backup.bytes).sum::<u64>();
+        self.note(pb::NoteCustodyOp { history_bytes: Some(history_bytes), ..Default::default() }).await?;
+        plan.carry_out(backups).await
+    }
+
+    /// Prunes without a new backup, because the bucket is full. Returns what the operator should know.
+    pub(super) async fn make_room(&self, plan: &Plan, backups: &Backups) -> Result<String, ClientError> {
+        let (Some(permit), Some(newest)) = (&plan.permit, plan.kept.last()) else { return Ok(String::new()) };
+        let history = self.history(&self.settings);
+        let needed = |stored: &Stored| if stored.history == history { stored.backup.log_index } else { 0 };
+        // The next backup would have let removed files go anyway. The old one still restores all other files.
+        let gives_up_history = plan.retention == Retention { hourly: 1, daily: 0, weekly: 0 }
+            && plan.kept.len() == 1
+            && newest.backup.held_until.is_none()
+            && permit.first_own_session.is_none()
+            && self.has_custody();
+        let oldest_index = if gives_up_history { Some(u64::MAX) } else { plan.kept.iter().map(needed).min() };
+        plan.carry_out(backups).await?;
+        self.note(pb::NoteCustodyOp { oldest_index, ..Default::default() }).await?;
+        Ok(match gives_up_history {
+            true => "; mounts now delete the objects of removed files, so back up again in a minute".to_owned(),
+            false => format!(
+                "; to free the data of removed files, shorten the history (`holdfast config {} --keep-hourly 1 \
+                 --keep-daily 0 --keep-weekly 0`), and back up again",
+                self.settings.name
+            ),
+        })
+    }
+}
+
+/// The log index after which deleted objects may belong to the backup. 0, which keeps all objects, if the backup has
+/// the index of another log, because the volume was restored since.
+fn needed_after(stored: &Stored, history: &History, made: &Backup) -> u64 {
+    let backup = &stored.backup;
+    let is_comparable = match stored.history.cluster.is_empty() {
+        true => backup.log_index <= made.log_index && !backup.is_of_another_history(made.next_session),
+        false => stored.history == *history,
+    };
+    if is_comparable { backup.log_index.min(made.log_index) } else { 0 }
+}
+
+impl Backups {
+    /// Deletes the objects of a backup that this process could not finish. The next pruning gets what is left.
+    pub(super) async fn discard(&self, backup: &Backup) {
+        let own = backup.name();
+        let _ = tokio::time::timeout(DISCARD_MAX, self.delete(backup, |name, _| name == own)).await;
+    }
+
+    /// Deletes the remains of incomplete backups of a volume. Only for the one process that makes its backups here.
+    pub(super) async fn forget_incomplete(&self, like: &Backup) -> Result<(), ClientError> {
+        self.delete(like, |_, is_whole| !is_whole).await
+    }
+
+    /// Deletes directories of one volume's backups. `is_due` gets the name of each, and whether it was finished.
+    /// Another cluster may have a volume of the same name in this bucket: its backups stay.
+    pub(super) async fn delete(&self, like: &Backup, is_due: impl Fn(&str, bool) -> bool) -> Result<(), ClientError> {
+        let is_own = |name: &str| name.split_once('-').is_some_and(|(_, volume)| Some(volume) == like.uuid.get(..8));
+        let listed = self.store.list("").await.map_err(of_store)?;
+        let places = listed.iter().filter_map(|(key, _)| key.split_once('/'));
+        let finished: BTreeSet<&str> = places.filter(|(_, object)| *object == WHOLE).map(|(name, _)| name).collect();
+        let (whole, parts): (Vec<_>, Vec<_>) = listed
+            .iter()
+            .map(|(key, _)| key.clone())
+            .filter(|key| {
+                key.split_once('/').is_some_and(|(name, _)| is_own(name) && is_due(name, finished.contains(name)))
+            })
+            .partition(|key| key.ends_with(WHOLE));
+        // `whole.json` goes first: if this is interrupted, no half backup counts.
+        for keys in whole.chunks(1).chain(parts.chunks(DELETE_ALL_MAX)) {
+            self.store.delete_all(keys).await.map_err(of_store)?;
+        }
+        Ok(())
+    }
+}
+
+pub fn is_pinned(backup: &Backup) -> bool {
+    backup.held_until == Some(PINNED_UNTIL)
+}
+
+/// Keeps the backup of this time whatever the retention says, or ends that.
+///
+/// # Errors
+/// There is no such backup, or the cluster or the store does not answer.
+pub async fn pin(config: MetaConfig, volume: &str, made: i64, is_wanted: bool) -> Result<(), ClientError> {
+    let settings = MetaClient::connect(config.clone()).await?.settings(volume).await?;
+    holdfast_meta::admin::check_admin(&config).await?;
+    let backups = Backups::open(&settings.storage.clone().unwrap_or_default(), volume, KeyRing::default())?;
+    let wanted = Backup::of(&settings, made);
+    if !backups.list().await?.iter().any(|backup| backup.name() == wanted.name()) {
+        let time = time::show(made);
+        return Err(ClientError::Failed(format!("there is no backup of {time}: see `holdfast backup --list`")));
+    }
+    let key = format!("{}/{HELD}{PINNED_UNTIL}-pinned", wanted.name());
+    if !is_wanted {
+        return backups.release(&key).await;
+    }
+    backups.store.put(&key, Bytes::from_static(b"This backup is pinned.\n")).await.map_err(of_store)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::retention::tests::stored;
+
+    #[test]
+    fn a_backup_from_before_a_restore_needs_all_objects() {
+        let backup = |cluster, log_index, next_session| {
+            let plain = stored(0, cluster);
+            Stored { backup: Backup { log_index, next_session, ..plain.backup.clone() }, ..plain }
+        };
+        let needed = |old: &Stored, made: Stored| needed_after(old, &made.history, &made.backup);
+        let old = backup("", 500, 70);
+        let restored = old.backup.session_after_restore();
+        assert_eq!(needed(&old, backup("a", 900, 80)), 500);
+        assert_eq!(needed(&old, backup("a", 900, restored + 9)), 0);
+        assert_eq!(needed(&old, backup("a", 300, 80)), 0);
+        // The volume was restored from an earlier backup than this one.
+        assert_eq!(needed(&backup("", 500, 90), backup("a", 900, restored)), 0);
+        assert_eq!(needed(&backup("", 600, restored), backup("a", 900, restored + 9)), 600);
+        // The restore of another volume has skipped sessions.
+        assert_eq!(needed(&backup("a", 500, 70), backup("a", 900, restored + 9)), 500);
+        assert_eq!(needed(&backup("b", 500, 70), backup("a", 900, 80)), 0);
+    }
+}

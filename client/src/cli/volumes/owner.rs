@@ -1,0 +1,34 @@
+//! `holdfast owner`: shows which cluster may delete a volume's objects, and ends a dispute about that.
+
+use crate::cli::terminal::Terminal;
+use crate::cli::{ClusterFlags, block_on};
+use holdfast_common::error::ClientError;
+use std::process::ExitCode;
+
+const EXAMPLES: &str = "\
+The bucket names one cluster as the owner of a volume's objects. `restore`, `load` and `metad --recover` make a new
+owner. If the previous one is still alive, neither deletes anything until you decide. Reads, writes and backups go on.
+
+Examples:
+  holdfast owner photos
+  holdfast owner photos --take    # on the cluster that should keep the volume
+
+After --take, this cluster deletes objects that the other one may need. Copy what you want from there first.
+
+Exit codes: 0 this cluster is the owner; 1 the owner is in doubt, or the command failed; 2 wrong usage.";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    cluster: ClusterFlags,
+    /// Make this cluster the owner, whichever other cluster uses the objects
+    #[arg(long)]
+    take: bool,
+}
+
+pub(crate) fn run(args: &Args) -> Result<ExitCode, ClientError> {
+    let (url, config) = args.cluster.load()?;
+    block_on(holdfast_admin::owner::examine(config, url.volume()?, args.take, &Terminal))?;
+    Ok(ExitCode::SUCCESS)
+}

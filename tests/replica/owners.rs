@@ -1,0 +1,81 @@
+//! No mistake on one cluster deletes what another one needs, or cuts a volume's history. owners.sh has the commands.
+
+use crate::{play, scene};
+use holdfast_tests::cluster::{Cluster, Shape};
+use holdfast_tests::mount::Mount;
+use holdfast_tests::process;
+use holdfast_tests::scene::Scene;
+use holdfast_tests::shim::Shim;
+
+const MONTH_NS: i64 = 30 * 86_400 * 1_000_000_000;
+
+/// A scene that also has $AHEAD.
+fn scene_with_wrong_clock() -> Scene {
+    let mut scene = scene();
+    let shim = Shim::new(&scene.dir, [1].into_iter());
+    shim.set_clocks(1, MONTH_NS, 1.0);
+    let variables = shim.env("1").map(|(name, value)| format!("{name}={value}"));
+    scene.variables.push(("AHEAD".to_owned(), variables.join(" ")));
+    scene
+}
+
+macro_rules! scenes {
+    ($(fn $name:ident();)*) => {$(
+        #[test]
+        fn $name() {
+            play(&scene_with_wrong_clock(), concat!(". $TESTS/replica/owners.sh; ", stringify!($name)));
+        }
+    )*};
+}
+
+scenes! {
+    fn a_test_restore_deletes_only_what_it_wrote_and_hands_the_prefix_back();
+    fn two_living_clusters_delete_nothing_until_one_takes_the_volume();
+    fn a_mount_asks_the_bucket_before_it_deletes();
+    fn a_restore_asks_which_volume_and_which_history();
+    fn volumes_share_no_prefix_and_spare_those_below_theirs();
+    fn a_missing_disk_or_claim_makes_no_backup_and_no_owner();
+    fn the_retention_and_the_key_belong_to_the_volume();
+    fn neither_a_wrong_clock_nor_an_empty_object_hides_a_backup();
+    fn upkeep_checks_the_replica();
+    fn the_copier_names_an_unreadable_object_and_copies_the_others();
+    fn the_replica_keeps_its_last_complete_state();
+    fn a_full_bucket_without_a_claim_is_freed();
+    fn a_full_bucket_is_freed_without_a_new_backup();
+}
+
+#[test]
+fn no_seed_of_careless_operators_loses_data() {
+    let scene = scene_with_wrong_clock();
+    let first = process::env_number("HOLDFAST_SEED", 0);
+    let steps = process::env_number("HOLDFAST_ROUNDS", 12);
+    for seed in first..first + process::env_number("HOLDFAST_SEEDS", 1) {
+        scene.sh(&format!(
+            "HOLDFAST_SEED={seed} HOLDFAST_SEEDS=1 HOLDFAST_ROUNDS={steps} python3 $TESTS/replica/judge.py"
+        ));
+    }
+}
+
+#[test]
+fn a_backup_that_follows_leaves_a_node_that_was_removed() {
+    let cluster = Cluster::start_as(Shape::without_sync());
+    let meta = cluster.format("photos");
+    let mut command = process::command("holdfast");
+    command.args(["backup", &meta, "--follow"]);
+    let mut follower = process::spawn(command).expect("starts");
+    let backups = || cluster.holdfast(&["backup", &meta, "--list"]).ok("list").stdout.lines().count();
+    process::wait_for("the backup", || (backups() == 1).then_some(()));
+    let followed = cluster.leader();
+    let transferred = || cluster.holdfast(&["cluster", "transfer-leader", &meta]).code == Some(0);
+    process::wait_for("another leader", || transferred().then_some(()));
+    cluster.holdfast(&["cluster", "remove", &meta, &followed.to_string(), "--yes"]).ok("remove");
+    std::fs::write(Mount::start(&meta).path("later"), "saved").expect("writes");
+    // The node must be silent for half a minute first.
+    std::thread::sleep(std::time::Duration::from_secs(25));
+    process::wait_for("a backup from another node", || (backups() == 2).then_some(()));
+    process::signal(follower.id(), libc::SIGTERM);
+    assert!(follower.wait().expect("ends").success());
+    cluster.kill(followed);
+    cluster.holdfast(&["restore", &meta, "--as", "again"]).ok("restore");
+    assert_eq!(std::fs::read(Mount::start(&cluster.meta("again")).path("later")).expect("reads"), b"saved");
+}

@@ -1,0 +1,134 @@
+# shellcheck shell=bash
+# The tests of owners.rs: several clusters in one bucket, and the history of a volume. scenes.sh has their functions.
+# $AHEAD has the variables that set the clock of a process a month ahead.
+
+# other COMMAND...: runs it for the second cluster.
+other() { HOLDFAST_META=holdfast://$SECOND/myvolume "$@"; }
+backups() { holdfast backup --list "$@" | wc -l; }
+# shows KEY...: prints a value of the volume's status.
+shows() {
+  holdfast status | python3 -c 'import functools, json, sys
+print(functools.reduce(dict.get, sys.argv[1:], json.load(sys.stdin)))' "$@"
+}
+backed_up_once() { formatted; mounted a; write one; holdfast backup; }
+
+a_test_restore_deletes_only_what_it_wrote_and_hands_the_prefix_back() {
+  backed_up_once; second_cluster
+  other holdfast restore $local home --yes; other mounted c
+  echo own >c/own; rm c/one; write two; holdfast umount c
+  other holdfast backup --keep 1; other holdfast gc --delete
+  other holdfast destroy --confirm myvolume
+  has_blocks home 6; reads_right; holdfast owner
+}
+
+two_living_clusters_delete_nothing_until_one_takes_the_volume() {
+  backed_up_once; second_cluster
+  other holdfast restore $local home --yes; other holdfast gc --adopt
+  other mounted c; echo new >c/new; other holdfast backup
+  rm a/one; works holdfast backup --keep 1; says 'has taken over'; test "$(backups)" = 3
+  fails 1 holdfast gc --delete; works holdfast volumes; says 'myvolume: owner: nothing is deleted'
+  works curl -sf --noproxy '*' "$METRICS"; says 'owner_in_doubt{volume="myvolume"} 1'
+  fails 1 other holdfast owner; says 'still uses these objects'
+  # The old cluster has the newest backup, but not the last word.
+  works other holdfast restore $local home --as drill; says 'two clusters have backed it up'
+  HOLDFAST_META=holdfast://$SECOND/drill mounted d; grep new d/new
+  other holdfast owner --take; fails 1 holdfast owner; other holdfast owner
+  holdfast umount a; holdfast destroy --confirm myvolume; has_blocks home 4
+  other holdfast backup --keep 1; test "$(other backups)" = 1
+}
+
+a_mount_asks_the_bucket_before_it_deletes() {
+  formatted; mounted a; write one; holdfast dump --output dump; second_cluster
+  holdfast load "holdfast://$SECOND/myvolume" dump $local home --yes
+  rm a/one; eventually grep -q 'deletions are suspended' a.log; has_blocks home 3
+  # The trial ends, and the first cluster deletes again.
+  other holdfast destroy --confirm myvolume; holdfast owner; eventually has_blocks home 0
+}
+
+a_restore_asks_which_volume_and_which_history() {
+  backed_up_once; second_cluster
+  local uuid
+  uuid=$(shows uuid)
+  other holdfast format $local home; other holdfast backup
+  other holdfast destroy --keep-objects --confirm myvolume
+  fails 1 other holdfast restore $local home --yes; says "--uuid $uuid"
+  other holdfast restore $local home --yes --uuid "$uuid"; other holdfast backup; holdfast backup
+  holdfast umount a; holdfast destroy --confirm myvolume
+  fails 1 holdfast restore $local home --yes --uuid "$uuid"; says 'two clusters'
+  holdfast restore $local home --yes --uuid "$uuid" $(grep -o -- '--of-cluster [0-9a-f]*' said | tail -1)
+  reads_right
+}
+
+volumes_share_no_prefix_and_spare_those_below_theirs() {
+  local cluster=${HOLDFAST_META%/*}
+  holdfast format "$cluster/outer" $local top --option prefix=data/
+  fails 1 holdfast format "$cluster/twin" $local top --option prefix=data/; says 'another volume has the prefix'
+  holdfast format $local top/data/chunks; mkdir model; mounted a; write one
+  holdfast destroy "$cluster/outer" --confirm outer; reads_right; holdfast owner
+}
+
+a_missing_disk_or_claim_makes_no_backup_and_no_owner() {
+  backed_up_once
+  mv home away; mkdir home; fails 1 holdfast backup; says 'is its disk mounted'; rmdir home; mv away home
+  rm home/myvolume-*/owner/*; works holdfast backup --keep 1; says 'has lost the object'; test "$(backups)" = 2
+  holdfast owner --take; holdfast backup --keep 1; test "$(backups)" = 1
+}
+
+the_retention_and_the_key_belong_to_the_volume() {
+  backed_up_once; holdfast cert sealing-key >one.key; holdfast cert sealing-key >two.key; cat two.key one.key >both.key
+  local first
+  first=$(holdfast backup --list | cut -d ' ' -f 1)
+  rm a/one; holdfast backup --keep 720 --key one.key; test "$(shows keep_backups hourly)" = 720
+  fails 2 holdfast backup; fails 1 holdfast upkeep --once --key two.key; says 'with another key'
+  works holdfast backup --keep 1 --key both.key; says 'is ignored'; test "$(backups)" = 3
+  test "$(shows history bytes)" -gt 600000
+  holdfast backup --pin "$first"; holdfast config --keep-hourly 1 --forget-backup-key; holdfast backup
+  works holdfast backup --list; says '(pinned)'; test "$(backups)" = 2
+  holdfast restore --as old --at "$first"; HOLDFAST_META=${HOLDFAST_META%/*}/old reads_right
+  holdfast backup --unpin "$first"; holdfast backup; eventually has_blocks home 0
+}
+
+neither_a_wrong_clock_nor_an_empty_object_hides_a_backup() {
+  begin; write one; env $AHEAD holdfast upkeep --once --check-every 0 --scrub-every 0
+  write two; holdfast backup; copy; drill
+  mkdir home/backup-myvolume/999999999999-"$(shows uuid | cut -c -8)"; touch "$_/whole.json"
+  holdfast restore --as again; HOLDFAST_META=${HOLDFAST_META%/*}/again reads_right
+}
+
+upkeep_checks_the_replica() {
+  begin; write one; copy; damage "$(block far 1)"
+  fails 1 holdfast upkeep --once; works holdfast volumes; says 'scrub: 1 objects'
+}
+
+the_copier_names_an_unreadable_object_and_copies_the_others() {
+  begin --option retry_deadline_ms=300; write one two
+  local rotten
+  rotten=$(block home 1); rm "$rotten"; mkdir "$rotten"
+  fails 1 copy; says '"/one"'; has_blocks far 5
+}
+
+the_replica_keeps_its_last_complete_state() {
+  formatted; holdfast replica add far $local far
+  mounted a --writeback --cache-dir "$PWD/stage" --stage-size 64M --free-space-ratio 0.001
+  write one; sync -f a; eventually has_blocks home 3; copy
+  rm a/one; cp model/one a/two; holdfast umount a; rm -r home/*/chunks
+  fails 1 copy --keep 1; says 'never uploaded'; drill
+}
+
+a_full_bucket_without_a_claim_is_freed() {
+  mkdir home; mount -t tmpfs -o size=8m tmpfs home; points+=("$PWD/home")
+  formatted; mounted a; write one; holdfast umount a; mkdir home/moved
+  # At another place the cluster has no claim yet, as after an upgrade.
+  mv home/myvolume-* home/moved; rm -r home/moved/*/owner; holdfast config --bucket home/moved
+  mounted a; cat /dev/zero >home/filler || true
+  rm a/one; eventually has_blocks home 0
+}
+
+a_full_bucket_is_freed_without_a_new_backup() {
+  mkdir home; mount -t tmpfs -o size=8m tmpfs home; points+=("$PWD/home")
+  is_listed() { test "$(shows deleted_slices)" != 0; }
+  backed_up_once; rm a/one; eventually is_listed; cat /dev/zero >home/filler || true
+  fails 1 holdfast backup; says 'shorten the history'; has_blocks home 3
+  fails 1 holdfast backup --keep 1; eventually has_blocks home 0
+  works holdfast backup --list; says 'have expired'; holdfast backup
+}
