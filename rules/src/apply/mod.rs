@@ -279,9 +279,7 @@ fn dispatch(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op) -> Ruling<Bytes> {
         Op::RemoveVolume(op) => reply(ops::remove_volume::apply(txn, op)),
         Op::NoteCheck(op) => reply(ops::note_check::apply(txn, cx, op)),
         Op::LeaseUpkeep(op) => reply(ops::lease_upkeep::apply(txn, cx, op)),
-        Op::SetReplica(op) => reply(ops::set_replica::apply(txn, op)),
-        Op::NoteReplica(op) => reply(ops::note_replica::apply(txn, cx, op)),
-        Op::NoteCustody(op) => reply(ops::note_custody::apply(txn, cx, op)),
+        Op::SetReplica(_) | Op::NoteReplica(_) | Op::NoteCustody(_) => dispatch_buckets(txn, cx, op),
         Op::NoteBackup(op) => reply(ops::note_backup::apply(txn, cx, op)),
         Op::Repair(op) => reply(ops::repair::apply(txn, cx, op)),
         Op::EmptyTrash(op) => reply(ops::empty_trash::apply(txn, cx, op)),
@@ -296,6 +294,15 @@ fn dispatch(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op) -> Ruling<Bytes> {
         Op::Ahead(op) => reply(ops::ahead::apply(txn, cx, op)),
         Op::Seize(op) => reply(ops::seize::apply(txn, cx, op)),
         Op::GrantAccess(_) | Op::RevokeAccess(_) | Op::RevokeKey(_) | Op::EnforceAccess(_) => dispatch_access(txn, op),
+    }
+}
+
+fn dispatch_buckets(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op) -> Ruling<Bytes> {
+    match op {
+        Op::SetReplica(op) => reply(ops::set_replica::apply(txn, op)),
+        Op::NoteReplica(op) => reply(ops::note_replica::apply(txn, cx, op)),
+        Op::NoteCustody(op) => reply(ops::note_custody::apply(txn, cx, op)),
+        _ => Err(FsErrno::Inval.into()),
     }
 }
 
