@@ -126,6 +126,8 @@ pub enum LaterFeature {
     Replicas,
     /// A grant for a directory also limits steps, packs, slice ids, clones under way, and the quotas of an allowance.
     StrictGrants,
+    /// The cluster withholds deletions while it does not own a volume's objects. Volumes have a retention of backups.
+    Custody,
 }
 
 impl LaterFeature {
@@ -139,7 +141,7 @@ impl LaterFeature {
             LaterFeature::Revocations | LaterFeature::Guesses => 4,
             LaterFeature::RestoredAccess | LaterFeature::PlacedBackups | LaterFeature::Replicas => 4,
             LaterFeature::Checks | LaterFeature::AcceptedWrites | LaterFeature::LapsedLocks => 4,
-            LaterFeature::StrictGrants => 5,
+            LaterFeature::StrictGrants | LaterFeature::Custody => 5,
         }
     }
 

@@ -62,6 +62,7 @@
 //!   vvvvvvvv 3f | slice id u64                    USED_SLICE    written with a grant for a directory, and not purged
 //!   vvvvvvvv 45                                   UPKEEP        results of periodic checks; also of volume 0
 //!   vvvvvvvv 46                                   REPLICAS      other buckets, and how far their copiers are
+//!   vvvvvvvv 4a                                   CUSTODY       whether this cluster may delete the volume's objects
 //!   vvvvvvvv 54                                   REPAIRED      log index of the last repair; older findings are void
 //! volume ffffffff belongs to the store itself (see sled_image) and is no part of the state.
 //! ```
@@ -373,6 +374,10 @@ pub(crate) fn lapsed(volume: u32, ino: u64) -> Key {
 
 pub(crate) fn used_slice(volume: u32, slice_id: u64) -> Key {
     numbered(volume, kind::USED_SLICE, slice_id)
+}
+
+pub(crate) fn custody(volume: u32) -> Key {
+    Key::new(volume, kind::CUSTODY)
 }
 
 pub(crate) fn replicas(volume: u32) -> Key {
