@@ -1,15 +1,71 @@
 //! Standard error for people and for systemd's journal. In the journal each line begins with its priority (`<3>`,
-//! sd-daemon(3)), so that `journalctl -p err` shows errors.
+//! sd-daemon(3)), so that `journalctl -p err` shows errors. A service writes through queues (`never_block`). Other
+//! commands write directly, and so lose no line.
 
+use crate::log_queue::{self, LineKind, LogQueue};
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fs::File;
 use std::io::{self, Write};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, RawFd};
 use std::os::unix::fs::MetadataExt;
+use std::panic::PanicHookInfo;
+use std::sync::{Arc, OnceLock};
 use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
 /// systemd puts the device and inode of a service's standard error here.
 const STREAM_ENV: &str = "JOURNAL_STREAM";
+
+/// The standard streams of a service.
+struct Queues {
+    stdout: Arc<LogQueue>,
+    stderr: Arc<LogQueue>,
+}
+
+static QUEUES: OnceLock<Queues> = OnceLock::new();
+
+/// From now on, log lines, panics and the `print_` functions do not wait for a reader of this process's output. For
+/// programs that run until they are stopped. It starts no thread yet.
+#[doc(hidden)]
+pub fn never_block() {
+    QUEUES.get_or_init(|| {
+        std::panic::set_hook(Box::new(print_panic));
+        Queues {
+            stdout: LogQueue::new("stdout", |text| write_to(libc::STDOUT_FILENO, text)),
+            stderr: LogQueue::new("stderr", |text| write_to(libc::STDERR_FILENO, text)),
+        }
+    });
+}
+
+/// Without the lock of `io::stderr`, which a blocked write would keep.
+fn write_to(fd: RawFd, text: &[u8]) -> io::Result<usize> {
+    // SAFETY: the pointer and the length are those of a live slice.
+    let written = unsafe { libc::write(fd, text.as_ptr().cast(), text.len()) };
+    usize::try_from(written).map_err(|_| io::Error::last_os_error())
+}
+
+/// In place of the standard hook, which would wait for stderr. A release build aborts after it.
+fn print_panic(info: &PanicHookInfo<'_>) {
+    let thread = std::thread::current();
+    let mut text = format!("thread '{}' {info}", thread.name().unwrap_or("<unnamed>"));
+    let backtrace = Backtrace::capture();
+    if backtrace.status() == BacktraceStatus::Captured {
+        text += &format!("\nstack backtrace:\n{backtrace}");
+    }
+    print_error(text.trim_end());
+    log_queue::flush();
+}
+
+/// How the queue of a log treats the line of an event.
+#[doc(hidden)]
+pub fn kind_of(event: &Metadata<'_>) -> LineKind {
+    match *event.level() {
+        _ if event.target().ends_with("::audit") => LineKind::Audit,
+        Level::ERROR => LineKind::Error,
+        Level::WARN | Level::INFO => LineKind::Message,
+        _ => LineKind::Bulk,
+    }
+}
 
 /// Numbers of syslog(3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,39 +106,56 @@ impl Stderr {
         Stderr { is_journal: is_journal() }
     }
 
-    fn at(&self, priority: Priority) -> Lines {
-        Lines { priority: self.is_journal.then_some(priority) }
+    fn at(&self, priority: Priority, kind: LineKind) -> Lines {
+        Lines { priority: self.is_journal.then_some(priority), kind }
     }
 }
 
 /// Prints the error that ends a program, as `eprintln!` does.
 pub fn print_error(text: &str) {
     // Fails if nobody reads standard error any more.
-    let _ = writeln!(Stderr::new().at(Priority::Error), "{text}");
+    let _ = writeln!(Stderr::new().at(Priority::Error, LineKind::Error), "{text}");
+}
+
+/// Prints a line to stderr, without a priority. A closed pipe is no error.
+#[doc(hidden)]
+pub fn print_remark(text: &str) {
+    let _ = writeln!(Lines { priority: None, kind: LineKind::Message }, "{text}");
+}
+
+/// Prints a line to stdout. A closed pipe is no error.
+#[doc(hidden)]
+pub fn print_line(text: &str) {
+    match QUEUES.get() {
+        Some(queues) => queues.stdout.push(LineKind::Message, format!("{text}\n").into_bytes()),
+        None => _ = writeln!(io::stdout().lock(), "{text}"),
+    }
 }
 
 impl<'a> MakeWriter<'a> for Stderr {
     type Writer = Lines;
 
     fn make_writer(&'a self) -> Lines {
-        self.at(Priority::Info)
+        self.at(Priority::Info, LineKind::Message)
     }
 
     fn make_writer_for(&'a self, event: &Metadata<'_>) -> Lines {
-        self.at(event.level().into())
+        self.at(event.level().into(), kind_of(event))
     }
 }
 
 /// Writes whole lines with one priority. `None`: for people, without a priority.
 pub struct Lines {
     priority: Option<Priority>,
+    kind: LineKind,
 }
 
 impl Write for Lines {
     fn write(&mut self, text: &[u8]) -> io::Result<usize> {
-        match self.priority {
-            Some(priority) => io::stderr().write_all(&marked(priority, text))?,
-            None => io::stderr().write_all(text)?,
+        let lines = self.priority.map_or_else(|| text.to_vec(), |priority| marked(priority, text));
+        match QUEUES.get() {
+            Some(queues) => queues.stderr.push(self.kind, lines),
+            None => io::stderr().write_all(&lines)?,
         }
         Ok(text.len())
     }
@@ -92,8 +165,9 @@ impl Write for Lines {
         self.write_all(text.to_string().as_bytes())
     }
 
+    /// Standard error has no buffer, and nobody may wait for a queue.
     fn flush(&mut self) -> io::Result<()> {
-        io::stderr().flush()
+        Ok(())
     }
 }
 

@@ -14,6 +14,8 @@ pub mod key_ring;
 #[doc(hidden)]
 pub mod listen;
 #[doc(hidden)]
+pub mod log_queue;
+#[doc(hidden)]
 pub mod machine;
 #[cfg(feature = "manual")]
 pub mod manual;

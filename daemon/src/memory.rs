@@ -11,14 +11,50 @@ pub const FIXED_BYTES: u64 = 96 << 20;
 /// Nothing shrinks further in a smaller limit.
 const LEAST_BYTES: u64 = 160 << 20;
 
-static LIMIT: LazyLock<u64> = LazyLock::new(|| {
+static LIMIT: LazyLock<u64> =
+    LazyLock::new(|| own_limit_files().iter().filter_map(|file| read_limit(file)).fold(machine_bytes(), u64::min));
+
+/// A limit of memory, and how much of it is taken. The page cache does not count, because the kernel can free it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Usage {
+    pub used_bytes: u64,
+    pub limit_bytes: u64,
+}
+
+fn machine_bytes() -> u64 {
     // SAFETY: takes no pointers.
-    let machine = unsafe { libc::sysconf(libc::_SC_PHYS_PAGES).saturating_mul(libc::sysconf(libc::_SC_PAGESIZE)) };
-    let files = limit_files(&fs::read_to_string("/proc/self/cgroup").unwrap_or_default());
-    // Without a limit, a file says "max".
-    let limits = files.iter().filter_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok());
-    limits.fold(u64::try_from(machine).unwrap_or(u64::MAX), u64::min)
-});
+    let bytes = unsafe { libc::sysconf(libc::_SC_PHYS_PAGES).saturating_mul(libc::sysconf(libc::_SC_PAGESIZE)) };
+    u64::try_from(bytes).unwrap_or(u64::MAX)
+}
+
+fn own_limit_files() -> Vec<PathBuf> {
+    limit_files(&fs::read_to_string("/proc/self/cgroup").unwrap_or_default())
+}
+
+/// Without a limit, the file says "max", or has a huge number.
+fn read_limit(file: &Path) -> Option<u64> {
+    fs::read_to_string(file).ok()?.trim().parse().ok()
+}
+
+/// The limit with the least room now: that of a cgroup, with all its processes, or the machine's, with this process.
+pub fn usage() -> Usage {
+    let machine = Usage { used_bytes: crate::resources::resident_bytes(), limit_bytes: machine_bytes() };
+    let of_cgroup = |file: PathBuf| {
+        let limit_bytes = read_limit(&file).filter(|limit| *limit < machine.limit_bytes)?;
+        let stat = fs::read_to_string(file.with_file_name("memory.stat")).ok()?;
+        Some(Usage { used_bytes: used_bytes(&stat), limit_bytes })
+    };
+    let all = own_limit_files().into_iter().filter_map(of_cgroup).chain([machine]);
+    all.min_by_key(|usage| usage.limit_bytes.saturating_sub(usage.used_bytes)).unwrap_or(machine)
+}
+
+/// Anonymous and shared memory, from the `memory.stat` of a cgroup. Version 1 counts the groups below it in `total_*`.
+fn used_bytes(stat: &str) -> u64 {
+    let field = |name: &str| stat.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
+    let names = if field("total_rss").is_some() { ["total_rss", "total_shmem"] } else { ["anon", "shmem"] };
+    names.into_iter().filter_map(field).fold(0, u64::saturating_add)
+}
 
 /// Of the process's cgroups and all above them. A container may see its own cgroup as the root, under a longer name.
 fn limit_files(cgroups: &str) -> Vec<PathBuf> {
@@ -65,6 +101,13 @@ mod tests {
         let below: Vec<_> = files.iter().filter_map(|file| file.to_str()?.strip_prefix("/sys/fs/cgroup/")).collect();
         let first = ["memory/a/memory.limit_in_bytes", "memory/memory.limit_in_bytes"];
         assert_eq!(below, [&first[..], &["b:c/memory.max", "b:c/memory.high", "memory.max", "memory.high"]].concat());
+    }
+
+    #[test]
+    fn the_page_cache_is_not_used_memory_in_either_version() {
+        assert_eq!(used_bytes("cache 900\nrss 1\nshmem 2\ntotal_rss_huge 4\ntotal_rss 10\ntotal_shmem 20\n"), 30);
+        assert_eq!(used_bytes("anon_thp 4\nanon 10\nfile 900\nshmem 20\n"), 30);
+        assert_eq!(used_bytes("anon many\n"), 0);
     }
 
     #[test]

@@ -221,6 +221,23 @@ tests:
                 still uploads. If not, mount the volume there with the same --cache-dir.
       - {alertname: HoldfastDataOnlyOnClient, eval_time: 17m}
 
+  - name: a node drops audit lines once, and another nears its memory limit
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_metad_is_leader{instance="a"}', values: '1x30'}
+      - {series: 'holdfast_metad_audit_lines_dropped_total{instance="a"}', values: '0x4 70x25'}
+      - {series: 'holdfast_metad_memory_limit_bytes{instance="b"}', values: '1000x30'}
+      - {series: 'holdfast_metad_memory_used_bytes{instance="b"}', values: '800x9 950x20'}
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="HoldfastAuditLinesDropped", instance="a"}', value: 1}
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="HoldfastMemoryNearlyFull", instance="b"}', value: 1}
+
   - name: a volume has only read-only mounts for an hour and a half
     interval: 1m
     input_series:

@@ -79,6 +79,21 @@ groups:
           summary: On {{ $labels.instance }} one log flush in a hundred takes over a quarter of a second.
           action: Every change waits for the flushes of a majority. Give metad a disk of its own.
 
+      - alert: HoldfastMemoryNearlyFull
+        expr: holdfast_metad_memory_used_bytes / holdfast_metad_memory_limit_bytes > 0.9
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: The metadata node {{ $labels.instance }} is near its memory limit, so the kernel may kill it.
+          action: Raise the limit, or lower memory-mib and restart the node. See docs/operate/sizing.md.
+
+      - alert: HoldfastAuditLinesDropped
+        expr: increase(holdfast_metad_audit_lines_dropped_total[15m]) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: The audit log of {{ $labels.instance }} is incomplete, because the node has dropped lines.
+          action: Look at what reads its stderr, such as journald or the container runtime, and at that program's disk.
+
       - alert: HoldfastClockWrong
         expr: abs(holdfast_metad_clock_ahead_seconds) > 0.5
         for: 1m

@@ -111,6 +111,7 @@ fn main() -> ExitCode {
     if let Some(dir) = &args.manual {
         return write_manual(dir);
     }
+    holdfast_daemon::journal::never_block();
     logging::init(None);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_stack_size(STACK_BYTES).build();
     match runtime.map_err(cannot("start threads")).and_then(|runtime| runtime.block_on(run(args))) {

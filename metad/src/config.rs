@@ -4,7 +4,7 @@
 use crate::amount;
 use crate::certificates::TlsPaths;
 use crate::error::MetadError;
-use crate::memory::{MEMORY_MIB, MEMORY_MIB_RANGE, Memory};
+use crate::memory::{MEMORY_MIB_RANGE, Memory, default_mib};
 use crate::raft::node::timing::Timing;
 use crate::sealing::Sealing;
 use clap::Parser;
@@ -60,7 +60,8 @@ pub struct Flags {
     /// Threads that serve clients (default: half the cores, 1 to 4)
     #[arg(long, env = "HOLDFAST_METAD_RPC_THREADS")]
     pub rpc_threads: Option<usize>,
-    /// Memory of this node, in MiB. Its cache and its buffers are sized to stay within it (default: 2048)
+    /// Memory of this node, in MiB. Its cache and its buffers are sized to stay within it (default: 2048, or 3/4 of
+    /// the memory of its cgroup or machine if that is less)
     #[arg(long, env = "HOLDFAST_METAD_MEMORY_MIB", value_parser = units::mib)]
     pub memory_mib: Option<u64>,
     /// Least new log between two checkpoints, in MiB. The log on disk takes up to nine times this (default: 64, or 1/32
@@ -377,7 +378,7 @@ fn credential() -> Option<PathBuf> {
 
 fn memory(mib: Option<u64>) -> Result<Memory, MetadError> {
     let (least, most) = MEMORY_MIB_RANGE.into_inner();
-    match mib.unwrap_or(MEMORY_MIB) {
+    match mib.unwrap_or_else(|| default_mib(holdfast_daemon::memory::limit())) {
         mib if MEMORY_MIB_RANGE.contains(&mib) => Ok(Memory(mib << 20)),
         mib => refuse(format!("memory-mib must be {least} to {most}, and is {mib}")),
     }

@@ -14,6 +14,7 @@ pub mod fitness;
 pub mod identity;
 pub mod log_throttle;
 pub mod memory;
+mod memory_watch;
 pub mod metrics;
 pub mod page;
 pub mod parts;

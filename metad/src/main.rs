@@ -29,6 +29,7 @@ fn abort_on_panic() {
     let default = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
         tracing::error!(panic = %info, "panic; this node stops");
+        // It also flushes the log.
         default(info);
         std::process::abort();
     }));
@@ -48,15 +49,19 @@ fn run(flags: AllFlags) -> Result<(), MetadError> {
         return written.map_err(|source| MetadError::Start { what: "writing of the manual", source });
     }
     let (recover, confirmed) = (flags.released.recover, flags.released.yes);
+    if !recover {
+        journal::never_block();
+    }
     let settings = Settings::load(flags)?;
     let config = &settings.config;
     start_logging(config.log_format);
     abort_on_panic();
+    // Before any thread starts, because each would get an arena, and threads inherit the priority. The first line of
+    // the log starts one.
+    metad::memory::share_one_arena();
+    metad::priority::raise();
     keep_to_ourselves();
     holdfast_daemon::resources::allow_all_descriptors();
-    // Before any thread starts, because threads inherit the priority, and each would get an arena.
-    metad::priority::raise();
-    metad::memory::share_one_arena();
     if rustls::crypto::aws_lc_rs::default_provider().install_default().is_err() {
         return Err(MetadError::Tls("a provider is installed already".to_owned()));
     }

@@ -17,6 +17,12 @@ const CONNECTION_BYTES: usize = 68 << 10;
 /// A file that one client follows.
 const FOLLOWED_BYTES: usize = 64;
 
+/// The default of `memory-mib` under a limit of the cgroup or the machine. A quarter is left for the parts that grow
+/// beyond the setting, and for the page cache.
+pub(crate) fn default_mib(limit_bytes: u64) -> u64 {
+    ((limit_bytes >> 20) * 3 / 4).clamp(*MEMORY_MIB_RANGE.start(), MEMORY_MIB)
+}
+
 /// glibc gives each thread an arena, and what is freed in one serves no other. The image's cache is filled by one
 /// thread after the other, so it would be held many times. jemalloc, which packages have, gives such memory back.
 pub fn share_one_arena() {
@@ -40,6 +46,11 @@ impl Default for Memory {
 impl Memory {
     fn share(self, parts: u64) -> usize {
         (self.0.saturating_sub(FIXED_BYTES) / parts) as usize
+    }
+
+    /// The smallest limit that leaves this memory a margin.
+    pub(crate) fn least_limit_bytes(self) -> u64 {
+        self.0 + self.0 / 8
     }
 
     /// A quarter is the image's cache. The memtables take up to four times `drain_bytes`.

@@ -1,6 +1,6 @@
 //! The names and descriptions of this node's metrics.
 
-use holdfast_daemon::metrics as recorder;
+use holdfast_daemon::{log_queue, metrics as recorder};
 use metrics_exporter_prometheus::{BuildError, PrometheusHandle};
 
 pub const WAL_FLUSH_SECONDS: &str = "holdfast_metad_wal_flush_seconds";
@@ -40,6 +40,10 @@ pub(crate) const DNS_FAILING: &str = "holdfast_metad_dns_failing_names";
 pub const FAILURES: &str = "holdfast_metad_failures_total";
 pub const SESSIONS_EXPIRED: &str = "holdfast_metad_sessions_expired_total";
 pub const ORPHANS_RECLAIMED: &str = "holdfast_metad_orphans_reclaimed_total";
+const LINES_DROPPED: &str = "holdfast_metad_log_lines_dropped_total";
+pub(crate) const AUDIT_LINES_DROPPED: &str = "holdfast_metad_audit_lines_dropped_total";
+pub(crate) const MEMORY_USED_BYTES: &str = "holdfast_metad_memory_used_bytes";
+pub(crate) const MEMORY_LIMIT_BYTES: &str = "holdfast_metad_memory_limit_bytes";
 /// Name and description. Only the leader has these series, and only while a machine has such data.
 pub const UNSAVED_SINCE: (&str, &str) = (
     "holdfast_metad_unsaved_since_timestamp_seconds",
@@ -90,8 +94,23 @@ pub fn install() -> Result<PrometheusHandle, BuildError> {
     let handle = recorder::install()?;
     describe_work();
     describe_state();
+    describe_process();
+    log_queue::count_dropped_lines(metrics::counter!(LINES_DROPPED));
+    log_queue::count_dropped_audit_lines(metrics::counter!(AUDIT_LINES_DROPPED));
     metrics::gauge!(BUILD_INFO, "version" => holdfast_proto::version::BUILD).set(1.0);
     Ok(handle)
+}
+
+fn describe_process() {
+    use metrics::{Unit, describe_counter, describe_gauge};
+    describe_counter!(LINES_DROPPED, "Log lines that were dropped, because stderr was blocked, too slow or full");
+    describe_counter!(AUDIT_LINES_DROPPED, "Audit lines that are missing from the log");
+    describe_gauge!(MEMORY_LIMIT_BYTES, Unit::Bytes, "Memory limit of this node's cgroup, or the machine's memory");
+    describe_gauge!(
+        MEMORY_USED_BYTES,
+        Unit::Bytes,
+        "Memory that counts against this node's limit, without the page cache"
+    );
 }
 
 fn describe_work() {

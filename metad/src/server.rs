@@ -25,7 +25,7 @@ use crate::rpc::connections::listener::{self, Taken};
 use crate::rpc::connections::principal::Principal;
 use crate::rpc::members::raft_service::{PeerServer, RaftService};
 use crate::settings::Settings;
-use crate::{page, starting};
+use crate::{memory_watch, page, starting};
 use holdfast_daemon::sickness::Sickness;
 use holdfast_proto::limits::{FRAME_BYTES_MAX, UPKEEP_MESSAGE_BYTES_MAX};
 use holdfast_proto::pb::admin_server::AdminServer as AdminRpc;
@@ -99,6 +99,8 @@ pub async fn run_with(settings: &Settings) -> Result<(), MetadError> {
     let config = &settings.config;
     let fatal = Fatal::default();
     let prometheus = crate::metrics::install().map_err(|error| MetadError::Config(format!("metrics: {error}")))?;
+    // Also during the start, which replays the log.
+    tokio::spawn(memory_watch::run(config.memory));
     let identity = Identity::open(&config.data_dir, config.id)?;
     let certificates = config.tls.as_ref().map(Certificates::open).transpose()?;
     let listener = bind(&config.listen).await?;

@@ -22,14 +22,14 @@ mount -o loop "$dir/disk.ext4" "$dir/disk"
 mkdir -p "$dir"/disk/{changes,work}
 mount -t overlay overlay -o "lowerdir=$image,upperdir=$dir/disk/changes,workdir=$dir/disk/work" "$dir/root"
 echo "$name" >"$dir/root/etc/hostname"
-cp "$dir/../hosts" "$dir/root/etc/hosts"
+cp --remove-destination "$dir"/../{hosts,resolv.conf} "$dir/root/etc/"
 
 export SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1
 status=133
 # Exit code 133 means that the machine wants to reboot. A machine may take its own link down.
 while [ "$status" = 133 ]; do
   status=0
-  systemd-nspawn --quiet --register=no --keep-unit --boot --console=pipe \
+  systemd-nspawn --quiet --register=no --keep-unit --boot --console=pipe --resolv-conf=off \
     --directory="$dir/root" --machine="$netns" --hostname="$name" --network-namespace-path="/run/netns/$netns" \
     --capability=CAP_NET_ADMIN --bind=/dev/fuse --bind-ro="$shared:/root/shared" || status=$?
 done

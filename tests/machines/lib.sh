@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Machines that boot systemd as PID 1 (systemd-nspawn; needs root). Each has its own disk and network namespace.
+# They know each other only through a slow name server, and each name has an IPv4 and an IPv6 address.
 # tests/suites/machines.sh sources this file. You can also run it on machines that the suite left with KEEP=1:
 #
 #   tests/machines/lib.sh inside client1 systemctl status     # any command, as root
@@ -14,6 +15,9 @@ machines=$machines_root/target/machines
 # Prefix of namespaces and control groups: their names are global, so each clone needs another one.
 machines_tag=hf$(cksum <<<"$machines_root" | head -c 5)
 machines_net=10.213.79
+machines_net6=fd00:213:79:
+# Seconds until the name server answers.
+machines_dns_delay=${DNS_DELAY:-0.3}
 # The machines, with the last part of their addresses. Each sees $machines/shared as /root/shared.
 declare -A machines_known=([meta1]=1 [meta2]=2 [meta3]=3 [meta4]=4 [meta5]=5 [client1]=11 [client2]=12 [prometheus]=13
   [newmeta2]=6 [minio]=100)
@@ -38,21 +42,28 @@ build_image() (
   mv "$machines_image.new" "$machines_image"
 )
 
-# Makes the hosts file of all machines, and a bridge in its own namespace. The S3 server (minio) runs there.
+# Makes a bridge in its own namespace, and starts the name server there. The S3 server (minio) runs there too.
 build_network() {
-  local switch=$machines_tag-switch name
+  local switch=$machines_tag-switch own=${machines_known[minio]} name
   mkdir -p "$machines/shared"
   for name in "${!machines_known[@]}"; do
-    echo "$machines_net.${machines_known[$name]} $name.example.net $name"
-  done >"$machines/hosts"
-  echo 127.0.0.1 localhost >>"$machines/hosts"
+    echo "$machines_net.${machines_known[$name]} $name.example.net"
+    echo "$machines_net6:${machines_known[$name]} $name.example.net"
+  done >"$machines/zone"
+  printf '%s localhost\n' 127.0.0.1 ::1 >"$machines/hosts"
+  printf '%s\n' "nameserver $machines_net.$own" 'search example.net' >"$machines/resolv.conf"
   ip netns add "$switch"
   ip -n "$switch" link set lo up
   ip -n "$switch" link add br0 type bridge
-  ip -n "$switch" addr add "$machines_net.${machines_known[minio]}/24" dev br0
+  ip -n "$switch" addr add "$machines_net.$own/24" dev br0
+  ip -n "$switch" addr add "$machines_net6:$own/64" dev br0 nodad
   ip -n "$switch" link set br0 up
   # Otherwise this machine's firewall would filter packets on the bridge.
-  nsenter --net="/run/netns/$switch" sysctl -qw net.bridge.bridge-nf-call-iptables=0 2>/dev/null || true
+  nsenter --net="/run/netns/$switch" sysctl -qw net.bridge.bridge-nf-call-ip{,6}tables=0 2>/dev/null || true
+  nsenter --net="/run/netns/$switch" "$machines_root/tests/machines/name_server.py" \
+    "$machines_net.$own" "$machines/zone" "$machines_dns_delay" </dev/null >"$machines/names.log" 2>&1 &
+  echo $! >"$machines/names.pid"
+  disown
 }
 
 # plug_in NAME: a network namespace with one interface, on the switch.
@@ -63,6 +74,9 @@ plug_in() {
   ip -n "$machines_tag-switch" link add "$1" type veth peer name eth0 netns "$netns"
   ip -n "$machines_tag-switch" link set "$1" master br0 up
   ip -n "$netns" addr add "$machines_net.${machines_known[$1]}/24" dev eth0
+  # A machine may take its link down, and keeps this address like the other.
+  nsenter --net="/run/netns/$netns" sysctl -qw net.ipv6.conf.eth0.keep_addr_on_down=1
+  ip -n "$netns" addr add "$machines_net6:${machines_known[$1]}/64" dev eth0 nodad
   ip -n "$netns" link set eth0 up
   ip -n "$netns" link set lo up
 }
@@ -135,7 +149,9 @@ power_off() {
 # Removes machines, network and disks. The image stays.
 remove_all() {
   local name hierarchy
-  [ ! -e "$machines/minio.pid" ] || kill "$(cat "$machines/minio.pid")" 2>/dev/null
+  for name in minio names; do
+    [ ! -e "$machines/$name.pid" ] || kill "$(cat "$machines/$name.pid")" 2>/dev/null
+  done
   for name in "${!machines_known[@]}"; do
     [ ! -d "$(group_of "$name")" ] || power_off "$name"
     [ ! -e "/run/netns/$machines_tag-$name" ] || ip netns del "$machines_tag-$name"

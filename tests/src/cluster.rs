@@ -1,11 +1,15 @@
 //! A metadata cluster of real `metad` processes on loopback, and everything a test does to it: kill, pause, stop,
 //! restart. When a cluster is dropped, the state of every running node is verified first; then its processes end.
 
+mod shape;
+
+pub use shape::Shape;
+
 use crate::disk::Disk;
 use crate::files::tail;
 use crate::net::Net;
 use crate::process::{self, Ended, Leftover};
-use crate::{admin, ports, verify};
+use crate::{admin, log_pipe, ports, verify};
 use holdfast_proto::crash_points::CRASH;
 use holdfast_proto::pb;
 use std::collections::BTreeSet;
@@ -15,59 +19,13 @@ use std::process::{Child, Command};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-/// How a cluster differs from the usual three nodes.
-#[derive(Clone, Debug)]
-pub struct Shape {
-    pub node_count: u64,
-    /// The cluster starts with nodes 1 to this number; the test adds the others. None: with all.
-    pub founders: Option<u64>,
-    /// Nodes do not fsync.
-    pub no_sync: bool,
-    /// Ports that nodes advertise: those of a `Proxy` in front of each node.
-    pub advertise: Option<Vec<u16>>,
-    /// Environment of the nodes. `{id}` in a value becomes the node's id.
-    pub env: Vec<(String, String)>,
-    /// Size in MiB of a separate disk for each node's data directory (needs root).
-    pub disk_mib: Option<u64>,
-    /// These disks lose and tear unflushed writes when their power goes.
-    pub torn: bool,
-    /// Each node is in a network namespace of its own (needs root).
-    pub partitions: bool,
-    /// Number of clients that get a network namespace too.
-    pub clients: u64,
-    /// Skip the verification at the end: the test damages the cluster, or the harness has no access to it.
-    pub unverified: bool,
-}
-
-impl Default for Shape {
-    fn default() -> Self {
-        Shape {
-            node_count: 3,
-            founders: None,
-            no_sync: false,
-            advertise: None,
-            env: Vec::new(),
-            disk_mib: None,
-            torn: false,
-            partitions: false,
-            clients: 0,
-            unverified: false,
-        }
-    }
-}
-
-impl Shape {
-    /// Three nodes that do not fsync: for tests that kill no node.
-    pub fn without_sync() -> Shape {
-        Shape { no_sync: true, ..Shape::default() }
-    }
-}
-
 /// One node: a directory and, while it runs, a process.
 #[derive(Debug)]
 pub struct Node {
     pub id: u64,
     host: String,
+    /// The host as peers and clients know it: a name, or else its address.
+    pub name: String,
     pub port: u16,
     pub admin_port: u16,
     /// Holds `data`, the node's data directory, and the file `log`.
@@ -134,16 +92,19 @@ impl Cluster {
     /// Makes directories and reserves ports; starts no process.
     pub fn prepare(shape: Shape) -> Cluster {
         let dir = process::scratch_dir("cluster");
-        let net = shape.partitions.then(|| Net::new(shape.node_count, shape.clients));
+        let new_net = if shape.names { Net::with_names } else { Net::new };
+        let net = shape.partitions.then(|| new_net(shape.node_count, shape.clients));
         let nodes = (1..=shape.node_count).map(|id| {
             let node_dir = dir.join(format!("metad-{id}"));
             std::fs::create_dir_all(&node_dir).expect("node directory");
             let new = if shape.torn { Disk::that_tears } else { Disk::new };
             let disk = shape.disk_mib.map(|mib| new(&node_dir.join("data"), mib));
             let host = net.as_ref().map_or_else(|| "127.0.0.1".to_owned(), |net| net.host(id));
+            let name = net.as_ref().filter(|_| shape.names).map_or_else(|| host.clone(), |net| net.name(id));
             Node {
                 id,
                 host,
+                name,
                 port: ports::free_port(),
                 admin_port: ports::free_port(),
                 dir: node_dir,
@@ -180,7 +141,7 @@ impl Cluster {
     /// The same for nodes 1 to `last`.
     fn peers_through(&self, last: u64) -> String {
         let pairs = self.nodes.iter().zip(self.advertised()).take(last as usize);
-        pairs.map(|(node, port)| format!("{}={}:{port}", node.id, node.host)).collect::<Vec<_>>().join(",")
+        pairs.map(|(node, port)| format!("{}={}:{port}", node.id, node.name)).collect::<Vec<_>>().join(",")
     }
 
     fn advertised(&self) -> Vec<u16> {
@@ -192,7 +153,7 @@ impl Cluster {
 
     /// META URL of a volume, with the advertised addresses.
     pub fn meta(&self, volume: &str) -> String {
-        let addrs = self.nodes.iter().zip(self.advertised()).map(|(node, port)| format!("{}:{port}", node.host));
+        let addrs = self.nodes.iter().zip(self.advertised()).map(|(node, port)| format!("{}:{port}", node.name));
         let addrs: Vec<_> = addrs.collect();
         format!("holdfast://{}/{volume}", addrs.join(","))
     }
@@ -247,7 +208,8 @@ impl Cluster {
         let node = self.node(id);
         let mut slot = node.process.lock().unwrap();
         assert!(slot.is_none(), "node {id} is running");
-        let log = OpenOptions::new().create(true).append(true).open(node.log_path()).expect("log file");
+        let log = log_pipe::entrance(&node.log_path());
+        let log = OpenOptions::new().create(true).append(true).open(log).expect("log file");
         command.stdout(log.try_clone().expect("dup")).stderr(log);
         let child = process::spawn(command).expect("start metad");
         process::register(Leftover::Process(child.id()));

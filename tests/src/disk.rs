@@ -1,8 +1,10 @@
 //! A separate disk for a node: an ext4 filesystem in a file, on a loop device. It can be filled, and it can lose power.
 //! Needs root.
 
+use crate::files::files_below;
 use crate::process::{self, Leftover};
-use crate::torn_disk::TornDisk;
+use crate::torn_disk::{Hang, TornDisk};
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::fd::AsRawFd;
@@ -104,6 +106,26 @@ impl Disk {
     /// Makes each flush take this long. Only for a disk that tears.
     pub fn slow_down(&self, flush_takes: Duration) {
         self.torn.as_ref().expect("only a disk that tears can be slowed down").slow_down(flush_takes);
+    }
+
+    /// None: the disk answers again. Only for a disk that tears.
+    pub fn hang(&self, hang: Option<Hang>) {
+        self.torn.as_ref().expect("only a disk that tears can hang").hang(hang);
+    }
+
+    /// Requests that have met the present hang.
+    pub fn held_count(&self) -> u64 {
+        self.torn.as_ref().map_or(0, TornDisk::held_count)
+    }
+
+    /// Drops all files, and the image below them, from the page cache. The next reads reach the device.
+    pub fn drop_caches(&self) {
+        self.sync();
+        let paths = files_below(&self.dir).into_iter().chain([self.image.clone()]);
+        // A running node may have removed a file.
+        for file in paths.filter_map(|path| File::open(path).ok()) {
+            posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED).expect("fadvise");
+        }
     }
 
     /// Asks the kernel itself, because losetup(8) overlooks a device while others come and go.

@@ -2,6 +2,7 @@
 //! `cluster`, `mount` and `shared`. The rules of POSIX are asserted by the tests, not here.
 
 pub mod admin;
+pub mod cgroup;
 pub mod cluster;
 pub mod crowd;
 pub mod damage;
@@ -15,10 +16,12 @@ pub mod gen_ops;
 pub mod grpc_raw;
 pub mod library;
 pub mod locker;
+pub mod log_pipe;
 pub mod mapping;
 pub mod member;
 pub mod model;
 pub mod mount;
+pub mod name_server;
 pub mod net;
 pub mod no_cloud;
 pub mod oracle;

@@ -2,6 +2,7 @@
 
 pub mod once;
 
+use crate::log_pipe::{self, LogPipe};
 use crate::process::{self, Ended, Leftover};
 use holdfast_proto::crash_points::CRASH;
 use serde_json::Value;
@@ -39,13 +40,26 @@ impl Mount {
 
     /// `wrap` changes the command before it runs, for example to run it in a network namespace.
     pub fn start_as(meta: &str, args: &[&str], wrap: impl FnOnce(Command) -> Command) -> Mount {
+        let mount = Mount::prepare();
+        mount.again_as(meta, args, wrap);
+        mount
+    }
+
+    /// `start_as`, with a pipe in front of the log.
+    pub fn start_piped(meta: &str, args: &[&str], wrap: impl FnOnce(Command) -> Command) -> (Mount, LogPipe) {
+        let mount = Mount::prepare();
+        let pipe = LogPipe::before(&mount.log);
+        mount.again_as(meta, args, wrap);
+        (mount, pipe)
+    }
+
+    fn prepare() -> Mount {
         let dir = process::scratch_dir("mnt");
         let log = dir.with_extension("log");
         let mount = Mount { dir: dir.clone(), log };
         // Registered before mounting, so that a mount that half succeeded is removed too. Registered after its
         // directory, because the mount has to go first.
         process::register(Leftover::Mount(dir));
-        mount.again_as(meta, args, wrap);
         mount
     }
 
@@ -68,7 +82,14 @@ impl Mount {
         let mut command = process::command("holdfast");
         // Most tests that kill a mount want it to stay dead.
         command.env(CRASH, self.trap()).env(TAKE_OVER, "off");
-        command.arg("mount").arg(meta).arg(&self.dir).arg("-d").arg("--log").arg(&self.log).args(args);
+        command
+            .arg("mount")
+            .arg(meta)
+            .arg(&self.dir)
+            .arg("-d")
+            .arg("--log")
+            .arg(log_pipe::entrance(&self.log))
+            .args(args);
         // So that all tests can run on mounts with another option.
         if let Ok(options) = std::env::var("MOUNT_OPTIONS") {
             command.arg("-o").arg(options);

@@ -1,14 +1,20 @@
 //! A separate network for a cluster: a network namespace for each node and some clients, joined by a bridge, with
 //! packet filters between them. Needs root, ip(8) and nft(8).
 
+use crate::name_server::NameServer;
 use crate::process::{self, Leftover};
 use std::fmt::Write as _;
 use std::io::Write as _;
+use std::ops::Range;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Networks that can exist at once on this machine.
 const NUMBERS: u32 = 250;
+/// Those of networks with names. Their bridges are in namespaces, so the bridges cannot reserve the numbers.
+const NAMED_NUMBERS: Range<u32> = NUMBERS..256;
+/// In a network with names, this process is a member too.
+pub(crate) const HARNESS: u64 = 0;
 /// Members are nodes 1, 2, ..., and clients from this number on.
 const CLIENTS: u64 = 100;
 
@@ -18,6 +24,8 @@ pub struct Net {
     number: u32,
     node_count: u64,
     client_count: u64,
+    /// Only if the nodes have host names.
+    name_server: Option<NameServer>,
 }
 
 /// A fault for the packets of one member.
@@ -36,6 +44,8 @@ pub enum Rule {
     Reset(Vec<u64>),
     /// Drops packets to this TCP port: nobody can call the member, but its own calls are answered.
     ClosePort(u16),
+    /// Drops packets of more than 1400 bytes from these members, as a link with too small an MTU does.
+    DropLargeFrom(Vec<u64>),
 }
 
 impl Rule {
@@ -56,6 +66,11 @@ fn succeeds(args: &str) -> bool {
     Command::new("ip").args(args.split(' ')).output().is_ok_and(|output| output.status.success())
 }
 
+fn enter(space: &str) {
+    let space = std::fs::File::open(format!("/run/netns/{space}")).expect("the namespace");
+    nix::sched::setns(space, nix::sched::CloneFlags::CLONE_NEWNET).expect("setns");
+}
+
 impl Net {
     pub fn new(node_count: u64, client_count: u64) -> Net {
         // Creating the bridge reserves the number, so two test runs never share one. Successive networks get different
@@ -67,7 +82,26 @@ impl Net {
             .map(|step| (from + step) % NUMBERS)
             .find(free)
             .expect("all network numbers are taken: remove old hfbr* links with ip(8)");
-        let net = Net { number, node_count, client_count };
+        Net::around_bridge(number, node_count, client_count)
+    }
+
+    /// A network whose nodes have host names. The calling thread moves into a namespace of it for good, so that it can
+    /// resolve them. Call it before this process starts other threads that connect or start programs.
+    pub fn with_names(node_count: u64, client_count: u64) -> Net {
+        let free = |number: &u32| succeeds(&format!("netns add hfns{number}-{HARNESS}"));
+        let number = { NAMED_NUMBERS }.find(free).expect("all networks are taken: remove old hfns25* with ip(8)");
+        enter(&format!("hfns{number}-{HARNESS}"));
+        ip("link set lo up");
+        ip(&format!("link add hfbr{number} type bridge"));
+        let mut net = Net::around_bridge(number, node_count, client_count);
+        let nodes: Vec<u64> = (1..=node_count).collect();
+        let members: Vec<u64> = net.members().chain([HARNESS]).collect();
+        net.name_server = Some(NameServer::start(&net, &nodes, &members));
+        net
+    }
+
+    fn around_bridge(number: u32, node_count: u64, client_count: u64) -> Net {
+        let net = Net { number, node_count, client_count, name_server: None };
         process::register(Leftover::Network(number));
         let bridge = net.bridge();
         ip(&format!("addr add 10.213.{number}.254/24 dev {bridge}"));
@@ -84,7 +118,8 @@ impl Net {
         net
     }
 
-    fn members(&self) -> impl Iterator<Item = u64> + use<> {
+    /// All nodes and clients.
+    pub fn members(&self) -> impl Iterator<Item = u64> + use<> {
         (1..=self.node_count).chain((0..self.client_count).map(Net::client))
     }
 
@@ -117,6 +152,16 @@ impl Net {
         format!("10.213.{}.{id}", self.number)
     }
 
+    /// Host name of a node, in a network with names.
+    pub fn name(&self, id: u64) -> String {
+        format!("meta{id}.holdfast.test")
+    }
+
+    /// Only in a network with names.
+    pub fn name_server(&self) -> &NameServer {
+        self.name_server.as_ref().expect("a network with names")
+    }
+
     /// Address of this process, as members see it.
     pub fn outside(&self) -> String {
         format!("10.213.{}.254", self.number)
@@ -132,8 +177,7 @@ impl Net {
 
     /// From now on, new sockets of the calling thread are in a member's namespace.
     pub fn enter(&self, id: u64) {
-        let space = std::fs::File::open(format!("/run/netns/{}", self.space(id))).expect("the namespace");
-        nix::sched::setns(space, nix::sched::CloneFlags::CLONE_NEWNET).expect("setns");
+        enter(&self.space(id));
     }
 
     /// Silently drops packets between node `id` and its peers. Clients still reach the node.
@@ -159,6 +203,9 @@ impl Net {
                     (lose.clone(), lose)
                 }
                 Rule::ClosePort(port) => (format!("tcp dport {port} counter drop"), String::new()),
+                Rule::DropLargeFrom(ids) => {
+                    (format!("ip saddr {{ {} }} meta length > 1400 counter drop", hosts(ids)), String::new())
+                }
                 Rule::Reset(ids) => {
                     let reset = "meta l4proto tcp counter reject with tcp reset";
                     (format!("ip saddr {{ {} }} {reset}", hosts(ids)), format!("ip daddr {{ {} }} {reset}", hosts(ids)))

@@ -158,7 +158,7 @@ pub fn end_in_order() {
     let mut signals = nix::sys::signal::SigSet::empty();
     signals.add(nix::sys::signal::Signal::SIGINT);
     signals.add(nix::sys::signal::Signal::SIGTERM);
-    // Threads inherit this mask. Child processes do not, because the standard library resets it.
+    // Threads inherit this mask. So do child processes, unless `spawn` starts them.
     signals.thread_block().expect("signals of our own");
     std::thread::spawn(move || {
         if let Ok(signal) = signals.wait() {
@@ -247,11 +247,12 @@ pub fn spawn(mut command: Command) -> std::io::Result<Child> {
         });
         Mutex::new(jobs)
     });
-    // SAFETY: prctl is async-signal-safe, and nothing else runs between fork and exec.
+    // SAFETY: prctl and pthread_sigmask are async-signal-safe, and nothing else runs between fork and exec.
     unsafe {
         command.pre_exec(|| {
             libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
-            Ok(())
+            // `end_in_order` blocks SIGTERM, which must reach a node.
+            Ok(nix::sys::signal::SigSet::empty().thread_set_mask()?)
         });
     }
     let (answer, reply) = mpsc::channel();

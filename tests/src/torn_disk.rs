@@ -1,6 +1,6 @@
 //! A disk that tears: a file served by FUSE from this process, which knows what was flushed. When power goes, each
 //! sector written since the last flush is randomly kept or lost. So writes are lost, torn or reordered, as with
-//! device-mapper's log-writes, but on any kernel. Needs root.
+//! device-mapper's log-writes, but on any kernel. It can also be slow, or hang. Needs root.
 
 use crate::process::{self, Leftover};
 use fuser::{
@@ -24,6 +24,16 @@ const DISK: INodeNo = INodeNo(2);
 const SECTOR: usize = 512;
 const BUSY_WITHIN: Duration = Duration::from_millis(500);
 const NOTHING_IS_CACHED: Duration = Duration::ZERO;
+/// A hang ends by itself, so that a test that has panicked can unmount the disk.
+const HANGS_MAX: Duration = Duration::from_secs(120);
+
+/// The requests that a hung disk does not answer. All later ones wait behind the first of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hang {
+    /// Flushes too.
+    Writes,
+    Reads,
+}
 
 struct Content {
     /// Everything that was written.
@@ -37,6 +47,9 @@ struct Content {
     torn_count: u64,
     /// Duration of each flush.
     flush_takes: Duration,
+    hang: Option<Hang>,
+    /// Requests that have met the present hang.
+    held_count: u64,
 }
 
 /// A mounted directory with one file, the disk. Unmounted when dropped.
@@ -113,6 +126,8 @@ impl TornDisk {
             is_cut: false,
             torn_count: 0,
             flush_takes: Duration::ZERO,
+            hang: None,
+            held_count: 0,
         };
         let content = Arc::new(Mutex::new(content));
         process::register(Leftover::Mount(dir.to_owned()));
@@ -146,6 +161,18 @@ impl TornDisk {
         lock(&self.content).flush_takes = flush_takes;
     }
 
+    /// None: the disk answers again.
+    pub fn hang(&self, hang: Option<Hang>) {
+        let mut content = lock(&self.content);
+        content.hang = hang;
+        content.held_count = 0;
+    }
+
+    /// Requests that have met the present hang.
+    pub fn held_count(&self) -> u64 {
+        lock(&self.content).held_count
+    }
+
     /// Turns power on again. No process may have the disk open.
     pub fn tear(&self, seed: u64) {
         lock(&self.content).tear(&mut StdRng::seed_from_u64(seed)).expect("tear");
@@ -171,6 +198,20 @@ struct Server {
 }
 
 impl Server {
+    /// The content, as soon as the disk answers requests of this kind.
+    fn content_for(&self, kind: Hang) -> MutexGuard<'_, Content> {
+        let start = Instant::now();
+        let mut content = lock(&self.content);
+        content.held_count += u64::from(content.hang == Some(kind));
+        while content.hang == Some(kind) {
+            drop(content);
+            std::thread::sleep(Duration::from_millis(20));
+            content = lock(&self.content);
+            content.hang.take_if(|_| start.elapsed() > HANGS_MAX);
+        }
+        content
+    }
+
     fn attr(&self, ino: INodeNo) -> FileAttr {
         let is_disk = ino == DISK;
         FileAttr {
@@ -224,7 +265,7 @@ impl Filesystem for Server {
     ) {
         let len = u64::from(size).min(self.bytes.saturating_sub(offset)) as usize;
         let mut data = vec![0; len];
-        match lock(&self.content).now.read_exact_at(&mut data, offset) {
+        match self.content_for(Hang::Reads).now.read_exact_at(&mut data, offset) {
             Ok(()) => reply.data(&data),
             Err(_) => reply.error(Errno::EIO),
         }
@@ -242,14 +283,14 @@ impl Filesystem for Server {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        match lock(&self.content).write(offset, data) {
+        match self.content_for(Hang::Writes).write(offset, data) {
             Ok(()) => reply.written(data.len() as u32),
             Err(_) => reply.error(Errno::EIO),
         }
     }
 
     fn fsync(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        match lock(&self.content).flush() {
+        match self.content_for(Hang::Writes).flush() {
             Ok(()) => reply.ok(),
             Err(_) => reply.error(Errno::EIO),
         }
@@ -270,6 +311,8 @@ mod tests {
             is_cut: false,
             torn_count: 0,
             flush_takes: Duration::ZERO,
+            hang: None,
+            held_count: 0,
         };
         let len = 64 * SECTOR;
         for file in [&content.now, &content.flushed] {

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Installs Holdfast on machines that boot systemd (tests/machines), with the exact commands of docs/operate. Then
 # tests what happens to machines: reboots, power cuts, full disks, upgrades, lost nodes. There are three metadata nodes
-# and two clients. client1 mounts by the systemd unit, client2 by fstab. The volume is on S3.
+# and two clients. client1 mounts by the systemd unit, client2 by fstab. The volume is on S3. Their names
+# have IPv4 and IPv6 addresses, and the name server answers after 0.3 s (DNS_DELAY).
 #
 #   tests/suites/machines.sh [short|long|install|RUN...]     default: short. Each begins with the installation
 #   tests/suites/machines.sh release    installs the release before, and upgrades it under load
@@ -100,10 +101,17 @@ reads() { [ "$(inside "$1" cat "$mount/$2")" = "$3" ]; }
 same_file() { reads client1 "$@" && reads client2 "$@"; }
 written() { inside "$1" bash -c "echo '$3' >$mount/$2"; }
 
+has_both_families() {
+  local found
+  found=$(inside client1 getent ahosts meta1.example.net) &&
+    [[ $found = *"$machines_net.1 "* && $found = *"$machines_net6:1 "* ]]
+}
+
 run_install() {
   check "the package" make_package
   check "an S3 server" start_s3
   check "five machines boot" power_on "${nodes[@]}" "${clients[@]}"
+  check "a name has an IPv4 and an IPv6 address" has_both_families
   check "client1 has the package, and reaches the others" prepare_client1
   check "three nodes and the first client" as_printed client1 'holdfast setup'
   check "a volume on S3" format_volume

@@ -2,7 +2,7 @@
 //! nothing.
 
 use crate::error::ClientError;
-use holdfast_daemon::metrics as recorder;
+use holdfast_daemon::{log_queue, metrics as recorder};
 use metrics_exporter_prometheus::PrometheusHandle;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -51,6 +51,7 @@ pub const LOSSES: &str = "holdfast_mount_losses_total";
 pub const STAGED_BLOCKS: &str = "holdfast_mount_staged_blocks";
 pub const STAGED_BYTES: &str = "holdfast_mount_staged_bytes";
 pub const BUILD_INFO: &str = "holdfast_mount_build_info";
+const LINES_DROPPED: &str = "holdfast_mount_log_lines_dropped_total";
 
 static RECORDER: OnceLock<PrometheusHandle> = OnceLock::new();
 
@@ -77,6 +78,7 @@ pub fn install(volume: &str, dir: &str) -> Result<(), ClientError> {
     ] {
         metrics::counter!(name).absolute(0);
     }
+    log_queue::count_dropped_lines(metrics::counter!(LINES_DROPPED));
     RECORDER.get_or_init(|| handle);
     Ok(())
 }
@@ -88,6 +90,7 @@ fn describe() {
     describe_gauge!(UNSENT_SECONDS, Unit::Seconds, "With writeback: age of the oldest of these operations");
     describe_gauge!(STAGED_BLOCKS, "Blocks that wait on this machine's disk for their upload");
     describe_gauge!(STAGED_BYTES, Unit::Bytes, "Size of these blocks");
+    describe_counter!(LINES_DROPPED, "Lines that were dropped, because the log or the access log did not take them");
     describe_counter!(LOSSES, "With writeback: how often operations were lost that programs took for done");
     describe_histogram!(
         REQUEST_SECONDS,

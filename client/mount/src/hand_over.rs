@@ -2,6 +2,7 @@
 //! leaves a parcel for the next process.
 
 use holdfast_common::error::ClientError;
+use holdfast_daemon::log_queue;
 use holdfast_fuse::keeper::channel::{Channel, Kind, Word};
 use holdfast_fuse::keeper::held::{self, Held, Role};
 use holdfast_fuse::mount::Mounted;
@@ -22,7 +23,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::runtime::Handle;
+
+/// This process is killed after a hand-over. Programs wait while it flushes its logs before that.
+const FLUSH_LIMIT: Duration = Duration::from_millis(100);
 
 pub struct KeeperLink {
     channel: Channel,
@@ -156,5 +161,6 @@ fn stop(layers: &Layers, threads: &Threads, runtime: &Handle) -> Result<Stopped,
     threads.pack(&stopped, &mut parcel);
     parcel.leave().map_err(failed)?;
     crash_point(Point::HandOverPacked);
+    log_queue::flush_within(FLUSH_LIMIT);
     Ok(stopped)
 }

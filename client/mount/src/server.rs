@@ -10,7 +10,7 @@ use crate::reload::Reload;
 use crate::stop::Stop;
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
-use holdfast_daemon::core_dump;
+use holdfast_daemon::{core_dump, log_queue};
 use holdfast_fuse::adapter::drive::Runtimes;
 use holdfast_fuse::keeper;
 use holdfast_fuse::keeper::channel::{Kind, Word};
@@ -68,6 +68,8 @@ pub struct Start<'a> {
 pub fn run(fd: RawFd, configure: &dyn Fn(Start<'_>) -> Configured) -> Result<ExitCode, ClientError> {
     let keeper = KeeperLink::connect(fd)?;
     let done = serve(&keeper, configure);
+    // The keeper ends after this word, and that kills this process.
+    log_queue::flush();
     keeper.say(Word::of(&done));
     Ok(done.map_or_else(|error| error.exit_code().into(), |()| ExitCode::SUCCESS))
 }
@@ -153,6 +155,8 @@ impl Server {
             Ok(()) => tracing::info!(dir = %config.mount.dir.display(), clean = true, "unmounted"),
             Err(error) => tracing::error!(dir = %config.mount.dir.display(), clean = false, %error, "unmounted"),
         }
+        // After `holdfast umount` has returned, the log has its last line.
+        log_queue::flush();
         watchers.tell(&saved);
         saved
     }

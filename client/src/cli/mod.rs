@@ -169,6 +169,17 @@ enum Command {
 }
 
 impl Command {
+    /// Whether it runs until it is stopped. Its output is a log, which must not block it. A mount decides by itself.
+    fn is_service(&self) -> bool {
+        match self {
+            Command::Backup(args) => args.follows(),
+            Command::Cache(_) | Command::Csi(_) | Command::MountGuard(_) | Command::Upkeep(_) | Command::Watch(_) => {
+                true
+            }
+            _ => false,
+        }
+    }
+
     fn run(self) -> Result<ExitCode, ClientError> {
         match self {
             Command::Format(args) => volumes::format::run(args),
@@ -267,6 +278,9 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     };
     let command = args.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned()).find(|arg| !arg.starts_with('-'));
     let cli: Cli = parse(args, &command.unwrap_or_default());
+    if cli.command.is_service() {
+        journal::never_block();
+    }
     // A mount may log to a file, so it starts logging itself.
     if !matches!(cli.command, Command::Mount(_)) {
         logging::init(None);
@@ -322,8 +336,7 @@ pub fn print_json(value: &serde_json::Value) {
 
 /// Prints a text and a newline.
 pub fn print_line(text: &str) {
-    use std::io::Write;
-    let _ = writeln!(std::io::stdout().lock(), "{text}");
+    journal::print_line(text);
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use super::print_line;
 use holdfast_admin::operator::{Operator, Stage};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::journal;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::time::Duration;
@@ -19,7 +20,7 @@ impl Operator for Terminal {
     }
 
     fn remark(&self, line: &str) {
-        eprintln!("holdfast: {line}");
+        journal::print_remark(&format!("holdfast: {line}"));
     }
 
     fn confirm(&self, question: &str) -> Result<bool, ClientError> {

@@ -2,14 +2,27 @@
 //! cause. The bounds are the same without a fault, and with a fault that hits only one node of three.
 
 use super::Findings;
-use super::occurrence::Occurrence;
-use crate::history::{Ending, History, Operation};
+use super::occurrence::{HEAL, Occurrence};
+use crate::history::{Ending, History, Kind, Operation};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// The longest that a call may take while the cluster can serve. The promise is about one second. Here one machine runs
 /// all nodes and clients, and some operations are many system calls, such as listing thousands of names.
 pub const CALL_MS_MAX: u64 = 4_000;
+/// The same while a node lives but cannot do its work. The cluster needs some seconds to tell that from overload.
+const SICK_CALL_MS_MAX: u64 = 10_000;
+/// Faults that end no connection by themselves, and how long a call may take beside each. They last longer than that.
+pub(crate) const SICK: &[(&str, u64)] = &[
+    ("disk-hangs", SICK_CALL_MS_MAX),
+    ("disk-reads-hang", SICK_CALL_MS_MAX),
+    ("large-packets", SICK_CALL_MS_MAX),
+    ("log-blocks", CALL_MS_MAX),
+    ("log-blocks-mounts", CALL_MS_MAX),
+    ("dns-slow", CALL_MS_MAX),
+    ("dns-dead", CALL_MS_MAX),
+    ("dns-wrong", CALL_MS_MAX),
+];
 /// A client notices the loss of its session at its next call that needs it. That call may come this long after the
 /// fault.
 const HEARD_WITHIN_NS: u64 = 5_000_000_000;
@@ -73,9 +86,37 @@ pub fn cost(fault: &str) -> Cost {
     let of = |name: &str| COSTS.iter().find(|(fault, _)| *fault == name).map_or(Cost::Pause, |(_, cost)| *cost);
     let most = fault.split('+').map(of).max().unwrap_or(Cost::Pause);
     match fault.contains('+') {
-        true if fault.split('+').any(|name| LONG.contains(&name)) => Cost::Errors,
+        true if fault.split('+').any(|name| LONG.contains(&name) || sick_ms_max(name).is_some()) => Cost::Errors,
         true => most.max(Cost::Outage),
         false => most,
+    }
+}
+
+/// None: this is not one of the faults in `SICK`.
+fn sick_ms_max(name: &str) -> Option<u64> {
+    SICK.iter().find(|(fault, _)| *fault == name).map(|(_, ms_max)| *ms_max)
+}
+
+/// How long a call may take beside these faults.
+fn call_ms_max<'a>(faults: impl IntoIterator<Item = &'a Occurrence>) -> u64 {
+    let names = faults.into_iter().flat_map(|fault| fault.fault.split('+'));
+    names.filter_map(sick_ms_max).fold(CALL_MS_MAX, u64::max)
+}
+
+/// Clients must go on while a fault of `SICK` lasts. This does not subtract the delays of a busy machine, which could
+/// excuse a wait as long as the whole fault.
+fn check_stuck(history: &History, operations: &[Operation], fault: &Occurrence, findings: &mut Findings) {
+    let mut heals = history.nemesis().filter(|event| event.f == HEAL && event.kind == Kind::Invoke);
+    let Some(heal) = heals.find(|event| event.index > fault.event) else { return };
+    let is_stuck = |call: &&Operation| {
+        let has_waited = call.start_ns + SICK_CALL_MS_MAX * 1_000_000 < heal.time;
+        has_waited && call.left_ns > heal.time && !WITHOUT_BOUND.contains(&call.f.as_str())
+    };
+    let stuck: Vec<_> = operations.iter().filter(is_stuck).collect();
+    if let Some(first) = stuck.first() {
+        let (name, event, count) = (&fault.fault, fault.event, stuck.len());
+        let text = format!("{count} calls waited until {name} #{event} was healed; the first: {first}");
+        findings.anomaly("stuck", text, stuck.iter().map(|call| call.start).collect::<Vec<_>>());
     }
 }
 
@@ -120,13 +161,16 @@ pub fn check<'a>(
         let away_ns: u64 = away.map(|fault| lasting(fault).common_ns(&span)).sum();
         let ms = (span.len_ns().saturating_sub(away_ns) / 1_000_000).saturating_sub(late.within_ms(&span));
         of_fault.longest_ms = of_fault.longest_ms.max(ms);
-        if ms > CALL_MS_MAX {
+        if ms > call_ms_max(beside.iter().copied()) {
             of_fault.too_long.push(call);
         }
     }
     for (event, seen) in &seen {
         let fault = faults.iter().find(|fault| Some(fault.event) == *event);
         tell(fault, seen, findings);
+    }
+    for fault in faults.iter().filter(|fault| sick_ms_max(&fault.fault).is_some()) {
+        check_stuck(history, operations, fault, findings);
     }
     seen
 }
@@ -142,9 +186,9 @@ fn tell(fault: Option<&Occurrence>, seen: &Seen<'_>, findings: &mut Findings) {
     }
     if let Some(longest) = seen.too_long.iter().max_by_key(|call| call.left_ns - call.start_ns) {
         let (count, longest_ms) = (seen.too_long.len(), seen.longest_ms);
-        let text = format!(
-            "{when}, {count} calls took longer than {CALL_MS_MAX} ms; the longest took {longest_ms} ms: {longest}"
-        );
+        let ms_max = call_ms_max(fault);
+        let text =
+            format!("{when}, {count} calls took longer than {ms_max} ms; the longest took {longest_ms} ms: {longest}");
         findings.anomaly("long-call", text, events(&seen.too_long));
     }
 }
@@ -351,6 +395,31 @@ mod tests {
         unanswered.pause_ms(60_000);
         unanswered.run(2, "create", json!({}), json!({}));
         assert_eq!(kinds(&unanswered), ["long-call"]);
+    }
+
+    #[test]
+    fn clients_go_on_within_ten_seconds_while_a_node_is_sick() {
+        let answered_after = |fault: &str, waits_ms: u64| {
+            let mut build = Build::default();
+            build.fault(fault, 1, true);
+            build.invoke(1, "create", json!({}));
+            build.pause_ms(waits_ms);
+            build.ok(1, json!({}));
+            build.heal(1);
+            kinds(&build)
+        };
+        assert!(answered_after("disk-hangs", 9_000).is_empty());
+        assert_eq!(answered_after("disk-hangs", 11_000), ["long-call"]);
+        assert_eq!(answered_after("dns-dead", 5_000), ["long-call"]);
+    }
+
+    #[test]
+    fn a_busy_machine_does_not_excuse_a_wait_until_a_sick_node_is_healed() {
+        let mut history = beside("large-packets", 15_000, 0).history();
+        history.meta.insert(LATE.into(), json!(vec![900; 20]));
+        assert!(matches!(&anomalies(&history)[..], [(kind, _)] if kind == "stuck"));
+        assert!(kinds(&beside("large-packets", 1_000, 0)).is_empty());
+        assert!(kinds(&beside("large-packets+kill-one", 15_000, 0)).is_empty());
     }
 
     #[test]

@@ -40,7 +40,8 @@ impl Change {
                 if !world.cluster.is_running(id) {
                     world.cluster.start_node(id);
                 }
-                ask(["add", &format!("{id}={}", world.cluster.node(id).addr()), "--json"])
+                let node = world.cluster.node(id);
+                ask(["add", &format!("{id}={}:{}", node.name, node.port), "--json"])
             }
             Change::Remove(id) => {
                 let asked = ask(["remove", &id.to_string(), "--yes"]);

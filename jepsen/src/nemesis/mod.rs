@@ -1,6 +1,7 @@
 //! Nemeses: faults that are injected for a while and then healed. Each returns evidence of whether it took effect.
 
 use crate::run::world::World;
+use holdfast_tests::torn_disk::Hang;
 use rand::rngs::StdRng;
 use serde_json::{Map, Value, json};
 use std::ops::Range;
@@ -10,7 +11,10 @@ mod client;
 mod clock;
 mod disk;
 mod group;
+mod hung_disk;
+mod logs;
 mod members;
+mod names;
 mod network;
 mod process;
 mod relay;
@@ -18,6 +22,8 @@ pub mod store;
 
 /// Some faults need a leader. If there is none for so long, the fault cannot be injected.
 const BEGINS_WITHIN: Duration = Duration::from_secs(12);
+/// How long a node, a log or DNS is sick. Clients may wait 10 s, so they must go on before the fault ends.
+const SICK_SECONDS: Range<f64> = 15.0..18.0;
 
 /// Whether a fault took effect, and how that was seen.
 #[derive(Clone, Debug)]
@@ -59,11 +65,11 @@ pub enum Family {
     Store,
     /// The same, and the volume verifies that each new object exists.
     LosingStore,
-    /// Processes and disks of nodes.
+    /// Processes and disks of nodes. Also faults of logs and DNS, which end or move the leader.
     Node,
     /// The same, with a spare node.
     Members,
-    /// The same, with disks that lose single sectors in a power loss.
+    /// The same, with disks that lose single sectors in a power loss, and can hang.
     Torn,
     /// Last, because a new mount waits for calls on the old one, and these wait until everything else is healed.
     Client,
@@ -164,6 +170,18 @@ kinds! {
     "group-pause", "SIGSTOP of a member of the cache group", Client, group::Spoil::of(group::How::Pause);
     "group-damage", "bits flip in the blocks on the disk of a member of the cache group", Client,
         group::Spoil::of(group::How::Damage);
+    "disk-hangs", "writes and syncs hang on the disk of a node", Torn, hung_disk::HungDisk::of(Hang::Writes);
+    "disk-reads-hang", "reads hang on the disk of a node that has little in memory", Torn,
+        hung_disk::HungDisk::of(Hang::Reads);
+    "log-blocks", "nobody reads the log of a node", Node, logs::OfNode::default();
+    "log-blocks-mounts", "nobody reads the logs of the mounts, and the leader changes", Node, logs::OfMounts;
+    "large-packets", "the link of a node drops packets of more than 1400 bytes", Network,
+        network::Cut::of(network::Shape::LargePackets);
+    "dns-slow", "the name server answers after up to 4 s, and the leader is killed", Node,
+        names::Spoil::of(names::How::Slow);
+    "dns-dead", "the name server is silent or fails, and the leader is killed", Node, names::Spoil::of(names::How::Dead);
+    "dns-wrong", "the name server adds stale addresses or denies the names, and the leader is killed", Node,
+        names::Spoil::of(names::How::Wrong);
 }
 
 /// # Errors
@@ -247,11 +265,12 @@ impl Nemesis for Together {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checker::calls::COSTS;
+    use crate::checker::calls::{COSTS, SICK};
 
     #[test]
     fn what_a_fault_may_cost_is_said_of_faults_that_there_are() {
-        let unknown: Vec<_> = COSTS.iter().filter_map(|(fault, _)| by_name(fault).err()).collect();
+        let faults = COSTS.iter().map(|(fault, _)| fault).chain(SICK.iter().map(|(fault, _)| fault));
+        let unknown: Vec<_> = faults.filter_map(|fault| by_name(fault).err()).collect();
         assert!(unknown.is_empty(), "{unknown:?}");
     }
 

@@ -1,7 +1,7 @@
 //! Faults of the network: partitions, lost packets, reset connections.
 
-use super::process::{any_node, leader};
-use super::{Bite, Nemesis};
+use super::process::{any_node, leader, mostly_leader};
+use super::{Bite, Nemesis, SICK_SECONDS};
 use crate::run::world::World;
 use holdfast_tests::net::{Net, Rule};
 use rand::Rng;
@@ -23,6 +23,7 @@ pub enum Shape {
     Port,
     Loss,
     Reset,
+    LargePackets,
 }
 
 pub struct Cut {
@@ -81,6 +82,13 @@ impl Cut {
                 let id = any_node(world, dice);
                 vec![(id, vec![Rule::Reset(others(id))])]
             }
+            // Receivers drop them. A filter at the sender would tell its TCP.
+            Shape::LargePackets => {
+                let id = mostly_leader(world, dice)?;
+                let all: Vec<u64> = world.cluster.net().members().collect();
+                let from = |member: u64| if member == id { all.clone() } else { vec![id] };
+                all.iter().map(|&member| (member, vec![Rule::DropLargeFrom(from(member))])).collect()
+            }
         })
     }
 }
@@ -97,6 +105,7 @@ impl Nemesis for Cut {
     fn seconds(&self) -> Range<f64> {
         match self.shape {
             Shape::ClientFromLeader | Shape::Followers | Shape::Port => 8.0..11.0,
+            Shape::LargePackets => SICK_SECONDS,
             _ => 2.0..4.0,
         }
     }

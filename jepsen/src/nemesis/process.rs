@@ -2,6 +2,7 @@
 
 use super::{Bite, Nemesis};
 use crate::run::world::World;
+use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use serde_json::{Value, json};
@@ -23,6 +24,11 @@ pub(super) fn leader(world: &World) -> Result<u64, String> {
 
 pub(super) fn any_node(world: &World, dice: &mut StdRng) -> u64 {
     world.members().choose(dice).copied().unwrap_or(1)
+}
+
+/// The leader three times in four, since all clients wait for it. Otherwise any node.
+pub(super) fn mostly_leader(world: &World, dice: &mut StdRng) -> Result<u64, String> {
+    if dice.random_ratio(3, 4) { leader(world) } else { Ok(any_node(world, dice)) }
 }
 
 fn choose(whom: Whom, world: &World, dice: &mut StdRng) -> Result<Vec<u64>, String> {

@@ -4,6 +4,7 @@
 
 mod lateness;
 pub(crate) mod levels;
+mod logs;
 pub mod recorder;
 pub mod setup;
 pub mod world;
@@ -80,6 +81,11 @@ impl Plan {
     pub(crate) fn may_leak(&self) -> bool {
         let ending = ["client-kill", "client-pause", "partition-client", calls::TAKE_OVER];
         self.nemeses.iter().any(|name| ending.contains(&name.as_str()))
+    }
+
+    /// Whether the name of one of its faults begins like this.
+    fn has_fault(&self, prefix: &str) -> bool {
+        self.nemeses.iter().any(|name| name.starts_with(prefix))
     }
 
     fn workloads(&self) -> Result<Vec<Arc<dyn Workload>>, String> {

@@ -2,6 +2,7 @@
 //! namespaces. Everything is removed with the `World`, also if the run ends by a signal or a panic.
 
 use super::Plan;
+use super::logs::Logs;
 use super::recorder::Done;
 use super::setup::{HOME, Setup, WRITEBACK};
 use crate::checker::calls::TAKE_OVER;
@@ -53,6 +54,15 @@ fn format(cluster: &Cluster, store: &Store, verifies_puts: bool) -> String {
     command.args(["--option", &format!("verify_puts={verifies_puts}")]);
     process::run(command).ok("holdfast format");
     meta
+}
+
+/// Makes certificates for the addresses and the names of all nodes, and uses them in this process.
+fn certify(dir: &Path, cluster: &Cluster) {
+    let mut hosts: Vec<_> =
+        cluster.nodes.iter().flat_map(|node| [cluster.net().host(node.id), node.name.clone()]).collect();
+    hosts.dedup();
+    tls::make_certificates(dir, &hosts);
+    tls::use_certificates(dir);
 }
 
 /// It runs outside the namespaces, where all clients reach it.
@@ -116,6 +126,8 @@ pub struct World {
     pub(crate) group: Mutex<Vec<Member>>,
     has_group: bool,
     pub cluster: Cluster,
+    /// After the mounts and the cluster, which write to these pipes until they end.
+    pub(crate) logs: Logs,
     pub meta: String,
     pub client_count: u64,
     /// A mount outlives the process that serves it. Only if the plan has that fault.
@@ -129,6 +141,7 @@ impl World {
     /// Starts a cluster with a volume and mounts, and with what faults of these families need.
     pub fn start(plan: &Plan, families: &[Family]) -> World {
         let mut env = vec![("HOLDFAST_METAD_SESSION_LEASE_S".to_owned(), SESSION_LEASE_S.to_string())];
+        env.extend(Logs::env_of_nodes(plan));
         let node_count = plan.nodes + u64::from(families.contains(&Family::Members));
         let shim = families.contains(&Family::Clock).then(|| {
             let members = (1..=node_count).chain((0..plan.clients).map(Net::client));
@@ -142,6 +155,7 @@ impl World {
             node_count,
             founders: Some(plan.nodes),
             partitions: true,
+            names: plan.has_fault("dns-"),
             clients: plan.clients,
             disk_mib: Some(DISK_MIB),
             torn: families.contains(&Family::Torn),
@@ -150,12 +164,9 @@ impl World {
             ..Shape::default()
         });
         if let Some(dir) = &certificates {
-            tls::make_certificates(
-                dir,
-                &cluster.ids().into_iter().map(|id| cluster.net().host(id)).collect::<Vec<_>>(),
-            );
-            tls::use_certificates(dir);
+            certify(dir, &cluster);
         }
+        let logs = Logs::before_nodes(plan, &cluster);
         cluster.start_founders();
         let loses = families.contains(&Family::LosingStore);
         let is_spoilt = loses || families.contains(&Family::Store);
@@ -168,7 +179,7 @@ impl World {
         cluster.holdfast(&["config", &meta, "--keep-changes", KEEP_CHANGES]);
         let (client_count, setup) = (plan.clients, plan.setup);
         let (mounts, takes_over) = (Vec::new(), plan.nemeses.iter().any(|name| name == TAKE_OVER));
-        let has_group = plan.nemeses.iter().any(|name| name.starts_with("group-"));
+        let has_group = plan.has_fault("group-");
         let group = Mutex::new(
             (0..3).filter(|_| has_group).map(|_| member(&cluster, &meta, certificates.as_deref())).collect(),
         );
@@ -178,6 +189,7 @@ impl World {
             group,
             has_group,
             cluster,
+            logs,
             meta,
             client_count,
             takes_over,
@@ -201,7 +213,15 @@ impl World {
         let count = count.min(self.client_count);
         for number in 0..count {
             let options: &[&str] = if number < self.setup.plain_count(count) { &[] } else { &[WRITEBACK] };
-            self.mounts.push(Mounted::new(self.mount(number, &self.meta, options), options));
+            let mount = if self.logs.are_piped {
+                let wrap = |command| self.mount_at(number, command);
+                let (mount, pipe) = Mount::start_piped(&self.meta, &self.options(options), wrap);
+                self.logs.mounts.push(pipe);
+                mount
+            } else {
+                self.mount(number, &self.meta, options)
+            };
+            self.mounts.push(Mounted::new(mount, options));
         }
         if self.setup.two_volumes {
             self.second = Some(Mounted::new(self.mount(0, &self.cluster.format(SECOND), &[]), &[]));

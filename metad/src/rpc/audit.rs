@@ -1,4 +1,5 @@
 //! Writes log lines marked `audit`, which say who changed the cluster, its volumes, grants or credentials.
+//! The log's queue recognises these lines by the name of this module, and counts those that it drops.
 
 use std::fmt::Display;
 

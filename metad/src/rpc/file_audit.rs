@@ -2,6 +2,7 @@
 //! always logged. Paths are looked up in a separate task, because results arrive on Raft's thread.
 
 use super::audit;
+use crate::metrics::AUDIT_LINES_DROPPED;
 use crate::raft::node::RaftNode;
 use bytes::Bytes;
 use holdfast_proto::FsErrno;
@@ -66,7 +67,10 @@ impl FileAudit {
         while let Some(line) = inbox.recv().await {
             match in_words(&node, &line, &mut hints) {
                 Ok(did) => audit::note(&line.asked.who, did, &line.refused.map_or(Ok(()), Err)),
-                Err(error) => tracing::warn!(%error, "look for the path of what was changed"),
+                Err(error) => {
+                    metrics::counter!(AUDIT_LINES_DROPPED).increment(1);
+                    tracing::warn!(%error, "look for the path of what was changed");
+                }
             }
             let lost = self.lost.swap(0, Ordering::Relaxed);
             if lost > 0 {
@@ -130,6 +134,7 @@ impl FileAudit {
     fn send(&self, line: Line) {
         if self.lines.as_ref().is_some_and(|lines| lines.try_send(line).is_err()) {
             self.lost.fetch_add(1, Ordering::Relaxed);
+            metrics::counter!(AUDIT_LINES_DROPPED).increment(1);
         }
     }
 }

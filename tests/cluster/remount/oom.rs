@@ -1,60 +1,29 @@
 //! The kernel's OOM killer ends the process that serves, and not its keeper. Needs a memory cgroup of version 1 or 2.
 
 use super::volume;
+use holdfast_tests::cgroup::Cgroup;
 use holdfast_tests::files::write_alone;
 use holdfast_tests::locker::Locker;
 use holdfast_tests::mount::Mount;
-use holdfast_tests::process::wait_for;
 use std::fs;
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 const LIMIT_BYTES: usize = 48 << 20;
 /// Less than a block, so it stays in memory.
 const DIRTY_BYTES: usize = 3 << 20;
 const FILES_COUNT: usize = LIMIT_BYTES / DIRTY_BYTES + 1;
 
-/// Counts the memory that its processes take after they have joined it.
-struct Cgroup(PathBuf);
-
-impl Cgroup {
-    fn new() -> Cgroup {
-        let all = fs::read_to_string("/proc/self/cgroup").expect("reads");
-        let (above, limits) = match all.lines().find_map(|line| line.split_once(":memory:/")) {
-            Some((_, own)) => {
-                (Path::new("/sys/fs/cgroup/memory").join(own), ["memory.limit_in_bytes", "memory.swappiness"])
-            }
-            None => ("/sys/fs/cgroup".into(), ["memory.max", "memory.swap.max"]),
-        };
-        let cgroup = Cgroup(above.join(format!("holdfast-test-{}", std::process::id())));
-        fs::create_dir(&cgroup.0).expect("makes a memory cgroup");
-        fs::write(cgroup.0.join(limits[0]), LIMIT_BYTES.to_string()).expect("limits");
-        // A kernel without swap lacks the file.
-        let _ = fs::write(cgroup.0.join(limits[1]), "0");
-        cgroup
-    }
-}
-
-impl Drop for Cgroup {
-    fn drop(&mut self) {
-        let is_empty = || fs::read(self.0.join("cgroup.procs")).is_ok_and(|pids| pids.is_empty());
-        if !std::thread::panicking() {
-            wait_for("the cgroup to be empty", || is_empty().then_some(()));
-        }
-        let _ = fs::remove_dir(&self.0);
-    }
-}
-
 #[test]
 fn a_new_process_takes_over_after_the_oom_killer() {
-    let ((_cluster, meta), cgroup) = (volume(), Cgroup::new());
+    let ((_cluster, meta), cgroup) = (volume(), Cgroup::new(LIMIT_BYTES));
     let (mount, other) = (Mount::start_lasting(&meta, &[]), Mount::start(&meta));
     let paths: Vec<_> = (0..FILES_COUNT).map(|number| mount.path(&number.to_string())).collect();
     paths.iter().for_each(|path| write_alone(path.clone(), Vec::new()));
     let program = Locker::new(&paths.iter().map(PathBuf::as_path).collect::<Vec<_>>());
     program.flock(libc::LOCK_EX).expect("locks");
     let keeper = mount.keeper_pid();
-    fs::write(cgroup.0.join("cgroup.procs"), keeper.to_string()).expect("joins");
+    fs::write(cgroup.dir.join("cgroup.procs"), keeper.to_string()).expect("joins");
     // So all memory of the server counts, as in a service or a container.
     mount.remount(&[]).ok("remount");
     let server = mount.serving_pid();

@@ -3,6 +3,7 @@
 use super::plan::Plan;
 use crate::cli::logging;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::journal;
 use holdfast_fuse::keeper;
 use holdfast_fuse::mount::process::this_program;
 use holdfast_fuse::mount::{checks, scope};
@@ -63,7 +64,7 @@ fn last_word(lines: impl Iterator<Item = std::io::Result<String>>) -> std::io::R
             return Ok(line);
         }
         if line != printed {
-            eprintln!("holdfast: {line}");
+            journal::print_remark(&format!("holdfast: {line}"));
             printed = line;
         }
     }
@@ -95,7 +96,7 @@ impl keeper::Starter for Starter<'_> {
                 .map_err(|_| ClientError::Failed("the process that started this mount has ended".into()));
         }
         if self.printed != line {
-            eprintln!("holdfast: {line}");
+            journal::print_remark(&format!("holdfast: {line}"));
             notify(&[NotifyState::Status(&line)]);
             self.printed = line;
         }
@@ -107,13 +108,13 @@ impl keeper::Starter for Starter<'_> {
             return say_last(READY);
         }
         let (meta, dir) = (&self.plan.meta, self.plan.dir.display());
-        eprintln!("{meta} is mounted on {dir}; `holdfast umount {dir}` or Ctrl-C unmounts it");
+        journal::print_remark(&format!("{meta} is mounted on {dir}; `holdfast umount {dir}` or Ctrl-C unmounts it"));
         notify(&[NotifyState::Ready, NotifyState::Status(&format!("{meta} is mounted on {dir}"))]);
     }
 
     fn hung_up(&mut self) {
         // The server reports it if the log cannot be opened.
-        if let Some(Ok(log)) = self.log.map(logging::open) {
+        if let Some(Ok(log)) = self.log.map(logging::open_in_time) {
             let _ = nix::unistd::dup2_stderr(log);
         }
     }

@@ -18,10 +18,9 @@ use self::background::Starter;
 use self::line::Line;
 use self::plan::Plan;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::core_dump;
+use holdfast_daemon::{core_dump, journal};
 use holdfast_fuse::keeper::held::Held;
 use holdfast_fuse::keeper::{self, remote::Spare};
-use std::io::Write;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::ExitCode;
@@ -32,15 +31,17 @@ use std::process::ExitCode;
 /// Usage, why the volume could not be mounted, or what was not saved at its end.
 pub fn run(line: Line) -> Result<ExitCode, ClientError> {
     if let Some(fd) = line.value(keeper::FLAG).and_then(|fd| fd.parse().ok()) {
+        journal::never_block();
         return serve::run(line, fd);
     }
     let child = line.has("background-child");
     let done = Plan::new(line).and_then(|plan| {
-        for note in &plan.notes {
-            // A closed terminal must not stop the mount.
-            let _ = writeln!(std::io::stderr(), "holdfast: {note}");
+        let is_parent = plan.args.background && !child;
+        if !is_parent {
+            journal::never_block();
         }
-        if plan.args.background && !child { background::start(&plan) } else { keep(&plan) }
+        plan.notes.iter().for_each(|note| journal::print_remark(&format!("holdfast: {note}")));
+        if is_parent { background::start(&plan) } else { keep(&plan) }
     });
     if child && let Err(error) = &done {
         // The parent prints the error. Once the mount is ready, the parent is gone, but the log has the error.

@@ -5,13 +5,13 @@ use super::line::Line;
 use super::plan::{self, Plan};
 use crate::cli::logging::{self, LogFile};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::log_queue::LineKind;
 use holdfast_meta::config::TlsConfig;
 use holdfast_mount::config::Command;
 use holdfast_mount::server::{self, Configured, Start};
 use holdfast_proto::pb;
 use holdfast_vfs::access_log;
 use holdfast_volume::layers::{Layers, Setup};
-use std::io::Write;
 use std::os::fd::RawFd;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -45,12 +45,13 @@ fn open_logs(plan: &Plan, start: &Start<'_>) -> Result<[Option<Arc<LogFile>>; 2]
     let mut lost_logs = Vec::new();
     let mut open = |path: &Option<PathBuf>| {
         let Some(path) = path.as_deref().filter(|path| start.is_first || !plan.covers(path)) else { return Ok(None) };
-        match LogFile::open(path) {
+        let file = if start.is_first { logging::open(path) } else { logging::open_in_time(path) };
+        match file {
             Err(error) if start.inputs.had_log(path) => {
                 lost_logs.push(error);
                 Ok(None)
             }
-            opened => opened.map(|log| Some(Arc::new(log))),
+            opened => opened.map(|file| Some(Arc::new(LogFile::of(path, file)))),
         }
     };
     let (log, access_log) = (open(&plan.args.log)?, open(&plan.args.access_log)?);
@@ -61,8 +62,8 @@ fn open_logs(plan: &Plan, start: &Start<'_>) -> Result<[Option<Arc<LogFile>>; 2]
         let _ = log.take_stderr();
     }
     if let Some(file) = access_log.clone() {
-        // A full disk must not stop the mount.
-        access_log::start(move |line| drop((&*file).write_all(line)));
+        let queue = file.queue();
+        access_log::start(move |line| queue.push(LineKind::Bulk, line.to_vec()));
     }
     Ok([unless_covered(plan, &plan.args.log, log), unless_covered(plan, &plan.args.access_log, access_log)])
 }

@@ -1,17 +1,26 @@
 //! Logs of the client: to stderr, or to a file for a mount in the background. HOLDFAST_LOG sets the filter, such as
-//! `debug` or `holdfast_meta=trace`.
+//! `debug` or `holdfast_meta=trace`. Only the thread of a file's queue writes to it.
 
 use holdfast_common::error::ClientError;
 use holdfast_daemon::journal;
+use holdfast_daemon::log_queue::{LineKind, LogQueue};
 use parking_lot::Mutex;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+use tracing::Metadata;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::MakeWriter;
 
 const LOG_ENV: &str = "HOLDFAST_LOG";
+/// A running mount waits so long for a log file to open.
+const OPEN_DEADLINE: Duration = Duration::from_secs(3);
+/// Most threads that wait for a log file to open.
+const OPENING_MAX: usize = 8;
 const MOVED: [(&str, &str); 11] = [
     ("holdfast::meta", "holdfast_meta"),
     ("holdfast::data", "holdfast_data"),
@@ -30,14 +39,29 @@ const MOVED: [(&str, &str); 11] = [
 #[derive(Debug)]
 pub struct LogFile {
     path: PathBuf,
-    file: Mutex<File>,
+    /// The lock is not held during a write, which may block.
+    file: Mutex<Arc<File>>,
 }
 
 impl LogFile {
     /// # Errors
     /// Failed, if the file cannot be written.
     pub fn open(path: &Path) -> Result<LogFile, ClientError> {
-        Ok(LogFile { path: path.to_owned(), file: Mutex::new(open(path)?) })
+        Ok(LogFile::of(path, open(path)?))
+    }
+
+    pub(crate) fn of(path: &Path, file: File) -> LogFile {
+        LogFile { path: path.to_owned(), file: Mutex::new(Arc::new(file)) }
+    }
+
+    fn file(&self) -> Arc<File> {
+        self.file.lock().clone()
+    }
+
+    /// A queue whose thread writes to this file.
+    pub(crate) fn queue(self: Arc<Self>) -> Arc<LogQueue> {
+        let name = self.path.display().to_string();
+        LogQueue::new(&name, move |text| (&*self).write(text))
     }
 
     /// Continues in a new file of the same name, after logrotate(8) has renamed the old one.
@@ -45,7 +69,10 @@ impl LogFile {
     /// # Errors
     /// Failed, if the new file cannot be written. Then the log continues in the old one.
     pub fn reopen(&self) -> Result<(), ClientError> {
-        *self.file.lock() = open(&self.path)?;
+        let new = Arc::new(open_in_time(&self.path)?);
+        let old = std::mem::replace(&mut *self.file.lock(), new);
+        // Closing may block too, so it happens without the lock.
+        drop(old);
         Ok(())
     }
 
@@ -54,17 +81,47 @@ impl LogFile {
     /// # Errors
     /// Those of dup2(2).
     pub fn take_stderr(&self) -> io::Result<()> {
-        Ok(nix::unistd::dup2_stderr(&*self.file.lock())?)
+        Ok(nix::unistd::dup2_stderr(&*self.file())?)
     }
 }
 
 impl Write for &LogFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.file.lock().write(bytes)
+        (&*self.file()).write(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.file.lock().flush()
+        (&*self.file()).flush()
+    }
+}
+
+/// Gives the lines of `tracing` to the queue of a log file.
+#[derive(Clone)]
+struct Queued {
+    queue: Arc<LogQueue>,
+    kind: LineKind,
+}
+
+impl MakeWriter<'_> for Queued {
+    type Writer = Queued;
+
+    fn make_writer(&self) -> Queued {
+        self.clone()
+    }
+
+    fn make_writer_for(&self, event: &Metadata<'_>) -> Queued {
+        Queued { queue: self.queue.clone(), kind: journal::kind_of(event) }
+    }
+}
+
+impl Write for Queued {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        self.queue.push(self.kind, line.to_vec());
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
@@ -81,6 +138,23 @@ pub fn open(path: &Path) -> Result<File, ClientError> {
         .map_err(|error| ClientError::Failed(format!("cannot write the log file {}: {error}", path.display())))
 }
 
+/// `open` for a mount that is in use. It must not wait for a disk that hangs, or for a pipe without a reader.
+pub(crate) fn open_in_time(path: &Path) -> Result<File, ClientError> {
+    static OPENING: AtomicUsize = AtomicUsize::new(0);
+    let failed = |why: String| ClientError::Failed(format!("cannot write the log file {}: {why}", path.display()));
+    let (sender, opened) = mpsc::channel();
+    let own_path = path.to_owned();
+    let work = move || {
+        if OPENING.fetch_add(1, Ordering::Relaxed) < OPENING_MAX {
+            // Fails if the caller has given up.
+            let _ = sender.send(open(&own_path));
+        }
+        OPENING.fetch_sub(1, Ordering::Relaxed);
+    };
+    std::thread::Builder::new().name("log-open".into()).spawn(work).map_err(|error| failed(error.to_string()))?;
+    opened.recv_timeout(OPEN_DEADLINE).map_err(|_| failed("opening it blocks".to_owned()))?
+}
+
 /// Starts logging. Only the first call of a process has an effect. The default level is `warn` for stderr, and `info`
 /// for a file.
 pub fn init(file: Option<Arc<LogFile>>) {
@@ -91,7 +165,7 @@ pub fn init(file: Option<Arc<LogFile>>) {
     let filter = "s3s=off".parse().into_iter().fold(filter, EnvFilter::add_directive);
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
     let started = match file {
-        Some(file) => builder.with_writer(file).try_init(),
+        Some(file) => builder.with_writer(Queued { queue: file.queue(), kind: LineKind::Message }).try_init(),
         None => builder.with_writer(journal::Stderr::new()).try_init(),
     };
     // Fails if logging has started already.

@@ -73,6 +73,12 @@ pub struct Args {
     place: Option<BucketFlags>,
 }
 
+impl Args {
+    pub(crate) fn follows(&self) -> bool {
+        self.follow
+    }
+}
+
 /// # Errors
 /// One line that names what to do.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
