@@ -143,6 +143,7 @@ generators! { OPS, blank_ops, Op:
     SetSource => blank,
     SetReplica => blank,
     NoteReplica => blank,
+    NoteCustody => blank,
     NoteBackup => blank,
     NoteCheck => blank,
     LeaseUpkeep => blank,
