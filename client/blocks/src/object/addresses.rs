@@ -56,8 +56,8 @@ pub struct Resolver {
 
 impl Resolver {
     async fn look_up(self, host: String) -> Result<Vec<IpAddr>, DnsError> {
-        let found = tokio::net::lookup_host((host, 0)).await?;
-        Ok(self.order(found.map(|address| address.ip()).collect()))
+        let found = holdfast_daemon::net::resolver::resolve_recent(&format!("{host}:0")).await?;
+        Ok(self.order(found.into_iter().map(|address| address.ip()).collect()))
     }
 
     /// The lane's own addresses come first. The others serve if those take no connection. Only the family that the
