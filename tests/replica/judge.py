@@ -64,7 +64,7 @@ class Cluster:
     def run(self, *words, variables=None, timeout=COMMAND_MAX_S):
         environment = {**os.environ, "HOLDFAST_CLUSTER": self.address, **(variables or {})}
         pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-        return subprocess.run(["holdfast", *words], env=environment, text=True, timeout=timeout, **pipes)
+        return subprocess.run(["holdfast", *words], check=False, env=environment, text=True, timeout=timeout, **pipes)
 
     def must(self, *words):
         ended = self.run(*words)

@@ -250,6 +250,7 @@ mod tests {
             state: state.to_owned(),
             matched,
             answers: true,
+            ..Default::default()
         };
         pb::NodeStatus { last_log: 100, members: members.iter().map(member).collect(), ..Default::default() }
     }
