@@ -185,7 +185,7 @@ new_client_reads() {
 
 # Without what the procedures change on purpose.
 settings() {
-  operator 'holdfast config myvolume; holdfast access list myvolume' | grep -vE 'data_key|"url"|"id"|verify_puts'
+  operator 'holdfast config myvolume; holdfast access list myvolume' | grep -vE '(data|backup)_key|"url"|"id"|verify_puts'
 }
 
 restart_changes_nothing() {
