@@ -141,8 +141,14 @@ impl BlockStore {
 
     /// As `ObjectStore::delete_all`.
     pub async fn delete_all(&self, names: &[BlockName]) -> Result<(), ObjectError> {
-        futures::future::join_all(names.iter().map(|name| self.withdraw(*name))).await;
+        self.withdraw_all(names).await;
         self.bucket.delete_all(names).await
+    }
+
+    /// The local half of `delete_all`, which needs no store.
+    #[doc(hidden)]
+    pub async fn withdraw_all(&self, names: &[BlockName]) {
+        futures::future::join_all(names.iter().map(|name| self.withdraw(*name))).await;
     }
 
     /// As `ObjectStore::read_time`, of the slowest among the bucket, the sources and the cache group.

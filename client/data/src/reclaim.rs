@@ -44,13 +44,17 @@ impl<M: MetaApi> Data<M> {
                 }
                 continue;
             }
+            let groups = self.group(&slices);
+            // The guard needs the store. While that is away, the stage must still drop the blocks of removed files.
+            let names: Vec<BlockName> = groups.iter().flat_map(|(_, names)| names.iter().copied()).collect();
+            self.blocks.store.withdraw_all(&names).await;
             if let Some(may_delete) = self.deletion_guard.get()
                 && !may_delete().await
             {
                 return Ok(purged);
             }
             crash_point(Point::ReclaimBegin);
-            let results: Vec<Result<Vec<u64>, ClientError>> = futures::stream::iter(self.group(&slices))
+            let results: Vec<Result<Vec<u64>, ClientError>> = futures::stream::iter(groups)
                 .map(|group| self.delete_slices(group))
                 .buffer_unordered(REQUESTS_MAX)
                 .collect()
