@@ -99,8 +99,6 @@ pub async fn run_with(settings: &Settings) -> Result<(), MetadError> {
     let config = &settings.config;
     let fatal = Fatal::default();
     let prometheus = crate::metrics::install().map_err(|error| MetadError::Config(format!("metrics: {error}")))?;
-    // Also during the start, which replays the log.
-    tokio::spawn(memory_watch::run(config.memory));
     let identity = Identity::open(&config.data_dir, config.id)?;
     let certificates = config.tls.as_ref().map(Certificates::open).transpose()?;
     let listener = bind(&config.listen).await?;
@@ -108,6 +106,8 @@ pub async fn run_with(settings: &Settings) -> Result<(), MetadError> {
         Some(addr) => Some(bind(addr).await?),
         None => None,
     };
+    // Also during the start, which replays the log.
+    tokio::spawn(memory_watch::run(config.memory));
     let dial = Dial { certificates: certificates.clone(), carrier: None };
     let machine = Machine(dial.clone());
     let node = tokio::select! {
