@@ -11,8 +11,12 @@ use holdfast_tests::{process, shared};
 use std::fs;
 use std::os::unix::fs::{FileExt, PermissionsExt};
 
-/// Names of all objects in the bucket, of all volumes.
+/// Names of all objects in the bucket, of all volumes, without those that name their owners.
 pub fn objects(config: &StoreConfig) -> Vec<String> {
+    objects_and_claims(config).into_iter().filter(|name| !name.contains("/owner/")).collect()
+}
+
+fn objects_and_claims(config: &StoreConfig) -> Vec<String> {
     if config.kind == "file" {
         let files = files_below(config.url.as_ref());
         let names = files.iter().map(|path| path.to_string_lossy().into_owned());
@@ -54,6 +58,7 @@ fn serves_files(config: &StoreConfig, volume: &str, options: &[&str]) {
     let said = config.format(&meta, options).ok("holdfast format");
     shows_no_secret(config, &format!("{}{}", said.stdout, said.stderr));
     assert_eq!(objects(config), [""; 0], "the proof must leave no objects");
+    assert_eq!(objects_and_claims(config).len(), 1, "the cluster claims the prefix");
 
     let (here, there) = (Mount::start(&meta), Mount::start(&meta));
     shows_no_secret(config, &shown_by(&here));
