@@ -79,6 +79,20 @@ tests:
         eval_time: 8m
         exp_samples: [{labels: '{alertname="HoldfastDnsFails"}', value: 1}]
 
+  - name: a backup stops following, and another cluster claims a volume
+    interval: 15s
+    input_series:
+      - {series: 'holdfast_metad_is_leader{instance="a"}', values: '1x60'}
+      - {series: 'holdfast_metad_backup_followed_timestamp_seconds{instance="a", volume="v"}', values: '0+15x12 180x48'}
+      - {series: 'holdfast_metad_owner_in_doubt{instance="a", volume="v"}', values: '0x24 1x36'}
+    promql_expr_test:
+      - {expr: 'count(ALERTS) or vector(0)', eval_time: 6m, exp_samples: [{labels: '{}', value: 0}]}
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="HoldfastBackupStopped"}', value: 1}
+          - {labels: '{alertname="HoldfastOwnerInDoubt"}', value: 1}
+
   - name: disks fill up, one at once and one by tomorrow
     interval: 15s
     input_series:
