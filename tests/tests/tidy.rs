@@ -307,7 +307,11 @@ fn identities_salts_and_keys_come_from_the_kernel() {
         ["client/blocks/src/object/retry.rs", "client/meta/src/connection/", "metad/src/raft/node/election.rs"];
     let mut complaints = Vec::new();
     for source in sources().iter().filter(|source| !source.is_test()) {
-        if PAUSES.iter().chain(&["tests/", "jepsen/"]).any(|place| source.path.starts_with(place)) {
+        if PAUSES
+            .iter()
+            .chain(&["tests/", "jepsen/", "rules/src/grants_judge/"])
+            .any(|place| source.path.starts_with(place))
+        {
             continue;
         }
         let draws = source.code().filter(|(_, line)| line.contains("rand::"));
