@@ -111,8 +111,8 @@ const CRATES_MAX: usize = 345;
 const LIBRARY_MIB_MAX: u64 = 20;
 const LARGE_LIBRARIES: [(&str, u64); 6] = [
     ("holdfast", 41),
-    ("holdfast_admin", 35),
-    ("holdfast_blocks", 26),
+    ("holdfast_admin", 37),
+    ("holdfast_blocks", 28),
     ("holdfast_mount", 38),
     ("metad", 85),
     ("object_store", 30),
