@@ -68,7 +68,8 @@ impl World {
         let flags = setup.mounts[0].flags(&dir.join("cache-killed").to_string_lossy());
         let killed = Mount::start_lasting(&meta, &words(&format!("{flags} {key}")));
         let flags = setup.gateway_flags(&dir.join("cache-gateway").to_string_lossy());
-        let gateway = Gateway::s3(&meta, &words(&format!("{flags} {} {key}", setup.group_flags(""))));
+        // Only one client has a job at a time, and jobs.rs counts on the mounts.
+        let gateway = Gateway::s3(&meta, &words(&format!("{flags} --no-bgjob {} {key}", setup.group_flags(""))));
         let quirky = QuirkyBucket::start(&Quirk::draw(setup.seed));
         World { setup, gateway, mounts, killed, members, cluster, quirky, meta, dir, happened: Mutex::default() }
     }
