@@ -250,3 +250,41 @@ fn a_disk_that_dies_fails_only_its_own_files_and_a_later_mount_saves_them() {
     setup.mount("stage-size=0").umount_when_idle();
     assert!(fs::read(Mount::start(&setup.meta).path("staged")).expect("reads") == bytes(LEN, 1));
 }
+
+#[test]
+fn a_late_write_goes_to_the_store_and_leaves_no_file_on_the_stage() {
+    let setup = Setup::new("staged-frozen", &[]);
+    let _disk = Disk::new(&setup.cache, 64);
+    let writer = setup.mount("stage-size=1G");
+    let script = r#"fsfreeze -f "$0" && trap 'fsfreeze -u "$0"' EXIT &&
+        for name in a b c; do dd if=/dev/urandom of="$1/$name" bs=300k count=1 conv=fsync || exit; done"#;
+    let mut frozen = std::process::Command::new("bash");
+    frozen.args(["-c", script]).args([&setup.cache, &writer.dir]);
+    process::run(frozen).ok("writes beside a frozen disk");
+    wait_for("the warning", || writer.log_text().contains("its block went to the store").then_some(()));
+    wait_for("an empty stage", || (staged_bytes(&writer) == 0 && setup.staged_files().is_empty()).then_some(()));
+    setup.is_sound();
+}
+
+#[test]
+fn a_read_that_hangs_fails_only_its_own_file_until_the_disk_answers() {
+    let setup = Setup::new("staged-hung", &[]);
+    let writer = setup.mount("stage-size=1G");
+    let file = setup.without_store(|| {
+        write_alone(writer.path("f"), bytes(300_000, 1));
+        kill(&writer);
+        setup.staged_files().pop().expect("a block")
+    });
+    // The open of a pipe hangs until it has a writer.
+    let aside = setup.cache.with_extension("aside");
+    fs::rename(&file, &aside).expect("renames");
+    nix::unistd::mkfifo(&file, nix::sys::stat::Mode::S_IRWXU).expect("makes a pipe");
+    let next = setup.mount("stage-size=1G");
+    assert!(sync(&next.path("f")).is_err());
+    write_alone(next.path("other"), bytes(300_000, 2));
+    sync(&next.path("other")).expect("does not need that disk");
+    let _pipe = File::options().write(true).open(&file).expect("ends the hang");
+    fs::rename(&aside, &file).expect("renames");
+    wait_for("the upload", || sync(&next.path("f")).ok());
+    setup.is_sound();
+}

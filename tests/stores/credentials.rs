@@ -73,9 +73,17 @@ fn a_mount_uses_the_keys_that_a_tool_has_renewed() {
 
 #[test]
 fn a_store_with_a_certificate_that_only_the_user_knows_is_used_with_ssl_cert_file() {
+    is_used_only_with_ssl_cert_file(&["subjectAltName=IP:127.0.0.1", "basicConstraints=critical,CA:FALSE"]);
+}
+
+#[test]
+fn a_certificate_of_plain_openssl_is_used_with_ssl_cert_file() {
+    is_used_only_with_ssl_cert_file(&[]);
+}
+
+fn is_used_only_with_ssl_cert_file(extensions: &[&str]) {
     let (server, dir, port) = (S3Server::start(), process::scratch_dir("tls"), ports::free_port());
-    let make = "req -x509 -newkey rsa:2048 -nodes -keyout key.pem -out cert.pem -days 2 -subj /CN=store";
-    let extensions = ["subjectAltName=IP:127.0.0.1", "basicConstraints=critical,CA:FALSE"];
+    let make = "req -x509 -newkey rsa:2048 -nodes -keyout key.pem -out cert.pem -days 2 -subj /CN=127.0.0.1";
     let mut openssl = Command::new("openssl");
     openssl.current_dir(&dir).args(make.split(' ')).args(extensions.iter().flat_map(|one| ["-addext", one]));
     process::run(openssl).ok("make a certificate");
@@ -89,7 +97,7 @@ fn a_store_with_a_certificate_that_only_the_user_knows_is_used_with_ssl_cert_fil
 
     let mut config = StoreConfig::s3(&server).through(port);
     config.url = config.url.replace("http://", "https://");
-    let meta = shared::cluster().meta("own-certificate");
+    let meta = shared::cluster().meta(&format!("own-certificate-{}", extensions.len()));
     let refused = config.format(&meta, &[]);
     assert!(refused.code == Some(1) && refused.stderr.contains("SSL_CERT_FILE"), "{}", refused.stderr);
     config.variables.push(("SSL_CERT_FILE", dir.join("cert.pem").display().to_string()));

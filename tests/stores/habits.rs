@@ -8,6 +8,7 @@ use holdfast::object::keys;
 use holdfast_tests::faulty_http::{Fault, FaultyHttp, Manner};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::s3::{BUCKET, S3Server};
+use holdfast_tests::scene::Scene;
 use holdfast_tests::shared;
 use holdfast_tests::stores::{StoreConfig, StoreServer};
 use std::fs;
@@ -19,8 +20,34 @@ fn a_proxy_that_refuses_whole_blocks_is_told_before_anything_is_made() {
     let config = StoreConfig::s3(&server).through(proxy.port);
     let meta = shared::cluster().meta("limited-bodies");
     config.format(&meta, &[]).refused(1, "client_max_body_size");
-    config.format(&meta, &["--block-size", "512KiB"]).refused(1, "a part of a backup");
+    config.format(&meta, &["--block-size", "512KiB"]).ok("format with the smaller blocks that were advised");
     assert_eq!(objects(&config), [""; 0], "the proof must leave no objects");
+}
+
+#[test]
+fn backups_work_behind_a_proxy_that_takes_only_blocks() {
+    let server = S3Server::start();
+    let proxy = FaultyHttp::start_like(server.port(), Manner { body_max: Some(100_000), ..Manner::default() });
+    let mut scene = Scene::start("");
+    scene.use_store(&StoreConfig::s3(&server).through(proxy.port));
+    scene.variables.push(("OBJECTS".to_owned(), server.bucket_dir().display().to_string()));
+    scene.meta = scene.cluster.meta("limited");
+    scene.sh("works holdfast format $FROM --block-size 64KiB; says segments");
+    scene.mount("");
+    // Attributes are always in the metadata. The first ones go into a part, and the later ones into changes.
+    scene.sh(r#"mark() { touch $A/$1; setfattr -n user.noise -v 0s$(head -c 60000 /dev/urandom | base64 -w0) $A/$1; }
+        has() { compgen -G "$OBJECTS/backup-limited/*/$1"; }
+        for number in $(seq 12); do mark $number; done
+        holdfast backup --follow --key key & trap "kill $! || true" EXIT
+        until has whole.json; do kill -0 $!; sleep 0.1; done
+        until has 'segment-*-changes-*'; do kill -0 $!; mark 11; mark 12; sleep 0.1; done
+        kill $!; wait; holdfast restore --key key --as again
+        rm $(has 'segment-9-*-part-*'); works holdfast backup --list; says 'is missing'"#);
+    scene.meta = scene.cluster.meta("again");
+    scene.mount("");
+    scene.sh(
+        "cmp <(getfattr --only-values -n user.noise $A/{1..10}) <(getfattr --only-values -n user.noise $B/{1..10})",
+    );
 }
 
 /// A server that lists one level at a time, and a collection with signs that URLs use for other things.

@@ -3,6 +3,9 @@
 use crate::contract::open;
 use bytes::Bytes;
 use holdfast::object::{ObjectError, ObjectStore};
+use holdfast_blocks::object::export::{self, Buffers, Mark};
+use holdfast_blocks::object::source::Source;
+use holdfast_proto::pb;
 use holdfast_tests::faulty_http::{Fault, FaultyHttp};
 use holdfast_tests::s3::S3Server;
 use holdfast_tests::scene::Scene;
@@ -14,7 +17,7 @@ const KEY: &str = "chunks/0/0/1_0_1";
 const BODY: Bytes = Bytes::from_static(b"x");
 /// What Traefik answers while it has no route.
 const NO_ROUTE: Fault = Fault::Says(404, "404 page not found");
-const DENIED: Fault = Fault::Says(403, "<Error><Code>AccessDenied</Code></Error>");
+pub const DENIED: Fault = Fault::Says(403, "<Error><Code>AccessDenied</Code></Error>");
 
 fn behind_a_proxy(config: &StoreConfig, port: u16) -> (FaultyHttp, Arc<dyn ObjectStore>) {
     let proxy = FaultyHttp::start(port, false);
@@ -101,7 +104,69 @@ async fn the_loser_of_a_race_for_a_collection_goes_on() {
     assert_eq!(proxy.count(&Fault::Status(403)), 1);
 }
 
-fn scene_behind_a_proxy(server: &S3Server) -> (Scene, FaultyHttp) {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_listing_is_asked_for_again_unless_the_store_itself_refuses() {
+    let server = S3Server::start();
+    let (proxy, store) = behind_a_proxy(&StoreConfig::s3(&server), server.port());
+    assert_eq!(store.put(KEY, BODY).await, Ok(()));
+    let starting = Fault::Says(404, "<Error><Code>NoSuchBucket</Code></Error>");
+    let maintenance = Fault::Says(200, "<!DOCTYPE html><html><body>Back soon</body></html>");
+    for fault in [maintenance, starting].into_iter().chain([302, 400, 403, 501].map(Fault::Status)) {
+        proxy.inject("GET", "", fault.clone(), 2);
+        assert_eq!(store.list("chunks").await, Ok(vec![(KEY.to_owned(), 1)]), "{fault:?}");
+    }
+    proxy.inject("GET", "", DENIED, 1);
+    assert!(matches!(store.list("chunks").await, Err(ObjectError::Refused(_))));
+}
+
+/// `denied`: how the store itself refuses one object.
+async fn export_and_import_outlast_a_proxy(config: &StoreConfig, port: u16, denied: Fault) -> Result<(), ObjectError> {
+    let proxy = FaultyHttp::start(port, false);
+    let storage = config.through(proxy.port).storage();
+    let target = export::open(&storage, &[1; 16], Buffers::new(0)).expect("opens");
+    let source = Source::open(&storage, Arc::default()).expect("opens");
+    let put = || target.put("file", Arc::new(BODY), Mark::default());
+    proxy.inject("", "", Fault::Status(403), 1);
+    assert!(matches!(source.list().page().await, Err(ObjectError::Refused(_))), "the settings may be wrong");
+    put().await?;
+    source.list().page().await?;
+    for (fault, count) in [(Fault::Status(403), 1), (Fault::Status(403), 3), (Fault::Status(302), 2), (NO_ROUTE, 2)] {
+        let outage = || proxy.inject("", "", fault.clone(), count);
+        outage();
+        put().await?;
+        outage();
+        assert!(target.find("file").await?.is_some(), "{fault:?}");
+        outage();
+        assert_eq!(source.list().page().await?.map(|page| page.len()), Some(1), "{fault:?}");
+        outage();
+        let entry = source.look(&"file".into()).await?.expect("it is there");
+        let origin = pb::Origin { key: entry.key, version: entry.version, size: 1, ..Default::default() };
+        outage();
+        assert_eq!(source.read(&origin, 0..1).await?, BODY);
+        outage();
+        target.delete("file").await?;
+        assert_eq!(target.find("file").await?, None, "{fault:?}");
+    }
+    proxy.inject("", "/file", denied, u32::MAX);
+    assert!(matches!(put().await, Err(ObjectError::Refused(_))));
+    let origin = pb::Origin { key: "file".into(), size: 1, ..Default::default() };
+    assert!(matches!(source.read(&origin, 0..1).await, Err(ObjectError::Refused(_))));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn export_and_import_outlast_a_proxy_before_s3() {
+    let server = S3Server::start();
+    assert_eq!(export_and_import_outlast_a_proxy(&StoreConfig::s3(&server), server.port(), DENIED).await, Ok(()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn export_and_import_outlast_a_proxy_before_webdav() {
+    let server = StoreServer::webdav();
+    assert_eq!(export_and_import_outlast_a_proxy(&server.config, server.port, Fault::Status(403)).await, Ok(()));
+}
+
+pub fn scene_behind_a_proxy(server: &S3Server) -> (Scene, FaultyHttp) {
     let proxy = FaultyHttp::start(server.port(), false);
     let mut scene = Scene::start("");
     scene.use_store(&StoreConfig::s3(server).through(proxy.port));
@@ -139,10 +204,9 @@ fn an_object_that_the_store_cannot_read_is_named_and_repaired() {
 }
 
 #[test]
-fn format_tries_the_place_of_the_backups_and_refuses_a_folder_that_it_would_misspell() {
+fn format_tries_the_place_of_the_backups() {
     let server = S3Server::start();
     let (scene, proxy) = scene_behind_a_proxy(&server);
-    scene.sh("fails 2 holdfast format --storage s3 --bucket \"$URL/Büro daten\"; says 'B%25C3%25BCro%2520daten'");
     proxy.inject("PUT", "/backup-", DENIED, u32::MAX);
     scene.sh("works holdfast format $FROM; says 'backups will fail'; says backup-remote/");
 }

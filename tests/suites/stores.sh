@@ -85,6 +85,18 @@ files() {
   attach "$kind" main && save tree && has "$kind" tree
 }
 
+# What `format` has found out. Ceph 16 verifies a signed body and no CRC, so it gets no option.
+upload_options() {
+  local found
+  found=$(holdfast status "$kind" --json | grep -oE 'atomic_puts|crc64nvme|unsigned_payload' | xargs)
+  echo "recorded: $found"
+  case $kind in
+    apache) [ "$found" = atomic_puts ] ;;
+    ceph) [ -z "$found" ] || [[ $(radosgw --version) != *'version 16.'* ]] ;;
+    *) [ "$found" = 'crc64nvme unsigned_payload' ] ;;
+  esac
+}
+
 checks() { holdfast fsck "$kind" --deep && holdfast gc "$kind" --delete && holdfast fsck "$kind"; }
 
 backup() {
@@ -93,8 +105,10 @@ backup() {
 }
 
 replica() {
-  holdfast replica add "$kind" far "${flags[@]}" --bucket "$url/far" && holdfast backup "$kind" --replica far &&
-    holdfast fsck "$kind" --deep
+  local place=("${flags[@]}" --bucket "$url/far/Büro daten")
+  holdfast replica add "$kind" far "${place[@]}" && holdfast backup "$kind" --replica far &&
+    holdfast fsck "$kind" --deep && holdfast backup "$kind" --list "${place[@]}" | grep . || return
+  [ "$kind" = apache ] || holdfast status "$kind" --json | grep -F "utf8+$url"
 }
 
 export_and_import() {
@@ -173,6 +187,7 @@ try_store() {
   check "$kind: objbench" quietly objbench
   check "$kind: wrong keys are refused without a retry" quietly wrong_keys_are_refused
   check "$kind: files on two mounts" quietly files
+  check "$kind: options for uploads" quietly upload_options
   check "$kind: fsck and gc" quietly checks
   check "$kind: backup and restore" quietly backup
   check "$kind: a replica" quietly replica

@@ -7,7 +7,7 @@ use crate::objects::listing::bucket_of;
 use crate::objects::pages;
 use crate::owner;
 use crate::storage::credentials::usual_region;
-use crate::storage::{BucketOptions, PROOF_DEADLINE_MS, compressed, prove};
+use crate::storage::{BucketOptions, PROOF_DEADLINE_MS, compressed, place, prove};
 use bytes::Bytes;
 use holdfast_blocks::codec::formats::Compression;
 use holdfast_blocks::codec::key;
@@ -16,8 +16,8 @@ use holdfast_blocks::object::{self, ObjectError};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_daemon::key_ring::KeyRing;
-use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
+use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::{FsErrno, pb};
 use holdfast_volume::layers::owner::Claims;
 use std::path::PathBuf;
@@ -67,7 +67,9 @@ pub async fn create(
         name: name.to_owned(),
         ..Default::default()
     };
+    place::choose_folder(&mut settings, meta.level(), operator).await?;
     prove_new(&mut settings, operator).await?;
+    place::tune(&mut settings).await;
     prove_backups(&settings, operator).await?;
     refuse_used_prefix(&meta, &settings).await?;
     let created = send(&meta, settings, options.root).await?;
@@ -96,12 +98,6 @@ async fn refuse_used_prefix(meta: &MetaClient, settings: &pb::VolumeSettings) ->
 
 fn new_storage(options: &Options, operator: &dyn Operator) -> Result<pb::Storage, ClientError> {
     let mut storage = compressed(options.bucket.storage(operator)?, options.compress)?;
-    if let Some(folder) = object::misspelled_folder(&storage) {
-        return Err(ClientError::Usage(format!(
-            "--bucket: the objects would be in the folder {folder:?}, where policies and lifecycle rules for the \
-             folder that you named do not apply; choose a folder of ASCII letters, digits, '-', '_' and '.'"
-        )));
-    }
     if let Some(file) = &options.encrypt_key {
         key::begin(&mut storage, &KeyRing::load(file).map_err(ClientError::Usage)?)?;
     }
@@ -134,11 +130,8 @@ async fn prove_new(settings: &mut pb::VolumeSettings, operator: &dyn Operator) -
     prove(settings, operator).await.map_err(|_| error)
 }
 
-/// Tries the prefix of the backups, and an object of their size. Keys that do not allow the prefix get only a warning,
-/// because backups can go to a replica.
-///
-/// # Errors
-/// The store refuses objects of that size.
+/// Tries the prefix of the backups, and an object of their size. A failure is only a warning, because backups can go to
+/// a replica.
 async fn prove_backups(settings: &pb::VolumeSettings, operator: &dyn Operator) -> Result<(), ClientError> {
     // A directory has neither policies nor such limits.
     let Some(mut storage) = settings.storage.clone().filter(|storage| storage.kind != "file") else { return Ok(()) };
@@ -160,14 +153,15 @@ async fn prove_backups(settings: &pb::VolumeSettings, operator: &dyn Operator) -
     let large = store.put(&key, vec![0x5a; BACKUP_OBJECT_BYTES].into()).await;
     let deleted = store.delete(&key).await;
     match large {
-        Err(error @ ObjectError::Refused(_)) if !error.is_full() => {
-            Err(ClientError::Object(format!("proof failed at step put a part of a backup: {error}")))
-        }
-        large => {
-            read.and(large).and(deleted).unwrap_or_else(warn);
-            Ok(())
-        }
+        Err(error) if error.is_too_large() => operator.remark(
+            "note: the store or its proxy refuses objects of 9 MiB, so large backups are stored in segments, which \
+             needs version 0.6 or later",
+        ),
+        Err(error) => operator.remark(&format!("warning: backups will fail unless objects may have 9 MiB: {error}")),
+        Ok(()) => {}
     }
+    read.and(deleted).unwrap_or_else(warn);
+    Ok(())
 }
 
 async fn send(

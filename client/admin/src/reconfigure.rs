@@ -2,7 +2,7 @@
 
 use crate::Operator;
 use crate::storage::credentials::{StoreOptions, gather, warn_if_they_end};
-use crate::storage::{compressed, names, prove, read_bucket, relocate};
+use crate::storage::{compressed, names, place, prove, read_bucket, relocate};
 use holdfast_blocks::codec::formats::Compression;
 use holdfast_blocks::codec::key;
 use holdfast_blocks::object::options::Purpose;
@@ -80,8 +80,11 @@ pub async fn reconfigure(
     }
     let mut current = status.settings.unwrap_or_default();
     let old_url = current.storage.as_ref().map(|storage| storage.url.clone());
-    let storage =
-        if options.changes_storage() { Some(changed_storage(&current, options, operator).await?) } else { None };
+    let storage = if options.changes_storage() {
+        Some(changed_storage(&current, options, meta.level(), operator).await?)
+    } else {
+        None
+    };
     if options.capacity.is_none()
         && options.inodes.is_none()
         && options.trash_days.is_none()
@@ -178,6 +181,7 @@ pub(crate) fn refuse_older_mounts(sessions: &[pb::SessionInfo], minor: u32, what
 async fn changed_storage(
     current: &pb::VolumeSettings,
     options: &Options,
+    level: u32,
     operator: &dyn Operator,
 ) -> Result<pb::Storage, ClientError> {
     let mut settings = current.clone();
@@ -210,7 +214,13 @@ async fn changed_storage(
     for (name, limit) in [(limits::UPLOAD, options.upload_limit), (limits::DOWNLOAD, options.download_limit)] {
         storage.options.extend(limit.map(|limit| (name.to_owned(), limit.to_string())));
     }
-    settings.storage = Some(storage.clone());
+    settings.storage = Some(storage);
+    if options.bucket.is_some() {
+        place::choose_folder(&mut settings, level, operator).await?;
+        if place::is_tuned(current.storage.as_ref()) {
+            place::tune(&mut settings).await;
+        }
+    }
     prove(&settings, operator).await?;
-    Ok(storage)
+    Ok(settings.storage.unwrap_or_default())
 }

@@ -7,9 +7,10 @@ use crate::objects::listing::bucket_of;
 use crate::objects::marker::{self, Markers};
 use crate::objects::{pages, sharing};
 use crate::storage::credentials::{StoreOptions, gather};
-use crate::storage::{BucketOptions, prove};
+use crate::storage::{BucketOptions, place, prove};
 use crate::{Operator, time};
 use holdfast_blocks::keys::{BLOCKS_PREFIX, volume_prefix};
+use holdfast_blocks::object::{spelling, tuning};
 use holdfast_blocks::replica::{named, settings_in};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
@@ -66,14 +67,16 @@ pub async fn add(
     if old.id == 0 && status.replicas.len() >= REPLICAS_MAX {
         return Err(refusal(&format!("a volume can have {REPLICAS_MAX} replicas: remove one first")));
     }
-    let storage = options.bucket.storage(operator)?;
+    let mut storage = options.bucket.storage(operator)?;
+    if let Some(same) = old.storage.as_ref().filter(|old| spelling::unmarked(&old.url) == storage.url) {
+        storage.url.clone_from(&same.url);
+    }
     if let Some(other) = old.storage.as_ref().filter(|old| old.url != storage.url) {
         return Err(refusal(&format!("replica {name} is in {}: choose another name, or remove it first", other.url)));
     }
     let (name, upload_limit) = (name.to_owned(), options.upload_limit.unwrap_or(old.upload_limit));
     let mut new = pb::Replica { volume: home.id, name, storage: Some(storage), upload_limit, ..old.clone() };
-    let there = settings_in(&home, &new);
-    prove(&there, operator).await?;
+    let there = prove_place(&home, &old, &mut new, meta.level(), operator).await?;
     if let Some(file) = &options.readers_file {
         new.readers = Some(readers(&there, file.clone(), operator).await?);
     }
@@ -91,6 +94,28 @@ pub async fn add(
     set(&meta, new, old.id).await?;
     remark_on_imports(&status, "no replica gets", operator);
     Ok(())
+}
+
+/// Tests the store of `new`, and returns the volume's settings there. A replica that exists already keeps its folder,
+/// and gets no options for uploads that it did not have.
+async fn prove_place(
+    home: &pb::VolumeSettings,
+    old: &pb::Replica,
+    new: &mut pb::Replica,
+    level: u32,
+    operator: &dyn Operator,
+) -> Result<pb::VolumeSettings, ClientError> {
+    let mut there = settings_in(home, new);
+    let storage = new.storage.get_or_insert_default();
+    if old.id == 0 {
+        place::choose_folder(&mut there, level, operator).await?;
+        storage.url.clone_from(&there.storage.get_or_insert_default().url);
+    }
+    prove(&there, operator).await?;
+    if old.id == 0 || place::is_tuned(old.storage.as_ref()) {
+        tuning::record(storage, place::tune(&mut there).await);
+    }
+    Ok(there)
 }
 
 /// The credentials in a file, if they can list the replica.

@@ -5,7 +5,7 @@
 //! is always slow is seldom tried.
 
 use parking_lot::Mutex;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 const REST_FACTOR: u32 = 2;
@@ -29,15 +29,23 @@ impl DiskHealth {
         state.overdue_count > 0 || state.rests_until.is_some_and(|until| Instant::now() < until)
     }
 
+    /// Whether an operation is overdue.
+    pub fn hangs(&self) -> bool {
+        self.state.lock().overdue_count > 0
+    }
+
     /// Leaves the disk out for at least this time.
     pub fn rest(&self, time: Duration) {
         let mut state = self.state.lock();
         state.rests_until = state.rests_until.max(Some(Instant::now() + time));
     }
 
-    /// The thread that does the work and the task that waits for it each keep the operation, until they end.
-    pub fn begin(self: &Arc<Self>) -> Arc<Operation> {
-        Arc::new(Operation { health: self.clone(), began: Instant::now(), is_overdue: Mutex::new(false) })
+    /// The thread that does the work keeps the operation until it ends. The task that waits for it keeps the waiter.
+    pub fn begin(self: &Arc<Self>) -> (Arc<Operation>, Waiter) {
+        let operation =
+            Arc::new(Operation { health: self.clone(), began: Instant::now(), is_overdue: Mutex::new(false) });
+        let waiter = Waiter(Arc::downgrade(&operation));
+        (operation, waiter)
     }
 }
 
@@ -48,11 +56,15 @@ pub struct Operation {
     is_overdue: Mutex<bool>,
 }
 
-impl Operation {
-    /// Leaves the disk out until this operation has ended.
+/// Declares an operation overdue.
+pub struct Waiter(Weak<Operation>);
+
+impl Waiter {
+    /// Leaves the disk out until the operation has ended. Does nothing if it has.
     pub fn give_up(&self) {
-        if !std::mem::replace(&mut *self.is_overdue.lock(), true) {
-            self.health.state.lock().overdue_count += 1;
+        let Some(operation) = self.0.upgrade() else { return };
+        if !std::mem::replace(&mut *operation.is_overdue.lock(), true) {
+            operation.health.state.lock().overdue_count += 1;
         }
     }
 }
@@ -73,12 +85,14 @@ mod tests {
     #[test]
     fn a_disk_is_out_while_it_hangs_and_then_in_proportion_to_the_stall() {
         let health = Arc::new(DiskHealth::default());
-        drop(health.begin());
+        let (ended, waiter) = health.begin();
+        drop(ended);
+        waiter.give_up();
         assert!(!health.is_left_out());
-        let hanging = health.begin();
+        let (hanging, waiter) = health.begin();
         let began = hanging.began;
-        hanging.give_up();
-        hanging.give_up();
+        waiter.give_up();
+        waiter.give_up();
         assert!(health.is_left_out() && health.state.lock().rests_until.is_none());
         drop(hanging);
         let state = health.state.lock();

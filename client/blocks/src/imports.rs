@@ -137,7 +137,8 @@ impl Imports {
             known.is_doubtful = false;
             return;
         }
-        let opened = open_source(&told, self.rates.clone());
+        // The import has worked with these settings.
+        let opened = open_source(&told, self.rates.clone()).inspect(Source::trust_settings);
         let source = opened.map(Arc::new).map_err(|error| ObjectError::Refused(error.to_string()));
         let mut state = self.state.lock();
         state.sources.insert(id, Reached { told, source, is_doubtful: false });

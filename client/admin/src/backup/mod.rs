@@ -13,6 +13,7 @@ pub mod policy;
 pub mod prune;
 pub(crate) mod replay;
 pub(crate) mod retention;
+mod segments;
 pub(crate) mod store;
 
 pub use store::Backup;
@@ -66,7 +67,7 @@ pub async fn list_in(
 ) -> Result<Vec<Backup>, ClientError> {
     let mut status = pb::VolumeStatusReply::default();
     let storage = match &bucket {
-        Some(bucket) => bucket.storage(operator)?,
+        Some(bucket) => find_folder(bucket.storage(operator)?, volume).await?,
         None => {
             status = MetaClient::connect(config).await?.volume(volume).await?;
             status.settings.clone().and_then(|settings| settings.storage).unwrap_or_default()
@@ -80,6 +81,11 @@ pub async fn list_in(
     all.iter().filter_map(Stored::damage).for_each(|damage| operator.remark(&format!("warning: {damage}")));
     warn_of_expired(&status, &all, operator);
     Ok(all.into_iter().filter(|stored| stored.missing_part.is_none()).map(|stored| stored.backup).collect())
+}
+
+/// The storage whose folder is spelled like the one that has the backups of a volume.
+pub(crate) async fn find_folder(typed: pb::Storage, volume: &str) -> Result<pb::Storage, ClientError> {
+    crate::storage::place::find_folder(typed, &format!("{}{volume}/", store::BACKUPS_PREFIX)).await
 }
 
 fn warn_of_expired(status: &pb::VolumeStatusReply, all: &[Stored], operator: &dyn Operator) {

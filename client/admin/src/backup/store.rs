@@ -10,12 +10,14 @@
 //!     unneeded-<seconds since 1970>-<number>_<crc32c>   pb::DumpFrame: blocks of a replica that no file needs
 //!     held-<seconds since 1970>-<random>    a restoration reads the backup, so it is kept until then
 //!     held-999999999999-pinned              the operator has pinned it
+//!     segment-*                 of an object that the store refuses as too large (segments.rs)
 //!     lacking                   a replica lacks blocks of the state, because their writer has not uploaded them
 //! ```
 
 use super::chain::{Chain, Numbered};
 use super::changes::Changes;
 use super::replay::{Recording, Replay};
+use super::segments;
 use crate::objects::listing::REQUESTS_MAX;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
@@ -290,6 +292,7 @@ impl Backups {
         let mut listed = self.store.list("").await.map_err(of_store)?;
         // A full disk or a killed process leaves an empty object. No sound one is empty.
         listed.retain(|(_, size)| *size > 0);
+        segments::drop_incomplete(&mut listed);
         let mut found = Vec::new();
         for (key, _) in listed.iter().filter(|(key, _)| key.ends_with(WHOLE)) {
             let Some(whole) = self.whole(key).await? else { continue };
@@ -341,7 +344,8 @@ impl Backups {
         let body = self.pack(&backup.name(), &name, &pb::DumpFrame { pairs, ..Default::default() })?;
         let part = format!("{name}_{:08x}", crc32c(&body));
         backup.bytes += body.len() as u64;
-        self.store.put(&format!("{}/{part}", backup.name()), body).await.map_err(of_store)?;
+        let key = format!("{}/{part}", backup.name());
+        segments::put(&*self.store, &key, body, backup.block_size).await.map_err(of_store)?;
         backup.parts.push(part);
         Ok(())
     }
@@ -391,7 +395,7 @@ impl Backups {
         let name = format!("{kind}{:012}-{:08}", at.0, at.1);
         let body = self.pack(&backup.name(), &name, frame)?;
         let key = format!("{}/{name}_{:08x}", backup.name(), crc32c(&body));
-        self.store.put(&key, body).await.map_err(of_store)
+        segments::put(&*self.store, &key, body, backup.block_size).await.map_err(of_store)
     }
 
     pub async fn settings(&self, object: &Numbered) -> Result<pb::BackupSettings, ClientError> {
@@ -437,7 +441,7 @@ impl Backups {
 
     /// Reads an object whose name ends with its checksum.
     pub(super) async fn frame(&self, key: &str) -> Result<pb::DumpFrame, ClientError> {
-        let body = self.store.get(key).await.map_err(of_store)?;
+        let body = segments::get(&*self.store, key).await.map_err(of_store)?;
         if !key.ends_with(&format!("_{:08x}", crc32c(&body))) {
             return Err(ClientError::Damaged(format!("{key}: the checksum does not match the name")));
         }

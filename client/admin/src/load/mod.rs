@@ -19,7 +19,7 @@ use crate::objects::listing::{Listing, list};
 use crate::objects::marker::Markers;
 use crate::objects::search::Search;
 use crate::objects::sharing;
-use crate::storage::prove;
+use crate::storage::{place, prove};
 use crate::{Operator, import, owner, upkeep, waiting};
 use bytes::Bytes;
 use holdfast_blocks::codec::formats;
@@ -95,6 +95,7 @@ pub async fn load(
     let Some(Item::Head(head)) = items.recv().await else { return Err(ended(reader)) };
     let mut settings = settings(name, options.storage.clone(), &head);
     options.keys.add_to(settings.storage.get_or_insert_default())?;
+    place::choose_folder(&mut settings, meta.level(), operator).await?;
     prove(&settings, operator).await?;
     sharing::refuse(&meta, &settings, OTHER_VOLUME).await?;
     if !options.is_confirmed && !operator.confirm("is the dumped volume out of use, on all machines?")? {

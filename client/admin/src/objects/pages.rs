@@ -5,6 +5,7 @@
 use holdfast_blocks::keys::volume_prefix;
 use holdfast_blocks::object::source::pages::ARCHIVED;
 use holdfast_blocks::object::source::{Entry, Source};
+use holdfast_blocks::object::spelling;
 use holdfast_blocks::object::{ObjectError, ObjectStore};
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
@@ -57,6 +58,12 @@ pub async fn each_object(
         Err(error) if is_directory || matches!(error, ObjectError::NotFound(_)) => {
             return visit(all_at_once(store, below).await?).await;
         }
+        // The source is new, so it takes each refusal as final. A store that has worked waits for the end of an outage.
+        Err(ObjectError::Refused(_)) => {
+            store.list(PROOF).await?;
+            listing = source.list();
+            listing.page().await?
+        }
         first => first?,
     };
     while let Some(mut entries) = next {
@@ -93,7 +100,8 @@ fn place(settings: &pb::VolumeSettings, below: &str) -> Option<pb::Storage> {
     let path = url.split_once("://").and_then(|(_, rest)| rest.split_once('/')).map_or("", |(_, path)| path);
     let names = prefix.split('/').chain([below]).filter(|name| !name.is_empty());
     let url = names.fold(url.to_owned(), |url, name| format!("{url}/{name}"));
-    let is_same = is_plain(path) && is_plain(&prefix) && !prefix.starts_with('/') && !url.contains(['?', '#']);
+    let is_same_folder = is_plain(path) || spelling::is_marked(&url);
+    let is_same = is_same_folder && is_plain(&prefix) && !prefix.starts_with('/') && !url.contains(['?', '#']);
     is_same.then_some(pb::Storage { url, ..storage })
 }
 

@@ -262,7 +262,8 @@ async fn origin(
     operator: &dyn Operator,
 ) -> Result<Origin, ClientError> {
     if let Some(bucket) = &options.bucket {
-        return Ok(Origin { storage: bucket.storage(operator)?, living: None });
+        let storage = crate::backup::find_folder(bucket.storage(operator)?, name).await?;
+        return Ok(Origin { storage, living: None });
     }
     let there = meta.volume(name).await.map_err(|error| {
         ClientError::Failed(format!("{error}; if the volume is lost, name its bucket: --storage and --bucket"))

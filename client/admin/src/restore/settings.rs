@@ -3,6 +3,7 @@
 use crate::backup::store::Backup;
 use holdfast_blocks::codec::formats::{self, Formats};
 use holdfast_blocks::keys::PREFIX;
+use holdfast_blocks::object::tuning;
 use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb;
 use holdfast_volume::layers::limits;
@@ -43,7 +44,8 @@ pub fn merged(backup: &Backup, given: pb::Storage, last: pb::VolumeSettings) -> 
         {
             continue;
         }
-        let fits_place = storage.url == old.url || !is_in(OF_PLACE);
+        let is_probed = tuning::recorded(&old).iter().any(|(probed, _)| probed == name);
+        let fits_place = storage.url == old.url || !(is_in(OF_PLACE) || is_probed);
         if is_in(OF_ANY_STORE) || (storage.kind == old.kind && fits_place && !is_in(OF_CREDENTIALS)) {
             storage.options.insert(name.clone(), value.clone());
             earlier.taken.push(format!("{name}={value}"));

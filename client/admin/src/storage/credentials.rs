@@ -225,7 +225,8 @@ pub fn usual_region(storage: &pb::Storage) -> Option<String> {
 }
 
 fn region_in(storage: &pb::Storage, lookup: Lookup<'_>) -> Option<String> {
-    let is_open = storage.kind == "s3" && storage.url.starts_with("s3://") && !storage.options.contains_key("region");
+    let url = holdfast_blocks::object::spelling::unmarked(&storage.url);
+    let is_open = storage.kind == "s3" && url.starts_with("s3://") && !storage.options.contains_key("region");
     if is_open { lookup("AWS_REGION").or_else(|| lookup("AWS_DEFAULT_REGION")) } else { None }
 }
 

@@ -3,13 +3,16 @@
 pub mod credentials;
 mod credentials_file;
 pub mod names;
+pub(crate) mod place;
 pub(crate) mod relocate;
 
 use crate::Operator;
 use credentials::{StoreOptions, gather, warn_if_they_end};
 use holdfast_blocks::codec::formats::{Compression, Formats};
 use holdfast_blocks::object;
+use holdfast_blocks::object::folders::Folders;
 use holdfast_blocks::object::options::{self, Purpose};
+use holdfast_blocks::object::spelling;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 use std::sync::Arc;
@@ -88,7 +91,8 @@ pub(crate) fn read_bucket_quietly(
     name: &str,
     given: &StoreOptions,
 ) -> Result<Option<String>, ClientError> {
-    let typed = std::mem::take(&mut storage.url);
+    let is_literal = spelling::is_marked(&storage.url);
+    let typed = spelling::unmarked(&storage.url).to_owned();
     let bucket = names::bucket(name, &typed, storage.options.get("account").map(String::as_str));
     let bucket = bucket.map_err(|why| ClientError::Usage(format!("--bucket {typed}: {why}")))?;
     let is_given = |name: &str| given.options.iter().any(|option| option.split('=').next() == Some(name));
@@ -103,6 +107,9 @@ pub(crate) fn read_bucket_quietly(
     let remark = is_other.then(|| format!("--bucket {typed} is {} here", bucket.url));
     storage.url = bucket.url;
     storage.url = full_url(storage)?;
+    if is_literal && let Some(folders) = Folders::of(storage) {
+        storage.url = folders.literal.url;
+    }
     Ok(remark)
 }
 

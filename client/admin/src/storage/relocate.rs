@@ -20,6 +20,9 @@ use holdfast_volume::layers::limits;
 pub fn storage_at(mut old: pb::Storage, url: &str, kind: Option<&str>) -> pb::Storage {
     let url = url.to_owned();
     old.options.remove(holdfast_blocks::object::ENDPOINT);
+    for (name, _) in holdfast_blocks::object::tuning::recorded(&old) {
+        old.options.remove(*name);
+    }
     match kind.filter(|kind| *kind != old.kind) {
         None => pb::Storage { url, ..old },
         Some(kind) => {

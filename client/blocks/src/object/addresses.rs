@@ -2,7 +2,7 @@
 //! request that fails or hangs tells which addresses to avoid.
 
 use holdfast_common::random;
-use object_store::client::{DnsError, DnsFuture, DnsResolver};
+use object_store::client::DnsError;
 use parking_lot::Mutex;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Few, because each lane has HTTP clients of its own, and each of those loads the certificates.
+/// Few, because each lane has HTTP clients of its own, and each of those loads the certificates for TLS.
 pub const LANES_MAX: usize = 4;
 /// A lane that has failed gets one request after this time, which shows whether it works again.
 const PROBE_AFTER: Duration = Duration::from_secs(30);
@@ -73,12 +73,6 @@ impl Resolver {
         let mut numbered: Vec<(usize, IpAddr)> = preferred.into_iter().enumerate().collect();
         numbered.sort_by_cached_key(|(number, _)| (number % count != self.lane % count, random::number()));
         numbered.into_iter().map(|(_, address)| address).chain(others).collect()
-    }
-}
-
-impl DnsResolver for Resolver {
-    fn resolve(&self, host: &str) -> DnsFuture {
-        Box::pin(self.clone().look_up(host.to_owned()))
     }
 }
 

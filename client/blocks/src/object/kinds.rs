@@ -1,10 +1,10 @@
 //! Builds the client of each kind of object store, from a volume's storage settings (listed in `open`).
 
+use super::http::CONNECT_MAX;
 use super::machine;
 use super::renewal::patient;
 use super::rules::RulesReader;
 use super::settings::{BucketUrl, MACHINE, Opened, Settings, bucket_url};
-use super::wire::CONNECT_MAX;
 use super::witness::Witness;
 use crate::codec::base64;
 use holdfast_common::error::ClientError;
@@ -66,8 +66,8 @@ fn s3(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
         .with_skip_signature(settings.flag("skip_signature")?)
         .with_request_payer(settings.flag("request_payer")?)
         .with_disable_bulk_delete(true);
-    // A signed body costs a SHA-256 of every block. With TLS it adds nothing. Without TLS, only the signature shows the
-    // store that a body was damaged on the way, and such damage would lose data.
+    // A signed body costs a SHA-256 of every block. With TLS it adds nothing. Without TLS, the signature shows the
+    // store that a body was damaged on the way, which would lose data. `tuning` finds out whether a CRC does that too.
     let tls = !plain_http(place.endpoint.as_deref());
     builder = builder.with_unsigned_payload(settings.flag_or("unsigned_payload", tls)?);
     if let Some(checksum) = s3_checksum(settings, &place)? {
@@ -237,10 +237,8 @@ fn azure(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     Ok(Opened { bulk: Some(opened.bucket.clone()), ..opened })
 }
 
-fn webdav(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
-    if !url.starts_with("http://") && !url.starts_with("https://") {
-        return Err(ClientError::Usage(format!("bucket URL {url:?}: for webdav, write http(s)://host/path")));
-    }
+/// The options of a client of WebDAV, with its password.
+pub fn webdav_options(settings: &Settings<'_>) -> Result<ClientOptions, ClientError> {
     let mut headers = HeaderMap::new();
     if let Some(user) = settings.any(&["username", "user", "access_key_id"]) {
         let password = settings.any(&["password", "secret_access_key"]).unwrap_or("");
@@ -252,10 +250,16 @@ fn webdav(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
         value.set_sensitive(true);
         headers.insert("authorization", value);
     }
-    let options = client_options().with_allow_http(plain_http(Some(url))).with_default_headers(headers);
+    Ok(client_options().with_allow_http(plain_http(Some(settings.url()?))).with_default_headers(headers))
+}
+
+fn webdav(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
+    if !url.starts_with("http://") && !url.starts_with("https://") {
+        return Err(ClientError::Usage(format!("bucket URL {url:?}: for webdav, write http(s)://host/path")));
+    }
     let bucket = HttpBuilder::new()
         .with_url(url)
-        .with_client_options(options)
+        .with_client_options(webdav_options(settings)?)
         .with_http_connector(settings.connector_to(Witness::of_collection(url)))
         .with_retry(no_retry())
         .build()

@@ -91,6 +91,23 @@ pub fn parse(xml: &[u8]) -> Result<Page, String> {
     }
 }
 
+/// Whether a reply is plain text, a web page or an error document. Crate object_store would take the last two for an
+/// empty listing.
+pub(super) fn is_error_page(xml: &[u8]) -> bool {
+    let xml = in_utf8(xml);
+    let mut reader = quick_xml::Reader::from_reader(&*xml);
+    loop {
+        match reader.read_event() {
+            Ok(Event::Start(root) | Event::Empty(root)) => {
+                let name = String::from_utf8_lossy(root.local_name().as_ref()).into_owned();
+                return !(name.starts_with("List") || name == "EnumerationResults" || name == "multistatus");
+            }
+            Ok(Event::Eof) | Err(_) => return true,
+            Ok(_) => {}
+        }
+    }
+}
+
 /// RFC 4918 allows UTF-16, which begins with a byte order mark.
 fn in_utf8(xml: &[u8]) -> Cow<'_, [u8]> {
     let (unit, rest): (fn([u8; 2]) -> u16, _) = match xml {

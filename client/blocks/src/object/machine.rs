@@ -84,7 +84,7 @@ fn redirection(storage: &pb::Storage) -> Option<(&'static str, String)> {
 
 /// Records the server that this machine uses for a URL without one, so that all clients use the same.
 pub fn record_endpoint(storage: &mut pb::Storage) {
-    let is_bare = ["s3://", "az://"].iter().any(|scheme| storage.url.starts_with(scheme));
+    let is_bare = ["s3://", "az://"].iter().any(|scheme| super::spelling::unmarked(&storage.url).starts_with(scheme));
     if is_bare && is_on(storage) && !storage.options.contains_key(ENDPOINT) {
         let server = redirection(storage).map_or_else(|| PROVIDER.to_owned(), |(_, url)| url);
         // Everybody sees options, so none may have a password.

@@ -14,7 +14,10 @@ mod answers;
 pub mod export;
 #[doc(hidden)]
 pub mod fault;
+#[doc(hidden)]
+pub mod folders;
 mod habits;
+mod http;
 mod kinds;
 mod line;
 mod listing;
@@ -41,7 +44,12 @@ mod rules;
 mod settings;
 pub mod source;
 #[doc(hidden)]
+pub mod spelling;
+mod tls;
+#[doc(hidden)]
 pub mod trial;
+#[doc(hidden)]
+pub mod tuning;
 mod uploads;
 mod verdict;
 mod verify;
@@ -58,8 +66,6 @@ pub use machine::{ENDPOINT, record_endpoint};
 #[doc(hidden)]
 pub use open::open_rotating;
 pub use open::{open, with_bucket_in_host};
-#[doc(hidden)]
-pub use place::misspelled_folder;
 #[doc(hidden)]
 pub use progress::moves;
 pub use prove::prove;
@@ -87,6 +93,12 @@ impl ObjectError {
     #[doc(hidden)]
     pub fn is_full(&self) -> bool {
         matches!(self, ObjectError::Refused(why) if verdict::says_full(why))
+    }
+
+    /// Whether a put was refused because of a limit for the size of a body.
+    #[doc(hidden)]
+    pub fn is_too_large(&self) -> bool {
+        matches!(self, ObjectError::Refused(why) if verdict::says_too_large(why))
     }
 
     /// Whether S3 or Azure has refused a read, because the object is in an archive.

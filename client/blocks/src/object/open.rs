@@ -14,6 +14,7 @@
 //!   - options: account or access_key_id, skip_signature
 //! - `webdav`: `http(s)://host/path`
 //!   - secrets: username, password (or access_key_id, secret_access_key)
+//!   - options: atomic_puts
 //! - `file`: `/directory` or `file:///directory`
 //!   - options: no_sync
 //!
@@ -26,7 +27,7 @@ use super::rates::Rates;
 use super::refusals::Refusals;
 use super::retry::{RetryPolicy, RetryStore};
 use super::rotation::Rotation;
-use super::settings::{BucketUrl, Settings, bucket_url};
+use super::settings::{ATOMIC_PUTS, BucketUrl, Settings, bucket_url};
 use super::verify::VerifyStore;
 use super::wire::Connector;
 use super::{LocalStore, ObjectStore, kinds};
@@ -70,7 +71,8 @@ pub(super) fn open_watched(
     rotation: Option<&Arc<Rotation>>,
     refusals: Refusals,
 ) -> Result<(Arc<dyn ObjectStore>, Arc<Habits>), ClientError> {
-    let (settings, requests_max) = settings_of(storage)?;
+    let (mut settings, requests_max) = settings_of(storage)?;
+    settings.connector.refusals = Arc::new(refusals);
     let backend: Arc<dyn ObjectStore> = match storage.kind.as_str() {
         "file" => Arc::new(LocalStore::new(directory(&storage.url)?.join(prefix), !settings.flag("no_sync")?)),
         _ => settings.remote(prefix, kinds::open(&settings)?),
@@ -85,11 +87,12 @@ pub(super) fn open_watched(
         false => backend,
     };
     let store = RetryStore::new(backend, settings.connector.policy, requests_max).with_rates(rates);
-    let habits = settings.connector.habits;
+    // Some WebDAV servers write into the file itself. There the slower of two puts would cut a stored object short.
+    let has_atomic_puts = storage.kind != "webdav" || settings.flag(ATOMIC_PUTS)?;
+    let Connector { habits, refusals, .. } = settings.connector;
     let store = match storage.kind.as_str() {
         "file" => store,
-        // Some WebDAV servers write into the file itself.
-        kind => store.of_server(habits.clone(), refusals, kind != "webdav"),
+        _ => store.of_server(habits.clone(), refusals, has_atomic_puts),
     };
     Ok((Arc::new(store), habits))
 }

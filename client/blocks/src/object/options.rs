@@ -33,6 +33,7 @@ const KNOWN: &[(&str, &str, &[Purpose])] = &[
     ("service_account_path user_project", "gs", ANY),
     ("account account_name", "azure", ANY),
     ("user username", "webdav", ANY),
+    ("atomic_puts", "webdav", VOLUME),
     ("no_sync", "file", WRITING),
 ];
 /// Holdfast sets these by itself.

@@ -3,7 +3,6 @@
 use crate::object::settings::bucket_url;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
-use object_store::path::Path;
 use percent_encoding::percent_decode_str;
 use std::path::{Component, PathBuf};
 use url::Url;
@@ -48,20 +47,6 @@ impl Place {
             false => is_inside && !other.names.is_empty(),
         }
     }
-}
-
-/// The folder that gets the objects of a volume, if it is not the one that the bucket's URL names. Signs such as spaces
-/// and umlauts are percent-encoded in the keys. That must stay so, or existing volumes would not find their objects.
-#[doc(hidden)]
-pub fn misspelled_folder(storage: &pb::Storage) -> Option<String> {
-    let scheme = match storage.kind.as_str() {
-        "azure" => "az",
-        kind @ ("s3" | "gs") => kind,
-        _ => return None,
-    };
-    let path = bucket_url(storage.url.trim(), scheme).ok()?.path;
-    let folder = Path::from(path.as_str()).to_string();
-    (folder != path).then_some(folder)
 }
 
 pub(super) fn decoded(path: &str) -> String {

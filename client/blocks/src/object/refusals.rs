@@ -26,6 +26,16 @@ impl Refusals {
         self.has_answered.store(true, Relaxed);
     }
 
+    /// A request has succeeded.
+    pub fn note_success(&self) {
+        self.has_answered.store(true, Relaxed);
+    }
+
+    /// Whether a refusal is final only if it is the store's own.
+    pub fn need_proof(&self) -> bool {
+        self.are_doubted && self.has_answered.load(Relaxed)
+    }
+
     /// The result of an attempt to put. A refusal that may pass becomes `Unavailable`.
     pub fn of_put(&self, result: Result<(), ObjectError>) -> Result<(), ObjectError> {
         if result.is_ok() {
@@ -43,12 +53,16 @@ impl Refusals {
     /// The same for any other request.
     pub fn of<T>(&self, result: Result<T, ObjectError>) -> Result<T, ObjectError> {
         if result.is_ok() {
-            self.has_answered.store(true, Relaxed);
+            self.note_success();
         }
-        let is_doubted = self.are_doubted && self.has_answered.load(Relaxed);
-        match result {
-            Err(ObjectError::Refused(why)) if is_doubted && verdict::refusal_may_pass(&why) => {
-                Err(ObjectError::Unavailable(why))
+        result.map_err(|error| self.of_error(error))
+    }
+
+    /// The same for a request that has failed.
+    pub fn of_error(&self, error: ObjectError) -> ObjectError {
+        match error {
+            ObjectError::Refused(why) if self.need_proof() && verdict::refusal_may_pass(&why) => {
+                ObjectError::Unavailable(why)
             }
             other => other,
         }

@@ -37,8 +37,8 @@ const ECHOES: [&str; 7] = [
     "CanonicalRequest",
     "CanonicalRequestBytes",
 ];
-const SELF_SIGNED: &str = ": the store's self-signed certificate is marked as an authority, which a server's must not \
-                           be; make it again with `openssl req -x509 -addext basicConstraints=critical,CA:FALSE`";
+const SELF_SIGNED: &str = ": the store's certificate is self-signed or marked as an authority, so this machine must \
+                           trust that very certificate: name its file in SSL_CERT_FILE";
 /// Parallel requests of one listing, if the store lists one directory at a time.
 const LEVELS_MAX: usize = 8;
 
@@ -96,12 +96,12 @@ impl Cleaner {
 }
 
 impl RemoteStore {
-    pub fn new(bucket: Arc<dyn object_store::ObjectStore>, prefix: &str, cleaner: Cleaner) -> Self {
+    pub fn new(bucket: Arc<dyn object_store::ObjectStore>, prefix: Path, cleaner: Cleaner) -> Self {
         RemoteStore {
             bucket,
             bulk: None,
             bulk_failures: AtomicUsize::new(0),
-            prefix: Path::from(prefix),
+            prefix,
             levels_below: None,
             storage_class: None,
             habits: Arc::default(),
@@ -140,20 +140,14 @@ impl RemoteStore {
 impl Cleaner {
     /// An error of the crate as one of ours.
     pub fn error(&self, key: &str, error: &object_store::Error) -> ObjectError {
-        let mut text = self.clean(&with_causes(error));
-        if text.contains("UnknownIssuer") {
-            text.push_str(": this machine does not know the authority of the store's certificate (SSL_CERT_FILE)");
-        }
-        if text.contains("CaUsedAsEndEntity") {
-            text.push_str(SELF_SIGNED);
-        }
+        let text = with_advice(self.clean(&with_causes(error)));
         match known(error) {
             Some(ObjectError::Busy { retry_after, .. }) => {
                 return ObjectError::Busy { reason: text, retry_after: *retry_after };
             }
             // These say all by themselves.
-            Some(ObjectError::Refused(why)) => return ObjectError::Refused(self.clean(why)),
-            Some(ObjectError::Unavailable(why)) => return ObjectError::Unavailable(self.clean(why)),
+            Some(ObjectError::Refused(why)) => return ObjectError::Refused(with_advice(self.clean(why))),
+            Some(ObjectError::Unavailable(why)) => return ObjectError::Unavailable(with_advice(self.clean(why))),
             _ => {}
         }
         match kind(error, &text) {
@@ -162,6 +156,17 @@ impl Cleaner {
             Kind::Unavailable => ObjectError::Unavailable(text),
         }
     }
+}
+
+/// Adds the remedy to a message about a certificate.
+fn with_advice(mut text: String) -> String {
+    if text.contains("UnknownIssuer") {
+        text.push_str(": this machine does not know the authority of the store's certificate (SSL_CERT_FILE)");
+    }
+    if text.contains("CaUsedAsEndEntity") {
+        text.push_str(SELF_SIGNED);
+    }
+    text
 }
 
 enum Kind {
@@ -176,7 +181,7 @@ fn kind(error: &object_store::Error, text: &str) -> Kind {
     use object_store::Error;
     let may_pass = verdict::error_may_pass(text);
     match error {
-        Error::NotFound { .. } if text.contains("NoSuchBucket") || text.contains("ContainerNotFound") => Kind::Refused,
+        Error::NotFound { .. } if verdict::says_no_bucket(text) => Kind::Refused,
         Error::NotFound { .. } => Kind::Missing,
         _ if may_pass == Some(false) => Kind::Refused,
         Error::AlreadyExists { .. } if may_pass == Some(true) => Kind::Unavailable,
@@ -411,7 +416,7 @@ mod tests {
 
     #[test]
     fn a_bucket_that_is_not_there_is_no_missing_object() {
-        let store = RemoteStore::new(Arc::new(object_store::memory::InMemory::new()), "p", Cleaner::default());
+        let store = RemoteStore::new(Arc::new(object_store::memory::InMemory::new()), "p".into(), Cleaner::default());
         let not_found =
             |why: &str| object_store::Error::NotFound { path: "p/k".into(), source: why.to_string().into() };
         let refused = store.error("k", &not_found("404 Not Found: <Code>NoSuchBucket</Code>"));

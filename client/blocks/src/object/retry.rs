@@ -151,7 +151,7 @@ pub struct RetryStore {
     inner: Arc<dyn ObjectStore>,
     requests: Requests,
     puts: Puts,
-    refusals: Refusals,
+    refusals: Arc<Refusals>,
     habits: Arc<Habits>,
     /// A put that is cut off leaves the object as it was, so two puts of a block may run at the same time.
     has_atomic_puts: bool,
@@ -163,7 +163,7 @@ impl RetryStore {
             inner,
             requests: Requests::new(policy, requests_max, Arc::default()),
             puts: Puts::default(),
-            refusals: Refusals::default(),
+            refusals: Arc::default(),
             habits: Arc::default(),
             has_atomic_puts: false,
         }
@@ -176,7 +176,7 @@ impl RetryStore {
     }
 
     /// For a store behind HTTP.
-    pub(super) fn of_server(self, habits: Arc<Habits>, refusals: Refusals, has_atomic_puts: bool) -> Self {
+    pub(super) fn of_server(self, habits: Arc<Habits>, refusals: Arc<Refusals>, has_atomic_puts: bool) -> Self {
         RetryStore { refusals, habits, has_atomic_puts, ..self }
     }
 

@@ -4,7 +4,7 @@
 
 use object_store::ClientOptions;
 use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
-use object_store::client::{HttpConnector, HttpRequest, HttpRequestBody, ReqwestConnector};
+use object_store::client::{HttpClient, HttpRequest, HttpRequestBody};
 use std::time::Duration;
 
 /// The settings only give warnings, so nothing waits longer for one.
@@ -48,7 +48,7 @@ impl RulesReader {
             let credential = self.credentials.get_credential().await.ok()?;
             AwsAuthorizer::new(&credential, "s3", &self.region).try_authorize(&mut request, None).ok()?;
             let options = ClientOptions::new().with_allow_http(url.scheme() == "http");
-            let client = ReqwestConnector::default().connect(&options).ok()?;
+            let client = HttpClient::new(super::http::builder(&options).ok()?.build().ok()?);
             client.execute(request).await.ok()?.into_body().bytes().await.ok()
         };
         let body = tokio::time::timeout(READ_MAX, read).await.ok()??;

@@ -4,17 +4,19 @@ use super::ObjectStore;
 use super::habits::BLOCKS_FOLDER;
 use super::remote::{Cleaner, RemoteStore};
 use super::rules::RulesReader;
+use super::spelling;
 use super::wire::Connector;
 use super::witness::Witness;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 use object_store::list::PaginatedListStore;
-use object_store::path::Path;
 use std::sync::Arc;
 use url::Url;
 
 /// Option: each machine has its own credentials, and the cluster keeps none.
 pub const MACHINE: &str = "machine_credentials";
+/// Option: a WebDAV server replaces a file only by a complete new one, so puts may be hedged.
+pub const ATOMIC_PUTS: &str = "atomic_puts";
 
 pub struct Settings<'a> {
     pub storage: &'a pb::Storage,
@@ -95,7 +97,7 @@ impl Settings<'_> {
     /// # Errors
     /// The URL has credentials, which would be shown with it.
     pub fn url(&self) -> Result<&str, ClientError> {
-        let url = self.storage.url.trim();
+        let url = spelling::unmarked(self.storage.url.trim());
         if url.contains('@')
             && Url::parse(url).ok().is_none_or(|url| !url.username().is_empty() || url.password().is_some())
         {
@@ -117,12 +119,12 @@ impl Settings<'_> {
 
     pub fn remote(&self, prefix: &str, opened: Opened) -> Arc<dyn ObjectStore> {
         self.connector.habits.expect_blocks();
-        let prefix = format!("{}/{prefix}", opened.path);
+        let prefix = spelling::key_prefix(&self.storage.url, &opened.path, prefix);
         if let Some(reader) = opened.rules {
-            let blocks = Path::from(format!("{prefix}/{BLOCKS_FOLDER}"));
+            let blocks = prefix.clone().join(BLOCKS_FOLDER);
             self.connector.habits.read_settings_with(reader, format!("{blocks}/"));
         }
-        let store = RemoteStore::new(opened.bucket, &prefix, self.cleaner()).with_bulk(opened.bulk);
+        let store = RemoteStore::new(opened.bucket, prefix, self.cleaner()).with_bulk(opened.bulk);
         let store = store.with_habits(self.connector.habits.clone()).with_storage_class(self.get("storage_class"));
         Arc::new(match &opened.listed_below {
             Some(directory) => store.listed_by_level(directory),
@@ -142,7 +144,7 @@ pub fn bucket_url(text: &str, scheme: &str) -> Result<BucketUrl, ClientError> {
             "bucket URL {text:?}: {why}; write {scheme}://bucket or http(s)://endpoint/bucket, with a path if you like"
         ))
     };
-    let url = Url::parse(text).map_err(|error| wrong(&error.to_string()))?;
+    let url = Url::parse(spelling::unmarked(text)).map_err(|error| wrong(&error.to_string()))?;
     let host = url.host_str().ok_or_else(|| wrong("no host"))?;
     let segments: Vec<&str> = url.path().split('/').filter(|part| !part.is_empty()).collect();
     if url.scheme() == scheme {

@@ -43,10 +43,33 @@ const FULL: [&str; 10] = [
 ];
 pub const STORE_IS_FULL: &str = "the store is full";
 pub const REDIRECTS: &str = "the store redirects";
+pub const NO_LISTING: &str = "the reply is an error page, and no listing";
+pub const TOO_LARGE: &str = "the store, or a proxy in front of it, takes no bodies of";
 /// What crate object_store puts before the status and the body of a reply.
 const BEFORE_REPLY: &str = "non-2xx status code: ";
 /// Codes that a store may give while it starts, before it has loaded its buckets and keys.
-const STARTING: [&str; 3] = ["NoSuchBucket", "ContainerNotFound", "InvalidAccessKeyId"];
+const NO_BUCKET: [&str; 2] = ["NoSuchBucket", "ContainerNotFound"];
+const NO_KEY: &str = "InvalidAccessKeyId";
+
+pub fn says_no_bucket(text: &str) -> bool {
+    NO_BUCKET.iter().any(|code| text.contains(code))
+}
+
+pub fn says_too_large(text: &str) -> bool {
+    text.contains(TOO_LARGE) || text.contains("EntityTooLarge")
+}
+
+/// Whether an error of crate object_store says that a body does not match its checksum.
+pub fn says_damaged(text: &str) -> bool {
+    let Some((_, reply)) = text.split_once(BEFORE_REPLY) else { return false };
+    reply.starts_with("400") && (reply.contains("Digest") || reply.contains("Mismatch"))
+}
+
+/// Whether a proxy may refuse with this status while its store is away. The others are retried anyway, or are about the
+/// request itself: its password, its condition, its size or its range.
+pub fn may_be_of_proxy(status: u16) -> bool {
+    !may_pass(status, "") && !matches!(status, 304 | 401 | 412..=414 | 416 | 507)
+}
 
 pub fn says_full(text: &str) -> bool {
     let text = text.to_ascii_lowercase();
@@ -62,16 +85,16 @@ pub fn has_code(body: &str) -> bool {
 /// answer about this object.
 pub fn refusal_may_pass(text: &str) -> bool {
     let Some((_, reply)) = text.split_once(BEFORE_REPLY) else {
-        return text.contains(REDIRECTS) || LASTING.iter().any(|cause| text.contains(cause));
+        return LASTING.iter().chain(&[REDIRECTS, NO_LISTING]).any(|cause| text.contains(cause));
     };
     // WebDAV has no codes: wrong credentials, an unmet condition, a range behind the end.
     let is_specific = ["401", "412", "416"].iter().any(|status| reply.starts_with(status));
-    STARTING.iter().any(|code| reply.contains(code)) || !(has_code(reply) || is_specific)
+    says_no_bucket(reply) || reply.contains(NO_KEY) || !(has_code(reply) || is_specific)
 }
 
 /// The same for a put. To give up loses data, so only a full store and a body that is too large are final.
 pub fn put_may_pass(text: &str) -> bool {
-    let is_final = says_full(text) || text.contains("EntityTooLarge");
+    let is_final = says_full(text) || says_too_large(text);
     !is_final && (text.contains(BEFORE_REPLY) || refusal_may_pass(text))
 }
 

@@ -4,14 +4,14 @@
 //! - Replies are read before the crate drops their headers: Retry-After, with which a busy store asks for a pause, the
 //!   checksum in the reply to a put, which says what the store received, and `habits`. `answers` tidies them.
 
-use super::addresses::Resolver;
 use super::answers::{self, Read};
 use super::habits::Habits;
 use super::pool::Pool;
 use super::progress::{self, Progress};
+use super::refusals::Refusals;
 use super::retry::RetryPolicy;
 use super::witness::{self, Witness};
-use super::{ObjectError, uploads, verdict};
+use super::{ObjectError, http, listing, uploads, verdict};
 use crate::codec::base64;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
@@ -20,9 +20,8 @@ use futures::TryStreamExt;
 use holdfast_common::error::with_causes;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
-    ReqwestConnector,
 };
-use object_store::{ClientConfigKey, ClientOptions, HeaderMap, HeaderValue};
+use object_store::{ClientOptions, HeaderMap, HeaderValue};
 use reqwest::StatusCode;
 use std::convert::Infallible;
 use std::future::Future;
@@ -30,9 +29,6 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
-const USER_AGENT: &str = concat!("holdfast/", env!("CARGO_PKG_VERSION"));
-/// Maximum time to connect.
-pub const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// A page of a listing gets as much time as this many bytes, because the server may have to collect it.
 const PAGE_BYTES: u64 = 8 << 20;
 const REDIRECTS_MAX: usize = 5;
@@ -68,42 +64,31 @@ pub struct Connector {
     pub habits: Arc<Habits>,
     /// None: each 404 is the store's own.
     pub witness: Option<Witness>,
+    pub refusals: Arc<Refusals>,
+    /// Changes each body after it was signed, to find out whether the store notices.
+    pub damages_puts: bool,
 }
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let unusable = |why: String| object_store::Error::Generic { store: "HTTP", source: why.into() };
-        let (given, policy) = (options.clone(), self.policy);
-        let inner = Pool::new(move |idle_max, resolver| {
-            let options = given.clone().with_pool_max_idle_per_host(idle_max).with_dns_resolver(resolver);
-            ReqwestConnector::default().connect(&options).map_err(|error| with_causes(&error))
+        let inner = http::pool(options.clone(), |client| client).map_err(unusable)?;
+        // Ends a connection whose other side takes no bytes for so long, however slow it was before.
+        let stall_max = self.policy.attempt_max.min(self.policy.deadline);
+        // `put` follows redirects, and decides who gets the password. After a 303, the client would send a GET, and
+        // take its success for that of the put.
+        let puts = http::pool(options.clone().with_default_headers(HeaderMap::new()), move |client| {
+            client.tcp_user_timeout(stall_max).redirect(reqwest::redirect::Policy::none())
         });
-        let given = options.clone();
-        let puts = Pool::new(move |idle_max, resolver| client_for_puts(&given, policy, idle_max, resolver));
-        let (inner, puts) = (inner.map_err(unusable)?, puts.map_err(unusable)?);
+        let puts = puts.map_err(unusable)?;
         let headers = options.get_default_headers().cloned().unwrap_or_default();
         Ok(HttpClient::new(Wire { inner, puts, headers, unpacks: AtomicBool::new(false), own: self.clone() }))
     }
 }
 
-fn client_for_puts(
-    options: &ClientOptions,
-    policy: RetryPolicy,
-    idle_max: usize,
-    resolver: Arc<Resolver>,
-) -> Result<reqwest::Client, String> {
-    let may_be_plain = options.get_config_value(&ClientConfigKey::AllowHttp).is_some_and(|value| value == "true");
-    let puts = reqwest::Client::builder().user_agent(USER_AGENT).http1_only().dns_resolver(resolver);
-    // Ends a connection whose other side takes no bytes for so long, however slow it was before.
-    let puts = puts.tcp_user_timeout(policy.attempt_max.min(policy.deadline));
-    let puts = puts.connect_timeout(CONNECT_MAX).pool_max_idle_per_host(idle_max).https_only(!may_be_plain);
-    // After a 303, the client would send a GET, and take its success for that of the put.
-    puts.redirect(reqwest::redirect::Policy::none()).build().map_err(|error| with_causes(&error))
-}
-
 #[derive(Debug)]
 struct Wire {
-    inner: Pool<HttpClient>,
+    inner: Pool<reqwest::Client>,
     puts: Pool<reqwest::Client>,
     /// Of each put: the password of WebDAV.
     headers: HeaderMap,
@@ -116,8 +101,8 @@ impl HttpService for Wire {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         // Without this header, a server may choose any compression.
         request.headers_mut().insert("accept-encoding", HeaderValue::from_static("identity"));
-        let (method, query) = (request.method().as_str(), request.uri().query().unwrap_or_default());
-        if method == "PROPFIND" || query.contains("list-type=2") || query.contains("comp=list") {
+        let query = request.uri().query().unwrap_or_default();
+        if is_listing(&request) {
             return self.page(request).await.map_err(known);
         }
         if query.contains("partNumber=") || query.contains("blockid=") {
@@ -131,25 +116,49 @@ impl HttpService for Wire {
 }
 
 impl Wire {
+    fn client(&self) -> HttpClient {
+        HttpClient::new(self.inner.client())
+    }
+
+    /// None: the request goes to a service for credentials, or to a cloud, which marks each reply.
+    fn witness(&self, request: &HttpRequest) -> Option<&Witness> {
+        self.own.witness.as_ref().filter(|witness| witness.covers(request))
+    }
+
+    /// Whether a refusal of this request is retried unless it is the store's own. For the objects of a volume,
+    /// `RetryStore` decides that, after `rotation` has tried new credentials.
+    fn doubts(&self, request: &HttpRequest) -> bool {
+        let is_decided_here = is_listing(request) || !self.own.habits.has_blocks();
+        is_decided_here && self.own.refusals.need_proof() && self.witness(request).is_some()
+    }
+
     async fn once(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        match self.exchange(&request).await {
+            Err(error) if self.doubts(&request) => Err(known(self.own.refusals.of_error(cause_of(&error)))),
+            answer => answer,
+        }
+    }
+
+    async fn exchange(&self, request: &HttpRequest) -> Result<HttpResponse, HttpError> {
         let (method, query) = (request.method().clone(), request.uri().query().unwrap_or_default().to_owned());
         let len = request.body().content_length();
         let sent = match method.as_str() == "PUT" && len > 0 {
-            true => Some(parts_of(&request).await?),
+            true if self.own.damages_puts => Some(vec![vec![0; len].into()]),
+            true => Some(parts_of(request).await?),
             false => None,
         };
-        let response = self.send(&request, sent.as_deref()).await?;
-        let (mut response, is_doubtful) = self.check_absence(&request, response).await.map_err(known)?;
+        let response = self.send(request, sent.as_deref()).await?;
+        let (mut response, is_doubtful) = self.check_origin(request, response).await.map_err(known)?;
         // Apache refuses the loser of a race for the same collection. The second attempt finds that it exists.
         let has_lost_race = method.as_str() == "MKCOL" && response.status() == StatusCode::FORBIDDEN;
         if has_lost_race || (is_doubtful && sent.is_none()) {
-            response = self.send(&request, None).await?;
+            response = self.send(request, None).await?;
         }
         if matches!(method.as_str(), "PUT" | "MKCOL") && !response.status().is_success() {
             response = not_full(response).await.map_err(known)?;
         }
         let response = not_busy(response).await.inspect_err(|_| self.own.habits.notice_busy()).map_err(known)?;
-        let mut response = not_astray(&request, response).await.map_err(known)?;
+        let mut response = not_astray(request, response).await.map_err(known)?;
         if method.as_str() == "MKCOL" && response.status() == StatusCode::METHOD_NOT_ALLOWED {
             // Another request has just made the collection.
             *response.status_mut() = StatusCode::CREATED;
@@ -159,6 +168,9 @@ impl Wire {
         }
         if !response.status().is_success() {
             return Ok(response);
+        }
+        if !self.own.refusals.need_proof() && self.witness(request).is_some() {
+            self.own.refusals.note_success();
         }
         let headers = response.headers().clone();
         self.own.habits.notice(method.as_str(), &headers);
@@ -181,7 +193,7 @@ impl Wire {
         let mut response = match body {
             Some(body) => self.put(request, body).await?,
             None if matches!(request.method().as_str(), "GET" | "HEAD") => {
-                let (client, habits) = (self.inner.client(), &*self.own.habits);
+                let (client, habits) = (self.client(), &*self.own.habits);
                 Box::pin(Read { client, request, habits, unpacks: &self.unpacks }.answer()).await?
             }
             None => return self.send_plain(request).await,
@@ -191,35 +203,42 @@ impl Wire {
     }
 
     async fn send_plain(&self, request: &HttpRequest) -> Result<HttpResponse, HttpError> {
-        let mut response = self.inner.client().execute(request.clone()).await?;
+        let mut response = self.client().execute(request.clone()).await?;
         answers::tidy(&mut response);
         Ok(response)
     }
 
-    /// Fails if the reply is a 404 because the store is away. True: it is a 404 without a mark, and the store is
-    /// there. The store may have come back just now, so only a second 404 counts.
-    async fn check_absence(
+    /// Fails if the reply is a refusal because the store is away. True: it is a refusal without a mark, and the store
+    /// is there. The store may have come back just now, so only a second refusal counts.
+    async fn check_origin(
         &self,
         request: &HttpRequest,
         response: HttpResponse,
     ) -> Result<(HttpResponse, bool), ObjectError> {
-        let is_absent = response.status() == StatusCode::NOT_FOUND;
-        let Some(witness) = self.own.witness.as_ref().filter(|witness| is_absent && witness.covers(request)) else {
+        let status = response.status();
+        let is_doubted = verdict::may_be_of_proxy(status.as_u16()) && self.doubts(request);
+        let needs_witness = is_doubted || status == StatusCode::NOT_FOUND;
+        let Some(witness) = needs_witness.then(|| self.witness(request)).flatten() else {
             return Ok((response, false));
         };
-        let (response, is_marked) = witness::is_marked(request.method(), response).await?;
+        let (head, body) = response.into_parts();
+        let body = body.bytes().await.map_err(|error| ObjectError::Unavailable(with_causes(&error)))?;
+        let text = String::from_utf8_lossy(&body);
+        let is_marked = witness::is_marked(request.method(), &head.headers, &text);
+        let is_away = if is_marked { verdict::says_no_bucket(&text) } else { !witness.may_be_unmarked(status) };
+        let response = HttpResponse::from_parts(head, body.into());
+        if is_doubted && is_away {
+            return Err(ObjectError::Unavailable(format!("the server answers {status}{}", says(response).await)));
+        }
         if !is_marked {
-            witness.check_presence(&self.inner.client(), self.own.habits.has_blocks()).await?;
+            witness.check_presence(&self.client(), status, self.own.habits.has_blocks()).await?;
         }
         Ok((response, !is_marked))
     }
 
     async fn part(&self, request: HttpRequest) -> Result<HttpResponse, ObjectError> {
         let (place, len) = (request.uri().path().to_owned(), request.body().content_length() as u64);
-        let failed = |error: HttpError| {
-            let cause = std::error::Error::source(&error).and_then(|cause| cause.downcast_ref().cloned());
-            cause.unwrap_or_else(|| verdict::failure(with_causes(&error)))
-        };
+        let failed = |error: HttpError| cause_of(&error);
         let once = || async { uploads::not_passing(self.once(request.clone()).await.map_err(failed)?).await };
         self.own.policy.persist(None, ("put", &place), len, once).await
     }
@@ -253,14 +272,15 @@ impl Wire {
 
     async fn page(&self, request: HttpRequest) -> Result<HttpResponse, ObjectError> {
         let place = request.uri().path().to_owned();
-        let once = || self.page_once(request.clone());
+        let once =
+            || async { self.page_once(request.clone()).await.map_err(|error| self.own.refusals.of_error(error)) };
         self.own.policy.persist(None, ("list", &place), PAGE_BYTES, once).await
     }
 
     async fn page_once(&self, request: HttpRequest) -> Result<HttpResponse, ObjectError> {
         let failed = |error: HttpError| verdict::failure(with_causes(&error));
         let send = || async { self.send_plain(&request).await.map_err(failed) };
-        let (mut response, is_doubtful) = self.check_absence(&request, send().await?).await?;
+        let (mut response, is_doubtful) = self.check_origin(&request, send().await?).await?;
         if is_doubtful {
             response = send().await?;
         }
@@ -274,6 +294,10 @@ impl Wire {
             page.extend_from_slice(&piece);
         }
         if status.is_success() {
+            if listing::is_error_page(&page) {
+                return Err(ObjectError::Refused(format!("check the bucket's URL: {}", verdict::NO_LISTING)));
+            }
+            self.own.refusals.note_success();
             // Outside of `raw_page`, nobody takes it.
             let _ = PAGE.try_with(|taker| taker.set(page.split().freeze()));
         }
@@ -291,11 +315,20 @@ fn known(error: ObjectError) -> HttpError {
     HttpError::new(HttpErrorKind::Unknown, error)
 }
 
+/// The reverse of `known`. Any other error has happened on the way.
+fn cause_of(error: &HttpError) -> ObjectError {
+    let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref().cloned());
+    cause.unwrap_or_else(|| verdict::failure(with_causes(error)))
+}
+
+fn is_listing(request: &HttpRequest) -> bool {
+    let query = request.uri().query().unwrap_or_default();
+    request.method() == "PROPFIND" || query.contains("list-type=2") || query.contains("comp=list")
+}
+
 fn too_large(len: usize) -> ObjectError {
-    ObjectError::Refused(format!(
-        "the store, or a proxy in front of it, takes no bodies of {len} bytes (413): raise its limit \
-         (client_max_body_size of nginx) to 32 MiB"
-    ))
+    let advice = "raise its limit (client_max_body_size of nginx) to 32 MiB, or choose a smaller block size";
+    ObjectError::Refused(format!("{} {len} bytes (413): {advice}", verdict::TOO_LARGE))
 }
 
 /// Err: the reply to a put says that a disk or a quota is full. Stores say that with 400, 403, 413, 500 and 507.

@@ -1,7 +1,8 @@
-//! Tells a 404 of the store from that of a proxy whose store is away. Only the first means that an object is missing.
+//! Tells a refusal of the store from that of a proxy whose store is away. Only the first is final, and only the store's
+//! 404 means that an object is missing.
 //!
-//! S3, Google and Azure mark their replies. For a 404 without such a mark, the bucket itself is requested: a proxy
-//! without a route answers 404 to that request too, and a store does not.
+//! S3, Google and Azure mark their replies. Without such a mark, the bucket itself is requested: a proxy without a
+//! route refuses that request in the same way, and a store does not.
 
 use super::ObjectError;
 use super::verdict::{self, has_code};
@@ -13,10 +14,9 @@ use url::Url;
 
 /// Headers that stores put into each reply.
 const STORE_HEADERS: [&str; 3] = ["x-amz-request-id", "x-ms-request-id", "x-guploader-uploadid"];
-const STORE_IS_AWAY: &str = "the server answers 404 Not Found, also for the bucket itself: the store is away behind a \
-                             proxy, or the bucket URL is wrong";
+const STORE_IS_AWAY: &str = "the store is away behind a proxy, or the bucket URL is wrong";
 
-/// The bucket to request after a 404 without a mark.
+/// The bucket to request after a refusal without a mark.
 #[derive(Clone, Debug)]
 pub struct Witness {
     /// Ends with a slash.
@@ -41,15 +41,27 @@ impl Witness {
         Url::parse(&request.uri().to_string()).is_ok_and(|url| url.origin() == self.url.origin())
     }
 
+    /// Whether a reply with this status and no mark can be the store's own.
+    pub fn may_be_unmarked(&self, status: StatusCode) -> bool {
+        self.is_webdav || status == StatusCode::NOT_FOUND
+    }
+
+    /// `refusal`: the status that another request has got.
     /// `must_exist`: the collection is that of a volume. That of an export may not have been made yet, so a collection
     /// above it counts too.
     ///
     /// # Errors
     /// `Unavailable`: the store does not answer.
-    pub async fn check_presence(&self, client: &HttpClient, must_exist: bool) -> Result<(), ObjectError> {
+    pub async fn check_presence(
+        &self,
+        client: &HttpClient,
+        refusal: StatusCode,
+        must_exist: bool,
+    ) -> Result<(), ObjectError> {
         let reply = self.request(client, &self.url).await?;
         let status = reply.status().as_u16();
-        let is_absent = matches!(status, 404 | 410) || (!reply.status().is_success() && verdict::may_pass(status, ""));
+        let has_failed = !reply.status().is_success() && verdict::may_pass(status, "");
+        let is_absent = has_failed || matches!(status, 404 | 410) || reply.status() == refusal;
         if !is_absent || (status == 404 && has_store_header(reply.headers())) {
             return Ok(());
         }
@@ -61,7 +73,8 @@ impl Witness {
                 return Ok(());
             }
         }
-        Err(ObjectError::Unavailable(STORE_IS_AWAY.to_owned()))
+        let why = format!("the server answers {refusal}, and does not serve the bucket itself: {STORE_IS_AWAY}");
+        Err(ObjectError::Unavailable(why))
     }
 
     /// A request to a bucket has no signature, because a refusal is proof enough.
@@ -87,13 +100,10 @@ fn has_store_header(headers: &HeaderMap) -> bool {
     STORE_HEADERS.iter().any(|name| headers.contains_key(*name))
 }
 
-/// Returns the reply, and whether it has a mark of a store.
-pub async fn is_marked(method: &Method, response: HttpResponse) -> Result<(HttpResponse, bool), ObjectError> {
-    let (head, body) = response.into_parts();
-    let body = body.bytes().await.map_err(broken)?;
+/// Whether a refusal has a mark of a store.
+pub fn is_marked(method: &Method, headers: &HeaderMap, body: &str) -> bool {
     // The reply to HEAD has only the type of the error document.
-    let is_xml = head.headers.get("content-type").is_some_and(|kind| kind.as_bytes() == b"application/xml");
-    let has_document = if method == Method::HEAD { is_xml } else { has_code(&String::from_utf8_lossy(&body)) };
-    let is_marked = has_document || has_store_header(&head.headers);
-    Ok((HttpResponse::from_parts(head, body.into()), is_marked))
+    let is_xml = headers.get("content-type").is_some_and(|kind| kind.as_bytes() == b"application/xml");
+    let has_document = if method == Method::HEAD { is_xml } else { has_code(body) };
+    has_document || has_store_header(headers)
 }

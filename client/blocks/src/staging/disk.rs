@@ -27,9 +27,12 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fmt, io};
 use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-/// A disk that needs longer for one block is left out, at least until that write has ended.
+/// Timeout of an operation on a disk, if the mount can do without it: a removal, or a write while the store works.
+const LATE: Duration = Duration::from_secs(3);
+/// Timeout of the others: the read of a block's only copy, or a write while the store fails too.
 const PATIENCE: Duration = Duration::from_secs(20);
 /// Pause after an upload has failed.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -94,7 +97,7 @@ impl DiskStage {
             has_looked
         });
         // A disk that hangs must not keep the volume from being mounted.
-        let _ = tokio::time::timeout(PATIENCE, futures::future::join_all(looks)).await;
+        let _ = timeout(PATIENCE, futures::future::join_all(looks)).await;
         if_given_up.disarm();
         stage
     }
@@ -132,7 +135,7 @@ impl DiskStage {
         backlog.size().0 == 0 && !backlog.has_lost(None)
     }
 
-    /// Makes a block durable on a disk. False: no disk has taken it, so upload it.
+    /// Makes a block durable on a disk, or in the store if the disk is late. False: neither has it, so upload it.
     pub async fn take(self: &Arc<Self>, block: Staged, body: Body) -> bool {
         let first = block.name.slice_id as usize + block.name.index as usize;
         let mut disks = (0..self.disks.len()).map(|step| (first + step) % self.disks.len());
@@ -140,28 +143,56 @@ impl DiskStage {
         if !self.backlog.lock().reserve(block.name, self.config.bytes_max) {
             return false;
         }
-        let this = self.clone();
-        let operation = self.disks[disk].health.begin();
-        let running = operation.clone();
-        // A write that ends too late is uploaded a second time, with the same bytes.
-        let write = aside(move || {
-            let _running = running;
-            let written = this.disks[disk].write(block, &cipher::for_disk(&this.config.cipher, block.name, body));
-            this.change(|backlog| {
-                backlog.release(block.name);
-                written.map(|()| backlog.push(Waiting { block, disk, written: since_1970(SystemTime::now()) }))
-            })
-        });
-        let error = match tokio::time::timeout(PATIENCE, write).await {
-            Ok(Ok(Ok(()))) => return true,
-            Ok(Ok(Err(error))) => error,
-            Ok(Err(_)) | Err(_) => {
-                operation.give_up();
-                io::ErrorKind::TimedOut.into()
+        let deadline = Instant::now() + PATIENCE;
+        let (operation, waiter) = self.disks[disk].health.begin();
+        // Locked during the upload, so that a write that ends meanwhile starts no second one.
+        let is_uploaded = Arc::new(tokio::sync::Mutex::new(false));
+        let mut write = tokio::task::spawn_blocking({
+            let this = self.clone();
+            let body = body.clone();
+            let is_uploaded = is_uploaded.clone();
+            move || {
+                let written = this.disks[disk].write(block, &cipher::for_disk(&this.config.cipher, block.name, body));
+                drop(operation);
+                let is_uploaded = *is_uploaded.blocking_lock();
+                this.end_write(block, disk, written, is_uploaded)
             }
-        };
-        self.disks[disk].rest(&error);
+        });
+        if let Ok(is_staged) = timeout(LATE, &mut write).await {
+            return is_staged.unwrap_or(false);
+        }
+        let mut upload = is_uploaded.lock().await;
+        *upload = self.bucket.put(block.name, body).await.is_ok();
+        if *upload {
+            waiter.give_up();
+            self.disks[disk].warn(&"a write is late, so its block went to the store");
+            return true;
+        }
+        drop(upload);
+        if let Ok(is_staged) = timeout_at(deadline.max(Instant::now() + LATE), write).await {
+            return is_staged.unwrap_or(false);
+        }
+        // If the write still ends, its block is uploaded a second time, with the same bytes.
+        waiter.give_up();
+        self.disks[disk].warn(&"a write does not end");
         false
+    }
+
+    /// Runs on the thread of the write. Returns whether the block now waits for its upload.
+    fn end_write(&self, block: Staged, disk: usize, written: io::Result<()>, is_uploaded: bool) -> bool {
+        let is_staged = written.is_ok() && !is_uploaded;
+        self.change(|backlog| {
+            backlog.release(block.name);
+            if is_staged {
+                backlog.push(Waiting { block, disk, written: since_1970(SystemTime::now()) });
+            }
+        });
+        match written {
+            Err(error) => self.disks[disk].rest(&error),
+            Ok(()) if is_uploaded => drop(self.disks[disk].path(block).and_then(std::fs::remove_file)),
+            Ok(()) => {}
+        }
+        is_staged
     }
 
     /// Waits until the store has all blocks that were taken before this call.
@@ -266,7 +297,7 @@ impl DiskStage {
             Ok(None) => self.lose(waiting.block).await?,
             Err(error) => {
                 tracing::error!(key = name.key(), %error, "a staged block cannot be read; it stays on the disk");
-                self.change(|backlog| backlog.set_aside(waiting));
+                self.change(|backlog| backlog.set_aside(waiting, error.kind() != io::ErrorKind::TimedOut));
                 return Ok(());
             }
         }
@@ -293,7 +324,7 @@ impl DiskStage {
     }
 
     /// Only a disk that has lost nothing yet gets further attempts. Each fsync waits for them.
-    async fn read_patiently(&self, waiting: Waiting) -> Result<Option<(Bytes, Bytes)>, ObjectError> {
+    async fn read_patiently(&self, waiting: Waiting) -> io::Result<Option<(Bytes, Bytes)>> {
         for _ in 1..READS_MAX {
             let read = self.read(waiting).await;
             if read.is_ok() || self.backlog.lock().has_lost(None) {
@@ -305,17 +336,36 @@ impl DiskStage {
     }
 
     /// An object as the disk has it, and decrypted. None: it is damaged or gone.
-    async fn read(&self, Waiting { block, disk, .. }: Waiting) -> Result<Option<(Bytes, Bytes)>, ObjectError> {
+    async fn read(&self, Waiting { block, disk, .. }: Waiting) -> io::Result<Option<(Bytes, Bytes)>> {
+        let health = &self.disks[disk].read_health;
+        if health.hangs() {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
         let (path, cipher) = (self.disks[disk].path(block), self.config.cipher.clone());
         let both = move |bytes: Bytes| (bytes.clone(), cipher::for_disk(&cipher, block.name, bytes.into()).bytes);
-        let read = aside(move || directory::read(&path?, block.name).map(|found| found.map(both))).await?;
-        read.map_err(|error| ObjectError::Unavailable(format!("the disk of the stage fails: {error}")))
+        let (operation, waiter) = health.begin();
+        let read = tokio::task::spawn_blocking(move || {
+            let _operation = operation;
+            directory::read(&path?, block.name).map(|found| found.map(both))
+        });
+        timeout(PATIENCE, read).await.inspect_err(|_| waiter.give_up())??
     }
 
+    /// Removes the file of a block. On a disk that hangs, that goes on in the background.
     async fn discard(&self, Waiting { block, disk, .. }: Waiting) {
-        let path = self.disks[disk].path(block);
-        // A file that stays is uploaded once more by a later mount.
-        let _ = aside(move || std::fs::remove_file(path?)).await;
+        let disk = &self.disks[disk];
+        let path = disk.path(block);
+        let removals = disk.removals.clone();
+        let (operation, waiter) = disk.health.begin();
+        let removal = tokio::spawn(async move {
+            let _operation = operation;
+            let _place = removals.acquire().await;
+            // A file that stays is uploaded once more by a later mount.
+            let _ = aside(move || std::fs::remove_file(path?)).await;
+        });
+        if !disk.health.hangs() && timeout(LATE, removal).await.is_err() {
+            waiter.give_up();
+        }
     }
 
     /// A block that waits here, with its checksums. None: ask the store.

@@ -103,7 +103,8 @@ impl CacheDir {
     pub async fn read(self: &Arc<Self>, name: BlockName, wanted: Wanted) -> Option<Hit> {
         let layout = Layout::of(name).filter(|_| !self.rests())?;
         let (this, hits) = (self.clone(), self.hits.load(Relaxed));
-        let operation = self.health.begin();
+        let (operation, waiter) = self.health.begin();
+        // A read that never gets a place is overdue too, so this task keeps the operation as well.
         let running = operation.clone();
         let read = async {
             let place = self.places.clone().acquire_owned().await.ok()?;
@@ -122,7 +123,7 @@ impl CacheDir {
                 metrics::counter!(DISK_LATE).increment(1);
                 // A disk that is only busy shares the reads with the store.
                 if self.hits.load(Relaxed) == hits {
-                    operation.give_up();
+                    waiter.give_up();
                     self.warn("it does not answer");
                 }
             }

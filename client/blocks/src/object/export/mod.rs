@@ -14,6 +14,7 @@ use super::open::settings_of;
 use super::source::server::Server;
 use super::source::{Entry, Listing};
 use super::{ObjectError, kinds, place};
+use crate::object::refusals::Refusals;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -134,12 +135,22 @@ pub fn open(storage: &pb::Storage, volume: &[u8], buffers: Buffers) -> Result<Ar
 /// The same for the volume that has this seal.
 #[doc(hidden)]
 pub fn open_sealed(storage: &pb::Storage, seal: Seal, buffers: Buffers) -> Result<Arc<dyn Target>, ClientError> {
+    open_with(storage, seal, buffers, Refusals::doubted())
+}
+
+pub(super) fn open_with(
+    storage: &pb::Storage,
+    seal: Seal,
+    buffers: Buffers,
+    refusals: Refusals,
+) -> Result<Arc<dyn Target>, ClientError> {
     let mut storage = storage.clone();
     if storage.kind == "webdav" {
         // Its client would keep an empty name at the end of the URL.
         storage.url = storage.url.trim().trim_end_matches('/').to_owned();
     }
-    let (settings, _) = settings_of(&storage)?;
+    let (mut settings, _) = settings_of(&storage)?;
+    settings.connector.refusals = Arc::new(refusals);
     if storage.kind == "file" {
         let top = place::directory(&storage.url)?;
         return Ok(Arc::new(directory::Directory::new(top, !settings.flag("no_sync")?, seal)));

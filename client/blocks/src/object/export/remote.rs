@@ -63,6 +63,7 @@ fn failure(cleaner: &Cleaner, error: &object_store::Error) -> ObjectError {
     match (causes.find_map(|cause| cause.downcast_ref::<ObjectError>()), error) {
         (Some(&ObjectError::Busy { retry_after, .. }), _) => ObjectError::Busy { reason: text, retry_after },
         (Some(ObjectError::Refused(_)), _) => ObjectError::Refused(text),
+        (Some(ObjectError::Unavailable(_)), _) => ObjectError::Unavailable(text),
         _ if may_pass == Some(true) => ObjectError::Unavailable(text),
         (_, object_store::Error::Generic { .. }) if may_pass.is_none() => ObjectError::Unavailable(text),
         _ => ObjectError::Refused(text),

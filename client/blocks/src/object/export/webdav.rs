@@ -8,18 +8,20 @@ use super::{
 };
 use crate::object::pool::Pool;
 use crate::object::progress::Progress;
+use crate::object::refusals::Refusals;
 use crate::object::remote::Cleaner;
 use crate::object::retry::RetryPolicy;
 use crate::object::settings::Settings;
 use crate::object::source::Listing;
 use crate::object::source::server::Server;
-use crate::object::wire::CONNECT_MAX;
-use crate::object::{ObjectError, listing, verdict};
+use crate::object::witness::Witness;
+use crate::object::{ObjectError, http, kinds, listing, verdict};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_common::error::{ClientError, with_causes};
 use holdfast_common::lru::Lru;
+use object_store::client::HttpClient;
 use parking_lot::Mutex;
 use reqwest::header::{ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, ETAG, LAST_MODIFIED, RANGE};
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
@@ -43,7 +45,8 @@ pub struct Webdav {
     lister: Server,
     /// Without a slash at its end.
     url: Url,
-    user: Option<(String, String)>,
+    witness: Option<Witness>,
+    refusals: Arc<Refusals>,
     policy: RetryPolicy,
     cleaner: Cleaner,
     seal: Seal,
@@ -56,17 +59,13 @@ impl Webdav {
     pub fn new(settings: &Settings<'_>, lister: Server, seal: Seal) -> Result<Webdav, ClientError> {
         let unusable = |error: &dyn std::error::Error| ClientError::Usage(format!("storage webdav: {error}"));
         let url = settings.url()?;
-        let password = settings.any(&["password", "secret_access_key"]).unwrap_or_default();
-        let is_https = url.starts_with("https:");
-        let http = Pool::new(move |idle_max, resolver| {
-            let http = reqwest::Client::builder().connect_timeout(CONNECT_MAX).https_only(is_https).http1_only();
-            http.dns_resolver(resolver).pool_max_idle_per_host(idle_max).build().map_err(|error| error.to_string())
-        });
+        let http = http::pool(kinds::webdav_options(settings)?, |client| client);
         Ok(Webdav {
             http: http.map_err(|why| ClientError::Usage(format!("storage webdav: {why}")))?,
             lister,
             url: Url::parse(url).map_err(|error| unusable(&error))?,
-            user: settings.any(&["username", "user", "access_key_id"]).map(|user| (user.into(), password.into())),
+            witness: Witness::of_collection(url),
+            refusals: settings.connector.refusals.clone(),
             policy: settings.connector.policy,
             cleaner: settings.cleaner(),
             seal,
@@ -84,16 +83,22 @@ impl Webdav {
     ) -> Result<Response, ObjectError> {
         let mut url = self.url.clone();
         _ = url.path_segments_mut().map(|mut path| _ = path.pop_if_empty().extend(key.split('/')));
-        let once = || async {
-            let mut request =
+        let send = || async {
+            let request =
                 self.http.client().request(Method::from_bytes(method.as_bytes()).unwrap_or_default(), url.clone());
-            if let Some((user, password)) = &self.user {
-                request = request.basic_auth(user, Some(password));
+            let sent = complete(request.header(ACCEPT_ENCODING, "identity")).send().await;
+            sent.map_err(|error| self.refusals.of_error(self.broken(error)))
+        };
+        let once = || async {
+            let mut reply = send().await?;
+            if let Some(witness) = self.witness.as_ref().filter(|_| self.doubts(method, reply.status())) {
+                witness.check_presence(&HttpClient::new(self.http.client()), reply.status(), false).await?;
+                // The server may have come back just now, so only a second refusal counts.
+                reply = send().await?;
             }
-            let reply = complete(request.header(ACCEPT_ENCODING, "identity"))
-                .send()
-                .await
-                .map_err(|error| self.broken(error))?;
+            if reply.status().is_success() {
+                self.refusals.note_success();
+            }
             let (status, says) = (reply.status(), format!("the server answers {} to {method}", reply.status()));
             match status.as_u16() {
                 code if status.is_success() || expected.contains(&code) => Ok(reply),
@@ -105,6 +110,16 @@ impl Webdav {
             }
         };
         self.policy.persist(None, (method, key), PART_BYTES, once).await
+    }
+
+    /// Whether a reply may be that of a proxy whose server is away.
+    fn doubts(&self, method: &str, status: StatusCode) -> bool {
+        match status {
+            StatusCode::NOT_FOUND => true,
+            // The collection exists.
+            StatusCode::METHOD_NOT_ALLOWED if method == "MKCOL" => false,
+            _ => self.refusals.need_proof() && verdict::may_be_of_proxy(status.as_u16()),
+        }
     }
 
     /// A request has failed on its way, or because its content could not be read.

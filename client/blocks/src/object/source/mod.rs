@@ -8,6 +8,7 @@ pub(super) mod server;
 use super::answers::RawHeaders;
 use super::open::{self, settings_of};
 use super::rates::Rates;
+use super::refusals::Refusals;
 use super::retry::Requests;
 use super::{ObjectError, aside, kinds};
 use bytes::Bytes;
@@ -35,6 +36,7 @@ pub struct Source {
     kind: String,
     backend: Backend,
     requests: Requests,
+    refusals: Arc<Refusals>,
 }
 
 enum Backend {
@@ -57,13 +59,28 @@ impl Source {
     /// # Errors
     /// `Usage`, if a setting is wrong. The message says how to write it.
     pub fn open(storage: &pb::Storage, rates: Arc<Rates>) -> Result<Source, ClientError> {
-        let (settings, requests_max) = settings_of(storage)?;
+        Source::open_with(storage, rates, Refusals::doubted())
+    }
+
+    pub(super) fn open_with(
+        storage: &pb::Storage,
+        rates: Arc<Rates>,
+        refusals: Refusals,
+    ) -> Result<Source, ClientError> {
+        let (mut settings, requests_max) = settings_of(storage)?;
+        settings.connector.refusals = Arc::new(refusals);
         let backend = match storage.kind.as_str() {
             "file" => Backend::Directory(open::directory(&storage.url)?.into()),
             _ => Backend::Server(Server::new(kinds::open(&settings)?, settings.cleaner())),
         };
         let requests = Requests::new(settings.connector.policy, requests_max, rates);
-        Ok(Source { url: storage.url.clone(), kind: storage.kind.clone(), backend, requests })
+        let refusals = settings.connector.refusals;
+        Ok(Source { url: storage.url.clone(), kind: storage.kind.clone(), backend, requests, refusals })
+    }
+
+    /// As `ObjectStore::trust_settings`.
+    pub(crate) fn trust_settings(&self) {
+        self.refusals.trust_settings();
     }
 
     pub fn url(&self) -> &str {

@@ -4,13 +4,14 @@
 mod checks;
 mod speed;
 
-use super::export::{self, Buffers, PART_BYTES, Target};
+use super::export::{self, Buffers, PART_BYTES, Seal, Target};
+use super::folders::Folders;
 use super::habits::Habits;
 use super::open::{self, open_watched, settings_of};
 use super::refusals::Refusals;
 use super::remote::Cleaner;
 use super::source::Source;
-use super::{DELETE_ALL_MAX, ObjectError, ObjectStore, aside};
+use super::{DELETE_ALL_MAX, ObjectError, ObjectStore, aside, tuning};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
@@ -94,6 +95,7 @@ impl Trial {
     /// `Usage`, if a setting is wrong.
     pub fn new(mut storage: pb::Storage, plan: Plan) -> Result<Trial, ClientError> {
         storage.options.entry("retry_deadline_ms".to_owned()).or_insert_with(|| DEADLINE_MS.to_string());
+        let storage = Folders::of(&storage).map_or(storage, |folders| folders.literal);
         let prefix = format!("holdfast-objbench-{:016x}", random::number());
         let (store, habits) = open_watched(&storage, &format!("{prefix}/"), Arc::default(), None, Refusals::default())?;
         let (url, cleaner) = (storage.url.trim().trim_end_matches('/'), settings_of(&storage)?.0.cleaner());
@@ -102,8 +104,13 @@ impl Trial {
         }
         let below = pb::Storage { url: format!("{url}/{prefix}"), ..storage.clone() };
         Ok(Trial {
-            source: Source::open(&below, Arc::default())?,
-            target: export::open(&below, &noise(16), Buffers::new(2 * PART_BYTES))?,
+            source: Source::open_with(&below, Arc::default(), Refusals::default())?,
+            target: export::open_with(
+                &below,
+                Seal::new(&noise(16)),
+                Buffers::new(2 * PART_BYTES),
+                Refusals::default(),
+            )?,
             report: Mutex::new(Report { place: cleaner.clean(&below.url), ..Report::default() }),
             written: Mutex::default(),
             exported: Mutex::default(),
@@ -128,6 +135,7 @@ impl Trial {
 
     pub async fn run(&self) -> Report {
         if self.note("put", "volumes", checks::first_put(self).await) {
+            self.advise_on_uploads().await;
             if self.plan.has_checks {
                 checks::all(self).await;
             }
@@ -141,6 +149,18 @@ impl Trial {
             let _ = self.remove_written().await;
         }
         self.report.lock().clone()
+    }
+
+    /// Adds to the last check which options make uploads faster. They are not among the flags that `format` needs.
+    async fn advise_on_uploads(&self) {
+        let found = tuning::probe(&self.storage, &format!("{}/", self.prefix)).await;
+        let flags: Vec<String> = found.iter().map(|(name, value)| format!("--option {name}={value}")).collect();
+        if let Some(check) = self.report.lock().checks.last_mut().filter(|_| !flags.is_empty()) {
+            check.remark = format!(
+                "for faster uploads to an existing volume, run `holdfast config VOLUME {}`; `format` does that itself",
+                flags.join(" ")
+            );
+        }
     }
 
     /// Returns whether the check has not failed.

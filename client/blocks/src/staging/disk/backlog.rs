@@ -124,9 +124,10 @@ impl Backlog {
         self.has_bad_disk = true;
     }
 
-    /// A block counts as lost until its disk answers again.
-    pub fn set_aside(&mut self, waiting: Waiting) {
-        self.lose(waiting.block);
+    /// A block counts as lost until its disk answers again. A disk that only hangs takes blocks again afterwards.
+    pub fn set_aside(&mut self, waiting: Waiting, has_failed: bool) {
+        self.lost.insert(waiting.block.name, waiting.block.ino);
+        self.has_bad_disk |= has_failed;
         self.unread.push_back(waiting);
     }
 

@@ -18,9 +18,12 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tokio::sync::Semaphore;
 
 /// A disk that has failed, or is full, is left out for so long.
 const REST: Duration = Duration::from_secs(10);
+/// Files that are removed at the same time.
+const REMOVALS_MAX: usize = 8;
 /// Extension of a file that is not synced yet. No metadata names its block.
 const UNFINISHED: &str = "new";
 
@@ -84,7 +87,12 @@ pub struct StageDir {
     free_ratio: f64,
     own: OnceLock<Locked>,
     inherited: Mutex<Option<Locked>>,
+    /// Of writes and removals.
     pub health: Arc<DiskHealth>,
+    /// Kept apart, because a disk whose writes hang may still give back the only copy of a block.
+    pub read_health: Arc<DiskHealth>,
+    /// Bounds the threads that removals block on a disk that hangs.
+    pub removals: Arc<Semaphore>,
     /// The log has told of a failure since a block was written.
     has_warned: AtomicBool,
 }
@@ -97,6 +105,8 @@ impl StageDir {
             own: OnceLock::new(),
             inherited: Mutex::default(),
             health: Arc::default(),
+            read_health: Arc::default(),
+            removals: Arc::new(Semaphore::new(REMOVALS_MAX)),
             has_warned: AtomicBool::new(false),
         }
     }
@@ -113,11 +123,15 @@ impl StageDir {
     }
 
     pub fn rests(&self) -> bool {
-        self.health.is_left_out()
+        self.health.is_left_out() || self.read_health.is_left_out()
     }
 
     pub fn rest(&self, error: &io::Error) {
         self.health.rest(REST);
+        self.warn(error);
+    }
+
+    pub fn warn(&self, error: &dyn std::fmt::Display) {
         if !self.has_warned.swap(true, Relaxed) {
             tracing::warn!(dir = %self.root.display(), %error, "the stage cannot use this disk for a while");
         }

@@ -1,0 +1,84 @@
+//! What a command finds out about a bucket that was typed: the spelling of its folder, and the options for fast uploads.
+
+use super::PROOF_DEADLINE_MS;
+use crate::Operator;
+use bytes::Bytes;
+use holdfast_blocks::keys::volume_prefix;
+use holdfast_blocks::object::folders::Folders;
+use holdfast_blocks::object::{self, ObjectError, tuning};
+use holdfast_common::error::ClientError;
+use holdfast_common::random;
+use holdfast_proto::pb;
+use std::sync::Arc;
+
+/// Below this feature level, the cluster can still go back to a version that refuses literal folders.
+const LITERAL_FOLDERS_LEVEL: u32 = 5;
+
+/// The storage with the folder that has objects below `prefix`. Writes nothing.
+///
+/// # Errors
+/// As `Folders::with_objects`.
+pub async fn find_folder(storage: pb::Storage, prefix: &str) -> Result<pb::Storage, ClientError> {
+    let Some(folders) = Folders::of(&storage) else { return Ok(storage) };
+    let found = match folders.with_objects(prefix).await? {
+        // The command will fail, and may name the volumes of this folder.
+        None => folders.with_objects("").await.unwrap_or(Some(&folders.literal)),
+        found => found,
+    };
+    Ok(found.cloned().unwrap_or(storage))
+}
+
+/// Gives a volume the folder that has its objects. If there are none yet, that is the literal one where possible.
+///
+/// # Errors
+/// As `Folders::with_objects`.
+pub async fn choose_folder(
+    settings: &mut pb::VolumeSettings,
+    level: u32,
+    operator: &dyn Operator,
+) -> Result<(), ClientError> {
+    let prefix = volume_prefix(settings);
+    let Some(storage) = &mut settings.storage else { return Ok(()) };
+    let mut hasty = storage.clone();
+    hasty.options.entry("retry_deadline_ms".to_owned()).or_insert_with(|| PROOF_DEADLINE_MS.to_string());
+    let Some(folders) = Folders::of(&hasty) else { return Ok(()) };
+    let is_literal = match folders.with_objects(&prefix).await? {
+        Some(found) => *found == folders.literal,
+        None if level < LITERAL_FOLDERS_LEVEL => false,
+        // A policy may have been written for the encoded folder of older volumes.
+        None => !refuses_puts(&folders.literal, &prefix).await? || refuses_puts(&folders.encoded, &prefix).await?,
+    };
+    if is_literal {
+        storage.url = folders.literal.url;
+        operator.remark(&format!("note: the bucket is recorded as {}, which needs version 0.6 or later", storage.url));
+    } else {
+        let name = folders.encoded_name;
+        operator.remark(&format!("note: the objects are in the folder {name}, as with versions before 0.6"));
+    }
+    Ok(())
+}
+
+async fn refuses_puts(storage: &pb::Storage, prefix: &str) -> Result<bool, ClientError> {
+    let store = object::open(storage, prefix, Arc::default())?;
+    let key = format!("proof/{:016x}", random::number());
+    match store.put(&key, Bytes::from_static(b"this folder?")).await {
+        Err(ObjectError::Refused(_)) => return Ok(true),
+        put => put?,
+    }
+    store.delete(&key).await?;
+    Ok(false)
+}
+
+/// Records the options for fast uploads that the store supports, and returns them.
+pub async fn tune(settings: &mut pb::VolumeSettings) -> tuning::Options {
+    let prefix = volume_prefix(settings);
+    let storage = settings.storage.get_or_insert_default();
+    let found = Box::pin(tuning::probe(storage, &prefix)).await;
+    tuning::record(storage, found);
+    found
+}
+
+/// Whether a storage has options that `tune` records.
+pub fn is_tuned(storage: Option<&pb::Storage>) -> bool {
+    storage.is_some_and(|storage| !tuning::recorded(storage).is_empty())
+}
