@@ -62,6 +62,11 @@ pub enum Fault {
     ListNothing,
 }
 
+impl Fault {
+    /// S3's own refusal. A bare 403 is that of a proxy, which clients retry.
+    pub const DENIED: Fault = Fault::Says(403, "<Error><Code>AccessDenied</Code></Error>");
+}
+
 /// A request that the proxy received.
 #[derive(Clone, Debug)]
 pub struct Seen {
@@ -300,6 +305,9 @@ fn refuse(fault: Option<&Fault>) -> Option<Option<String>> {
     let empty = |status: &str, more: &str| says(status, more, "");
     match fault? {
         Fault::Status(status) => empty(&format!("{status} Injected"), ""),
+        Fault::Says(status, body) if body.starts_with("<Error>") => {
+            says(&format!("{status} Injected"), "Content-Type: application/xml\r\n", body)
+        }
         Fault::Says(status, body) => says(&format!("{status} Injected"), "", body),
         Fault::Busy(status, seconds) => empty(&format!("{status} Injected"), &format!("Retry-After: {seconds}\r\n")),
         Fault::Redirect(status, to) => empty(&format!("{status} Injected"), &format!("Location: {to}\r\n")),

@@ -152,7 +152,7 @@ fn a_multipart_upload_outlasts_a_failed_part_and_is_aborted_after_a_refused_one(
     let proxy = FaultyHttp::start(server.port(), false);
     let target = StoreConfig::s3(&server).through(proxy.port);
     write(&mount, "large", &large());
-    proxy.inject("PUT", "partNumber=2", Fault::Status(403), 1);
+    proxy.inject("PUT", "partNumber=2", Fault::DENIED, 1);
     assert!(target.export(&meta, "/", &[], 1).reason("large").contains("403"));
     let is_abort = |method: &str, target: &str| method == "DELETE" && target.contains("uploadId");
     assert!(proxy.seen().iter().any(|seen| is_abort(&seen.method, &seen.target)));

@@ -1,7 +1,7 @@
 //! A folder with a space and an umlaut. New volumes have it literally, and older ones keep its percent-encoded form.
 
-use crate::outages::{DENIED, scene_behind_a_proxy};
-use holdfast_tests::faulty_http::FaultyHttp;
+use crate::outages::scene_behind_a_proxy;
+use holdfast_tests::faulty_http::{Fault, FaultyHttp};
 use holdfast_tests::s3::S3Server;
 use holdfast_tests::scene::Scene;
 
@@ -47,7 +47,7 @@ fn a_volume_in_the_encoded_folder_stays_there_and_a_copy_in_the_other_needs_a_ch
     let server = S3Server::start();
     let (mut scene, proxy) = start(&server);
     // With this policy, the volume gets the settings that version 0.5 gave it.
-    proxy.inject("PUT", "/B%C3%BCro%20daten/", DENIED, u32::MAX);
+    proxy.inject("PUT", "/B%C3%BCro%20daten/", Fault::DENIED, u32::MAX);
     sh(&scene, r#"works holdfast format "${there[@]}" --inline-max 0; says B%25C3%25BCro%2520daten"#);
     proxy.heal();
     is_found_by_its_typed_url(&mut scene);

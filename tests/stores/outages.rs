@@ -17,7 +17,6 @@ const KEY: &str = "chunks/0/0/1_0_1";
 const BODY: Bytes = Bytes::from_static(b"x");
 /// What Traefik answers while it has no route.
 const NO_ROUTE: Fault = Fault::Says(404, "404 page not found");
-pub const DENIED: Fault = Fault::Says(403, "<Error><Code>AccessDenied</Code></Error>");
 
 fn behind_a_proxy(config: &StoreConfig, port: u16) -> (FaultyHttp, Arc<dyn ObjectStore>) {
     let proxy = FaultyHttp::start(port, false);
@@ -63,7 +62,7 @@ async fn the_404_of_a_proxy_before_webdav_is_no_missing_object() {
 async fn a_store_that_has_worked_is_asked_again_unless_it_answers_about_the_object() {
     let server = S3Server::start();
     let (proxy, store) = behind_a_proxy(&StoreConfig::s3(&server), server.port());
-    proxy.inject("PUT", "", DENIED, 1);
+    proxy.inject("PUT", "", Fault::DENIED, 1);
     assert!(matches!(store.put(KEY, BODY).await, Err(ObjectError::Refused(_))), "the keys may be wrong");
     assert_eq!(store.put(KEY, BODY).await, Ok(()));
     let starting = Fault::Says(404, "<Error><Code>NoSuchBucket</Code></Error>");
@@ -73,9 +72,9 @@ async fn a_store_that_has_worked_is_asked_again_unless_it_answers_about_the_obje
         assert_eq!(store.put(KEY, BODY).await, Ok(()), "{fault:?}");
         assert_eq!(store.get(KEY).await, Ok(BODY), "{fault:?}");
     }
-    proxy.inject("PUT", "", DENIED, 1);
+    proxy.inject("PUT", "", Fault::DENIED, 1);
     assert_eq!(store.put(KEY, BODY).await, Ok(()));
-    proxy.inject("GET", "", DENIED, 1);
+    proxy.inject("GET", "", Fault::DENIED, 1);
     assert!(matches!(store.get(KEY).await, Err(ObjectError::Refused(_))));
 }
 
@@ -115,7 +114,7 @@ async fn a_listing_is_asked_for_again_unless_the_store_itself_refuses() {
         proxy.inject("GET", "", fault.clone(), 2);
         assert_eq!(store.list("chunks").await, Ok(vec![(KEY.to_owned(), 1)]), "{fault:?}");
     }
-    proxy.inject("GET", "", DENIED, 1);
+    proxy.inject("GET", "", Fault::DENIED, 1);
     assert!(matches!(store.list("chunks").await, Err(ObjectError::Refused(_))));
 }
 
@@ -157,7 +156,10 @@ async fn export_and_import_outlast_a_proxy(config: &StoreConfig, port: u16, deni
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn export_and_import_outlast_a_proxy_before_s3() {
     let server = S3Server::start();
-    assert_eq!(export_and_import_outlast_a_proxy(&StoreConfig::s3(&server), server.port(), DENIED).await, Ok(()));
+    assert_eq!(
+        export_and_import_outlast_a_proxy(&StoreConfig::s3(&server), server.port(), Fault::DENIED).await,
+        Ok(())
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -194,7 +196,7 @@ fn an_object_that_the_store_cannot_read_is_named_and_repaired() {
     scene.sh("echo rots >$A/victim; echo is also lost >$A/other
         holdfast replica add far --storage file --bucket far; holdfast backup --replica far");
     proxy.inject("GET", "_0_5", Fault::Status(500), u32::MAX);
-    proxy.inject("GET", "_0_13", DENIED, u32::MAX);
+    proxy.inject("GET", "_0_13", Fault::DENIED, u32::MAX);
     scene.sh("fails 1 holdfast fsck --deep; says /victim; says /other; says 'the store cannot read it'");
     proxy.take_seen();
     scene.sh("holdfast fsck --deep --repair >said || true; says 'copied from replica far'");
@@ -207,6 +209,6 @@ fn an_object_that_the_store_cannot_read_is_named_and_repaired() {
 fn format_tries_the_place_of_the_backups() {
     let server = S3Server::start();
     let (scene, proxy) = scene_behind_a_proxy(&server);
-    proxy.inject("PUT", "/backup-", DENIED, u32::MAX);
+    proxy.inject("PUT", "/backup-", Fault::DENIED, u32::MAX);
     scene.sh("works holdfast format $FROM; says 'backups will fail'; says backup-remote/");
 }

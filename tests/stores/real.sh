@@ -93,7 +93,7 @@ install_apache() { from_debian apache2 apache2-bin; }
 create_apache() {
   local module
   flags=(--storage webdav)
-  make_disk 400m && mkdir "$store"/data/{home,far,locks} && chown -R www-data: "$store/data" || return
+  make_disk 400m && mkdir -p "$store"/data/{home,'far/Büro daten',locks} && chown -R www-data: "$store/data" || return
   printf '%s:{SHA}%s\n' "$WEBDAV_USER" "$(printf %s "$WEBDAV_PASSWORD" | openssl sha1 -binary | base64)" >"$store/users"
   for module in mpm_event auth_basic authn_core authn_file authz_core authz_user dav dav_fs; do
     echo "LoadModule ${module}_module /usr/lib/apache2/modules/mod_$module.so"

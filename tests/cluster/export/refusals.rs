@@ -99,9 +99,9 @@ fn an_export_gives_up_on_a_store_that_takes_nothing() {
     let (scene, server) = (Scene::new(), S3Server::start());
     scene.sh("touch $(seq 50)");
     let proxy = FaultyHttp::start(server.port(), false);
-    proxy.inject("PUT", "", Fault::Status(403), u32::MAX);
+    proxy.inject("PUT", "", Fault::DENIED, u32::MAX);
     let exported = StoreConfig::s3(&server).through(proxy.port).export(&scene.meta, "/tree", &["--transfers", "1"], 1);
-    assert!(exported.stderr.contains("gave up") && proxy.count(&Fault::Status(403)) == 32, "{exported:#?}");
+    assert!(exported.stderr.contains("gave up") && proxy.count(&Fault::DENIED) == 32, "{exported:#?}");
     assert_eq!(scene.holders(), NONE);
 }
 

@@ -7,14 +7,14 @@ use holdfast_tests::faulty_http::{Fault, Foreign};
 fn an_import_fails_where_no_read_works_and_not_where_one_does() {
     let (scene, proxy) = bucket_scene();
     scene.sh("for n in $(seq 10 19); do echo $n >$OBJECTS/denied$n; done");
-    proxy.inject("GET", "/denied", Fault::Status(403), u32::MAX);
+    proxy.inject("GET", "/denied", Fault::DENIED, u32::MAX);
     scene.sh(r#"
         fails 1 holdfast import /data $FROM; says 'none of 10 objects'; says 403; [ ! -e $A/data ]
         holdfast status | grep -F '"sources": []'"#);
     scene.sh("echo good >$OBJECTS/good
         fails 1 holdfast import /data $FROM; says 'skipped denied10: it cannot be read'; cmp {$OBJECTS,$A/data}/good
         works holdfast fsck --deep");
-    proxy.inject("GET", "/good", Fault::Status(403), u32::MAX);
+    proxy.inject("GET", "/good", Fault::DENIED, u32::MAX);
     scene.sh("works holdfast fsck; fails 1 holdfast fsck --deep; says '1 objects missing or damaged'");
 }
 
@@ -41,13 +41,13 @@ fn an_object_without_an_answer_stops_neither_import_nor_fsck_and_nor_does_a_sour
         holdfast import /other --storage file --bucket other; rm $OBJECTS/gone*");
     // The pause that it asks for uses up the deadline in two attempts.
     proxy.inject("HEAD", "/broken", Fault::Busy(503, 9), u32::MAX);
-    proxy.inject("HEAD", "gone-broken", Fault::Status(403), u32::MAX);
+    proxy.inject("HEAD", "gone-broken", Fault::DENIED, u32::MAX);
     scene.sh("fails 1 holdfast fsck; says '/broken: '; says '/gone: it was imported, and is gone'; says '3 objects'");
     proxy.heal();
-    proxy.inject("HEAD", "gone-broken", Fault::Status(403), u32::MAX);
+    proxy.inject("HEAD", "gone-broken", Fault::DENIED, u32::MAX);
     scene.sh("fails 1 holdfast import /data $FROM --delete; says '1 removed'; says '1 skipped'; rm other/file");
     proxy.heal();
     proxy.inject("HEAD", "", Fault::Busy(503, 9), u32::MAX);
-    proxy.inject("GET", "", Fault::Status(403), u32::MAX);
+    proxy.inject("GET", "", Fault::DENIED, u32::MAX);
     scene.sh("fails 1 holdfast fsck; says \"$URL does not answer\"; says 'other/file: it was imported, and is gone'");
 }
