@@ -68,6 +68,10 @@ impl Fitness {
         self.reasons.lock().contains_key(&Cause::Machine(concern))
     }
 
+    pub(crate) fn unfit_apart_from(&self, concern: Concern) -> bool {
+        self.reasons.lock().keys().any(|cause| *cause != Cause::Machine(concern))
+    }
+
     /// Returns when a reason was reported that was not known before.
     pub async fn became_unfit(&self) {
         self.became_unfit.notified().await;

@@ -169,3 +169,22 @@ fn no_node_may_be_stopped_while_two_followers_cannot_reach_each_other() {
     cluster.net().heal(followers[0]);
     cluster_command(&cluster, "wait", &["--timeout", "50"]).ok("cluster wait");
 }
+
+#[test]
+fn hand_overs_stop_if_each_leader_in_turn_is_unreachable() {
+    let _turn = take_turn();
+    let cluster = Cluster::start_as(Shape { partitions: true, ..Shape::without_sync() });
+    let has_stopped = |id: u64| cluster.node(id).log().contains("leadership keeps coming back");
+    let leads = |id: u64| ask(&cluster, id, "/metrics").contains("\nholdfast_metad_is_leader 1");
+
+    wait_for("a leader that stops handing over", || {
+        let leader = cluster.leader();
+        cluster.net().apply(leader, &[Rule::ClosePort(cluster.node(leader).port)]);
+        wait_for("the leader to decide", || (has_stopped(leader) || !leads(leader)).then_some(()));
+        let keeps_lead = has_stopped(leader) && leads(leader);
+        cluster.net().heal(leader);
+        keeps_lead.then_some(())
+    });
+
+    cluster_command(&cluster, "wait", &["--timeout", "50"]).ok("cluster wait");
+}

@@ -24,9 +24,25 @@ const CIRCLES_MAX: u32 = 2;
 struct Circles {
     handed_over: Option<Instant>,
     count: u32,
+    /// This node has stopped handing over because of that check, until the check passes again.
+    has_stopped: bool,
 }
 
 impl Circles {
+    /// Whether this node should try to hand over now. Circles cancel only the concern that causes them.
+    fn should_hand_over(&mut self, fitness: &Fitness, now: Instant) -> bool {
+        if !fitness.unfit_for(Concern::Reach) {
+            self.has_stopped = false;
+        } else if !self.has_stopped && self.are_endless(now) {
+            tracing::error!(
+                "leadership keeps coming back to this node, although most voters cannot connect to it; \
+                 it stops handing over for that reason: check the firewalls of all nodes"
+            );
+            self.has_stopped = true;
+        }
+        fitness.unfit_apart_from(Concern::Reach) || (fitness.unfit_for(Concern::Reach) && !self.has_stopped)
+    }
+
     fn note_hand_over(&mut self, now: Instant) {
         self.count = if self.is_recent(now) { self.count + 1 } else { 1 };
         self.handed_over = Some(now);
@@ -45,18 +61,16 @@ impl Circles {
 pub async fn run(node: Arc<RaftNode>, fitness: Arc<Fitness>) {
     let mut circles = Circles::default();
     loop {
+        let should_hand_over = circles.should_hand_over(&fitness, Instant::now());
         let Some(reason) = fitness.unfit() else {
             fitness.became_unfit().await;
             continue;
         };
-        let is_unreached = fitness.unfit_for(Concern::Reach);
-        if is_unreached && circles.are_endless(Instant::now()) {
-            tracing::error!(reason, "leadership keeps coming back, so this node keeps it: check all nodes' firewalls");
-            while fitness.unfit_for(Concern::Reach) {
-                tokio::time::sleep(INTERVAL).await;
-            }
+        if !should_hand_over {
+            tokio::time::sleep(INTERVAL).await;
             continue;
         }
+        let is_unreached = fitness.unfit_for(Concern::Reach);
         let successor = node.member_view().and_then(|view| successor(&view, node.id, &fitness.fit_peers()));
         let pause = match successor {
             Some(to) => match node.transfer_leader(Some(to), DEADLINE).await {
@@ -98,6 +112,27 @@ mod tests {
         circles.note_hand_over(start + CIRCLE + INTERVAL);
         assert!(circles.are_endless(start + CIRCLE + 2 * INTERVAL));
         assert!(!circles.are_endless(start + 3 * CIRCLE));
+    }
+
+    #[test]
+    fn a_leader_that_has_stopped_circling_still_hands_over_for_another_reason() {
+        let start = Instant::now();
+        let later = start + 3 * CIRCLE;
+        let fitness = Fitness::default();
+        let mut circles = Circles::default();
+        (0..CIRCLES_MAX).for_each(|_| circles.note_hand_over(start));
+        fitness.report(Concern::Reach, Some("unreachable".to_owned()));
+        assert!(!circles.should_hand_over(&fitness, start));
+        assert!(!circles.should_hand_over(&fitness, later));
+
+        fitness.report(Concern::Room, Some("its disk is full".to_owned()));
+        assert!(circles.should_hand_over(&fitness, later));
+
+        fitness.report(Concern::Room, None);
+        fitness.report(Concern::Reach, None);
+        assert!(!circles.should_hand_over(&fitness, later));
+        fitness.report(Concern::Reach, Some("unreachable again".to_owned()));
+        assert!(circles.should_hand_over(&fitness, later));
     }
 
     #[test]
