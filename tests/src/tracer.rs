@@ -2,6 +2,10 @@
 
 use crate::process::{self, Leftover};
 use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+/// How long strace may take to detach.
+const DETACH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A running strace. When dropped, the process goes on normally.
 pub struct Tracer(Child);
@@ -36,6 +40,12 @@ impl Drop for Tracer {
     fn drop(&mut self) {
         // On SIGTERM strace detaches from the process before it ends.
         process::signal(self.0.id(), libc::SIGTERM);
+        let deadline = Instant::now() + DETACH_TIMEOUT;
+        while matches!(self.0.try_wait(), Ok(None)) && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        // strace never finishes detaching from a process that has exited while one of its threads was held.
+        let _ = self.0.kill();
         let _ = self.0.wait();
         process::unregister(&Leftover::Process(self.0.id()));
     }
