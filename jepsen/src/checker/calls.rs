@@ -120,6 +120,18 @@ fn check_stuck(history: &History, operations: &[Operation], fault: &Occurrence, 
     }
 }
 
+/// Key in the evidence of a fault: the node that still reported itself as ready at the end of the fault.
+pub(crate) const LOOKS_HEALTHY: &str = "looks_healthy";
+
+/// Two sound disks can commit for a leader whose own disk hangs, so clients may notice nothing. The node must report
+/// its sickness all the same, or an operator stops one of the other two.
+fn check_reported(fault: &Occurrence, findings: &mut Findings) {
+    if fault.evidence.iter().any(|text| text.contains(LOOKS_HEALTHY)) {
+        let text = format!("the node was still ready at the end of {} #{}", fault.fault, fault.event);
+        findings.anomaly("looks-healthy", text, vec![fault.event]);
+    }
+}
+
 /// The calls that overlapped with one fault, or with none.
 #[derive(Debug, Default)]
 pub struct Seen<'a> {
@@ -171,6 +183,7 @@ pub fn check<'a>(
     }
     for fault in faults.iter().filter(|fault| sick_ms_max(&fault.fault).is_some()) {
         check_stuck(history, operations, fault, findings);
+        check_reported(fault, findings);
     }
     seen
 }
@@ -379,6 +392,17 @@ mod tests {
             build.info(1, errno);
             build.heal(1);
             assert_eq!(kinds(&build).len(), expected, "{errno} with {evidence}");
+        }
+    }
+
+    #[test]
+    fn a_node_whose_disk_hangs_must_not_stay_ready() {
+        for (evidence, expected) in [(LOOKS_HEALTHY, vec!["looks-healthy"]), ("held_requests", vec![])] {
+            let mut build = Build::default();
+            build.fault("disk-hangs", 1, true);
+            build.events.last_mut().expect("one").value["evidence"] = json!({ evidence: 1 });
+            build.heal(1);
+            assert_eq!(kinds(&build), expected);
         }
     }
 

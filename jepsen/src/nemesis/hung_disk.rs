@@ -3,6 +3,7 @@
 
 use super::process::mostly_leader;
 use super::{Bite, Nemesis, SICK_SECONDS};
+use crate::checker::calls::LOOKS_HEALTHY;
 use crate::run::world::World;
 use holdfast_tests::torn_disk::Hang;
 use holdfast_tests::{admin, process};
@@ -63,7 +64,11 @@ impl Nemesis for HungDisk {
     fn look(&mut self, world: &World) -> Bite {
         let Some(id) = self.node else { return Bite { bit: false, evidence: Value::Null } };
         let held = world.cluster.node(id).disk().held_count();
-        Bite { bit: held > 0, evidence: json!({"held_requests": held, "leader": world.cluster.leader_now()}) }
+        let mut evidence = json!({"held_requests": held, "leader": world.cluster.leader_now()});
+        if held > 0 && world.cluster.status(id).is_ok_and(|status| status.ready) {
+            evidence[LOOKS_HEALTHY] = json!(id);
+        }
+        Bite { bit: held > 0, evidence }
     }
 
     fn seconds(&self) -> Range<f64> {
