@@ -56,6 +56,7 @@ fleet tests/suites/fleet.sh
 crowd target/debug/jepsen run --workload all --clients 16 --mounts 12 --time 300 --seed $round --nemesis kill-leader,transfer,partition-client,client-pause,client-kill,client-remount
 hand-overs HOLDFAST_HAND_OVERS=100 tests/apart.sh cluster 1 remount::once
 machines tests/suites/machines.sh long
+subnet tests/suites/machines.sh subnet
 pauses tests/suites/machines.sh pauses
 years HOLDFAST_SEED=$round HOLDFAST_ROUNDS=2 tests/suites/machines.sh years
 release tests/suites/machines.sh release

@@ -2,6 +2,7 @@
 """The name server of the machines: `name_server.py ADDRESS ZONE SECONDS`.
 
 ZONE has lines "ADDRESS NAME", for IPv4 and IPv6. Each answer comes after SECONDS, which is longer than an election.
+Changes of ZONE take effect at the next query.
 """
 
 import ipaddress
@@ -37,18 +38,22 @@ def reply_to(query, zone):
     return header + query[HEADER_BYTES : at + 5] + b"".join(records)
 
 
-def main():
-    listen, zone_path, seconds = sys.argv[1:]
+def read_zone(path):
     zone = {}
-    for line in Path(zone_path).read_text().splitlines():
+    for line in Path(path).read_text().splitlines():
         address, name = line.split()
         zone.setdefault(name.encode(), []).append(ipaddress.ip_address(address))
+    return zone
+
+
+def main():
+    listen, zone_path, seconds = sys.argv[1:]
     server = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     server.bind((listen, 53))
     while True:
         query, asker = server.recvfrom(1500)
         try:
-            reply = reply_to(query, zone)
+            reply = reply_to(query, read_zone(zone_path))
         except (IndexError, struct.error):
             continue
         threading.Timer(float(seconds), server.sendto, (reply, asker)).start()

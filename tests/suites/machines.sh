@@ -6,6 +6,7 @@
 #
 #   tests/suites/machines.sh [short|long|install|RUN...]     default: short. Each begins with the installation
 #   tests/suites/machines.sh release    installs the release before, and upgrades it under load
+#   tests/suites/machines.sh subnet     moves all nodes to new addresses under load
 #   tests/suites/machines.sh years      the manual's procedures in a random order (tests/machines/years.sh)
 #   PACKAGE=FILE.deb tests/suites/machines.sh     installs this package, not one of the debug build
 #   KEEP=1 tests/suites/machines.sh     leaves the machines running; tests/machines/lib.sh says how to enter them
@@ -18,6 +19,7 @@
 . "$root/tests/machines/release.sh"
 . "$root/tests/machines/services.sh"
 . "$root/tests/machines/shutdown.sh"
+. "$root/tests/machines/subnet.sh"
 . "$root/tests/machines/years.sh"
 . "$root/tests/machines/years_replica.sh"
 mount=/mnt/myvolume
