@@ -113,6 +113,20 @@ fn what_would_lose_the_quorum_or_is_no_node_is_refused() {
     cluster.wait_ready();
 }
 
+#[test]
+fn verify_leaves_out_a_removed_node_that_still_runs() {
+    let cluster = Cluster::start_as(Shape::without_sync());
+    let meta = cluster.meta("any");
+    let removed = cluster.follower();
+    remove(&cluster, &meta, removed).ok("cluster remove");
+    cluster.format("unknown-to-the-removed-node");
+
+    let verified = cluster.holdfast(&["cluster", "verify", &meta, "--timeout", "40"]).ok("cluster verify");
+
+    assert!(verified.stdout.contains("sound, and equal"), "{}", verified.stdout);
+    cluster.kill(removed);
+}
+
 /// The command that starts node 2 on the machine of node 4.
 fn replacement(cluster: &Cluster) -> Command {
     let model = cluster.command(4);

@@ -67,7 +67,7 @@ pub async fn cluster_verify_showing(
     let (deadline, meet_by) = (Instant::now() + timeout, Instant::now() + MEETING_MAX.min(timeout / 2));
     let mut has_old_node = false;
     for lead in LEADS.iter().cycle() {
-        let views = cluster_status(config).await;
+        let views = without_removed_nodes(cluster_status(config).await);
         if let Some(strangers) = holdfast_daemon::clusters::strangers(&views) {
             return Err(ClientError::Failed(strangers));
         }
@@ -96,6 +96,15 @@ pub async fn cluster_verify_showing(
         tokio::time::sleep(PAUSE).await;
     }
     unreachable!("a cycle has no end")
+}
+
+/// A removed node may still run, and be named in META. It gets no more log entries, so it would never reach the index
+/// of the comparison.
+fn without_removed_nodes(mut views: Vec<NodeView>) -> Vec<NodeView> {
+    let Some(leader) = leader_of(&views) else { return views };
+    let members: BTreeSet<u64> = leader.members.iter().map(|member| member.id).collect();
+    views.retain(|view| view.status.as_ref().ok().is_none_or(|node| members.contains(&node.id)));
+    views
 }
 
 fn has_code<T>(answer: &Result<T, Status>, code: Code) -> bool {
