@@ -12,7 +12,7 @@ HOURS ?=
 SEEDS ?= 1000
 FROM ?= 1
 
-.PHONY: help package dist ci demo demo-stop jepsen unit test soak verify semver fix manual bench bench-peers sim clean-test
+.PHONY: help package dist ci demo demo-stop jepsen unit test slow soak verify semver fix manual bench bench-peers sim clean-test
 
 help:
 	@echo 'make demo        three nodes, a volume and a mount under target/demo, and a short tour'
@@ -22,6 +22,7 @@ help:
 	@echo 'make ci          make test, with a log and a clean-up (root)'
 	@echo 'make unit        the unit tests of metad and holdfast; needs neither root nor a mount'
 	@echo 'make test        installs what the tests need on Debian 12, and runs the gate: half an hour (root)'
+	@echo 'make slow        the Rust tests that are too slow for the gate (root)'
 	@echo 'make soak [HOURS=N]  everything at full size, beside your work (root)'
 	@echo 'make verify      formatting, clippy, tidy, ruff and mypy; writes nothing'
 	@echo 'make semver      fails if the public Rust interface breaks a program of the last release'
@@ -55,6 +56,10 @@ unit:
 test:
 	@tests/install.sh
 	@tests/gate.sh
+
+slow:
+	@tests/install.sh
+	@tests/slow.sh
 
 soak:
 	@HOURS=$(HOURS) tests/soak.sh

@@ -13,7 +13,7 @@ for part in "$@"; do
     faults) cargo build --workspace --features faults --bin metad-faulty --bin holdfast-faulty \
       --config 'profile.dev.package.holdfast-metad.opt-level=0' --config 'profile.dev.package.holdfast-rules.opt-level=0' ;;
     stores) tests/stores/install.sh ;;
-    tests) cargo test --workspace --features "${HOLDFAST_FEATURES:-}" --lib --bins --tests --no-run ;;
+    tests) cargo test --workspace --features "${HOLDFAST_FEATURES:-}" --lib --bins --test '*' --no-run ;;
     *) echo "$part: no such part; see the head of $0" >&2; exit 2 ;;
   esac
 done

@@ -96,7 +96,9 @@ rust core_model
 rust node_cluster
 rust openraft_suite
 rust check
+rust program
 rust deploy
+rust deploy_tools
 rust tidy
 rust manual
 rust dependencies

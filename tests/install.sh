@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the packages of Debian 12 that the tests need and this machine lacks. `make test` calls it. Needs root.
 set -euo pipefail
-[ "$(id -u)" = 0 ] || { echo 'the tests need root; `make unit` runs without it' >&2; exit 1; }
+[ "$(id -u)" = 0 ] || { echo 'the tests need root; `cargo test` runs without it' >&2; exit 1; }
 export DEBIAN_FRONTEND=noninteractive
 
 missing=()

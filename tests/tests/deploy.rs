@@ -1,12 +1,10 @@
-//! Checks the files in deploy/ for operators: metad accepts the configurations, systemd finds nothing wrong in the
-//! units, and alert rules fire when they should.
+//! Checks the files in deploy/ for operators: metad accepts the configurations, and alerts use metrics that exist.
 
 use holdfast::cli::setup;
 use holdfast_tests::process;
 use metad::config::{Config, Flags};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 fn deploy() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace").join("deploy")
@@ -38,44 +36,6 @@ fn the_configurations_that_setup_makes_describe_one_cluster() {
     }
 }
 
-#[test]
-fn systemd_finds_nothing_wrong_in_the_units() {
-    let version = Command::new("systemd-analyze").arg("--version").output().expect("systemd-analyze: install systemd");
-    assert!(version.status.success());
-    let dir = process::scratch_dir("units");
-    let bin = process::bin_dir().to_string_lossy().into_owned();
-    let services = ["metad.service", "holdfast@.service", "holdfast-gateway@.service", "holdfast-webdav@.service"];
-    for name in services.into_iter().chain([
-        "holdfast-cache@.service",
-        "holdfast-upkeep.service",
-        "holdfast-snapshot@.service",
-        "holdfast-snapshot@.timer",
-    ]) {
-        let unit = std::fs::read_to_string(deploy().join("systemd").join(name)).expect("unit");
-        // systemd-analyze needs existing programs. The package installs them in /usr/bin.
-        std::fs::write(
-            dir.join(name),
-            unit.replace("/usr/bin/metad", &format!("{bin}/metad"))
-                .replace("/usr/bin/holdfast", &format!("{bin}/holdfast")),
-        )
-        .expect("copy of a unit");
-        let said = Command::new("systemd-analyze").arg("verify").arg(dir.join(name)).output().expect("systemd-analyze");
-        let complaints = String::from_utf8_lossy(&said.stderr).into_owned();
-        // systemd-analyze also complains about other units of this machine. Only ours count.
-        let ours: Vec<_> =
-            complaints.lines().filter(|line| line.contains("metad") || line.contains("holdfast")).collect();
-        assert!(ours.is_empty(), "{name}: {ours:?}");
-    }
-}
-
-#[test]
-fn each_alert_fires_by_its_cause_and_not_before() {
-    let rules = deploy().join("monitoring/holdfast.rules.test.yml");
-    let checked = Command::new("promtool").args(["test", "rules"]).arg(rules).output();
-    let checked = checked.expect("promtool: install prometheus");
-    assert!(checked.status.success(), "{}", String::from_utf8_lossy(&[checked.stdout, checked.stderr].concat()));
-}
-
 /// All names of metrics in a text, without the suffixes of histograms.
 fn metrics_in(text: &str) -> BTreeSet<String> {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
@@ -102,22 +62,4 @@ fn rules_and_dashboard_ask_for_metrics_that_there_are() {
         assert!(known.contains(name), "a rule or the dashboard uses {name}, which no program exports");
     }
     assert!(rules.is_subset(&tested), "holdfast.rules.test.yml does not test {:?}", rules.difference(&tested));
-}
-
-#[test]
-fn the_metad_unit_is_hardened() {
-    let Ok(unit) = std::fs::read_to_string(deploy().join("systemd/metad.service")) else { panic!("no unit") };
-    for line in
-        ["Type=notify", "WatchdogSec=", "Restart=", "User=holdfast", "StateDirectory=holdfast", "NoNewPrivileges=yes"]
-    {
-        assert!(unit.contains(line), "metad.service lacks {line}");
-    }
-    let checked = Command::new("systemd-analyze")
-        .args(["security", "--offline=true", "--threshold=30"])
-        .arg(deploy().join("systemd/metad.service"))
-        .output();
-    if let Ok(checked) = checked {
-        let verdict = String::from_utf8_lossy(&checked.stdout).lines().last().unwrap_or_default().to_string();
-        assert!(checked.status.success(), "{verdict}");
-    }
 }
