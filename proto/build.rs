@@ -45,6 +45,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         // All operations share one enum, which is as large as the largest.
         .boxed("holdfast.v1.RestoreVolumeOp.settings")
         .boxed("holdfast.v1.RestoreVolumeOp.access")
+        .boxed("holdfast.v1.VolumeSettings.role_keys")
+        .boxed("holdfast.v1.ConfigVolumeOp.role_keys")
         .boxed("holdfast.v1.NoteBackupOp.recovery")
         .boxed("holdfast.v1.SetReplicaOp.replica")
         .boxed("holdfast.v1.NoteReplicaOp.progress")

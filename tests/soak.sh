@@ -60,6 +60,7 @@ pauses tests/suites/machines.sh pauses
 years HOLDFAST_SEED=$round HOLDFAST_ROUNDS=2 tests/suites/machines.sh years
 release tests/suites/machines.sh release
 real-stores tests/suites/stores.sh
+keys tests/suites/keys.sh
 samba tests/suites/samba.sh
 upgrade tests/suites/upgrade.sh
 builders tests/suites/builders.sh 20

@@ -1,12 +1,13 @@
 //! Pure: volumes and sessions as JSON, for people and scripts. Secrets are left out here.
 
 use holdfast_proto::date::rfc3339;
-use holdfast_proto::{checks, pb};
+use holdfast_proto::{checks, pb, role_keys};
 use serde_json::{Value, json};
 
 /// A volume's settings. Shows the names of the credentials, but not their values.
 pub fn settings(settings: &pb::VolumeSettings) -> Value {
     let storage = settings.storage.clone().unwrap_or_default();
+    let roles = role_keys::each(settings.role_keys.as_deref()).map(|(role, _)| role_keys::name(role));
     json!({
             "name": settings.name,
             "id": settings.id,
@@ -16,6 +17,8 @@ pub fn settings(settings: &pb::VolumeSettings) -> Value {
                 "url": storage.url,
                 "options": storage.options,
                 "credentials": storage.secrets.keys().chain(storage.sealed.keys()).collect::<Vec<_>>(),
+                "role": role_keys::name(storage.role()),
+                "roles": roles.collect::<Vec<_>>(),
             },
             "block_size": settings.block_size,
             "capacity_bytes": settings.capacity_bytes,
@@ -44,7 +47,7 @@ pub fn status(status: &pb::VolumeStatusReply) -> Value {
     value["backed_up"] = status.backed_up.as_ref().map(time).into();
     value["sessions"] = status.sessions.iter().map(session).collect();
     value["unsaved"] = status.unsaved.iter().map(unsaved).collect();
-    value["waiting_jobs"] = status.waiting_jobs.as_ref().map(waiting_jobs).into();
+    value["waiting_jobs"] = status.waiting_jobs.as_ref().map(|jobs| waiting_jobs(jobs, status)).into();
     value["upkeep"] = upkeep(status).into();
     value["owner"] = status.custody.as_ref().map(owner).into();
     value["history"] = status.custody.as_ref().map(history).into();
@@ -175,13 +178,17 @@ pub fn spared_bytes(group: &pb::GroupStatus) -> u64 {
     counts.map(|counts| counts.served_bytes.saturating_sub(counts.fetched_bytes)).fold(0, u64::saturating_add)
 }
 
-fn waiting_jobs(jobs: &pb::WaitingJobs) -> Value {
+fn waiting_jobs(jobs: &pb::WaitingJobs, status: &pb::VolumeStatusReply) -> Value {
+    let remedy = if jobs.deleting && status.settings.as_ref().is_some_and(role_keys::limits_writers) {
+        "space is not being freed, because the keys of writers cannot delete: run `holdfast upkeep` for this volume"
+    } else {
+        "no client takes background jobs: mount the volume with a full grant, without --read-only and --no-bgjob"
+    };
     json!({
         "since": jobs.since.as_ref().map(time),
         "deleting": jobs.deleting,
         "packing": jobs.packing,
-        "remedy": "no client takes background jobs: mount the volume with a full grant, without --read-only and \
-                   --no-bgjob",
+        "remedy": remedy,
     })
 }
 

@@ -264,8 +264,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, volume: v}
             exp_annotations:
-              summary: No client deletes or packs the objects of volume v.
-              action: Mount the volume somewhere with a full grant, without --read-only and --no-bgjob.
+              summary: Space is not being freed, because no client deletes or packs objects of volume v.
+              action: >-
+                If writers have their own keys, run `holdfast upkeep`. Otherwise, and for packing, mount the volume
+                somewhere with a full grant, without --read-only and --no-bgjob.
       - {alertname: HoldfastNobodyDoesJobs, eval_time: 95m}
 
   - name: applications see errors, because the object store is away

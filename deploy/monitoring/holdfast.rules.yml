@@ -236,8 +236,10 @@ groups:
         expr: time() - max by (volume) (holdfast_metad_jobs_waiting_since_timestamp_seconds) > 3600
         labels: {severity: ticket}
         annotations:
-          summary: No client deletes or packs the objects of volume {{ $labels.volume }}.
-          action: Mount the volume somewhere with a full grant, without --read-only and --no-bgjob.
+          summary: Space is not being freed, because no client deletes or packs objects of volume {{ $labels.volume }}.
+          action: >-
+            If writers have their own keys, run `holdfast upkeep`. Otherwise, and for packing, mount the volume
+            somewhere with a full grant, without --read-only and --no-bgjob.
 
       - alert: HoldfastVersionsDiffer
         expr: count(count by (version) (holdfast_metad_build_info)) > 1

@@ -30,6 +30,8 @@ pub mod range_lock;
 mod redact;
 #[doc(hidden)]
 pub mod replicas;
+#[doc(hidden)]
+pub mod role_keys;
 pub mod session_key;
 pub mod slice_id;
 pub mod stat;

@@ -128,6 +128,8 @@ pub enum LaterFeature {
     StrictGrants,
     /// The cluster withholds deletions while it does not own a volume's objects. Volumes have a retention of backups.
     Custody,
+    /// Readers and writers have their own credentials for the store.
+    RoleKeys,
 }
 
 impl LaterFeature {
@@ -142,6 +144,7 @@ impl LaterFeature {
             LaterFeature::RestoredAccess | LaterFeature::PlacedBackups | LaterFeature::Replicas => 4,
             LaterFeature::Checks | LaterFeature::AcceptedWrites | LaterFeature::LapsedLocks => 4,
             LaterFeature::StrictGrants | LaterFeature::Custody => 5,
+            LaterFeature::RoleKeys => 5,
         }
     }
 

@@ -341,6 +341,11 @@ fn of_leaders_and_operators(random: &mut StdRng) -> Op {
                 weekly: small(random),
             }),
             backup_key: maybe(random, small),
+            role_keys: maybe(random, |random| {
+                let reader = maybe(random, |_| pb::Storage::default());
+                let writer = maybe(random, |_| pb::Storage::default());
+                Box::new(pb::RoleKeys { reader, writer })
+            }),
         }),
         6 => Op::AddNode(pb::AddNodeOp {
             node: maybe(random, |random| pb::NodeAddr { id: number(random), addr: crate::records::text(random) }),

@@ -213,6 +213,7 @@ fn the_clusters_and_the_volumes_own() {
             options: pairs(random),
             secrets: pairs(random),
             sealed: pairs(random).into_iter().map(|(name, value)| (name, value.into())).collect(),
+            role: random.random_range(0..4),
         };
         Settings(pb::VolumeSettings {
             id: small(random),

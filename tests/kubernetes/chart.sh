@@ -150,6 +150,13 @@ END
 has 5 'name: SSL_CERT_FILE' "all pods that reach the store trust its authority"
 has 5 'mountPath: /etc/holdfast-store' "they have its file"
 has 5 'secretName: "own-ca"' "from the Secret"
+made=$(make <<'END'
+storeAccess: {serviceAccountName: writer}
+upkeep: {enabled: true, storeAccess: {serviceAccountName: full}}
+END
+)
+has 1 'serviceAccountName: "full"' "upkeep may have the only identity that deletes"
+has 1 'serviceAccountName: "writer"' "the mounts keep theirs"
 refuses app <<<'storeAccess: {podLabels: {app: mine}}'
 
 # `helm upgrade --reuse-values` from 0.2 has no value for keys.

@@ -71,6 +71,7 @@ scenes! {
     fn readers_and_fsck_take_from_one_bucket_what_the_other_has_lost();
     fn an_object_goes_with_the_last_backup_that_needs_it();
     fn a_copier_without_the_key_resumes_and_copies_no_damage();
+    fn an_object_that_is_overwritten_at_home_stays_sound_in_the_replica();
     fn a_replica_never_shares_its_place_with_a_volume();
     fn a_copier_waits_for_a_stage_and_goes_on_without_its_machine();
     fn credentials_are_sealed_rotated_and_kept_from_clients();

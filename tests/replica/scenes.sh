@@ -120,6 +120,18 @@ a_copier_without_the_key_resumes_and_copies_no_damage() {
   rm a/cut; eventually copy
 }
 
+# Without the volume's key, a forgery looks like a sound object, and the smaller original like a cut one.
+an_object_that_is_overwritten_at_home_stays_sound_in_the_replica() {
+  holdfast cert sealing-key >key
+  export HOLDFAST_ENCRYPT_KEY=$PWD/key
+  keyless() { env -u HOLDFAST_ENCRYPT_KEY holdfast backup --replica far; }
+  begin --encrypt-key key --compress zstd; seq 30000 >model/text; cp model/text a/; copy
+  echo appended >>"$(block home 1)"; keyless
+  printf forged | dd of="$(block home 1)" bs=1 seek=1000 conv=notrunc status=none; echo more >>"$(block home 1)"
+  fails 1 keyless; says '"/text"'
+  copy; drill
+}
+
 a_replica_never_shares_its_place_with_a_volume() {
   begin; write one; ln -s home alias; mkdir source; echo text >source/imported
   fails 1 holdfast replica add other $local alias; says 'own bucket'

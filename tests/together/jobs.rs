@@ -1,5 +1,6 @@
 //! Counts how often each background job and each feature of a run has been at work, by logs and metrics.
 
+use crate::upkeep::DELETIONS;
 use crate::world::World;
 use holdfast_tests::admin::http_get;
 use holdfast_tests::mount::Mount;
@@ -16,7 +17,8 @@ pub fn counts(world: &World) -> Vec<(&'static str, u64)> {
         (true, "job: compaction", logged("joined small pieces")),
         (true, "job: repack", logged("repacked objects")),
         (setup.inline_max != "0", "job: pack", logged("packed inline pieces")),
-        (true, "job: delete objects", of_mounts("meta_seconds_count_purge_slices")),
+        (!setup.has_roles(), "job: delete objects", of_mounts("meta_seconds_count_purge_slices")),
+        (setup.has_roles(), DELETIONS, world.count_of(DELETIONS)),
         (true, "job: reclaim orphans", sum(&nodes, "holdfast_metad_orphans_reclaimed_total")),
         (true, "read-ahead", of_mounts("read_ahead_used_bytes_total") >> 16),
         (true, "read-ahead of metadata", of_mounts("meta_seconds_count_guess")),

@@ -17,6 +17,7 @@ mod programs;
 mod quirks;
 mod remount;
 mod replica;
+mod roles;
 mod setup;
 mod snapshots;
 mod upkeep;
@@ -63,6 +64,11 @@ fn all_features_work_together() {
         programs::check_all(&world);
         upkeep::check_all(&world);
         replica::check_empty(&world);
+        if let Some(roles) = &world.roles {
+            roles.check();
+            // This process verifies the cluster at its end.
+            world.sh(0, "holdfast access open");
+        }
     }
 }
 

@@ -68,6 +68,11 @@ impl Setup {
         if self.has_group { format!("--cache-group {GROUP} {more} {FLAG}") } else { FLAG.to_owned() }
     }
 
+    /// Clients have keys of the store that cannot delete.
+    pub fn has_roles(&self) -> bool {
+        self.seed.is_multiple_of(4)
+    }
+
     pub fn has_changes(&self) -> bool {
         self.seed % 3 != 2
     }

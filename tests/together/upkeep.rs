@@ -2,9 +2,11 @@
 
 use crate::Work;
 use crate::programs::{CHECK_DATABASE, assert_whole_database};
-use crate::world::{VOLUME, World};
+use crate::world::World;
 use holdfast_tests::files::object_count;
 use holdfast_tests::process::wait_for;
+
+pub const DELETIONS: &str = "upkeep deletes objects";
 
 /// The works of a lane take turns. The first one repairs the damage with which a run begins.
 pub const LANES: &[&[Work]] = &[
@@ -13,7 +15,7 @@ pub const LANES: &[&[Work]] = &[
             drop(world.sh(round, "holdfast fsck --repair; HOLDFAST_SORT_KIB=1 holdfast fsck --deep"))
         }),
         ("gc", |world, round| drop(world.sh(round, "HOLDFAST_SORT_KIB=1 holdfast gc --delete"))),
-        ("upkeep", |world, round| drop(world.sh(round, "holdfast upkeep --once --keep 1; holdfast volumes"))),
+        ("upkeep", upkeep),
         ("backup and restore", backup),
         ("replica and restore", crate::replica::follow_and_restore),
         ("dump", |world, round| drop(world.sh(round, "holdfast dump --output dump; tail -n 1 dump | grep -q end"))),
@@ -50,9 +52,19 @@ pub fn check_all(world: &World) {
         }
     }
     wait_for("the last object to go", || {
+        if world.setup.has_roles() {
+            world.sh(0, "holdfast upkeep --once --keep 1 --check-every 0 --scrub-every 0");
+        }
         world.sh(0, "holdfast backup --keep 1; holdfast gc --delete; sleep 1");
-        (object_count(&world.cluster.bucket(VOLUME)) == 0).then_some(())
+        (object_count(&world.bucket) == 0).then_some(())
     });
+}
+
+fn upkeep(world: &World, round: u64) {
+    let said = world.sh(round, "holdfast upkeep --once --keep 1; holdfast volumes");
+    if said.contains("deletions: done") && !said.contains("deletions: done, 0 slices") {
+        world.count(DELETIONS);
+    }
 }
 
 /// A backup names blocks that are still staged. Its restore is refused until they are uploaded.

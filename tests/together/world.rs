@@ -2,6 +2,7 @@
 
 use crate::certificates;
 use crate::quirks::QuirkyBucket;
+use crate::roles::{self, RoleBucket};
 use crate::setup::Setup;
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::damage::{damage, edit};
@@ -32,6 +33,9 @@ pub struct World {
     pub members: Mutex<Vec<Member>>,
     pub cluster: Cluster,
     pub quirky: QuirkyBucket,
+    pub roles: Option<RoleBucket>,
+    /// Has a file for each object.
+    pub bucket: PathBuf,
     pub meta: String,
     /// A local directory: the key, caches, and what programs are compared with.
     pub dir: PathBuf,
@@ -43,16 +47,24 @@ impl World {
         let mut shape = Shape::without_sync();
         shape.env.extend(env_of_nodes(&certificates::DIR));
         let (cluster, dir) = (Cluster::start_as(shape), process::scratch_dir("together"));
-        let (meta, bucket, key) = (cluster.meta(VOLUME), cluster.bucket(VOLUME), dir.join("key"));
+        let (meta, key) = (cluster.meta(VOLUME), dir.join("key"));
+        let roles = setup.has_roles().then(RoleBucket::start);
+        let bucket = roles.as_ref().map_or_else(|| cluster.bucket(VOLUME), RoleBucket::dir);
         std::fs::write(&key, cluster.holdfast(&["cert", "sealing-key"]).ok("key").stdout).expect("writes");
         let key = if setup.is_encrypted { format!("--encrypt-key {}", key.display()) } else { String::new() };
-        let place = format!("--storage file --no-sync --bucket {}", bucket.display());
+        let place = match &roles {
+            Some(roles) => roles.format_flags(),
+            None => format!("--storage file --no-sync --bucket {}", bucket.display()),
+        };
         cluster.holdfast(&words(&format!("format {meta} {place} {} {key}", setup.format_flags()))).ok("format");
         let far = format!("--storage file --no-sync --bucket {}", dir.join("far").display());
         cluster.holdfast(&words(&format!("replica add {meta} far {far}"))).ok("a replica");
         plant_damage(&cluster, Mount::start_with(&meta, &words(&key)));
         if setup.has_changes() {
             cluster.holdfast(&["config", &meta, "--keep-changes", "1d"]).ok("a change log");
+        }
+        if let Some(roles) = &roles {
+            roles.enforce(&cluster, &meta);
         }
         let member =
             |_| Member::start(&meta, &words(&format!("--cache-size 32MiB {key} {}", certificates::member_flags())));
@@ -71,7 +83,20 @@ impl World {
         // Only one client has a job at a time, and jobs.rs counts on the mounts.
         let gateway = Gateway::s3(&meta, &words(&format!("{flags} --no-bgjob {} {key}", setup.group_flags(""))));
         let quirky = QuirkyBucket::start(&Quirk::draw(setup.seed));
-        World { setup, gateway, mounts, killed, members, cluster, quirky, meta, dir, happened: Mutex::default() }
+        World {
+            setup,
+            gateway,
+            mounts,
+            killed,
+            members,
+            cluster,
+            quirky,
+            roles,
+            bucket,
+            meta,
+            dir,
+            happened: Mutex::default(),
+        }
     }
 
     pub fn count(&self, what: &'static str) {
@@ -96,6 +121,11 @@ impl World {
         bash.env("N", round.to_string()).env("HOLDFAST_META", &self.meta);
         bash.env("PATH", format!("{}:{}", process::bin_dir().display(), std::env::var("PATH").expect("a PATH")));
         bash.envs(self.setup.is_encrypted.then(|| ("HOLDFAST_ENCRYPT_KEY", self.dir.join("key"))));
+        if self.roles.is_some() {
+            bash.envs(roles::admin_variables());
+            // Each store that a command opens reads all trusted certificates, which is slow in a debug build.
+            bash.env("SSL_CERT_FILE", certificates::DIR.join("ca.pem")).env_remove("SSL_CERT_DIR");
+        }
         bash.current_dir(&self.dir).args(["-euxo", "pipefail", "-c", script]);
         process::run_within(bash, SCRIPT_MAX)
     }

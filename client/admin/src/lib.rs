@@ -12,6 +12,8 @@ pub mod dump;
 pub mod export;
 pub mod import;
 pub mod inspection;
+#[doc(hidden)]
+pub mod keys;
 pub mod load;
 mod objects;
 pub mod operator;

@@ -212,5 +212,8 @@ async fn changed_storage(
     }
     settings.storage = Some(storage.clone());
     prove(&settings, operator).await?;
+    if options.bucket.is_some() || options.renews_credentials() {
+        crate::keys::warn_of_roles(&settings, operator).await;
+    }
     Ok(storage)
 }

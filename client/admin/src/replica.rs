@@ -8,7 +8,7 @@ use crate::objects::marker::{self, Markers};
 use crate::objects::{pages, sharing};
 use crate::storage::credentials::{StoreOptions, gather};
 use crate::storage::{BucketOptions, prove};
-use crate::{Operator, time};
+use crate::{Operator, keys, time};
 use holdfast_blocks::keys::{BLOCKS_PREFIX, volume_prefix};
 use holdfast_blocks::replica::{named, settings_in};
 use holdfast_common::error::ClientError;
@@ -88,12 +88,14 @@ pub async fn add(
             markers.delete().await?;
         }
     }
+    let gap = keys::gap_of_replica(&config, &home, &new).await?;
     set(&meta, new, old.id).await?;
+    gap.iter().for_each(|gap| operator.remark(&format!("warning: {gap}")));
     remark_on_imports(&status, "no replica gets", operator);
     Ok(())
 }
 
-/// The credentials in a file, if they can list the replica.
+/// The credentials in a file, if they can read the replica.
 async fn readers(
     there: &pb::VolumeSettings,
     file: PathBuf,
@@ -107,9 +109,8 @@ async fn readers(
             "--reader-credentials-file has no other credentials than the copier's".to_owned(),
         ));
     }
-    let secrets = storage.secrets.clone();
-    Markers::find(&pb::VolumeSettings { storage: Some(storage), ..there.clone() }).await?;
-    Ok(pb::Storage { secrets, ..Default::default() })
+    keys::accept(there, pb::KeyRole::Reader, &storage, operator).await?;
+    Ok(pb::Storage { secrets: storage.secrets, ..Default::default() })
 }
 
 /// A place must be empty, or a former replica of this volume that nobody has restored.

@@ -43,6 +43,8 @@ pub struct Bucket {
     pub(crate) group: Option<Arc<dyn Group>>,
     /// Only reads of blocks go there.
     replica: Option<Arc<Nearer>>,
+    /// Knows the role of the credentials. None: they never change.
+    rotation: Option<Arc<Rotation>>,
 }
 
 /// An object of a listing.
@@ -74,6 +76,7 @@ impl From<Arc<dyn ObjectStore>> for Bucket {
             rates: Arc::default(),
             group: None,
             replica: None,
+            rotation: None,
         }
     }
 }
@@ -110,14 +113,25 @@ impl Bucket {
         let storage = settings.storage.clone().unwrap_or_default();
         let objects = object::open_rotating(&storage, &volume_prefix(settings), rates.clone(), rotation)?;
         let formats = Formats::of(&storage).map_err(ClientError::Usage)?;
-        Ok(Bucket { rates, ..Bucket::new(objects, formats, Cipher::open(&storage, key)) })
+        let rotation = rotation.cloned();
+        Ok(Bucket { rates, rotation, ..Bucket::new(objects, formats, Cipher::open(&storage, key)) })
     }
 
     /// Reads blocks from these objects first.
     #[doc(hidden)]
     pub fn read_first(&mut self, objects: Arc<dyn ObjectStore>) {
-        let bucket = Bucket { formats: self.formats, cipher: self.cipher.clone(), ..objects.into() };
-        self.replica = Some(Arc::new(Nearer::new(bucket)));
+        self.replica = Some(Arc::new(Nearer::new(self.in_store(objects))));
+    }
+
+    /// The same blocks in another store.
+    #[doc(hidden)]
+    pub fn in_store(&self, objects: Arc<dyn ObjectStore>) -> Bucket {
+        Bucket { formats: self.formats, cipher: self.cipher.clone(), ..objects.into() }
+    }
+
+    /// False with the keys of a reader or writer.
+    pub(crate) fn may_delete(&self) -> bool {
+        self.rotation.as_ref().is_none_or(|rotation| !rotation.is_limited())
     }
 
     /// As `ObjectStore::read_time`, of the slower bucket that was read.

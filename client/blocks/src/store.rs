@@ -133,10 +133,10 @@ impl BlockStore {
         Ok(bytes)
     }
 
-    /// Idempotent: a missing block is no error.
+    /// Idempotent: a missing block is no error. With the keys of a writer, the object is left to `gc`.
     pub async fn delete(&self, name: BlockName) -> Result<(), ObjectError> {
         self.withdraw(name).await;
-        self.bucket.delete(name).await
+        if self.bucket.may_delete() { self.bucket.delete(name).await } else { Ok(()) }
     }
 
     /// As `ObjectStore::delete_all`.

@@ -150,6 +150,8 @@ enum Command {
     Cluster(cluster::Args),
     /// Control which client may do what
     Access(trust::access::Args),
+    /// Give readers and writers keys of the store that cannot delete
+    Keys(volumes::keys::Args),
     /// Create, renew and show certificates
     Cert(trust::cert::Args),
     /// Serve a volume to programs that speak S3, without a mount
@@ -223,6 +225,7 @@ impl Command {
             Command::Objbench(args) => objbench::run(&args),
             Command::Cluster(args) => cluster::run(args),
             Command::Access(args) => trust::access::run(args),
+            Command::Keys(args) => volumes::keys::run(args),
             Command::Cert(args) => trust::cert::run(args),
             Command::Gateway(args) => gateway::run(&[], args),
             Command::Webdav(args) => gateway::run(&["--webdav"], args),

@@ -39,6 +39,8 @@ upkeep:
   tlsSecret: ""
   # Secret with the file backup.key. Empty: backups are not encrypted.
   backupKeySecret: ""
+  # A workload identity of its own, so that only upkeep may delete; see docs/operate/keys.md. Empty: storeAccess above.
+  storeAccess: {}
   # For instance [--keep=168, --scrub-every=90d].
   flags: []
   nodeSelector: {}
@@ -98,7 +100,8 @@ cacheGroup:
     requests: {cpu: 100m, memory: 512Mi}
 
 controller:
-  # For instance {eks.amazonaws.com/role-arn: ...}. It deletes the objects of removed claims.
+  # For instance {eks.amazonaws.com/role-arn: ...}. It deletes the objects of removed claims, unless the volume has
+  # keys by role.
   serviceAccountAnnotations: {}
   nodeSelector: {}
   tolerations: []

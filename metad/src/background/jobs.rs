@@ -6,8 +6,9 @@ use crate::raft::node::RaftNode;
 use crate::rpc::clients::jobs::{Job, Offer};
 use crate::rpc::clients::push::Hub;
 use holdfast_proto::pb::{self, push::Event};
+use holdfast_rules::apply::sessions::key_role;
 use holdfast_rules::query::background;
-use holdfast_rules::store::{KvCommit, StoreError};
+use holdfast_rules::store::{KvCommit, KvRead, StoreError};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -141,12 +142,28 @@ fn round(node: &RaftNode, hub: &Hub, time: pb::TimeSpec, all: &mut BTreeMap<u32,
         // One pass over the sessions serves all volumes, and a cluster without jobs needs none.
         let is_due = !pending.is_empty() || work.is_repack_due(now);
         let own = if is_due { offers.get_or_insert_with(|| hub.offers()).remove(&volume) } else { None };
-        for (session, event) in work.hand_out(&pending, &own.unwrap_or_default(), now) {
+        let mut own = own.unwrap_or_default();
+        node.store().view(|view| reserve_deletions(view, volume, &mut own))?;
+        for (session, event) in work.hand_out(&pending, &own, now) {
             hub.push_to(session, event);
         }
         waiting.extend(work.waiting(time).map(|jobs| (volume, jobs)));
     }
     hub.fleet.waiting_jobs.replace(waiting);
+    Ok(())
+}
+
+/// If the keys of writers cannot delete, only `upkeep` is asked to: an administrator that takes no other job. So the
+/// sessions of mounts cost no read here.
+fn reserve_deletions(view: &dyn KvRead, volume: u32, offers: &mut Offers) -> Result<(), StoreError> {
+    if offers.is_empty() || !key_role::reserves_deletions(view, volume)? {
+        return Ok(());
+    }
+    for (session, offer) in offers {
+        if !offer.is_only_for_deletions() || !key_role::is_of_admin(view, *session)? {
+            offer.keep_from_deleting();
+        }
+    }
     Ok(())
 }
 

@@ -46,7 +46,11 @@ fn due(node: &RaftNode, sealing: &Sealing) -> Result<Vec<(String, mutation::Op)>
                     due.push((name.clone(), mutation::Op::SetReplica(op)));
                 }
             }
-            let mut storage = read::settings(view, id)?.storage;
+            let pb::VolumeSettings { mut storage, mut role_keys, .. } = read::settings(view, id)?;
+            if role_keys.as_mut().is_some_and(|roles| renew(&mut roles.reader) | renew(&mut roles.writer)) {
+                let op = pb::ConfigVolumeOp { name: name.clone(), role_keys, ..Default::default() };
+                due.push((name.clone(), mutation::Op::ConfigVolume(op)));
+            }
             if renew(&mut storage) {
                 let op = pb::ConfigVolumeOp { name: name.clone(), storage, ..Default::default() };
                 due.push((name, mutation::Op::ConfigVolume(op)));

@@ -6,6 +6,7 @@ use crate::parts::Parts;
 use crate::sealing::Sealing;
 use holdfast_proto::limits::SOURCES_MAX;
 use holdfast_proto::pb::Storage;
+use holdfast_proto::role_keys;
 use holdfast_rules::query::background;
 use holdfast_rules::store::{KvCommit, KvRead, StoreError, read, replica_record, source_record};
 use std::time::Duration;
@@ -36,12 +37,17 @@ struct Credentials {
 fn credentials(view: &dyn KvRead) -> Result<Vec<Credentials>, StoreError> {
     let mut all = Vec::new();
     for volume in background::volumes(view)? {
-        let storage = read::settings(view, volume.id)?.storage.unwrap_or_default();
+        let settings = read::settings(view, volume.id)?;
+        let storage = settings.storage.unwrap_or_default();
         all.push(Credentials {
             owner: format!("volume {}", volume.name),
             command: "config --update-credentials",
             storage,
         });
+        for (role, keys) in role_keys::each(settings.role_keys.as_deref()) {
+            let owner = format!("the {}s of volume {}", role_keys::name(role), volume.name);
+            all.push(Credentials { owner, command: "keys set", storage: keys.clone() });
+        }
         for replica in replica_record::all(view, volume.id)? {
             let owner = format!("replica {} of volume {}", replica.name, volume.name);
             let both = replica.storage.into_iter().chain(replica.readers);

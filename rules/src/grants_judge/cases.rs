@@ -44,11 +44,14 @@ impl Scene {
 
     /// The operations as steps with the right results.
     fn steps(&self, ops: Vec<Op>) -> pb::AheadOp {
+        self.steps_at(self.world.now(), ops)
+    }
+
+    fn steps_at(&self, time: pb::TimeSpec, ops: Vec<Op>) -> pb::AheadOp {
         let mut state = self.world.state.clone();
         let owner = read::owner(&state, self.client).expect("reads").expect("an owner");
         let mut rehearsal =
             Rehearsal { volume: VOLUME, session: self.client, level: 4, owner, order: self.world.index };
-        let time = self.world.now();
         let step = |op| {
             let done = rehearsal.run(&state, &pb::Creds::default(), time.into(), &op).expect("reads");
             assert!(matches!(done.verdict, Verdict::Reply(_)), "{op:?}");
@@ -130,6 +133,20 @@ fn a_step_takes_nothing_out_of_the_trash() {
         let steal = pb::RenameOp { parent, name, new_parent: scene.ino("a/x/y"), new_name: "stolen".into(), flags: 0 };
         scene.ahead(vec![steal.into_wire()]) == 1
     });
+}
+
+#[test]
+fn a_step_from_the_future_leaves_nothing_in_the_trash_for_ever() {
+    let stays = [Guard::None, Guard::Apply].map(|guard| {
+        let mut scene = Scene::new(guard);
+        let in_two_days = trash::hour_ino(scene.world.now().sec + 2 * 86_400);
+        let unlink = pb::UnlinkOp { parent: scene.ino("a/x/y"), name: "f".into() };
+        let steps = scene.steps_at(pb::TimeSpec { sec: 1 << 33, nsec: 0 }, vec![unlink.into_wire()]);
+        assert_eq!(scene.does(steps).expect("owns").done, 1);
+        let entries = scope::entries(&scene.world.state);
+        entries.iter().any(|entry| trash::is_hour(entry.parent) && entry.parent > in_two_days)
+    });
+    assert_eq!(stays, [true, false]);
 }
 
 #[test]

@@ -10,6 +10,7 @@ mod cases;
 mod draw;
 mod oracle;
 mod requests;
+mod role_keys;
 mod scope;
 mod world;
 

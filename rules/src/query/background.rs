@@ -10,9 +10,9 @@ use crate::store::codec::Record;
 use crate::store::records::{Access, Session, Stamp, VolumeRef};
 use crate::store::totals_record::{self, Counted};
 use crate::store::{KvRead, StoreError, keys, read};
-use holdfast_proto::limits;
 use holdfast_proto::pb::{self, mutation, push};
 use holdfast_proto::version::Feature;
+use holdfast_proto::{limits, role_keys};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
@@ -140,6 +140,7 @@ pub fn volumes(view: &dyn KvRead) -> Result<Vec<pb::VolumeSettings>, StoreError>
             storage.secrets.clear();
             storage.sealed.clear();
         }
+        role_keys::forget(&mut settings);
         Ok(settings)
     };
     ids.into_iter().map(settings).collect()

@@ -3,7 +3,7 @@
 use crate::apply::sessions::access;
 use crate::store::keys::{self, kind};
 use crate::store::{KvRead, StoreError, read, replica_record, revocation_record};
-use holdfast_proto::pb;
+use holdfast_proto::{pb, role_keys};
 
 /// Whether the settings are made of keys of this kind.
 pub fn depend_on(kind: u8) -> bool {
@@ -20,6 +20,7 @@ pub fn of(view: &dyn KvRead, volume: u32) -> Result<Option<pb::BackupSettings>, 
         storage.secrets.clear();
         storage.sealed.clear();
     }
+    role_keys::forget(&mut settings);
     let mut grants = read::grants(view, &keys::grants())?;
     grants.retain(|grant| grant.volume.is_empty() || grant.volume == settings.name);
     let access = pb::VolumeAccess { enforced: !access::is_open(view)?, grants };

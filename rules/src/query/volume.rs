@@ -1,12 +1,13 @@
 //! Volume: settings, usage and sessions of one volume, by name. The settings include the object store's credentials,
-//! which a mount needs. So a caller without access to the volume gets EACCES.
+//! which a mount needs. So a caller without access to the volume gets EACCES, and others only the keys of their role.
 
 use super::{View, background};
 use crate::apply::context::Ruling;
-use crate::apply::sessions::access;
+use crate::apply::sessions::{access, key_role};
 use crate::store::{backup_record, custody_record, read, replica_record, source_record, upkeep_record};
 use holdfast_proto::limits::SOURCES_MAX;
-use holdfast_proto::{FsErrno, ROOT_INO, pb};
+use holdfast_proto::pb::{self, KeyRole};
+use holdfast_proto::{FsErrno, ROOT_INO, role_keys};
 
 /// Replaces texts that may name a host or a file.
 const HIDDEN: &str = "(shown only with a grant for the whole volume)";
@@ -21,10 +22,9 @@ pub fn answer(view: &View<'_>, identity: &str, query: &pb::VolumeQuery) -> Rulin
         true => Vec::new(),
         false => background::sessions_of(view.kv, volume)?,
     };
-    let mut settings = read::settings(view.kv, volume)?;
-    if let Some(storage) = &mut settings.storage {
-        (view.unseal)(storage);
-    }
+    let role = key_role::of(view.kv, identity, granted)?;
+    let settings = settings_for(view, volume, role)?;
+    let replicas = replicas_for(view, &settings, role)?;
     let sources = source_record::sources(view.kv, volume, SOURCES_MAX)?;
     let mut sources_without_credentials = Vec::new();
     for source in sources.iter().filter(|source| source.needs_credentials) {
@@ -44,7 +44,7 @@ pub fn answer(view: &View<'_>, identity: &str, query: &pb::VolumeQuery) -> Rulin
         sessions: sessions.into_iter().map(|session| session.info).collect(),
         backed_up: backup_record::backed_up(view.kv, volume)?,
         recovery: backup_record::recovery(view.kv, volume)?,
-        replicas: replicas(view, identity, volume)?,
+        replicas,
         unsaved: Vec::new(),
         upkeep: upkeep_record::status(view.kv, volume)?,
         custody: custody_record::status(view.kv, volume)?,
@@ -70,15 +70,37 @@ fn hide_others(status: &mut pb::VolumeStatusReply, identity: &str) {
     }
 }
 
-/// If a replica has credentials for readers, only administrators get those that can write.
-fn replicas(view: &View<'_>, identity: &str, volume: u32) -> Ruling<Vec<pb::Replica>> {
-    let mut all = replica_record::all(view.kv, volume)?;
+/// The settings, with only the credentials that this role may have.
+fn settings_for(view: &View<'_>, volume: u32, role: KeyRole) -> Ruling<pb::VolumeSettings> {
+    let mut settings = read::settings(view.kv, volume)?;
+    if let Some((owner, keys)) = role_keys::keys_for(&settings, role) {
+        settings.storage = settings.storage.as_ref().map(|full| role_keys::with_keys(full, owner, keys));
+    }
+    if role != KeyRole::Full {
+        role_keys::forget(&mut settings);
+    }
+    if let Some(roles) = &mut settings.role_keys {
+        roles.reader.iter_mut().chain(&mut roles.writer).for_each(view.unseal);
+    }
+    settings.storage.iter_mut().for_each(view.unseal);
+    Ok(settings)
+}
+
+/// If a replica has credentials for readers, only administrators get those that can write. A client with limited keys
+/// for the volume's own bucket never gets them.
+fn replicas_for(view: &View<'_>, settings: &pb::VolumeSettings, role: KeyRole) -> Ruling<Vec<pb::Replica>> {
+    let is_limited = role_keys::keys_for(settings, role).is_some();
+    let mut all = replica_record::all(view.kv, settings.id)?;
     for replica in &mut all {
         let storage = replica.storage.get_or_insert_default();
-        if !access::may_administer(view.kv, identity)?
+        if role != KeyRole::Full
             && let Some(readers) = replica.readers.take()
         {
-            (storage.secrets, storage.sealed) = (readers.secrets, readers.sealed);
+            storage.secrets = readers.secrets;
+            storage.sealed = readers.sealed;
+            storage.set_role(KeyRole::Reader);
+        } else if is_limited {
+            *storage = role_keys::with_keys(storage, KeyRole::Reader, &pb::Storage::default());
         }
         (view.unseal)(storage);
     }

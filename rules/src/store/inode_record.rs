@@ -480,6 +480,7 @@ mod tests {
             options: (0..n).map(|i| (format!("o{i}"), "v".into())).collect(),
             secrets: (0..n).rev().map(|i| (format!("s{i}"), "v".into())).collect(),
             sealed: (0..n).rev().map(|i| (format!("e{i}"), "v".into())).collect(),
+            role: 0,
         };
         let settings =
             || pb::VolumeSettings { id: 1, name: "a".into(), storage: Some(storage(20)), ..Default::default() };

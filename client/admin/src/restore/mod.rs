@@ -113,12 +113,14 @@ pub async fn restore_selection(
             return Err(ClientError::Failed("nothing was changed".to_owned()));
         }
     }
+    let roles_note = crate::keys::note_after_restore(&from.settings, new_name);
     saved::revoke(&config, &plan.revoked, operator).await?;
     match options.beside {
         Some(_) => from.restore_beside(new_name, interruption).await?,
         None => from.restore(&meta, interruption).await?,
     }
     owner::record(&meta, new_name, operator).await;
+    roles_note.iter().for_each(|note| operator.remark(note));
     plan.notes.iter().for_each(|note| operator.tell(note));
     for replica in saved.iter().flat_map(|saved| &saved.replicas).filter(|_| options.beside.is_none()) {
         let (name, url) = (&replica.name, replica.storage.clone().unwrap_or_default().url);

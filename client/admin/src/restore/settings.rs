@@ -4,7 +4,7 @@ use crate::backup::store::Backup;
 use holdfast_blocks::codec::formats::{self, Formats};
 use holdfast_blocks::keys::PREFIX;
 use holdfast_proto::ownership::OWNS;
-use holdfast_proto::pb;
+use holdfast_proto::{pb, role_keys};
 use holdfast_volume::layers::limits;
 
 /// These belong to the credentials, which the command was given anew.
@@ -51,7 +51,9 @@ pub fn merged(backup: &Backup, given: pb::Storage, last: pb::VolumeSettings) -> 
             earlier.left_out.push(format!("{name}={value}"));
         }
     }
-    let base = if last.storage.is_some() { last } else { then };
+    let mut base = if last.storage.is_some() { last } else { then };
+    // Their policies may name another prefix or bucket.
+    role_keys::forget(&mut base);
     (pb::VolumeSettings { id: 0, storage: Some(storage), ..base }, earlier)
 }
 

@@ -3,6 +3,7 @@
 
 mod backups;
 mod checks;
+mod deletions;
 
 use crate::Operator;
 use crate::wildcard::Wildcard;
@@ -75,6 +76,7 @@ impl<'a> Runner<'a> {
     pub async fn once(&self, stop: impl Future) -> Result<(), ClientError> {
         let (end, volumes) = (stop.map(drop).boxed_local().shared(), self.volumes().await?);
         let failed = self.back_up_once(&end).await? + self.check_once(&volumes, &end).await;
+        let failed = failed + self.delete_once(&volumes, &end).await;
         match failed {
             0 => Ok(()),
             _ if end.peek().is_some() => Err(ClientError::Failed("interrupted".to_owned())),
@@ -97,6 +99,7 @@ impl<'a> Runner<'a> {
             // A part of a scrub may take hours, and must not delay the other checks.
             tokio::join!(
                 self.back_up(&end),
+                self.delete_for_writers(&end),
                 self.check_when_due(&[Check::Verify, Check::Fsck, Check::Gc], &end),
                 self.check_when_due(&[Check::Scrub], &end)
             );

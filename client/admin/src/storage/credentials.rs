@@ -106,6 +106,17 @@ pub fn gather(storage: &mut pb::Storage, given: &StoreOptions, operator: &dyn Op
     complete(storage, operator)
 }
 
+/// The credentials in a file, for the store of `full`. The environment adds nothing, because it may have the full keys.
+pub(crate) fn from_file(full: &pb::Storage, path: &Path, operator: &dyn Operator) -> Result<pb::Storage, ClientError> {
+    let mut storage = pb::Storage { kind: full.kind.clone(), options: full.options.clone(), ..Default::default() };
+    let given = StoreOptions { credentials_file: Some(path.to_owned()), ..StoreOptions::default() };
+    fill(&mut storage, &given, &|_| None, &credentials_file::read(path, operator)?, operator)?;
+    if complete(&mut storage, &crate::operator::Unattended).is_err() || storage.secrets.is_empty() {
+        return usage(format!("{} has only a part of the credentials: add the rest to the file", path.display()));
+    }
+    Ok(pb::Storage { secrets: storage.secrets, ..Default::default() })
+}
+
 /// A value, and the name under which it was found.
 type Found = (String, String);
 

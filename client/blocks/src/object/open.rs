@@ -97,6 +97,11 @@ pub(super) fn open_watched(
 /// The settings with their retries, and the number of requests in flight.
 pub(super) fn settings_of(storage: &pb::Storage) -> Result<(Settings<'_>, usize), ClientError> {
     let mut settings = Settings { storage, connector: Connector::default() };
+    if storage.sealed.contains_key(holdfast_proto::role_keys::WITHHELD) {
+        let why = "the cluster has no keys of the store for this client's role: an administrator must run `holdfast \
+                   keys set`, or for a replica `holdfast replica add --reader-credentials-file`";
+        return Err(ClientError::Failed(why.into()));
+    }
     if !storage.sealed.is_empty() {
         let why = "the metadata nodes cannot decrypt the store's credentials, because their key is missing: see \
                    `secrets-key` in docs/operate/security.md";

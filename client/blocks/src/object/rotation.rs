@@ -31,6 +31,12 @@ pub struct Rotation {
     current: OnceLock<Arc<RwLock<Current>>>,
 }
 
+impl fmt::Debug for Rotation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Rotation").finish_non_exhaustive()
+    }
+}
+
 struct Current {
     storage: pb::Storage,
     key_file: Option<String>,
@@ -75,6 +81,11 @@ impl Rotation {
         }
     }
 
+    /// Whether the credentials in use are those of a reader or writer, which neither list nor delete.
+    pub(crate) fn is_limited(&self) -> bool {
+        self.current.get().is_some_and(|current| current.read().storage.role() != pb::KeyRole::Full)
+    }
+
     async fn refresh(&self) {
         let mut asked = self.asked.lock().await;
         if asked.is_none_or(|asked| asked.elapsed() >= ASK_PAUSE) {
@@ -88,7 +99,7 @@ impl Rotation {
 fn has_new_credentials(old: &pb::Storage, new: &pb::Storage) -> bool {
     let differs = |option: &str| old.options.get(option) != new.options.get(option);
     let options = [super::MACHINE, "service_account_path", "skip_signature"];
-    new.sealed.is_empty() && (old.secrets != new.secrets || options.into_iter().any(differs))
+    new.sealed.is_empty() && (old.secrets != new.secrets || old.role != new.role || options.into_iter().any(differs))
 }
 
 struct RotatingStore {
@@ -121,6 +132,18 @@ impl RotatingStore {
         let newest = self.backend();
         if Arc::ptr_eq(&used, &newest) { result } else { request(newest).await }
     }
+
+    /// Amazon and Ceph answer AccessDenied for a missing object if the keys may not list. Readers must take that for
+    /// absence: they then wait for a staged block, or look for the new place of a compacted one.
+    fn as_missing(&self, key: &str, error: ObjectError) -> ObjectError {
+        match error {
+            ObjectError::Refused(why) if why.contains("<Code>AccessDenied<") && self.rotation.is_limited() => {
+                tracing::debug!(key, why, "keys that may not list cannot tell a denied object from a missing one");
+                ObjectError::NotFound(key.to_owned())
+            }
+            other => other,
+        }
+    }
 }
 
 #[async_trait]
@@ -131,11 +154,12 @@ impl ObjectStore for RotatingStore {
     }
 
     async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {
-        self.run(|store| async move { store.get(key).await }).await
+        self.run(|store| async move { store.get(key).await }).await.map_err(|error| self.as_missing(key, error))
     }
 
     async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
-        self.run(|store| async move { store.get_range(key, range.start..range.end).await }).await
+        let read = self.run(|store| async move { store.get_range(key, range.start..range.end).await }).await;
+        read.map_err(|error| self.as_missing(key, error))
     }
 
     async fn copy(&self, from: &str, to: &str) -> Result<(), ObjectError> {

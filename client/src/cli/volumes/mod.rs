@@ -9,6 +9,7 @@ pub mod format;
 pub mod fsck;
 pub mod gc;
 pub mod import;
+pub(crate) mod keys;
 pub mod list;
 pub mod load;
 pub(crate) mod owner;

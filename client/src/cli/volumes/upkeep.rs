@@ -15,7 +15,7 @@ const EXAMPLES: &str = "\
 Works for all volumes, also for new ones, whichever volume META names. It follows each with a backup, copies it to its
 replicas, and runs `cluster verify`, `fsck` and `gc --delete` when they are due. A scrub reads each object once in its
 period, which your store may charge for. Encrypted volumes need their keys for that ($HOLDFAST_ENCRYPT_KEY). Nothing is
-repaired.
+repaired. In volumes with keys for writers (`holdfast keys`), it also deletes the objects of removed data.
 
 Run it on several machines if you like: one works, and the others stand by. `holdfast volumes` shows the results.
 

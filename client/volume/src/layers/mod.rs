@@ -169,7 +169,7 @@ impl Parts {
             stores.blocks.bucket.objects().trust_settings();
         }
         let possible = jobs(setup.purpose, &stores)?;
-        let jobs = if setup.vfs.jobs == Jobs::None { Jobs::None } else { possible };
+        let jobs = if setup.vfs.jobs == Jobs::All || possible == Jobs::None { possible } else { setup.vfs.jobs };
         Ok(Parts { jobs, meta, settings, rates, rotation, stores })
     }
 

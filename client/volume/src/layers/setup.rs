@@ -48,7 +48,7 @@ pub struct Setup {
     pub meta: MetaConfig,
     /// Runs the connection to the cluster. None: the runtime that opens the volume.
     pub meta_runtime: Option<Handle>,
-    /// Without `root`, which follows from the others. So does `jobs`, unless it is `Jobs::None`.
+    /// Without `root`, which follows from the others. `jobs` is the most that the client takes.
     pub vfs: VfsConfig,
     /// Only its bounds count.
     pub data: DataConfig,

@@ -23,6 +23,8 @@ pub struct Offer {
     said: TakenJobs,
     /// The client has changed something, or begun a job. A read-only mount does neither.
     seems_able: bool,
+    /// The volume leaves its deletions to `upkeep`, and this is another client.
+    is_kept_from_deleting: bool,
     purged: Option<Instant>,
     packed: Option<Instant>,
 }
@@ -30,6 +32,14 @@ pub struct Offer {
 impl Offer {
     pub fn say(&mut self, jobs: TakenJobs) {
         self.said = jobs;
+    }
+
+    pub(crate) fn is_only_for_deletions(&self) -> bool {
+        self.said == TakenJobs::Deletions
+    }
+
+    pub(crate) fn keep_from_deleting(&mut self) {
+        self.is_kept_from_deleting = true;
     }
 
     pub fn note(&mut self, requests: &[pb::Request], now: Instant) {
@@ -54,6 +64,7 @@ impl Offer {
     /// None: the client is older than version 0.4, and has shown nothing so far.
     pub fn takes(&self, job: Job) -> Option<bool> {
         match self.said {
+            _ if job == Job::Deleting && self.is_kept_from_deleting => Some(false),
             TakenJobs::Unsaid => self.seems_able.then_some(true),
             TakenJobs::None => Some(false),
             TakenJobs::Deletions => Some(job == Job::Deleting),

@@ -92,15 +92,23 @@ impl Owners {
     /// it has returned them, or is cut off and has stopped. For some seconds they take no new ones. False: one of
     /// them is still sending, or this node does not lead any more.
     pub async fn recall_all(&self, volume: u32) -> bool {
-        let began = Instant::now();
-        while self.node.leadership().is_self && began.elapsed() < RECALL_ALL_MAX {
+        let recall = || {
             let owners = self.node.store().view(|view| owner::in_volume(view, volume)).unwrap_or_default();
             // The others may be about to become owners.
             let attached = self.hub.attached().into_iter().filter(|stream| stream.volume == volume);
             let sessions = attached.map(|stream| stream.session).chain(owners.iter().copied());
             self.ask_for(&sessions.map(|session| (session, EVERY_DIR)).collect::<Vec<_>>());
-            if owners.iter().all(|session| self.wanted.lock().get(&(*session, EVERY_DIR)).is_some_and(Wanted::is_late))
-            {
+            owners
+        };
+        self.until_silent(recall).await
+    }
+
+    /// Repeats `recall` until the sessions that it returns are silent. False: the time is over, or another node leads.
+    async fn until_silent(&self, recall: impl Fn() -> Vec<u64>) -> bool {
+        let began = Instant::now();
+        let is_silent = |session: u64| self.wanted.lock().get(&(session, EVERY_DIR)).is_some_and(Wanted::is_late);
+        while self.node.leadership().is_self && began.elapsed() < RECALL_ALL_MAX {
+            if recall().into_iter().all(is_silent) {
                 return true;
             }
             tokio::time::sleep(LOOKS_EVERY).await;
@@ -111,16 +119,13 @@ impl Owners {
     /// Asks these sessions for all their directories, and waits as `recall_all` does. Then it takes the rest from them,
     /// also from one that never stops sending.
     pub(crate) async fn take_all_from(&self, sessions: &[u64], proposer: &Arc<Proposer>) {
-        let began = Instant::now();
         let everything: Vec<_> = sessions.iter().map(|session| (*session, EVERY_DIR)).collect();
-        while self.node.leadership().is_self && began.elapsed() < RECALL_ALL_MAX {
+        let recall = || {
             self.ask_for(&everything);
             sessions.iter().filter(|session| proposer.has_steps_of(**session)).for_each(|session| self.heard(*session));
-            if everything.iter().all(|key| self.wanted.lock().get(key).is_some_and(Wanted::is_late)) {
-                break;
-            }
-            tokio::time::sleep(LOOKS_EVERY).await;
-        }
+            sessions.to_vec()
+        };
+        self.until_silent(recall).await;
         for &session in sessions {
             let Ok(Some(owner)) = self.node.store().view(|view| read::owner(view, session)) else { continue };
             if let Err(failure) = proposer.propose_local(pb::SeizeOp { owner: owner.id }.into_wire()).await {

@@ -33,11 +33,15 @@ fn judge(view: &dyn KvRead, is_current: bool, mutation: &mut pb::Mutation) -> Re
 
 impl MetaService {
     /// Proposes the mutations of one frame, without the parts that their grants forbid.
-    pub(super) fn propose_screened(&self, mutations: Vec<(ReplyTo, pb::Mutation)>, outbox: &Outbox) {
+    pub(super) fn propose_screened(&self, mut mutations: Vec<(ReplyTo, pb::Mutation)>, outbox: &Outbox) {
         let is_current = self.node.has_applied_own_term();
+        let judge_all = |view: &dyn KvRead| -> Vec<_> {
+            mutations.iter_mut().map(|(_, mutation)| judge(view, is_current, mutation)).collect()
+        };
+        let verdicts = self.node.store().view(judge_all);
         let mut ready = Vec::with_capacity(mutations.len());
-        for (reply_to, mut mutation) in mutations {
-            match self.node.store().view(|view| judge(view, is_current, &mut mutation)) {
+        for ((reply_to, mutation), verdict) in mutations.into_iter().zip(verdicts) {
+            match verdict {
                 Ok(Screened::Propose) => ready.push((reply_to, mutation)),
                 Ok(Screened::AfterOwners(sessions)) => {
                     let owners = self.owners.clone();

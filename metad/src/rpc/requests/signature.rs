@@ -35,7 +35,13 @@ impl Signature {
                 match &mut mutation.op {
                     Some(Op::OpenSession(op)) => op.identity.clone_from(&self.identity),
                     Some(Op::FormatVolume(op)) => self.seal(op.settings.as_mut().and_then(|new| new.storage.as_mut())),
-                    Some(Op::ConfigVolume(op)) => self.seal(op.storage.as_mut()),
+                    Some(Op::ConfigVolume(op)) => {
+                        self.seal(op.storage.as_mut());
+                        if let Some(roles) = &mut op.role_keys {
+                            self.seal(roles.reader.as_mut());
+                            self.seal(roles.writer.as_mut());
+                        }
+                    }
                     Some(Op::SetReplica(pb::SetReplicaOp { replica: Some(replica), .. })) => {
                         self.seal(replica.storage.as_mut());
                         self.seal(replica.readers.as_mut());

@@ -56,6 +56,9 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ConfigVolumeOp) -
         settings.retention = op.retention.or(settings.retention);
         settings.backup_key = op.backup_key.or(settings.backup_key);
     }
+    if let Some(new) = op.role_keys.as_deref().filter(|_| LaterFeature::RoleKeys.is_at(cx.level)) {
+        set_role_keys(&mut settings, new);
+    }
     usage.capacity_bytes = settings.capacity_bytes;
     usage.inodes_max = settings.inodes_max;
     usage.trash_days = settings.trash_days;
@@ -63,4 +66,13 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ConfigVolumeOp) -
     txn.put(&keys::usage(id), &usage);
     txn.put(&keys::settings(id), &Settings(settings.clone()));
     Ok(pb::VolumeReply { settings: Some(settings) })
+}
+
+fn set_role_keys(settings: &mut pb::VolumeSettings, new: &pb::RoleKeys) {
+    let old = settings.role_keys.take().unwrap_or_default();
+    if new.reader.is_some() || new.writer.is_some() {
+        let reader = new.reader.clone().or(old.reader);
+        let writer = new.writer.clone().or(old.writer);
+        settings.role_keys = Some(Box::new(pb::RoleKeys { reader, writer }));
+    }
 }

@@ -3,6 +3,8 @@
 
 pub mod access;
 pub(super) mod dedup;
+#[doc(hidden)]
+pub mod key_role;
 pub(crate) mod lapsed;
 pub(crate) mod lock;
 pub(super) mod permit;

@@ -116,7 +116,7 @@ pub fn skip_trash(txn: &mut Txn<'_>, cx: &mut Context<'_>, parent: u64) -> Resul
 /// The directory of this hour. The caller saves it. None: the volume has no trash.
 fn this_hour(txn: &mut Txn<'_>, cx: &mut Context<'_>) -> Result<Option<Inode>, StoreError> {
     let Some(mut trash) = read::inode(txn, cx.volume, TRASH_INO)? else { return Ok(None) };
-    let ino = trash::hour_ino(cx.now.sec);
+    let ino = trash::hour_ino(removal_time(txn, cx)?);
     if let Some(hour) = read::inode(txn, cx.volume, ino)? {
         return Ok(Some(hour));
     }
@@ -124,6 +124,16 @@ fn this_hour(txn: &mut Txn<'_>, cx: &mut Context<'_>) -> Result<Option<Inode>, S
     let name = trash::stored_name(trash::hour_name(ino).unwrap_or_default().into_bytes())?;
     dir::add_entry(txn, cx, &mut trash, &name, &hour);
     Ok(Some(hour))
+}
+
+/// Seconds since 1970. A step brings its own time. Without a limit, a client could fill the trash, which lies outside
+/// its grant, with hours that never expire.
+fn removal_time(txn: &Txn<'_>, cx: &Context<'_>) -> Result<i64, StoreError> {
+    const STEP_AHEAD_MAX_SEC: i64 = 24 * 3600;
+    if !cx.is_answered() || !LaterFeature::StrictGrants.is_at(cx.level) {
+        return Ok(cx.now.sec);
+    }
+    Ok(cx.now.sec.min(read::clock(txn)?.sec.saturating_add(STEP_AHEAD_MAX_SEC)))
 }
 
 /// Makes an inode part of an hour of the trash. The caller adds its entry there.

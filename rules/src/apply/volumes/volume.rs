@@ -21,6 +21,9 @@ pub(in crate::apply) fn at_level(cx: &Context<'_>, wanted: &pb::VolumeSettings) 
         settings.retention = None;
         settings.backup_key = None;
     }
+    if !LaterFeature::RoleKeys.is_at(cx.level) {
+        settings.role_keys = None;
+    }
     settings
 }
 

@@ -90,6 +90,8 @@ pub struct Inventory<'a> {
 
 pub struct Difference {
     pub missing: Spill<Need>,
+    /// The replica has an object for some missing block, but it seems to be cut.
+    pub has_short: bool,
     pub surplus: Spill<Entry>,
     pub slices: Slices,
 }
@@ -141,6 +143,7 @@ impl<'a> Inventory<'a> {
         let (mut missing, mut surplus) = (Spill::one_of(SORTS), Spill::one_of(SORTS));
         let failed = |error: std::io::Error| spill::failed(&error);
         let (mut slices, mut count) = (BufWriter::new(spill::file().map_err(failed)?), 0);
+        let mut has_short = false;
         loop {
             let need = needs.next().await?;
             while let Some(entry) = there.next_if(|entry| need.is_none_or(|need| entry.block < need.block)).await? {
@@ -155,6 +158,7 @@ impl<'a> Inventory<'a> {
             // A store may list an object twice.
             while let Some(entry) = there.pop_if(|entry| entry.block == block)? {
                 is_there = is_complete(self.bucket, block, entry.number, size_at_home);
+                has_short |= !is_there;
             }
             if !is_there {
                 missing.push(need)?;
@@ -165,7 +169,7 @@ impl<'a> Inventory<'a> {
             }
         }
         let file = slices.into_inner().map_err(|error| failed(error.into_error()))?;
-        Ok(Difference { missing, surplus, slices: Slices { file, count } })
+        Ok(Difference { missing, has_short, surplus, slices: Slices { file, count } })
     }
 }
 

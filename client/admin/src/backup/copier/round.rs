@@ -170,11 +170,11 @@ impl<'a> Round<'a> {
         if backup.log_index < listed.index {
             return Err(ClientError::Unavailable("a node that lags has answered: run the command again".to_owned()));
         }
-        let Difference { missing, surplus, slices } = inventory.compare().await?;
+        let Difference { missing, has_short, surplus, slices } = inventory.compare().await?;
         let unneeded = inventory::date(surplus, backups, before.as_ref(), &backup).await?;
         let (progress, mut missing) = (job.operator.stage("copying objects", Some(missing.count())), missing.sorted()?);
         let missing = std::iter::from_fn(|| missing.pop().transpose()).inspect(|_| progress.advance(1));
-        transfer.copy_all(futures::stream::iter(missing), may_be_there).await?;
+        transfer.copy_all(futures::stream::iter(missing), may_be_there || has_short).await?;
         // Fails if another copier has taken over, which deletes incomplete backups.
         self.notes.send().await?;
         let lacks_blocks = transfer.lacking_count() > 0;

@@ -2,6 +2,8 @@
 //!
 //! A block that home has lost is an error: the loss of the whole bucket looks the same, and must leave the replica's
 //! last state whole. Only a block that its writer has never uploaded is left out, and counted as lacking.
+//!
+//! A sound object of the replica is never replaced, because any writer can overwrite the one at home.
 
 use super::inventory::is_complete;
 use super::needs::Need;
@@ -43,6 +45,14 @@ impl Default for Capacity {
     fn default() -> Capacity {
         Capacity { blocks: Semaphore::new(BLOCKS_MAX), bytes: Semaphore::new(BYTES_MAX as usize) }
     }
+}
+
+/// What the replica has under the name of a block, judged by its size.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Found {
+    Nothing,
+    Shorter,
+    Whole,
 }
 
 pub struct Transfer<'a> {
@@ -112,7 +122,7 @@ impl<'a> Transfer<'a> {
             let all: Vec<Need> = self.lacking.borrow().values().flatten().copied().collect();
             let pause = PAUSE_MAX + PAUSE_MIN * all.len() as u32;
             let again = |need: Need| async move {
-                if self.copy(need, false).await.is_ok() {
+                if self.copy(need, true).await.is_ok() {
                     let mut lacking = self.lacking.borrow_mut();
                     lacking.entry(need.block.slice_id).and_modify(|needs| needs.retain(|other| *other != need));
                 }
@@ -133,10 +143,10 @@ impl<'a> Transfer<'a> {
     }
 
     /// Returns why home cannot give the block.
-    async fn copy_patiently(&self, need: Need, mut asks: bool, began: Instant) -> Result<Option<Flaw>, ClientError> {
+    async fn copy_patiently(&self, need: Need, asks: bool, began: Instant) -> Result<Option<Flaw>, ClientError> {
         let mut was_flawed = false;
         loop {
-            match self.copy(need, std::mem::take(&mut asks)).await {
+            match self.copy(need, asks).await {
                 Ok(()) => return Ok(None),
                 Err(BlockError::Store(error)) => return Err(error.into()),
                 // In a directory, an upload that is under way looks like a cut object.
@@ -170,15 +180,39 @@ impl<'a> Transfer<'a> {
         // Boxed, so that the many blocks that wait for a place stay small.
         Box::pin(async {
             let key = self.home.key(need.block);
-            if asks && self.is_there(need, &key).await.map_err(BlockError::Store)? {
+            let found = if asks { self.find(need, &key).await.map_err(BlockError::Store)? } else { Found::Nothing };
+            if found == Found::Whole {
                 return Ok(());
             }
             let _room = self.capacity.bytes.acquire_many(need.block.len.min(BYTES_MAX)).await;
+            if found == Found::Shorter {
+                return self.replace_if_cut(need, &key).await;
+            }
             let object =
                 self.home.get_stored(need.block, need.crc32c.0).await.map_err(|error| self.as_damage(need, error))?;
             self.replica.put(&key, object).await.map_err(BlockError::Store)
         })
         .await
+    }
+
+    /// Either the replica's object is cut, or somebody has put a larger one in its place at home.
+    async fn replace_if_cut(&self, need: Need, key: &str) -> Result<(), BlockError> {
+        let can_decode = self.home.is_plain(need.block) || self.home.cipher().is_ok();
+        if can_decode {
+            match self.home.in_store(self.replica.clone()).get_stored(need.block, None).await {
+                Err(BlockError::Flawed(..)) => {}
+                sound_or_unknown => return sound_or_unknown.map(drop),
+            }
+        }
+        let new = self.home.get_stored(need.block, need.crc32c.0).await.map_err(|error| self.as_damage(need, error))?;
+        if !can_decode {
+            // Without the volume's key, it is only safe to append.
+            let old = self.replica.get_sized(key, need.block.len.into()).await.map_err(BlockError::Store)?;
+            if !new.starts_with(&old) {
+                return Err(BlockError::Flawed(need.block, Flaw::Undecodable));
+            }
+        }
+        self.replica.put(key, new).await.map_err(BlockError::Store)
     }
 
     /// A store that detects rot answers with an error. That must not keep the other objects from being copied.
@@ -191,13 +225,13 @@ impl<'a> Transfer<'a> {
         BlockError::Flawed(need.block, Flaw::Undecodable)
     }
 
-    async fn is_there(&self, Need { block, .. }: Need, key: &str) -> Result<bool, ObjectError> {
+    async fn find(&self, Need { block, .. }: Need, key: &str) -> Result<Found, ObjectError> {
         let size_in = async |store: &dyn ObjectStore| match store.head(key).await {
             Err(ObjectError::NotFound(_)) => Ok(None),
             size => size.map(Some),
         };
-        let Some(size) = size_in(&*self.replica).await? else { return Ok(false) };
+        let Some(size) = size_in(&*self.replica).await? else { return Ok(Found::Nothing) };
         let at_home = if self.home.is_plain(block) { None } else { size_in(&**self.home.objects()).await? };
-        Ok(is_complete(&self.home, block, size, at_home))
+        Ok(if is_complete(&self.home, block, size, at_home) { Found::Whole } else { Found::Shorter })
     }
 }

@@ -1,0 +1,136 @@
+//! `holdfast keys`: prints the policies of the roles, and stores, checks and removes their keys.
+
+use crate::cli::terminal::Terminal;
+use crate::cli::{ClusterFlags, block_on, print_json, print_line};
+use holdfast_admin::keys::{self, NewKeys};
+use holdfast_blocks::replica::{named, settings_in};
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaClient;
+use holdfast_proto::pb::KeyRole;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+const EXAMPLES: &str = "\
+Without roles, every client gets keys that can delete the volume's objects and backups. With them, and once grants are
+enforced, read-only clients can only get data, and writers can only get and put it. Administrators keep the full keys,
+and `holdfast upkeep` does all deletions.
+
+Examples:
+  holdfast keys policy photos writer >writer.json    # attach it to a new user of the store
+  holdfast keys set photos --reader-credentials-file reader.env --writer-credentials-file writer.env
+  holdfast keys check photos
+
+Exit codes: 0 done; 1 failed, or `check` has found a problem; 2 wrong usage.";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    what: What,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum What {
+    /// Print the S3 policy of a role, for the volume's prefixes
+    Policy(Policy),
+    /// Try the keys of readers or writers, and store them
+    Set(Set),
+    /// Try the stored keys again, and report all that weakens the roles
+    Check(ClusterFlags),
+    /// Give all clients the full keys again
+    Remove(ClusterFlags),
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum Role {
+    Reader,
+    Writer,
+    Full,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(allow_missing_positional = true)]
+struct Policy {
+    #[command(flatten)]
+    cluster: ClusterFlags,
+    /// Whose policy to print
+    role: Role,
+    /// Print a bucket policy for this user, e.g. arn:aws:iam:::user/NAME on Ceph [default: a policy to attach to a
+    /// user]
+    #[arg(long, value_name = "ARN")]
+    principal: Option<String>,
+    /// Print the policy for the bucket of this replica
+    #[arg(long, value_name = "NAME")]
+    replica: Option<String>,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("files").multiple(true))]
+struct Set {
+    #[command(flatten)]
+    cluster: ClusterFlags,
+    /// File with the credentials for clients with a read-only grant
+    #[arg(long, value_name = "FILE", group = "files")]
+    reader_credentials_file: Option<PathBuf>,
+    /// File with the credentials for clients that may write
+    #[arg(long, value_name = "FILE", group = "files")]
+    writer_credentials_file: Option<PathBuf>,
+    /// Each machine has the credentials of its role. Only leave all deletions to `holdfast upkeep`
+    #[arg(long, conflicts_with = "files")]
+    machine_credentials: bool,
+}
+
+pub(crate) fn run(args: Args) -> Result<ExitCode, ClientError> {
+    match args.what {
+        What::Policy(args) => block_on(policy(args)),
+        What::Set(args) => block_on(set(args)),
+        What::Check(cluster) => block_on(check(cluster)),
+        What::Remove(cluster) => block_on(remove(cluster)),
+    }
+}
+
+async fn policy(args: Policy) -> Result<ExitCode, ClientError> {
+    let (url, config) = args.cluster.load()?;
+    let status = MetaClient::connect(config).await?.volume(url.volume()?).await?;
+    let mut settings = status.settings.clone().unwrap_or_default();
+    if let Some(name) = &args.replica {
+        settings = settings_in(&settings, named(&status, name)?);
+    }
+    let role = match args.role {
+        Role::Reader => KeyRole::Reader,
+        Role::Writer => KeyRole::Writer,
+        Role::Full => KeyRole::Full,
+    };
+    print_json(&keys::policy(&settings, role, args.principal.as_deref())?);
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn set(args: Set) -> Result<ExitCode, ClientError> {
+    let (url, config) = args.cluster.load()?;
+    let new = NewKeys {
+        reader_file: args.reader_credentials_file,
+        writer_file: args.writer_credentials_file,
+        are_on_machines: args.machine_credentials,
+    };
+    keys::set(config, url.volume()?, &new, &Terminal).await?;
+    print_line("the roles are set");
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn check(cluster: ClusterFlags) -> Result<ExitCode, ClientError> {
+    let (url, config) = cluster.load()?;
+    let problems = keys::check(config, url.volume()?, &Terminal).await?;
+    if problems.is_empty() {
+        print_line("no problems found");
+        return Ok(ExitCode::SUCCESS);
+    }
+    print_line(&problems.join("\n"));
+    Ok(ExitCode::FAILURE)
+}
+
+async fn remove(cluster: ClusterFlags) -> Result<ExitCode, ClientError> {
+    let (url, config) = cluster.load()?;
+    keys::remove(config, url.volume()?).await?;
+    print_line("removed: every client gets the full keys");
+    Ok(ExitCode::SUCCESS)
+}
