@@ -360,3 +360,19 @@ fn only_a_permitted_move_of_a_directory_out_of_a_grant_waits_for_its_owner() {
     }
     assert!(waits_for(stranger, scene.rename("a", "x", "b")).is_empty());
 }
+
+/// A member needs both its kind of certificate and the whole volume. The drawn clients never have the first.
+#[test]
+fn only_a_member_of_a_cache_group_learns_the_grants_of_others() {
+    let clients = [("cache@a", "", true), ("cache@b", "/a", false), ("plain", "", false)];
+    let mut world = Scene::new(Guard::Apply).world;
+    for (name, path, is_told) in clients {
+        world.grant(name, path, true);
+        let session = world.open(&format!("client/{name}")).expect("opens");
+        let key = read::session(&world.state, session).expect("reads").expect("a session").key;
+        let about = Some(pb::group_query::About::Reader("client/one".into()));
+        let ask = Some(pb::GroupQuery { group: "g".into(), about, ..Default::default() }.into_wire());
+        let verdict = crate::query::answer(&world.state, &pb::Query { session, key, ask, ..Default::default() });
+        assert_eq!(matches!(verdict, Ok(Verdict::Reply(_))), is_told, "{name}");
+    }
+}
