@@ -153,6 +153,7 @@ fn changed_settings(op: &pb::ConfigVolumeOp) -> String {
         keep_changes_bytes,
         retention,
         backup_key,
+        role_keys,
     } = op;
     let changes = [
         (capacity_bytes.is_some(), "capacity"),
@@ -163,6 +164,7 @@ fn changed_settings(op: &pb::ConfigVolumeOp) -> String {
         (*moves, "bucket"),
         (retention.is_some(), "retention of backups"),
         (backup_key.is_some(), "key of backups"),
+        (role_keys.is_some(), "keys of roles"),
         (keep_changes_s.is_some() || keep_changes_bytes.is_some(), "keep-changes"),
     ];
     let names: Vec<_> = changes.into_iter().filter(|(is_set, _)| *is_set).map(|(_, name)| name).collect();
