@@ -91,8 +91,9 @@ impl<M: MetaApi> Data<M> {
         groups
     }
 
+    /// The caller has withdrawn the blocks from this machine's stages and caches.
     async fn delete_slices(&self, (slice_ids, names): (Vec<u64>, Vec<BlockName>)) -> Result<Vec<u64>, ClientError> {
-        self.blocks.store.delete_all(&names).await?;
+        self.blocks.store.bucket.delete_all(&names).await?;
         Ok(slice_ids)
     }
 }
