@@ -1,14 +1,14 @@
 //! Makes a backup every hour, and adds all changes in between within seconds, until it is stopped.
 //! Each backup follows the state by itself. The old one goes on until the new one is ready, so no change is missed.
 
-use super::changes::{Arriving, Changes};
+use super::changes::Changes;
 use super::store::{Backup, Backups};
-use super::{Job, Made, PART_BYTES};
-use futures::FutureExt;
+use super::stream::{self, ChangeWriter, Destination};
+use super::{Job, Made};
 use holdfast_blocks::codec::formats::options_of;
 use holdfast_blocks::object::rotation::Rotation;
 use holdfast_common::error::ClientError;
-use holdfast_proto::pb;
+use holdfast_proto::pb::{self, LogPosition};
 use holdfast_volume::layers::owner::Guard;
 use holdfast_volume::layers::rotation;
 use std::cell::Cell;
@@ -17,26 +17,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, MissedTickBehavior};
-use tonic::Streaming;
 
 /// Time between two backups.
 const EVERY: Duration = Duration::from_secs(3600);
-/// How often changes are written to the bucket.
-const INTERVAL: Duration = Duration::from_secs(2);
 /// How often the cluster is told how far the backup is. Each note causes a frame.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 /// The owner of the prefix is looked up once in so many heartbeats.
 const OWNER_HEARTBEATS: u64 = 6;
-/// After so many times `INTERVAL` without a frame, the node counts as cut off from the cluster.
-const SILENT_INTERVALS_MAX: u32 = 15;
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
-/// After a signal, changes are taken until none has come for this time.
-const REST_SILENCE: Duration = Duration::from_secs(1);
-/// Longest time to take changes after a signal.
-pub(super) const REST_MAX: Duration = Duration::from_secs(10);
-/// A new backup is due early when the changes are larger than this and than the backup: a restore has to sort them.
-const CHANGES_BYTES_MIN: u64 = 64 << 20;
 
 impl Job {
     /// Runs until `stop` is ready, and then writes the changes that are on their way.
@@ -51,19 +39,6 @@ impl Job {
         F: Future<Output = Result<(), ClientError>> + 'static,
     {
         tokio::task::LocalSet::new().run_until(run(self, || Running::start(&follow), stop)).await;
-    }
-
-    /// Reports the time until which changes are saved, and looks for another owner. Never returns.
-    async fn send_heartbeats(&self, guard: &Guard, saved_until: &Cell<i64>) {
-        for count in 1_u64.. {
-            // The alert reports heartbeats that stay away.
-            let _ = self.note(pb::NoteCustodyOp { followed: Some(saved_until.get()), ..Default::default() }).await;
-            tokio::time::sleep(HEARTBEAT).await;
-            if count.is_multiple_of(OWNER_HEARTBEATS) {
-                // It logs and records a doubt.
-                let _ = guard.permit().await;
-            }
-        }
     }
 
     pub(super) async fn status_now(&self) -> Result<pb::VolumeStatusReply, ClientError> {
@@ -179,102 +154,66 @@ async fn follow(job: Arc<Job>, Signals { ready, due, stop }: Signals) -> Result<
     let backups = Backups::open_rotating(&storage, &job.settings.name, job.keys.clone(), Some(&rotation))?;
     let guard = Guard::open(&job.meta, &settings)?;
     job.prepare(&status, &backups, &guard).await?;
-    let Made { backup, changes: mut frames, .. } = job.make(&backups, &guard, &settings, true).await?;
+    let Made { backup, changes: frames, .. } = job.make(&backups, &guard, &settings, true).await?;
     // The receiver is gone if a signal came.
     let _ = ready.send(backup.clone());
-    let mut written = Written::new(&job, &backups, &backup, &due);
-    let (mut arriving, mut changes) = (Arriving::default(), Changes::default());
-    let mut ticks = tokio::time::interval(INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut changed = pin!(job.until_changed(&storage, &rotation).fuse());
-    let mut received_until = backup.made;
-    let saved_until = Cell::new(received_until);
-    let mut heartbeats = Box::pin(job.send_heartbeats(&guard, &saved_until));
-    let mut silent_intervals = 0;
-    let ended = loop {
-        tokio::select! {
-            frame = frames.message() => match frame {
-                Ok(Some(frame)) => {
-                    silent_intervals = 0;
-                    received_until = received_until.max(frame.reached.unwrap_or_default().time_ms / 1000);
-                    arriving.take(frame, &mut changes);
-                }
-                Ok(None) => break Err("the node has ended".to_owned()),
-                Err(status) => break Err(status.message().to_owned()),
-            },
-            _ = ticks.tick() => {
-                written.add(&mut changes, job.now()).await?;
-                saved_until.set(received_until);
-                silent_intervals += u32::from(job.has_custody());
-                if silent_intervals > SILENT_INTERVALS_MAX {
-                    break Err("the node is silent".to_owned());
-                }
-            }
-            () = &mut heartbeats => {}
-            () = &mut changed => due.notify_one(),
-            () = stop.notified() => {
-                take_rest(&mut frames, arriving, &mut changes).await;
-                break Ok(());
-            }
-        }
-        if changes.bytes() >= PART_BYTES {
-            written.add(&mut changes, job.now()).await?;
-        }
-    };
-    // Write all known changes, also after an error.
-    written.add(&mut changes, job.now()).await?;
-    ended.map_err(|why| ClientError::Unavailable(format!("the stream of changes ended: {why}")))
+    let primary = Primary { job: &job, guard, storage, rotation, due: &due, saved_until: Cell::new(backup.made) };
+    let start = LogPosition { index: backup.log_index, time_ms: backup.made * 1000 };
+    stream::follow(&primary, frames, start, ChangeWriter::new(&job, &backups, &backup, &due), &stop).await
 }
 
-/// Takes the changes that are still on their way.
-async fn take_rest(frames: &mut Streaming<pb::DumpFrame>, mut arriving: Arriving, changes: &mut Changes) {
-    let until = Instant::now() + REST_MAX;
-    let mut quiet_at = Instant::now() + REST_SILENCE;
-    while Instant::now() < until
-        && let Ok(Ok(Some(frame))) = tokio::time::timeout_at(quiet_at, frames.message()).await
-    {
-        // Positions also come for the changes of other volumes.
-        if frame.reached.is_none() {
-            quiet_at = Instant::now() + REST_SILENCE;
-        }
-        arriving.take(frame, changes);
-    }
-}
-
-/// Counts the changes of a backup that are in the bucket.
-pub(super) struct Written<'a> {
-    backups: &'a Backups,
-    backup: &'a Backup,
-    cluster: &'a str,
+/// The volume's own bucket, as the destination of its changes.
+struct Primary<'a> {
+    job: &'a Job,
+    guard: Guard,
+    /// The bucket, key and format when the backup began.
+    storage: pb::Storage,
+    rotation: Arc<Rotation>,
+    /// Requests a new full backup.
     due: &'a Notify,
-    settings_count: u64,
-    count: u64,
-    bytes: u64,
+    /// The bucket has all changes until this time, in seconds since 1970.
+    saved_until: Cell<i64>,
 }
 
-impl<'a> Written<'a> {
-    pub fn new(job: &'a Job, backups: &'a Backups, backup: &'a Backup, due: &'a Notify) -> Written<'a> {
-        Written { backups, backup, cluster: &job.cluster, due, settings_count: 1, count: 0, bytes: 0 }
+impl Primary<'_> {
+    /// Reports the time until which changes are saved, and looks for another owner. Never returns.
+    async fn send_heartbeats(&self) {
+        for count in 1_u64.. {
+            let heartbeat = pb::NoteCustodyOp { followed: Some(self.saved_until.get()), ..Default::default() };
+            // An alert reports missing heartbeats.
+            let _ = self.job.note(heartbeat).await;
+            tokio::time::sleep(HEARTBEAT).await;
+            if count.is_multiple_of(OWNER_HEARTBEATS) {
+                // The guard itself logs and records a dispute.
+                let _ = self.guard.permit().await;
+            }
+        }
+    }
+}
+
+impl Destination for Primary<'_> {
+    const WRITE_INTERVAL: Duration = Duration::from_secs(2);
+
+    fn silence_timeout(&self) -> Option<Duration> {
+        self.job.has_custody().then_some(3 * HEARTBEAT)
     }
 
-    /// `time`: of the state that the changes lead to.
-    pub async fn add(&mut self, changes: &mut Changes, time: i64) -> Result<(), ClientError> {
-        if let Some(settings) = changes.settings.take() {
-            let settings = pb::BackupSettings { cluster: self.cluster.to_owned(), ..settings };
-            self.backups.add_settings(self.backup, (time, self.settings_count), settings).await?;
-            self.settings_count += 1;
-        }
-        if changes.is_empty() {
-            return Ok(());
-        }
-        self.backups.add_changes(self.backup, (time, self.count), changes).await?;
-        self.count += 1;
-        self.bytes += changes.bytes() as u64;
-        if self.bytes > self.backup.bytes.max(CHANGES_BYTES_MIN) {
-            self.due.notify_one();
-            self.bytes = 0;
-        }
-        *changes = Changes::default();
+    async fn save(
+        &self,
+        writer: &mut ChangeWriter<'_>,
+        changes: Changes,
+        reached: LogPosition,
+    ) -> Result<(), ClientError> {
+        writer.append(changes, self.job.now()).await?;
+        self.saved_until.set(reached.time_ms / 1000);
         Ok(())
+    }
+
+    async fn run_background(&self) {
+        let watch_settings = async {
+            self.job.until_changed(&self.storage, &self.rotation).await;
+            self.due.notify_one();
+        };
+        tokio::join!(watch_settings, self.send_heartbeats());
     }
 }

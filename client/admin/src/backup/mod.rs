@@ -14,6 +14,7 @@ pub mod prune;
 pub(crate) mod replay;
 pub(crate) mod retention;
 pub(crate) mod store;
+mod stream;
 
 pub use store::Backup;
 

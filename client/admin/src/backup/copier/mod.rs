@@ -1,11 +1,11 @@
 //! The copier makes backups in a replica, and brings their objects along. Objects are stored before the metadata that
 //! names them, so each state there is whole. It keeps nothing on its machine. docs/internals/backup.md has the design.
 
+mod destination;
 mod inventory;
 mod needs;
 mod notes;
 mod round;
-mod stream;
 mod transfer;
 
 use super::follow::Signals;
@@ -110,7 +110,7 @@ impl Copier {
             self.backoff.take();
             // The receiver is gone if a signal came.
             let _ = ready.send(made.backup.clone());
-            stream::follow(round, made, &due, &stop).await
+            destination::follow(round, made, &due, &stop).await
         };
         let ended = self.in_round(work).await;
         if self.notes.has_ended() {

@@ -1,0 +1,155 @@
+//! A replica as the destination of a volume's changes: copies the objects of each frame, and reports the progress.
+
+use super::inventory::{Entry, Slices};
+use super::needs::{self, Shown};
+use super::round::{Made, Round};
+use crate::backup::Backup;
+use crate::backup::changes::Changes;
+use crate::backup::stream::{self, ChangeWriter, DRAIN_TIMEOUT, Destination, until};
+use crate::spill::Spill;
+use futures::future::LocalBoxFuture;
+use holdfast_common::error::ClientError;
+use holdfast_proto::pb::{self, LogPosition};
+use std::cell::{Cell, RefCell};
+use std::collections::HashSet;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::timeout;
+
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Slices that are remembered as copied. The replica is asked for others.
+const RECENT_MAX: usize = 400_000;
+
+/// One backup in a replica, while it gets the volume's changes.
+struct Replica<'a> {
+    round: &'a Round<'a>,
+    backup: &'a Backup,
+    /// Requests a new full backup.
+    due: &'a Notify,
+    /// The slices of the full backup. Their objects are copied already.
+    slices: Slices,
+    /// The slices of later frames. Their objects are copied, or being copied.
+    recent: RefCell<HashSet<u64>>,
+    /// Blocks in the replica that the full backup does not need. The pruning takes this list.
+    unneeded: RefCell<Spill<Entry>>,
+    /// The backup is marked as one that lacks blocks.
+    lacks_blocks: bool,
+    /// The volume has another key or format now. Only the next backup will have the newest state.
+    is_outdated: Cell<bool>,
+}
+
+/// Runs until `stop`, or until the stream ends. Then it writes the changes whose objects are copied.
+pub async fn follow(round: &Round<'_>, made: Made, due: &Notify, stop: &Notify) -> Result<(), ClientError> {
+    let replica = Replica {
+        round,
+        backup: &made.backup,
+        due,
+        slices: made.slices,
+        recent: RefCell::default(),
+        unneeded: RefCell::new(made.unneeded),
+        lacks_blocks: made.lacks_blocks,
+        is_outdated: Cell::new(false),
+    };
+    let writer = ChangeWriter::new(round.job, &round.backups, &made.backup, due);
+    stream::follow(&replica, made.changes, round.standing.get().position, writer, stop).await?;
+    timeout(DRAIN_TIMEOUT, round.notes.send()).await.map_or(Ok(()), |sent| sent.map(drop))
+}
+
+impl Destination for Replica<'_> {
+    const WRITE_INTERVAL: Duration = Duration::from_secs(1);
+
+    fn silence_timeout(&self) -> Option<Duration> {
+        Some(SILENCE_TIMEOUT)
+    }
+
+    fn copy_objects(&self, frame: &pb::DumpFrame) -> LocalBoxFuture<'_, Result<(), ClientError>> {
+        // Outside of the future, so that the first frame with a slice is the one that waits for its objects.
+        let pieces = self.new_pieces(frame);
+        Box::pin(async move {
+            let pieces = pieces?;
+            let block_bytes = self.round.settings.block_size.max(1);
+            let needs = pieces.iter().flat_map(|piece| piece.needs(block_bytes)).map(Ok);
+            self.round.transfer.copy_all(futures::stream::iter(needs), true).await
+        })
+    }
+
+    fn accept(&self, frame: &mut pb::DumpFrame) {
+        if self.round.is_outdated_by(frame) {
+            self.is_outdated.set(true);
+        }
+        self.round.adapt_settings(frame);
+        for slice_id in frame.pairs.iter().filter_map(needs::deleted) {
+            self.round.transfer.forget(slice_id);
+        }
+    }
+
+    async fn save(
+        &self,
+        writer: &mut ChangeWriter<'_>,
+        changes: Changes,
+        reached: LogPosition,
+    ) -> Result<(), ClientError> {
+        // Read before the write, because later frames change the count meanwhile.
+        let lacking = self.round.transfer.lacking_count();
+        writer.append(changes, (reached.time_ms + self.round.clock_ahead_ms) / 1000).await?;
+        if !self.is_outdated.get() {
+            self.round.advance(reached, lacking);
+        }
+        Ok(())
+    }
+
+    async fn final_index(&self) -> Option<u64> {
+        Some(self.round.notes.send().await.unwrap_or_default().index)
+    }
+
+    async fn run_background(&self) {
+        let round = self.round;
+        let watch_settings = async {
+            round.job.until_changed(&round.settings.storage.clone().unwrap_or_default(), &round.rotation).await;
+            self.due.notify_one();
+        };
+        let clear_mark = async {
+            if self.lacks_blocks {
+                until(|| round.transfer.lacking_count() == 0).await;
+                // After a failure, a restore prefers an earlier backup until the next one is made.
+                let _ = round.mark_lacking(self.backup, false).await;
+            }
+        };
+        tokio::join!(watch_settings, clear_mark, self.prune(), round.transfer.look_for_lacking());
+    }
+}
+
+impl Replica<'_> {
+    /// One piece of each slice that no earlier frame is known to have had.
+    fn new_pieces(&self, frame: &pb::DumpFrame) -> Result<Vec<Shown>, ClientError> {
+        let mut recent = self.recent.borrow_mut();
+        if recent.len() >= RECENT_MAX {
+            recent.clear();
+        }
+        let mut new = Vec::new();
+        for pair in &frame.pairs {
+            if let Some(shown) = Shown::of(pair)?
+                && !self.slices.has(shown.piece.slice_id)?
+                && recent.insert(shown.piece.slice_id)
+            {
+                new.push(shown);
+            }
+        }
+        Ok(new)
+    }
+
+    /// Prunes once this backup has caught up. Until then, an earlier backup may have a newer state.
+    async fn prune(&self) {
+        let round = self.round;
+        let pruned = async {
+            until(|| round.notes.rounds().len() == 1).await;
+            let last = round.notes.send().await?;
+            until(|| round.standing.get().position.index >= last.index).await;
+            round.tidy(self.backup, self.unneeded.take(), true).await
+        };
+        if let Err(error) = pruned.await {
+            let warning = format!("warning: cannot delete old backups and objects of the replica: {error}");
+            round.job.operator.remark(&warning);
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! Appends a volume's stream of changes to a backup, in the primary bucket or in a replica. A frame is written only
+//! after the objects that it and all earlier frames name, so each state in the backup can be restored.
+
+use super::changes::{Arriving, Changes};
+use super::store::{Backup, Backups};
+use super::{Job, PART_BYTES};
+use futures::future::LocalBoxFuture;
+use futures::{FutureExt, StreamExt, TryStreamExt};
+use holdfast_common::error::ClientError;
+use holdfast_proto::pb::{self, LogPosition};
+use std::cell::{Cell, RefCell};
+use std::pin::pin;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::{Instant, MissedTickBehavior, sleep, timeout};
+use tonic::Streaming;
+
+/// Frames whose objects are copied at the same time. A node sends 20 a second, or more of 256 KiB each.
+const FRAMES_MAX: usize = 64;
+/// After a stop signal, changes are received for this long at most.
+pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// Without a final log index, the stream counts as drained when no change has come for this long.
+const DRAIN_IDLE: Duration = Duration::from_secs(1);
+/// A new backup is due early when the changes are larger than this and than the backup: a restore has to sort them.
+const CHANGES_BYTES_MIN: u64 = 64 << 20;
+const POLL: Duration = Duration::from_millis(20);
+
+/// The bucket that gets the changes. The default methods suit the primary bucket, which has all objects already.
+pub(super) trait Destination {
+    /// How often changes are written.
+    const WRITE_INTERVAL: Duration;
+
+    /// Each heartbeat causes a frame, so a node that sends none for this long is cut off from its cluster.
+    /// None: the feature level has no heartbeats.
+    fn silence_timeout(&self) -> Option<Duration>;
+
+    /// Copies the objects that a frame names. The calls come in the order of the frames, and their futures overlap.
+    fn copy_objects(&self, _: &pb::DumpFrame) -> LocalBoxFuture<'_, Result<(), ClientError>> {
+        std::future::ready(Ok(())).boxed_local()
+    }
+
+    /// Gets each frame after its objects were copied, and before it is queued for writing.
+    fn accept(&self, _: &mut pb::DumpFrame) {}
+
+    /// Writes all changes up to the position `reached`, and records that progress.
+    async fn save(
+        &self,
+        writer: &mut ChangeWriter<'_>,
+        changes: Changes,
+        reached: LogPosition,
+    ) -> Result<(), ClientError>;
+
+    /// The log index that the backup should reach after a stop signal, if it is known.
+    async fn final_index(&self) -> Option<u64> {
+        None
+    }
+
+    /// Work that runs beside the stream. It is cancelled when the stream ends.
+    async fn run_background(&self);
+}
+
+/// State that the receiving half and the writing half of the loop share.
+struct Follower<'a, D> {
+    destination: &'a D,
+    /// Changes whose objects are copied, and that are not written yet.
+    pending: RefCell<Changes>,
+    /// The written and the pending changes are all changes up to this position.
+    reached: Cell<LogPosition>,
+    /// When a change last arrived, or had to wait for the writer.
+    last_active: Cell<Instant>,
+    /// Wakes the writer before its interval is over.
+    write_now: Notify,
+    /// No more changes will be queued, so the next write is the last one.
+    has_ended: Cell<bool>,
+}
+
+/// Polls until a condition holds.
+pub(super) async fn until(is_done: impl Fn() -> bool) {
+    while !is_done() {
+        sleep(POLL).await;
+    }
+}
+
+/// Follows from the position `start` until `stop`, or until the stream fails. Either way it writes the pending changes.
+pub(super) async fn follow(
+    destination: &impl Destination,
+    frames: Streaming<pb::DumpFrame>,
+    start: LogPosition,
+    writer: ChangeWriter<'_>,
+    stop: &Notify,
+) -> Result<(), ClientError> {
+    let follower = Follower {
+        destination,
+        pending: RefCell::default(),
+        reached: Cell::new(start),
+        last_active: Cell::new(Instant::now()),
+        write_now: Notify::new(),
+        has_ended: Cell::new(false),
+    };
+    let receive = async {
+        let background = Box::pin(destination.run_background()).then(|()| std::future::pending());
+        let received = tokio::select! {
+            received = follower.receive(frames) => received,
+            () = follower.drain_after(stop) => Ok(()),
+            never = background => never,
+        };
+        follower.has_ended.set(true);
+        follower.write_now.notify_one();
+        // A failure of the stream must not cancel the writer.
+        Ok(received)
+    };
+    let (received, ()) = tokio::try_join!(receive, follower.write(writer))?;
+    received
+}
+
+impl<D: Destination> Follower<'_, D> {
+    async fn receive(&self, frames: Streaming<pb::DumpFrame>) -> Result<(), ClientError> {
+        let frames =
+            futures::stream::unfold(frames, |mut frames| async { Some((self.next_frame(&mut frames).await, frames)) });
+        let copy = |next: Result<pb::DumpFrame, ClientError>| {
+            let started = next.map(|frame| (self.destination.copy_objects(&frame), frame));
+            // An error waits in line too, so that the frames before it are still written.
+            async move {
+                let (copying, frame) = started?;
+                copying.await.map(|()| frame)
+            }
+        };
+        let mut copied = pin!(frames.map(copy).buffered(FRAMES_MAX));
+        let mut arriving = Arriving::default();
+        while let Some(mut frame) = copied.try_next().await? {
+            self.destination.accept(&mut frame);
+            match frame.reached {
+                // Positions also come for the changes of other volumes, so they are no activity.
+                Some(LogPosition { index, time_ms }) => {
+                    self.reached.update(|before| LogPosition { index, time_ms: time_ms.max(before.time_ms) });
+                }
+                None => self.last_active.set(Instant::now()),
+            }
+            arriving.take(frame, &mut self.pending.borrow_mut());
+            if self.is_full() {
+                self.write_now.notify_one();
+            }
+        }
+        Ok(())
+    }
+
+    fn is_full(&self) -> bool {
+        self.pending.borrow().bytes() >= PART_BYTES
+    }
+
+    async fn next_frame(&self, frames: &mut Streaming<pb::DumpFrame>) -> Result<pb::DumpFrame, ClientError> {
+        while self.is_full() {
+            sleep(POLL).await;
+            self.last_active.set(Instant::now());
+        }
+        let silence = self.destination.silence_timeout().unwrap_or(Duration::MAX);
+        let why = match timeout(silence, frames.message()).await {
+            Ok(Ok(Some(frame))) => return Ok(frame),
+            Ok(Ok(None)) => "the node has ended".to_owned(),
+            Ok(Err(status)) => status.message().to_owned(),
+            Err(_) => format!("timeout: the node has sent nothing for {} s", silence.as_secs()),
+        };
+        Err(ClientError::Unavailable(format!("the stream of changes ended: {why}")))
+    }
+
+    async fn write(&self, mut writer: ChangeWriter<'_>) -> Result<(), ClientError> {
+        let mut ticks = tokio::time::interval(D::WRITE_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                _ = ticks.tick() => {}
+                () = self.write_now.notified() => {}
+            }
+            let is_last = self.has_ended.get();
+            self.destination.save(&mut writer, self.pending.take(), self.reached.get()).await?;
+            if is_last {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Returns after `stop`, once the changes that were committed before it have arrived.
+    async fn drain_after(&self, stop: &Notify) {
+        stop.notified().await;
+        self.last_active.set(Instant::now());
+        let drained = async {
+            match self.destination.final_index().await {
+                Some(index) => until(|| self.reached.get().index >= index).await,
+                None => until(|| self.last_active.get().elapsed() >= DRAIN_IDLE).await,
+            }
+        };
+        // A busy volume is never idle, and a node that is cut off never reaches the index.
+        let _ = timeout(DRAIN_TIMEOUT, drained).await;
+    }
+}
+
+/// Writes the changes of one backup as numbered objects.
+pub(super) struct ChangeWriter<'a> {
+    backups: &'a Backups,
+    backup: &'a Backup,
+    /// The cluster id, which is stored with the settings.
+    cluster: &'a str,
+    /// Requests a new full backup.
+    due: &'a Notify,
+    /// Objects with settings so far. The full backup has written the first one.
+    settings_count: u64,
+    /// Objects with changes so far.
+    changes_count: u64,
+    /// Size of the changes since the last request for a full backup.
+    bytes: u64,
+}
+
+impl<'a> ChangeWriter<'a> {
+    pub fn new(job: &'a Job, backups: &'a Backups, backup: &'a Backup, due: &'a Notify) -> ChangeWriter<'a> {
+        ChangeWriter { backups, backup, cluster: &job.cluster, due, settings_count: 1, changes_count: 0, bytes: 0 }
+    }
+
+    /// `time` is that of the state which the changes lead to, in seconds since 1970.
+    pub async fn append(&mut self, mut changes: Changes, time: i64) -> Result<(), ClientError> {
+        if let Some(settings) = changes.settings.take() {
+            let settings = pb::BackupSettings { cluster: self.cluster.to_owned(), ..settings };
+            self.backups.add_settings(self.backup, (time, self.settings_count), settings).await?;
+            self.settings_count += 1;
+        }
+        if changes.is_empty() {
+            return Ok(());
+        }
+        self.backups.add_changes(self.backup, (time, self.changes_count), &changes).await?;
+        self.changes_count += 1;
+        self.bytes += changes.bytes() as u64;
+        if self.bytes > self.backup.bytes.max(CHANGES_BYTES_MIN) {
+            self.due.notify_one();
+            self.bytes = 0;
+        }
+        Ok(())
+    }
+}
