@@ -42,6 +42,7 @@ scenes! {
     fn the_replica_keeps_its_last_complete_state();
     fn a_full_bucket_without_a_claim_is_freed();
     fn a_full_bucket_is_freed_without_a_new_backup();
+    fn upkeep_with_a_wrong_key_yields_to_one_with_the_right_key();
 }
 
 #[test]

@@ -132,3 +132,13 @@ a_full_bucket_is_freed_without_a_new_backup() {
   fails 1 holdfast backup --keep 1; eventually has_blocks home 0
   works holdfast backup --list; says 'have expired'; holdfast backup
 }
+
+upkeep_with_a_wrong_key_yields_to_one_with_the_right_key() {
+  upkeep() { holdfast upkeep --check-every 0 --scrub-every 0 --key "$1.key" >"$1.log" 2>&1 & }
+  has_backups() { test "$(backups)" -ge "$1"; }
+  holdfast cert sealing-key >right.key; holdfast cert sealing-key >wrong.key
+  formatted; holdfast backup --key right.key
+  upkeep wrong; eventually grep -q 'with another key' wrong.log
+  upkeep right; eventually has_backups 2
+  shows upkeep runner | grep "process $!\$"
+}

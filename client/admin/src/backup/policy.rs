@@ -13,7 +13,7 @@ use holdfast_proto::pb::{self, Retention};
 use holdfast_proto::version::LaterFeature;
 
 /// The fingerprint of a volume that takes any key, or none.
-const FORGOTTEN: u32 = 0;
+pub(crate) const FORGOTTEN: u32 = 0;
 
 /// What `configure` changes. None leaves a number as it is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -110,6 +110,13 @@ impl Runner<'_> {
 
     async fn follow(&self, target: Target, end: &End<'_>) {
         while let Some(begun) = before(end, self.begin(&target)).await {
+            match &begun {
+                // A missing or wrong key is a usage error.
+                Err(ClientError::Usage(_)) => self.missing_keys.set_refused(target.volume.id, true),
+                Ok(Begun::Backup(_)) => self.missing_keys.set_refused(target.volume.id, false),
+                // The key may not have been tried.
+                Ok(Begun::Copier(_)) | Err(_) => {}
+            }
             let ended = match begun {
                 Ok(Begun::Backup(job)) => return job.follow(end.clone()).await,
                 Ok(Begun::Copier(copier)) => copier.follow(end.clone()).await,
@@ -132,7 +139,7 @@ impl Runner<'_> {
         old.retain(|backup| backup.uuid == hex(&volume.uuid));
         if key_file.is_none() && volume.backup_key.is_none() && old.last().is_some_and(|newest| newest.is_encrypted) {
             let why = "its backups are encrypted: pass --key, or run `holdfast backup` once without a key";
-            return Err(ClientError::Failed(why.to_owned()));
+            return Err(ClientError::Usage(why.to_owned()));
         }
         let options = Options { key_file, keep: self.options.keep.unwrap_or(0) };
         let (volume, operator) = (&volume.name, Arc::new(Unattended));

@@ -3,6 +3,7 @@
 
 mod backups;
 mod checks;
+mod keys;
 
 use crate::Operator;
 use crate::wildcard::Wildcard;
@@ -16,6 +17,7 @@ use holdfast_meta::checks::lease;
 use holdfast_meta::config::{MetaConfig, host};
 use holdfast_proto::checks::LEASE_S;
 use holdfast_proto::pb::{self, Check};
+use keys::MissingKeys;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -42,6 +44,7 @@ pub struct Runner<'a> {
     meta: MetaClient,
     options: Options,
     scrub_rate: Rate,
+    missing_keys: MissingKeys,
     operator: &'a dyn Operator,
 }
 
@@ -65,7 +68,7 @@ impl<'a> Runner<'a> {
         let (meta, scrub_rate) = (MetaClient::connect(config.clone()).await?, Rate::default());
         check_admin(&config).await?;
         scrub_rate.set(options.scrub_rate);
-        Ok(Runner { config, meta, options, scrub_rate, operator })
+        Ok(Runner { config, meta, options, scrub_rate, missing_keys: MissingKeys::default(), operator })
     }
 
     /// Makes one backup of each volume, and runs each check that is switched on as a whole, due or not.
@@ -89,7 +92,7 @@ impl<'a> Runner<'a> {
     pub async fn run(&self, stop: impl Future) -> Result<(), ClientError> {
         let stop = stop.map(drop).boxed_local().shared();
         let runner = format!("{}, process {}", host(), std::process::id());
-        let offer = pb::LeaseUpkeepOp { runner, periods: Some(self.options.periods), ends: false };
+        let offer = pb::LeaseUpkeepOp { runner, periods: Some(self.options.periods), ..Default::default() };
         while before(&stop, self.until_lease(&offer, true)).await.is_some() {
             self.meta.dead_end().map_or(Ok(()), Err)?;
             self.operator.tell("this process runs the upkeep now");
@@ -110,7 +113,7 @@ impl<'a> Runner<'a> {
     async fn until_lease(&self, offer: &pb::LeaseUpkeepOp, is_held: bool) {
         let mut known = offer.runner.clone();
         while self.meta.dead_end().is_none() {
-            match tokio::time::timeout(2 * RENEWAL, lease(&self.config, offer)).await {
+            match tokio::time::timeout(2 * RENEWAL, self.request_lease(offer)).await {
                 Ok(Ok(runner)) if (runner == offer.runner) == is_held => return,
                 Ok(Ok(runner)) if runner != known => {
                     self.operator.tell(&format!("standing by: {runner} runs the upkeep"));
@@ -122,6 +125,13 @@ impl<'a> Runner<'a> {
             }
             tokio::time::sleep(RENEWAL).await;
         }
+    }
+
+    /// Returns the process that has the lease now.
+    async fn request_lease(&self, offer: &pb::LeaseUpkeepOp) -> Result<String, ClientError> {
+        let volumes = self.meta.query_unbound(pb::ListVolumesQuery {}).await?.reply.volumes;
+        let missing_keys = Some(self.missing_keys.count(self.options.backup_key.as_deref(), &volumes));
+        lease(&self.config, &pb::LeaseUpkeepOp { missing_keys, ..offer.clone() }).await
     }
 
     async fn volumes(&self) -> Result<Vec<pb::VolumeSettings>, ClientError> {
