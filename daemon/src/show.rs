@@ -124,6 +124,7 @@ fn upkeep(status: &pb::VolumeStatusReply) -> Option<Value> {
         });
         if state.check() == pb::Check::Scrub {
             shown["percent"] = (state.next_part.saturating_mul(100) / checks::PARTS).into();
+            shown["without_key"] = (state.keyless_parts != 0).into();
         }
     }
     Some(value)

@@ -35,7 +35,15 @@ pub fn note(state: &mut CheckState, result: &NoteCheckOp, now: i64) {
     if !result.error.is_empty() {
         return;
     }
-    let parts = result.part.map_or((1 << PARTS) - 1, |part| 1 << part);
+    let mut parts: u32 = result.part.map_or((1 << PARTS) - 1, |part| 1 << part);
+    if result.without_key {
+        // Damage that was found with the key may be invisible without it, so those parts keep their result.
+        let bad_with_key = state.bad_parts & !state.keyless_parts;
+        parts &= !bad_with_key;
+        state.keyless_parts |= parts;
+    } else {
+        state.keyless_parts &= !parts;
+    }
     if result.finding.is_empty() {
         state.bad_parts &= !parts;
     } else {

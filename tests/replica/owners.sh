@@ -10,6 +10,7 @@ shows() {
   holdfast status | python3 -c 'import functools, json, sys
 print(functools.reduce(dict.get, sys.argv[1:], json.load(sys.stdin)))' "$@"
 }
+scrub() { holdfast upkeep --once --check-every 0 --no-backup myvolume; }
 backed_up_once() { formatted; mounted a; write one; holdfast backup; }
 
 a_test_restore_deletes_only_what_it_wrote_and_hands_the_prefix_back() {
@@ -141,4 +142,26 @@ upkeep_with_a_wrong_key_yields_to_one_with_the_right_key() {
   upkeep wrong; eventually grep -q 'with another key' wrong.log
   upkeep right; eventually has_backups 2
   shows upkeep runner | grep "process $!\$"
+}
+
+a_scrub_without_the_key_checks_sizes_and_clears_only_its_own_findings() {
+  with_key() { HOLDFAST_ENCRYPT_KEY=$PWD/key "$@"; }
+  holdfast cert sealing-key >key; with_key begin --encrypt-key key; write one; copy
+  local object
+  object=$(block home 1); cp "$object" sound
+  truncate -s -1 "$object"; fails 1 scrub; says '"/one" cannot be read'
+  cp sound "$object"; works scrub; says 'checksums were not verified'
+  test "$(shows upkeep scrub problem) $(shows upkeep scrub without_key)" = 'None True'
+  damage "$object"; fails 1 with_key holdfast fsck --deep
+  scrub; works holdfast volumes; says 'scrub: 1 objects'
+  cp sound "$object"; with_key scrub
+  test "$(shows upkeep scrub problem) $(shows upkeep scrub without_key)" = 'None False'
+}
+
+a_scrub_names_an_unreadable_object_and_reads_the_others() {
+  formatted --option retry_deadline_ms=300; mounted a; write one two
+  local rotten
+  damage "$(block home 6)"; rotten=$(block home 1); rm "$rotten"; mkdir "$rotten"
+  fails 1 scrub; says '"/one" cannot be read'; says '"/two" cannot be read'
+  works holdfast volumes; says 'scrub: 2 objects'
 }

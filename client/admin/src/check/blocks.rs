@@ -42,6 +42,8 @@ const ARCHIVE_REMEDY: &str =
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Scope<'a> {
     pub deep: bool,
+    /// A deep check cannot decrypt, and checks only the header and the size of each object that it reads.
+    pub without_key: bool,
     /// Only the blocks in this part of a scrub.
     pub part: Option<u32>,
     /// Only a scrub has one. It needs no listing, and leaves imported objects to fsck.
@@ -422,6 +424,9 @@ impl<'a> ObjectCheck<'a> {
     async fn read_once(&self, job: &Job) -> Result<Option<Wrong>, ObjectError> {
         if let Some(rate) = self.scope.scrub_rate {
             rate.wait(job.block.len.max(OBJECT_BYTES_MIN).into()).await;
+        }
+        if self.scope.without_key {
+            return flaw_of(self.bucket().get_stored(job.block, job.crc32c).await.map(|_| Ok(())));
         }
         let read = self.bucket().get(job.block).await;
         flaw_of(read.map(|object| Flaw::check(job.block, job.crc32c, &object).map(drop)))

@@ -7,10 +7,13 @@ use crate::check::{fsck, gc};
 use crate::inspection::Inspection;
 use crate::operator::Unattended;
 use crate::time::now;
+use holdfast_blocks::codec::key::KeyError;
 use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
 use holdfast_meta::verify::cluster_verify;
 use holdfast_proto::checks::{self, PARTS};
 use holdfast_proto::pb::{self, Check};
+use holdfast_proto::version::LaterFeature;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -21,6 +24,16 @@ const STAGED_MAX: Duration = Duration::from_secs(600);
 const VOLUME_PAUSE: Duration = Duration::from_millis(50);
 /// Damaged files that one check names in the log.
 const NAMED_MAX: usize = 20;
+const WITHOUT_KEY: &str = "checksums were not verified, because HOLDFAST_ENCRYPT_KEY lacks the volume's key; each \
+                           object was read, and its header and size were checked";
+
+/// The result of a check that has run to its end.
+#[derive(Default)]
+struct Outcome {
+    finding: Finding,
+    /// A scrub could not decrypt the objects.
+    without_key: bool,
+}
 
 #[derive(Clone, Copy)]
 struct Task<'a> {
@@ -85,11 +98,19 @@ impl Runner<'_> {
     /// Returns whether all was sound, and the cluster knows that.
     async fn check(&self, task: Task<'_>, end: &End<'_>) -> bool {
         let Some(outcome) = Box::pin(self.outcome(task, end)).await else { return false };
-        let (is_sound, title, Task { volume, check, part }) = (outcome == Ok(None), task.title(), task);
+        let is_sound = outcome.as_ref().is_ok_and(|outcome| outcome.finding.is_none());
+        let title = task.title();
+        let Task { volume, check, part } = task;
         let mut note = pb::NoteCheckOp { volume: volume.id, check: check.into(), part, ..Default::default() };
         match outcome {
-            Ok(finding) => note.finding = finding.unwrap_or_default(),
+            Ok(outcome) => {
+                note.finding = outcome.finding.unwrap_or_default();
+                note.without_key = outcome.without_key;
+            }
             Err(error) => note.error = error.to_string(),
+        }
+        if note.without_key {
+            self.operator.remark(&format!("{title}: {WITHOUT_KEY}"));
         }
         match is_sound {
             true => self.operator.tell(&format!("{title}: done")),
@@ -103,10 +124,11 @@ impl Runner<'_> {
     }
 
     /// None: it was interrupted.
-    async fn outcome(&self, task: Task<'_>, end: &End<'_>) -> Option<Result<Finding, ClientError>> {
+    async fn outcome(&self, task: Task<'_>, end: &End<'_>) -> Option<Result<Outcome, ClientError>> {
         if task.check == Check::Verify {
             let verified = before(end, cluster_verify(&self.config, VERIFY_MAX)).await?;
-            return Some(verified.and_then(|(nodes, agreement)| record::of_nodes(&nodes, &agreement)));
+            let finding = verified.and_then(|(nodes, agreement)| record::of_nodes(&nodes, &agreement));
+            return Some(finding.map(|finding| Outcome { finding, without_key: false }));
         }
         // An open that is dropped would leave its session behind, and keep the volume in use.
         before(end, async {}).await?;
@@ -119,12 +141,13 @@ impl Runner<'_> {
         outcome
     }
 
-    async fn inspect(&self, volume: &Inspection<'_>, task: Task<'_>) -> Result<Finding, ClientError> {
-        let (scope, mut report) = (Scope { staged_max: STAGED_MAX, ..Scope::default() }, fsck::Report::default());
+    async fn inspect(&self, volume: &Inspection<'_>, task: Task<'_>) -> Result<Outcome, ClientError> {
+        let without_key = task.check == Check::Scrub && lacks_key(volume)?;
+        let scope = Scope { staged_max: STAGED_MAX, without_key, ..Scope::default() };
+        let mut report = fsck::Report::default();
         let finding = match task.check {
-            Check::Gc => return gc::collect(volume, true).await.map(|_| None),
+            Check::Gc => return gc::collect(volume, true).await.map(|_| Outcome::default()),
             Check::Scrub => {
-                volume.bucket.cipher()?;
                 let scope = Scope { deep: true, part: task.part, scrub_rate: Some(&self.scrub_rate), ..scope };
                 fsck::check_objects(volume, scope, &mut report).await?;
                 fsck::check_replicas(volume, scope, &mut report).await?;
@@ -145,6 +168,16 @@ impl Runner<'_> {
         for path in report.paths.values().flatten().filter(|_| finding.is_some()).take(NAMED_MAX) {
             self.operator.remark(&format!("{}: {path:?} cannot be read in full", task.title()));
         }
-        Ok(finding)
+        Ok(Outcome { finding, without_key })
+    }
+}
+
+/// Whether a scrub has to work without the key of an encrypted volume.
+fn lacks_key(volume: &Inspection<'_>) -> Result<bool, ClientError> {
+    match volume.bucket.cipher() {
+        Ok(_) => Ok(false),
+        // At a lower level, the cluster would record the result as that of a full scrub.
+        Err(KeyError::Missing | KeyError::Wrong(_)) if LaterFeature::Custody.is_at(volume.meta.level()) => Ok(true),
+        Err(error) => Err(error.into()),
     }
 }
