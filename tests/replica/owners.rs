@@ -45,6 +45,7 @@ scenes! {
     fn upkeep_with_a_wrong_key_yields_to_one_with_the_right_key();
     fn a_scrub_without_the_key_checks_sizes_and_clears_only_its_own_findings();
     fn a_scrub_names_an_unreadable_object_and_reads_the_others();
+    fn the_oldest_backup_has_one_hold_that_only_old_clients_respect();
 }
 
 #[test]

@@ -121,7 +121,8 @@ impl Upkeep {
     /// As `remove_volume`.
     pub async fn remove_volume_showing(&self, name: &str, uuid: &Bytes, show: impl Fn()) -> Result<(), ClientError> {
         let mut kept = Kept::default();
-        let mut step = pb::RemoveVolumeOp { name: name.to_owned(), uuid: uuid.clone(), after: Bytes::new() };
+        let mut step =
+            pb::RemoveVolumeOp { name: name.to_owned(), uuid: uuid.clone(), after: Bytes::new(), checks_owner: true };
         loop {
             let ask = async |mut client: UpkeepClient<Channel>| client.remove_volume(step.clone()).await;
             let reply = self.ask_on(&mut kept, ask).await?;

@@ -7,6 +7,7 @@ pub(crate) mod changes;
 pub mod copier;
 mod follow;
 pub(crate) mod newer;
+mod old_clients;
 #[doc(hidden)]
 pub mod policy;
 #[doc(hidden)]
@@ -229,6 +230,7 @@ impl Job {
         };
         backups.finish(&backup, &self.history(settings)).await?;
         let plan = self.plan(backups, guard, follow).await?;
+        plan.protect(backups, self.now()).await;
         self.prune(&plan, backups, settings, &backup, deleted_bytes).await?;
         Ok(Made { backup, kept: plan.kept_backups(), changes })
     }

@@ -30,6 +30,8 @@ pub(super) struct Plan {
     pub kept: Vec<Stored>,
     old: Vec<Stored>,
     retention: Retention,
+    /// The retention is a setting of the volume, and no default or flag.
+    is_configured: bool,
     /// None: the owner is in doubt, and all backups are kept.
     pub permit: Option<Permit>,
 }
@@ -37,6 +39,16 @@ pub(super) struct Plan {
 impl Plan {
     pub fn kept_backups(&self) -> Vec<Backup> {
         self.kept.iter().map(|stored| stored.backup.clone()).collect()
+    }
+
+    /// Protects the kept backups, if clients before version 0.6 would prune more of them.
+    pub async fn protect(&self, backups: &Backups, now: i64) {
+        let is_sole_owner = self.permit.as_ref().is_some_and(|permit| permit.first_own_session.is_none());
+        if let Some(oldest) = self.kept.first()
+            && (self.is_configured || !is_sole_owner)
+        {
+            backups.hold_for_old_clients(&oldest.backup, now).await;
+        }
     }
 
     /// Deletes the old backups, and the remains of killed ones.
@@ -61,11 +73,12 @@ impl Job {
         let mut all = backups.stored().await?;
         all.retain(|stored| stored.backup.uuid == uuid);
         let retention = self.retention(&settings, &all).await?;
+        let is_configured = settings.retention.is_some();
         let permit = match standing {
             Ok(permit) => permit,
             Err(doubt) => {
                 self.operator.remark(&format!("warning: no backup or object is deleted, because {doubt}"));
-                return Ok(Plan { kept: all, old: Vec::new(), retention, permit: None });
+                return Ok(Plan { kept: all, old: Vec::new(), retention, is_configured, permit: None });
             }
         };
         let now = self.now();
@@ -77,7 +90,7 @@ impl Job {
         let since = newer.map_or(hours_since, |newer| hours_since.min(newer.made));
         let history = self.history(&settings);
         let rules = Rules { retention, history: &history, since, inherits: permit.first_own_session.is_some(), now };
-        let mut plan = Plan { kept: Vec::new(), old: Vec::new(), retention, permit: Some(permit) };
+        let mut plan = Plan { kept: Vec::new(), old: Vec::new(), retention, is_configured, permit: Some(permit) };
         for (is_kept, stored) in rules.kept(&all).into_iter().zip(all) {
             if is_kept { plan.kept.push(stored) } else { plan.old.push(stored) }
         }

@@ -10,6 +10,7 @@
 //!     unneeded-<seconds since 1970>-<number>_<crc32c>   pb::DumpFrame: blocks of a replica that no file needs
 //!     held-<seconds since 1970>-<random>    a restoration reads the backup, so it is kept until then
 //!     held-999999999999-pinned              the operator has pinned it
+//!     held-<seconds since 1970>-old-clients   only versions before 0.6 take this for a hold
 //!     lacking                   a replica lacks blocks of the state, because their writer has not uploaded them
 //! ```
 
@@ -43,6 +44,7 @@ const CHANGES: &str = "changes-";
 const SETTINGS: &str = "settings-";
 const BEGUN: &str = "begun-";
 pub(super) const HELD: &str = "held-";
+pub(super) const OLD_CLIENTS: &str = "-old-clients";
 pub(super) const LACKING: &str = "lacking";
 pub(super) const UNNEEDED: &str = "unneeded-";
 const VERSION: u32 = 2;
@@ -223,7 +225,8 @@ impl Stored {
             keys.iter().filter_map(move |key| Numbered::parse(&prefix, key))
         };
         let (changes, settings) = (Chain::new(numbered(CHANGES).collect()), numbered(SETTINGS).max());
-        let held_until = keys.iter().filter_map(|key| time_in(&backup, HELD, key)).max();
+        let holds = keys.iter().filter(|key| !key.ends_with(OLD_CLIENTS));
+        let held_until = holds.filter_map(|key| time_in(&backup, HELD, key)).max();
         let missing_part = backup.parts.iter().find(|part| !keys.contains(&*format!("{dir}{part}"))).cloned();
         Stored {
             backup: Backup { changes_until: changes.until(), held_until, ..backup },

@@ -173,7 +173,8 @@ impl Loading<'_> {
         options.keys.prove(&bucket, &of_juicefs).await?;
         let takeover = Takeover::new(&*store, last).await?;
         let (settings_sent, next_session) = (Some(settings.clone().into()), takeover.first_session);
-        let op = pb::RestoreVolumeOp { settings: settings_sent, next_session, ..Default::default() };
+        let op =
+            pb::RestoreVolumeOp { settings: settings_sent, next_session, checks_owner: true, ..Default::default() };
         let (is_empty, (names, notes)) = (blocks.count() == 0 && !options.incomplete, Default::default());
         let search = Search::new(Listing::new(blocks)?, settings.block_size);
         let steps = Restoring::new(upkeep);

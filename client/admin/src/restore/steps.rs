@@ -90,7 +90,7 @@ pub struct Steps<'a> {
 impl Steps<'_> {
     pub fn new<'a>(upkeep: &'a Upkeep, settings: &pb::VolumeSettings, level: u32) -> Steps<'a> {
         let settings = Some(Box::new(settings.clone()));
-        let op = pb::RestoreVolumeOp { settings, ..Default::default() };
+        let op = pb::RestoreVolumeOp { settings, checks_owner: true, ..Default::default() };
         Steps { sent: Restoring::new(upkeep), op, bytes: 0, last_session: 0, level }
     }
 

@@ -3,7 +3,7 @@
 
 use super::dump::{self, Dump};
 use super::verify::{Turn, Verifier};
-use super::while_admin;
+use super::{old_clients, while_admin};
 use crate::raft::node::RaftNode;
 use crate::raft::state::state_machine::applied_index;
 use crate::rpc::audit;
@@ -38,15 +38,20 @@ pub struct UpkeepService {
 pub struct UpkeepServer(pub Arc<UpkeepService>);
 
 impl UpkeepService {
+    /// Afterwards, this node's state has all that was committed before the call.
+    async fn confirm_leadership(&self) -> Result<(), Status> {
+        self.node.read_index().await.map(drop).map_err(|error| {
+            Status::failed_precondition(format!("this node does not lead: {error}; {}", self.node.leader_addr()))
+        })
+    }
+
     /// Calls `look` with the newest state. Only one such call runs at a time.
     async fn newest<R: Send + 'static>(
         &self,
         look: impl FnOnce(&dyn KvRead, &dyn Scratch) -> Result<R, StoreError> + Send + 'static,
     ) -> Result<(R, Turn), Status> {
         let turn = self.verifier.turn()?;
-        self.node.read_index().await.map_err(|error| {
-            Status::failed_precondition(format!("this node does not lead: {error}; {}", self.node.leader_addr()))
-        })?;
+        self.confirm_leadership().await?;
         let at = self.node.facts().applied;
         self.verifier.still_sorting(at, turn, Arc::default(), look).await
     }
@@ -198,6 +203,9 @@ impl Upkeep for UpkeepServer {
         let access = op.access.as_ref().map_or_else(String::new, |access| {
             format!(" with {} grants{}", access.grants.len(), if access.enforced { ", enforced" } else { "" })
         });
+        if op.is_end && !op.checks_owner {
+            op.inherits = old_clients::inherits(&op);
+        }
         let pieces = lasting::pieces_with_objects(&op.pairs);
         let settings = op.settings.get_or_insert_default();
         let (name, is_end) = (settings.name.clone(), op.is_end);
@@ -217,6 +225,10 @@ impl Upkeep for UpkeepServer {
     ) -> Result<Response<pb::RemoveVolumeReply>, Status> {
         let (who, op) = (Principal::of(&request).identity(), request.into_inner());
         let (name, is_first) = (op.name.clone(), op.after.is_empty() && !op.uuid.is_empty());
+        if is_first && !op.checks_owner {
+            self.0.confirm_leadership().await?;
+            self.0.node.store().view(|view| old_clients::check_removal(view, &name))?;
+        }
         let done = self.0.change(Op::RemoveVolume(op)).await;
         if is_first {
             audit::note(&who, format!("remove volume {name}"), &done);

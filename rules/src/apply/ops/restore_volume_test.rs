@@ -129,7 +129,7 @@ fn what_stops_in_the_middle_is_no_volume_and_can_be_removed() {
     let remove = |uuid: &[u8]| pb::RemoveVolumeOp {
         name: "half".into(),
         uuid: Bytes::copy_from_slice(uuid),
-        after: Bytes::new(),
+        ..Default::default()
     };
     assert!(fs.unsessioned(remove(&[])).expect("removes").is_done);
     assert!(sizes(&fs, 2).is_empty());
@@ -138,7 +138,7 @@ fn what_stops_in_the_middle_is_no_volume_and_can_be_removed() {
     assert_eq!(fs.unsessioned(remove(&[8; 16])).map(drop), Err(FsErrno::Exist));
     assert!(fs.unsessioned(remove(&[9; 16])).expect("removes").is_done);
     assert!(fs.unsessioned(remove(&[9; 16])).expect("again").is_done);
-    let busy = pb::RemoveVolumeOp { name: "vol".into(), uuid: Bytes::from_static(&[7; 16]), after: Bytes::new() };
+    let busy = pb::RemoveVolumeOp { name: "vol".into(), uuid: Bytes::from_static(&[7; 16]), ..Default::default() };
     assert_eq!(fs.unsessioned(busy).map(drop), Err(FsErrno::Busy));
     fs.check();
 }

@@ -192,6 +192,7 @@ impl<'a> Round<'a> {
     pub async fn tidy(&self, made: &Backup, unneeded: Spill<Entry>, follows: bool) -> Result<Vec<Backup>, ClientError> {
         let guard = Guard::new(self.job.meta.clone(), &self.settings, self.transfer.home.objects().clone());
         let plan = self.job.plan(&self.backups, &guard, follows).await?;
+        plan.protect(&self.backups, self.job.now()).await;
         let kept = plan.kept_backups();
         let Some(permit) = &plan.permit else { return Ok(kept) };
         plan.carry_out(&self.backups).await?;
