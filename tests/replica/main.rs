@@ -1,6 +1,7 @@
 //! Replicas in a second bucket. Most tests are commands, as an operator types them: functions of scenes.sh.
 
 mod disasters;
+mod failures;
 mod old_clients;
 mod owners;
 

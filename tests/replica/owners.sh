@@ -177,4 +177,26 @@ the_oldest_backup_has_one_hold_that_only_old_clients_respect() {
   echo expired >"$oldest/held-000000000001-old-clients"
   holdfast config --keep-hourly 2; holdfast backup; is_held
   holdfast backup; test "$(backups)" = 2; is_held
+  rm "$holds"; second_cluster; other holdfast restore $local home --yes; is_held
+}
+
+# Leaves the replica as a restore does that is killed after its claim: the marker is still there.
+claimed_replica() {
+  begin; write one; copy; second_cluster
+  local prefix
+  prefix=$(echo far/myvolume-*); cp -r "$prefix/replica" .
+  other holdfast restore $local far --yes; cp -r replica "$prefix"
+}
+
+a_copier_spares_the_volume_of_a_killed_restore_whose_first_backup_stops_it() {
+  claimed_replica; other mounted c; echo new >c/new
+  works copy --keep 1; says 'is not pruned'; has_blocks far 4
+  works other holdfast backup; says 'its copier has stopped'
+  fails 1 copy; says 'no longer this volume'
+  holdfast owner --take; other holdfast owner
+}
+
+the_owner_removes_the_claim_of_a_killed_restore_from_its_replica() {
+  claimed_replica; kill -9 "${node:?}"
+  holdfast owner --take; copy --keep 1; test "$(backups --replica far)" = 1; drill
 }

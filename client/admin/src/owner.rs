@@ -1,12 +1,15 @@
 //! Shows which cluster owns the objects of a volume, and ends a dispute about them.
 
 use crate::Operator;
+use crate::objects::marker::{self, Markers};
 use crate::time;
+use holdfast_blocks::replica::settings_in;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::check_admin;
 use holdfast_meta::config::MetaConfig;
-use holdfast_volume::layers::owner::{Claims, Guard};
+use holdfast_proto::pb;
+use holdfast_volume::layers::owner::{Claims, Guard, Permit};
 use std::sync::Arc;
 
 /// Looks at the bucket, and tells the operator what it says. With `takes`, this cluster becomes the owner first.
@@ -26,10 +29,34 @@ pub async fn examine(config: MetaConfig, name: &str, takes: bool, operator: &dyn
         operator.tell(&format!("generation {}: {} by cluster {cluster}{which}", entry.generation, entry.kind.name()));
     }
     let permit = standing.map_err(|doubt| ClientError::Failed(format!("nothing is deleted, because {doubt}")))?;
+    marker::end_replica(&settings, operator).await?;
+    if takes {
+        for replica in &status.replicas {
+            if let Err(error) = take_replica(&meta, &settings, replica, &permit).await {
+                operator.remark(&format!("warning: cannot look for claims in replica {}: {error}", replica.name));
+            }
+        }
+    }
     operator.tell(&format!("this cluster owns the objects of volume \"{name}\""));
     if permit.first_own_session.is_some() {
         let until = time::show(status.custody.unwrap_or_default().inherits_until);
         operator.tell(&format!("it deletes none that it has inherited before {until}, or `holdfast gc --adopt`"));
+    }
+    Ok(())
+}
+
+/// Removes the claim that a killed restore has left in a replica. A replica without its marker has become the bucket of
+/// another cluster, and is left alone.
+async fn take_replica(
+    meta: &MetaClient,
+    volume: &pb::VolumeSettings,
+    replica: &pb::Replica,
+    permit: &Permit,
+) -> Result<(), ClientError> {
+    let there = settings_in(volume, replica);
+    let claims = Claims::find(meta, &there).await?;
+    if Markers::find(&there).await?.keys.contains(&marker::key(volume, replica.id)) {
+        claims.clear(permit).await?;
     }
     Ok(())
 }

@@ -19,6 +19,7 @@ mod stream;
 
 pub use store::Backup;
 
+use crate::objects::marker;
 use crate::operator::Unattended;
 use crate::storage::BucketOptions;
 use crate::time::{self, now_ms};
@@ -188,13 +189,16 @@ impl Job {
         backups: &Backups,
         guard: &Guard,
     ) -> Result<(), ClientError> {
-        // The first one fails if the disk of a directory is not mounted. Doubt only stops the pruning.
+        let settings = status.settings.clone().unwrap_or_default();
+        // The guard fails if the disk of a directory is not mounted. Doubt only stops the pruning.
         let prepared = async {
-            let _standing = guard.check().await?;
+            if guard.check().await?.is_ok() {
+                marker::end_replica(&settings, &*self.operator).await?;
+            }
             backups.prepare().await
         };
         prepared.await.or_else(|error| if is_full(&error) { Ok(()) } else { Err(error) })?;
-        self.check_key(&status.settings.clone().unwrap_or_default(), backups).await?;
+        self.check_key(&settings, backups).await?;
         // Otherwise mounts would delete objects that the next backup names, while it is being written.
         if status.backed_up.is_none_or(|time| self.now() - time.sec >= BACKUP_KEEPS_OBJECTS_S) {
             self.upkeep

@@ -1,6 +1,7 @@
 //! The object `replica/<volume's uuid>-<replica's id>` says that a prefix is a replica. Copiers write only while it
-//! exists. A volume that makes the prefix its own deletes it first, so two clusters never share a bucket.
+//! exists. A volume that makes the prefix its own deletes it, so two clusters never share a bucket.
 
+use crate::Operator;
 use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_blocks::keys::volume_prefix;
@@ -30,6 +31,17 @@ pub fn of_volume(volume: &pb::VolumeSettings) -> String {
 
 pub fn key(volume: &pb::VolumeSettings, id: u64) -> String {
     format!("{}{id:016x}", of_volume(volume))
+}
+
+/// Stops the copiers that still write below the prefix of a restored volume. The restore does this last. In case it was
+/// killed before that, each backup of the new owner does it too.
+pub(crate) async fn end_replica(settings: &pb::VolumeSettings, operator: &dyn Operator) -> Result<(), ClientError> {
+    let markers = Markers::find(settings).await?;
+    if !markers.keys.is_empty() {
+        markers.delete().await?;
+        operator.tell("the bucket was a replica: its copier has stopped, and it is the volume's own from now on");
+    }
+    Ok(())
 }
 
 /// The markers below the prefix of a volume, as they were found.

@@ -7,7 +7,7 @@ use super::state::State;
 use super::steps::{Needs, Slices, Steps};
 use crate::Operator;
 use crate::backup::store::Backups;
-use crate::objects::marker::Markers;
+use crate::objects::marker::{self, Markers};
 use crate::storage::prove;
 use crate::time::now;
 use bytes::Bytes;
@@ -22,7 +22,7 @@ use holdfast_proto::version::Feature;
 use holdfast_volume::layers::owner::Claims;
 use std::path::Path;
 
-/// Seconds for which a backup is kept while its objects are copied.
+/// Seconds for which a backup is kept while it is restored.
 const HOLD_S: i64 = 2 * 86_400;
 
 /// What to restore.
@@ -47,37 +47,51 @@ pub struct Source<'a> {
 }
 
 impl Source<'_> {
-    /// The volume takes over the objects.
+    /// The volume takes over the objects. If the bucket is a replica, its copier runs until the volume exists, so a
+    /// restore that is killed at any moment leaves a replica or a volume. A hold, and then the claim, keep the copier
+    /// from deleting what the volume needs.
     pub async fn restore(
         &self,
         meta: &MetaClient,
         interruption: impl Future<Output = ClientError>,
     ) -> Result<(), ClientError> {
         prove(&self.settings, self.operator).await?;
+        if Markers::find(&self.settings).await?.keys.is_empty() {
+            return self.take_over(meta, interruption).await;
+        }
+        let held = self.backups.hold(&self.choice.backup, now() + HOLD_S).await?;
+        let restored = self.take_over(meta, interruption).await;
+        if restored.is_ok()
+            && let Err(error) = marker::end_replica(&self.settings, self.operator).await
+        {
+            let remedy = format!("run `holdfast owner {}`", self.settings.name);
+            self.operator
+                .remark(&format!("warning: the replica's old copier may still write here: {remedy} ({error})"));
+        }
+        // After a failure, the hold expires by itself.
+        let _ = self.backups.release(&held).await;
+        restored
+    }
+
+    /// Fills the volume, claims the prefix, and makes the volume visible.
+    async fn take_over(
+        &self,
+        meta: &MetaClient,
+        interruption: impl Future<Output = ClientError>,
+    ) -> Result<(), ClientError> {
         let name = self.settings.name.clone();
-        let markers = Markers::find(&self.settings).await?;
-        let mut claims = Claims::find(meta, &self.settings).await?;
-        let fill = async {
-            markers.delete().await?;
-            self.fill(&self.settings, None).await
-        };
         let mut filled = tokio::select! {
             biased;
             error = interruption => Err(error),
-            filled = fill => filled,
+            filled = self.fill(&self.settings, None) => filled,
         };
         if let Ok(steps) = &mut filled {
-            match claims.succeed().await {
+            match self.claim(meta).await {
                 Ok(inherits) => steps.set_inherits(inherits),
                 Err(error) => filled = Err(error),
             }
         }
-        if filled.is_ok() && !markers.keys.is_empty() {
-            self.operator
-                .tell("the bucket was a replica: its copier has stopped, and it is the volume's own from now on");
-        }
         if filled.is_err() {
-            markers.put(&markers.keys).await?;
             self.upkeep.remove_volume(&name, &Bytes::new()).await?;
         }
         let is_atomic = Feature::RestoreKeepsBackups.is_at(self.level);
@@ -87,6 +101,22 @@ impl Source<'_> {
         }
         // Older backups need objects of slices that the restored state lists as deleted.
         self.upkeep.note_backup(pb::NoteBackupOp { name, ..Default::default() }).await
+    }
+
+    /// Claims the prefix. Returns whether another cluster may still need its objects.
+    async fn claim(&self, meta: &MetaClient) -> Result<bool, ClientError> {
+        let chosen = &self.choice.backup;
+        let mut all = self.backups.list().await?;
+        all.retain(|backup| backup.uuid == chosen.uuid);
+        // A backup is deleted before the objects that it needs.
+        if all.iter().all(|backup| backup.made != chosen.made) {
+            return Err(ClientError::Failed(format!(
+                "nothing was restored: another cluster has pruned the backup of {} meanwhile; choose a later one",
+                chosen.made()
+            )));
+        }
+        self.backups.hold_for_old_clients(&all[0], now()).await;
+        Claims::find(meta, &self.settings).await?.succeed().await
     }
 
     /// The new volume gets copies of the objects.

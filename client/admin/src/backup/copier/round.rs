@@ -17,7 +17,7 @@ use holdfast_blocks::object::{self, rotation::Rotation};
 use holdfast_blocks::replica::{named, settings_in};
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb::{self, LogPosition};
-use holdfast_volume::layers::owner::Guard;
+use holdfast_volume::layers::owner::{Claims, Guard};
 use holdfast_volume::layers::{self, limits};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -188,8 +188,27 @@ impl<'a> Round<'a> {
         Ok(Made { backup, changes, slices, unneeded, lacks_blocks })
     }
 
+    /// Whether a restore has claimed the replica, and has not removed its marker. Its volume may exist, and the copier
+    /// would take that volume's objects for unneeded. Warns if so.
+    async fn is_claimed(&self) -> Result<bool, ClientError> {
+        // The credentials may have been rotated during a long copy.
+        let status = self.job.status_now().await?;
+        let there = settings_in(&self.settings, named(&status, &self.replica.name)?);
+        let claims = Claims::find(&self.job.meta, &there).await?;
+        let Some(claim) = claims.entries.first() else { return Ok(false) };
+        self.job.operator.remark(&format!(
+            "warning: replica {} is not pruned, because an unfinished restore has claimed it for cluster {}: if that \
+             cluster has no such volume, run `holdfast owner {} --take` on this one",
+            self.replica.name, claim.party.cluster, self.settings.name
+        ));
+        Ok(true)
+    }
+
     /// Deletes old backups, and then the objects that only those have needed. Returns the kept ones.
     pub async fn tidy(&self, made: &Backup, unneeded: Spill<Entry>, follows: bool) -> Result<Vec<Backup>, ClientError> {
+        if self.is_claimed().await? {
+            return self.backups.list().await;
+        }
         let guard = Guard::new(self.job.meta.clone(), &self.settings, self.transfer.home.objects().clone());
         let plan = self.job.plan(&self.backups, &guard, follows).await?;
         plan.protect(&self.backups, self.job.now()).await;
