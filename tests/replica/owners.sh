@@ -130,6 +130,8 @@ a_full_bucket_is_freed_without_a_new_backup() {
   is_listed() { test "$(shows deleted_slices)" != 0; }
   backed_up_once; rm a/one; eventually is_listed; cat /dev/zero >home/filler || true
   fails 1 holdfast backup; says 'shorten the history'; has_blocks home 3
+  holdfast backup --follow --keep 1 >follow.log 2>&1 &
+  eventually grep -q 'making a new backup' follow.log; kill $!; wait $!; grep 'by hand' follow.log
   fails 1 holdfast backup --keep 1; eventually has_blocks home 0
   works holdfast backup --list; says 'have expired'; holdfast backup
 }

@@ -227,7 +227,7 @@ impl Job {
         };
         let (backup, changes) = match write_state(self, backups, settings, request, see).await {
             Err(error) if is_full(&error) => {
-                let advice = self.make_room(&self.plan(backups, guard, follow).await?, backups).await?;
+                let advice = self.make_room(&self.plan(backups, guard, follow).await?, backups, follow).await?;
                 return Err(ClientError::Failed(format!("{error}{advice}")));
             }
             written => written?,

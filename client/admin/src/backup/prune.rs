@@ -123,12 +123,14 @@ impl Job {
     }
 
     /// Prunes without a new backup, because the bucket is full. Returns what the operator should know.
-    pub(super) async fn make_room(&self, plan: &Plan, backups: &Backups) -> Result<String, ClientError> {
+    /// A job that `follows` runs unattended, so it never gives up objects of the last backup.
+    pub(super) async fn make_room(&self, plan: &Plan, backups: &Backups, follows: bool) -> Result<String, ClientError> {
         let (Some(permit), Some(newest)) = (&plan.permit, plan.kept.last()) else { return Ok(String::new()) };
         let history = self.history(&self.settings);
         let needed = |stored: &Stored| if stored.history == history { stored.backup.log_index } else { 0 };
-        // The next backup would have let removed files go anyway. The old one still restores all other files.
-        let gives_up_history = plan.retention == Retention { hourly: 1, daily: 0, weekly: 0 }
+        // The next backup would have released deleted data anyway. The old one still restores all unchanged files.
+        let gives_up_history = !follows
+            && plan.retention == Retention { hourly: 1, daily: 0, weekly: 0 }
             && plan.kept.len() == 1
             && newest.backup.held_until.is_none()
             && permit.first_own_session.is_none()
@@ -140,7 +142,7 @@ impl Job {
             true => "; mounts now delete the objects of removed files, so back up again in a minute".to_owned(),
             false => format!(
                 "; to free the data of removed files, shorten the history (`holdfast config {} --keep-hourly 1 \
-                 --keep-daily 0 --keep-weekly 0`), and back up again",
+                 --keep-daily 0 --keep-weekly 0`), and run `holdfast backup` by hand",
                 self.settings.name
             ),
         })
