@@ -10,6 +10,7 @@ use holdfast::object::juicefs_key::{DEFAULT_ALGORITHM, JuicefsKey};
 use holdfast::object::keys::BlockName;
 use holdfast::object::sums;
 use holdfast_tests::fuzz::{Decoder, Law};
+use holdfast_volume::layers::claims;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::fs::{self, File};
@@ -134,4 +135,18 @@ fn any_run_of_frames_of_any_block_comes_back_in_every_format() {
         let found = header.decode(first..end, &object[place.start as usize..place.end as usize]);
         assert!(found.as_deref() == Some(&bytes[first * part..len.min(end * part)]), "{len} {codec:?} {first}..{end}");
     }
+}
+
+#[test]
+fn names_of_claims() {
+    let valid = |random: &mut StdRng| {
+        let generation = random.random::<u32>() >> random.random_range(0..32);
+        let kind = ["claimed", "taken", "left", "disputed"][random.random_range(0..4)];
+        format!("{generation:06}-{kind}-{:016x}-{:032x}", random.random::<u64>(), random.random::<u128>()).into_bytes()
+    };
+    let read = |bytes: &[u8]| {
+        let entry = claims::Entry::parse(&String::from_utf8_lossy(bytes));
+        entry.map(|entry| entry.name().into_bytes()).ok_or_else(|| "no claim".to_owned())
+    };
+    Decoder { name: "claim_name", law: Law::Canonical, cases: 4000, valid: &valid, read: &read }.run();
 }

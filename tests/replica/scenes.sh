@@ -44,10 +44,10 @@ drill() {
   holdfast destroy --confirm drill
 }
 
-# printed NUMBER: runs that block of commands of the page.
+# printed NUMBER [PAGE]: runs that block of commands of a page in docs/operate, by default of second-region.
 printed() {
   awk -v wanted="$1" '/^    / { count += !inside; inside = 1; if (count == wanted) print; next } { inside = 0 }' \
-    "$TESTS/../"docs/operate/second-region.md |
+    "$TESTS/../docs/operate/${2:-second-region}.md" |
     sed "s#http://minio.example.net:9000#$S3#; s#/mnt/myvolume#$PWD/a#" >block
   test -s block && bash -eux block
 }
@@ -73,6 +73,21 @@ the_page_works_as_printed() {
   work_in "$home"; works printed 5; says 'the data of replica far stays'
   printed 7; reads_right; holdfast fsck --deep
   fails 1 printed 8
+}
+
+the_checklist_works_as_printed() {
+  HOLDFAST_CLUSTER=$(cut -d / -f 3 <<<"$HOLDFAST_META"); export HOLDFAST_CLUSTER
+  formatted; mounted a; write one
+  # There is no systemd here. This shell starts the service when the page has asked for it.
+  mkdir bin; printf '#!/bin/sh\necho "$*" >enabled\n' >bin/systemctl; chmod +x bin/systemctl
+  { eventually grep -qsx 'enable --now holdfast-upkeep' enabled; exec holdfast upkeep; } >upkeep.log 2>&1 &
+  PATH=$PWD/bin:$PATH printed 1 checklist; test "$(wc -l <block)" -le 5
+  is_safe() { works holdfast volumes && ! says never && test "$(wc -l <said)" = 2; }
+  eventually is_safe
+  second_cluster; HOLDFAST_CLUSTER=$SECOND HOLDFAST_META=holdfast://$SECOND/myvolume printed 2 checklist
+  test -z "$(find s3/far-bucket -type f -path '*/drill-*')"
+  write two; caught_up; holdfast owner; is_safe
+  fails 1 printed 3 checklist
 }
 
 readers_and_fsck_take_from_one_bucket_what_the_other_has_lost() {
