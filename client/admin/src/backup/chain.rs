@@ -17,19 +17,28 @@ impl Numbered {
     }
 }
 
+/// A missing object in a chain.
+#[derive(Clone, Copy, Debug)]
+pub struct Gap {
+    pub number: u64,
+    /// Time of the newest object after the gap, in seconds since 1970.
+    pub last_time: i64,
+}
+
+/// The objects with the changes of one backup.
 #[derive(Clone, Debug, Default)]
 pub struct Chain {
-    /// In the order of their numbers, because a clock may have been set back.
+    /// The objects before the first gap. They are ordered by number, because a clock may have been set back.
     pub usable: Vec<Numbered>,
-    /// The first missing number, and the time of the newest object after it.
-    pub gap: Option<(u64, i64)>,
+    pub gap: Option<Gap>,
 }
 
 impl Chain {
     pub fn new(mut usable: Vec<Numbered>) -> Chain {
         usable.sort();
         let count = usable.iter().zip(0..).take_while(|(object, number)| object.number == *number).count();
-        let gap = usable.drain(count..).map(|object| (count as u64, object.time)).max();
+        let last_time = usable.drain(count..).map(|object| object.time).max();
+        let gap = last_time.map(|last_time| Gap { number: count as u64, last_time });
         Chain { usable, gap }
     }
 
@@ -51,7 +60,7 @@ mod tests {
             let chain = Chain::new(keys.filter_map(|key| Numbered::parse("c-", &key)).collect());
             let whole = u64::from(there.trailing_ones());
             assert!(chain.usable.iter().map(|object| object.number).eq(0..whole));
-            assert_eq!(chain.gap.map(|(number, _)| number), (there >> whole != 0).then_some(whole));
+            assert_eq!(chain.gap.map(|gap| gap.number), (there >> whole != 0).then_some(whole));
         }
         assert!(
             ["c-", "c-1_", "c--_", "c-1-2", "d-1-2_0", "c-1-é_0"]

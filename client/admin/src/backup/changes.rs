@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 pub struct Changes {
     pairs: BTreeMap<Bytes, Option<Bytes>>,
     bytes: usize,
-    /// The newest ones, if they have changed. They are stored apart from the pairs.
+    /// The newest settings, if they have changed. They are stored apart from the pairs.
     pub settings: Option<pb::BackupSettings>,
 }
 
@@ -75,7 +75,8 @@ pub mod tests {
 
     #[test]
     fn what_changed_at_one_moment_counts_when_all_of_it_is_there() {
-        let (mut arriving, mut changes) = (Arriving::default(), Changes::default());
+        let mut arriving = Arriving::default();
+        let mut changes = Changes::default();
         arriving.take(frame(&["a=1"], &[]), &mut changes);
         assert!(changes.is_empty());
         arriving.take(pb::DumpFrame { is_end: true, ..frame(&["b=1"], &[]) }, &mut changes);

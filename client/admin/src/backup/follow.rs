@@ -20,7 +20,7 @@ use tokio::task::JoinHandle;
 
 /// Time between two backups.
 const EVERY: Duration = Duration::from_secs(3600);
-/// How often the cluster is told how far the backup is. Each note causes a frame.
+/// How often the cluster is told how far the backup is. Each heartbeat causes a frame.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 /// The owner of the prefix is looked up once in so many heartbeats.
 const OWNER_HEARTBEATS: u64 = 6;
@@ -60,14 +60,17 @@ impl Job {
     }
 }
 
-/// The task's ends of what `Running` has.
+/// The channels between the task of one backup and the loop that starts such tasks.
 pub(super) struct Signals {
+    /// The task reports its full backup here, and then follows the changes.
     pub ready: oneshot::Sender<Backup>,
+    /// The task requests the next full backup early.
     pub due: Arc<Notify>,
+    /// The task is told to write its last changes, and to end.
     pub stop: Arc<Notify>,
 }
 
-/// A backup that follows the state.
+/// The task of one backup, with the other ends of its `Signals`.
 struct Running {
     ready: oneshot::Receiver<Backup>,
     due: Arc<Notify>,
@@ -78,7 +81,8 @@ struct Running {
 impl Running {
     fn start<F: Future<Output = Result<(), ClientError>> + 'static>(follow: impl Fn(Signals) -> F) -> Running {
         let (made, ready) = oneshot::channel();
-        let (due, stop) = (Arc::<Notify>::default(), Arc::<Notify>::default());
+        let due = Arc::<Notify>::default();
+        let stop = Arc::<Notify>::default();
         let task = tokio::task::spawn_local(follow(Signals { ready: made, due: due.clone(), stop: stop.clone() }));
         Running { ready, due, stop, task }
     }
@@ -146,6 +150,7 @@ async fn until_needed(current: &mut Option<Running>) {
     }
 }
 
+/// Makes one full backup in the primary bucket, and appends changes to it.
 async fn follow(job: Arc<Job>, Signals { ready, due, stop }: Signals) -> Result<(), ClientError> {
     let status = job.status_now().await?;
     let settings = status.settings.clone().unwrap_or_default();

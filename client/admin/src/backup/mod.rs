@@ -6,6 +6,7 @@ pub(crate) mod changes;
 #[doc(hidden)]
 pub mod copier;
 mod follow;
+mod manifest;
 pub(crate) mod newer;
 mod old_clients;
 #[doc(hidden)]
@@ -39,7 +40,7 @@ use holdfast_volume::layers::owner::{Guard, is_full};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
-use store::{Backups, History, Stored, load_keys};
+use store::{Backups, History, Sequence, Stored, load_keys};
 use tonic::Streaming;
 
 /// Approximate size of a backup's objects.
@@ -86,9 +87,10 @@ pub async fn list_in(
 }
 
 fn warn_of_expired(status: &pb::VolumeStatusReply, all: &[Stored], operator: &dyn Operator) {
-    let expired_before = match custody::have_backups_expired(status, time::now()) {
-        true => i64::MAX,
-        false => status.custody.as_ref().map_or(0, |custody| custody.expired_before),
+    let expired_before = if custody::have_backups_expired(status, time::now()) {
+        i64::MAX
+    } else {
+        status.custody.as_ref().map_or(0, |custody| custody.expired_before)
     };
     if let Some(last) = all.iter().rfind(|stored| stored.backup.made < expired_before) {
         operator.remark(&format!(
@@ -99,14 +101,15 @@ fn warn_of_expired(status: &pb::VolumeStatusReply, all: &[Stored], operator: &dy
     }
 }
 
-/// Empty if no node leads.
+/// The id of the cluster, as its leader reports it. Empty if no node leads.
 pub(crate) async fn cluster_id(config: &MetaConfig) -> String {
     leader_of(&cluster_status(config).await).map(|leader| leader.cluster.clone()).unwrap_or_default()
 }
 
+/// The flags of a backup job.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// None: backups are not encrypted.
+    /// The file with the keys that encrypt backups. None: backups are not encrypted.
     pub key_file: Option<PathBuf>,
     /// Number of backups to keep. A job that follows keeps at least those of so many hours. It never shortens a
     /// retention that the volume has. 0: as the volume says.
@@ -115,15 +118,20 @@ pub struct Options {
 
 /// Makes backups of one volume: [`Job::once`], or [`Job::follow`].
 pub struct Job {
+    /// Administrative calls to the leader.
     upkeep: Upkeep,
     meta: Arc<MetaClient>,
-    /// As they were at the beginning.
+    /// The volume's settings when the job began.
     settings: pb::VolumeSettings,
+    /// The backups in the primary bucket, also for a job that writes to a replica.
     backups: Backups,
+    /// The keys that encrypt backups, the newest first.
     keys: Arc<KeyRing>,
-    /// From `Options::keep`.
+    /// The hourly retention that `--keep` asks for.
     keep: Option<u32>,
+    /// Set if `metad --recover` has made this cluster.
     recovery: Option<pb::Recovery>,
+    /// The cluster id, in hex digits.
     cluster: String,
     /// The last reading of the cluster's clock, in milliseconds since 1970. None below feature level 5.
     clock: Mutex<Option<(Instant, i64)>>,
@@ -148,7 +156,7 @@ impl Job {
         Ok(job)
     }
 
-    /// Changes nothing but the retention.
+    /// Connects to the cluster, and reads its clock. Changes nothing but the retention.
     async fn connect(
         config: MetaConfig,
         volume: &str,
@@ -182,7 +190,7 @@ impl Job {
         Ok((backup, kept))
     }
 
-    /// All that comes before a backup in the volume's own bucket.
+    /// Checks the owner and the key before a backup in the primary bucket, and has the cluster retain objects.
     async fn prepare(
         &self,
         status: &pb::VolumeStatusReply,
@@ -268,19 +276,20 @@ impl Job {
 /// A new backup in the volume's own bucket.
 struct Made {
     backup: Backup,
-    /// All that are left after the pruning.
+    /// All backups that are left after the pruning.
     kept: Vec<Backup>,
     /// Has all later changes, if the job follows.
     changes: Streaming<pb::DumpFrame>,
 }
 
+/// Tells the operator that imported objects are not protected. `nothing_has` begins that sentence.
 pub(crate) fn remark_on_imports(status: &pb::VolumeStatusReply, nothing_has: &str, operator: &dyn Operator) {
     for pb::Source { url, .. } in status.sources.iter().filter(|source| source.shown_bytes > 0) {
         operator.remark(&format!("note: {nothing_has} the imported objects of {url}; `import --copy` ends that need"));
     }
 }
 
-/// Writes a backup that does not count yet. `see` gets each frame first. A failure leaves no objects behind.
+/// Writes a backup without its manifest. `on_frame` gets each frame first. A failure leaves no objects behind.
 async fn write_state(
     job: &Job,
     backups: &Backups,
@@ -306,7 +315,9 @@ async fn write_parts(
     let operator = &*job.operator;
     let mut frames = waiting::dump(&job.upkeep, operator, request).await?;
     let progress = operator.stage("copying metadata", None);
-    let (mut pairs, mut bytes, mut is_whole) = (Vec::new(), 0, false);
+    let mut pairs = Vec::new();
+    let mut bytes = 0;
+    let mut is_whole = false;
     let broken =
         |status: tonic::Status| ClientError::Unavailable(format!("the copy was interrupted: {}", status.message()));
     while !is_whole && let Some(mut frame) = frames.message().await.map_err(broken)? {
@@ -315,10 +326,11 @@ async fn write_parts(
         progress.advance(frame.pairs.len() as u64);
         pairs.extend(frame.pairs);
         is_whole = frame.is_end;
-        (backup.log_index, backup.next_session) = (frame.index, frame.next_session);
+        backup.log_index = frame.index;
+        backup.next_session = frame.next_session;
         if let Some(settings) = frame.settings {
             let settings = pb::BackupSettings { cluster: job.cluster.clone(), ..settings };
-            backups.add_settings(backup, (job.now(), 0), settings).await?;
+            backups.add_settings(backup, Sequence { time: job.now(), number: 0 }, settings).await?;
         }
         if bytes >= PART_BYTES || is_whole {
             bytes = 0;

@@ -10,7 +10,7 @@ use holdfast_proto::pb;
 /// A change reaches the bucket within so many seconds.
 const DELAY_S: i64 = 3;
 
-/// `all`: the backups of the volume.
+/// Among the volume's backups, the one with the latest changes that the recovered node lacks.
 pub fn than<'a>(recovery: &pb::Recovery, all: &'a [Backup]) -> Option<&'a Backup> {
     let is_newer = |backup: &&Backup| {
         let is_ahead = backup.made + DELAY_S >= recovery.last_change && backup.log_index > recovery.log_index;

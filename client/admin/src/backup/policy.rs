@@ -15,13 +15,14 @@ use holdfast_proto::version::LaterFeature;
 /// The fingerprint of a volume that takes any key, or none.
 pub(crate) const FORGOTTEN: u32 = 0;
 
-/// What `configure` changes. None leaves a number as it is.
+/// The settings that `configure` changes. None leaves a number as it is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Change {
     pub hourly: Option<u32>,
     pub daily: Option<u32>,
     pub weekly: Option<u32>,
+    /// Drops the fingerprint, so that the next backup may have any key.
     pub forgets_key: bool,
 }
 

@@ -24,15 +24,16 @@ const PINNED_UNTIL: i64 = 999_999_999_999;
 /// How long a failed backup tries to delete its objects. The store may be why it has failed.
 const DISCARD_MAX: Duration = Duration::from_secs(10);
 
-/// What becomes of the backups of a volume in one bucket.
+/// The backups of a volume in one bucket, divided into kept and expired ones.
 pub(super) struct Plan {
-    /// Oldest first.
+    /// The backups that stay, oldest first.
     pub kept: Vec<Stored>,
+    /// The backups to delete.
     old: Vec<Stored>,
     retention: Retention,
     /// The retention is a setting of the volume, and no default or flag.
     is_configured: bool,
-    /// None: the owner is in doubt, and all backups are kept.
+    /// The right to delete. None: the owner is in doubt, and all backups are kept.
     pub permit: Option<Permit>,
 }
 
@@ -64,6 +65,8 @@ impl Plan {
 }
 
 impl Job {
+    /// Decides which backups stay.
+    ///
     /// `guard`: of the volume's own bucket, also for a replica. `follows`: a busy volume then has more than one backup
     /// an hour, which must not push out those of earlier hours.
     pub(super) async fn plan(&self, backups: &Backups, guard: &Guard, follows: bool) -> Result<Plan, ClientError> {
@@ -138,14 +141,14 @@ impl Job {
         let oldest_index = if gives_up_history { Some(u64::MAX) } else { plan.kept.iter().map(needed).min() };
         plan.carry_out(backups).await?;
         self.note(pb::NoteCustodyOp { oldest_index, ..Default::default() }).await?;
-        Ok(match gives_up_history {
-            true => "; mounts now delete the objects of removed files, so back up again in a minute".to_owned(),
-            false => format!(
-                "; to free the data of removed files, shorten the history (`holdfast config {} --keep-hourly 1 \
-                 --keep-daily 0 --keep-weekly 0`), and run `holdfast backup` by hand",
-                self.settings.name
-            ),
-        })
+        if gives_up_history {
+            return Ok("; mounts now delete the objects of removed files, so back up again in a minute".to_owned());
+        }
+        Ok(format!(
+            "; to free the data of removed files, shorten the history (`holdfast config {} --keep-hourly 1 \
+             --keep-daily 0 --keep-weekly 0`), and run `holdfast backup` by hand",
+            self.settings.name
+        ))
     }
 }
 
@@ -153,9 +156,10 @@ impl Job {
 /// the index of another log, because the volume was restored since.
 fn needed_after(stored: &Stored, history: &History, made: &Backup) -> u64 {
     let backup = &stored.backup;
-    let is_comparable = match stored.history.cluster.is_empty() {
-        true => backup.log_index <= made.log_index && !backup.is_of_another_history(made.next_session),
-        false => stored.history == *history,
+    let is_comparable = if stored.history.cluster.is_empty() {
+        backup.log_index <= made.log_index && !backup.is_of_another_history(made.next_session)
+    } else {
+        stored.history == *history
     };
     if is_comparable { backup.log_index.min(made.log_index) } else { 0 }
 }
@@ -194,6 +198,7 @@ impl Backups {
     }
 }
 
+/// Whether the operator has pinned the backup.
 pub fn is_pinned(backup: &Backup) -> bool {
     backup.held_until == Some(PINNED_UNTIL)
 }

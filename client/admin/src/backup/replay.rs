@@ -7,15 +7,16 @@ use holdfast_proto::pb;
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 
-/// What the allocator takes for a key and a value, beside their bytes.
+/// The allocator's overhead for a key and a value.
 const OVERHEAD_BYTES: usize = 48;
 
-/// The newest change of a key comes first.
+/// One change of a key. In the sort order, the newest change of a key comes first.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Change {
     key: Bytes,
+    /// How many changes were recorded before it.
     number: Reverse<u64>,
-    /// None: the key was removed.
+    /// The new value. None: the key was removed.
     value: Option<Bytes>,
 }
 
@@ -56,6 +57,7 @@ impl Recording {
     }
 }
 
+/// The changes of a backup, sorted by key, to be merged with its parts.
 pub struct Replay(Sorted<Change>);
 
 impl Replay {
@@ -83,7 +85,8 @@ pub mod tests {
 
     /// The state that a backup and its changes give.
     pub fn state(mut replay: Replay, old: Vec<pb::StatePair>) -> Vec<pb::StatePair> {
-        let (mut old, mut new) = (VecDeque::from(old), Vec::new());
+        let mut old = VecDeque::from(old);
+        let mut new = Vec::new();
         while !old.is_empty() || !replay.is_done() {
             new.extend(replay.step(&mut old).expect("reads"));
         }
@@ -102,7 +105,8 @@ pub mod tests {
     #[test]
     fn an_empty_value_is_no_removal_on_the_disk() {
         let change = |value| Change { key: "key".into(), number: Reverse(7), value };
-        let (changes, mut block) = ([Some(Bytes::new()), None, Some("value".into())].map(change), Vec::new());
+        let changes = [Some(Bytes::new()), None, Some("value".into())].map(change);
+        let mut block = Vec::new();
         changes.iter().for_each(|change| change.write(&mut block));
         let mut rest = &block[..];
         assert_eq!(std::iter::from_fn(|| Change::read(&mut rest)).collect::<Vec<_>>(), changes);

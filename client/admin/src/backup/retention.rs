@@ -4,10 +4,10 @@ use super::store::{Backup, History, Stored};
 use holdfast_proto::custody::{DAY_S, DEFAULT_RETENTION, HOUR_S, WEEK_S};
 use holdfast_proto::pb::Retention;
 
-/// What decides about the backups of one volume in one bucket. Times are seconds since 1970.
+/// The rules for pruning the backups of one volume in one bucket. Times are seconds since 1970.
 pub struct Rules<'a> {
     pub retention: Retention,
-    /// Of the job that prunes.
+    /// The history of the job that prunes.
     pub history: &'a History,
     /// All backups from this time on are kept.
     pub since: i64,

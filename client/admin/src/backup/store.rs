@@ -14,25 +14,23 @@
 //!     lacking                   a replica lacks blocks of the state, because their writer has not uploaded them
 //! ```
 
+pub use super::manifest::{Backup, History, SESSIONS_SKIPPED};
+
 use super::chain::{Chain, Numbered};
 use super::changes::Changes;
+use super::manifest::{VERSION, Whole};
 use super::replay::{Recording, Replay};
 use crate::objects::listing::REQUESTS_MAX;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
-use holdfast_blocks::codec::formats;
 use holdfast_blocks::codec::sums::crc32c;
-use holdfast_blocks::keys::PREFIX;
 use holdfast_blocks::object::{self, ObjectError, ObjectStore};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_daemon::key_ring::KeyRing;
-use holdfast_proto::date::rfc3339;
-use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb;
 use prost::Message;
-use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,135 +45,6 @@ pub(super) const HELD: &str = "held-";
 pub(super) const OLD_CLIENTS: &str = "-old-clients";
 pub(super) const LACKING: &str = "lacking";
 pub(super) const UNNEEDED: &str = "unneeded-";
-const VERSION: u32 = 2;
-/// The version without `formats`, which older programs know.
-const PLAIN_VERSION: u32 = 1;
-
-/// A restoration skips so many session numbers, because later sessions than those of the backup have written objects,
-/// too. No object name is used twice.
-pub const SESSIONS_SKIPPED: u64 = 1 << 20;
-
-/// The contents of `whole.json`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Backup {
-    pub version: u32,
-    pub volume: String,
-    /// 32 hex digits.
-    pub uuid: String,
-    pub block_size: u32,
-    pub capacity_bytes: u64,
-    pub inodes_max: u64,
-    pub trash_days: u32,
-    #[serde(default)]
-    pub inline_max: u32,
-    /// Seconds since 1970.
-    pub created: i64,
-    pub made: i64,
-    /// Log index of the state, in the log of its cluster.
-    pub log_index: u64,
-    pub next_session: u64,
-    pub parts: Vec<String>,
-    pub bytes: u64,
-    /// Prefix of the volume's objects, if it is not the usual one.
-    #[serde(default)]
-    pub prefix: Option<String>,
-    /// Which objects below that prefix the volume may delete.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub owns: Option<String>,
-    /// How the volume's objects are stored, as options of its storage.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub formats: BTreeMap<String, String>,
-    /// By the key of `--key`, except for this file.
-    #[serde(default)]
-    pub is_encrypted: bool,
-    /// Time of the newest changes that are stored beside the backup.
-    #[serde(skip)]
-    pub changes_until: Option<i64>,
-    /// The backup is kept until then.
-    #[serde(skip)]
-    pub held_until: Option<i64>,
-}
-
-impl Backup {
-    /// A new backup, without parts.
-    pub fn of(settings: &pb::VolumeSettings, made: i64) -> Backup {
-        let formats = settings.storage.as_ref().map(formats::options_of).unwrap_or_default();
-        Backup {
-            version: if formats.is_empty() { PLAIN_VERSION } else { VERSION },
-            volume: settings.name.clone(),
-            uuid: settings.uuid.iter().map(|byte| format!("{byte:02x}")).collect(),
-            block_size: settings.block_size,
-            capacity_bytes: settings.capacity_bytes,
-            inodes_max: settings.inodes_max,
-            trash_days: settings.trash_days,
-            inline_max: settings.inline_max,
-            created: settings.created.map_or(0, |time| time.sec),
-            made,
-            log_index: 0,
-            next_session: 0,
-            parts: Vec::new(),
-            bytes: 0,
-            prefix: settings.storage.as_ref().and_then(|storage| storage.options.get(PREFIX)).cloned(),
-            owns: settings.storage.as_ref().and_then(|storage| storage.options.get(OWNS)).cloned(),
-            formats,
-            is_encrypted: false,
-            changes_until: None,
-            held_until: None,
-        }
-    }
-
-    /// Name of its directory.
-    pub(super) fn name(&self) -> String {
-        format!("{:012}-{}", self.made, self.uuid.get(..8).unwrap_or_default())
-    }
-
-    pub fn made(&self) -> String {
-        rfc3339(self.made)
-    }
-
-    /// Time of the newest state that it can give back.
-    pub fn until(&self) -> i64 {
-        self.changes_until.unwrap_or(self.made).max(self.made)
-    }
-
-    /// The first session number after a restoration that leaves this backup in use.
-    pub fn session_after_restore(&self) -> u64 {
-        (self.next_session + SESSIONS_SKIPPED).min(u32::MAX.into())
-    }
-
-    /// Whether the volume was restored after this backup. Then its log indexes are those of another log, and its
-    /// objects may be unknown to the metadata. `next_session`: of the volume's cluster, after the backup. Only a
-    /// restoration or a recovery skips so many numbers, or a load: then more objects are kept than necessary.
-    pub fn is_before_restore(&self, next_session: u64) -> bool {
-        next_session >= self.next_session + SESSIONS_SKIPPED / 2
-    }
-
-    /// Whether the volume has gone back in time since this backup. If it has done so without a skip, the backup may
-    /// know sessions that the cluster has not reached.
-    pub(crate) fn is_of_another_history(&self, next_session: u64) -> bool {
-        self.is_before_restore(next_session) || self.next_session > next_session
-    }
-
-    /// The volume's settings, on the store where its objects are now.
-    pub fn settings(&self, mut storage: pb::Storage) -> pb::VolumeSettings {
-        storage.options.extend(self.formats.clone());
-        storage.options.extend(self.prefix.clone().map(|prefix| (PREFIX.to_owned(), prefix)));
-        storage.options.extend(self.owns.clone().map(|owns| (OWNS.to_owned(), owns)));
-        let digits = |at: usize| self.uuid.get(at..at + 2).and_then(|two| u8::from_str_radix(two, 16).ok());
-        pb::VolumeSettings {
-            name: self.volume.clone(),
-            uuid: (0..32).step_by(2).filter_map(digits).collect(),
-            storage: Some(storage),
-            block_size: self.block_size,
-            capacity_bytes: self.capacity_bytes,
-            inodes_max: self.inodes_max,
-            trash_days: self.trash_days,
-            inline_max: self.inline_max,
-            created: Some(pb::TimeSpec { sec: self.created, nsec: 0 }),
-            ..Default::default()
-        }
-    }
-}
 
 /// The keys of backups in a file. Without a file, backups are not encrypted.
 ///
@@ -185,34 +54,19 @@ pub fn load_keys(file: Option<&Path>) -> Result<KeyRing, ClientError> {
     file.map_or(Ok(KeyRing::default()), KeyRing::load).map_err(ClientError::Usage)
 }
 
-/// The log that a backup's indexes belong to. Each restore, load and recovery begins another one.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct History {
-    /// Cluster id. Empty: a version before 0.6 has made the backup.
-    pub cluster: String,
-    pub volume_id: u32,
-}
-
-/// All of `whole.json`. `Backup` cannot grow, because programs build it.
-#[derive(Serialize, Deserialize)]
-struct Whole {
-    #[serde(flatten)]
-    backup: Backup,
-    #[serde(default)]
-    history: History,
-}
-
 /// A backup, with what the listing of the bucket says about it.
 #[derive(Clone, Debug)]
 pub struct Stored {
     pub backup: Backup,
     pub history: History,
+    /// The state names blocks that their writer had not uploaded, so the replica lacks them.
     pub lacks_blocks: bool,
     pub changes: Chain,
+    /// The first part that the manifest names and the bucket lacks.
     pub missing_part: Option<String>,
-    /// The newest ones. Versions before 0.5 stored none.
+    /// The object with the newest settings. Versions before 0.5 stored none.
     pub settings: Option<Numbered>,
+    /// The objects that list the replica's blocks which this backup does not need.
     pub unneeded: Vec<Numbered>,
 }
 
@@ -224,7 +78,8 @@ impl Stored {
             let prefix = format!("{dir}{kind}");
             keys.iter().filter_map(move |key| Numbered::parse(&prefix, key))
         };
-        let (changes, settings) = (Chain::new(numbered(CHANGES).collect()), numbered(SETTINGS).max());
+        let changes = Chain::new(numbered(CHANGES).collect());
+        let settings = numbered(SETTINGS).max();
         let holds = keys.iter().filter(|key| !key.ends_with(OLD_CLIENTS));
         let held_until = holds.filter_map(|key| time_in(&backup, HELD, key)).max();
         let missing_part = backup.parts.iter().find(|part| !keys.contains(&*format!("{dir}{part}"))).cloned();
@@ -241,17 +96,27 @@ impl Stored {
 
     /// Says which of its objects is missing.
     pub fn damage(&self) -> Option<String> {
-        let gap = self.changes.gap.map(|(number, _)| format!("{CHANGES}*-{number:08}_*"));
-        let (object, made) = (self.missing_part.clone().or(gap)?, self.backup.made());
+        let gap = self.changes.gap.map(|gap| format!("{CHANGES}*-{:08}_*", gap.number));
+        let object = self.missing_part.clone().or(gap)?;
+        let made = self.backup.made();
         Some(format!("the object {object} of the backup of {made} is missing"))
     }
 }
 
-/// All backups of one volume.
+/// The place of an object among those of its kind in one backup.
+#[derive(Clone, Copy, Debug)]
+pub struct Sequence {
+    /// Seconds since 1970.
+    pub time: i64,
+    /// How many were written before it.
+    pub number: u64,
+}
+
+/// All backups of one volume in one bucket.
 #[derive(Debug)]
 pub struct Backups {
     pub(super) store: Arc<dyn ObjectStore>,
-    /// Empty: backups are not encrypted.
+    /// The keys that encrypt backups. Empty: backups are not encrypted.
     keys: Arc<KeyRing>,
 }
 
@@ -288,7 +153,7 @@ impl Backups {
         Ok(self.stored().await?.into_iter().map(|stored| stored.backup).collect())
     }
 
-    /// The same with their objects.
+    /// All complete backups with their objects, oldest first.
     pub async fn stored(&self) -> Result<Vec<Stored>, ClientError> {
         let mut listed = self.store.list("").await.map_err(of_store)?;
         // A full disk or a killed process leaves an empty object. No sound one is empty.
@@ -308,7 +173,7 @@ impl Backups {
         Ok(found)
     }
 
-    /// None: the backup is damaged, or another command has deleted it since the listing.
+    /// Reads a manifest. None: it is damaged, or another command has deleted it since the listing.
     async fn whole(&self, key: &str) -> Result<Option<Whole>, ClientError> {
         let text = match self.store.get(key).await {
             Err(error @ ObjectError::NotFound(_)) => {
@@ -336,6 +201,8 @@ impl Backups {
         }
     }
 
+    /// Writes the next part of the state.
+    ///
     /// # Errors
     /// The store refuses it.
     pub async fn add_part(&self, backup: &mut Backup, pairs: Vec<pb::StatePair>) -> Result<(), ClientError> {
@@ -365,19 +232,19 @@ impl Backups {
         self.frame(&format!("{}/{part}", backup.name())).await.map(|frame| frame.pairs)
     }
 
-    /// Adds changes since the backup. `at`: their time, and how many were added before.
+    /// Adds changes since the backup.
     ///
     /// # Errors
     /// The store refuses it.
-    pub async fn add_changes(&self, backup: &Backup, at: (i64, u64), changes: &Changes) -> Result<(), ClientError> {
+    pub async fn add_changes(&self, backup: &Backup, at: Sequence, changes: &Changes) -> Result<(), ClientError> {
         self.add_numbered(backup, CHANGES, at, &changes.to_frame()).await
     }
 
-    /// Adds the settings as they are now. `at`: as in `add_changes`.
+    /// Adds the settings as they are now.
     pub async fn add_settings(
         &self,
         backup: &Backup,
-        at: (i64, u64),
+        at: Sequence,
         settings: pb::BackupSettings,
     ) -> Result<(), ClientError> {
         let frame = pb::DumpFrame { settings: Some(settings), ..Default::default() };
@@ -388,10 +255,10 @@ impl Backups {
         &self,
         backup: &Backup,
         kind: &str,
-        at: (i64, u64),
+        at: Sequence,
         frame: &pb::DumpFrame,
     ) -> Result<(), ClientError> {
-        let name = format!("{kind}{:012}-{:08}", at.0, at.1);
+        let name = format!("{kind}{:012}-{:08}", at.time, at.number);
         let body = self.pack(&backup.name(), &name, frame)?;
         let key = format!("{}/{name}_{:08x}", backup.name(), crc32c(&body));
         self.store.put(&key, body).await.map_err(of_store)
@@ -446,9 +313,10 @@ impl Backups {
         }
         let damaged = |error: &dyn std::fmt::Display| ClientError::Damaged(format!("{key}: {error}"));
         let place = key.rsplit_once('_').map_or(key, |(place, _)| place);
-        let packed = match self.keys.is_empty() {
-            true => body.to_vec(),
-            false => self.keys.open(place, &body).ok_or_else(|| damaged(&"the key does not decrypt it"))?,
+        let packed = if self.keys.is_empty() {
+            body.to_vec()
+        } else {
+            self.keys.open(place, &body).ok_or_else(|| damaged(&"the key does not decrypt it"))?
         };
         let frame = zstd::stream::decode_all(&packed[..]).map_err(|error| damaged(&error))?;
         pb::DumpFrame::decode(&frame[..]).map_err(|error| damaged(&error))

@@ -41,7 +41,8 @@ async fn only_whole_backups_count_and_old_ones_go() {
     let mut changes = Changes::default();
     for (number, key) in [b"a", b"b", b"c"].into_iter().enumerate() {
         changes.take(pb::DumpFrame { pairs: vec![pair(key)], ..Default::default() });
-        backups.add_changes(&found[1], (310 + number as i64, number as u64), &changes).await.expect("adds");
+        let at = Sequence { time: 310 + number as i64, number: number as u64 };
+        backups.add_changes(&found[1], at, &changes).await.expect("adds");
     }
     assert_eq!(backups.list().await.expect("lists")[1].changes_until, Some(312));
     let objects = backups.stored().await.expect("lists").remove(1).changes.usable;

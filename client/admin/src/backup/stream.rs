@@ -2,7 +2,7 @@
 //! after the objects that it and all earlier frames name, so each state in the backup can be restored.
 
 use super::changes::{Arriving, Changes};
-use super::store::{Backup, Backups};
+use super::store::{Backup, Backups, Sequence};
 use super::{Job, PART_BYTES};
 use futures::future::LocalBoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt};
@@ -219,13 +219,13 @@ impl<'a> ChangeWriter<'a> {
     pub async fn append(&mut self, mut changes: Changes, time: i64) -> Result<(), ClientError> {
         if let Some(settings) = changes.settings.take() {
             let settings = pb::BackupSettings { cluster: self.cluster.to_owned(), ..settings };
-            self.backups.add_settings(self.backup, (time, self.settings_count), settings).await?;
+            self.backups.add_settings(self.backup, Sequence { time, number: self.settings_count }, settings).await?;
             self.settings_count += 1;
         }
         if changes.is_empty() {
             return Ok(());
         }
-        self.backups.add_changes(self.backup, (time, self.changes_count), &changes).await?;
+        self.backups.add_changes(self.backup, Sequence { time, number: self.changes_count }, &changes).await?;
         self.changes_count += 1;
         self.bytes += changes.bytes() as u64;
         if self.bytes > self.backup.bytes.max(CHANGES_BYTES_MIN) {

@@ -40,7 +40,7 @@ pub fn choose(all: &[Stored], name: &str, at: Option<i64>) -> Result<Choice, Cli
     };
     let time = best.backup.until().min(at);
     let hides_more =
-        |stored: &&Stored| at > time && stored.changes.gap.map_or(stored.backup.until(), |(_, until)| until) >= time;
+        |stored: &&Stored| at > time && stored.changes.gap.map_or(stored.backup.until(), |gap| gap.last_time) >= time;
     Ok(Choice {
         backup: best.backup.clone(),
         changes: best.changes.usable.iter().take_while(|object| object.time <= at).cloned().collect(),

@@ -5,7 +5,7 @@
 
 use super::needs::{self, Need, Shown};
 use crate::Operator;
-use crate::backup::store::{Backup, Backups, Stored, UNNEEDED};
+use crate::backup::store::{Backup, Backups, Sequence, Stored, UNNEEDED};
 use crate::objects::pages;
 use crate::spill::{self, Sortable, Sorted, Spill, halves, joined};
 use holdfast_blocks::codec::sums;
@@ -19,9 +19,9 @@ use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::os::unix::fs::FileExt;
 
-/// That are filled at the same time.
+/// The number of external sorts that are filled at the same time, and share the memory.
 const SORTS: usize = 6;
-/// Of one object with unneeded blocks, before compression.
+/// Size of one object that lists unneeded blocks, before compression.
 const UNNEEDED_BYTES: usize = 2 << 20;
 
 /// A block with a number: the size of its object, or since when it is unneeded.
@@ -43,14 +43,14 @@ impl Sortable for Entry {
     }
 }
 
-/// The number of a block. The questions must come in order.
+/// The number of a block. Blocks must be looked up in ascending order.
 async fn number_of(entries: &mut Sorted<Entry>, block: BlockName) -> Result<Option<u64>, ClientError> {
     while entries.next_if(|entry| entry.block < block).await?.is_some() {}
     Ok(entries.peek().filter(|entry| entry.block == block).map(|entry| entry.number))
 }
 
-/// Whether an object of the replica is not cut, as a killed copier may leave it in a directory or on WebDAV.
-/// A compressed one can only be compared with that at home.
+/// Whether an object of the replica is not truncated, as a killed copier may leave it in a directory or on WebDAV.
+/// A compressed one can only be compared with its size in the primary bucket.
 pub fn is_complete(bucket: &Bucket, block: BlockName, size: u64, size_at_home: Option<u64>) -> bool {
     if bucket.is_plain(block) { sums::is_size(block.len, size) } else { size >= size_at_home.unwrap_or(1) }
 }
@@ -63,7 +63,9 @@ pub struct Slices {
 
 impl Slices {
     pub fn has(&self, slice_id: u64) -> Result<bool, ClientError> {
-        let (mut low, mut high, mut id) = (0, self.count, [0; 8]);
+        let mut low = 0;
+        let mut high = self.count;
+        let mut id = [0; 8];
         while low < high {
             let middle = low.midpoint(high);
             self.file.read_exact_at(&mut id, middle * 8).map_err(|error| spill::failed(&error))?;
@@ -77,31 +79,41 @@ impl Slices {
     }
 }
 
+/// The blocks that a replica has, and those that a state needs.
 pub struct Inventory<'a> {
+    /// The primary bucket.
     bucket: &'a Bucket,
     block_bytes: u32,
+    /// The replica's blocks, with their sizes.
     there: Spill<Entry>,
-    /// Only blocks whose names do not say their sizes.
+    /// The primary bucket's compressed or encrypted blocks, whose names do not say their sizes.
     at_home: Spill<Entry>,
     needs: Spill<Need>,
     /// Deleted slices. None unless a clone may bring them back.
     revivable: Option<Spill<[u64; 1]>>,
 }
 
+/// The result of the comparison.
 pub struct Difference {
+    /// Blocks to copy.
     pub missing: Spill<Need>,
+    /// Blocks in the replica that the state does not name.
     pub surplus: Spill<Entry>,
     pub slices: Slices,
 }
 
 impl<'a> Inventory<'a> {
     pub async fn list(
-        (settings, bucket): (&pb::VolumeSettings, &'a Bucket),
-        replica: (&pb::VolumeSettings, &dyn ObjectStore),
+        settings: &pb::VolumeSettings,
+        bucket: &'a Bucket,
+        replica_settings: &pb::VolumeSettings,
+        replica: &dyn ObjectStore,
         operator: &dyn Operator,
     ) -> Result<Inventory<'a>, ClientError> {
-        let (progress, mut are_plain) = (operator.stage("listing objects", None), true);
-        let (mut there, mut at_home) = (Spill::one_of(SORTS), Spill::one_of(SORTS));
+        let progress = operator.stage("listing objects", None);
+        let mut are_plain = true;
+        let mut there = Spill::one_of(SORTS);
+        let mut at_home = Spill::one_of(SORTS);
         let entries = |page: Vec<(String, u64)>| {
             progress.advance(page.len() as u64);
             page.into_iter().filter_map(|(key, number)| match bucket.recognise(key, number) {
@@ -113,7 +125,8 @@ impl<'a> Inventory<'a> {
             are_plain &= bucket.is_plain(entry.block);
             there.push(entry)
         };
-        pages::each(replica, BLOCKS_PREFIX, async |page| entries(page).try_for_each(&mut take)).await?;
+        let take_page = async |page| entries(page).try_for_each(&mut take);
+        pages::each((replica_settings, replica), BLOCKS_PREFIX, take_page).await?;
         if !are_plain {
             let take =
                 async |page| entries(page).filter(|it| !bucket.is_plain(it.block)).try_for_each(|it| at_home.push(it));
@@ -136,11 +149,15 @@ impl<'a> Inventory<'a> {
     }
 
     pub async fn compare(self) -> Result<Difference, ClientError> {
-        let (mut there, mut at_home, mut needs) = (self.there.sorted()?, self.at_home.sorted()?, self.needs.sorted()?);
+        let mut there = self.there.sorted()?;
+        let mut at_home = self.at_home.sorted()?;
+        let mut needs = self.needs.sorted()?;
         let mut revivable = self.revivable.unwrap_or_default().sorted()?;
-        let (mut missing, mut surplus) = (Spill::one_of(SORTS), Spill::one_of(SORTS));
+        let mut missing = Spill::one_of(SORTS);
+        let mut surplus = Spill::one_of(SORTS);
         let failed = |error: std::io::Error| spill::failed(&error);
-        let (mut slices, mut count) = (BufWriter::new(spill::file().map_err(failed)?), 0);
+        let mut slices = BufWriter::new(spill::file().map_err(failed)?);
+        let mut count = 0;
         loop {
             let need = needs.next().await?;
             while let Some(entry) = there.next_if(|entry| need.is_none_or(|need| entry.block < need.block)).await? {
@@ -151,7 +168,8 @@ impl<'a> Inventory<'a> {
             }
             let Some(need @ Need { block, .. }) = need else { break };
             while needs.next_if(|other| other.block == block).await?.is_some() {}
-            let (size_at_home, mut is_there) = (number_of(&mut at_home, block).await?, false);
+            let size_at_home = number_of(&mut at_home, block).await?;
+            let mut is_there = false;
             // A store may list an object twice.
             while let Some(entry) = there.pop_if(|entry| entry.block == block)? {
                 is_there = is_complete(self.bucket, block, entry.number, size_at_home);
@@ -170,7 +188,7 @@ impl<'a> Inventory<'a> {
 }
 
 /// Gives each block that `backup` does not need the time of the first backup that did not, and stores that list.
-pub async fn date(
+pub async fn record_unneeded(
     surplus: Spill<Entry>,
     backups: &Backups,
     before: Option<&Stored>,
@@ -187,15 +205,18 @@ pub async fn date(
             std::iter::from_fn(|| Entry::read(&mut list)).try_for_each(|entry| earlier.push(entry))?;
         }
     }
-    let (mut surplus, mut earlier) = (surplus.sorted()?, earlier.sorted()?);
-    let (mut dated, mut list, mut count) = (Spill::one_of(SORTS), Vec::new(), 0);
+    let mut surplus = surplus.sorted()?;
+    let mut earlier = earlier.sorted()?;
+    let mut dated = Spill::one_of(SORTS);
+    let mut list = Vec::new();
+    let mut count = 0;
     while let Some(Entry { block, .. }) = surplus.next().await? {
         let entry = Entry { block, number: number_of(&mut earlier, block).await?.unwrap_or(backup.made as u64) };
         entry.write(&mut list);
         dated.push(entry)?;
         if list.len() >= UNNEEDED_BYTES || surplus.peek().is_none() {
             let frame = pb::DumpFrame { removed: vec![std::mem::take(&mut list).into()], ..Default::default() };
-            backups.add_numbered(backup, UNNEEDED, (backup.made, count), &frame).await?;
+            backups.add_numbered(backup, UNNEEDED, Sequence { time: backup.made, number: count }, &frame).await?;
             count += 1;
         }
     }

@@ -1,5 +1,5 @@
 //! The copier makes backups in a replica, and brings their objects along. Objects are stored before the metadata that
-//! names them, so each state there is whole. It keeps nothing on its machine. docs/internals/backup.md has the design.
+//! names them, so each state there is complete. It has no local state. docs/internals/backup.md has the design.
 
 mod destination;
 mod inventory;
@@ -38,10 +38,12 @@ pub async fn list(config: MetaConfig, volume: &str, replica: &str) -> Result<Vec
     Backups::open(&storage, volume, KeyRing::default())?.list().await
 }
 
+/// The replication job of one replica.
 pub struct Copier {
     job: Job,
     notes: Notes,
     capacity: Capacity,
+    /// The pause before the next sync pass. It grows with each failure.
     backoff: Cell<Duration>,
 }
 
@@ -73,10 +75,10 @@ impl Copier {
         Ok(Copier { job, notes, capacity: Capacity::default(), backoff: Cell::default() })
     }
 
-    /// As `Job::once`.
+    /// Makes one backup in the replica, and prunes. Returns the new backup, and all that are kept.
     ///
     /// # Errors
-    /// Also if the backup lacks blocks that were never uploaded.
+    /// The cluster or a store does not answer, or the backup lacks blocks that were never uploaded.
     pub async fn once(self) -> Result<(Backup, Vec<Backup>), ClientError> {
         self.in_round(async |round| {
             let made = round.make(false).await?;
@@ -89,7 +91,7 @@ impl Copier {
         .await
     }
 
-    /// As `Job::follow`.
+    /// Replicates until `stop` is ready, and then copies the changes that are on their way.
     ///
     /// # Errors
     /// The replica was removed or restored, or a new cluster has replaced the nodes.

@@ -1,5 +1,6 @@
-//! What a copier tells the cluster. Two rounds overlap each hour, and a note speaks for both: home keeps what the
-//! slower one needs, and the replica has the state of the faster one.
+//! Progress heartbeats of the replication job, which also renew its lease. Two sync passes overlap once an hour, so a
+//! heartbeat reports both positions: the primary bucket retains objects for the slower pass, and the replica has the
+//! state of the faster one.
 
 use crate::Operator;
 use holdfast_blocks::object::rates::Rate;
@@ -16,42 +17,62 @@ use std::time::Duration;
 use tokio::sync::{Mutex, SetOnce};
 
 const STANDBY_PAUSE: Duration = Duration::from_secs(3);
-/// A failure may be that the cluster is gone.
+/// Timeout of the last heartbeat of a pass, which may have failed because the cluster is gone.
 const FAILURE_WAIT: Duration = Duration::from_secs(3);
 
-/// How far one round is.
+/// The progress of one sync pass.
 #[derive(Clone, Copy, Default)]
 pub struct Standing {
+    /// The pass needs no object that was deleted before this position.
     pub position: LogPosition,
     /// The replica has the state of that position, except for `lacking` blocks.
     pub is_stored: bool,
+    /// Blocks that their writers have not uploaded.
     pub lacking: u64,
 }
 
+/// Sends the heartbeats of one copier.
 pub struct Notes {
     meta: Arc<MetaClient>,
-    /// As it was at the beginning.
+    /// The replica's settings when the copier began.
     pub replica: pb::Replica,
+    /// Limits uploads to the replica. The reply to each heartbeat updates it.
     pub rate: Arc<Rate>,
+    /// Bytes a second from the command line, which override the replica's setting.
     upload_limit: Option<u64>,
+    /// The random id under which this process holds the lease.
     copier: u64,
-    /// Only with the first note, so that the successor of a killed process does not wait. Locked during a note.
+    /// Whether the next heartbeat takes the lease by force. Only the first one does, so that the successor of a killed
+    /// process does not wait. The lock also serialises heartbeats.
     takes_over: Mutex<bool>,
+    /// The running passes.
     rounds: RefCell<Vec<Weak<Cell<Standing>>>>,
+    /// Why the last pass has failed, for `holdfast replica list`.
     pub problem: RefCell<String>,
-    /// Why no later round can succeed, and the same once the cluster was told.
+    /// Why no later round can succeed.
     last_error: RefCell<Option<ClientError>>,
+    /// Gets that error after it was reported to the cluster. The copier then exits.
     end: SetOnce<ClientError>,
 }
 
 impl Notes {
     pub fn new(meta: Arc<MetaClient>, replica: pb::Replica, upload_limit: Option<u64>) -> Notes {
-        let (rate, rounds, problem, last_error, end) = Default::default();
-        let (copier, takes_over) = (random::number(), Mutex::new(true));
-        Notes { meta, replica, rate, upload_limit, copier, takes_over, rounds, problem, last_error, end }
+        Notes {
+            meta,
+            replica,
+            rate: Arc::default(),
+            upload_limit,
+            copier: random::number(),
+            takes_over: Mutex::new(true),
+            rounds: RefCell::default(),
+            problem: RefCell::default(),
+            last_error: RefCell::default(),
+            end: SetOnce::new(),
+        }
     }
 
-    /// Waits until no other copier works. Home then keeps objects for a new round, until that drops its standing.
+    /// Waits for the lease, and registers a pass. The primary bucket retains objects for it until the result is
+    /// dropped.
     pub async fn join(&self, operator: &dyn Operator) -> Result<Rc<Cell<Standing>>, ClientError> {
         let mut has_told = false;
         let position = loop {
@@ -74,12 +95,12 @@ impl Notes {
         self.rounds.borrow().iter().filter_map(|round| Some(round.upgrade()?.get())).collect()
     }
 
-    /// Returns the position of the note in the log.
+    /// Sends a heartbeat, and returns its position in the log.
     pub async fn send(&self) -> Result<LogPosition, ClientError> {
         self.ask(false).await.map_err(|error| self.explain(error))
     }
 
-    /// A round has ended.
+    /// Reports the end of a pass, with its error.
     pub async fn leave(&self, error: Option<&ClientError>) {
         if let Some(mut problem) = error.map(ClientError::to_string) {
             while problem.len() > PROBLEM_BYTES_MAX {
@@ -111,7 +132,8 @@ impl Notes {
 
     /// Without a round that runs or `begins`, the copier gives up its lease.
     async fn ask(&self, begins: bool) -> Result<LogPosition, ClientError> {
-        let (mut takes_over, rounds) = (self.takes_over.lock().await, self.rounds());
+        let mut takes_over = self.takes_over.lock().await;
+        let rounds = self.rounds();
         let newest = rounds.iter().filter(|round| round.is_stored).max_by_key(|round| round.position.index);
         let progress = pb::ReplicaProgress {
             copier: self.copier,

@@ -1,4 +1,4 @@
-//! A round makes one backup in the replica, with all its objects, and deletes what no kept backup needs.
+//! A sync pass makes one backup in the replica, with all its objects, and deletes what no kept backup needs.
 
 use super::inventory::{self, Difference, Entry, Inventory, Slices};
 use super::notes::{Notes, Standing};
@@ -26,35 +26,43 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tonic::Streaming;
 
-/// Longest time between two notes, and between two looks at the marker.
+/// Longest time between two heartbeats, and between two checks of the marker.
 const RENEWAL: Duration = Duration::from_millis(1200);
 
+/// One sync pass: the stores and settings with which it began, and its progress.
 pub struct Round<'a> {
     pub job: &'a Job,
     pub notes: &'a Notes,
     pub settings: pb::VolumeSettings,
-    /// Of the bucket at home.
+    /// Supplies the current credentials of the primary bucket.
     pub rotation: Arc<Rotation>,
+    /// The backups in the replica.
     pub backups: Backups,
     pub transfer: Transfer<'a>,
+    /// Each heartbeat reports this.
     pub standing: Rc<Cell<Standing>>,
-    /// The job's clock against the times in the log. Names of backups have the former.
+    /// How far the job's clock, which names the backups, is ahead of the times in the log.
     pub clock_ahead_ms: i64,
     replica: pb::Replica,
+    /// Stops all writes when the replica's marker is gone.
     fence: Arc<Fence>,
+    /// Triggers a heartbeat at once.
     has_advanced: Notify,
 }
 
+/// A new full backup in the replica, whose objects are copied.
 pub struct Made {
     pub backup: Backup,
+    /// Has all later changes, if the copier follows.
     pub changes: Streaming<pb::DumpFrame>,
     pub slices: Slices,
+    /// Blocks in the replica that the backup does not need, each with the time since when.
     pub unneeded: Spill<Entry>,
     /// The backup is marked as one that lacks blocks.
     pub lacks_blocks: bool,
 }
 
-/// The storage with enough requests for a long line, unless its operator has chosen a number.
+/// The storage with enough parallel requests for a high-latency link, unless its operator has chosen a number.
 fn widened(storage: Option<pb::Storage>) -> pb::Storage {
     let mut storage = storage.unwrap_or_default();
     storage.options.entry("requests_max".to_owned()).or_insert_with(|| BLOCKS_MAX.to_string());
@@ -66,7 +74,8 @@ impl<'a> Round<'a> {
         let standing = notes.join(&*job.operator).await?;
         let clock_ahead_ms = job.now_ms() - standing.get().position.time_ms;
         let status = job.status_now().await?;
-        let (replica, settings) = (named(&status, &notes.replica.name)?.clone(), status.settings.unwrap_or_default());
+        let replica = named(&status, &notes.replica.name)?.clone();
+        let settings = status.settings.unwrap_or_default();
         let rotation = layers::rotation(&job.meta, &settings.name);
         let home = pb::VolumeSettings { storage: Some(widened(settings.storage.clone())), ..settings.clone() };
         let home = Bucket::open_rotating(&home, &KeyFile::or_variable(None), Arc::default(), Some(&rotation))?;
@@ -131,7 +140,7 @@ impl<'a> Round<'a> {
         Ok(self.backups.store.put(&key, Bytes::from_static(b"Blocks of this state were not uploaded.\n")).await?)
     }
 
-    /// A restore from the replica needs the options of that store, and not those of home.
+    /// A restore from the replica needs the options of that store, and not those of the primary bucket.
     pub fn adapt_settings(&self, frame: &mut pb::DumpFrame) {
         let Some(pb::BackupSettings { volume: Some(volume), replicas, .. }) = &mut frame.settings else { return };
         let Some(own) = replicas.extract_if(.., |replica| replica.id == self.replica.id).next() else { return };
@@ -140,6 +149,7 @@ impl<'a> Round<'a> {
         volume.storage.get_or_insert_default().options.extend(rates);
     }
 
+    /// Lists the replica, writes the metadata, copies the missing objects, and then completes the backup.
     pub async fn make(&self, follow: bool) -> Result<Made, ClientError> {
         let Round { job, backups, settings, transfer, .. } = self;
         let may_be_there = self.notes.rounds().len() > 1;
@@ -155,8 +165,9 @@ impl<'a> Round<'a> {
             let made = later.backup.made();
             return Err(ClientError::Failed(format!("the replica has a backup of {made}: check this machine's clock")));
         }
-        let there = (&settings_in(settings, &self.replica), &*transfer.replica);
-        let mut inventory = Inventory::list((settings, &transfer.home), there, &*job.operator).await?;
+        let replica_settings = settings_in(settings, &self.replica);
+        let mut inventory =
+            Inventory::list(settings, &transfer.home, &replica_settings, &*transfer.replica, &*job.operator).await?;
         let listed = self.notes.send().await?;
         let request = pb::DumpRequest { volume: settings.name.clone(), follow, positions: true, ..Default::default() };
         let see = |frame: &mut pb::DumpFrame| {
@@ -171,8 +182,9 @@ impl<'a> Round<'a> {
             return Err(ClientError::Unavailable("a node that lags has answered: run the command again".to_owned()));
         }
         let Difference { missing, surplus, slices } = inventory.compare().await?;
-        let unneeded = inventory::date(surplus, backups, before.as_ref(), &backup).await?;
-        let (progress, mut missing) = (job.operator.stage("copying objects", Some(missing.count())), missing.sorted()?);
+        let unneeded = inventory::record_unneeded(surplus, backups, before.as_ref(), &backup).await?;
+        let progress = job.operator.stage("copying objects", Some(missing.count()));
+        let mut missing = missing.sorted()?;
         let missing = std::iter::from_fn(|| missing.pop().transpose()).inspect(|_| progress.advance(1));
         transfer.copy_all(futures::stream::iter(missing), may_be_there).await?;
         // Fails if another copier has taken over, which deletes incomplete backups.
@@ -216,8 +228,8 @@ impl<'a> Round<'a> {
         let Some(permit) = &plan.permit else { return Ok(kept) };
         plan.carry_out(&self.backups).await?;
         let oldest = kept.first().unwrap_or(made);
-        let (mut unneeded, mut deletion) =
-            (unneeded.sorted()?, Deletion::new(&*self.transfer.replica, permit, &*self.job.operator));
+        let mut unneeded = unneeded.sorted()?;
+        let mut deletion = Deletion::new(&*self.transfer.replica, permit, &*self.job.operator);
         while let Some(page) = unneeded.page().await? {
             let due = page.into_iter().filter(|entry| entry.number <= oldest.made as u64);
             deletion.add(due.map(|entry| self.transfer.home.key(entry.block))).await?;

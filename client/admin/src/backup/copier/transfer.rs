@@ -1,7 +1,7 @@
-//! Copies blocks from home to the replica as they are stored, many at a time, in bounded memory.
+//! Copies blocks from the primary bucket to the replica as they are stored, many at a time, in bounded memory.
 //!
-//! A block that home has lost is an error: the loss of the whole bucket looks the same, and must leave the replica's
-//! last state whole. Only a block that its writer has never uploaded is left out, and counted as lacking.
+//! A lost block is an error: the loss of the whole bucket looks the same, and must leave the replica's last state
+//! complete. Only a block that its writer has never uploaded is left out, and counted as lacking.
 
 use super::inventory::is_complete;
 use super::needs::Need;
@@ -18,22 +18,25 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, sleep};
 
-/// Blocks on their way. With three requests of 80 ms for each, these are 1000 a second.
+/// Blocks in flight. With three requests of 80 ms for each, these are 1000 a second.
 pub const BLOCKS_MAX: usize = 256;
+/// Bytes in flight.
 const BYTES_MAX: u32 = 64 << 20;
-/// A staged block is awaited for the first time in any case, and for the second while its writer has a session.
+/// A staged block is awaited for this long in any case.
 const STAGED_MIN: Duration = Duration::from_secs(10);
+/// A staged block is awaited for this long while its writer has a session.
 const STAGED_MAX: Duration = Duration::from_secs(3600);
-/// Between two looks for a staged block.
+/// Bounds of the backoff between two attempts to read a staged block.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Slices with lacking blocks that are looked for again. Further ones wait for the next backup.
 const LACKING_MAX: usize = 16_384;
+/// Damaged files that one copy names in the log.
 const NAMED_MAX: usize = 20;
-/// Failed reads at home that count as damage of single objects. More mean that the store itself fails.
+/// Failed reads that count as damage of single objects. More mean that the store itself fails.
 const UNREADABLE_MAX: usize = 20;
 
-/// What the rounds of one copier share.
+/// Limits the blocks and bytes in flight, for all passes of one copier together.
 pub struct Capacity {
     blocks: Semaphore,
     bytes: Semaphore,
@@ -45,6 +48,7 @@ impl Default for Capacity {
     }
 }
 
+/// The copies of one sync pass.
 pub struct Transfer<'a> {
     job: &'a Job,
     capacity: &'a Capacity,
@@ -52,16 +56,26 @@ pub struct Transfer<'a> {
     pub replica: Arc<dyn ObjectStore>,
     /// The volume's sessions, and when they were asked for.
     sessions: Mutex<Option<(Instant, BTreeSet<u64>)>>,
-    /// By slice.
+    /// Blocks that their writers have not uploaded, by slice. They are retried in the background.
     lacking: RefCell<BTreeMap<u64, Vec<Need>>>,
+    /// Such blocks beyond `LACKING_MAX`, which are only counted.
     further_lacking: Cell<u64>,
+    /// Reads that the primary bucket has answered with an error.
     unreadable_count: Cell<usize>,
 }
 
 impl<'a> Transfer<'a> {
     pub fn new(job: &'a Job, capacity: &'a Capacity, home: Bucket, replica: Arc<dyn ObjectStore>) -> Transfer<'a> {
-        let (sessions, lacking, further_lacking) = Default::default();
-        Transfer { job, capacity, home, replica, sessions, lacking, further_lacking, unreadable_count: Cell::new(0) }
+        Transfer {
+            job,
+            capacity,
+            home,
+            replica,
+            sessions: Mutex::default(),
+            lacking: RefCell::default(),
+            further_lacking: Cell::new(0),
+            unreadable_count: Cell::new(0),
+        }
     }
 
     /// Copies all that can be copied, also if it fails. `may_be_there`: the replica is asked for each block first.
@@ -70,7 +84,9 @@ impl<'a> Transfer<'a> {
         needs: impl Stream<Item = Result<Need, ClientError>>,
         may_be_there: bool,
     ) -> Result<(), ClientError> {
-        let (began, mut named, mut lost_count) = (Instant::now(), BTreeMap::new(), 0_u64);
+        let began = Instant::now();
+        let mut named = BTreeMap::new();
+        let mut lost_count = 0_u64;
         let copy = |need| async move { Ok((need, self.copy_patiently(need, may_be_there, began).await?)) };
         let mut copies = std::pin::pin!(needs.map_ok(copy).try_buffer_unordered(BLOCKS_MAX));
         while let Some((need, flaw)) = copies.try_next().await? {
@@ -132,14 +148,14 @@ impl<'a> Transfer<'a> {
         }
     }
 
-    /// Returns why home cannot give the block.
+    /// Copies a block, and waits for it if it is staged. Returns its flaw if the primary bucket cannot supply it.
     async fn copy_patiently(&self, need: Need, mut asks: bool, began: Instant) -> Result<Option<Flaw>, ClientError> {
         let mut was_flawed = false;
         loop {
             match self.copy(need, std::mem::take(&mut asks)).await {
                 Ok(()) => return Ok(None),
                 Err(BlockError::Store(error)) => return Err(error.into()),
-                // In a directory, an upload that is under way looks like a cut object.
+                // In a directory, an upload that is under way looks like a truncated object.
                 Err(_) if Box::pin(self.may_come(need.block.slice_id, began)).await? => {
                     sleep((began.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX)).await;
                 }
@@ -167,7 +183,7 @@ impl<'a> Transfer<'a> {
 
     async fn copy(&self, need: Need, asks: bool) -> Result<(), BlockError> {
         let _place = self.capacity.blocks.acquire().await;
-        // Boxed, so that the many blocks that wait for a place stay small.
+        // Boxed, so that the many blocks that wait for a permit stay small.
         Box::pin(async {
             let key = self.home.key(need.block);
             if asks && self.is_there(need, &key).await.map_err(BlockError::Store)? {
