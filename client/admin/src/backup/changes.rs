@@ -47,9 +47,9 @@ impl Changes {
 
 /// Holds the frames of one moment until the last one has come. Only together they lead from one state to the next.
 #[derive(Default)]
-pub struct Arriving(Vec<pb::DumpFrame>);
+pub struct FrameAssembler(Vec<pb::DumpFrame>);
 
-impl Arriving {
+impl FrameAssembler {
     pub fn take(&mut self, frame: pb::DumpFrame, changes: &mut Changes) {
         let is_last = frame.is_end;
         self.0.push(frame);
@@ -75,11 +75,11 @@ pub mod tests {
 
     #[test]
     fn what_changed_at_one_moment_counts_when_all_of_it_is_there() {
-        let mut arriving = Arriving::default();
+        let mut assembler = FrameAssembler::default();
         let mut changes = Changes::default();
-        arriving.take(frame(&["a=1"], &[]), &mut changes);
+        assembler.take(frame(&["a=1"], &[]), &mut changes);
         assert!(changes.is_empty());
-        arriving.take(pb::DumpFrame { is_end: true, ..frame(&["b=1"], &[]) }, &mut changes);
+        assembler.take(pb::DumpFrame { is_end: true, ..frame(&["b=1"], &[]) }, &mut changes);
         assert_eq!(changes.to_frame(), frame(&["a=1", "b=1"], &[]));
     }
 

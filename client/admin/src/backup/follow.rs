@@ -4,7 +4,7 @@
 use super::changes::Changes;
 use super::store::{Backup, Backups};
 use super::stream::{self, ChangeWriter, Destination};
-use super::{Job, Made};
+use super::{Job, NewBackup};
 use holdfast_blocks::codec::formats::options_of;
 use holdfast_blocks::object::rotation::Rotation;
 use holdfast_common::error::ClientError;
@@ -19,7 +19,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 
 /// Time between two backups.
-const EVERY: Duration = Duration::from_secs(3600);
+const BACKUP_INTERVAL: Duration = Duration::from_secs(3600);
 /// How often the cluster is told how far the backup is. Each heartbeat causes a frame.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 /// The owner of the prefix is looked up once in so many heartbeats.
@@ -38,7 +38,7 @@ impl Job {
     where
         F: Future<Output = Result<(), ClientError>> + 'static,
     {
-        tokio::task::LocalSet::new().run_until(run(self, || Running::start(&follow), stop)).await;
+        tokio::task::LocalSet::new().run_until(run(self, || BackupTask::start(&follow), stop)).await;
     }
 
     pub(super) async fn status_now(&self) -> Result<pb::VolumeStatusReply, ClientError> {
@@ -48,7 +48,7 @@ impl Job {
 
     /// Returns when the volume has another key, format or bucket. A backup has those of its beginning.
     /// New credentials need no new backup.
-    pub(super) async fn until_changed(&self, old: &pb::Storage, rotation: &Rotation) {
+    pub(super) async fn until_storage_changed(&self, old: &pb::Storage, rotation: &Rotation) {
         loop {
             tokio::time::sleep(RETRY_PAUSE).await;
             let new = self.status_now().await.ok().and_then(|status| status.settings?.storage);
@@ -71,30 +71,30 @@ pub(super) struct Signals {
 }
 
 /// The task of one backup, with the other ends of its `Signals`.
-struct Running {
+struct BackupTask {
     ready: oneshot::Receiver<Backup>,
     due: Arc<Notify>,
     stop: Arc<Notify>,
     task: JoinHandle<Result<(), ClientError>>,
 }
 
-impl Running {
-    fn start<F: Future<Output = Result<(), ClientError>> + 'static>(follow: impl Fn(Signals) -> F) -> Running {
+impl BackupTask {
+    fn start<F: Future<Output = Result<(), ClientError>> + 'static>(follow: impl Fn(Signals) -> F) -> BackupTask {
         let (made, ready) = oneshot::channel();
         let due = Arc::<Notify>::default();
         let stop = Arc::<Notify>::default();
         let task = tokio::task::spawn_local(follow(Signals { ready: made, due: due.clone(), stop: stop.clone() }));
-        Running { ready, due, stop, task }
+        BackupTask { ready, due, stop, task }
     }
 
     /// Returns when all known changes are in the bucket.
     async fn stop(self) {
         self.stop.notify_one();
-        say_end(self.task.await);
+        log_exit(self.task.await);
     }
 }
 
-fn say_end(ended: Result<Result<(), ClientError>, tokio::task::JoinError>) {
+fn log_exit(ended: Result<Result<(), ClientError>, tokio::task::JoinError>) {
     match ended {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::warn!("{error}; making a new backup"),
@@ -102,9 +102,9 @@ fn say_end(ended: Result<Result<(), ClientError>, tokio::task::JoinError>) {
     }
 }
 
-async fn run(job: &Job, start: impl Fn() -> Running, stop: impl Future) {
+async fn run(job: &Job, start: impl Fn() -> BackupTask, stop: impl Future) {
     let mut stop = pin!(stop);
-    let mut current: Option<Running> = None;
+    let mut current: Option<BackupTask> = None;
     loop {
         let mut next = start();
         let made = tokio::select! {
@@ -120,10 +120,10 @@ async fn run(job: &Job, start: impl Fn() -> Running, stop: impl Future) {
                 if let Some(before) = current.replace(next) {
                     before.stop().await;
                 }
-                EVERY
+                BACKUP_INTERVAL
             }
             Err(_) => {
-                say_end(next.task.await);
+                log_exit(next.task.await);
                 RETRY_PAUSE
             }
         };
@@ -139,11 +139,11 @@ async fn run(job: &Job, start: impl Fn() -> Running, stop: impl Future) {
 }
 
 /// Returns when the current backup has ended, or has so many changes that a new one is due.
-async fn until_needed(current: &mut Option<Running>) {
+async fn until_needed(current: &mut Option<BackupTask>) {
     let Some(running) = current else { return std::future::pending().await };
     tokio::select! {
         ended = &mut running.task => {
-            say_end(ended);
+            log_exit(ended);
             *current = None;
         }
         () = running.due.notified() => {}
@@ -159,7 +159,7 @@ async fn follow(job: Arc<Job>, Signals { ready, due, stop }: Signals) -> Result<
     let backups = Backups::open_rotating(&storage, &job.settings.name, job.keys.clone(), Some(&rotation))?;
     let guard = Guard::open(&job.meta, &settings)?;
     job.prepare(&status, &backups, &guard).await?;
-    let Made { backup, changes: frames, .. } = job.make(&backups, &guard, &settings, true).await?;
+    let NewBackup { backup, changes: frames, .. } = job.make(&backups, &guard, &settings, true).await?;
     // The receiver is gone if a signal came.
     let _ = ready.send(backup.clone());
     let primary = Primary { job: &job, guard, storage, rotation, due: &due, saved_until: Cell::new(backup.made) };
@@ -186,7 +186,7 @@ impl Primary<'_> {
         for count in 1_u64.. {
             let heartbeat = pb::NoteCustodyOp { followed: Some(self.saved_until.get()), ..Default::default() };
             // An alert reports missing heartbeats.
-            let _ = self.job.note(heartbeat).await;
+            let _ = self.job.update_custody(heartbeat).await;
             tokio::time::sleep(HEARTBEAT).await;
             if count.is_multiple_of(OWNER_HEARTBEATS) {
                 // The guard itself logs and records a dispute.
@@ -216,7 +216,7 @@ impl Destination for Primary<'_> {
 
     async fn run_background(&self) {
         let watch_settings = async {
-            self.job.until_changed(&self.storage, &self.rotation).await;
+            self.job.until_storage_changed(&self.storage, &self.rotation).await;
             self.due.notify_one();
         };
         tokio::join!(watch_settings, self.send_heartbeats());

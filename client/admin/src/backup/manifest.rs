@@ -154,7 +154,7 @@ pub struct History {
 
 /// All of `whole.json`. `Backup` cannot grow, because programs build it.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Whole {
+pub(super) struct Manifest {
     #[serde(flatten)]
     pub backup: Backup,
     #[serde(default)]

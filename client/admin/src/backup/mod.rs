@@ -175,8 +175,8 @@ impl Job {
         let cluster = meta.cluster_id();
         let clock = Mutex::default();
         let job = Job { upkeep, meta, settings, backups, keys, keep, recovery, cluster, clock, operator };
-        job.note(pb::NoteCustodyOp::default()).await?;
-        job.take_keep_flag().await?;
+        job.update_custody(pb::NoteCustodyOp::default()).await?;
+        job.apply_keep_flag().await?;
         Ok((job, status))
     }
 
@@ -186,7 +186,7 @@ impl Job {
     /// The cluster or the object store does not answer.
     pub async fn once(self) -> Result<(Backup, Vec<Backup>), ClientError> {
         let guard = Guard::open(&self.meta, &self.settings)?;
-        let Made { backup, kept, .. } = self.make(&self.backups, &guard, &self.settings, false).await?;
+        let NewBackup { backup, kept, .. } = self.make(&self.backups, &guard, &self.settings, false).await?;
         Ok((backup, kept))
     }
 
@@ -223,19 +223,19 @@ impl Job {
         guard: &Guard,
         settings: &pb::VolumeSettings,
         follow: bool,
-    ) -> Result<Made, ClientError> {
+    ) -> Result<NewBackup, ClientError> {
         let request =
             pb::DumpRequest { volume: settings.name.clone(), follow, positions: follow, ..Default::default() };
         let mut deleted_bytes = 0;
-        let see = |frame: &mut pb::DumpFrame| {
+        let on_frame = |frame: &mut pb::DumpFrame| {
             let deleted = frame.pairs.iter().filter(|pair| pair.key.first() == Some(&kind::DELETED));
             let deleted = deleted.filter_map(|pair| Deleted::decode(&pair.value).ok());
             deleted_bytes += deleted.map(|slice| u64::from(slice.slice_len)).sum::<u64>();
             Ok(())
         };
-        let (backup, changes) = match write_state(self, backups, settings, request, see).await {
+        let (backup, changes) = match write_state(self, backups, settings, request, on_frame).await {
             Err(error) if is_full(&error) => {
-                let advice = self.make_room(&self.plan(backups, guard, follow).await?, backups, follow).await?;
+                let advice = self.free_space(&self.plan(backups, guard, follow).await?, backups, follow).await?;
                 return Err(ClientError::Failed(format!("{error}{advice}")));
             }
             written => written?,
@@ -244,7 +244,7 @@ impl Job {
         let plan = self.plan(backups, guard, follow).await?;
         plan.protect(backups, self.now()).await;
         self.prune(&plan, backups, settings, &backup, deleted_bytes).await?;
-        Ok(Made { backup, kept: plan.kept_backups(), changes })
+        Ok(NewBackup { backup, kept: plan.kept_backups(), changes })
     }
 
     fn history(&self, settings: &pb::VolumeSettings) -> History {
@@ -252,7 +252,7 @@ impl Job {
     }
 
     /// Changes the volume's custody record, and reads the cluster's clock. Below feature level 5 it does nothing.
-    async fn note(&self, op: pb::NoteCustodyOp) -> Result<(), ClientError> {
+    async fn update_custody(&self, op: pb::NoteCustodyOp) -> Result<(), ClientError> {
         if self.has_custody() {
             let reply = self.meta.mutate_unbound(pb::NoteCustodyOp { volume: self.settings.id, ..op }).await?.reply;
             *self.clock.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), reply.now_ms));
@@ -274,7 +274,7 @@ impl Job {
 }
 
 /// A new backup in the volume's own bucket.
-struct Made {
+struct NewBackup {
     backup: Backup,
     /// All backups that are left after the pruning.
     kept: Vec<Backup>,
@@ -295,10 +295,10 @@ async fn write_state(
     backups: &Backups,
     settings: &pb::VolumeSettings,
     request: pb::DumpRequest,
-    see: impl FnMut(&mut pb::DumpFrame) -> Result<(), ClientError>,
+    on_frame: impl FnMut(&mut pb::DumpFrame) -> Result<(), ClientError>,
 ) -> Result<(Backup, Streaming<pb::DumpFrame>), ClientError> {
     let mut backup = backups.begin(settings, || job.now()).await?;
-    let written = write_parts(job, backups, &mut backup, request, see).await;
+    let written = write_parts(job, backups, &mut backup, request, on_frame).await;
     if written.is_err() {
         backups.discard(&backup).await;
     }
@@ -310,35 +310,35 @@ async fn write_parts(
     backups: &Backups,
     backup: &mut Backup,
     request: pb::DumpRequest,
-    mut see: impl FnMut(&mut pb::DumpFrame) -> Result<(), ClientError>,
+    mut on_frame: impl FnMut(&mut pb::DumpFrame) -> Result<(), ClientError>,
 ) -> Result<Streaming<pb::DumpFrame>, ClientError> {
     let operator = &*job.operator;
     let mut frames = waiting::dump(&job.upkeep, operator, request).await?;
     let progress = operator.stage("copying metadata", None);
     let mut pairs = Vec::new();
     let mut bytes = 0;
-    let mut is_whole = false;
+    let mut is_complete = false;
     let broken =
         |status: tonic::Status| ClientError::Unavailable(format!("the copy was interrupted: {}", status.message()));
-    while !is_whole && let Some(mut frame) = frames.message().await.map_err(broken)? {
-        see(&mut frame)?;
+    while !is_complete && let Some(mut frame) = frames.message().await.map_err(broken)? {
+        on_frame(&mut frame)?;
         bytes += frame.pairs.iter().map(|pair| pair.key.len() + pair.value.len()).sum::<usize>();
         progress.advance(frame.pairs.len() as u64);
         pairs.extend(frame.pairs);
-        is_whole = frame.is_end;
+        is_complete = frame.is_end;
         backup.log_index = frame.index;
         backup.next_session = frame.next_session;
         if let Some(settings) = frame.settings {
             let settings = pb::BackupSettings { cluster: job.cluster.clone(), ..settings };
             backups.add_settings(backup, Sequence { time: job.now(), number: 0 }, settings).await?;
         }
-        if bytes >= PART_BYTES || is_whole {
+        if bytes >= PART_BYTES || is_complete {
             bytes = 0;
             backups.add_part(backup, std::mem::take(&mut pairs)).await?;
         }
     }
     drop(progress);
-    if !is_whole {
+    if !is_complete {
         return Err(ClientError::Unavailable("the copy was interrupted: run the command again".to_owned()));
     }
     Ok(frames)

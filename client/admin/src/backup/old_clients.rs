@@ -1,7 +1,7 @@
 //! Keeps clients before version 0.6 from pruning. They know neither the owner of a bucket nor the volume's retention,
 //! but they keep a held backup and all later ones. So the oldest backup gets a hold, which newer versions ignore.
 
-use super::store::{Backup, Backups, HELD, OLD_CLIENTS, of_store};
+use super::store::{Backup, Backups, HELD, OLD_CLIENTS, store_error};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_proto::custody::{DAY_S, INHERITANCE_S};
@@ -21,9 +21,9 @@ impl Backups {
 
     async fn replace_hold(&self, backup: &Backup, until: i64) -> Result<(), ClientError> {
         let wanted = format!("{}/{HELD}{until:012}{OLD_CLIENTS}", backup.name());
-        let listed = self.store.list(&backup.name()).await.map_err(of_store)?;
+        let listed = self.store.list(&backup.name()).await.map_err(store_error)?;
         if listed.iter().all(|(key, _)| *key != wanted) {
-            self.store.put(&wanted, Bytes::from_static(TEXT)).await.map_err(of_store)?;
+            self.store.put(&wanted, Bytes::from_static(TEXT)).await.map_err(store_error)?;
         }
         for (key, _) in listed.iter().filter(|(key, _)| key.ends_with(OLD_CLIENTS) && *key < wanted) {
             self.release(key).await?;

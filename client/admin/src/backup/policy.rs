@@ -66,7 +66,7 @@ impl Job {
     }
 
     /// Stores a `--keep` that is longer than the volume's retention.
-    pub(super) async fn take_keep_flag(&self) -> Result<(), ClientError> {
+    pub(super) async fn apply_keep_flag(&self) -> Result<(), ClientError> {
         let Some(hourly) = self.keep else { return Ok(()) };
         let old = self.settings.retention.unwrap_or(DEFAULT_RETENTION);
         if hourly > old.hourly {

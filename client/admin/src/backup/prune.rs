@@ -2,7 +2,7 @@
 //! the owner of the volume's prefix deletes, and never its newest complete backup.
 
 use super::retention::Rules;
-use super::store::{Backup, Backups, HELD, History, Stored, WHOLE, of_store};
+use super::store::{Backup, Backups, HELD, History, MANIFEST, Stored, store_error};
 use super::{Job, newer};
 use crate::time;
 use bytes::Bytes;
@@ -22,7 +22,7 @@ use std::time::Duration;
 /// A pin is a hold that never ends, so older versions respect it too.
 const PINNED_UNTIL: i64 = 999_999_999_999;
 /// How long a failed backup tries to delete its objects. The store may be why it has failed.
-const DISCARD_MAX: Duration = Duration::from_secs(10);
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The backups of a volume in one bucket, divided into kept and expired ones.
 pub(super) struct Plan {
@@ -53,13 +53,13 @@ impl Plan {
     }
 
     /// Deletes the old backups, and the remains of killed ones.
-    pub async fn carry_out(&self, backups: &Backups) -> Result<(), ClientError> {
+    pub async fn execute(&self, backups: &Backups) -> Result<(), ClientError> {
         let Some((_, newest)) = self.permit.as_ref().zip(self.kept.last()) else { return Ok(()) };
         let old: BTreeSet<String> = self.old.iter().map(|stored| stored.backup.name()).collect();
         // A later one may still be written.
         let given_up = (newest.backup.made - DAY_S).max(self.kept[0].backup.made);
         let given_up = Backup { made: given_up, ..newest.backup.clone() }.name();
-        let is_due = |name: &str, is_whole: bool| old.contains(name) || (!is_whole && name < given_up.as_str());
+        let is_due = |name: &str, is_complete: bool| old.contains(name) || (!is_complete && name < given_up.as_str());
         backups.delete(&newest.backup, is_due).await
     }
 }
@@ -121,13 +121,18 @@ impl Job {
         };
         self.upkeep.note_backup(note).await?;
         let history_bytes = deleted_bytes + plan.kept.iter().map(|stored| stored.backup.bytes).sum::<u64>();
-        self.note(pb::NoteCustodyOp { history_bytes: Some(history_bytes), ..Default::default() }).await?;
-        plan.carry_out(backups).await
+        self.update_custody(pb::NoteCustodyOp { history_bytes: Some(history_bytes), ..Default::default() }).await?;
+        plan.execute(backups).await
     }
 
     /// Prunes without a new backup, because the bucket is full. Returns what the operator should know.
     /// A job that `follows` runs unattended, so it never gives up objects of the last backup.
-    pub(super) async fn make_room(&self, plan: &Plan, backups: &Backups, follows: bool) -> Result<String, ClientError> {
+    pub(super) async fn free_space(
+        &self,
+        plan: &Plan,
+        backups: &Backups,
+        follows: bool,
+    ) -> Result<String, ClientError> {
         let (Some(permit), Some(newest)) = (&plan.permit, plan.kept.last()) else { return Ok(String::new()) };
         let history = self.history(&self.settings);
         let needed = |stored: &Stored| if stored.history == history { stored.backup.log_index } else { 0 };
@@ -139,8 +144,8 @@ impl Job {
             && permit.first_own_session.is_none()
             && self.has_custody();
         let oldest_index = if gives_up_history { Some(u64::MAX) } else { plan.kept.iter().map(needed).min() };
-        plan.carry_out(backups).await?;
-        self.note(pb::NoteCustodyOp { oldest_index, ..Default::default() }).await?;
+        plan.execute(backups).await?;
+        self.update_custody(pb::NoteCustodyOp { oldest_index, ..Default::default() }).await?;
         if gives_up_history {
             return Ok("; mounts now delete the objects of removed files, so back up again in a minute".to_owned());
         }
@@ -168,31 +173,31 @@ impl Backups {
     /// Deletes the objects of a backup that this process could not finish. The next pruning gets what is left.
     pub(super) async fn discard(&self, backup: &Backup) {
         let own = backup.name();
-        let _ = tokio::time::timeout(DISCARD_MAX, self.delete(backup, |name, _| name == own)).await;
+        let _ = tokio::time::timeout(DISCARD_TIMEOUT, self.delete(backup, |name, _| name == own)).await;
     }
 
     /// Deletes the remains of incomplete backups of a volume. Only for the one process that makes its backups here.
-    pub(super) async fn forget_incomplete(&self, like: &Backup) -> Result<(), ClientError> {
-        self.delete(like, |_, is_whole| !is_whole).await
+    pub(super) async fn delete_incomplete(&self, like: &Backup) -> Result<(), ClientError> {
+        self.delete(like, |_, is_complete| !is_complete).await
     }
 
     /// Deletes directories of one volume's backups. `is_due` gets the name of each, and whether it was finished.
     /// Another cluster may have a volume of the same name in this bucket: its backups stay.
     pub(super) async fn delete(&self, like: &Backup, is_due: impl Fn(&str, bool) -> bool) -> Result<(), ClientError> {
         let is_own = |name: &str| name.split_once('-').is_some_and(|(_, volume)| Some(volume) == like.uuid.get(..8));
-        let listed = self.store.list("").await.map_err(of_store)?;
+        let listed = self.store.list("").await.map_err(store_error)?;
         let places = listed.iter().filter_map(|(key, _)| key.split_once('/'));
-        let finished: BTreeSet<&str> = places.filter(|(_, object)| *object == WHOLE).map(|(name, _)| name).collect();
-        let (whole, parts): (Vec<_>, Vec<_>) = listed
+        let finished: BTreeSet<&str> = places.filter(|(_, object)| *object == MANIFEST).map(|(name, _)| name).collect();
+        let (manifests, parts): (Vec<_>, Vec<_>) = listed
             .iter()
             .map(|(key, _)| key.clone())
             .filter(|key| {
                 key.split_once('/').is_some_and(|(name, _)| is_own(name) && is_due(name, finished.contains(name)))
             })
-            .partition(|key| key.ends_with(WHOLE));
+            .partition(|key| key.ends_with(MANIFEST));
         // `whole.json` goes first: if this is interrupted, no half backup counts.
-        for keys in whole.chunks(1).chain(parts.chunks(DELETE_ALL_MAX)) {
-            self.store.delete_all(keys).await.map_err(of_store)?;
+        for keys in manifests.chunks(1).chain(parts.chunks(DELETE_ALL_MAX)) {
+            self.store.delete_all(keys).await.map_err(store_error)?;
         }
         Ok(())
     }
@@ -220,7 +225,7 @@ pub async fn pin(config: MetaConfig, volume: &str, made: i64, is_wanted: bool) -
     if !is_wanted {
         return backups.release(&key).await;
     }
-    backups.store.put(&key, Bytes::from_static(b"This backup is pinned.\n")).await.map_err(of_store)
+    backups.store.put(&key, Bytes::from_static(b"This backup is pinned.\n")).await.map_err(store_error)
 }
 
 #[cfg(test)]

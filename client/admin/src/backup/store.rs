@@ -18,7 +18,7 @@ pub use super::manifest::{Backup, History, SESSIONS_SKIPPED};
 
 use super::chain::{Chain, Numbered};
 use super::changes::Changes;
-use super::manifest::{VERSION, Whole};
+use super::manifest::{Manifest, VERSION};
 use super::replay::{Recording, Replay};
 use crate::objects::listing::REQUESTS_MAX;
 use bytes::Bytes;
@@ -37,7 +37,7 @@ use std::time::Duration;
 
 /// Before the volume's name, in the bucket.
 pub const BACKUPS_PREFIX: &str = "backup-";
-pub const WHOLE: &str = "whole.json";
+pub const MANIFEST: &str = "whole.json";
 const CHANGES: &str = "changes-";
 const SETTINGS: &str = "settings-";
 const BEGUN: &str = "begun-";
@@ -71,7 +71,7 @@ pub struct Stored {
 }
 
 impl Stored {
-    fn of(Whole { backup, history }: Whole, listed: &[(String, u64)]) -> Stored {
+    fn of(Manifest { backup, history }: Manifest, listed: &[(String, u64)]) -> Stored {
         let dir = format!("{}/", backup.name());
         let keys: BTreeSet<&str> = listed.iter().map(|(key, _)| &**key).filter(|key| key.starts_with(&dir)).collect();
         let numbered = |kind| {
@@ -142,7 +142,7 @@ impl Backups {
     /// # Errors
     /// The store refuses it.
     pub async fn prepare(&self) -> Result<(), ClientError> {
-        self.store.prepare().await.map_err(of_store)
+        self.store.prepare().await.map_err(store_error)
     }
 
     /// All complete backups, oldest first.
@@ -155,36 +155,36 @@ impl Backups {
 
     /// All complete backups with their objects, oldest first.
     pub async fn stored(&self) -> Result<Vec<Stored>, ClientError> {
-        let mut listed = self.store.list("").await.map_err(of_store)?;
+        let mut listed = self.store.list("").await.map_err(store_error)?;
         // A full disk or a killed process leaves an empty object. No sound one is empty.
         listed.retain(|(_, size)| *size > 0);
         let mut found = Vec::new();
-        for (key, _) in listed.iter().filter(|(key, _)| key.ends_with(WHOLE)) {
-            let Some(whole) = self.whole(key).await? else { continue };
-            if whole.backup.version > VERSION {
-                let version = whole.backup.version;
+        for (key, _) in listed.iter().filter(|(key, _)| key.ends_with(MANIFEST)) {
+            let Some(manifest) = self.manifest(key).await? else { continue };
+            if manifest.backup.version > VERSION {
+                let version = manifest.backup.version;
                 return Err(ClientError::Failed(format!(
                     "{key} has version {version}, this program knows only {VERSION}: upgrade it"
                 )));
             }
-            found.push(Stored::of(whole, &listed));
+            found.push(Stored::of(manifest, &listed));
         }
         found.sort_by_key(|stored| stored.backup.made);
         Ok(found)
     }
 
     /// Reads a manifest. None: it is damaged, or another command has deleted it since the listing.
-    async fn whole(&self, key: &str) -> Result<Option<Whole>, ClientError> {
+    async fn manifest(&self, key: &str) -> Result<Option<Manifest>, ClientError> {
         let text = match self.store.get(key).await {
             Err(error @ ObjectError::NotFound(_)) => {
                 // One 404 proves nothing, and would cost the backup its objects.
-                let listed = self.store.list(key.split('/').next().unwrap_or_default()).await.map_err(of_store)?;
-                return if listed.iter().any(|(other, _)| other == key) { Err(of_store(error)) } else { Ok(None) };
+                let listed = self.store.list(key.split('/').next().unwrap_or_default()).await.map_err(store_error)?;
+                return if listed.iter().any(|(other, _)| other == key) { Err(store_error(error)) } else { Ok(None) };
             }
-            text => text.map_err(of_store)?,
+            text => text.map_err(store_error)?,
         };
-        let whole = serde_json::from_slice(&text);
-        Ok(whole.inspect_err(|error| tracing::warn!("{key} is damaged, so that backup is left out: {error}")).ok())
+        let manifest = serde_json::from_slice(&text);
+        Ok(manifest.inspect_err(|error| tracing::warn!("{key} is damaged, so that backup is left out: {error}")).ok())
     }
 
     /// A new backup with a directory of its own. Two of the same second would mix their parts and changes.
@@ -192,8 +192,8 @@ impl Backups {
         loop {
             let backup = Backup::of(settings, now());
             let claim = format!("{}/{BEGUN}{:016x}", backup.name(), random::number());
-            self.store.put(&claim, Bytes::from_static(b"A backup has begun here.\n")).await.map_err(of_store)?;
-            if self.store.list(&backup.name()).await.map_err(of_store)?.iter().all(|(key, _)| *key == claim) {
+            self.store.put(&claim, Bytes::from_static(b"A backup has begun here.\n")).await.map_err(store_error)?;
+            if self.store.list(&backup.name()).await.map_err(store_error)?.iter().all(|(key, _)| *key == claim) {
                 return Ok(backup);
             }
             self.release(&claim).await?;
@@ -211,7 +211,7 @@ impl Backups {
         let body = self.pack(&backup.name(), &name, &pb::DumpFrame { pairs, ..Default::default() })?;
         let part = format!("{name}_{:08x}", crc32c(&body));
         backup.bytes += body.len() as u64;
-        self.store.put(&format!("{}/{part}", backup.name()), body).await.map_err(of_store)?;
+        self.store.put(&format!("{}/{part}", backup.name()), body).await.map_err(store_error)?;
         backup.parts.push(part);
         Ok(())
     }
@@ -221,9 +221,9 @@ impl Backups {
     /// # Errors
     /// The store refuses it.
     pub async fn finish(&self, backup: &Backup, history: &History) -> Result<(), ClientError> {
-        let whole = Whole { backup: backup.clone(), history: history.clone() };
-        let text = serde_json::to_vec_pretty(&whole).map_err(|error| ClientError::Failed(error.to_string()))?;
-        self.store.put(&format!("{}/{WHOLE}", backup.name()), text.into()).await.map_err(of_store)
+        let manifest = Manifest { backup: backup.clone(), history: history.clone() };
+        let text = serde_json::to_vec_pretty(&manifest).map_err(|error| ClientError::Failed(error.to_string()))?;
+        self.store.put(&format!("{}/{MANIFEST}", backup.name()), text.into()).await.map_err(store_error)
     }
 
     /// # Errors
@@ -261,7 +261,7 @@ impl Backups {
         let name = format!("{kind}{:012}-{:08}", at.time, at.number);
         let body = self.pack(&backup.name(), &name, frame)?;
         let key = format!("{}/{name}_{:08x}", backup.name(), crc32c(&body));
-        self.store.put(&key, body).await.map_err(of_store)
+        self.store.put(&key, body).await.map_err(store_error)
     }
 
     pub async fn settings(&self, object: &Numbered) -> Result<pb::BackupSettings, ClientError> {
@@ -307,7 +307,7 @@ impl Backups {
 
     /// Reads an object whose name ends with its checksum.
     pub(super) async fn frame(&self, key: &str) -> Result<pb::DumpFrame, ClientError> {
-        let body = self.store.get(key).await.map_err(of_store)?;
+        let body = self.store.get(key).await.map_err(store_error)?;
         if !key.ends_with(&format!("_{:08x}", crc32c(&body))) {
             return Err(ClientError::Damaged(format!("{key}: the checksum does not match the name")));
         }
@@ -328,14 +328,14 @@ impl Backups {
     /// The store refuses it.
     pub async fn hold(&self, backup: &Backup, until: i64) -> Result<String, ClientError> {
         let key = format!("{}/{HELD}{until:012}-{:08x}", backup.name(), random::number() as u32);
-        self.store.put(&key, Bytes::from_static(b"A restoration reads this backup.\n")).await.map_err(of_store)?;
+        self.store.put(&key, Bytes::from_static(b"A restoration reads this backup.\n")).await.map_err(store_error)?;
         Ok(key)
     }
 
     /// # Errors
     /// The store refuses it. Then the backup is kept until the time that `hold` was given.
     pub async fn release(&self, held: &str) -> Result<(), ClientError> {
-        self.store.delete(held).await.map_err(of_store)
+        self.store.delete(held).await.map_err(store_error)
     }
 }
 
@@ -345,7 +345,7 @@ fn time_in(backup: &Backup, kind: &str, key: &str) -> Option<i64> {
     name.split('-').next()?.parse().ok()
 }
 
-pub(super) fn of_store(error: ObjectError) -> ClientError {
+pub(super) fn store_error(error: ObjectError) -> ClientError {
     ClientError::Object(error.to_string())
 }
 

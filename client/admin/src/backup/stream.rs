@@ -1,7 +1,7 @@
 //! Appends a volume's stream of changes to a backup, in the primary bucket or in a replica. A frame is written only
 //! after the objects that it and all earlier frames name, so each state in the backup can be restored.
 
-use super::changes::{Arriving, Changes};
+use super::changes::{Changes, FrameAssembler};
 use super::store::{Backup, Backups, Sequence};
 use super::{Job, PART_BYTES};
 use futures::future::LocalBoxFuture;
@@ -126,7 +126,7 @@ impl<D: Destination> Follower<'_, D> {
             }
         };
         let mut copied = pin!(frames.map(copy).buffered(FRAMES_MAX));
-        let mut arriving = Arriving::default();
+        let mut assembler = FrameAssembler::default();
         while let Some(mut frame) = copied.try_next().await? {
             self.destination.accept(&mut frame);
             match frame.reached {
@@ -136,7 +136,7 @@ impl<D: Destination> Follower<'_, D> {
                 }
                 None => self.last_active.set(Instant::now()),
             }
-            arriving.take(frame, &mut self.pending.borrow_mut());
+            assembler.take(frame, &mut self.pending.borrow_mut());
             if self.is_full() {
                 self.write_now.notify_one();
             }

@@ -1,6 +1,6 @@
 //! Finds out of which volumes a bucket has backups, so that a wrong name can be corrected.
 
-use crate::backup::store::{BACKUPS_PREFIX, WHOLE};
+use crate::backup::store::{BACKUPS_PREFIX, MANIFEST};
 use holdfast_blocks::object;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
@@ -34,7 +34,7 @@ fn in_directory(bucket: &Path) -> Option<BTreeSet<String>> {
     let entries = std::fs::read_dir(bucket).ok()?.flatten();
     let has_whole = |place: &Path| {
         let mut backups = std::fs::read_dir(place).into_iter().flatten().flatten();
-        backups.any(|backup| backup.path().join(WHOLE).exists())
+        backups.any(|backup| backup.path().join(MANIFEST).exists())
     };
     let places = entries.filter(|entry| has_whole(&entry.path()));
     Some(places.filter_map(|entry| volume_of(&entry.file_name().to_string_lossy())).collect())
@@ -43,7 +43,7 @@ fn in_directory(bucket: &Path) -> Option<BTreeSet<String>> {
 async fn in_bucket(storage: &pb::Storage) -> Option<BTreeSet<String>> {
     let store = object::open(storage, "", Arc::default()).ok()?;
     let listed = tokio::time::timeout(LIST_MAX, store.list("")).await.ok()?.ok()?;
-    Some(listed.iter().filter(|(key, _)| key.ends_with(WHOLE)).filter_map(|(key, _)| volume_of(key)).collect())
+    Some(listed.iter().filter(|(key, _)| key.ends_with(MANIFEST)).filter_map(|(key, _)| volume_of(key)).collect())
 }
 
 /// The volume whose backups are at this place of the bucket.
@@ -70,7 +70,7 @@ mod tests {
         for name in ["photos", "music"] {
             let backup = dir.path().join(format!("b/{BACKUPS_PREFIX}{name}/1-a"));
             std::fs::create_dir_all(&backup).expect("makes");
-            std::fs::write(backup.join(WHOLE), "{}").expect("writes");
+            std::fs::write(backup.join(MANIFEST), "{}").expect("writes");
         }
         assert!(said(none_of("fotos", &at("b"), missing()).await).ends_with("; it has backups of music, photos"));
         assert!(said(none_of("photos", &at("b"), missing()).await).contains("disk"));

@@ -1,8 +1,8 @@
 //! A replica as the destination of a volume's changes: copies the objects of each frame, and reports the progress.
 
 use super::inventory::{Entry, Slices};
-use super::needs::{self, Shown};
-use super::round::{Made, Round};
+use super::needs::{self, StoredPiece};
+use super::sync_pass::{SyncPass, SyncedBackup};
 use crate::backup::Backup;
 use crate::backup::changes::Changes;
 use crate::backup::stream::{self, ChangeWriter, DRAIN_TIMEOUT, Destination, until};
@@ -22,7 +22,7 @@ const RECENT_MAX: usize = 400_000;
 
 /// One backup in a replica, while it gets the volume's changes.
 struct Replica<'a> {
-    round: &'a Round<'a>,
+    pass: &'a SyncPass<'a>,
     backup: &'a Backup,
     /// Requests a new full backup.
     due: &'a Notify,
@@ -39,9 +39,9 @@ struct Replica<'a> {
 }
 
 /// Runs until `stop`, or until the stream ends. Then it writes the changes whose objects are copied.
-pub async fn follow(round: &Round<'_>, made: Made, due: &Notify, stop: &Notify) -> Result<(), ClientError> {
+pub async fn follow(pass: &SyncPass<'_>, made: SyncedBackup, due: &Notify, stop: &Notify) -> Result<(), ClientError> {
     let replica = Replica {
-        round,
+        pass,
         backup: &made.backup,
         due,
         slices: made.slices,
@@ -50,9 +50,9 @@ pub async fn follow(round: &Round<'_>, made: Made, due: &Notify, stop: &Notify) 
         lacks_blocks: made.lacks_blocks,
         is_outdated: Cell::new(false),
     };
-    let writer = ChangeWriter::new(round.job, &round.backups, &made.backup, due);
-    stream::follow(&replica, made.changes, round.standing.get().position, writer, stop).await?;
-    timeout(DRAIN_TIMEOUT, round.notes.send()).await.map_or(Ok(()), |sent| sent.map(drop))
+    let writer = ChangeWriter::new(pass.job, &pass.backups, &made.backup, due);
+    stream::follow(&replica, made.changes, pass.progress.get().position, writer, stop).await?;
+    timeout(DRAIN_TIMEOUT, pass.heartbeats.send()).await.map_or(Ok(()), |sent| sent.map(drop))
 }
 
 impl Destination for Replica<'_> {
@@ -67,19 +67,19 @@ impl Destination for Replica<'_> {
         let pieces = self.new_pieces(frame);
         Box::pin(async move {
             let pieces = pieces?;
-            let block_bytes = self.round.settings.block_size.max(1);
+            let block_bytes = self.pass.settings.block_size.max(1);
             let needs = pieces.iter().flat_map(|piece| piece.needs(block_bytes)).map(Ok);
-            self.round.transfer.copy_all(futures::stream::iter(needs), true).await
+            self.pass.transfer.copy_all(futures::stream::iter(needs), true).await
         })
     }
 
     fn accept(&self, frame: &mut pb::DumpFrame) {
-        if self.round.is_outdated_by(frame) {
+        if self.pass.is_outdated_by(frame) {
             self.is_outdated.set(true);
         }
-        self.round.adapt_settings(frame);
+        self.pass.adapt_settings(frame);
         for slice_id in frame.pairs.iter().filter_map(needs::deleted) {
-            self.round.transfer.forget(slice_id);
+            self.pass.transfer.forget(slice_id);
         }
     }
 
@@ -90,49 +90,49 @@ impl Destination for Replica<'_> {
         reached: LogPosition,
     ) -> Result<(), ClientError> {
         // Read before the write, because later frames change the count meanwhile.
-        let lacking = self.round.transfer.lacking_count();
-        writer.append(changes, (reached.time_ms + self.round.clock_ahead_ms) / 1000).await?;
+        let lacking = self.pass.transfer.lacking_count();
+        writer.append(changes, (reached.time_ms + self.pass.clock_ahead_ms) / 1000).await?;
         if !self.is_outdated.get() {
-            self.round.advance(reached, lacking);
+            self.pass.advance(reached, lacking);
         }
         Ok(())
     }
 
     async fn final_index(&self) -> Option<u64> {
-        Some(self.round.notes.send().await.unwrap_or_default().index)
+        Some(self.pass.heartbeats.send().await.unwrap_or_default().index)
     }
 
     async fn run_background(&self) {
-        let round = self.round;
+        let pass = self.pass;
         let watch_settings = async {
-            round.job.until_changed(&round.settings.storage.clone().unwrap_or_default(), &round.rotation).await;
+            pass.job.until_storage_changed(&pass.settings.storage.clone().unwrap_or_default(), &pass.rotation).await;
             self.due.notify_one();
         };
         let clear_mark = async {
             if self.lacks_blocks {
-                until(|| round.transfer.lacking_count() == 0).await;
+                until(|| pass.transfer.lacking_count() == 0).await;
                 // After a failure, a restore prefers an earlier backup until the next one is made.
-                let _ = round.mark_lacking(self.backup, false).await;
+                let _ = pass.mark_lacking(self.backup, false).await;
             }
         };
-        tokio::join!(watch_settings, clear_mark, self.prune(), round.transfer.look_for_lacking());
+        tokio::join!(watch_settings, clear_mark, self.prune(), pass.transfer.retry_lacking());
     }
 }
 
 impl Replica<'_> {
     /// One piece of each slice that no earlier frame is known to have had.
-    fn new_pieces(&self, frame: &pb::DumpFrame) -> Result<Vec<Shown>, ClientError> {
+    fn new_pieces(&self, frame: &pb::DumpFrame) -> Result<Vec<StoredPiece>, ClientError> {
         let mut recent = self.recent.borrow_mut();
         if recent.len() >= RECENT_MAX {
             recent.clear();
         }
         let mut new = Vec::new();
         for pair in &frame.pairs {
-            if let Some(shown) = Shown::of(pair)?
-                && !self.slices.has(shown.piece.slice_id)?
-                && recent.insert(shown.piece.slice_id)
+            if let Some(stored) = StoredPiece::of(pair)?
+                && !self.slices.has(stored.piece.slice_id)?
+                && recent.insert(stored.piece.slice_id)
             {
-                new.push(shown);
+                new.push(stored);
             }
         }
         Ok(new)
@@ -140,16 +140,16 @@ impl Replica<'_> {
 
     /// Prunes once this backup has caught up. Until then, an earlier backup may have a newer state.
     async fn prune(&self) {
-        let round = self.round;
+        let pass = self.pass;
         let pruned = async {
-            until(|| round.notes.rounds().len() == 1).await;
-            let last = round.notes.send().await?;
-            until(|| round.standing.get().position.index >= last.index).await;
-            round.tidy(self.backup, self.unneeded.take(), true).await
+            until(|| pass.heartbeats.passes().len() == 1).await;
+            let last = pass.heartbeats.send().await?;
+            until(|| pass.progress.get().position.index >= last.index).await;
+            pass.prune(self.backup, self.unneeded.take(), true).await
         };
         if let Err(error) = pruned.await {
             let warning = format!("warning: cannot delete old backups and objects of the replica: {error}");
-            round.job.operator.remark(&warning);
+            pass.job.operator.remark(&warning);
         }
     }
 }

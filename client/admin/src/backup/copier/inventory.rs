@@ -3,7 +3,7 @@
 //! The replica is listed before the state is read. So a listed block that the state lacks is older, and no later
 //! change can name it. Each backup stores these blocks, with the first backup since which no state has needed them.
 
-use super::needs::{self, Need, Shown};
+use super::needs::{self, NeededBlock, StoredPiece};
 use crate::Operator;
 use crate::backup::store::{Backup, Backups, Sequence, Stored, UNNEEDED};
 use crate::objects::pages;
@@ -51,8 +51,8 @@ async fn number_of(entries: &mut Sorted<Entry>, block: BlockName) -> Result<Opti
 
 /// Whether an object of the replica is not truncated, as a killed copier may leave it in a directory or on WebDAV.
 /// A compressed one can only be compared with its size in the primary bucket.
-pub fn is_complete(bucket: &Bucket, block: BlockName, size: u64, size_at_home: Option<u64>) -> bool {
-    if bucket.is_plain(block) { sums::is_size(block.len, size) } else { size >= size_at_home.unwrap_or(1) }
+pub fn is_complete(bucket: &Bucket, block: BlockName, size: u64, primary_size: Option<u64>) -> bool {
+    if bucket.is_plain(block) { sums::is_size(block.len, size) } else { size >= primary_size.unwrap_or(1) }
 }
 
 /// The slices of a state, in a sorted file. Snapshots and clones name them again, which must cost no requests.
@@ -85,10 +85,10 @@ pub struct Inventory<'a> {
     bucket: &'a Bucket,
     block_bytes: u32,
     /// The replica's blocks, with their sizes.
-    there: Spill<Entry>,
+    in_replica: Spill<Entry>,
     /// The primary bucket's compressed or encrypted blocks, whose names do not say their sizes.
-    at_home: Spill<Entry>,
-    needs: Spill<Need>,
+    in_primary: Spill<Entry>,
+    needs: Spill<NeededBlock>,
     /// Deleted slices. None unless a clone may bring them back.
     revivable: Option<Spill<[u64; 1]>>,
 }
@@ -96,7 +96,7 @@ pub struct Inventory<'a> {
 /// The result of the comparison.
 pub struct Difference {
     /// Blocks to copy.
-    pub missing: Spill<Need>,
+    pub missing: Spill<NeededBlock>,
     /// Blocks in the replica that the state does not name.
     pub surplus: Spill<Entry>,
     pub slices: Slices,
@@ -112,8 +112,8 @@ impl<'a> Inventory<'a> {
     ) -> Result<Inventory<'a>, ClientError> {
         let progress = operator.stage("listing objects", None);
         let mut are_plain = true;
-        let mut there = Spill::one_of(SORTS);
-        let mut at_home = Spill::one_of(SORTS);
+        let mut in_replica = Spill::one_of(SORTS);
+        let mut in_primary = Spill::one_of(SORTS);
         let entries = |page: Vec<(String, u64)>| {
             progress.advance(page.len() as u64);
             page.into_iter().filter_map(|(key, number)| match bucket.recognise(key, number) {
@@ -123,23 +123,24 @@ impl<'a> Inventory<'a> {
         };
         let mut take = |entry: Entry| {
             are_plain &= bucket.is_plain(entry.block);
-            there.push(entry)
+            in_replica.push(entry)
         };
         let take_page = async |page| entries(page).try_for_each(&mut take);
         pages::each((replica_settings, replica), BLOCKS_PREFIX, take_page).await?;
         if !are_plain {
-            let take =
-                async |page| entries(page).filter(|it| !bucket.is_plain(it.block)).try_for_each(|it| at_home.push(it));
+            let take = async |page| {
+                entries(page).filter(|it| !bucket.is_plain(it.block)).try_for_each(|it| in_primary.push(it))
+            };
             pages::each((settings, &**bucket.objects()), BLOCKS_PREFIX, take).await?;
         }
         let block_bytes = settings.block_size.max(1);
-        Ok(Inventory { bucket, block_bytes, there, at_home, needs: Spill::one_of(SORTS), revivable: None })
+        Ok(Inventory { bucket, block_bytes, in_replica, in_primary, needs: Spill::one_of(SORTS), revivable: None })
     }
 
     /// Takes the pairs of the state in their order: inodes come before deleted slices.
     pub fn take(&mut self, pair: &pb::StatePair) -> Result<(), ClientError> {
-        if let Some(shown) = Shown::of(pair)? {
-            shown.needs(self.block_bytes).try_for_each(|need| self.needs.push(need))?;
+        if let Some(stored) = StoredPiece::of(pair)? {
+            stored.needs(self.block_bytes).try_for_each(|need| self.needs.push(need))?;
         } else if needs::is_cloning(pair) {
             self.revivable = Some(Spill::one_of(SORTS));
         } else if let Some((revivable, slice_id)) = self.revivable.as_mut().zip(needs::deleted(pair)) {
@@ -149,8 +150,8 @@ impl<'a> Inventory<'a> {
     }
 
     pub async fn compare(self) -> Result<Difference, ClientError> {
-        let mut there = self.there.sorted()?;
-        let mut at_home = self.at_home.sorted()?;
+        let mut in_replica = self.in_replica.sorted()?;
+        let mut in_primary = self.in_primary.sorted()?;
         let mut needs = self.needs.sorted()?;
         let mut revivable = self.revivable.unwrap_or_default().sorted()?;
         let mut missing = Spill::one_of(SORTS);
@@ -160,21 +161,22 @@ impl<'a> Inventory<'a> {
         let mut count = 0;
         loop {
             let need = needs.next().await?;
-            while let Some(entry) = there.next_if(|entry| need.is_none_or(|need| entry.block < need.block)).await? {
+            while let Some(entry) = in_replica.next_if(|entry| need.is_none_or(|need| entry.block < need.block)).await?
+            {
                 while revivable.next_if(|[id]| *id < entry.block.slice_id).await?.is_some() {}
                 if revivable.peek() != Some(&[entry.block.slice_id]) {
                     surplus.push(entry)?;
                 }
             }
-            let Some(need @ Need { block, .. }) = need else { break };
+            let Some(need @ NeededBlock { block, .. }) = need else { break };
             while needs.next_if(|other| other.block == block).await?.is_some() {}
-            let size_at_home = number_of(&mut at_home, block).await?;
-            let mut is_there = false;
+            let primary_size = number_of(&mut in_primary, block).await?;
+            let mut is_copied = false;
             // A store may list an object twice.
-            while let Some(entry) = there.pop_if(|entry| entry.block == block)? {
-                is_there = is_complete(self.bucket, block, entry.number, size_at_home);
+            while let Some(entry) = in_replica.pop_if(|entry| entry.block == block)? {
+                is_copied = is_complete(self.bucket, block, entry.number, primary_size);
             }
-            if !is_there {
+            if !is_copied {
                 missing.push(need)?;
             }
             if block.index == 0 {

@@ -2,28 +2,28 @@
 //! names them, so each state there is complete. It has no local state. docs/internals/backup.md has the design.
 
 mod destination;
+mod heartbeats;
 mod inventory;
 mod needs;
-mod notes;
-mod round;
+mod sync_pass;
 mod transfer;
 
 use super::follow::Signals;
 use super::store::{Backup, Backups};
 use super::{Job, Options, newer, remark_on_imports};
 use crate::Operator;
+use heartbeats::Heartbeats;
 use holdfast_blocks::replica::named;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
-use notes::Notes;
-use round::Round;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use transfer::Capacity;
+use sync_pass::SyncPass;
+use transfer::InFlightLimit;
 
 /// Each attempt lists the replica, so the pauses between failures grow up to this.
 const BACKOFF_MAX: Duration = Duration::from_secs(120);
@@ -41,8 +41,8 @@ pub async fn list(config: MetaConfig, volume: &str, replica: &str) -> Result<Vec
 /// The replication job of one replica.
 pub struct Copier {
     job: Job,
-    notes: Notes,
-    capacity: Capacity,
+    heartbeats: Heartbeats,
+    in_flight: InFlightLimit,
     /// The pause before the next sync pass. It grows with each failure.
     backoff: Cell<Duration>,
 }
@@ -62,7 +62,7 @@ impl Copier {
     ) -> Result<Copier, ClientError> {
         holdfast_daemon::resources::allow_all_descriptors();
         let (job, status) = Job::connect(config, volume, options, operator).await?;
-        let notes = Notes::new(job.meta.clone(), named(&status, replica)?.clone(), upload_limit);
+        let heartbeats = Heartbeats::new(job.meta.clone(), named(&status, replica)?.clone(), upload_limit);
         remark_on_imports(&status, "no replica gets", &*job.operator);
         let is_encrypted = |all: Vec<Backup>| all.last().is_some_and(|newest| newest.is_encrypted);
         if job.settings.backup_key.is_some() {
@@ -72,7 +72,7 @@ impl Copier {
             return Err(ClientError::Usage(why.to_owned()));
         }
         newer::warn_of_replicas(&status, &*job.operator).await;
-        Ok(Copier { job, notes, capacity: Capacity::default(), backoff: Cell::default() })
+        Ok(Copier { job, heartbeats, in_flight: InFlightLimit::default(), backoff: Cell::default() })
     }
 
     /// Makes one backup in the replica, and prunes. Returns the new backup, and all that are kept.
@@ -80,10 +80,10 @@ impl Copier {
     /// # Errors
     /// The cluster or a store does not answer, or the backup lacks blocks that were never uploaded.
     pub async fn once(self) -> Result<(Backup, Vec<Backup>), ClientError> {
-        self.in_round(async |round| {
-            let made = round.make(false).await?;
-            let kept = round.tidy(&made.backup, made.unneeded, false).await?;
-            match round.transfer.lacking_count() {
+        self.run_pass(async |pass| {
+            let made = pass.make(false).await?;
+            let kept = pass.prune(&made.backup, made.unneeded, false).await?;
+            match pass.transfer.lacking_count() {
                 0 => Ok((made.backup, kept)),
                 count => Err(ClientError::Failed(format!("the replica lacks {count} blocks that were never uploaded"))),
             }
@@ -99,7 +99,7 @@ impl Copier {
         let this = Rc::new(self);
         tokio::select! {
             biased;
-            why = this.notes.until_end() => Err(why),
+            why = this.heartbeats.until_end() => Err(why),
             () = this.job.run(|signals| this.clone().follow_one(signals), stop) => Ok(()),
         }
     }
@@ -107,15 +107,15 @@ impl Copier {
     async fn follow_one(self: Rc<Self>, Signals { ready, due, stop }: Signals) -> Result<(), ClientError> {
         let pause = self.backoff.replace((2 * self.backoff.get() + Duration::from_secs(1)).min(BACKOFF_MAX));
         tokio::time::sleep(pause).await;
-        let work = async |round: &Round<'_>| {
-            let made = round.make(true).await?;
+        let work = async |pass: &SyncPass<'_>| {
+            let made = pass.make(true).await?;
             self.backoff.take();
             // The receiver is gone if a signal came.
             let _ = ready.send(made.backup.clone());
-            destination::follow(round, made, &due, &stop).await
+            destination::follow(pass, made, &due, &stop).await
         };
-        let ended = self.in_round(work).await;
-        if self.notes.has_ended() {
+        let ended = self.run_pass(work).await;
+        if self.heartbeats.has_ended() {
             // No new backup will follow.
             std::future::pending::<()>().await;
         }
@@ -123,16 +123,16 @@ impl Copier {
     }
 
     /// Runs work under the lease, and tells the cluster why it has failed.
-    async fn in_round<T>(
+    async fn run_pass<T>(
         &self,
-        work: impl AsyncFnOnce(&Round<'_>) -> Result<T, ClientError>,
+        work: impl AsyncFnOnce(&SyncPass<'_>) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
         let attended = async {
-            let round = Round::open(&self.job, &self.notes, &self.capacity).await?;
-            round.attend(Box::pin(work(&round))).await
+            let pass = SyncPass::open(&self.job, &self.heartbeats, &self.in_flight).await?;
+            pass.run_with_heartbeats(Box::pin(work(&pass))).await
         };
         let done = Box::pin(attended).await;
-        self.notes.leave(done.as_ref().err()).await;
+        self.heartbeats.end_pass(done.as_ref().err()).await;
         done
     }
 }

@@ -12,33 +12,33 @@ use std::cmp::Reverse;
 
 /// A block that a file needs. Of those for one block, one with a checksum comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Need {
+pub struct NeededBlock {
     pub block: BlockName,
     pub crc32c: Reverse<Option<u32>>,
     pub ino: u64,
 }
 
-impl Sortable for Need {
+impl Sortable for NeededBlock {
     fn write(&self, out: &mut Vec<u8>) {
-        let Need { block, crc32c: Reverse(crc32c), ino } = *self;
+        let NeededBlock { block, crc32c: Reverse(crc32c), ino } = *self;
         [block.slice_id, joined(block.index, block.len), crc32c.map_or(u64::MAX, u64::from), ino].write(out);
     }
 
-    fn read(bytes: &mut &[u8]) -> Option<Need> {
+    fn read(bytes: &mut &[u8]) -> Option<NeededBlock> {
         let [slice_id, place, sum, ino] = Sortable::read(bytes)?;
         let (index, len) = halves(place);
-        Some(Need { block: BlockName { slice_id, index, len }, crc32c: Reverse(sum.try_into().ok()), ino })
+        Some(NeededBlock { block: BlockName { slice_id, index, len }, crc32c: Reverse(sum.try_into().ok()), ino })
     }
 }
 
 /// A piece of a file that has objects in the volume's bucket.
-pub struct Shown {
+pub struct StoredPiece {
     ino: u64,
     pub piece: pb::Piece,
 }
 
-impl Shown {
-    pub fn of(pair: &pb::StatePair) -> Result<Option<Shown>, ClientError> {
+impl StoredPiece {
+    pub fn of(pair: &pb::StatePair) -> Result<Option<StoredPiece>, ClientError> {
         if pair.key.first() != Some(&kind::SLICE) {
             return Ok(None);
         }
@@ -46,13 +46,13 @@ impl Shown {
             |error| ClientError::Failed(format!("cannot read a piece of a file ({error}): upgrade the copier"));
         let key = keys::parse_slice(&keys::in_volume(0, &pair.key)).map_err(unknown)?;
         let piece = SlicePiece::decode(&pair.value).map_err(unknown)?.into_wire(key.chunk);
-        Ok(piece.has_objects().then_some(Shown { ino: key.ino, piece }))
+        Ok(piece.has_objects().then_some(StoredPiece { ino: key.ino, piece }))
     }
 
     /// All blocks of its slice, as fsck wants them.
-    pub fn needs(&self, block_bytes: u32) -> impl Iterator<Item = Need> {
-        let Shown { ino, piece } = self;
-        let need = move |block: BlockName| Need {
+    pub fn needs(&self, block_bytes: u32) -> impl Iterator<Item = NeededBlock> {
+        let StoredPiece { ino, piece } = self;
+        let need = move |block: BlockName| NeededBlock {
             block,
             crc32c: Reverse(piece.checksum(block.index, block_bytes)),
             ino: *ino,

@@ -4,7 +4,7 @@
 //! complete. Only a block that its writer has never uploaded is left out, and counted as lacking.
 
 use super::inventory::is_complete;
-use super::needs::Need;
+use super::needs::NeededBlock;
 use crate::backup::Job;
 use futures::{Stream, StreamExt, TryStreamExt};
 use holdfast_blocks::object::{ObjectError, ObjectStore};
@@ -27,8 +27,8 @@ const STAGED_MIN: Duration = Duration::from_secs(10);
 /// A staged block is awaited for this long while its writer has a session.
 const STAGED_MAX: Duration = Duration::from_secs(3600);
 /// Bounds of the backoff between two attempts to read a staged block.
-const PAUSE_MIN: Duration = Duration::from_millis(200);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+const BACKOFF_MIN: Duration = Duration::from_millis(200);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// Slices with lacking blocks that are looked for again. Further ones wait for the next backup.
 const LACKING_MAX: usize = 16_384;
 /// Damaged files that one copy names in the log.
@@ -37,27 +37,27 @@ const NAMED_MAX: usize = 20;
 const UNREADABLE_MAX: usize = 20;
 
 /// Limits the blocks and bytes in flight, for all passes of one copier together.
-pub struct Capacity {
+pub struct InFlightLimit {
     blocks: Semaphore,
     bytes: Semaphore,
 }
 
-impl Default for Capacity {
-    fn default() -> Capacity {
-        Capacity { blocks: Semaphore::new(BLOCKS_MAX), bytes: Semaphore::new(BYTES_MAX as usize) }
+impl Default for InFlightLimit {
+    fn default() -> InFlightLimit {
+        InFlightLimit { blocks: Semaphore::new(BLOCKS_MAX), bytes: Semaphore::new(BYTES_MAX as usize) }
     }
 }
 
 /// The copies of one sync pass.
 pub struct Transfer<'a> {
     job: &'a Job,
-    capacity: &'a Capacity,
-    pub home: Bucket,
+    in_flight: &'a InFlightLimit,
+    pub primary: Bucket,
     pub replica: Arc<dyn ObjectStore>,
     /// The volume's sessions, and when they were asked for.
     sessions: Mutex<Option<(Instant, BTreeSet<u64>)>>,
     /// Blocks that their writers have not uploaded, by slice. They are retried in the background.
-    lacking: RefCell<BTreeMap<u64, Vec<Need>>>,
+    lacking: RefCell<BTreeMap<u64, Vec<NeededBlock>>>,
     /// Such blocks beyond `LACKING_MAX`, which are only counted.
     further_lacking: Cell<u64>,
     /// Reads that the primary bucket has answered with an error.
@@ -65,11 +65,16 @@ pub struct Transfer<'a> {
 }
 
 impl<'a> Transfer<'a> {
-    pub fn new(job: &'a Job, capacity: &'a Capacity, home: Bucket, replica: Arc<dyn ObjectStore>) -> Transfer<'a> {
+    pub fn new(
+        job: &'a Job,
+        in_flight: &'a InFlightLimit,
+        primary: Bucket,
+        replica: Arc<dyn ObjectStore>,
+    ) -> Transfer<'a> {
         Transfer {
             job,
-            capacity,
-            home,
+            in_flight,
+            primary,
             replica,
             sessions: Mutex::default(),
             lacking: RefCell::default(),
@@ -78,16 +83,16 @@ impl<'a> Transfer<'a> {
         }
     }
 
-    /// Copies all that can be copied, also if it fails. `may_be_there`: the replica is asked for each block first.
+    /// Copies all that can be copied, also if it fails. `check_replica` skips blocks that the replica has.
     pub async fn copy_all(
         &self,
-        needs: impl Stream<Item = Result<Need, ClientError>>,
-        may_be_there: bool,
+        needs: impl Stream<Item = Result<NeededBlock, ClientError>>,
+        check_replica: bool,
     ) -> Result<(), ClientError> {
         let began = Instant::now();
         let mut named = BTreeMap::new();
         let mut lost_count = 0_u64;
-        let copy = |need| async move { Ok((need, self.copy_patiently(need, may_be_there, began).await?)) };
+        let copy = |need| async move { Ok((need, self.copy_with_retries(need, check_replica, began).await?)) };
         let mut copies = std::pin::pin!(needs.map_ok(copy).try_buffer_unordered(BLOCKS_MAX));
         while let Some((need, flaw)) = copies.try_next().await? {
             let Some(flaw) = flaw else { continue };
@@ -103,7 +108,7 @@ impl<'a> Transfer<'a> {
                 named.insert(need.ino, BlockError::Flawed(need.block, flaw));
             }
         }
-        self.name_files(named).await;
+        self.report_files(named).await;
         match lost_count {
             0 => Ok(()),
             _ => Err(ClientError::Damaged(format!(
@@ -123,11 +128,11 @@ impl<'a> Transfer<'a> {
     }
 
     /// Copies lacking blocks when their machine has come back. Never returns.
-    pub async fn look_for_lacking(&self) {
+    pub async fn retry_lacking(&self) {
         loop {
-            let all: Vec<Need> = self.lacking.borrow().values().flatten().copied().collect();
-            let pause = PAUSE_MAX + PAUSE_MIN * all.len() as u32;
-            let again = |need: Need| async move {
+            let all: Vec<NeededBlock> = self.lacking.borrow().values().flatten().copied().collect();
+            let pause = BACKOFF_MAX + BACKOFF_MIN * all.len() as u32;
+            let again = |need: NeededBlock| async move {
                 if self.copy(need, false).await.is_ok() {
                     let mut lacking = self.lacking.borrow_mut();
                     lacking.entry(need.block.slice_id).and_modify(|needs| needs.retain(|other| *other != need));
@@ -138,7 +143,7 @@ impl<'a> Transfer<'a> {
         }
     }
 
-    async fn name_files(&self, flaws: BTreeMap<u64, BlockError>) {
+    async fn report_files(&self, flaws: BTreeMap<u64, BlockError>) {
         let inos: Vec<u64> = flaws.keys().copied().collect();
         let paths = self.job.upkeep.paths(&inos).await.unwrap_or_default();
         for (ino, error) in flaws {
@@ -149,15 +154,20 @@ impl<'a> Transfer<'a> {
     }
 
     /// Copies a block, and waits for it if it is staged. Returns its flaw if the primary bucket cannot supply it.
-    async fn copy_patiently(&self, need: Need, mut asks: bool, began: Instant) -> Result<Option<Flaw>, ClientError> {
+    async fn copy_with_retries(
+        &self,
+        need: NeededBlock,
+        mut check_replica: bool,
+        began: Instant,
+    ) -> Result<Option<Flaw>, ClientError> {
         let mut was_flawed = false;
         loop {
-            match self.copy(need, std::mem::take(&mut asks)).await {
+            match self.copy(need, std::mem::take(&mut check_replica)).await {
                 Ok(()) => return Ok(None),
                 Err(BlockError::Store(error)) => return Err(error.into()),
                 // In a directory, an upload that is under way looks like a truncated object.
-                Err(_) if Box::pin(self.may_come(need.block.slice_id, began)).await? => {
-                    sleep((began.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+                Err(_) if Box::pin(self.may_still_arrive(need.block.slice_id, began)).await? => {
+                    sleep((began.elapsed() / 4).clamp(BACKOFF_MIN, BACKOFF_MAX)).await;
                 }
                 Err(BlockError::Flawed(_, flaw)) if was_flawed => return Ok(Some(flaw)),
                 // The damage may have happened on the way.
@@ -166,7 +176,7 @@ impl<'a> Transfer<'a> {
         }
     }
 
-    async fn may_come(&self, slice: u64, began: Instant) -> Result<bool, ClientError> {
+    async fn may_still_arrive(&self, slice: u64, began: Instant) -> Result<bool, ClientError> {
         if !slice_id::may_be_staged(slice) || began.elapsed() >= STAGED_MAX {
             return Ok(false);
         }
@@ -174,31 +184,34 @@ impl<'a> Transfer<'a> {
             return Ok(true);
         }
         let mut sessions = self.sessions.lock().await;
-        if sessions.as_ref().is_none_or(|(asked, _)| asked.elapsed() >= PAUSE_MAX) {
+        if sessions.as_ref().is_none_or(|(asked, _)| asked.elapsed() >= BACKOFF_MAX) {
             let all = self.job.meta.volume(&self.job.settings.name).await?.sessions;
             *sessions = Some((Instant::now(), all.iter().map(|info| info.session).collect()));
         }
         Ok(sessions.as_ref().is_some_and(|(_, all)| all.contains(&slice_id::session(slice))))
     }
 
-    async fn copy(&self, need: Need, asks: bool) -> Result<(), BlockError> {
-        let _place = self.capacity.blocks.acquire().await;
+    async fn copy(&self, need: NeededBlock, check_replica: bool) -> Result<(), BlockError> {
+        let _block_permit = self.in_flight.blocks.acquire().await;
         // Boxed, so that the many blocks that wait for a permit stay small.
         Box::pin(async {
-            let key = self.home.key(need.block);
-            if asks && self.is_there(need, &key).await.map_err(BlockError::Store)? {
+            let key = self.primary.key(need.block);
+            if check_replica && self.is_copied(need, &key).await.map_err(BlockError::Store)? {
                 return Ok(());
             }
-            let _room = self.capacity.bytes.acquire_many(need.block.len.min(BYTES_MAX)).await;
-            let object =
-                self.home.get_stored(need.block, need.crc32c.0).await.map_err(|error| self.as_damage(need, error))?;
+            let _bytes_permit = self.in_flight.bytes.acquire_many(need.block.len.min(BYTES_MAX)).await;
+            let object = self
+                .primary
+                .get_stored(need.block, need.crc32c.0)
+                .await
+                .map_err(|error| self.as_damage(need, error))?;
             self.replica.put(&key, object).await.map_err(BlockError::Store)
         })
         .await
     }
 
     /// A store that detects rot answers with an error. That must not keep the other objects from being copied.
-    fn as_damage(&self, need: Need, error: BlockError) -> BlockError {
+    fn as_damage(&self, need: NeededBlock, error: BlockError) -> BlockError {
         if !matches!(error, BlockError::Store(_)) || self.unreadable_count.get() >= UNREADABLE_MAX {
             return error;
         }
@@ -207,13 +220,13 @@ impl<'a> Transfer<'a> {
         BlockError::Flawed(need.block, Flaw::Undecodable)
     }
 
-    async fn is_there(&self, Need { block, .. }: Need, key: &str) -> Result<bool, ObjectError> {
+    async fn is_copied(&self, NeededBlock { block, .. }: NeededBlock, key: &str) -> Result<bool, ObjectError> {
         let size_in = async |store: &dyn ObjectStore| match store.head(key).await {
             Err(ObjectError::NotFound(_)) => Ok(None),
             size => size.map(Some),
         };
         let Some(size) = size_in(&*self.replica).await? else { return Ok(false) };
-        let at_home = if self.home.is_plain(block) { None } else { size_in(&**self.home.objects()).await? };
-        Ok(is_complete(&self.home, block, size, at_home))
+        let in_primary = if self.primary.is_plain(block) { None } else { size_in(&**self.primary.objects()).await? };
+        Ok(is_complete(&self.primary, block, size, in_primary))
     }
 }

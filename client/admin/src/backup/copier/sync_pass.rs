@@ -1,8 +1,8 @@
 //! A sync pass makes one backup in the replica, with all its objects, and deletes what no kept backup needs.
 
+use super::heartbeats::{Heartbeats, PassProgress};
 use super::inventory::{self, Difference, Entry, Inventory, Slices};
-use super::notes::{Notes, Standing};
-use super::transfer::{BLOCKS_MAX, Capacity, Transfer};
+use super::transfer::{BLOCKS_MAX, InFlightLimit, Transfer};
 use crate::backup::store::{Backup, Backups, LACKING};
 use crate::backup::{Job, write_state};
 use crate::objects::deletion::Deletion;
@@ -27,12 +27,12 @@ use tokio::sync::Notify;
 use tonic::Streaming;
 
 /// Longest time between two heartbeats, and between two checks of the marker.
-const RENEWAL: Duration = Duration::from_millis(1200);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1200);
 
 /// One sync pass: the stores and settings with which it began, and its progress.
-pub struct Round<'a> {
+pub struct SyncPass<'a> {
     pub job: &'a Job,
-    pub notes: &'a Notes,
+    pub heartbeats: &'a Heartbeats,
     pub settings: pb::VolumeSettings,
     /// Supplies the current credentials of the primary bucket.
     pub rotation: Arc<Rotation>,
@@ -40,7 +40,7 @@ pub struct Round<'a> {
     pub backups: Backups,
     pub transfer: Transfer<'a>,
     /// Each heartbeat reports this.
-    pub standing: Rc<Cell<Standing>>,
+    pub progress: Rc<Cell<PassProgress>>,
     /// How far the job's clock, which names the backups, is ahead of the times in the log.
     pub clock_ahead_ms: i64,
     replica: pb::Replica,
@@ -51,7 +51,7 @@ pub struct Round<'a> {
 }
 
 /// A new full backup in the replica, whose objects are copied.
-pub struct Made {
+pub struct SyncedBackup {
     pub backup: Backup,
     /// Has all later changes, if the copier follows.
     pub changes: Streaming<pb::DumpFrame>,
@@ -63,39 +63,44 @@ pub struct Made {
 }
 
 /// The storage with enough parallel requests for a high-latency link, unless its operator has chosen a number.
-fn widened(storage: Option<pb::Storage>) -> pb::Storage {
+fn with_parallel_requests(storage: Option<pb::Storage>) -> pb::Storage {
     let mut storage = storage.unwrap_or_default();
     storage.options.entry("requests_max".to_owned()).or_insert_with(|| BLOCKS_MAX.to_string());
     storage
 }
 
-impl<'a> Round<'a> {
-    pub async fn open(job: &'a Job, notes: &'a Notes, capacity: &'a Capacity) -> Result<Round<'a>, ClientError> {
-        let standing = notes.join(&*job.operator).await?;
-        let clock_ahead_ms = job.now_ms() - standing.get().position.time_ms;
+impl<'a> SyncPass<'a> {
+    pub async fn open(
+        job: &'a Job,
+        heartbeats: &'a Heartbeats,
+        in_flight: &'a InFlightLimit,
+    ) -> Result<SyncPass<'a>, ClientError> {
+        let progress = heartbeats.begin_pass(&*job.operator).await?;
+        let clock_ahead_ms = job.now_ms() - progress.get().position.time_ms;
         let status = job.status_now().await?;
-        let replica = named(&status, &notes.replica.name)?.clone();
+        let replica = named(&status, &heartbeats.replica.name)?.clone();
         let settings = status.settings.unwrap_or_default();
         let rotation = layers::rotation(&job.meta, &settings.name);
-        let home = pb::VolumeSettings { storage: Some(widened(settings.storage.clone())), ..settings.clone() };
-        let home = Bucket::open_rotating(&home, &KeyFile::or_variable(None), Arc::default(), Some(&rotation))?;
-        let storage = widened(replica.storage.clone());
+        let primary =
+            pb::VolumeSettings { storage: Some(with_parallel_requests(settings.storage.clone())), ..settings.clone() };
+        let primary = Bucket::open_rotating(&primary, &KeyFile::or_variable(None), Arc::default(), Some(&rotation))?;
+        let storage = with_parallel_requests(replica.storage.clone());
         let credentials = || layers::replica::rotation(&job.meta, &settings.name, &replica.name);
         let open = || object::open_rotating(&storage, &volume_prefix(&settings), Arc::default(), Some(&credentials()));
         // With a store of its own, a look at the marker never waits behind blocks.
-        let fence = Fence::new(open()?, marker::key(&settings, notes.replica.id));
-        let transfer = Transfer::new(job, capacity, home, fence.around(open()?, notes.rate.clone()));
+        let fence = Fence::new(open()?, marker::key(&settings, heartbeats.replica.id));
+        let transfer = Transfer::new(job, in_flight, primary, fence.around(open()?, heartbeats.rate.clone()));
         let mut backups = Backups::open_rotating(&storage, &settings.name, job.keys.clone(), Some(&credentials()))?;
-        backups.store = fence.around(backups.store, notes.rate.clone());
+        backups.store = fence.around(backups.store, heartbeats.rate.clone());
         let has_advanced = Notify::new();
-        Ok(Round {
+        Ok(SyncPass {
             job,
-            notes,
+            heartbeats,
             settings,
             rotation,
             backups,
             transfer,
-            standing,
+            progress,
             clock_ahead_ms,
             replica,
             fence,
@@ -103,25 +108,28 @@ impl<'a> Round<'a> {
         })
     }
 
-    /// Runs work for as long as the cluster accepts notes, and the replica has its marker.
-    pub async fn attend<T>(&self, work: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {
+    /// Runs work for as long as the cluster accepts heartbeats, and the replica has its marker.
+    pub async fn run_with_heartbeats<T>(
+        &self,
+        work: impl Future<Output = Result<T, ClientError>>,
+    ) -> Result<T, ClientError> {
         let renew = async {
             loop {
-                let _ = tokio::time::timeout(RENEWAL, self.has_advanced.notified()).await;
+                let _ = tokio::time::timeout(HEARTBEAT_INTERVAL, self.has_advanced.notified()).await;
                 self.fence.renew().await?;
-                self.notes.send().await?;
+                self.heartbeats.send().await?;
             }
         };
         let done = tokio::select! {
             done = work => done,
             failed = renew => failed,
         };
-        done.map_err(|error| if self.fence.is_closed() { self.notes.fatal(marker::GONE) } else { error })
+        done.map_err(|error| if self.fence.is_closed() { self.heartbeats.fatal(marker::GONE) } else { error })
     }
 
     /// The replica has this state now.
     pub fn advance(&self, position: LogPosition, lacking: u64) {
-        self.standing.set(Standing { position, is_stored: true, lacking });
+        self.progress.set(PassProgress { position, is_stored: true, lacking });
         self.has_advanced.notify_one();
     }
 
@@ -144,20 +152,20 @@ impl<'a> Round<'a> {
     pub fn adapt_settings(&self, frame: &mut pb::DumpFrame) {
         let Some(pb::BackupSettings { volume: Some(volume), replicas, .. }) = &mut frame.settings else { return };
         let Some(own) = replicas.extract_if(.., |replica| replica.id == self.replica.id).next() else { return };
-        let home = std::mem::replace(volume, settings_in(volume, &own)).storage.unwrap_or_default();
-        let rates = home.options.into_iter().filter(|(name, _)| name == limits::UPLOAD || name == limits::DOWNLOAD);
+        let primary = std::mem::replace(volume, settings_in(volume, &own)).storage.unwrap_or_default();
+        let rates = primary.options.into_iter().filter(|(name, _)| name == limits::UPLOAD || name == limits::DOWNLOAD);
         volume.storage.get_or_insert_default().options.extend(rates);
     }
 
     /// Lists the replica, writes the metadata, copies the missing objects, and then completes the backup.
-    pub async fn make(&self, follow: bool) -> Result<Made, ClientError> {
-        let Round { job, backups, settings, transfer, .. } = self;
-        let may_be_there = self.notes.rounds().len() > 1;
+    pub async fn make(&self, follow: bool) -> Result<SyncedBackup, ClientError> {
+        let SyncPass { job, backups, settings, transfer, .. } = self;
+        let check_replica = self.heartbeats.passes().len() > 1;
         backups.prepare().await?;
-        job.note(pb::NoteCustodyOp::default()).await?;
+        job.update_custody(pb::NoteCustodyOp::default()).await?;
         job.check_key(settings, backups).await?;
         let like = Backup::of(settings, job.now());
-        backups.forget_incomplete(&like).await?;
+        backups.delete_incomplete(&like).await?;
         let mut all = backups.stored().await?;
         all.retain(|stored| stored.backup.uuid == like.uuid);
         let before = all.into_iter().next_back();
@@ -167,17 +175,17 @@ impl<'a> Round<'a> {
         }
         let replica_settings = settings_in(settings, &self.replica);
         let mut inventory =
-            Inventory::list(settings, &transfer.home, &replica_settings, &*transfer.replica, &*job.operator).await?;
-        let listed = self.notes.send().await?;
+            Inventory::list(settings, &transfer.primary, &replica_settings, &*transfer.replica, &*job.operator).await?;
+        let listed = self.heartbeats.send().await?;
         let request = pb::DumpRequest { volume: settings.name.clone(), follow, positions: true, ..Default::default() };
-        let see = |frame: &mut pb::DumpFrame| {
+        let on_frame = |frame: &mut pb::DumpFrame| {
             if self.is_outdated_by(frame) {
                 return Err(ClientError::Unavailable("the volume's settings have changed: try again".to_owned()));
             }
             self.adapt_settings(frame);
             frame.pairs.iter().try_for_each(|pair| inventory.take(pair))
         };
-        let (backup, changes) = write_state(job, backups, settings, request, see).await?;
+        let (backup, changes) = write_state(job, backups, settings, request, on_frame).await?;
         if backup.log_index < listed.index {
             return Err(ClientError::Unavailable("a node that lags has answered: run the command again".to_owned()));
         }
@@ -186,18 +194,18 @@ impl<'a> Round<'a> {
         let progress = job.operator.stage("copying objects", Some(missing.count()));
         let mut missing = missing.sorted()?;
         let missing = std::iter::from_fn(|| missing.pop().transpose()).inspect(|_| progress.advance(1));
-        transfer.copy_all(futures::stream::iter(missing), may_be_there).await?;
+        transfer.copy_all(futures::stream::iter(missing), check_replica).await?;
         // Fails if another copier has taken over, which deletes incomplete backups.
-        self.notes.send().await?;
+        self.heartbeats.send().await?;
         let lacks_blocks = transfer.lacking_count() > 0;
         if lacks_blocks {
             self.mark_lacking(&backup, true).await?;
         }
         backups.finish(&backup, &job.history(settings)).await?;
         self.advance(LogPosition { index: backup.log_index, ..listed }, transfer.lacking_count());
-        self.notes.problem.take();
-        self.notes.send().await?;
-        Ok(Made { backup, changes, slices, unneeded, lacks_blocks })
+        self.heartbeats.problem.take();
+        self.heartbeats.send().await?;
+        Ok(SyncedBackup { backup, changes, slices, unneeded, lacks_blocks })
     }
 
     /// Whether a restore has claimed the replica, and has not removed its marker. Its volume may exist, and the copier
@@ -217,22 +225,27 @@ impl<'a> Round<'a> {
     }
 
     /// Deletes old backups, and then the objects that only those have needed. Returns the kept ones.
-    pub async fn tidy(&self, made: &Backup, unneeded: Spill<Entry>, follows: bool) -> Result<Vec<Backup>, ClientError> {
+    pub async fn prune(
+        &self,
+        made: &Backup,
+        unneeded: Spill<Entry>,
+        follows: bool,
+    ) -> Result<Vec<Backup>, ClientError> {
         if self.is_claimed().await? {
             return self.backups.list().await;
         }
-        let guard = Guard::new(self.job.meta.clone(), &self.settings, self.transfer.home.objects().clone());
+        let guard = Guard::new(self.job.meta.clone(), &self.settings, self.transfer.primary.objects().clone());
         let plan = self.job.plan(&self.backups, &guard, follows).await?;
         plan.protect(&self.backups, self.job.now()).await;
         let kept = plan.kept_backups();
         let Some(permit) = &plan.permit else { return Ok(kept) };
-        plan.carry_out(&self.backups).await?;
+        plan.execute(&self.backups).await?;
         let oldest = kept.first().unwrap_or(made);
         let mut unneeded = unneeded.sorted()?;
         let mut deletion = Deletion::new(&*self.transfer.replica, permit, &*self.job.operator);
         while let Some(page) = unneeded.page().await? {
             let due = page.into_iter().filter(|entry| entry.number <= oldest.made as u64);
-            deletion.add(due.map(|entry| self.transfer.home.key(entry.block))).await?;
+            deletion.add(due.map(|entry| self.transfer.primary.key(entry.block))).await?;
         }
         deletion.finish().await.map(|_| kept)
     }

@@ -18,11 +18,11 @@ use tokio::sync::{Mutex, SetOnce};
 
 const STANDBY_PAUSE: Duration = Duration::from_secs(3);
 /// Timeout of the last heartbeat of a pass, which may have failed because the cluster is gone.
-const FAILURE_WAIT: Duration = Duration::from_secs(3);
+const FINAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The progress of one sync pass.
 #[derive(Clone, Copy, Default)]
-pub struct Standing {
+pub struct PassProgress {
     /// The pass needs no object that was deleted before this position.
     pub position: LogPosition,
     /// The replica has the state of that position, except for `lacking` blocks.
@@ -32,7 +32,7 @@ pub struct Standing {
 }
 
 /// Sends the heartbeats of one copier.
-pub struct Notes {
+pub struct Heartbeats {
     meta: Arc<MetaClient>,
     /// The replica's settings when the copier began.
     pub replica: pb::Replica,
@@ -46,62 +46,62 @@ pub struct Notes {
     /// process does not wait. The lock also serialises heartbeats.
     takes_over: Mutex<bool>,
     /// The running passes.
-    rounds: RefCell<Vec<Weak<Cell<Standing>>>>,
+    passes: RefCell<Vec<Weak<Cell<PassProgress>>>>,
     /// Why the last pass has failed, for `holdfast replica list`.
     pub problem: RefCell<String>,
-    /// Why no later round can succeed.
-    last_error: RefCell<Option<ClientError>>,
+    /// Why no later pass can succeed.
+    fatal_error: RefCell<Option<ClientError>>,
     /// Gets that error after it was reported to the cluster. The copier then exits.
     end: SetOnce<ClientError>,
 }
 
-impl Notes {
-    pub fn new(meta: Arc<MetaClient>, replica: pb::Replica, upload_limit: Option<u64>) -> Notes {
-        Notes {
+impl Heartbeats {
+    pub fn new(meta: Arc<MetaClient>, replica: pb::Replica, upload_limit: Option<u64>) -> Heartbeats {
+        Heartbeats {
             meta,
             replica,
             rate: Arc::default(),
             upload_limit,
             copier: random::number(),
             takes_over: Mutex::new(true),
-            rounds: RefCell::default(),
+            passes: RefCell::default(),
             problem: RefCell::default(),
-            last_error: RefCell::default(),
+            fatal_error: RefCell::default(),
             end: SetOnce::new(),
         }
     }
 
     /// Waits for the lease, and registers a pass. The primary bucket retains objects for it until the result is
     /// dropped.
-    pub async fn join(&self, operator: &dyn Operator) -> Result<Rc<Cell<Standing>>, ClientError> {
-        let mut has_told = false;
+    pub async fn begin_pass(&self, operator: &dyn Operator) -> Result<Rc<Cell<PassProgress>>, ClientError> {
+        let mut has_logged = false;
         let position = loop {
-            match self.ask(true).await {
-                Err(ClientError::Refused(FsErrno::Busy)) if has_told => tokio::time::sleep(STANDBY_PAUSE).await,
+            match self.request(true).await {
+                Err(ClientError::Refused(FsErrno::Busy)) if has_logged => tokio::time::sleep(STANDBY_PAUSE).await,
                 Err(ClientError::Refused(FsErrno::Busy)) => {
                     operator.tell("standing by: another copier works for this replica");
-                    has_told = true;
+                    has_logged = true;
                 }
                 answer => break answer.map_err(|error| self.explain(error))?,
             }
         };
-        let standing = Rc::new(Cell::new(Standing { position, ..Standing::default() }));
-        self.rounds.borrow_mut().retain(|round| round.strong_count() > 0);
-        self.rounds.borrow_mut().push(Rc::downgrade(&standing));
-        Ok(standing)
+        let progress = Rc::new(Cell::new(PassProgress { position, ..PassProgress::default() }));
+        self.passes.borrow_mut().retain(|pass| pass.strong_count() > 0);
+        self.passes.borrow_mut().push(Rc::downgrade(&progress));
+        Ok(progress)
     }
 
-    pub fn rounds(&self) -> Vec<Standing> {
-        self.rounds.borrow().iter().filter_map(|round| Some(round.upgrade()?.get())).collect()
+    pub fn passes(&self) -> Vec<PassProgress> {
+        self.passes.borrow().iter().filter_map(|pass| Some(pass.upgrade()?.get())).collect()
     }
 
     /// Sends a heartbeat, and returns its position in the log.
     pub async fn send(&self) -> Result<LogPosition, ClientError> {
-        self.ask(false).await.map_err(|error| self.explain(error))
+        self.request(false).await.map_err(|error| self.explain(error))
     }
 
     /// Reports the end of a pass, with its error.
-    pub async fn leave(&self, error: Option<&ClientError>) {
+    pub async fn end_pass(&self, error: Option<&ClientError>) {
         if let Some(mut problem) = error.map(ClientError::to_string) {
             while problem.len() > PROBLEM_BYTES_MAX {
                 problem.pop();
@@ -109,8 +109,8 @@ impl Notes {
             self.problem.replace(problem);
         }
         // The log has the error in any case.
-        let _ = tokio::time::timeout(FAILURE_WAIT, self.send()).await;
-        if let Some(why) = self.last_error.take().or_else(|| self.meta.dead_end()) {
+        let _ = tokio::time::timeout(FINAL_TIMEOUT, self.send()).await;
+        if let Some(why) = self.fatal_error.take().or_else(|| self.meta.dead_end()) {
             let _ = self.end.set(why);
         }
     }
@@ -118,7 +118,7 @@ impl Notes {
     /// An error that ends the copier.
     pub fn fatal(&self, why: &str) -> ClientError {
         let error = ClientError::Failed(format!("the copier of replica {} has stopped: {why}", self.replica.name));
-        self.last_error.replace(Some(error.clone()));
+        self.fatal_error.replace(Some(error.clone()));
         error
     }
 
@@ -130,17 +130,17 @@ impl Notes {
         self.end.wait().await.clone()
     }
 
-    /// Without a round that runs or `begins`, the copier gives up its lease.
-    async fn ask(&self, begins: bool) -> Result<LogPosition, ClientError> {
+    /// Without a pass that runs or `begins`, the copier gives up its lease.
+    async fn request(&self, begins: bool) -> Result<LogPosition, ClientError> {
         let mut takes_over = self.takes_over.lock().await;
-        let rounds = self.rounds();
-        let newest = rounds.iter().filter(|round| round.is_stored).max_by_key(|round| round.position.index);
+        let passes = self.passes();
+        let newest = passes.iter().filter(|pass| pass.is_stored).max_by_key(|pass| pass.position.index);
         let progress = pb::ReplicaProgress {
             copier: self.copier,
             noted: None,
-            needs: rounds.iter().map(|round| round.position).min_by_key(|position| position.index),
-            stored: newest.map(|round| round.position),
-            lacking: newest.map_or(0, |round| round.lacking),
+            needs: passes.iter().map(|pass| pass.position).min_by_key(|position| position.index),
+            stored: newest.map(|pass| pass.position),
+            lacking: newest.map_or(0, |pass| pass.lacking),
             problem: self.problem.borrow().clone(),
         };
         let pb::Replica { volume, id, .. } = self.replica;
@@ -149,7 +149,7 @@ impl Notes {
             id,
             progress: Some(progress.into()),
             takes_over: *takes_over,
-            ends: rounds.is_empty() && !begins,
+            ends: passes.is_empty() && !begins,
         };
         let reply = self.meta.mutate_unbound(op).await?.reply;
         *takes_over = false;
