@@ -319,7 +319,7 @@ async fn write_parts(
     let mut bytes = 0;
     let mut is_complete = false;
     let broken =
-        |status: tonic::Status| ClientError::Unavailable(format!("the copy was interrupted: {}", status.message()));
+        |status: tonic::Status| ClientError::Unavailable(format!("the backup was interrupted: {}", status.message()));
     while !is_complete && let Some(mut frame) = frames.message().await.map_err(broken)? {
         on_frame(&mut frame)?;
         bytes += frame.pairs.iter().map(|pair| pair.key.len() + pair.value.len()).sum::<usize>();
@@ -339,7 +339,7 @@ async fn write_parts(
     }
     drop(progress);
     if !is_complete {
-        return Err(ClientError::Unavailable("the copy was interrupted: run the command again".to_owned()));
+        return Err(ClientError::Unavailable("the backup was interrupted: run the command again".to_owned()));
     }
     Ok(frames)
 }

@@ -160,8 +160,8 @@ impl Heartbeats {
     fn explain(&self, error: ClientError) -> ClientError {
         let why = match error {
             ClientError::Refused(FsErrno::NoEnt) => return self.fatal("the replica or its volume was removed"),
-            ClientError::Refused(FsErrno::Busy) => "another copier has taken over",
-            ClientError::Refused(FsErrno::Stale) => "the copier was away or behind for too long",
+            ClientError::Refused(FsErrno::Busy) => "another copier has taken over the lease of this replica",
+            ClientError::Refused(FsErrno::Stale) => "the copier's lease has expired: a new sync pass will catch up",
             other => return other,
         };
         ClientError::Failed(why.to_owned())

@@ -113,7 +113,7 @@ impl<'a> Transfer<'a> {
             0 => Ok(()),
             _ => Err(ClientError::Damaged(format!(
                 "{lost_count} objects are missing or damaged in the volume's bucket, so the replica stays at its last \
-                 whole state: run `holdfast fsck --deep`, and mend or remove those files"
+                 whole state: run `holdfast fsck --deep`, and repair or remove those files"
             ))),
         }
     }
