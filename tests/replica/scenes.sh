@@ -82,7 +82,7 @@ the_checklist_works_as_printed() {
   mkdir bin; printf '#!/bin/sh\necho "$*" >enabled\n' >bin/systemctl; chmod +x bin/systemctl
   { eventually grep -qsx 'enable --now holdfast-upkeep' enabled; exec holdfast upkeep; } >upkeep.log 2>&1 &
   PATH=$PWD/bin:$PATH printed 1 checklist; test "$(wc -l <block)" -le 5
-  is_safe() { works holdfast volumes && ! says never && test "$(wc -l <said)" = 2; }
+  is_safe() { works holdfast volumes && grep -qE '^ *myvolume .*([0-9]+m ago +){4}' said && test "$(wc -l <said)" = 2; }
   eventually is_safe
   second_cluster; HOLDFAST_CLUSTER=$SECOND HOLDFAST_META=holdfast://$SECOND/myvolume printed 2 checklist
   test -z "$(find s3/far-bucket -type f -path '*/drill-*')"
