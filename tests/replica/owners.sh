@@ -10,6 +10,7 @@ shows() {
   holdfast status | python3 -c 'import functools, json, sys
 print(functools.reduce(dict.get, sys.argv[1:], json.load(sys.stdin)))' "$@"
 }
+scrub() { holdfast upkeep --once --check-every 0 --no-backup myvolume; }
 backed_up_once() { formatted; mounted a; write one; holdfast backup; }
 
 a_test_restore_deletes_only_what_it_wrote_and_hands_the_prefix_back() {
@@ -129,6 +130,75 @@ a_full_bucket_is_freed_without_a_new_backup() {
   is_listed() { test "$(shows deleted_slices)" != 0; }
   backed_up_once; rm a/one; eventually is_listed; cat /dev/zero >home/filler || true
   fails 1 holdfast backup; says 'shorten the history'; has_blocks home 3
+  holdfast backup --follow --keep 1 >follow.log 2>&1 &
+  eventually grep -q 'making a new backup' follow.log; kill $!; wait $!; grep 'by hand' follow.log
   fails 1 holdfast backup --keep 1; eventually has_blocks home 0
   works holdfast backup --list; says 'have expired'; holdfast backup
+}
+
+upkeep_with_a_wrong_key_yields_to_one_with_the_right_key() {
+  upkeep() { holdfast upkeep --check-every 0 --scrub-every 0 --key "$1.key" >"$1.log" 2>&1 & }
+  has_backups() { test "$(backups)" -ge "$1"; }
+  holdfast cert sealing-key >right.key; holdfast cert sealing-key >wrong.key
+  formatted; holdfast backup --key right.key
+  upkeep wrong; eventually grep -q 'with another key' wrong.log
+  upkeep right; eventually has_backups 2
+  shows upkeep runner | grep "process $!\$"
+}
+
+a_scrub_without_the_key_checks_sizes_and_clears_only_its_own_findings() {
+  with_key() { HOLDFAST_ENCRYPT_KEY=$PWD/key "$@"; }
+  holdfast cert sealing-key >key; with_key begin --encrypt-key key; write one; copy
+  local object
+  object=$(block home 1); cp "$object" sound
+  truncate -s -1 "$object"; fails 1 scrub; says '"/one" cannot be read'
+  cp sound "$object"; works scrub; says 'checksums were not verified'
+  test "$(shows upkeep scrub problem) $(shows upkeep scrub without_key)" = 'None True'
+  damage "$object"; fails 1 with_key holdfast fsck --deep
+  scrub; works holdfast volumes; says 'scrub: 1 objects'
+  cp sound "$object"; with_key scrub
+  test "$(shows upkeep scrub problem) $(shows upkeep scrub without_key)" = 'None False'
+}
+
+a_scrub_names_an_unreadable_object_and_reads_the_others() {
+  formatted --option retry_deadline_ms=300; mounted a; write one two
+  local rotten
+  damage "$(block home 6)"; rotten=$(block home 1); rm "$rotten"; mkdir "$rotten"
+  fails 1 scrub; says '"/one" cannot be read'; says '"/two" cannot be read'
+  works holdfast volumes; says 'scrub: 2 objects'
+}
+
+the_oldest_backup_has_one_hold_that_only_old_clients_respect() {
+  local oldest holds
+  is_held() {
+    oldest=$(find home/backup-myvolume -name whole.json -printf '%h\n' | sort | sed -n 1p)
+    holds=$(find home -name 'held-*')
+    [[ $holds =~ ^$oldest/held-0*([0-9]+)-old-clients$ ]] && ((BASH_REMATCH[1] > EPOCHSECONDS + 6 * 86400))
+  }
+  formatted; holdfast backup; fails 1 is_held
+  echo expired >"$oldest/held-000000000001-old-clients"
+  holdfast config --keep-hourly 2; holdfast backup; is_held
+  holdfast backup; test "$(backups)" = 2; is_held
+  rm "$holds"; second_cluster; other holdfast restore $local home --yes; is_held
+}
+
+# Leaves the replica as a restore does that is killed after its claim: the marker is still there.
+claimed_replica() {
+  begin; write one; copy; second_cluster
+  local prefix
+  prefix=$(echo far/myvolume-*); cp -r "$prefix/replica" .
+  other holdfast restore $local far --yes; cp -r replica "$prefix"
+}
+
+a_copier_spares_the_volume_of_a_killed_restore_whose_first_backup_stops_it() {
+  claimed_replica; other mounted c; echo new >c/new
+  works copy --keep 1; says 'is not pruned'; has_blocks far 4
+  works other holdfast backup; says 'its copier has stopped'
+  fails 1 copy; says 'no longer this volume'
+  holdfast owner --take; other holdfast owner
+}
+
+the_owner_removes_the_claim_of_a_killed_restore_from_its_replica() {
+  claimed_replica; kill -9 "${node:?}"
+  holdfast owner --take; copy --keep 1; test "$(backups --replica far)" = 1; drill
 }

@@ -6,7 +6,9 @@ pub(crate) mod changes;
 #[doc(hidden)]
 pub mod copier;
 mod follow;
+mod manifest;
 pub(crate) mod newer;
+mod old_clients;
 #[doc(hidden)]
 pub mod policy;
 #[doc(hidden)]
@@ -15,9 +17,11 @@ pub(crate) mod replay;
 pub(crate) mod retention;
 mod segments;
 pub(crate) mod store;
+mod stream;
 
 pub use store::Backup;
 
+use crate::objects::marker;
 use crate::operator::Unattended;
 use crate::storage::BucketOptions;
 use crate::time::{self, now_ms};
@@ -37,7 +41,7 @@ use holdfast_volume::layers::owner::{Guard, is_full};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
-use store::{Backups, History, Stored, load_keys};
+use store::{Backups, History, Sequence, Stored, load_keys};
 use tonic::Streaming;
 
 /// Approximate size of a backup's objects.
@@ -89,9 +93,10 @@ pub(crate) async fn find_folder(typed: pb::Storage, volume: &str) -> Result<pb::
 }
 
 fn warn_of_expired(status: &pb::VolumeStatusReply, all: &[Stored], operator: &dyn Operator) {
-    let expired_before = match custody::have_backups_expired(status, time::now()) {
-        true => i64::MAX,
-        false => status.custody.as_ref().map_or(0, |custody| custody.expired_before),
+    let expired_before = if custody::have_backups_expired(status, time::now()) {
+        i64::MAX
+    } else {
+        status.custody.as_ref().map_or(0, |custody| custody.expired_before)
     };
     if let Some(last) = all.iter().rfind(|stored| stored.backup.made < expired_before) {
         operator.remark(&format!(
@@ -102,14 +107,15 @@ fn warn_of_expired(status: &pb::VolumeStatusReply, all: &[Stored], operator: &dy
     }
 }
 
-/// Empty if no node leads.
+/// The id of the cluster, as its leader reports it. Empty if no node leads.
 pub(crate) async fn cluster_id(config: &MetaConfig) -> String {
     leader_of(&cluster_status(config).await).map(|leader| leader.cluster.clone()).unwrap_or_default()
 }
 
+/// The flags of a backup job.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// None: backups are not encrypted.
+    /// The file with the keys that encrypt backups. None: backups are not encrypted.
     pub key_file: Option<PathBuf>,
     /// Number of backups to keep. A job that follows keeps at least those of so many hours. It never shortens a
     /// retention that the volume has. 0: as the volume says.
@@ -118,15 +124,20 @@ pub struct Options {
 
 /// Makes backups of one volume: [`Job::once`], or [`Job::follow`].
 pub struct Job {
+    /// Administrative calls to the leader.
     upkeep: Upkeep,
     meta: Arc<MetaClient>,
-    /// As they were at the beginning.
+    /// The volume's settings when the job began.
     settings: pb::VolumeSettings,
+    /// The backups in the primary bucket, also for a job that writes to a replica.
     backups: Backups,
+    /// The keys that encrypt backups, the newest first.
     keys: Arc<KeyRing>,
-    /// From `Options::keep`.
+    /// The hourly retention that `--keep` asks for.
     keep: Option<u32>,
+    /// Set if `metad --recover` has made this cluster.
     recovery: Option<pb::Recovery>,
+    /// The cluster id, in hex digits.
     cluster: String,
     /// The last reading of the cluster's clock, in milliseconds since 1970. None below feature level 5.
     clock: Mutex<Option<(Instant, i64)>>,
@@ -151,7 +162,7 @@ impl Job {
         Ok(job)
     }
 
-    /// Changes nothing but the retention.
+    /// Connects to the cluster, and reads its clock. Changes nothing but the retention.
     async fn connect(
         config: MetaConfig,
         volume: &str,
@@ -170,8 +181,8 @@ impl Job {
         let cluster = meta.cluster_id();
         let clock = Mutex::default();
         let job = Job { upkeep, meta, settings, backups, keys, keep, recovery, cluster, clock, operator };
-        job.note(pb::NoteCustodyOp::default()).await?;
-        job.take_keep_flag().await?;
+        job.update_custody(pb::NoteCustodyOp::default()).await?;
+        job.apply_keep_flag().await?;
         Ok((job, status))
     }
 
@@ -181,24 +192,27 @@ impl Job {
     /// The cluster or the object store does not answer.
     pub async fn once(self) -> Result<(Backup, Vec<Backup>), ClientError> {
         let guard = Guard::open(&self.meta, &self.settings)?;
-        let Made { backup, kept, .. } = self.make(&self.backups, &guard, &self.settings, false).await?;
+        let NewBackup { backup, kept, .. } = self.make(&self.backups, &guard, &self.settings, false).await?;
         Ok((backup, kept))
     }
 
-    /// All that comes before a backup in the volume's own bucket.
+    /// Checks the owner and the key before a backup in the primary bucket, and has the cluster retain objects.
     async fn prepare(
         &self,
         status: &pb::VolumeStatusReply,
         backups: &Backups,
         guard: &Guard,
     ) -> Result<(), ClientError> {
-        // The first one fails if the disk of a directory is not mounted. Doubt only stops the pruning.
+        let settings = status.settings.clone().unwrap_or_default();
+        // The guard fails if the disk of a directory is not mounted. Doubt only stops the pruning.
         let prepared = async {
-            let _standing = guard.check().await?;
+            if guard.check().await?.is_ok() {
+                marker::end_replica(&settings, &*self.operator).await?;
+            }
             backups.prepare().await
         };
         prepared.await.or_else(|error| if is_full(&error) { Ok(()) } else { Err(error) })?;
-        self.check_key(&status.settings.clone().unwrap_or_default(), backups).await?;
+        self.check_key(&settings, backups).await?;
         // Otherwise mounts would delete objects that the next backup names, while it is being written.
         if status.backed_up.is_none_or(|time| self.now() - time.sec >= BACKUP_KEEPS_OBJECTS_S) {
             self.upkeep
@@ -215,27 +229,28 @@ impl Job {
         guard: &Guard,
         settings: &pb::VolumeSettings,
         follow: bool,
-    ) -> Result<Made, ClientError> {
+    ) -> Result<NewBackup, ClientError> {
         let request =
             pb::DumpRequest { volume: settings.name.clone(), follow, positions: follow, ..Default::default() };
         let mut deleted_bytes = 0;
-        let see = |frame: &mut pb::DumpFrame| {
+        let on_frame = |frame: &mut pb::DumpFrame| {
             let deleted = frame.pairs.iter().filter(|pair| pair.key.first() == Some(&kind::DELETED));
             let deleted = deleted.filter_map(|pair| Deleted::decode(&pair.value).ok());
             deleted_bytes += deleted.map(|slice| u64::from(slice.slice_len)).sum::<u64>();
             Ok(())
         };
-        let (backup, changes) = match write_state(self, backups, settings, request, see).await {
+        let (backup, changes) = match write_state(self, backups, settings, request, on_frame).await {
             Err(error) if is_full(&error) => {
-                let advice = self.make_room(&self.plan(backups, guard, follow).await?, backups).await?;
+                let advice = self.free_space(&self.plan(backups, guard, follow).await?, backups, follow).await?;
                 return Err(ClientError::Failed(format!("{error}{advice}")));
             }
             written => written?,
         };
         backups.finish(&backup, &self.history(settings)).await?;
         let plan = self.plan(backups, guard, follow).await?;
+        plan.protect(backups, self.now()).await;
         self.prune(&plan, backups, settings, &backup, deleted_bytes).await?;
-        Ok(Made { backup, kept: plan.kept_backups(), changes })
+        Ok(NewBackup { backup, kept: plan.kept_backups(), changes })
     }
 
     fn history(&self, settings: &pb::VolumeSettings) -> History {
@@ -243,7 +258,7 @@ impl Job {
     }
 
     /// Changes the volume's custody record, and reads the cluster's clock. Below feature level 5 it does nothing.
-    async fn note(&self, op: pb::NoteCustodyOp) -> Result<(), ClientError> {
+    async fn update_custody(&self, op: pb::NoteCustodyOp) -> Result<(), ClientError> {
         if self.has_custody() {
             let reply = self.meta.mutate_unbound(pb::NoteCustodyOp { volume: self.settings.id, ..op }).await?.reply;
             *self.clock.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), reply.now_ms));
@@ -265,30 +280,31 @@ impl Job {
 }
 
 /// A new backup in the volume's own bucket.
-struct Made {
+struct NewBackup {
     backup: Backup,
-    /// All that are left after the pruning.
+    /// All backups that are left after the pruning.
     kept: Vec<Backup>,
     /// Has all later changes, if the job follows.
     changes: Streaming<pb::DumpFrame>,
 }
 
+/// Tells the operator that imported objects are not protected. `nothing_has` begins that sentence.
 pub(crate) fn remark_on_imports(status: &pb::VolumeStatusReply, nothing_has: &str, operator: &dyn Operator) {
     for pb::Source { url, .. } in status.sources.iter().filter(|source| source.shown_bytes > 0) {
         operator.remark(&format!("note: {nothing_has} the imported objects of {url}; `import --copy` ends that need"));
     }
 }
 
-/// Writes a backup that does not count yet. `see` gets each frame first. A failure leaves no objects behind.
+/// Writes a backup without its manifest. `on_frame` gets each frame first. A failure leaves no objects behind.
 async fn write_state(
     job: &Job,
     backups: &Backups,
     settings: &pb::VolumeSettings,
     request: pb::DumpRequest,
-    see: impl FnMut(&mut pb::DumpFrame) -> Result<(), ClientError>,
+    on_frame: impl FnMut(&mut pb::DumpFrame) -> Result<(), ClientError>,
 ) -> Result<(Backup, Streaming<pb::DumpFrame>), ClientError> {
     let mut backup = backups.begin(settings, || job.now()).await?;
-    let written = write_parts(job, backups, &mut backup, request, see).await;
+    let written = write_parts(job, backups, &mut backup, request, on_frame).await;
     if written.is_err() {
         backups.discard(&backup).await;
     }
@@ -300,33 +316,36 @@ async fn write_parts(
     backups: &Backups,
     backup: &mut Backup,
     request: pb::DumpRequest,
-    mut see: impl FnMut(&mut pb::DumpFrame) -> Result<(), ClientError>,
+    mut on_frame: impl FnMut(&mut pb::DumpFrame) -> Result<(), ClientError>,
 ) -> Result<Streaming<pb::DumpFrame>, ClientError> {
     let operator = &*job.operator;
     let mut frames = waiting::dump(&job.upkeep, operator, request).await?;
     let progress = operator.stage("copying metadata", None);
-    let (mut pairs, mut bytes, mut is_whole) = (Vec::new(), 0, false);
+    let mut pairs = Vec::new();
+    let mut bytes = 0;
+    let mut is_complete = false;
     let broken =
-        |status: tonic::Status| ClientError::Unavailable(format!("the copy was interrupted: {}", status.message()));
-    while !is_whole && let Some(mut frame) = frames.message().await.map_err(broken)? {
-        see(&mut frame)?;
+        |status: tonic::Status| ClientError::Unavailable(format!("the backup was interrupted: {}", status.message()));
+    while !is_complete && let Some(mut frame) = frames.message().await.map_err(broken)? {
+        on_frame(&mut frame)?;
         bytes += frame.pairs.iter().map(|pair| pair.key.len() + pair.value.len()).sum::<usize>();
         progress.advance(frame.pairs.len() as u64);
         pairs.extend(frame.pairs);
-        is_whole = frame.is_end;
-        (backup.log_index, backup.next_session) = (frame.index, frame.next_session);
+        is_complete = frame.is_end;
+        backup.log_index = frame.index;
+        backup.next_session = frame.next_session;
         if let Some(settings) = frame.settings {
             let settings = pb::BackupSettings { cluster: job.cluster.clone(), ..settings };
-            backups.add_settings(backup, (job.now(), 0), settings).await?;
+            backups.add_settings(backup, Sequence { time: job.now(), number: 0 }, settings).await?;
         }
-        if bytes >= PART_BYTES || is_whole {
+        if bytes >= PART_BYTES || is_complete {
             bytes = 0;
             backups.add_part(backup, std::mem::take(&mut pairs)).await?;
         }
     }
     drop(progress);
-    if !is_whole {
-        return Err(ClientError::Unavailable("the copy was interrupted: run the command again".to_owned()));
+    if !is_complete {
+        return Err(ClientError::Unavailable("the backup was interrupted: run the command again".to_owned()));
     }
     Ok(frames)
 }

@@ -2,7 +2,7 @@
 //! the owner of the volume's prefix deletes, and never its newest complete backup.
 
 use super::retention::Rules;
-use super::store::{Backup, Backups, HELD, History, Stored, WHOLE, of_store};
+use super::store::{Backup, Backups, HELD, History, MANIFEST, Stored, store_error};
 use super::{Job, newer};
 use crate::time;
 use bytes::Bytes;
@@ -22,15 +22,18 @@ use std::time::Duration;
 /// A pin is a hold that never ends, so older versions respect it too.
 const PINNED_UNTIL: i64 = 999_999_999_999;
 /// How long a failed backup tries to delete its objects. The store may be why it has failed.
-const DISCARD_MAX: Duration = Duration::from_secs(10);
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What becomes of the backups of a volume in one bucket.
+/// The backups of a volume in one bucket, divided into kept and expired ones.
 pub(super) struct Plan {
-    /// Oldest first.
+    /// The backups that stay, oldest first.
     pub kept: Vec<Stored>,
+    /// The backups to delete.
     old: Vec<Stored>,
     retention: Retention,
-    /// None: the owner is in doubt, and all backups are kept.
+    /// The retention is a setting of the volume, and no default or flag.
+    is_configured: bool,
+    /// The right to delete. None: the owner is in doubt, and all backups are kept.
     pub permit: Option<Permit>,
 }
 
@@ -39,19 +42,31 @@ impl Plan {
         self.kept.iter().map(|stored| stored.backup.clone()).collect()
     }
 
+    /// Protects the kept backups, if clients before version 0.6 would prune more of them.
+    pub async fn protect(&self, backups: &Backups, now: i64) {
+        let is_sole_owner = self.permit.as_ref().is_some_and(|permit| permit.first_own_session.is_none());
+        if let Some(oldest) = self.kept.first()
+            && (self.is_configured || !is_sole_owner)
+        {
+            backups.hold_for_old_clients(&oldest.backup, now).await;
+        }
+    }
+
     /// Deletes the old backups, and the remains of killed ones.
-    pub async fn carry_out(&self, backups: &Backups) -> Result<(), ClientError> {
+    pub async fn execute(&self, backups: &Backups) -> Result<(), ClientError> {
         let Some((_, newest)) = self.permit.as_ref().zip(self.kept.last()) else { return Ok(()) };
         let old: BTreeSet<String> = self.old.iter().map(|stored| stored.backup.name()).collect();
         // A later one may still be written.
         let given_up = (newest.backup.made - DAY_S).max(self.kept[0].backup.made);
         let given_up = Backup { made: given_up, ..newest.backup.clone() }.name();
-        let is_due = |name: &str, is_whole: bool| old.contains(name) || (!is_whole && name < given_up.as_str());
+        let is_due = |name: &str, is_complete: bool| old.contains(name) || (!is_complete && name < given_up.as_str());
         backups.delete(&newest.backup, is_due).await
     }
 }
 
 impl Job {
+    /// Decides which backups stay.
+    ///
     /// `guard`: of the volume's own bucket, also for a replica. `follows`: a busy volume then has more than one backup
     /// an hour, which must not push out those of earlier hours.
     pub(super) async fn plan(&self, backups: &Backups, guard: &Guard, follows: bool) -> Result<Plan, ClientError> {
@@ -61,11 +76,12 @@ impl Job {
         let mut all = backups.stored().await?;
         all.retain(|stored| stored.backup.uuid == uuid);
         let retention = self.retention(&settings, &all).await?;
+        let is_configured = settings.retention.is_some();
         let permit = match standing {
             Ok(permit) => permit,
             Err(doubt) => {
                 self.operator.remark(&format!("warning: no backup or object is deleted, because {doubt}"));
-                return Ok(Plan { kept: all, old: Vec::new(), retention, permit: None });
+                return Ok(Plan { kept: all, old: Vec::new(), retention, is_configured, permit: None });
             }
         };
         let now = self.now();
@@ -77,7 +93,7 @@ impl Job {
         let since = newer.map_or(hours_since, |newer| hours_since.min(newer.made));
         let history = self.history(&settings);
         let rules = Rules { retention, history: &history, since, inherits: permit.first_own_session.is_some(), now };
-        let mut plan = Plan { kept: Vec::new(), old: Vec::new(), retention, permit: Some(permit) };
+        let mut plan = Plan { kept: Vec::new(), old: Vec::new(), retention, is_configured, permit: Some(permit) };
         for (is_kept, stored) in rules.kept(&all).into_iter().zip(all) {
             if is_kept { plan.kept.push(stored) } else { plan.old.push(stored) }
         }
@@ -105,32 +121,39 @@ impl Job {
         };
         self.upkeep.note_backup(note).await?;
         let history_bytes = deleted_bytes + plan.kept.iter().map(|stored| stored.backup.bytes).sum::<u64>();
-        self.note(pb::NoteCustodyOp { history_bytes: Some(history_bytes), ..Default::default() }).await?;
-        plan.carry_out(backups).await
+        self.update_custody(pb::NoteCustodyOp { history_bytes: Some(history_bytes), ..Default::default() }).await?;
+        plan.execute(backups).await
     }
 
     /// Prunes without a new backup, because the bucket is full. Returns what the operator should know.
-    pub(super) async fn make_room(&self, plan: &Plan, backups: &Backups) -> Result<String, ClientError> {
+    /// A job that `follows` runs unattended, so it never gives up objects of the last backup.
+    pub(super) async fn free_space(
+        &self,
+        plan: &Plan,
+        backups: &Backups,
+        follows: bool,
+    ) -> Result<String, ClientError> {
         let (Some(permit), Some(newest)) = (&plan.permit, plan.kept.last()) else { return Ok(String::new()) };
         let history = self.history(&self.settings);
         let needed = |stored: &Stored| if stored.history == history { stored.backup.log_index } else { 0 };
-        // The next backup would have let removed files go anyway. The old one still restores all other files.
-        let gives_up_history = plan.retention == Retention { hourly: 1, daily: 0, weekly: 0 }
+        // The next backup would have released deleted data anyway. The old one still restores all unchanged files.
+        let gives_up_history = !follows
+            && plan.retention == Retention { hourly: 1, daily: 0, weekly: 0 }
             && plan.kept.len() == 1
             && newest.backup.held_until.is_none()
             && permit.first_own_session.is_none()
             && self.has_custody();
         let oldest_index = if gives_up_history { Some(u64::MAX) } else { plan.kept.iter().map(needed).min() };
-        plan.carry_out(backups).await?;
-        self.note(pb::NoteCustodyOp { oldest_index, ..Default::default() }).await?;
-        Ok(match gives_up_history {
-            true => "; mounts now delete the objects of removed files, so back up again in a minute".to_owned(),
-            false => format!(
-                "; to free the data of removed files, shorten the history (`holdfast config {} --keep-hourly 1 \
-                 --keep-daily 0 --keep-weekly 0`), and back up again",
-                self.settings.name
-            ),
-        })
+        plan.execute(backups).await?;
+        self.update_custody(pb::NoteCustodyOp { oldest_index, ..Default::default() }).await?;
+        if gives_up_history {
+            return Ok("; mounts now delete the objects of removed files, so back up again in a minute".to_owned());
+        }
+        Ok(format!(
+            "; to free the data of removed files, shorten the history (`holdfast config {} --keep-hourly 1 \
+             --keep-daily 0 --keep-weekly 0`), and run `holdfast backup` by hand",
+            self.settings.name
+        ))
     }
 }
 
@@ -138,9 +161,10 @@ impl Job {
 /// the index of another log, because the volume was restored since.
 fn needed_after(stored: &Stored, history: &History, made: &Backup) -> u64 {
     let backup = &stored.backup;
-    let is_comparable = match stored.history.cluster.is_empty() {
-        true => backup.log_index <= made.log_index && !backup.is_of_another_history(made.next_session),
-        false => stored.history == *history,
+    let is_comparable = if stored.history.cluster.is_empty() {
+        backup.log_index <= made.log_index && !backup.is_of_another_history(made.next_session)
+    } else {
+        stored.history == *history
     };
     if is_comparable { backup.log_index.min(made.log_index) } else { 0 }
 }
@@ -149,36 +173,37 @@ impl Backups {
     /// Deletes the objects of a backup that this process could not finish. The next pruning gets what is left.
     pub(super) async fn discard(&self, backup: &Backup) {
         let own = backup.name();
-        let _ = tokio::time::timeout(DISCARD_MAX, self.delete(backup, |name, _| name == own)).await;
+        let _ = tokio::time::timeout(DISCARD_TIMEOUT, self.delete(backup, |name, _| name == own)).await;
     }
 
     /// Deletes the remains of incomplete backups of a volume. Only for the one process that makes its backups here.
-    pub(super) async fn forget_incomplete(&self, like: &Backup) -> Result<(), ClientError> {
-        self.delete(like, |_, is_whole| !is_whole).await
+    pub(super) async fn delete_incomplete(&self, like: &Backup) -> Result<(), ClientError> {
+        self.delete(like, |_, is_complete| !is_complete).await
     }
 
     /// Deletes directories of one volume's backups. `is_due` gets the name of each, and whether it was finished.
     /// Another cluster may have a volume of the same name in this bucket: its backups stay.
     pub(super) async fn delete(&self, like: &Backup, is_due: impl Fn(&str, bool) -> bool) -> Result<(), ClientError> {
         let is_own = |name: &str| name.split_once('-').is_some_and(|(_, volume)| Some(volume) == like.uuid.get(..8));
-        let listed = self.store.list("").await.map_err(of_store)?;
+        let listed = self.store.list("").await.map_err(store_error)?;
         let places = listed.iter().filter_map(|(key, _)| key.split_once('/'));
-        let finished: BTreeSet<&str> = places.filter(|(_, object)| *object == WHOLE).map(|(name, _)| name).collect();
-        let (whole, parts): (Vec<_>, Vec<_>) = listed
+        let finished: BTreeSet<&str> = places.filter(|(_, object)| *object == MANIFEST).map(|(name, _)| name).collect();
+        let (manifests, parts): (Vec<_>, Vec<_>) = listed
             .iter()
             .map(|(key, _)| key.clone())
             .filter(|key| {
                 key.split_once('/').is_some_and(|(name, _)| is_own(name) && is_due(name, finished.contains(name)))
             })
-            .partition(|key| key.ends_with(WHOLE));
+            .partition(|key| key.ends_with(MANIFEST));
         // `whole.json` goes first: if this is interrupted, no half backup counts.
-        for keys in whole.chunks(1).chain(parts.chunks(DELETE_ALL_MAX)) {
-            self.store.delete_all(keys).await.map_err(of_store)?;
+        for keys in manifests.chunks(1).chain(parts.chunks(DELETE_ALL_MAX)) {
+            self.store.delete_all(keys).await.map_err(store_error)?;
         }
         Ok(())
     }
 }
 
+/// Whether the operator has pinned the backup.
 pub fn is_pinned(backup: &Backup) -> bool {
     backup.held_until == Some(PINNED_UNTIL)
 }
@@ -200,7 +225,7 @@ pub async fn pin(config: MetaConfig, volume: &str, made: i64, is_wanted: bool) -
     if !is_wanted {
         return backups.release(&key).await;
     }
-    backups.store.put(&key, Bytes::from_static(b"This backup is pinned.\n")).await.map_err(of_store)
+    backups.store.put(&key, Bytes::from_static(b"This backup is pinned.\n")).await.map_err(store_error)
 }
 
 #[cfg(test)]

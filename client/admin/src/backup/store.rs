@@ -11,171 +11,42 @@
 //!     held-<seconds since 1970>-<random>    a restoration reads the backup, so it is kept until then
 //!     held-999999999999-pinned              the operator has pinned it
 //!     segment-*                 of an object that the store refuses as too large (segments.rs)
+//!     held-<seconds since 1970>-old-clients   only versions before 0.6 take this for a hold
 //!     lacking                   a replica lacks blocks of the state, because their writer has not uploaded them
 //! ```
 
+pub use super::manifest::{Backup, History, SESSIONS_SKIPPED};
+
 use super::chain::{Chain, Numbered};
 use super::changes::Changes;
+use super::manifest::{Manifest, VERSION};
 use super::replay::{Recording, Replay};
 use super::segments;
 use crate::objects::listing::REQUESTS_MAX;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
-use holdfast_blocks::codec::formats;
 use holdfast_blocks::codec::sums::crc32c;
-use holdfast_blocks::keys::PREFIX;
 use holdfast_blocks::object::{self, ObjectError, ObjectStore};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_daemon::key_ring::KeyRing;
-use holdfast_proto::date::rfc3339;
-use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb;
 use prost::Message;
-use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Before the volume's name, in the bucket.
 pub const BACKUPS_PREFIX: &str = "backup-";
-pub const WHOLE: &str = "whole.json";
+pub const MANIFEST: &str = "whole.json";
 const CHANGES: &str = "changes-";
 const SETTINGS: &str = "settings-";
 const BEGUN: &str = "begun-";
 pub(super) const HELD: &str = "held-";
+pub(super) const OLD_CLIENTS: &str = "-old-clients";
 pub(super) const LACKING: &str = "lacking";
 pub(super) const UNNEEDED: &str = "unneeded-";
-const VERSION: u32 = 2;
-/// The version without `formats`, which older programs know.
-const PLAIN_VERSION: u32 = 1;
-
-/// A restoration skips so many session numbers, because later sessions than those of the backup have written objects,
-/// too. No object name is used twice.
-pub const SESSIONS_SKIPPED: u64 = 1 << 20;
-
-/// The contents of `whole.json`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Backup {
-    pub version: u32,
-    pub volume: String,
-    /// 32 hex digits.
-    pub uuid: String,
-    pub block_size: u32,
-    pub capacity_bytes: u64,
-    pub inodes_max: u64,
-    pub trash_days: u32,
-    #[serde(default)]
-    pub inline_max: u32,
-    /// Seconds since 1970.
-    pub created: i64,
-    pub made: i64,
-    /// Log index of the state, in the log of its cluster.
-    pub log_index: u64,
-    pub next_session: u64,
-    pub parts: Vec<String>,
-    pub bytes: u64,
-    /// Prefix of the volume's objects, if it is not the usual one.
-    #[serde(default)]
-    pub prefix: Option<String>,
-    /// Which objects below that prefix the volume may delete.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub owns: Option<String>,
-    /// How the volume's objects are stored, as options of its storage.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub formats: BTreeMap<String, String>,
-    /// By the key of `--key`, except for this file.
-    #[serde(default)]
-    pub is_encrypted: bool,
-    /// Time of the newest changes that are stored beside the backup.
-    #[serde(skip)]
-    pub changes_until: Option<i64>,
-    /// The backup is kept until then.
-    #[serde(skip)]
-    pub held_until: Option<i64>,
-}
-
-impl Backup {
-    /// A new backup, without parts.
-    pub fn of(settings: &pb::VolumeSettings, made: i64) -> Backup {
-        let formats = settings.storage.as_ref().map(formats::options_of).unwrap_or_default();
-        Backup {
-            version: if formats.is_empty() { PLAIN_VERSION } else { VERSION },
-            volume: settings.name.clone(),
-            uuid: settings.uuid.iter().map(|byte| format!("{byte:02x}")).collect(),
-            block_size: settings.block_size,
-            capacity_bytes: settings.capacity_bytes,
-            inodes_max: settings.inodes_max,
-            trash_days: settings.trash_days,
-            inline_max: settings.inline_max,
-            created: settings.created.map_or(0, |time| time.sec),
-            made,
-            log_index: 0,
-            next_session: 0,
-            parts: Vec::new(),
-            bytes: 0,
-            prefix: settings.storage.as_ref().and_then(|storage| storage.options.get(PREFIX)).cloned(),
-            owns: settings.storage.as_ref().and_then(|storage| storage.options.get(OWNS)).cloned(),
-            formats,
-            is_encrypted: false,
-            changes_until: None,
-            held_until: None,
-        }
-    }
-
-    /// Name of its directory.
-    pub(super) fn name(&self) -> String {
-        format!("{:012}-{}", self.made, self.uuid.get(..8).unwrap_or_default())
-    }
-
-    pub fn made(&self) -> String {
-        rfc3339(self.made)
-    }
-
-    /// Time of the newest state that it can give back.
-    pub fn until(&self) -> i64 {
-        self.changes_until.unwrap_or(self.made).max(self.made)
-    }
-
-    /// The first session number after a restoration that leaves this backup in use.
-    pub fn session_after_restore(&self) -> u64 {
-        (self.next_session + SESSIONS_SKIPPED).min(u32::MAX.into())
-    }
-
-    /// Whether the volume was restored after this backup. Then its log indexes are those of another log, and its
-    /// objects may be unknown to the metadata. `next_session`: of the volume's cluster, after the backup. Only a
-    /// restoration or a recovery skips so many numbers, or a load: then more objects are kept than necessary.
-    pub fn is_before_restore(&self, next_session: u64) -> bool {
-        next_session >= self.next_session + SESSIONS_SKIPPED / 2
-    }
-
-    /// Whether the volume has gone back in time since this backup. If it has done so without a skip, the backup may
-    /// know sessions that the cluster has not reached.
-    pub(crate) fn is_of_another_history(&self, next_session: u64) -> bool {
-        self.is_before_restore(next_session) || self.next_session > next_session
-    }
-
-    /// The volume's settings, on the store where its objects are now.
-    pub fn settings(&self, mut storage: pb::Storage) -> pb::VolumeSettings {
-        storage.options.extend(self.formats.clone());
-        storage.options.extend(self.prefix.clone().map(|prefix| (PREFIX.to_owned(), prefix)));
-        storage.options.extend(self.owns.clone().map(|owns| (OWNS.to_owned(), owns)));
-        let digits = |at: usize| self.uuid.get(at..at + 2).and_then(|two| u8::from_str_radix(two, 16).ok());
-        pb::VolumeSettings {
-            name: self.volume.clone(),
-            uuid: (0..32).step_by(2).filter_map(digits).collect(),
-            storage: Some(storage),
-            block_size: self.block_size,
-            capacity_bytes: self.capacity_bytes,
-            inodes_max: self.inodes_max,
-            trash_days: self.trash_days,
-            inline_max: self.inline_max,
-            created: Some(pb::TimeSpec { sec: self.created, nsec: 0 }),
-            ..Default::default()
-        }
-    }
-}
 
 /// The keys of backups in a file. Without a file, backups are not encrypted.
 ///
@@ -185,47 +56,34 @@ pub fn load_keys(file: Option<&Path>) -> Result<KeyRing, ClientError> {
     file.map_or(Ok(KeyRing::default()), KeyRing::load).map_err(ClientError::Usage)
 }
 
-/// The log that a backup's indexes belong to. Each restore, load and recovery begins another one.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct History {
-    /// Cluster id. Empty: a version before 0.6 has made the backup.
-    pub cluster: String,
-    pub volume_id: u32,
-}
-
-/// All of `whole.json`. `Backup` cannot grow, because programs build it.
-#[derive(Serialize, Deserialize)]
-struct Whole {
-    #[serde(flatten)]
-    backup: Backup,
-    #[serde(default)]
-    history: History,
-}
-
 /// A backup, with what the listing of the bucket says about it.
 #[derive(Clone, Debug)]
 pub struct Stored {
     pub backup: Backup,
     pub history: History,
+    /// The state names blocks that their writer had not uploaded, so the replica lacks them.
     pub lacks_blocks: bool,
     pub changes: Chain,
+    /// The first part that the manifest names and the bucket lacks.
     pub missing_part: Option<String>,
-    /// The newest ones. Versions before 0.5 stored none.
+    /// The object with the newest settings. Versions before 0.5 stored none.
     pub settings: Option<Numbered>,
+    /// The objects that list the replica's blocks which this backup does not need.
     pub unneeded: Vec<Numbered>,
 }
 
 impl Stored {
-    fn of(Whole { backup, history }: Whole, listed: &[(String, u64)]) -> Stored {
+    fn of(Manifest { backup, history }: Manifest, listed: &[(String, u64)]) -> Stored {
         let dir = format!("{}/", backup.name());
         let keys: BTreeSet<&str> = listed.iter().map(|(key, _)| &**key).filter(|key| key.starts_with(&dir)).collect();
         let numbered = |kind| {
             let prefix = format!("{dir}{kind}");
             keys.iter().filter_map(move |key| Numbered::parse(&prefix, key))
         };
-        let (changes, settings) = (Chain::new(numbered(CHANGES).collect()), numbered(SETTINGS).max());
-        let held_until = keys.iter().filter_map(|key| time_in(&backup, HELD, key)).max();
+        let changes = Chain::new(numbered(CHANGES).collect());
+        let settings = numbered(SETTINGS).max();
+        let holds = keys.iter().filter(|key| !key.ends_with(OLD_CLIENTS));
+        let held_until = holds.filter_map(|key| time_in(&backup, HELD, key)).max();
         let missing_part = backup.parts.iter().find(|part| !keys.contains(&*format!("{dir}{part}"))).cloned();
         Stored {
             backup: Backup { changes_until: changes.until(), held_until, ..backup },
@@ -240,17 +98,27 @@ impl Stored {
 
     /// Says which of its objects is missing.
     pub fn damage(&self) -> Option<String> {
-        let gap = self.changes.gap.map(|(number, _)| format!("{CHANGES}*-{number:08}_*"));
-        let (object, made) = (self.missing_part.clone().or(gap)?, self.backup.made());
+        let gap = self.changes.gap.map(|gap| format!("{CHANGES}*-{:08}_*", gap.number));
+        let object = self.missing_part.clone().or(gap)?;
+        let made = self.backup.made();
         Some(format!("the object {object} of the backup of {made} is missing"))
     }
 }
 
-/// All backups of one volume.
+/// The place of an object among those of its kind in one backup.
+#[derive(Clone, Copy, Debug)]
+pub struct Sequence {
+    /// Seconds since 1970.
+    pub time: i64,
+    /// How many were written before it.
+    pub number: u64,
+}
+
+/// All backups of one volume in one bucket.
 #[derive(Debug)]
 pub struct Backups {
     pub(super) store: Arc<dyn ObjectStore>,
-    /// Empty: backups are not encrypted.
+    /// The keys that encrypt backups. Empty: backups are not encrypted.
     keys: Arc<KeyRing>,
 }
 
@@ -276,7 +144,7 @@ impl Backups {
     /// # Errors
     /// The store refuses it.
     pub async fn prepare(&self) -> Result<(), ClientError> {
-        self.store.prepare().await.map_err(of_store)
+        self.store.prepare().await.map_err(store_error)
     }
 
     /// All complete backups, oldest first.
@@ -287,39 +155,39 @@ impl Backups {
         Ok(self.stored().await?.into_iter().map(|stored| stored.backup).collect())
     }
 
-    /// The same with their objects.
+    /// All complete backups with their objects, oldest first.
     pub async fn stored(&self) -> Result<Vec<Stored>, ClientError> {
-        let mut listed = self.store.list("").await.map_err(of_store)?;
+        let mut listed = self.store.list("").await.map_err(store_error)?;
         // A full disk or a killed process leaves an empty object. No sound one is empty.
         listed.retain(|(_, size)| *size > 0);
         segments::drop_incomplete(&mut listed);
         let mut found = Vec::new();
-        for (key, _) in listed.iter().filter(|(key, _)| key.ends_with(WHOLE)) {
-            let Some(whole) = self.whole(key).await? else { continue };
-            if whole.backup.version > VERSION {
-                let version = whole.backup.version;
+        for (key, _) in listed.iter().filter(|(key, _)| key.ends_with(MANIFEST)) {
+            let Some(manifest) = self.manifest(key).await? else { continue };
+            if manifest.backup.version > VERSION {
+                let version = manifest.backup.version;
                 return Err(ClientError::Failed(format!(
                     "{key} has version {version}, this program knows only {VERSION}: upgrade it"
                 )));
             }
-            found.push(Stored::of(whole, &listed));
+            found.push(Stored::of(manifest, &listed));
         }
         found.sort_by_key(|stored| stored.backup.made);
         Ok(found)
     }
 
-    /// None: the backup is damaged, or another command has deleted it since the listing.
-    async fn whole(&self, key: &str) -> Result<Option<Whole>, ClientError> {
+    /// Reads a manifest. None: it is damaged, or another command has deleted it since the listing.
+    async fn manifest(&self, key: &str) -> Result<Option<Manifest>, ClientError> {
         let text = match self.store.get(key).await {
             Err(error @ ObjectError::NotFound(_)) => {
                 // One 404 proves nothing, and would cost the backup its objects.
-                let listed = self.store.list(key.split('/').next().unwrap_or_default()).await.map_err(of_store)?;
-                return if listed.iter().any(|(other, _)| other == key) { Err(of_store(error)) } else { Ok(None) };
+                let listed = self.store.list(key.split('/').next().unwrap_or_default()).await.map_err(store_error)?;
+                return if listed.iter().any(|(other, _)| other == key) { Err(store_error(error)) } else { Ok(None) };
             }
-            text => text.map_err(of_store)?,
+            text => text.map_err(store_error)?,
         };
-        let whole = serde_json::from_slice(&text);
-        Ok(whole.inspect_err(|error| tracing::warn!("{key} is damaged, so that backup is left out: {error}")).ok())
+        let manifest = serde_json::from_slice(&text);
+        Ok(manifest.inspect_err(|error| tracing::warn!("{key} is damaged, so that backup is left out: {error}")).ok())
     }
 
     /// A new backup with a directory of its own. Two of the same second would mix their parts and changes.
@@ -327,8 +195,8 @@ impl Backups {
         loop {
             let backup = Backup::of(settings, now());
             let claim = format!("{}/{BEGUN}{:016x}", backup.name(), random::number());
-            self.store.put(&claim, Bytes::from_static(b"A backup has begun here.\n")).await.map_err(of_store)?;
-            if self.store.list(&backup.name()).await.map_err(of_store)?.iter().all(|(key, _)| *key == claim) {
+            self.store.put(&claim, Bytes::from_static(b"A backup has begun here.\n")).await.map_err(store_error)?;
+            if self.store.list(&backup.name()).await.map_err(store_error)?.iter().all(|(key, _)| *key == claim) {
                 return Ok(backup);
             }
             self.release(&claim).await?;
@@ -336,6 +204,8 @@ impl Backups {
         }
     }
 
+    /// Writes the next part of the state.
+    ///
     /// # Errors
     /// The store refuses it.
     pub async fn add_part(&self, backup: &mut Backup, pairs: Vec<pb::StatePair>) -> Result<(), ClientError> {
@@ -345,7 +215,7 @@ impl Backups {
         let part = format!("{name}_{:08x}", crc32c(&body));
         backup.bytes += body.len() as u64;
         let key = format!("{}/{part}", backup.name());
-        segments::put(&*self.store, &key, body, backup.block_size).await.map_err(of_store)?;
+        segments::put(&*self.store, &key, body, backup.block_size).await.map_err(store_error)?;
         backup.parts.push(part);
         Ok(())
     }
@@ -355,9 +225,9 @@ impl Backups {
     /// # Errors
     /// The store refuses it.
     pub async fn finish(&self, backup: &Backup, history: &History) -> Result<(), ClientError> {
-        let whole = Whole { backup: backup.clone(), history: history.clone() };
-        let text = serde_json::to_vec_pretty(&whole).map_err(|error| ClientError::Failed(error.to_string()))?;
-        self.store.put(&format!("{}/{WHOLE}", backup.name()), text.into()).await.map_err(of_store)
+        let manifest = Manifest { backup: backup.clone(), history: history.clone() };
+        let text = serde_json::to_vec_pretty(&manifest).map_err(|error| ClientError::Failed(error.to_string()))?;
+        self.store.put(&format!("{}/{MANIFEST}", backup.name()), text.into()).await.map_err(store_error)
     }
 
     /// # Errors
@@ -366,19 +236,19 @@ impl Backups {
         self.frame(&format!("{}/{part}", backup.name())).await.map(|frame| frame.pairs)
     }
 
-    /// Adds changes since the backup. `at`: their time, and how many were added before.
+    /// Adds changes since the backup.
     ///
     /// # Errors
     /// The store refuses it.
-    pub async fn add_changes(&self, backup: &Backup, at: (i64, u64), changes: &Changes) -> Result<(), ClientError> {
+    pub async fn add_changes(&self, backup: &Backup, at: Sequence, changes: &Changes) -> Result<(), ClientError> {
         self.add_numbered(backup, CHANGES, at, &changes.to_frame()).await
     }
 
-    /// Adds the settings as they are now. `at`: as in `add_changes`.
+    /// Adds the settings as they are now.
     pub async fn add_settings(
         &self,
         backup: &Backup,
-        at: (i64, u64),
+        at: Sequence,
         settings: pb::BackupSettings,
     ) -> Result<(), ClientError> {
         let frame = pb::DumpFrame { settings: Some(settings), ..Default::default() };
@@ -389,13 +259,13 @@ impl Backups {
         &self,
         backup: &Backup,
         kind: &str,
-        at: (i64, u64),
+        at: Sequence,
         frame: &pb::DumpFrame,
     ) -> Result<(), ClientError> {
-        let name = format!("{kind}{:012}-{:08}", at.0, at.1);
+        let name = format!("{kind}{:012}-{:08}", at.time, at.number);
         let body = self.pack(&backup.name(), &name, frame)?;
         let key = format!("{}/{name}_{:08x}", backup.name(), crc32c(&body));
-        segments::put(&*self.store, &key, body, backup.block_size).await.map_err(of_store)
+        segments::put(&*self.store, &key, body, backup.block_size).await.map_err(store_error)
     }
 
     pub async fn settings(&self, object: &Numbered) -> Result<pb::BackupSettings, ClientError> {
@@ -441,15 +311,16 @@ impl Backups {
 
     /// Reads an object whose name ends with its checksum.
     pub(super) async fn frame(&self, key: &str) -> Result<pb::DumpFrame, ClientError> {
-        let body = segments::get(&*self.store, key).await.map_err(of_store)?;
+        let body = segments::get(&*self.store, key).await.map_err(store_error)?;
         if !key.ends_with(&format!("_{:08x}", crc32c(&body))) {
             return Err(ClientError::Damaged(format!("{key}: the checksum does not match the name")));
         }
         let damaged = |error: &dyn std::fmt::Display| ClientError::Damaged(format!("{key}: {error}"));
         let place = key.rsplit_once('_').map_or(key, |(place, _)| place);
-        let packed = match self.keys.is_empty() {
-            true => body.to_vec(),
-            false => self.keys.open(place, &body).ok_or_else(|| damaged(&"the key does not decrypt it"))?,
+        let packed = if self.keys.is_empty() {
+            body.to_vec()
+        } else {
+            self.keys.open(place, &body).ok_or_else(|| damaged(&"the key does not decrypt it"))?
         };
         let frame = zstd::stream::decode_all(&packed[..]).map_err(|error| damaged(&error))?;
         pb::DumpFrame::decode(&frame[..]).map_err(|error| damaged(&error))
@@ -461,14 +332,14 @@ impl Backups {
     /// The store refuses it.
     pub async fn hold(&self, backup: &Backup, until: i64) -> Result<String, ClientError> {
         let key = format!("{}/{HELD}{until:012}-{:08x}", backup.name(), random::number() as u32);
-        self.store.put(&key, Bytes::from_static(b"A restoration reads this backup.\n")).await.map_err(of_store)?;
+        self.store.put(&key, Bytes::from_static(b"A restoration reads this backup.\n")).await.map_err(store_error)?;
         Ok(key)
     }
 
     /// # Errors
     /// The store refuses it. Then the backup is kept until the time that `hold` was given.
     pub async fn release(&self, held: &str) -> Result<(), ClientError> {
-        self.store.delete(held).await.map_err(of_store)
+        self.store.delete(held).await.map_err(store_error)
     }
 }
 
@@ -478,7 +349,7 @@ fn time_in(backup: &Backup, kind: &str, key: &str) -> Option<i64> {
     name.split('-').next()?.parse().ok()
 }
 
-pub(super) fn of_store(error: ObjectError) -> ClientError {
+pub(super) fn store_error(error: ObjectError) -> ClientError {
     ClientError::Object(error.to_string())
 }
 

@@ -1,12 +1,12 @@
-//! Copies blocks from home to the replica as they are stored, many at a time, in bounded memory.
+//! Copies blocks from the primary bucket to the replica as they are stored, many at a time, in bounded memory.
 //!
-//! A block that home has lost is an error: the loss of the whole bucket looks the same, and must leave the replica's
-//! last state whole. Only a block that its writer has never uploaded is left out, and counted as lacking.
+//! A lost block is an error: the loss of the whole bucket looks the same, and must leave the replica's last state
+//! complete. Only a block that its writer has never uploaded is left out, and counted as lacking.
 //!
-//! A sound object of the replica is never replaced, because any writer can overwrite the one at home.
+//! A sound object of the replica is never replaced, because any writer can overwrite the one in the primary bucket.
 
 use super::inventory::is_complete;
-use super::needs::Need;
+use super::needs::NeededBlock;
 use crate::backup::Job;
 use futures::{Stream, StreamExt, TryStreamExt};
 use holdfast_blocks::object::{ObjectError, ObjectStore};
@@ -20,30 +20,33 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, sleep};
 
-/// Blocks on their way. With three requests of 80 ms for each, these are 1000 a second.
+/// Blocks in flight. With three requests of 80 ms for each, these are 1000 a second.
 pub const BLOCKS_MAX: usize = 256;
+/// Bytes in flight.
 const BYTES_MAX: u32 = 64 << 20;
-/// A staged block is awaited for the first time in any case, and for the second while its writer has a session.
+/// A staged block is awaited for this long in any case.
 const STAGED_MIN: Duration = Duration::from_secs(10);
+/// A staged block is awaited for this long while its writer has a session.
 const STAGED_MAX: Duration = Duration::from_secs(3600);
-/// Between two looks for a staged block.
-const PAUSE_MIN: Duration = Duration::from_millis(200);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// Bounds of the backoff between two attempts to read a staged block.
+const BACKOFF_MIN: Duration = Duration::from_millis(200);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// Slices with lacking blocks that are looked for again. Further ones wait for the next backup.
 const LACKING_MAX: usize = 16_384;
+/// Damaged files that one copy names in the log.
 const NAMED_MAX: usize = 20;
-/// Failed reads at home that count as damage of single objects. More mean that the store itself fails.
+/// Failed reads that count as damage of single objects. More mean that the store itself fails.
 const UNREADABLE_MAX: usize = 20;
 
-/// What the rounds of one copier share.
-pub struct Capacity {
+/// Limits the blocks and bytes in flight, for all passes of one copier together.
+pub struct InFlightLimit {
     blocks: Semaphore,
     bytes: Semaphore,
 }
 
-impl Default for Capacity {
-    fn default() -> Capacity {
-        Capacity { blocks: Semaphore::new(BLOCKS_MAX), bytes: Semaphore::new(BYTES_MAX as usize) }
+impl Default for InFlightLimit {
+    fn default() -> InFlightLimit {
+        InFlightLimit { blocks: Semaphore::new(BLOCKS_MAX), bytes: Semaphore::new(BYTES_MAX as usize) }
     }
 }
 
@@ -55,33 +58,51 @@ enum Found {
     Whole,
 }
 
+/// The copies of one sync pass.
 pub struct Transfer<'a> {
     job: &'a Job,
-    capacity: &'a Capacity,
-    pub home: Bucket,
+    in_flight: &'a InFlightLimit,
+    pub primary: Bucket,
     pub replica: Arc<dyn ObjectStore>,
     /// The volume's sessions, and when they were asked for.
     sessions: Mutex<Option<(Instant, BTreeSet<u64>)>>,
-    /// By slice.
-    lacking: RefCell<BTreeMap<u64, Vec<Need>>>,
+    /// Blocks that their writers have not uploaded, by slice. They are retried in the background.
+    lacking: RefCell<BTreeMap<u64, Vec<NeededBlock>>>,
+    /// Such blocks beyond `LACKING_MAX`, which are only counted.
     further_lacking: Cell<u64>,
+    /// Reads that the primary bucket has answered with an error.
     unreadable_count: Cell<usize>,
 }
 
 impl<'a> Transfer<'a> {
-    pub fn new(job: &'a Job, capacity: &'a Capacity, home: Bucket, replica: Arc<dyn ObjectStore>) -> Transfer<'a> {
-        let (sessions, lacking, further_lacking) = Default::default();
-        Transfer { job, capacity, home, replica, sessions, lacking, further_lacking, unreadable_count: Cell::new(0) }
+    pub fn new(
+        job: &'a Job,
+        in_flight: &'a InFlightLimit,
+        primary: Bucket,
+        replica: Arc<dyn ObjectStore>,
+    ) -> Transfer<'a> {
+        Transfer {
+            job,
+            in_flight,
+            primary,
+            replica,
+            sessions: Mutex::default(),
+            lacking: RefCell::default(),
+            further_lacking: Cell::new(0),
+            unreadable_count: Cell::new(0),
+        }
     }
 
-    /// Copies all that can be copied, also if it fails. `may_be_there`: the replica is asked for each block first.
+    /// Copies all that can be copied, also if it fails. `check_replica` skips blocks that the replica has.
     pub async fn copy_all(
         &self,
-        needs: impl Stream<Item = Result<Need, ClientError>>,
-        may_be_there: bool,
+        needs: impl Stream<Item = Result<NeededBlock, ClientError>>,
+        check_replica: bool,
     ) -> Result<(), ClientError> {
-        let (began, mut named, mut lost_count) = (Instant::now(), BTreeMap::new(), 0_u64);
-        let copy = |need| async move { Ok((need, self.copy_patiently(need, may_be_there, began).await?)) };
+        let began = Instant::now();
+        let mut named = BTreeMap::new();
+        let mut lost_count = 0_u64;
+        let copy = |need| async move { Ok((need, self.copy_with_retries(need, check_replica, began).await?)) };
         let mut copies = std::pin::pin!(needs.map_ok(copy).try_buffer_unordered(BLOCKS_MAX));
         while let Some((need, flaw)) = copies.try_next().await? {
             let Some(flaw) = flaw else { continue };
@@ -97,12 +118,12 @@ impl<'a> Transfer<'a> {
                 named.insert(need.ino, BlockError::Flawed(need.block, flaw));
             }
         }
-        self.name_files(named).await;
+        self.report_files(named).await;
         match lost_count {
             0 => Ok(()),
             _ => Err(ClientError::Damaged(format!(
                 "{lost_count} objects are missing or damaged in the volume's bucket, so the replica stays at its last \
-                 whole state: run `holdfast fsck --deep`, and mend or remove those files"
+                 whole state: run `holdfast fsck --deep`, and repair or remove those files"
             ))),
         }
     }
@@ -117,11 +138,11 @@ impl<'a> Transfer<'a> {
     }
 
     /// Copies lacking blocks when their machine has come back. Never returns.
-    pub async fn look_for_lacking(&self) {
+    pub async fn retry_lacking(&self) {
         loop {
-            let all: Vec<Need> = self.lacking.borrow().values().flatten().copied().collect();
-            let pause = PAUSE_MAX + PAUSE_MIN * all.len() as u32;
-            let again = |need: Need| async move {
+            let all: Vec<NeededBlock> = self.lacking.borrow().values().flatten().copied().collect();
+            let pause = BACKOFF_MAX + BACKOFF_MIN * all.len() as u32;
+            let again = |need: NeededBlock| async move {
                 if self.copy(need, true).await.is_ok() {
                     let mut lacking = self.lacking.borrow_mut();
                     lacking.entry(need.block.slice_id).and_modify(|needs| needs.retain(|other| *other != need));
@@ -132,7 +153,7 @@ impl<'a> Transfer<'a> {
         }
     }
 
-    async fn name_files(&self, flaws: BTreeMap<u64, BlockError>) {
+    async fn report_files(&self, flaws: BTreeMap<u64, BlockError>) {
         let inos: Vec<u64> = flaws.keys().copied().collect();
         let paths = self.job.upkeep.paths(&inos).await.unwrap_or_default();
         for (ino, error) in flaws {
@@ -142,16 +163,21 @@ impl<'a> Transfer<'a> {
         }
     }
 
-    /// Returns why home cannot give the block.
-    async fn copy_patiently(&self, need: Need, asks: bool, began: Instant) -> Result<Option<Flaw>, ClientError> {
+    /// Copies a block, and waits for it if it is staged. Returns its flaw if the primary bucket cannot supply it.
+    async fn copy_with_retries(
+        &self,
+        need: NeededBlock,
+        check_replica: bool,
+        began: Instant,
+    ) -> Result<Option<Flaw>, ClientError> {
         let mut was_flawed = false;
         loop {
-            match self.copy(need, asks).await {
+            match self.copy(need, check_replica).await {
                 Ok(()) => return Ok(None),
                 Err(BlockError::Store(error)) => return Err(error.into()),
-                // In a directory, an upload that is under way looks like a cut object.
-                Err(_) if Box::pin(self.may_come(need.block.slice_id, began)).await? => {
-                    sleep((began.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+                // In a directory, an upload that is under way looks like a truncated object.
+                Err(_) if Box::pin(self.may_still_arrive(need.block.slice_id, began)).await? => {
+                    sleep((began.elapsed() / 4).clamp(BACKOFF_MIN, BACKOFF_MAX)).await;
                 }
                 Err(BlockError::Flawed(_, flaw)) if was_flawed => return Ok(Some(flaw)),
                 // The damage may have happened on the way.
@@ -160,7 +186,7 @@ impl<'a> Transfer<'a> {
         }
     }
 
-    async fn may_come(&self, slice: u64, began: Instant) -> Result<bool, ClientError> {
+    async fn may_still_arrive(&self, slice: u64, began: Instant) -> Result<bool, ClientError> {
         if !slice_id::may_be_staged(slice) || began.elapsed() >= STAGED_MAX {
             return Ok(false);
         }
@@ -168,43 +194,43 @@ impl<'a> Transfer<'a> {
             return Ok(true);
         }
         let mut sessions = self.sessions.lock().await;
-        if sessions.as_ref().is_none_or(|(asked, _)| asked.elapsed() >= PAUSE_MAX) {
+        if sessions.as_ref().is_none_or(|(asked, _)| asked.elapsed() >= BACKOFF_MAX) {
             let all = self.job.meta.volume(&self.job.settings.name).await?.sessions;
             *sessions = Some((Instant::now(), all.iter().map(|info| info.session).collect()));
         }
         Ok(sessions.as_ref().is_some_and(|(_, all)| all.contains(&slice_id::session(slice))))
     }
 
-    async fn copy(&self, need: Need, asks: bool) -> Result<(), BlockError> {
-        let _place = self.capacity.blocks.acquire().await;
-        // Boxed, so that the many blocks that wait for a place stay small.
+    async fn copy(&self, need: NeededBlock, check_replica: bool) -> Result<(), BlockError> {
+        let _block_permit = self.in_flight.blocks.acquire().await;
+        // Boxed, so that the many blocks that wait for a permit stay small.
         Box::pin(async {
-            let key = self.home.key(need.block);
-            let found = if asks { self.find(need, &key).await.map_err(BlockError::Store)? } else { Found::Nothing };
+            let key = self.primary.key(need.block);
+            let found = if check_replica { self.find(need, &key).await.map_err(BlockError::Store)? } else { Found::Nothing };
             if found == Found::Whole {
                 return Ok(());
             }
-            let _room = self.capacity.bytes.acquire_many(need.block.len.min(BYTES_MAX)).await;
+            let _bytes_permit = self.in_flight.bytes.acquire_many(need.block.len.min(BYTES_MAX)).await;
             if found == Found::Shorter {
                 return self.replace_if_cut(need, &key).await;
             }
             let object =
-                self.home.get_stored(need.block, need.crc32c.0).await.map_err(|error| self.as_damage(need, error))?;
+                self.primary.get_stored(need.block, need.crc32c.0).await.map_err(|error| self.as_damage(need, error))?;
             self.replica.put(&key, object).await.map_err(BlockError::Store)
         })
         .await
     }
 
-    /// Either the replica's object is cut, or somebody has put a larger one in its place at home.
-    async fn replace_if_cut(&self, need: Need, key: &str) -> Result<(), BlockError> {
-        let can_decode = self.home.is_plain(need.block) || self.home.cipher().is_ok();
+    /// Either the replica's object is cut, or somebody has put a larger one into the primary bucket.
+    async fn replace_if_cut(&self, need: NeededBlock, key: &str) -> Result<(), BlockError> {
+        let can_decode = self.primary.is_plain(need.block) || self.primary.cipher().is_ok();
         if can_decode {
-            match self.home.in_store(self.replica.clone()).get_stored(need.block, None).await {
+            match self.primary.in_store(self.replica.clone()).get_stored(need.block, None).await {
                 Err(BlockError::Flawed(..)) => {}
                 sound_or_unknown => return sound_or_unknown.map(drop),
             }
         }
-        let new = self.home.get_stored(need.block, need.crc32c.0).await.map_err(|error| self.as_damage(need, error))?;
+        let new = self.primary.get_stored(need.block, need.crc32c.0).await.map_err(|error| self.as_damage(need, error))?;
         if !can_decode {
             // Without the volume's key, it is only safe to append.
             let old = self.replica.get_sized(key, need.block.len.into()).await.map_err(BlockError::Store)?;
@@ -216,7 +242,7 @@ impl<'a> Transfer<'a> {
     }
 
     /// A store that detects rot answers with an error. That must not keep the other objects from being copied.
-    fn as_damage(&self, need: Need, error: BlockError) -> BlockError {
+    fn as_damage(&self, need: NeededBlock, error: BlockError) -> BlockError {
         if !matches!(error, BlockError::Store(_)) || self.unreadable_count.get() >= UNREADABLE_MAX {
             return error;
         }
@@ -225,13 +251,13 @@ impl<'a> Transfer<'a> {
         BlockError::Flawed(need.block, Flaw::Undecodable)
     }
 
-    async fn find(&self, Need { block, .. }: Need, key: &str) -> Result<Found, ObjectError> {
+    async fn find(&self, NeededBlock { block, .. }: NeededBlock, key: &str) -> Result<Found, ObjectError> {
         let size_in = async |store: &dyn ObjectStore| match store.head(key).await {
             Err(ObjectError::NotFound(_)) => Ok(None),
             size => size.map(Some),
         };
         let Some(size) = size_in(&*self.replica).await? else { return Ok(Found::Nothing) };
-        let at_home = if self.home.is_plain(block) { None } else { size_in(&**self.home.objects()).await? };
-        Ok(if is_complete(&self.home, block, size, at_home) { Found::Whole } else { Found::Shorter })
+        let in_primary = if self.primary.is_plain(block) { None } else { size_in(&**self.primary.objects()).await? };
+        Ok(if is_complete(&self.primary, block, size, in_primary) { Found::Whole } else { Found::Shorter })
     }
 }
