@@ -124,6 +124,8 @@ pub enum LaterFeature {
     LapsedLocks,
     /// Volumes have replicas in other buckets.
     Replicas,
+    /// The lapsed locks of a delegation survive locks that do not conflict with them, and a retake can be repeated.
+    LapsedDelegations,
     /// A grant for a directory also limits steps, packs, slice ids, clones under way, and the quotas of an allowance.
     StrictGrants,
     /// The cluster withholds deletions while it does not own a volume's objects. Volumes have a retention of backups.
@@ -142,6 +144,7 @@ impl LaterFeature {
             LaterFeature::RestoredAccess | LaterFeature::PlacedBackups | LaterFeature::Replicas => 4,
             LaterFeature::Checks | LaterFeature::AcceptedWrites | LaterFeature::LapsedLocks => 4,
             LaterFeature::StrictGrants | LaterFeature::Custody => 5,
+            LaterFeature::LapsedDelegations => 5,
         }
     }
 

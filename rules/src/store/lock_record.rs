@@ -168,7 +168,7 @@ impl Record for FileLocks {
     }
 }
 
-/// The locks of a file whose sessions have timed out. A delegation stays here until the file gets any lock.
+/// The locks of a file whose sessions have timed out. apply/sessions/lapsed.rs has the rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Lapsed {
     /// When the last of those sessions ended.

@@ -8,14 +8,18 @@ use crate::store::lock_record::{FileLocks, LockKind};
 use crate::store::{read, txn::Txn};
 use holdfast_proto::limits::{LOCKS_FILE_MAX, LOCKS_SESSION_MAX};
 use holdfast_proto::range_lock::{Held, Mode, Owner};
+use holdfast_proto::version::LaterFeature;
 use holdfast_proto::{FsErrno, pb};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RetakeLocksOp) -> Ruling<pb::Empty> {
     let inode = inode::load_to_read(txn, cx, op.ino)?;
+    let before = read::locks(txn, cx.volume, op.ino)?;
+    if LaterFeature::LapsedDelegations.is_at(cx.level) && is_repeated(&before, cx.session, op)? {
+        return Ok(pb::Empty {});
+    }
     // Another lock file may have taken its name.
     let is_removed = inode.is_orphan() || trash::is_own(inode.parent);
     let mut record = read::lapsed(txn, cx.volume, op.ino)?.filter(|_| !is_removed).ok_or(FsErrno::Again)?;
-    let before = read::locks(txn, cx.volume, op.ino)?;
     if before.held().count() + op.locks.len() > LOCKS_FILE_MAX
         || read::lock_count(txn, cx.volume, cx.session)? + op.locks.len() as u64 > LOCKS_SESSION_MAX
     {
@@ -23,9 +27,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RetakeLocksOp) ->
     }
     let (mut after, mut wanted) = (before.clone(), FileLocks::default());
     for asked in &op.locks {
-        let kind = if asked.kind() == pb::LockKind::Flock { LockKind::Flock } else { LockKind::Range };
-        let (range, mode) = (lock::range(asked.range.as_ref())?, Mode::from_wire(asked.mode()).ok_or(FsErrno::Inval)?);
-        let held = Held { range, owner: Owner { session: cx.session, number: asked.owner }, mode, pid: asked.pid };
+        let (kind, held) = decode(asked, cx.session)?;
         if after.of(kind).in_the_way(&held).next().is_some() {
             return Err(FsErrno::Again.into());
         }
@@ -35,8 +37,28 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RetakeLocksOp) ->
     if !lapsed::covers(&record.locks, op.session, &wanted) {
         return Err(FsErrno::Again.into());
     }
-    record.locks.drop_session(op.session);
+    lapsed::forget(&mut record.locks, op.session);
     lapsed::save(txn, (cx.volume, op.ino), &record);
     lock::save(txn, &mut cx.effects, (cx.volume, op.ino), &before, after)?;
     Ok(pb::Empty {})
+}
+
+/// Whether the session has these locks already: the reply to its first request has timed out.
+fn is_repeated(live: &FileLocks, session: u64, op: &pb::RetakeLocksOp) -> Ruling<bool> {
+    if op.locks.is_empty() || op.locks.len() > LOCKS_FILE_MAX {
+        return Ok(false);
+    }
+    let mut wanted = FileLocks::default();
+    for asked in &op.locks {
+        let (kind, held) = decode(asked, session)?;
+        wanted.of_mut(kind).lock(held);
+    }
+    Ok(lapsed::has_all(live, session, &wanted))
+}
+
+fn decode(asked: &pb::DelegatedLock, session: u64) -> Ruling<(LockKind, Held)> {
+    let kind = if asked.kind() == pb::LockKind::Flock { LockKind::Flock } else { LockKind::Range };
+    let range = lock::range(asked.range.as_ref())?;
+    let mode = Mode::from_wire(asked.mode()).ok_or(FsErrno::Inval)?;
+    Ok((kind, Held { range, owner: Owner { session, number: asked.owner }, mode, pid: asked.pid }))
 }

@@ -348,6 +348,44 @@ fn a_lapsed_lock_comes_back_exactly_if_no_other_has_conflicted_with_it() {
         });
         assert_eq!(room.send(3, retake.clone()).is_err(), is_taken, "{op:?} after {other:?}");
         assert_eq!(room.ranges(3).is_empty(), is_taken);
+        assert_eq!(room.send(3, retake.clone()).is_err(), is_taken, "the first reply may have timed out");
+        room.send(3, pb::DropLocksOp { ino: room.file, owners: vec![3] }).expect("unlocks");
         assert_eq!(room.send(3, retake), Err(FsErrno::Again), "only once");
+    }
+}
+
+#[test]
+fn a_lock_that_only_a_lapsed_delegation_knew_comes_back_exactly_if_no_other_has_conflicted_with_it() {
+    let locks = [(SHARED, (0, 30)), (SHARED, (20, 29)), (EXCLUSIVE, (20, 29)), (EXCLUSIVE, (30, 39))];
+    let pairs = || locks.into_iter().flat_map(|first| locks.map(|second| [first, second]));
+    for ((mode, range), others) in locks.into_iter().flat_map(|own| pairs().map(move |others| (own, others))) {
+        let mut room = Room::new();
+        room.ask_for_delegation().expect("nobody else has locks");
+        room.fs.send(0, 0, pb::ExpireSessionsOp { sessions: vec![1], timed_out: true }.into_wire());
+        for (mode, range) in others {
+            let reply = room.send(2, pb::SetLockOp { delegate: true, ..room.op(2, mode, range) }).expect("locks");
+            assert!(reply.granted && reply.delegation.is_none());
+        }
+        room.fs.send(0, 0, pb::ExpireSessionsOp { sessions: vec![2], timed_out: true }.into_wire());
+        // No client can erase what the others have locked.
+        room.send(3, pb::RetakeLocksOp { ino: room.file, session: 0, locks: Vec::new() }).expect("takes nothing");
+        let op = room.op(1, mode, range);
+        let lock = pb::DelegatedLock { kind: op.kind, owner: 3, mode: op.mode, range: op.range, pid: 0 };
+        let retaken = room.send(3, pb::RetakeLocksOp { ino: room.file, session: 1, locks: vec![lock] });
+        let is_taken = others
+            .into_iter()
+            .any(|(other, (first, last))| first <= range.1 && range.0 <= last && [mode, other].contains(&EXCLUSIVE));
+        assert_eq!(retaken.is_err(), is_taken, "{op:?} after {others:?}");
+    }
+}
+
+#[test]
+fn the_writer_that_follows_a_lapsed_delegation_gets_one_at_once() {
+    let mut room = Room::new();
+    room.ask_for_delegation().expect("nobody else has locks");
+    room.fs.send(0, 0, pb::ExpireSessionsOp { sessions: vec![1], timed_out: true }.into_wire());
+    for (mode, is_delegated) in [(SHARED, false), (EXCLUSIVE, true)] {
+        let reply = room.send(2, pb::SetLockOp { delegate: true, ..room.op(2, mode, (0, 0)) }).expect("locks");
+        assert_eq!(reply.delegation.is_some(), is_delegated);
     }
 }
