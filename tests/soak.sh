@@ -38,7 +38,7 @@ kernel HOLDFAST_SEED=$((round * 100000 + 1)) HOLDFAST_SEEDS=100000 cargo test --
 bytes for setup in usual writeback cached; do target/debug/jepsen run --workload bytes --setup \$setup --time 1200 --seed $round --nemesis kill-leader,client-remount,client-take-over || exit; done
 grants HOLDFAST_SEED=$((round * 500 + 100)) HOLDFAST_SEEDS=500 cargo test --workspace --lib grants_judge::no_seed
 fsx FSX_SEED=$((round * 100)) FSX_OPS=100000 tests/suites/fsx.sh
-pjdfstest tests/suites/pjdfstest.sh plain killed
+pjdfstest tests/suites/pjdfstest.sh plain killed hidden
 realwork tests/suites/realwork.sh
 power-loss POWER_LOSS=1 tests/suites/realwork.sh postgres sqlite
 writeback-power-loss MOUNT_OPTIONS=writeback POWER_LOSS=1 tests/suites/realwork.sh postgres sqlite

@@ -32,9 +32,9 @@ services:
   client:
     image: holdfast
     container_name: holdfast-client
-    # FUSE needs both.
+    # FUSE needs the device and SYS_ADMIN. With SYS_PTRACE, the mount sees the open files of all its users.
     devices: [/dev/fuse]
-    cap_add: [SYS_ADMIN]
+    cap_add: [SYS_ADMIN, SYS_PTRACE]
     security_opt: [apparmor=unconfined]
     environment:
       HOLDFAST_CLUSTER: meta1:9460,meta2:9460,meta3:9460

@@ -52,6 +52,7 @@ mod grants;
 mod growth;
 mod guard;
 mod healing;
+mod hidden_callers;
 mod hidden_trash;
 mod import;
 mod inline;

@@ -3,7 +3,9 @@
 # may fail, and only cases that ext4 skips too may be skipped. Needs root, libacl1-dev (to build pjdfstest), and ext4 or
 # loop devices.
 #
-#   tests/suites/pjdfstest.sh [plain|killed]...      default: both
+#   tests/suites/pjdfstest.sh [plain|killed|hidden]...      default: plain and killed
+#
+# `hidden` uses a mount in a pid namespace of its own from outside, so that the mount cannot see its callers.
 #
 # Each failing case prints a line "suites: ... FAILED". Ends with "N passed, N failed".
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -81,6 +83,23 @@ run_killed() {
   check "killed: leaders died" leaders_died 3
 }
 
+run_hidden() {
+  local dir=$work/hidden server
+  mkdir -p "$dir"
+  (. "$DEMO_DIR/env" && exec unshare --pid --fork holdfast mount "$HOLDFAST_META" "$dir" \
+    -o "allow_other,suid,dev,${MOUNT_OPTIONS:-rw}") >"$work/hidden-mount.log" 2>&1 &
+  server=$!
+  until mountpoint -q "$dir"; do
+    kill -0 "$server" || die "the mount does not start: see $work/hidden-mount.log"
+    sleep 0.1
+  done
+  check "hidden: runs to its end" run_on "$work/hidden.log" "$dir"
+  umount -l "$dir"
+  wait "$server"
+  compare "$work/hidden.log" hidden
+  check "hidden: at least 380 cases pass" ran_all "$work/hidden.log"
+}
+
 tool pjdfstest 0.2.2
 cluster_start
 check "ext4: runs to its end" run_ext4
@@ -88,7 +107,7 @@ check "ext4: at least 380 cases pass" ran_all "$work/ext4.log"
 grep '^Summary' "$work/ext4.log"
 for run in "${runs[@]}"; do
   case $run in
-    plain | killed) "run_$run" ;;
+    plain | killed | hidden) "run_$run" ;;
     *) die "no run $run" ;;
   esac
 done

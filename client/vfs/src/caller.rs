@@ -64,7 +64,8 @@ impl Caller {
     /// any mapping.
     #[doc(hidden)]
     pub fn identified(self) -> Caller {
-        let found = (self.uid == u32::MAX && self.pid != 0).then(|| Status::read(self.pid).ok()?.file_ids());
+        let found = (self.uid == u32::MAX && self.pid != 0 && process::has_own_proc())
+            .then(|| Status::read(self.pid).ok()?.file_ids());
         found.flatten().map_or(self, |(uid, gid)| Caller::local(uid, gid, self.pid, self.ids))
     }
 
@@ -97,10 +98,16 @@ impl Caller {
         self.creds_of(needed.then(|| self.status()).flatten().as_ref())
     }
 
-    /// What /proc says, if it counts. None also if the thread is gone or hidden, which can only refuse more.
+    /// Whether only the kernel knows the groups and capabilities that count, because /proc does not show the thread.
+    #[doc(hidden)]
+    pub fn is_hidden(&self) -> bool {
+        self.uid != 0 && !self.squashed && self.status().is_none()
+    }
+
+    /// What /proc says, if it counts. None also if the thread is gone or hidden.
     pub(crate) fn status(&self) -> Option<Status> {
         let was_root = self.squashed && self.ids.squash.is_some();
-        (self.uid != 0 && self.pid != 0 && !was_root).then(|| Status::read(self.pid).ok())?
+        (self.uid != 0 && self.pid != 0 && !was_root && process::has_own_proc()).then(|| Status::read(self.pid).ok())?
     }
 
     pub(crate) fn creds_of(&self, status: Option<&Status>) -> pb::Creds {

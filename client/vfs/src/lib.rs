@@ -15,10 +15,12 @@ pub mod follow;
 pub mod generations;
 mod hand_over;
 pub mod handles;
+mod hidden;
 pub mod ids;
 pub mod inodes;
 pub mod internal;
-mod interrupt;
+#[doc(hidden)]
+pub mod interrupt;
 mod kernel;
 #[cfg(test)]
 mod lock_test;

@@ -27,10 +27,14 @@ fn is_mapped(map: &str, id: u32) -> bool {
 
 impl Caller {
     /// Root that is squashed or mapped to another user shall have no privileges, and neither shall anybody beside it.
+    #[doc(hidden)]
+    pub fn may_have_privileges(&self) -> bool {
+        !self.squashed && self.ids.squash.is_none() && self.ids.uid_to_volume(0) == 0
+    }
+
     fn has_any(&self, status: Option<&Status>, capabilities: u64) -> bool {
-        let may_have = !self.squashed && self.ids.squash.is_none() && self.ids.uid_to_volume(0) == 0;
         let effective = || u64::from_str_radix(status?.field("CapEff")?, 16).ok();
-        may_have && effective().is_some_and(|has| has & capabilities != 0)
+        self.may_have_privileges() && effective().is_some_and(|has| has & capabilities != 0)
     }
 
     /// Linux: privileged_wrt_inode_uidgid.
@@ -83,7 +87,7 @@ impl<M: MetaApi> Vfs<M> {
                 _ => return removed,
             }
         }
-        self.remove_name(&Caller::ROOT, op).await
+        self.remove_name(&Caller { pid: caller.pid, ..Caller::ROOT }, op).await
     }
 }
 

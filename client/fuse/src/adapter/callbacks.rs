@@ -1,5 +1,5 @@
 //! Callbacks: fuser::Filesystem over Vfs. A callback decodes, runs and replies, without logic. Requests that this
-//! filesystem does not serve (poll, bmap, interrupt) get ENOSYS, without fuser's warning. The kernel remembers
+//! filesystem does not serve (poll, bmap) get ENOSYS, without fuser's warning. The kernel remembers
 //! that, and does not ask again.
 //!
 //! Long, because it is one trait, and a trait has one impl.
@@ -7,9 +7,10 @@
 use super::capabilities;
 use super::drive::Needs;
 use super::entries::{self, Page};
-use super::idmap::{Judged, as_allowed};
+use super::idmap::{Judged, as_allowed, with_checked_group};
 use super::ioctl::Ioctl;
 use super::lock::RawLock;
+use super::repeats;
 use super::reply;
 use super::space;
 use super::view::{View, open_flags};
@@ -127,6 +128,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let (uid, gid) = self.view.owner_to_volume(uid, gid);
         let (by_handle, lacks_fsetid) = (fh.is_some(), kill_suid_gid || caller.squashed);
         let set = SetattrRequest { mode, uid, gid, size, atime, mtime, by_handle, lacks_fsetid };
+        let caller = with_checked_group(caller, ino, &set);
         let work = move |vfs: Arc<Vfs<M>>| async move {
             as_allowed((&vfs, caller), Judged::Inode(ino), |caller| vfs.setattr(caller, ino, set.clone())).await
         };
@@ -584,8 +586,9 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         self.run(Needs::Names, (req, "tmpfile", parent), reply, work, View::created);
     }
 
-    // Long waits look for signals in /proc. After ENOSYS, /proc would no longer show which thread a signal has woken.
-    fn interrupt(&self, _: &Request, _: fuser::RequestId) -> Result<(), Errno> {
+    // If this overtakes the callback of its request, fuser calls it again afterwards.
+    fn interrupt(&self, _: &Request, request: fuser::RequestId) -> Result<(), Errno> {
+        self.interrupts.interrupt(repeats::first_id(request));
         Ok(())
     }
 

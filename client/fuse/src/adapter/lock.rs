@@ -2,6 +2,7 @@
 
 use super::Adapter;
 use super::drive::Needs;
+use super::repeats;
 use super::view::View;
 use fuser::{Errno, FileHandle, LockOwner, ReplyEmpty, ReplyLock, Request};
 use holdfast_meta::MetaApi;
@@ -47,7 +48,8 @@ impl<M: MetaApi> Adapter<M> {
         };
         let (request, ino) = asked;
         let caller = self.passer_by(request);
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.set_lock(caller, lock, waits).await };
+        let interruptible = self.interrupts.register(repeats::id_of(request));
+        let work = move |vfs: Arc<Vfs<M>>| interruptible.run(async move { vfs.set_lock(caller, lock, waits).await });
         self.run(Needs::Data, (request, "set_lock", ino), reply, work, View::empty);
     }
 }

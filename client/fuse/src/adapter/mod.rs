@@ -21,6 +21,7 @@ pub(crate) mod solo;
 mod space;
 mod thread;
 pub mod view;
+mod visibility;
 mod xattr;
 
 use self::call::{Asked, Call};
@@ -41,6 +42,7 @@ use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_notes::Found;
 use holdfast_proto::pb;
+use holdfast_vfs::interrupt::Interrupts;
 use holdfast_vfs::{Caller, Vfs};
 use parking_lot::Mutex;
 use std::ffi::OsStr;
@@ -62,6 +64,7 @@ pub struct Adapter<M: MetaApi> {
     pub(super) sources: Permits,
     pub(super) repeats: Arc<Repeats>,
     pub(super) gate: Arc<Gate>,
+    interrupts: Arc<Interrupts>,
     solo: Solo,
     intake: Arc<intake::Intake>,
     /// A new mount asks the kernel to allow idmapped mounts of it.
@@ -82,6 +85,10 @@ refuse!(ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, R
 
 impl<M: MetaApi> Adapter<M> {
     pub fn new(vfs: Arc<Vfs<M>>, runtimes: Runtimes, view: View, ended: oneshot::Sender<()>) -> Self {
+        visibility::log_limits();
+        if visibility::hidden_by_proc().is_some() {
+            idmap::remember_owners();
+        }
         // With --entry-cache, the kernel caches all names. With root_squash, each lookup checks permissions.
         let names = KernelNames::new(view.ttl.entry.is_zero() && view.ids.squash.is_none() && thread::are_visible());
         vfs.meta.set_name_cache(Box::new(entries::Recalls {
@@ -94,6 +101,7 @@ impl<M: MetaApi> Adapter<M> {
             sources: permits(true),
             repeats: Arc::new(Repeats::new(vfs.notes.clone())),
             gate: Arc::default(),
+            interrupts: Arc::default(),
             solo: Solo::default(),
             intake: Arc::default(),
             may_be_idmapped: false,
@@ -181,6 +189,10 @@ impl<M: MetaApi> Adapter<M> {
 
     fn begin(&self, asked: Asked<'_>) -> Call {
         self.solo.note(asked.0.pid());
+        // The kernel's own requests have no thread either, but they are root's.
+        if asked.0.pid() == 0 && asked.0.uid() != Some(0) {
+            idmap::remember_owners();
+        }
         Call::begin(asked)
     }
 

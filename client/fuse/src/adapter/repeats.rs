@@ -30,7 +30,12 @@ thread_local! {
 type Copies = Mutex<HashMap<u64, Vec<u8>>>;
 
 pub fn id_of(request: &Request) -> u64 {
-    request.request_id().0 & !RESENT
+    first_id(request.request_id())
+}
+
+/// The number under which the kernel has sent a request the first time.
+pub fn first_id(id: fuser::RequestId) -> u64 {
+    id.0 & !RESENT
 }
 
 #[derive(Debug, Default)]

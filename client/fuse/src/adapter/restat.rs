@@ -2,6 +2,7 @@
 //!
 //! A process without descriptors does that. A thread that waits for its own mount would keep the server from dying.
 
+use holdfast_vfs::process;
 use nix::sys::signal::{SigSet, SigmaskHow};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
@@ -16,8 +17,17 @@ const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Of the file that this thread waits to lock. True: the kernel has no larger size than the last reply.
 pub(super) fn file_of(thread: u32) -> io::Result<bool> {
-    let Some(path) = holdfast_vfs::process::file_being_locked(thread, PATIENCE) else { return Ok(false) };
-    let (path, mut stack) = (CString::new(path)?, vec![0_u128; STACK_BYTES / size_of::<u128>()]);
+    let Some(path) = process::file_being_locked(thread, PATIENCE) else { return Ok(false) };
+    process::with_access_to(thread, || {
+        // Fails if the child could not follow the link either. The child inherits the ids of this thread.
+        std::fs::read_link(&path)?;
+        stat_in_child(&path)
+    })
+}
+
+fn stat_in_child(path: &str) -> io::Result<bool> {
+    let path = CString::new(path)?;
+    let mut stack = vec![0_u128; STACK_BYTES / size_of::<u128>()];
     let signals = SigSet::all().thread_swap_mask(SigmaskHow::SIG_SETMASK)?;
     let (top, flags) = (stack.as_mut_ptr_range().end.cast(), libc::CLONE_VM | libc::CLONE_VFORK);
     // SAFETY: this thread stands still until the child has ended. The child runs no handler, only makes system calls,

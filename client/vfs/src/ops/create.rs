@@ -29,7 +29,7 @@ impl<M: MetaApi> Vfs<M> {
         let AskedMode { mode, umask } = asked.clean();
         let exclusive = flags & libc::O_EXCL != 0;
         let op = pb::CreateOp { parent, name: wire_name(name.clone())?, mode, exclusive, umask };
-        let reply = self.create_counted(&caller, mode, op).await?;
+        let reply = self.create_counted(&caller, parent, mode, op).await?;
         let created = reply.created;
         let mut attr = attr_of(reply)?;
         self.mappings.note(parent, &name, attr.ino);
@@ -52,11 +52,13 @@ impl<M: MetaApi> Vfs<M> {
     pub(super) async fn create_counted(
         &self,
         caller: &Caller,
+        parent: u64,
         mode: u32,
         op: impl Op<Reply = pb::EntryReply>,
     ) -> Result<pb::EntryReply, ClientError> {
+        let creds = self.creds_for_new(caller, parent, mode).await?;
         let _ticket = self.under_way.begin();
-        let answer = self.change(caller, &caller.creds_for_mode(mode), op).await;
+        let answer = self.change(caller, &creds, op).await;
         if let Ok(answer) = &answer
             && let Some(attr) = &answer.reply.attr
         {
@@ -80,7 +82,9 @@ impl<M: MetaApi> Vfs<M> {
             _ => R_OK | W_OK,
         };
         if !self.allows(&caller, &attr, wanted).await? {
-            return Err(FsErrno::Access.into());
+            // Only the kernel knows the groups of a hidden caller. It checks them after its next lookup.
+            let errno = if self.cannot_see(&caller) { FsErrno::Stale } else { FsErrno::Access };
+            return Err(errno.into());
         }
         check_flags(&attr, Access::of_flags(flags))?;
         if flags & libc::O_TRUNC == 0 {

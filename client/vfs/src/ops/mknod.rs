@@ -33,6 +33,7 @@ impl<M: MetaApi> Vfs<M> {
         self.admit(&caller, parent, W_OK | X_OK).await?;
         let AskedMode { mode, umask } = asked.clean();
         let op = pb::MknodOp { parent, name: wire_name(name)?, mode, kind: kind as i32, rdev, umask };
-        attr_of(self.change(&caller, &caller.creds_for_mode(mode), op).await?.reply)
+        let creds = self.creds_for_new(&caller, parent, mode).await?;
+        attr_of(self.change(&caller, &creds, op).await?.reply)
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::limits::XATTR_VALUE_BYTES_MAX;
-use holdfast_proto::xattr::{CAPABILITY, is_own};
+use holdfast_proto::xattr::{ACL_ACCESS, CAPABILITY, is_own};
 use holdfast_proto::{FsErrno, pb};
 
 impl<M: MetaApi> Vfs<M> {
@@ -33,7 +33,10 @@ impl<M: MetaApi> Vfs<M> {
             self.data.flush_ino(ino).await?;
         }
         // With groups: an ACL clears set-group-ID if the caller is not in the file's group.
-        let creds = self.creds_over(&caller, ino, FOWNER).await;
+        let mut creds = self.creds_over(&caller, ino, FOWNER).await;
+        if name == ACL_ACCESS {
+            creds.groups.extend(self.group_for_acl(&caller, ino).await?);
+        }
         let answer = self.change(&caller, &creds, pb::SetXattrOp { ino, name, value, flags }).await?;
         self.changed_here(&mut attr_of(answer.reply)?);
         Ok(())

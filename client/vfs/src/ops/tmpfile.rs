@@ -26,7 +26,7 @@ impl<M: MetaApi> Vfs<M> {
         }
         self.admit(&caller, parent, W_OK | X_OK).await?;
         let (AskedMode { mode, umask }, ticket) = (asked.clean(), self.under_way.begin());
-        let attr = attr_of(self.create_counted(&caller, mode, pb::TmpfileOp { parent, mode, umask }).await?)?;
+        let attr = attr_of(self.create_counted(&caller, parent, mode, pb::TmpfileOp { parent, mode, umask }).await?)?;
         self.inodes.removed_here(attr.ino);
         drop(ticket);
         let opened = self.opened(caller.pid, &attr, Access::of_flags(flags), true).await?;

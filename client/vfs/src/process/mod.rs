@@ -1,6 +1,11 @@
 //! Process: what /proc tells about a thread of another program. The program may wait for this mount, and in execve(2)
-//! the kernel holds most files of its directory back until the mount has answered. So only this file reads there, and
-//! only what never waits (docs/internals/kernel.md).
+//! the kernel holds most files of its directory back until the mount has answered. So only this module reads there, and
+//! says what may wait (docs/internals/kernel.md).
+
+mod access;
+
+#[doc(hidden)]
+pub use access::with_access_to;
 
 use std::fs;
 use std::io;
@@ -15,7 +20,9 @@ impl Status {
     /// # Errors
     /// NotFound or ESRCH: the thread has ended, or is not visible here.
     pub fn read(thread: u32) -> io::Result<Status> {
-        fs::read_to_string(format!("/proc/{thread}/status")).map(Status)
+        // The kernel cuts the name of a program after 15 bytes, also within a character.
+        let text = fs::read(format!("/proc/{thread}/status"))?;
+        Ok(Status(String::from_utf8_lossy(&text).into_owned()))
     }
 
     pub fn field(&self, name: &str) -> Option<&str> {
@@ -82,7 +89,11 @@ pub fn ran_ns(thread: u32) -> Option<u64> {
 /// Whether a thread waits in fcntl(2) with F_OFD_SETLKW. Only root is told. Call it only for a thread that waits for
 /// this mount: its process cannot be in execve(2), which would hold this file back.
 pub fn locks_by_description(waiting_thread: u32) -> bool {
-    fs::read_to_string(format!("/proc/{waiting_thread}/syscall")).is_ok_and(|call| is_ofd_wait(&call))
+    system_call(waiting_thread).is_ok_and(|call| is_ofd_wait(&call))
+}
+
+fn system_call(thread: u32) -> io::Result<String> {
+    with_access_to(thread, || fs::read_to_string(format!("/proc/{thread}/syscall")))
 }
 
 /// A field of /proc/N/stat by its number in proc(5), from 3 on. It waits for a process in execve(2).
@@ -116,7 +127,7 @@ pub(crate) fn waits_in_fault(thread: u32) -> bool {
 fn waiting_call(waiting_thread: u32, patience: Duration) -> Option<String> {
     let began = Instant::now();
     loop {
-        let call = fs::read_to_string(format!("/proc/{waiting_thread}/syscall")).ok()?;
+        let call = system_call(waiting_thread).ok()?;
         // The thread has sent its request, and does not sleep yet.
         if !call.starts_with("running") || began.elapsed() > patience {
             return Some(call);
@@ -149,7 +160,8 @@ pub fn file_being_locked(waiting_thread: u32, patience: Duration) -> Option<Stri
 pub fn path_opened_to_read(waiting_thread: u32, patience: Duration) -> Option<Vec<u8>> {
     let address = address_opened_to_read(&waiting_call(waiting_thread, patience)?)?;
     let mut path = vec![0; libc::PATH_MAX as usize];
-    fs::File::open(format!("/proc/{waiting_thread}/mem")).ok()?.read_at(&mut path, address).ok()?;
+    let memory = with_access_to(waiting_thread, || fs::File::open(format!("/proc/{waiting_thread}/mem"))).ok()?;
+    memory.read_at(&mut path, address).ok()?;
     path.truncate(path.iter().position(|byte| *byte == 0)?);
     Some(path)
 }

@@ -1,0 +1,150 @@
+//! Mounts that cannot see their callers in /proc: from a pid namespace of their own, or without CAP_SYS_PTRACE.
+
+use holdfast_tests::locker::{self, flock};
+use holdfast_tests::mount::{Mount, is_mounted, lasting};
+use holdfast_tests::process::{self, Leftover, wait_for};
+use holdfast_tests::shared;
+use std::fs::{self, File};
+use std::os::unix::fs::chown;
+use std::process::{Child, Command};
+
+/// Arguments of setpriv(1) for a user with the supplementary group 3000, and for the same user without it.
+const MEMBER: &str = "--reuid 2001 --regid 2001 --groups 3000";
+const STRANGER: &str = "--reuid 2001 --regid 2001 --clear-groups";
+
+/// A mount that runs below another program, which limits what it sees.
+struct Limited {
+    mount: Mount,
+    parent: Child,
+}
+
+impl Limited {
+    fn start(meta: &str, wrapper: &[&str], options: &str) -> Limited {
+        let dir = process::scratch_dir("mnt");
+        let log = dir.with_extension("log");
+        process::register(Leftover::Mount(dir.clone()));
+        let mut command = Command::new(wrapper[0]);
+        process::copy_env(&process::command("holdfast"), &mut command);
+        command.args(&wrapper[1..]).arg(process::bin("holdfast"));
+        command.args(["mount", meta, "-o", options]).arg(&dir).arg("--log").arg(&log);
+        let parent = process::spawn(lasting(command)).expect("starts");
+        wait_for("the mount", || is_mounted(&dir).then_some(()));
+        Limited { mount: Mount { dir, log }, parent }
+    }
+
+    fn in_pid_namespace(meta: &str, options: &str) -> Limited {
+        Limited::start(meta, &["unshare", "--pid", "--fork"], options)
+    }
+
+    fn does(&self, user: &str, script: &str) -> bool {
+        let mut command = Command::new("setpriv");
+        command.args(user.split(' ')).args(["sh", "-ec", script]).current_dir(&self.mount.dir);
+        process::spawn(command).expect("starts").wait().expect("ends").success()
+    }
+
+    fn wait_for_log(&self, text: &str) {
+        wait_for(text, || self.mount.log_text().contains(text).then_some(()));
+    }
+}
+
+impl Drop for Limited {
+    fn drop(&mut self) {
+        self.mount.umount();
+        let _ = self.parent.kill();
+        let _ = self.parent.wait();
+    }
+}
+
+fn groups_count(volume: &str, options: &str, has_privileges: bool) {
+    let meta = shared::cluster().format(volume);
+    let plain = Mount::start(&meta);
+    fs::create_dir(plain.path("dir")).unwrap();
+    chown(plain.path("dir"), Some(2001), Some(3000)).unwrap();
+    for (file, uid, gid) in [("shared", 2002, 3000), ("own", 2001, 2001)] {
+        fs::write(plain.path(file), "old").unwrap();
+        chown(plain.path(file), Some(uid), Some(gid)).unwrap();
+        plain.set_mode(file, 0o664);
+    }
+    let hidden = Limited::in_pid_namespace(&meta, options);
+    for script in [
+        "echo new >shared",
+        "touch shared",
+        "chgrp 3000 own",
+        "chmod 2775 own; test -g own",
+        "chmod 2775 dir; test -g dir",
+        "rm -f dir/new; perl -e 'sysopen F, \"dir/new\", 0101, 02755'; test -g dir/new",
+    ] {
+        assert!(!hidden.does(STRANGER, script), "a stranger: {script}");
+        assert!(hidden.does(MEMBER, script), "a member: {script}");
+    }
+    assert!(hidden.does(MEMBER, "setfacl -m u:2002:rx dir; test -g dir"));
+    assert!(hidden.does(STRANGER, "setfacl -m u:2002:rx own; test ! -g own"));
+    for script in ["chmod 666 shared", "touch -d 2001-01-01 shared", "chgrp 3001 own", "chown 2002 own"] {
+        assert!(!hidden.does(MEMBER, script), "{script}");
+    }
+    let capable = format!("{STRANGER} --inh-caps +chown --ambient-caps +chown");
+    assert_eq!(hidden.does(&capable, "chown 2002 own"), has_privileges);
+    hidden.wait_for_log("this mount cannot see processes outside of its pid namespace");
+}
+
+#[test]
+fn groups_and_capabilities_of_a_hidden_caller_count() {
+    groups_count("hidden-groups", "allow_other", true);
+}
+
+#[test]
+fn with_root_squash_a_hidden_caller_has_its_groups_and_no_capability() {
+    groups_count("hidden-squashed", "allow_other,root_squash", false);
+}
+
+#[test]
+fn a_signal_ends_the_wait_of_a_hidden_caller_also_after_a_remount() {
+    let hidden = Limited::in_pid_namespace(&shared::cluster().format("hidden-waits"), "allow_other");
+    let path = hidden.mount.path("lock");
+    let held = File::create(&path).unwrap();
+    flock(&held, libc::LOCK_EX).unwrap();
+    let start_waiter = |seconds| {
+        let mut command = Command::new("flock");
+        command.args(["-w", seconds]).arg(&path).arg("true");
+        process::spawn(command).unwrap()
+    };
+    let mut patient = start_waiter("600");
+    let mut impatient = start_waiter("0.5");
+    assert_eq!(wait_for("the timeout", || impatient.try_wait().unwrap()).code(), Some(1));
+    let call = || fs::read_to_string(format!("/proc/{}/syscall", patient.id())).unwrap();
+    wait_for("the wait", || call().starts_with(&format!("{} ", libc::SYS_flock)).then_some(()));
+    hidden.mount.remount(&[]).ok("remount");
+    patient.kill().unwrap();
+    wait_for("the killed waiter to end", || patient.try_wait().unwrap());
+    flock(&held, libc::LOCK_UN).unwrap();
+    assert_eq!(flock(&locker::open(&path), libc::LOCK_EX | libc::LOCK_NB), Ok(()), "no wait is left in the queue");
+}
+
+/// Shortens a file through its second path, and appends through the first one, as another user.
+const APPENDER: &str = "
+import ctypes, fcntl, os, sys
+fd = os.open(sys.argv[1], os.O_RDWR)
+os.read(fd, 9000)
+os.truncate(sys.argv[2], 10)
+os.setuid(2001)
+PR_SET_DUMPABLE = 4
+ctypes.CDLL(None).prctl(PR_SET_DUMPABLE, 1)
+fcntl.flock(fd, fcntl.LOCK_EX)
+os.pwritev(fd, [b'B'], 0, os.RWF_APPEND)
+os.fsync(fd)";
+
+#[test]
+fn root_without_ptrace_appends_at_the_new_end_of_a_file() {
+    let meta = shared::cluster().format("no-ptrace");
+    let plain = Mount::start(&meta);
+    let limited = Limited::start(&meta, &["setpriv", "--bounding-set", "-sys_ptrace"], "allow_other");
+    limited.wait_for_log("because it lacks CAP_SYS_PTRACE");
+    fs::write(plain.path("f"), [b'x'; 9000]).unwrap();
+    let mut python = Command::new("python3");
+    python.args(["-c", APPENDER]).arg(limited.mount.path("f")).arg(plain.path("f"));
+    process::run(python).ok("the appender");
+    // Yama hides all system calls from such a mount. Then the log has named the limit.
+    let has_yama = fs::read_to_string("/proc/sys/kernel/yama/ptrace_scope").is_ok_and(|scope| scope.trim() != "0");
+    let size = fs::metadata(plain.path("f")).unwrap().len();
+    assert!(size == 11 || (has_yama && size == 9001), "{size} bytes");
+}
