@@ -44,6 +44,7 @@ pub fn status(status: &pb::VolumeStatusReply) -> Value {
     value["backed_up"] = status.backed_up.as_ref().map(time).into();
     value["sessions"] = status.sessions.iter().map(session).collect();
     value["unsaved"] = status.unsaved.iter().map(unsaved).collect();
+    value["fenced"] = status.fenced.iter().map(|program| fenced(program, &status.sessions)).collect();
     value["waiting_jobs"] = status.waiting_jobs.as_ref().map(waiting_jobs).into();
     value["upkeep"] = upkeep(status).into();
     value["owner"] = status.custody.as_ref().map(owner).into();
@@ -182,6 +183,20 @@ fn waiting_jobs(jobs: &pb::WaitingJobs) -> Value {
         "packing": jobs.packing,
         "remedy": "no client takes background jobs: mount the volume with a full grant, without --read-only and \
                    --no-bgjob",
+    })
+}
+
+fn fenced(program: &pb::FencedProgram, sessions: &[pb::SessionInfo]) -> Value {
+    let client = sessions.iter().find(|info| info.session == program.session);
+    let holder = Some(program).filter(|program| program.pid != 0);
+    json!({
+        "session": program.session,
+        "host": client.map(|client| &client.host),
+        "mountpoint": client.map(|client| &client.mountpoint),
+        "pid": holder.map(|holder| holder.pid),
+        "program": holder.map(|holder| &holder.program),
+        "inode": program.ino,
+        "file": program.file,
     })
 }
 

@@ -112,3 +112,15 @@ fn a_library_that_is_evicted_changes_nothing_until_it_unlocks() {
         volume.write("data", "new").await.unwrap();
     });
 }
+
+#[test]
+fn exactly_the_processes_with_the_descriptor_of_a_lost_lock_and_their_descendants_are_fenced() {
+    let cluster = Cluster::start_as(Shape { node_count: 1, ..Shape::without_sync() });
+    let meta = cluster.format("holders");
+    let mount = Mount::start_lasting(&meta, &[]);
+    let mut python = Command::new("python3");
+    process::copy_env(&process::command("holdfast"), &mut python);
+    python.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/fence_holders.py"));
+    python.arg(process::bin("holdfast")).arg(&meta).arg(&mount.dir);
+    process::run_within(python, std::time::Duration::from_secs(300)).ok("fence_holders.py");
+}

@@ -104,7 +104,7 @@ fn a_silent_client_loses_its_session_and_a_dead_ones_open_files_are_freed() {
     assert_eq!(text, "saved");
     std::fs::write(stopped.path("again"), b"again").unwrap();
     assert_eq!(std::fs::read(alive.path("again")).unwrap(), b"again");
-    process::wait_for("the log to say what happened", || stopped.log_text().contains("a lock is lost").then_some(()));
+    process::wait_for("the log to say what happened", || stopped.log_text().contains("file lock lost").then_some(()));
     assert_eq!(mountpoints(&cluster, &meta).len(), 2);
     let left = || kinds(&cluster.verify()[0]);
     let of_open_files = ["ORPHAN", "HOLD", "SESSION_HOLD", "DELETED", "SLICE_REFS"];

@@ -76,6 +76,7 @@ fn what_clients_send() {
             operations: random.random(),
             age_ms: random.random(),
             stage: vec!["/var/cache/holdfast".into()],
+            fenced: vec![pb::FencedProgram { pid: random.random(), program: "java".into(), ..Default::default() }],
         }),
     };
     check("client-frame", frame, |frame| {

@@ -2,13 +2,29 @@
 
 use crate::Work;
 use crate::world::World;
+use holdfast_tests::mount::Mount;
 
-pub const LANE: &[Work] = &[("lock file", lock_file), ("lmdb", lmdb)];
+pub const LANE: &[Work] = &[("lock file", lock_file), ("lmdb", lmdb), ("fence", fence)];
 
 /// A waiter must see that its file is gone, also if the trash has it.
 fn lock_file(world: &World, round: u64) {
     let script = "exec 3>$ONE/upkeep/lock; flock 3; rm $ONE/upkeep/lock; test $(stat -L -c %h /dev/fd/3) = 0";
     world.sh(round, script);
+}
+
+const HOLDERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/fence_holders.py");
+
+/// A further mount is evicted. It fences the holders of its lock, and nobody else.
+fn fence(world: &World, round: u64) {
+    let dir = format!("fence-{round}");
+    world.sh(round, &format!("mkdir $ONE/{dir}; sync $ONE"));
+    let mount = Mount::start_as(&world.meta, &["--no-bgjob", "--subdir", &dir], |mut command| {
+        command.envs(world.setup.is_encrypted.then(|| ("HOLDFAST_ENCRYPT_KEY", world.dir.join("key"))));
+        command
+    });
+    world.sh(round, &format!("python3 {HOLDERS} holdfast $HOLDFAST_META {}", mount.dir.display()));
+    drop(mount);
+    world.sh(round, &format!("rm -r $ONE/{dir}"));
 }
 
 /// Writes one key to the database at its first path. Meanwhile another process is refused at the second one.

@@ -47,6 +47,10 @@ pub const PACKED_BYTES: &str = "holdfast_mount_settled_bytes_total";
 pub const UNSENT_COUNT: &str = "holdfast_mount_unsent_operations";
 pub const UNSENT_SECONDS: &str = "holdfast_mount_unsent_seconds";
 pub const LOSSES: &str = "holdfast_mount_losses_total";
+/// File locks that could not be reclaimed: all so far, and those that still fence their holders.
+#[doc(hidden)]
+pub const LOCK_LOSSES: &str = "holdfast_mount_lock_losses_total";
+const LOST_LOCKS: &str = "holdfast_mount_lost_locks";
 /// With `--stage-size`: what the store does not have yet.
 pub const STAGED_BLOCKS: &str = "holdfast_mount_staged_blocks";
 pub const STAGED_BYTES: &str = "holdfast_mount_staged_bytes";
@@ -71,6 +75,7 @@ pub fn install(volume: &str, dir: &str) -> Result<(), ClientError> {
         OBJECT_EXPIRING,
         PACKED_BYTES,
         LOSSES,
+        LOCK_LOSSES,
         AHEAD_BYTES,
         AHEAD_USED,
         AHEAD_WASTED,
@@ -92,6 +97,8 @@ fn describe() {
     describe_gauge!(STAGED_BYTES, Unit::Bytes, "Size of these blocks");
     describe_counter!(LINES_DROPPED, "Lines that were dropped, because the log or the access log did not take them");
     describe_counter!(LOSSES, "With writeback: how often operations were lost that programs took for done");
+    describe_counter!(LOCK_LOSSES, "File locks that could not be reclaimed after the session expired");
+    describe_gauge!(LOST_LOCKS, "Lost file locks that are not released yet: their holders are fenced, and get EIO");
     describe_histogram!(
         REQUEST_SECONDS,
         Unit::Seconds,
@@ -155,7 +162,13 @@ pub fn staged((blocks, bytes): (usize, u64)) {
     metrics::gauge!(STAGED_BYTES).set(bytes as f64);
 }
 
-/// Counts one failure: FAILURES, OBJECT_FAILURES or LOSSES.
+/// How many lost locks fence their holders at the moment.
+#[doc(hidden)]
+pub fn lost_locks(count: usize) {
+    metrics::gauge!(LOST_LOCKS).set(count as f64);
+}
+
+/// Counts one failure: FAILURES, OBJECT_FAILURES, LOSSES or LOCK_LOSSES.
 pub fn failed(name: &'static str) {
     metrics::counter!(name).increment(1);
 }

@@ -140,8 +140,9 @@ impl<M: MetaApi> Vfs<M> {
         let closed = found.all::<kinds::HeldLocks>().filter(|(_, owner)| owner.is_closed || planted(Bug::DroppedLocks));
         let closed = closed.map(|(key, _)| key).collect();
         let lost = found.all::<kinds::Lost>().map(|((ino, _), _)| ino).collect();
+        let delegated = self.locks.resume(found, self.meta.session());
         self.fence.resume(found);
-        Resumed { stale, lost, closed, delegated: self.locks.resume(found, self.meta.session()) }
+        Resumed { stale, lost, closed, delegated }
     }
 
     fn reopen(&self, fh: Fh, noted: &kinds::Handle) {

@@ -133,6 +133,14 @@ pub struct DirHandle {
     pub stream: tokio::sync::Mutex<DirStream>,
 }
 
+/// The thread that has opened a file.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Opener {
+    pub ino: u64,
+    /// 0: it is hidden, or the open came before a hand-over.
+    pub thread: u32,
+}
+
 #[derive(Debug, Default)]
 pub struct Handles {
     next_fh: AtomicU64,
@@ -205,6 +213,15 @@ impl Handles {
         let process = process_of(number);
         self.openers.lock().entry(fh).and_modify(|opener| *opener = (process, true));
         process
+    }
+
+    /// The openers of the handles that `selects` is true for.
+    pub(crate) fn openers(&self, selects: impl Fn(Fh, &FileHandle) -> bool) -> Vec<Opener> {
+        let files = self.files.read();
+        let openers = self.openers.lock();
+        let thread_of = |fh| openers.get(fh).map_or(0, |(thread, _)| *thread);
+        let selected = files.iter().filter(|(fh, handle)| selects(**fh, handle));
+        selected.map(|(fh, handle)| Opener { ino: handle.ino, thread: thread_of(fh) }).collect()
     }
 
     pub(crate) fn note_close(&self, fh: Fh) {

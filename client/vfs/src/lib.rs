@@ -6,8 +6,6 @@ pub mod atimes;
 mod attributes;
 pub mod caller;
 pub mod dir_stream;
-mod family;
-mod fence;
 mod fh;
 mod finishes;
 #[doc(hidden)]
@@ -73,7 +71,7 @@ use holdfast_meta::MetaApi;
 use holdfast_notes::Notes;
 use holdfast_proto::{FsErrno, Name, pb};
 use inodes::{Closed, Inodes};
-use locks::Locks;
+use locks::{Locks, fence};
 use orphans::Use;
 use parking_lot::Mutex;
 use pushes::{Jobs, KernelCache};

@@ -420,3 +420,24 @@ async fn a_release_that_comes_after_the_next_lock_of_its_owner_leaves_that_lock(
         assert_eq!(names(&meta.take_calls()), ["drop_locks"], "{kind:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_timeout_of_the_reclaim_loses_no_lock_and_the_reclaim_is_repeated() {
+    let attempts = AtomicUsize::new(0);
+    let meta = FakeMeta::new(move |call| match call {
+        Call::Op(WireOp::RetakeLocks(_)) if attempts.fetch_add(1, Relaxed) == 0 => {
+            Err(ClientError::Unavailable("no leader".into()))
+        }
+        Call::Op(WireOp::RetakeLocks(_)) => say(&pb::Empty {}),
+        other => answer(other, true),
+    });
+    let (vfs, fh) = opened(&meta).await;
+    tokio::spawn(pushes::run(vfs.clone()));
+    vfs.set_lock(Caller::ROOT, flock(fh), false).await.expect("locks");
+    meta.take_calls();
+    meta.session.store(2, Relaxed);
+    meta.push.send(pb::Push { event: Some(Event::SessionLost(pb::SessionLost { session: 1 })) }).unwrap();
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert_eq!(names(&meta.take_calls()), ["retake_locks", "retake_locks"]);
+    assert_eq!(vfs.may_change(0).await, Ok(Some(2)));
+}

@@ -4,6 +4,7 @@
 pub use crate::kernel::{KernelCache, LastByte};
 
 use crate::Vfs;
+use crate::locks::fence;
 use crate::orphans::{ASK_KERNEL_EVERY, Orphans};
 use holdfast_data::Data;
 use holdfast_meta::MetaApi;
@@ -12,6 +13,7 @@ use holdfast_proto::pb::{self, push::Event};
 use std::future::poll_fn;
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
 /// The background jobs that a client takes.
@@ -42,6 +44,9 @@ pub async fn run<M: MetaApi>(vfs: Arc<Vfs<M>>) {
         Jobs::OnlyDeletions if !vfs.config.read_only => pb::TakenJobs::Deletions,
         _ => pb::TakenJobs::None,
     });
+    // The drop of the set ends the task.
+    let mut tasks = JoinSet::new();
+    tasks.spawn(fence::watch(vfs.clone()));
     let mut orphans = Orphans::new(vfs.clone());
     let mut ask_kernel = tokio::time::interval(ASK_KERNEL_EVERY);
     ask_kernel.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -144,8 +149,6 @@ pub fn work<M: MetaApi>(data: &Arc<Data<M>>, event: Event) {
 fn session_lost<M: MetaApi>(vfs: &Arc<Vfs<M>>, session: u64) {
     tracing::error!(session, "the session was lost: writes that were not committed fail with EIO");
     vfs.data.fence();
-    let settling = vfs.clone();
-    // After a failure, the next change tries again.
-    tokio::spawn(async move { settling.settled_session().await });
+    vfs.reclaim_in_background();
     vfs.inodes.session_is_lost().into_iter().for_each(|ino| vfs.pages.spoil(ino));
 }

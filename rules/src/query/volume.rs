@@ -46,6 +46,7 @@ pub fn answer(view: &View<'_>, identity: &str, query: &pb::VolumeQuery) -> Rulin
         recovery: backup_record::recovery(view.kv, volume)?,
         replicas: replicas(view, identity, volume)?,
         unsaved: Vec::new(),
+        fenced: Vec::new(),
         upkeep: upkeep_record::status(view.kv, volume)?,
         custody: custody_record::status(view.kv, volume)?,
         waiting_jobs: None,

@@ -133,6 +133,7 @@ fn serve<M: MetaApi>(
     let fuse = session.as_fd().try_clone_to_owned()?;
     let notifier = KernelNotifier::start(session.notifier(), InoMap { root: vfs.root() })?;
     vfs.set_kernel_cache(Box::new(notifier.on(fuse.try_clone()?, InitFlags::from_bits_retain(connection.agreed))));
+    vfs.set_device((connection.device_major, connection.device_minor));
     first(&session)?;
     Ok(Mounted {
         dir: config.dir.clone(),

@@ -3,7 +3,8 @@
 
 mod closing;
 pub(crate) mod delegation;
-mod lapsed;
+mod expired;
+pub(crate) mod fence;
 mod noted;
 mod released;
 

@@ -14,7 +14,7 @@ fn whole(kind: LockKind, fh: Fh) -> Claim {
 impl Locks {
     /// The session has ended, and with it all locks and waits. Returns the descriptors that held locks.
     pub fn session_is_lost(&self) -> BTreeSet<Fh> {
-        self.lapse(0);
+        self.expire(0);
         let mut lost = BTreeSet::new();
         self.inodes.each_locks(|(ino, file)| {
             for (owner, locks) in std::mem::take(&mut file.owners) {

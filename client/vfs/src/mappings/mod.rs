@@ -36,7 +36,7 @@ impl<M: MetaApi> Vfs<M> {
         handle: &FileHandle,
         (request, waits): (&LockRequest, bool),
     ) -> Result<(), ClientError> {
-        handle.check_attached(self.settled_session().await?)?;
+        handle.check_attached(self.session_after_reclaim().await?)?;
         let attaches = attached_by(request, waits).and_then(|kind| Some((kind, self.mappings.get(handle.ino, kind)?)));
         match attaches {
             Some((Kind::Sqlite, file)) => Box::pin(self.attach_sqlite((caller, handle), &file, request)).await,

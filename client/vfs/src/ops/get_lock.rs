@@ -32,8 +32,8 @@ impl<M: MetaApi> Vfs<M> {
         let mode = Mode::from_wire(ask.mode()).ok_or(FsErrno::Inval)?;
         if self.locks.delegated_since(ask.ino) != Some(0) {
             // A delegation ends with its session.
-            self.prove_session(ask.ino).await?;
-            self.settled_session().await?;
+            self.probe_session(ask.ino).await?;
+            self.session_after_reclaim().await?;
         }
         let mut patience = Patience::new();
         loop {

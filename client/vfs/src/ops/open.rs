@@ -68,6 +68,9 @@ impl<M: MetaApi> Vfs<M> {
         is_new.then(|| self.pages.show_closed(attr));
         self.data.observe(attr);
         let opened = self.opened_earlier(attr).unwrap_or_else(|| self.new_handle(thread, attr, access, is_new));
+        if access.reads && access.writes {
+            self.fence_mappings(thread, ino).await;
+        }
         if planted_later(LaterBug::OpenWithoutRefresh) {
             return Ok(opened);
         }

@@ -68,7 +68,7 @@ impl<M: MetaApi> Vfs<M> {
         if !self.config.leases || is_held().is_none() {
             return;
         }
-        let Ok(session) = self.settled_session().await else { return };
+        let Ok(session) = self.session_after_reclaim().await else { return };
         let Ok(Way::Cluster(asking)) = self.locks.way_of_close(ino).await else { return };
         // Asked again, because an unlock may have come first. Now none can.
         let Some((owner, mode)) = is_held().filter(|_| asking.is_alone) else { return };

@@ -114,7 +114,7 @@ impl<M: MetaApi> Vfs<M> {
         if request.mode == pb::LockMode::Unlock {
             return self.unlock(&handle, &request).await;
         }
-        self.wake().await;
+        self.probe_session_if_idle().await;
         self.guarded_lock(caller, &handle, (&request, waits)).await
     }
 

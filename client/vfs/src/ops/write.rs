@@ -104,7 +104,10 @@ impl<M: MetaApi> Vfs<M> {
         if !handle.writable {
             return Err(FsErrno::BadF.into());
         }
-        let session = self.may_change(thread.unwrap_or(0)).await?;
+        let session = match thread {
+            Some(thread) => self.may_change(thread).await?,
+            None => self.may_write_back(handle.ino).await?,
+        };
         self.hear_losses();
         handle.file.check_death()?;
         handle.check_locks(self.meta.session())?;

@@ -3,6 +3,8 @@
 //! says what may wait (docs/internals/kernel.md).
 
 mod access;
+pub(crate) mod open_files;
+pub(crate) mod tree;
 
 #[doc(hidden)]
 pub use access::with_access_to;
@@ -103,15 +105,10 @@ pub(crate) fn stat_field(thread: u32, number: usize) -> Option<u64> {
 }
 
 /// Since the boot. It waits as `stat_field` does.
-pub(crate) fn start(process: u32) -> Option<Duration> {
+fn start(process: u32) -> Option<Duration> {
     const STARTTIME: usize = 22;
     const TICK_MS: u64 = 10;
     Some(Duration::from_millis(stat_field(process, STARTTIME)? * TICK_MS))
-}
-
-/// Empty on a kernel without cgroups.
-pub(crate) fn cgroups(process: u32) -> Option<String> {
-    fs::read_to_string(format!("/proc/{process}/cgroup")).ok().or_else(|| is_visible(process).then(String::new))
 }
 
 pub(crate) fn is_visible(thread: u32) -> bool {

@@ -96,7 +96,7 @@ impl Layers {
             self.vfs.take_settings(&self.settings);
             tasks.spawn(self.limits.clone().follow(self.vfs.clone()));
             tasks.spawn(follow::run(self.vfs.clone()));
-            tasks.spawn(unsaved::report(self.meta.clone(), self.stores.blocks.disk_stage.clone()));
+            tasks.spawn(unsaved::report(self.vfs.clone(), self.stores.blocks.disk_stage.clone()));
             tasks.spawn(atimes::run(self.vfs.clone()));
         }
     }

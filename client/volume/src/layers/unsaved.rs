@@ -6,6 +6,7 @@ use crate::error::Unsaved;
 use holdfast_blocks::staging::disk::DiskStage;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::pb;
+use holdfast_vfs::Vfs;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,10 +16,10 @@ const LATE: Duration = Duration::from_secs(1);
 /// Operations die with this process, so they get most of the 300 s for which systemd waits. The stage survives it.
 const SEND_DEADLINE: Duration = Duration::from_secs(240);
 
-/// Never returns.
-pub async fn report(meta: Arc<MetaClient>, stage: Option<Arc<DiskStage>>) {
+/// Never returns. The report also names the fenced programs.
+pub async fn report(vfs: Arc<Vfs<MetaClient>>, stage: Option<Arc<DiskStage>>) {
     loop {
-        meta.tell_unsaved(unsaved(&meta, stage.as_deref()));
+        vfs.meta.tell_unsaved(pb::Unsaved { fenced: vfs.fenced_programs(), ..unsaved(&vfs.meta, stage.as_deref()) });
         tokio::time::sleep(REPORTS_EVERY).await;
     }
 }
@@ -32,6 +33,7 @@ fn unsaved(meta: &MetaClient, stage: Option<&DiskStage>) -> pb::Unsaved {
         operations: operations as u64,
         age_ms: age.max(waited).as_millis() as u64,
         stage: stage.into_iter().flat_map(DiskStage::dirs).map(|dir| dir.to_string_lossy().into_owned()).collect(),
+        fenced: Vec::new(),
     }
 }
 

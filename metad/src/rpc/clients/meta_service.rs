@@ -252,10 +252,12 @@ impl MetaService {
     }
 
     /// Takes the report of a session whose key the stream has shown.
-    fn note_unsaved(&self, session: u64, told: pb::Unsaved) {
+    fn note_unsaved(&self, session: u64, mut told: pb::Unsaved) {
+        let fenced = std::mem::take(&mut told.fenced);
         let now_ms = self.proposer.clock().now_ns() / 1_000_000;
         match self.node.store().view(|view| unsaved::entry(view, session, told, now_ms)) {
             Ok(Some(entry)) if self.node.leadership().is_self => {
+                self.hub.fenced.note(session, &fenced);
                 self.hub.unsaved.note(entry, |other| self.hub.is_attached(other));
             }
             Ok(_) => {}

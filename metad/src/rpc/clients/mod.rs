@@ -3,6 +3,7 @@
 
 pub mod activity;
 pub(crate) mod barriers;
+mod fenced;
 pub(crate) mod groups;
 pub(crate) mod interests;
 pub(crate) mod jobs;

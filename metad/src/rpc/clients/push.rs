@@ -3,6 +3,7 @@
 
 pub(crate) mod answers;
 
+use super::fenced::Fenced;
 use super::groups::Groups;
 use super::interests::Interests;
 use super::jobs::{Offer, Waiting};
@@ -114,6 +115,7 @@ pub struct Hub {
     /// Number of frames with requests of clients so far.
     pub asked_count: AtomicU64,
     pub unsaved: Unsaved,
+    pub(crate) fenced: Fenced,
     pub(crate) fleet: Fleet,
 }
 
@@ -124,7 +126,18 @@ fn push(event: push::Event) -> pb::Push {
 impl Hub {
     pub fn new(timeout: Duration) -> Hub {
         let (members, interests, notices, pool, orphans, asked_count, unsaved, fleet) = Default::default();
-        Hub { timeout, members, interests, notices, pool, orphans, asked_count, unsaved, fleet }
+        Hub {
+            timeout,
+            members,
+            interests,
+            notices,
+            pool,
+            orphans,
+            asked_count,
+            unsaved,
+            fenced: Fenced::default(),
+            fleet,
+        }
     }
 
     /// Call it before the welcome of a stream is made. After a later `close_all`, it ends when it attaches.
@@ -307,6 +320,7 @@ impl Hub {
             self.tell_lost(*session);
             self.forget(*session);
             self.unsaved.ended(*session);
+            self.fenced.forget(*session);
         }
         if outcomes.iter().any(|outcome| !outcome.effects.orphaned.is_empty()) {
             self.orphans.notify_one();

@@ -39,7 +39,7 @@ impl Entry {
             told.stage = Vec::new();
         }
         let pb::SessionInfo { volume, session, host, mountpoint, .. } = info;
-        let pb::Unsaved { staged_bytes, operations, age_ms, stage } = told;
+        let pb::Unsaved { staged_bytes, operations, age_ms, stage, fenced: _ } = told;
         let since = now_ms.saturating_sub_unsigned(age_ms).max(0) / 1000;
         Entry { volume, session, host, mountpoint, staged_bytes, operations, since, stage, ended: false }
     }

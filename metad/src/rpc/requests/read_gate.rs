@@ -337,6 +337,7 @@ impl ReadGate {
         let Some(mut status) = status else { return verdict };
         let volume = status.settings.as_ref().map_or(0, |settings| settings.id);
         status.unsaved = unsaved::of_volume(&self.hub.unsaved.all(), volume);
+        status.fenced = self.hub.fenced.of(&status.sessions);
         status.waiting_jobs = self.hub.fleet.waiting_jobs.of(volume);
         let groups = self.hub.fleet.groups.lock().status(Some(volume), Instant::now());
         status.cache_groups = groups.into_iter().map(|(_, group)| group).collect();
@@ -393,5 +394,6 @@ fn hide_others(view: &dyn KvRead, identity: &str, status: &mut pb::VolumeStatusR
     }
     let is_own = |session| status.sessions.iter().any(|info| info.session == session && info.identity == identity);
     status.unsaved.retain(|unsaved| is_own(unsaved.session));
+    status.fenced.retain(|fenced| is_own(fenced.session));
     status.cache_groups.clear();
 }

@@ -1,0 +1,90 @@
+//! Pure bookkeeping: locks whose session has expired. They stay in their marks, so they end as all others do.
+
+use super::{LockKind, Locks, WaitState};
+use crate::Fh;
+use crate::inodes::file_locks::{Authority, FileLocks, OwnerLocks};
+use holdfast_notes::kinds::Holder;
+use holdfast_proto::pb;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The locks that one expired session had in one file. They are reclaimed or lost together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ExpiredLocks {
+    pub ino: u64,
+    pub session: u64,
+}
+
+impl OwnerLocks {
+    fn holds_under(&self, session: u64) -> bool {
+        self.holds() && !self.holder.has_lost && self.holder.session == session
+    }
+}
+
+impl Locks {
+    /// Ends the waits and delegations of earlier sessions. Returns the locks of those sessions.
+    pub(crate) fn expire(&self, current: u64) -> BTreeSet<ExpiredLocks> {
+        self.waits.lock().values().for_each(|wait| _ = wait.send_replace(WaitState::Lost));
+        let mut expired = BTreeSet::new();
+        self.inodes.each_locks(|(ino, file)| {
+            self.end_delegation(ino, file, current);
+            let holders = file.owners.values().filter(|locks| locks.holds() && !locks.holder.has_lost);
+            let sessions = holders.map(|locks| locks.holder.session).filter(|session| *session != current);
+            expired.extend(sessions.map(|session| ExpiredLocks { ino, session }));
+        });
+        expired
+    }
+
+    pub(crate) fn end_delegation(&self, ino: u64, file: &mut FileLocks, current: u64) {
+        if matches!(&file.authority, Authority::Mount(delegated) if delegated.session != current) {
+            file.authority = Authority::Cluster;
+            self.note_delegation(ino, None);
+        }
+    }
+
+    pub(crate) fn reclaim_op(&self, ExpiredLocks { ino, session }: ExpiredLocks) -> pb::RetakeLocksOp {
+        let mut op = pb::RetakeLocksOp { ino, session, locks: Vec::new() };
+        for (owner, locks) in self.inodes.locks(ino).owners.iter().filter(|(_, locks)| locks.holds_under(session)) {
+            let own = |lock| pb::DelegatedLock { owner: *owner, pid: locks.holder.locker, ..lock };
+            op.locks.extend(locks.ranges(|mark| mark.holds).map(own));
+        }
+        op
+    }
+
+    /// The locks belong to `new_session` now, or are lost if there is none. Returns their holders, by owner.
+    pub(crate) fn end_reclaim(&self, expired: ExpiredLocks, new_session: Option<u64>) -> BTreeMap<u64, Holder> {
+        let mut file = self.inodes.locks(expired.ino);
+        let mut holders = BTreeMap::new();
+        for (owner, locks) in file.owners.iter_mut().filter(|(_, locks)| locks.holds_under(expired.session)) {
+            if let Some(session) = new_session {
+                locks.holder.session = session;
+            } else {
+                locks.holder.has_lost = true;
+                // Or a close would take it again (return_locks.rs).
+                locks.marks[LockKind::Flock as usize].mode = None;
+            }
+            holders.insert(*owner, locks.holder);
+        }
+        file.owners.keys().for_each(|owner| self.note_owner(expired.ino, *owner, &file));
+        holders
+    }
+
+    /// Whether an owner has lost a lock of the file, and not released it.
+    pub(crate) fn is_lost(&self, ino: u64, owner: u64) -> bool {
+        let is_lost = |locks: &OwnerLocks| locks.holds() && locks.holder.has_lost;
+        self.inodes.with_locks(ino, |file| file.owners.get(&owner).is_some_and(is_lost)).unwrap_or(false)
+    }
+
+    /// The handles that an owner has locked the file with.
+    pub(crate) fn handles_of(&self, ino: u64, owner: u64) -> BTreeSet<Fh> {
+        let handles = self.inodes.with_locks(ino, |file| file.owners.get(&owner).map(|locks| locks.fhs.clone()));
+        handles.flatten().unwrap_or_default()
+    }
+
+    /// The holders of the file's locks that have used none of these handles.
+    pub(crate) fn holders_without(&self, ino: u64, handles: &BTreeSet<Fh>) -> Vec<Holder> {
+        let holders = |file: &mut FileLocks| {
+            file.owners.values().filter(|locks| locks.fhs.is_disjoint(handles)).map(|locks| locks.holder).collect()
+        };
+        self.inodes.with_locks(ino, holders).unwrap_or_default()
+    }
+}

@@ -1,0 +1,252 @@
+//! The fence. A lock often guards other files than its own. So when the session has expired, the mount reclaims its
+//! locks, and a program that has lost one changes nothing until it releases the lock (docs/internals/locks.md).
+//!
+//! Invariant: each change passes `may_change` or `may_write_back`, and takes effect only under the session that it was
+//! allowed in.
+
+mod holders;
+mod reclaim;
+mod scan;
+
+pub(crate) use scan::watch;
+
+use crate::process::open_files::Inspector;
+use crate::process::tree;
+use crate::{Caller, Fh, Vfs};
+use holdfast_common::error::ClientError;
+use holdfast_common::suspend::{Suspends, since_boot};
+use holdfast_meta::{Answer, MetaApi, pinned};
+use holdfast_notes::Found;
+use holdfast_notes::kinds::{HeldLocks, Holder};
+use holdfast_proto::faults::{LaterBug, planted_later};
+use holdfast_proto::{FsErrno, Op, pb};
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+use tokio::sync::{Notify, OnceCell};
+
+/// After this much idle time, check the session before sending a mutation. Otherwise the mutation discovers the expiry
+/// and fails with EIO, although the locks could be reclaimed.
+const SESSION_PROBE_AFTER: Duration = Duration::from_secs(2);
+const SESSION_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Changes wait this long for the first scan after a loss. Then no holder counts as visible.
+const FIRST_SCAN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The lost locks of one client.
+#[derive(Debug)]
+pub(crate) struct Fence {
+    /// A client that has never asked for a lock skips all checks.
+    has_locked: AtomicBool,
+    /// Each lock is held under this session, or known to be lost.
+    reclaimed_under: AtomicU64,
+    /// Held by the one task that reclaims locks.
+    reclaiming: tokio::sync::Mutex<()>,
+    /// By inode and lock owner. Released ones stay until the next call of `lost_locks`.
+    lost: Mutex<BTreeMap<(u64, u64), Arc<LostLock>>>,
+    /// Unset if /proc cannot show who has files open, as for a library.
+    inspector: OnceLock<Arc<Inspector>>,
+    /// Wakes `watch`.
+    needs_scan: Notify,
+    last_change: Mutex<Instant>,
+    suspends: Suspends,
+}
+
+/// The locks of one owner in one file, which could not be reclaimed.
+#[derive(Debug)]
+struct LostLock {
+    ino: u64,
+    owner: u64,
+    /// The processes that have opened and locked the file. They may have ended since.
+    recorded: Holder,
+    /// Of the file, below the mount.
+    path: OnceCell<String>,
+    /// The result of the last scan of /proc. None before the first one.
+    holders: tokio::sync::watch::Sender<Option<Holders>>,
+    /// Open files that a fenced process may have changed through a mapping.
+    mapped_files: Mutex<BTreeSet<u64>>,
+}
+
+/// The processes that hold a lost lock. If there are none, all programs are fenced.
+#[derive(Clone, Debug, Default)]
+struct Holders {
+    /// The name of each program, by process id.
+    processes: BTreeMap<u32, String>,
+    /// No process shows a descriptor, so these are the last known holders. They may be exiting, or have only a mapping.
+    are_presumed: bool,
+}
+
+/// The origin of a change.
+#[derive(Clone, Copy, Debug)]
+enum Writer {
+    Thread(u32),
+    /// The kernel writes pages of this inode back. It does not say who has changed them.
+    Mapping(u64),
+}
+
+impl Fence {
+    pub fn new(session: u64) -> Fence {
+        Fence {
+            has_locked: false.into(),
+            reclaimed_under: session.into(),
+            reclaiming: Default::default(),
+            lost: Mutex::default(),
+            inspector: OnceLock::new(),
+            needs_scan: Notify::new(),
+            last_change: Mutex::new(Instant::now()),
+            suspends: Suspends::default(),
+        }
+    }
+
+    /// Takes over the lost locks of an earlier process of the mount. Call it after `Locks::resume`.
+    pub fn resume(&self, found: &Found) {
+        for ((ino, owner), noted) in found.all::<HeldLocks>() {
+            self.has_locked.store(true, SeqCst);
+            if let Some(holder) = noted.holder.filter(|holder| holder.has_lost) {
+                self.add(ino, owner, holder);
+            }
+        }
+        // The last process may have ended in the middle of `reclaim_all`.
+        self.reclaimed_under.store(u64::MAX, SeqCst);
+    }
+
+    fn add(&self, ino: u64, owner: u64, recorded: Holder) -> Arc<LostLock> {
+        let lost = Arc::new(LostLock {
+            ino,
+            owner,
+            recorded,
+            path: OnceCell::new(),
+            holders: Default::default(),
+            mapped_files: Mutex::default(),
+        });
+        self.lost.lock().insert((ino, owner), lost.clone());
+        self.needs_scan.notify_one();
+        lost
+    }
+
+    fn may_have_lost_locks(&self) -> bool {
+        self.has_locked.load(SeqCst) && !self.lost.lock().is_empty() && !planted_later(LaterBug::UnfencedProgram)
+    }
+
+    /// Waits for the first scan. None: no holder is visible.
+    async fn visible_holders(&self, lost: &LostLock) -> Option<Holders> {
+        self.inspector.get()?;
+        let mut scans = lost.holders.subscribe();
+        let holders =
+            tokio::time::timeout(FIRST_SCAN_TIMEOUT, scans.wait_for(Option::is_some)).await.ok()?.ok()?.clone();
+        holders.filter(|holders| !holders.processes.is_empty())
+    }
+}
+
+impl<M: MetaApi> Vfs<M> {
+    /// Major and minor number of the mount's device, by which the fence knows the mount's files in /proc.
+    #[doc(hidden)]
+    pub fn set_device(&self, device: (u32, u32)) {
+        if let Some(inspector) = Inspector::new(device) {
+            self.fence.inspector.get_or_init(|| inspector);
+            self.fence.needs_scan.notify_one();
+        }
+    }
+
+    /// A mutation that a program has asked for.
+    pub(crate) async fn change<O: Op>(
+        &self,
+        caller: &Caller,
+        creds: &pb::Creds,
+        op: O,
+    ) -> Result<Answer<O::Reply>, ClientError> {
+        pinned::to(self.may_change(caller.pid).await?, self.meta.mutate(creds, op)).await
+    }
+
+    /// Returns the session to which the change must be pinned.
+    ///
+    /// # Errors
+    /// EIO: the thread is fenced.
+    pub(crate) async fn may_change(&self, thread: u32) -> Result<Option<u64>, ClientError> {
+        self.pass_fence(Writer::Thread(thread)).await
+    }
+
+    /// The same for pages that were changed through a mapping.
+    pub(crate) async fn may_write_back(&self, ino: u64) -> Result<Option<u64>, ClientError> {
+        self.pass_fence(Writer::Mapping(ino)).await
+    }
+
+    async fn pass_fence(&self, writer: Writer) -> Result<Option<u64>, ClientError> {
+        self.probe_session_if_idle().await;
+        if !self.fence.has_locked.load(SeqCst) {
+            return Ok(None);
+        }
+        let session = self.session_after_reclaim().await?;
+        if self.fence.may_have_lost_locks() && Box::pin(self.is_fenced(writer)).await {
+            return Err(FsErrno::Io.into());
+        }
+        Ok(Some(session))
+    }
+
+    /// Finds out whether the session has expired during a pause.
+    pub(crate) async fn probe_session_if_idle(&self) {
+        let last_change = *self.fence.last_change.lock();
+        let may_have_lost_locks = self.fence.has_locked.load(SeqCst) && last_change.elapsed() > SESSION_PROBE_AFTER;
+        if self.fence.suspends.any_since(last_change) || may_have_lost_locks {
+            let _ = Box::pin(tokio::time::timeout(SESSION_PROBE_TIMEOUT, self.probe_session(self.root()))).await;
+        }
+        *self.fence.last_change.lock() = Instant::now();
+    }
+
+    /// Call it before a request for a lock. `locker`: its process.
+    pub(crate) async fn holder(&self, fh: Fh, locker: u32) -> Result<Holder, ClientError> {
+        self.fence.has_locked.store(true, SeqCst);
+        let session = self.session_after_reclaim().await?;
+        let opener = self.handles.opener(fh, locker, tree::process_of);
+        Ok(Holder { session, opener, locker, since_ms: since_boot().as_millis() as u64, has_lost: false })
+    }
+
+    /// A thread has opened a file for reading and writing. It could map and change the file before the next scan.
+    pub(crate) async fn fence_mappings(&self, thread: u32, ino: u64) {
+        if !self.fence.may_have_lost_locks() {
+            return;
+        }
+        for lost in self.lost_locks() {
+            if Box::pin(self.descends_from_holder(&lost, thread)).await == Some(true) {
+                lost.mapped_files.lock().insert(ino);
+            }
+        }
+    }
+
+    /// The lost locks that their owners have not released yet.
+    fn lost_locks(&self) -> Vec<Arc<LostLock>> {
+        let mut all = self.fence.lost.lock();
+        all.retain(|(ino, owner), lost| {
+            let is_lost = self.locks.is_lost(*ino, *owner);
+            if !is_lost {
+                // No scan will come, and a change may be waiting for the first one.
+                lost.holders.send_replace(Some(Holders::default()));
+            }
+            is_lost
+        });
+        all.values().cloned().collect()
+    }
+
+    async fn is_fenced(&self, writer: Writer) -> bool {
+        for lost in self.lost_locks() {
+            if self.is_fenced_by(&lost, writer).await {
+                // close(2) does not wait for the release that ends its lock.
+                self.locks.closes_have_ended(lost.ino).await;
+                if self.locks.is_lost(lost.ino, lost.owner) {
+                    return true;
+                }
+            }
+        }
+        false
+    }
+
+    async fn is_fenced_by(&self, lost: &LostLock, writer: Writer) -> bool {
+        match writer {
+            Writer::Thread(thread) => self.descends_from_holder(lost, thread).await.unwrap_or(true),
+            Writer::Mapping(ino) => {
+                self.fence.visible_holders(lost).await.is_none() || lost.mapped_files.lock().contains(&ino)
+            }
+        }
+    }
+}

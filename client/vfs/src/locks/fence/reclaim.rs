@@ -1,0 +1,163 @@
+//! Reclaims the locks of an expired session under the next one.
+//!
+//! Invariant: a timeout loses no lock. The reclaim is repeated, and no change passes the fence meanwhile.
+
+use super::LostLock;
+use crate::locks::delegation::Way;
+use crate::locks::expired::ExpiredLocks;
+use crate::process::Status;
+use crate::{Fh, Vfs, attr_of};
+use holdfast_common::error::ClientError;
+use holdfast_common::metrics;
+use holdfast_meta::{MetaApi, own_creds, pinned};
+use holdfast_proto::pb;
+use holdfast_proto::version::LaterFeature;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// While other requests about the file's locks are at the cluster.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Of each directory, so much is searched for the name of a lock file.
+const LISTED_BYTES: u32 = 128 << 10;
+const NAMES_MAX: usize = 32;
+
+impl<M: MetaApi> Vfs<M> {
+    /// The live session, after all locks of earlier ones were reclaimed or found to be lost.
+    pub(crate) async fn session_after_reclaim(&self) -> Result<u64, ClientError> {
+        let session = self.meta.session();
+        if session == self.fence.reclaimed_under.load(SeqCst) {
+            return Ok(session);
+        }
+        Box::pin(self.reclaim_all()).await
+    }
+
+    /// An idle holder needs its lock back too, although it sends no change.
+    pub(crate) fn reclaim_in_background(self: &Arc<Self>) {
+        let vfs = Arc::downgrade(self);
+        tokio::spawn(async move {
+            while let Some(vfs) = vfs.upgrade() {
+                let Err(ClientError::Unavailable(_)) = vfs.session_after_reclaim().await else { return };
+                drop(vfs);
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+        });
+    }
+
+    /// Sends a query. If the session has expired, the reply comes when the client has the next one.
+    pub(crate) async fn probe_session(&self, ino: u64) -> Result<(), ClientError> {
+        match self.meta.query(&own_creds(), pb::GetattrQuery { ino }).await {
+            Ok(_) | Err(ClientError::Refused(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn reclaim_all(&self) -> Result<u64, ClientError> {
+        if self.meta.session() == 0 {
+            self.probe_session(self.root()).await?;
+        }
+        let _turn = self.fence.reclaiming.lock().await;
+        let session = Some(self.meta.session()).filter(|session| *session != 0).ok_or(ClientError::SessionLost)?;
+        if session != self.fence.reclaimed_under.load(SeqCst) {
+            for expired in self.locks.expire(session) {
+                // These mutations are no part of the kernel's request that has come here first.
+                let own_request = holdfast_notes::Notes::default().request(0, false);
+                own_request.run(pinned::to(Some(session), self.reclaim(expired, session))).await?;
+            }
+            self.fence.reclaimed_under.store(session, SeqCst);
+        }
+        Ok(session)
+    }
+
+    async fn reclaim(&self, expired: ExpiredLocks, session: u64) -> Result<(), ClientError> {
+        let ino = expired.ino;
+        // No unlock may pass the request.
+        let asking = loop {
+            self.locks.end_delegation(ino, &mut self.inodes.locks(ino), session);
+            match self.locks.way_of_close(ino).await? {
+                Way::Cluster(asking) if asking.is_alone => break Some(asking),
+                Way::Cluster(_) => {}
+                Way::Here(()) => break None,
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        };
+        let is_reclaimed = asking.is_some() && self.send_reclaim(expired).await?;
+        let owners = self.locks.end_reclaim(expired, is_reclaimed.then_some(session));
+        drop(asking);
+        if is_reclaimed {
+            tracing::info!(ino, "file locks reclaimed after the session expired: their holders go on");
+            for fh in owners.keys().flat_map(|owner| self.locks.handles_of(ino, *owner)) {
+                self.renew_handle(fh, expired, session);
+            }
+            return Ok(());
+        }
+        let all_lost: Vec<_> = owners.into_iter().map(|(owner, holder)| self.fence.add(ino, owner, holder)).collect();
+        let Some(first) = all_lost.first() else { return Ok(()) };
+        let file = self.path_of(first).await;
+        all_lost.iter().for_each(|lost| report(lost, file));
+        Ok(())
+    }
+
+    /// False: the locks are lost.
+    ///
+    /// # Errors
+    /// The cluster has not decided, so the request must be repeated.
+    async fn send_reclaim(&self, expired: ExpiredLocks) -> Result<bool, ClientError> {
+        if !LaterFeature::LapsedLocks.is_at(self.meta.level()) {
+            return Ok(false);
+        }
+        match self.meta.mutate(&own_creds(), self.locks.reclaim_op(expired)).await {
+            Ok(_) => Ok(true),
+            Err(error @ (ClientError::Unavailable(_) | ClientError::SessionLost)) => Err(error),
+            Err(_) => Ok(false),
+        }
+    }
+
+    fn renew_handle(&self, fh: Fh, expired: ExpiredLocks, session: u64) {
+        let Ok(handle) = self.file(fh) else { return };
+        for under in [&handle.lock_session, &handle.attached_session] {
+            let _ = under.compare_exchange(expired.session, session, SeqCst, SeqCst);
+        }
+        self.note_handle(fh, &handle);
+    }
+
+    pub(super) async fn path_of<'a>(&self, lost: &'a LostLock) -> &'a str {
+        lost.path.get_or_init(|| self.find_path(lost.ino)).await
+    }
+
+    /// The path of a file below the mount, or as much of its end as is easily found.
+    async fn find_path(&self, mut ino: u64) -> String {
+        let mut names = Vec::new();
+        while ino != self.root()
+            && names.len() < NAMES_MAX
+            && let Some((parent, name)) = self.name_of(ino).await
+        {
+            names.insert(0, name);
+            ino = parent;
+        }
+        names.join("/")
+    }
+
+    async fn name_of(&self, ino: u64) -> Option<(u64, String)> {
+        let parent = attr_of(self.meta.query(&own_creds(), pb::GetattrQuery { ino }).await.ok()?.reply).ok()?.parent;
+        let list = pb::ReaddirQuery { ino: parent, after: 0, bytes_max: LISTED_BYTES, with_attrs: false };
+        let entries = self.meta.query(&own_creds(), list).await.ok()?.reply.entries;
+        Some((parent, String::from_utf8_lossy(&entries.iter().find(|entry| entry.ino == ino)?.name).into_owned()))
+    }
+}
+
+/// Counts and logs a loss.
+fn report(lost: &LostLock, file: &str) {
+    metrics::failed(metrics::LOCK_LOSSES);
+    let recorded = [lost.recorded.locker, lost.recorded.opener];
+    let alive = recorded.into_iter().find_map(|pid| Some((pid, Status::read(pid).ok()?)));
+    tracing::error!(
+        pid = alive.as_ref().map_or(lost.recorded.locker, |(pid, _)| *pid),
+        program = alive.as_ref().and_then(|(_, status)| status.field("Name")),
+        ino = lost.ino,
+        file,
+        "file lock lost after the session expired; changes by its holders fail with EIO until they unlock or close the \
+         file"
+    );
+}
