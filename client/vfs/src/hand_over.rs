@@ -2,6 +2,7 @@
 //! so its time does not depend on their number: each asks for its size at its first read or write.
 
 use crate::inodes::NewPages;
+use crate::inodes::file_locks::Close;
 use crate::orphans::Use;
 use crate::{Access, Fh, FileHandle, Opened, Vfs, attr_of};
 use holdfast_common::error::ClientError;
@@ -174,9 +175,10 @@ impl<M: MetaApi> Vfs<M> {
         stale.into_iter().for_each(|ino| self.pages.spoil(ino));
         self.data.save_inherited();
         delegated.into_iter().for_each(|ino| self.begin_to_return_locks(ino));
-        for dropping in closed.into_iter().filter_map(|(ino, owner)| self.locks.close_of(ino, owner)) {
+        for (ino, owner) in closed {
+            let Some(dropping) = self.locks.begin_release(ino, Close::Descriptor { owner }).dropping else { continue };
             let vfs = self.clone();
-            tokio::spawn(async move { vfs.drop_locks(dropping).await });
+            tokio::spawn(async move { vfs.send_release(dropping).await });
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The state machine of one file's locks on this mount: who may hold which bytes, and what an unlock, a close or a
-//! release ends. It does no IO and reads no clock.
+//! last close ends. It does no IO and reads no clock.
 //!
-//! Invariant: the cluster has no lock of this mount that is not in a `Mark`, or being dropped.
+//! Invariant: the cluster has no lock of this mount that is not in a `Mark`, or being released.
 
 use crate::Fh;
 use holdfast_notes::kinds::Holder;
@@ -47,19 +47,37 @@ pub(crate) struct Claim {
     pub mode: Mode,
 }
 
-/// What ends locks.
+/// The call that releases locks.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Ending {
+pub(crate) enum Trigger {
     /// An owner unlocks these bytes, or locks them anew.
-    Range(u64, LockKind, Range),
-    /// A close.
-    Owner(u64),
-    /// A release.
-    Handle(Fh),
+    Unlock {
+        owner: u64,
+        kind: LockKind,
+        range: Range,
+    },
+    Close(Close),
 }
 
-/// Owners whose locks are to be dropped, with their abandoned waits. It counts in `FileLocks::drops`.
-pub(crate) struct Gone {
+/// The kernel's two messages about a close.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Close {
+    /// FUSE_FLUSH: a process closes one of its descriptors, which ends all its range locks in the file.
+    Descriptor { owner: u64 },
+    /// FUSE_RELEASE: an open file has no descriptor and no mapping left, which ends all that was locked with it.
+    Last(Fh),
+}
+
+/// Counts the closes that release locks of one file.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Releases {
+    pub running: u32,
+    /// Also those that have ended.
+    pub begun: u64,
+}
+
+/// Owners whose locks are being released, with their abandoned waits. It counts in `Releases::running`.
+pub(crate) struct ReleasedOwners {
     pub owners: Vec<u64>,
     pub waits: Vec<u64>,
 }
@@ -80,14 +98,15 @@ fn unlock_all(ranges: &mut RangeLocks, range: Range) {
 pub(crate) struct Mark {
     /// Requests that are sent or wait.
     pending: Vec<Range>,
-    /// What the owner may hold.
+    /// The ranges that the owner may hold. A request without a reply counts.
     taken: RangeLocks,
-    /// What it may hold for open files that are gone.
+    /// Leftovers: ranges of open files that are gone, whose owner number the kernel has reused.
     left: RangeLocks,
     /// The newest request, by a number that is never used again.
     newest: u64,
     /// Two requests were under way at the same time, and nobody knows which was decided last.
     overlaps: bool,
+    /// A grant is certain, and not all of it is unlocked.
     pub(crate) holds: bool,
     /// The lock that is held, where that is certain.
     pub(crate) mode: Option<pb::LockMode>,
@@ -109,14 +128,16 @@ impl Mark {
     }
 }
 
+/// The locks of one owner in one file. An owner is a process, or an open file for flock(2) and OFD locks.
 #[derive(Debug, Default)]
 pub(crate) struct OwnerLocks {
+    /// Indexed by `LockKind`.
     pub(crate) marks: [Mark; 2],
-    /// As of the last grant.
+    /// The session and the processes, as of the last grant.
     pub(crate) holder: Holder,
     /// Descriptors that the owner locked with.
     pub(crate) fhs: BTreeSet<Fh>,
-    /// The last close of one of these descriptors. Whether the open file has others, only its release tells.
+    /// The latest close of one of these descriptors. Only FUSE_RELEASE tells whether it was the last one.
     pub(crate) closed: Option<Instant>,
     /// Waits that may stand in the cluster's queue although no thread waits any more: there was no answer.
     pub(crate) abandoned: BTreeSet<u64>,
@@ -131,14 +152,15 @@ impl OwnerLocks {
         self.marks.iter().any(|mark| mark.holds)
     }
 
-    /// What some marks may hold. The owners are the handles.
+    /// The ranges of the marks that `counts` selects. In the result, the owners are the handles.
     pub(crate) fn ranges(&self, counts: fn(&Mark) -> bool) -> impl Iterator<Item = pb::DelegatedLock> {
         let marks =
             [LockKind::Flock, LockKind::Range].into_iter().zip(&self.marks).filter(move |(_, mark)| counts(mark));
         marks.flat_map(|(kind, mark)| {
             mark.held().map(move |held| {
-                let (kind, mode, range) =
-                    (kind.to_wire().into(), held.mode.to_wire().into(), Some(held.range.to_wire()));
+                let kind = kind.to_wire().into();
+                let mode = held.mode.to_wire().into();
+                let range = Some(held.range.to_wire());
                 pb::DelegatedLock { kind, owner: held.owner.number, mode, range, pid: 0 }
             })
         })
@@ -163,7 +185,7 @@ pub(crate) enum Authority {
     #[default]
     Cluster,
     /// A delegation is asked for, or returned. Until then all requests wait.
-    Moves,
+    InTransit,
     Mount(Delegated),
 }
 
@@ -174,6 +196,7 @@ pub(crate) struct Delegated {
     /// Names the delegation: the log index at which it was given.
     pub(crate) since: u64,
     pub(crate) locks: DelegatedLocks,
+    /// The last request that this mount has decided. An idle delegation is returned.
     pub(crate) used: Instant,
 }
 
@@ -181,21 +204,18 @@ pub(crate) struct Delegated {
 #[derive(Debug, Default)]
 pub struct FileLocks {
     pub(crate) owners: HashMap<u64, OwnerLocks>,
-    /// Closes that release locks of this file at the moment.
-    pub(crate) drops: u32,
-    /// Closes that ever released locks of this file.
-    pub(crate) drops_begun: u64,
+    pub(crate) releases: Releases,
     pub(crate) authority: Authority,
     /// Requests that are at the cluster.
     pub(crate) asking: u32,
-    /// When the cluster last kept the decision although a close asked for it.
-    pub(crate) kept: Option<Instant>,
+    /// When the cluster last refused the delegation to a close.
+    pub(crate) delegation_refused: Option<Instant>,
 }
 
 impl FileLocks {
     pub fn is_idle(&self) -> bool {
         let is_plain = matches!(self.authority, Authority::Cluster) && self.asking == 0;
-        self.owners.is_empty() && self.drops == 0 && is_plain
+        self.owners.is_empty() && self.releases.running == 0 && is_plain
     }
 
     /// `number` is never used again. `request`: the kernel's.
@@ -207,13 +227,16 @@ impl FileLocks {
             locks.requests.insert(id);
         }
         let mark = &mut locks.marks[claim.kind as usize];
-        (mark.mode, mark.overlaps, mark.newest) = (None, !mark.pending.is_empty(), number);
+        mark.mode = None;
+        mark.overlaps = !mark.pending.is_empty();
+        mark.newest = number;
         mark.pending.push(claim.range);
     }
 
-    pub(crate) fn end(&mut self, owner: u64, claim: Claim, took: Took, request: Option<u64>) -> Option<Gone> {
+    pub(crate) fn end(&mut self, owner: u64, claim: Claim, took: Took, request: Option<u64>) -> Option<ReleasedOwners> {
         // A close may have removed the owner meanwhile.
-        let (locks, Claim { kind, fh, range, mode }) = (self.owners.entry(owner).or_default(), claim);
+        let locks = self.owners.entry(owner).or_default();
+        let Claim { kind, fh, range, mode } = claim;
         locks.fhs.insert(fh);
         request.inspect(|id| _ = locks.requests.remove(id));
         let mark = &mut locks.marks[kind as usize];
@@ -229,23 +252,24 @@ impl FileLocks {
             unlock_all(&mut mark.taken, range);
             mark.taken.lock(Held { range, owner: taker(fh), mode, pid: 0 });
             if let Took::Yes(mode) = took {
-                (mark.holds, mark.mode) = (true, is_sure.then_some(mode));
+                mark.holds = true;
+                mark.mode = is_sure.then_some(mode);
             }
         }
         let has_leftovers = !mark.left.is_empty();
         self.remove_if_idle(owner);
-        has_leftovers.then(|| self.begin_drop(Vec::new()))
+        has_leftovers.then(|| self.begin_release(Vec::new()))
     }
 
     /// Returns the newest request of an owner that may hold a lock of this kind.
-    pub(crate) fn begin_unlock(&mut self, owner: u64, kind: LockKind) -> Option<u64> {
+    pub(crate) fn begin_range_release(&mut self, owner: u64, kind: LockKind) -> Option<u64> {
         let mark = &mut self.owners.get_mut(&owner)?.marks[kind as usize];
         mark.mode = None;
         (!mark.is_idle()).then_some(mark.newest)
     }
 
     /// The owner has unlocked these bytes. That counts unless there was a request after `newest`.
-    pub(crate) fn unlocked(&mut self, owner: u64, (kind, range): (LockKind, Range), newest: u64) {
+    pub(crate) fn end_range_release(&mut self, owner: u64, kind: LockKind, range: Range, newest: u64) {
         let Some(locks) = self.owners.get_mut(&owner) else { return };
         let mark = &mut locks.marks[kind as usize];
         if mark.newest == newest && mark.pending.is_empty() {
@@ -256,16 +280,16 @@ impl FileLocks {
     }
 
     /// The strongest lock that may end.
-    pub(crate) fn ending(&self, ending: Ending) -> Option<Mode> {
-        let held = match ending {
-            Ending::Range(owner, kind, range) => {
+    pub(crate) fn strongest_released(&self, trigger: Trigger) -> Option<Mode> {
+        let held = match trigger {
+            Trigger::Unlock { owner, kind, range } => {
                 let mark = &self.owners.get(&owner)?.marks[kind as usize];
                 mark.held().filter(|held| held.range.overlaps(&range)).max_by_key(|held| held.mode)
             }
-            Ending::Owner(owner) => {
+            Trigger::Close(Close::Descriptor { owner }) => {
                 self.owners.get(&owner)?.marks.iter().flat_map(Mark::held).max_by_key(|held| held.mode)
             }
-            Ending::Handle(fh) => {
+            Trigger::Close(Close::Last(fh)) => {
                 let all = self.owners.values().flat_map(|locks| &locks.marks).flat_map(Mark::held);
                 all.filter(|held| held.owner == taker(fh)).max_by_key(|held| held.mode)
             }
@@ -273,16 +297,17 @@ impl FileLocks {
         held.map(|held| held.mode)
     }
 
-    pub(crate) fn close(&mut self, owner: u64) -> Option<Gone> {
-        self.owners.remove_entry(&owner).map(|gone| self.begin_drop(vec![gone]))
+    pub(crate) fn remove_owner(&mut self, owner: u64) -> Option<ReleasedOwners> {
+        self.owners.remove_entry(&owner).map(|gone| self.begin_release(vec![gone]))
     }
 
     /// The kernel may have given the number of an owner to a new open file already. Such an owner stays, and what the
     /// old file has locked becomes a leftover. Returns those owners too.
-    pub(crate) fn release(&mut self, fh: Fh) -> (Option<Gone>, Vec<u64>) {
+    pub(crate) fn remove_handle(&mut self, fh: Fh) -> (Option<ReleasedOwners>, Vec<u64>) {
         let is_last = |locks: &OwnerLocks| locks.fhs.len() == 1 || planted_later(LaterBug::LateReleaseUnlocks);
         let gone: Vec<_> = self.owners.extract_if(|_, locks| locks.fhs.contains(&fh) && is_last(locks)).collect();
-        let (mut staying, mut has_leftovers) = (Vec::new(), false);
+        let mut staying = Vec::new();
+        let mut has_leftovers = false;
         for (owner, locks) in &mut self.owners {
             staying.extend(locks.fhs.remove(&fh).then_some(*owner));
             for Mark { taken, left, .. } in locks.marks.iter_mut().filter(|_| !planted_later(LaterBug::InheritedRange))
@@ -294,14 +319,14 @@ impl FileLocks {
                 taken.drop_owners(|owner| owner == taker(fh));
             }
         }
-        ((has_leftovers || !gone.is_empty()).then(|| self.begin_drop(gone)), staying)
+        ((has_leftovers || !gone.is_empty()).then(|| self.begin_release(gone)), staying)
     }
 
-    fn begin_drop(&mut self, gone: Vec<(u64, OwnerLocks)>) -> Gone {
-        self.drops += 1;
-        self.drops_begun += 1;
+    fn begin_release(&mut self, gone: Vec<(u64, OwnerLocks)>) -> ReleasedOwners {
+        self.releases.running += 1;
+        self.releases.begun += 1;
         let waits = gone.iter().flat_map(|(_, locks)| locks.abandoned.union(&locks.inherited).copied()).collect();
-        Gone { owners: gone.into_iter().map(|(owner, _)| owner).collect(), waits }
+        ReleasedOwners { owners: gone.into_iter().map(|(owner, _)| owner).collect(), waits }
     }
 
     /// The unlocks that end leftovers. They spare the bytes that the new open file is asking for.
@@ -309,7 +334,9 @@ impl FileLocks {
         let mut unlocks = Vec::new();
         for (owner, locks) in &self.owners {
             for (kind, mark) in [LockKind::Flock, LockKind::Range].into_iter().zip(&locks.marks) {
-                let (mut left, kind, mode) = (mark.left.clone(), kind.to_wire().into(), pb::LockMode::Unlock.into());
+                let mut left = mark.left.clone();
+                let kind = kind.to_wire().into();
+                let mode = pb::LockMode::Unlock.into();
                 mark.pending.iter().for_each(|range| unlock_all(&mut left, *range));
                 let op = pb::SetLockOp { ino, owner: *owner, kind, mode, ..Default::default() };
                 let unlock = |held: &Held| (pb::SetLockOp { range: Some(held.range.to_wire()), ..op }, held.range);

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A delegation on its way is waited for as long as any operation is.
-const MOVES_MAX: Duration = Duration::from_secs(60);
+const TRANSIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// A file that other clients lock, too, is left to the cluster for this long. Each delegation that is recalled costs
 /// two commits more than it saves.
 const SHARED_FOR: Duration = Duration::from_secs(3);
@@ -89,7 +89,7 @@ impl Drop for Asking {
     fn drop(&mut self) {
         self.locks.inodes.with_locks(self.ino, |file| {
             file.asking -= 1;
-            if self.is_alone && matches!(file.authority, Authority::Moves) {
+            if self.is_alone && matches!(file.authority, Authority::InTransit) {
                 file.authority = Authority::Cluster;
             }
         });
@@ -130,7 +130,7 @@ impl Locks {
     }
 
     async fn find_way(self: &Arc<Self>, ino: u64, may_delegate: bool) -> Result<Way, ClientError> {
-        let deadline = Instant::now() + MOVES_MAX;
+        let deadline = Instant::now() + TRANSIT_TIMEOUT;
         loop {
             let mut changed = std::pin::pin!(self.changed.notified());
             changed.as_mut().enable();
@@ -159,13 +159,13 @@ impl Locks {
     fn way_now(self: &Arc<Self>, ino: u64, may_delegate: bool) -> Option<Way> {
         let mut file = self.inodes.locks(ino);
         match file.authority {
-            Authority::Moves => None,
+            Authority::InTransit => None,
             Authority::Mount(_) => Some(Way::Here(())),
             Authority::Cluster => {
                 let is_alone = may_delegate && file.asking == 0;
                 file.asking += 1;
                 if is_alone {
-                    file.authority = Authority::Moves;
+                    file.authority = Authority::InTransit;
                 }
                 Some(Way::Cluster(Asking { locks: self.clone(), ino, is_alone }))
             }
@@ -178,7 +178,7 @@ impl Locks {
                 delegated.used = Instant::now();
                 Some(visit(delegated))
             }
-            Authority::Cluster | Authority::Moves => None,
+            Authority::Cluster | Authority::InTransit => None,
         });
         found.flatten()
     }
@@ -225,7 +225,8 @@ impl Locks {
             let session = delegated.session;
             let wanted = Held { range, owner: Owner { session, number: ask.owner }, mode, pid: 0 };
             delegated.locks.ranges.in_the_way(&wanted).next().map(|held| {
-                let (mode, range) = (held.mode.to_wire().into(), Some(held.range.to_wire()));
+                let mode = held.mode.to_wire().into();
+                let range = Some(held.range.to_wire());
                 pb::LockHeld { session, mode, range, pid: held.pid }
             })
         })
@@ -234,7 +235,7 @@ impl Locks {
     /// Takes the decision from this mount, for `Returning` to give it back. None: the mount does not have it.
     pub fn begin_return(self: &Arc<Self>, ino: u64) -> Option<Returning> {
         let taken =
-            self.inodes.with_locks(ino, |file| match std::mem::replace(&mut file.authority, Authority::Moves) {
+            self.inodes.with_locks(ino, |file| match std::mem::replace(&mut file.authority, Authority::InTransit) {
                 Authority::Mount(delegated) => Some(delegated),
                 other => {
                     file.authority = other;
@@ -250,7 +251,7 @@ impl Locks {
         let since = self.inodes.with_locks(ino, |file| match &file.authority {
             Authority::Mount(delegated) => Some(delegated.since),
             Authority::Cluster => Some(0),
-            Authority::Moves => None,
+            Authority::InTransit => None,
         });
         since.unwrap_or(Some(0))
     }

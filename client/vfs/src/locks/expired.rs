@@ -59,7 +59,7 @@ impl Locks {
                 locks.holder.session = session;
             } else {
                 locks.holder.has_lost = true;
-                // Or a close would take it again (return_locks.rs).
+                // Or a close would take it again (release/last_close.rs).
                 locks.marks[LockKind::Flock as usize].mode = None;
             }
             holders.insert(*owner, locks.holder);

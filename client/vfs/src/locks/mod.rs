@@ -1,23 +1,20 @@
 //! The locks that this mount may hold, and those that it waits for. `FileLocks` decides; this module notes its changes
 //! for the next process, and wakes those who wait. Only metad, or delegation.rs in its place, knows who holds a lock.
 
-mod closing;
 pub(crate) mod delegation;
 mod expired;
 pub(crate) mod fence;
 mod noted;
+pub(crate) mod release;
 mod released;
 
 pub use crate::inodes::file_locks::{LockKind, Took};
 
-use crate::Fh;
 use crate::inodes::Inodes;
-use crate::inodes::file_locks::{Claim, Ending, FileLocks, Gone};
+use crate::inodes::file_locks::{Claim, FileLocks};
 use holdfast_common::lru::Lru;
 use holdfast_notes::kinds::Holder;
 use holdfast_notes::{Notes, request};
-use holdfast_proto::pb;
-use holdfast_proto::range_lock::{Mode, Range};
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -25,6 +22,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+/// The state of a request in the cluster's queue for a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitState {
     Waits,
@@ -35,15 +33,20 @@ pub enum WaitState {
     Lost,
 }
 
+/// The lock table of one client.
 #[derive(Debug)]
 pub struct Locks {
+    /// Has the `FileLocks` of each file.
     pub(crate) inodes: Arc<Inodes>,
-    /// A close has released locks, or a delegation has moved.
+    /// Notified when a release has ended, or a delegation has moved.
     changed: Notify,
     /// Files that other clients lock, too, and since when.
     shared: Mutex<Lru<u64, Instant, { delegation::SHARED_FILES_MAX }>>,
+    /// The requests that wait in a queue of the cluster, by their numbers.
     waits: Mutex<HashMap<u64, Arc<watch::Sender<WaitState>>>>,
+    /// Numbers the waits of a client without a kernel.
     next_wait: AtomicU64,
+    /// Orders the requests for locks.
     next_request: AtomicU64,
     notes: Notes,
 }
@@ -56,16 +59,6 @@ pub struct Dropping {
     pub owners: Vec<u64>,
     /// Abandoned waits of these owners. They are cancelled first: a later grant would last as long as the session.
     pub waits: Vec<u64>,
-}
-
-impl Drop for Dropping {
-    fn drop(&mut self) {
-        self.locks.inodes.with_locks(self.ino, |file| {
-            file.drops -= 1;
-            self.owners.iter().for_each(|owner| self.locks.note_owner(self.ino, *owner, file));
-        });
-        self.locks.changed.notify_waiters();
-    }
 }
 
 /// One request's place among those that wait.
@@ -117,7 +110,8 @@ impl Locks {
     pub(crate) fn end_claim(
         self: &Arc<Self>,
         ino: u64,
-        (owner, holder): (u64, Holder),
+        owner: u64,
+        holder: Holder,
         claim: Claim,
         took: Took,
     ) -> Option<Dropping> {
@@ -127,27 +121,7 @@ impl Locks {
             }
             file.end(owner, claim, took, request::id())
         };
-        self.change(ino, owner, end).map(|gone| self.dropping(ino, gone))
-    }
-
-    /// Call it before an unlock is sent. Returns the newest request of an owner that may hold a lock of this kind.
-    pub fn begin_unlock(&self, ino: u64, owner: u64, kind: LockKind) -> Option<u64> {
-        let begin = |file: &mut FileLocks| {
-            let newest = file.begin_unlock(owner, kind)?;
-            (kind == LockKind::Flock).then(|| self.note_owner(ino, owner, file));
-            Some(newest)
-        };
-        self.inodes.with_locks(ino, begin)?
-    }
-
-    /// The strongest lock that may end.
-    pub(crate) fn ending(&self, ino: u64, ending: Ending) -> Option<Mode> {
-        self.inodes.with_locks(ino, |file| file.ending(ending))?
-    }
-
-    /// As `FileLocks::leftovers`.
-    pub(crate) fn leftovers(&self, ino: u64) -> Vec<(pb::SetLockOp, Range)> {
-        self.inodes.with_locks(ino, |file| file.leftovers(ino)).unwrap_or_default()
+        self.change(ino, owner, end).map(|owners| self.guard_release(ino, owners))
     }
 
     /// A wait has ended, and nobody knows whether it stands in the cluster's queue.
@@ -163,46 +137,6 @@ impl Locks {
 
     pub fn cancelled(&self, ino: u64, owner: u64, wait: u64) {
         self.inodes.with_locks(ino, |file| file.owners.get_mut(&owner).map(|owner| owner.abandoned.remove(&wait)));
-    }
-
-    /// A process closes one of its descriptors of the file, which ends all its range locks. None if it has no locks.
-    pub fn close_of(self: &Arc<Self>, ino: u64, owner: u64) -> Option<Dropping> {
-        self.inodes.with_locks(ino, |file| file.close(owner))?.map(|gone| self.dropping(ino, gone))
-    }
-
-    /// The last descriptor of an open file is gone, and with it all that was locked with it.
-    pub fn release_of(self: &Arc<Self>, ino: u64, fh: Fh) -> Option<Dropping> {
-        let release = |file: &mut FileLocks| {
-            let (gone, staying) = file.release(fh);
-            staying.into_iter().for_each(|owner| self.note_owner(ino, owner, file));
-            gone
-        };
-        self.inodes.with_locks(ino, release)?.map(|gone| self.dropping(ino, gone))
-    }
-
-    fn dropping(self: &Arc<Self>, ino: u64, Gone { owners, waits }: Gone) -> Dropping {
-        Dropping { locks: self.clone(), ino, owners, waits }
-    }
-
-    /// Waits until no close releases locks of the file. Returns how many ever did, so that a refusal can be told from
-    /// one that a close has overtaken.
-    pub async fn drops_ended(&self, ino: u64) -> u64 {
-        loop {
-            let mut changed = std::pin::pin!(self.changed.notified());
-            changed.as_mut().enable();
-            let (drops, begun) = self.inodes.with_locks(ino, |file| (file.drops, file.drops_begun)).unwrap_or_default();
-            if drops == 0 {
-                return begun;
-            }
-            changed.await;
-        }
-    }
-
-    /// Whether a close has released locks of the file since `begun` had done so, or does so now. A record that was
-    /// forgotten meanwhile counts from 0 again, which is a change as well.
-    pub(crate) fn dropped_since(&self, ino: u64, begun: u64) -> bool {
-        let (drops, now) = self.inodes.with_locks(ino, |file| (file.drops, file.drops_begun)).unwrap_or_default();
-        drops > 0 || now != begun
     }
 
     /// A new number to wait under. In a mount it is that of the request. So the request keeps its place in the
@@ -241,7 +175,9 @@ fn unsure(wait: &watch::Sender<WaitState>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::locks::closing::RELEASE_LAG;
+    use crate::Fh;
+    use crate::locks::release::last_close::LAST_CLOSE_LAG;
+    use holdfast_proto::pb;
     use std::time::Duration;
 
     const FILE: u64 = 5;
@@ -258,7 +194,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn requests_that_have_waited_for_a_delegation_go_to_the_cluster_together() {
-        let (locks, round_trip) = (locks(), Duration::from_millis(80));
+        let locks = locks();
+        let round_trip = Duration::from_millis(80);
         let ask = async |_| {
             let way = locks.way(FILE, true).await;
             tokio::time::sleep(round_trip).await;
@@ -332,7 +269,8 @@ mod tests {
     #[test]
     fn a_grant_finds_its_wait_and_an_empty_one_makes_all_ask() {
         let locks = locks();
-        let (one, two) = (locks.wait(), locks.wait());
+        let one = locks.wait();
+        let two = locks.wait();
         locks.granted(&[one.number]);
         locks.granted(&[]);
         assert_eq!((*one.state.borrow(), *two.state.borrow()), (WaitState::Granted, WaitState::Unsure(1)));
@@ -347,9 +285,10 @@ mod tests {
         take(&locks, 78, LockKind::Flock, 2, Took::Yes(pb::LockMode::Exclusive));
         let begun = locks.drops_ended(FILE).await;
         let drops = locks.release_of(FILE, Fh(1)).expect("held");
-        assert!(locks.dropped_since(FILE, begun));
+        assert!(locks.has_released_since(FILE, begun));
         let mut ended = std::pin::pin!(locks.drops_ended(FILE));
         assert!(futures::poll!(ended.as_mut()).is_pending());
+        assert!(futures::poll!(Box::pin(locks.closes_have_ended(FILE))).is_pending());
         drop(drops);
         assert_eq!(ended.await, begun + 1);
     }
@@ -378,6 +317,6 @@ mod tests {
         let start = Instant::now();
         assert!(!locks.overtaken(FILE, 78, begun).await);
         assert!(!locks.overtaken(FILE, 78, begun).await);
-        assert_eq!(start.elapsed(), RELEASE_LAG, "once for each close");
+        assert_eq!(start.elapsed(), LAST_CLOSE_LAG, "once for each close");
     }
 }

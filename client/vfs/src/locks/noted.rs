@@ -30,7 +30,8 @@ impl OwnerLocks {
     }
 
     fn of_note(note: &kinds::HeldLocks, session: u64) -> OwnerLocks {
-        let (mut flock, mut ranges) = (Mark::default(), Mark::default());
+        let mut flock = Mark::default();
+        let mut ranges = Mark::default();
         flock.mode = note.flock.and_then(|mode| pb::LockMode::try_from(mode).ok());
         let newest = Fh(note.handles.iter().copied().max().unwrap_or(0));
         match flock.mode.and_then(Mode::from_wire) {
@@ -45,14 +46,16 @@ impl OwnerLocks {
                 flock.inherit(newest, Range::ALL, mode.unwrap_or(Mode::Exclusive));
                 ranges.inherit(newest, Range::ALL, Mode::Exclusive);
                 // It has most likely locks of one kind, and an unlock of those must end a fence.
-                (flock.holds, ranges.holds) = (mode.is_some(), mode.is_none());
+                flock.holds = mode.is_some();
+                ranges.holds = mode.is_none();
             }
         }
-        let (mut marks, holder) =
-            ([flock, ranges], note.holder.unwrap_or(kinds::Holder { session, ..Default::default() }));
+        let mut marks = [flock, ranges];
+        let holder = note.holder.unwrap_or(kinds::Holder { session, ..Default::default() });
         // Without a session, it has never heard of a grant.
         marks.iter_mut().for_each(|mark| mark.holds &= holder.session != 0);
-        let (fhs, inherited) = (note.handles.iter().copied().map(Fh).collect(), note.waits.iter().copied().collect());
+        let fhs = note.handles.iter().copied().map(Fh).collect();
+        let inherited = note.waits.iter().copied().collect();
         // A release may be among the requests that come again.
         OwnerLocks { marks, holder, fhs, inherited, closed: Some(Instant::now()), ..OwnerLocks::default() }
     }
@@ -87,7 +90,8 @@ impl Locks {
             self.inodes.locks(ino).owners.insert(owner, OwnerLocks::of_note(&note, under));
         }
         let delegations = found.all().filter_map(|((ino, _), kinds::Delegation { delegation })| {
-            let (since, locks) = (delegation.since, DelegatedLocks::from_wire(session, &delegation.locks)?);
+            let since = delegation.since;
+            let locks = DelegatedLocks::from_wire(session, &delegation.locks)?;
             self.inodes.locks(ino).authority =
                 Authority::Mount(Delegated { session, since, locks, used: Instant::now() });
             Some(ino)

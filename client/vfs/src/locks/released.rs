@@ -1,11 +1,13 @@
-//! What version 0.4 offered and the client no longer uses: requests without a range, and locks that are forgotten.
+//! What earlier versions offered and the client no longer uses: requests without a range, locks that are forgotten,
+//! and the old names of the steps in `release`.
 
-use super::{LockKind, Locks, Took};
+use super::{Dropping, LockKind, Locks, Took};
 use crate::Fh;
-use crate::inodes::file_locks::Claim;
+use crate::inodes::file_locks::{Claim, Close};
 use holdfast_notes::request;
 use holdfast_proto::range_lock::{Mode, Range};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 fn whole(kind: LockKind, fh: Fh) -> Claim {
     Claim { kind, fh, range: Range::ALL, mode: Mode::Exclusive }
@@ -34,12 +36,37 @@ impl Locks {
         self.change(ino, owner, |file| {
             // The caller releases nothing, so leftovers go with their owner.
             let gone = file.end(owner, whole(kind, fh), took, request::id());
-            file.drops -= u32::from(gone.is_some());
+            file.releases.running -= u32::from(gone.is_some());
         });
+    }
+
+    /// Call it before an unlock is sent. Returns the newest request of an owner that may hold a lock of this kind.
+    pub fn begin_unlock(&self, ino: u64, owner: u64, kind: LockKind) -> Option<u64> {
+        self.begin_range_release(ino, owner, kind)
+    }
+
+    /// A process closes one of its descriptors of the file, which ends all its range locks. None if it has no locks.
+    pub fn close_of(self: &Arc<Self>, ino: u64, owner: u64) -> Option<Dropping> {
+        self.begin_release(ino, Close::Descriptor { owner }).dropping
+    }
+
+    /// The last descriptor of an open file is gone, and with it all that was locked with it.
+    pub fn release_of(self: &Arc<Self>, ino: u64, fh: Fh) -> Option<Dropping> {
+        self.begin_release(ino, Close::Last(fh)).dropping
+    }
+
+    /// Waits until no close releases locks of the file. Returns how many ever did.
+    pub async fn drops_ended(&self, ino: u64) -> u64 {
+        self.wait_for_releases(ino).await
+    }
+
+    /// Waits until the closes that have returned before this call have ended their locks.
+    pub async fn closes_have_ended(&self, ino: u64) {
+        self.wait_for_last_closes(ino).await;
     }
 
     /// The owner has unlocked the whole file. That counts unless there was a request after `newest`.
     pub fn unlocked(&self, ino: u64, owner: u64, kind: LockKind, newest: u64) {
-        self.change(ino, owner, |file| file.unlocked(owner, (kind, Range::ALL), newest));
+        self.change(ino, owner, |file| file.end_range_release(owner, kind, Range::ALL, newest));
     }
 }

@@ -2,12 +2,11 @@
 //! its writer or the holder of a write lock could not save is dropped: it must not arrive later, over the writes of
 //! others. Data that only lacks room waits for it (client/data/src/shortage.rs).
 
-use crate::inodes::file_locks::Ending;
-use crate::{Fh, FileHandle, Vfs};
+use crate::inodes::file_locks::Close;
+use crate::{Fh, Vfs};
 use holdfast_common::error::ClientError;
 use holdfast_data::Unsaved;
 use holdfast_meta::MetaApi;
-use holdfast_proto::range_lock::Mode;
 
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
@@ -32,9 +31,8 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(());
         }
         let handle = self.file(fh)?;
-        let ending = self.locks.ending(handle.ino, Ending::Owner(owner));
-        let dropping = self.locks.close_of(handle.ino, owner);
-        let mut flushed = self.save(&handle, ending, Unsaved::GoesIfOwn).await;
+        let release = self.locks.begin_release(handle.ino, Close::Descriptor { owner });
+        let mut flushed = self.flush_for_release(&handle, release.strongest, Unsaved::GoesIfOwn).await;
         if handle.writable {
             self.handles.note_close(fh);
             self.pages.tell(handle.ino, |pages| pages.has_direct_writer = false);
@@ -43,35 +41,14 @@ impl<M: MetaApi> Vfs<M> {
                 flushed = self.data.secure_staged(&handle.file).await;
             }
         }
-        if let Some(dropping) = dropping {
-            self.drop_locks(dropping).await;
+        if let Some(dropping) = release.dropping {
+            self.send_release(dropping).await;
         }
-        // Before and after: others may ask for the lock in between.
-        self.locks.closed(handle.ino, fh);
-        self.take_over_locks(handle.ino, fh).await;
-        self.locks.closed(handle.ino, fh);
+        self.expect_last_close(handle.ino, fh).await;
         flushed
     }
 
-    /// The flush before a descriptor or a lock ends. `lock`: the strongest lock that ends. `unsaved` counts unless that
-    /// is a write lock.
-    pub(crate) async fn save(
-        &self,
-        handle: &FileHandle,
-        lock: Option<Mode>,
-        unsaved: Unsaved,
-    ) -> Result<(), ClientError> {
-        // Other descriptors of the file may have written under a lock.
-        if !handle.writable && lock.is_none() {
-            return Ok(());
-        }
-        self.hear_losses();
-        self.data.save(&handle.file, if lock == Some(Mode::Exclusive) { Unsaved::Goes } else { unsaved }).await?;
-        self.note_saved(handle.ino);
-        Ok(())
-    }
-
-    fn note_saved(&self, ino: u64) {
+    pub(crate) fn note_saved(&self, ino: u64) {
         self.data.known(ino).inspect(|(own, _)| self.inodes.flushed(ino, own));
     }
 }

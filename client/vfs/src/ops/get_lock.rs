@@ -2,7 +2,7 @@
 
 use crate::Vfs;
 use crate::locks::delegation::Way;
-use crate::ops::set_lock::{LockRequest, Patience};
+use crate::ops::set_lock::{LockRequest, RecallBackoff};
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::range_lock::{Mode, Range};
@@ -17,7 +17,7 @@ impl<M: MetaApi> Vfs<M> {
     pub async fn get_lock(&self, request: LockRequest) -> Result<Option<pb::LockHeld>, ClientError> {
         let handle = self.file(request.fh)?;
         let request = self.with_own_pids(&handle, request);
-        self.locks.drops_ended(handle.ino).await;
+        self.locks.wait_for_releases(handle.ino).await;
         let range = pb::LockRange { first: request.first, last: request.last };
         let ask =
             pb::GetLockQuery { ino: handle.ino, owner: request.owner, mode: request.mode.into(), range: Some(range) };
@@ -35,7 +35,7 @@ impl<M: MetaApi> Vfs<M> {
             self.probe_session(ask.ino).await?;
             self.session_after_reclaim().await?;
         }
-        let mut patience = Patience::new();
+        let mut backoff = RecallBackoff::new();
         loop {
             let _asking = match self.locks.decide(ask.ino, || self.locks.held_here(&ask, (mode, range))).await? {
                 Way::Here(held) => return Ok(held),
@@ -45,13 +45,14 @@ impl<M: MetaApi> Vfs<M> {
             if !reply.delegated {
                 return Ok(reply.held);
             }
-            if patience.is_over() {
+            if backoff.is_over() {
                 // Another client decides, and does not answer. It counts as the holder.
-                let (mode, range) = (pb::LockMode::Exclusive.into(), Some(Range::ALL.to_wire()));
+                let mode = pb::LockMode::Exclusive.into();
+                let range = Some(Range::ALL.to_wire());
                 return Ok(Some(pb::LockHeld { mode, range, ..Default::default() }));
             }
             self.meta.mutate(&own_creds(), pb::DropLocksOp { ino: ask.ino, owners: Vec::new() }).await?;
-            patience.pause().await;
+            backoff.pause().await;
         }
     }
 }

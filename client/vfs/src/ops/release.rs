@@ -1,7 +1,7 @@
 //! The end of an open file: its last descriptor and its last mapping are gone. Ends its flock(2) and OFD locks. No
 //! application sees the result, so errors of close(2) were reported by `close`.
 
-use crate::inodes::file_locks::Ending;
+use crate::inodes::file_locks::Close;
 use crate::{Fh, Vfs};
 use holdfast_common::error::ClientError;
 use holdfast_data::Unsaved;
@@ -17,17 +17,16 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(());
         }
         let handle = self.file(fh)?;
-        let ending = self.locks.ending(handle.ino, Ending::Handle(fh));
-        let dropping = self.locks.release_of(handle.ino, fh);
+        let release = self.locks.begin_release(handle.ino, Close::Last(fh));
         // A mapping may have written after the close. The handle stays in the table until then, so that an unmount
         // finds it.
         let was_whole = handle.file.check_death().is_ok();
-        let flushed = self.save(&handle, ending, Unsaved::GoesIfOwn).await;
+        let flushed = self.flush_for_release(&handle, release.strongest, Unsaved::GoesIfOwn).await;
         if let (Err(error), true) = (&flushed, was_whole && handle.file.check_death().is_err()) {
             tracing::error!(ino = handle.ino, %error, "data written through a mapping was lost");
         }
-        if let Some(dropping) = dropping {
-            self.drop_locks(dropping).await;
+        if let Some(dropping) = release.dropping {
+            self.send_release(dropping).await;
         }
         self.finish(fh, &handle, was_whole && flushed.is_ok()).await;
         if self.handles.remove_file(fh).is_none() {

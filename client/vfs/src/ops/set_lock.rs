@@ -5,35 +5,33 @@
 //! As on NFS, locks order data. Written data is committed before a lock is released or weakened. The next holder sees
 //! it, also through descriptors that were open before.
 
-use crate::inodes::file_locks::{Claim, Ending};
+use crate::inodes::file_locks::{Claim, Trigger};
 use crate::interrupt::interrupted;
 use crate::locks::delegation::{Asking, Decided, Way, range_of};
-use crate::locks::{Dropping, LockKind, Took, WaitState, Waiting};
+use crate::locks::{LockKind, Took, WaitState, Waiting};
 use crate::{Caller, Fh, FileHandle, Vfs};
 use holdfast_common::error::ClientError;
 use holdfast_data::Unsaved;
 use holdfast_meta::{MetaApi, own_creds, pinned};
 use holdfast_proto::faults::{LaterBug, planted_later};
-use holdfast_proto::limits::{LOCK_LAST_BYTE, LOCK_OWNERS_MAX};
+use holdfast_proto::limits::LOCK_LAST_BYTE;
 use holdfast_proto::range_lock::Mode;
 use holdfast_proto::{FsErrno, pb};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// How often a waiting request asks whether it still waits. A lost connection or leader may have lost the grant.
-const ASK_INTERVAL: Duration = Duration::from_secs(5);
-/// Between two attempts to release locks after a close.
-pub(super) const DROP_PAUSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Another client has this long to return a delegation. Then it counts as the holder of the lock, for those that do not
 /// wait.
-const RECALL_MAX: Duration = Duration::from_secs(3);
+const RECALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Before the first question whether it has done so. Doubles up to the second value.
 const RECALL_PAUSE: Duration = Duration::from_millis(1);
 const RECALL_PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// Between two attempts to get into a full queue. Doubles up to the second value, and has jitter.
-const QUEUE_PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(8));
+const QUEUE_PAUSE: Duration = Duration::from_millis(250);
+const QUEUE_PAUSE_MAX: Duration = Duration::from_secs(8);
 
 /// A request to lock or unlock a range.
 #[derive(Clone, Copy, Debug)]
@@ -77,23 +75,23 @@ enum Attempt {
     /// Another owner holds the lock, and the caller does not wait.
     Held,
     /// Nobody has decided yet: a delegation has been returned, or another client was asked to return one.
-    Open,
+    Undecided,
 }
 
 /// Pauses between attempts, while another client returns a delegation.
-pub(super) struct Patience {
+pub(super) struct RecallBackoff {
     begun: Instant,
     pause: Duration,
 }
 
-impl Patience {
-    pub fn new() -> Patience {
-        Patience { begun: Instant::now(), pause: RECALL_PAUSE }
+impl RecallBackoff {
+    pub fn new() -> RecallBackoff {
+        RecallBackoff { begun: Instant::now(), pause: RECALL_PAUSE }
     }
 
     /// The other client counts as the holder.
     pub fn is_over(&self) -> bool {
-        self.begun.elapsed() > RECALL_MAX
+        self.begun.elapsed() > RECALL_TIMEOUT
     }
 
     pub async fn pause(&mut self) {
@@ -126,13 +124,14 @@ impl<M: MetaApi> Vfs<M> {
         waits: bool,
     ) -> Result<(), ClientError> {
         let LockRequest { fh, owner, kind, .. } = *request;
-        let (range, mode) =
-            range_of(&request.op(handle.ino)).zip(Mode::from_wire(request.mode)).ok_or(FsErrno::Inval)?;
+        let range = range_of(&request.op(handle.ino)).ok_or(FsErrno::Inval)?;
+        let mode = Mode::from_wire(request.mode).ok_or(FsErrno::Inval)?;
         let weakens = mode == Mode::Shared
-            && self.locks.ending(handle.ino, Ending::Range(owner, kind, range)) == Some(Mode::Exclusive);
+            && self.locks.strongest_released(handle.ino, Trigger::Unlock { owner, kind, range })
+                == Some(Mode::Exclusive);
         if weakens && !planted_later(LaterBug::UnsavedDowngrade) {
             // After a failure the write lock stays, and so does the data.
-            self.save(handle, Some(mode), Unsaved::Stays).await?;
+            self.flush_for_release(handle, Some(mode), Unsaved::Stays).await?;
         }
         let claim = Claim { kind, fh, range, mode };
         let holder = self.holder(fh, request.pid).await?;
@@ -142,11 +141,13 @@ impl<M: MetaApi> Vfs<M> {
         let took = match &taken {
             _ if self.meta.session() != session => Took::No,
             Ok(Attempt::Granted(_)) => Took::Yes(request.mode),
-            Ok(Attempt::Held | Attempt::Open) | Err(ClientError::Refused(_) | ClientError::SessionLost) => Took::No,
+            Ok(Attempt::Held | Attempt::Undecided) | Err(ClientError::Refused(_) | ClientError::SessionLost) => {
+                Took::No
+            }
             Err(_) => Took::Perhaps,
         };
-        if let Some(dropping) = self.locks.end_claim(handle.ino, (owner, holder), claim, took) {
-            self.drop_locks(dropping).await;
+        if let Some(dropping) = self.locks.end_claim(handle.ino, owner, holder, claim, took) {
+            self.send_release(dropping).await;
         }
         match taken? {
             // The fence may have looked for locks before this one was there.
@@ -159,7 +160,7 @@ impl<M: MetaApi> Vfs<M> {
                 }
                 Ok(())
             }
-            Attempt::Held | Attempt::Open => Err(FsErrno::Again.into()),
+            Attempt::Held | Attempt::Undecided => Err(FsErrno::Again.into()),
         }
     }
 
@@ -170,29 +171,10 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     pub(crate) async fn unlock(&self, handle: &FileHandle, request: &LockRequest) -> Result<(), ClientError> {
-        let LockRequest { owner, kind, .. } = *request;
         if request.is_whole() || handle.check_locks(self.meta.session()).is_err() {
             self.set_lock_session(request.fh, handle, 0);
         }
-        let Some(newest) = self.locks.begin_unlock(handle.ino, owner, kind) else { return Ok(()) };
-        let op = request.op(handle.ino);
-        let range = range_of(&op).ok_or(FsErrno::Inval)?;
-        let ending = self.locks.ending(handle.ino, Ending::Range(owner, kind, range));
-        let saved = self.save(handle, ending, Unsaved::Stays).await;
-        for wait in self.locks.abandoned(handle.ino, owner) {
-            self.meta.mutate(&own_creds(), pb::CancelLockOp { ino: handle.ino, wait }).await?;
-            self.locks.cancelled(handle.ino, owner, wait);
-        }
-        // Lives until the mark is gone, so that no close on the way takes the lock again (return_locks.rs).
-        let unlocked = self.locks.decide(handle.ino, || self.locks.unlock_here(&op, range)).await?;
-        if let Way::Cluster(_) = &unlocked {
-            match self.meta.mutate(&own_creds(), op).await {
-                Ok(_) | Err(ClientError::SessionLost | ClientError::Refused(FsErrno::Stale)) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        self.locks.change(handle.ino, owner, |file| file.unlocked(owner, (kind, range), newest));
-        saved
+        self.release_range(handle, request.kind, request.op(handle.ino)).await
     }
 
     async fn take_lock(
@@ -202,22 +184,24 @@ impl<M: MetaApi> Vfs<M> {
         request: &LockRequest,
         waits: bool,
     ) -> Result<Attempt, ClientError> {
-        let (mut op, mut patience) = (request.op(handle.ino), Patience::new());
-        let (mut is_queue_full, mut queue_pause) = (false, QUEUE_PAUSE.0);
+        let mut op = request.op(handle.ino);
+        let mut backoff = RecallBackoff::new();
+        let mut is_queue_full = false;
+        let mut queue_pause = QUEUE_PAUSE;
         loop {
-            let drops = self.locks.drops_ended(handle.ino).await;
+            let releases_begun = self.locks.wait_for_releases(handle.ino).await;
             let attempt = match self.locks.way(handle.ino, self.config.leases).await? {
                 Way::Here(()) => self.lock_here(&op, waits).await,
                 Way::Cluster(asking) if waits && !is_queue_full => self.wait_for_lock(caller, &op, asking).await,
                 Way::Cluster(asking) => self.try_lock(op, asking).await,
             };
             match attempt {
-                Ok(Attempt::Open) => {
-                    if !waits && patience.is_over() {
+                Ok(Attempt::Undecided) => {
+                    if !waits && backoff.is_over() {
                         return Ok(Attempt::Held);
                     }
                     tokio::select! {
-                        () = patience.pause() => {}
+                        () = backoff.pause() => {}
                         () = interrupted(caller.pid), if waits => return Err(FsErrno::Intr.into()),
                     }
                 }
@@ -230,10 +214,10 @@ impl<M: MetaApi> Vfs<M> {
                         () = tokio::time::sleep(queue_pause * percent / 100) => {}
                         () = interrupted(caller.pid) => return Err(FsErrno::Intr.into()),
                     }
-                    queue_pause = (queue_pause * 2).min(QUEUE_PAUSE.1);
+                    queue_pause = (queue_pause * 2).min(QUEUE_PAUSE_MAX);
                 }
                 // A close on this mount has released locks meanwhile.
-                Ok(Attempt::Held) if self.locks.overtaken(handle.ino, op.owner, drops).await => {}
+                Ok(Attempt::Held) if self.locks.overtaken(handle.ino, op.owner, releases_begun).await => {}
                 Err(ClientError::Refused(FsErrno::Deadlk)) if !op.no_deadlock && caller.locks_by_description() => {
                     op.no_deadlock = true;
                 }
@@ -256,13 +240,13 @@ impl<M: MetaApi> Vfs<M> {
             Decided::Held | Decided::NotHere => {
                 self.locks.is_now_shared(op.ino);
                 self.return_locks(op.ino).await;
-                Ok(Attempt::Open)
+                Ok(Attempt::Undecided)
             }
         }
     }
 
     /// Sends a request for a lock to the cluster. The answer may bring a delegation.
-    pub(super) async fn ask_for_lock(
+    pub(crate) async fn ask_for_lock(
         &self,
         op: pb::SetLockOp,
         asking: Asking,
@@ -282,7 +266,7 @@ impl<M: MetaApi> Vfs<M> {
 
     async fn try_lock(&self, op: pb::SetLockOp, asking: Asking) -> Result<Attempt, ClientError> {
         match self.ask_for_lock(op, asking).await {
-            Ok(reply) if reply.recalls => Ok(Attempt::Open),
+            Ok(reply) if reply.recalls => Ok(Attempt::Undecided),
             Ok(reply) if reply.granted => Ok(Attempt::Granted(reply.attr)),
             Ok(_) | Err(ClientError::Refused(FsErrno::Again)) => Ok(Attempt::Held),
             Err(error) => Err(error),
@@ -292,7 +276,7 @@ impl<M: MetaApi> Vfs<M> {
     async fn wait_for_lock(&self, caller: Caller, op: &pb::SetLockOp, asking: Asking) -> Result<Attempt, ClientError> {
         let mut waiting = self.locks.wait();
         let op = pb::SetLockOp { wait: waiting.number, ..*op };
-        let ended = self.queue_for_lock(caller, (op, asking), &mut waiting).await;
+        let ended = self.queue_for_lock(caller, op, asking, &mut waiting).await;
         if matches!(&ended, Err(error) if !matches!(error, ClientError::Refused(_) | ClientError::SessionLost)) {
             self.locks.abandon(op.ino, op.owner, waiting.number);
         }
@@ -302,13 +286,15 @@ impl<M: MetaApi> Vfs<M> {
     async fn queue_for_lock(
         &self,
         caller: Caller,
-        (op, asking): (pb::SetLockOp, Asking),
+        op: pb::SetLockOp,
+        asking: Asking,
         waiting: &mut Waiting<'_>,
     ) -> Result<Attempt, ClientError> {
-        let (session, ino) = (self.meta.session(), op.ino);
+        let session = self.meta.session();
+        let ino = op.ino;
         let reply = self.ask_for_lock(op, asking).await?;
         if reply.recalls {
-            return Ok(Attempt::Open);
+            return Ok(Attempt::Undecided);
         }
         if reply.granted {
             return Ok(Attempt::Granted(reply.attr));
@@ -330,7 +316,7 @@ impl<M: MetaApi> Vfs<M> {
                 // Fails only if the sender is gone, and this request owns it.
                 _ = waiting.state.changed() => {}
                 () = &mut interrupted => return self.cancel_wait(ino, waiting.number).await,
-                () = tokio::time::sleep(ASK_INTERVAL) => {
+                () = tokio::time::sleep(POLL_INTERVAL) => {
                     if !self.is_waiting(session, ino, waiting.number).await? {
                         return Ok(Attempt::Granted(None));
                     }
@@ -354,56 +340,6 @@ impl<M: MetaApi> Vfs<M> {
         match self.meta.mutate(&own_creds(), pb::CancelLockOp { ino, wait }).await?.reply.cancelled {
             true => Err(FsErrno::Intr.into()),
             false => Ok(Attempt::Granted(None)),
-        }
-    }
-
-    /// Releases the locks that a close ends. If the cluster does not answer, the close returns and a task goes on
-    /// trying.
-    pub(crate) async fn drop_locks(&self, dropping: Dropping) {
-        let asked = drop_once(&*self.meta, &dropping).await;
-        if let Err(error @ ClientError::Unavailable(_)) = &asked {
-            tracing::warn!(ino = dropping.ino, %error, "locks of a closed file are not released yet");
-            dropping.note_closed();
-            tokio::spawn(drop_later(self.meta.clone(), dropping));
-        } else if let Err(error) = asked {
-            tracing::warn!(ino = dropping.ino, %error, "locks of a closed file stay until the session ends");
-        }
-    }
-}
-
-/// Cancels waits first. A lock that is granted in between is released with the others.
-async fn drop_once<M: MetaApi>(meta: &M, dropping: &Dropping) -> Result<(), ClientError> {
-    let ino = dropping.ino;
-    for wait in &dropping.waits {
-        meta.mutate(&own_creds(), pb::CancelLockOp { ino, wait: *wait }).await?;
-    }
-    for (op, range) in dropping.locks.leftovers(ino) {
-        if let Way::Cluster(_asking) = dropping.locks.decide(ino, || dropping.locks.unlock_here(&op, range)).await? {
-            meta.mutate(&own_creds(), op).await?;
-        }
-        dropping.locks.change(ino, op.owner, |file| file.forget_leftover(&op, range));
-    }
-    let _asking = match dropping.locks.decide(ino, || dropping.locks.drop_here(ino, &dropping.owners)).await? {
-        Way::Here(()) => return Ok(()),
-        Way::Cluster(asking) => asking,
-    };
-    for owners in dropping.owners.chunks(LOCK_OWNERS_MAX) {
-        meta.mutate(&own_creds(), pb::DropLocksOp { ino, owners: owners.to_vec() }).await?;
-    }
-    Ok(())
-}
-
-/// Tries until the cluster answers. A lock that is not released blocks others for as long as the session lasts.
-async fn drop_later<M: MetaApi>(meta: Arc<M>, dropping: Dropping) {
-    loop {
-        tokio::time::sleep(DROP_PAUSE).await;
-        match drop_once(&*meta, &dropping).await {
-            Err(ClientError::Unavailable(_)) => {}
-            Ok(()) => return,
-            Err(error) => {
-                tracing::warn!(ino = dropping.ino, %error, "locks of a closed file stay until the session ends");
-                return;
-            }
         }
     }
 }

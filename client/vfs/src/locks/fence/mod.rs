@@ -232,7 +232,7 @@ impl<M: MetaApi> Vfs<M> {
         for lost in self.lost_locks() {
             if self.is_fenced_by(&lost, writer).await {
                 // close(2) does not wait for the release that ends its lock.
-                self.locks.closes_have_ended(lost.ino).await;
+                self.locks.wait_for_last_closes(lost.ino).await;
                 if self.locks.is_lost(lost.ino, lost.owner) {
                     return true;
                 }

@@ -1,0 +1,122 @@
+//! The last close of an open file ends its flock(2) and OFD locks. close(2) waits for FUSE_FLUSH, which each descriptor
+//! sends, but not for FUSE_RELEASE, which reports the last close. So a request that finds a lock in its way first waits
+//! for last closes that may be in flight.
+
+use crate::inodes::file_locks::{Authority, FileLocks};
+use crate::locks::delegation::Way;
+use crate::locks::{LockKind, Locks};
+use crate::{Fh, Vfs};
+use holdfast_common::error::ClientError;
+use holdfast_meta::{MetaApi, pinned};
+use holdfast_proto::pb;
+use holdfast_proto::range_lock::Range;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The kernel reports the last close of a descriptor in a message of its own, and another thread may read that message
+/// after a later request. After this time no such message is on its way.
+pub(crate) const LAST_CLOSE_LAG: Duration = Duration::from_millis(100);
+/// The same where another client waits for the answer. A busy machine may need longer, and a wrong answer is final.
+const RECALL_LAG: Duration = Duration::from_millis(1_500);
+/// After the cluster has refused the delegation of a file, no close asks for it for this long.
+const DELEGATION_BACKOFF: Duration = Duration::from_secs(1);
+
+impl<M: MetaApi> Vfs<M> {
+    /// Call it before close(2) returns. The descriptor may be the last one of its open file.
+    pub(crate) async fn expect_last_close(&self, ino: u64, fh: Fh) {
+        // Before and after: others may ask for the lock in between.
+        self.locks.closed(ino, fh);
+        self.take_delegation_for_close(ino, fh).await;
+        self.locks.closed(ino, fh);
+    }
+
+    /// If this is the last descriptor, its lock must not be in anybody's way once close(2) has returned. So this mount
+    /// takes the delegation. Another client's request then causes a recall, which waits for the last close.
+    async fn take_delegation_for_close(&self, ino: u64, fh: Fh) {
+        let is_held = || self.locks.flock_at_cluster(ino, fh);
+        if !self.config.leases || is_held().is_none() {
+            return;
+        }
+        let Ok(session) = self.session_after_reclaim().await else { return };
+        let Ok(Way::Cluster(asking)) = self.locks.way_of_close(ino).await else { return };
+        // Asked again, because an unlock may have come first. Now none can.
+        let Some((owner, mode)) = is_held().filter(|_| asking.is_alone) else { return };
+        let kind = pb::LockKind::Flock.into();
+        let range = Some(Range::ALL.to_wire());
+        let op = pb::SetLockOp { ino, owner, kind, mode: mode.into(), range, ..Default::default() };
+        match pinned::to(Some(session), self.ask_for_lock(op, asking)).await {
+            Ok(reply) if reply.delegation.is_some() => {}
+            Ok(_) | Err(ClientError::Refused(_)) => self.locks.cluster_has_kept(ino),
+            Err(error) => tracing::debug!(ino, %error, "a lock may last for a moment longer than its close"),
+        }
+    }
+}
+
+impl Locks {
+    /// close(2) of a descriptor is about to return.
+    pub fn closed(&self, ino: u64, fh: Fh) {
+        self.inodes.with_locks(ino, |file| {
+            for owner in file.owners.values_mut().filter(|owner| owner.fhs.contains(&fh)) {
+                owner.closed = Some(Instant::now());
+            }
+        });
+    }
+
+    /// Whether a close has released locks since a request was refused. The request was sent when `begun` closes had
+    /// done so. Waits where the release of a descriptor that was just closed may be on its way.
+    pub async fn overtaken(&self, ino: u64, owner: u64, begun: u64) -> bool {
+        loop {
+            let mut changed = std::pin::pin!(self.changed.notified());
+            changed.as_mut().enable();
+            if self.has_released_since(ino, begun) {
+                return true;
+            }
+            let closed = self.inodes.with_locks(ino, |file| latest_close(file, Some(owner))).flatten();
+            let Some(closed) = closed else { return false };
+            if tokio::time::timeout_at(closed + LAST_CLOSE_LAG, changed).await.is_err() {
+                return self.has_released_since(ino, begun);
+            }
+        }
+    }
+
+    /// Waits until the closes that have returned before this call have ended their locks.
+    pub(crate) async fn wait_for_last_closes(&self, ino: u64) {
+        let deadline = Instant::now() + RECALL_LAG;
+        loop {
+            let mut changed = std::pin::pin!(self.changed.notified());
+            changed.as_mut().enable();
+            let may_come = |file: &mut FileLocks| {
+                file.releases.running > 0
+                    || latest_close(file, None).is_some_and(|closed| closed.elapsed() < RECALL_LAG)
+            };
+            let waits = self.inodes.with_locks(ino, may_come).unwrap_or(false);
+            if !waits || tokio::time::timeout_at(deadline, changed).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// The flock(2) lock that an open file holds, if the cluster decides about it and may leave that to this mount.
+    pub fn flock_at_cluster(&self, ino: u64, fh: Fh) -> Option<(u64, pb::LockMode)> {
+        let find = |file: &mut FileLocks| {
+            let was_refused = file.delegation_refused.is_some_and(|at| at.elapsed() < DELEGATION_BACKOFF);
+            if matches!(file.authority, Authority::Mount(_)) || was_refused {
+                return None;
+            }
+            let mut owners = file.owners.iter().filter(|(_, locks)| locks.fhs.contains(&fh));
+            owners.find_map(|(owner, locks)| Some((*owner, locks.marks[LockKind::Flock as usize].mode?)))
+        };
+        self.inodes.with_locks(ino, find).flatten()
+    }
+
+    /// Others hold locks of the file, or wait for one.
+    pub fn cluster_has_kept(&self, ino: u64) {
+        self.inodes.with_locks(ino, |file| file.delegation_refused = Some(Instant::now()));
+    }
+}
+
+/// The latest close of a descriptor that another owner than `owner` has locked with.
+fn latest_close(file: &FileLocks, owner: Option<u64>) -> Option<Instant> {
+    let others = file.owners.iter().filter(|(other, _)| Some(**other) != owner);
+    others.filter_map(|(_, locks)| locks.closed).max()
+}
