@@ -172,7 +172,7 @@ impl<M: MetaApi> Vfs<M> {
     /// set, before the first request.
     pub fn go_on(self: &Arc<Self>, Resumed { stale, lost, closed, delegated }: Resumed) {
         self.lost(&lost);
-        stale.into_iter().for_each(|ino| self.pages.spoil(ino));
+        stale.into_iter().for_each(|ino| self.pages.invalidate(ino));
         self.data.save_inherited();
         delegated.into_iter().for_each(|ino| self.begin_to_return_locks(ino));
         for (ino, owner) in closed {

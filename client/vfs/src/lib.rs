@@ -200,7 +200,7 @@ impl<M: MetaApi> Vfs<M> {
         self.handles.inos().into_iter().for_each(|ino| _ = self.pages.open(ino, false));
         // Or programs would go on reading the lost data from the kernel's pages.
         let pages = Arc::downgrade(&self.pages);
-        self.data.on_loss(Box::new(move |ino| pages.upgrade().iter().for_each(|pages| pages.spoil(ino))));
+        self.data.on_loss(Box::new(move |ino| pages.upgrade().iter().for_each(|pages| pages.invalidate(ino))));
     }
 
     pub fn kernel(&self) -> Option<&dyn KernelCache> {

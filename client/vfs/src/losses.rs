@@ -48,7 +48,7 @@ impl<M: MetaApi> Vfs<M> {
             self.data.lost(*ino);
             self.notes.remove::<kinds::Lost>((*ino, 0));
             self.inodes.lost(*ino);
-            self.pages.spoil(*ino);
+            self.pages.invalidate(*ino);
             self.pages.drop_attr(*ino);
         }
     }

@@ -35,7 +35,7 @@ impl<M: MetaApi> Vfs<M> {
         let mut flushed = self.flush_for_release(&handle, release.strongest, Unsaved::GoesIfOwn).await;
         if handle.writable {
             self.handles.note_close(fh);
-            self.pages.tell(handle.ino, |pages| pages.has_direct_writer = false);
+            self.pages.update(handle.ino, |pages| pages.has_direct_writer = false);
             flushed = handle.file.check_times().and(flushed);
             if flushed.is_ok() {
                 flushed = self.data.secure_staged(&handle.file).await;

@@ -15,7 +15,7 @@ impl<M: MetaApi> Vfs<M> {
     pub async fn fsync(&self, fh: Fh) -> Result<(), ClientError> {
         reported_earlier()?;
         let handle = self.file(fh)?;
-        self.pages.tell(handle.ino, Pages::seen_alone);
+        self.pages.update(handle.ino, Pages::confirm_all_replies);
         self.hear_losses();
         let flushed = match handle.writable {
             true => self.data.flush(&handle.file).await,

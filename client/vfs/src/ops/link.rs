@@ -37,7 +37,7 @@ impl<M: MetaApi> Vfs<M> {
             self.has_got_name(ino);
         }
         let mut attr = self.checked_attr(&caller, attr).await?;
-        self.pages.tell(ino, Pages::seen_alone);
+        self.pages.update(ino, Pages::confirm_all_replies);
         self.pages.force(caller.pid, &mut attr, false).await;
         Ok(attr)
     }

@@ -92,8 +92,8 @@ impl<M: MetaApi> Vfs<M> {
     fn new_handle(&self, thread: u32, attr: &pb::Attr, access: Access, is_new: bool) -> Opened {
         let file = self.data.open(attr);
         let keep_cache = self.pages.open(attr.ino, true);
-        self.pages.tell(attr.ino, |pages| {
-            pages.seen(thread);
+        self.pages.update(attr.ino, |pages| {
+            pages.confirm_replies_to(thread);
             pages.has_direct_writer |= access.bypasses_pages(is_new);
         });
         let mut shown = *attr;

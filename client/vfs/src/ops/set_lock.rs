@@ -107,7 +107,7 @@ impl<M: MetaApi> Vfs<M> {
     /// EAGAIN, EDEADLK, ENOLCK, EINTR. EIO: the session was lost, or the cluster does not answer.
     pub async fn set_lock(&self, caller: Caller, request: LockRequest, waits: bool) -> Result<(), ClientError> {
         let handle = self.file(request.fh)?;
-        self.pages.tell(handle.ino, |pages| pages.seen(caller.pid));
+        self.pages.update(handle.ino, |pages| pages.confirm_replies_to(caller.pid));
         let request = self.with_own_pids(&handle, request);
         if request.mode == pb::LockMode::Unlock {
             return self.unlock(&handle, &request).await;

@@ -73,7 +73,7 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EPERM, EACCES, EROFS, EFBIG, ENOSPC, EINVAL. EIO: earlier writes could not be made durable.
     pub async fn setattr(&self, caller: Caller, ino: u64, set: SetattrRequest) -> Result<pb::Attr, ClientError> {
-        self.pages.tell(ino, Pages::seen_alone);
+        self.pages.update(ino, Pages::confirm_all_replies);
         let truncating = set.size.map(|_| self.pages.resizing(ino));
         let mut attr = self.change_attr(caller, ino, set).await?;
         self.pages.force(caller.pid, &mut attr, truncating.is_some()).await;

@@ -15,7 +15,7 @@ use holdfast_notes::request;
 use holdfast_proto::faults::{LaterBug, planted_later};
 use holdfast_proto::{FsErrno, pb};
 use parking_lot::Mutex;
-use state::{Fill, GRACE, Kept, Known, Next, Step, Verdict, Wanted};
+use state::{Fill, Kept, Known, Next, REPLY_TIMEOUT, RefreshGoal, ShortRead, Step};
 pub use state::{Pages, Route, Write};
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
@@ -24,8 +24,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, oneshot};
 
 /// A lock does not wait longer for the kernel to take a smaller size.
-const SHRINK_MAX: Duration = Duration::from_secs(60);
+const SHRINK_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The state of each file, by inode.
 struct Table {
     open: HashMap<u64, Pages>,
     closed: Lru<u64, Kept>,
@@ -33,17 +34,20 @@ struct Table {
     with_attr: HashSet<u64>,
 }
 
+/// Keeps the kernel's cache of all files of a mount consistent with `data`.
 pub struct PageCache<M: MetaApi> {
     data: Arc<Data<M>>,
+    /// Unset in a client without a mount.
     pub kernel: OnceLock<Box<dyn KernelCache>>,
     table: Mutex<Table>,
+    /// Wakes the callers of `run` after each event.
     changed: Notify,
 }
 
 /// Runs when a request ends, in whichever way.
-pub struct AtEnd<F: FnMut()>(F);
+pub struct DropGuard<F: FnMut()>(F);
 
-impl<F: FnMut()> Drop for AtEnd<F> {
+impl<F: FnMut()> Drop for DropGuard<F> {
     fn drop(&mut self) {
         self.0();
     }
@@ -74,16 +78,18 @@ impl<M: MetaApi> PageCache<M> {
         Arc::new(PageCache { data, kernel: OnceLock::new(), table: Mutex::new(table), changed: Notify::new() })
     }
 
-    /// None: there is no kernel.
+    /// Visits the state of a file, and moves it between the two tables. None: there is no kernel.
     fn with<T>(&self, ino: u64, visit: impl FnOnce(&mut Pages, Known, Instant) -> T) -> Option<T> {
         self.kernel.get()?;
         let Table { open, closed, with_attr } = &mut *self.table.lock();
         let known =
             self.data.known(ino).map(|(own, size)| Known { version: *own.end(), own_since: *own.start(), size });
-        let (known, now) = (known.unwrap_or_default(), now());
+        let known = known.unwrap_or_default();
+        let now = now();
         let pages = open.entry(ino).or_insert_with(|| Pages::new(std::mem::take(closed.get_or_default(ino))));
-        pages.learn(known, now);
-        let (was_open, result) = (pages.handles > 0, visit(pages, known, now));
+        pages.advance(known, now);
+        let was_open = pages.handles > 0;
+        let result = visit(pages, known, now);
         if pages.handles == 0 {
             *closed.get_or_default(ino) = std::mem::take(&mut pages.kept);
             open.remove(&ino);
@@ -94,8 +100,8 @@ impl<M: MetaApi> PageCache<M> {
         Some(result)
     }
 
-    /// Reports an event, or asks the state.
-    pub fn tell<T>(&self, ino: u64, event: impl FnOnce(&mut Pages) -> T) -> Option<T> {
+    /// Applies an event to the state of a file, and wakes the tasks that wait for one.
+    pub fn update<T>(&self, ino: u64, event: impl FnOnce(&mut Pages) -> T) -> Option<T> {
         self.with(ino, |pages, _, _| event(pages)).inspect(|_| self.changed.notify_waiters())
     }
 
@@ -109,7 +115,7 @@ impl<M: MetaApi> PageCache<M> {
             let changed = self.changed.notified();
             match self.with(ino, &mut decide)? {
                 Next::Done(result) => return Some(result),
-                Next::Take(step) => self.take(self.kernel.get()?.as_ref(), ino, step),
+                Next::Take(step) => self.start_step(self.kernel.get()?.as_ref(), ino, step),
                 Next::Wait(None) => changed.await,
                 Next::Wait(Some(until)) => drop(Box::pin(tokio::time::timeout_at(until.into(), changed)).await),
             }
@@ -117,8 +123,9 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// The step ends also if its caller stops waiting.
-    fn take(self: &Arc<Self>, kernel: &dyn KernelCache, ino: u64, step: Step) {
-        let ((done, ended), cache) = (oneshot::channel(), self.clone());
+    fn start_step(self: &Arc<Self>, kernel: &dyn KernelCache, ino: u64, step: Step) {
+        let (done, ended) = oneshot::channel();
+        let cache = self.clone();
         match step {
             Step::Drop => {
                 self.table.lock().with_attr.remove(&ino);
@@ -129,12 +136,12 @@ impl<M: MetaApi> PageCache<M> {
         tokio::spawn(async move {
             // There is no answer after an unmount.
             let _ = ended.await;
-            cache.tell(ino, |pages| pages.stepped(now()));
+            cache.update(ino, |pages| pages.end_step(now()));
         });
     }
 
     /// Attributes may overtake the answer to a commit. Until that answer, the commit looks like another client's.
-    async fn settle(&self, ino: u64) {
+    async fn wait_for_own_commit(&self, ino: u64) {
         if self.kernel.get().is_some() && !planted_later(LaterBug::OwnCommitIsForeign) {
             self.data.settle(ino).await;
         }
@@ -151,10 +158,10 @@ impl<M: MetaApi> PageCache<M> {
         self.with(ino, |pages, known, _| pages.may_answer_reads(known)) == Some(true)
     }
 
-    /// The pages of a restless file would not last, and a direct read does not depend on the kernel's size.
+    /// The pages of a volatile file would not last, and a direct read does not depend on the kernel's size.
     pub fn is_better_bypassed(&self, ino: u64) -> bool {
         self.kernel.get().is_some_and(|kernel| kernel.maps_direct_files())
-            && self.with(ino, |pages, _, now| pages.is_restless(now)) == Some(true)
+            && self.with(ino, |pages, _, now| pages.is_volatile(now)) == Some(true)
     }
 
     /// Whether the kernel was given newer attributes than `data` knows of.
@@ -171,9 +178,9 @@ impl<M: MetaApi> PageCache<M> {
 
     /// Returns when the kernel shows all that `data` knows of an open file now.
     pub async fn refresh(self: &Arc<Self>, ino: u64) {
-        let mut wanted = Wanted::default();
-        self.settle(ino).await;
-        self.run(ino, |pages, known, now| pages.refresh(&mut wanted, known, now)).await;
+        let mut goal = RefreshGoal::default();
+        self.wait_for_own_commit(ino).await;
+        self.run(ino, |pages, known, now| pages.refresh(&mut goal, known, now)).await;
     }
 
     /// After the refresh for a lock: returns when the kernel has no larger size either.
@@ -182,14 +189,14 @@ impl<M: MetaApi> PageCache<M> {
         let (Some(kernel), Some(version)) = (self.kernel.get(), wanted) else { return };
         let (done, ended) = oneshot::channel();
         kernel.shrink(ino, thread, done);
-        if let Ok(Ok(())) = Box::pin(tokio::time::timeout(SHRINK_MAX, ended)).await {
+        if let Ok(Ok(())) = Box::pin(tokio::time::timeout(SHRINK_TIMEOUT, ended)).await {
             self.with(ino, |pages, _, now| pages.shrunk(version, now));
         }
     }
 
     /// The pages may have bytes that the file does not. Begins to drop them.
-    pub fn spoil(self: &Arc<Self>, ino: u64) {
-        if self.tell(ino, Pages::spoil).is_some() {
+    pub fn invalidate(self: &Arc<Self>, ino: u64) {
+        if self.update(ino, Pages::invalidate).is_some() {
             let cache = self.clone();
             tokio::spawn(async move { cache.refresh(ino).await });
         }
@@ -199,19 +206,20 @@ impl<M: MetaApi> PageCache<M> {
 
     /// Prepares the kernel for a reply to a lookup or a getattr. `is_for_size`: no program sees the reply.
     pub async fn show(self: &Arc<Self>, thread: u32, attr: &mut pb::Attr, is_for_size: bool) {
-        let (Some(shown), mut wanted) = (known_of(attr), Wanted::default()) else { return };
-        self.settle(attr.ino).await;
+        let Some(shown) = known_of(attr) else { return };
+        let mut goal = RefreshGoal::default();
+        self.wait_for_own_commit(attr.ino).await;
         let decide = |pages: &mut Pages, known: Known, now| {
-            pages.seen(thread);
+            pages.confirm_replies_to(thread);
             if pages.handles > 0 && known.version < shown.version && self.data.is_open(attr.ino) {
                 // The file was opened just now.
                 self.data.observe(attr);
                 return Next::Wait(Some(now));
             }
-            match is_for_size && pages.show_shorter((thread, shown), known, now) {
-                true => Next::Done(shown.size),
-                false => pages.show(&mut wanted, (thread, shown), known, now),
+            if is_for_size && pages.show_shorter(thread, shown, known, now) {
+                return Next::Done(shown.size);
             }
+            pages.show(&mut goal, thread, shown, known, now)
         };
         attr.size = self.run(attr.ino, decide).await.unwrap_or(shown.size);
     }
@@ -220,7 +228,7 @@ impl<M: MetaApi> PageCache<M> {
     pub fn show_closed(&self, attr: &pb::Attr) -> bool {
         let Some(shown) = known_of(attr) else { return true };
         let show = |pages: &mut Pages, known, now| {
-            pages.handles == 0 && matches!(pages.show(&mut Wanted::default(), (0, shown), known, now), Next::Done(_))
+            pages.handles == 0 && matches!(pages.show(&mut RefreshGoal::default(), 0, shown, known, now), Next::Done(_))
         };
         self.with(attr.ino, show).unwrap_or(true)
     }
@@ -232,7 +240,7 @@ impl<M: MetaApi> PageCache<M> {
         if !is_truncation {
             self.refresh(attr.ino).await;
         }
-        let decide = |pages: &mut Pages, _, now| pages.force((thread, shown), is_truncation, now);
+        let decide = |pages: &mut Pages, _, now| pages.force(thread, shown, is_truncation, now);
         attr.size = self.run(attr.ino, decide).await.unwrap_or(shown.size);
     }
 
@@ -242,9 +250,9 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// Counts a truncation, a fallocate or a copy while the result lives.
-    pub fn resizing(&self, ino: u64) -> AtEnd<impl FnMut()> {
-        self.tell(ino, Pages::begin_resize);
-        AtEnd(move || _ = self.tell(ino, |pages| pages.kept.resizes -= 1))
+    pub fn resizing(&self, ino: u64) -> DropGuard<impl FnMut()> {
+        self.update(ino, Pages::begin_resize);
+        DropGuard(move || _ = self.update(ino, |pages| pages.kept.resizes -= 1))
     }
 
     /// Whether the kernel may cache the attributes in a reply. `is_covered`: `drop_attr` will follow a change.
@@ -269,7 +277,7 @@ impl<M: MetaApi> PageCache<M> {
         }
         let is_known = is_open || table.closed.peek(&ino).is_some();
         drop(table);
-        let void = |pages: &mut Pages, _, now| pages.void_attr(now);
+        let void = |pages: &mut Pages, _, now| pages.invalidate_attr(now);
         if !is_known || matches!(self.with(ino, void), Some(Next::Done(()))) {
             return kernel.drop_attr(ino);
         }
@@ -291,27 +299,29 @@ impl<M: MetaApi> PageCache<M> {
     /// Reads for the kernel's pages.
     ///
     /// # Errors
-    /// As `Data::read`. EINTR: `Verdict::Refuse`.
+    /// As `Data::read`. EINTR: `ShortRead::Refuse`.
     pub async fn fill(
         self: &Arc<Self>,
         thread: u32,
         file: &OpenFile,
         range: Range<u64>,
     ) -> Result<Vec<Bytes>, ClientError> {
-        let (ino, offset, len) = (file.ino, range.start, range.end - range.start);
-        let fill = Fill { thread, range, is_ahead: len > page_bytes(), came: now() };
-        self.tell(ino, |pages| pages.begin_fill(&fill));
-        let _open = AtEnd(|| _ = self.with(ino, |pages, _, _| pages.end_fill(&fill)));
+        let ino = file.ino;
+        let offset = range.start;
+        let len = range.end - range.start;
+        let fill = Fill { thread, range, is_ahead: len > page_bytes(), arrived: now() };
+        self.update(ino, |pages| pages.begin_fill(&fill));
+        let _open = DropGuard(|| _ = self.with(ino, |pages, _, _| pages.end_fill(&fill)));
         loop {
             let pieces = self.data.read(file, offset, len as u32).await?;
             let end = offset + pieces.iter().map(|piece| piece.len() as u64).sum::<u64>();
             if end == fill.range.end {
                 return Ok(pieces);
             }
-            match self.run(ino, |pages, known, now| pages.judge_short(&fill, end, known, now)).await {
-                Some(Verdict::ReadAgain) => {}
-                Some(Verdict::Refuse) => return Err(FsErrno::Intr.into()),
-                Some(Verdict::Answer) | None => return Ok(pieces),
+            match self.run(ino, |pages, known, now| pages.check_short_read(&fill, end, known, now)).await {
+                Some(ShortRead::ReadAgain) => {}
+                Some(ShortRead::Refuse) => return Err(FsErrno::Intr.into()),
+                Some(ShortRead::Answer) | None => return Ok(pieces),
             }
         }
     }
@@ -336,30 +346,31 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// Counts a write while the result lives.
-    pub fn writing(&self, ino: u64, write: &Write) -> AtEnd<impl FnMut()> {
-        self.tell(ino, |pages| pages.begin_write(write));
-        AtEnd(move || _ = self.with(ino, |pages, _, _| pages.end_write(write)))
+    pub fn writing(&self, ino: u64, write: &Write) -> DropGuard<impl FnMut()> {
+        self.update(ino, |pages| pages.begin_write(write));
+        DropGuard(move || _ = self.with(ino, |pages, _, _| pages.end_write(write)))
     }
 
     /// `data` has the bytes of a write at `place`. Returns when the kernel may get the reply.
     pub async fn wrote(self: &Arc<Self>, ino: u64, write: &Write, place: u64) {
         let is_repeated = request::is_repeated();
-        let took = self.run(ino, |pages, _, now| pages.took(write, place, is_repeated, now)).await;
-        if let Some((stale, fills_count)) = took.filter(|(stale, _)| !stale.is_empty())
-            && Box::pin(self.drop_written(ino, write.route, &stale)).await
+        let stale = self.run(ino, |pages, _, now| pages.stale_after_write(write, place, is_repeated, now)).await;
+        if let Some(stale) = stale.filter(|stale| !stale.range.is_empty())
+            && Box::pin(self.drop_written(ino, write.route, &stale.range)).await
         {
-            self.tell(ino, |pages| pages.dropped(&stale, fills_count));
+            self.update(ino, |pages| pages.dropped(&stale.range, stale.fills_count));
         }
         self.run(ino, |pages, known, now| pages.wrote(write, place, known, now)).await;
     }
 
     /// False: the drop still waits for the write's last page. The kernel keeps that one locked if it has no old bytes.
     async fn drop_written(&self, ino: u64, route: Route, stale: &Range<u64>) -> bool {
-        let (Some(kernel), (done, mut dropped)) = (self.kernel.get(), oneshot::channel()) else { return false };
+        let Some(kernel) = self.kernel.get() else { return false };
+        let (done, mut dropped) = oneshot::channel();
         kernel.drop_pages(ino, stale.start, u32::try_from(stale.end - stale.start).unwrap_or(0), done);
         loop {
             let waits_for_fill = self.with(ino, |pages, _, _| pages.is_filling(stale)) == Some(true);
-            match tokio::time::timeout(GRACE, &mut dropped).await {
+            match tokio::time::timeout(REPLY_TIMEOUT, &mut dropped).await {
                 Err(_) if route == Route::Direct || waits_for_fill => {}
                 ended => return ended.is_ok(),
             }

@@ -1,24 +1,26 @@
 //! Pure: what the kernel may have of one file, and the next step that brings it up to date. The rules and their reasons
 //! are in docs/internals/pages.md.
 //!
-//! Invariant: the kernel's size lies between `floor` and `ceiling`, and its pages lack no change up to `version`.
+//! Invariant: the kernel's size lies between `size_min` and `size_max`, and its pages lack no change up to `version`.
 
+mod refresh;
+mod replies;
 mod transfers;
 
-use holdfast_proto::faults::{LaterBug, planted_later};
 use std::ops::Range;
 use std::time::{Duration, Instant};
-pub use transfers::{Fill, Route, Verdict, Write};
+pub use transfers::{Fill, Route, ShortRead, Write};
 
 /// The kernel does not confirm a reply. A thread that sends no further request is given so long to take it.
-pub const GRACE: Duration = Duration::from_millis(100);
-/// A file whose size another client has moved under its readers counts as restless for so long.
-const RESTLESS: Duration = Duration::from_secs(5);
+pub const REPLY_TIMEOUT: Duration = Duration::from_millis(100);
+/// A file whose size another client has moved under its readers counts as volatile for so long.
+const VOLATILE_FOR: Duration = Duration::from_secs(5);
 pub const WHOLE: Range<u64> = 0..u64::MAX;
 
 /// A file as `data` knows it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Known {
+    /// Data version of the last commit.
     pub version: u64,
     /// Since this data version, only this mount has changed the file.
     pub own_since: u64,
@@ -31,33 +33,36 @@ pub struct Known {
 pub enum Step {
     /// Drops attributes and all pages, and voids the attributes that are on their way.
     Drop,
+    /// Raises the kernel's size to this value.
     Grow(u64),
 }
 
+/// The answer of the state to a caller, who asks again until it is `Done`.
 #[derive(Debug)]
 pub enum Next<T> {
     Done(T),
-    /// Take this step, and report its end to `Pages::stepped`.
+    /// Take this step, and report its end to `Pages::end_step`.
     Take(Step),
     /// Ask again after the next event, or at this time.
     Wait(Option<Instant>),
 }
 
-/// Something that the kernel may not have acted on yet.
+/// Replies or notifications that the kernel may not have acted on yet.
 #[derive(Clone, Copy, Debug, Default)]
 struct Pending {
-    /// 0: unknown, or several.
+    /// The thread that gets the reply. 0: unknown, or several.
     thread: u32,
+    /// From then on they count as taken. None: there are none, or the thread has confirmed them.
     until: Option<Instant>,
 }
 
 impl Pending {
     fn add(&mut self, thread: u32, now: Instant) {
-        let is_alone = self.thread == thread || !self.lasts(now);
-        *self = Pending { thread: if is_alone { thread } else { 0 }, until: Some(now + GRACE) };
+        let is_alone = self.thread == thread || !self.is_pending(now);
+        *self = Pending { thread: if is_alone { thread } else { 0 }, until: Some(now + REPLY_TIMEOUT) };
     }
 
-    fn lasts(&self, now: Instant) -> bool {
+    fn is_pending(&self, now: Instant) -> bool {
         self.until > Some(now)
     }
 
@@ -66,82 +71,110 @@ impl Pending {
     }
 
     /// A thread's next request proves that it has taken its last reply.
-    fn end_by(&mut self, thread: u32) {
+    fn confirm_by(&mut self, thread: u32) {
         if self.is_of(thread) {
             self.until = None;
         }
     }
 }
 
-/// The part of `Pages` that outlives the last close.
+/// The part of `Pages` that outlives the last close, as the kernel's cache does.
 #[derive(Clone, Debug, Default)]
 pub struct Kept {
-    /// 0: the pages are of no known version.
+    /// The data version that the pages have at least. 0: unknown.
     version: u64,
     /// Data version of the newest attributes that the kernel was given. 0: none.
     pub newest: u64,
-    floor: u64,
-    ceiling: u64,
+    /// The smallest size that the kernel can have.
+    size_min: u64,
+    /// The largest size that the kernel can have.
+    size_max: u64,
     /// There are no pages outside of these bytes, unless `version` is 0.
     cached: Range<u64>,
     /// As `Transfers::blank_end`, at the last close.
     blank_end: u64,
-    /// Replies with attributes.
-    shown: Pending,
-    /// A reply whose size the kernel takes however old it is, and that size.
-    forced: Option<(Pending, u64)>,
-    restless_until: Option<Instant>,
+    /// Replies with attributes. They may overtake a short read.
+    attr_replies: Pending,
+    forced: Option<ForcedSize>,
+    /// Until then, new readers bypass the pages, because another client keeps changing the size.
+    volatile_until: Option<Instant>,
     /// Truncations, fallocates and copies through this mount that have no reply yet.
     pub resizes: u32,
 }
 
+/// A reply to a setattr, a link or a create. The kernel takes its size however old it is.
+#[derive(Clone, Copy, Debug)]
+struct ForcedSize {
+    reply: Pending,
+    size: u64,
+}
+
+/// The size that the kernel has at least when the current call of a thread has returned.
+#[derive(Clone, Copy, Debug, Default)]
+struct Growth {
+    thread: u32,
+    size: u64,
+}
+
+/// A notification that the kernel is working on. A file has at most one.
 #[derive(Debug)]
-struct Running {
+struct RunningStep {
     step: Step,
-    /// What holds when the step has ended.
+    /// The version and the size that the kernel has when the step has ended.
     known: Known,
-    spoils: u64,
+    /// `Pages::invalidations` at the beginning of the step. A drop completes only those.
+    invalidations: u64,
+    /// `Transfers::fills_count` at the beginning. Later fills may survive a drop.
     fills: u64,
+    /// As `Transfers::blank_end`, for the pages that were added since the beginning.
     blank_end: u64,
 }
 
-/// What one caller of `refresh` waits for. Each part is fixed once, so a file that changes all the time starves nobody.
+/// The goal of one call of `refresh`. Each part is fixed once, so a file that changes all the time starves nobody.
 #[derive(Debug, Default)]
-pub struct Wanted {
-    pages: Option<(u64, u64)>,
+pub struct RefreshGoal {
+    /// The data version that the first drop must reach.
+    version: Option<u64>,
+    /// The count of invalidations that the first drop must complete.
+    first_drop: Option<u64>,
+    /// The size that the kernel must have at least.
     size: Option<u64>,
-    sweep: Option<u64>,
+    /// The count of invalidations that the drop after a growth must complete.
+    second_drop: Option<u64>,
 }
 
+/// The mount's model of the kernel's cache of one file. Each `Pending` is a timer for one kind of message.
 #[derive(Debug, Default)]
 pub struct Pages {
     pub kept: Kept,
+    /// How often the file is open on this mount.
     pub handles: u32,
     /// The size that goes with the pages. No reply shows a larger one.
     size: u64,
-    /// How often the pages were declared wrong, and how many of those times a drop has followed.
-    spoils: u64,
-    swept: u64,
-    running: Option<Running>,
+    /// How often the pages were declared stale.
+    invalidations: u64,
+    /// How many of those times a drop has followed. The pages are valid if both counts are equal.
+    invalidations_done: u64,
+    running: Option<RunningStep>,
     /// The first open has told the kernel to drop the pages, and no request proves yet that it has.
-    is_unproven: bool,
-    /// An earlier process of the mount may have left the kernel a size above `ceiling`.
+    is_drop_unconfirmed: bool,
+    /// An earlier process of the mount may have left the kernel a size above `size_max`.
     is_inherited: bool,
     /// Pages may have bytes behind this size, which the kernel may clear when it extends the file by itself.
     gap: Option<u64>,
-    /// The size that the kernel has at least when this thread's call has returned.
-    growth: (u32, u64),
+    growth: Growth,
     /// A writer that bypasses the pages may extend the file.
     pub has_direct_writer: bool,
-    notified: Pending,
+    /// Notifications. They make the kernel ignore the size of a short read that it has sent before.
+    notifications: Pending,
     /// Forced replies, and those to direct reads. No drop voids them, so they may overtake a read after it.
-    imposed: Pending,
-    /// While it lasts, nothing may overtake a short read.
-    hush: Pending,
-    /// The ceiling when the hush has ended.
-    lowered: Option<u64>,
-    /// The end of the last drop.
-    refreshed: Pending,
+    unvoidable_replies: Pending,
+    /// While it is pending, messages that could overtake a short read wait, so that the read lowers the kernel's size.
+    barrier: Pending,
+    /// The end of that short read. It becomes `size_max` when the barrier has ended.
+    next_size_max: Option<u64>,
+    /// The end of the last drop. Reads behind the end wait for it, so that a new lock holder's seek comes first.
+    last_drop: Pending,
     transfers: transfers::Transfers,
 }
 
@@ -156,32 +189,37 @@ impl Pages {
     pub fn open(&mut self, known: Known, may_drop: bool) -> bool {
         self.handles += 1;
         if self.handles > 1 {
-            self.spoils += u64::from(std::mem::take(&mut self.is_unproven));
+            self.invalidations += u64::from(std::mem::take(&mut self.is_drop_unconfirmed));
             return true;
         }
         self.is_inherited = !may_drop;
         self.set_size(known.size);
         self.leave_blank(self.kept.cached.end.max(self.kept.blank_end));
         let kept = &mut self.kept;
-        let has_size = (kept.newest, kept.floor, kept.ceiling) == (known.version, known.size, known.size);
+        let has_size = (kept.newest, kept.size_min, kept.size_max) == (known.version, known.size, known.size);
         if kept.version == known.version && kept.version != 0 {
             return true;
         }
         if has_size && may_drop {
             // No other descriptor can read before the open returns. This saves a cold open the notification.
-            (kept.version, kept.cached, self.is_unproven) = (known.version, 0..0, true);
+            kept.version = known.version;
+            kept.cached = 0..0;
+            self.is_drop_unconfirmed = true;
             return false;
         }
-        (kept.cached, self.spoils) = (WHOLE, 1);
+        kept.cached = WHOLE;
+        self.invalidations = 1;
         true
     }
 
     /// Whether the kernel may answer a read by itself after the next refresh. It needs no page for an empty file.
     pub fn may_answer_reads(&self, known: Known) -> bool {
-        let are_current = self.swept == self.spoils && self.kept.version >= known.own_since.min(known.version);
+        let are_current =
+            self.invalidations_done == self.invalidations && self.kept.version >= known.own_since.min(known.version);
         known.size == 0 || (are_current && self.kept.cached.start < self.kept.cached.end.min(known.size))
     }
 
+    /// Uncounts a handle. The last one waits for the running step.
     pub fn release(&mut self) -> Next<()> {
         if self.handles == 1 && self.running.is_some() {
             return Next::Wait(None);
@@ -189,8 +227,8 @@ impl Pages {
         self.handles = self.handles.saturating_sub(1);
         if self.handles == 0 {
             self.kept.blank_end = self.transfers.blank_end;
-            self.raise_floor(self.growth.1);
-            if self.swept < self.spoils || self.gap.is_some() {
+            self.raise_size_min(self.growth.size);
+            if self.invalidations_done < self.invalidations || self.gap.is_some() {
                 self.kept.version = 0;
             }
         }
@@ -199,92 +237,94 @@ impl Pages {
 
     // ---- events ------------------------------------------------------------------------------------------------
 
-    /// Call it before each other event.
-    pub fn learn(&mut self, known: Known, now: Instant) {
-        if self.kept.forced.is_some_and(|(reply, _)| !reply.lasts(now)) {
+    /// Ends the timers that have expired, and takes over this mount's own commits. Call it before each other event.
+    pub fn advance(&mut self, known: Known, now: Instant) {
+        if self.kept.forced.is_some_and(|forced| !forced.reply.is_pending(now)) {
             self.end_forced();
         }
-        if let Some(lowered) = self.lowered.take_if(|_| !self.hush.lasts(now)) {
-            self.kept.ceiling = lowered;
+        if let Some(next_size_max) = self.next_size_max.take_if(|_| !self.barrier.is_pending(now)) {
+            self.kept.size_max = next_size_max;
         }
         // What this mount has written is in the pages, or has dropped them.
-        if self.handles > 0 && self.swept == self.spoils && self.kept.version >= known.own_since {
+        if self.handles > 0 && self.invalidations_done == self.invalidations && self.kept.version >= known.own_since {
             self.kept.version = self.kept.version.max(known.version);
             self.kept.newest = self.kept.newest.max(known.version);
         }
     }
 
     /// A request that is neither a read nor a write: the thread's earlier calls have returned.
-    pub fn seen(&mut self, thread: u32) {
-        if thread != 0 && self.growth.0 == thread {
-            self.raise_floor(self.growth.1);
+    pub fn confirm_replies_to(&mut self, thread: u32) {
+        if thread != 0 && self.growth.thread == thread {
+            self.raise_size_min(self.growth.size);
         }
-        if self.kept.forced.is_some_and(|(reply, _)| reply.is_of(thread)) {
+        if self.kept.forced.is_some_and(|forced| forced.reply.is_of(thread)) {
             self.end_forced();
         }
-        self.hush.end_by(thread);
-        self.transfers.written.end_by(thread);
-        self.transfers.appended.end_by(thread);
+        self.barrier.confirm_by(thread);
+        self.transfers.write_replies.confirm_by(thread);
+        self.transfers.append_replies.confirm_by(thread);
     }
 
     /// A request for which the kernel has locked the inode: all earlier writes and truncations have returned.
-    pub fn seen_alone(&mut self) {
-        self.raise_floor(self.growth.1);
+    pub fn confirm_all_replies(&mut self) {
+        self.raise_size_min(self.growth.size);
         self.end_forced();
         self.transfers.forget_fills();
     }
 
     /// The pages may have bytes that the file does not.
-    pub fn spoil(&mut self) {
-        self.spoils += 1;
-        (self.kept.version, self.kept.newest) = (0, self.kept.newest.min(1));
+    pub fn invalidate(&mut self) {
+        self.invalidations += 1;
+        self.kept.version = 0;
+        self.kept.newest = self.kept.newest.min(1);
     }
 
     /// Done when the kernel may be told to drop the attributes. It may then ignore the last ones.
-    pub fn void_attr(&mut self, now: Instant) -> Next<()> {
-        if self.hush.lasts(now) {
-            return Next::Wait(self.hush.until);
+    pub fn invalidate_attr(&mut self, now: Instant) -> Next<()> {
+        if self.barrier.is_pending(now) {
+            return Next::Wait(self.barrier.until);
         }
-        self.notified.add(0, now);
+        self.notifications.add(0, now);
         if self.handles == 0 {
-            self.kept.floor = 0;
+            self.kept.size_min = 0;
         }
         Next::Done(())
     }
 
     /// False: to drop cached attributes would void a reply that lowers the size.
     pub fn may_cache_attr(&self, now: Instant) -> bool {
-        !self.may_be_long() && !self.hush.lasts(now)
+        !self.may_be_long() && !self.barrier.is_pending(now)
     }
 
     /// A truncation, a fallocate or a copy has come. Until its reply, the kernel takes no size.
     pub fn begin_resize(&mut self) {
-        (self.kept.resizes, self.lowered) = (self.kept.resizes + 1, None);
+        self.kept.resizes += 1;
+        self.next_size_max = None;
     }
 
     /// A fallocate or a copy gets its reply. The kernel then raises its size to `end` by itself.
     pub fn extended(&mut self, thread: u32, end: u64, known: Known, now: Instant) {
-        self.seen_alone();
+        self.confirm_all_replies();
         self.grown(thread, end, end.min(known.size));
-        self.transfers.written.add(thread, now);
+        self.transfers.write_replies.add(thread, now);
     }
 
-    /// The kernel will take `believed` for the end of a change that ends at `end`.
-    fn grown(&mut self, thread: u32, believed: u64, end: u64) {
-        self.may_grow(believed);
+    /// The kernel will take `kernel_end` for the end of a change that ends at `end`.
+    fn grown(&mut self, thread: u32, kernel_end: u64, end: u64) {
+        self.raise_size_max(kernel_end);
         self.size = self.size.max(end);
         self.running.iter_mut().for_each(|running| running.known.size = running.known.size.max(end));
-        self.growth = (thread, self.growth.1.max(end.min(believed)));
+        self.growth = Growth { thread, size: self.growth.size.max(end.min(kernel_end)) };
     }
 
-    fn may_grow(&mut self, size: u64) {
-        self.kept.ceiling = self.kept.ceiling.max(size);
-        self.lowered = self.lowered.map(|lowered| lowered.max(size));
+    fn raise_size_max(&mut self, size: u64) {
+        self.kept.size_max = self.kept.size_max.max(size);
+        self.next_size_max = self.next_size_max.map(|next_size_max| next_size_max.max(size));
     }
 
     /// Whether the kernel may take the file for longer than it is.
     pub fn may_be_long(&self) -> bool {
-        self.kept.ceiling > self.running.as_ref().map_or(self.size, |running| running.known.size.min(self.size))
+        self.kept.size_max > self.running.as_ref().map_or(self.size, |running| running.known.size.min(self.size))
     }
 
     /// The argument for `shrunk`, if the holder of a lock might get an old, larger size.
@@ -295,15 +335,16 @@ impl Pages {
     /// The kernel was seen to have the size of a reply since `version`.
     pub fn shrunk(&mut self, version: u64, now: Instant) {
         self.is_inherited = false;
-        let is_calm = self.running.is_none() && self.kept.forced.is_none() && self.kept.resizes == 0;
-        if is_calm && self.kept.version == version && !self.transfers.is_writing(now) {
-            (self.kept.ceiling, self.lowered) = (self.size, None);
+        let is_quiet = self.running.is_none() && self.kept.forced.is_none() && self.kept.resizes == 0;
+        if is_quiet && self.kept.version == version && !self.transfers.is_writing(now) {
+            self.kept.size_max = self.size;
+            self.next_size_max = None;
         }
     }
 
     /// Whether the size moves without the kernel's pages.
-    pub fn is_restless(&self, now: Instant) -> bool {
-        self.has_direct_writer || self.kept.restless_until > Some(now)
+    pub fn is_volatile(&self, now: Instant) -> bool {
+        self.has_direct_writer || self.kept.volatile_until > Some(now)
     }
 
     fn is_dropping(&self) -> bool {
@@ -311,162 +352,30 @@ impl Pages {
     }
 
     fn end_forced(&mut self) {
-        if let Some((_, size)) = self.kept.forced.take() {
-            self.kept.ceiling = size;
+        if let Some(ForcedSize { size, .. }) = self.kept.forced.take() {
+            self.kept.size_max = size;
         }
     }
 
     fn set_size(&mut self, size: u64) {
         self.size = size;
-        self.kept.floor = self.kept.floor.min(size);
-        self.growth.1 = self.growth.1.min(size);
+        self.kept.size_min = self.kept.size_min.min(size);
+        self.growth.size = self.growth.size.min(size);
     }
 
     /// The kernel is told that the file ends here at the latest.
     fn cut(&mut self, size: u64, now: Instant) {
         if size < self.size {
-            self.kept.restless_until = Some(now + RESTLESS);
+            self.kept.volatile_until = Some(now + VOLATILE_FOR);
         }
         self.set_size(self.size.min(size));
         self.running.iter_mut().for_each(|running| running.known.size = running.known.size.min(size));
     }
 
-    fn raise_floor(&mut self, size: u64) {
-        self.kept.floor = self.kept.floor.max(size);
-        if self.gap.take_if(|gap| self.kept.floor > *gap).is_some() {
-            self.spoils += 1;
+    fn raise_size_min(&mut self, size: u64) {
+        self.kept.size_min = self.kept.size_min.max(size);
+        if self.gap.take_if(|gap| self.kept.size_min > *gap).is_some() {
+            self.invalidations += 1;
         }
-    }
-
-    // ---- the refresh -------------------------------------------------------------------------------------------
-
-    /// Done when the kernel has the bytes and at least the size that were known at the first call. Gives that size.
-    pub fn refresh(&mut self, wanted: &mut Wanted, known: Known, now: Instant) -> Next<u64> {
-        if self.handles == 0 {
-            return Next::Done(known.size);
-        }
-        let (version, spoils) = *wanted.pages.get_or_insert((known.own_since, self.spoils));
-        // A loss of `--writeback` sets the version back, and the last close the count of spoils.
-        if self.kept.version < version.min(known.version) || self.swept < spoils.min(self.spoils) {
-            return self.begin(Step::Drop, known, now);
-        }
-        let size = self.size.min(*wanted.size.get_or_insert(self.size));
-        if self.kept.floor < size && !planted_later(LaterBug::UnpushedSize) {
-            return match self.kept.forced {
-                Some((reply, forced)) if forced < self.size => Next::Wait(reply.until),
-                _ => self.begin(Step::Grow(self.size), Known { size: self.size, ..known }, now),
-            };
-        }
-        if self.swept < self.spoils.min(*wanted.sweep.get_or_insert(self.spoils)) {
-            return self.begin(Step::Drop, known, now);
-        }
-        Next::Done(size)
-    }
-
-    fn begin<T>(&mut self, step: Step, known: Known, now: Instant) -> Next<T> {
-        if self.running.is_some() {
-            return Next::Wait(None);
-        }
-        if self.hush.lasts(now) {
-            return Next::Wait(self.hush.until);
-        }
-        if let Step::Grow(size) = step {
-            self.may_grow(size);
-            self.leave_blank(size);
-        }
-        self.notified.add(0, now);
-        self.running =
-            Some(Running { step, known, spoils: self.spoils, fills: self.transfers.fills_count, blank_end: 0 });
-        Next::Take(step)
-    }
-
-    pub fn stepped(&mut self, now: Instant) {
-        let Some(Running { step, known, spoils, fills, blank_end }) = self.running.take() else { return };
-        if let Step::Grow(size) = step {
-            return self.raise_floor(size.min(known.size));
-        }
-        if known.size != self.size && self.kept.version != 0 {
-            self.kept.restless_until = Some(now + RESTLESS);
-        }
-        self.set_size(known.size);
-        self.gap = (self.kept.floor < self.size).then_some(self.kept.floor);
-        (self.kept.version, self.swept) = (known.version, spoils);
-        // The drop has waited for each read that these could overtake.
-        (self.notified, self.kept.shown) = Default::default();
-        self.transfers.blank_end = blank_end;
-        self.refreshed.add(0, now);
-        self.dropped(&WHOLE, fills);
-    }
-
-    // ---- replies with attributes -------------------------------------------------------------------------------
-
-    /// The size for a reply that the kernel ignores if anything has overtaken it. `attr`: the file as of that reply.
-    pub fn show(&mut self, wanted: &mut Wanted, (thread, attr): (u32, Known), known: Known, now: Instant) -> Next<u64> {
-        if self.handles == 0 {
-            let kept = &mut self.kept;
-            kept.floor = if kept.newest == 0 { attr.size } else { kept.floor.min(attr.size) };
-            let is_alone = !kept.shown.lasts(now) && kept.resizes == 0;
-            kept.ceiling = if is_alone { attr.size } else { kept.ceiling.max(attr.size) };
-            kept.forced.iter_mut().for_each(|(_, size)| *size = attr.size.max(*size));
-            kept.newest = kept.newest.max(attr.version);
-            kept.shown.add(thread, now);
-            return Next::Done(attr.size);
-        }
-        if planted_later(LaterBug::SizeBeforePages) && attr.size > self.size {
-            return Next::Done(attr.size);
-        }
-        let next = self.refresh(wanted, known, now);
-        let Next::Done(size) = next else { return next };
-        self.reply(thread, size.min(attr.size), known, now)
-    }
-
-    /// A reply with an old, larger size would overtake a short read, and not lower the size in its place.
-    fn reply(&mut self, thread: u32, size: u64, known: Known, now: Instant) -> Next<u64> {
-        if size > known.size && self.hush.lasts(now) {
-            return Next::Wait(self.hush.until);
-        }
-        self.kept.shown.add(thread, now);
-        Next::Done(size)
-    }
-
-    /// Whether a reply may show this smaller size without a refresh, which would make the kernel ignore it.
-    pub fn show_shorter(&mut self, (thread, attr): (u32, Known), known: Known, now: Instant) -> bool {
-        let is_current = (attr.version, attr.size) == (known.version, known.size);
-        let shows = self.handles > 0
-            && is_current
-            && attr.size <= self.kept.floor.max(self.growth.1)
-            && attr.size < self.kept.ceiling;
-        if shows {
-            self.cut(attr.size, now);
-            self.kept.shown.add(thread, now);
-        }
-        shows
-    }
-
-    /// The size for a reply that the kernel takes in any case.
-    pub fn force(&mut self, (thread, attr): (u32, Known), is_truncation: bool, now: Instant) -> Next<u64> {
-        // The step sets the size first. It may then wait for a page that waits for this reply.
-        if self.running.is_some() && !self.is_dropping() && self.notified.lasts(now) {
-            return Next::Wait(self.notified.until);
-        }
-        if !is_truncation && self.hush.lasts(now) {
-            return Next::Wait(self.hush.until);
-        }
-        self.kept.shown.add(thread, now);
-        self.imposed.add(thread, now);
-        if self.handles == 0 || (is_truncation && self.kept.version < attr.version) {
-            self.set_size(attr.size);
-            self.kept.newest = self.kept.newest.max(attr.version);
-            match &mut self.running {
-                Some(running) if running.known.version < attr.version => running.known.size = attr.size,
-                Some(running) if running.step != Step::Drop => running.known.size = attr.size,
-                None if self.handles > 0 && self.kept.cached.is_empty() => self.kept.version = attr.version,
-                _ => {}
-            }
-        }
-        self.may_grow(self.size);
-        self.kept.forced = Some((Pending { thread, until: Some(now + GRACE) }, self.size));
-        self.growth = (thread, self.size);
-        Next::Done(self.size)
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: when a write has its reply, no page has the bytes from before it.
 
-use super::{GRACE, Known, Next, Pages, Pending, WHOLE};
+use super::{Known, Next, Pages, Pending, REPLY_TIMEOUT, WHOLE};
 use holdfast_proto::faults::{LaterBug, planted_later};
 use std::ops::Range;
 use std::time::Instant;
@@ -24,11 +24,12 @@ pub enum Route {
     Mapping,
 }
 
+/// A write request of the kernel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Write {
     pub thread: u32,
     pub route: Route,
-    /// Where the kernel believes the bytes.
+    /// The place of the bytes in the kernel's view. An append may land elsewhere.
     pub range: Range<u64>,
     pub appends: bool,
 }
@@ -40,42 +41,59 @@ pub struct Fill {
     pub range: Range<u64>,
     /// It has several pages, so it is read-ahead. The kernel reports its error to nobody.
     pub is_ahead: bool,
-    pub came: Instant,
+    pub arrived: Instant,
 }
 
 /// What to do with the bytes for a fill that has met the end of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum ShortRead {
     Answer,
+    /// The size has changed since the read.
     ReadAgain,
     /// The kernel might ignore that the answer is short, and show zeros. It asks again after an error.
     Refuse,
 }
 
+/// The pages that must be dropped before a write gets its reply.
+#[derive(Debug)]
+pub struct StalePages {
+    pub range: Range<u64>,
+    /// The argument for `Pages::dropped`.
+    pub fills_count: u64,
+}
+
+/// The recent reads and writes of one file.
 #[derive(Debug, Default)]
 pub(super) struct Transfers {
-    /// Since the last write through the pages, each with its number.
+    /// The fills since the last write through the pages, each with its value of `fills_count`.
     fills: Vec<(u64, Fill)>,
+    /// Counts the fills and writes that have added pages.
     pub fills_count: u64,
-    /// Requests without a reply.
+    /// Fills without a reply.
     open_fills: Vec<Range<u64>>,
+    /// Writes without a reply.
     open_writes: Vec<Range<u64>>,
-    /// Replies to writes.
-    pub written: Pending,
-    pub appended: Pending,
-    /// The last short answer that lowers the kernel's size, and its end.
-    short: (Pending, u64),
+    /// Replies to writes at an offset. They may overtake a short read.
+    pub write_replies: Pending,
+    /// Replies to appends, which no barrier holds back.
+    pub append_replies: Pending,
+    /// The last reply to a short read that lowers the kernel's size.
+    short_reply: Pending,
+    /// The size that this reply sets.
+    short_end: u64,
     /// Before this offset, the kernel may have pages without bytes. It reads those without read-ahead.
     pub blank_end: u64,
+    /// Direct writes that had to drop pages since the last fill.
     idle_drops: u32,
     /// The last reply to a write-back, if none has come since, and where it ended.
     written_back: Option<(Instant, u64)>,
+    /// Write-backs of single pages in a row, in ascending order.
     lone_pages: u32,
 }
 
 impl Transfers {
     pub fn is_writing(&self, now: Instant) -> bool {
-        !self.open_writes.is_empty() || self.appended.lasts(now) || self.written.lasts(now)
+        !self.open_writes.is_empty() || self.append_replies.is_pending(now) || self.write_replies.is_pending(now)
     }
 
     pub fn forget_fills(&mut self) {
@@ -100,7 +118,8 @@ fn remove(ranges: &mut Vec<Range<u64>>, range: &Range<u64>) {
 impl Pages {
     fn cache(&mut self, range: &Range<u64>) {
         self.kept.cached = hull(self.kept.cached.clone(), range.clone());
-        (self.transfers.fills_count, self.transfers.idle_drops) = (self.transfers.fills_count + 1, 0);
+        self.transfers.fills_count += 1;
+        self.transfers.idle_drops = 0;
     }
 
     pub(super) fn leave_blank(&mut self, end: u64) {
@@ -121,11 +140,11 @@ impl Pages {
     // ---- fills -------------------------------------------------------------------------------------------------
 
     pub fn begin_fill(&mut self, fill: &Fill) {
-        self.is_unproven = false;
+        self.is_drop_unconfirmed = false;
         if planted_later(LaterBug::VersionSetBack) && self.transfers.fills.is_empty() {
             self.kept.version = 1;
         }
-        if self.kept.forced.is_some_and(|(reply, _)| reply.is_of(fill.thread)) {
+        if self.kept.forced.is_some_and(|forced| forced.reply.is_of(fill.thread)) {
             self.end_forced();
         }
         self.cache(&fill.range);
@@ -147,72 +166,77 @@ impl Pages {
     }
 
     /// The bytes for a fill stop at `end`, and the kernel will put zeros behind them. Those must lie behind its size.
-    pub fn judge_short(&mut self, fill: &Fill, end: u64, known: Known, now: Instant) -> Next<Verdict> {
+    pub fn check_short_read(&mut self, fill: &Fill, end: u64, known: Known, now: Instant) -> Next<ShortRead> {
         let coming = self.running.as_ref().map_or(0, |running| running.known.size);
-        if end >= self.kept.ceiling.max(self.size).max(coming) || planted_later(LaterBug::HastyShortRead) {
-            return Next::Done(Verdict::Answer);
+        if end >= self.kept.size_max.max(self.size).max(coming) || planted_later(LaterBug::HastyShortRead) {
+            return Next::Done(ShortRead::Answer);
         }
         if end != known.size.max(fill.range.start) {
-            return Next::Done(Verdict::ReadAgain);
+            return Next::Done(ShortRead::ReadAgain);
         }
-        if end < self.kept.ceiling {
+        if end < self.kept.size_max {
             if self.kept.resizes > 0 || self.kept.forced.is_some() {
-                return Next::Wait(self.kept.forced.and_then(|(reply, _)| reply.until));
+                return Next::Wait(self.kept.forced.and_then(|forced| forced.reply.until));
             }
             if end > known.size && fill.is_ahead {
                 return self.refuse(fill);
             }
-            if self.lowered.is_some_and(|lowered| lowered < end) {
-                return Next::Wait(self.hush.until);
+            if self.next_size_max.is_some_and(|next_size_max| next_size_max < end) {
+                return Next::Wait(self.barrier.until);
             }
             // It would overtake the seek to the end with which a new holder of a lock may begin.
-            if end > known.size && self.refreshed.lasts(now) && fill.came + GRACE > now {
-                return Next::Wait(self.refreshed.until);
+            if end > known.size && self.last_drop.is_pending(now) && fill.arrived + REPLY_TIMEOUT > now {
+                return Next::Wait(self.last_drop.until);
             }
             // The answer must lower the kernel's size, and does so only if nothing overtakes it.
-            let shown = (self.size > end).then_some(self.kept.shown);
-            let short = (self.transfers.short.1 != end).then_some(self.transfers.short.0);
-            let rivals = [self.notified, self.imposed, self.transfers.written].into_iter().chain(shown).chain(short);
-            let calm = rivals.filter(|rival| !rival.is_of(fill.thread)).filter_map(|rival| rival.until).max();
-            if let Some(calm) = calm.filter(|calm| *calm > fill.came) {
+            let shown = (self.size > end).then_some(self.kept.attr_replies);
+            let short = (self.transfers.short_end != end).then_some(self.transfers.short_reply);
+            let racing = [self.notifications, self.unvoidable_replies, self.transfers.write_replies]
+                .into_iter()
+                .chain(shown)
+                .chain(short);
+            let quiet_at =
+                racing.filter(|message| !message.is_of(fill.thread)).filter_map(|message| message.until).max();
+            if let Some(quiet_at) = quiet_at.filter(|quiet_at| *quiet_at > fill.arrived) {
                 // An error for a later page of a read(2) cuts it short, which programs take for the end of the file.
                 if !fill.is_ahead && (1..end.min(self.transfers.blank_end)).contains(&fill.range.start) {
                     self.cut(end, now);
-                    return Next::Done(Verdict::Answer);
+                    return Next::Done(ShortRead::Answer);
                 }
-                self.hush = Pending { thread: 0, until: Some(calm.max(now) + GRACE) };
-                return if calm > now { Next::Wait(Some(calm)) } else { self.refuse(fill) };
+                self.barrier = Pending { thread: 0, until: Some(quiet_at.max(now) + REPLY_TIMEOUT) };
+                return if quiet_at > now { Next::Wait(Some(quiet_at)) } else { self.refuse(fill) };
             }
-            self.hush.add(fill.thread, now);
-            self.transfers.short = (Pending { thread: 0, ..self.hush }, end);
-            self.lowered = (end == known.size).then_some(end);
+            self.barrier.add(fill.thread, now);
+            self.transfers.short_reply = Pending { thread: 0, ..self.barrier };
+            self.transfers.short_end = end;
+            self.next_size_max = (end == known.size).then_some(end);
         }
         self.cut(end, now);
-        Next::Done(Verdict::Answer)
+        Next::Done(ShortRead::Answer)
     }
 
     /// The reply to an asynchronous read overtakes a short one, as that to a write does. Any direct read may be
     /// asynchronous, and no request says whether it is.
     pub fn end_direct_read(&mut self, now: Instant) -> Next<()> {
-        if self.hush.lasts(now) {
-            return Next::Wait(self.hush.until);
+        if self.barrier.is_pending(now) {
+            return Next::Wait(self.barrier.until);
         }
-        self.imposed.add(0, now);
+        self.unvoidable_replies.add(0, now);
         Next::Done(())
     }
 
-    fn refuse(&mut self, fill: &Fill) -> Next<Verdict> {
+    fn refuse(&mut self, fill: &Fill) -> Next<ShortRead> {
         self.transfers.fills.retain(|(_, other)| other != fill);
         self.leave_blank(fill.range.end);
-        Next::Done(Verdict::Refuse)
+        Next::Done(ShortRead::Refuse)
     }
 
     // ---- writes of mappings ------------------------------------------------------------------------------------
 
-    /// Whether it may be that of an munmap(2).
+    /// Whether the write-back may come from an munmap(2).
     pub fn begin_write_back(&mut self, offset: u64, is_one_page: bool, now: Instant) -> bool {
         let Transfers { written_back, lone_pages, .. } = &mut self.transfers;
-        let follows = written_back.take().is_some_and(|(at, end)| now < at + GRACE && offset >= end);
+        let follows = written_back.take().is_some_and(|(at, end)| now < at + REPLY_TIMEOUT && offset >= end);
         *lone_pages = if follows && is_one_page { lone_pages.saturating_add(1) } else { 0 };
         *lone_pages < LONE_PAGES_MAX
     }
@@ -224,9 +248,9 @@ impl Pages {
     // ---- other writes ------------------------------------------------------------------------------------------
 
     pub fn begin_write(&mut self, write: &Write) {
-        self.is_unproven = false;
+        self.is_drop_unconfirmed = false;
         self.end_forced();
-        self.hush.end_by(write.thread);
+        self.barrier.confirm_by(write.thread);
         self.transfers.open_writes.push(write.range.clone());
     }
 
@@ -236,25 +260,31 @@ impl Pages {
 
     /// Whether a write may now do what overtakes a short read. To hold an append back is of no use: the kernel would
     /// take its end for the size afterwards.
-    fn passes(&mut self, write: &Write, now: Instant) -> bool {
-        if !write.appends && !self.hush.lasts(now) {
-            self.transfers.written.add(write.thread, now);
+    fn passes_barrier(&mut self, write: &Write, now: Instant) -> bool {
+        if !write.appends && !self.barrier.is_pending(now) {
+            self.transfers.write_replies.add(write.thread, now);
             return true;
         }
         if write.appends {
-            self.transfers.appended.add(write.thread, now);
+            self.transfers.append_replies.add(write.thread, now);
         }
         write.appends
     }
 
-    /// `data` has the bytes, at `place`. Gives the pages that must go before the reply, and the argument for `dropped`.
+    /// `data` has the bytes, at `place`. Gives the pages that must go before the reply.
     /// `is_repeated`: an earlier process of the mount has seen the request, and perhaps fills.
-    pub fn took(&mut self, write: &Write, place: u64, is_repeated: bool, now: Instant) -> Next<(Range<u64>, u64)> {
-        if !self.passes(write, now) {
-            return Next::Wait(self.hush.until);
+    pub fn stale_after_write(
+        &mut self,
+        write: &Write,
+        place: u64,
+        is_repeated: bool,
+        now: Instant,
+    ) -> Next<StalePages> {
+        if !self.passes_barrier(write, now) {
+            return Next::Wait(self.barrier.until);
         }
         let range = &write.range;
-        self.may_grow(range.end);
+        self.raise_size_max(range.end);
         let stale = if write.route == Route::Direct {
             let end = if write.appends || range.end >= self.size { u64::MAX } else { range.end };
             self.has_direct_writer |= range.end > self.size;
@@ -274,13 +304,13 @@ impl Pages {
                 refilled => refilled.filter(|_| !planted_later(LaterBug::RefilledPageStays)),
             }
         };
-        Next::Done((stale.unwrap_or_default(), self.transfers.fills_count))
+        Next::Done(StalePages { range: stale.unwrap_or_default(), fills_count: self.transfers.fills_count })
     }
 
     /// The write gets its reply.
     pub fn wrote(&mut self, write: &Write, place: u64, known: Known, now: Instant) -> Next<()> {
-        if !self.passes(write, now) {
-            return Next::Wait(self.hush.until);
+        if !self.passes_barrier(write, now) {
+            return Next::Wait(self.barrier.until);
         }
         // The file may have been cut since.
         let end = known.size.min(place + (write.range.end - write.range.start));
@@ -296,10 +326,11 @@ mod tests {
     #[test]
     fn only_a_write_of_another_thread_makes_the_next_lock_shrink_the_file_again() {
         for (appends, locker) in [(false, 1), (true, 1), (false, 2), (true, 2)] {
-            let (mut pages, now) = (Pages::default(), Instant::now());
-            pages.kept.ceiling = 100;
-            assert!(pages.passes(&Write { thread: 1, route: Route::Pages, range: 0..1, appends }, now));
-            pages.seen(locker);
+            let mut pages = Pages::default();
+            let now = Instant::now();
+            pages.kept.size_max = 100;
+            assert!(pages.passes_barrier(&Write { thread: 1, route: Route::Pages, range: 0..1, appends }, now));
+            pages.confirm_replies_to(locker);
             pages.shrunk(pages.wants_shrink().expect("may be long"), now);
             assert_eq!(pages.wants_shrink().is_some(), locker != 1, "appends: {appends}");
         }
