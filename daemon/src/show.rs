@@ -48,6 +48,7 @@ pub fn status(status: &pb::VolumeStatusReply) -> Value {
     value["sessions"] = status.sessions.iter().map(session).collect();
     value["unsaved"] = status.unsaved.iter().map(unsaved).collect();
     value["waiting_jobs"] = status.waiting_jobs.as_ref().map(|jobs| waiting_jobs(jobs, status)).into();
+    value["fenced"] = status.fenced.iter().map(|program| fenced(program, &status.sessions)).collect();
     value["upkeep"] = upkeep(status).into();
     value["owner"] = status.custody.as_ref().map(owner).into();
     value["history"] = status.custody.as_ref().map(history).into();
@@ -190,6 +191,20 @@ fn waiting_jobs(jobs: &pb::WaitingJobs, status: &pb::VolumeStatusReply) -> Value
         "deleting": jobs.deleting,
         "packing": jobs.packing,
         "remedy": remedy,
+    })
+}
+
+fn fenced(program: &pb::FencedProgram, sessions: &[pb::SessionInfo]) -> Value {
+    let client = sessions.iter().find(|info| info.session == program.session);
+    let holder = Some(program).filter(|program| program.pid != 0);
+    json!({
+        "session": program.session,
+        "host": client.map(|client| &client.host),
+        "mountpoint": client.map(|client| &client.mountpoint),
+        "pid": holder.map(|holder| holder.pid),
+        "program": holder.map(|holder| &holder.program),
+        "inode": program.ino,
+        "file": program.file,
     })
 }
 

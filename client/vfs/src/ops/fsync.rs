@@ -15,7 +15,7 @@ impl<M: MetaApi> Vfs<M> {
     pub async fn fsync(&self, fh: Fh) -> Result<(), ClientError> {
         reported_earlier()?;
         let handle = self.file(fh)?;
-        self.pages.tell(handle.ino, Pages::seen_alone);
+        self.pages.update(handle.ino, Pages::confirm_all_replies);
         self.hear_losses();
         let flushed = match handle.writable {
             true => self.data.flush(&handle.file).await,
@@ -29,7 +29,7 @@ impl<M: MetaApi> Vfs<M> {
         // Steps may have been lost just before the barrier.
         self.take_unsynced(handle.ino)?;
         self.data.drain_stage(Some(handle.ino)).await?;
-        handle.check_locks(self.settled_session().await?)?;
+        handle.check_locks(self.session_after_reclaim().await?)?;
         // The answer to a commit has told of those before it.
         if committed.is_none() && self.kernel().is_some() {
             return self.catch_up(handle.ino, None).await;
