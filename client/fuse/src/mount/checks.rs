@@ -1,5 +1,6 @@
 //! The checks before a mount: this process can use FUSE, and the directory is free. A dead mount there is detached.
 
+use super::automount;
 use super::table::{MountEntry, find, is_dead_mount, read, resolve};
 use crate::control;
 use holdfast_common::error::ClientError;
@@ -52,7 +53,14 @@ pub fn check_mount_point(dir: &Path) -> Result<PathBuf, ClientError> {
         Ok(_) => {}
     }
     let resolved = resolve(dir)?;
-    match find(&read()?, &resolved) {
+    if automount::manages(&resolved) {
+        // Unless the automounter has started this process, the first open triggers its mount. That must happen before
+        // the check, or the volume would be mounted twice.
+        if let Err(error) = std::fs::File::open(&resolved) {
+            tracing::debug!(%error, "cannot open the mount point");
+        }
+    }
+    match find(&read()?, &resolved).filter(|entry| !automount::is_trigger(entry)) {
         Some(entry) if entry.is_holdfast() => refuse(format!(
             "{shown} is already a holdfast mount of {}: unmount it with `holdfast umount {shown}`",
             entry.source

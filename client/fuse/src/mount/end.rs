@@ -1,7 +1,7 @@
 //! Ends the mount of another process. Succeeds only when that process has uploaded all data and ended.
 
 use super::verdict::Inquiry;
-use super::{process, table};
+use super::{automount, process, table};
 use holdfast_common::error::ClientError;
 use nix::mount::{MntFlags, umount2};
 use std::path::Path;
@@ -29,7 +29,7 @@ impl Unmount<'_> {
     pub fn run(&self) -> Result<(), ClientError> {
         let dir = table::resolve(self.dir)?;
         let shown = self.dir.display();
-        let (device, owner) = match table::find(&table::read()?, &dir) {
+        let (device, owner) = match table::find(&table::read()?, &dir).filter(|entry| !automount::is_trigger(entry)) {
             Some(entry) if entry.is_holdfast() => (entry.device, entry.owner),
             Some(entry) => {
                 return Err(ClientError::Failed(format!(
@@ -43,7 +43,7 @@ impl Unmount<'_> {
         // The socket also names a process that is too busy to answer. With --force, such a process counts as hung.
         let known = inquiry.as_ref().map(|inquiry| inquiry.pid).filter(|pid| *pid != 0 && !self.by_force);
         let pid = known.or_else(|| process::find(&dir, device));
-        if self.by_force { force(&dir) } else { unmount(&dir) }
+        if self.by_force { force(&dir, device) } else { unmount(&dir) }
             .map_err(|error| ClientError::Failed(format!("cannot unmount {shown}: {error}")))?;
         if let Some(pid) = pid {
             self.wait_for(pid, device, inquiry.as_mut())?;
@@ -96,11 +96,12 @@ fn unmount(dir: &Path) -> Result<(), String> {
 }
 
 /// Aborts the connection, which wakes processes that wait for a dead mount process. Then detaches a busy mount.
-fn force(dir: &Path) -> Result<(), String> {
+fn force(dir: &Path, device: (u32, u32)) -> Result<(), String> {
     // Only root may abort. For other users, detaching must be enough.
     let _ = umount2(dir, MntFlags::MNT_FORCE);
     match table::read() {
-        Ok(table) if table::find(&table, dir).is_none() => Ok(()),
+        // What was below the mount stays, such as an automounter's trigger.
+        Ok(table) if table::find(&table, dir).is_none_or(|entry| entry.device != device) => Ok(()),
         _ => super::detach(dir).map_err(|error| error.to_string()),
     }
 }

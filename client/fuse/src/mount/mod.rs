@@ -1,6 +1,8 @@
 //! The life of a mount. This file mounts a Vfs on a directory, and unmounts it.
 
 pub mod ask;
+#[doc(hidden)]
+pub mod automount;
 pub mod checks;
 pub mod end;
 pub mod fstab;
@@ -179,6 +181,12 @@ impl Mounted {
 
     /// Unmounts. A busy mount is detached: it leaves the tree now, and ends with its last user.
     pub fn unmount(&mut self) {
+        // After `umount -l` or an expiry, the directory may have an automounter's trigger or a later mount.
+        let table = table::read().unwrap_or_default();
+        let topmost = table::find(&table, &self.dir).map(|entry| entry.device);
+        if topmost.zip(self.device()).is_some_and(|(topmost, own)| topmost != own) {
+            return tracing::warn!("another filesystem is mounted on the directory by now: it is not unmounted");
+        }
         let Err(error) = unmount(&self.dir) else { return };
         tracing::warn!(%error, "cannot unmount: detaching the mount instead");
         if let Err(error) = detach(&self.dir) {

@@ -6,7 +6,8 @@ use holdfast_common::error::ClientError;
 use holdfast_daemon::journal;
 use holdfast_fuse::keeper;
 use holdfast_fuse::mount::process::this_program;
-use holdfast_fuse::mount::{checks, scope};
+use holdfast_fuse::mount::{automount, checks, scope};
+use nix::unistd::{Pid, getpgrp, getppid, setpgid};
 use sd_notify::NotifyState;
 use std::ffi::OsString;
 use std::fs::OpenOptions;
@@ -36,8 +37,10 @@ pub(crate) fn start(plan: &Plan) -> Result<(), ClientError> {
     let scoped = std::env::current_exe().ok().and_then(|program| scope::command(&program, &plan.dir, is_kept));
     let mut command = scoped.map_or_else(this_program, Ok).map_err(|error| failed("find this program", error))?;
     command.args(child_args(plan, log.as_deref())).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(stderr);
-    // Its own process group, so that Ctrl-C in the terminal does not end the mount.
-    command.process_group(0);
+    // Its own process group, so that Ctrl-C in the terminal does not end the mount. An automount gets it later.
+    if !automount::manages(&plan.dir) {
+        command.process_group(0);
+    }
     let mut child = command.spawn().map_err(|error| failed("start the mount's process", error))?;
     let lines = child.stdout.take().map(|stdout| BufReader::new(stdout).lines());
     let said =
@@ -105,6 +108,7 @@ impl keeper::Starter for Starter<'_> {
 
     fn ready(&mut self) {
         if self.plan.args.background_child {
+            start_process_group();
             return say_last(READY);
         }
         let (meta, dir) = (&self.plan.meta, self.plan.dir.display());
@@ -137,6 +141,21 @@ fn say_last(line: &str) {
     // The parent may have been killed; the mount goes on without it.
     let _ = writeln!(std::io::stdout(), "{line}").and_then(|()| std::io::stdout().flush());
     leave_parent();
+}
+
+/// Makes this process the leader of a process group, if it is none yet.
+fn start_process_group() {
+    if let Err(error) = setpgid(Pid::this(), Pid::this()) {
+        tracing::debug!(%error, "start a process group");
+    }
+}
+
+/// For a server that has mounted. The first server of an automount is still in the automounter's process group, and
+/// would get the signals for that group. All other servers are in the group of their keeper.
+pub(crate) fn leave_automounter() {
+    if getpgrp() != getppid() {
+        start_process_group();
+    }
 }
 
 pub(crate) fn leave_parent() {

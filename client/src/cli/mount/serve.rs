@@ -103,6 +103,7 @@ impl Command for Served {
 
     fn serves(&self) {
         if self.plan.args.background_child {
+            background::leave_automounter();
             background::leave_parent();
         }
     }
