@@ -7,6 +7,7 @@
 use super::capabilities;
 use super::drive::Needs;
 use super::entries::{self, Page};
+use super::failed_lookups::LookupReply;
 use super::idmap::{Judged, as_allowed};
 use super::ioctl::Ioctl;
 use super::lock::RawLock;
@@ -26,7 +27,6 @@ use fuser::{ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrit
 use holdfast_meta::MetaApi;
 use holdfast_proto::lease::covering;
 use holdfast_proto::limits::NAME_BYTES_MAX;
-use holdfast_proto::pb;
 use holdfast_vfs::locks::LockKind;
 use holdfast_vfs::ops::statfs::STATFS_BLOCK_BYTES;
 use holdfast_vfs::{
@@ -65,19 +65,17 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     }
 
     fn lookup(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let (caller, parent, name) = (self.passer_by(req), self.ino(parent), bytes(name));
-        let (names, thread, place) = (self.names.clone(), req.pid(), NameInDir { parent, name: name.clone() });
+        let caller = self.passer_by(req);
+        let parent = self.ino(parent);
+        let place = NameInDir { parent, name: bytes(name) };
+        let failed_lookups = self.failed_lookups.clone();
         let work = move |vfs: Arc<Vfs<M>>| async move {
-            vfs.lookup_for_kernel(caller, parent, name).await.map(|attr| (vfs, attr))
+            let attr = failed_lookups.lookup(&vfs, caller, &place).await?;
+            Ok((place, attr))
         };
-        let done = move |view: View, reply: ReplyEntry, (vfs, attr): (Arc<Vfs<M>>, Option<pb::Attr>)| match attr {
-            Some(dir) if dir.kind() == pb::FileKind::Directory => {
-                entries::dir((&vfs, &names), (thread, place), view, reply, dir);
-            }
-            Some(file) if !vfs.may_cache_attr(&file) => view.of_name(&place.name).entry_with(reply, file, false),
-            attr => view.of_name(&place.name).entry_or_none(reply, attr),
-        };
-        self.run(Needs::Names, (req, "lookup", parent), reply, work, done);
+        let replier = self.replier(req);
+        let done = move |view, reply: LookupReply, (place, attr)| replier.lookup(view, reply.entry, &place, attr);
+        self.run(Needs::Names, (req, "lookup", parent), self.failed_lookups.reply(reply), work, done);
     }
 
     // Inode numbers are stable, so there is no table to drop them from.
@@ -86,7 +84,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     fn getattr(&self, req: &Request, ino: INodeNo, fh: Option<FileHandle>, reply: ReplyAttr) {
         let (caller, ino) = (self.passer_by(req), self.ino(ino));
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.getattr_for_kernel(caller, ino, fh.is_some()).await };
-        self.run(Needs::Names, (req, "getattr", ino), reply, work, self.with_lifetime(View::attr));
+        self.run(Needs::Names, (req, "getattr", ino), reply, work, self.replier(req).getattr(ino, View::attr));
     }
 
     fn statx(
@@ -100,7 +98,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     ) {
         let (caller, ino) = (self.passer_by(req), self.ino(ino));
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.getattr(caller, ino).await };
-        self.run(Needs::Names, (req, "getattr", ino), reply, work, self.with_lifetime(View::statx));
+        self.run(Needs::Names, (req, "getattr", ino), reply, work, self.replier(req).getattr(ino, View::statx));
     }
 
     fn setattr(

@@ -1,6 +1,7 @@
 //! Entries: replies that give the kernel names with attributes. It may cache them for a moment if leases cover them.
 
 use super::Refuse;
+use super::failed_lookups::FailedLookups;
 use super::names::{self, KernelNames, Sending};
 use super::view::View;
 use fuser::{Errno, ReplyDirectoryPlus, ReplyEntry};
@@ -34,22 +35,72 @@ impl<M: MetaApi> NameCache for Recalls<M> {
     }
 }
 
-/// Replies to a thread that looked up a directory.
-pub fn dir<M: MetaApi>(
-    (vfs, names): (&Vfs<M>, &Arc<KernelNames>),
-    (thread, place): (u32, NameInDir),
-    view: View,
-    reply: ReplyEntry,
-    dir: pb::Attr,
-) {
-    let sending = names.sending(thread, place.parent, Some(place.name.clone()));
-    let sending = sending.inspect(|sending| sending.add_dir(dir.ino)).filter(|_| {
-        // Each change of a directory changes its ctime.
-        let known = vfs.meta.leased_attr(place.parent, &place.name);
-        known.is_some_and(|known| (known.ino, known.ctime) == (dir.ino, dir.ctime))
-    });
-    view.dir(reply, dir, sending.is_some());
-    sending.into_iter().for_each(Sending::sent);
+/// Replies to one thread, and decides for how long the kernel may cache the reply.
+///
+/// Programs reach a directory also without a lookup: as the mount's root, as a working directory, or by a descriptor.
+/// So the kernel may cache the attributes of a directory only under a lease, and a recall waits until they expire.
+pub(super) struct Replier<M: MetaApi> {
+    pub vfs: Arc<Vfs<M>>,
+    pub names: Arc<KernelNames>,
+    pub failed_lookups: Arc<FailedLookups>,
+    pub thread: u32,
+}
+
+impl<M: MetaApi> Replier<M> {
+    pub fn lookup(&self, view: View, reply: ReplyEntry, place: &NameInDir, found: Option<pb::Attr>) {
+        match found {
+            Some(attr) if self.failed_lookups.is_deferred(attr.ino) => view.entry_with(reply, attr, false),
+            Some(dir) if dir.kind() == pb::FileKind::Directory => self.dir(view, reply, place, dir),
+            Some(file) if !self.vfs.may_cache_attr(&file) => view.of_name(&place.name).entry_with(reply, file, false),
+            found => view.of_name(&place.name).entry_or_none(reply, found),
+        }
+    }
+
+    fn dir(&self, view: View, reply: ReplyEntry, place: &NameInDir, dir: pb::Attr) {
+        let with_name = self.names.sending(self.thread, place.parent, Some(place.name.clone()));
+        let caches_name = with_name.is_some();
+        let sending = match with_name {
+            Some(sending) => {
+                sending.add_dir(dir.ino);
+                Some(sending)
+            }
+            None => self.sending_attr(view, dir.ino),
+        };
+        let sending = sending.filter(|_| {
+            // Each change of a directory changes its ctime.
+            let known = self.vfs.meta.leased_attr(place.parent, &place.name);
+            known.is_some_and(|known| (known.ino, known.ctime) == (dir.ino, dir.ctime))
+        });
+        let Some(sending) = sending else { return view.dir(reply, dir, false) };
+        view.for_this_call().dir(reply, dir, caches_name);
+        sending.sent();
+    }
+
+    /// Returns the function that replies. Call it before the query: a later lease may not cover the answer.
+    pub fn getattr<R>(
+        self,
+        ino: u64,
+        send: fn(View, R, pb::Attr),
+    ) -> impl FnOnce(View, R, pb::Attr) + Send + use<M, R> {
+        let was_leased = self.vfs.meta.has_lease(ino);
+        move |view, reply, attr| {
+            let may_cache = was_leased && !self.failed_lookups.is_deferred(ino);
+            let sending = if may_cache { self.sending_attr(view, ino) } else { None };
+            let view = view.of_attr(&self.vfs, &attr);
+            match sending.filter(|_| self.vfs.meta.has_lease(ino)) {
+                Some(sending) => {
+                    send(view.for_this_call(), reply, attr);
+                    sending.sent();
+                }
+                None => send(view, reply, attr),
+            }
+        }
+    }
+
+    /// With `--attr-cache`, the kernel caches attributes anyway, and no recall waits for it.
+    fn sending_attr(&self, view: View, dir: u64) -> Option<Sending> {
+        if view.ttl.attr.is_zero() { self.names.sending_attr(self.thread, dir) } else { None }
+    }
 }
 
 /// Opens a file. If that moves its access time, the kernel forgets the old one, which may have come with a listing.

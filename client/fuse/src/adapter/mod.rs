@@ -5,6 +5,7 @@ mod callbacks;
 pub mod capabilities;
 pub mod drive;
 mod entries;
+mod failed_lookups;
 mod flags;
 pub(crate) mod gate;
 pub(crate) mod idmap;
@@ -25,6 +26,7 @@ mod xattr;
 
 use self::call::{Asked, Call};
 use self::drive::{Needs, Runtimes};
+use self::failed_lookups::FailedLookups;
 use self::gate::Gate;
 use self::names::KernelNames;
 use self::permits::Permits;
@@ -40,7 +42,7 @@ use fuser::{ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrit
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_notes::Found;
-use holdfast_proto::pb;
+use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::{Caller, Vfs};
 use parking_lot::Mutex;
 use std::ffi::OsStr;
@@ -57,6 +59,7 @@ pub struct Adapter<M: MetaApi> {
     pub(super) view: View,
     /// The kernel's cache of names.
     pub(super) names: Arc<KernelNames>,
+    failed_lookups: Arc<FailedLookups>,
     pub(super) permits: Permits,
     /// Sources of clones. Nobody may clone what he cannot open.
     pub(super) sources: Permits,
@@ -90,6 +93,7 @@ impl<M: MetaApi> Adapter<M> {
         }));
         let permits = |are_sources| Permits::new(vfs.notes.clone(), are_sources, &Found::default());
         Adapter {
+            failed_lookups: Arc::new(FailedLookups::for_this_kernel()),
             permits: permits(false),
             sources: permits(true),
             repeats: Arc::new(Repeats::new(vfs.notes.clone())),
@@ -126,6 +130,9 @@ impl<M: MetaApi> Adapter<M> {
         F: Future<Output = Result<T, ClientError>> + Send + 'static,
     {
         let call = self.begin(asked);
+        if self.failed_lookups.take_refusal(asked) {
+            return refuse(&call, reply, &FsErrno::Access.into());
+        }
         // An operation's future has up to several KiB. Each layer around it would copy them.
         let (work, view) = (Box::pin(work(self.vfs.clone())).instrument(call.span.clone()), self.view);
         self.repeats.drive((&self.runtimes, needs), (asked.0, asked.1), async move {
@@ -177,6 +184,16 @@ impl<M: MetaApi> Adapter<M> {
     fn with_lifetime<R>(&self, done: fn(View, R, pb::Attr)) -> impl FnOnce(View, R, pb::Attr) + Send + use<M, R> {
         let vfs = self.vfs.clone();
         move |view, reply, attr| done(view.of_attr(&vfs, &attr), reply, attr)
+    }
+
+    /// What is needed to reply to this request with attributes that the kernel may cache.
+    fn replier(&self, req: &Request) -> entries::Replier<M> {
+        entries::Replier {
+            vfs: self.vfs.clone(),
+            names: self.names.clone(),
+            failed_lookups: self.failed_lookups.clone(),
+            thread: req.pid(),
+        }
     }
 
     fn begin(&self, asked: Asked<'_>) -> Call {

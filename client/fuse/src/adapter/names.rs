@@ -253,6 +253,25 @@ impl KernelNames {
         Some(Sending { names: self.clone(), thread, number, is_sent: false })
     }
 
+    /// The same for a reply that lets the kernel cache only the attributes of a directory, for one tick. If the thread
+    /// cannot be watched, a recall waits for as long as for a name, which gives the thread `TTL` to run.
+    pub(super) fn sending_attr(self: &Arc<Self>, thread: u32, dir: u64) -> Option<Sending> {
+        let name = Some(Bytes::from_static(b"."));
+        if self.is_on() && thread != 0 {
+            return self.sending(thread, dir, name);
+        }
+        let mut table = self.table.lock();
+        let now = Instant::now();
+        if table.paused_until.is_some_and(|until| now < until) {
+            return None;
+        }
+        table.expire(now);
+        let expiry = now + table.ttl_max;
+        table.cached.push_back((expiry, Entry { parents: vec![dir], name, dirs: Vec::new() }));
+        // No reply in the table has the number 0.
+        Some(Sending { names: self.clone(), thread, number: 0, is_sent: false })
+    }
+
     /// Call it after a rename, before the reply. The kernel then renames its cache entries, and they keep their time. A
     /// directory without a lease may change unnoticed, so this waits until the kernel has no entry in it.
     pub async fn renamed(self: &Arc<Self>, (from, to): (&NameInDir, &NameInDir), has_lease: impl Fn(u64) -> bool) {

@@ -125,3 +125,15 @@ async fn threads_that_have_run_are_checked_no_more() {
     }
     assert!(names.table.lock().replies.is_empty());
 }
+
+#[test]
+fn a_recall_waits_for_the_attributes_of_a_directory_also_if_threads_are_hidden() {
+    for is_watched in [true, false] {
+        let names = KernelNames::new(is_watched);
+        names.table.lock().ttl_max = Duration::from_secs(3600);
+        names.sending_attr(sleeper(), DIR).expect("it may cache them").sent();
+        assert!(names.recalled(&[PARENT]).is_none());
+        assert!(names.recalled(&[DIR]).is_some());
+        assert!(!names.has_listings());
+    }
+}

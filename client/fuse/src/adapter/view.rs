@@ -29,7 +29,7 @@ impl CacheTtl {
 
 /// Attributes stay valid for the system call that asked for them, also without caching. Otherwise the kernel would ask
 /// again after each lookup, and for each permission check on a directory: two round trips for each part of a path.
-/// Every later call by name looks the name up anew.
+/// Every later call by name looks the name up anew. A directory gets this time only under a lease (entries.rs).
 const TTL_MIN: Duration = Duration::from_millis(1);
 
 /// A process has one mount.
@@ -87,6 +87,11 @@ impl View {
         View { ttl: CacheTtl { attr, ..self.ttl }, ..self }
     }
 
+    /// Lets the kernel cache attributes for the rest of the system call at least.
+    pub(super) fn for_this_call(self) -> View {
+        View { ttl: CacheTtl { attr: self.ttl.attr.max(TTL_MIN), ..self.ttl }, ..self }
+    }
+
     pub fn entry(self, reply: ReplyEntry, attr: pb::Attr) {
         self.entry_with(reply, attr, true);
     }
@@ -94,8 +99,8 @@ impl View {
     /// `is_cached`: as `Vfs::may_cache_attr`.
     pub(super) fn entry_with(self, reply: ReplyEntry, attr: pb::Attr, is_cached: bool) {
         let shown = self.shown(&attr);
-        let attr_ttl =
-            if is_cached && source_of(&attr).is_none() { self.ttl.attr.max(TTL_MIN) } else { Duration::ZERO };
+        let view = if attr.kind() == pb::FileKind::Directory { self } else { self.for_this_call() };
+        let attr_ttl = if is_cached { view.attr_ttl(&attr) } else { Duration::ZERO };
         reply.entry_with_ttls(&attr_ttl, &self.ttl.entry, &shown, self.generation(&attr));
     }
 
@@ -139,8 +144,7 @@ impl View {
     }
 
     fn attr_ttl(self, attr: &pb::Attr) -> Duration {
-        let grace = if attr.kind() == pb::FileKind::Directory { TTL_MIN } else { Duration::ZERO };
-        source_of(attr).map_or(self.ttl.attr.max(grace), |_| Duration::ZERO)
+        source_of(attr).map_or(self.ttl.attr, |_| Duration::ZERO)
     }
 
     pub fn empty(self, reply: ReplyEmpty, (): ()) {

@@ -1,0 +1,159 @@
+//! Keeps a failed lookup from unmounting what is below its name (docs/internals/kernel.md).
+//!
+//! Older kernels take every error but EINTR and ENOMEM to mean that a cached name is gone. They unmount all that is
+//! mounted below it, and working directories there become "(deleted)". On those kernels:
+//!
+//! - A lookup that the cluster has not answered fails with EINTR.
+//! - The refusal of a squashed root is deferred. The lookup succeeds with expired attributes, so the kernel asks for
+//!   them before it uses the inode. That request gets the EACCES.
+
+use super::call::Asked;
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_proto::{FsErrno, pb};
+use holdfast_vfs::{Caller, NameInDir, Vfs};
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::ffi::CStr;
+
+/// The oldest Linux that is known to keep a cached name after an error.
+const KEEPS_NAMES_SINCE: (u32, u32) = (7, 3);
+/// Most deferred refusals are delivered within microseconds. Some never are, as after mkdir(2) of an existing name.
+const DEFERRED_MAX: usize = 1024;
+/// The requests with which a system call can go on after a lookup. All others follow a permission check, which asks for
+/// attributes.
+const FIRST_USES: [&str; 9] =
+    ["getattr", "setattr", "statfs", "link", "open", "getxattr", "setxattr", "listxattr", "removexattr"];
+
+/// A lookup that has succeeded, although its thread may not search the directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Refusal {
+    thread: u32,
+    ino: u64,
+}
+
+/// How one mount answers lookups that fail.
+#[derive(Debug)]
+pub(super) struct FailedLookups {
+    /// The kernel drops a cached name after an error.
+    drops_names: bool,
+    /// Refusals that were not delivered yet. The newest is first.
+    deferred: Mutex<VecDeque<Refusal>>,
+}
+
+impl FailedLookups {
+    pub fn for_this_kernel() -> FailedLookups {
+        FailedLookups { drops_names: drops_names(&kernel_release()), deferred: Mutex::default() }
+    }
+
+    /// `Vfs::lookup_for_kernel`. The kernel must not cache the attributes of an inode that `is_deferred`.
+    pub async fn lookup<M: MetaApi>(
+        &self,
+        vfs: &Vfs<M>,
+        caller: Caller,
+        place: &NameInDir,
+    ) -> Result<Option<pb::Attr>, ClientError> {
+        let found = vfs.lookup_for_kernel(caller, place.parent, place.name.clone()).await;
+        if !self.drops_names {
+            return found;
+        }
+        match &found {
+            Ok(Some(attr)) if caller.squashed => {
+                let outdated = Refusal { thread: caller.pid, ino: attr.ino };
+                self.deferred.lock().retain(|refusal| *refusal != outdated);
+            }
+            Err(ClientError::Refused(FsErrno::Access)) if caller.squashed => {
+                return Box::pin(self.defer(vfs, caller, place)).await.map(Some);
+            }
+            Ok(_) | Err(ClientError::Refused(_)) => {}
+            // A program that retries after EINTR gets EIO from the permission check of the directory.
+            Err(_) => vfs.drop_kernel_attr(place.parent),
+        }
+        found
+    }
+
+    /// Returns the attributes for the reply, or EACCES if the name is absent or a symbolic link.
+    async fn defer<M: MetaApi>(
+        &self,
+        vfs: &Vfs<M>,
+        caller: Caller,
+        place: &NameInDir,
+    ) -> Result<pb::Attr, ClientError> {
+        let unchecked = Caller { squashed: false, ..caller };
+        let attr = match vfs.lookup_for_kernel(unchecked, place.parent, place.name.clone()).await {
+            // The kernel would follow a symbolic link without another request.
+            Ok(Some(attr)) if attr.kind() != pb::FileKind::Symlink => attr,
+            Ok(_) | Err(ClientError::Refused(_)) => return Err(FsErrno::Access.into()),
+            Err(failure) => return Err(failure),
+        };
+        {
+            let mut deferred = self.deferred.lock();
+            deferred.truncate(DEFERRED_MAX - 1);
+            deferred.push_front(Refusal { thread: caller.pid, ino: attr.ino });
+        }
+        // Replies to other threads may be on their way, with attributes that the kernel could cache.
+        vfs.drop_kernel_attr(attr.ino);
+        Ok(attr)
+    }
+
+    /// Whether a refusal waits for the next request about this inode.
+    pub fn is_deferred(&self, ino: u64) -> bool {
+        self.drops_names && self.deferred.lock().iter().any(|refusal| refusal.ino == ino)
+    }
+
+    /// Whether this request gets the EACCES of an earlier lookup. True once for each such lookup.
+    pub fn take_refusal(&self, (request, op, ino): Asked<'_>) -> bool {
+        if !self.drops_names || request.uid() != Some(0) || !FIRST_USES.contains(&op) {
+            return false;
+        }
+        let wanted = Refusal { thread: request.pid(), ino };
+        let mut deferred = self.deferred.lock();
+        let found = deferred.iter().position(|refusal| *refusal == wanted);
+        found.and_then(|at| deferred.remove(at)).is_some()
+    }
+
+    /// Wraps the reply to a lookup.
+    pub fn reply(&self, reply: fuser::ReplyEntry) -> LookupReply {
+        LookupReply { entry: reply, drops_names: self.drops_names }
+    }
+}
+
+/// The reply to a lookup. It replaces EIO where that would drop the name.
+pub(super) struct LookupReply {
+    pub entry: fuser::ReplyEntry,
+    drops_names: bool,
+}
+
+impl super::Refuse for LookupReply {
+    fn refuse(self, errno: fuser::Errno) {
+        let is_harmful = self.drops_names && i32::from(errno) == libc::EIO;
+        self.entry.error(if is_harmful { fuser::Errno::EINTR } else { errno });
+    }
+}
+
+/// As `uname -r` prints it.
+fn kernel_release() -> String {
+    // SAFETY: utsname consists of bytes. `release` ends with a zero, whether or not the call fills it.
+    unsafe {
+        let mut names: libc::utsname = std::mem::zeroed();
+        libc::uname(&raw mut names);
+        CStr::from_ptr(names.release.as_ptr()).to_string_lossy().into_owned()
+    }
+}
+
+/// No feature flag of FUSE tells this. An unknown release counts as an old one.
+fn drops_names(release: &str) -> bool {
+    let mut numbers = release.split(|letter: char| !letter.is_ascii_digit()).map_while(|part| part.parse::<u32>().ok());
+    numbers.next().zip(numbers.next()).is_none_or(|version| version < KEEPS_NAMES_SINCE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kernels_before_7_3_and_unknown_ones_drop_names() {
+        assert!(["5.10.0-32-amd64", "6.12.9+deb13", "7.2", "", "7", "x.y"].into_iter().all(drops_names));
+        assert!(!["7.3.0", "7.10-rc1", "10.0.1"].into_iter().any(drops_names));
+    }
+}
