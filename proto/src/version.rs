@@ -124,6 +124,8 @@ pub enum LaterFeature {
     LapsedLocks,
     /// Volumes have replicas in other buckets.
     Replicas,
+    /// The room that the trash takes counts as free, and its oldest files are evicted when a volume needs the room.
+    TrashEviction,
     /// A grant for a directory also limits steps, packs, slice ids, clones under way, and the quotas of an allowance.
     StrictGrants,
     /// The cluster withholds deletions while it does not own a volume's objects. Volumes have a retention of backups.
@@ -141,6 +143,7 @@ impl LaterFeature {
             LaterFeature::Revocations | LaterFeature::Guesses => 4,
             LaterFeature::RestoredAccess | LaterFeature::PlacedBackups | LaterFeature::Replicas => 4,
             LaterFeature::Checks | LaterFeature::AcceptedWrites | LaterFeature::LapsedLocks => 4,
+            LaterFeature::TrashEviction => 5,
             LaterFeature::StrictGrants | LaterFeature::Custody => 5,
         }
     }

@@ -99,6 +99,9 @@ fn warmup(world: &World, round: u64) {
 fn quota(world: &World, round: u64) {
     let script = "
         holdfast quota set /work/sqlite --capacity 10GiB; holdfast quota set --gid 0 --capacity 10GiB
+        holdfast quota set --uid 4001 --capacity 4MiB
+        blocks=$(cd $ONE && setpriv --reuid 4001 stat -f -c %b .); test $blocks = 1024
+        holdfast quota remove --uid 4001
         holdfast quota list; holdfast quota remove /work/sqlite; holdfast quota remove --gid 0";
     world.sh(round, script);
 }

@@ -1,18 +1,18 @@
-//! On the leader, removes files that have been in the trash for longer than their volume keeps them. It keeps no state
-//! of its own, so a new leader goes on where the last one stopped. Removed files become orphans
-//! (background/orphan_reclaim).
+//! On the leader, removes files that have been in the trash for longer than their volume keeps them, or whose room it
+//! needs. It keeps no state of its own, so a new leader goes on where the last one stopped. Removed files become
+//! orphans (background/orphan_reclaim).
 
 use crate::cluster_clock::ClusterClock;
 use crate::raft::node::RaftNode;
 use crate::rpc::requests::propose::Proposer;
 use holdfast_proto::pb::{self, mutation};
-use holdfast_rules::apply::tree::trash;
+use holdfast_rules::apply::tree::{trash, trash_space};
 use holdfast_rules::query::background;
 use holdfast_rules::store::{KvCommit, StoreError};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Pause when nothing is due. A look costs one key a volume.
+/// Pause when nothing is due. A look costs a few keys a volume.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Pause between two log entries when more is due than one can remove, so that requests of clients come first.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -46,7 +46,8 @@ impl TrashEmptier {
         let now = self.clock.now().into();
         let mut found = false;
         for volume in self.node.store().view(background::volumes)?.into_iter().map(|settings| settings.id) {
-            if self.node.store().view(|view| trash::due(view, volume, now, 1))?.is_empty() {
+            let expired = self.node.store().view(|view| trash::due(view, volume, now, 1))?;
+            if expired.is_empty() && !self.node.store().view(|view| trash_space::needs_eviction(view, volume))? {
                 continue;
             }
             let op = mutation::Op::EmptyTrash(pb::EmptyTrashOp { volume });

@@ -134,7 +134,7 @@ fn ask(kv: &dyn KvRead, query: &pb::Query, unseal: Unseal<'_>) -> Ruling<Vec<u8>
         Ask::GetLock(lock) => get_lock::answer(&view, query.session, lock)?.encode_to_vec(),
         Ask::LockWait(wait) => lock_wait::answer(&view, query.session, wait)?.encode_to_vec(),
         Ask::Quotas(query) => quotas::answer(&view, query)?.encode_to_vec(),
-        Ask::Statfs(query) => statfs::answer(&view, query)?.encode_to_vec(),
+        Ask::Statfs(query) => statfs::answer(&view, creds, query)?.encode_to_vec(),
         Ask::ReadSlices(query) => read_slices::answer(&view, query)?.encode_to_vec(),
         Ask::Lseek(query) => lseek::answer(&view, query)?.encode_to_vec(),
         Ask::DeletedSlices(query) => deleted_slices::answer(&view, query)?.encode_to_vec(),

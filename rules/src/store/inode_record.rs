@@ -25,7 +25,8 @@ pub struct Inode {
     pub uid: u32,
     pub gid: u32,
     pub rdev: u32,
-    /// For a directory 0, or in the trash the directory that it was in before.
+    /// For a directory 0, or in the trash the directory that it was in before. For an hour of the trash, the sum of the
+    /// sizes of its files.
     pub size: u64,
     pub atime: Stamp,
     pub mtime: Stamp,

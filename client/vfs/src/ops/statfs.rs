@@ -1,4 +1,4 @@
-//! statfs(2): usage and limits of the volume, or of the quota that counts the file.
+//! statfs(2): usage and limits of the volume, or of the quota that leaves the caller less room.
 
 use crate::interrupt::interrupted;
 use crate::process::Status;

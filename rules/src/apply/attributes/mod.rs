@@ -3,5 +3,5 @@
 
 pub(crate) mod acl;
 pub(crate) mod flags;
-pub(super) mod inode;
+pub(crate) mod inode;
 pub(crate) mod xattr;

@@ -50,7 +50,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CommitWriteOp) ->
     }
 
     let before = usage;
-    quota::count_size(txn, cx.volume, &mut usage, &inode, new_size)?;
+    quota::count_size(txn, cx, &mut usage, &inode, new_size)?;
     let block_bytes = usage.block_bytes;
     // Counted first, because a later slice of this commit may hide an earlier one.
     for group in slices.chunk_by(are_of_one_object).filter(|group| group.len() > 1) {

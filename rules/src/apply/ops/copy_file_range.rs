@@ -46,7 +46,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CopyFileRangeOp) 
 
     let before = usage;
     let new_size = target.size.max(op.offset_out + done);
-    quota::count_size(txn, cx.volume, &mut usage, &target, new_size)?;
+    quota::count_size(txn, cx, &mut usage, &target, new_size)?;
     // Before old pieces are dropped, so that no slice is without a piece in between.
     for piece in parts.iter().flat_map(|part| &part.pieces) {
         slices::add_name(txn, cx.volume, piece)?;

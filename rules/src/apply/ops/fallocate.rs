@@ -62,7 +62,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::FallocateOp) -> R
     }
 
     let before = usage;
-    quota::count_size(txn, cx.volume, &mut usage, &inode, new_size)?;
+    quota::count_size(txn, cx, &mut usage, &inode, new_size)?;
     let reached = erase(txn, cx, &mut usage, &inode, op.offset..erased_to)?;
     if mode.zeroes || new_size > inode.size {
         inode.data_version = cx.version_after(inode.data_version);

@@ -197,7 +197,7 @@ impl<'s> Importer<'s, '_, '_> {
             quota::check_size(self.txn, self.cx, &usage, &file, end)?;
             file.data_version = self.cx.version_after(file.data_version);
         }
-        quota::count_size(self.txn, volume, &mut usage, &file, end)?;
+        quota::count_size(self.txn, self.cx, &mut usage, &file, end)?;
         self.cx.work.spend(slices_count(end - file.size).saturating_sub(1) as usize);
         while file.size < end {
             let (chunk, len) = (slices::locate(file.size).0, (end - file.size).min(chunk_bytes) as u32);

@@ -173,7 +173,7 @@ fn change_size(
     }
     let Some(mut usage) = usage else { return Ok(()) };
     let is_cut = size < inode.size;
-    quota::count_size(txn, cx.volume, &mut usage, inode, size)?;
+    quota::count_size(txn, cx, &mut usage, inode, size)?;
     inode.size = size;
     inode.data_version = cx.version_after(inode.data_version);
     if is_cut {

@@ -5,7 +5,7 @@
 //! once, even if the file is still open.
 //!
 //! `used_inodes` counts every inode that has a name, except for the root. Files in the trash have a name. The trash's
-//! own directories do not count.
+//! own directories do not count. Growth may take the room of the trash (tree/trash_space.rs).
 //!
 //! A directory may have a quota of its own. It counts the same for all that is below the directory, but neither the
 //! directory itself nor what counts in another quota below. `Inode.quota` says where an inode counts.
@@ -18,6 +18,7 @@
 //! - What was in a directory before it got a quota joins the quota in steps (ops/join_quota).
 
 use crate::apply::context::{Context, Ruling};
+use crate::apply::tree::trash_space::{self, Space};
 use crate::store::inode_record::Inode;
 use crate::store::quota_record::Quota;
 use crate::store::records::Usage;
@@ -59,7 +60,9 @@ pub fn check_inode(view: &dyn KvRead, cx: &Context<'_>, usage: &Usage, dir: &Ino
         return Ok(());
     }
     let quota = of(view, cx.volume, dir.quota)?;
-    no_space_unless(has_inode(usage.used_inodes, usage.inodes_max) && has_inode(quota.used_inodes, quota.inodes_max))
+    no_space_unless(has_inode(quota.used_inodes, quota.inodes_max))?;
+    let excess = Space::over_limits(&Usage { used_inodes: usage.used_inodes.saturating_add(1), ..*usage });
+    no_space_unless(trash_space::can_free(view, cx, Space { bytes: 0, ..excess })?)
 }
 
 /// ENOSPC if the file may not grow to `new_size`. A file without a name may.
@@ -69,17 +72,17 @@ pub fn check_size(view: &dyn KvRead, cx: &Context<'_>, usage: &Usage, file: &Ino
         return Ok(());
     }
     let quota = of(view, cx.volume, file.quota)?;
-    no_space_unless(
-        has_bytes(usage.used_bytes, usage.capacity_bytes, growth)
-            && has_bytes(quota.used_bytes, quota.capacity_bytes, growth),
-    )
+    no_space_unless(has_bytes(quota.used_bytes, quota.capacity_bytes, growth))?;
+    let used_bytes = usage.used_bytes.checked_add(growth).ok_or(FsErrno::NoSpc)?;
+    let excess = Space::over_limits(&Usage { used_bytes, ..*usage });
+    no_space_unless(trash_space::can_free(view, cx, Space { inodes: 0, ..excess })?)
 }
 
 /// Adds the difference of a file's new and old size. So a wrong count stays wrong by the same amount, which a repair
 /// corrects.
 pub fn count_size(
     txn: &mut Txn<'_>,
-    volume: u32,
+    cx: &Context<'_>,
     usage: &mut Usage,
     file: &Inode,
     new_size: u64,
@@ -89,7 +92,8 @@ pub fn count_size(
     }
     let resized = |used: u64| used.saturating_add(new_size).saturating_sub(file.size);
     usage.used_bytes = resized(usage.used_bytes);
-    change(txn, volume, file.quota, |quota| quota.used_bytes = resized(quota.used_bytes))
+    trash_space::count_size(txn, cx, file, new_size)?;
+    change(txn, cx.volume, file.quota, |quota| quota.used_bytes = resized(quota.used_bytes))
 }
 
 /// Counts an inode that has got its first name.

@@ -1,6 +1,6 @@
 //! Directory entries. Each change of an entry also updates the directory's link count, entry count and times.
 
-use super::trash;
+use super::{trash, trash_space};
 use crate::apply::attributes::inode::{self, S_ISVTX};
 use crate::apply::attributes::{acl, flags};
 use crate::apply::changes;
@@ -122,6 +122,9 @@ pub fn add_entry(txn: &mut Txn<'_>, cx: &mut Context<'_>, dir: &mut Inode, name:
     let dentry = Dentry { ino: child.ino, kind: child.kind };
     txn.put(&keys::dentry(cx.volume, dir.ino, name.as_bytes()), &dentry);
     changes::index(txn, cx.volume, (dir.ino, name.as_bytes()), child.ino);
+    if trash_space::has_sum(cx, dir.ino) {
+        dir.size = dir.size.saturating_add(child.charge_bytes());
+    }
     dir.entries += 1;
     dir.nlink += u32::from(child.is_dir());
     touch(txn, cx, dir, name);
@@ -131,6 +134,9 @@ pub fn add_entry(txn: &mut Txn<'_>, cx: &mut Context<'_>, dir: &mut Inode, name:
 pub fn remove_entry(txn: &mut Txn<'_>, cx: &mut Context<'_>, dir: &mut Inode, name: &Name, child: &Inode) {
     txn.delete(&keys::dentry(cx.volume, dir.ino, name.as_bytes()));
     changes::unindex(txn, cx.volume, (dir.ino, name.as_bytes()), child.ino);
+    if trash_space::has_sum(cx, dir.ino) {
+        dir.size = dir.size.saturating_sub(child.charge_bytes());
+    }
     dir.entries = dir.entries.saturating_sub(1);
     dir.nlink = dir.nlink.saturating_sub(u32::from(child.is_dir()));
     touch(txn, cx, dir, name);

@@ -15,7 +15,7 @@
 //! - Directories, symbolic links and devices are kept too. Without them the numbers in the names would lead nowhere,
 //!   and nobody could restore a removed tree.
 //! - When room is short (`tight`, quota::is_nearly_full), the trash takes nothing: users then remove files to make
-//!   room.
+//!   room. When the volume is full, the oldest entries are evicted (trash_space.rs).
 
 use crate::apply::context::Ruling;
 use crate::store::codec::Record;
@@ -114,6 +114,16 @@ pub fn due(view: &dyn KvRead, volume: u32, now: Stamp, max: usize) -> Result<Vec
         return Ok(Vec::new());
     }
     let end = first_kept_ino(read::usage(view, volume)?.trash_days, now);
+    oldest(view, volume, end, max)
+}
+
+/// The same for all entries of the hours whose inode number is below `end`.
+pub(in crate::apply) fn oldest(
+    view: &dyn KvRead,
+    volume: u32,
+    end: u64,
+    max: usize,
+) -> Result<Vec<(u64, Name)>, StoreError> {
     let mut hours = Vec::new();
     read::scan(view, &keys::inode(volume, HOUR_0_INO), &keys::inode(volume, end), |key, _| {
         hours.push(keys::parse_number(key)?);
