@@ -5,17 +5,24 @@ use crate::{Caller, Vfs, attr_of};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_proto::pb;
+use holdfast_proto::xattr::{ACL_ACCESS, ACL_DEFAULT};
+use holdfast_proto::{FsErrno, pb};
 
 impl<M: MetaApi> Vfs<M> {
+    /// Removing an ACL that is not there succeeds, as on ext4.
+    ///
     /// # Errors
     /// ENODATA, EOPNOTSUPP, EPERM, EROFS.
     pub async fn remove_xattr(&self, caller: Caller, ino: u64, name: Bytes) -> Result<(), ClientError> {
         self.writable()?;
         self.admit_xattr_change(&caller, ino, &name).await?;
-        let answer =
-            self.change(&caller, &self.creds_over(&caller, ino, FOWNER).await, pb::RemoveXattrOp { ino, name }).await?;
-        self.changed_here(&mut attr_of(answer.reply)?);
+        let is_acl = [ACL_ACCESS, ACL_DEFAULT].contains(&&name[..]);
+        let creds = self.creds_over(&caller, ino, FOWNER).await;
+        match self.change(&caller, &creds, pb::RemoveXattrOp { ino, name }).await {
+            Ok(answer) => self.changed_here(&mut attr_of(answer.reply)?),
+            Err(ClientError::Refused(FsErrno::NoData)) if is_acl => {}
+            Err(error) => return Err(error),
+        }
         Ok(())
     }
 }
