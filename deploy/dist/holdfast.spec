@@ -26,6 +26,9 @@ cp -a %{tree}/. %{buildroot}
 if [ "$1" -gt 1 ]; then set -- configure earlier; else set -- configure ""; fi
 %include %{_topdir}/postinst
 
+%triggerin -- plocate, mlocate
+/usr/share/holdfast/updatedb.sh add || true
+
 %preun
 if [ "$1" = 0 ]; then set -- remove; else set -- upgrade; fi
 %include %{_topdir}/prerm
@@ -45,3 +48,4 @@ set -- remove
 /usr/share/zsh/vendor-completions/*
 /usr/share/man/man1/*
 /usr/share/doc/holdfast
+/usr/share/holdfast

@@ -39,6 +39,29 @@ fn the_configurations_that_setup_makes_describe_one_cluster() {
 }
 
 #[test]
+fn the_package_adds_its_type_to_updatedb_once_and_removes_only_what_it_has_added() {
+    let file = process::scratch_dir("updatedb").join("updatedb.conf");
+    let after = |action: &str, text: &str| {
+        std::fs::write(&file, text).expect("writes");
+        let mut script = Command::new(deploy().join("config/updatedb.sh"));
+        script.arg(action).arg(&file);
+        process::run(script).ok(action);
+        std::fs::read_to_string(&file).expect("reads")
+    };
+    for original in ["# PRUNEFS=\"x\"\nPRUNEFS=\"nfs afs\"\n", "PRUNEFS = \"nfs afs\"\nPRUNEPATHS = \"/tmp\"\n"] {
+        let added = after("add", original);
+        assert!(added.contains("\"fuse.holdfast nfs afs\"\n"), "{added}");
+        assert_eq!(after("add", &added), added);
+        assert_eq!(after("remove", &added), original);
+        let opted_out = added.replace("fuse.holdfast ", "");
+        assert_eq!(after("add", &opted_out), opted_out);
+    }
+    let by_administrator = "PRUNEFS=\"nfs fuse.holdfast\"\n";
+    assert_eq!(after("add", by_administrator), by_administrator);
+    assert_eq!(after("remove", by_administrator), by_administrator);
+}
+
+#[test]
 fn systemd_finds_nothing_wrong_in_the_units() {
     let version = Command::new("systemd-analyze").arg("--version").output().expect("systemd-analyze: install systemd");
     assert!(version.status.success());
