@@ -1,11 +1,11 @@
-//! Queries that the cache may answer, and the guesses that fill it. A query never waits for a guess: it goes to the
-//! leader as well, and takes the first answer.
+//! Queries that the cache may answer, and the prefetches that fill it. A query never waits for a prefetch: it goes to
+//! the leader as well, and takes the first answer.
 
 use super::{MetaClient, NO_LOG_INDEX, finish};
 use crate::connection::wire::Wire;
 use crate::leases::guesses::{Advice, Cached};
-use crate::leases::promise::RENEW_PAUSE;
 use crate::leases::returns::Era;
+use crate::leases::validity::RENEW_PAUSE;
 use crate::leases::{self, Known, Leases};
 use crate::outcome::{Limits, Outcome};
 use crate::{Answer, MetaApi, own_creds};
@@ -48,7 +48,7 @@ impl MetaClient {
         }
         let cached = async {
             loop {
-                leases.knows_more.notified().await;
+                leases.cache_updated.notified().await;
                 if let Some(answer) = leases.cached(&ask).and_then(typed) {
                     metrics::record(metrics::META_SECONDS, Q::NAME, limits.began.elapsed());
                     return answer;
@@ -67,10 +67,10 @@ impl MetaClient {
             self.link.renew_promise();
         }
         if advice.keeps_promise {
-            self.runtime.spawn(keep_promise(self.wire.clone(), leases.clone()));
+            self.runtime.spawn(renew_in_background(self.wire.clone(), leases.clone()));
         }
         if let Some(ask) = advice.guess {
-            self.runtime.spawn(guess(self.wire.clone(), leases.clone(), ask, advice.era));
+            self.runtime.spawn(prefetch(self.wire.clone(), leases.clone(), ask, advice.era));
         }
         advice.cached
     }
@@ -111,8 +111,8 @@ impl MetaClient {
     }
 }
 
-/// A guess that fails is silent.
-async fn guess(wire: Wire, leases: Arc<Leases>, ask: pb::GuessQuery, era: Era) {
+/// Sends a prefetch, and caches its reply. A failure is not reported.
+async fn prefetch(wire: Wire, leases: Arc<Leases>, ask: pb::GuessQuery, era: Era) {
     let limits = Limits { began: Instant::now(), wait: wire.link.config.call_deadline };
     let answered = wire.query(true, &own_creds(), ask.clone().into_wire(), limits).await.ok();
     metrics::record(metrics::META_SECONDS, pb::GuessQuery::NAME, limits.began.elapsed());
@@ -127,8 +127,8 @@ async fn guess(wire: Wire, leases: Arc<Leases>, ask: pb::GuessQuery, era: Era) {
     });
 }
 
-async fn keep_promise(wire: Wire, leases: Arc<Leases>) {
-    while let Some(renews) = leases.keep_promise() {
+async fn renew_in_background(wire: Wire, leases: Arc<Leases>) {
+    while let Some(renews) = leases.poll_renewal() {
         if renews {
             wire.link.renew_promise();
         }

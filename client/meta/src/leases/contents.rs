@@ -1,5 +1,5 @@
-//! Pure: the pieces of files and the targets of links that guesses have brought. They answer only together with leased
-//! attributes of the same data version, so they never show old bytes.
+//! Pure: prefetched slice lists of files and targets of links. They answer only together with leased attributes of the
+//! same data version, so they never show old bytes.
 
 use bytes::Bytes;
 use holdfast_common::lru::Lru;
@@ -13,13 +13,16 @@ pub const KEPT_FOR: Duration = Duration::from_secs(120);
 /// Memory of an entry without its content.
 const ENTRY_BYTES: usize = 128;
 
+/// The prefetched content of one inode.
 #[derive(Debug)]
 struct Entry {
     /// Encoded, which is small and shares no memory with a reply. None: only the cluster may answer.
     content: Option<Bytes>,
+    /// When the entry expires.
     until: Instant,
 }
 
+/// Prefetched contents by inode number, bounded by their bytes.
 #[derive(Debug)]
 pub struct Contents(Lru<u64, Entry>);
 
@@ -34,7 +37,7 @@ impl Contents {
         }
     }
 
-    /// Also refuses what a guess under way brings for this file.
+    /// Drops the content of a file, and also refuses the one that a prefetch in flight may bring.
     pub fn forget(&mut self, ino: u64, now: Instant) {
         self.put(ino, None, now);
     }
@@ -55,7 +58,8 @@ impl Contents {
 
     /// The first and the last piece may reach beyond the range.
     pub fn slices(&self, attr: &pb::Attr, ask: &pb::ReadSlicesQuery, now: Instant) -> Option<pb::ReadSlicesReply> {
-        let (mut slices, end) = (self.of(attr, FileKind::Regular, now)?.pieces, ask.to.max(ask.ahead));
+        let mut slices = self.of(attr, FileKind::Regular, now)?.pieces;
+        let end = ask.to.max(ask.ahead);
         slices.retain(|piece| {
             let start = u64::from(piece.chunk) * u64::from(CHUNK_BYTES) + u64::from(piece.chunk_offset);
             start < end && start + u64::from(piece.len) > ask.from

@@ -1,8 +1,9 @@
-//! Guesses in the cache: what each query pays to the planner, and what the answer to a guess teaches. A guessed
-//! directory obeys the same rules as any other (docs/internals/metadata-read-ahead.md).
+//! Connects metadata prefetch to the cache: credits each query to the planner, and stores the replies to prefetches. A
+//! prefetched directory obeys the same rules as any other (docs/internals/metadata-read-ahead.md). The wire and the
+//! public items call a prefetch a guess.
 
 use super::contents::KEPT_FOR;
-use super::planner::{Need, Tree, Want, Way, worth};
+use super::planner::{Access, Demand, PrefetchKind, Tree, credit_for};
 use super::returns::Era;
 use super::{Answered, DIR_ENTRIES_MAX, Dir, Known, Leases, Listed, State};
 use holdfast_proto::guess::{self, ENTRY_BYTES};
@@ -12,19 +13,20 @@ use prost::Message;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-/// A guess that is used pays up to so many times its cost. So guesses grow while they are right.
+/// Hits on prefetched data earn up to this multiple of its size as credit, so successful prefetches grow.
 const GROWTH: usize = 2;
 
-/// How far a directory has what one `Want` names.
+/// How much of a directory was fetched, for one `PrefetchKind`.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Fetched {
     pub listed: Listed,
-    /// It counts as missing again from then on.
+    /// When the data expires, and may be prefetched again.
     until: Option<Instant>,
-    /// What its use may still pay, bytes.
-    unpaid: usize,
+    /// The credit that hits on this data can still earn, bytes.
+    credit_left: usize,
 }
 
+/// An answer from the cache, including those that only a prefetch can provide.
 #[derive(Debug, PartialEq)]
 pub enum Cached {
     Known(Known),
@@ -32,53 +34,59 @@ pub enum Cached {
     Target(pb::ReadlinkReply),
 }
 
-/// What the cache says to a query.
+/// The result of a cache lookup, with the requests that the caller must send.
 #[derive(Debug)]
 pub struct Advice {
     /// None: ask the cluster.
     pub cached: Option<Cached>,
-    /// Send it, and give its outcome to `Leases::guessed`.
+    /// A prefetch to send. Give its outcome to `Leases::guessed`.
     pub guess: Option<pb::GuessQuery>,
-    /// For the answers to both.
+    /// Pass it back with the replies to the query and to the prefetch.
     pub era: Era,
-    /// Ask for a new promise.
+    /// Request a renewal of the leases.
     pub renews: bool,
-    /// Call `Leases::keep_promise` from now on.
+    /// Start a task that calls `Leases::poll_renewal`.
     pub keeps_promise: bool,
 }
 
-/// Whether a guess may have brought the answer, and no lease alone. Checks, exports and commits in doubt must see the
-/// cluster's own pieces. Unlike readers, they ask for none ahead.
+/// Whether only a prefetch can have cached the answer. Checks, exports and commits in doubt must see the cluster's own
+/// pieces. Unlike readers, they ask for none ahead.
 pub fn is_for_content(ask: &Ask) -> bool {
     matches!(ask, Ask::Readlink(_) | Ask::ReadSlices(pb::ReadSlicesQuery { ahead: 1.., .. }))
 }
 
 impl Leases {
-    /// `has_guesses`: the cluster's feature level has them.
+    /// Looks a query up in the cache. `has_guesses`: the cluster's feature level allows prefetch.
     #[doc(hidden)]
     pub fn advise(&self, ask: &Ask, has_guesses: bool) -> Advice {
         let mut state = self.lock();
-        let (now, cached) = (state.now, state.cached(ask));
+        let now = state.now;
+        let cached = state.cached(ask);
         // Older nodes may end all leases of a client and say nothing.
-        state.promise.grace = if has_guesses { state.grace } else { Duration::ZERO };
-        let guess = if has_guesses { state.pay(ask, cached.as_ref()) } else { None };
-        let cached = cached.filter(|_| state.is_promised());
-        let renews = cached.is_some() && state.promise.renews(now);
-        let keeps_promise = state.promise.is_kept(Duration::ZERO) && state.kept_since.replace(now).is_none();
+        state.validity.grace = if has_guesses { state.grace } else { Duration::ZERO };
+        let guess = if has_guesses { state.plan_prefetch(ask, cached.as_ref()) } else { None };
+        let cached = cached.filter(|_| state.may_answer());
+        let renews = cached.is_some() && state.validity.starts_renewal(now);
+        let needs_task = state.validity.needs_background_renewal(Duration::ZERO);
+        let keeps_promise = needs_task && state.last_query_at.is_none();
+        if needs_task {
+            state.last_query_at = Some(now);
+        }
         Advice { cached, guess, era: state.returns.era, renews, keeps_promise }
     }
 
-    /// For a query that has had its advice.
+    /// Looks a query up again after `advise`, without crediting it twice.
     pub(crate) fn cached(&self, ask: &Ask) -> Option<Cached> {
         let state = self.lock();
-        state.is_promised().then(|| state.cached(ask))?
+        state.may_answer().then(|| state.cached(ask))?
     }
 
-    /// Whether to ask for a new promise. None: programs have stopped asking, so stop calling this.
-    pub(crate) fn keep_promise(&self) -> Option<bool> {
-        let State { promise, kept_since, now, .. } = &mut *self.lock();
-        *kept_since = kept_since.filter(|since| promise.is_kept(now.duration_since(*since)));
-        kept_since.map(|_| promise.renews(*now))
+    /// Whether the background task should renew the leases now. None: programs have stopped asking, so the task must
+    /// end.
+    pub(crate) fn poll_renewal(&self) -> Option<bool> {
+        let State { validity, last_query_at, now, .. } = &mut *self.lock();
+        *last_query_at = last_query_at.filter(|since| validity.needs_background_renewal(now.duration_since(*since)));
+        last_query_at.map(|_| validity.starts_renewal(*now))
     }
 
     pub(crate) fn set_grace(&self, grace: Duration) {
@@ -86,7 +94,7 @@ impl Leases {
     }
 
     pub(crate) fn stop_guessing(&self) {
-        self.lock().guesses = false;
+        self.lock().prefetches = false;
     }
 
     pub(crate) fn forget_content(&self, ino: u64) {
@@ -94,7 +102,7 @@ impl Leases {
         contents.forget(ino, *now);
     }
 
-    /// Remembers the answer to a guess, and lets others use the cache between its pages. None: it has failed.
+    /// Stores the reply to a prefetch, and unlocks the cache between its pages. None: the prefetch has failed.
     #[doc(hidden)]
     pub fn guessed(&self, ask: &pb::GuessQuery, era: Era, answered: Option<&Answered>) {
         let reply = answered.and_then(|answered| pb::GuessReply::decode(answered.reply.clone().ok()?).ok());
@@ -106,12 +114,12 @@ impl Leases {
         for page in pages.into_iter().filter_map(|page| pb::GuessedPage::decode(page).ok()) {
             let mut state = self.lock();
             let is_valid = state.is_valid(lease, era);
-            state.take_guessed(page, Want::of(ask), is_valid);
+            state.receive_prefetched(page, PrefetchKind::of(ask), is_valid);
         }
         let State { planner, now, .. } = &mut *self.lock();
         left_out.into_iter().for_each(|dir| planner.leave_out(dir, *now));
         planner.ended(ask);
-        self.knows_more.notify_waiters();
+        self.cache_updated.notify_waiters();
     }
 }
 
@@ -124,67 +132,81 @@ impl State {
         }
     }
 
-    fn need(&self, ask: &Ask) -> Option<Need> {
+    fn demand(&self, ask: &Ask) -> Option<Demand> {
         Some(match ask {
-            Ask::Lookup(ask) => Need { dir: ask.parent, want: Want::Names, way: Way::Name(cookie(&ask.name)) },
-            Ask::Readdir(ask) => Need { dir: ask.ino, want: Want::Names, way: Way::Listing },
+            Ask::Lookup(ask) => {
+                Demand { dir: ask.parent, kind: PrefetchKind::Names, access: Access::Name(cookie(&ask.name)) }
+            }
+            Ask::Readdir(ask) => Demand { dir: ask.ino, kind: PrefetchKind::Names, access: Access::Listing },
             Ask::Readlink(pb::ReadlinkQuery { ino }) | Ask::ReadSlices(pb::ReadSlicesQuery { ino, .. }) => {
-                Need { dir: *self.homes.get(ino)?, want: Want::Pieces, way: Way::Into(*ino) }
+                Demand { dir: *self.dir_of_file.get(ino)?, kind: PrefetchKind::Pieces, access: Access::Into(*ino) }
             }
             _ => return None,
         })
     }
 
-    fn pay(&mut self, ask: &Ask, cached: Option<&Cached>) -> Option<pb::GuessQuery> {
-        let need = self.need(ask).filter(|_| self.guesses && self.promise.is_of_use())?;
-        let mut bytes = worth(self.promise.round_trip);
+    /// Credits a miss, or a hit on prefetched data. Returns the prefetch to send now.
+    fn plan_prefetch(&mut self, ask: &Ask, cached: Option<&Cached>) -> Option<pb::GuessQuery> {
+        let demand = self.demand(ask).filter(|_| self.prefetches && self.validity.outlasts_round_trip())?;
+        let mut bytes = credit_for(self.validity.round_trip);
         if let Some(cached) = cached {
             let entries = if let Cached::Known(Known::Page(page)) = cached { page.entries.len() } else { 1 };
-            let unpaid = &mut self.dirs.get_mut(&need.dir)?.fetched[need.want as usize].unpaid;
-            bytes = Some((bytes + GROWTH * entries * ENTRY_BYTES).min(*unpaid)).filter(|bytes| *bytes > 0)?;
-            *unpaid -= bytes;
+            let credit_left = &mut self.dirs.get_mut(&demand.dir)?.fetched[demand.kind as usize].credit_left;
+            bytes = (bytes + GROWTH * entries * ENTRY_BYTES).min(*credit_left);
+            if bytes == 0 {
+                return None;
+            }
+            *credit_left -= bytes;
         }
-        let (room, tree) = (self.room_for_guesses(), CachedTree { dirs: &self.dirs, now: self.now });
-        let ask = self.planner.pay(&tree, need, bytes, room, self.now)?;
+        let room = self.prefetch_budget_max();
+        let tree = CachedTree { dirs: &self.dirs, now: self.now };
+        let ask = self.planner.add_credit(&tree, demand, bytes, room, self.now)?;
         Some(pb::GuessQuery { unwanted: self.returns.unwanted(), ..ask })
     }
 
-    fn take_guessed(&mut self, page: pb::GuessedPage, want: Want, is_valid: bool) {
+    /// Caches a prefetched page if possible. Leases that came with it and were not cached are queued for their return.
+    fn receive_prefetched(&mut self, page: pb::GuessedPage, kind: PrefetchKind, is_valid: bool) {
         let attrs = page.listing.iter().flat_map(|listing| &listing.entries).flat_map(|entry| &entry.attr);
         let leased = attrs.chain(&page.dir).filter(|attr| attr.kind() == FileKind::Directory).map(|attr| attr.ino);
         let unused: Vec<u64> = leased.filter(|ino| self.dirs.get(ino).is_none_or(Dir::is_unused)).collect();
-        if is_valid && self.takes_guesses() {
-            self.learn_guessed(page, want);
+        if is_valid && self.accepts_prefetches() {
+            self.cache_prefetched(page, kind);
         }
         for ino in unused {
             match self.dirs.get_mut(&ino) {
-                Some(dir) => (dir.guessed, dir.used) = (Some(self.now), None.into()),
+                Some(dir) => {
+                    dir.prefetched_at = Some(self.now);
+                    dir.used.set(None);
+                }
                 None => self.returns.add(ino),
             }
         }
     }
 
-    fn learn_guessed(&mut self, page: pb::GuessedPage, want: Want) {
-        let (cost, after, index) = (guess::cost(&page), page.after, page.log_index);
+    fn cache_prefetched(&mut self, page: pb::GuessedPage, kind: PrefetchKind) {
+        let cost = guess::cost(&page);
+        let after = page.after;
+        let index = page.log_index;
         let (Some(attr), Some(listing)) = (page.dir, page.listing) else { return };
-        if !self.counts(attr.ino, index) {
+        if !self.can_cache(attr.ino, index) {
             return;
         }
         let reached = Listed::reached(after, &listing);
-        self.learn_attr(attr, index);
-        self.learn_page((attr.ino, after), listing, index);
+        self.cache_attr(attr, index);
+        self.cache_page(attr.ino, after, listing, index);
         page.contents.iter().for_each(|content| self.contents.learn(content, self.now));
         let Some(dir) = self.dirs.get_mut(&attr.ino) else { return };
-        dir.guessed = Some(self.now);
-        let fetched = &mut dir.fetched[want as usize];
-        if want == Want::Pieces && after == 0 {
+        dir.prefetched_at = Some(self.now);
+        let fetched = &mut dir.fetched[kind as usize];
+        if kind == PrefetchKind::Pieces && after == 0 {
             *fetched = Fetched { until: Some(self.now + KEPT_FOR), ..Fetched::default() };
         }
         fetched.listed.extend(after, reached);
-        fetched.unpaid += GROWTH * cost;
+        fetched.credit_left += GROWTH * cost;
     }
 }
 
+/// The planner's view of the cache.
 struct CachedTree<'a> {
     dirs: &'a HashMap<u64, Dir>,
     now: Instant,
@@ -199,9 +221,9 @@ impl Tree for CachedTree<'_> {
         self.dirs.get(&dir).into_iter().flat_map(|dir| dir.subdirs.values().copied())
     }
 
-    fn missing_after(&self, dir: u64, want: Want) -> Option<u64> {
+    fn missing_after(&self, dir: u64, kind: PrefetchKind) -> Option<u64> {
         let Some(dir) = self.dirs.get(&dir) else { return Some(0) };
-        let fetched = dir.fetched[want as usize];
+        let fetched = dir.fetched[kind as usize];
         match fetched.listed {
             _ if dir.names.len() >= DIR_ENTRIES_MAX => None,
             _ if fetched.until.is_some_and(|until| self.now >= until) => Some(0),

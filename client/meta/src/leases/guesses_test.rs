@@ -34,7 +34,7 @@ impl Scene {
         let open = pb::OpenSessionOp { uuid: UUID.to_vec().into(), volume: "v".into(), ..Default::default() };
         (scene.session, scene.seq) = (scene.apply(open).session, 0);
         scene.leases.promised(&pb::Promise { moment_us: 1, lasts_us: u32::MAX, generation: 1, crowd: 0 });
-        scene.leases.lock().promise.round_trip = Duration::from_micros(round_trip_us);
+        scene.leases.lock().validity.round_trip = Duration::from_micros(round_trip_us);
         scene
     }
 
@@ -162,7 +162,7 @@ fn wrong_guesses_cost_no_more_than_the_waits_were_worth() {
     let mut scene = Scene::at(1_000);
     scene.make(ROOT_INO, &[8, 500]);
     (0..4).for_each(|dir| _ = scene.stat(&[dir, 0]));
-    assert!((1..8 * worth(Duration::from_millis(1))).contains(&scene.guessed_bytes), "{}", scene.guessed_bytes);
+    assert!((1..8 * credit_for(Duration::from_millis(1))).contains(&scene.guessed_bytes), "{}", scene.guessed_bytes);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Pure: what is known about the holes of files that this client changes. The cluster counts holes only when it is
 //! asked (rules/src/query/holes.rs), so the answer to a change does not tell them. A file that was written without gaps
-//! has none: stat(2) of a new file costs no question.
+//! has none: stat(2) of a new file costs no query.
 
 use holdfast_common::lru::Lru;
 use holdfast_proto::limits::{CHUNK_BYTES, HOLES_FILE_BYTES_MIN};
@@ -9,6 +9,7 @@ use std::ops::Range;
 
 const FILES_MAX: usize = 16_384;
 
+/// The bytes in the holes of one version of a file.
 #[derive(Clone, Copy, Debug)]
 struct Known {
     data_version: u64,
@@ -16,6 +17,7 @@ struct Known {
     holes: u64,
 }
 
+/// The last known holes of recently used files, by inode number.
 #[derive(Debug, Default)]
 pub struct Holes {
     files: Lru<u64, Known, FILES_MAX>,
@@ -35,9 +37,8 @@ pub fn last_range(slices: &[pb::Piece]) -> Range<u64> {
     let start = |slice: &pb::Piece| u64::from(slice.chunk) * u64::from(CHUNK_BYTES) + u64::from(slice.chunk_offset);
     let mut ranges: Vec<_> = slices.iter().map(|slice| start(slice)..start(slice) + u64::from(slice.len)).collect();
     ranges.sort_unstable_by_key(|range| range.start);
-    let join = |last: Range<u64>, next: Range<u64>| match next.start <= last.end {
-        true => last.start..last.end.max(next.end),
-        false => next,
+    let join = |last: Range<u64>, next: Range<u64>| {
+        if next.start <= last.end { last.start..last.end.max(next.end) } else { next }
     };
     ranges.into_iter().reduce(join).unwrap_or_default()
 }
@@ -47,8 +48,8 @@ fn may_have_holes(attr: &pb::Attr) -> bool {
 }
 
 impl Holes {
-    /// The cluster has answered a question with these attributes.
-    pub fn told(&mut self, attr: &pb::Attr) {
+    /// The cluster has answered a query with these attributes.
+    pub fn record(&mut self, attr: &pb::Attr) {
         let is_older = |known: &Known| known.data_version > attr.data_version;
         if may_have_holes(attr) && !self.files.peek(&attr.ino).is_some_and(is_older) {
             self.put(attr);
@@ -115,11 +116,11 @@ mod tests {
     #[test]
     fn what_others_did_in_between_is_unknown() {
         let mut holes = Holes::default();
-        holes.told(&pb::Attr { holes: 100, ..attr(MIB, 5) });
-        holes.told(&attr(MIB, 4));
+        holes.record(&pb::Attr { holes: 100, ..attr(MIB, 5) });
+        holes.record(&attr(MIB, 4));
         assert_eq!(commit(&mut holes, 0..0, (0, 5), MIB), Some(100));
         assert_eq!(commit(&mut holes, 0..5, (5, 6), MIB), None, "it may have filled some");
-        holes.told(&attr(MIB, 6));
+        holes.record(&attr(MIB, 6));
         assert_eq!(commit(&mut holes, MIB..2 * MIB, (7, 8), 2 * MIB), None);
         assert_eq!(commit(&mut holes, 0..0, (0, 9), 9 * MIB), None, "a truncation has made it longer");
     }

@@ -1,7 +1,7 @@
-//! What the cache learns from answers of the leader. An answer counts only under a lease that still holds, and only if
-//! it is not older than the last change that this client knows of.
+//! Stores replies of the leader in the cache. A reply is cached only under a lease that still holds, and only if it is
+//! not older than the last change that this client knows of.
 
-use super::planner::Want;
+use super::planner::PrefetchKind;
 use super::returns::Era;
 use super::{Answered, DIR_ENTRIES_MAX, Dir, ENTRIES_MAX, EVERYTHING, Leases, Listed, State};
 use bytes::Bytes;
@@ -18,7 +18,7 @@ impl Listed {
         if page.end { Listed::All } else { Listed::UpTo(page.entries.last().map_or(after, |entry| entry.cookie)) }
     }
 
-    /// Adds such a page, unless it leaves a gap. Pages of a guess and of a listing may overlap.
+    /// Adds such a page, unless it leaves a gap. Pages of a prefetch and of a listing may overlap.
     pub(super) fn extend(&mut self, after: u64, reached: Listed) {
         if after == 0 || *self >= Listed::UpTo(after) {
             *self = reached.max(*self);
@@ -35,13 +35,14 @@ impl Leases {
     /// The same for a client that gives leases back.
     #[doc(hidden)]
     pub fn learn_in(&self, era: Era, ask: &query::Ask, answered: &Answered) {
-        let (mut state, index) = (self.lock(), answered.log_index);
+        let mut state = self.lock();
+        let index = answered.log_index;
         if !state.is_valid(answered.lease, era) {
             return;
         }
         match (ask, &answered.reply) {
             (query::Ask::Lookup(lookup), Err(_)) => {
-                if state.learn_name(lookup.parent, &lookup.name, 0, index)
+                if state.cache_name(lookup.parent, &lookup.name, 0, index)
                     && let Some(dir) = state.dirs.get_mut(&lookup.parent)
                 {
                     dir.misses = dir.misses.saturating_add(1);
@@ -49,17 +50,17 @@ impl Leases {
             }
             (query::Ask::Readdir(listing), Ok(reply)) => {
                 let Ok(page) = pb::ReaddirReply::decode(reply.clone()) else { return };
-                state.learn_page((listing.ino, listing.after), page, index);
+                state.cache_page(listing.ino, listing.after, page, index);
             }
             (query::Ask::GetXattr(_) | query::Ask::ListXattr(_), _) => {}
             (_, Ok(reply)) => {
                 let Ok(pb::EntryReply { attr: Some(attr), .. }) = pb::EntryReply::decode(reply.clone()) else { return };
                 if let query::Ask::Lookup(lookup) = ask {
-                    state.learn_name(lookup.parent, &lookup.name, attr.ino, index);
+                    state.cache_name(lookup.parent, &lookup.name, attr.ino, index);
                     state.note_subdir(lookup.parent, &lookup.name, &attr);
                 }
-                state.holes.told(&attr);
-                state.learn_attr(attr, index);
+                state.holes.record(&attr);
+                state.cache_attr(attr, index);
             }
             _ => {}
         }
@@ -67,19 +68,20 @@ impl Leases {
 }
 
 impl State {
+    /// Whether the lease that came with a reply has neither ended nor possibly been returned.
     pub(super) fn is_valid(&self, lease: u64, era: Era) -> bool {
         lease != 0 && lease == self.generation && era == self.returns.era
     }
 
     /// Whether an answer of this log index may be remembered for a directory or file.
-    pub(super) fn counts(&self, ino: u64, log_index: u64) -> bool {
+    pub(super) fn can_cache(&self, ino: u64, log_index: u64) -> bool {
         let is_newer = |ino| self.changes.get(&ino).is_none_or(|change| log_index >= change.log_index);
-        log_index >= self.forgotten && !self.is_changing(ino) && is_newer(ino) && is_newer(EVERYTHING)
+        log_index >= self.log_index_min && !self.is_changing(ino) && is_newer(ino) && is_newer(EVERYTHING)
     }
 
-    /// False: it cannot be remembered.
-    pub(super) fn learn_name(&mut self, parent: u64, name: &Bytes, ino: u64, log_index: u64) -> bool {
-        if !self.counts(parent, log_index) {
+    /// Caches a name, or with `ino` 0 its absence. False: the reply is too old, or the directory is too large.
+    pub(super) fn cache_name(&mut self, parent: u64, name: &Bytes, ino: u64, log_index: u64) -> bool {
+        if !self.can_cache(parent, log_index) {
             return false;
         }
         self.make_room();
@@ -99,17 +101,17 @@ impl State {
     }
 
     /// A part of a listing, which begins after a cookie.
-    pub(super) fn learn_page(&mut self, (ino, after): (u64, u64), page: pb::ReaddirReply, log_index: u64) {
-        if !self.counts(ino, log_index) {
+    pub(super) fn cache_page(&mut self, ino: u64, after: u64, page: pb::ReaddirReply, log_index: u64) {
+        if !self.can_cache(ino, log_index) {
             return;
         }
         self.leased(ino, log_index);
         let mut is_whole = true;
         for entry in &page.entries {
-            is_whole &= self.learn_name(ino, &entry.name, entry.ino, log_index);
+            is_whole &= self.cache_name(ino, &entry.name, entry.ino, log_index);
             if let Some(attr) = entry.attr {
-                self.holes.told(&attr);
-                self.learn_attr(attr, log_index);
+                self.holes.record(&attr);
+                self.cache_attr(attr, log_index);
                 self.note_subdir(ino, &entry.name, &attr);
             }
         }
@@ -117,7 +119,7 @@ impl State {
         // A full cache may have been emptied meanwhile.
         is_whole &= page.entries.iter().all(|entry| dir.names.contains_key(&entry.name));
         let reached = Listed::reached(after, &page);
-        dir.fetched[Want::Names as usize].listed.extend(after, reached);
+        dir.fetched[PrefetchKind::Names as usize].listed.extend(after, reached);
         if is_whole {
             dir.listed.extend(after, reached);
         } else if dir.listed != Listed::All {
@@ -125,24 +127,25 @@ impl State {
         }
     }
 
-    pub(super) fn learn_attr(&mut self, attr: pb::Attr, log_index: u64) {
+    pub(super) fn cache_attr(&mut self, attr: pb::Attr, log_index: u64) {
         let dir = covering(&attr);
-        if dir == 0 || !self.counts(dir, log_index) || !self.counts(attr.ino, log_index) {
+        if dir == 0 || !self.can_cache(dir, log_index) || !self.can_cache(attr.ino, log_index) {
             return;
         }
         self.make_room();
         let leased = self.leased(dir, log_index);
         if dir == attr.ino {
-            (leased.attr, leased.parent) = (Some(attr), attr.parent);
+            leased.attr = Some(attr);
+            leased.parent = attr.parent;
         } else if leased.files.len() < DIR_ENTRIES_MAX || leased.files.contains_key(&attr.ino) {
             self.entries_count += usize::from(leased.files.insert(attr.ino, attr).is_none());
-            self.homes.insert(attr.ino, dir);
+            self.dir_of_file.insert(attr.ino, dir);
         }
     }
 
     fn make_room(&mut self) {
         if self.entries_count >= memory::fitted(ENTRIES_MAX) {
-            self.give_back(Dir::is_unused);
+            self.evict_and_return(Dir::is_unused);
             if self.entries_count >= memory::fitted(ENTRIES_MAX) {
                 self.clear();
             }

@@ -1,8 +1,9 @@
-//! Leases: what this client may answer by itself. The leader recalls a directory before anybody can see a change of it
-//! (metad/src/rpc/clients/leases.rs). Until then, and as long as its promise lasts, the answers that it gave are true.
+//! The client's metadata cache. It holds directories under leases. The leader recalls a lease before anybody can see a
+//! change of the directory (metad/src/rpc/clients/leases.rs). So cached answers are current until that recall, as long
+//! as the leases are valid (validity.rs).
 //!
-//! What this client changes itself, it forgets before it sends the operation. Answers that were read before the change
-//! may still arrive later, so everything here knows from which log index on an answer counts.
+//! The client invalidates the entries that it changes itself before it sends the operation. Replies that were read
+//! before a change may still arrive later, so each change records the log index from which replies can be cached.
 
 mod contents;
 #[doc(hidden)]
@@ -11,9 +12,9 @@ mod holes;
 mod learn;
 mod own_changes;
 mod planner;
-pub(crate) mod promise;
 #[doc(hidden)]
 pub mod returns;
+pub(crate) mod validity;
 
 use crate::outcome::Answered;
 use bytes::Bytes;
@@ -31,17 +32,17 @@ use holdfast_proto::{FsErrno, ROOT_INO, TRASH_INO, limits};
 use holes::Holes;
 pub use own_changes::{Changing, Unsent};
 use parking_lot::{Mutex, MutexGuard};
-use planner::{Planner, Want};
-use promise::Promise;
+use planner::{Planner, PrefetchKind};
 use returns::Returns;
 use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
+use validity::Validity;
 
 /// Names and attributes in the cache. With more, it starts again from none: about 60 MiB.
 const ENTRIES_MAX: usize = 200_000;
-/// Memory for guessed pieces and targets.
+/// Memory for prefetched slice lists and link targets.
 const CONTENT_BYTES_MAX: usize = 32 << 20;
 /// Entries in one part of a listing, which waits in memory until it is read. About as many as the leader sends.
 const PAGE_ENTRIES: usize = 1_024;
@@ -49,11 +50,12 @@ const PAGE_ENTRIES: usize = 1_024;
 const CHANGES_MAX: usize = 16_384;
 /// New directories that are remembered to be empty.
 const MADE_MAX: usize = 4_096;
-/// After so many questions for names that are not there, all names of the directory are asked for.
+/// After this many lookups of absent names, the whole directory is listed.
 const MISSES_MAX: u32 = 2;
 /// Stands for all directories and files in the table of changes.
 const EVERYTHING: u64 = 0;
-/// The kernel may cache a name if the promise lasts for so long. It caches it for less: see fuse/names.rs.
+/// The kernel may cache a name only if the leases stay valid for this long. Its own timeout is shorter
+/// (client/fuse/src/adapter/names.rs).
 pub const LEFT_FOR_KERNEL: Duration = Duration::from_millis(60);
 
 /// Whether a lookup may find this name although no listing of the directory has it.
@@ -71,66 +73,72 @@ enum Listed {
     All,
 }
 
+/// The cached part of one leased directory.
 #[derive(Debug, Default)]
 struct Dir {
     /// The lease holds since this log index, or longer.
     since: u64,
     attr: Option<pb::Attr>,
-    /// 0: there is no such name.
+    /// The inode of each cached name, or 0 for a name that is known to be absent.
     names: HashMap<Bytes, u64>,
     /// Files whose names are all in this directory.
     files: HashMap<u64, pb::Attr>,
     listed: Listed,
-    /// Questions for names that are not there.
+    /// Lookups of absent names so far.
     misses: u32,
-    /// None: only a guess has brought it.
+    /// When a query last used it. None: it was prefetched, and never used.
     used: Cell<Option<Instant>>,
-    /// When a guess last brought something of it.
-    guessed: Option<Instant>,
-    /// For each `Want`.
+    /// When a prefetch last delivered a part of it.
+    prefetched_at: Option<Instant>,
+    /// Prefetch progress, indexed by `PrefetchKind`.
     fetched: [Fetched; 2],
-    /// Hints for guesses, which may be stale. 0: unknown.
+    /// The parent directory, or 0 if unknown. Only a hint for the planner: it may be stale.
     parent: u64,
-    /// Likewise, by cookie.
+    /// The subdirectories by their readdir cookie. Also only a hint.
     subdirs: BTreeMap<u64, u64>,
 }
 
 /// The newest change of a directory or file that this client knows of.
 #[derive(Clone, Copy, Debug, Default)]
 struct Change {
-    /// Older answers do not count.
+    /// Replies from before this log index are not cached.
     log_index: u64,
-    /// Own operations whose outcome is unknown. Until then, no answer counts.
-    under_way: u32,
+    /// Operations of this client whose outcome is unknown. No reply is cached while there are any.
+    in_flight: u32,
 }
 
+/// The contents of the cache, behind its lock.
 #[derive(Debug)]
 struct State {
     /// When the lock was taken.
     now: Instant,
-    promise: Promise,
-    /// For the promise, if the cluster's level allows it.
+    validity: Validity,
+    /// The configured `Validity::grace`. It takes effect if the cluster's feature level allows it.
     grace: Duration,
-    /// The last query, while a task renews the promise.
-    kept_since: Option<Instant>,
+    /// The time of the last query, while a background task renews the leases. None: no such task runs.
+    last_query_at: Option<Instant>,
+    /// Detects a suspend of the machine, during which the leases may have expired unnoticed.
     suspends: Suspends,
-    /// Counts streams. A new one begins with the same generations.
+    /// Counts the streams to the leader. Each stream numbers its generations anew.
     streams: u64,
+    /// Identifies the current set of leases (`State::lease`). When it changes, all earlier leases have ended.
     generation: u64,
     dirs: HashMap<u64, Dir>,
     /// In which directory a file's attributes are.
-    homes: HashMap<u64, u64>,
+    dir_of_file: HashMap<u64, u64>,
+    /// Names and file attributes in all of `dirs`.
     entries_count: usize,
+    /// By inode number, or `EVERYTHING`.
     changes: HashMap<u64, Change>,
-    /// Changes before this log index are forgotten. So answers from before do not count at all.
-    forgotten: u64,
+    /// Changes before this log index were evicted from `changes`, so no older reply is cached.
+    log_index_min: u64,
     /// Counts sessions. What an operation of an earlier one has changed is forgotten.
     epoch: u64,
     /// Directories that this client has made, and not looked into.
     made: Lru<u64, (), MADE_MAX>,
     holes: Holes,
-    /// Metadata is read ahead.
-    guesses: bool,
+    /// Metadata prefetch is on.
+    prefetches: bool,
     planner: Planner,
     contents: Contents,
     returns: Returns,
@@ -139,10 +147,11 @@ struct State {
 /// The cache of one client.
 #[derive(Debug)]
 pub struct Leases {
+    /// The origin of the timestamps in frames.
     began: Instant,
     state: Mutex<State>,
-    /// Wakes queries that wait for the leader: a guess has arrived, or a promise after a gap.
-    pub(crate) knows_more: Notify,
+    /// Wakes queries that wait for the leader when a prefetch has arrived, or expired leases are valid again.
+    pub(crate) cache_updated: Notify,
 }
 
 /// An answer from the cache.
@@ -156,7 +165,7 @@ pub enum Known {
     Refused(FsErrno),
 }
 
-/// Whether the answer to such a question may be remembered.
+/// Whether the reply to such a query can be cached.
 pub fn can_answer(ask: &query::Ask) -> bool {
     use query::Ask;
     matches!(
@@ -177,26 +186,26 @@ impl Default for Leases {
         let now = Instant::now();
         let state = State {
             now,
-            promise: Promise::none(now),
+            validity: Validity::none(now),
             grace: Duration::ZERO,
-            kept_since: None,
+            last_query_at: None,
             suspends: Suspends::default(),
             streams: 0,
             generation: 0,
             dirs: HashMap::new(),
-            homes: HashMap::new(),
+            dir_of_file: HashMap::new(),
             entries_count: 0,
             changes: HashMap::new(),
-            forgotten: 0,
+            log_index_min: 0,
             epoch: 0,
             made: Lru::default(),
             holes: Holes::default(),
-            guesses: true,
+            prefetches: true,
             planner: Planner::default(),
             contents: Contents::new(memory::fitted(CONTENT_BYTES_MAX)),
             returns: Returns::new(now),
         };
-        Leases { began: now, state: Mutex::new(state), knows_more: Notify::new() }
+        Leases { began: now, state: Mutex::new(state), cache_updated: Notify::new() }
     }
 }
 
@@ -215,7 +224,7 @@ impl Leases {
     /// A new stream: the leader knows nothing of earlier leases.
     pub fn void(&self) {
         let mut state = self.lock();
-        state.promise.void();
+        state.validity.void();
         state.generation = 0;
         state.streams += 1;
         state.clear();
@@ -226,6 +235,7 @@ impl Leases {
         if generation == 0 { 0 } else { self.lock().lease(generation) }
     }
 
+    /// The leader has extended the validity of the leases.
     pub fn promised(&self, promise: &pb::Promise) {
         let mut state = self.lock();
         let generation = state.lease(promise.generation);
@@ -233,11 +243,12 @@ impl Leases {
             state.generation = generation;
             state.clear();
         }
-        let (lasts, now) = (Duration::from_micros(promise.lasts_us.into()), state.now);
-        let had_gap = state.kept_since.is_some() && !state.promise.serves(now);
-        state.promise.heard(self.moment_of(promise), lasts, now);
-        if had_gap && state.promise.serves(now) {
-            self.knows_more.notify_waiters();
+        let lasts = Duration::from_micros(promise.lasts_us.into());
+        let now = state.now;
+        let had_gap = state.last_query_at.is_some() && !state.validity.serves(now);
+        state.validity.extend(self.moment_of(promise), lasts, now);
+        if had_gap && state.validity.serves(now) {
+            self.cache_updated.notify_waiters();
         }
     }
 
@@ -246,33 +257,34 @@ impl Leases {
         self.began + Duration::from_micros(promise.moment_us.saturating_sub(1))
     }
 
+    /// Invalidates the directories that the leader has recalled.
     pub fn recalled(&self, recall: &pb::Recall) {
         let mut state = self.lock();
         state.yield_to_writer(&recall.dirs);
         for dir in &recall.dirs {
-            state.forget_dir(*dir);
+            state.invalidate_dir(*dir);
             state.note_change(*dir, |change| change.log_index = change.log_index.max(recall.log_index));
         }
     }
 
-    /// Answers a question from the cache. Also returns whether the promise should be renewed.
+    /// Answers a query from the cache. Also returns whether the leases should be renewed.
     pub fn answer(&self, ask: &query::Ask) -> Option<(Known, bool)> {
         let state = &mut *self.lock();
-        let known = state.is_promised().then(|| state.known(ask))??;
-        Some((known, state.promise.renews(state.now)))
+        let known = state.may_answer().then(|| state.known(ask))??;
+        Some((known, state.validity.starts_renewal(state.now)))
     }
 
     /// Whether there is a lease on a directory that lasts long enough for the kernel's cache.
     pub fn has_lease(&self, dir: u64) -> bool {
         let state = self.lock();
-        state.is_promised_for(LEFT_FOR_KERNEL) && state.used(dir).is_some()
+        state.stays_valid_for(LEFT_FOR_KERNEL) && state.used(dir).is_some()
     }
 
     /// The attributes behind a name, if such leases cover both.
     pub fn leased_attr(&self, parent: u64, name: &Bytes) -> Option<pb::Attr> {
         let state = self.lock();
-        let is_promised = state.is_promised_for(LEFT_FOR_KERNEL);
-        state.find(parent, name).filter(|_| is_promised).and_then(|ino| state.attr(ino))
+        let may_answer = state.stays_valid_for(LEFT_FOR_KERNEL);
+        state.find(parent, name).filter(|_| may_answer).and_then(|ino| state.attr(ino))
     }
 
     /// Whether to ask for all names of a directory in place of one: they are few, and more will be asked for. True
@@ -294,20 +306,21 @@ impl State {
         self.streams << 32 | u64::from(generation)
     }
 
-    fn is_promised_for(&self, time: Duration) -> bool {
-        self.promise.until() > self.now + time && !self.suspends.any_since(self.promise.asked)
+    fn stays_valid_for(&self, time: Duration) -> bool {
+        self.validity.until() > self.now + time && !self.suspends.any_since(self.validity.requested_at)
     }
 
     /// Whether the cache may answer now.
-    fn is_promised(&self) -> bool {
-        (self.promise.serves(self.now) || faults::planted(Bug::LongLease))
-            && !self.suspends.any_since(self.promise.asked)
+    fn may_answer(&self) -> bool {
+        (self.validity.serves(self.now) || faults::planted(Bug::LongLease))
+            && !self.suspends.any_since(self.validity.requested_at)
     }
 
     fn is_leased_since(&self, dir: u64, log_index: u64) -> bool {
         self.dirs.get(&dir).is_some_and(|dir| dir.since <= log_index)
     }
 
+    /// The entry of a leased directory, which is added if necessary. Marks it as used.
     fn leased(&mut self, dir: u64, since: u64) -> &mut Dir {
         let dir = self.dirs.entry(dir).or_insert_with(|| Dir { since, ..Dir::default() });
         dir.used.set(Some(self.now));
@@ -334,13 +347,13 @@ impl State {
         })
     }
 
-    /// For an answer, which counts as a use.
+    /// A cached directory. Marks it as used.
     fn used(&self, dir: u64) -> Option<&Dir> {
         self.dirs.get(&dir).inspect(|dir| dir.used.set(Some(self.now)))
     }
 
     fn attr(&self, ino: u64) -> Option<pb::Attr> {
-        match self.homes.get(&ino) {
+        match self.dir_of_file.get(&ino) {
             Some(dir) => self.used(*dir)?.files.get(&ino).copied(),
             None => self.used(ino)?.attr,
         }
@@ -377,43 +390,44 @@ impl State {
 
     /// Whether an own operation on this directory or file has no outcome yet.
     fn is_changing(&self, ino: u64) -> bool {
-        [ino, EVERYTHING].iter().any(|ino| self.changes.get(ino).is_some_and(|change| change.under_way > 0))
+        [ino, EVERYTHING].iter().any(|ino| self.changes.get(ino).is_some_and(|change| change.in_flight > 0))
     }
 
     fn clear(&mut self) {
         if !self.dirs.is_empty() {
             self.returns.wait_for_kernel(self.now);
         }
-        self.give_back(Dir::is_unused);
+        self.evict_and_return(Dir::is_unused);
         self.dirs.clear();
-        self.homes.clear();
+        self.dir_of_file.clear();
         self.entries_count = 0;
     }
 
     fn note_change(&mut self, ino: u64, note: impl FnOnce(&mut Change)) {
         if self.changes.len() >= CHANGES_MAX && !self.changes.contains_key(&ino) {
             let newest = self.changes.values().map(|change| change.log_index).max().unwrap_or(0);
-            self.forgotten = self.forgotten.max(newest);
-            self.changes.retain(|_, change| change.under_way > 0);
+            self.log_index_min = self.log_index_min.max(newest);
+            self.changes.retain(|_, change| change.in_flight > 0);
         }
         note(self.changes.entry(ino).or_default());
     }
 
-    fn forget_dir(&mut self, dir: u64) {
+    fn invalidate_dir(&mut self, dir: u64) {
         let Some(gone) = self.dirs.remove(&dir) else { return };
         self.entries_count -= gone.names.len() + gone.files.len();
         for ino in gone.files.keys() {
-            self.homes.remove(ino);
+            self.dir_of_file.remove(ino);
         }
     }
 
-    fn forget_attr(&mut self, ino: u64) {
-        if let Some(dir) = self.homes.remove(&ino) {
+    fn invalidate_attr(&mut self, ino: u64) {
+        if let Some(dir) = self.dir_of_file.remove(&ino) {
             let Some(dir) = self.dirs.get_mut(&dir) else { return };
             self.entries_count -= usize::from(dir.files.remove(&ino).is_some());
-            dir.fetched[Want::Names as usize].listed = Listed::Some;
+            dir.fetched[PrefetchKind::Names as usize].listed = Listed::Some;
         } else if let Some(dir) = self.dirs.get_mut(&ino) {
-            (dir.attr, dir.fetched[Want::Names as usize].listed) = (None, Listed::Some);
+            dir.attr = None;
+            dir.fetched[PrefetchKind::Names as usize].listed = Listed::Some;
         }
     }
 }

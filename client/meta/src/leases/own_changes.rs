@@ -1,4 +1,5 @@
-//! What this client changes itself: it is forgotten before the operation is sent, and learnt anew from the answer.
+//! The client's own mutations. Their cache entries are invalidated before the operation is sent, and filled again from
+//! its reply.
 
 use super::holes::{Written, last_range};
 use super::{Answered, EVERYTHING, Leases, Listed, State};
@@ -18,16 +19,25 @@ enum To {
     Unknown,
 }
 
+/// A directory entry that an operation adds, replaces or removes.
+#[derive(Debug)]
+struct NameChange {
+    parent: u64,
+    name: Bytes,
+    to: To,
+}
+
 /// An operation of this client that is under way. Until its outcome is known, what it may have changed is not cached.
 #[derive(Debug)]
 pub struct Changing {
+    /// `State::epoch` when the operation began.
     epoch: u64,
-    /// Directories and files.
+    /// The directories and files that it may change.
     touched: Vec<u64>,
-    /// Names in directories.
-    names: Vec<(u64, Bytes, To)>,
+    names: Vec<NameChange>,
+    /// Its reply is a `RemovedReply`.
     removes: bool,
-    /// What a commit has written.
+    /// The last contiguous byte range that a commit writes.
     written: Range<u64>,
     /// Nothing is learnt from the answer. That of a repeated operation may tell what was true long ago.
     ignores_answer: bool,
@@ -78,9 +88,9 @@ impl Leases {
     /// Forgets what an operation changes that is about to be sent. None: it changes nothing that is cached here.
     pub fn changing(&self, op: &mutation::Op) -> Option<Changing> {
         let mut state = self.lock();
-        let changing = state.forget_changed(op)?;
+        let changing = state.invalidate_changed(op)?;
         for ino in &changing.touched {
-            state.note_change(*ino, |change| change.under_way += 1);
+            state.note_change(*ino, |change| change.in_flight += 1);
         }
         Some(changing)
     }
@@ -89,23 +99,26 @@ impl Leases {
     pub fn changing_dirs(&self, dirs: &[u64]) -> Changing {
         let mut state = self.lock();
         for dir in dirs {
-            state.forget_dir(*dir);
-            state.note_change(*dir, |change| change.under_way += 1);
+            state.invalidate_dir(*dir);
+            state.note_change(*dir, |change| change.in_flight += 1);
         }
-        let (epoch, touched, names) = (state.epoch, dirs.to_vec(), Vec::new());
+        let epoch = state.epoch;
+        let touched = dirs.to_vec();
+        let names = Vec::new();
         Changing { epoch, touched, names, removes: false, written: 0..0, ignores_answer: true }
     }
 
     /// The operation was done, or refused. Remembers what it made, if the directory is leased.
     pub fn changed(&self, changing: Changing, answered: &Answered) {
-        let (mut state, index) = (self.lock(), answered.log_index);
+        let mut state = self.lock();
+        let index = answered.log_index;
         if !state.end_change(&changing, index) {
             return;
         }
         let reply = answered.reply.as_ref().ok().filter(|_| !changing.ignores_answer);
         let pb::EntryReply { attr, dirs: others, found_version, .. } =
             reply.map(|reply| changing.decode(reply)).unwrap_or_default();
-        for (parent, name, to) in &changing.names {
+        for NameChange { parent, name, to } in &changing.names {
             let ino = match to {
                 _ if reply.is_none() => None,
                 To::Made => attr.map(|attr| attr.ino),
@@ -114,7 +127,7 @@ impl Leases {
             };
             // Others may have changed since what was not leased yet.
             let is_leased = state.is_leased_since(*parent, index);
-            if !ino.is_some_and(|ino| is_leased && state.learn_name(*parent, name, ino, index)) {
+            if !ino.is_some_and(|ino| is_leased && state.cache_name(*parent, name, ino, index)) {
                 state.names_are_unknown(*parent);
             }
             if let Some(made) = attr.filter(|attr| *to == To::Made && attr.kind() == FileKind::Directory) {
@@ -126,7 +139,7 @@ impl Leases {
         let written = Written { range: changing.written, found_version };
         for mut attr in attr.into_iter().chain(others) {
             if state.holes.complete(&mut attr, &written) && state.is_leased_since(covering(&attr), index) {
-                state.learn_attr(attr, index);
+                state.cache_attr(attr, index);
             }
         }
     }
@@ -135,7 +148,7 @@ impl Leases {
     pub fn unchanged(&self, changing: &Changing) {
         let mut state = self.lock();
         if state.end_change(changing, 0) {
-            changing.names.iter().for_each(|(parent, ..)| state.names_are_unknown(*parent));
+            changing.names.iter().for_each(|change| state.names_are_unknown(change.parent));
         }
     }
 
@@ -145,7 +158,7 @@ impl Leases {
         state.clear();
         state.changes.clear();
         state.epoch += 1;
-        state.forgotten = state.forgotten.max(log_index);
+        state.log_index_min = state.log_index_min.max(log_index);
     }
 }
 
@@ -155,7 +168,7 @@ impl State {
         let counts = changing.epoch == self.epoch;
         for ino in changing.touched.iter().filter(|_| counts) {
             self.note_change(*ino, |change| {
-                change.under_way -= 1;
+                change.in_flight -= 1;
                 change.log_index = change.log_index.max(log_index);
             });
         }
@@ -164,68 +177,73 @@ impl State {
 
     fn names_are_unknown(&mut self, dir: u64) {
         if let Some(dir) = self.dirs.get_mut(&dir) {
-            (dir.listed, dir.misses) = (Listed::Some, 0);
+            dir.listed = Listed::Some;
+            dir.misses = 0;
         }
     }
 
     /// Forgets a name and what it leads to, in a directory that changes. Returns the inode (0: there is no such name),
     /// or None if it is unknown.
-    fn forget_name(&mut self, parent: u64, name: &Bytes) -> Option<u64> {
+    fn invalidate_name(&mut self, parent: u64, name: &Bytes) -> Option<u64> {
         let ino = self.find(parent, name);
-        self.forget_attr(parent);
+        self.invalidate_attr(parent);
         self.planner.leave_out(parent, self.now);
         if let Some(dir) = self.dirs.get_mut(&parent) {
             let had = usize::from(dir.names.remove(name).is_some());
             self.entries_count -= had;
         }
-        ino.inspect(|ino| self.forget_attr(*ino))
+        ino.inspect(|ino| self.invalidate_attr(*ino))
     }
 
     /// Forgets what an operation may change.
-    fn forget_changed(&mut self, op: &mutation::Op) -> Option<Changing> {
+    fn invalidate_changed(&mut self, op: &mutation::Op) -> Option<Changing> {
         use mutation::Op;
-        let (mut names, mut removes, mut written) = (Vec::new(), false, 0..0);
+        let mut names = Vec::new();
+        let mut removes = false;
+        let mut written = 0..0;
         let touched = match op {
             Op::Create(pb::CreateOp { parent, name, .. })
             | Op::Mkdir(pb::MkdirOp { parent, name, .. })
             | Op::Mknod(pb::MknodOp { parent, name, .. })
             | Op::FinishClone(pb::FinishCloneOp { parent, name, .. })
             | Op::Symlink(pb::SymlinkOp { parent, name, .. }) => {
-                self.forget_name(*parent, name);
-                names.push((*parent, name.clone(), To::Made));
+                self.invalidate_name(*parent, name);
+                names.push(NameChange { parent: *parent, name: name.clone(), to: To::Made });
                 vec![*parent]
             }
             Op::Unlink(pb::UnlinkOp { parent, name })
             | Op::Rmdir(pb::RmdirOp { parent, name })
             | Op::RemoveSnapshot(pb::RemoveSnapshotOp { parent, name }) => {
                 removes = true;
-                names.push((*parent, name.clone(), To::Ino(0)));
+                names.push(NameChange { parent: *parent, name: name.clone(), to: To::Ino(0) });
                 self.removed(&[(*parent, name)])
             }
-            Op::UnlinkMany(op) => return Some(self.forget_unlinked(op)),
+            Op::UnlinkMany(op) => return Some(self.invalidate_unlinked(op)),
             Op::Rename(op) => {
                 removes = true;
                 names.extend(self.moved(op));
                 self.removed(&[(op.parent, &op.name), (op.new_parent, &op.new_name)])
             }
             Op::Link(pb::LinkOp { ino, new_parent, new_name, .. }) => {
-                self.forget_name(*new_parent, new_name);
-                names.push((*new_parent, new_name.clone(), To::Ino(*ino)));
-                self.forget_attrs(&[*ino, *new_parent])
+                self.invalidate_name(*new_parent, new_name);
+                names.push(NameChange { parent: *new_parent, name: new_name.clone(), to: To::Ino(*ino) });
+                self.invalidate_attrs(&[*ino, *new_parent])
             }
-            Op::Relink(op) => return Some(self.forget_relinked(op)),
+            Op::Relink(op) => return Some(self.invalidate_relinked(op)),
             Op::CommitWrite(op) => {
                 written = last_range(&op.slices);
-                self.forget_attrs(&[op.ino])
+                self.invalidate_attrs(&[op.ino])
             }
             Op::Setattr(pb::SetattrOp { ino, .. })
             | Op::Fallocate(pb::FallocateOp { ino, .. })
             | Op::SetXattr(pb::SetXattrOp { ino, .. })
             | Op::RemoveXattr(pb::RemoveXattrOp { ino, .. })
-            | Op::SetQuota(pb::SetQuotaOp { ino, .. }) => self.forget_attrs(&[*ino]),
-            Op::JoinQuota(op) => self.forget_attrs(&op.inos),
-            Op::CopyFileRange(pb::CopyFileRangeOp { ino_in, ino_out, .. }) => self.forget_attrs(&[*ino_in, *ino_out]),
-            Op::TouchAtimes(op) => self.forget_attrs(&op.reads.iter().map(|read| read.ino).collect::<Vec<_>>()),
+            | Op::SetQuota(pb::SetQuotaOp { ino, .. }) => self.invalidate_attrs(&[*ino]),
+            Op::JoinQuota(op) => self.invalidate_attrs(&op.inos),
+            Op::CopyFileRange(pb::CopyFileRangeOp { ino_in, ino_out, .. }) => {
+                self.invalidate_attrs(&[*ino_in, *ino_out])
+            }
+            Op::TouchAtimes(op) => self.invalidate_attrs(&op.reads.iter().map(|read| read.ino).collect::<Vec<_>>()),
             // These change neither names nor attributes of files that have a name.
             Op::SetLock(_) | Op::CancelLock(_) | Op::DropLocks(_) | Op::ReturnLocks(_) => return None,
             Op::RetakeLocks(_) | Op::Hold(_) | Op::Release(_) | Op::PurgeSlices(_) | Op::Pack(_) => return None,
@@ -247,40 +265,45 @@ impl State {
     }
 
     /// The operation may leave some of its names.
-    fn forget_unlinked(&mut self, op: &pb::UnlinkManyOp) -> Changing {
+    fn invalidate_unlinked(&mut self, op: &pb::UnlinkManyOp) -> Changing {
         let mut touched = self.removed(&op.names.iter().map(|name| (op.parent, name)).collect::<Vec<_>>());
         touched.sort_unstable();
         touched.dedup();
-        let names = op.names.iter().map(|name| (op.parent, name.clone(), To::Unknown)).collect();
+        let names =
+            op.names.iter().map(|name| NameChange { parent: op.parent, name: name.clone(), to: To::Unknown }).collect();
         Changing { epoch: self.epoch, touched, names, removes: true, written: 0..0, ignores_answer: true }
     }
 
-    fn forget_relinked(&mut self, op: &pb::RelinkOp) -> Changing {
-        let mut names = vec![(op.new_parent, op.new_name.clone(), To::Unknown)];
-        names.extend((op.hour != 0).then(|| (op.hour, op.entry.clone(), To::Unknown)));
-        let mut touched = self.forget_attrs(&[op.ino]);
-        for (parent, name, _) in &names {
-            self.forget_name(*parent, name);
+    fn invalidate_relinked(&mut self, op: &pb::RelinkOp) -> Changing {
+        let mut names = vec![NameChange { parent: op.new_parent, name: op.new_name.clone(), to: To::Unknown }];
+        names.extend((op.hour != 0).then(|| NameChange { parent: op.hour, name: op.entry.clone(), to: To::Unknown }));
+        let mut touched = self.invalidate_attrs(&[op.ino]);
+        for NameChange { parent, name, .. } in &names {
+            self.invalidate_name(*parent, name);
             touched.push(*parent);
         }
         Changing { epoch: self.epoch, touched, names, removes: false, written: 0..0, ignores_answer: true }
     }
 
-    fn forget_attrs(&mut self, inos: &[u64]) -> Vec<u64> {
-        inos.iter().for_each(|ino| self.forget_attr(*ino));
+    fn invalidate_attrs(&mut self, inos: &[u64]) -> Vec<u64> {
+        inos.iter().for_each(|ino| self.invalidate_attr(*ino));
         inos.to_vec()
     }
 
     /// The names of a rename. It does nothing if both lead to one inode, so that must be known.
-    fn moved(&self, op: &pb::RenameOp) -> [(u64, Bytes, To); 2] {
-        let (from, to) = (self.find(op.parent, &op.name), self.find(op.new_parent, &op.new_name));
+    fn moved(&self, op: &pb::RenameOp) -> [NameChange; 2] {
+        let from = self.find(op.parent, &op.name);
+        let to = self.find(op.new_parent, &op.new_name);
         let (old, new) = match (from, to) {
             (Some(moved), Some(replaced)) if moved != 0 && moved != replaced && op.flags == 0 => {
                 (To::Ino(0), To::Ino(moved))
             }
             _ => (To::Unknown, To::Unknown),
         };
-        [(op.parent, op.name.clone(), old), (op.new_parent, op.new_name.clone(), new)]
+        [
+            NameChange { parent: op.parent, name: op.name.clone(), to: old },
+            NameChange { parent: op.new_parent, name: op.new_name.clone(), to: new },
+        ]
     }
 
     /// For names that go away. If it is unknown what they lead to, everything is forgotten: it may be cached under
@@ -289,7 +312,7 @@ impl State {
         let mut touched = Vec::new();
         for (parent, name) in names {
             touched.push(*parent);
-            match self.forget_name(*parent, name) {
+            match self.invalidate_name(*parent, name) {
                 Some(0) => {}
                 Some(ino) => touched.push(ino),
                 None => {

@@ -1,6 +1,6 @@
-//! Pure: the rule by which metadata is read ahead. Each wait for the leader pays for the directories above it, and so
-//! does each wait that a guess has saved. Where programs have gone three different ways, that sum is spent on the
-//! nearest directories that are not cached (docs/internals/metadata-read-ahead.md).
+//! Pure: the metadata prefetch policy. Each cache miss adds a byte credit to its directory and the ancestors, in
+//! proportion to the round-trip time. So does each hit on prefetched data. After three different accesses to a
+//! directory, its credit is spent on the nearest uncached directories (docs/internals/metadata-read-ahead.md).
 
 use holdfast_common::lru::Lru;
 use holdfast_proto::guess::{BUDGET_MAX, ENTRY_BYTES, LIST_MAX, UNDER_WAY_MAX};
@@ -8,170 +8,199 @@ use holdfast_proto::pb;
 use std::collections::{HashSet, VecDeque};
 use std::time::{Duration, Instant};
 
-/// What a microsecond of waiting is worth, bytes. The leader sends several times faster, but all clients share it.
+/// Credit for one microsecond of waiting, bytes. The leader sends several times faster, but all clients share it.
 const BYTES_A_MICROSECOND: usize = 8;
-/// A smaller guess is not worth its query.
+/// A smaller prefetch is not worth its query.
 const BUDGET_MIN: usize = 16 << 10;
 /// One or two paths through a directory say nothing about the rest of it.
-const WAYS_MIN: usize = 3;
-/// An account that gets nothing for so long starts again.
-const PAID_FOR: Duration = Duration::from_secs(10);
-/// A guess names one start for so much of its budget, so that the next guess finds starts of its own.
+const ACCESSES_MIN: usize = 3;
+/// Credit expires if none is added for this long.
+const CREDIT_LIFETIME: Duration = Duration::from_secs(10);
+/// A prefetch names one start directory for this many bytes of its budget, which leaves others for the next prefetch.
 const START_BYTES: usize = 8 * ENTRY_BYTES;
-/// As long as the leader waits after a change.
+/// The leader excludes a changed directory from prefetches for this long.
 const LEFT_OUT_FOR: Duration = Duration::from_secs(1);
-/// Directories above a wait that it pays for.
+/// How many directories of its path a query credits.
 const LEVELS_MAX: usize = 32;
 
-/// Programs that read no files pay for no pieces.
+/// The data that a prefetch brings. Each kind has its own credit, so programs that read no files prefetch no slice
+/// lists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Want {
+pub enum PrefetchKind {
     Names,
     Pieces,
 }
 
-/// What a program has asked of a directory.
+/// How a program has used a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum Access {
     Listing,
-    /// By its cookie.
+    /// A lookup, identified by the readdir cookie of its name.
     Name(u64),
     /// The content of this file, or anything below this subdirectory.
     Into(u64),
 }
 
+/// A query of a program, as the planner sees it.
 #[derive(Clone, Copy, Debug)]
-pub struct Need {
+pub struct Demand {
     pub dir: u64,
-    pub want: Want,
-    pub way: Way,
+    pub kind: PrefetchKind,
+    pub access: Access,
 }
 
-/// The cached directories. Parents and subdirectories may be stale, which makes a guess useless and nothing wrong.
+/// The cached directories. Parents and subdirectories may be stale: that wastes a prefetch, but causes no wrong answer.
 pub trait Tree {
     fn parent(&self, dir: u64) -> Option<u64>;
     fn subdirs(&self, dir: u64) -> impl Iterator<Item = u64>;
-    /// The cookie after which the entries are missing. None: none is.
-    fn missing_after(&self, dir: u64, want: Want) -> Option<u64>;
+    /// The cookie after which entries are not cached. None: there is nothing to fetch.
+    fn missing_after(&self, dir: u64, kind: PrefetchKind) -> Option<u64>;
 }
 
+/// The bytes that may be prefetched below one directory.
 #[derive(Debug)]
-struct Account {
+struct Credit {
     bytes: usize,
-    ways: Vec<Way>,
-    paid_at: Instant,
+    /// The first `ACCESSES_MIN` different accesses.
+    accesses: Vec<Access>,
+    added_at: Instant,
 }
 
+/// Decides when to prefetch, and where.
 #[derive(Debug, Default)]
 pub struct Planner {
-    accounts: Lru<(u64, Want), Account, 4_096>,
-    /// Directories that are not asked for until then.
+    credits: Lru<(u64, PrefetchKind), Credit, 4_096>,
+    /// Directories that are not prefetched until the given time.
     postponed: Lru<u64, Instant, 16_384>,
-    /// The same for those that the leader would leave out. No guess saves a wait there, so none pays.
+    /// The same for directories that the leader would exclude. A prefetch cannot help there, so queries add no credit.
     left_out: Lru<u64, Instant, 4_096>,
-    /// The starts of the guesses under way.
-    asked: HashSet<(u64, Want)>,
-    under_way: usize,
+    /// The start directories of the prefetches in flight.
+    starts_in_flight: HashSet<(u64, PrefetchKind)>,
+    /// The number of prefetches in flight.
+    in_flight: usize,
 }
 
-pub fn worth(wait: Duration) -> usize {
+/// The credit for a wait of this length, bytes.
+pub fn credit_for(wait: Duration) -> usize {
     (wait.as_micros() as usize).saturating_mul(BYTES_A_MICROSECOND).min(BUDGET_MAX)
 }
 
-impl Want {
-    pub fn of(ask: &pb::GuessQuery) -> Want {
-        if ask.with_pieces { Want::Pieces } else { Want::Names }
+impl PrefetchKind {
+    pub fn of(ask: &pb::GuessQuery) -> PrefetchKind {
+        if ask.with_pieces { PrefetchKind::Pieces } else { PrefetchKind::Names }
     }
 }
 
-impl Account {
-    fn pay(&mut self, way: Way, bytes: usize, now: Instant) {
-        if now > self.paid_at + PAID_FOR {
-            (self.bytes, self.ways) = (0, Vec::new());
+impl Credit {
+    fn add(&mut self, access: Access, bytes: usize, now: Instant) {
+        if now > self.added_at + CREDIT_LIFETIME {
+            self.bytes = 0;
+            self.accesses = Vec::new();
         }
-        (self.bytes, self.paid_at) = ((self.bytes + bytes).min(BUDGET_MAX), now);
-        if self.ways.len() < WAYS_MIN && !self.ways.contains(&way) {
-            // A path looks a directory up, and then enters it. That is one way.
-            self.ways.pop_if(|last| matches!((*last, way), (Way::Name(_), Way::Into(_))));
-            self.ways.push(way);
+        self.bytes = (self.bytes + bytes).min(BUDGET_MAX);
+        self.added_at = now;
+        if self.accesses.len() < ACCESSES_MIN && !self.accesses.contains(&access) {
+            // A path looks a directory up, and then enters it. That is one access.
+            self.accesses.pop_if(|last| matches!((*last, access), (Access::Name(_), Access::Into(_))));
+            self.accesses.push(access);
         }
     }
 }
 
 impl Planner {
-    /// Returns the guess to send now, of at most `room` bytes. Call `ended` for each.
-    pub fn pay(
+    /// Credits a query. Returns the prefetch to send now, of at most `room` bytes. Call `ended` for each prefetch.
+    pub fn add_credit(
         &mut self,
         tree: &impl Tree,
-        need: Need,
+        demand: Demand,
         bytes: usize,
         room: usize,
         now: Instant,
     ) -> Option<pb::GuessQuery> {
-        if self.is_left_out(need.dir, now) {
+        if self.is_left_out(demand.dir, now) {
             return None;
         }
-        let path: Vec<u64> = std::iter::successors(Some(need.dir), |dir| tree.parent(*dir)).take(LEVELS_MAX).collect();
-        let (mut way, mut levels, mut budget) = (need.way, 0, 0);
+        let path: Vec<u64> =
+            std::iter::successors(Some(demand.dir), |dir| tree.parent(*dir)).take(LEVELS_MAX).collect();
+        let mut access = demand.access;
+        let mut levels = 0;
+        let mut budget = 0;
         for (level, dir) in path.iter().enumerate() {
-            let account = self.accounts.get_or((*dir, need.want), || Account { bytes: 0, ways: vec![], paid_at: now });
-            account.pay(std::mem::replace(&mut way, Way::Into(*dir)), bytes, now);
-            if account.ways.len() >= WAYS_MIN {
-                (levels, budget) = (level + 1, account.bytes.min(room));
+            let credit =
+                self.credits.get_or((*dir, demand.kind), || Credit { bytes: 0, accesses: vec![], added_at: now });
+            credit.add(access, bytes, now);
+            access = Access::Into(*dir);
+            if credit.accesses.len() >= ACCESSES_MIN {
+                levels = level + 1;
+                budget = credit.bytes.min(room);
             }
         }
-        if budget < BUDGET_MIN || self.under_way >= UNDER_WAY_MAX {
+        if budget < BUDGET_MIN || self.in_flight >= UNDER_WAY_MAX {
             return None;
         }
-        // The search is paid for too, so it is not repeated for each query in a tree that is cached whole.
+        // A search that finds nothing uses the credit too. Otherwise each query in a fully cached tree would search.
         for dir in &path[..levels] {
-            if let Some(account) = self.accounts.peek_mut(&(*dir, need.want)) {
-                account.bytes = account.bytes.saturating_sub(budget);
+            if let Some(credit) = self.credits.peek_mut(&(*dir, demand.kind)) {
+                credit.bytes = credit.bytes.saturating_sub(budget);
             }
         }
-        let ask =
-            Some(self.nearest(tree, &path[..levels], need.want, budget, now)).filter(|it| !it.starts.is_empty())?;
-        self.asked.extend(ask.starts.iter().map(|start| (start.ino, need.want)));
-        self.under_way += 1;
+        let ask = self.nearest(tree, &path[..levels], demand.kind, budget, now);
+        if ask.starts.is_empty() {
+            return None;
+        }
+        self.starts_in_flight.extend(ask.starts.iter().map(|start| (start.ino, demand.kind)));
+        self.in_flight += 1;
         Some(ask)
     }
 
-    /// What is missing below the first directory of `path`, then below the next one, and so on.
-    fn nearest(&self, tree: &impl Tree, path: &[u64], want: Want, budget: usize, now: Instant) -> pb::GuessQuery {
-        let mut ask = pb::GuessQuery { budget: budget as u32, with_pieces: want == Want::Pieces, ..Default::default() };
-        let (starts_max, mut looks_left) = ((budget / START_BYTES).min(LIST_MAX), budget / ENTRY_BYTES);
-        let (mut tops, mut queue) = (path.iter().copied(), VecDeque::new());
+    /// Searches breadth-first for uncached directories: below the first directory of `path`, then below the next one,
+    /// and so on.
+    fn nearest(
+        &self,
+        tree: &impl Tree,
+        path: &[u64],
+        kind: PrefetchKind,
+        budget: usize,
+        now: Instant,
+    ) -> pb::GuessQuery {
+        let mut ask =
+            pb::GuessQuery { budget: budget as u32, with_pieces: kind == PrefetchKind::Pieces, ..Default::default() };
+        let starts_max = (budget / START_BYTES).min(LIST_MAX);
+        let mut visits_left = budget / ENTRY_BYTES;
+        let mut ancestors = path.iter().copied();
+        let mut queue = VecDeque::new();
         while ask.starts.len() < starts_max
-            && let Some(ino) = queue.pop_front().or_else(|| tops.next())
+            && let Some(ino) = queue.pop_front().or_else(|| ancestors.next())
         {
-            // That guess goes on below its start by itself.
-            if self.asked.contains(&(ino, want)) {
+            // The prefetch in flight also covers the directories below its start.
+            if self.starts_in_flight.contains(&(ino, kind)) {
                 continue;
             }
             let is_postponed = self.postponed.peek(&ino).is_some_and(|until| now < *until);
-            if let Some(after) = tree.missing_after(ino, want).filter(|_| !is_postponed && !self.is_left_out(ino, now))
+            if let Some(after) = tree.missing_after(ino, kind).filter(|_| !is_postponed && !self.is_left_out(ino, now))
             {
                 ask.starts.push(pb::GuessStart { ino, after });
-                let is_known =
-                    |dir: &u64| tree.missing_after(*dir, want) != Some(0) || self.asked.contains(&(*dir, want));
+                let is_known = |dir: &u64| {
+                    tree.missing_after(*dir, kind) != Some(0) || self.starts_in_flight.contains(&(*dir, kind))
+                };
                 ask.known.extend(tree.subdirs(ino).filter(is_known).take(LIST_MAX - ask.known.len()));
             }
             let count = queue.len();
-            queue.extend(tree.subdirs(ino).filter(|dir| !path.contains(dir)).take(looks_left));
-            looks_left -= queue.len() - count;
+            queue.extend(tree.subdirs(ino).filter(|dir| !path.contains(dir)).take(visits_left));
+            visits_left -= queue.len() - count;
         }
         ask
     }
 
     pub fn ended(&mut self, ask: &pb::GuessQuery) {
         for start in &ask.starts {
-            self.asked.remove(&(start.ino, Want::of(ask)));
+            self.starts_in_flight.remove(&(start.ino, PrefetchKind::of(ask)));
         }
-        self.under_way -= 1;
+        self.in_flight -= 1;
     }
 
     pub fn is_idle(&self) -> bool {
-        self.under_way == 0
+        self.in_flight == 0
     }
 
     /// The leader has left this directory out, or would because this client changes it.

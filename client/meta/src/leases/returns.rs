@@ -1,5 +1,5 @@
-//! Gives guessed leases back, so that they cost writers and the cache little. The leader recalls nothing that was
-//! returned. So a directory is forgotten first, and no answer to an earlier query is remembered afterwards.
+//! Returns the leases of prefetched directories, so that they cost writers and the cache little. The leader never
+//! recalls a returned lease. So a directory is evicted first, and no reply to an earlier query is cached afterwards.
 
 use super::{Dir, ENTRIES_MAX, Leases, State};
 use holdfast_common::memory;
@@ -7,16 +7,17 @@ use holdfast_proto::guess::{ENTRY_BYTES, LIST_MAX};
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-/// No guess begins with more cached directories. The leader grants 16 384.
+/// No prefetch starts with more cached directories. The leader grants 16 384 leases.
 const DIRS_MAX: usize = 12_288;
-/// A guess that nobody has used goes back after this time.
+/// A prefetched directory that nobody has used is returned after this time.
 const UNUSED_FOR: Duration = Duration::from_secs(20);
-/// A full cache returns the guessed directories that were not used for so long.
+/// A full cache returns the prefetched directories that were not used for this long.
 const IDLE_FOR: Duration = Duration::from_secs(3);
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
-/// Guessing rests after it has made a writer wait. The rest doubles, unless the last one was `REST_MAX` ago.
-const REST_MIN: Duration = Duration::from_secs(1);
-const REST_MAX: Duration = Duration::from_secs(64);
+/// Prefetch backs off after it has made a writer wait. The backoff doubles, unless the last one ended `BACKOFF_MAX`
+/// ago.
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(64);
 /// The kernel may have names of a forgotten directory for so long, and a recall must still wait for them.
 const KERNEL_KEEPS: Duration = Duration::from_millis(200);
 
@@ -24,23 +25,34 @@ const KERNEL_KEEPS: Duration = Duration::from_millis(200);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Era(u64);
 
+/// The leases to return, and the backoff of prefetching.
 #[derive(Debug)]
 pub(super) struct Returns {
     pub era: Era,
-    /// Not cached, and leased as far as the leader knows.
+    /// Directories that are evicted, but still leased as far as the leader knows.
     due: BTreeSet<u64>,
+    /// Nothing is returned before this time, because the kernel may still cache names.
     not_before: Instant,
+    /// When the cache was last searched for idle directories.
     swept: Instant,
-    rest: Duration,
-    rests_until: Instant,
-    /// Guesses that were recalled before their first use.
+    /// The length of the last backoff.
+    backoff: Duration,
+    backoff_until: Instant,
+    /// Prefetched directories that were recalled before their first use. Later prefetches exclude them.
     unwanted: VecDeque<u64>,
 }
 
 impl Returns {
     pub fn new(now: Instant) -> Returns {
-        let (era, due, rest, unwanted) = Default::default();
-        Returns { era, due, not_before: now, swept: now, rest, rests_until: now, unwanted }
+        Returns {
+            era: Era::default(),
+            due: BTreeSet::new(),
+            not_before: now,
+            swept: now,
+            backoff: Duration::ZERO,
+            backoff_until: now,
+            unwanted: VecDeque::new(),
+        }
     }
 
     pub fn add(&mut self, dir: u64) {
@@ -71,11 +83,11 @@ impl Leases {
         if state.now < state.returns.not_before {
             return Vec::new();
         }
-        // A return would void the guesses under way.
+        // A return would invalidate the prefetches in flight.
         if state.planner.is_idle() && state.now >= state.returns.swept + SWEEP_EVERY {
             state.sweep();
         }
-        if !state.planner.is_idle() && state.now >= state.returns.rests_until {
+        if !state.planner.is_idle() && state.now >= state.returns.backoff_until {
             return Vec::new();
         }
         let due = std::mem::take(&mut state.returns.due);
@@ -94,50 +106,55 @@ impl Leases {
 }
 
 impl State {
-    /// The largest budget for a new guess. A file takes two entries.
-    pub(super) fn room_for_guesses(&self) -> usize {
+    /// The largest budget for a new prefetch. A file takes two entries.
+    pub(super) fn prefetch_budget_max(&self) -> usize {
         let entries = (memory::fitted(ENTRIES_MAX) / 4 * 3).saturating_sub(self.entries_count);
-        if self.dirs.len() < DIRS_MAX && self.takes_guesses() { entries / 2 * ENTRY_BYTES } else { 0 }
+        if self.dirs.len() < DIRS_MAX && self.accepts_prefetches() { entries / 2 * ENTRY_BYTES } else { 0 }
     }
 
-    pub(super) fn takes_guesses(&self) -> bool {
-        self.entries_count < memory::fitted(ENTRIES_MAX) / 8 * 7 && self.now >= self.returns.rests_until
+    pub(super) fn accepts_prefetches(&self) -> bool {
+        self.entries_count < memory::fitted(ENTRIES_MAX) / 8 * 7 && self.now >= self.returns.backoff_until
     }
 
-    /// Call it before recalled directories are forgotten. A writer that has waited for one unused guess would wait for
-    /// its neighbours next, so all go back with the confirmation.
+    /// Call it before recalled directories are invalidated. A writer that has waited for one unused prefetched
+    /// directory would wait for its neighbours next, so all unused ones are returned with the confirmation.
     pub(super) fn yield_to_writer(&mut self, recalled: &[u64]) {
         let mut unused = recalled.iter().filter(|dir| self.dirs.get(dir).is_some_and(Dir::is_unused)).peekable();
         if unused.peek().is_none() {
             return;
         }
-        let Returns { unwanted, rest, rests_until, .. } = &mut self.returns;
+        let Returns { unwanted, backoff, backoff_until, .. } = &mut self.returns;
         unwanted.extend(unused);
         unwanted.drain(..unwanted.len().saturating_sub(LIST_MAX));
-        *rest = if self.now < *rests_until + REST_MAX { (2 * *rest).clamp(REST_MIN, REST_MAX) } else { REST_MIN };
-        *rests_until = self.now + *rest;
-        self.give_back(Dir::is_unused);
+        *backoff = if self.now < *backoff_until + BACKOFF_MAX {
+            (2 * *backoff).clamp(BACKOFF_MIN, BACKOFF_MAX)
+        } else {
+            BACKOFF_MIN
+        };
+        *backoff_until = self.now + *backoff;
+        self.evict_and_return(Dir::is_unused);
     }
 
     fn sweep(&mut self) {
         let is_full = self.entries_count > memory::fitted(ENTRIES_MAX) / 3 * 2 || self.dirs.len() >= DIRS_MAX;
         let now = self.now;
         self.returns.swept = now;
-        let gone = self.give_back(|dir| {
-            let idle = dir.guessed.map_or(Duration::ZERO, |at| now.duration_since(dir.used.get().unwrap_or(at)));
+        let gone = self.evict_and_return(|dir| {
+            let idle = dir.prefetched_at.map_or(Duration::ZERO, |at| now.duration_since(dir.used.get().unwrap_or(at)));
             (is_full && idle >= IDLE_FOR) || (dir.is_unused() && idle >= UNUSED_FOR)
         });
         // Or a walk of a large tree would fetch again what it has left behind.
         gone.into_iter().filter(|_| is_full).for_each(|dir| self.planner.postpone(dir, now + UNUSED_FOR));
     }
 
-    /// Returns those of the directories that were used.
-    pub(super) fn give_back(&mut self, goes: impl Fn(&Dir) -> bool) -> Vec<u64> {
-        let mut gone: Vec<_> = self.dirs.iter().filter(|(_, dir)| goes(dir)).map(|(ino, _)| *ino).collect();
+    /// Evicts the matching directories, and queues their leases for the return. The result lists those that had been
+    /// used.
+    pub(super) fn evict_and_return(&mut self, is_evicted: impl Fn(&Dir) -> bool) -> Vec<u64> {
+        let mut gone: Vec<_> = self.dirs.iter().filter(|(_, dir)| is_evicted(dir)).map(|(ino, _)| *ino).collect();
         self.returns.due.extend(&gone);
         gone.retain(|ino| {
             let was_used = !self.dirs[ino].is_unused();
-            self.forget_dir(*ino);
+            self.invalidate_dir(*ino);
             was_used
         });
         gone
