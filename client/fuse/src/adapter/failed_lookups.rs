@@ -18,7 +18,7 @@ use std::ffi::CStr;
 
 /// The oldest Linux that is known to keep a cached name after an error.
 const KEEPS_NAMES_SINCE: (u32, u32) = (7, 3);
-/// Most deferred refusals are delivered within microseconds. Some never are, as after mkdir(2) of an existing name.
+/// Refusals that are remembered. Each is needed only until its system call ends, which the mount cannot see.
 const DEFERRED_MAX: usize = 1024;
 /// The requests with which a system call can go on after a lookup. All others follow a permission check, which asks for
 /// attributes.
@@ -26,10 +26,20 @@ const FIRST_USES: [&str; 9] =
     ["getattr", "setattr", "statfs", "link", "open", "getxattr", "setxattr", "listxattr", "removexattr"];
 
 /// A lookup that has succeeded, although its thread may not search the directory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 struct Refusal {
     thread: u32,
     ino: u64,
+    /// A request for attributes has got the EACCES. The thread may use its descriptors and working directory again.
+    is_delivered: bool,
+}
+
+impl Refusal {
+    /// link(2) ignores a failed permission check of root. Link and open follow a lookup, so they can stay refused until
+    /// a lookup of the inode is allowed.
+    fn applies_to(&self, op: &str) -> bool {
+        !self.is_delivered || matches!(op, "link" | "open")
+    }
 }
 
 /// How one mount answers lookups that fail.
@@ -37,7 +47,7 @@ struct Refusal {
 pub(super) struct FailedLookups {
     /// The kernel drops a cached name after an error.
     drops_names: bool,
-    /// Refusals that were not delivered yet. The newest is first.
+    /// The newest is first.
     deferred: Mutex<VecDeque<Refusal>>,
 }
 
@@ -59,8 +69,7 @@ impl FailedLookups {
         }
         match &found {
             Ok(Some(attr)) if caller.squashed => {
-                let outdated = Refusal { thread: caller.pid, ino: attr.ino };
-                self.deferred.lock().retain(|refusal| *refusal != outdated);
+                self.deferred.lock().retain(|refusal| refusal.thread != caller.pid || refusal.ino != attr.ino);
             }
             Err(ClientError::Refused(FsErrno::Access)) if caller.squashed => {
                 return Box::pin(self.defer(vfs, caller, place)).await.map(Some);
@@ -89,7 +98,7 @@ impl FailedLookups {
         {
             let mut deferred = self.deferred.lock();
             deferred.truncate(DEFERRED_MAX - 1);
-            deferred.push_front(Refusal { thread: caller.pid, ino: attr.ino });
+            deferred.push_front(Refusal { thread: caller.pid, ino: attr.ino, is_delivered: false });
         }
         // Replies to other threads may be on their way, with attributes that the kernel could cache.
         vfs.drop_kernel_attr(attr.ino);
@@ -98,18 +107,20 @@ impl FailedLookups {
 
     /// Whether a refusal waits for the next request about this inode.
     pub fn is_deferred(&self, ino: u64) -> bool {
-        self.drops_names && self.deferred.lock().iter().any(|refusal| refusal.ino == ino)
+        self.drops_names && self.deferred.lock().iter().any(|refusal| refusal.ino == ino && !refusal.is_delivered)
     }
 
-    /// Whether this request gets the EACCES of an earlier lookup. True once for each such lookup.
-    pub fn take_refusal(&self, (request, op, ino): Asked<'_>) -> bool {
+    /// Whether this request gets the EACCES of an earlier lookup.
+    pub fn refuses(&self, (request, op, ino): Asked<'_>) -> bool {
         if !self.drops_names || request.uid() != Some(0) || !FIRST_USES.contains(&op) {
             return false;
         }
-        let wanted = Refusal { thread: request.pid(), ino };
         let mut deferred = self.deferred.lock();
-        let found = deferred.iter().position(|refusal| *refusal == wanted);
-        found.and_then(|at| deferred.remove(at)).is_some()
+        let mut own = deferred.iter_mut().filter(|refusal| refusal.thread == request.pid() && refusal.ino == ino);
+        let Some(refusal) = own.find(|refusal| refusal.applies_to(op)) else { return false };
+        // The kernel ignores the errors of some other requests, as when its audit asks for file capabilities.
+        refusal.is_delivered |= op == "getattr";
+        true
     }
 
     /// Wraps the reply to a lookup.

@@ -130,7 +130,7 @@ impl<M: MetaApi> Adapter<M> {
         F: Future<Output = Result<T, ClientError>> + Send + 'static,
     {
         let call = self.begin(asked);
-        if self.failed_lookups.take_refusal(asked) {
+        if self.failed_lookups.refuses(asked) {
             return refuse(&call, reply, &FsErrno::Access.into());
         }
         // An operation's future has up to several KiB. Each layer around it would copy them.
