@@ -103,6 +103,7 @@ mod slow_disk;
 mod snapshots;
 mod stacks;
 mod stage;
+mod surroundings;
 mod suspend;
 mod systemd;
 mod tls;

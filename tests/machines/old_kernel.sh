@@ -1,10 +1,13 @@
 #!/bin/bash
-# The first process of the machine of tests/suites/kernels.sh: one node, and mounts on /a, /b and, with --writeback, /w.
+# The first process of a machine of tests/suites/kernels.sh: one node, and mounts on /a, /b and, with --writeback, /w.
 export PATH=/bin HOLDFAST_META=holdfast://127.0.0.1:9460/old
+# From Linux 6.9 on, a new process would take a killed mount over.
+export HOLDFAST_TAKE_OVER=off
 /bin/busybox --install -s /bin
 mkdir -p /proc /sys /dev /tmp /second /run /var/log /a /b /w
 mount -t proc proc /proc && mount -t sysfs sysfs /sys && mount -t devtmpfs dev /dev && mount -t tmpfs tmpfs /second
-insmod /fuse.ko && mount -t fusectl fusectl /sys/fs/fuse/connections && ifconfig lo up
+[ ! -e /fuse.ko ] || insmod /fuse.ko
+mount -t fusectl fusectl /sys/fs/fuse/connections && ifconfig lo up
 
 check() { if ("${@:2}") </dev/null; then echo "check passed $1"; else echo "check failed $1"; fi; }
 soon() { for _ in $(seq 100); do "$@" && return; sleep 0.2; done; false; }

@@ -1,56 +1,91 @@
 #!/usr/bin/env bash
-# Mounts on the kernels of older Debians, in a virtual machine that qemu emulates. The machine has only the programs
-# and their libraries, in memory, and runs tests/machines/old_kernel.sh. Needs root, qemu-system-x86 and busybox.
+# Mounts on Debian's kernels, in virtual machines that qemu emulates. A machine has only the programs and their
+# libraries, in memory. Needs root, qemu-system-x86, busybox-static and systemd. Each kernel boots two machines:
 #
-#   PROFILE=release tests/suites/kernels.sh [RELEASE...]     default: bullseye (Linux 5.10) and bookworm (6.1)
+#   files          reads, writes, locks and pjdfstest (tests/machines/old_kernel.sh). Debug builds are too slow for it.
+#   surroundings   automounts, failed lookups, permissions and containers (tests/machines/surroundings.sh)
 #
-# Debug builds are too slow for it. HOLDFAST_BIN_DIR names other programs. Ends with "N passed, N failed".
+#   PROFILE=release tests/suites/kernels.sh [RELEASE...]     default: bullseye (5.10), bookworm (6.1), trixie (6.12)
+#
+# MACHINES=NAME boots only that machine. HOLDFAST_BIN_DIR names other programs. Ends with "N passed, N failed".
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 bin=${HOLDFAST_BIN_DIR:-$bin}
 workload=$root/target/debug/examples/bytes
 mirror=http://deb.debian.org/debian
+libraries=usr/lib/x86_64-linux-gnu
 releases=("$@")
-[ ${#releases[@]} != 0 ] || releases=(bullseye bookworm)
+[ ${#releases[@]} != 0 ] || releases=(bullseye bookworm trixie)
+read -ra machines <<<"${MACHINES:-files surroundings}"
 
 fetch_kernel() {
   local dir=$tools/kernels/$1 file
   [ -d "$dir" ] && return
   file=$(curl -fsS "$mirror/dists/$1/main/binary-amd64/Packages.xz" | xz -d |
-    sed -n 's/^Filename: \(.*linux-image-[0-9.-]*-cloud-amd64_.*\)/\1/p' | sort -V | tail -n 1) &&
+    sed -n 's/^Filename: \(.*linux-image-[0-9][0-9.+deb-]*-cloud-amd64_.*\)/\1/p' | sort -V | tail -n 1) &&
     mkdir -p "$dir.new" && curl -fsS -o "$dir.new/deb" "$mirror/$file" && dpkg-deb --extract "$dir.new/deb" "$dir.new" &&
     mv "$dir.new" "$dir"
 }
 
+# Only unpacked: installing it would start an automounter on this machine.
+fetch_autofs() {
+  local dir=$tools/autofs
+  [ -d "$dir" ] && return
+  mkdir -p "$dir.new" && (cd "$dir.new" && apt-get download autofs && dpkg-deb --extract ./*.deb .) &&
+    mv "$dir.new" "$dir"
+}
+
+# add_files TREE, add_surroundings TREE: what only that machine has.
+add_files() {
+  tool pjdfstest 0.2.2
+  tool fsx 0.3.2
+  [ -x "$workload" ] || cargo build --manifest-path "$root/Cargo.toml" --workspace --example bytes
+  cp "$(type -P sqlite3)" "$workload" "$tools"/bin/{pjdfstest,fsx} "$1/bin" &&
+    cp "$root/tests/suites/pjdfstest.toml" "$1" && cp "$root/tests/machines/old_kernel.sh" "$1/init"
+}
+add_surroundings() {
+  fetch_autofs && type -P df mount umount nsenter pgrep setfattr systemctl systemd-run | xargs cp -t "$1/bin" &&
+    cp "$tools/autofs/usr/sbin/automount" "$1/bin" && cp -a "$tools/autofs/$libraries"/* "$1/$libraries" &&
+    cp --parents -t "$1" /etc/os-release /lib/systemd/{systemd,system/*.target,system-generators/*-fstab-*} &&
+    { [ ! -e /lib/systemd/systemd-executor ] || cp /lib/systemd/systemd-executor "$1/lib/systemd"; } &&
+    cp "$root/tests/machines/surroundings.sh" "$1/init"
+}
+
+# make_image RELEASE MACHINE
 make_image() {
-  local tree=$work/$1 program programs
-  mapfile -t programs < <(type -P bash busybox chattr dd flock getfacl setfacl setpriv sqlite3 stat unshare)
-  programs+=("$bin/metad" "$bin/holdfast" "$workload" "$tools/bin/pjdfstest" "$tools/bin/fsx")
-  rm -rf "$tree" && mkdir -p "$tree"/{bin,etc} && cp "${programs[@]}" "$tree/bin" || return
-  for program in "${programs[@]}"; do ldd "$program" 2>/dev/null; done | grep -o '/[^ ]*' | sort -u |
+  local tree=$work/$1-$2 dir
+  rm -rf "$tree" && mkdir -p "$tree"/{etc,usr/{bin,sbin,lib64},"$libraries"} || return
+  for dir in bin sbin lib lib64; do ln -s "usr/$dir" "$tree/$dir"; done
+  type -P bash busybox chattr dd flock getfacl setfacl setpriv stat unshare | xargs cp -t "$tree/bin" &&
+    strip -o "$tree/bin/metad" "$bin/metad" && strip -o "$tree/bin/holdfast" "$bin/holdfast" &&
+    "add_$2" "$tree" || return
+  find "$tree" -type f \( -executable -o -name '*.so' \) -exec ldd {} + 2>/dev/null | grep -o '\s/[^ ]*' | sort -u |
     xargs cp --parents --target-directory "$tree"
   grep -E '^(root|daemon|nobody):' /etc/passwd >"$tree/etc/passwd"
   grep -E '^(root|daemon|nogroup):' /etc/group >"$tree/etc/group"
-  cp "$tools/kernels/$1"/lib/modules/*/kernel/fs/fuse/fuse.ko "$root/tests/suites/pjdfstest.toml" "$tree" &&
-    cp "$root/tests/machines/old_kernel.sh" "$tree/init" &&
+  find "$tools/kernels/$1" -regextype egrep -regex '.*/(fuse|autofs4|overlay)\.ko(\.xz)?' -exec cp -t "$tree" {} + &&
+    find "$tree" -name '*.ko.xz' -exec xz -d {} + &&
     (cd "$tree" && find . | busybox cpio -o -H newc >"$tree.cpio" 2>/dev/null)
 }
 
+# boots RELEASE MACHINE
 boots() {
-  timeout 1200 qemu-system-x86_64 -accel tcg -cpu max -smp 2 -m 2048 -nodefaults -display none -no-reboot \
-    -serial "file:$work/$1.log" -kernel "$tools/kernels/$1"/boot/vmlinuz-* -initrd "$work/$1.cpio" \
-    -append 'console=ttyS0 quiet panic=-1' && grep -q '^the end' "$work/$1.log"
+  # Races of reads and writes need a second core. One core is cheaper to emulate.
+  local cores=1
+  [ "$2" != files ] || cores=2
+  timeout 1800 qemu-system-x86_64 -accel tcg -cpu max -smp "$cores" -m 2048 -nodefaults -display none -no-reboot \
+    -serial "file:$work/$1-$2.log" -kernel "$tools/kernels/$1"/boot/vmlinuz-* -initrd "$work/$1-$2.cpio" \
+    -append 'console=ttyS0 quiet panic=-1' && grep -q '^the end' "$work/$1-$2.log"
 }
 
-tool pjdfstest 0.2.2
-tool fsx 0.3.2
-[ -x "$workload" ] || cargo build --manifest-path "$root/Cargo.toml" --workspace --example bytes
 for release in "${releases[@]}"; do
   check "$release: its kernel" fetch_kernel "$release"
-  check "$release: an image" make_image "$release"
-  check "$release: the machine runs to its end" boots "$release"
-  while read -r verdict name; do
-    check "$release: $name" test "$verdict" = passed
-  done < <(tr -d '\r' <"$work/$release.log" | sed -n 's/^check //p')
+  for machine in "${machines[@]}"; do
+    check "$release: an image for $machine" make_image "$release" "$machine"
+    check "$release: the machine runs to its end" boots "$release" "$machine"
+    while read -r verdict name; do
+      check "$release: $name" test "$verdict" = passed
+    done < <(tr -d '\r' <"$work/$release-$machine.log" | sed -n 's/^check //p')
+  done
 done
 printf '%d passed, %d failed\n' "$passed" "$failed"
 [ "$failed" = 0 ]
