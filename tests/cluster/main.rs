@@ -104,6 +104,7 @@ mod slow_disk;
 mod snapshots;
 mod stacks;
 mod stage;
+mod surroundings;
 mod suspend;
 mod systemd;
 mod tls;
