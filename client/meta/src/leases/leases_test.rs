@@ -324,7 +324,7 @@ fn the_tables_are_bounded() {
         leases.learn(&ask, &answered(attr(100 + ino, 3, FileKind::Regular), 1_000_000));
     }
     let state = leases.state.lock();
-    assert_eq!((state.dirs[&3].names.len(), state.homes.len()), (DIR_ENTRIES_MAX, DIR_ENTRIES_MAX));
+    assert_eq!((state.dirs[&3].names.len(), state.dir_of_file.len()), (DIR_ENTRIES_MAX, DIR_ENTRIES_MAX));
     drop(state);
     leases.learn(&lookup("f"), &answered(attr(FILE, DIR, FileKind::Regular), 101));
     assert_eq!(knows(&leases, "f"), None, "older than what is forgotten");
