@@ -103,10 +103,13 @@ class World:
         first = self.clusters[0]
         for _, file in self.keys[1:]:
             file.write_text(first.run("cert", "sealing-key").stdout)
-        self.format(first)
-        self.write(first)
-        self.back_up(first)
-        self.dump(first)
+        self.begin_volume(first)
+
+    def begin_volume(self, cluster):
+        self.format(cluster)
+        self.write(cluster)
+        self.back_up(cluster)
+        self.dump(cluster)
 
     def step(self):
         cluster = self.random.choice(self.clusters)
@@ -114,24 +117,37 @@ class World:
             weights = {self.restore: 5, self.load: 2, self.killed_restore: 1}
         else:
             weights = {self.write: 4, self.remove: 3, self.back_up: 4, self.upkeep: 3, self.collect: 2}
-            weights |= {self.destroy: 3, self.forget: 1, self.dump: 1, self.recover: 1, self.drill: 3}
+            weights |= {self.destroy: 3, self.forget: 1, self.dump: 1, self.recover: 1}
             weights |= {self.take: 1, self.adopt: 1, self.killed_backup: 1, self.damage: 1}
         action = self.random.choices(list(weights), list(weights.values()))[0]
         print(f"  {cluster.directory.name}: {action.__name__}", flush=True)
+        blocks = self.objects("vol-*/chunks/**/*")
+        backups = self.objects("backup-vol/*/*")
+        files = cluster.files
         action(cluster)
-        self.check()
+        has_lost_blocks = not blocks <= self.objects("vol-*/chunks/**/*")
+        has_other_backups = backups != self.objects("backup-vol/*/*")
+        # A check is repeated only if something that it reads has changed.
+        for other in self.clusters:
+            if other.files is None or other.is_given_up:
+                continue
+            if has_lost_blocks or (other is cluster and (files != cluster.files or action == self.recover)):
+                other.must("fsck", "vol")
+            if other.backed_up and (has_lost_blocks or has_other_backups):
+                self.drill(other)
+        self.check_owner()
 
-    def check(self):
+    def objects(self, pattern):
+        return {(path, path.read_bytes()) for path in self.bucket.glob(pattern) if path.is_file()}
+
+    def check_owner(self):
         living = [cluster for cluster in self.clusters if cluster.files is not None]
-        for cluster in living:
-            if not cluster.is_given_up:
-                cluster.must("fsck", "vol")
         # Asking a cluster makes it look at the bucket, which must not be what saves it.
         if self.random.random() < 0.15 and sum(it.run("owner", "vol").returncode == 0 for it in living) > 1:
             raise Violation("two clusters say that they own the objects")
 
     def format(self, cluster):
-        cluster.must("format", "vol", *self.place, "--inline-max", "0", "--trash-days", "0")
+        cluster.must("format", "vol", *self.place, "--block-size", "256KiB", "--inline-max", "0", "--trash-days", "0")
         cluster.reset({})
 
     def write(self, cluster):
@@ -211,8 +227,6 @@ class World:
                 raise Violation(f"a state that was never saved has come back: {sorted(cluster.files)}")
 
     def drill(self, cluster):
-        if not cluster.backed_up or cluster.is_given_up:
-            return
         cluster.must("restore", "vol", "--as", "drill", *cluster.key)
         found = cluster.read("drill")
         cluster.must("destroy", "drill", "--confirm", "drill")
@@ -224,8 +238,7 @@ class World:
         cluster.reset(None)
         # Without any object, the rest of the run would be idle.
         if all(other.files is None for other in self.clusters) and not any(self.bucket.glob("vol-*/owner/*")):
-            self.format(cluster)
-            self.write(cluster)
+            self.begin_volume(cluster)
 
     def forget(self, cluster):
         self.destroy(cluster, "--keep-objects")
