@@ -100,6 +100,8 @@ pub(super) async fn follow(
     let receive = async {
         let background = Box::pin(destination.run_background()).then(|()| std::future::pending());
         let received = tokio::select! {
+            // After a long write, frames that have arrived must count before the stream is taken for idle.
+            biased;
             received = follower.receive(frames) => received,
             () = follower.drain_after(stop) => Ok(()),
             never = background => never,
