@@ -2,7 +2,7 @@
 
 use crate::backup::store::BACKUPS_PREFIX;
 use holdfast_blocks::keys::{BLOCKS_PREFIX, volume_prefix};
-use holdfast_blocks::object::{misspelled_folder, place::Place};
+use holdfast_blocks::object::place::Place;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb::{self, KeyRole};
 use serde_json::{Value, json};
@@ -24,7 +24,7 @@ pub fn policy(settings: &pb::VolumeSettings, role: KeyRole, principal: Option<&s
     let blocks = Place::of(&storage, &format!("{prefix}/{BLOCKS_PREFIX}"))?.names.join("/");
     // Policies take some signs for wildcards and variables, and object keys have others in an encoded form.
     let is_literal = blocks.chars().all(|sign| sign.is_ascii_alphanumeric() || "/-_.=+@:,".contains(sign));
-    let has_policy = storage.kind == "s3" && is_literal && misspelled_folder(&storage).is_none();
+    let has_policy = storage.kind == "s3" && is_literal && !storage.url.contains('%');
     let Some(bucket) = names.first().filter(|_| has_policy) else {
         return Err(ClientError::Usage(format!(
             "policies are printed only for S3, and for folders without special signs. In this store, let readers get \
