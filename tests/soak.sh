@@ -38,7 +38,7 @@ kernel HOLDFAST_SEED=$((round * 100000 + 1)) HOLDFAST_SEEDS=100000 cargo test --
 bytes for setup in usual writeback cached; do target/debug/jepsen run --workload bytes --setup \$setup --time 1200 --seed $round --nemesis kill-leader,client-remount,client-take-over || exit; done
 grants HOLDFAST_SEED=$((round * 500 + 100)) HOLDFAST_SEEDS=500 cargo test --workspace --lib grants_judge::no_seed
 fsx FSX_SEED=$((round * 100)) FSX_OPS=100000 tests/suites/fsx.sh
-pjdfstest tests/suites/pjdfstest.sh plain killed
+pjdfstest tests/suites/pjdfstest.sh plain killed hidden
 realwork tests/suites/realwork.sh
 power-loss POWER_LOSS=1 tests/suites/realwork.sh postgres sqlite
 writeback-power-loss MOUNT_OPTIONS=writeback POWER_LOSS=1 tests/suites/realwork.sh postgres sqlite
@@ -46,7 +46,7 @@ writeback-fsx MOUNT_OPTIONS=writeback FSX_SEED=$((round * 100 + 70)) FSX_OPS=300
 writeback-model MOUNT_OPTIONS=writeback cargo test --workspace --test model
 together HOLDFAST_SEED=$((round * 40 + 2)) HOLDFAST_SEEDS=40 HOLDFAST_ROUNDS=10 cargo test --workspace --test together
 disasters HOLDFAST_SEED=$((round * 100)) HOLDFAST_SEEDS=100 tests/apart.sh replica 1 disasters
-owners HOLDFAST_SEED=$((round * 100)) HOLDFAST_SEEDS=100 HOLDFAST_ROUNDS=40 tests/apart.sh replica 1 careless
+owners HOLDFAST_SEED=$((round * 300)) HOLDFAST_SEEDS=300 HOLDFAST_ROUNDS=40 tests/apart.sh replica 1 careless
 databases tests/suites/databases.sh 60
 remount tests/suites/remount.sh remount 60
 remount-kill tests/suites/remount.sh kill 60
@@ -56,10 +56,12 @@ fleet tests/suites/fleet.sh
 crowd target/debug/jepsen run --workload all --clients 16 --mounts 12 --time 300 --seed $round --nemesis kill-leader,transfer,partition-client,client-pause,client-kill,client-remount
 hand-overs HOLDFAST_HAND_OVERS=100 tests/apart.sh cluster 1 remount::once
 machines tests/suites/machines.sh long
+subnet tests/suites/machines.sh subnet
 pauses tests/suites/machines.sh pauses
 years HOLDFAST_SEED=$round HOLDFAST_ROUNDS=2 tests/suites/machines.sh years
 release tests/suites/machines.sh release
 real-stores tests/suites/stores.sh
+keys tests/suites/keys.sh
 samba tests/suites/samba.sh
 upgrade tests/suites/upgrade.sh
 builders tests/suites/builders.sh 20

@@ -124,10 +124,16 @@ pub enum LaterFeature {
     LapsedLocks,
     /// Volumes have replicas in other buckets.
     Replicas,
+    /// The lapsed locks of a delegation survive locks that do not conflict with them, and a retake can be repeated.
+    LapsedDelegations,
+    /// The room that the trash takes counts as free, and its oldest files are evicted when a volume needs the room.
+    TrashEviction,
     /// A grant for a directory also limits steps, packs, slice ids, clones under way, and the quotas of an allowance.
     StrictGrants,
     /// The cluster withholds deletions while it does not own a volume's objects. Volumes have a retention of backups.
     Custody,
+    /// Readers and writers have their own credentials for the store.
+    RoleKeys,
 }
 
 impl LaterFeature {
@@ -141,7 +147,10 @@ impl LaterFeature {
             LaterFeature::Revocations | LaterFeature::Guesses => 4,
             LaterFeature::RestoredAccess | LaterFeature::PlacedBackups | LaterFeature::Replicas => 4,
             LaterFeature::Checks | LaterFeature::AcceptedWrites | LaterFeature::LapsedLocks => 4,
+            LaterFeature::TrashEviction => 5,
             LaterFeature::StrictGrants | LaterFeature::Custody => 5,
+            LaterFeature::RoleKeys => 5,
+            LaterFeature::LapsedDelegations => 5,
         }
     }
 

@@ -8,6 +8,8 @@ use holdfast_tests::scene::Scene;
 use holdfast_tests::shim::Shim;
 
 const MONTH_NS: i64 = 30 * 86_400 * 1_000_000_000;
+/// A seed of the judge spends most of its time waiting.
+const PARALLEL_SEEDS: usize = 4;
 
 /// A scene that also has $AHEAD.
 fn scene_with_wrong_clock() -> Scene {
@@ -42,6 +44,12 @@ scenes! {
     fn the_replica_keeps_its_last_complete_state();
     fn a_full_bucket_without_a_claim_is_freed();
     fn a_full_bucket_is_freed_without_a_new_backup();
+    fn upkeep_with_a_wrong_key_yields_to_one_with_the_right_key();
+    fn a_scrub_without_the_key_checks_sizes_and_clears_only_its_own_findings();
+    fn a_scrub_names_an_unreadable_object_and_reads_the_others();
+    fn the_oldest_backup_has_one_hold_that_only_old_clients_respect();
+    fn a_copier_spares_the_volume_of_a_killed_restore_whose_first_backup_stops_it();
+    fn the_owner_removes_the_claim_of_a_killed_restore_from_its_replica();
 }
 
 #[test]
@@ -49,11 +57,17 @@ fn no_seed_of_careless_operators_loses_data() {
     let scene = scene_with_wrong_clock();
     let first = process::env_number("HOLDFAST_SEED", 0);
     let steps = process::env_number("HOLDFAST_ROUNDS", 12);
-    for seed in first..first + process::env_number("HOLDFAST_SEEDS", 1) {
+    let end = first + process::env_number("HOLDFAST_SEEDS", 1);
+    let judge = |seed| {
         scene.sh(&format!(
             "HOLDFAST_SEED={seed} HOLDFAST_SEEDS=1 HOLDFAST_ROUNDS={steps} python3 $TESTS/replica/judge.py"
         ));
-    }
+    };
+    std::thread::scope(|scope| {
+        for start in (first..end).take(PARALLEL_SEEDS) {
+            scope.spawn(move || (start..end).step_by(PARALLEL_SEEDS).for_each(judge));
+        }
+    });
 }
 
 #[test]

@@ -44,10 +44,10 @@ drill() {
   holdfast destroy --confirm drill
 }
 
-# printed NUMBER: runs that block of commands of the page.
+# printed NUMBER [PAGE]: runs that block of commands of a page in docs/operate, by default of second-region.
 printed() {
   awk -v wanted="$1" '/^    / { count += !inside; inside = 1; if (count == wanted) print; next } { inside = 0 }' \
-    "$TESTS/../"docs/operate/second-region.md |
+    "$TESTS/../docs/operate/${2:-second-region}.md" |
     sed "s#http://minio.example.net:9000#$S3#; s#/mnt/myvolume#$PWD/a#" >block
   test -s block && bash -eux block
 }
@@ -73,6 +73,21 @@ the_page_works_as_printed() {
   work_in "$home"; works printed 5; says 'the data of replica far stays'
   printed 7; reads_right; holdfast fsck --deep
   fails 1 printed 8
+}
+
+the_checklist_works_as_printed() {
+  HOLDFAST_CLUSTER=$(cut -d / -f 3 <<<"$HOLDFAST_META"); export HOLDFAST_CLUSTER
+  formatted; mounted a; write one
+  # There is no systemd here. This shell starts the service when the page has asked for it.
+  mkdir bin; printf '#!/bin/sh\necho "$*" >enabled\n' >bin/systemctl; chmod +x bin/systemctl
+  { eventually grep -qsx 'enable --now holdfast-upkeep' enabled; exec holdfast upkeep; } >upkeep.log 2>&1 &
+  PATH=$PWD/bin:$PATH printed 1 checklist; test "$(wc -l <block)" -le 5
+  is_safe() { works holdfast volumes && grep -qE '^ *myvolume .*([0-9]+m ago +){4}' said && test "$(wc -l <said)" = 2; }
+  eventually is_safe
+  second_cluster; HOLDFAST_CLUSTER=$SECOND HOLDFAST_META=holdfast://$SECOND/myvolume printed 2 checklist
+  test -z "$(find s3/far-bucket -type f -path '*/drill-*')"
+  write two; caught_up; holdfast owner; is_safe
+  fails 1 printed 3 checklist
 }
 
 readers_and_fsck_take_from_one_bucket_what_the_other_has_lost() {
@@ -118,6 +133,18 @@ a_copier_without_the_key_resumes_and_copies_no_damage() {
   fails 1 holdfast replica wait far --timeout 1
   rm model/cut; HOLDFAST_ENCRYPT_KEY=$PWD/key drill
   rm a/cut; eventually copy
+}
+
+# Without the volume's key, a forgery looks like a sound object, and the smaller original like a cut one.
+an_object_that_is_overwritten_at_home_stays_sound_in_the_replica() {
+  holdfast cert sealing-key >key
+  export HOLDFAST_ENCRYPT_KEY=$PWD/key
+  keyless() { env -u HOLDFAST_ENCRYPT_KEY holdfast backup --replica far; }
+  begin --encrypt-key key --compress zstd; seq 30000 >model/text; cp model/text a/; copy
+  echo appended >>"$(block home 1)"; keyless
+  printf forged | dd of="$(block home 1)" bs=1 seek=1000 conv=notrunc status=none; echo more >>"$(block home 1)"
+  fails 1 keyless; says '"/text"'
+  copy; drill
 }
 
 a_replica_never_shares_its_place_with_a_volume() {

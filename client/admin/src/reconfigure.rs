@@ -222,5 +222,8 @@ async fn changed_storage(
         }
     }
     prove(&settings, operator).await?;
+    if options.bucket.is_some() || options.renews_credentials() {
+        crate::keys::warn_of_roles(&settings, operator).await;
+    }
     Ok(settings.storage.unwrap_or_default())
 }

@@ -2,6 +2,7 @@
 //! so its time does not depend on their number: each asks for its size at its first read or write.
 
 use crate::inodes::NewPages;
+use crate::inodes::file_locks::Close;
 use crate::orphans::Use;
 use crate::{Access, Fh, FileHandle, Opened, Vfs, attr_of};
 use holdfast_common::error::ClientError;
@@ -140,8 +141,9 @@ impl<M: MetaApi> Vfs<M> {
         let closed = found.all::<kinds::HeldLocks>().filter(|(_, owner)| owner.is_closed || planted(Bug::DroppedLocks));
         let closed = closed.map(|(key, _)| key).collect();
         let lost = found.all::<kinds::Lost>().map(|((ino, _), _)| ino).collect();
+        let delegated = self.locks.resume(found, self.meta.session());
         self.fence.resume(found);
-        Resumed { stale, lost, closed, delegated: self.locks.resume(found, self.meta.session()) }
+        Resumed { stale, lost, closed, delegated }
     }
 
     fn reopen(&self, fh: Fh, noted: &kinds::Handle) {
@@ -170,12 +172,13 @@ impl<M: MetaApi> Vfs<M> {
     /// set, before the first request.
     pub fn go_on(self: &Arc<Self>, Resumed { stale, lost, closed, delegated }: Resumed) {
         self.lost(&lost);
-        stale.into_iter().for_each(|ino| self.pages.spoil(ino));
+        stale.into_iter().for_each(|ino| self.pages.invalidate(ino));
         self.data.save_inherited();
         delegated.into_iter().for_each(|ino| self.begin_to_return_locks(ino));
-        for dropping in closed.into_iter().filter_map(|(ino, owner)| self.locks.close_of(ino, owner)) {
+        for (ino, owner) in closed {
+            let Some(dropping) = self.locks.begin_release(ino, Close::Descriptor { owner }).dropping else { continue };
             let vfs = self.clone();
-            tokio::spawn(async move { vfs.drop_locks(dropping).await });
+            tokio::spawn(async move { vfs.send_release(dropping).await });
         }
     }
 }

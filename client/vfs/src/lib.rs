@@ -6,8 +6,6 @@ pub mod atimes;
 mod attributes;
 pub mod caller;
 pub mod dir_stream;
-mod family;
-mod fence;
 mod fh;
 mod finishes;
 #[doc(hidden)]
@@ -15,10 +13,12 @@ pub mod follow;
 pub mod generations;
 mod hand_over;
 pub mod handles;
+mod hidden;
 pub mod ids;
 pub mod inodes;
 pub mod internal;
-mod interrupt;
+#[doc(hidden)]
+pub mod interrupt;
 mod kernel;
 #[cfg(test)]
 mod lock_test;
@@ -71,7 +71,7 @@ use holdfast_meta::MetaApi;
 use holdfast_notes::Notes;
 use holdfast_proto::{FsErrno, Name, pb};
 use inodes::{Closed, Inodes};
-use locks::Locks;
+use locks::{Locks, fence};
 use orphans::Use;
 use parking_lot::Mutex;
 use pushes::{Jobs, KernelCache};
@@ -200,7 +200,7 @@ impl<M: MetaApi> Vfs<M> {
         self.handles.inos().into_iter().for_each(|ino| _ = self.pages.open(ino, false));
         // Or programs would go on reading the lost data from the kernel's pages.
         let pages = Arc::downgrade(&self.pages);
-        self.data.on_loss(Box::new(move |ino| pages.upgrade().iter().for_each(|pages| pages.spoil(ino))));
+        self.data.on_loss(Box::new(move |ino| pages.upgrade().iter().for_each(|pages| pages.invalidate(ino))));
     }
 
     pub fn kernel(&self) -> Option<&dyn KernelCache> {

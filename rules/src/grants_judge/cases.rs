@@ -44,11 +44,14 @@ impl Scene {
 
     /// The operations as steps with the right results.
     fn steps(&self, ops: Vec<Op>) -> pb::AheadOp {
+        self.steps_at(self.world.now(), ops)
+    }
+
+    fn steps_at(&self, time: pb::TimeSpec, ops: Vec<Op>) -> pb::AheadOp {
         let mut state = self.world.state.clone();
         let owner = read::owner(&state, self.client).expect("reads").expect("an owner");
         let mut rehearsal =
             Rehearsal { volume: VOLUME, session: self.client, level: 4, owner, order: self.world.index };
-        let time = self.world.now();
         let step = |op| {
             let done = rehearsal.run(&state, &pb::Creds::default(), time.into(), &op).expect("reads");
             assert!(matches!(done.verdict, Verdict::Reply(_)), "{op:?}");
@@ -130,6 +133,20 @@ fn a_step_takes_nothing_out_of_the_trash() {
         let steal = pb::RenameOp { parent, name, new_parent: scene.ino("a/x/y"), new_name: "stolen".into(), flags: 0 };
         scene.ahead(vec![steal.into_wire()]) == 1
     });
+}
+
+#[test]
+fn a_step_from_the_future_leaves_nothing_in_the_trash_for_ever() {
+    let stays = [Guard::None, Guard::Apply].map(|guard| {
+        let mut scene = Scene::new(guard);
+        let in_two_days = trash::hour_ino(scene.world.now().sec + 2 * 86_400);
+        let unlink = pb::UnlinkOp { parent: scene.ino("a/x/y"), name: "f".into() };
+        let steps = scene.steps_at(pb::TimeSpec { sec: 1 << 33, nsec: 0 }, vec![unlink.into_wire()]);
+        assert_eq!(scene.does(steps).expect("owns").done, 1);
+        let entries = scope::entries(&scene.world.state);
+        entries.iter().any(|entry| trash::is_hour(entry.parent) && entry.parent > in_two_days)
+    });
+    assert_eq!(stays, [true, false]);
 }
 
 #[test]
@@ -342,4 +359,20 @@ fn only_a_permitted_move_of_a_directory_out_of_a_grant_waits_for_its_owner() {
         assert!(waits_for(scene.admin, harmless).is_empty());
     }
     assert!(waits_for(stranger, scene.rename("a", "x", "b")).is_empty());
+}
+
+/// A member needs both its kind of certificate and the whole volume. The drawn clients never have the first.
+#[test]
+fn only_a_member_of_a_cache_group_learns_the_grants_of_others() {
+    let clients = [("cache@a", "", true), ("cache@b", "/a", false), ("plain", "", false)];
+    let mut world = Scene::new(Guard::Apply).world;
+    for (name, path, is_told) in clients {
+        world.grant(name, path, true);
+        let session = world.open(&format!("client/{name}")).expect("opens");
+        let key = read::session(&world.state, session).expect("reads").expect("a session").key;
+        let about = Some(pb::group_query::About::Reader("client/one".into()));
+        let ask = Some(pb::GroupQuery { group: "g".into(), about, ..Default::default() }.into_wire());
+        let verdict = crate::query::answer(&world.state, &pb::Query { session, key, ask, ..Default::default() });
+        assert_eq!(matches!(verdict, Ok(Verdict::Reply(_))), is_told, "{name}");
+    }
 }

@@ -25,7 +25,8 @@ pub struct Inode {
     pub uid: u32,
     pub gid: u32,
     pub rdev: u32,
-    /// For a directory 0, or in the trash the directory that it was in before.
+    /// For a directory 0, or in the trash the directory that it was in before. For an hour of the trash, the sum of the
+    /// sizes of its files.
     pub size: u64,
     pub atime: Stamp,
     pub mtime: Stamp,
@@ -480,6 +481,7 @@ mod tests {
             options: (0..n).map(|i| (format!("o{i}"), "v".into())).collect(),
             secrets: (0..n).rev().map(|i| (format!("s{i}"), "v".into())).collect(),
             sealed: (0..n).rev().map(|i| (format!("e{i}"), "v".into())).collect(),
+            role: 0,
         };
         let settings =
             || pb::VolumeSettings { id: 1, name: "a".into(), storage: Some(storage(20)), ..Default::default() };

@@ -13,15 +13,16 @@ use holdfast_proto::pb::{self, Retention};
 use holdfast_proto::version::LaterFeature;
 
 /// The fingerprint of a volume that takes any key, or none.
-const FORGOTTEN: u32 = 0;
+pub(crate) const FORGOTTEN: u32 = 0;
 
-/// What `configure` changes. None leaves a number as it is.
+/// The settings that `configure` changes. None leaves a number as it is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Change {
     pub hourly: Option<u32>,
     pub daily: Option<u32>,
     pub weekly: Option<u32>,
+    /// Drops the fingerprint, so that the next backup may have any key.
     pub forgets_key: bool,
 }
 
@@ -65,7 +66,7 @@ impl Job {
     }
 
     /// Stores a `--keep` that is longer than the volume's retention.
-    pub(super) async fn take_keep_flag(&self) -> Result<(), ClientError> {
+    pub(super) async fn apply_keep_flag(&self) -> Result<(), ClientError> {
         let Some(hourly) = self.keep else { return Ok(()) };
         let old = self.settings.retention.unwrap_or(DEFAULT_RETENTION);
         if hourly > old.hourly {

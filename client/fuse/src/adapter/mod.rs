@@ -5,6 +5,7 @@ mod callbacks;
 pub mod capabilities;
 pub mod drive;
 mod entries;
+mod failed_lookups;
 mod flags;
 pub(crate) mod gate;
 pub(crate) mod idmap;
@@ -21,10 +22,12 @@ pub(crate) mod solo;
 mod space;
 mod thread;
 pub mod view;
+mod visibility;
 mod xattr;
 
 use self::call::{Asked, Call};
 use self::drive::{Needs, Runtimes};
+use self::failed_lookups::FailedLookups;
 use self::gate::Gate;
 use self::names::KernelNames;
 use self::permits::Permits;
@@ -40,7 +43,8 @@ use fuser::{ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrit
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_notes::Found;
-use holdfast_proto::pb;
+use holdfast_proto::{FsErrno, pb};
+use holdfast_vfs::interrupt::Interrupts;
 use holdfast_vfs::{Caller, Vfs};
 use parking_lot::Mutex;
 use std::ffi::OsStr;
@@ -57,11 +61,13 @@ pub struct Adapter<M: MetaApi> {
     pub(super) view: View,
     /// The kernel's cache of names.
     pub(super) names: Arc<KernelNames>,
+    failed_lookups: Arc<FailedLookups>,
     pub(super) permits: Permits,
     /// Sources of clones. Nobody may clone what he cannot open.
     pub(super) sources: Permits,
     pub(super) repeats: Arc<Repeats>,
     pub(super) gate: Arc<Gate>,
+    interrupts: Arc<Interrupts>,
     solo: Solo,
     intake: Arc<intake::Intake>,
     /// A new mount asks the kernel to allow idmapped mounts of it.
@@ -82,6 +88,10 @@ refuse!(ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, R
 
 impl<M: MetaApi> Adapter<M> {
     pub fn new(vfs: Arc<Vfs<M>>, runtimes: Runtimes, view: View, ended: oneshot::Sender<()>) -> Self {
+        visibility::log_limits();
+        if visibility::hidden_by_proc().is_some() {
+            idmap::remember_owners();
+        }
         // With --entry-cache, the kernel caches all names. With root_squash, each lookup checks permissions.
         let names = KernelNames::new(view.ttl.entry.is_zero() && view.ids.squash.is_none() && thread::are_visible());
         vfs.meta.set_name_cache(Box::new(entries::Recalls {
@@ -90,10 +100,12 @@ impl<M: MetaApi> Adapter<M> {
         }));
         let permits = |are_sources| Permits::new(vfs.notes.clone(), are_sources, &Found::default());
         Adapter {
+            failed_lookups: Arc::new(FailedLookups::for_this_kernel()),
             permits: permits(false),
             sources: permits(true),
             repeats: Arc::new(Repeats::new(vfs.notes.clone())),
             gate: Arc::default(),
+            interrupts: Arc::default(),
             solo: Solo::default(),
             intake: Arc::default(),
             may_be_idmapped: false,
@@ -126,6 +138,9 @@ impl<M: MetaApi> Adapter<M> {
         F: Future<Output = Result<T, ClientError>> + Send + 'static,
     {
         let call = self.begin(asked);
+        if self.failed_lookups.refuses(asked) {
+            return refuse(&call, reply, &FsErrno::Access.into());
+        }
         // An operation's future has up to several KiB. Each layer around it would copy them.
         let (work, view) = (Box::pin(work(self.vfs.clone())).instrument(call.span.clone()), self.view);
         self.repeats.drive((&self.runtimes, needs), (asked.0, asked.1), async move {
@@ -179,8 +194,22 @@ impl<M: MetaApi> Adapter<M> {
         move |view, reply, attr| done(view.of_attr(&vfs, &attr), reply, attr)
     }
 
+    /// What is needed to reply to this request with attributes that the kernel may cache.
+    fn replier(&self, req: &Request) -> entries::Replier<M> {
+        entries::Replier {
+            vfs: self.vfs.clone(),
+            names: self.names.clone(),
+            failed_lookups: self.failed_lookups.clone(),
+            thread: req.pid(),
+        }
+    }
+
     fn begin(&self, asked: Asked<'_>) -> Call {
         self.solo.note(asked.0.pid());
+        // The kernel's own requests have no thread either, but they are root's.
+        if asked.0.pid() == 0 && asked.0.uid() != Some(0) {
+            idmap::remember_owners();
+        }
         Call::begin(asked)
     }
 

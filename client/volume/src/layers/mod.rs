@@ -96,7 +96,7 @@ impl Layers {
             self.vfs.take_settings(&self.settings);
             tasks.spawn(self.limits.clone().follow(self.vfs.clone()));
             tasks.spawn(follow::run(self.vfs.clone()));
-            tasks.spawn(unsaved::report(self.meta.clone(), self.stores.blocks.disk_stage.clone()));
+            tasks.spawn(unsaved::report(self.vfs.clone(), self.stores.blocks.disk_stage.clone()));
             tasks.spawn(atimes::run(self.vfs.clone()));
         }
     }
@@ -169,7 +169,7 @@ impl Parts {
             stores.blocks.bucket.objects().trust_settings();
         }
         let possible = jobs(setup.purpose, &stores)?;
-        let jobs = if setup.vfs.jobs == Jobs::None { Jobs::None } else { possible };
+        let jobs = if setup.vfs.jobs == Jobs::All || possible == Jobs::None { possible } else { setup.vfs.jobs };
         Ok(Parts { jobs, meta, settings, rates, rotation, stores })
     }
 
