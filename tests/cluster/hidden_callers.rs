@@ -26,7 +26,8 @@ impl Limited {
         let mut command = Command::new(wrapper[0]);
         process::copy_env(&process::command("holdfast"), &mut command);
         command.args(&wrapper[1..]).arg(process::bin("holdfast"));
-        command.args(["mount", meta, "-o", options]).arg(&dir).arg("--log").arg(&log);
+        command.args(["mount", meta, "-o", options]).arg(&dir);
+        process::log_to(&mut command, &log);
         let parent = process::spawn(lasting(command)).expect("starts");
         wait_for("the mount", || is_mounted(&dir).then_some(()));
         Limited { mount: Mount { dir, log }, parent }
@@ -39,7 +40,7 @@ impl Limited {
     fn does(&self, user: &str, script: &str) -> bool {
         let mut command = Command::new("setpriv");
         command.args(user.split(' ')).args(["sh", "-ec", script]).current_dir(&self.mount.dir);
-        process::spawn(command).expect("starts").wait().expect("ends").success()
+        process::run(command).code == Some(0)
     }
 
     fn wait_for_log(&self, text: &str) {

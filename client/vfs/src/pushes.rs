@@ -149,6 +149,6 @@ pub fn work<M: MetaApi>(data: &Arc<Data<M>>, event: Event) {
 fn session_lost<M: MetaApi>(vfs: &Arc<Vfs<M>>, session: u64) {
     tracing::error!(session, "the session was lost: writes that were not committed fail with EIO");
     vfs.data.fence();
-    vfs.reclaim_in_background();
+    vfs.reclaim_in_background(session);
     vfs.inodes.session_is_lost().into_iter().for_each(|ino| vfs.pages.invalidate(ino));
 }

@@ -34,15 +34,23 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// An idle holder needs its lock back too, although it sends no change.
-    pub(crate) fn reclaim_in_background(self: &Arc<Self>) {
+    pub(crate) fn reclaim_in_background(self: &Arc<Self>, expired: u64) {
         let vfs = Arc::downgrade(self);
         tokio::spawn(async move {
             while let Some(vfs) = vfs.upgrade() {
-                let Err(ClientError::Unavailable(_)) = vfs.session_after_reclaim().await else { return };
+                let Err(ClientError::Unavailable(_)) = vfs.reclaim_under_next_session(expired).await else { return };
                 drop(vfs);
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         });
+    }
+
+    async fn reclaim_under_next_session(&self, expired: u64) -> Result<u64, ClientError> {
+        // The client names the expired session until the next one is open.
+        if self.fence.has_locked.load(SeqCst) && self.meta.session() == expired {
+            self.probe_session(self.root()).await?;
+        }
+        self.session_after_reclaim().await
     }
 
     /// Sends a query. If the session has expired, the reply comes when the client has the next one.
