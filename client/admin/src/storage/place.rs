@@ -1,4 +1,4 @@
-//! What a command finds out about a bucket that was typed: the spelling of its folder, and the options for fast uploads.
+//! What a command finds out about a typed bucket: the spelling of its folder, and the options for fast uploads.
 
 use super::PROOF_DEADLINE_MS;
 use crate::Operator;
