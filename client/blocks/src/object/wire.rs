@@ -176,7 +176,8 @@ impl Wire {
         self.own.habits.notice(method.as_str(), &headers);
         self.own.habits.warn_if_block_expires(request.uri().path(), &headers).await;
         if let Some(body) = sent {
-            check_receipt(response.headers(), &body).map_err(|wrong| HttpError::new(HttpErrorKind::Unknown, wrong))?;
+            check_receipt(request.headers(), response.headers(), &body)
+                .map_err(|wrong| HttpError::new(HttpErrorKind::Unknown, wrong))?;
         }
         if query.contains("comp=batch") {
             // Azure's reply to many deletes has the headers of each in its body.
@@ -413,7 +414,7 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
 }
 
 /// Compares the checksums in a reply that are cheap to compute: CRC64NVME and CRC32C of S3, and CRC32C of Google.
-fn check_receipt(headers: &HeaderMap, body: &[Bytes]) -> Result<(), Garbled> {
+fn check_receipt(request: &HeaderMap, headers: &HeaderMap, body: &[Bytes]) -> Result<(), Garbled> {
     let same = |header: &'static str, found: &str, expected: String| match found == expected {
         true => Ok(()),
         false => Err(Garbled { header, found: found.to_string(), expected }),
@@ -426,8 +427,10 @@ fn check_receipt(headers: &HeaderMap, body: &[Bytes]) -> Result<(), Garbled> {
     };
     let crc32c = || base64::encode(&(checksum(CrcAlgorithm::Crc32Iscsi) as u32).to_be_bytes());
     if let Some(found) = text("x-amz-checksum-crc64nvme") {
-        let crc64 = checksum(CrcAlgorithm::Crc64Nvme);
-        same("x-amz-checksum-crc64nvme", found, base64::encode(&crc64.to_be_bytes()))?;
+        // If the request has the checksum, a second pass over the body would only cost time.
+        let sent = request.get("x-amz-checksum-crc64nvme").and_then(|value| value.to_str().ok());
+        let compute = || base64::encode(&checksum(CrcAlgorithm::Crc64Nvme).to_be_bytes());
+        same("x-amz-checksum-crc64nvme", found, sent.map_or_else(compute, str::to_owned))?;
     }
     if let Some(found) = text("x-amz-checksum-crc32c") {
         same("x-amz-checksum-crc32c", found, crc32c())?;
@@ -465,7 +468,7 @@ mod tests {
     fn a_receipt_for_other_bytes_is_no_receipt() {
         // The check values of the two algorithms, for the text that catalogues of CRCs use.
         let body = [Bytes::from_static(b"12345"), Bytes::from_static(b"6789")];
-        let check = |pairs: &[(&'static str, &'static str)]| check_receipt(&headers(pairs), &body);
+        let check = |pairs: &[(&'static str, &'static str)]| check_receipt(&HeaderMap::new(), &headers(pairs), &body);
         let (crc32c, crc64) = ("4waSgw==", "rosUhgp5mIg=");
         assert_eq!(check(&[("etag", "\"25f9e794323b453885f5181f1b624d0b\"")]), Ok(()));
         assert_eq!(check(&[("x-amz-checksum-crc32c", crc32c), ("x-amz-checksum-crc64nvme", crc64)]), Ok(()));
@@ -474,5 +477,8 @@ mod tests {
             assert!(check(&[(name, "AAAAAA==")]).is_err_and(|wrong| wrong.header == name));
         }
         assert!(check(&[("x-goog-hash", "crc32c=AAAAAA==")]).is_err());
+        let sent = headers(&[("x-amz-checksum-crc64nvme", crc64)]);
+        assert_eq!(check_receipt(&sent, &sent, &[]), Ok(()), "the body is not read again");
+        assert!(check_receipt(&sent, &headers(&[("x-amz-checksum-crc64nvme", "AAAAAA==")]), &body).is_err());
     }
 }
