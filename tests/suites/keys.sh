@@ -40,10 +40,15 @@ step() {
   (
     set -ex
     "$1"
-  ) >"$1.log" 2>&1
-  local status=$?
-  [ $status = 0 ] || tail -n 25 "$1.log"
-  check "$kind: ${1//_/ }" test $status = 0
+  ) >"$1.log" 2>&1 &
+  check "$kind: ${1//_/ }" succeeds $! "$1.log"
+}
+
+# succeeds PID LOG
+succeeds() {
+  wait "$1" && return
+  tail -n 25 "$2"
+  return 1
 }
 
 # as NAME COMMAND...: with this certificate. Otherwise commands have that of an administrator.
@@ -146,7 +151,7 @@ the_printed_policies_are_accepted() {
   local user
   holdfast format "${flags[@]}" --bucket "$url/home/folder" --block-size 64KiB --inline-max 0 --compress zstd
   holdfast replica add far "${flags[@]}" --bucket "$url/far"
-  for user in full-user writer-one writer-two reader-one far-copier far-reader; do add_user $user; done
+  for user in full-user full-other writer-one writer-two reader-one far-copier far-reader; do add_user $user; done
   "allow_$kind" writer-one home writer
   "allow_$kind" writer-two home writer
   "allow_$kind" reader-one home reader
@@ -155,6 +160,7 @@ the_printed_policies_are_accepted() {
     says 'the full keys cannot read'
   fi
   "allow_$kind" full-user home full
+  "allow_$kind" full-other home full
   "allow_$kind" far-copier far full --replica far
   "allow_$kind" far-reader far reader --replica far
   holdfast config --credentials-file full-user.env
@@ -168,12 +174,11 @@ too_few_and_too_many_rights_are_reported() {
   says 'too few rights: they cannot read data'
   exits 1 holdfast keys set --writer-credentials-file full-user.env
   says "the volume's full keys"
-  echo "AWS_ACCESS_KEY_ID=$AWS_ACCESS_KEY_ID" >owner.env
-  exits 2 holdfast keys set --writer-credentials-file owner.env
+  head -n 1 writer-one.env >half.env
+  exits 2 holdfast keys set --writer-credentials-file half.env
   says 'only a part'
   status_is '.storage.roles == []'
-  echo "AWS_SECRET_ACCESS_KEY=$AWS_SECRET_ACCESS_KEY" >>owner.env
-  exits 0 holdfast keys set --reader-credentials-file writer-one.env --writer-credentials-file owner.env
+  exits 0 holdfast keys set --reader-credentials-file writer-one.env --writer-credentials-file full-other.env
   says "reader's keys have too many rights: they can create data, overwrite data;"
   grep "writer's keys have too many rights: .*delete data.*delete backups" said
   listing home | diff before -
