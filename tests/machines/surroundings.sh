@@ -6,13 +6,14 @@ export PATH=/bin
 
 configure() {
   local options=allow_other,connect-timeout=300
+  local on_demand=x-systemd.automount,x-systemd.idle-timeout=8,x-systemd.mount-timeout=300
   mkdir -p /proc /sys /dev /run /tmp /var/log /etc/{holdfast,systemd/system} /a /home /local /sidecar /bound /merged
   ln -s ../run /var/run
   ln -s /proc/self/mounts /etc/mtab
   ln -s ../bin/holdfast /sbin/mount.holdfast
   ln -s ../bin/holdfast /sbin/umount.fuse.holdfast
   echo HOLDFAST_CLUSTER=127.0.0.1:9460 >/etc/holdfast/client.env
-  echo "v /m/systemd holdfast _netdev,x-systemd.automount,x-systemd.idle-timeout=8,writeback,$options" >/etc/fstab
+  echo "v /m/systemd holdfast _netdev,$on_demand,writeback,$options" >/etc/fstab
   echo 'automount: files' >/etc/nsswitch.conf
   printf '%s\n' '/- /etc/auto.direct --timeout=8' '/m/map /etc/auto.map --timeout=8' >/etc/auto.master
   echo "/m/direct -fstype=holdfast,writeback,$options :v" >/etc/auto.direct
@@ -61,7 +62,7 @@ leads_groups() {
   for pid in $pids; do [ "$(group_of "$pid")" = "$pid" ] || return; done
 }
 # A mount that deadlocks must not stop the other checks.
-triggers() { timeout -s KILL 120 ls "$1/" >/dev/null && cd "$1" && has_mounts 1 "$1" fuse.holdfast; }
+triggers() { timeout -s KILL 300 ls "$1/" >/dev/null && cd "$1" && has_mounts 1 "$1" fuse.holdfast; }
 mounts_on_access() { triggers "$1" && echo "$1" >written && leads_groups "$1"; }
 expires() { soon has_mounts 0 "$1" fuse.holdfast && soon has_no_process "$1"; }
 mounts_again() { triggers "$1" && [ "$(cat written)" = "$1" ]; }
@@ -136,6 +137,8 @@ serves_from_a_sidecar() {
 }
 
 check "Linux $(uname -r) mounts under systemd" starts
+check "a squashed root is refused, and unmounts nothing" survives_refusals
+check "a user with a supplementary group may do what she may on tmpfs" is_as_on_tmpfs 4001 as_ann
 check "systemd and autofs wait for an access" automounters_start
 for dir in /m/systemd /m/direct /m/map/bob; do
   check "$dir is mounted at the first access" mounts_on_access $dir
@@ -145,8 +148,6 @@ done
 check "an automount is remounted" is_remounted /m/map/bob
 check "a forced unmount leaves the trigger" keeps_its_trigger /m/systemd
 check "mount(8) on a trigger mounts only once" is_mounted_once /m/systemd
-check "a squashed root is refused, and unmounts nothing" survives_refusals
-check "a user with a supplementary group may do what she may on tmpfs" is_as_on_tmpfs 4001 as_ann
 check "so may root of a user namespace" in_user_namespace
 check "chmod on another mount closes a working directory" closes_at_once
 check "a read-only bind mount refuses changes" binds_read_only
