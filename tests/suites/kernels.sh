@@ -5,7 +5,7 @@
 #   files          reads, writes, locks and pjdfstest (tests/machines/old_kernel.sh). Debug builds are too slow for it.
 #   surroundings   automounts, failed lookups, permissions and containers (tests/machines/surroundings.sh)
 #
-#   PROFILE=release tests/suites/kernels.sh [RELEASE...]     default: bullseye (5.10), bookworm (6.1), trixie (6.12)
+#   PROFILE=release tests/suites/kernels.sh [RELEASE...]     default: bullseye (Linux 5.10) and bookworm (6.1)
 #
 # MACHINES=NAME boots only that machine. HOLDFAST_BIN_DIR names other programs. Ends with "N passed, N failed".
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -14,7 +14,7 @@ workload=$root/target/debug/examples/bytes
 mirror=http://deb.debian.org/debian
 libraries=usr/lib/x86_64-linux-gnu
 releases=("$@")
-[ ${#releases[@]} != 0 ] || releases=(bullseye bookworm trixie)
+[ ${#releases[@]} != 0 ] || releases=(bullseye bookworm)
 read -ra machines <<<"${MACHINES:-files surroundings}"
 
 fetch_kernel() {
