@@ -31,17 +31,22 @@ fn has_ptrace_capability() -> bool {
     effective.is_some_and(|capabilities| capabilities & SYS_PTRACE != 0)
 }
 
-/// Logs one line for each limit.
+/// Logs one line for each limit. A mount in the foreground, as in a container, shows only warnings.
 pub(super) fn log_limits() {
     let outside = "processes outside of its pid namespace (run it in the pid namespace of its users)";
     let outside = (!is_in_first_pid_namespace()).then_some(outside);
     for hidden in hidden_by_proc().into_iter().chain(outside) {
-        tracing::info!("this mount cannot see {hidden}. For those callers: {COST_IF_HIDDEN}; {COST_WITHOUT_DETAILS}");
+        tracing::warn!("this mount cannot see {hidden}. For those callers: {COST_IF_HIDDEN}; {COST_WITHOUT_DETAILS}");
     }
-    if process::has_own_proc() && !has_ptrace_capability() {
-        tracing::info!(
-            "this mount cannot see the system calls and open files of some processes, because it lacks \
-             CAP_SYS_PTRACE. For those callers: {COST_WITHOUT_DETAILS}"
-        );
+    if !process::has_own_proc() || has_ptrace_capability() {
+        return;
+    }
+    let protected = "the system calls and open files of some processes, because it lacks CAP_SYS_PTRACE";
+    let line = format!("this mount cannot see {protected}. For those callers: {COST_WITHOUT_DETAILS}");
+    // An ordinary user cannot add the capability.
+    if nix::unistd::geteuid().is_root() {
+        tracing::warn!("{line}");
+    } else {
+        tracing::info!("{line}");
     }
 }
