@@ -3,6 +3,8 @@
 
 use crate::certificates;
 use async_trait::async_trait;
+use holdfast_blocks::object::{self, ObjectError, rotation::Rotation};
+use holdfast_proto::pb::{self, KeyRole};
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::s3::{self, BUCKET, SECRET_KEY};
 use holdfast_tests::{admin, process};
@@ -41,7 +43,7 @@ impl S3Access for RoleBucket {
         self.seen.lock().insert(format!("{} {operation}", signed.access_key));
         let is_allowed = match operation {
             // Keys that may not list are not told that an object is missing.
-            "GetObject" => self.top.join(path).exists(),
+            "GetObject" | "HeadObject" => self.top.join(path).exists(),
             "PutObject" => signed.access_key == "writer",
             _ => false,
         };
@@ -104,11 +106,33 @@ impl RoleBucket {
     pub fn check(&self) {
         let mut seen = self.seen.lock().clone();
         assert!(seen.remove("writer PutObject"));
-        assert!(seen.iter().all(|request| request.ends_with(" GetObject")), "{seen:?}");
+        let is_read = |request: &String| request.ends_with(" GetObject") || request.ends_with(" HeadObject");
+        assert!(seen.iter().all(is_read), "{seen:?}");
     }
 }
 
 pub fn admin_variables() -> [(&'static str, PathBuf); 2] {
     let files = [("HOLDFAST_TLS_CERT", "admin.pem"), ("HOLDFAST_TLS_KEY", "admin.key")];
     files.map(|(name, file)| (name, certificates::DIR.join(file)))
+}
+
+#[test]
+fn only_keys_that_may_not_list_take_a_denial_for_a_missing_object() {
+    let url = RoleBucket::start().url;
+    let secrets = [("access_key_id", "reader"), ("secret_access_key", SECRET_KEY)];
+    let secrets = secrets.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    let mut storage = pb::Storage { kind: "s3".into(), url, secrets, ..Default::default() };
+    admin::runtime().block_on(async {
+        for role in [KeyRole::Reader, KeyRole::Full] {
+            storage.set_role(role);
+            let rotation = Rotation::new(Box::new(|| Box::pin(async { None })));
+            let store = object::open_rotating(&storage, "v/", Arc::default(), Some(&rotation)).expect("opens");
+            let key = "chunks/missing";
+            for error in
+                [store.get(key).await.err(), store.get_range(key, 0..9).await.err(), store.head(key).await.err()]
+            {
+                assert_eq!(matches!(error, Some(ObjectError::NotFound(_))), role == KeyRole::Reader, "{error:?}");
+            }
+        }
+    });
 }

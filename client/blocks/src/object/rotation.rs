@@ -167,7 +167,12 @@ impl ObjectStore for RotatingStore {
     }
 
     async fn head(&self, key: &str) -> Result<u64, ObjectError> {
-        self.run(|store| async move { store.head(key).await }).await
+        let size = self.run(|store| async move { store.head(key).await }).await;
+        // A reply to HEAD has no error code, so only a read tells a denial from other refusals.
+        if matches!(size, Err(ObjectError::Refused(_))) && self.rotation.is_limited() {
+            self.get_range(key, 0..1).await?;
+        }
+        size
     }
 
     async fn delete(&self, key: &str) -> Result<(), ObjectError> {
