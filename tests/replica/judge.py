@@ -55,7 +55,9 @@ class Cluster:
 
     def start(self):
         with open(f"{self.directory}.log", "a") as log:
-            self.node = subprocess.Popen(["metad", *self.flags, "--init"], stdout=log, stderr=log)
+            # The node must also end if a timeout kills the judge.
+            command = ["setpriv", "--pdeathsig", "KILL", "metad", *self.flags, "--init"]
+            self.node = subprocess.Popen(command, stdout=log, stderr=log)
 
     def kill(self):
         self.node.kill()

@@ -8,8 +8,6 @@ use holdfast_tests::scene::Scene;
 use holdfast_tests::shim::Shim;
 
 const MONTH_NS: i64 = 30 * 86_400 * 1_000_000_000;
-/// A seed of the judge spends most of its time waiting.
-const PARALLEL_SEEDS: usize = 4;
 
 /// A scene that also has $AHEAD.
 fn scene_with_wrong_clock() -> Scene {
@@ -57,17 +55,11 @@ fn no_seed_of_careless_operators_loses_data() {
     let scene = scene_with_wrong_clock();
     let first = process::env_number("HOLDFAST_SEED", 0);
     let steps = process::env_number("HOLDFAST_ROUNDS", 12);
-    let end = first + process::env_number("HOLDFAST_SEEDS", 1);
-    let judge = |seed| {
+    for seed in first..first + process::env_number("HOLDFAST_SEEDS", 1) {
         scene.sh(&format!(
             "HOLDFAST_SEED={seed} HOLDFAST_SEEDS=1 HOLDFAST_ROUNDS={steps} python3 $TESTS/replica/judge.py"
         ));
-    };
-    std::thread::scope(|scope| {
-        for start in (first..end).take(PARALLEL_SEEDS) {
-            scope.spawn(move || (start..end).step_by(PARALLEL_SEEDS).for_each(judge));
-        }
-    });
+    }
 }
 
 #[test]
