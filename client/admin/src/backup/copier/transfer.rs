@@ -206,7 +206,8 @@ impl<'a> Transfer<'a> {
         // Boxed, so that the many blocks that wait for a permit stay small.
         Box::pin(async {
             let key = self.primary.key(need.block);
-            let found = if check_replica { self.find(need, &key).await.map_err(BlockError::Store)? } else { Found::Nothing };
+            let found =
+                if check_replica { self.find(need, &key).await.map_err(BlockError::Store)? } else { Found::Nothing };
             if found == Found::Whole {
                 return Ok(());
             }
@@ -214,8 +215,11 @@ impl<'a> Transfer<'a> {
             if found == Found::Shorter {
                 return self.replace_if_cut(need, &key).await;
             }
-            let object =
-                self.primary.get_stored(need.block, need.crc32c.0).await.map_err(|error| self.as_damage(need, error))?;
+            let object = self
+                .primary
+                .get_stored(need.block, need.crc32c.0)
+                .await
+                .map_err(|error| self.as_damage(need, error))?;
             self.replica.put(&key, object).await.map_err(BlockError::Store)
         })
         .await
@@ -230,7 +234,8 @@ impl<'a> Transfer<'a> {
                 sound_or_unknown => return sound_or_unknown.map(drop),
             }
         }
-        let new = self.primary.get_stored(need.block, need.crc32c.0).await.map_err(|error| self.as_damage(need, error))?;
+        let new =
+            self.primary.get_stored(need.block, need.crc32c.0).await.map_err(|error| self.as_damage(need, error))?;
         if !can_decode {
             // Without the volume's key, it is only safe to append.
             let old = self.replica.get_sized(key, need.block.len.into()).await.map_err(BlockError::Store)?;
