@@ -35,7 +35,7 @@ class Program:
                 except OSError as error:
                     result = errno.errorcode[error.errno]
                 requests.send(json.dumps(result).encode())
-        except Exception:
+        except Exception:  # noqa: BLE001 (a forked child must reach _exit)
             traceback.print_exc()
         os._exit(0)
 
@@ -87,7 +87,7 @@ def change(_):
 
 def change_in_child(_):
     # The child inherits no descriptor.
-    touch = subprocess.run(["touch", "."], stderr=subprocess.DEVNULL)
+    touch = subprocess.run(["touch", "."], check=False, stderr=subprocess.DEVNULL)
     return "EIO" if touch.returncode else None
 
 
