@@ -2,7 +2,8 @@
 //! on them (programs.rs), beside every command for upkeep (upkeep.rs) and every background job (jobs.rs). A run ends
 //! when each of those has happened HOLDFAST_ROUNDS times, and fails if one does not. A new feature joins these lists.
 //!
-//! HOLDFAST_SEEDS runs begin at HOLDFAST_SEED. Seed 0 has every feature. A seed repeats the setup, but not the timing.
+//! HOLDFAST_SEEDS runs begin at HOLDFAST_SEED. Seed 0 has every feature but keys by role. A seed repeats the setup, but
+//! not the timing.
 
 mod certificates;
 mod changes;
