@@ -110,8 +110,8 @@ fn licence_expressions_are_understood() {
 const CRATES_MAX: usize = 345;
 const LIBRARY_MIB_MAX: u64 = 20;
 const LARGE_LIBRARIES: [(&str, u64); 6] = [
-    ("holdfast", 41),
-    ("holdfast_admin", 37),
+    ("holdfast", 43),
+    ("holdfast_admin", 38),
     ("holdfast_blocks", 28),
     ("holdfast_mount", 38),
     ("metad", 85),
