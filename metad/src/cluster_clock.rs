@@ -2,7 +2,7 @@
 //! follows the wall clocks of most voters, so one wrong wall clock never changes the time of a file.
 
 use crate::clock::Clock;
-use holdfast_proto::faults::{self, Bug};
+use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::pb::TimeSpec;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -80,7 +80,7 @@ impl ClusterClock {
 
     /// The time of the next log entry. `state`: the time that the state's clock shows.
     pub fn entry_time(&self, state: TimeSpec) -> EntryTime {
-        if faults::planted(Bug::OwnClock) {
+        if bugs::planted(Bug::OwnClock) {
             return entry_time(to_ns(self.wall()), to_ns(state), false);
         }
         entry_time(self.now_ns(), to_ns(state), self.may_set_state.load(Ordering::Relaxed))

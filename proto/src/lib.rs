@@ -4,6 +4,8 @@
 pub mod account;
 pub mod acl;
 #[doc(hidden)]
+pub mod bugs;
+#[doc(hidden)]
 pub mod checks;
 pub mod checksums;
 pub mod crash_points;
@@ -13,6 +15,8 @@ pub mod date;
 pub mod delegated_locks;
 pub mod errno;
 pub mod faults;
+#[doc(hidden)]
+pub mod features;
 mod grpc_codec;
 #[doc(hidden)]
 pub mod guess;
@@ -28,6 +32,7 @@ pub mod ownership;
 pub mod places;
 pub mod range_lock;
 mod redact;
+mod released;
 #[doc(hidden)]
 pub mod replicas;
 #[doc(hidden)]

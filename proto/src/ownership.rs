@@ -8,7 +8,8 @@ use std::fmt;
 pub const PREFIX: &str = "prefix";
 /// Option of a loaded volume's storage: its `Ownership`. Versions before 0.3 did not record it.
 pub const OWNS: &str = "owns";
-/// A load skips so many session numbers, because the dumped volume may have written objects after the dump.
+/// A load or a restore skips so many session numbers, because later sessions than those of the dump or backup have
+/// written objects too. So no object name and no keystream is used twice.
 pub const SESSIONS_SKIPPED: u64 = 1 << 20;
 const NAMED: &str = "+named";
 

@@ -3,6 +3,7 @@
 
 pub mod apply;
 pub mod query;
+mod released;
 pub mod store;
 
 #[cfg(test)]

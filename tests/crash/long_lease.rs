@@ -1,7 +1,8 @@
 //! A planted bug: a mount trusts its leases for longer than the leader has promised. A mount that was stopped while
 //! others changed a file then shows what was.
 
-use holdfast_proto::faults::{Bug, PLANTED};
+use holdfast_proto::bugs::Bug;
+use holdfast_proto::faults::PLANTED;
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process;

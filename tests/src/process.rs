@@ -2,7 +2,8 @@
 //! commands to their end. At exit it cleans up what tests left: first mounts, then processes, networks and directories.
 
 use crate::tls;
-use holdfast_proto::faults::{Bug, PLANTED};
+use holdfast_proto::bugs::Bug;
+use holdfast_proto::faults::PLANTED;
 use std::io::{Read, Write};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -58,11 +59,7 @@ pub fn use_faulty_binaries() {
 
 /// Like `use_faulty_binaries`, and each of them has this bug.
 pub fn plant(bug: Bug) {
-    plant_named(bug.name());
-}
-
-/// The same for a `Bug` or a `LaterBug`.
-pub fn plant_named(name: &'static str) {
+    let name = bug.name();
     use_faulty_binaries();
     assert_eq!(*BUG.get_or_init(|| name), name, "a process has one bug");
 }

@@ -11,7 +11,7 @@ use holdfast_daemon::key_ring::KeyRing;
 use holdfast_meta::client::explain_volume;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::{MetaApi, MetaClient, own_creds};
-use holdfast_proto::version::LaterFeature;
+use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_volume::layers::limits;
 use std::path::PathBuf;
@@ -127,7 +127,7 @@ pub async fn keep_changes(
     operator: &dyn Operator,
 ) -> Result<pb::VolumeSettings, ClientError> {
     let meta = MetaClient::connect(config).await?;
-    if !LaterFeature::Changes.is_at(meta.level()) {
+    if !Feature::Changes.is_at(meta.level()) {
         let why = "a change log needs feature level 3: upgrade all nodes, and see `holdfast cluster status`";
         return Err(ClientError::Failed(why.to_owned()));
     }

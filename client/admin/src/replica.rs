@@ -18,9 +18,9 @@ use holdfast_daemon::key_ring::KeyRing;
 use holdfast_meta::admin::check_admin;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::{MetaApi, MetaClient};
+use holdfast_proto::features::Feature;
 use holdfast_proto::limits::volume_name_ok;
 use holdfast_proto::replicas::{REPLICAS_MAX, has_copier};
-use holdfast_proto::version::LaterFeature;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_volume::layers::owner::Guard;
 use std::path::PathBuf;
@@ -60,7 +60,7 @@ pub async fn add(
     let meta = Arc::new(MetaClient::connect(config.clone()).await?);
     let status = meta.volume(volume).await?;
     check_admin(&config).await?;
-    if !LaterFeature::Replicas.is_at(meta.level()) {
+    if !Feature::Replicas.is_at(meta.level()) {
         return Err(refusal("replicas need feature level 4: try again an hour after all nodes have the new version"));
     }
     let (home, old) = (status.settings.clone().unwrap_or_default(), named(&status, name).cloned().unwrap_or_default());

@@ -11,8 +11,8 @@ use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_notes::kinds::COMMIT;
 use holdfast_proto::crash_points::{Point, crash_point};
+use holdfast_proto::features::Feature;
 use holdfast_proto::limits::FILE_BYTES_MAX;
-use holdfast_proto::version::{Feature, LaterFeature};
 use holdfast_proto::{FsErrno, pb};
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -182,7 +182,7 @@ impl<M: MetaApi> Data<M> {
         // The refusal tells this mount to accept no more.
         if answer.as_ref().is_err_and(is_lack_of_room) {
             self.shortage.at_cluster.store(true, Relaxed);
-            if self.shortage.has_ledger.load(Relaxed) && LaterFeature::AcceptedWrites.is_at(self.meta.level()) {
+            if self.shortage.has_ledger.load(Relaxed) && Feature::AcceptedWrites.is_at(self.meta.level()) {
                 answer = Box::pin(self.meta.mutate(&creds, again)).await;
             }
         }

@@ -10,7 +10,7 @@ use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_notes::kinds::{self, COMMIT, KeptBlock, KeptFile, KeptUpload, ONLY};
 use holdfast_notes::{Edit, Found, Key, Parcel};
-use holdfast_proto::faults::{Bug, planted};
+use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::{FsErrno, pb};
 use prost::Message;
 use std::collections::HashSet;

@@ -15,8 +15,8 @@ use holdfast_blocks::staging::disk::{DiskStage, Staged};
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, pinned};
 use holdfast_notes::{Edit, kinds, request};
+use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::crash_points::{Point, crash_point};
-use holdfast_proto::faults::{self, Bug};
 use holdfast_proto::limits::FILE_BYTES_MAX;
 use holdfast_proto::{FsErrno, slice_id};
 use std::sync::Arc;
@@ -173,7 +173,7 @@ impl<M: MetaApi> Data<M> {
         let len = job.bytes.len() as u32;
         let name = job.id.name(len);
         let (body, crc32c) = sums::seal(job.bytes.clone());
-        if faults::planted(Bug::LateUpload) {
+        if bugs::planted(Bug::LateUpload) {
             inode.state.lock().dirty.stored(job.seq, job.id, len, crc32c);
             self.blocks.cache.insert(job.id, job.bytes.clone());
             inode.progress.notify_waiters();

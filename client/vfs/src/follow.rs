@@ -6,9 +6,9 @@ use crate::{Caller, Vfs};
 use futures::StreamExt;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::features::Feature;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb;
-use holdfast_proto::version::LaterFeature;
 use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -99,7 +99,7 @@ pub async fn run<M: MetaApi>(vfs: Arc<Vfs<M>>) {
         let (inos, closed, has_more) = vfs.followed.take_due();
         let (mut inos, mut closed) = (inos.chunks(BACKGROUND_BATCH_MAX), closed.chunks(BACKGROUND_BATCH_MAX));
         // A new level ends the stream.
-        while LaterFeature::Changes.is_at(vfs.meta.level()) && inos.len() + closed.len() > 0 {
+        while Feature::Changes.is_at(vfs.meta.level()) && inos.len() + closed.len() > 0 {
             let inos = inos.next().unwrap_or_default();
             if let Err(error) = vfs.follow(inos, closed.next().unwrap_or_default()).await {
                 tracing::debug!(%error, "open files are not followed");

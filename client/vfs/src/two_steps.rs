@@ -4,11 +4,11 @@ use crate::path::NameInDir;
 use crate::{Caller, Vfs, attr_of, wire_name};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_proto::faults::{self, Bug};
+use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::pb;
 
 pub fn are_planted() -> bool {
-    faults::planted(Bug::TwoStepRename)
+    bugs::planted(Bug::TwoStepRename)
 }
 
 impl<M: MetaApi> Vfs<M> {

@@ -5,8 +5,8 @@ use crate::metadata::time;
 use crate::{Errno, Error, FileType, Result, Volume, paths};
 use bytes::Bytes;
 use holdfast_meta::MetaApi;
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb;
-use holdfast_proto::version::LaterFeature;
 use holdfast_vfs::path;
 use std::ffi::OsString;
 use std::fmt;
@@ -260,7 +260,7 @@ impl Watch {
     async fn ask(&self) -> Result<pb::ChangesReply> {
         loop {
             let (vfs, caller) = self.volume.parts()?;
-            if !LaterFeature::Changes.is_at(vfs.meta.level()) {
+            if !Feature::Changes.is_at(vfs.meta.level()) {
                 return Err(Error::NoChangeLog);
             }
             match vfs.meta.query(&caller.creds(), self.ask.clone()).await.map_err(Error::from) {

@@ -7,7 +7,7 @@ use crate::run::setup::{self, Setup};
 use crate::run::{self, Judged, Plan};
 use crate::{nemesis, report, workload};
 use clap::Args;
-use holdfast_proto::faults::{Bug, LaterBug};
+use holdfast_proto::bugs::Bug;
 use holdfast_tests::process;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -64,8 +64,8 @@ impl Run {
     pub(super) fn plan(&self) -> Result<Plan, String> {
         let named =
             |name: &String| Bug::named(name).ok_or_else(|| format!("unknown bug {name:?}; `jepsen list` shows all"));
-        let later = LaterBug::ALL.iter().map(|(name, _)| *name).find(|name| self.planted.as_deref() == Some(name));
-        later.inspect(|name| process::plant_named(name));
+        let bug = self.planted.as_ref().map(named).transpose()?;
+        bug.into_iter().for_each(process::plant);
         let setup = Setup::by_name(&self.setup)?;
         let suitable = workload::NAMES.iter().map(|(name, _)| *name).filter(|name| setup.suits(name));
         let plan = Plan {
@@ -77,11 +77,11 @@ impl Run {
             nodes: self.nodes,
             clients: self.clients,
             mounts: self.mounts,
-            planted: self.planted.as_ref().filter(|_| later.is_none()).map(named).transpose()?,
+            planted: None,
             at_once: self.at_once,
             setup,
         };
-        println!("{}{}", plan.command(), later.map(|name| format!(" --planted {name}")).unwrap_or_default());
+        println!("{}{}", plan.command(), bug.map(|bug| format!(" --planted {}", bug.name())).unwrap_or_default());
         process::end_in_order();
         Ok(plan)
     }

@@ -15,7 +15,7 @@ use crate::checker::{Verdict, calls, close_to_open};
 use crate::history::{History, Kind};
 use crate::nemesis::{self, Bite, Nemesis, Together};
 use crate::workload::{self, Scene, Workload};
-use holdfast_proto::faults::Bug;
+use holdfast_proto::bugs::Bug;
 use lateness::Lateness;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
@@ -51,7 +51,8 @@ pub struct Plan {
     pub clients: u64,
     pub mounts: u64,
     /// A bug that all processes have.
-    pub planted: Option<Bug>,
+    #[allow(deprecated)]
+    pub planted: Option<holdfast_proto::faults::Bug>,
     /// Faults of different families that are injected together.
     pub at_once: usize,
     pub setup: &'static Setup,
@@ -134,7 +135,7 @@ pub fn run(plan: &Plan, say: &dyn Fn(&str)) -> Result<Vec<Judged>, String> {
 pub(crate) fn start(plan: &Plan, say: &dyn Fn(&str)) -> Result<Arc<World>, String> {
     plan.workloads()?;
     let families: Vec<_> = plan.kinds()?.iter().map(|kind| kind.family).collect();
-    if let Some(bug) = plan.planted {
+    if let Some(bug) = plan.planted.and_then(|released| Bug::named(released.name())) {
         holdfast_tests::process::plant(bug);
     }
     say("starting the cluster");

@@ -9,9 +9,9 @@ use crate::raft::state::state_machine::applied_in;
 use crate::rpc::clients::push::Hub;
 use crate::rpc::clients::push::answers::{Answerer, BATCH};
 use crate::rpc::requests::propose::Proposer;
+use holdfast_proto::features::Feature;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb::{self, mutation};
-use holdfast_proto::version::LaterFeature;
 use holdfast_rules::query::background;
 use holdfast_rules::store::{KvCommit, KvRead, StoreError, read};
 use std::collections::BTreeMap;
@@ -109,7 +109,7 @@ impl OrphanReclaim {
         let ((index, reign), level) =
             store.view(|view| Ok::<_, StoreError>((applied_in(view)?, read::level(view)?)))?;
         let Some(answerers) = self.hub.answerers(store, reign)? else { return Ok(None) };
-        let (takes_news, mut by_volume) = (LaterFeature::UnloggedAnswers.is_at(level), BTreeMap::<_, Vec<_>>::new());
+        let (takes_news, mut by_volume) = (Feature::UnloggedAnswers.is_at(level), BTreeMap::<_, Vec<_>>::new());
         for answerer in answerers {
             // Below that level, every session must log its answer.
             let interest = answerer.interest.filter(|_| takes_news);
@@ -201,7 +201,7 @@ impl OrphanReclaim {
     /// False: it was not proposed, or the outcome is unknown.
     async fn reclaim(&self, volume: u32, inos: Vec<u64>, through: u64) -> bool {
         let count = inos.len();
-        let answered_through = LaterFeature::UnloggedAnswers.is_at(self.node.level()).then_some(through);
+        let answered_through = Feature::UnloggedAnswers.is_at(self.node.level()).then_some(through);
         let op = mutation::Op::Reclaim(pb::ReclaimOp { volume, inos, answered_through });
         if let Err(failure) = self.proposer.propose_local(op).await {
             tracing::debug!(volume, message = failure.message, "reclaim orphans");

@@ -13,7 +13,7 @@ use super::blocks::{BlockReader, BlockWriter, damaged};
 use super::merge::Change;
 use super::packed::{self, Packer, Unpacker};
 use bytes::{Buf, BufMut, Bytes};
-use holdfast_proto::version::Feature;
+use holdfast_proto::features::Feature;
 use holdfast_rules::store::{KvRead, StoreError, read};
 use std::fs::File;
 use std::io::{self, BufReader, Seek, SeekFrom};

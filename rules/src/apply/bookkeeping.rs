@@ -12,8 +12,8 @@ use crate::store::change_record::PendingChanges;
 use crate::store::records::Stamp;
 use crate::store::{KvRead, StoreError, keys, txn::Txn};
 use bytes::Bytes;
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb::mutation::Op;
-use holdfast_proto::version::{Feature, LaterFeature};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
@@ -44,12 +44,10 @@ impl Bookkeeping {
             _ => cx.volume,
         };
         self.last = None;
-        if LaterFeature::Changes.is_at(cx.level)
-            && matches!(op, Op::ConfigVolume(_) | Op::TendChanges(_) | Op::Repair(_))
-        {
+        if cx.supports(Feature::Changes) && matches!(op, Op::ConfigVolume(_) | Op::TendChanges(_) | Op::Repair(_)) {
             return self.between_logs(txn, cx, permit);
         }
-        if !cx.has(Feature::Clones) || volume == keys::CLUSTER {
+        if !cx.supports(Feature::Clones) || volume == keys::CLUSTER {
             return dispatch(txn, cx, permit);
         }
         let has = match self.volumes.entry(volume) {

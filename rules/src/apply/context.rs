@@ -7,7 +7,7 @@ use super::writeback::ahead::Ahead;
 use crate::store::inode_record::Inode;
 use crate::store::records::Stamp;
 use crate::store::{StoreError, keys, read, txn::Txn};
-use holdfast_proto::version::{Feature, LaterFeature};
+use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, Name, acl, pb};
 
 /// Why a mutation was not done.
@@ -72,7 +72,7 @@ impl Context<'_> {
     }
 
     /// Whether the cluster's level has a feature.
-    pub fn has(&self, feature: Feature) -> bool {
+    pub(crate) fn supports(&self, feature: Feature) -> bool {
         feature.is_at(self.level)
     }
 
@@ -81,7 +81,7 @@ impl Context<'_> {
     }
 
     pub(super) fn may_make_whiteouts(&self) -> bool {
-        self.is_root() || LaterFeature::Whiteouts.is_at(self.level)
+        self.is_root() || Feature::Whiteouts.is_at(self.level)
     }
 
     pub fn in_group(&self, gid: u32) -> bool {
@@ -101,7 +101,7 @@ impl Context<'_> {
     /// The data version that follows `old`: the log index, unless this entry has changed the data before. Two clients
     /// that had the same version for different data would each keep its own.
     pub fn version_after(&self, old: u64) -> u64 {
-        if self.has(Feature::DistinctVersions) { self.first_version().max(old + 1) } else { self.log_index }
+        if self.supports(Feature::DistinctVersions) { self.first_version().max(old + 1) } else { self.log_index }
     }
 
     /// Whether a mount does this ahead, with the records that it has.

@@ -8,10 +8,10 @@ use crate::store::{KvRead, StoreError, read, txn::Txn};
 use bookkeeping::Bookkeeping;
 use bytes::Bytes;
 use context::{Context, Ruling, SliceOrders, Stop, Work};
+use holdfast_proto::features::Feature;
 use holdfast_proto::op::{Impact, Sender, op_impact, op_sender};
 use holdfast_proto::pb::FailureCode;
 use holdfast_proto::pb::mutation::Op;
-use holdfast_proto::version::{Feature, LaterFeature};
 use holdfast_proto::{FsErrno, limits, pb};
 use rules::Rules;
 use sessions::dedup::{self, Seen};
@@ -182,13 +182,13 @@ fn level_of(op: &Op) -> u32 {
         Op::UnlinkMany(_) => Feature::UnlinkMany.level(),
         Op::Relink(_) => Feature::TrashNotes.level(),
         Op::Import(_) | Op::SetSource(_) => Feature::Imports.level(),
-        Op::RevokeKey(_) => LaterFeature::Revocations.level(),
-        Op::NoteCheck(_) | Op::LeaseUpkeep(_) => LaterFeature::Checks.level(),
-        Op::SetReplica(_) | Op::NoteReplica(_) => LaterFeature::Replicas.level(),
-        Op::NoteCustody(_) => LaterFeature::Custody.level(),
-        Op::RetakeLocks(_) => LaterFeature::LapsedLocks.level(),
-        Op::Tmpfile(_) => LaterFeature::Tmpfiles.level(),
-        Op::Finish(_) | Op::TendChanges(_) => LaterFeature::Changes.level(),
+        Op::RevokeKey(_) => Feature::Revocations.level(),
+        Op::NoteCheck(_) | Op::LeaseUpkeep(_) => Feature::Checks.level(),
+        Op::SetReplica(_) | Op::NoteReplica(_) => Feature::Replicas.level(),
+        Op::NoteCustody(_) => Feature::Custody.level(),
+        Op::RetakeLocks(_) => Feature::LapsedLocks.level(),
+        Op::Tmpfile(_) => Feature::Tmpfiles.level(),
+        Op::Finish(_) | Op::TendChanges(_) => Feature::Changes.level(),
         _ => 0,
     }
 }

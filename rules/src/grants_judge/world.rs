@@ -7,8 +7,9 @@ use crate::store::codec::Record;
 use crate::store::level_record::Level;
 use crate::store::{Batch, keys, read};
 use bytes::Bytes;
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, mutation::Op};
-use holdfast_proto::version::{LaterFeature, levels};
+use holdfast_proto::version::levels;
 use holdfast_proto::{FsErrno, Op as _, ROOT_INO, slice_id, xattr};
 use prost::Message;
 use std::collections::BTreeMap;
@@ -18,7 +19,7 @@ pub const SOURCE: u64 = 9;
 
 pub type State = BTreeMap<Bytes, Bytes>;
 
-/// Where the checks of `LaterFeature::StrictGrants` are made.
+/// Where the checks of `Feature::StrictGrants` are made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Guard {
     Apply,
@@ -68,7 +69,7 @@ impl World {
 
     /// The same files at the level of another guard.
     pub fn guarded(&self, guard: Guard) -> World {
-        let level = if guard == Guard::Apply { levels().newest } else { LaterFeature::StrictGrants.level() - 1 };
+        let level = if guard == Guard::Apply { levels().newest } else { Feature::StrictGrants.level() - 1 };
         let mut world = World { guard, ..self.clone() };
         world.state.insert(keys::level().to_bytes(), Level(level).encode());
         world

@@ -4,7 +4,7 @@ use super::codec::{Reader, Record, Writer};
 use super::keys::{self, kind};
 use super::txn::Txn;
 use super::{KvRead, StoreError, read};
-use holdfast_proto::version::LaterFeature;
+use holdfast_proto::features::Feature;
 use holdfast_proto::{custody, pb};
 use prost::Message;
 
@@ -49,5 +49,5 @@ pub(crate) fn inherit(txn: &mut Txn<'_>, volume: u32, now: i64) -> Result<(), St
 
 /// None: the feature level has no such record.
 pub fn status(view: &dyn KvRead, volume: u32) -> Result<Option<pb::Custody>, StoreError> {
-    if LaterFeature::Custody.is_at(read::level(view)?) { of(view, volume).map(Some) } else { Ok(None) }
+    if Feature::Custody.is_at(read::level(view)?) { of(view, volume).map(Some) } else { Ok(None) }
 }

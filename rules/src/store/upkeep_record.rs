@@ -4,7 +4,7 @@
 use super::codec::{Reader, Record, Writer};
 use super::keys::{self, kind};
 use super::{KvRead, StoreError, read};
-use holdfast_proto::version::LaterFeature;
+use holdfast_proto::features::Feature;
 use holdfast_proto::{checks, pb};
 use prost::Message;
 
@@ -40,7 +40,7 @@ impl Upkeep {
 
 /// The lease, and all checks that concern a volume. None: the feature level has no such records.
 pub fn status(view: &dyn KvRead, volume: u32) -> Result<Option<pb::UpkeepState>, StoreError> {
-    if !LaterFeature::Checks.is_at(read::level(view)?) {
+    if !Feature::Checks.is_at(read::level(view)?) {
         return Ok(None);
     }
     let mut all = Upkeep::of(view, keys::CLUSTER)?;

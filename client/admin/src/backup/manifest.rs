@@ -3,7 +3,7 @@
 use holdfast_blocks::codec::formats;
 use holdfast_blocks::keys::PREFIX;
 use holdfast_proto::date::rfc3339;
-use holdfast_proto::ownership::OWNS;
+use holdfast_proto::ownership::{OWNS, SESSIONS_SKIPPED};
 use holdfast_proto::pb;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -12,10 +12,6 @@ use std::collections::BTreeMap;
 pub(super) const VERSION: u32 = 2;
 /// The version without `formats`, which older programs know.
 const PLAIN_VERSION: u32 = 1;
-
-/// A restoration skips so many session numbers, because later sessions than those of the backup have written objects,
-/// too. No object name is used twice.
-pub const SESSIONS_SKIPPED: u64 = 1 << 20;
 
 /// The contents of `whole.json`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -9,8 +9,8 @@ use holdfast_daemon::show::hex;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::custody::DEFAULT_RETENTION;
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, Retention};
-use holdfast_proto::version::LaterFeature;
 
 /// The fingerprint of a volume that takes any key, or none.
 pub(crate) const FORGOTTEN: u32 = 0;
@@ -33,7 +33,7 @@ pub struct Change {
 pub async fn configure(config: MetaConfig, name: &str, change: Change) -> Result<pb::VolumeSettings, ClientError> {
     let meta = MetaClient::connect(config).await?;
     let old = meta.settings(name).await?.retention.unwrap_or(DEFAULT_RETENTION);
-    if !LaterFeature::Custody.is_at(meta.level()) {
+    if !Feature::Custody.is_at(meta.level()) {
         let why = "settings of backups need feature level 5: upgrade all nodes, and see `holdfast cluster status`";
         return Err(ClientError::Failed(why.to_owned()));
     }
@@ -54,7 +54,7 @@ pub async fn configure(config: MetaConfig, name: &str, change: Change) -> Result
 impl Job {
     /// Whether the cluster has custody records, and stores these settings.
     pub(super) fn has_custody(&self) -> bool {
-        LaterFeature::Custody.is_at(self.meta.level())
+        Feature::Custody.is_at(self.meta.level())
     }
 
     async fn store(&self, retention: Option<Retention>, backup_key: Option<u32>) -> Result<(), ClientError> {

@@ -15,7 +15,7 @@
 //!     lacking                   a replica lacks blocks of the state, because their writer has not uploaded them
 //! ```
 
-pub use super::manifest::{Backup, History, SESSIONS_SKIPPED};
+pub use super::manifest::{Backup, History};
 
 use super::chain::{Chain, Numbered};
 use super::changes::Changes;

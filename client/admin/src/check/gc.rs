@@ -21,7 +21,7 @@
 //! Deleting is idempotent, so it can be interrupted and repeated.
 
 use super::mentions::{Mention, Mentions};
-use crate::backup::store::{Backup, Backups, SESSIONS_SKIPPED};
+use crate::backup::store::{Backup, Backups};
 use crate::inspection::Inspection;
 use crate::load::owners::Authors;
 use crate::objects::listing::{REQUESTS_MAX, StoredBlock};
@@ -35,6 +35,7 @@ use holdfast_daemon::key_ring::KeyRing;
 use holdfast_meta::MetaApi;
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::limits::GARBAGE_SLICES_MAX;
+use holdfast_proto::ownership::SESSIONS_SKIPPED;
 use holdfast_proto::ownership::{OWNS, Ownership};
 use holdfast_proto::{pb, slice_id};
 use holdfast_volume::layers::claims;

@@ -9,7 +9,7 @@ use crate::storage::BucketOptions;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_meta::config::MetaConfig;
-use holdfast_proto::version::LaterFeature;
+use holdfast_proto::features::Feature;
 
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
@@ -35,8 +35,8 @@ pub async fn move_source(
 ) -> Result<String, ClientError> {
     let refused = |why: String| Err(ClientError::Failed(format!("nothing was changed: {why}")));
     in_session(config.clone(), name, interruption, async |tree| {
-        if !LaterFeature::MovedSources.is_at(tree.meta.level()) {
-            let level = LaterFeature::MovedSources.level();
+        if !Feature::MovedSources.is_at(tree.meta.level()) {
+            let level = Feature::MovedSources.level();
             return refused(format!("a move needs feature level {level}: upgrade all metadata nodes first"));
         }
         let known = status(tree).await?.sources;

@@ -15,9 +15,9 @@ use holdfast_meta::admin::{Admin, ask_leader, check_admin};
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::FsErrno;
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, KeyRole};
 use holdfast_proto::role_keys::{self, has_credentials};
-use holdfast_proto::version::LaterFeature;
 use std::path::{Path, PathBuf};
 
 const NOT_ENFORCED: &str = "these keys have no effect, because grants are not enforced: every client gets the full \
@@ -81,7 +81,7 @@ async fn connect(config: &MetaConfig, volume: &str) -> Result<(MetaClient, pb::V
     let meta = MetaClient::connect(config.clone()).await?;
     let settings = meta.settings(volume).await?;
     check_admin(config).await?;
-    if !LaterFeature::RoleKeys.is_at(meta.level()) {
+    if !Feature::RoleKeys.is_at(meta.level()) {
         return Err(refusal("keys by role need feature level 5: try again an hour after all nodes have version 0.6"));
     }
     Ok((meta, settings))

@@ -33,9 +33,9 @@ use holdfast_meta::config::MetaConfig;
 use holdfast_meta::upkeep::{Restoring, Upkeep};
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::account::Account;
+use holdfast_proto::features::Feature;
 use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb::{self, dump_record::Record};
-use holdfast_proto::version::{Feature, LaterFeature};
 use holdfast_proto::{FsErrno, slice_id, xattr};
 use holdfast_volume::layers::owner::Claims;
 use names::Names;
@@ -229,9 +229,7 @@ impl Loading<'_> {
             Item::Head(_) => {}
             Item::Note(note) => self.notes.push(note),
             Item::Extent(extent) => self.takeover.extent = extent,
-            Item::Record(Record::Xattr(flag))
-                if xattr::is_flag(&flag.name) && !LaterFeature::FileFlags.is_at(level) =>
-            {
+            Item::Record(Record::Xattr(flag)) if xattr::is_flag(&flag.name) && !Feature::FileFlags.is_at(level) => {
                 self.notes.extend((!self.notes.iter().any(|note| note == NO_FLAGS)).then(|| NO_FLAGS.to_owned()));
             }
             Item::Record(Record::Quota(quota))

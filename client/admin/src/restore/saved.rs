@@ -8,8 +8,8 @@ use holdfast_common::error::ClientError;
 use holdfast_meta::admin::{ask_leader, certificates, revoke_key};
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::{MetaApi, MetaClient};
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb;
-use holdfast_proto::version::LaterFeature;
 
 const NONE: &str = "warning: the backup has no settings, as before version 0.5. Set these again if the volume had them: \
                     grants and their enforcement (`holdfast access`); options of the store such as encryption, \
@@ -52,7 +52,7 @@ pub async fn plan_access(
         grants: listed.grants,
         has_volumes: !meta.query_unbound(pb::ListVolumesQuery {}).await?.reply.volumes.is_empty(),
         has_tls: config.tls.is_some(),
-        takes_grants: LaterFeature::RestoredAccess.is_at(meta.level()),
+        takes_grants: Feature::RestoredAccess.is_at(meta.level()),
     };
     let plan = match saved {
         Some(saved) if saved.cluster.is_empty() || saved.cluster != cluster_id(config).await => {

@@ -16,9 +16,9 @@ use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_meta::MetaClient;
 use holdfast_meta::upkeep::Upkeep;
+use holdfast_proto::features::Feature;
 use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb;
-use holdfast_proto::version::Feature;
 use holdfast_volume::layers::owner::Claims;
 use std::path::Path;
 

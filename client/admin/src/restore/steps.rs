@@ -3,7 +3,6 @@
 
 use super::part::Part;
 use super::state::State;
-use crate::backup::store::SESSIONS_SKIPPED;
 use crate::load::owners;
 use crate::objects::listing::{Listing, bucket_of, list};
 use crate::objects::search::{Found, Search};
@@ -14,9 +13,10 @@ use holdfast_blocks::codec::{formats, key};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_meta::upkeep::{Restoring, Upkeep};
+use holdfast_proto::features::Feature;
+use holdfast_proto::ownership::SESSIONS_SKIPPED;
 use holdfast_proto::pb::{self, dump_record::Record};
 use holdfast_proto::slice_id;
-use holdfast_proto::version::Feature;
 use holdfast_rules::apply::lasting;
 use holdfast_rules::store::codec::Record as _;
 use holdfast_rules::store::keys::kind;

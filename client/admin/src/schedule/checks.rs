@@ -12,8 +12,8 @@ use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_meta::verify::cluster_verify;
 use holdfast_proto::checks::{self, PARTS};
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, Check};
-use holdfast_proto::version::LaterFeature;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -177,7 +177,7 @@ fn lacks_key(volume: &Inspection<'_>) -> Result<bool, ClientError> {
     match volume.bucket.cipher() {
         Ok(_) => Ok(false),
         // At a lower level, the cluster would record the result as that of a full scrub.
-        Err(KeyError::Missing | KeyError::Wrong(_)) if LaterFeature::Custody.is_at(volume.meta.level()) => Ok(true),
+        Err(KeyError::Missing | KeyError::Wrong(_)) if Feature::Custody.is_at(volume.meta.level()) => Ok(true),
         Err(error) => Err(error.into()),
     }
 }

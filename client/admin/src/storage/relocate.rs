@@ -11,9 +11,9 @@ use holdfast_blocks::codec::formats;
 use holdfast_blocks::keys::{PREFIX, volume_prefix};
 use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
+use holdfast_proto::features::Feature;
 use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb;
-use holdfast_proto::version::{Feature, LaterFeature};
 use holdfast_volume::layers::limits;
 
 /// The storage of a volume at another place. Its kind may be another one, with other credentials and options.
@@ -97,7 +97,7 @@ pub async fn leave_backups(
     operator.remark(&format!(
         "note: the volume needs a backup in its new bucket: run `holdfast backup {name}`, unless `backup --follow` runs"
     ));
-    if LaterFeature::PlacedBackups.is_at(level) {
+    if Feature::PlacedBackups.is_at(level) {
         return Ok(());
     }
     crate::upkeep(config, 0).note_backup(pb::NoteBackupOp { name: name.to_owned(), ..Default::default() }).await

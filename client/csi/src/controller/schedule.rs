@@ -13,8 +13,8 @@ use holdfast_common::error::ClientError;
 use holdfast_common::schedule::{self, DIRECTORY, HIDDEN, Label, MODE, NEEDS_LEVEL};
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::FsErrno;
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, Attr};
-use holdfast_proto::version::Feature;
 use std::collections::HashSet;
 
 /// Which claims get a snapshot, and how many each keeps.

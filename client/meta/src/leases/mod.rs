@@ -23,7 +23,7 @@ use guesses::Fetched;
 use holdfast_common::lru::Lru;
 use holdfast_common::memory;
 use holdfast_common::suspend::Suspends;
-use holdfast_proto::faults::{self, Bug};
+use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::guess::DIR_ENTRIES_MAX;
 use holdfast_proto::name::cookie;
 use holdfast_proto::pb::{self, query};
@@ -312,7 +312,7 @@ impl State {
 
     /// Whether the cache may answer now.
     fn may_answer(&self) -> bool {
-        (self.validity.serves(self.now) || faults::planted(Bug::LongLease))
+        (self.validity.serves(self.now) || bugs::planted(Bug::LongLease))
             && !self.suspends.any_since(self.validity.requested_at)
     }
 

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_notes::kinds::{self, Answer};
 use holdfast_notes::{Edit, Key, request};
-use holdfast_proto::faults::{Bug, planted};
+use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::pb::{self, mutation::Op};
 
 /// What tells the mutations of one request apart. None: repeating this one does no harm.

@@ -3,7 +3,7 @@
 
 use super::flight::{Flights, Kind, place_of};
 use bytes::Bytes;
-use holdfast_proto::faults::{self, LaterBug};
+use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::interest::Interest;
 use holdfast_proto::pb;
 use holdfast_rules::query::shown::Shows;
@@ -43,7 +43,7 @@ impl Shown {
     /// There is a new stream, or a new session.
     pub fn begin(&mut self) {
         self.is_owed = true;
-        if faults::planted_later(LaterBug::ForgottenInterest) {
+        if bugs::planted(Bug::ForgottenInterest) {
             self.interest = Interest::default();
         }
     }

@@ -16,7 +16,7 @@ use super::worth::Worth;
 use bytes::Bytes;
 use holdfast_common::memory;
 use holdfast_proto::account::Account;
-use holdfast_proto::faults::{Bug, planted};
+use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::lease::covering;
 use holdfast_proto::limits::{REQUEST_BYTES_MAX, STEPS_MAX};
 use holdfast_proto::op::{Impact, op_impact};

@@ -24,7 +24,7 @@ use engine::{Asked, Engine, Tried};
 use holdfast_common::error::ClientError;
 use holdfast_common::uploads::Uploads;
 use holdfast_notes::Notes;
-use holdfast_proto::faults::{Bug, planted};
+use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::limits::OWNER_ANSWER_MS;
 use holdfast_proto::pb::{self, mutation, query};
 use holdfast_proto::places::places;

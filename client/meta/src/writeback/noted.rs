@@ -7,7 +7,7 @@ use crate::requests::answers;
 use bytes::Bytes;
 use holdfast_notes::kinds::{self, ONLY, STEPS};
 use holdfast_notes::{Edit, Found, Key};
-use holdfast_proto::faults::{Bug, planted};
+use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::pb::{self, mutation::Op};
 use holdfast_rules::store::owner_record::Owner;
 use prost::Message;

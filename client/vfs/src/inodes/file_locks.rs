@@ -5,8 +5,8 @@
 
 use crate::Fh;
 use holdfast_notes::kinds::Holder;
+use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::delegated_locks::DelegatedLocks;
-use holdfast_proto::faults::{LaterBug, planted_later};
 use holdfast_proto::pb;
 use holdfast_proto::range_lock::{Held, Mode, Owner, Range, RangeLocks};
 use std::collections::{BTreeSet, HashMap};
@@ -304,14 +304,13 @@ impl FileLocks {
     /// The kernel may have given the number of an owner to a new open file already. Such an owner stays, and what the
     /// old file has locked becomes a leftover. Returns those owners too.
     pub(crate) fn remove_handle(&mut self, fh: Fh) -> (Option<ReleasedOwners>, Vec<u64>) {
-        let is_last = |locks: &OwnerLocks| locks.fhs.len() == 1 || planted_later(LaterBug::LateReleaseUnlocks);
+        let is_last = |locks: &OwnerLocks| locks.fhs.len() == 1 || planted(Bug::LateReleaseUnlocks);
         let gone: Vec<_> = self.owners.extract_if(|_, locks| locks.fhs.contains(&fh) && is_last(locks)).collect();
         let mut staying = Vec::new();
         let mut has_leftovers = false;
         for (owner, locks) in &mut self.owners {
             staying.extend(locks.fhs.remove(&fh).then_some(*owner));
-            for Mark { taken, left, .. } in locks.marks.iter_mut().filter(|_| !planted_later(LaterBug::InheritedRange))
-            {
+            for Mark { taken, left, .. } in locks.marks.iter_mut().filter(|_| !planted(Bug::InheritedRange)) {
                 for held in taken.as_slice().iter().filter(|held| held.owner == taker(fh)) {
                     left.lock(*held);
                     has_leftovers = true;

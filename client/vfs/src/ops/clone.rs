@@ -4,7 +4,7 @@ use crate::ops::access::{W_OK, X_OK};
 use crate::{Caller, Vfs, wire_name};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_proto::version::Feature;
+use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, pb};
 use std::time::{Duration, Instant};
 

@@ -4,8 +4,8 @@ use crate::ops::access::{R_OK, X_OK};
 use crate::{Caller, Fh, Vfs};
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::features::Feature;
 use holdfast_proto::limits::CHUNK_BYTES;
-use holdfast_proto::version::LaterFeature;
 use holdfast_proto::{FsErrno, pb};
 
 /// So many fit into the answer to an ioctl.
@@ -18,7 +18,7 @@ impl<M: MetaApi> Vfs<M> {
     /// EACCES, ENOTDIR. EOPNOTSUPP: the cluster's feature level has no digests.
     #[doc(hidden)]
     pub async fn digests(&self, caller: Caller, ino: u64, after: u64) -> Result<pb::DigestsReply, ClientError> {
-        if !LaterFeature::Changes.is_at(self.meta.level()) {
+        if !Feature::Changes.is_at(self.meta.level()) {
             return Err(FsErrno::OpNotSupp.into());
         }
         if caller.uid != 0 {

@@ -6,7 +6,7 @@ use crate::{Access, Caller, FileHandle, Vfs, attr_of};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_proto::version::LaterFeature;
+use holdfast_proto::features::Feature;
 use holdfast_proto::xattr::{APPEND_ONLY, IMMUTABLE, mark};
 use holdfast_proto::{FsErrno, pb};
 
@@ -39,7 +39,7 @@ impl<M: MetaApi> Vfs<M> {
         if marks == old {
             return Ok(());
         }
-        if !LaterFeature::FileFlags.is_at(self.meta.level()) {
+        if !Feature::FileFlags.is_at(self.meta.level()) {
             return Err(FsErrno::OpNotSupp.into());
         }
         // What was written before must not be refused.

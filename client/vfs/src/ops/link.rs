@@ -6,7 +6,7 @@ use crate::{Caller, Vfs, attr_of, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_proto::version::{Feature, LaterFeature};
+use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, pb};
 
 impl<M: MetaApi> Vfs<M> {
@@ -23,7 +23,7 @@ impl<M: MetaApi> Vfs<M> {
         self.admit(&caller, new_parent, W_OK | X_OK).await?;
         let from_trash = self.is_named_by_trash(ino);
         // An older cluster would link a file that is in the trash.
-        if !LaterFeature::HiddenTrash.is_at(self.meta.level()) && self.fresh_attr(&caller, ino).await?.nlink == 0 {
+        if !Feature::HiddenTrash.is_at(self.meta.level()) && self.fresh_attr(&caller, ino).await?.nlink == 0 {
             return Err(FsErrno::NoEnt.into());
         }
         let is_first = self.inodes.is_open(ino) && self.is_unnamed(&caller, ino).await?;

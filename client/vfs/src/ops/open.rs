@@ -9,7 +9,7 @@ use crate::{Access, Caller, Fh, FileHandle, Opened, Vfs, attr_of, internal};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_notes::{kinds, request};
-use holdfast_proto::faults::{LaterBug, planted_later};
+use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::{FsErrno, pb};
 use std::time::Instant;
 
@@ -71,7 +71,7 @@ impl<M: MetaApi> Vfs<M> {
         if access.reads && access.writes {
             self.fence_mappings(thread, ino).await;
         }
-        if planted_later(LaterBug::OpenWithoutRefresh) {
+        if planted(Bug::OpenWithoutRefresh) {
             return Ok(opened);
         }
         // Appends that wait here get their place behind what others have committed.

@@ -9,9 +9,9 @@ use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_meta::pages::Pages;
 use holdfast_proto::FsErrno;
+use holdfast_proto::features::Feature;
 use holdfast_proto::limits::UNLINKS_MAX;
 use holdfast_proto::pb::{self, FileKind};
-use holdfast_proto::version::Feature;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 

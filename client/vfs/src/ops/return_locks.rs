@@ -7,7 +7,7 @@ use crate::locks::delegation::Returning;
 use crate::locks::release::RETRY_INTERVAL;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
-use holdfast_proto::faults::{self, Bug};
+use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::pb;
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,7 +82,7 @@ async fn return_delegation<M: MetaApi>(meta: &M, locks: &Arc<Locks>, ino: u64) {
 async fn send_return<M: MetaApi>(meta: &M, returning: Returning) {
     let ino = returning.ino;
     let mut delegation = returning.delegation.clone();
-    if faults::planted(Bug::KeptLock) {
+    if bugs::planted(Bug::KeptLock) {
         delegation.locks.clear();
     }
     let op = pb::ReturnLocksOp { ino, delegation: Some(delegation), unused: false };

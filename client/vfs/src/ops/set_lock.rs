@@ -13,7 +13,7 @@ use crate::{Caller, Fh, FileHandle, Vfs};
 use holdfast_common::error::ClientError;
 use holdfast_data::Unsaved;
 use holdfast_meta::{MetaApi, own_creds, pinned};
-use holdfast_proto::faults::{LaterBug, planted_later};
+use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::limits::LOCK_LAST_BYTE;
 use holdfast_proto::range_lock::Mode;
 use holdfast_proto::{FsErrno, pb};
@@ -129,7 +129,7 @@ impl<M: MetaApi> Vfs<M> {
         let weakens = mode == Mode::Shared
             && self.locks.strongest_released(handle.ino, Trigger::Unlock { owner, kind, range })
                 == Some(Mode::Exclusive);
-        if weakens && !planted_later(LaterBug::UnsavedDowngrade) {
+        if weakens && !planted(Bug::UnsavedDowngrade) {
             // After a failure the write lock stays, and so does the data.
             self.flush_for_release(handle, Some(mode), Unsaved::Stays).await?;
         }
@@ -154,7 +154,7 @@ impl<M: MetaApi> Vfs<M> {
             _ if self.meta.session() != session => Err(ClientError::SessionLost),
             Attempt::Granted(attr) => {
                 self.set_lock_session(fh, handle, session);
-                if !planted_later(LaterBug::LockWithoutRefresh) {
+                if !planted(Bug::LockWithoutRefresh) {
                     self.catch_up(handle.ino, attr).await?;
                     self.pages.shrink(handle.ino, caller.pid).await;
                 }

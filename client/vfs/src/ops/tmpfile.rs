@@ -5,7 +5,7 @@ use crate::orphans::Use;
 use crate::{Access, AskedMode, Caller, Opened, Vfs, attr_of};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_proto::version::LaterFeature;
+use holdfast_proto::features::Feature;
 use holdfast_proto::xattr::mark;
 use holdfast_proto::{FsErrno, pb};
 
@@ -21,7 +21,7 @@ impl<M: MetaApi> Vfs<M> {
         flags: i32,
     ) -> Result<(pb::Attr, Opened), ClientError> {
         self.writable()?;
-        if !LaterFeature::Tmpfiles.is_at(self.meta.level()) {
+        if !Feature::Tmpfiles.is_at(self.meta.level()) {
             return Err(FsErrno::OpNotSupp.into());
         }
         self.admit(&caller, parent, W_OK | X_OK).await?;

@@ -3,7 +3,7 @@
 use crate::{Caller, Vfs};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_proto::version::Feature;
+use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, pb};
 
 impl<M: MetaApi> Vfs<M> {

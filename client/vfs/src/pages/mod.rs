@@ -12,7 +12,7 @@ use holdfast_common::lru::Lru;
 use holdfast_data::{Data, OpenFile};
 use holdfast_meta::MetaApi;
 use holdfast_notes::request;
-use holdfast_proto::faults::{LaterBug, planted_later};
+use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::{FsErrno, pb};
 use parking_lot::Mutex;
 use state::{Fill, Kept, Known, Next, REPLY_TIMEOUT, RefreshGoal, ShortRead, Step};
@@ -142,7 +142,7 @@ impl<M: MetaApi> PageCache<M> {
 
     /// Attributes may overtake the answer to a commit. Until that answer, the commit looks like another client's.
     async fn wait_for_own_commit(&self, ino: u64) {
-        if self.kernel.get().is_some() && !planted_later(LaterBug::OwnCommitIsForeign) {
+        if self.kernel.get().is_some() && !planted(Bug::OwnCommitIsForeign) {
             self.data.settle(ino).await;
         }
     }

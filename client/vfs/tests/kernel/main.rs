@@ -172,21 +172,22 @@ fn a_seed_always_makes_the_same_run() {
 #[cfg(feature = "faults")]
 #[test]
 fn each_planted_bug_is_found() {
-    use holdfast_proto::faults::{LaterBug, PLANTED};
+    use holdfast_proto::bugs::Bug;
+    use holdfast_proto::faults::PLANTED;
     let wrong = &["zeros", "old bytes", "too short", "too long", "SIGBUS"][..];
     for (bug, symptoms) in [
-        (LaterBug::UnpushedSize, wrong),
-        (LaterBug::SizeBeforePages, wrong),
-        (LaterBug::OpenWithoutRefresh, wrong),
-        (LaterBug::LockWithoutRefresh, wrong),
-        (LaterBug::RefilledPageStays, wrong),
-        (LaterBug::DirectWriteKeepsPages, wrong),
-        (LaterBug::HastyShortRead, wrong),
-        (LaterBug::UnsavedDowngrade, wrong),
-        (LaterBug::VersionSetBack, &["a needless drop"]),
-        (LaterBug::OwnCommitIsForeign, &["a needless drop"]),
-        (LaterBug::LateReleaseUnlocks, &["two holders"]),
-        (LaterBug::InheritedRange, &["a hang"]),
+        (Bug::UnpushedSize, wrong),
+        (Bug::SizeBeforePages, wrong),
+        (Bug::OpenWithoutRefresh, wrong),
+        (Bug::LockWithoutRefresh, wrong),
+        (Bug::RefilledPageStays, wrong),
+        (Bug::DirectWriteKeepsPages, wrong),
+        (Bug::HastyShortRead, wrong),
+        (Bug::UnsavedDowngrade, wrong),
+        (Bug::VersionSetBack, &["a needless drop"]),
+        (Bug::OwnCommitIsForeign, &["a needless drop"]),
+        (Bug::LateReleaseUnlocks, &["two holders"]),
+        (Bug::InheritedRange, &["a hang"]),
     ] {
         let mut test = std::process::Command::new(std::env::current_exe().expect("this program"));
         test.arg("no_seed_reads_wrong_bytes").env(PLANTED, bug.name());

@@ -9,8 +9,8 @@ use crate::blocking;
 use crate::error::{Fatal, LogStoreError};
 use crate::log_throttle::LogThrottle;
 use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
+use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::crash_points::{Point, crash_point};
-use holdfast_proto::faults::{self, Bug};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 use parking_lot::{Mutex, MutexGuard};
@@ -145,7 +145,7 @@ impl LogStore {
             cuts_count: 0,
         };
         let (mark, state) = (Mutex::new(mark), Mutex::new(state));
-        let sync = options.sync && !faults::planted(Bug::NoFsync);
+        let sync = options.sync && !bugs::planted(Bug::NoFsync);
         let (watch, slow) = (options.watch, LogThrottle::default());
         Ok(LogStore(Arc::new(Inner { mark, state, sync, watch, slow, grown_bytes })))
     }

@@ -5,8 +5,8 @@ use crate::metrics::{
     CHECK_DEADLINE, CHECK_FAILED, CHECK_TIME, FOLLOWED_TIME, OWNER_IN_DOUBT, REPLICA_LACKING, REPLICA_TIME,
 };
 use crate::rpc::connections::principal::Principal;
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb::checks_server::Checks;
-use holdfast_proto::version::LaterFeature;
 use holdfast_proto::{Op, checks, pb};
 use holdfast_rules::query::background;
 use holdfast_rules::store::{KvCommit, KvRead, StoreError, custody_record, replica_record, upkeep_record};
@@ -18,7 +18,7 @@ impl ChecksServer {
     async fn propose<O: Op>(&self, request: Request<O>) -> Result<Response<O::Reply>, Status> {
         let service = &self.0.0;
         service.node.store().view(|view| Principal::of(&request).check_admin(view))?;
-        if !LaterFeature::Checks.is_at(service.node.level()) {
+        if !Feature::Checks.is_at(service.node.level()) {
             return Err(Status::unimplemented("records of checks need feature level 4"));
         }
         service.change(request.into_inner().into_wire()).await.map(Response::new)

@@ -5,10 +5,10 @@ use crate::raft::peers::channel::connect_lazy;
 use crate::rpc::connections::revocable::caller_of;
 use futures::future::join_all;
 use holdfast_daemon::certificate::{Identity, Role};
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb::admin_client::AdminClient;
 use holdfast_proto::pb::trust_server::Trust;
 use holdfast_proto::pb::{self, mutation::Op};
-use holdfast_proto::version::LaterFeature;
 use holdfast_rules::store::{KvCommit, revocation_record};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -75,7 +75,7 @@ impl Trust for TrustServer {
         let Some(sender_key_id) = caller_of(&request).map(|caller| caller.key_id.clone()) else {
             return refuse("without TLS no caller can be identified: set up certificates first");
         };
-        if !LaterFeature::Revocations.is_at(self.0.node.level()) {
+        if !Feature::Revocations.is_at(self.0.node.level()) {
             return refuse("revocation needs feature level 4: upgrade all nodes, and see `holdfast cluster status`");
         }
         let op = pb::RevokeKeyOp { sender_key_id, ..request.into_inner() };

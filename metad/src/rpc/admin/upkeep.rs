@@ -11,10 +11,9 @@ use crate::rpc::clients::owners::Owners;
 use crate::rpc::connections::principal::Principal;
 use crate::rpc::requests::propose::Proposer;
 use crate::sealing::Sealing;
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb::mutation::Op;
 use holdfast_proto::pb::upkeep_server::Upkeep;
-use holdfast_proto::version::Feature;
-use holdfast_proto::version::LaterFeature;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_rules::apply::Verdict;
 use holdfast_rules::apply::invariants::{self, Bounds, sorter::Scratch};
@@ -193,7 +192,7 @@ impl Upkeep for UpkeepServer {
             let why = "snapshots, clones and quotas of users and groups need feature level 1: upgrade all nodes first";
             return Err(Status::invalid_argument(why));
         }
-        if !LaterFeature::FileFlags.is_at(level) && lasting::has_flags(&op.pairs) {
+        if !Feature::FileFlags.is_at(level) && lasting::has_flags(&op.pairs) {
             let why = "the flags of chattr in this backup need feature level 3: upgrade all nodes first";
             return Err(Status::invalid_argument(why));
         }

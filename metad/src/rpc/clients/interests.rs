@@ -1,7 +1,7 @@
 //! The inodes that this node's answers have shown to each session. An inode is added before a later change can remove
 //! it. The set of a session is complete only once the client has declared what other nodes showed it (`Hub::declare`).
 
-use holdfast_proto::faults::{self, LaterBug};
+use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::interest::Interest;
 use holdfast_proto::pb;
 use holdfast_rules::apply::{Outcome, Verdict};
@@ -29,7 +29,7 @@ impl Interests {
 
     /// Call it while the state that gave the answer cannot change.
     pub fn answered(&self, query: &pb::Query, verdict: &Verdict) {
-        if let Some(ask) = query.ask.as_ref().filter(|_| !faults::planted_later(LaterBug::UnaskedReader)) {
+        if let Some(ask) = query.ask.as_ref().filter(|_| !bugs::planted(Bug::UnaskedReader)) {
             self.shown(query.session, Shows::of_ask(ask), verdict);
         }
     }

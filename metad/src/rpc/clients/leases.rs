@@ -15,7 +15,7 @@ mod guessed;
 
 use super::barriers::{ANY_VOLUME, Barriers, ChangeId, Needs};
 use super::outbox::Outbox;
-use holdfast_proto::faults::{self, Bug, LaterBug};
+use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::pb::{self, push};
 use holdfast_rules::apply::{EVERY_DIR, Outcome};
 use holdfast_rules::query::depends::{self, Depends};
@@ -217,7 +217,7 @@ impl Leases {
         sender: impl Fn(usize) -> u64,
         depends: impl Fn(usize) -> Depends,
     ) {
-        if !self.in_use.load(Ordering::SeqCst) || faults::planted(Bug::SilentRecall) {
+        if !self.in_use.load(Ordering::SeqCst) || bugs::planted(Bug::SilentRecall) {
             return;
         }
         let now = Instant::now();
@@ -232,7 +232,7 @@ impl Leases {
             let count = dirs.map(|dir| table.take_back((volume, *dir), (change, sender(at)), now, &mut recalls)).sum();
             if count > 0 || (volume != ANY_VOLUME && table.barriers.has_open(volume)) {
                 let needs = table.barriers.needs(volume, change, depends(at));
-                let is_narrow = faults::planted_later(LaterBug::NarrowBarrier);
+                let is_narrow = bugs::planted(Bug::NarrowBarrier);
                 let inos = effects.inos.iter().chain(&effects.dirs).copied().filter(|_| !is_narrow).collect();
                 table.barriers.open((volume, change), inos, count, needs);
             }

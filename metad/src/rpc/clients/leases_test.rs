@@ -150,7 +150,7 @@ fn a_recall_delays_what_depends_on_its_change_also_through_other_changes_and_not
 #[test]
 fn that_test_catches_the_planted_narrow_barrier() {
     let mut test = std::process::Command::new(std::env::current_exe().expect("is known"));
-    test.arg("a_recall_delays_what_depends").env(faults::PLANTED, LaterBug::NarrowBarrier.name());
+    test.arg("a_recall_delays_what_depends").env(holdfast_proto::faults::PLANTED, Bug::NarrowBarrier.name());
     let printed = String::from_utf8(test.output().expect("runs").stdout).expect("text");
     assert!(printed.contains("0 passed; 1 failed") && printed.contains("left == right"), "{printed}");
 }

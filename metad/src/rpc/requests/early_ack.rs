@@ -2,7 +2,7 @@
 
 use super::propose::{Proposer, ReplyTo};
 use super::status;
-use holdfast_proto::faults::{self, Bug};
+use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::pb::{self, mutation::Op};
 use holdfast_rules::apply::{Outcome, Verdict};
 use holdfast_rules::store::KvCommit;
@@ -12,7 +12,7 @@ impl Proposer {
     /// Who waits for the outcome of a mutation that is about to be proposed. With the bug, it is answered now, with the
     /// result that it would have.
     pub(super) fn still_waits(&self, reply_to: ReplyTo, mutation: &pb::Mutation) -> ReplyTo {
-        if !faults::planted(Bug::EarlyAck) {
+        if !bugs::planted(Bug::EarlyAck) {
             return reply_to;
         }
         let (ReplyTo::Stream { outbox, request, .. }, Some(Op::SetXattr(_) | Op::RemoveXattr(_) | Op::Rename(_))) =

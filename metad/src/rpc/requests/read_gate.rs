@@ -19,7 +19,7 @@ use crate::rpc::clients::{subscriptions, unsaved};
 use crate::sealing::Sealing;
 use crate::store::failure::with_causes;
 use holdfast_daemon::metrics as recorder;
-use holdfast_proto::faults::{self, Bug};
+use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::op::ask_name;
 use holdfast_proto::{ROOT_INO, pb};
 use holdfast_rules::apply::Verdict;
@@ -108,7 +108,7 @@ impl ReadGate {
         if asks.is_empty() {
             return;
         }
-        if self.node.tenure_is_sure() || faults::planted(Bug::StaleReads) {
+        if self.node.tenure_is_sure() || bugs::planted(Bug::StaleReads) {
             return self.answer_all(asks, ALL).await;
         }
         if !self.node.leadership().is_self && !asks.iter().all(|ask| ask.outbox.only_reads()) {

@@ -4,7 +4,7 @@
 use crate::apply::context::{Context, Ruling};
 use crate::store::inode_record::Inode;
 use holdfast_proto::FsErrno;
-use holdfast_proto::version::LaterFeature;
+use holdfast_proto::features::Feature;
 use holdfast_proto::xattr::{self, mark};
 
 fn refuse(inode: &Inode, marks: u32) -> Ruling<()> {
@@ -13,7 +13,7 @@ fn refuse(inode: &Inode, marks: u32) -> Ruling<()> {
 
 /// Whether this attribute is a flag, at the cluster's level.
 pub fn is_one(cx: &Context<'_>, name: &[u8]) -> bool {
-    xattr::is_flag(name) && LaterFeature::FileFlags.is_at(cx.level)
+    xattr::is_flag(name) && cx.supports(Feature::FileFlags)
 }
 
 /// For a new entry of a directory, and for more data behind the end of a file.

@@ -19,9 +19,9 @@ use crate::store::records::{Dentry, Usage, Xattr};
 use crate::store::{KvRead, read, txn::Txn};
 use bytes::Bytes;
 use holdfast_proto::acl::{self, Acl};
+use holdfast_proto::features::Feature;
 use holdfast_proto::limits::{CHUNK_BYTES, INLINE_VOLUME_BYTES_MAX};
 use holdfast_proto::pb::{FailureCode, FileKind};
-use holdfast_proto::version::{Feature, LaterFeature};
 use holdfast_proto::xattr::{ACL_ACCESS, is_own};
 use holdfast_proto::{FsErrno, stat};
 
@@ -118,7 +118,7 @@ impl Copier<'_, '_, '_> {
     /// if the level rises during the clone.
     fn leaves_out(&self, dir: &Inode, child: &Inode) -> bool {
         let is_top = child.read_only && child.is_dir() && !dir.read_only;
-        is_top && self.job.read_only && self.cx.has(Feature::SnapshotsSkipSnapshots)
+        is_top && self.job.read_only && self.cx.supports(Feature::SnapshotsSkipSnapshots)
     }
 
     /// Copies one entry of a directory. Names of one file stay names of one file.
@@ -175,11 +175,11 @@ impl Copier<'_, '_, '_> {
         let blank = inode::blank(cx, ino, (source.kind, mode), (uid, gid), parent);
         let Job { quota, read_only, .. } = *self.job;
         // The owners of the files cannot remove them from root's snapshot. A user's own snapshots count for that user.
-        let uncharged = read_only && cx.is_root() && cx.has(Feature::UnchargedSnapshots);
+        let uncharged = read_only && cx.is_root() && cx.supports(Feature::UnchargedSnapshots);
         // Backup tools take a file for changed by its ctime. That of the top is the time of the snapshot.
-        let keeps_times = read_only && parent != workshop::INO && LaterFeature::SnapshotTimes.is_at(cx.level);
+        let keeps_times = read_only && parent != workshop::INO && cx.supports(Feature::SnapshotTimes);
         let Inode { ctime, btime, .. } = if keeps_times { *source } else { blank };
-        let generation = match read_only && LaterFeature::SnapshotTimes.is_at(cx.level) {
+        let generation = match read_only && cx.supports(Feature::SnapshotTimes) {
             true => stat::SHOWS_SOURCE | stat::source_ino(source.generation).unwrap_or(source.ino),
             false => blank.generation,
         };

@@ -9,8 +9,8 @@ use crate::store::clone_record::{Job, Task};
 use crate::store::codec::Record;
 use crate::store::records::Dentry;
 use crate::store::{keys, txn::Txn};
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{FailureCode, FileKind};
-use holdfast_proto::version::Feature;
 
 /// Work of reading one page of names.
 const PAGE_WORK: usize = 4;
@@ -30,7 +30,7 @@ pub fn step(txn: &mut Txn<'_>, cx: &mut Context<'_>, job: &mut Job) -> Ruling<()
     let (moment, mut dirs) = (Moment::of(txn, cx.volume, job)?, Vec::new());
     while let Some(task) = pop_task(txn, cx, job)? {
         // Nobody owns a directory of a snapshot.
-        if cx.has(Feature::SnapshotsSkipSnapshots) && task.depth > 0 && moment.inode(task.source)?.read_only {
+        if cx.supports(Feature::SnapshotsSkipSnapshots) && task.depth > 0 && moment.inode(task.source)?.read_only {
             cx.work.spend(1);
             continue;
         }

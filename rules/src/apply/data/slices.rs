@@ -7,7 +7,7 @@
 use crate::store::inode_record::SlicePiece;
 use crate::store::records::{Deleted, SliceRefs, Usage};
 use crate::store::{KvRead, StoreError, keys, read, txn::Txn};
-use holdfast_proto::faults::{self, Bug};
+use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::limits::{CHUNK_BYTES, INLINE_BYTES_MAX};
 use holdfast_proto::pb;
 use std::ops::ControlFlow;
@@ -59,7 +59,7 @@ pub fn drop_name(
     let slice_id = piece.slice_id;
     let key = keys::slice_refs(volume, slice_id);
     match read::slice_refs(txn, volume, slice_id)? {
-        refs if refs < 2 || faults::planted(Bug::SharedFreed) => {
+        refs if refs < 2 || bugs::planted(Bug::SharedFreed) => {
             txn.put(&keys::deleted(volume, slice_id), &Deleted { slice_len: piece.slice_len, index });
             usage.deleted_slices += 1;
         }

@@ -7,7 +7,7 @@ use crate::apply::context::{Context, Ruling, Stop};
 use crate::store::inode_record::Inode;
 use crate::store::records::Usage;
 use crate::store::{KvRead, StoreError, keys, read, records, txn::Txn};
-use holdfast_proto::faults::{self, Bug};
+use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::pb::FailureCode;
 use std::ops::ControlFlow;
 
@@ -16,7 +16,7 @@ const WORK_MIN: usize = 64;
 
 /// Deletes what lies beyond the size of `inode`, as far as the work budget allows. The caller saves the usage.
 pub fn cut(txn: &mut Txn<'_>, cx: &mut Context<'_>, usage: &mut Usage, inode: &Inode) -> Result<(), StoreError> {
-    if faults::planted(Bug::StaleTail) {
+    if bugs::planted(Bug::StaleTail) {
         return Ok(());
     }
     cx.work.earn(WORK_MIN);

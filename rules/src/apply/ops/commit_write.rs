@@ -14,8 +14,8 @@ use crate::apply::quotas::quota;
 use crate::store::inode_record::{Inode, SlicePiece};
 use crate::store::records::{SliceRefs, Stamp, Usage};
 use crate::store::{keys, read, txn::Txn};
+use holdfast_proto::features::Feature;
 use holdfast_proto::limits::{CHUNK_BYTES, FILE_BYTES_MAX, INLINE_VOLUME_BYTES_MAX};
-use holdfast_proto::version::{Feature, LaterFeature};
 use holdfast_proto::{FsErrno, pb, slice_id};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -28,7 +28,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CommitWriteOp) ->
         return Err(Stop::Failed(pb::FailureCode::TooLarge));
     }
     let mut inode = inode::load_file(txn, cx, op.ino)?;
-    if op.is_late && LaterFeature::AcceptedWrites.is_at(cx.level) && op.found_version != inode.data_version {
+    if op.is_late && cx.supports(Feature::AcceptedWrites) && op.found_version != inode.data_version {
         return Err(FsErrno::Stale.into());
     }
     let mut usage = read::usage(txn, cx.volume)?;
@@ -83,7 +83,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CommitWriteOp) ->
 
 /// Clients keep to the limits by themselves before they accept a write (client/vfs/src/room.rs).
 pub(in crate::apply) fn is_accepted(cx: &Context<'_>, op: &pb::CommitWriteOp) -> bool {
-    op.is_accepted && LaterFeature::AcceptedWrites.is_at(cx.level)
+    op.is_accepted && cx.supports(Feature::AcceptedWrites)
 }
 
 /// Where the slices go. Appended ones (O_APPEND) follow the end of the file. If that is not where the client knew it,
@@ -95,7 +95,7 @@ fn placed<'a>(
     block_bytes: u32,
 ) -> Ruling<Cow<'a, [pb::Piece]>> {
     // Older versions do not know this field, and leave slices where they are.
-    let Some(end) = op.appended_at.filter(|end| cx.has(Feature::MovedAppends) && *end != inode.size) else {
+    let Some(end) = op.appended_at.filter(|end| cx.supports(Feature::MovedAppends) && *end != inode.size) else {
         return Ok(Cow::Borrowed(&op.slices));
     };
     let mut moved = Vec::with_capacity(op.slices.len() + 1);
@@ -123,7 +123,7 @@ fn placed<'a>(
 fn written_at(cx: &Context<'_>, found_version: u64, op: &pb::CommitWriteOp) -> Option<Stamp> {
     // Older versions do not know this field, and stamp each commit.
     let written =
-        op.written.filter(|time| cx.has(Feature::WriteTimes) && time.nsec < 1_000_000_000).map(Stamp::from)?;
+        op.written.filter(|time| cx.supports(Feature::WriteTimes) && time.nsec < 1_000_000_000).map(Stamp::from)?;
     // The clock of a new leader may be behind that of the last one by this much.
     let latest = Stamp { sec: cx.now.sec.saturating_add(AHEAD_MAX_SEC), ..cx.now };
     (found_version == op.found_version && written <= latest).then_some(written)

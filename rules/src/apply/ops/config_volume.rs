@@ -6,7 +6,7 @@ use crate::apply::context::{Context, Ruling};
 use crate::apply::volumes::volume;
 use crate::store::records::Settings;
 use crate::store::{backup_record, keys, read, txn::Txn};
-use holdfast_proto::version::{Feature, LaterFeature};
+use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, limits, pb};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ConfigVolumeOp) -> Ruling<pb::VolumeReply> {
@@ -14,7 +14,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ConfigVolumeOp) -
     let mut settings = read::settings(txn, id)?;
     let mut usage = read::usage(txn, id)?;
 
-    let moves = op.moves && cx.has(Feature::MovedBuckets);
+    let moves = op.moves && cx.supports(Feature::MovedBuckets);
     if moves && read::sessions(txn)?.iter().any(|(_, session)| session.volume == id) {
         return Err(FsErrno::Busy.into());
     }
@@ -35,10 +35,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ConfigVolumeOp) -
     if let (Some(storage), Some(new)) = (&mut settings.storage, &op.storage) {
         if moves {
             // Nobody knows whether the backups were copied, too.
-            if LaterFeature::PlacedBackups.is_at(cx.level)
-                && storage.url != new.url
-                && read::backups(txn, id)?.is_some()
-            {
+            if cx.supports(Feature::PlacedBackups) && storage.url != new.url && read::backups(txn, id)?.is_some() {
                 backup_record::keep_all(txn, id, cx.now);
             }
             (storage.kind, storage.url) = (new.kind.clone(), new.url.clone());
@@ -47,16 +44,16 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ConfigVolumeOp) -
         storage.secrets = new.secrets.clone();
         storage.sealed = new.sealed.clone();
     }
-    if LaterFeature::Changes.is_at(cx.level) {
+    if cx.supports(Feature::Changes) {
         settings.keep_changes_s = op.keep_changes_s.unwrap_or(settings.keep_changes_s);
         settings.keep_changes_bytes = op.keep_changes_bytes.unwrap_or(settings.keep_changes_bytes);
         changes::log::tend(txn, &settings, cx.now)?;
     }
-    if LaterFeature::Custody.is_at(cx.level) {
+    if cx.supports(Feature::Custody) {
         settings.retention = op.retention.or(settings.retention);
         settings.backup_key = op.backup_key.or(settings.backup_key);
     }
-    if let Some(new) = op.role_keys.as_deref().filter(|_| LaterFeature::RoleKeys.is_at(cx.level)) {
+    if let Some(new) = op.role_keys.as_deref().filter(|_| cx.supports(Feature::RoleKeys)) {
         set_role_keys(&mut settings, new);
     }
     usage.capacity_bytes = settings.capacity_bytes;

@@ -4,9 +4,9 @@
 use crate::apply::context::{Context, Ruling};
 use crate::apply::sessions::{lapsed, lock, session};
 use crate::store::{read, txn::Txn};
-use holdfast_proto::faults::{self, Bug};
+use holdfast_proto::bugs::{self, Bug};
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb;
-use holdfast_proto::version::LaterFeature;
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ExpireSessionsOp) -> Ruling<pb::Empty> {
     // At least one, even if the rest of the entry has used up the work budget.
@@ -17,10 +17,10 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ExpireSessionsOp)
         }
         if let Some(record) = read::session(txn, id)? {
             cx.work.spend(1 + read::lock_count(txn, record.volume, id)? as usize);
-            if op.timed_out && LaterFeature::LapsedLocks.is_at(cx.level) {
+            if op.timed_out && cx.supports(Feature::LapsedLocks) {
                 lapsed::remember(txn, cx, record.volume, id)?;
             }
-            match faults::planted(Bug::NoFencing) {
+            match bugs::planted(Bug::NoFencing) {
                 true => lock::end_session(txn, &mut cx.effects, record.volume, id)?,
                 false => session::end(txn, cx, id, &record)?,
             }

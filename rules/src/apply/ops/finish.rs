@@ -3,13 +3,13 @@
 use crate::apply::changes;
 use crate::apply::context::{Context, Ruling, Stop};
 use crate::store::{read, txn::Txn};
+use holdfast_proto::features::Feature;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb::{self, ChangeKind};
-use holdfast_proto::version::LaterFeature;
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::FinishOp) -> Ruling<pb::Empty> {
     // As a step, it has passed no other check.
-    if op.files.len() > BACKGROUND_BATCH_MAX || !LaterFeature::Changes.is_at(cx.level) {
+    if op.files.len() > BACKGROUND_BATCH_MAX || !cx.supports(Feature::Changes) {
         return Err(Stop::Failed(pb::FailureCode::Malformed));
     }
     for closed in &op.files {

@@ -4,7 +4,7 @@ use crate::apply::context::{Context, Ruling};
 use crate::apply::totals;
 use crate::apply::volumes::volume;
 use crate::store::{keys, read, txn::Txn};
-use holdfast_proto::version::Feature;
+use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, pb};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::FormatVolumeOp) -> Ruling<pb::VolumeReply> {
@@ -30,7 +30,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::FormatVolumeOp) -
     txn.put(&keys::counters(), &counters);
     let settings = pb::VolumeSettings { id, created: Some(cx.now.into()), ..volume::at_level(cx, wanted) };
     volume::write_new(txn, cx, &settings, root);
-    if cx.has(Feature::Totals) {
+    if cx.supports(Feature::Totals) {
         totals::begin(txn, id);
     }
     if settings.trash_days > 0 {

@@ -5,7 +5,7 @@ use crate::apply::context::{Context, Ruling};
 use crate::store::upkeep_record::Upkeep;
 use crate::store::{keys, txn::Txn};
 use holdfast_proto::checks::{LEASE_S, TEXT_BYTES_MAX};
-use holdfast_proto::version::LaterFeature;
+use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, pb};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::LeaseUpkeepOp) -> Ruling<pb::LeaseUpkeepReply> {
@@ -13,7 +13,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::LeaseUpkeepOp) ->
         return Err(FsErrno::Inval.into());
     }
     let Upkeep(old) = Upkeep::of(txn, keys::CLUSTER)?;
-    let missing_keys = op.missing_keys.filter(|_| LaterFeature::Custody.is_at(cx.level));
+    let missing_keys = op.missing_keys.filter(|_| cx.supports(Feature::Custody));
     let takes_over = !op.ends && missing_keys.is_some_and(|count| count < old.missing_keys);
     if old.runner != op.runner && cx.now.sec < old.leased_until && !takes_over {
         return Ok(pb::LeaseUpkeepReply { runner: old.runner });

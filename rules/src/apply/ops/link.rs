@@ -7,7 +7,7 @@ use crate::apply::context::{Context, Ruling};
 use crate::apply::tree::{dir, home, trash};
 use crate::store::inode_record::Inode;
 use crate::store::txn::Txn;
-use holdfast_proto::version::LaterFeature;
+use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, limits, pb};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::LinkOp) -> Ruling<pb::EntryReply> {
@@ -28,7 +28,7 @@ pub fn link(
     if target.is_dir() {
         return Err(FsErrno::Perm.into());
     }
-    let is_hidden = trash::is_hour(target.parent) && !op.from_trash && LaterFeature::HiddenTrash.is_at(cx.level);
+    let is_hidden = trash::is_hour(target.parent) && !op.from_trash && cx.supports(Feature::HiddenTrash);
     if is_hidden {
         return Err(FsErrno::NoEnt.into());
     }

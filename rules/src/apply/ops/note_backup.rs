@@ -5,7 +5,7 @@ use crate::apply::context::{Context, Ruling};
 use crate::store::backup_record::Recovery;
 use crate::store::records::Backups;
 use crate::store::{StoreError, custody_record, keys, read, txn::Txn};
-use holdfast_proto::version::LaterFeature;
+use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, custody, pb};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::NoteBackupOp) -> Ruling<pb::Empty> {
@@ -13,7 +13,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::NoteBackupOp) -> 
     if op.oldest_index > op.newest_index || op.newest_index > cx.log_index {
         return Err(FsErrno::Inval.into());
     }
-    if LaterFeature::PlacedBackups.is_at(cx.level) {
+    if cx.supports(Feature::PlacedBackups) {
         let pb::VolumeSettings { uuid, storage, .. } = read::settings(txn, volume)?;
         if !op.uuid.is_empty() && (op.uuid != uuid || op.url != storage.unwrap_or_default().url) {
             return Err(FsErrno::Stale.into());
@@ -22,7 +22,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::NoteBackupOp) -> 
             txn.put(&keys::recovery(volume), &Recovery(**recovery));
         }
     }
-    if LaterFeature::Custody.is_at(cx.level) {
+    if cx.supports(Feature::Custody) {
         update_custody(txn, volume, cx.now.sec, op)?;
     }
     txn.put(&keys::backups(volume), &Backups { oldest: op.oldest_index, newest: op.newest_index, noted: cx.now });

@@ -4,7 +4,7 @@ use crate::apply::context::{Context, Ruling};
 use crate::store::upkeep_record::Upkeep;
 use crate::store::{KvRead, keys, txn::Txn};
 use holdfast_proto::checks::{self, PARTS, TEXT_BYTES_MAX};
-use holdfast_proto::version::LaterFeature;
+use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, pb};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::NoteCheckOp) -> Ruling<pb::NoteCheckReply> {
@@ -20,7 +20,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::NoteCheckOp) -> R
     };
     let mut record = Upkeep::of(txn, volume)?;
     let mut state = record.take(check);
-    let without_key = op.without_key && LaterFeature::Custody.is_at(cx.level);
+    let without_key = op.without_key && cx.supports(Feature::Custody);
     checks::note(&mut state, &pb::NoteCheckOp { without_key, ..op.clone() }, cx.now.sec);
     record.0.checks.push(state);
     txn.put(&keys::upkeep(volume), &record);

@@ -5,7 +5,7 @@ use crate::apply::context::{Context, Ruling};
 use crate::apply::sessions::access;
 use crate::store::records::{Access, Session, SessionDetails, SessionRef};
 use crate::store::{StoreError, keys, read, txn::Txn};
-use holdfast_proto::version::LaterFeature;
+use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, pb, session_key};
 
 /// Session ids are the upper half of slice ids.
@@ -19,7 +19,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::OpenSessionOp) ->
     let path = access::path_of(txn, &op.identity, &op.volume)?;
     cx.volume = volume;
     if let Some(session) = read::session_of_uuid(txn, &uuid)? {
-        if LaterFeature::CopiedSessions.is_at(cx.level) && is_of_another(txn, session, op)? {
+        if cx.supports(Feature::CopiedSessions) && is_of_another(txn, session, op)? {
             return Err(FsErrno::Exist.into());
         }
         return repeated(txn, session, (volume, key), path);

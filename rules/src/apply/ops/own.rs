@@ -7,18 +7,18 @@ use crate::apply::writeback::owner;
 use crate::store::codec::Record;
 use crate::store::txn::Txn;
 use holdfast_proto::FsErrno;
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, FailureCode};
-use holdfast_proto::version::Feature;
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::OwnOp) -> Ruling<pb::OwnReply> {
-    if !cx.has(Feature::Owners) {
+    if !cx.supports(Feature::Owners) {
         return Err(Stop::Failed(FailureCode::Malformed));
     }
     let mut dir = dir::load(txn, cx, op.ino)?;
     trash::check_adds_to(&dir)?;
     // `owner::in_the_way` looks after the operation, when the directory would have its new owner. It turns this refusal
     // into a wait for the present one.
-    if cx.has(Feature::OwnersWait) && !owner::of_others(txn, (cx.volume, cx.session), &[op.ino])?.is_empty() {
+    if cx.supports(Feature::OwnersWait) && !owner::of_others(txn, (cx.volume, cx.session), &[op.ino])?.is_empty() {
         return Err(FsErrno::Busy.into());
     }
     let owner = owner::begin(txn, cx)?;

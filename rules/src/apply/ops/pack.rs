@@ -14,9 +14,9 @@ use crate::store::keys::{self, SETTLED};
 use crate::store::records::{Deleted, SliceRefs, Usage};
 use crate::store::{read, txn::Txn};
 use bytes::Bytes;
-use holdfast_proto::faults::{self, Bug};
+use holdfast_proto::bugs::{self, Bug};
+use holdfast_proto::features::Feature;
 use holdfast_proto::limits::{CHUNK_BYTES, PACK_PIECES_MAX};
-use holdfast_proto::version::Feature;
 use holdfast_proto::{FsErrno, pb, slice_id};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::PackOp) -> Ruling<pb::Empty> {
@@ -26,7 +26,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::PackOp) -> Ruling
     let moves: Option<Vec<_>> = op.pieces.iter().map(|moved| Some((moved.key?, moved.slice.as_ref()?))).collect();
     let moves = moves.filter(|moves| is_sound(cx, &usage, &new, moves)).ok_or(FsErrno::Inval)?;
     let offsets = offsets(&moves, false, &new)
-        .or_else(|| offsets(&moves, cx.has(Feature::Imports), &new))
+        .or_else(|| offsets(&moves, cx.supports(Feature::Imports), &new))
         .ok_or(FsErrno::Inval)?;
 
     let (mut names, mut last) = (0, None::<(pb::PieceKey, SlicePiece)>);
@@ -88,7 +88,7 @@ fn are_neighbours(a: &pb::PieceKey, b: &pb::PieceKey) -> bool {
 }
 
 fn is_same(found: &SlicePiece, seen: &pb::Piece) -> bool {
-    if faults::planted(Bug::BlindPack) {
+    if bugs::planted(Bug::BlindPack) {
         return (found.chunk_offset, found.len) == (seen.chunk_offset, seen.len);
     }
     let part = |piece: &SlicePiece| (piece.slice_id, piece.slice_offset, piece.chunk_offset, piece.len);

@@ -9,8 +9,8 @@ use crate::apply::tree::orphan;
 use crate::store::inode_record::Inode;
 use crate::store::records::Usage;
 use crate::store::{KvRead, StoreError, keys, read, txn::Txn};
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb;
-use holdfast_proto::version::LaterFeature;
 use std::ops::ControlFlow;
 
 /// Pieces that one operation may delete in any case. A larger file stays an orphan, with fewer pieces, until the leader
@@ -24,7 +24,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ReclaimOp) -> Rul
     }
     let mut usage = read::usage(txn, op.volume)?;
     let watermark = match op.answered_through {
-        Some(index) if LaterFeature::UnloggedAnswers.is_at(cx.level) => index,
+        Some(index) if cx.supports(Feature::UnloggedAnswers) => index,
         _ => orphan::watermark(txn, op.volume)?,
     };
     let before = usage;

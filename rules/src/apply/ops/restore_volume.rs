@@ -9,7 +9,7 @@ use crate::apply::volumes::{load, volume};
 use crate::store::keys::Key;
 use crate::store::records::{self, Grant, PartVolume, Settings, Usage, VolumeRef};
 use crate::store::{KvRead, StoreError, backup_record, custody_record, keys, read, txn::Txn};
-use holdfast_proto::version::{Feature, LaterFeature};
+use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, ROOT_INO, limits, pb};
 
 /// Session ids are the upper half of slice ids.
@@ -34,10 +34,10 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RestoreVolumeOp) 
     let adopted: Option<Vec<_>> = op.pairs.iter().map(|pair| lasting::adopt(part.volume, pair)).collect();
     let adopted = adopted.ok_or(FsErrno::Inval)?;
     // Older versions cannot decode these records, and refuse them in the same way.
-    if !cx.has(Feature::UnchargedSnapshots) && lasting::has_uncharged(&op.pairs) {
+    if !cx.supports(Feature::UnchargedSnapshots) && lasting::has_uncharged(&op.pairs) {
         return Err(FsErrno::Inval.into());
     }
-    if !cx.has(Feature::Imports) && lasting::has_imports(op) {
+    if !cx.supports(Feature::Imports) && lasting::has_imports(op) {
         return Err(FsErrno::Inval.into());
     }
     cx.orders.require(adopted.len())?;
@@ -70,10 +70,10 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RestoreVolumeOp) 
         txn.put(&keys::volume_name(&wanted.name), &VolumeRef(part.volume));
         txn.delete(&keys::part_volume(&wanted.name));
         // No mount deletes an object that a backup from before the restoration needs.
-        if cx.has(Feature::RestoreKeepsBackups) && op.has_backups {
+        if cx.supports(Feature::RestoreKeepsBackups) && op.has_backups {
             backup_record::keep_all(txn, part.volume, cx.now);
         }
-        if LaterFeature::Custody.is_at(cx.level) && op.inherits {
+        if cx.supports(Feature::Custody) && op.inherits {
             custody_record::inherit(txn, part.volume, cx.now.sec)?;
         }
         add_access(txn, access);
@@ -85,7 +85,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RestoreVolumeOp) 
 
 /// What the last step adds to the cluster's access rules. A grant that the cluster has is newer than any backup.
 fn missing_access(txn: &Txn<'_>, cx: &Context<'_>, op: &pb::RestoreVolumeOp) -> Ruling<pb::VolumeAccess> {
-    let Some(wanted) = op.access.as_ref().filter(|_| op.is_end && LaterFeature::RestoredAccess.is_at(cx.level)) else {
+    let Some(wanted) = op.access.as_ref().filter(|_| op.is_end && cx.supports(Feature::RestoredAccess)) else {
         return Ok(pb::VolumeAccess::default());
     };
     let mut grants = Vec::new();

@@ -6,15 +6,15 @@ use crate::apply::sessions::{lapsed, lock};
 use crate::apply::tree::trash;
 use crate::store::lock_record::{FileLocks, LockKind};
 use crate::store::{read, txn::Txn};
+use holdfast_proto::features::Feature;
 use holdfast_proto::limits::{LOCKS_FILE_MAX, LOCKS_SESSION_MAX};
 use holdfast_proto::range_lock::{Held, Mode, Owner};
-use holdfast_proto::version::LaterFeature;
 use holdfast_proto::{FsErrno, pb};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RetakeLocksOp) -> Ruling<pb::Empty> {
     let inode = inode::load_to_read(txn, cx, op.ino)?;
     let before = read::locks(txn, cx.volume, op.ino)?;
-    if LaterFeature::LapsedDelegations.is_at(cx.level) && is_repeated(&before, cx.session, op)? {
+    if cx.supports(Feature::LapsedDelegations) && is_repeated(&before, cx.session, op)? {
         return Ok(pb::Empty {});
     }
     // Another lock file may have taken its name.

@@ -7,15 +7,15 @@ use crate::apply::quotas::{account, quota};
 use crate::apply::tree::{dir, trash};
 use crate::store::{read, txn::Txn};
 use holdfast_proto::account::Account;
+use holdfast_proto::features::Feature;
 use holdfast_proto::limits::ACCOUNTS_MAX;
-use holdfast_proto::version::Feature;
 use holdfast_proto::{FsErrno, ROOT_INO, pb};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::SetQuotaOp) -> Ruling<pb::Empty> {
     if !cx.is_root() {
         return Err(FsErrno::Perm.into());
     }
-    if cx.has(Feature::AccountQuotas) && Account::of(op.ino).is_some() {
+    if cx.supports(Feature::AccountQuotas) && Account::of(op.ino).is_some() {
         return of_account(txn, cx, op);
     }
     let mut dir = dir::load(txn, cx, op.ino)?;

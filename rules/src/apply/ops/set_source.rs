@@ -6,8 +6,8 @@ use crate::apply::data::imported;
 use crate::store::keys::{self, kind};
 use crate::store::source_record::{self, SourceSecrets};
 use crate::store::{read, txn::Txn};
+use holdfast_proto::features::Feature;
 use holdfast_proto::limits::SOURCES_MAX;
-use holdfast_proto::version::LaterFeature;
 use holdfast_proto::{FsErrno, pb};
 use prost::Message;
 
@@ -32,7 +32,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::SetSourceOp) -> R
         txn.delete(&secrets_key);
         return Ok(pb::Empty {});
     }
-    let moves = op.moves && LaterFeature::MovedSources.is_at(cx.level);
+    let moves = op.moves && cx.supports(Feature::MovedSources);
     match known {
         Some(known) if !moves && !known.url.is_empty() && (&known.kind, &known.url) != (&source.kind, &source.url) => {
             return Err(FsErrno::Exist.into());

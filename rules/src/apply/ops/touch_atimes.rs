@@ -5,9 +5,9 @@ use crate::apply::attributes::inode;
 use crate::apply::context::{Context, Ruling, Stop};
 use crate::store::records::Stamp;
 use crate::store::{read, txn::Txn};
+use holdfast_proto::features::Feature;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb;
-use holdfast_proto::version::LaterFeature;
 
 /// With `relatime`, a read always moves an access time that is this old (mount(8)).
 const STALE_SECONDS: i64 = 24 * 3600;
@@ -18,7 +18,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::TouchAtimesOp) ->
         return Err(Stop::Failed(pb::FailureCode::TooLarge));
     }
     // A step keeps the result that its mount has computed, whichever level that mount knows.
-    let skips = LaterFeature::RelativeAtimes.is_at(cx.level) && cx.ahead.is_none();
+    let skips = cx.supports(Feature::RelativeAtimes) && cx.ahead.is_none();
     for one in &op.reads {
         let Some(mut inode) = read::inode(txn, cx.volume, one.ino)? else { continue };
         let read_at = earlier(cx.now, one.age_ms);

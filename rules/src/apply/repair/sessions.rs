@@ -12,7 +12,7 @@ use holdfast_proto::pb;
 
 /// Session ids that are skipped if the counter was too low: nobody knows how many were given out since, and none may be
 /// used twice.
-const SESSIONS_SKIPPED: u64 = 1 << 16;
+const REPAIR_GAP: u64 = 1 << 16;
 
 /// Larger numbers are damage. Raising the counter to them would leave no numbers.
 const SESSIONS_END: u64 = 1 << 31;
@@ -33,7 +33,7 @@ pub fn rule(txn: &mut Txn<'_>, scope: &Scope, what: &What) -> Result<Remedy, Sto
         }
         What::SessionCounter { seen, .. } => {
             let mut counters = read::counters(txn)?;
-            counters.next_session = seen + SESSIONS_SKIPPED;
+            counters.next_session = seen + REPAIR_GAP;
             txn.put(&keys::counters(), &counters);
             return Ok(Remedy::Fix("the counter is raised"));
         }

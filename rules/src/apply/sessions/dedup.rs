@@ -5,9 +5,9 @@ use crate::apply::outcome::Verdict;
 use crate::store::records::Slot;
 use crate::store::slot_record::SlotRecord;
 use crate::store::{StoreError, keys, txn::Txn};
-use holdfast_proto::faults::{self, Bug};
+use holdfast_proto::bugs::{self, Bug};
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, mutation::Op};
-use holdfast_proto::version::LaterFeature;
 
 /// How a mutation's seq compares with the slot's last one.
 #[derive(Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub fn look(txn: &Txn<'_>, mutation: &pb::Mutation) -> Result<Seen, StoreError> 
     let stored = stored.map(|stored| stored.slot);
     let last_seq = stored.as_ref().map_or(0, |slot| slot.seq);
     Ok(match stored {
-        Some(slot) if slot.seq == mutation.seq && faults::planted(Bug::NoDedup) => Seen::New,
+        Some(slot) if slot.seq == mutation.seq && bugs::planted(Bug::NoDedup) => Seen::New,
         Some(slot) if slot.seq == mutation.seq => Seen::Again(match slot.result {
             Ok(reply) => Verdict::Reply(reply),
             Err(errno) => Verdict::Refused(errno),
@@ -57,7 +57,7 @@ pub(in crate::apply) fn remember_at(txn: &mut Txn<'_>, level: u32, mutation: &pb
         Verdict::Refused(errno) => Err(*errno),
         Verdict::Failed(_) => return,
     };
-    let fingerprint = if LaterFeature::CopiedSessions.is_at(level) { mutation.fingerprint } else { 0 };
+    let fingerprint = if Feature::CopiedSessions.is_at(level) { mutation.fingerprint } else { 0 };
     let record = SlotRecord { fingerprint, slot: Slot { seq: mutation.seq, result } };
     txn.put(&keys::slot(mutation.session, mutation.slot), &record);
 }

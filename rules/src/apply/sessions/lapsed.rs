@@ -7,9 +7,9 @@
 use crate::apply::context::Context;
 use crate::store::lock_record::{FileLocks, Lapsed, LockKind};
 use crate::store::{StoreError, keys, read, txn::Txn};
+use holdfast_proto::features::Feature;
 use holdfast_proto::limits::LOCKS_FILE_MAX;
 use holdfast_proto::range_lock::{Held, Mode, Owner, RangeLocks};
-use holdfast_proto::version::LaterFeature;
 use std::collections::BTreeSet;
 
 /// A delegation hides later locks from the cluster, so it ends all lapsed ones. For so long, none is given.
@@ -30,7 +30,7 @@ pub fn remember(txn: &mut Txn<'_>, cx: &Context<'_>, volume: u32, session: u64) 
             let own = live.of(kind).as_slice().iter().filter(|held| held.owner.session == session);
             own.for_each(|held| locks.of_mut(kind).lock(*held));
         }
-        let earlier_delegation = locks.delegation.filter(|_| LaterFeature::LapsedDelegations.is_at(cx.level));
+        let earlier_delegation = locks.delegation.filter(|_| cx.supports(Feature::LapsedDelegations));
         locks.delegation = live.delegation.filter(|delegation| delegation.session == session).or(earlier_delegation);
         save(txn, (volume, ino), &Lapsed { at_sec: cx.now.sec, locks });
     }
@@ -61,7 +61,7 @@ fn surviving(lapsed: &FileLocks, live: &FileLocks, level: u32) -> FileLocks {
     let mut left = lapsed.clone();
     left.delegation = None;
     overtaken.into_iter().for_each(|session| left.drop_session(session));
-    if LaterFeature::LapsedDelegations.is_at(level) && keeps_delegation(lapsed, live) {
+    if Feature::LapsedDelegations.is_at(level) && keeps_delegation(lapsed, live) {
         left.delegation = lapsed.delegation;
         for kind in KINDS {
             for held in of_session(lapsed.of(kind), OTHERS).chain(live.of(kind).as_slice()) {
@@ -100,7 +100,7 @@ pub fn allows_delegation(txn: &Txn<'_>, cx: &Context<'_>, ino: u64, live: &FileL
     if cx.now.sec.saturating_sub(at_sec) >= UNDELEGATED_SEC {
         return Ok(true);
     }
-    if LaterFeature::LapsedDelegations.is_at(cx.level) {
+    if cx.supports(Feature::LapsedDelegations) {
         return Ok(surviving(&locks, live, cx.level).is_empty());
     }
     let is_taken = |kind| locks.of(kind).as_slice().iter().any(|held| live.of(kind).in_the_way(held).next().is_some());

@@ -11,10 +11,10 @@ use crate::store::owner_record::InoRange;
 use crate::store::records::{self, Session};
 use crate::store::{KvRead, StoreError, keys, read, txn::Txn};
 use holdfast_proto::account::Account;
+use holdfast_proto::features::Feature;
 use holdfast_proto::limits::QUOTAS_TOLD_MAX;
 use holdfast_proto::op::{Sender, op_sender};
 use holdfast_proto::pb::{self, mutation::Op};
-use holdfast_proto::version::LaterFeature;
 use holdfast_proto::{FsErrno, ROOT_INO};
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 #[derive(Clone, Copy)]
 pub(in crate::apply) struct Permit<'a> {
     op: &'a Op,
-    /// The sender is limited to a directory, and the cluster has `LaterFeature::StrictGrants`.
+    /// The sender is limited to a directory, and the cluster has `Feature::StrictGrants`.
     is_confined: bool,
 }
 
@@ -82,7 +82,7 @@ fn new_slices(op: &Op) -> impl Iterator<Item = u64> {
     pieces.iter().filter(|piece| piece.slice_len != 0).map(|piece| piece.slice_id)
 }
 
-/// The checks of `LaterFeature::StrictGrants`, for one request of a session that is limited to a directory.
+/// The checks of `Feature::StrictGrants`, for one request of a session that is limited to a directory.
 pub(in crate::apply) struct Confinement {
     id: u64,
     session: Session,
@@ -95,7 +95,7 @@ pub(in crate::apply) struct Confinement {
 impl Confinement {
     /// For `apply`. None: there is nothing to check at this level, or for this session.
     pub fn at(level: u32, id: u64, session: &Session) -> Option<Confinement> {
-        let is_due = LaterFeature::StrictGrants.is_at(level) && session.access.root != ROOT_INO;
+        let is_due = Feature::StrictGrants.is_at(level) && session.access.root != ROOT_INO;
         is_due.then(|| Confinement { id, session: *session, inside: BTreeSet::new(), reserved: None })
     }
 

@@ -1,4 +1,4 @@
-//! Screening: below the level of `LaterFeature::StrictGrants`, the leader makes that feature's checks before the log.
+//! Screening: below the level of `Feature::StrictGrants`, the leader makes that feature's checks before the log.
 //!
 //! A forbidden request is replaced by one that every version refuses. So it uses up its seq like any refusal, and a
 //! retry of a request that was done still gets the stored answer.
@@ -8,8 +8,8 @@ use crate::apply::context::{Ruling, Stop};
 use crate::apply::writeback::ahead;
 use crate::store::{KvRead, StoreError, read};
 use holdfast_proto::ROOT_INO;
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, mutation::Op};
-use holdfast_proto::version::LaterFeature;
 
 /// No inode has this number.
 const NO_INO: u64 = u64::MAX;
@@ -21,7 +21,7 @@ const NO_INO: u64 = u64::MAX;
 pub fn is_due(view: &dyn KvRead, mutation: &pb::Mutation) -> Result<bool, StoreError> {
     let has_checks =
         matches!(mutation.op, Some(Op::Ahead(_) | Op::CommitWrite(_) | Op::Pack(_) | Op::ContinueClone(_)));
-    if !has_checks || LaterFeature::StrictGrants.is_at(read::level(view)?) {
+    if !has_checks || Feature::StrictGrants.is_at(read::level(view)?) {
         return Ok(false);
     }
     Ok(read::session(view, mutation.session)?.is_none_or(|session| session.access.root != ROOT_INO))

@@ -6,7 +6,7 @@ use crate::apply::context::Context;
 use crate::apply::quotas::quota;
 use crate::store::inode_record::Inode;
 use crate::store::{KvRead, StoreError, keys, read, records, txn::Txn};
-use holdfast_proto::faults::{self, Bug};
+use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::pb::FileKind;
 use std::ops::ControlFlow;
 
@@ -56,7 +56,7 @@ pub fn is_reclaimable(
     watermark: u64,
 ) -> Result<bool, StoreError> {
     let is_free = orphaned_at <= watermark && !is_held(view, volume, ino)?;
-    Ok(is_free || faults::planted(Bug::OrphanFreed))
+    Ok(is_free || bugs::planted(Bug::OrphanFreed))
 }
 
 /// Whether a live session has it open.

@@ -11,8 +11,8 @@ use crate::store::inode_record::Inode;
 use crate::store::records::Usage;
 use crate::store::{StoreError, keys, read, txn::Txn};
 use bytes::Bytes;
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, FileKind};
-use holdfast_proto::version::{Feature, LaterFeature};
 use holdfast_proto::{FsErrno, Name, TRASH_INO};
 
 /// unlink(2) and rmdir(2): removes the entry, then decides what its inode becomes. `check` refuses inodes of the wrong
@@ -46,7 +46,7 @@ pub fn lose_name(
         // An empty hour directory. Usage does not count it, and a later removal may make it again under the same
         // number.
         txn.delete(&keys::inode(cx.volume, victim.ino));
-        if cx.has(Feature::TrashNotes) {
+        if cx.supports(Feature::TrashNotes) {
             xattr::delete_all(txn, cx.volume, victim.ino)?;
         }
         cx.changed_inode(&victim);
@@ -56,7 +56,7 @@ pub fn lose_name(
     if !is_last {
         home::lose(txn, cx.volume, &mut victim, parent)?;
     }
-    if trash::is_own(parent) || !(is_last || cx.has(Feature::TrashNotes)) {
+    if trash::is_own(parent) || !(is_last || cx.supports(Feature::TrashNotes)) {
         return orphan::lose_name(txn, cx, victim);
     }
     if !has_trash(cx, &read::usage(txn, cx.volume)?) {
@@ -65,7 +65,7 @@ pub fn lose_name(
     }
     let removed = Entry { parent, ino: victim.ino, note: None, name: name.as_bytes() };
     let stored = removed.stored();
-    let has_note = cx.has(Feature::TrashNotes) && (!is_last || trash_notes::may_be_cut(&stored));
+    let has_note = cx.supports(Feature::TrashNotes) && (!is_last || trash_notes::may_be_cut(&stored));
     if cx.rehearses() {
         return rehearse(txn, cx, victim, (is_last, has_note));
     }
@@ -107,7 +107,7 @@ fn has_trash(cx: &Context<'_>, usage: &Usage) -> bool {
 
 /// Something is removed from `parent` for good. If the volume has a trash, records that it cannot come back.
 pub fn skip_trash(txn: &mut Txn<'_>, cx: &mut Context<'_>, parent: u64) -> Result<(), StoreError> {
-    if !cx.has(Feature::TrashNotes) || cx.rehearses() || read::usage(txn, cx.volume)?.trash_days == 0 {
+    if !cx.supports(Feature::TrashNotes) || cx.rehearses() || read::usage(txn, cx.volume)?.trash_days == 0 {
         return Ok(());
     }
     this_hour(txn, cx)?.map_or(Ok(()), |mut hour| trash_notes::skip(txn, cx, &mut hour, parent))
@@ -130,7 +130,7 @@ fn this_hour(txn: &mut Txn<'_>, cx: &mut Context<'_>) -> Result<Option<Inode>, S
 /// its grant, with hours that never expire.
 fn removal_time(txn: &Txn<'_>, cx: &Context<'_>) -> Result<i64, StoreError> {
     const STEP_AHEAD_MAX_SEC: i64 = 24 * 3600;
-    if !cx.is_answered() || !LaterFeature::StrictGrants.is_at(cx.level) {
+    if !cx.is_answered() || !cx.supports(Feature::StrictGrants) {
         return Ok(cx.now.sec);
     }
     Ok(cx.now.sec.min(read::clock(txn)?.sec.saturating_add(STEP_AHEAD_MAX_SEC)))
@@ -139,12 +139,12 @@ fn removal_time(txn: &Txn<'_>, cx: &Context<'_>) -> Result<i64, StoreError> {
 /// Makes an inode part of an hour of the trash. The caller adds its entry there.
 fn put_into(txn: &mut Txn<'_>, cx: &mut Context<'_>, hour: u64, mut victim: Inode) -> Result<Inode, StoreError> {
     victim.ctime = cx.now;
-    if !(quota::has_own(&victim) && cx.has(Feature::TrashKeepsQuotas)) {
+    if !(quota::has_own(&victim) && cx.supports(Feature::TrashKeepsQuotas)) {
         quota::leave(txn, cx.volume, &mut victim)?;
     }
     if !victim.is_dir() {
         victim.entries = victim.parent;
-    } else if LaterFeature::HiddenTrash.is_at(cx.level) {
+    } else if cx.supports(Feature::HiddenTrash) {
         victim.size = victim.parent;
     }
     victim.parent = hour;

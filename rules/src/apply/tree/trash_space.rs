@@ -9,7 +9,7 @@ use crate::apply::context::Context;
 use crate::store::inode_record::Inode;
 use crate::store::records::Usage;
 use crate::store::{KvRead, StoreError, keys, read, txn::Txn};
-use holdfast_proto::version::LaterFeature;
+use holdfast_proto::features::Feature;
 use std::ops::ControlFlow;
 
 /// Hour directories that one sum reads at most: those of a year.
@@ -38,7 +38,7 @@ impl Space {
 /// How much of `wanted` the eviction of the whole trash would free.
 pub(crate) fn reclaimable(view: &dyn KvRead, volume: u32, wanted: Space) -> Result<Space, StoreError> {
     let mut found = Space::NONE;
-    if wanted == Space::NONE || !LaterFeature::TrashEviction.is_at(read::level(view)?) {
+    if wanted == Space::NONE || !Feature::TrashEviction.is_at(read::level(view)?) {
         return Ok(found);
     }
     let mut hours_count = 0;
@@ -79,7 +79,7 @@ pub fn needs_eviction(view: &dyn KvRead, volume: u32) -> Result<bool, StoreError
 
 /// Whether this directory keeps the sum of the sizes of its files.
 pub(in crate::apply) fn has_sum(cx: &Context<'_>, dir: u64) -> bool {
-    trash::is_hour(dir) && LaterFeature::TrashEviction.is_at(cx.level) && !cx.rehearses()
+    trash::is_hour(dir) && cx.supports(Feature::TrashEviction) && !cx.rehearses()
 }
 
 /// Counts the new size of a file if it is in the trash. Programs can write to a removed file that they have open.

@@ -14,9 +14,9 @@ use crate::store::records::{Dentry, SliceRefs, Stamp, Symlink, Usage};
 use crate::store::{KvRead, keys, read, txn::Txn};
 use holdfast_proto::account::Account;
 use holdfast_proto::acl::Acl;
+use holdfast_proto::features::Feature;
 use holdfast_proto::limits::{FILE_BYTES_MAX, SYMLINK_BYTES_MAX, XATTR_VALUE_BYTES_MAX};
 use holdfast_proto::pb::{self, FileKind, dump_name::Half, dump_record::Record};
-use holdfast_proto::version::Feature;
 use holdfast_proto::{FsErrno, Name, ROOT_INO, TRASH_INO};
 
 /// Adds records to a volume in several steps. Nothing is written if one of them is refused.
@@ -83,7 +83,7 @@ fn put_inode(txn: &mut Txn<'_>, cx: &Context<'_>, usage: &mut Usage, attr: &pb::
     let is_new = read::inode(txn, cx.volume, ino)?.is_none();
     sound(is_numbered && is_new && kind != FileKind::Unspecified && attr.mode <= 0o7777)?;
     sound(attr.size <= FILE_BYTES_MAX && (ino != ROOT_INO || is_dir))?;
-    sound(if cx.has(Feature::Clones) { Account::of(attr.quota).is_none() } else { ino != workshop::INO })?;
+    sound(if cx.supports(Feature::Clones) { Account::of(attr.quota).is_none() } else { ino != workshop::INO })?;
     if !trash::is_own(ino) {
         usage.next_ino = usage.next_ino.max(ino + 1);
     }
@@ -110,8 +110,8 @@ fn put_inode(txn: &mut Txn<'_>, cx: &Context<'_>, usage: &mut Usage, attr: &pb::
         xattrs: 0,
         quota: attr.quota,
         owner: 0,
-        read_only: attr.read_only && cx.has(Feature::Clones),
-        uncharged: attr.read_only && attr.uncharged && cx.has(Feature::UnchargedSnapshots),
+        read_only: attr.read_only && cx.supports(Feature::Clones),
+        uncharged: attr.read_only && attr.uncharged && cx.supports(Feature::UnchargedSnapshots),
     };
     txn.put(&keys::inode(cx.volume, ino), &inode);
     Ok(())
@@ -119,7 +119,7 @@ fn put_inode(txn: &mut Txn<'_>, cx: &Context<'_>, usage: &mut Usage, attr: &pb::
 
 fn put_name(txn: &mut Txn<'_>, cx: &Context<'_>, usage: &mut Usage, entry: &pb::DumpName) -> Ruling<()> {
     let name = Name::new(entry.name.clone());
-    match if cx.has(Feature::HalfNames) { entry.half() } else { Half::Both } {
+    match if cx.supports(Feature::HalfNames) { entry.half() } else { Half::Both } {
         Half::Both => {
             let (name, kind) = (name?, put_link(txn, cx, usage, entry)?);
             put_entry(txn, cx, entry, (&name, kind))
@@ -184,7 +184,7 @@ fn put_piece(txn: &mut Txn<'_>, cx: &Context<'_>, usage: &mut Usage, found: &pb:
 }
 
 fn put_limits(txn: &mut Txn<'_>, cx: &Context<'_>, found: &pb::Quota) -> Ruling<()> {
-    if cx.has(Feature::AccountQuotas) && Account::of(found.ino).is_some() {
+    if cx.supports(Feature::AccountQuotas) && Account::of(found.ino).is_some() {
         return Ok(account::set_limits(txn, cx.volume, found.ino, found.limits.unwrap_or_default())?);
     }
     let (dir, limits) = (inode(txn, cx, found.ino)?, found.limits.unwrap_or_default());

@@ -6,22 +6,22 @@ use crate::apply::tree::trash;
 use crate::store::records::{Settings, Usage, VolumeRef};
 use crate::store::{keys, read, txn::Txn};
 use bytes::Bytes;
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, FileKind};
-use holdfast_proto::version::LaterFeature;
 use holdfast_proto::{FsErrno, Name, ROOT_INO, TRASH_INO, limits};
 
 /// The settings without what older nodes cannot decode.
 pub(in crate::apply) fn at_level(cx: &Context<'_>, wanted: &pb::VolumeSettings) -> pb::VolumeSettings {
     let mut settings = wanted.clone();
-    if !LaterFeature::Changes.is_at(cx.level) {
+    if !cx.supports(Feature::Changes) {
         settings.keep_changes_s = 0;
         settings.keep_changes_bytes = 0;
     }
-    if !LaterFeature::Custody.is_at(cx.level) {
+    if !cx.supports(Feature::Custody) {
         settings.retention = None;
         settings.backup_key = None;
     }
-    if !LaterFeature::RoleKeys.is_at(cx.level) {
+    if !cx.supports(Feature::RoleKeys) {
         settings.role_keys = None;
     }
     settings

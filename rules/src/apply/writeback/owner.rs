@@ -18,7 +18,7 @@ use crate::store::owner_record::{InoRange, Owner, Owners};
 use crate::store::{KvRead, StoreError, keys, read, txn::Txn};
 use bytes::Bytes;
 use holdfast_proto::FsErrno;
-use holdfast_proto::faults::{Bug, planted};
+use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::limits::QUOTAS_TOLD_MAX;
 use holdfast_proto::pb::{self, mutation::Op};
 use holdfast_proto::places::places;

@@ -18,7 +18,7 @@ use holdfast_common::suspend::{Suspends, since_boot};
 use holdfast_meta::{Answer, MetaApi, pinned};
 use holdfast_notes::Found;
 use holdfast_notes::kinds::{HeldLocks, Holder};
-use holdfast_proto::faults::{LaterBug, planted_later};
+use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::{FsErrno, Op, pb};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -126,7 +126,7 @@ impl Fence {
     }
 
     fn may_have_lost_locks(&self) -> bool {
-        self.has_locked.load(SeqCst) && !self.lost.lock().is_empty() && !planted_later(LaterBug::UnfencedProgram)
+        self.has_locked.load(SeqCst) && !self.lost.lock().is_empty() && !planted(Bug::UnfencedProgram)
     }
 
     /// Waits for the first scan. None: no holder is visible.

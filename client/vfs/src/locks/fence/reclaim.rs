@@ -10,8 +10,8 @@ use crate::{Fh, Vfs, attr_of};
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_meta::{MetaApi, own_creds, pinned};
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb;
-use holdfast_proto::version::LaterFeature;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -112,7 +112,7 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// The cluster has not decided, so the request must be repeated.
     async fn send_reclaim(&self, expired: ExpiredLocks) -> Result<bool, ClientError> {
-        if !LaterFeature::LapsedLocks.is_at(self.meta.level()) {
+        if !Feature::LapsedLocks.is_at(self.meta.level()) {
             return Ok(false);
         }
         match self.meta.mutate(&own_creds(), self.locks.reclaim_op(expired)).await {

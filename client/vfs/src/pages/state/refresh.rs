@@ -3,7 +3,7 @@
 //! Invariant: the kernel's size grows only after its stale pages are gone.
 
 use super::{Known, Next, Pages, Pending, RefreshGoal, RunningStep, Step, VOLATILE_FOR, WHOLE};
-use holdfast_proto::faults::{LaterBug, planted_later};
+use holdfast_proto::bugs::{Bug, planted};
 use std::time::Instant;
 
 impl Pages {
@@ -21,7 +21,7 @@ impl Pages {
             return self.begin_step(Step::Drop, known, now);
         }
         let size = self.size.min(*goal.size.get_or_insert(self.size));
-        if self.kept.size_min < size && !planted_later(LaterBug::UnpushedSize) {
+        if self.kept.size_min < size && !planted(Bug::UnpushedSize) {
             return match self.kept.forced {
                 Some(forced) if forced.size < self.size => Next::Wait(forced.reply.until),
                 _ => self.begin_step(Step::Grow(self.size), Known { size: self.size, ..known }, now),

@@ -3,7 +3,7 @@
 //! Invariant: no reply about an open file has a larger size than the one that goes with the kernel's pages.
 
 use super::{ForcedSize, Growth, Known, Next, Pages, Pending, REPLY_TIMEOUT, RefreshGoal, Step};
-use holdfast_proto::faults::{LaterBug, planted_later};
+use holdfast_proto::bugs::{Bug, planted};
 use std::time::Instant;
 
 impl Pages {
@@ -19,7 +19,7 @@ impl Pages {
             kept.attr_replies.add(thread, now);
             return Next::Done(attr.size);
         }
-        if planted_later(LaterBug::SizeBeforePages) && attr.size > self.size {
+        if planted(Bug::SizeBeforePages) && attr.size > self.size {
             return Next::Done(attr.size);
         }
         let next = self.refresh(goal, known, now);

@@ -3,7 +3,7 @@
 //! Invariant: when a write has its reply, no page has the bytes from before it.
 
 use super::{Known, Next, Pages, Pending, REPLY_TIMEOUT, WHOLE};
-use holdfast_proto::faults::{LaterBug, planted_later};
+use holdfast_proto::bugs::{Bug, planted};
 use std::ops::Range;
 use std::time::Instant;
 
@@ -141,7 +141,7 @@ impl Pages {
 
     pub fn begin_fill(&mut self, fill: &Fill) {
         self.is_drop_unconfirmed = false;
-        if planted_later(LaterBug::VersionSetBack) && self.transfers.fills.is_empty() {
+        if planted(Bug::VersionSetBack) && self.transfers.fills.is_empty() {
             self.kept.version = 1;
         }
         if self.kept.forced.is_some_and(|forced| forced.reply.is_of(fill.thread)) {
@@ -168,7 +168,7 @@ impl Pages {
     /// The bytes for a fill stop at `end`, and the kernel will put zeros behind them. Those must lie behind its size.
     pub fn check_short_read(&mut self, fill: &Fill, end: u64, known: Known, now: Instant) -> Next<ShortRead> {
         let coming = self.running.as_ref().map_or(0, |running| running.known.size);
-        if end >= self.kept.size_max.max(self.size).max(coming) || planted_later(LaterBug::HastyShortRead) {
+        if end >= self.kept.size_max.max(self.size).max(coming) || planted(Bug::HastyShortRead) {
             return Next::Done(ShortRead::Answer);
         }
         if end != known.size.max(fill.range.start) {
@@ -291,7 +291,7 @@ impl Pages {
             let stale = overlap(&(range.start.min(place)..end), &self.kept.cached);
             self.transfers.idle_drops += u32::from(stale.is_some());
             let stale = stale.map(|stale| if self.transfers.idle_drops > IDLE_DROPS_MAX { WHOLE } else { stale });
-            stale.filter(|_| !planted_later(LaterBug::DirectWriteKeepsPages))
+            stale.filter(|_| !planted(Bug::DirectWriteKeepsPages))
         } else {
             self.cache(range);
             self.leave_blank(range.end);
@@ -301,7 +301,7 @@ impl Pages {
             match refilled {
                 _ if place != range.start => Some(range.start.min(place)..u64::MAX),
                 _ if is_repeated => Some(range.clone()),
-                refilled => refilled.filter(|_| !planted_later(LaterBug::RefilledPageStays)),
+                refilled => refilled.filter(|_| !planted(Bug::RefilledPageStays)),
             }
         };
         Next::Done(StalePages { range: stale.unwrap_or_default(), fills_count: self.transfers.fills_count })

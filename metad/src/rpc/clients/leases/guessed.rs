@@ -3,7 +3,7 @@
 
 use super::{DIRS_MAX, Dir, Leases, Table};
 use crate::rpc::clients::outbox::Outbox;
-use holdfast_proto::faults::{self, LaterBug};
+use holdfast_proto::bugs::{self, Bug};
 use holdfast_rules::apply::EVERY_DIR;
 use std::time::{Duration, Instant};
 
@@ -66,7 +66,7 @@ impl Leases {
         if client.dirs.len() >= dirs_max {
             return client.dirs.contains(&dir);
         }
-        if !faults::planted_later(LaterBug::UnrecordedGuess) && client.dirs.insert(dir) {
+        if !bugs::planted(Bug::UnrecordedGuess) && client.dirs.insert(dir) {
             holders.entry(dir).or_default().insert(outbox.number());
             *leased_count += 1;
         }

@@ -1,0 +1,117 @@
+//! The table of features, and the level that brings each. A released feature keeps its level.
+
+/// A rule, record or operation that a cluster has only from some level on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Feature {
+    /// Sessions own directories, and their mounts work ahead of the cluster.
+    Owners,
+    /// Clones and snapshots.
+    Clones,
+    /// Quotas of users and groups.
+    AccountQuotas,
+    /// One operation unlinks several names.
+    UnlinkMany,
+    /// Each change of a file's data within one log entry has a version of its own.
+    DistinctVersions,
+    /// A commit moves appended data to the end of the file.
+    MovedAppends,
+    /// A commit carries the time of the write.
+    WriteTimes,
+    /// A volume can move to another bucket.
+    MovedBuckets,
+    /// The last step of a restore also protects the objects of older backups.
+    RestoreKeepsBackups,
+    /// The trash records every removed name in full, and which directories lost something that it could not keep.
+    TrashNotes,
+    /// A directory keeps its quota in the trash.
+    TrashKeepsQuotas,
+    /// Snapshots that root makes count in no quota of a user or group.
+    UnchargedSnapshots,
+    /// No node lets a mount delete objects that a loaded volume does not own.
+    ObjectOwnership,
+    /// A snapshot leaves out the snapshots that lie in its source.
+    SnapshotsSkipSnapshots,
+    /// Nodes send each other compressed checkpoints.
+    CompressedCheckpoints,
+    /// Files show objects of other buckets.
+    Imports,
+    /// A session gets a directory only after its owner has returned it.
+    OwnersWait,
+    /// Each directory has the totals of its entries.
+    Totals,
+    /// A load sends the two halves of a name apart.
+    HalfNames,
+    /// A mutation or an open of another process with a copy of the session is not taken for a retry.
+    CopiedSessions,
+    /// A file in the trash takes no link, and a directory there stays within the grants that it was in.
+    HiddenTrash,
+    /// A session that uses none of the orphans in a question answers without a log entry.
+    UnloggedAnswers,
+    /// Of the reads that many mounts report with `relatime`, only the first moves the access time.
+    RelativeAtimes,
+    /// A source of imports can get another URL.
+    MovedSources,
+    /// Everybody may make a whiteout, as since Linux 5.8.
+    Whiteouts,
+    /// What is in a snapshot keeps its times of change and of birth, and knows the inode that it shows.
+    SnapshotTimes,
+    /// Files that are immutable or append-only.
+    FileFlags,
+    /// Files that are made without a name.
+    Tmpfiles,
+    /// Change logs, followed files, and the digests of a directory.
+    Changes,
+    /// The key of a certificate can be revoked.
+    Revocations,
+    /// Clients read metadata ahead, and give leases back.
+    Guesses,
+    /// A restore brings grants back.
+    RestoredAccess,
+    /// The record of a volume's backups knows of moves and recoveries.
+    PlacedBackups,
+    /// The results of periodic checks, and the lease of `holdfast upkeep`.
+    Checks,
+    /// No limit refuses the commit of data that write(2) has accepted.
+    AcceptedWrites,
+    /// A client gets the locks of a session that has timed out back, if nobody has taken them.
+    LapsedLocks,
+    /// Volumes have replicas in other buckets.
+    Replicas,
+    /// The lapsed locks of a delegation survive locks that do not conflict with them, and a retake can be repeated.
+    LapsedDelegations,
+    /// The room that the trash takes counts as free, and its oldest files are evicted when a volume needs the room.
+    TrashEviction,
+    /// A grant for a directory also limits steps, packs, slice ids, clones under way, and the quotas of an allowance.
+    StrictGrants,
+    /// The cluster withholds deletions while it does not own a volume's objects. Volumes have a retention of backups.
+    Custody,
+    /// Readers and writers have their own credentials for the store.
+    RoleKeys,
+}
+
+impl Feature {
+    /// The level that brings the feature. Version 0.1 has level 0, and each minor version up to 0.6 has one more.
+    pub const fn level(self) -> u32 {
+        use Feature::*;
+        match self {
+            Owners | Clones | AccountQuotas | UnlinkMany | DistinctVersions => 1,
+            MovedAppends | WriteTimes | MovedBuckets | RestoreKeepsBackups => 1,
+            TrashNotes | TrashKeepsQuotas | UnchargedSnapshots | ObjectOwnership => 2,
+            SnapshotsSkipSnapshots | CompressedCheckpoints | Imports | OwnersWait | Totals | HalfNames => 2,
+            CopiedSessions | HiddenTrash => 3,
+            UnloggedAnswers | RelativeAtimes => 3,
+            MovedSources | Whiteouts | SnapshotTimes => 3,
+            FileFlags | Tmpfiles | Changes => 3,
+            Revocations | Guesses => 4,
+            RestoredAccess | PlacedBackups | Replicas => 4,
+            Checks | AcceptedWrites | LapsedLocks => 4,
+            TrashEviction | StrictGrants | Custody | RoleKeys | LapsedDelegations => 5,
+        }
+    }
+
+    /// Whether a cluster of this level has the feature.
+    pub const fn is_at(self, level: u32) -> bool {
+        level >= self.level()
+    }
+}
